@@ -80,16 +80,25 @@ const _: () = assert!(size_of::<Sample>() == 24, "a core runs through all sample
 pub struct Details {
     /// Since when its counter counts, in milliseconds since the epoch; zero if that is not known.
     pub start_ms: i64,
+    /// When a coordinator of a cluster took the sample, in milliseconds since the epoch, if it came
+    /// late; otherwise zero. Of two samples with the same time, replicas keep the higher stamp.
+    pub stamp_ms: i64,
 }
 
 impl Details {
     /// Nothing is said.
-    pub const NONE: Self = Self { start_ms: 0 };
+    pub const NONE: Self = Self { start_ms: 0, stamp_ms: 0 };
 
     /// The counter counts since `start_ms`, in milliseconds since the epoch.
     #[must_use]
     pub const fn begun(start_ms: i64) -> Self {
-        Self { start_ms }
+        Self { start_ms, stamp_ms: 0 }
+    }
+
+    /// The sample has this stamp, and nothing else is said.
+    #[must_use]
+    pub const fn stamped(stamp_ms: i64) -> Self {
+        Self { start_ms: 0, stamp_ms }
     }
 
     /// Whether nothing is said.
