@@ -62,7 +62,7 @@ impl Coordinator {
             self.note_uses(std::iter::empty(), metrics);
             let (notes, mut cost) = (Notes::default(), QueryCost::default());
             if !kept.changes.is_empty() {
-                let changes = self.from_owners(&request.fetch, async |owners| {
+                let changes = self.with_owners(&request.fetch, async |owners| {
                     self.last_changes(owners, deadline).await
                 });
                 cost.changes.note(changes.await?.0);

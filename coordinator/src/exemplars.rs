@@ -76,7 +76,7 @@ impl Coordinator {
         let sources = vec![Source::whole(&self.namespace(fetch.storage.first())?)];
         let sources = self.catalog().with_others(sources, *start_ms, *end_ms);
         let terms = Self::deadline(fetch).into();
-        let asked = self.from_owners(fetch, async |owners| {
+        let asked = self.with_owners(fetch, async |owners| {
             let mut found = Vec::new();
             for Source { namespace, .. } in &sources {
                 let (namespace, selectors) = (*namespace, selectors.clone());

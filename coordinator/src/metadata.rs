@@ -177,7 +177,7 @@ impl Coordinator {
         // unaggregated one knows series that are too new for the others.
         let sources = self.sources(fetch, (start_ms, end_ms))?;
         let terms = deadline.into();
-        let found = self.from_owners(fetch, async |owners| {
+        let found = self.with_owners(fetch, async |owners| {
             let (mut asked, mut found) = (Vec::new(), Vec::new());
             for Source { namespace, .. } in &sources {
                 let (namespace, selectors, want) = (*namespace, selectors.clone(), want.clone());

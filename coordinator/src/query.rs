@@ -134,7 +134,7 @@ impl Coordinator {
         let waits = self.waits(fetch)?;
         let fetched_until_ms = plan.fetch_range_ms().map(|(_, end)| end);
         trace.note(|| "plan".to_owned());
-        let fetched = self.from_owners(fetch, async |owners| {
+        let fetched = self.with_owners(fetch, async |owners| {
             running.begin_again();
             self.fetch(&plan, &mut running, owners).await
         });

@@ -41,7 +41,7 @@ impl Coordinator {
         for request in requests {
             let sources = self.sources(fetch, (request.start_ms, request.end_ms))?;
             asked.extend_from_slice(&sources);
-            let output = self.from_owners(fetch, async |owners| {
+            let output = self.with_owners(fetch, async |owners| {
                 let within = (&limits, deadline);
                 self.read_one(request, fetch, sources.clone(), within, owners).await
             });

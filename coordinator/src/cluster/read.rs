@@ -5,7 +5,7 @@
 //! links, and has its cores merge them. So what nodes answer is about different series, and is put
 //! together as the answers of cores are.
 //!
-//! If a node fails on the way, [`Coordinator::from_owners`] begins the work again with a plan that
+//! If a node fails on the way, [`Coordinator::with_owners`] begins the work again with a plan that
 //! leaves it out, as long as there is time.
 
 use super::answer::{self, Failure, ReadHead, ReadReply, join, split};
@@ -120,7 +120,7 @@ impl Coordinator {
     ///
     /// # Errors
     /// Those of `work`, or too few replicas can be reached.
-    pub(crate) async fn from_owners<T>(
+    pub(crate) async fn with_owners<T>(
         &self,
         fetch: &FetchOptions,
         mut work: impl AsyncFnMut(&Owners) -> Result<T, CoordinatorError>,

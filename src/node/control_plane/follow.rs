@@ -190,7 +190,8 @@ impl ControlPlane {
         if !is_change || reply.status >= 300 {
             return reply;
         }
-        let numbered = common.give_numbers(self.holds.borrow().lived_ms()).await;
+        let lived_ms = self.holds.borrow().lived_ms();
+        let numbered = common.give_numbers(lived_ms).await;
         let adopted = match numbered {
             Ok(()) => common.catch_up().await,
             Err(error) => Err(error.to_string()),
