@@ -5,7 +5,7 @@
 //! core's storage), [`downsample`] (aggregated namespaces), [`catalog`] (namespaces), [`shared`]
 //! (what all cores of a node have in common), [`memory`], [`query_memory`], [`recent`],
 //! [`turn`], [`trace`], [`holds`], [`snapshots`], [`reach`], [`second`] (reads in a cluster),
-//! [`wire`] (requests and answers as bytes).
+//! [`replica`] (how replicas compare their samples), [`wire`] (requests and answers as bytes).
 
 pub mod catalog;
 pub mod downsample;
@@ -16,6 +16,7 @@ pub mod namespace;
 pub mod query_memory;
 pub mod reach;
 pub mod recent;
+pub mod replica;
 pub mod request;
 pub mod second;
 pub mod shared;

@@ -6,8 +6,10 @@
 //! stay valid. In the background samples move from memory to block files.
 
 mod again;
+mod blocks;
 mod clock;
 mod compact;
+mod compare;
 mod cost;
 mod delete;
 mod downsample;
@@ -22,7 +24,10 @@ mod read;
 mod retain;
 mod scrub;
 mod snapshot;
+mod sums;
 
+pub use blocks::DamagedFile;
+pub use compare::SCAN_WITHIN;
 pub use delete::{Purged, Rewritten, check_selector};
 pub use flush::{FlushOptions, FlushStats, Flushing};
 pub use retain::{lacking_bytes, until};
@@ -33,6 +38,7 @@ pub use crate::reach::range_ns;
 use crate::catalog::Catalog;
 use crate::downsample::Downsampler;
 use crate::error::FetchError;
+use crate::replica::kept::KeptSums;
 use crate::request::{Destination, Origin, WriteAnswer, WriteJob};
 use crate::shared::Shared;
 use crate::turn::QueryTurns;
@@ -41,7 +47,7 @@ use m3_io::panics::{self, Panicked, ends_process_future};
 use m3_io::time::Monotonic;
 use m3_io::{failpoint, time};
 use m3_metric::samples::Part;
-use m3_metric::{NamespaceId, Samples, SeriesOrdinal, Span};
+use m3_metric::{NamespaceId, Sample, Samples, SeriesOrdinal, Span};
 use m3_shard::commitlog::{CommitLog, LogFailed, Payload, Refused};
 use m3_shard::series::AggregateMode;
 use m3_shard::{CoreStore, Judgement, LearnedSeries, StoreOutcome};
@@ -73,6 +79,7 @@ pub struct DbNode {
     catalog: RefCell<Arc<Catalog>>,
     shared: Arc<Shared>,
     turns: QueryTurns,
+    sums: RefCell<KeptSums>,
     flushing: Flushing,
     retained: RefCell<retain::Retained>,
     downsampler: RefCell<Downsampler>,
@@ -112,6 +119,7 @@ impl DbNode {
             late_file: again::LateFile::default(),
             shared,
             turns: QueryTurns::default(),
+            sums: RefCell::default(),
             flushing,
             retained: RefCell::default(),
             expired_bytes: Cell::new(0),
@@ -222,9 +230,13 @@ impl DbNode {
 
     /// Notes a change if samples are older than what was taken for settled.
     #[inline]
-    fn note_late(&self, times_ns: impl Iterator<Item = i64>, now_ns: i64) {
-        if times_ns.fold(i64::MAX, i64::min) < now_ns.saturating_sub(LATE_AFTER.0) {
+    fn note_late(&self, namespace: NamespaceId, samples: &[Sample], now_ns: i64) {
+        let first_ns = samples.iter().map(|sample| sample.timestamp.0).fold(i64::MAX, i64::min);
+        if first_ns < now_ns.saturating_sub(LATE_AFTER.0) {
             self.note_change();
+        }
+        if self.sums.borrow().reaches(first_ns) {
+            self.outdate_sums(namespace, samples);
         }
     }
 
@@ -257,6 +269,14 @@ impl DbNode {
         if let Err(failed) = ends_process_future(pin!(self.log.acknowledged())).await {
             answer.counts.fail(failed.to_string());
         }
+    }
+
+    /// Waits until the log has acknowledged all that the core has.
+    ///
+    /// # Errors
+    /// Why the log has not.
+    pub async fn synced(&self) -> Result<(), String> {
+        ends_process_future(pin!(self.log.acknowledged())).await.map_err(|why| why.to_string())
     }
 
     /// Writes some thousand samples after the other, and looks at the memory limit and lets others
@@ -323,7 +343,7 @@ impl DbNode {
             Origin::Direct | Origin::Windows => AggregateMode::Off,
         };
         failpoint("store", buffer);
-        self.note_late(part.as_slice().iter().map(|sample| sample.timestamp.0), now_ns);
+        self.note_late(namespace, part.as_slice(), now_ns);
         store.set_aggregate_mode(mode);
         let mut payload = self.log.pending();
         let mut written = store.write(part, buffer, &mut payload);

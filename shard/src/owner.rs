@@ -10,6 +10,7 @@
 
 use m3_io::CoreId;
 use m3_metric::murmur3::murmur3_32;
+use m3_metric::wire::{Reader, Wire, WireError};
 use m3_metric::{ShardId, labels};
 use std::ops::Range;
 
@@ -40,6 +41,20 @@ pub struct Part {
     pub number: u16,
     /// How many parts there are.
     pub of: u16,
+}
+
+impl Wire for Part {
+    fn write(&self, out: &mut Vec<u8>) {
+        (u32::from(self.number), u32::from(self.of)).write(out);
+    }
+
+    fn read(from: &mut Reader<'_>) -> Result<Self, WireError> {
+        let (number, of): (u32, u32) = Wire::read(from)?;
+        match (u16::try_from(number), u16::try_from(of)) {
+            (Ok(number), Ok(of)) if number < of => Ok(Self { number, of }),
+            _ => Err(WireError::Malformed("part of the shards")),
+        }
+    }
 }
 
 impl Part {

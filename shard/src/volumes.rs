@@ -274,6 +274,11 @@ impl Volumes {
         &self.damaged
     }
 
+    /// Forgets a damaged file, whose samples are stored again.
+    pub fn forget_damaged(&mut self, name: &BlockName) {
+        self.damaged.retain(|damaged| damaged != name);
+    }
+
     /// Takes the files off the list in which damage was found since the last call.
     pub fn set_aside(&mut self) -> Vec<Rc<VolumeFile>> {
         let is_damaged = |file: &Rc<VolumeFile>| file.is_damaged();

@@ -6,6 +6,7 @@
 use super::DbNode;
 use super::flush::QUERIES_EVERY;
 use crate::reach::range_ns;
+use crate::replica::Period;
 use crate::request::EraseJob;
 use m3_index::Matchers;
 use m3_io::panics::ends_process_future;
@@ -90,6 +91,9 @@ impl DbNode {
         m3_io::race(ended, time::sleep(QUERY_WAIT)).await;
         let range_ns = range_ns(job.start_ms, job.end_ms);
         let erased = self.erase_from_memory(job.namespace, &job.selectors, range_ns).await;
+        let erased_from =
+            [Period { namespace: job.namespace, first_ns: range_ns.0, last_ns: range_ns.1 }];
+        self.sums.borrow_mut().forget(|block| block.touches(&erased_from));
         self.note_change();
         // A flush that was in progress may have failed and begun again with another number.
         job.reply.send(erased.map(|()| self.flushing.last_file()));

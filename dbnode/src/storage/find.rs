@@ -1,6 +1,7 @@
 //! Finding the series of a query: in memory and in block files.
 
 use super::DbNode;
+use super::blocks::block_of;
 use super::raw::Theirs;
 use crate::error::FetchError;
 use crate::turn::QueryTurn;
@@ -197,6 +198,8 @@ impl DbNode {
             let store = store.namespace_mut(namespace);
             store.map_or_else(Vec::new, |store| store.volumes_mut().set_aside())
         };
+        let blocks: Vec<_> = damaged.iter().map(|file| block_of(namespace, &file.name)).collect();
+        self.sums.borrow_mut().forget(|block| block.touches(&blocks));
         for volume in &damaged {
             let path = volume.path();
             let to = path.with_file_name(volume.name.damaged_name());

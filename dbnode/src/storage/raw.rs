@@ -136,7 +136,7 @@ impl DbNode {
     }
 }
 
-fn too_long(samples: usize) -> FetchError {
+pub(super) fn too_long(samples: usize) -> FetchError {
     FetchError::TooMuch(format!(
         "a series has {samples} samples in the range, at most {SAMPLES_MAX} can be merged with those \
          of another replica: ask for a shorter range"

@@ -156,7 +156,7 @@ impl DbNode {
     /// Whether work on block files should begin again: it failed for damage, which was set aside,
     /// or for a file that is not there any more. The next time such a file is opened anew, and what
     /// is wrong if it should be there is said then.
-    async fn is_damage<T>(
+    pub(super) async fn is_damage<T>(
         &self,
         namespace: NamespaceId,
         done: &Result<Result<T, FetchError>, Panicked>,

@@ -4,7 +4,7 @@
 //! their digests are equal, but for a chance of 2^-64 or less. It is a sum, so samples can be added
 //! and taken away. It protects from mistakes, not from an attacker.
 
-use m3_metric::Histogram;
+use m3_metric::{Details, Histogram};
 use std::ops::AddAssign;
 
 /// The digest of a set of samples.
@@ -38,6 +38,17 @@ impl Digest {
             sum = sum.wrapping_add(u128::from(mix(low ^ b)) << 64 | u128::from(low));
         }
         Self(sum)
+    }
+
+    /// What the stamps of a series' samples add where replicas are compared.
+    #[must_use]
+    pub fn of_stamps(labels: &[u8], times_ns: &[i64], details: &[Details]) -> Self {
+        let a = hash(labels, 1);
+        let stamped = times_ns.iter().zip(details).filter(|(_, details)| details.stamp_ms != 0);
+        let each = stamped.map(|(ts_ns, details)| {
+            u128::from(mix(mix(ts_ns.cast_unsigned() ^ a) ^ details.stamp_ms.cast_unsigned()))
+        });
+        Self(each.fold(0, u128::wrapping_add))
     }
 }
 

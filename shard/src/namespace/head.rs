@@ -28,11 +28,17 @@ impl NamespaceStore {
         Head { series: u64::from(self.series_count()), chunks, range_ns }
     }
 
+    /// The first and the last instant of each block of which memory has had samples.
+    pub fn active_blocks(&self) -> impl Iterator<Item = (i64, i64)> {
+        self.active.keys().map(|number| self.block_bounds(self.block_start(*number)))
+    }
+
     /// The first instant whose block has at least this number.
     fn block_start(&self, number: i32) -> i64 {
         let (mut low, mut high) = (i64::MIN, i64::MAX);
         while low < high {
-            let middle = low.midpoint(high);
+            // Rounded down, also before 1970.
+            let middle = low.wrapping_add_unsigned(high.abs_diff(low) / 2);
             if self.blocks.number_of(middle) < number {
                 low = middle.saturating_add(1);
             } else {

@@ -1,0 +1,133 @@
+//! What two replicas say to each other to find out where their samples differ.
+//!
+//! They compare a [`Stretch`] in two steps: first one [`Sum`] for each shard, then, of the shards
+//! that differ, one digest for each series. Only series whose digests differ travel.
+
+pub(crate) mod kept;
+pub mod notes;
+
+use m3_metric::wire::{Reader, Wire, WireError, record};
+use m3_metric::{NamespaceId, Sample, ShardSet};
+use m3_shard::Part;
+use m3_shard::block::Digest;
+use m3_shard::runs::Runs;
+use std::ops::AddAssign;
+use std::sync::Arc;
+
+/// What a native histogram is taken to need on its way into storage.
+const HISTOGRAM_BYTES: usize = 512;
+
+/// A range of time in a namespace.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Period {
+    pub namespace: NamespaceId,
+    /// The first instant, in nanoseconds since the epoch.
+    pub first_ns: i64,
+    /// The last one.
+    pub last_ns: i64,
+}
+
+record!(Period { namespace, first_ns, last_ns });
+
+impl Period {
+    /// The time that samples cover.
+    #[must_use]
+    pub fn of_samples(namespace: NamespaceId, samples: &[Sample]) -> Self {
+        let widen = |(first, last): (i64, i64), sample: &Sample| {
+            (first.min(sample.timestamp.0), last.max(sample.timestamp.0))
+        };
+        let (first_ns, last_ns) = samples.iter().fold((i64::MAX, i64::MIN), widen);
+        Self { namespace, first_ns, last_ns }
+    }
+
+    /// What both cover, if anything.
+    #[must_use]
+    pub fn within(self, other: Self) -> Option<Self> {
+        let first_ns = self.first_ns.max(other.first_ns);
+        let last_ns = self.last_ns.min(other.last_ns);
+        let is_any = self.namespace == other.namespace && first_ns <= last_ns;
+        is_any.then_some(Self { first_ns, last_ns, ..self })
+    }
+
+    /// Whether it has an instant in common with any of `others`.
+    #[must_use]
+    pub fn touches(self, others: &[Self]) -> bool {
+        others.iter().any(|other| self.within(*other).is_some())
+    }
+}
+
+/// The samples of a period that a core has in common with a core of another replica.
+#[derive(Clone, Debug)]
+pub struct Stretch {
+    pub period: Period,
+    /// The shards that both nodes have, or some of them.
+    pub shards: Arc<ShardSet>,
+    /// What the other core has of its node's series.
+    pub part: Part,
+}
+
+record!(Stretch { period, shards, part });
+
+/// Samples in short.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Sum {
+    pub digest: Digest,
+    pub samples: u64,
+    /// The memory that it takes to store them elsewhere, roughly.
+    pub bytes: u64,
+}
+
+impl Sum {
+    /// That of one series, whose samples are settled.
+    #[must_use]
+    pub fn of_series(labels: &[u8], runs: &Runs) -> Self {
+        let mut digest = Digest::of_series(labels, runs.times(), runs.values(), runs.histograms());
+        if !runs.details().is_empty() {
+            digest += Digest::of_stamps(labels, runs.times(), runs.details());
+        }
+        let samples = runs.times().len();
+        let bytes = samples * size_of::<Sample>() + runs.histograms().len() * HISTOGRAM_BYTES;
+        Self { digest, samples: samples as u64, bytes: (labels.len() + bytes) as u64 }
+    }
+
+    /// Half of the digest, which is enough to tell the series of some shards apart.
+    #[must_use]
+    pub const fn short(&self) -> u64 {
+        self.digest.0 as u64
+    }
+}
+
+impl AddAssign for Sum {
+    fn add_assign(&mut self, other: Self) {
+        self.digest += other.digest;
+        self.samples += other.samples;
+        self.bytes += other.bytes;
+    }
+}
+
+impl Wire for Sum {
+    fn write(&self, out: &mut Vec<u8>) {
+        (self.short(), (self.digest.0 >> 64) as u64).write(out);
+        (self.samples, self.bytes).write(out);
+    }
+
+    fn read(from: &mut Reader<'_>) -> Result<Self, WireError> {
+        let (low, high): (u64, u64) = Wire::read(from)?;
+        let (samples, bytes) = Wire::read(from)?;
+        Ok(Self { digest: Digest(u128::from(high) << 64 | u128::from(low)), samples, bytes })
+    }
+}
+
+/// The sum of each shard that has samples, in the order of the shards.
+pub type ShardSums = Vec<(u32, Sum)>;
+
+/// Which blocks a core has.
+#[derive(Clone, Debug, Default)]
+pub struct Blocks {
+    /// Those with samples, the newest first.
+    pub held: Vec<Period>,
+    /// Those of which a file is damaged.
+    pub damaged: Vec<Period>,
+}
+
+record!(Blocks { held, damaged });

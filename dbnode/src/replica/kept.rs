@@ -1,0 +1,77 @@
+//! The sums of blocks, kept until their samples change. So equal replicas compare old blocks
+//! without reading them.
+//!
+//! Always holds: a sum is kept only if nothing changed in its block since the reading began.
+
+use super::{Period, ShardSums};
+use m3_metric::wire::record;
+use m3_shard::Part;
+use std::cell::OnceCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+/// What sums are of.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Key {
+    pub(crate) block: Period,
+    /// The placement's number of shards.
+    pub(crate) shard_count: u32,
+    pub(crate) part: Part,
+}
+
+record!(Key { block, shard_count, part });
+
+#[derive(Debug, Default)]
+pub(crate) struct KeptSums {
+    by_key: BTreeMap<Key, Rc<OnceCell<ShardSums>>>,
+    /// The end of the newest block. Nearly all writes are later.
+    last_ns: Option<i64>,
+    /// Whether those on disk were read, or must not be any more.
+    pub(crate) is_restored: bool,
+    /// A hash of what is on disk.
+    pub(crate) saved: Option<u32>,
+}
+
+impl KeptSums {
+    /// Where the sums are, or are to be put. If the block changes, nobody looks there any more.
+    pub(crate) fn place(&mut self, key: Key) -> Rc<OnceCell<ShardSums>> {
+        self.last_ns = self.last_ns.max(Some(key.block.last_ns));
+        Rc::clone(self.by_key.entry(key).or_default())
+    }
+
+    /// Whether a sample of this time may concern any.
+    #[inline]
+    pub(crate) fn reaches(&self, ts_ns: i64) -> bool {
+        Some(ts_ns) <= self.last_ns
+    }
+
+    /// Forgets those of the blocks that `has_changed`.
+    pub(crate) fn forget(&mut self, has_changed: impl Fn(Period) -> bool) {
+        self.by_key.retain(|key, _| !has_changed(key.block));
+        self.last_ns = self.by_key.keys().map(|key| key.block.last_ns).max();
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (Key, &ShardSums)> {
+        self.by_key.iter().filter_map(|(key, place)| Some((*key, place.get()?)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use m3_metric::NamespaceId;
+
+    #[test]
+    fn what_was_read_while_its_block_changed_is_not_kept() {
+        let block =
+            |first_ns| Period { namespace: NamespaceId(0), first_ns, last_ns: first_ns + 9 };
+        let key = |first_ns| Key { block: block(first_ns), shard_count: 4, part: Part::ALL };
+        let mut kept = KeptSums::default();
+        assert!(!kept.reaches(i64::MIN));
+        let places = [kept.place(key(0)), kept.place(key(10))];
+        assert!(kept.reaches(19) && !kept.reaches(20));
+        kept.forget(|of| of.touches(&[block(19)]));
+        places.iter().for_each(|place| place.set(Vec::new()).unwrap());
+        assert_eq!(kept.iter().map(|(key, _)| key).collect::<Vec<_>>(), [key(0)]);
+    }
+}

@@ -1,0 +1,84 @@
+//! What a core notes on disk so that it has less to compare after a start (`shard/FORMAT.md`,
+//! "Notes of a replica").
+//!
+//! Always holds: a note that is lost, damaged or of another version costs work, and nothing else.
+
+use m3_io::file;
+use m3_metric::murmur3::murmur3_32;
+use m3_metric::wire::{Reader, Wire};
+use m3_shard::Part;
+use std::path::{Path, PathBuf};
+
+/// Where notes are, in the data directory.
+pub const NOTES_DIR: &str = "replica";
+const MAGIC: &[u8; 8] = b"M3RNOT\r\n";
+const VERSION: u32 = 1;
+const NOTE_BYTES_MAX: usize = 256 << 20;
+
+/// One file of one core.
+#[derive(Debug)]
+pub struct Note {
+    dir: PathBuf,
+    name: String,
+    part: Part,
+}
+
+impl Note {
+    /// The note on `subject` of the core that has `part`.
+    #[must_use]
+    pub fn new(data_dir: &Path, subject: &str, part: Part) -> Self {
+        let name = format!("{subject}-{:04}", part.number);
+        Self { dir: data_dir.join(NOTES_DIR), name, part }
+    }
+
+    /// What was written last, if a core with the same part did that.
+    pub async fn read<T: Wire>(&self) -> Option<T> {
+        let bytes = file::read_file(self.dir.join(&self.name), NOTE_BYTES_MAX as u64).await.ok()?;
+        decode(&bytes, self.part)
+    }
+
+    /// Replaces the note.
+    ///
+    /// # Errors
+    /// Why the one before may still be there.
+    pub async fn write(&self, content: &impl Wire) -> Result<(), String> {
+        let bytes = encode(content, self.part);
+        file::create_dir_all(&self.dir).await.map_err(|error| error.to_string())?;
+        let replaced = file::replace_file(self.dir.join(&self.name), bytes).await;
+        replaced.map_err(|error| error.to_string())
+    }
+}
+
+fn encode(content: &impl Wire, part: Part) -> Vec<u8> {
+    let mut bytes = MAGIC.to_vec();
+    (VERSION, part).write(&mut bytes);
+    content.write(&mut bytes);
+    bytes.extend(murmur3_32(0, &bytes).to_le_bytes());
+    bytes
+}
+
+fn decode<T: Wire>(bytes: &[u8], part: Part) -> Option<T> {
+    let (bytes, checksum) = bytes.split_last_chunk()?;
+    let mut from = Reader::new(bytes.strip_prefix(MAGIC)?, NOTE_BYTES_MAX);
+    let is_whole = murmur3_32(0, bytes) == u32::from_le_bytes(*checksum);
+    let is_ours = is_whole && <(u32, Part)>::read(&mut from).ok()? == (VERSION, part);
+    is_ours.then(|| T::read(&mut from).ok())?
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_note_counts_only_whole_and_for_the_same_part() {
+        let bytes = encode(&vec![7_u64, 300], Part::ALL);
+        assert_eq!(decode(&bytes, Part::ALL), Some(vec![7_u64, 300]));
+        assert_eq!(decode::<Vec<u64>>(&bytes, Part { number: 0, of: 2 }), None);
+        for at in 0..bytes.len() {
+            let mut changed = bytes.clone();
+            changed[at] ^= 1;
+            assert_eq!(decode::<Vec<u64>>(&changed, Part::ALL), None, "byte {at}");
+            assert_eq!(decode::<Vec<u64>>(&bytes[..at], Part::ALL), None, "{at} bytes");
+        }
+    }
+}

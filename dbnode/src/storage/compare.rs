@@ -1,0 +1,210 @@
+//! Finds the series in which this core differs from another replica, and the samples of them that
+//! it lacks ([`crate::replica`]).
+//!
+//! The work takes turns with queries, and sets damaged files aside as they do.
+
+use super::DbNode;
+use super::raw::{Scope, too_long};
+use crate::error::FetchError;
+use crate::replica::{Period, Stretch, Sum};
+use m3_io::{panics, time, yield_now};
+use m3_metric::{Details, Histogram, Timestamp, WriteBatch};
+use m3_shard::PackedSeries;
+use m3_shard::packed::PackedOne;
+use m3_shard::runs::Runs;
+use std::collections::{HashMap, HashSet};
+use std::pin::pin;
+use std::time::Duration;
+
+/// How long one stretch may be read.
+pub const SCAN_WITHIN: Duration = Duration::from_secs(1800);
+/// New series that are unpacked before other tasks of the core run.
+const SERIES_AT_ONCE: usize = 64;
+
+/// A series with its settled samples, of which there is at least one.
+pub(super) struct Scanned<'a> {
+    /// The hash of its id.
+    pub(super) hash: u32,
+    labels: &'a [u8],
+    runs: &'a Runs,
+}
+
+impl Scanned<'_> {
+    pub(super) fn sum(&self) -> Sum {
+        Sum::of_series(self.labels, self.runs)
+    }
+}
+
+impl DbNode {
+    /// Makes something of all series of a stretch.
+    pub(super) async fn scan<T: Default>(
+        &self,
+        stretch: &Stretch,
+        add: impl Fn(&mut T, Scanned<'_>) -> Result<(), FetchError>,
+    ) -> Result<T, FetchError> {
+        loop {
+            let made = panics::catch_future(pin!(self.scan_once(stretch, &add))).await;
+            if !self.is_damage(stretch.period.namespace, &made).await {
+                return made.unwrap_or_else(|panicked| Err(FetchError::Panicked(panicked)));
+            }
+        }
+    }
+
+    async fn scan_once<T: Default>(
+        &self,
+        stretch: &Stretch,
+        add: impl Fn(&mut T, Scanned<'_>) -> Result<(), FetchError>,
+    ) -> Result<T, FetchError> {
+        let Period { namespace, first_ns, last_ns } = stretch.period;
+        let mut budget = self.read_budget(time::now().plus(SCAN_WITHIN)).await;
+        let scope = Scope { shards: Some(&stretch.shards), ..Scope::default() };
+        let reader = self.reader(namespace, &[&[]], (first_ns, last_ns), scope, &mut budget);
+        let (mut reader, _damaged) = reader.await?;
+        reader.want_details(true);
+        let (local, mut made) = (self.shared.shards, T::default());
+        for at in 0..reader.selection.len() {
+            if !reader.gather(at, &mut budget).await? {
+                break;
+            }
+            reader.buffer.runs.settle();
+            let store = self.store.borrow();
+            let Some(store) = store.namespace(namespace) else { break };
+            let hash = reader.selection.hash(store, at).map_err(|_| FetchError::Broken)?;
+            let runs = &reader.buffer.runs;
+            if !runs.times().is_empty() && local.is_in(stretch.part, local.shard_of_hash(hash)) {
+                add(&mut made, Scanned { hash, labels: reader.selection.labels(store, at), runs })?;
+            }
+        }
+        Ok(made)
+    }
+
+    /// The digest of each series of a stretch, ascending.
+    ///
+    /// # Errors
+    /// As a query has them.
+    pub async fn series_digests(&self, stretch: &Stretch) -> Result<Vec<u64>, FetchError> {
+        let digests = self.scan(stretch, |digests: &mut Vec<u64>, series| {
+            digests.push(series.sum().short());
+            Ok(())
+        });
+        let mut digests = digests.await?;
+        digests.sort_unstable();
+        Ok(digests)
+    }
+
+    /// The series of a stretch whose digests are not among `theirs`, which ascend.
+    ///
+    /// # Errors
+    /// As a query has them.
+    pub async fn series_besides(
+        &self,
+        stretch: &Stretch,
+        theirs: &[u64],
+    ) -> Result<PackedSeries, FetchError> {
+        let add = |packed: &mut PackedSeries, series: Scanned<'_>| {
+            if !theirs.is_empty() && theirs.binary_search(&series.sum().short()).is_ok() {
+                return Ok(());
+            }
+            packed.push(series.hash, series.labels, series.runs).map_err(too_long)
+        };
+        self.scan(stretch, add).await
+    }
+
+    /// The samples of another replica that this core does not have, or that prevail over its own.
+    ///
+    /// # Errors
+    /// As a query has them.
+    pub async fn lacking(
+        &self,
+        stretch: &Stretch,
+        theirs: &PackedSeries,
+    ) -> Result<WriteBatch, FetchError> {
+        let by_labels: HashMap<_, _, foldhash::fast::RandomState> =
+            theirs.iter().map(|(place, one)| (one.labels, (place, one))).collect();
+        let lacking = self.scan(stretch, |lacking: &mut Lacking, own| {
+            let Some((place, one)) = by_labels.get(own.labels) else { return Ok(()) };
+            lacking.compared.insert(*place);
+            lacking.add(one, own.runs)
+        });
+        let mut lacking = lacking.await?;
+        for (at, (place, one)) in theirs.iter().enumerate() {
+            if !lacking.compared.contains(&place) {
+                lacking.add(&one, &Runs::default())?;
+            }
+            if at % SERIES_AT_ONCE == 0 {
+                yield_now().await;
+            }
+        }
+        Ok(lacking.batch)
+    }
+}
+
+/// What a core lacks of the series of another replica.
+#[derive(Default)]
+struct Lacking {
+    batch: WriteBatch,
+    /// The places of the series that the core has, too.
+    compared: HashSet<usize>,
+    united: Runs,
+}
+
+impl Lacking {
+    /// Adds the samples by which the union of both differs from `own`.
+    fn add(&mut self, theirs: &PackedOne<'_>, own: &Runs) -> Result<(), FetchError> {
+        let Self { batch, united, .. } = self;
+        united.want_details(true);
+        theirs.read((i64::MIN, i64::MAX), united).map_err(|_| FetchError::Broken)?;
+        united.unite(own);
+        let mut own = points(own).peekable();
+        let is_new = |point: &Point<'_>| {
+            own.next_if(|held| held.ts_ns == point.ts_ns).is_none_or(|held| !held.is_same(point))
+        };
+        let mut new = points(united).filter(is_new).peekable();
+        if new.peek().is_none() {
+            return Ok(());
+        }
+        let full = || FetchError::TooMuch("the series that differ have over 4 GiB".to_owned());
+        let series = batch.series_of_block(theirs.labels).ok_or_else(full)?;
+        for Point { ts_ns, bits, histogram, details } in new {
+            match histogram {
+                None => batch.append(series, Timestamp(ts_ns), f64::from_bits(bits)),
+                Some(histogram) if batch.append_histogram(series, Timestamp(ts_ns), histogram) => {}
+                Some(_) => return Err(full()),
+            }
+            batch.samples.note_details(details);
+        }
+        Ok(())
+    }
+}
+
+/// A sample with all that belongs to it.
+struct Point<'a> {
+    ts_ns: i64,
+    bits: u64,
+    histogram: Option<&'a Histogram>,
+    details: Details,
+}
+
+impl Point<'_> {
+    /// Whether both count the same in a digest. Histograms are compared as bytes, since their sums
+    /// may be NaN.
+    fn is_same(&self, other: &Self) -> bool {
+        let bytes = |histogram: &Histogram| {
+            let mut bytes = Vec::new();
+            histogram.encode(&mut bytes);
+            bytes
+        };
+        (self.bits, self.details.stamp_ms) == (other.bits, other.details.stamp_ms)
+            && self.histogram.map(bytes) == other.histogram.map(bytes)
+    }
+}
+
+fn points(runs: &Runs) -> impl Iterator<Item = Point<'_>> {
+    let mut histograms = runs.histograms().iter().peekable();
+    runs.samples().enumerate().map(move |(at, (ts_ns, bits))| Point {
+        ts_ns,
+        bits,
+        histogram: histograms.next_if(|(of_ns, _)| *of_ns == ts_ns).map(|(_, one)| one),
+        details: runs.details().get(at).copied().unwrap_or(Details::NONE),
+    })
+}

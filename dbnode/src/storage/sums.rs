@@ -1,0 +1,162 @@
+//! The sums of a core's samples by shard, for replicas that compare theirs ([`crate::replica`]).
+
+use super::DbNode;
+use crate::error::FetchError;
+use crate::replica::kept::Key;
+use crate::replica::notes::Note;
+use crate::replica::{Period, ShardSums, Stretch, Sum};
+use m3_io::time;
+use m3_metric::murmur3::murmur3_32;
+use m3_metric::wire::{Wire, record};
+use m3_metric::{NamespaceId, Sample, ShardSet};
+use m3_shard::Part;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The sums of a block on disk.
+struct Saved {
+    key: Key,
+    /// See [`DbNode::signature`].
+    signature: u32,
+    sums: ShardSums,
+}
+
+record!(Saved { key, signature, sums });
+
+impl DbNode {
+    /// What this core has of its node's series.
+    #[must_use]
+    pub fn part(&self) -> Part {
+        Part::of_core(self.flushing.core(), self.shared.shards.core_count)
+    }
+
+    /// This core's note on a subject.
+    #[must_use]
+    pub fn note(&self, subject: &str) -> Note {
+        Note::new(self.data_dir(), subject, self.part())
+    }
+
+    /// The sums of a stretch. Those of a block that has ended are read once.
+    ///
+    /// # Errors
+    /// As a query has them.
+    pub async fn sums(&self, stretch: &Stretch) -> Result<ShardSums, FetchError> {
+        if !self.is_closed_block(stretch.period) {
+            return self.read_sums(stretch).await;
+        }
+        let part = if stretch.part == self.part() { Part::ALL } else { stretch.part };
+        let key = Key { block: stretch.period, shard_count: stretch.shards.of(), part };
+        let place = self.sums.borrow_mut().place(key);
+        let all = match place.get() {
+            Some(all) => all,
+            None => {
+                // Of all shards: other replicas have other ones in common with this one.
+                let shards = Arc::new(ShardSet::all(key.shard_count));
+                let all = self.read_sums(&Stretch { shards, ..stretch.clone() }).await?;
+                place.get_or_init(|| all)
+            }
+        };
+        Ok(all.iter().filter(|(shard, _)| stretch.shards.contains(*shard)).copied().collect())
+    }
+
+    /// The same from the samples, whatever is kept.
+    ///
+    /// # Errors
+    /// As a query has them.
+    pub async fn read_sums(&self, stretch: &Stretch) -> Result<ShardSums, FetchError> {
+        let count = stretch.shards.of().max(1);
+        let sums = self.scan(stretch, |sums: &mut BTreeMap<u32, Sum>, series| {
+            *sums.entry(series.hash % count).or_default() += series.sum();
+            Ok(())
+        });
+        Ok(sums.await?.into_iter().collect())
+    }
+
+    /// Whether a period is one block, which has ended and of which nothing has expired.
+    fn is_closed_block(&self, period: Period) -> bool {
+        let Period { namespace, first_ns, last_ns } = period;
+        let store = self.store.borrow();
+        let Some(store) = store.namespace(namespace) else { return false };
+        let has_file = || {
+            let mut files = store.volumes().all();
+            files.any(|name| (name.start_ns, name.last_ns) == (first_ns, last_ns))
+        };
+        last_ns < time::wall_ns()
+            && first_ns >= self.kept_from(namespace)
+            && (store.block_bounds(first_ns) == (first_ns, last_ns) || has_file())
+    }
+
+    /// Forgets the sums of the blocks that samples go into.
+    #[cold]
+    pub(super) fn outdate_sums(&self, namespace: NamespaceId, samples: &[Sample]) {
+        let written = Period::of_samples(namespace, samples);
+        // Rules may put the samples there instead.
+        let inputs = self.catalog.borrow().downsampling.inputs.unwrap_or(namespace);
+        let written = [written, Period { namespace: inputs, ..written }];
+        self.sums.borrow_mut().forget(|block| block.touches(&written));
+    }
+
+    /// Forgets all sums, also those on disk: samples are lost, and it is not known which.
+    ///
+    /// # Errors
+    /// As [`Self::save_sums`].
+    pub async fn forget_sums(&self) -> Result<(), String> {
+        self.sums.borrow_mut().is_restored = true;
+        self.sums.borrow_mut().forget(|_| true);
+        self.save_sums().await
+    }
+
+    /// A hash of the names of a block's files, and of the tombstones that concern them.
+    fn signature(&self, block: Period) -> u32 {
+        let store = self.store.borrow();
+        let Some(store) = store.namespace(block.namespace) else { return 0 };
+        let volumes = store.volumes();
+        let files = volumes.all().filter(|name| name.overlaps(block.first_ns, block.last_ns));
+        let each = files.map(|name| {
+            let tombstones = volumes.tombstones().each().iter().filter(|one| one.concerns(name));
+            let last = tombstones.map(|one| one.number).max().unwrap_or_default();
+            murmur3_32(last as u32, name.file_name().as_bytes())
+        });
+        each.fold(0, u32::wrapping_add)
+    }
+
+    /// Writes the sums that are kept to the disk, unless they are there.
+    ///
+    /// # Errors
+    /// Why earlier ones may still be there.
+    pub async fn save_sums(&self) -> Result<(), String> {
+        self.sums.borrow_mut().forget(|block| !self.is_closed_block(block));
+        let saved = |(key, sums): (Key, &ShardSums)| Saved {
+            key,
+            signature: self.signature(key.block),
+            sums: sums.clone(),
+        };
+        let all: Vec<Saved> = self.sums.borrow().iter().map(saved).collect();
+        let mut bytes = Vec::new();
+        all.write(&mut bytes);
+        let hash = Some(murmur3_32(0, &bytes));
+        if self.sums.borrow().saved == hash {
+            return Ok(());
+        }
+        // They may be of samples that a crash would still take.
+        self.synced().await?;
+        self.note("sums").write(&all).await?;
+        self.sums.borrow_mut().saved = hash;
+        Ok(())
+    }
+
+    /// Takes up the sums on disk whose blocks are in the same files as then, and nowhere else.
+    pub async fn restore_sums(&self) {
+        let all: Vec<Saved> = self.note("sums").read().await.unwrap_or_default();
+        let mut kept = self.sums.borrow_mut();
+        if std::mem::replace(&mut kept.is_restored, true) {
+            return;
+        }
+        let in_memory = self.blocks_in_memory();
+        for Saved { key, signature, sums } in all {
+            if !key.block.touches(&in_memory) && signature == self.signature(key.block) {
+                kept.place(key).get_or_init(|| sums);
+            }
+        }
+    }
+}
