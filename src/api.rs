@@ -146,6 +146,10 @@ impl CallHandler {
                 check_sees_all(&caller)?;
                 Box::pin(self.dump()).await
             }
+            Call::Digests(caller) => {
+                check_sees_all(&caller)?;
+                Box::pin(self.digests()).await
+            }
             Call::Federate(call) => Box::pin(self.federate(call)).await,
             Call::Families { wanted, caller } => Box::pin(self.families(wanted, caller)).await,
             Call::Search(call) => Box::pin(self.tag_search(call)).await,

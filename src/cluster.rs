@@ -88,12 +88,25 @@ impl ClusterView {
         view
     }
 
+    /// The same with what the node `host_id` knows best: whether it has all that it acknowledged.
+    #[must_use]
+    pub fn with_own_state(mut self, host_id: &str, is_whole: bool) -> Self {
+        self.incomplete.remove(host_id);
+        let Some(topology) = &self.topology else { return self };
+        let mut shards = 0..topology.shard_count();
+        if !is_whole && shards.any(|shard| topology.is_served_by(shard, host_id)) {
+            self.incomplete.insert(host_id.into());
+        }
+        self.waits_for = self.lacks(host_id);
+        self
+    }
+
     /// What `host_id` lacks to be a full member.
     fn lacks(&self, host_id: &str) -> Option<String> {
         if self.incomplete.contains(host_id) {
             return Some(format!(
                 "node {host_id} has lost samples that it had acknowledged: it takes writes, and \
-                 queries read the other replicas"
+                 queries read the other replicas until it has them back, for which all must be up"
             ));
         }
         let topology = self.topology.as_ref()?;

@@ -18,6 +18,7 @@ mod error;
 mod foreign;
 mod knobs;
 mod lines;
+mod repair;
 mod rules;
 mod schema;
 mod values;
@@ -30,6 +31,7 @@ pub use discovery::{ClientConfig, DiscoveryConfig, EtcdTls};
 pub use error::{ConfigError, Place};
 pub use knobs::{KNOBS, Knob};
 pub use lines::{CarbonConfig, StatsdConfig};
+pub use repair::RepairConfig;
 pub use rules::read_pasted as read_rules;
 pub use values::{LogFormat, LogLevel};
 
@@ -148,6 +150,8 @@ pub struct Config {
     pub discovery: DiscoveryConfig,
     /// When the nodes of a cluster agree.
     pub client: ClientConfig,
+    /// How replicas are compared.
+    pub repair: RepairConfig,
     /// Where the other nodes of a cluster reach this one.
     pub node_listen: SocketAddr,
     /// Keys that were given and mean nothing to this node: pools and tuning of M3's runtime.
@@ -269,6 +273,7 @@ impl Default for Config {
             external_labels: BTreeMap::new(),
             discovery: DiscoveryConfig::default(),
             client: ClientConfig::default(),
+            repair: RepairConfig::default(),
             // Who reaches it can read and write everything.
             node_listen: SocketAddr::from((Ipv4Addr::LOCALHOST, 9000)),
             idle: Vec::new(),

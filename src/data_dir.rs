@@ -4,6 +4,7 @@
 //! would expect the other's files, and its samples would not be found.
 
 use m3_backup::RESTORING;
+use m3_dbnode::replica::notes::NOTES_DIR;
 use m3_dbnode::snapshots::{MANIFEST_FILE, SNAPSHOTS_DIR};
 use m3_io::blocking::{self, DirEntry, LOCK_FILE};
 use m3_shard::commitlog::segment;
@@ -12,13 +13,14 @@ use std::path::Path;
 
 /// What a node makes there. A later version may make more; by then there is one of
 /// [`is_a_nodes`]' signs.
-const OURS: [&str; 8] = [
+const OURS: [&str; 9] = [
     LOCK_FILE,
     "commitlog",
     "kv",
     BLOCKS_DIR,
     "late-windows",
     "quarantine",
+    NOTES_DIR,
     SNAPSHOTS_DIR,
     MANIFEST_FILE,
 ];

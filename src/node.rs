@@ -11,10 +11,12 @@ mod core;
 mod hold;
 mod late;
 mod member;
+mod mend;
 mod signals;
 mod snapshot;
 mod start;
 mod usage;
+mod whole;
 mod windows;
 
 use crate::config::Config;

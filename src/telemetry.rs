@@ -6,10 +6,12 @@
 mod cluster;
 mod exposition;
 mod families;
+mod heal;
 
 use crate::access::AccessStats;
 use crate::backup::BackupStats;
 use crate::refusals::Refusal;
+use m3_coordinator::cluster::HealStats;
 use m3_coordinator::queries::QueryCounts;
 use m3_coordinator::stats::CallStats;
 use m3_dbnode::downsample::DownsampleStats;
@@ -110,6 +112,8 @@ pub struct CoreStats {
     pub exemplars: (u64, u64),
     /// Bytes of the log that wait for a flush.
     pub unflushed_bytes: u64,
+    /// What the core got from other replicas; `None` on a node that is alone.
+    pub heal: Option<HealStats>,
     /// Refused writes by status.
     pub refusals: BTreeMap<u16, Refusal>,
     /// What the core has asked other nodes, and was asked; `None` on a node that is alone.

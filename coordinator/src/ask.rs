@@ -20,6 +20,11 @@ use std::sync::Arc;
 pub(crate) trait ToOwner: Request {
     /// The message that carries it.
     fn enclose(asked: Asked<Self>) -> Message;
+
+    /// Itself, if it asks for samples as a second replica has them.
+    fn as_raw(&self) -> Option<&ReadRaw> {
+        None
+    }
 }
 
 impl ToOwner for EvaluateFragment {
@@ -37,6 +42,10 @@ impl ToOwner for ReadSeries {
 impl ToOwner for ReadRaw {
     fn enclose(asked: Asked<Self>) -> Message {
         Message::Raw(asked)
+    }
+
+    fn as_raw(&self) -> Option<&ReadRaw> {
+        Some(self)
     }
 }
 

@@ -6,13 +6,14 @@
 //! answers a query ([`read`]). [`answer`] is what a node does for the coordinators of others.
 //!
 //! Suggested reading order: [`layout`], `router`, [`write`], [`read`], [`answer`], `rounds`,
-//! [`delete`].
+//! [`delete`], `heal`.
 //!
 //! Always holds: a coordinator without a cluster does nothing of this.
 
 pub(crate) mod answer;
 pub(crate) mod delete;
 mod exemplars;
+mod heal;
 pub(crate) mod layout;
 pub(crate) mod read;
 mod rounds;
@@ -21,6 +22,9 @@ pub(crate) mod write;
 
 use crate::message::Message;
 use crate::shared::Shared;
+use heal::Healing;
+pub use heal::journal::Label;
+pub use heal::{HealAsk, HealStats, Mending, RepairOptions};
 use layout::{Layout, Member};
 use m3_cluster::topology::{ReadLevel, Topology, WriteLevel};
 use m3_dbnode::DbNode;
@@ -69,6 +73,7 @@ pub struct Membership {
 /// A coordinator's part of a cluster.
 pub struct Cluster {
     me: Member,
+    healing: Healing,
     links: Rc<Links>,
     levels: Cell<Levels>,
     node: Rc<DbNode>,
@@ -95,6 +100,7 @@ impl Cluster {
         let (layout, routers, incomplete, rounds) = Default::default();
         Self {
             me: Member { id, life, cores },
+            healing: Healing::new(life),
             links,
             levels: Cell::new(levels),
             node,

@@ -5,7 +5,7 @@
 //! is dropped. Every message carries its reply channel.
 
 use crate::CoordinatorError;
-use crate::cluster::VoidOrdinals;
+use crate::cluster::{HealAsk, Label, VoidOrdinals};
 use crate::queries::QueriesAsk;
 use crate::usage::Uses;
 use m3_dbnode::downsample::SentParts;
@@ -24,6 +24,10 @@ use std::sync::Arc;
 pub enum Message {
     /// Store records. Sent by the core that decoded a request to each other owner of its samples.
     Write(WriteJob),
+    /// The same in a cluster, where the core enters the write in its journal.
+    WritePart(WriteJob, Label),
+    /// Do a part of healing.
+    Heal(HealAsk),
     /// Store exemplars of series that the receiving core owns. Answered with the number of those
     /// that it has then.
     WriteExemplars(Asked<StoreExemplars>),

@@ -33,6 +33,16 @@ impl Coordinator {
         let (node, coordinator) = (Rc::clone(&self.node), Rc::clone(self));
         match message {
             Message::Write(job) => spawn(async move { node.carry_out(job).await }),
+            Message::WritePart(job, label) => match self.cluster() {
+                Some(cluster) => cluster.store_part(job, label),
+                // The core joins in a moment, and its partners begin with comparing everything.
+                None => spawn(async move { node.carry_out(job).await }),
+            },
+            Message::Heal(ask) => {
+                if let Some(cluster) = self.cluster().cloned() {
+                    spawn(async move { cluster.answer_core(ask).await });
+                }
+            }
             Message::WriteExemplars(asked) => spawn(async move {
                 asked.reply.send(node.write_exemplars(asked.request).await);
             }),

@@ -5,9 +5,10 @@ use crate::message::NodeMessage;
 use crate::telemetry::CoreStats;
 use m3_cluster::admin::{AdminRequest, AdminRoute, Service};
 use m3_http::api::{ApiError, Reply};
-use m3_http::reply::{pprof, zip};
+use m3_http::reply::{JSON, pprof, zip};
 use m3_io::profile::{self, ProfileError};
 use m3_io::{process, time};
+use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -53,6 +54,23 @@ impl CallHandler {
             files.push(("queries.json", body));
         }
         Ok(Reply::File { name: "dump.zip", bytes: zip::archive(&files) })
+    }
+
+    /// The digests of all samples that this replica has itself; none on a node that is alone.
+    pub(super) async fn digests(&self) -> Result<Reply, ApiError> {
+        let mut all = Map::new();
+        if let Some(cluster) = self.coordinator.cluster() {
+            for namespace in &self.coordinator.catalog().namespaces {
+                let sums = cluster.own_sums(namespace.id).await.map_err(ApiError::internal)?;
+                let shards = sums.into_iter().map(|(shard, sum)| {
+                    let digest = format!("{:032x}", sum.digest.0);
+                    (shard.to_string(), json!({ "digest": digest, "samples": sum.samples }))
+                });
+                all.insert(namespace.name.clone(), shards.collect());
+            }
+        }
+        let body = Value::Object(all).to_string().into_bytes();
+        Ok(Reply::Admin { status: 200, content_type: JSON, body })
     }
 
     /// Memory by what holds it, as far as that is known.

@@ -193,9 +193,8 @@ fn a_whole_m3_file_loads() {
         assert!(idle.contains(key), "{idle}");
     }
     let later = config.later_line().unwrap();
-    for key in ["db.repair", "db.httpNodeListenAddress"] {
-        assert!(later.contains(key), "{later}");
-    }
+    assert!(later.contains("db.httpNodeListenAddress"), "{later}");
+    assert_eq!((config.repair.is_enabled, config.repair.throttle.as_secs()), (false, 120));
     assert!(!config.discovery.is_cluster(), "M3 runs etcd in this node, and for it alone");
 }
 

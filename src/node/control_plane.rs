@@ -7,6 +7,7 @@ mod common;
 mod deleted;
 mod documents;
 mod follow;
+mod loss;
 mod membership;
 
 use crate::config::Config;

@@ -292,6 +292,8 @@ impl Core {
         spawn(async move { core.hold(&of_holds).await });
         let core = Rc::clone(self);
         spawn(async move { core.watch_snapshots().await });
+        let (core, of_losses) = (Rc::clone(self), Rc::clone(control_plane));
+        spawn(async move { core.mend_always(&of_losses).await });
     }
 
     /// Starts what is done once for all data, however many nodes have them.
@@ -484,6 +486,7 @@ impl Core {
         stats.queries = self.coordinator.queries().counts();
         stats.snapshots = self.snapshots.get();
         stats.backups = self.backups.get();
+        stats.heal = self.coordinator.cluster().map(|cluster| cluster.heal_stats());
         stats.backlog = self.port.backlog() as u64;
         stats.peers = self.member.get().map(Member::counts);
         stats.cluster = self.control_plane.as_ref().and_then(|plane| plane.cluster_state());

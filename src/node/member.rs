@@ -90,6 +90,9 @@ impl Core {
         let links = Links::new(me.clone(), options);
         let membership = Membership { id: node, life: me.life, links: Rc::clone(&links), levels };
         self.coordinator.join(membership);
+        if let Some(cluster) = self.coordinator.cluster().cloned() {
+            spawn(cluster.heal_always(self.shared.settings.config.repair.options()));
+        }
         let (coordinator, port) = (Rc::clone(&self.coordinator), Rc::clone(&self.port));
         let ask = move |question: Question| {
             if question.kind < OF_NODE {

@@ -8,6 +8,7 @@
 
 use super::CorePlan;
 use super::control_plane::ControlPlane;
+use super::whole::WholeMark;
 use crate::cluster::ClusterView;
 use crate::message::NodeMessage;
 use crate::missing;
@@ -63,6 +64,10 @@ pub(super) async fn begin(id: CoreId, plan: &CorePlan) -> Result<Begun, NotBegun
 async fn lead(plan: &CorePlan) -> Result<Begun, NotBegun> {
     let settings = &plan.shared.settings;
     let is_new = plan.listing.segments.is_empty();
+    let mark = WholeMark::of(&settings.config);
+    if let Some(mark) = &mark {
+        mark.take_over(plan.listing.last_epoch).await?;
+    }
     let control_plane = ControlPlane::open(&settings.config, is_new).await?;
     if let Err(error) = snapshots::remove_unfinished(&settings.config.data_dir).await {
         // It takes space and does no other harm.
@@ -71,12 +76,16 @@ async fn lead(plan: &CorePlan) -> Result<Begun, NotBegun> {
     let catalog = Arc::new(control_plane.catalog());
     control_plane.remove_deleted(&catalog);
     let missing = tell_missing(&settings.config.data_dir, &catalog).await;
+    if let Some(mark) = mark.filter(|_| missing > 0) {
+        mark.remove().await?;
+    }
     let replies = send_catalog(plan, &catalog).await?;
     let replayed = replay(plan, &catalog).await?;
     for reply in replies {
         // A core that drops its reply has reported the reason itself.
         reply.await.map_err(|_| NotBegun::Closed)?;
     }
+    control_plane.look_for_loss().await;
     // All cores have new registers, and none has changed anything yet.
     let core_count = plan.shared.storage.shards.core_count;
     if let Err(error) = register::remove_others(&plan.log_dir, core_count).await {
@@ -240,6 +249,9 @@ async fn replay(plan: &CorePlan, catalog: &Catalog) -> Result<Replayed, NotBegun
     if plan.shared.storage.shards.core_count == 1 && !settings.config.discovery.is_cluster() {
         // Otherwise the router of the core that has the request judges new series.
         store.set_label_limits(settings.config.labels);
+    }
+    if let Some(mark) = WholeMark::of(&settings.config).filter(|_| !stats.damage.is_empty()) {
+        mark.remove().await?;
     }
     report(id, &stats, time::now().since(begun));
     find_files(plan, store, stats).await

@@ -3,6 +3,7 @@
 use super::CoreStats;
 use super::cluster::cluster;
 use super::exposition::{Exposition, escape};
+use super::heal::heal;
 use crate::shared::Shared;
 use crate::telemetry::LinesStats;
 use m3_coordinator::stats::{LATENCY_BOUNDS_S, Latency};
@@ -40,6 +41,7 @@ pub fn render(
     memory(&mut text, shared);
     reads(&mut text, shared);
     cluster(&mut text, cores);
+    heal(&mut text, cores);
     process(&mut text);
 }
 

@@ -12,8 +12,10 @@
 //! what it sent to one replica, the others find there. To forget a name or a position costs a
 //! second comparison, and nothing else.
 //!
-//! Always holds: a position is stored only after the sync of what was pulled, and none outlives a
-//! loss of samples.
+//! Always holds: a position is stored only after the sync of what was pulled. Who has lost
+//! samples compares everything, wherever the positions are.
+
+use m3_metric::wire::record;
 
 /// A place in the journal of one core of a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -23,6 +25,8 @@ pub struct Position {
     /// The number of the first entry that is not covered.
     pub frame: u64,
 }
+
+record!(Position { log, frame });
 
 /// What a core's journal can tell its peers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

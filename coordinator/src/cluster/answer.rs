@@ -6,7 +6,7 @@
 use super::read::{NodeAnswers, Sharded};
 use super::rounds::VoidOrdinals;
 use super::write::{WriteHead, WriteReply};
-use super::{ANSWER_MEMORY_MAX, Cluster};
+use super::{ANSWER_MEMORY_MAX, Cluster, heal};
 use crate::ask::{Terms, ToOwner};
 use crate::message::DeleteJob;
 use crate::result_cache::Change;
@@ -161,6 +161,9 @@ impl Coordinator {
         };
         let coordinator = Rc::clone(self);
         match question.kind {
+            kind if heal::ask::KINDS.contains(&kind) => {
+                spawn(async move { cluster.pass_on(question).await });
+            }
             StoreSamples::KIND => spawn(async move { cluster.store(question).await }),
             EvaluateFragment::KIND => {
                 spawn(async move { cluster.evaluate::<EvaluateFragment>(question).await });
@@ -228,7 +231,7 @@ fn end(question: Question, done: Result<(), String>) {
 
 impl Cluster {
     /// Stores samples of series that this core owns.
-    async fn store(&self, mut question: Question) {
+    async fn store(self: &Rc<Self>, mut question: Question) {
         let body = question.take_body();
         let read = split::<WriteHead>(&body);
         let read = read.and_then(|(head, request)| {
@@ -244,10 +247,7 @@ impl Cluster {
             return question.answer(join(&WriteReply { is_understood: false, round }));
         };
         let (reply, answer) = oneshot();
-        let node = Rc::clone(&self.node);
-        let job = WriteJob { to, samples, buffer, epoch, reply };
-        // It goes on after its answer if it panicked.
-        spawn(async move { node.carry_out(job).await });
+        self.store_part(WriteJob { to, samples, buffer, epoch, reply }, head.label);
         match answer.await {
             Ok(answer) => {
                 let mut out = join(&WriteReply { is_understood: true, round });

@@ -340,7 +340,11 @@ impl Cluster {
         terms: &Terms,
     ) -> Result<NodeAnswers<R::Answer>, Failure> {
         let requests = self.port.peers().map(|core| (core, request.clone()));
-        let answers = ask_each(&self.port, requests, terms, None).await?.all().await?;
+        let work = async { Ok(ask_each(&self.port, requests, terms, None).await?.all().await?) };
+        let answers = match request.as_raw() {
+            Some(read) => self.undamaged(read, work).await?,
+            None => work.await?,
+        };
         Ok(NodeAnswers { node: None, answers, changes: Vec::new() })
     }
 
@@ -381,8 +385,10 @@ impl Cluster {
             }
             (core, request)
         });
-        let asked = ask_each(&self.port, requests, terms, others.as_ref()).await?;
-        Ok(NodeAnswers { node: None, answers: asked.all().await?, changes })
+        let asked = ask_each(&self.port, requests, terms, others.as_ref());
+        let work = async { Ok(asked.await?.all().await?) };
+        let answers = self.undamaged(&request.to_raw(), work).await?;
+        Ok(NodeAnswers { node: None, answers, changes })
     }
 
     /// The last changes of settled samples that some nodes know.

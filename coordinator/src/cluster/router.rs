@@ -58,6 +58,8 @@ pub(crate) struct Split {
     pub rounds: Vec<(u64, Epoch)>,
     /// Shards that stand for all that the batch touches: one for each set of replicas.
     pub touched: ShardSet,
+    /// The hashes of series that stand for all: one for each set of slots.
+    pub hashes: Vec<u32>,
     /// Samples that have to be stored.
     pub accepted: u64,
     /// How many of them are native histograms.
@@ -88,8 +90,8 @@ struct Groups {
     width: usize,
     /// `width` for each group.
     slots: Vec<u16>,
-    /// A shard of each group.
-    shards: Vec<u32>,
+    /// The hash of a series of each group.
+    hashes: Vec<u32>,
     by_slots: HashMap<Vec<u16>, u32>,
 }
 
@@ -105,13 +107,15 @@ impl Groups {
 
     /// The group of the series whose id has this hash.
     fn of(&mut self, layout: &Layout, hash: u32) -> u32 {
-        let slots: Vec<u16> = layout.slots_of(hash).collect();
+        // With the nodes, since those that were never heard of have no slots.
+        let nodes = layout.replicas_of(hash).iter().copied();
+        let slots: Vec<u16> = layout.slots_of(hash).chain(nodes).collect();
         if let Some(group) = self.by_slots.get(&slots) {
             return *group;
         }
-        let group = u32::try_from(self.shards.len()).expect("groups are bounded");
-        self.slots.extend_from_slice(&slots);
-        self.shards.push(layout.shard_of(hash));
+        let group = u32::try_from(self.hashes.len()).expect("groups are bounded");
+        self.slots.extend_from_slice(&slots[..self.width]);
+        self.hashes.push(hash);
         self.by_slots.insert(slots, group);
         group
     }
@@ -241,6 +245,7 @@ impl Router {
             is_up,
             rounds: self.told.iter().map(|told| (told.round, told.epoch.clone())).collect(),
             touched: ShardSet::new(self.layout.topology.shard_count()),
+            hashes: Vec::new(),
             accepted: 0,
             histograms: 0,
             refused: WriteOutcome::default(),
@@ -253,8 +258,9 @@ impl Router {
     }
 
     fn end(&self, split: &mut Split, touched: &[bool]) {
-        for (shard, _) in self.groups.shards.iter().zip(touched).filter(|(_, touched)| **touched) {
-            split.touched.insert(*shard);
+        for (hash, _) in self.groups.hashes.iter().zip(touched).filter(|(_, touched)| **touched) {
+            split.touched.insert(self.layout.shard_of(*hash));
+            split.hashes.push(*hash);
         }
     }
 
@@ -263,7 +269,7 @@ impl Router {
     pub(crate) fn split_known(&mut self, batch: &WriteBatch, is_up: Vec<bool>) -> Option<Split> {
         let slots_up = self.slots_up(&is_up);
         let mut split = self.begin(batch.samples.len(), is_up);
-        let mut touched = vec![false; self.groups.shards.len()];
+        let mut touched = vec![false; self.groups.hashes.len()];
         let (mut previous, width) = (NONE, self.groups.width);
         for ((sample, extra), fingerprint) in batch.samples.iter().zip(&batch.fingerprints) {
             previous = self.known.follow(previous, *fingerprint, sample.series.labels_len())?;
@@ -313,7 +319,7 @@ impl Router {
                 }
             };
             previous = entry;
-            touched.resize(self.groups.shards.len(), false);
+            touched.resize(self.groups.hashes.len(), false);
             touched[group as usize] = true;
             split.accepted += 1;
             split.histograms += u64::from(extra.is_some_and(|extra| extra.histogram.is_some()));

@@ -8,16 +8,17 @@
 //! A replica answers for a write when all its cores have. If one cannot take its part, for want of
 //! memory for example, that counts as one failure, whatever its other cores say.
 
-use super::Cluster;
 use super::answer::{join, split};
 use super::layout::{Layout, Slot};
 use super::router::Split;
+use super::{Cluster, Label};
 use crate::message::Message;
 use crate::router::{Asked, OwnerShare};
 use m3_cluster::topology::{Acks, Verdict};
 use m3_dbnode::request::{Destination, WriteAnswer, WriteJob};
 use m3_dbnode::wire::{StoreSamples, Travels};
 use m3_io::panics::Panicked;
+use m3_io::time::Monotonic;
 use m3_io::{Epoch, ReplyTo, oneshot, spawn, time};
 use m3_metric::wire::record;
 use m3_metric::{Refused, Samples, WriteOutcome};
@@ -32,13 +33,14 @@ const STOPPING: &str = "the node is stopping";
 const TOO_LATE: &str = "no answer within db.client.writeTimeout";
 
 /// Stands before the samples that a core of another node is to store.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct WriteHead {
     /// The round of their ordinals; 0 if all name their series by labels.
     pub round: u64,
+    pub label: Label,
 }
 
-record!(WriteHead { round });
+record!(WriteHead { round, label });
 
 /// Stands before the answer.
 #[derive(Clone, Copy, Debug)]
@@ -62,6 +64,9 @@ struct Part {
     slot: Slot,
     /// The round of its ordinals.
     round: u64,
+    /// A later answer does not count: a replica that has lost samples waits only so long for
+    /// writes in progress.
+    deadline: Monotonic,
     asked: Vec<Asked>,
     gathering: Rc<RefCell<Gathering>>,
 }
@@ -75,7 +80,8 @@ impl Cluster {
         split: Split,
         buffer: &Arc<Vec<u8>>,
     ) -> WriteAnswer {
-        let Split { layout, is_up, shares, rounds, touched, accepted, histograms, refused } = split;
+        let Split { layout, is_up, shares, rounds, touched, hashes, accepted, histograms, refused } =
+            split;
         let mut total = WriteAnswer { counts: refused, ..WriteAnswer::default() };
         if accepted == 0 {
             return total;
@@ -97,8 +103,10 @@ impl Cluster {
             let node = usize::from(layout.slots[slot].node);
             gathering.borrow_mut().replicas[node].open += 1;
         }
+        let deadline = time::now().plus(levels.write_timeout);
+        let shares = shares.into_iter().zip(self.labels(&layout, &hashes));
         let slots = (0..).zip(&layout.slots).zip(shares).zip(rounds);
-        for (((number, slot), share), (round, epoch)) in slots {
+        for (((number, slot), (share, label)), (round, epoch)) in slots {
             let OwnerShare { samples, asked } = share;
             if samples.is_empty() {
                 continue;
@@ -107,8 +115,9 @@ impl Cluster {
             let buffer = if needs_buffer { Arc::clone(buffer) } else { Arc::default() };
             let (cluster, layout) = (Rc::clone(self), Rc::clone(&layout));
             let (slot, gathering) = (*slot, Rc::clone(&gathering));
-            let part = Part { cluster, layout, to, number, slot, round, asked, gathering };
-            part.send(samples, buffer, epoch);
+            let part =
+                Part { cluster, layout, to, number, slot, round, deadline, asked, gathering };
+            part.send(samples, buffer, epoch, label);
         }
         gathering.borrow_mut().look();
         let gathered = match time::timeout(levels.write_timeout, gathered).await {
@@ -136,7 +145,7 @@ impl Cluster {
 
 impl Part {
     /// Sends the samples to their core, and takes its answer when it comes.
-    fn send(self, samples: Samples, buffer: Arc<Vec<u8>>, epoch: Epoch) {
+    fn send(self, samples: Samples, buffer: Arc<Vec<u8>>, epoch: Epoch, label: Label) {
         let cluster = Rc::clone(&self.cluster);
         let Slot { node, core } = self.slot;
         let id = Arc::clone(&self.layout.members[usize::from(node)].id);
@@ -144,13 +153,12 @@ impl Part {
             let (reply, answer) = oneshot();
             let job = WriteJob { to: self.to, buffer, samples, epoch, reply };
             if core == cluster.port.core() {
-                let node = Rc::clone(&cluster.node);
-                spawn(async move { node.carry_out(job).await });
+                cluster.store_part(job, label);
             } else {
                 let port = Rc::clone(&cluster.port);
                 // If it cannot be sent, its reply is dropped with it.
                 spawn(async move {
-                    let _ = port.send(core, Message::Write(job)).await;
+                    let _ = port.send(core, Message::WritePart(job, label)).await;
                 });
             }
             spawn(async move {
@@ -165,7 +173,8 @@ impl Part {
         let has_ordinals = self.asked.len() < samples.len();
         let life = self.layout.members[usize::from(node)].life;
         let request = StoreSamples { to: self.to, samples, buffer };
-        let mut body = join(&WriteHead { round: if has_ordinals { self.round } else { 0 } });
+        let round = if has_ordinals { self.round } else { 0 };
+        let mut body = join(&WriteHead { round, label });
         request.encode(&mut body);
         // The answer is read without the samples.
         let request =
@@ -201,6 +210,9 @@ impl Part {
             && let Some(router) = self.cluster.routers.borrow_mut().get_mut(&self.to.namespace)
         {
             router.learn(&self.layout, (self.number, round), &self.asked, &learned);
+        }
+        if panicked.is_none() && time::now() > self.deadline {
+            return self.fail(TOO_LATE);
         }
         let mut gathering = self.gathering.borrow_mut();
         match panicked {

@@ -68,6 +68,9 @@ pub enum Call {
     /// All that helps to find out why the node behaves oddly. Answered with [`Reply::File`]. With
     /// who asks, since it tells about everything.
     Dump(Caller),
+    /// The digests of a replica's own samples, by namespace and shard. Answered with
+    /// [`Reply::Admin`].
+    Digests(Caller),
     /// The newest samples at `end_ms` of the series that match. Answered with
     /// [`Reply::Exposition`].
     Federate(MetadataCall),

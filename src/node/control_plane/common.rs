@@ -10,6 +10,7 @@
 use super::membership::Membership;
 use crate::cluster::{ClusterView, Documents};
 use crate::config::{Config, DiscoveryConfig, EtcdTls};
+use crate::node::whole::WholeMark;
 use m3_cluster::kv::cache::CachedKv;
 use m3_cluster::kv::etcd::{EtcdKv, Options};
 use m3_cluster::kv::{Change, ClusterId, Compare, Event, Kv, Versioned, Watch};
@@ -40,6 +41,9 @@ pub(super) struct Common {
     pub(super) scope: Scope,
     host_id: String,
     pub(super) membership: RefCell<Membership>,
+    pub(super) mark: WholeMark,
+    /// Whether the mark is set.
+    pub(super) is_whole: Cell<bool>,
     /// Taken while it is followed.
     pub(super) watch: Cell<Option<Watch>>,
     /// What the watch has told.
@@ -64,7 +68,10 @@ impl Common {
         let path = config.data_dir.join("kv").join("cache.kv");
         let store = CachedKv::open(path, options).await.map_err(|error| error.to_string())?;
         let watch = Cell::new(Some(store.watch("")));
+        let mark = WholeMark::of(config).expect("the node is in a cluster");
         Ok(Self {
+            is_whole: Cell::new(mark.is_set().await),
+            mark,
             store,
             scope: discovery.scope(),
             host_id: membership.node.clone(),

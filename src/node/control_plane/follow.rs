@@ -8,12 +8,11 @@ use crate::message::NodeMessage;
 use crate::telemetry::ClusterState;
 use m3_cluster::admin::{AdminReply, AdminRequest, AdminRoute, read_placement};
 use m3_cluster::kv::{Change, Kv};
-use m3_cluster::placement::{Placement, ShardState};
+use m3_cluster::placement::Placement;
 use m3_cluster::{Error, NamespaceMetadata, Registry, Scope, Service};
 use m3_dbnode::catalog::Numbers;
 use m3_io::mesh::Port;
 use m3_io::{Either, race, time};
-use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,15 +27,10 @@ impl ControlPlane {
         let Some(mut watch) = common.watch.take() else { return };
         let mut is_behind = true;
         loop {
-            let event = if is_behind {
-                match race(watch.next(), time::sleep(RETRY_AFTER)).await {
-                    Either::Left(event) => Some(event),
-                    Either::Right(()) => None,
-                }
-            } else {
-                Some(watch.next().await)
-            };
-            is_behind |= event.is_some_and(|event| common.take(event));
+            if let Either::Left(event) = race(watch.next(), time::sleep(RETRY_AFTER)).await {
+                is_behind |= common.take(event);
+            }
+            is_behind |= common.is_whole.get() && common.is_said_to_lack();
             if is_behind {
                 is_behind = !self.try_adopt(common, Some(port)).await;
             }
@@ -95,14 +89,10 @@ impl ControlPlane {
             }
         }
         let placement = common.placement(&told).map_err(failed)?;
-        if let Some((placement, _)) = &placement
-            && !common.note_service(&self.kv, placement, &told).await.map_err(failed)?
-        {
-            return Ok(false);
-        }
         let before = common.view.borrow().clone();
         let host = (&common.scope, common.host_id());
-        let view = Arc::new(ClusterView::new(id, host, &told, before.as_deref()));
+        let view = ClusterView::new(id, host, &told, before.as_deref());
+        let view = Arc::new(view.with_own_state(common.host_id(), common.is_whole.get()));
         if before.as_ref() != Some(&view) {
             if let Some(port) = port {
                 let tell = |back| NodeMessage::Cluster(Arc::clone(&view), back);
@@ -114,7 +104,16 @@ impl ControlPlane {
         common.adopted.replace(told);
         common.has_adopted.notify_waiters();
         if let Some((placement, version)) = placement {
-            common.mark_available(&self.kv, &placement, version).await.map_err(failed)?;
+            let is_new = !common.membership.borrow().has_served;
+            if is_new && placement.is_initializing(common.host_id()) {
+                // Who has acknowledged nothing lacks nothing.
+                self.set_whole().await?;
+            }
+            common.mark_available(&placement, version).await.map_err(failed)?;
+        }
+        // Not during the start, which must not wait for etcd.
+        if port.is_some() {
+            common.publish_loss().await.map_err(failed)?;
         }
         Ok(true)
     }
@@ -243,33 +242,8 @@ impl Common {
         Ok(Some((read_placement(&key, stored)?, stored.version)))
     }
 
-    /// Notices that this node is to have served shards, but not with this directory. Then it says
-    /// so to all, and is adopted as such when the watch tells that. Returns whether there is
-    /// nothing to say.
-    async fn note_service(
-        &self,
-        own: &dyn Kv,
-        placement: &Placement,
-        told: &Documents,
-    ) -> Result<bool, Error> {
-        let instance = placement.instances.get(self.host_id());
-        let mut shards = instance.into_iter().flat_map(|instance| &instance.shards);
-        let serves = shards.any(|shard| shard.state != ShardState::Initializing);
-        if !serves || self.membership.borrow().has_served {
-            return Ok(true);
-        }
-        let key = format!("{}{}", self.scope.incomplete_prefix(), self.host_id());
-        if !told.contains_key(&key) {
-            let why = json!({ "reason": "the data directory was empty" });
-            self.etcd().set(&key, why.to_string().into_bytes()).await?;
-            return Ok(false);
-        }
-        self.set_served(own).await?;
-        Ok(true)
-    }
-
     /// Keeps in the directory that the node has served shards with it.
-    async fn set_served(&self, own: &dyn Kv) -> Result<(), Error> {
+    pub(super) async fn set_served(&self, own: &dyn Kv) -> Result<(), Error> {
         let mut next = self.membership.borrow().clone();
         next.has_served = true;
         next.save(own).await?;
@@ -278,17 +252,10 @@ impl Common {
     }
 
     /// Marks this node's shards available that have no data yet.
-    async fn mark_available(
-        &self,
-        own: &dyn Kv,
-        placement: &Placement,
-        version: u64,
-    ) -> Result<(), Error> {
+    async fn mark_available(&self, placement: &Placement, version: u64) -> Result<(), Error> {
         if !placement.is_initializing(self.host_id()) {
             return Ok(());
         }
-        // First: with shards marked and this unknown, the next start would miss their samples.
-        self.set_served(own).await?;
         let mut next = placement.clone();
         next.mark_available(self.host_id());
         let key = self.scope.placement_key(Service::M3db);
@@ -301,7 +268,7 @@ impl Common {
     }
 
     /// Logs what has become of this node in the cluster.
-    fn tell_standing(&self, before: Option<&ClusterView>, now: &ClusterView) {
+    pub(super) fn tell_standing(&self, before: Option<&ClusterView>, now: &ClusterView) {
         let is_news = before.is_none_or(|before| before.waits_for != now.waits_for);
         let (id, node) = (now.id, self.host_id());
         match &now.waits_for {

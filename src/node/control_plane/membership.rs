@@ -17,8 +17,7 @@ pub(super) struct Membership {
     pub(super) cluster: Option<ClusterId>,
     /// The node's name in the placement.
     pub(super) node: String,
-    /// Whether the node has served shards with this directory. If it has not, and a placement says
-    /// that it does, the samples are gone.
+    /// Whether the node has served shards with this directory.
     pub(super) has_served: bool,
 }
 

@@ -152,6 +152,7 @@ fn about_status(asked: Asked) -> About {
         Asked::MetricUsage => ("queries", "Tells which metrics are read, and when.", &[ENTRIES]),
         Asked::ResetMetricUsage => ("queries", "Forgets which metrics were read.", &[]),
         Asked::Profile => ("debugging", "Returns a profile of the CPU time, for pprof.", &[]),
+        Asked::Digests => ("debugging", "Returns digests of a replica's own samples.", &[]),
         Asked::Dump => ("debugging", "Returns all that helps developers, as one file.", &[]),
         Asked::Targets | Asked::ScrapePools | Asked::Alertmanagers => {
             ("status", "Tells, as Prometheus would, that there are none.", &[])

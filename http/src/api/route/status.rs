@@ -40,6 +40,7 @@ pub(super) enum Asked {
     MetricUsage,
     ResetMetricUsage,
     Profile,
+    Digests,
     Dump,
     Targets,
     ScrapePools,
@@ -67,6 +68,7 @@ impl Asked {
             | Self::MetricUsage
             | Self::ResetMetricUsage
             | Self::Profile
+            | Self::Digests
             | Self::Dump => false,
         }
     }
@@ -127,6 +129,9 @@ impl Api {
                 Ok(Call::Usage { call, options })
             }
             Asked::Profile => profile(request).map(Call::Profile),
+            Asked::Digests => {
+                Ok(Call::Digests(self.query_options(request, None, LimitParam::Fetch)?.caller))
+            }
             Asked::Dump => {
                 Ok(Call::Dump(self.query_options(request, None, LimitParam::Fetch)?.caller))
             }

@@ -262,6 +262,7 @@ static TABLE: &[Entry] = &[
     entry("/api/v1/openapi.yaml", GET, OPEN, Kind::OpenApi),
     entry("/debug/log/level", GET_POST_PUT, ADMIN, Kind::LogLevel),
     entry("/debug/pprof/profile", GET, ADMIN, Kind::Status(Asked::Profile)),
+    entry("/debug/digests", GET, ADMIN, Kind::Status(Asked::Digests)),
     entry("/debug/dump", GET, ADMIN, Kind::Status(Asked::Dump)),
     admin("/api/v1/database/create", POST, AdminRoute::DatabaseCreate),
     admin("/api/v1/database/namespace/create", POST, AdminRoute::DatabaseCreate),

@@ -1,0 +1,119 @@
+//! Replicas get from each other what they lack (decision 0030).
+//!
+//! Each core does so with every *partner*: a core of another node with which it has series in
+//! common. There is one way to get samples, `pull`: to compare a period by digests, and to store
+//! what the partner has besides. There are three reasons for it:
+//!
+//! - `follow`: the partner's `journal` names a write that this core did not get.
+//! - `repair`: time has passed. This finds what no journal knows of.
+//! - `mend`: the node has lost samples, or a block file is damaged.
+//!
+//! Always holds: a core only takes, and stores nothing for others. No majority read depends on
+//! following or repair: they bring back the third copy.
+
+pub(super) mod ask;
+mod follow;
+pub(super) mod journal;
+mod mend;
+mod partner;
+mod pull;
+mod repair;
+
+pub use mend::{HealAsk, Mending};
+pub use repair::RepairOptions;
+
+use super::Cluster;
+use journal::Journal;
+use m3_dbnode::storage::DamagedFile;
+use m3_io::{Semaphore, spawn, time};
+use partner::Partner;
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How often a core looks at the journals of its partners.
+const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// It saves its positions once in so many looks. After a crash it compares that time again.
+const LOOKS_PER_SAVE: u32 = 10;
+
+/// What a core got from other replicas since the start.
+#[derive(Clone, Debug, Default)]
+pub struct HealStats {
+    /// For each node with shards in common: how long ago the core last had all of its journals.
+    pub behind: Vec<(Arc<str>, Duration)>,
+    /// Samples that it lacked.
+    pub pulled_samples: u64,
+    /// Bytes of the series that differed.
+    pub pulled_bytes: u64,
+    /// Bytes of the digests of series by which these were found.
+    pub digest_bytes: u64,
+    /// How often it has compared everything with all partners.
+    pub sweeps: u64,
+    /// Blocks that a sweep found different.
+    pub differing_blocks: u64,
+    /// Series that did.
+    pub differing_series: u64,
+}
+
+/// What a core keeps to heal, and to be healed from.
+pub(super) struct Healing {
+    journal: RefCell<Journal>,
+    partners: RefCell<Vec<Rc<Partner>>>,
+    /// Admits one transfer at a time, so that what two partners have comes once.
+    transfer: Semaphore,
+    /// Damaged files of blocks that no other replica has whole.
+    beyond_repair: RefCell<BTreeSet<DamagedFile>>,
+    /// The number of the last batch that this core sent.
+    batches: Cell<u64>,
+    stats: RefCell<HealStats>,
+}
+
+impl Healing {
+    pub(super) fn new(life: u64) -> Self {
+        let (partners, beyond_repair, batches, stats) = Default::default();
+        let (journal, transfer) = (RefCell::new(Journal::new(life)), Semaphore::new(1));
+        Self { journal, partners, transfer, beyond_repair, batches, stats }
+    }
+}
+
+impl Cluster {
+    /// Keeps this core's samples equal to those of the other replicas; never returns.
+    pub async fn heal_always(self: Rc<Self>, repair: RepairOptions) {
+        self.node.restore_sums().await;
+        let note = self.node.note("positions");
+        let mut saved: Vec<partner::Reached> = note.read().await.unwrap_or_default();
+        spawn(Rc::clone(&self).repair_always(repair));
+        let mut laid_out = None;
+        loop {
+            for _ in 0..LOOKS_PER_SAVE {
+                if let Some(layout) = self.layout()
+                    && laid_out.as_ref().is_none_or(|known| !Rc::ptr_eq(known, &layout))
+                {
+                    self.meet_partners(&layout, &saved);
+                    laid_out = Some(layout);
+                }
+                time::sleep(LOOK_EVERY).await;
+            }
+            let reached = self.reached(&saved);
+            if reached != saved {
+                match note.write(&reached).await {
+                    Ok(()) => saved = reached,
+                    Err(why) => tracing::debug!(why, "the next start compares more"),
+                }
+            }
+        }
+    }
+
+    /// What this core got from other replicas, and how far it is behind them.
+    #[must_use]
+    pub fn heal_stats(&self) -> HealStats {
+        let mut behind: BTreeMap<Arc<str>, Duration> = BTreeMap::new();
+        for partner in self.healing.partners.borrow().iter() {
+            let most = behind.entry(Arc::clone(&partner.core.node.id)).or_default();
+            *most = partner.behind().max(*most);
+        }
+        HealStats { behind: behind.into_iter().collect(), ..self.healing.stats.borrow().clone() }
+    }
+}

@@ -1,0 +1,191 @@
+//! The kinds of settings: how each is read from text, printed, and described.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use m3_io::driver::DriverChoice;
+use m3_io::runtime::parse_cpu_list;
+use m3_metric::StoragePolicy;
+use m3_shard::commitlog::Ack;
+
+use crate::config::values::{
+    Word, print_duration, print_size, read_address, read_duration, read_hosts, read_size,
+};
+use crate::config::{Config, LogFormat, LogLevel};
+
+/// A listener or a policy that there is not.
+const NONE: &str = "none";
+
+type Field<T> = fn(&mut Config) -> &mut T;
+
+/// Where a setting is kept, and between what bounds, both included.
+#[derive(Debug)]
+pub(super) enum Target {
+    Path(Field<PathBuf>),
+    /// A file, or none.
+    File(Field<Option<PathBuf>>),
+    Address(Field<SocketAddr>),
+    /// An address, or none.
+    Listener(Field<Option<SocketAddr>>),
+    /// A storage policy, or none.
+    Policy(Field<Option<StoragePolicy>>),
+    Cores(Field<Option<Vec<usize>>>),
+    Driver(Field<DriverChoice>),
+    Ack(Field<Ack>),
+    Format(Field<LogFormat>),
+    Level(Field<LogLevel>),
+    Flag(Field<bool>),
+    Duration(Field<Duration>, Duration, Duration),
+    Size(Field<usize>, usize, usize),
+    Count(Field<usize>, usize, usize),
+    Number(Field<u64>, u64, u64),
+    Rate(Field<u64>, u64, u64),
+    Text(Field<String>),
+    /// Names or addresses with ports, as many as there are.
+    Hosts(Field<Vec<String>>),
+    OneOf(Field<String>, &'static [&'static str]),
+    /// M3 knows more values than this node.
+    Only(&'static str),
+}
+
+impl Target {
+    /// What the setting takes, in words.
+    pub(super) fn expected(&self) -> String {
+        match self {
+            Self::Path(_) => "a path".to_string(),
+            Self::File(_) => format!("a path, or {NONE}"),
+            Self::Address(_) => "an IP address and a port, as in 0.0.0.0:7201".to_string(),
+            Self::Listener(_) => {
+                format!("an IP address and a port, as in 0.0.0.0:6001, or {NONE}")
+            }
+            Self::Policy(_) => format!("resolution:retention, as in 10s:2d, or {NONE}"),
+            Self::Cores(_) => "a list of cpus, as in 0-3,8, or all".to_string(),
+            Self::Driver(_) => "auto, io_uring or epoll".to_string(),
+            Self::Ack(_) => "durable or buffered".to_string(),
+            Self::Format(_) => "text or json".to_string(),
+            Self::Level(_) => "error, warn, info, debug or trace".to_string(),
+            Self::Flag(_) => "true or false".to_string(),
+            Self::Duration(_, min, max) => {
+                let (min, max) = (print_duration(*min), print_duration(*max));
+                format!("a duration with its unit, from {min} to {max}, as in 30s")
+            }
+            Self::Size(_, min, max) => {
+                let example = print_size((*min).clamp(1 << 10, *max) as u64);
+                let (min, max) = (print_size(*min as u64), print_size(*max as u64));
+                format!("bytes from {min} to {max}, as in {example}")
+            }
+            Self::Count(_, min, max) => format!("a whole number from {min} to {max}"),
+            Self::Number(_, min, u64::MAX) => format!("a whole number of at least {min}"),
+            Self::Number(_, min, max) => format!("a whole number from {min} to {max}"),
+            Self::Rate(_, min, max) => {
+                format!("bytes a second from {min} to {}", print_size(*max))
+            }
+            Self::Text(_) => "a text".to_string(),
+            Self::Hosts(_) => "hosts and ports, as in etcd0:2379,etcd1:2379".to_string(),
+            Self::OneOf(_, words) => format!("one of {}", words.join(", ")),
+            Self::Only(word) => format!("{word}, all that this node knows"),
+        }
+    }
+
+    pub(super) fn set(&self, config: &mut Config, text: &str) -> Result<(), String> {
+        let expected = || self.expected();
+        match self {
+            Self::Path(_) if text.is_empty() => return Err(expected()),
+            Self::Path(field) => *field(config) = PathBuf::from(text),
+            Self::File(field) => {
+                *field(config) = (!text.is_empty() && text != NONE).then(|| PathBuf::from(text));
+            }
+            Self::Address(field) => {
+                *field(config) = read_address(text).ok_or_else(expected)?;
+            }
+            Self::Listener(field) => {
+                *field(config) = match text {
+                    "" | NONE => None,
+                    text => Some(read_address(text).ok_or_else(expected)?),
+                };
+            }
+            Self::Policy(field) => {
+                *field(config) = match text {
+                    "" | NONE => None,
+                    text => Some(text.parse().map_err(|_| expected())?),
+                };
+            }
+            Self::Cores(field) => {
+                *field(config) = match text {
+                    "" | "all" => None,
+                    list => Some(parse_cpu_list(list).map_err(|_| expected())?),
+                };
+            }
+            Self::Driver(field) => *field(config) = text.parse().map_err(|_| expected())?,
+            Self::Ack(field) => *field(config) = Word::read(text).ok_or_else(expected)?,
+            Self::Format(field) => *field(config) = Word::read(text).ok_or_else(expected)?,
+            Self::Level(field) => *field(config) = Word::read(text).ok_or_else(expected)?,
+            Self::Flag(field) => *field(config) = Word::read(text).ok_or_else(expected)?,
+            Self::Duration(field, min, max) => {
+                let value = read_duration(text).filter(|value| (min..=max).contains(&value));
+                *field(config) = value.ok_or_else(expected)?;
+            }
+            Self::Size(field, min, max) => {
+                let value = read_size(text).and_then(|value| usize::try_from(value).ok());
+                *field(config) =
+                    value.filter(|value| (min..=max).contains(&value)).ok_or_else(expected)?;
+            }
+            Self::Rate(field, min, max) => {
+                let value = read_size(text).filter(|value| (min..=max).contains(&value));
+                *field(config) = value.ok_or_else(expected)?;
+            }
+            Self::Count(field, min, max) => {
+                let value = text.parse().ok().filter(|value| (min..=max).contains(&value));
+                *field(config) = value.ok_or_else(expected)?;
+            }
+            Self::Number(field, min, max) => {
+                let value = text.parse().ok().filter(|value| (min..=max).contains(&value));
+                *field(config) = value.ok_or_else(expected)?;
+            }
+            Self::Text(field) => *field(config) = text.to_string(),
+            Self::Hosts(field) => *field(config) = read_hosts(text).ok_or_else(expected)?,
+            Self::OneOf(field, words) if words.contains(&text) => {
+                *field(config) = text.to_string();
+            }
+            Self::Only(word) if *word == text => {}
+            Self::OneOf(..) | Self::Only(_) => return Err(expected()),
+        }
+        Ok(())
+    }
+
+    /// The value in force, as [`Target::set`] reads it.
+    pub(super) fn print(&self, config: &mut Config) -> String {
+        match self {
+            Self::Path(field) => field(config).display().to_string(),
+            Self::File(field) => {
+                let path = field(config).as_deref();
+                path.map_or_else(|| NONE.to_string(), |path| path.display().to_string())
+            }
+            Self::Address(field) => field(config).to_string(),
+            Self::Listener(field) => {
+                field(config).map_or_else(|| NONE.to_string(), |addr| addr.to_string())
+            }
+            Self::Policy(field) => {
+                field(config).map_or_else(|| NONE.to_string(), |policy| policy.to_string())
+            }
+            Self::Cores(field) => field(config).as_ref().map_or("all".to_string(), |cores| {
+                let cores: Vec<String> = cores.iter().map(usize::to_string).collect();
+                cores.join(",")
+            }),
+            Self::Driver(field) => field(config).to_string(),
+            Self::Ack(field) => field(config).word().to_string(),
+            Self::Format(field) => field(config).word().to_string(),
+            Self::Level(field) => field(config).word().to_string(),
+            Self::Flag(field) => field(config).word().to_string(),
+            Self::Duration(field, ..) => print_duration(*field(config)),
+            Self::Size(field, ..) => print_size(*field(config) as u64),
+            Self::Count(field, ..) => field(config).to_string(),
+            Self::Number(field, ..) => field(config).to_string(),
+            Self::Rate(field, ..) => print_size(*field(config)),
+            Self::Text(field) | Self::OneOf(field, _) => field(config).clone(),
+            Self::Hosts(field) => field(config).join(","),
+            Self::Only(word) => (*word).to_string(),
+        }
+    }
+}

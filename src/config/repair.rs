@@ -1,0 +1,36 @@
+//! How replicas are compared: M3's `db.repair`.
+
+use m3_coordinator::cluster::RepairOptions;
+use std::time::Duration;
+
+/// M3's types of repair. Every sweep is a full one here, the newest block first.
+pub(super) const TYPES: &[&str] = &["default", "only_compare"];
+
+/// How replicas are compared.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RepairConfig {
+    pub is_enabled: bool,
+    /// `default` or `only_compare`.
+    pub kind: String,
+    /// The pause between two sweeps.
+    pub interval: Duration,
+    /// The longest pause between two blocks.
+    pub throttle: Duration,
+}
+
+impl Default for RepairConfig {
+    /// M3's defaults, but that M3 does not repair unless it is told to.
+    fn default() -> Self {
+        let (interval, throttle) = (Duration::from_secs(60), Duration::from_secs(90));
+        Self { is_enabled: true, kind: TYPES[0].to_owned(), interval, throttle }
+    }
+}
+
+impl RepairConfig {
+    #[must_use]
+    pub fn options(&self) -> RepairOptions {
+        let Self { is_enabled, interval, throttle, .. } = *self;
+        let interval = if interval.is_zero() { Self::default().interval } else { interval };
+        RepairOptions { is_enabled, only_compares: self.kind == TYPES[1], interval, throttle }
+    }
+}

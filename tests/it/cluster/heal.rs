@@ -1,0 +1,268 @@
+//! Replicas get back what they missed or lost: by catching up, after a loss, and by repair.
+//!
+//! `M3RING_CLUSTER_DAMAGE` says how often 20 block files are damaged (default 1).
+
+use super::machines::{Place, Three};
+use crate::harness::{PATIENCE, Random, now_ms, parse_exposition, setting, until, write_body};
+use m3_testing::etcd::Etcd;
+use serde_json::{Value as Json, json};
+use std::fs;
+use std::path::PathBuf;
+use std::time::Instant;
+
+const HOUR_MS: i64 = 3_600_000;
+const SERIES: usize = 20;
+/// Samples of a series in one write.
+const SAMPLES: i64 = 30;
+const WRITTEN: f64 = (SERIES as i64 * SAMPLES) as f64;
+
+/// Three replicas that take late samples, in blocks of an hour, and flush often.
+struct Replicas {
+    three: Three,
+    /// Where the present block began when the test did.
+    hour_ms: i64,
+}
+
+impl Replicas {
+    fn start(repair: &str) -> Option<Self> {
+        let etcd = Etcd::start("etcd")?;
+        let places = ["a", "b", "c"].map(|id| Place::new(id, &etcd));
+        let more = format!(
+            "db: {{client: {{writeTimeout: 1s}}, repair: {repair}}}\ncommitlog: {{flushBytes: 64KiB}}"
+        );
+        places.iter().for_each(|place| place.configure(&more));
+        let nodes = places.each_ref().map(|place| Some(place.start()));
+        let instances = places.each_ref().map(|place| {
+            let (id, port) = (place.id, place.host()["port"].take());
+            json!({ "id": id, "isolation_group": id, "zone": "embedded", "weight": 1,
+                "endpoint": format!("127.0.0.1:{port}"), "hostname": id, "port": port })
+        });
+        let three = Three { etcd, places, nodes };
+        let post = |path: &str, body: Json| {
+            three.client(0).post_json(&format!("/api/v1/{path}"), &body.to_string()).expect(200);
+        };
+        let placement =
+            json!({ "num_shards": 16, "replication_factor": 3, "instances": instances });
+        post("services/m3db/placement/init", placement);
+        let kept = json!({ "retentionPeriodDuration": "96h", "blockSizeDuration": "1h" });
+        let options = json!({ "coldWritesEnabled": true, "retentionOptions": kept });
+        post("services/m3db/namespace", json!({ "name": "default", "options": options }));
+        post("services/m3db/namespace/ready", json!({ "name": "default" }));
+        Some(Self { three, hour_ms: now_ms() / HOUR_MS * HOUR_MS })
+    }
+
+    /// The beginning of the block so many hours ago.
+    const fn block_ms(&self, hours: i64) -> i64 {
+        self.hour_ms - hours * HOUR_MS
+    }
+
+    /// Writes values that no encoding shortens through node 0.
+    fn write(&self, name: &str, from_ms: i64) {
+        let samples: Vec<_> =
+            (from_ms..from_ms + SAMPLES).map(|ms| (ms, (ms as f64).sqrt())).collect();
+        let numbers: Vec<String> = (0..SERIES).map(|number| number.to_string()).collect();
+        let labels: Vec<_> = numbers.iter().map(|n| [("__name__", name), ("n", n)]).collect();
+        let series: Vec<_> = labels.iter().map(|labels| (&labels[..], &samples[..])).collect();
+        let body = write_body(&series);
+        until("a write is taken", PATIENCE, || {
+            (self.three.client(0).remote_write(&body).status < 300).then_some(())
+        });
+    }
+
+    /// Writes other series until no log has what was written before.
+    fn flush(&self) {
+        self.wait_until_equal();
+        let flushes = || [0, 1, 2].map(|at| self.metric(at, "m3ring_flushes_total"));
+        let before = flushes();
+        until("all nodes flush", PATIENCE, || {
+            self.write("filler", now_ms() - 30 * HOUR_MS);
+            flushes().iter().zip(before).all(|(now, before)| *now >= before + 2.0).then_some(())
+        });
+    }
+
+    fn metric(&self, at: usize, name: &str) -> f64 {
+        let metrics = parse_exposition(&self.three.nodes[at].as_ref().unwrap().metrics_text());
+        metrics.get(name).copied().unwrap_or(f64::NAN)
+    }
+
+    fn digests(&self, at: usize) -> Json {
+        self.three.client(at).get("/debug/digests").expect(200).json()
+    }
+
+    fn wait_until_equal(&self) -> Json {
+        until("the replicas are equal", PATIENCE, || {
+            let first = self.digests(0);
+            (self.digests(1) == first && self.digests(2) == first).then_some(first)
+        })
+    }
+
+    /// Waits until node 2 has a position in both other journals on its disk.
+    fn wait_for_positions(&self) {
+        let behind =
+            |id| self.metric(2, &format!("m3ring_replica_behind_seconds{{peer=\"{id}\"}}"));
+        until("it has caught up", PATIENCE, || (behind("a") + behind("b") == 0.0).then_some(()));
+        let saved = || fs::read(self.data(2).join("replica/positions-0000")).ok();
+        let before = saved();
+        self.write("filler", self.block_ms(40));
+        until("it has saved that", PATIENCE, || (saved() != before).then_some(()));
+    }
+
+    /// The samples of `kept` that a majority has; `None` if the query is refused or warns.
+    fn count(&self, at: usize) -> Option<f64> {
+        let path = "/api/v1/query?query=sum(count_over_time(kept[24h]))";
+        let level = [("M3-Read-Consistency-Level", "majority")];
+        let answer = self.three.client(at).send("GET", path, &level, b"").json();
+        let count = answer["data"]["result"][0]["value"][1].as_str().unwrap_or("0");
+        let is_sure = answer["status"] == "success" && answer["warnings"].is_null();
+        is_sure.then(|| count.parse().unwrap())
+    }
+
+    fn data(&self, at: usize) -> PathBuf {
+        self.three.places[at].dir.path().join("data")
+    }
+
+    /// The files of a node in `dir` whose names have `part`.
+    fn files(&self, at: usize, dir: &str, part: &str) -> Vec<PathBuf> {
+        let entries = fs::read_dir(self.data(at).join(dir)).unwrap().map(Result::unwrap);
+        let named = entries.filter(|entry| entry.file_name().to_string_lossy().contains(part));
+        named.map(|entry| entry.path()).collect()
+    }
+
+    fn block_files(&self, at: usize, hours: i64) -> Vec<PathBuf> {
+        let files = self.files(at, "blocks/00000000", &format!("{}000000_", self.block_ms(hours)));
+        assert!(!files.is_empty(), "node {at} has no file of {hours} hours ago");
+        files
+    }
+
+    /// Flips a bit in the files of some blocks, while their node is down.
+    fn damage(&mut self, at: usize, blocks: std::ops::Range<i64>, random: &mut Random) {
+        self.three.kill(at);
+        for path in blocks.flat_map(|hours| self.block_files(at, hours)) {
+            let mut bytes = fs::read(&path).unwrap();
+            let place = random.below(bytes.len().max(1));
+            bytes.iter_mut().skip(place).take(1).for_each(|byte| *byte ^= 4);
+            fs::write(path, bytes).unwrap();
+        }
+        self.three.revive(at);
+    }
+}
+
+#[test]
+fn a_node_that_was_away_gets_what_it_missed_and_no_more() {
+    let Some(mut replicas) = Replicas::start("{enabled: false}") else { return };
+    replicas.write("kept", replicas.block_ms(1));
+    replicas.wait_for_positions();
+    replicas.three.kill(2);
+    for from_ms in [now_ms() - 1000, replicas.block_ms(1) + 500, replicas.block_ms(9)] {
+        replicas.write("kept", from_ms);
+    }
+    // Who took the writes is gone.
+    replicas.three.kill(0);
+    replicas.three.revive(2);
+    until("it has caught up", PATIENCE, || {
+        let has_pulled = replicas.metric(2, "m3ring_repair_samples_total") >= 3.0 * WRITTEN;
+        (has_pulled && replicas.digests(2) == replicas.digests(1)).then_some(())
+    });
+    assert_eq!(replicas.metric(2, "m3ring_repair_samples_total"), 3.0 * WRITTEN);
+}
+
+#[test]
+fn who_lost_samples_is_whole_only_with_those_of_all_others() {
+    let Some(mut replicas) = Replicas::start("{enabled: false}") else { return };
+    for (hours, lost) in [(1, ""), (2, "commitlog")] {
+        // Only nodes 0 and 1 have it; then one is away and the other loses it.
+        replicas.three.kill(2);
+        replicas.write("kept", replicas.block_ms(hours));
+        replicas.three.kill(0);
+        replicas.three.kill(1);
+        fs::remove_dir_all(replicas.data(1).join(lost)).unwrap();
+        replicas.three.revive(1);
+        replicas.three.revive(2);
+        until("it says what it waits for", PATIENCE, || {
+            assert_eq!([replicas.count(1), replicas.count(2)], [None, None]);
+            let said = replicas.three.nodes[1].as_ref().unwrap().stderr();
+            said.contains("node a is away").then_some(())
+        });
+        replicas.three.client(1).get("/ready").expect(503);
+        replicas.three.revive(0);
+        until("it is whole", PATIENCE, || {
+            (replicas.three.client(1).get("/ready").status == 200).then_some(())
+        });
+        replicas.three.kill(0);
+        let count = until("the others read it", PATIENCE, || replicas.count(2));
+        assert_eq!(count, hours as f64 * WRITTEN);
+        replicas.three.revive(0);
+    }
+}
+
+/// C6: first on one replica, then other files on each.
+#[test]
+fn damaged_files_are_mended_and_no_answer_is_wrong() {
+    let mut random = Random::new("damaged_files_are_mended");
+    let Some(mut replicas) = Replicas::start("{enabled: false}") else { return };
+    (1..21).for_each(|hours| replicas.write("kept", replicas.block_ms(hours)));
+    for _ in 0..setting("M3RING_CLUSTER_DAMAGE", 1) {
+        replicas.flush();
+        let whole = replicas.wait_until_equal();
+        for hit in [&[(1, 1..6)][..], &[(0, 6..11), (1, 11..16), (2, 16..21)]] {
+            hit.iter().for_each(|(at, blocks)| replicas.damage(*at, blocks.clone(), &mut random));
+            let (begun, mut right, mut refused) = (Instant::now(), 0, 0);
+            until("all is mended", PATIENCE, || {
+                let is_mended = |at: usize| {
+                    let count = replicas.count(at);
+                    assert!(count.is_none_or(|count| count == 20.0 * WRITTEN), "{count:?}");
+                    *if count.is_some() { &mut right } else { &mut refused } += 1;
+                    count.is_some()
+                        && replicas.digests(at) == whole
+                        && replicas.files(at, "blocks/00000000", ".damaged").is_empty()
+                };
+                ([0, 1, 2].map(is_mended) == [true; 3]).then_some(())
+            });
+            let pulled =
+                hit.iter().map(|(at, _)| replicas.metric(*at, "m3ring_repair_samples_total"));
+            assert_eq!(pulled.sum::<f64>(), 5.0 * WRITTEN * hit.len() as f64);
+            println!(
+                "C6: {} blocks on {} nodes mended in {:?}; {right} answers right, {refused} refused",
+                5 * hit.len(),
+                hit.len(),
+                begun.elapsed()
+            );
+        }
+    }
+    // What nobody has any more is not passed over in silence.
+    replicas.flush();
+    (0..3).for_each(|at| replicas.three.kill(at));
+    (0..3).for_each(|at| replicas.damage(at, 1..2, &mut random));
+    until("answers say what they lack", PATIENCE, || {
+        assert_eq!(replicas.count(0), None);
+        let answer = replicas.three.client(0).get("/api/v1/query?query=count_over_time(kept[1d])");
+        let mut nodes = replicas.three.nodes.iter().flatten();
+        let all_know = nodes.all(|node| node.stderr().contains("damaged on all replicas"));
+        (all_know && answer.json()["warnings"].to_string().contains("is damaged")).then_some(())
+    });
+}
+
+/// C14: nothing tells the node of it.
+#[test]
+fn a_sweep_finds_what_was_removed_by_hand() {
+    let Some(mut replicas) = Replicas::start("{checkInterval: 300ms}") else { return };
+    (2..6).for_each(|hours| replicas.write("kept", replicas.block_ms(hours)));
+    replicas.flush();
+    replicas.wait_for_positions();
+    // The nodes keep sums of the block now, which this outdates.
+    replicas.write("kept", replicas.block_ms(3) + 500);
+    replicas.flush();
+    replicas.wait_for_positions();
+    let whole = replicas.wait_until_equal();
+    replicas.three.kill(2);
+    let files = [replicas.block_files(2, 4), replicas.files(2, "commitlog", "register")];
+    files.iter().flatten().for_each(|path| fs::remove_file(path).unwrap());
+    replicas.three.revive(2);
+    let counted = |name: &str| replicas.metric(2, &format!("m3ring_repair_{name}_total"));
+    until("a sweep has ended", PATIENCE, || (counted("sweeps") >= 1.0).then_some(()));
+    assert_eq!(replicas.digests(2), whole);
+    let found = ["differing_blocks", "differing_series", "samples"].map(counted);
+    assert_eq!(found, [1.0, SERIES as f64, WRITTEN]);
+    let [series, digests] = ["series_bytes", "digest_bytes"].map(counted);
+    println!("C14: equal after one sweep; {series} bytes of series differed, {digests} more moved");
+}
