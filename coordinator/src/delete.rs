@@ -9,7 +9,6 @@
 
 use super::request::{SearchRequest, Selectors};
 use super::{Coordinator, CoordinatorError};
-use crate::cluster::answer::{CLEAN, DELETE};
 use crate::message::{DeleteJob, Message};
 use m3_dbnode::request::EraseJob;
 use m3_dbnode::storage::check_selector;
@@ -80,8 +79,11 @@ impl Coordinator {
         // They come last: then the values of their windows are made again from what is left.
         namespaces.sort_by_key(|id| [what.source, what.inputs].contains(&Some(*id)));
         let SearchRequest { start_ms, end_ms, .. } = request;
-        let job = DeleteJob { namespaces, selectors, start_ms, end_ms };
-        self.everywhere((DELETE, job.encode()), self.delete_here(job)).await
+        let job = DeleteJob { namespaces, selectors, start_ms, end_ms, stamp_ms: 0 };
+        match self.cluster() {
+            Some(cluster) => cluster.delete(job).await,
+            None => self.delete_here(job).await,
+        }
     }
 
     /// Carries out a [`DeleteJob`] on this node.
@@ -94,11 +96,17 @@ impl Coordinator {
     /// # Errors
     /// Why it failed. It can be tried again.
     pub async fn clean_tombstones(&self) -> Result<(), CoordinatorError> {
-        self.everywhere((CLEAN, Vec::new()), self.clean_here()).await
+        match self.cluster() {
+            Some(cluster) => cluster.clean(self.clean_here()).await,
+            None => self.clean_here().await,
+        }
     }
 
     /// Removes deleted samples from the disk of this node.
     pub(crate) async fn clean_here(&self) -> Result<(), CoordinatorError> {
+        if let Some(cluster) = self.cluster() {
+            cluster.take_all_deletions().await;
+        }
         self.ask(LEADER, Message::Clean).await?
     }
 
@@ -145,7 +153,11 @@ impl Coordinator {
         job: &DeleteJob,
     ) -> Result<(), CoordinatorError> {
         let before = self.node.tombstones(namespace);
-        if before.len() + job.selectors.len() > TOMBSTONES_MAX {
+        if job.stamp_ms != 0 {
+            if !self.admits_deletion(namespace, job)? {
+                return Ok(());
+            }
+        } else if before.len() + job.selectors.len() > TOMBSTONES_MAX {
             return Err(CoordinatorError::Invalid(format!(
                 "{} deletions wait to be carried out on disk, at most {TOMBSTONES_MAX} may: call \
                  /api/v1/admin/tsdb/clean_tombstones first, or delete more series with one selector",
@@ -162,6 +174,7 @@ impl Coordinator {
                 selectors: job.selectors.clone(),
                 start_ms: job.start_ms,
                 end_ms: job.end_ms,
+                stamp_ms: job.stamp_ms,
                 begun: begun_to,
                 go: may_go,
                 reply,
@@ -181,7 +194,7 @@ impl Coordinator {
         for erased in erasing {
             files_after.push(erased.await?.map_err(CoordinatorError::Deletion)?);
         }
-        if files_after == files_before {
+        if files_after == files_before || job.stamp_ms != 0 {
             return Ok(());
         }
         self.add_tombstones(namespace, job, &before, &files_after).await
@@ -198,7 +211,11 @@ impl Coordinator {
         let next = self.deletions.next_number(before, job.selectors.len());
         let kept_from = self.node.gone_before(namespace);
         let range_ns = m3_dbnode::storage::range_ns(job.start_ms, job.end_ms);
-        let after = tombstones::with(before, next, &job.selectors, range_ns, last_files, kept_from);
+        let after = if job.stamp_ms == 0 {
+            tombstones::with(before, next, &job.selectors, range_ns, last_files, kept_from)
+        } else {
+            tombstones::with_deletions(before, next, &job.deletions(namespace), kept_from)
+        };
         self.replace_tombstones(namespace, after).await
     }
 
@@ -240,7 +257,11 @@ impl Coordinator {
         last_number.set(last_number.get().max(last.number));
         for _ in 0..ROUNDS_MAX {
             if self.purge(namespace, last.number).await? {
-                return self.replace_tombstones(namespace, Vec::new()).await;
+                // Another replica may still have what a deletion in a cluster took.
+                let gone_ns = self.node.gone_before(namespace);
+                let kept =
+                    tombstones.iter().filter(|one| one.stamp_ms != 0 && one.to_ns >= gone_ns);
+                return self.replace_tombstones(namespace, kept.cloned().collect()).await;
             }
         }
         // The tombstones hide what is left.
@@ -276,7 +297,10 @@ impl Coordinator {
         loop {
             time::sleep(flushing.look_every() * LOOKS_OF_FLUSHES).await;
             let many = |id: &NamespaceId| {
-                self.node.tombstones(*id).len() > tombstones_max + self.deletions.stuck.get()
+                // Those with stamps would stay.
+                let count =
+                    self.node.tombstones(*id).iter().filter(|one| one.stamp_ms == 0).count();
+                count > tombstones_max + self.deletions.stuck.get()
             };
             let ids = self.catalog().storage().into_iter().map(|(id, _)| id).filter(many);
             let ids: Vec<_> = ids.collect();

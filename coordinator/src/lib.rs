@@ -103,6 +103,7 @@ impl Coordinator {
     /// Makes it a part of a cluster, for good. A node may learn which one after it has begun to answer
     /// what is not about data.
     pub fn join(&self, membership: Membership) {
+        self.node.become_replica();
         let own = (Rc::clone(&self.node), Rc::clone(&self.port));
         let shared = (Arc::clone(&self.shared), Arc::clone(&self.fingerprints));
         self.cluster.get_or_init(|| Rc::new(Cluster::new(membership, own, shared)));

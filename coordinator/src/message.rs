@@ -79,6 +79,7 @@ pub enum Message {
 const _: () = assert!(size_of::<Message>() <= 256, "a message is moved often: box what is large");
 
 /// Series of which samples are to be deleted.
+#[derive(Clone)]
 pub struct DeleteJob {
     /// In all of these namespaces.
     pub namespaces: Vec<NamespaceId>,
@@ -88,4 +89,6 @@ pub struct DeleteJob {
     pub start_ms: i64,
     /// The last one.
     pub end_ms: i64,
+    /// In a cluster: the clock of the coordinator, which is not before the end. Otherwise zero.
+    pub stamp_ms: i64,
 }

@@ -19,7 +19,7 @@ use m3_dbnode::request::{Destination, Origin, WriteAnswer, WriteJob};
 use m3_io::time::Monotonic;
 use m3_io::{Epoch, oneshot, time};
 use m3_metric::fetch::StorageRestriction;
-use m3_metric::{NamespaceId, WriteBatch, WriteOutcome};
+use m3_metric::{NamespaceId, Span, Timestamp, WriteBatch, WriteOutcome};
 use m3_shard::Judge;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -27,6 +27,8 @@ use std::time::Duration;
 
 /// The error for a part whose core accepts no more messages.
 const STOPPING: &str = "the node is stopping";
+/// A sample that comes so soon after its time needs no stamp.
+const PUNCTUAL: Span = Span::from_s(60);
 
 /// The samples of a batch by owner.
 pub struct Routed {
@@ -96,6 +98,7 @@ impl Coordinator {
     /// The samples of a batch with fingerprints by owner, if all its series are known. Then the
     /// batch's buffer is taken, if it is needed.
     pub fn route_known(&self, to: Destination, batch: &mut WriteBatch) -> Option<Routed> {
+        self.stamp(to, batch);
         let routes = match self.replicas(to) {
             Some(cluster) => Routes::Replicas(cluster.split_known(to.namespace, batch)?.into()),
             None => self.route(to.namespace, |router| {
@@ -127,6 +130,7 @@ impl Coordinator {
         if !is_alone || !batch.fingerprints.is_empty() {
             return self.write_by_router(to, batch, recycle).await;
         }
+        self.stamp(to, &mut batch);
         let refused = self.refuse(to, &mut batch);
         let mut answer = self.node.write(to, &batch.samples, &batch.buffer).await;
         recycle(batch);
@@ -143,6 +147,7 @@ impl Coordinator {
         mut batch: WriteBatch,
         recycle: impl FnOnce(WriteBatch),
     ) -> WriteAnswer {
+        self.stamp(to, &mut batch);
         let mut refused = self.refuse(to, &mut batch);
         let routes = if let Some(cluster) = self.replicas(to) {
             let Some(split) = cluster.split(to.namespace, &batch) else {
@@ -170,6 +175,16 @@ impl Coordinator {
         };
         answer.counts += refused;
         answer
+    }
+
+    /// In a cluster, gives late samples the clock as their stamp, so that they replace what was
+    /// written before on every replica. Values of windows always get it: they may be made again.
+    fn stamp(&self, to: Destination, batch: &mut WriteBatch) {
+        if self.cluster().is_some() {
+            let now_ns = time::wall_ns();
+            let last_ns = if to.origin == Origin::Windows { i64::MAX } else { now_ns - PUNCTUAL.0 };
+            batch.samples.stamp(Timestamp(last_ns), Timestamp(now_ns).to_ms().max(1));
+        }
     }
 
     /// Removes the samples from a batch that the namespace does not take, and counts them.

@@ -341,6 +341,8 @@ pub struct EraseJob {
     pub start_ms: i64,
     /// The last one.
     pub end_ms: i64,
+    /// In a cluster: samples with higher stamps stay. Otherwise zero.
+    pub stamp_ms: i64,
     /// The last block file that may have samples from before.
     pub begun: ReplyTo<FileNumber>,
     /// Answered when queries leave out what these files have. Otherwise a value that was

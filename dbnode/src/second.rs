@@ -5,13 +5,15 @@
 //! ([`crate::request::ReadRaw`]), and merges them with its own, series by series, before anything is
 //! made of them.
 //!
-//! Of two samples of a series with the same time, the one with the larger bits counts
-//! ([`m3_shard::runs::Runs::unite`]). So every replica merges to the same.
+//! Of two samples of a series with the same time, the one with the higher rank counts
+//! ([`m3_shard::runs::Runs::unite`]), and what either replica has deleted is left out. So every
+//! replica merges to the same.
 
 use crate::catalog::Source;
 use m3_io::CoreId;
 use m3_metric::NamespaceId;
 use m3_shard::packed::PackedOne;
+use m3_shard::tombstones::Deletion;
 use m3_shard::{PackedSeries, ShardMap};
 
 /// The series that one core has, of each namespace that was asked. Their samples are packed, so this
@@ -22,6 +24,8 @@ pub struct RawSeries {
     pub sources: Vec<RawSource>,
     /// What is missing because a block file is damaged.
     pub warnings: Vec<String>,
+    /// The deletions that reach into the range. All cores know the same, so the first one tells.
+    pub deletions: Vec<Deletion>,
 }
 
 /// The series of one namespace.
@@ -86,6 +90,12 @@ impl SecondReplica {
     /// What the other replicas lack because a block file is damaged.
     pub fn warnings(&self) -> impl Iterator<Item = &String> {
         self.answers.iter().flat_map(|answer| &answer.warnings)
+    }
+
+    /// The deletions that the other replicas know in a namespace.
+    pub(crate) fn deletions(&self, namespace: NamespaceId) -> impl Iterator<Item = &Deletion> {
+        let all = self.answers.iter().flat_map(|answer| &answer.deletions);
+        all.filter(move |deletion| deletion.namespace == namespace)
     }
 
     /// The series of a core in a namespace.

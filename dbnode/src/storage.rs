@@ -166,6 +166,11 @@ impl DbNode {
         self.store.borrow()
     }
 
+    /// Has stamps decide between samples from now on, as on every replica in a cluster.
+    pub fn become_replica(&self) {
+        self.store.borrow_mut().become_replica();
+    }
+
     /// Replaces the catalog. This neither waits nor fails: stored data stays unchanged, whatever
     /// the new options of its namespace.
     pub fn set_catalog(&self, catalog: Arc<Catalog>) {
@@ -245,7 +250,7 @@ impl DbNode {
     fn log_bytes_max(&self, namespace: NamespaceId, part: Part<'_>, buffer: &[u8]) -> u64 {
         let store = self.store.borrow();
         let Some(store) = store.namespace(namespace) else { return 0 };
-        let extras = part.extras().count();
+        let extras = part.extras().map(|extra| 1 + usize::from(extra.details.stamp_ms != 0)).sum();
         let most = |bytes| Payload::added_bytes_max(part.len(), extras, bytes);
         let bytes_max = most(store.label_bytes() + buffer.len() as u64);
         if self.log.holds(bytes_max) {

@@ -119,7 +119,7 @@ record!(ReadSeries {
 });
 record!(ReadRaw { sources, matchers, reach, has_details, shards });
 record!(Reach { range_ns, resolutions_before, resolutions_after });
-record!(RawSeries { sources, warnings });
+record!(RawSeries { sources, warnings, deletions });
 record!(RawSource { namespace, from_ms, series });
 record!(SearchLabels { namespace, selectors, start_ms, end_ms, want });
 record!(FindExemplars { namespace, selectors, start_ms, end_ms });

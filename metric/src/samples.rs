@@ -229,6 +229,23 @@ impl Samples {
         }
     }
 
+    /// Gives the samples up to the time `last` this stamp, unless they have one.
+    pub fn stamp(&mut self, last: Timestamp, stamp_ms: i64) {
+        // Without a branch for each sample, because nearly always all are punctual.
+        if !self.all.iter().fold(false, |any, one| any | (one.timestamp <= last)) {
+            return;
+        }
+        let mut extras = Vec::new();
+        for (position, (sample, extra)) in (0..).zip(self.iter()) {
+            let mut extra = extra.copied().unwrap_or_default();
+            if sample.timestamp <= last && extra.details.stamp_ms == 0 {
+                extra.details.stamp_ms = stamp_ms;
+            }
+            extras.extend((extra != Extra::default()).then_some(Placed { position, extra }));
+        }
+        self.extras = extras;
+    }
+
     /// All samples, without what few of them have besides.
     #[inline]
     #[must_use]

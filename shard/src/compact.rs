@@ -8,7 +8,8 @@
 //!
 //! Always holds: the merged file says what the files together say, where of samples with equal
 //! times the last written wins, and deleted ones are left out. So it does no harm if a crash leaves
-//! some of them beside it, as long as the tombstones are there.
+//! some of them beside it, as long as the tombstones are there. On a replica the higher rank wins
+//! instead ([`crate::stamps`]).
 
 use crate::block::Deleted;
 use crate::block::{
@@ -96,7 +97,7 @@ pub async fn copy(
     let mut out = Files::new(dir);
     let content = inputs.iter().map(|input| input.file.content()).max().unwrap_or_default();
     let builder = BlockBuilder::new(content, namespace, &name, shards);
-    let written = match write(helper, &inputs, name, builder, &mut out).await {
+    let written = match write(helper, &inputs, name, builder, list.is_replica(), &mut out).await {
         Ok(()) => out.name_all().await.map_err(BlockError::Io),
         Err(error) => Err(error),
     };
@@ -123,11 +124,12 @@ async fn write(
     inputs: &[Input],
     name: BlockName,
     builder: BlockBuilder,
+    is_replica: bool,
     out: &mut Files<'_>,
 ) -> Result<(), BlockError> {
     let tables = inputs.iter().map(|input| Arc::clone(input.file.labels())).collect();
     let wanted = inputs.iter().map(|input| input.rows.clone()).collect();
-    let mut merger = Merger { tables, wanted, next: vec![None; inputs.len()], builder };
+    let mut merger = Merger { tables, wanted, next: vec![None; inputs.len()], builder, is_replica };
     let mut loaded = Vec::new();
     let mut batch = Batch::default();
     loop {
@@ -171,6 +173,7 @@ struct Merger {
     /// For each file the next row and its labels; `None` at the beginning.
     next: Vec<Option<(u32, Vec<u8>)>>,
     builder: BlockBuilder,
+    is_replica: bool,
 }
 
 /// Series to merge.
@@ -241,12 +244,16 @@ impl Merger {
 
     /// Merges the samples of a batch, which `loaded` has by file.
     fn add(&mut self, batch: &Batch, loaded: &[LoadedRows]) -> Result<(), BlockError> {
-        let mut runs = Runs::default();
+        let (mut runs, mut place) = (Runs::default(), Runs::default());
         runs.want_details(true);
         for (labels, places) in &batch.series {
             runs.clear();
             for (file, row) in &batch.places[places.clone()] {
-                loaded[*file].read(*row, &mut runs)?;
+                if self.is_replica {
+                    loaded[*file].unite(*row, &mut place, &mut runs)?;
+                } else {
+                    loaded[*file].read(*row, &mut runs)?;
+                }
             }
             runs.settle();
             if !runs.times().is_empty() {

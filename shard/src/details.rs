@@ -196,17 +196,17 @@ fn undecided(next: &mut [usize], mut at: usize) -> usize {
     at
 }
 
-/// Calls `each` with the runs of samples that have the same details.
+/// Calls `each` with the runs of samples that have the same start. Runs have no stamps.
 pub fn runs_of(times_ns: &[i64], all: &[Details], mut each: impl FnMut(DetailRun)) {
     let mut at = 0;
-    for same in all.chunk_by(|a, b| a == b) {
+    for same in all.chunk_by(|a, b| a.start_ms == b.start_ms) {
         let times = &times_ns[at..at + same.len()];
         at += same.len();
-        if !same[0].is_none() {
+        if same[0].start_ms != 0 {
             each(DetailRun {
                 first_ns: times[0],
                 last_ns: times[times.len() - 1],
-                details: same[0],
+                details: Details::begun(same[0].start_ms),
             });
         }
     }

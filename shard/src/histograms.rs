@@ -92,6 +92,16 @@ impl Histograms {
     /// Whether the histogram that `series` got last of `ts_ns` is this one; `None` if it has none.
     #[must_use]
     pub fn has(&self, series: u32, ts_ns: i64, histogram: &Histogram) -> Option<bool> {
+        self.look_at(series, ts_ns, |held| held == histogram)
+    }
+
+    /// The histogram that `series` got last of `ts_ns`.
+    #[must_use]
+    pub fn find(&self, series: u32, ts_ns: i64) -> Option<Histogram> {
+        self.look_at(series, ts_ns, Histogram::clone)
+    }
+
+    fn look_at<T>(&self, series: u32, ts_ns: i64, look: impl Fn(&Histogram) -> T) -> Option<T> {
         if self.by_series.is_empty() {
             return None;
         }
@@ -99,14 +109,14 @@ impl Histograms {
         if let Some((last_ns, last)) = held.open.as_ref().map(|open| open.last())
             && last_ns == ts_ns
         {
-            return Some(last == histogram);
+            return Some(look(last));
         }
         let newest_first = held.open.iter().map(|open| open.page()).chain(held.pages.iter().rev());
         let mut found = None;
         for page in newest_first {
-            let compare = |_, held: &Histogram| found = Some(held == histogram);
+            let note = |_, held: &Histogram| found = Some(look(held));
             // What cannot be read is not known.
-            if page.read((ts_ns, ts_ns), compare).is_err() || found.is_some() {
+            if page.read((ts_ns, ts_ns), note).is_err() || found.is_some() {
                 break;
             }
         }
@@ -157,14 +167,14 @@ impl Histograms {
         *self = Self::default();
     }
 
-    /// Deletes the histograms of `series` in `from_ns..=to_ns`.
+    /// Deletes the histograms of `series` at whose times `is_gone` holds.
     ///
     /// # Errors
     /// [`BrokenStream`] if the bytes in memory are not what was written.
     pub fn delete(
         &mut self,
         series: u32,
-        (from_ns, to_ns): (i64, i64),
+        is_gone: impl Fn(i64) -> bool,
     ) -> Result<(), BrokenStream> {
         let Some(mut held) = self.by_series.remove(&series) else { return Ok(()) };
         self.bytes -= held.bytes;
@@ -172,12 +182,12 @@ impl Histograms {
         let mut kept = Held::default();
         for page in held.pages {
             let mut left = Held::default();
-            for range_ns in
-                [(i64::MIN, from_ns.saturating_sub(1)), (to_ns.saturating_add(1), i64::MAX)]
-            {
-                let keep = |ts_ns, histogram: &Histogram| left.push(ts_ns, histogram);
-                page.read(range_ns, keep).map_err(|_| BrokenStream)?;
-            }
+            let keep = |ts_ns, histogram: &Histogram| {
+                if !is_gone(ts_ns) {
+                    left.push(ts_ns, histogram);
+                }
+            };
+            page.read((i64::MIN, i64::MAX), keep).map_err(|_| BrokenStream)?;
             left.close();
             kept.pages.append(&mut left.pages);
         }

@@ -138,10 +138,10 @@ impl Late {
         waiting.samples
     }
 
-    /// Deletes the samples of `series` in `from_ns..=to_ns`. Returns the last one that is left.
-    pub fn delete(&mut self, series: u32, (from_ns, to_ns): (i64, i64)) -> Option<(i64, u64)> {
+    /// Deletes the samples of `series` at whose times `is_gone` holds. Returns the last one left.
+    pub fn delete(&mut self, series: u32, is_gone: impl Fn(i64) -> bool) -> Option<(i64, u64)> {
         let waiting = self.by_series.get_mut(&series)?;
-        waiting.retain(|ts_ns| ts_ns < from_ns || ts_ns > to_ns);
+        waiting.retain(|ts_ns| !is_gone(ts_ns));
         let last = waiting.samples.last().copied();
         if last.is_none() {
             self.by_series.remove(&series);

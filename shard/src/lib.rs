@@ -10,7 +10,7 @@
 //! labels of each file give the series, [`select`] puts them together, and [`runs`] merges the
 //! samples of one series from all places. A native histogram is a sample with content beside it
 //! ([`histograms`]), and senders may say more of samples ([`details`]). Exemplars are in memory and
-//! in the log only ([`exemplars`]).
+//! in the log only ([`exemplars`]). Replicas settle conflicts by [`stamps`].
 //!
 //! Always holds: everything here belongs to one core. Nothing is shared or locked. Memory can be
 //! rebuilt from the commit log.
@@ -38,6 +38,7 @@ pub mod replay;
 pub mod runs;
 pub mod select;
 pub mod series;
+pub mod stamps;
 pub mod store;
 pub mod table;
 pub mod tombstones;

@@ -15,14 +15,15 @@ use crate::extent::Extent;
 use crate::histograms::Histograms;
 use crate::late::Late;
 use crate::owner::ShardMap;
-use crate::series::{AggregateMode, Appended, Searches, State};
+use crate::series::{AggregateMode, Appended, Searches, SeriesSample, State};
+use crate::stamps::Stamps;
 use crate::table::{FindStats, SeriesTable};
 use crate::volumes::Volumes;
 use evict::Eviction;
 use m3_index::{Index, Matchers, Postings, TABLE_ROWS_MAX};
 use m3_io::CoreId;
 use m3_metric::labels::LabelLimits;
-use m3_metric::{Labels, NamespaceId, SeriesOrdinal, ShardId, ValueKind, labels};
+use m3_metric::{Details, Labels, NamespaceId, SeriesOrdinal, ShardId, ValueKind, labels};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::Path;
@@ -38,6 +39,7 @@ mod known;
 mod order;
 mod outcome;
 mod read;
+mod replica;
 mod route;
 mod window;
 mod write;
@@ -83,6 +85,8 @@ pub struct NamespaceStore {
     histograms: [Histograms; 3],
     /// What senders said about samples, likewise.
     details: [DetailRuns; 3],
+    /// The stamps of late samples on a replica, likewise.
+    stamps: [Stamps; 3],
     /// Where samples were looked for that may be stored already, by series: only of those whose
     /// senders repeat themselves, and until the next freeze.
     searches: Searches,
@@ -143,6 +147,7 @@ impl NamespaceStore {
             late: Default::default(),
             histograms: Default::default(),
             details: Default::default(),
+            stamps: Default::default(),
             searches: Searches::default(),
             scratch: Vec::new(),
             is_odd: false,
@@ -216,6 +221,7 @@ impl NamespaceStore {
             + self.late.iter().map(Late::memory_bytes).sum::<u64>()
             + self.histograms.iter().map(Histograms::memory_bytes).sum::<u64>()
             + self.details.iter().map(DetailRuns::memory_bytes).sum::<u64>()
+            + self.stamps.iter().map(Stamps::memory_bytes).sum::<u64>()
             + self.searches.memory_bytes()
             + self.index.memory_bytes()
             + self.eviction.as_ref().map_or(0, Eviction::memory_bytes)
@@ -295,6 +301,21 @@ impl NamespaceStore {
     /// Adds a sample to its series; false if it is stored already.
     #[inline]
     fn append(&mut self, series: u32, ts_ns: i64, bits: u64) -> bool {
+        self.append_unless(series, ts_ns, bits, |store, is_last| {
+            store.is_known((series, ts_ns, bits), is_last)
+        })
+    }
+
+    /// Adds a sample to its series. One that is not after the last is left out if `is_idle` says
+    /// that it changes nothing; that is told whether it repeats the last one.
+    #[inline]
+    fn append_unless(
+        &mut self,
+        series: u32,
+        ts_ns: i64,
+        bits: u64,
+        is_idle: impl FnOnce(&mut Self, bool) -> bool,
+    ) -> bool {
         let block = self.blocks.number_of(ts_ns);
         let (hot, cold) = self.table.entry(series);
         if hot.is_behind(self.is_odd) {
@@ -307,7 +328,7 @@ impl NamespaceStore {
                 self.set_active(block, series);
             }
             past @ (Appended::Duplicate | Appended::Late) => {
-                if self.is_known((series, ts_ns, bits), past == Appended::Duplicate) {
+                if is_idle(self, past == Appended::Duplicate) {
                     self.stats.duplicate += 1;
                     return false;
                 }
@@ -346,7 +367,7 @@ impl NamespaceStore {
         self.active.entry(block).or_default().extend([SeriesOrdinal(series)]);
     }
 
-    #[inline]
+    #[inline(always)]
     fn series_of(&mut self, previous: u32, bytes: &[u8]) -> Result<u32, Unowned> {
         if let Some(series) = self.table.follow(previous, bytes) {
             self.stats.found.followed += 1;
@@ -423,8 +444,14 @@ impl NamespaceStore {
 
     /// Adds a sample from the log, unless it has expired.
     #[inline]
-    pub fn replay_sample(&mut self, series: u32, ts_ns: i64, bits: u64, now_ns: i64) {
-        if ts_ns >= now_ns.saturating_sub(self.options.retention.0) {
+    pub fn replay_sample(&mut self, sample: SeriesSample, stamp_ms: i64, now_ns: i64) {
+        let SeriesSample { series, ts_ns, bits } = sample;
+        if ts_ns < now_ns.saturating_sub(self.options.retention.0) {
+            return;
+        }
+        if self.volumes.is_replica() {
+            self.join(sample, None, Details::stamped(stamp_ms));
+        } else {
             self.append(series, ts_ns, bits);
         }
     }
@@ -529,6 +556,7 @@ impl NamespaceStore {
     /// Drops the samples before `limit`. Returns the bytes of samples freed.
     pub fn expire(&mut self, limit: i64) -> u64 {
         let first_kept = self.blocks.number_of(limit);
+        let block_begins = self.blocks.bounds(limit).0;
         let mut freed = 0;
         self.late.iter_mut().for_each(|late| late.expire(limit));
         while let Some(entry) = self.active.first_entry() {
@@ -544,11 +572,13 @@ impl NamespaceStore {
                 }
                 freed += cold.expire(limit);
                 hot.forget_before(limit);
+                for stamps in &mut self.stamps {
+                    freed += stamps.remove(series.0, |ts_ns| ts_ns < block_begins);
+                }
             }
             self.has_idle = true;
         }
         // Samples older than their block have just gone; younger ones may still need theirs.
-        let block_begins = self.blocks.bounds(limit).0;
         self.histograms.iter_mut().for_each(|histograms| histograms.expire(block_begins));
         self.details.iter_mut().for_each(|details| details.expire(limit));
         freed

@@ -21,7 +21,6 @@
 use crate::codec::{self, Start, Unit};
 use crate::column::bits::{Source, zigzag};
 use crate::column::{BrokenColumn, details, histograms};
-use crate::details::runs_of;
 use crate::runs::Runs;
 use m3_metric::labels::{is_canonical, write_varint};
 use m3_metric::wire::{Reader, Wire, WireError};
@@ -171,11 +170,9 @@ impl<'a> PackedOne<'a> {
         if !out.times().is_sorted_by(|a, b| a < b) {
             return Err(BrokenPack);
         }
-        if out.wants_details() && !of_details.is_empty() {
-            let all = details::decode(of_details, count)?;
-            let mut runs = Vec::new();
-            runs_of(out.times(), &all, |run| runs.push(run));
-            out.push_details(runs);
+        if let Some(all) = of_details.decode(count, out.wants_details())? {
+            let times_ns = out.times().to_vec();
+            out.push_each_details(&times_ns, &all);
         }
         if let Some(last_ns) = from_ns.checked_sub(1) {
             out.remove(i64::MIN, last_ns);

@@ -19,6 +19,7 @@ use crate::commitlog::frame::{self, BadHeader, FrameKind, SegmentHeader, Segment
 use crate::commitlog::segment::{self, Listing};
 use crate::details::SeriesDetails;
 use crate::owner::ShardMap;
+use crate::series::SeriesSample;
 use crate::store::CoreStore;
 use hashbrown::HashMap;
 use m3_io::file::{self, File};
@@ -369,8 +370,11 @@ impl LogReader<'_> {
     }
 
     fn apply(&mut self, payload: &[u8]) -> Result<(), BadEntry> {
+        let mut next_stamp_ms = 0;
         for entry in Entries(payload) {
+            let stamp_ms = std::mem::take(&mut next_stamp_ms);
             match entry? {
+                Entry::Stamp { stamp_ms, .. } => next_stamp_ms = stamp_ms,
                 Entry::Series { namespace, series, shard, kind, labels } => {
                     let shard = self.shard_of(shard, labels)?;
                     let ours = match self.store.namespace_mut(namespace) {
@@ -381,9 +385,11 @@ impl LogReader<'_> {
                     let ordinals = self.ordinals.entry(namespace).or_default();
                     ordinals.insert(series, ours.unwrap_or(NOT_OURS));
                 }
-                Entry::Samples { namespace, samples } => self.apply_samples(namespace, samples)?,
+                Entry::Samples { namespace, samples } => {
+                    self.apply_samples(namespace, samples, stamp_ms)?;
+                }
                 Entry::Histogram { namespace, series, ts_ns, content } => {
-                    self.apply_histogram(namespace, (series, ts_ns), content)?;
+                    self.apply_histogram(namespace, (series, ts_ns), content, stamp_ms)?;
                 }
                 Entry::Details { namespace, all } => self.apply_details(namespace, &all),
                 Entry::Exemplar { namespace, exemplar } => {
@@ -414,6 +420,7 @@ impl LogReader<'_> {
         &mut self,
         namespace: NamespaceId,
         samples: crate::commitlog::entry::Samples<'_>,
+        stamp_ms: i64,
     ) -> Result<(), BadEntry> {
         let Some(store) = self.store.namespace_mut(namespace) else {
             self.stats.orphans += u64::from(samples.remaining());
@@ -429,7 +436,8 @@ impl LogReader<'_> {
                 NOT_OURS => {}
                 UNKNOWN => self.unknown += 1,
                 series => {
-                    store.replay_sample(series, sample.ts_ns, sample.bits, self.options.now_ns);
+                    let sample = SeriesSample { series, ..sample };
+                    store.replay_sample(sample, stamp_ms, self.options.now_ns);
                     self.stats.samples += 1;
                 }
             }
@@ -442,6 +450,7 @@ impl LogReader<'_> {
         namespace: NamespaceId,
         (series, ts_ns): (u32, i64),
         content: &[u8],
+        stamp_ms: i64,
     ) -> Result<(), BadEntry> {
         let Some(store) = self.store.namespace_mut(namespace) else {
             self.stats.orphans += 1;
@@ -454,7 +463,7 @@ impl LogReader<'_> {
             NOT_OURS => {}
             UNKNOWN => self.unknown += 1,
             series => {
-                store.replay_histogram(series, ts_ns, content, now_ns)?;
+                store.replay_histogram(series, ts_ns, content, stamp_ms, now_ns)?;
                 self.stats.samples += 1;
             }
         }

@@ -4,14 +4,16 @@
 //! Each place gives a run whose times ascend. Runs nearly always follow each other in time, and are
 //! then simply appended. If they overlap, they are merged, and [`prevailing`] decides between
 //! samples with equal times. So whoever reads begins with the place that was written first.
+//! On a replica each file and memory are read alone, and then put together by [`Runs::unite`].
 //!
 //! Native histograms are added beside the samples that stand for them ([`crate::histograms`]).
 //! Which of them count is known after the last run ([`Runs::settle`]).
 
 use crate::details::{self, DetailRun};
+use crate::stamps::Stamp;
 use m3_metric::{Details, Histogram, Timestamp};
-use std::cmp::{Ordering, Reverse};
-use zerocopy::IntoBytes;
+
+mod unite;
 
 /// The value bits of a sample that stands for a histogram: a NaN beside Prometheus' stale marker,
 /// so that columns that have both stay small.
@@ -42,6 +44,8 @@ pub struct Runs {
     wants_details: bool,
     /// What was written first comes first.
     detail_runs: Vec<DetailRun>,
+    /// What was written first comes first. They are kept also if details are not wanted.
+    stamps: Vec<Stamp>,
     /// The details of each sample, once they are settled; empty if there are none.
     details: Vec<Details>,
 }
@@ -64,6 +68,7 @@ impl Runs {
         self.values.clear();
         self.histograms.clear();
         self.detail_runs.clear();
+        self.stamps.clear();
         self.details.clear();
         self.begin = 0;
     }
@@ -140,6 +145,15 @@ impl Runs {
         }
     }
 
+    /// Adds the details of each of the samples at `times_ns`, as a column has them.
+    pub fn push_each_details(&mut self, times_ns: &[i64], all: &[Details]) {
+        if self.wants_details {
+            details::runs_of(times_ns, all, |run| self.detail_runs.push(run));
+        }
+        let stamped = times_ns.iter().zip(all).filter(|(_, details)| details.stamp_ms != 0);
+        self.push_stamps(stamped.map(|(ts, one)| Stamp { ts_ns: *ts, stamp_ms: one.stamp_ms }));
+    }
+
     /// The details of each sample; empty if none has any.
     #[must_use]
     pub fn details(&self) -> &[Details] {
@@ -155,6 +169,10 @@ impl Runs {
         }
         if !self.detail_runs.is_empty() {
             details::assign(&self.detail_runs, &self.times, &mut self.details);
+            self.detail_runs.clear();
+        }
+        if !self.stamps.is_empty() {
+            self.settle_stamps();
         }
     }
 
@@ -204,55 +222,6 @@ impl Runs {
         self.begin = floats;
     }
 
-    /// Adds the samples that another replica has of the series. Both are settled.
-    ///
-    /// Of two samples with the same time, the one whose value has the larger bits counts. So it does
-    /// not matter which replica merges them, nor in what order.
-    pub fn unite(&mut self, other: &Self) {
-        let is_same = self.times == other.times
-            && self.values.as_bytes() == other.values.as_bytes()
-            && self.details == other.details
-            && self.histograms == other.histograms;
-        if is_same || other.times.is_empty() {
-            return;
-        }
-        self.detail_runs.clear();
-        if !(self.details.is_empty() && other.details.is_empty()) {
-            self.unite_details(other);
-        }
-        let begin = self.times.len();
-        self.times.extend_from_slice(&other.times);
-        self.values.extend_from_slice(&other.values);
-        if begin > 0 && self.times[begin - 1] >= self.times[begin] {
-            self.merge(begin, |a, b| if a.to_bits() > b.to_bits() { a } else { b });
-        }
-        self.begin = self.times.len();
-        if !(self.histograms.is_empty() && other.histograms.is_empty()) {
-            self.histograms.extend_from_slice(&other.histograms);
-            // The one that counts is the last of its time.
-            let order = |a: &(i64, Histogram), b: &(i64, Histogram)| {
-                a.0.cmp(&b.0).then_with(|| order(&a.1, &b.1))
-            };
-            self.histograms.sort_by(order);
-            self.settle_histograms();
-        }
-    }
-
-    /// Makes `details` those of the samples of both. If the two know different ones of a sample, the
-    /// later start counts.
-    #[cold]
-    fn unite_details(&mut self, other: &Self) {
-        let of = |runs: &Self, at: usize| runs.details.get(at).copied().unwrap_or(Details::NONE);
-        let each = |runs: &Self| -> Vec<(i64, Details)> {
-            runs.times.iter().enumerate().map(|(at, ts)| (*ts, of(runs, at))).collect()
-        };
-        let mut all = each(self);
-        all.extend(each(other));
-        all.sort_by_key(|(ts, details)| (*ts, details.is_none(), Reverse(details.start_ms)));
-        all.dedup_by_key(|(ts, _)| *ts);
-        self.details = all.into_iter().map(|(_, details)| details).collect();
-    }
-
     #[cold]
     fn merge(&mut self, begin: usize, prevailing: impl Fn(f64, f64) -> f64) {
         let first = self.times[begin];
@@ -281,19 +250,6 @@ impl Runs {
         self.values.extend_from_slice(values);
         self.begin = self.times.len();
     }
-}
-
-/// An order of histograms that is the same on every replica.
-fn order(a: &Histogram, b: &Histogram) -> Ordering {
-    if a == b {
-        return Ordering::Equal;
-    }
-    let [a, b] = [a, b].map(|histogram| {
-        let mut bytes = Vec::new();
-        histogram.encode(&mut bytes);
-        bytes
-    });
-    a.cmp(&b)
 }
 
 #[cfg(test)]

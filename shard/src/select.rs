@@ -329,7 +329,12 @@ impl Selection {
         out.runs.clear();
         for (_, file, row) in self.rows_of(at..at + 1) {
             if let Ok(found) = loaded.0.binary_search_by_key(file, |(file, _)| *file) {
-                loaded.0[found].1.read(*row, &mut out.runs)?;
+                let rows = &loaded.0[found].1;
+                if store.volumes().is_replica() {
+                    rows.unite(*row, &mut out.place, &mut out.runs)?;
+                } else {
+                    rows.read(*row, &mut out.runs)?;
+                }
             }
         }
         if let Origin::Memory(series) = self.series[at] {

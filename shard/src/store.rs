@@ -27,6 +27,7 @@ pub struct CoreStore {
     blocks_dir: PathBuf,
     namespaces: BTreeMap<NamespaceId, NamespaceStore>,
     exemplars: Exemplars,
+    is_replica: bool,
 }
 
 impl CoreStore {
@@ -36,7 +37,23 @@ impl CoreStore {
         let label_limits = LabelLimits::default();
         let (namespaces, exemplars) = Default::default();
         let series_max = u32::MAX;
-        Self { core, shards, series_max, label_limits, blocks_dir, namespaces, exemplars }
+        Self {
+            core,
+            shards,
+            series_max,
+            label_limits,
+            blocks_dir,
+            namespaces,
+            exemplars,
+            is_replica: false,
+        }
+    }
+
+    /// Makes it a replica in a cluster, where [`crate::stamps`] decide between samples. To be
+    /// called before it gets any.
+    pub fn become_replica(&mut self) {
+        self.is_replica = true;
+        self.namespaces.values_mut().for_each(|store| store.volumes_mut().set_replica(true));
     }
 
     /// Whose data these are.
@@ -86,6 +103,7 @@ impl CoreStore {
                         NamespaceStore::in_dir(id, options, shards, core, &self.blocks_dir);
                     store.set_series_max(self.series_max);
                     store.set_label_limits(self.label_limits);
+                    store.volumes_mut().set_replica(self.is_replica);
                     self.namespaces.insert(id, store);
                 }
             }
@@ -125,7 +143,7 @@ impl CoreStore {
     }
 
     /// Finds the block files and tombstones that were written before this start, and removes what
-    /// was not finished. Returns the highest epoch in them.
+    /// was not finished. Returns the highest epoch in them. To be called after the replay.
     ///
     /// # Errors
     /// If a directory or the tombstones cannot be read, or a file cannot be removed.
@@ -156,6 +174,8 @@ impl CoreStore {
             last_epoch = files.map(|file| file.epoch).fold(last_epoch, u32::max);
             let tombstones = Tombstones::new(Arc::new(each)).map_err(io::Error::other)?;
             store.volumes_mut().set_tombstones(Rc::new(tombstones));
+            let applied = store.apply_tombstones();
+            applied.map_err(|_| io::Error::other("a stream in memory cannot be decoded"))?;
             found.iter().for_each(|file| store.extent().add(file.name.start_ns, file.name.last_ns));
             store.volumes_mut().found(found);
             store.volumes_mut().found_damaged(damaged);

@@ -9,16 +9,19 @@
 //!
 //! Always holds: a tombstone covers samples that were written before the deletion, and no others.
 //! These are in files up to a certain volume of each core. What is written later comes into later
-//! files.
+//! files. In a cluster stamps tell before from after, and tombstones stay ([`Deletion`]).
 
 mod document;
+mod stamped;
 #[cfg(test)]
 mod tests;
 
 pub use document::{FILE_NAME, read, write};
+pub use stamped::{Deletion, with_deletions};
 
 use crate::block::{BlockFile, BlockName, Deleted};
 use crate::owner::Part;
+use crate::stamps::Cover;
 use m3_index::{IndexError, Matchers};
 use m3_metric::Matcher;
 use std::sync::Arc;
@@ -41,6 +44,8 @@ pub struct Tombstone {
     pub to_ns: i64,
     /// For each core of the run that deleted, the last file that may have samples from before.
     pub last_files: Vec<FileNumber>,
+    /// The stamp of a [`Deletion`] in a cluster, which concerns all files; otherwise zero.
+    pub stamp_ms: i64,
 }
 
 /// The place of a block file in the order in which a core writes them: epoch and number of its
@@ -54,6 +59,12 @@ pub struct FileNumber {
 }
 
 impl Tombstone {
+    /// What it takes of each of its series.
+    #[must_use]
+    pub const fn cover(&self) -> Cover {
+        Cover { from_ns: self.from_ns, to_ns: self.to_ns, stamp_ms: self.stamp_ms }
+    }
+
     /// Whether the file may have samples that are deleted.
     #[must_use]
     pub fn concerns(&self, name: &BlockName) -> bool {
@@ -90,6 +101,7 @@ pub fn with(
         from_ns: range_ns.0,
         to_ns: range_ns.1,
         last_files: last_files.to_vec(),
+        stamp_ms: 0,
     });
     before.iter().filter(is_kept).cloned().chain(new).collect()
 }
@@ -105,7 +117,7 @@ pub fn leave(
 ) -> Vec<Tombstone> {
     let (matchers, last_files) = (Vec::new(), last_files.to_vec());
     let (from_ns, to_ns) = (i64::MIN, i64::MAX);
-    let left = Tombstone { number, matchers, part, from_ns, to_ns, last_files };
+    let left = Tombstone { number, matchers, part, from_ns, to_ns, last_files, stamp_ms: 0 };
     before.iter().cloned().chain([left]).collect()
 }
 
@@ -115,6 +127,8 @@ pub struct Tombstones {
     each: Arc<Vec<Tombstone>>,
     /// As many.
     matchers: Vec<Matchers>,
+    /// Includes the covers of all that have a stamp.
+    hull: Option<Cover>,
 }
 
 impl Tombstones {
@@ -125,7 +139,7 @@ impl Tombstones {
     pub fn new(each: Arc<Vec<Tombstone>>) -> Result<Self, IndexError> {
         let matchers = each.iter().map(|tombstone| Matchers::compile(&tombstone.matchers));
         let matchers = matchers.collect::<Result<_, _>>()?;
-        Ok(Self { each, matchers })
+        Ok(Self { hull: stamped::hull(&each), each, matchers })
     }
 
     /// The tombstones, in order of their numbers.
@@ -151,12 +165,11 @@ impl Tombstones {
         let mut deleted = Deleted::default();
         for (tombstone, matchers) in self.each.iter().zip(&self.matchers) {
             if tombstone.number > after && tombstone.concerns(name) {
-                let range_ns = (tombstone.from_ns, tombstone.to_ns);
                 let mut rows = file.labels().search(matchers);
                 if tombstone.part != Part::ALL {
                     rows = rows.and(&file.rows_in(tombstone.part).await);
                 }
-                deleted.add(file, rows, range_ns);
+                deleted.add(file, rows, tombstone.cover());
             }
         }
         deleted

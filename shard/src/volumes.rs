@@ -38,6 +38,7 @@ pub struct VolumeList {
     memory: Epoch,
     /// All lists have the same one until there are other tombstones.
     hidden: Epoch,
+    is_replica: bool,
 }
 
 impl Deref for VolumeList {
@@ -49,6 +50,12 @@ impl Deref for VolumeList {
 }
 
 impl VolumeList {
+    /// Whether stamps decide between the samples of these files, and not their order.
+    #[must_use]
+    pub const fn is_replica(&self) -> bool {
+        self.is_replica
+    }
+
     /// The same files for work that reads nothing from memory, so that samples may leave it.
     #[must_use]
     pub fn without_memory(self) -> Self {
@@ -187,6 +194,17 @@ impl Volumes {
         let dir = block::directory(blocks, namespace).into();
         let (visible, recent, damaged, unaware, uses) = Default::default();
         Self { dir, namespace, visible, recent, damaged, unaware, uses }
+    }
+
+    /// Whether the namespace is a replica in a cluster ([`crate::stamps`]).
+    #[inline]
+    #[must_use]
+    pub const fn is_replica(&self) -> bool {
+        self.visible.is_replica
+    }
+
+    pub(crate) const fn set_replica(&mut self, is_replica: bool) {
+        self.visible.is_replica = is_replica;
     }
 
     /// The directory of the files.

@@ -148,6 +148,10 @@ fn dump_entry(entry: &Entry<'_>, out: &mut dyn Write) -> io::Result<()> {
                 .map_or_else(|why| why.to_string(), |histogram| content(&histogram));
             writeln!(out, "namespace {} series {series} {text} {}", namespace.0, seconds(*ts_ns))
         }
+        Entry::Stamp { namespace, stamp_ms } => {
+            let stamp = seconds(stamp_ms.saturating_mul(1_000_000));
+            writeln!(out, "namespace {} stamp {stamp} of the next entry", namespace.0)
+        }
         Entry::Details { namespace, all } => {
             for SeriesDetails { series, ts_ns, details } in all {
                 let start_ns = details.start_ms.saturating_mul(1_000_000);

@@ -286,6 +286,10 @@ impl Core {
     fn work_for_node(self: &Rc<Self>, control_plane: &Rc<ControlPlane>) {
         let (coordinator, every) = (Rc::clone(&self.coordinator), self.tick_every);
         spawn(async move { coordinator.free_results(every).await });
+        if self.shared.settings.config.discovery.is_cluster() {
+            let coordinator = Rc::clone(&self.coordinator);
+            spawn(async move { coordinator.take_deletions_always().await });
+        }
         let (core, of_usage) = (Rc::clone(self), Rc::clone(control_plane));
         spawn(async move { core.keep_usage(of_usage).await });
         let (core, of_holds) = (Rc::clone(self), Rc::clone(control_plane));

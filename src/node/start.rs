@@ -227,6 +227,9 @@ async fn replay(plan: &CorePlan, catalog: &Catalog) -> Result<Replayed, NotBegun
     let id = plan.port.core();
     let core = id;
     let mut store = CoreStore::new(core, plan.shared.storage.shards, plan.blocks_dir.clone());
+    if plan.shared.settings.config.discovery.is_cluster() {
+        store.become_replica();
+    }
     catalog.apply(&mut store);
     store.exemplars_mut().set_count_max(exemplars_per_core(&plan.shared));
     let begun = time::now();

@@ -3,6 +3,7 @@
 //! `M3RING_CLUSTER_KILLS` says how often a node is killed under writes (default 3, each node once).
 //! Each test prints its figures.
 
+mod conflicts;
 mod heal;
 mod machines;
 

@@ -213,6 +213,7 @@ impl Coordinator {
                 };
                 end(question, deleted);
             }),
+            super::delete::DELETIONS => cluster.tell_deletions(question),
             CLEAN => spawn(async move {
                 let cleaned = coordinator.clean_here().await;
                 end(question, cleaned.map_err(|error| error.to_string()));

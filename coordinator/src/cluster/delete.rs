@@ -1,73 +1,205 @@
 //! Deletions in a cluster: every node carries them out on its own data.
 //!
-//! A replica that missed one would bring the samples back. So nothing is deleted while a node is
-//! away.
+//! The coordinator stamps a deletion with its clock and sends it to all nodes that are up. It is
+//! acknowledged like a write to all shards. Nodes that missed it get it from the others
+//! ([`exchange`]); until then it comes with the samples of every replica that they merge with.
 
-use super::Cluster;
-use super::answer::{Failure, join, split};
-use crate::message::DeleteJob;
+mod exchange;
+
+pub(super) use exchange::DELETIONS;
+
+use super::answer::{CLEAN, DELETE, join, split};
+use super::{Cluster, NO_PLACEMENT};
+use crate::message::{DeleteJob, Message};
 use crate::{Coordinator, CoordinatorError};
-use m3_io::{spawn_join, time};
+use m3_cluster::topology::{Acks, Verdict};
+use m3_dbnode::DbNode;
+use m3_dbnode::storage::{check_selector, range_ns};
+use m3_io::{CoreId, Gate, oneshot, spawn, spawn_join, time};
 use m3_metric::wire::{WireError, record};
+use m3_metric::{NamespaceId, ShardSet, Timestamp};
+use m3_peer::To;
+use m3_shard::stamps::Cover;
+use m3_shard::tombstones::{Deletion, TOMBSTONES_MAX, with_deletions};
+use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// How long a node may take. Removing samples from the disk means to write block files again.
 const DELETE_WITHIN: Duration = Duration::from_secs(3600);
+/// Most deletions that a namespace may remember when a client asks for one. From other nodes a
+/// replica takes up to [`TOMBSTONES_MAX`], so what several have admitted at once fits everywhere.
+const DELETIONS_MAX: usize = 1_000;
 
-record!(DeleteJob { namespaces, selectors, start_ms, end_ms });
+record!(DeleteJob { namespaces, selectors, start_ms, end_ms, stamp_ms });
 
 impl DeleteJob {
-    pub(crate) fn encode(&self) -> Vec<u8> {
-        join(self)
-    }
-
     pub(super) fn decode(body: &[u8]) -> Result<Self, WireError> {
         Ok(split(body)?.0)
+    }
+
+    /// What it deletes in one of its namespaces.
+    pub(crate) fn deletions(&self, namespace: NamespaceId) -> Vec<Deletion> {
+        let (from_ns, to_ns) = range_ns(self.start_ms, self.end_ms);
+        let cover = Cover { from_ns, to_ns, stamp_ms: self.stamp_ms };
+        let selectors = self.selectors.iter().cloned();
+        selectors.map(|matchers| Deletion { namespace, matchers, cover }).collect()
+    }
+
+    /// Refuses it if a namespace would remember more than `count_max` deletions.
+    fn check_room(
+        &self,
+        node: &DbNode,
+        namespace: NamespaceId,
+        count_max: usize,
+    ) -> Result<(), CoordinatorError> {
+        let mut count = self.selectors.len();
+        if count <= count_max {
+            let (before, gone_ns) = (node.tombstones(namespace), node.gone_before(namespace));
+            count = with_deletions(&before, 0, &self.deletions(namespace), gone_ns).len();
+        }
+        if count <= count_max {
+            return Ok(());
+        }
+        Err(CoordinatorError::Invalid(format!(
+            "a namespace would have to remember {count} deletions, at most {count_max} may be \
+             remembered: a cluster keeps each selector until its range has left the retention. \
+             Delete more series with one selector"
+        )))
     }
 }
 
 impl Coordinator {
-    /// Has every node do what this one does in `here`. `kind` and `body` are the question for the
-    /// others.
-    pub(crate) async fn everywhere(
+    /// Whether a stamped deletion changes anything in a namespace of this node.
+    ///
+    /// # Errors
+    /// It cannot be kept, so it must not be acknowledged.
+    pub(crate) fn admits_deletion(
         &self,
-        (kind, body): (u8, Vec<u8>),
+        namespace: NamespaceId,
+        job: &DeleteJob,
+    ) -> Result<bool, CoordinatorError> {
+        let is_here = self.node.store().namespace(namespace).is_some();
+        if !is_here && namespace.0 >= self.catalog().numbers_below {
+            let why = "a node has not heard of the namespace yet; try again";
+            return Err(CoordinatorError::Deletion(why.to_owned()));
+        }
+        job.check_room(&self.node, namespace, TOMBSTONES_MAX)?;
+        // It may come from another node, and every core relies on this.
+        for matchers in &job.selectors {
+            check_selector(matchers).map_err(CoordinatorError::Invalid)?;
+        }
+        let known = self.node.tombstones(namespace);
+        let is_new = job.deletions(namespace).iter().any(|one| !one.is_among(&known));
+        Ok(is_here && is_new && job.start_ms <= job.end_ms)
+    }
+}
+
+impl Cluster {
+    /// Stamps a deletion and has the nodes carry it out.
+    pub(crate) async fn delete(self: &Rc<Self>, job: DeleteJob) -> Result<(), CoordinatorError> {
+        let layout = self.layout().ok_or_else(no_placement)?;
+        let stamp_ms = Timestamp(time::wall_ns()).to_ms().max(1);
+        // A punctual sample counts as written at its own time.
+        let job = DeleteJob { stamp_ms, end_ms: job.end_ms.min(stamp_ms), ..job };
+        for namespace in &job.namespaces {
+            job.check_room(&self.node, *namespace, DELETIONS_MAX)?;
+        }
+        let shards = ShardSet::all(layout.topology.shard_count());
+        let mut acks = Acks::new(&layout.topology, self.levels.get().write, shards);
+        let ids = layout.members.iter().map(|member| Arc::clone(&member.id));
+        let (up, down): (Vec<_>, Vec<_>) = ids.partition(|id| self.is_up(id));
+        for node in &down {
+            acks.fail(node, "the node is down");
+        }
+        if let Verdict::Failed(text) = acks.verdict() {
+            return Err(CoordinatorError::Away(text));
+        }
+        if let Verdict::Failed(text) = self.delete_on_all(up, &job, acks).await {
+            return Err(CoordinatorError::Deletion(text));
+        }
+        // What the client writes next gets a higher stamp.
+        time::sleep(Duration::from_millis(1)).await;
+        Ok(())
+    }
+
+    async fn delete_on_all(
+        self: &Rc<Self>,
+        nodes: Vec<Arc<str>>,
+        job: &DeleteJob,
+        acks: Acks,
+    ) -> Verdict {
+        let is_open = matches!(acks.verdict(), Verdict::Waiting);
+        let (acks, decided) = (Rc::new(RefCell::new(acks)), Gate::new());
+        for node in nodes {
+            let (cluster, job, acks) = (Rc::clone(self), job.clone(), Rc::clone(&acks));
+            let (pass, decided) = (decided.enter(), decided.clone());
+            spawn(async move {
+                let verdict = match cluster.delete_on(&node, job).await {
+                    Ok(()) => acks.borrow_mut().ack(&node),
+                    Err(why) => acks.borrow_mut().fail(&node, why),
+                };
+                if !matches!(verdict, Verdict::Waiting) {
+                    decided.close();
+                }
+                drop(pass);
+            });
+        }
+        if is_open {
+            decided.closed().await;
+        }
+        // The others get time, too: lists of series and reads of one replica show what any has.
+        let _ = time::timeout(self.levels.get().write_timeout, decided.drained()).await;
+        acks.borrow().verdict()
+    }
+
+    async fn delete_on(&self, node: &Arc<str>, job: DeleteJob) -> Result<(), String> {
+        if !self.is_me(node) {
+            return self.order(node, DELETE, join(&job)).await;
+        }
+        self.delete_here(job).await.map_err(|error| error.to_string())
+    }
+
+    async fn delete_here(&self, job: DeleteJob) -> Result<(), CoordinatorError> {
+        let (back, deleted) = oneshot();
+        self.port.send(CoreId::FIRST, Message::Delete(Box::new(job), back)).await?;
+        deleted.await?
+    }
+
+    async fn order(&self, node: &Arc<str>, kind: u8, body: Vec<u8>) -> Result<(), String> {
+        let answer = self.links.ask(To::node(node), kind, body, DELETE_WITHIN).await;
+        answer.map(drop).map_err(|error| error.to_string())
+    }
+
+    /// Has all nodes that are up remove deleted samples from their disks, this one by `here`.
+    pub(crate) async fn clean(
+        self: &Rc<Self>,
         here: impl Future<Output = Result<(), CoordinatorError>>,
     ) -> Result<(), CoordinatorError> {
-        let Some(cluster) = self.cluster() else { return here.await };
-        let others = cluster.all_others()?;
-        let asked = others.into_iter().map(|node| {
-            let (cluster, body) = (Rc::clone(cluster), body.clone());
-            let deadline = time::now().plus(DELETE_WITHIN);
-            spawn_join(async move { cluster.ask(&node, kind, body, deadline).await })
+        let layout = self.layout().ok_or_else(no_placement)?;
+        let others = layout.members.iter().filter(|member| !self.is_me(&member.id));
+        let asked = others.map(|member| {
+            let (cluster, node) = (Rc::clone(self), Arc::clone(&member.id));
+            spawn_join(async move {
+                if !cluster.is_up(&node) {
+                    return Err(CoordinatorError::Away(format!(
+                        "node {node} is away, so deleted samples may be left on its disk; they do \
+                         not come back. Call it again when the node is up"
+                    )));
+                }
+                cluster.order(&node, CLEAN, Vec::new()).await.map_err(CoordinatorError::Deletion)
+            })
         });
         let asked: Vec<_> = asked.collect();
         let mut done = here.await;
         for one in asked {
-            if let Err(Failure::Node { why, .. }) = one.await {
-                done = done.and(Err(CoordinatorError::Deletion(why)));
-            }
+            done = done.and(one.await);
         }
         done
     }
 }
 
-impl Cluster {
-    /// The other nodes of the placement, if all of them are up.
-    fn all_others(&self) -> Result<Vec<Arc<str>>, CoordinatorError> {
-        let layout = self.layout();
-        let layout =
-            layout.ok_or_else(|| CoordinatorError::Away(super::NO_PLACEMENT.to_owned()))?;
-        let ids = layout.members.iter().map(|member| &member.id);
-        let others: Vec<_> = ids.filter(|id| !self.is_me(id)).cloned().collect();
-        match others.iter().find(|id| !self.is_up(id)) {
-            None => Ok(others),
-            Some(away) => Err(CoordinatorError::Away(format!(
-                "node {away} is away, and what is deleted without it would come back: delete again \
-                 when all nodes of the placement are up"
-            ))),
-        }
-    }
+fn no_placement() -> CoordinatorError {
+    CoordinatorError::Away(NO_PLACEMENT.to_owned())
 }

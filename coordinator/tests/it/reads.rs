@@ -159,7 +159,7 @@ fn searches_raw_reads_and_exemplars_see_all_nodes() {
 }
 
 #[test]
-fn deletions_reach_every_replica_or_none() {
+fn a_deletion_needs_a_majority_and_reaches_every_replica() {
     run(async {
         let nodes = Nodes::start(3).await;
         let now_ms = now_ms();
@@ -167,16 +167,61 @@ fn deletions_reach_every_replica_or_none() {
         let coordinator = nodes.coordinator("a");
         let delete = || coordinator.delete_series(search("up{pod=~\"pod-000.\"}", now_ms));
         nodes.kill("b").await;
+        nodes.kill("c").await;
         nodes.settle().await;
         let Err(CoordinatorError::Away(why)) = delete().await else { panic!("it is refused") };
-        assert!(why.contains("node b is away"), "{why}");
-        nodes.restart("b").await;
+        assert!(why.contains("consistency level majority"), "{why}");
+        let (count, _) = nodes.query("a", "count(up)", (now_ms, ReadLevel::One)).await.unwrap();
+        assert_eq!(count, " 50");
+        nodes.restart("c").await;
         delete().await.unwrap();
+        nodes.restart("b").await;
+        // The one that missed it merges for some shards, and is merged with for others.
+        for through in NAMES {
+            let (count, _) =
+                nodes.query(through, "count(up)", (now_ms, ReadLevel::All)).await.unwrap();
+            assert_eq!(count, " 40");
+        }
+        nodes.coordinator("b").take_deletions(&"c".into()).await.unwrap();
         for through in NAMES {
             for level in [ReadLevel::One, ReadLevel::All] {
                 let (count, _) = nodes.query(through, "count(up)", (now_ms, level)).await.unwrap();
                 assert_eq!(count, " 40");
             }
         }
+    });
+}
+
+#[test]
+fn a_correction_counts_though_a_replica_missed_it() {
+    run(async {
+        let nodes = Nodes::start(3).await;
+        let then_ms = now_ms() - 600_000;
+        nodes.write("a", 0..50, (then_ms, 7.0)).await;
+        nodes.kill("b").await;
+        nodes.settle().await;
+        // Stamps are milliseconds.
+        m3_io::time::sleep(std::time::Duration::from_millis(2)).await;
+        nodes.write("c", 0..50, (then_ms, 1.0)).await;
+        nodes.restart("b").await;
+        for through in NAMES {
+            let (sum, _) =
+                nodes.query(through, "sum(up)", (then_ms, ReadLevel::All)).await.unwrap();
+            assert_eq!(sum, " 50");
+        }
+    });
+}
+
+#[test]
+fn a_cluster_remembers_a_limited_number_of_deletions() {
+    run(async {
+        let nodes = Nodes::start(3).await;
+        let (coordinator, now_ms) = (nodes.coordinator("a"), now_ms());
+        let selectors = Selectors::Texts((0..1000).map(|number| format!("m{number}")).collect());
+        coordinator.delete_series(SearchRequest { selectors, ..search("", now_ms) }).await.unwrap();
+        let refused = coordinator.delete_series(search("up", now_ms)).await.unwrap_err();
+        assert!(refused.to_string().contains("at most 1000"), "{refused}");
+        // This one takes the place of the one that it repeats.
+        coordinator.delete_series(search("m7", now_ms)).await.unwrap();
     });
 }

@@ -7,7 +7,7 @@
 use super::Downsampler;
 use super::again::remembered_ns;
 use m3_aggregator::{Observed, Reach, Slot};
-use m3_metric::{Labels, NamespaceId, Sample, Samples, SeriesOrdinal, SeriesRef};
+use m3_metric::{Details, Labels, NamespaceId, Sample, Samples, SeriesOrdinal, SeriesRef};
 use m3_shard::commitlog::Payload;
 use m3_shard::series::SampleRoute;
 use m3_shard::{CoreStore, SeriesSample, StoreOutcome};
@@ -78,6 +78,8 @@ impl Downsampler {
                 Input::Series(input) => {
                     inputs.push(Sample { series: SeriesRef::ordinal(input), ..sample });
                     written.watched.push(SeriesSample { series, ts_ns, bits });
+                    let stamp_ms = extra.map_or(0, |extra| extra.details.stamp_ms);
+                    inputs.note_details(Details::stamped(stamp_ms));
                 }
             }
         }

@@ -15,7 +15,8 @@ use m3_metric::{Matcher, NamespaceId, SeriesOrdinal};
 use m3_shard::block::{self, BlockError, BlockName, FinishedFile};
 use m3_shard::commitlog::Payload;
 use m3_shard::register::Change;
-use m3_shard::tombstones::{Tombstone, Tombstones};
+use m3_shard::stamps::Cover;
+use m3_shard::tombstones::{Deletion, Tombstone, Tombstones};
 use std::io::ErrorKind;
 use std::pin::pin;
 use std::rc::Rc;
@@ -89,10 +90,10 @@ impl DbNode {
             }
         };
         m3_io::race(ended, time::sleep(QUERY_WAIT)).await;
-        let range_ns = range_ns(job.start_ms, job.end_ms);
-        let erased = self.erase_from_memory(job.namespace, &job.selectors, range_ns).await;
-        let erased_from =
-            [Period { namespace: job.namespace, first_ns: range_ns.0, last_ns: range_ns.1 }];
+        let (from_ns, to_ns) = range_ns(job.start_ms, job.end_ms);
+        let cover = Cover { from_ns, to_ns, stamp_ms: job.stamp_ms };
+        let erased = self.erase_from_memory(job.namespace, &job.selectors, cover).await;
+        let erased_from = [Period { namespace: job.namespace, first_ns: from_ns, last_ns: to_ns }];
         self.sums.borrow_mut().forget(|block| block.touches(&erased_from));
         self.note_change();
         // A flush that was in progress may have failed and begun again with another number.
@@ -110,7 +111,7 @@ impl DbNode {
         &self,
         namespace: NamespaceId,
         selectors: &[Vec<Matcher>],
-        range_ns: (i64, i64),
+        cover: Cover,
     ) -> Result<(), String> {
         for matchers in selectors {
             let matchers = Matchers::compile(matchers).map_err(|error| error.to_string())?;
@@ -128,15 +129,20 @@ impl DbNode {
                 });
                 // A deletion takes less than a sample of each series would.
                 let room = self.log.room(Payload::added_bytes_max(series.len(), 0, label_bytes));
-                ends_process_future(pin!(room)).await.map_err(|e| e.to_string())?;
+                if cover.stamp_ms == 0 {
+                    ends_process_future(pin!(room)).await.map_err(|e| e.to_string())?;
+                }
                 self.check_whole().map_err(|_| "the node ends".to_owned())?;
                 if let Some(store) = self.store.borrow_mut().namespace_mut(namespace) {
                     let mut downsampler = self.downsampler.borrow_mut();
                     let labels = series.iter().map(|series| store.labels(SeriesOrdinal(*series)));
                     labels.for_each(|labels| downsampler.samples_are_deleted(labels));
-                    store
-                        .delete(series, range_ns, &mut self.log.pending())
-                        .map_err(|_| "a stream in memory cannot be decoded".to_owned())?;
+                    let deleted = if cover.stamp_ms == 0 {
+                        store.delete(series, (cover.from_ns, cover.to_ns), &mut self.log.pending())
+                    } else {
+                        store.delete_covered(series, cover)
+                    };
+                    deleted.map_err(|_| "a stream in memory cannot be decoded".to_owned())?;
                 }
                 yield_now().await;
             }
@@ -150,6 +156,16 @@ impl DbNode {
         let store = self.store.borrow();
         let store = store.namespace(namespace);
         store.map_or_else(Arc::default, |store| Arc::clone(store.volumes().tombstones().each()))
+    }
+
+    /// The deletions in a cluster that reach into `range_ns` of a namespace.
+    #[must_use]
+    pub fn deletions(&self, namespace: NamespaceId, range_ns: (i64, i64)) -> Vec<Deletion> {
+        let all = self.tombstones(namespace);
+        all.iter()
+            .filter(|one| one.stamp_ms != 0 && one.cover().overlaps(range_ns))
+            .map(|one| Deletion { namespace, matchers: one.matchers.clone(), cover: one.cover() })
+            .collect()
     }
 
     /// Leaves out of all answers what these tombstones cover.

@@ -11,9 +11,11 @@ use m3_metric::{NamespaceId, ShardSet};
 use m3_shard::packed::SAMPLES_MAX;
 use m3_shard::runs::Runs;
 use m3_shard::select::Selection;
+use m3_shard::tombstones::{Tombstones, with_deletions};
 use m3_shard::{NamespaceStore, PackedSeries};
 use std::ops::Range;
 use std::pin::pin;
+use std::rc::Rc;
 
 /// For which series a core answers, and who else has samples of them.
 #[derive(Clone, Copy, Default)]
@@ -84,6 +86,28 @@ impl<'a> Theirs<'a> {
 }
 
 impl DbNode {
+    /// The tombstones that hold when the core's samples are merged with those of other replicas:
+    /// either side may have missed a deletion. None if nothing is merged.
+    pub(super) fn tombstones_of_both(
+        &self,
+        namespace: NamespaceId,
+        scope: Scope<'_>,
+    ) -> Result<Option<Rc<Tombstones>>, FetchError> {
+        let store = self.store.borrow();
+        let Some((second, store)) = scope.second.zip(store.namespace(namespace)) else {
+            return Ok(None);
+        };
+        let own = store.volumes().tombstones();
+        let missed = second.deletions(namespace).filter(|one| !one.is_among(own.each()));
+        let missed: Vec<_> = missed.cloned().collect();
+        if missed.is_empty() {
+            return Ok((!own.each().is_empty()).then(|| Rc::clone(own)));
+        }
+        let both = with_deletions(own.each(), own.last_number() + 1, &missed, i64::MIN);
+        let both = Tombstones::new(both.into()).map_err(|e| FetchError::Matcher(e.to_string()))?;
+        Ok(Some(Rc::new(both)))
+    }
+
     /// Reads series for a replica that merges them with its own.
     pub async fn raw(&self, asked: Asked<ReadRaw>) {
         let read = loop {
@@ -127,6 +151,9 @@ impl DbNode {
                 }
             }
             bytes += series.as_bytes().len() as u64;
+            if self.store.borrow().core() == CoreId::FIRST {
+                answer.deletions.extend(self.deletions(source.namespace, range_ns));
+            }
             answer.sources.push(RawSource { namespace: source.namespace, from_ms, series });
         }
         if let Some(held) = held {

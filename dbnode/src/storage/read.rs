@@ -20,10 +20,12 @@ use m3_metric::value::Series;
 use m3_metric::{Labels, Matcher, NamespaceId};
 use m3_query::{FragmentEval, Partial, Samples};
 use m3_shard::select::{Loaded, Selection};
+use m3_shard::tombstones::Tombstones;
 use m3_shard::{CoreStore, NamespaceStore, ReadBuffer};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::pin::pin;
+use std::rc::Rc;
 
 /// Samples that are read from block files at once, some 32 MiB when their times are decoded.
 const SAMPLES_AT_ONCE: u64 = 4 << 20;
@@ -42,6 +44,8 @@ pub(super) struct Reader<'a> {
     pub(super) buffer: ReadBuffer,
     /// What other replicas have.
     theirs: Theirs<'a>,
+    /// What they or this one have deleted.
+    tombstones: Option<Rc<Tombstones>>,
     /// Bytes that were read from files and not counted yet.
     pub(super) disk_bytes: u64,
 }
@@ -69,6 +73,13 @@ impl Reader<'_> {
         }
         if !self.theirs.is_empty() {
             self.theirs.unite(&self.selection, at, self.range_ns, &mut self.buffer.runs)?;
+        }
+        if let Some(tombstones) = &self.tombstones
+            && let Some(store) = self.node.store.borrow().namespace(self.namespace)
+        {
+            self.buffer.runs.settle();
+            let covers = tombstones.covers(self.selection.labels(store, at), self.range_ns);
+            covers.for_each(|cover| self.buffer.runs.hide(cover));
         }
         self.buffer.finish();
         Ok(true)
@@ -200,8 +211,17 @@ impl DbNode {
         let (loaded, buffer) = ((0..0, Loaded::default()), ReadBuffer::default());
         let node = self;
         let disk_bytes = 0;
-        let reader =
-            Reader { node, namespace, selection, range_ns, loaded, buffer, theirs, disk_bytes };
+        let reader = Reader {
+            node,
+            namespace,
+            selection,
+            range_ns,
+            loaded,
+            buffer,
+            theirs,
+            tombstones: self.tombstones_of_both(namespace, scope)?,
+            disk_bytes,
+        };
         Ok((reader, warnings))
     }
 

@@ -60,6 +60,7 @@ impl Wire for StoreSamples {
         let mut coded = Payload::default();
         let (mut named, mut extras) = (MarkWriter::default(), MarkWriter::default());
         let (mut used, mut name, mut start_ms) = (Vec::new(), None, 0_i64);
+        let (mut stamps, mut stamp_ms) = (MarkWriter::default(), 0_i64);
         let mut series = u32::MAX;
         for (position, (sample, extra)) in (0..).zip(self.samples.iter()) {
             series = sample.series.to_ordinal().unwrap_or_else(|| {
@@ -78,11 +79,17 @@ impl Wire for StoreSamples {
                 used.extend_from_slice(bytes.unwrap_or_default());
                 details.start_ms.wrapping_sub(start_ms).write(&mut extras.bytes);
                 start_ms = details.start_ms;
+                if details.stamp_ms != stamp_ms {
+                    stamps.place(position);
+                    details.stamp_ms.wrapping_sub(stamp_ms).write(&mut stamps.bytes);
+                    stamp_ms = details.stamp_ms;
+                }
             }
         }
         coded.end_section(self.to.namespace);
         let coded = coded.take(Vec::new());
-        for bytes in [&coded[FRAME_HEADER_BYTES..], &named.bytes, &extras.bytes, &used] {
+        let coded = &coded[FRAME_HEADER_BYTES..];
+        for bytes in [coded, &named.bytes, &extras.bytes, &used, &stamps.bytes] {
             bytes.len().write(out);
             out.extend_from_slice(bytes);
         }
@@ -94,7 +101,8 @@ impl Wire for StoreSamples {
         let (named, extras) = (Marks::new(from.bytes()?)?, Marks::new(from.bytes()?)?);
         let used = from.bytes()?;
         from.reserve(used.len())?;
-        let mut beside = Beside { named, extras, used, behind: 0, name: None, start_ms: 0 };
+        let (stamps, details) = (Marks::new(from.bytes()?)?, Details::NONE);
+        let mut beside = Beside { named, extras, stamps, used, behind: 0, name: None, details };
         let mut samples = Samples::default();
         match Entries(coded).next() {
             Some(Ok(Entry::Samples { samples: coded_samples, .. })) => {
@@ -113,7 +121,7 @@ impl Wire for StoreSamples {
             Some(_) => return Err(WireError::Malformed("samples")),
             None => {}
         }
-        if (beside.named.next, beside.extras.next) != (Marks::NONE, Marks::NONE) {
+        if [beside.named.next, beside.extras.next, beside.stamps.next] != [Marks::NONE; 3] {
             return Err(WireError::Malformed("mark of no sample"));
         }
         Ok(Self { to, samples, buffer: Arc::new(used.to_vec()) })
@@ -126,14 +134,16 @@ struct Beside<'a> {
     named: Marks<'a>,
     /// Samples with an [`Extra`].
     extras: Marks<'a>,
+    /// Those of them whose stamp differs from that of the one before.
+    stamps: Marks<'a>,
     /// Labels and histograms, in the order of the samples.
     used: &'a [u8],
     /// Where those end that have been read.
     behind: usize,
     /// The last labels.
     name: Option<SeriesRef>,
-    /// The last start timestamp.
-    start_ms: i64,
+    /// The last details.
+    details: Details,
 }
 
 impl Beside<'_> {
@@ -173,9 +183,14 @@ impl Beside<'_> {
     fn extra(&mut self) -> Result<Extra, WireError> {
         let place = self.extras.len()?.map(|len| self.place(len)).transpose()?;
         let histogram = place.map(|(offset, len)| HistogramRef { offset, len });
-        self.start_ms = self.start_ms.wrapping_add(Wire::read(&mut self.extras.rest)?);
+        let Details { start_ms, stamp_ms } = &mut self.details;
+        *start_ms = start_ms.wrapping_add(Wire::read(&mut self.extras.rest)?);
+        if self.stamps.next == self.extras.next {
+            *stamp_ms = stamp_ms.wrapping_add(Wire::read(&mut self.stamps.rest)?);
+            self.stamps.go_on()?;
+        }
         self.extras.go_on()?;
-        Ok(Extra { histogram, details: Details::begun(self.start_ms) })
+        Ok(Extra { histogram, details: self.details })
     }
 
     /// The offset and the length of the next `len` bytes of the buffer.
@@ -199,8 +214,13 @@ struct MarkWriter {
 
 impl MarkWriter {
     fn mark(&mut self, position: u32, len: usize) {
-        (position - self.behind).write(&mut self.bytes);
+        self.place(position);
         len.write(&mut self.bytes);
+    }
+
+    /// Begins a mark that has something else than a length.
+    fn place(&mut self, position: u32) {
+        (position - self.behind).write(&mut self.bytes);
         self.behind = position + 1;
     }
 }

@@ -252,7 +252,14 @@ fn raw_series(random: &mut Random) -> RawSeries {
         }
         RawSource { namespace: NamespaceId(1), from_ms: time_ms(random), series }
     };
-    RawSeries { sources: some(random, one), warnings: some(random, text) }
+    let deletion = |random: &mut Random| {
+        let [from_ns, to_ns, stamp_ms] = [(); 3].map(|()| time_ms(random));
+        let cover = m3_shard::stamps::Cover { from_ns, to_ns, stamp_ms };
+        let (namespace, matchers) = (NamespaceId(1), some(random, matcher));
+        m3_shard::tombstones::Deletion { namespace, matchers, cover }
+    };
+    let deletions = some(random, deletion);
+    RawSeries { sources: some(random, one), warnings: some(random, text), deletions }
 }
 
 fn search_labels(random: &mut Random) -> SearchLabels {
@@ -507,7 +514,7 @@ fn messages_never_change() {
     assert_eq!(
         messages.map(|message| hex(&message)),
         [
-            "0301160203031210f3ffffff1f2d020000d03f2d020000e03f0202090402009a01080a060a0161120162",
+            "0301160203031210f3ffffff1f2d020000d03f2d020000e03f0202090402009a01080a060a016112016200",
             "0101080a060a016112016203b0ea01000000000000f03f0602983a48f47f20a00019a08d060004000000000000000000000000000000000000030102030000",
             "030101020161016201d804010163",
             "0e0178",

@@ -58,7 +58,7 @@ pub(super) fn put_all() {
     let mut packed = PackedSeries::default();
     packed.push(9, series.as_bytes(), &runs).unwrap();
     let sources = vec![RawSource { namespace, from_ms: i64::MIN, series: packed }];
-    let found = RawSeries { sources, warnings: Vec::new() };
+    let found = RawSeries { sources, ..RawSeries::default() };
     put("requests", "read_raw", &requests::input::<ReadRaw>(&raw, &Ok(found)));
 
     let selectors = vec![matchers];

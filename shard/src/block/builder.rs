@@ -26,6 +26,8 @@ pub struct BlockBuilder {
     last_timeline: u32,
     timelines: Timelines,
     summary: Summary,
+    content: Content,
+    stamp_ms_max: i64,
     column: Vec<u8>,
     bits: Vec<u64>,
 }
@@ -105,6 +107,8 @@ impl BlockBuilder {
                 last_ns: i64::MIN,
                 digest: Digest::default(),
             },
+            content,
+            stamp_ms_max: 0,
             column: Vec::new(),
             bits: Vec::new(),
         }
@@ -142,6 +146,9 @@ impl BlockBuilder {
         }
         if details.iter().any(|details| !details.is_none()) {
             self.column = column::details::join(&self.column, details);
+            let stamps_ms = details.iter().map(|details| details.stamp_ms);
+            self.stamp_ms_max = stamps_ms.fold(self.stamp_ms_max, i64::max);
+            self.summary.digest += Digest::of_stamps(labels, times_ns, details);
         }
         self.pages.write(&self.column);
         write_varint(&mut self.rows, self.column.len() as u64);
@@ -179,6 +186,9 @@ impl BlockBuilder {
         let rows_at = self.pages.position();
         self.pages.write(&self.rows);
         let rows_end = self.pages.position();
+        if self.content == Content::Stamps {
+            self.pages.write(&self.stamp_ms_max.to_le_bytes());
+        }
         let footer = Footer {
             times_at: times_at.into(),
             labels_at: labels_at.into(),

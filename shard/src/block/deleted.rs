@@ -2,6 +2,7 @@
 
 use super::BlockFile;
 use crate::runs::Runs;
+use crate::stamps::Cover;
 use m3_index::Postings;
 use m3_metric::SeriesOrdinal;
 
@@ -10,13 +11,20 @@ use m3_metric::SeriesOrdinal;
 pub struct Deleted {
     /// Series with the ranges in which they have deleted samples, in nanoseconds since the epoch.
     parts: Vec<(Postings, (i64, i64))>,
+    /// The same for deletions after which some of the file's samples were written.
+    by_stamps: Vec<(Postings, Cover)>,
     /// Series of which nothing is left.
     whole: Postings,
 }
 
 impl Deleted {
-    pub(crate) fn add(&mut self, file: &BlockFile, rows: Postings, (from_ns, to_ns): (i64, i64)) {
+    pub(crate) fn add(&mut self, file: &BlockFile, rows: Postings, cover: Cover) {
         if rows.is_empty() {
+            return;
+        }
+        let Cover { from_ns, to_ns, stamp_ms } = cover;
+        if stamp_ms != 0 && stamp_ms < file.stamp_ms_max() {
+            self.by_stamps.push((rows, cover));
             return;
         }
         let summary = file.summary();
@@ -42,13 +50,24 @@ impl Deleted {
     /// Whether nothing is deleted.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
-        self.parts.is_empty()
+        self.parts.is_empty() && self.by_stamps.is_empty()
     }
 
     /// Series of which nothing is left.
     #[must_use]
     pub const fn whole(&self) -> &Postings {
         &self.whole
+    }
+
+    /// Removes what is deleted of the series `row` where its stamps decide. `runs` has all that the
+    /// file has of it, and nothing else.
+    pub(crate) fn strip_by_stamps(&self, row: u32, runs: &mut Runs) {
+        for (rows, cover) in &self.by_stamps {
+            if rows.contains(SeriesOrdinal(row)) {
+                runs.settle();
+                runs.hide(*cover);
+            }
+        }
     }
 
     /// Removes what is deleted of the series `row` from the present run.

@@ -40,13 +40,15 @@ impl Digest {
         Self(sum)
     }
 
-    /// What the stamps of a series' samples add where replicas are compared.
+    /// What the stamps of these samples add: each counts as a value does, with `a` and `b` swapped.
     #[must_use]
     pub fn of_stamps(labels: &[u8], times_ns: &[i64], details: &[Details]) -> Self {
-        let a = hash(labels, 1);
+        let a = hash(labels, 0);
+        let b = hash(labels, a);
         let stamped = times_ns.iter().zip(details).filter(|(_, details)| details.stamp_ms != 0);
         let each = stamped.map(|(ts_ns, details)| {
-            u128::from(mix(mix(ts_ns.cast_unsigned() ^ a) ^ details.stamp_ms.cast_unsigned()))
+            let low = mix(mix(ts_ns.cast_unsigned() ^ b) ^ details.stamp_ms.cast_unsigned());
+            u128::from(mix(low ^ a)) << 64 | u128::from(low)
         });
         Self(each.fold(0, u128::wrapping_add))
     }

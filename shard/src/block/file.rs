@@ -15,7 +15,6 @@ use super::name::BlockName;
 use super::pages::{self, PAGE_BYTES, PAYLOAD_BYTES};
 use super::rows::{Row, Rows, Timeline};
 use crate::column;
-use crate::details::runs_of;
 use crate::owner::{Part, ShardMap};
 use crate::runs::Runs;
 use m3_index::{LabelTable, Postings};
@@ -106,6 +105,7 @@ pub struct BlockFile {
     timelines: Vec<Timeline>,
     summary: Summary,
     content: Content,
+    stamp_ms_max: i64,
     /// How its series were assigned to shards.
     shards: ShardMap,
     /// The hash of the id of each series; zero where nobody has asked, empty if nobody ever did.
@@ -162,10 +162,13 @@ impl BlockFile {
         let [labels_at, timelines_at, rows_at, rows_end] = places.map(u64::from);
         let times_at = footer.times_at.get();
         let ascend = [HEADER_BYTES as u64, times_at, labels_at, timelines_at, rows_at, rows_end];
-        if !ascend.is_sorted() || rows_end > end {
+        let stamp_bytes = if content == Content::Stamps { size_of::<i64>() as u64 } else { 0 };
+        if !ascend.is_sorted() || rows_end > end - stamp_bytes {
             return Err(BlockError::Unknown("a footer with positions that do not ascend"));
         }
-        let mut labels = pages::read(&file, identity, labels_at..rows_end).await?;
+        let mut labels = pages::read(&file, identity, labels_at..rows_end + stamp_bytes).await?;
+        let stamp = labels.split_off((rows_end - labels_at) as usize);
+        let stamp_ms_max = stamp.try_into().map_or(0, i64::from_le_bytes);
         let rows = labels.split_off((rows_at - labels_at) as usize);
         let timelines = labels.split_off((timelines_at - labels_at) as usize);
         labels.shrink_to_fit();
@@ -197,6 +200,7 @@ impl BlockFile {
             timelines,
             summary,
             content,
+            stamp_ms_max,
             shards,
             hashes,
             is_damaged,
@@ -215,6 +219,12 @@ impl BlockFile {
     #[must_use]
     pub fn sample_count(&self, row: u32) -> u32 {
         self.rows.place(row).map_or(0, |place| self.timelines[place.timeline as usize].count)
+    }
+
+    /// The highest stamp of its samples; zero if none has one.
+    #[must_use]
+    pub const fn stamp_ms_max(&self) -> i64 {
+        self.stamp_ms_max
     }
 
     /// What its samples may be.
@@ -466,8 +476,17 @@ impl LoadedRows {
         Self { deleted: Arc::clone(deleted), ..self }
     }
 
+    /// On a replica: unites the samples of the series `row` with those of `out`, which are settled.
+    /// They are decoded in `scratch`.
+    ///
+    /// # Errors
+    /// As [`Self::read`].
+    pub fn unite(&self, row: u32, scratch: &mut Runs, out: &mut Runs) -> Result<(), BlockError> {
+        out.unite_read(scratch, |runs| self.read(row, runs))
+    }
+
     /// Adds the samples of the series `row` to `out` as one run. A series that was not loaded, or
-    /// has no samples in the range, adds none.
+    /// has no samples in the range, adds none. On a replica, `out` is empty before.
     ///
     /// # Errors
     /// If the values cannot be decoded.
@@ -501,10 +520,11 @@ impl LoadedRows {
             out.push_histogram(ts_ns, histogram.clone());
         })
         .map_err(unknown)?;
-        if out.wants_details() && !details.is_empty() {
-            let all = column::details::decode(details, times.len()).map_err(unknown_details)?;
-            runs_of(&times[begin..end], &all[begin..end], |run| out.push_details([run]));
+        let details = details.decode(times.len(), out.wants_details());
+        if let Some(all) = details.map_err(unknown_details)? {
+            out.push_each_details(&times[begin..end], &all[begin..end]);
         }
+        self.deleted.strip_by_stamps(row, out);
         Ok(())
     }
 }

@@ -17,6 +17,8 @@ pub enum Content {
     Histograms = 2,
     /// Some may have details ([`m3_metric::Details`]): a start.
     Details = 3,
+    /// Some may have stamps ([`crate::stamps`]).
+    Stamps = 4,
 }
 
 impl Content {
@@ -26,6 +28,7 @@ impl Content {
             1 => Some(Self::Floats),
             2 => Some(Self::Histograms),
             3 => Some(Self::Details),
+            4 => Some(Self::Stamps),
             _ => None,
         }
     }

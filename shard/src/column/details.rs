@@ -2,7 +2,7 @@
 //! values.
 //!
 //! There is a start for each sample, stored as times are. A counter that never began anew takes
-//! some ten bytes.
+//! some ten bytes. So it is with stamps, and with late samples that came in one request.
 
 use super::bits::{Source, write_varint};
 use super::{BrokenColumn, times};
@@ -10,21 +10,35 @@ use m3_metric::Details;
 
 /// The first byte of a column of values that has starts in front.
 const KIND: u8 = 6 << 5;
+/// The first byte of one that has stamps in front, before its starts if there are any.
+const KIND_STAMPS: u8 = 7 << 5;
+
+/// What stands in front of a column of values. Each part is empty if no sample has such a detail.
+#[derive(Clone, Copy, Debug)]
+pub struct Front<'a> {
+    stamps: &'a [u8],
+    starts: &'a [u8],
+}
 
 /// Puts the details of all samples in front of the column `values`.
-///
-/// # Panics
-/// If there are none.
 #[must_use]
 pub fn join(values: &[u8], all: &[Details]) -> Vec<u8> {
-    let starts_ms: Vec<i64> = all.iter().map(|details| details.start_ms).collect();
-    let mut starts = Vec::new();
-    times::encode(&starts_ms, &mut starts);
-    let mut out = vec![KIND];
-    write_varint(starts.len() as u64, &mut out);
-    out.extend_from_slice(&starts);
+    let mut out = Vec::new();
+    write_part(KIND_STAMPS, all.iter().map(|details| details.stamp_ms), &mut out);
+    write_part(KIND, all.iter().map(|details| details.start_ms), &mut out);
     out.extend_from_slice(values);
     out
+}
+
+fn write_part(kind: u8, each_ms: impl Iterator<Item = i64> + Clone, out: &mut Vec<u8>) {
+    if each_ms.clone().all(|ms| ms == 0) {
+        return;
+    }
+    let mut part = Vec::new();
+    times::encode(&each_ms.collect::<Vec<_>>(), &mut part);
+    out.push(kind);
+    write_varint(part.len() as u64, out);
+    out.extend_from_slice(&part);
 }
 
 /// Divides a column into that of the values and what is in front of it, which most series have not.
@@ -32,19 +46,46 @@ pub fn join(values: &[u8], all: &[Details]) -> Vec<u8> {
 /// # Errors
 /// [`BrokenColumn`] if the column ends before that does.
 #[inline]
-pub fn split(column: &[u8]) -> Result<(&[u8], &[u8]), BrokenColumn> {
-    let Some((&KIND, rest)) = column.split_first() else { return Ok((column, &[])) };
-    let mut source = Source(rest);
-    let front = source.part()?;
-    Ok((source.0, front))
+pub fn split(column: &[u8]) -> Result<(&[u8], Front<'_>), BrokenColumn> {
+    let mut source = Source(column);
+    let stamps = read_part(KIND_STAMPS, &mut source)?;
+    let starts = read_part(KIND, &mut source)?;
+    Ok((source.0, Front { stamps, starts }))
 }
 
-/// Reads the details of `count` samples from what [`split`] found in front of the values.
-///
-/// # Errors
-/// [`BrokenColumn`] if they are not what [`join`] wrote.
-pub fn decode(front: &[u8], count: usize) -> Result<Vec<Details>, BrokenColumn> {
-    let mut starts_ms = Vec::with_capacity(count);
-    times::decode(front, count, &mut starts_ms)?;
-    Ok(starts_ms.into_iter().map(Details::begun).collect())
+#[inline]
+fn read_part<'a>(kind: u8, source: &mut Source<'a>) -> Result<&'a [u8], BrokenColumn> {
+    let Some(rest) = source.0.strip_prefix(&[kind]) else { return Ok(&[]) };
+    source.0 = rest;
+    source.part()
+}
+
+impl Front<'_> {
+    /// Reads the details of `count` samples, their starts only if these are wanted. `None` if there
+    /// is nothing to read.
+    ///
+    /// # Errors
+    /// [`BrokenColumn`] if they are not what [`join`] wrote.
+    #[inline]
+    pub fn decode(
+        self,
+        count: usize,
+        wants_starts: bool,
+    ) -> Result<Option<Vec<Details>>, BrokenColumn> {
+        let starts = if wants_starts { self.starts } else { &[] };
+        if self.stamps.is_empty() && starts.is_empty() {
+            return Ok(None);
+        }
+        let both = decode_part(starts, count)?.into_iter().zip(decode_part(self.stamps, count)?);
+        Ok(Some(both.map(|(start_ms, stamp_ms)| Details { start_ms, stamp_ms }).collect()))
+    }
+}
+
+fn decode_part(part: &[u8], count: usize) -> Result<Vec<i64>, BrokenColumn> {
+    if part.is_empty() {
+        return Ok(vec![0; count]);
+    }
+    let mut each_ms = Vec::with_capacity(count);
+    times::decode(part, count, &mut each_ms)?;
+    Ok(each_ms)
 }

@@ -66,7 +66,7 @@ fn count(
             Entry::Histogram { .. } => report.samples += 1,
             Entry::Exemplar { .. } => report.exemplars += 1,
             // Their samples were counted.
-            Entry::Details { .. } => {}
+            Entry::Details { .. } | Entry::Stamp { .. } => {}
             Entry::Samples { samples, .. } => {
                 for sample in samples {
                     sample?;

@@ -17,6 +17,7 @@ const ENTRY_DELETION: u8 = 3;
 const ENTRY_HISTOGRAM: u8 = 4;
 const ENTRY_EXEMPLAR: u8 = 5;
 const ENTRY_STARTS: u8 = 6;
+const ENTRY_STAMP: u8 = 7;
 
 const NEXT_SERIES: u8 = 1 << 3;
 const SAME_TIME: u8 = 1 << 4;
@@ -41,18 +42,21 @@ pub struct Payload {
     section: Vec<u8>,
     section_count: u32,
     last: Option<SeriesSample>,
+    /// That of the samples which are added now.
+    stamp_ms: i64,
 }
 
 impl Default for Payload {
     fn default() -> Self {
         let bytes = vec![0; FRAME_HEADER_BYTES];
-        Self { bytes, section: Vec::new(), section_count: 0, last: None }
+        Self { bytes, section: Vec::new(), section_count: 0, last: None, stamp_ms: 0 }
     }
 }
 
 impl Payload {
     /// The most that `count` samples add, of which so many are histograms or have details. The
-    /// labels of their series and the histograms have `bytes` together.
+    /// labels of their series and the histograms have `bytes` together. Among `extras`, one with a
+    /// stamp counts twice: it may need a section of its own, and interrupt another.
     #[must_use]
     pub const fn added_bytes_max(count: usize, extras: usize, bytes: u64) -> u64 {
         let samples = count as u64 * (SERIES_BYTES_MAX + SAMPLE_BYTES_MAX);
@@ -127,8 +131,27 @@ impl Payload {
         self.section[at] = control;
     }
 
+    /// The samples and histograms of `namespace` that follow have this stamp. Whoever sets one sets
+    /// it back to zero.
+    #[inline]
+    pub fn set_stamp(&mut self, namespace: NamespaceId, stamp_ms: i64) {
+        if stamp_ms != self.stamp_ms {
+            self.end_section(namespace);
+            self.stamp_ms = stamp_ms;
+        }
+    }
+
+    fn write_stamp(&mut self, namespace: NamespaceId) {
+        if self.stamp_ms != 0 {
+            self.bytes.push(ENTRY_STAMP);
+            write_varint(&mut self.bytes, u64::from(namespace.0));
+            write_varint(&mut self.bytes, zigzag(self.stamp_ms));
+        }
+    }
+
     /// Appends a native histogram, whose canonical bytes are `content`.
     pub fn histogram(&mut self, namespace: NamespaceId, series: u32, ts_ns: i64, content: &[u8]) {
+        self.write_stamp(namespace);
         self.bytes.push(ENTRY_HISTOGRAM);
         write_varint(&mut self.bytes, u64::from(namespace.0));
         write_varint(&mut self.bytes, u64::from(series));
@@ -180,6 +203,7 @@ impl Payload {
         if self.section_count == 0 {
             return;
         }
+        self.write_stamp(namespace);
         self.bytes.push(ENTRY_SAMPLES);
         write_varint(&mut self.bytes, u64::from(namespace.0));
         write_varint(&mut self.bytes, u64::from(self.section_count));
@@ -289,6 +313,12 @@ pub enum Entry<'a> {
         /// Its canonical bytes.
         content: &'a [u8],
     },
+    /// The stamp of the samples or the histogram in the next entry.
+    Stamp {
+        namespace: NamespaceId,
+        /// In milliseconds since the epoch.
+        stamp_ms: i64,
+    },
     /// Details of samples.
     Details {
         namespace: NamespaceId,
@@ -357,6 +387,7 @@ fn read_entry<'a>(rest: &mut &'a [u8]) -> Result<Entry<'a>, BadEntry> {
             *rest = tail;
             Ok(Entry::Histogram { namespace, series, ts_ns, content })
         }
+        ENTRY_STAMP => Ok(Entry::Stamp { namespace, stamp_ms: unzigzag(varint(rest)?) }),
         ENTRY_STARTS => {
             let count = number(rest)? as usize;
             let len = number(rest)? as usize;

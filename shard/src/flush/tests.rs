@@ -2,6 +2,7 @@
 
 mod collect;
 mod moves;
+mod replicas;
 
 use super::*;
 use crate::commitlog::Payload;

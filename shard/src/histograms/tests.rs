@@ -40,7 +40,7 @@ fn the_last_histogram_of_a_time_counts() {
         wanted.insert(ts_ns, f64::from(number));
         if random.below(500) == 0 {
             let (from, to) = (front - random.below(300), front - random.below(50));
-            histograms.delete(7, (from, to)).unwrap();
+            histograms.delete(7, |ts| (from..=to).contains(&ts)).unwrap();
             wanted.retain(|ts_ns, _| *ts_ns < from || *ts_ns > to);
         }
     }

@@ -3,8 +3,11 @@
 use super::NamespaceStore;
 use crate::codec::BrokenStream;
 use crate::commitlog::Payload;
+use crate::stamps::Cover;
 use m3_index::{Matchers, Postings};
 use m3_metric::SeriesOrdinal;
+use std::collections::BTreeSet;
+use std::rc::Rc;
 
 impl NamespaceStore {
     /// All series in memory that match, whether they have samples there or not.
@@ -52,18 +55,73 @@ impl NamespaceStore {
         range_ns: (i64, i64),
     ) -> Result<(), BrokenStream> {
         for series in series {
-            self.catch_up(*series);
-            let (hot, cold) = self.table.entry(*series);
-            let late = self.late.iter_mut().filter_map(|late| late.delete(*series, range_ns));
-            let late = late.max_by_key(|(ts_ns, _)| *ts_ns);
-            hot.delete(cold, &mut self.cells, range_ns, late)?;
-            self.searches.remove(*series);
-            for histograms in &mut self.histograms {
-                histograms.delete(*series, range_ns)?;
-            }
+            self.remove_samples(*series, range_ns, &[])?;
         }
         self.set_idle(series, range_ns);
         Ok(())
+    }
+
+    /// On a replica: deletes the samples of `series` in memory that `cover` takes. The log is not
+    /// told, since the tombstone stays and is applied after every replay.
+    ///
+    /// # Errors
+    /// [`BrokenStream`] if the bytes in memory are not what was written.
+    pub fn delete_covered(&mut self, series: &[u32], cover: Cover) -> Result<(), BrokenStream> {
+        let range_ns = (cover.from_ns, cover.to_ns);
+        for series in series {
+            let Some(series) = self.current(*series) else { continue };
+            let stamps = self.stamps.iter().flat_map(|stamps| stamps.of(series, range_ns));
+            let later = stamps.filter(|stamp| stamp.stamp_ms > cover.stamp_ms);
+            let mut spared: Vec<i64> = later.map(|stamp| stamp.ts_ns).collect();
+            spared.sort_unstable();
+            self.remove_samples(series, range_ns, &spared)?;
+            self.set_idle_where_empty(series);
+        }
+        Ok(())
+    }
+
+    /// On a replica: deletes from memory what the log has brought back of deleted samples.
+    pub(crate) fn apply_tombstones(&mut self) -> Result<(), BrokenStream> {
+        let tombstones = Rc::clone(self.volumes.tombstones());
+        for (matchers, cover) in tombstones.stamped() {
+            let found = self.search(matchers, cover.from_ns, cover.to_ns);
+            let found: Vec<u32> = found.iter().map(|SeriesOrdinal(series)| series).collect();
+            self.delete_covered(&found, cover)?;
+        }
+        Ok(())
+    }
+
+    /// Removes the samples in `range_ns`, but for those at the ascending times `spared`.
+    fn remove_samples(
+        &mut self,
+        series: u32,
+        range_ns: (i64, i64),
+        spared: &[i64],
+    ) -> Result<(), BrokenStream> {
+        let is_gone = |ts_ns: i64| {
+            (range_ns.0..=range_ns.1).contains(&ts_ns) && spared.binary_search(&ts_ns).is_err()
+        };
+        self.catch_up(series);
+        let (hot, cold) = self.table.entry(series);
+        let late = self.late.iter_mut().filter_map(|late| late.delete(series, is_gone));
+        let late = late.max_by_key(|(ts_ns, _)| *ts_ns);
+        hot.delete(cold, &mut self.cells, range_ns, spared, late)?;
+        self.searches.remove(series);
+        for stamps in &mut self.stamps {
+            stamps.remove(series, is_gone);
+        }
+        self.histograms.iter_mut().try_for_each(|histograms| histograms.delete(series, is_gone))
+    }
+
+    /// Notes in which blocks memory has no samples of `series`, whose streams are all closed.
+    fn set_idle_where_empty(&mut self, series: u32) {
+        let late = self.late.iter().flat_map(|late| late.times(series));
+        let late = late.map(|ts_ns| self.blocks.number_of(ts_ns));
+        let left: BTreeSet<i32> = self.table.cold(series).blocks().chain(late).collect();
+        for (_, postings) in self.active.iter_mut().filter(|(block, _)| !left.contains(block)) {
+            postings.remove(std::iter::once(SeriesOrdinal(series)));
+        }
+        self.has_idle = true;
     }
 
     /// Lets a series know of the last freeze.

@@ -151,6 +151,7 @@ impl NamespaceStore {
         self.late.iter_mut().for_each(|late| late.rename(series, ordinal));
         self.histograms.iter_mut().for_each(|histograms| histograms.rename(series, ordinal));
         self.details.iter_mut().for_each(|details| details.rename(series, ordinal));
+        self.stamps.iter_mut().for_each(|stamps| stamps.rename(series, ordinal));
         // Senders repeat their series in the order in which they came first, so the next to move
         // is most often the successor.
         let Some(eviction) = &mut self.eviction else { return };

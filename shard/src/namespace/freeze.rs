@@ -18,6 +18,7 @@ use crate::details::DetailRun;
 use crate::histograms::read_page;
 use crate::runs::Runs;
 use crate::series::State;
+use crate::stamps::{Stamp, Stamps};
 use std::ops::Range;
 
 /// Frozen samples of some series, copied out of the store, so that another thread can work on them.
@@ -29,6 +30,7 @@ pub struct FrozenBatch {
     late: Vec<(i64, u64)>,
     histograms: Vec<Page>,
     details: Vec<DetailRun>,
+    stamps: Vec<Stamp>,
     series: Vec<FrozenSeries>,
 }
 
@@ -40,6 +42,7 @@ struct FrozenSeries {
     late: Range<usize>,
     histograms: Range<usize>,
     details: Range<usize>,
+    stamps: Range<usize>,
 }
 
 impl NamespaceStore {
@@ -54,6 +57,8 @@ impl NamespaceStore {
         self.histograms[State::Current as usize].clear();
         self.details.rotate_left(1);
         self.details[State::Current as usize].clear();
+        self.stamps.rotate_left(1);
+        self.stamps[State::Current as usize] = Stamps::default();
         (self.logged_before, self.repeated_label_bytes) = (self.table.ordinals().end, 0);
         debug_assert!(
             self.late[State::Current as usize].count() == 0,
@@ -65,7 +70,9 @@ impl NamespaceStore {
     #[must_use]
     pub fn frozen_content(&self) -> Content {
         let frozen = State::Frozen as usize;
-        if !self.details[frozen].is_empty() {
+        if !self.stamps[frozen].is_empty() {
+            Content::Stamps
+        } else if !self.details[frozen].is_empty() {
             Content::Details
         } else if !self.histograms[frozen].is_empty() {
             Content::Histograms
@@ -94,6 +101,12 @@ impl NamespaceStore {
         self.histograms[State::Frozen as usize].copy(series, &mut out.histograms);
         let details = out.details.len();
         out.details.extend(self.details[State::Frozen as usize].of(series));
+        if self.volumes.is_replica() {
+            // There the latest start of a sample counts.
+            out.details[details..].sort_by_key(|run| run.details.start_ms);
+        }
+        let stamps = out.stamps.len();
+        out.stamps.extend(self.stamps[State::Frozen as usize].of(series, (i64::MIN, i64::MAX)));
         let begin = out.bytes.len();
         out.bytes.extend_from_slice(self.table.labels(series));
         out.series.push(FrozenSeries {
@@ -102,6 +115,7 @@ impl NamespaceStore {
             late: late..out.late.len(),
             histograms: histograms..out.histograms.len(),
             details: details..out.details.len(),
+            stamps: stamps..out.stamps.len(),
         });
     }
 
@@ -119,7 +133,9 @@ impl NamespaceStore {
         }
         let histograms = self.histograms[..states.len()].iter_mut();
         let details = self.details[..states.len()].iter_mut();
+        let stamps = self.stamps[..states.len()].iter_mut();
         cold.drop_written(frozen)
+            + stamps.map(|held| held.remove(series, |_| true)).sum::<u64>()
             + histograms.map(|held| held.remove(series)).sum::<u64>()
             + details.map(|held| held.remove(series)).sum::<u64>()
     }
@@ -148,7 +164,7 @@ impl FrozenBatch {
     #[must_use]
     pub fn len(&self) -> usize {
         let histograms = self.histograms.iter().map(|page| page.bytes.len());
-        let details = self.details.len() * size_of::<DetailRun>();
+        let details = self.details.len() * size_of::<DetailRun>() + size_of_val(&self.stamps[..]);
         self.bytes.len() + self.late.len() * 16 + histograms.sum::<usize>() + details
     }
 
@@ -171,6 +187,7 @@ impl FrozenBatch {
                 read_page(page, (i64::MIN, i64::MAX), &mut runs)?;
             }
             runs.push_details(self.details[series.details.clone()].iter().copied());
+            runs.push_stamps(self.stamps[series.stamps.clone()].iter().copied());
             runs.settle();
             each(&self.bytes[series.labels.clone()], &runs);
         }

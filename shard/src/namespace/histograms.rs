@@ -7,8 +7,8 @@ use super::NamespaceStore;
 use crate::commitlog::Payload;
 use crate::commitlog::entry::BadEntry;
 use crate::histograms::STAND_IN;
-use crate::series::State;
-use m3_metric::{Histogram, HistogramError};
+use crate::series::{SeriesSample, State};
+use m3_metric::{Details, Histogram, HistogramError};
 
 impl NamespaceStore {
     /// Stores a histogram, whose canonical bytes are `content`, and appends it to `payload`, unless
@@ -53,11 +53,18 @@ impl NamespaceStore {
         series: u32,
         ts_ns: i64,
         mut content: &[u8],
+        stamp_ms: i64,
         now_ns: i64,
     ) -> Result<(), BadEntry> {
         let histogram = Histogram::decode(&mut content);
         let histogram = histogram.map_err(|_: HistogramError| BadEntry("a broken histogram"))?;
-        if ts_ns >= now_ns.saturating_sub(self.options.retention.0) {
+        if ts_ns < now_ns.saturating_sub(self.options.retention.0) {
+            return Ok(());
+        }
+        if self.volumes.is_replica() {
+            let sample = SeriesSample { series, ts_ns, bits: STAND_IN };
+            self.join(sample, Some(&histogram), Details::stamped(stamp_ms));
+        } else {
             self.append_histogram(series, ts_ns, &histogram);
         }
         Ok(())

@@ -31,7 +31,7 @@ impl NamespaceStore {
 
     /// The value that counts of those that memory has of `series` at `ts_ns`, and its generation.
     /// The series knows of the last freeze.
-    fn held(&mut self, series: u32, ts_ns: i64) -> Option<(State, u64)> {
+    pub(super) fn held(&mut self, series: u32, ts_ns: i64) -> Option<(State, u64)> {
         let (hot, cold) = (self.table.hot(series), self.table.cold(series));
         let mut search = self.searches.get(series);
         for state in State::ALL.into_iter().rev() {

@@ -14,11 +14,13 @@ pub struct ReadBuffer {
     pub values: Vec<f64>,
     /// Native histograms, with milliseconds that ascend and are none of `times_ms`.
     pub histograms: Vec<(i64, Histogram)>,
-    /// Milliseconds of those samples of either kind that have details, with these. Empty unless the
-    /// runs want details.
+    /// Milliseconds of those samples of either kind that have a start, with their details. Empty
+    /// unless the runs want details.
     pub details: Vec<(i64, Details)>,
     /// Where the samples are put together; what was written first comes first.
     pub runs: Runs,
+    /// On a replica: the samples of one file, or of memory.
+    pub(crate) place: Runs,
     scratch: Vec<u8>,
 }
 
@@ -29,7 +31,7 @@ impl ReadBuffer {
         self.histograms.clear();
         self.runs.settle();
         self.details.clear();
-        if !self.runs.details().is_empty() {
+        if self.runs.wants_details() && !self.runs.details().is_empty() {
             self.finish_details();
         }
         self.runs.take_histograms(&mut self.histograms);
@@ -57,7 +59,7 @@ impl ReadBuffer {
             self.details.pop_if(|(before, _)| *before == ms);
             self.details.push((ms, *details));
         }
-        self.details.retain(|(_, details)| !details.is_none());
+        self.details.retain(|(_, details)| details.start_ms != 0);
     }
 
     #[cold]
@@ -110,8 +112,26 @@ impl NamespaceStore {
     ) -> Result<(), BrokenStream> {
         // A series that left memory since the caller found it had no samples there.
         let Some(series) = self.table.current(series.0) else { return Ok(()) };
+        let ReadBuffer { runs, place, scratch, .. } = out;
+        if !self.volumes.is_replica() {
+            return self.read_generations(series, range_ns, scratch, runs);
+        }
+        runs.unite_read(place, |runs| {
+            self.read_generations(series, range_ns, scratch, runs)?;
+            self.stamps.iter().for_each(|stamps| runs.push_stamps(stamps.of(series, range_ns)));
+            runs.prefer_later_starts();
+            Ok(())
+        })
+    }
+
+    fn read_generations(
+        &self,
+        series: u32,
+        range_ns: (i64, i64),
+        scratch: &mut Vec<u8>,
+        runs: &mut Runs,
+    ) -> Result<(), BrokenStream> {
         let (hot, cold) = (self.table.hot(series), self.table.cold(series));
-        let ReadBuffer { runs, scratch, .. } = out;
         for state in State::ALL {
             for held_as in held_as(state, hot.is_behind(self.is_odd)) {
                 for part in cold.parts(*held_as) {

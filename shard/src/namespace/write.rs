@@ -3,12 +3,13 @@
 //! They have been judged before ([`crate::judge`]). So a sample is refused here only if there is no
 //! room for a new series, or if its label bytes, which nobody looked at until now, are none.
 
+use super::replica::Joining;
 use super::{LearnedSeries, NamespaceStore, StoreOutcome, Unowned};
 use crate::commitlog::Payload;
 use crate::details::SeriesDetails;
 use crate::series::{AggregateMode, NO_SUCCESSOR, SampleRoute, SeriesSample};
 use m3_metric::samples::Part;
-use m3_metric::{Extra, Sample, SeriesRef};
+use m3_metric::{Details, Extra, Sample, SeriesRef};
 
 /// What a sender is told when a full namespace refuses its new series.
 const SERIES_LIMIT_REACHED: &str = "the namespace has as many series as \
@@ -34,6 +35,21 @@ impl NamespaceStore {
         buffer: &[u8],
         payload: &mut Payload,
     ) -> StoreOutcome {
+        if self.volumes.is_replica() {
+            self.write_as::<true>(samples, buffer, payload)
+        } else {
+            self.write_as::<false>(samples, buffer, payload)
+        }
+    }
+
+    /// Compiled twice, so that the loop of a single node has nothing of replicas in it.
+    fn write_as<const IS_REPLICA: bool>(
+        &mut self,
+        samples: Part<'_>,
+        buffer: &[u8],
+        payload: &mut Payload,
+    ) -> StoreOutcome {
+        let mut joining = Joining::new(buffer);
         let mut written = StoreOutcome::default();
         let mut with_extra = Vec::new();
         let (mut previous, mut by_ordinal) = (NO_SUCCESSOR, 0);
@@ -54,6 +70,10 @@ impl NamespaceStore {
                 }
             };
             previous = series;
+            if IS_REPLICA {
+                self.write_joined(series, (sample, extra), &mut joining, &mut written, payload);
+                continue;
+            }
             let is_histogram = extra.is_some_and(|extra| extra.histogram.is_some());
             let is_here =
                 is_histogram || self.write_float(series, sample, extra, &mut written, payload);
@@ -62,6 +82,10 @@ impl NamespaceStore {
             }
         }
         payload.end_section(self.id);
+        if IS_REPLICA {
+            payload.set_stamp(self.id, 0);
+            self.write_details(joining.starts, payload);
+        }
         self.stats.found.followed += by_ordinal;
         if !with_extra.is_empty() {
             self.write_extras(&with_extra, buffer, &mut written, payload);
@@ -101,7 +125,7 @@ impl NamespaceStore {
 
     /// Where a sample of `series` goes that is written now.
     #[inline]
-    fn present_route(&mut self, series: u32) -> SampleRoute {
+    pub(super) fn present_route(&mut self, series: u32) -> SampleRoute {
         match self.aggregate_mode {
             AggregateMode::Off => SampleRoute::Stored,
             AggregateMode::ByRoute => self.table.hot(series).route(),
@@ -132,11 +156,11 @@ impl NamespaceStore {
                 Err(why) => written.counts.bad.add(1, why.to_string()),
             }
         }
-        let with_details = all.iter().filter(|one| !one.extra.details.is_none());
+        let with_details = all.iter().filter(|one| one.extra.details.start_ms != 0);
         let details_of = |one: &WithExtra<'_>| SeriesDetails {
             series: one.series,
             ts_ns: one.ts_ns,
-            details: one.extra.details,
+            details: Details::begun(one.extra.details.start_ms),
         };
         self.write_details(with_details.map(details_of).collect(), payload);
     }

@@ -1,6 +1,7 @@
 //! What is packed comes back, and other bytes do no harm.
 
 use super::*;
+use crate::details::runs_of;
 use crate::runs::STAND_IN;
 use m3_metric::{Details, Histogram};
 use m3_testing::Random;

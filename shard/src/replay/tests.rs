@@ -98,7 +98,7 @@ fn a_log_with_ids_of_another_quoting_is_spread_anew() {
                 }
                 payload.series(NAMESPACE, series, shard, ValueKind::Float, labels.as_bytes());
                 let bits = value_of(u64::from(series), NOW_MS);
-                payload.sample(crate::series::SeriesSample { series, ts_ns: NOW, bits });
+                payload.sample(SeriesSample { series, ts_ns: NOW, bits });
                 written.push((name.to_owned(), NOW_MS, bits));
             }
             payload.end_section(NAMESPACE);
@@ -309,7 +309,7 @@ fn payloads_of_a_broken_writer_are_reported_and_never_panic() {
             for k in 0..20 {
                 let ts_ns = NOW - k * k * 1_000_000_000;
                 let bits = value_of(0, k);
-                good.sample(crate::series::SeriesSample { series: 0, ts_ns, bits });
+                good.sample(SeriesSample { series: 0, ts_ns, bits });
             }
             good.end_section(NAMESPACE);
             let good = good.take(Vec::new()).split_off(frame::FRAME_HEADER_BYTES);
@@ -452,7 +452,7 @@ fn format_md_says_what_is_written() {
     payload.series(NamespaceId(0), 7, 21, ValueKind::Float, labels.as_bytes());
     let mut sample = |series, ms: i64, ns: i64, value: f64| {
         let ts_ns = ms * 1_000_000 + ns;
-        payload.sample(crate::series::SeriesSample { series, ts_ns, bits: value.to_bits() });
+        payload.sample(SeriesSample { series, ts_ns, bits: value.to_bits() });
     };
     sample(7, 1_700_000_000_000, 0, 1.0);
     sample(8, 1_700_000_000_000, 0, 1.0);

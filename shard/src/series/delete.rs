@@ -5,8 +5,8 @@ use crate::cells::Cells;
 use crate::codec::{self, BrokenStream};
 
 impl Hot {
-    /// Removes the samples in `range_ns`, both ends included. `late` is the last late sample of the
-    /// series that is left.
+    /// Removes the samples in `range_ns`, both ends included, but for those at the ascending times
+    /// `spared`. `late` is the last late sample of the series that is left.
     ///
     /// # Errors
     /// [`BrokenStream`] if the bytes in memory are not what was written.
@@ -15,10 +15,11 @@ impl Hot {
         cold: &mut Cold,
         cells: &mut Cells,
         range_ns: (i64, i64),
+        spared: &[i64],
         late: Option<(i64, u64)>,
     ) -> Result<(), BrokenStream> {
         self.close(cold, cells);
-        cold.delete(range_ns)?;
+        cold.delete(range_ns, spared)?;
         let is_deleted = (range_ns.0..=range_ns.1).contains(&self.last_ts_ns);
         if self.flags & FLAG_SEEN == 0 || !is_deleted {
             return Ok(());
@@ -34,7 +35,7 @@ impl Hot {
 }
 
 impl Cold {
-    fn delete(&mut self, (from_ns, to_ns): (i64, i64)) -> Result<(), BrokenStream> {
+    fn delete(&mut self, (from_ns, to_ns): (i64, i64), spared: &[i64]) -> Result<(), BrokenStream> {
         let is_apart = |p: &ClosedStream| p.last_ts_ns < from_ns || p.start.ts_ns > to_ns;
         if self.parts.iter().all(is_apart) {
             return Ok(());
@@ -47,9 +48,9 @@ impl Cold {
                 continue;
             }
             let mut rest = Vec::new();
-            if part.start.ts_ns < from_ns || part.last_ts_ns > to_ns {
+            if part.start.ts_ns < from_ns || part.last_ts_ns > to_ns || !spared.is_empty() {
                 codec::decode(part.start, &part.bytes, |ts_ns, bits| {
-                    if ts_ns < from_ns || ts_ns > to_ns {
+                    if ts_ns < from_ns || ts_ns > to_ns || spared.binary_search(&ts_ns).is_ok() {
                         rest.push((ts_ns, bits));
                     }
                 })?;

@@ -17,6 +17,8 @@ const MAGIC: [u8; 8] = *b"M3RTMB\r\n";
 const VERSION_WHOLE: u32 = 1;
 /// Each tombstone has its part of the shards.
 const VERSION_PARTS: u32 = 2;
+/// And its stamp.
+const VERSION_STAMPS: u32 = 3;
 /// Magic, version and checksum.
 const HEAD_BYTES: usize = 16;
 /// Larger files are not read.
@@ -58,19 +60,30 @@ fn checksum(namespace: NamespaceId, body: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(&namespace.0.to_le_bytes()), body)
 }
 
+/// The lowest version that can hold a tombstone, so that older programs read what they understand.
+const fn version_for(tombstone: &Tombstone) -> u32 {
+    match (tombstone.stamp_ms, tombstone.part) {
+        (0, Part::ALL) => VERSION_WHOLE,
+        (0, _) => VERSION_PARTS,
+        _ => VERSION_STAMPS,
+    }
+}
+
 /// The file's bytes.
 pub(super) fn encode(each: &[Tombstone], namespace: NamespaceId) -> Vec<u8> {
     let mut body = Vec::new();
-    // Programs that know no parts read what has none.
-    let has_parts = each.iter().any(|tombstone| tombstone.part != Part::ALL);
+    let version = each.iter().map(version_for).max().unwrap_or(VERSION_WHOLE);
     write_varint(&mut body, each.len() as u64);
     for tombstone in each {
         write_varint(&mut body, tombstone.number);
         write_varint(&mut body, zigzag(tombstone.from_ns));
         write_varint(&mut body, zigzag(tombstone.to_ns));
-        if has_parts {
+        if version >= VERSION_PARTS {
             write_varint(&mut body, u64::from(tombstone.part.number));
             write_varint(&mut body, u64::from(tombstone.part.of));
+        }
+        if version >= VERSION_STAMPS {
+            write_varint(&mut body, zigzag(tombstone.stamp_ms));
         }
         write_varint(&mut body, tombstone.last_files.len() as u64);
         for FileNumber { epoch, number } in &tombstone.last_files {
@@ -88,7 +101,6 @@ pub(super) fn encode(each: &[Tombstone], namespace: NamespaceId) -> Vec<u8> {
         }
     }
     let mut bytes = MAGIC.to_vec();
-    let version = if has_parts { VERSION_PARTS } else { VERSION_WHOLE };
     bytes.extend_from_slice(&version.to_le_bytes());
     bytes.extend_from_slice(&checksum(namespace, &body).to_le_bytes());
     bytes.extend_from_slice(&body);
@@ -104,34 +116,31 @@ pub(super) fn decode(bytes: &[u8], namespace: NamespaceId) -> Result<Vec<Tombsto
     if head[..8] != MAGIC {
         return Err("it is no file of tombstones");
     }
-    let is_version = |version: u32| head[8..12] == version.to_le_bytes();
-    let has_parts = is_version(VERSION_PARTS);
-    if !has_parts && !is_version(VERSION_WHOLE) {
-        return Err("a later version of this program wrote it");
-    }
+    let version = (VERSION_WHOLE..=VERSION_STAMPS).find(|known| head[8..12] == known.to_le_bytes());
+    let version = version.ok_or("a later version of this program wrote it")?;
     if head[12..] != checksum(namespace, body).to_le_bytes() {
         return Err("it is damaged, or of another namespace");
     }
-    read_all(&mut body, has_parts)
-        .filter(|_| body.is_empty())
-        .ok_or("its content cannot be decoded")
+    read_all(&mut body, version).filter(|_| body.is_empty()).ok_or("its content cannot be decoded")
 }
 
-fn read_all(rest: &mut &[u8], has_parts: bool) -> Option<Vec<Tombstone>> {
+fn read_all(rest: &mut &[u8], version: u32) -> Option<Vec<Tombstone>> {
     let count = read_count(rest)?;
     let mut each = Vec::with_capacity(count.min(TOMBSTONES_MAX));
     for _ in 0..count {
         let number = read_varint(rest).ok()?;
         let from_ns = unzigzag(read_varint(rest).ok()?);
         let to_ns = unzigzag(read_varint(rest).ok()?);
-        let part = if has_parts { read_part(rest)? } else { Part::ALL };
+        let part = if version >= VERSION_PARTS { read_part(rest)? } else { Part::ALL };
+        let stamp_ms =
+            if version >= VERSION_STAMPS { unzigzag(read_varint(rest).ok()?) } else { 0 };
         let last_files = (0..read_count(rest)?).map(|_| {
             let [epoch, number] = [(); 2].map(|()| u32::try_from(read_varint(rest).ok()?).ok());
             Some(FileNumber { epoch: epoch?, number: number? })
         });
         let last_files = last_files.collect::<Option<_>>()?;
         let matchers = (0..read_count(rest)?).map(|_| read_matcher(rest)).collect::<Option<_>>()?;
-        each.push(Tombstone { number, matchers, part, from_ns, to_ns, last_files });
+        each.push(Tombstone { number, matchers, part, from_ns, to_ns, last_files, stamp_ms });
     }
     Some(each)
 }

@@ -76,6 +76,25 @@ fn the_bytes_are_those_that_blocks_md_describes() {
     }
 }
 
+#[test]
+fn deletions_with_stamps_have_version_3_and_replace_what_they_include() {
+    let deletion = |to_ns, stamp_ms| {
+        let cover = Cover { from_ns: 1, to_ns, stamp_ms };
+        Deletion { namespace: NAMESPACE, matchers: Vec::new(), cover }
+    };
+    let first = with_deletions(&[], 3, &[deletion(5, 9)], 0);
+    assert_eq!(encode(&first, NAMESPACE)[16..], [1, 3, 2, 10, 0, 1, 18, 0, 0]);
+    check_file(&first, 3);
+    let numbers = |new, kept_from_ns| -> Vec<u64> {
+        with_deletions(&first, 4, &[new], kept_from_ns).iter().map(|one| one.number).collect()
+    };
+    assert_eq!(numbers(deletion(5, 8), 0), [3]);
+    assert_eq!(numbers(deletion(5, 10), 0), [4]);
+    assert_eq!(numbers(deletion(4, 10), 0), [3, 4]);
+    assert_eq!(numbers(deletion(6, 8), 0), [3, 4]);
+    assert_eq!(numbers(deletion(6, 8), 6), [4]);
+}
+
 fn check_file(all: &[Tombstone], version: u8) {
     let bytes = encode(all, NAMESPACE);
     assert_eq!(bytes[8], version);

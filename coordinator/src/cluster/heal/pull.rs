@@ -25,6 +25,8 @@ pub(super) const SETTLED_AFTER: Span = Span::from_s(60);
 impl Cluster {
     /// Gets all that another core has of some periods, the newest first, and syncs it.
     pub(super) async fn pull_owed(&self, from: &OtherCore, owed: &Owed) -> Result<(), String> {
+        // First, or what the other has deleted would look like a difference.
+        self.take_deletions(&from.node.id).await.map_err(|error| error.to_string())?;
         let settled_ns = time::wall_ns().saturating_sub(SETTLED_AFTER.0);
         for block in self.ask_core(from, &ListBlocks).await?.held {
             // Apart, or whole series would travel for a sample that is on its way.

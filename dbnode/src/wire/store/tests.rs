@@ -48,7 +48,9 @@ pub(in crate::wire) fn request(random: &mut Random) -> StoreSamples {
             samples.push(Sample { series, timestamp, value_bits });
         }
         if is_extra && random.below(2) == 0 {
-            samples.note_details(Details::begun(random.of(&[0, 1_790_000_000_000, i64::MIN])));
+            let [start_ms, stamp_ms] =
+                [(); 2].map(|()| random.of(&[0, 1_790_000_000_000, i64::MIN]));
+            samples.note_details(Details { start_ms, stamp_ms });
         }
     }
     let to = Destination {

@@ -46,6 +46,7 @@ impl BlockFile {
                 samples += runs.times().len() as u64;
                 let (times, values) = (runs.times(), runs.values());
                 digest += Digest::of_series(&labels, times, values, runs.histograms());
+                digest += Digest::of_stamps(&labels, times, runs.details());
             }
         }
         let Summary { samples: written, digest: written_digest, .. } = self.summary;

@@ -161,3 +161,15 @@ fn details_come_back() {
         Entries(&bad).for_each(drop);
     }
 }
+
+#[test]
+fn a_stamp_stands_before_its_section() {
+    let (mut payload, namespace) = (Payload::default(), NamespaceId(3));
+    for (series, stamp_ms) in [(0, 9), (1, 9), (0, 0)] {
+        payload.set_stamp(namespace, stamp_ms);
+        payload.sample(SeriesSample { series, ts_ns: 0, bits: 0 });
+    }
+    payload.end_section(namespace);
+    let bytes = payload.take(Vec::new());
+    assert_eq!(bytes[FRAME_HEADER_BYTES..], [7, 3, 18, 2, 3, 2, 2, 24, 24, 2, 3, 1, 1, 24]);
+}

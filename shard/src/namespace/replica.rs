@@ -1,0 +1,182 @@
+//! Writing on a replica, where the order of arrival decides nothing ([`crate::stamps`]).
+//!
+//! A sample is stored if no deletion takes it and it outranks what memory has at its time. Block
+//! files are not looked at: readers and merges compare with those.
+//!
+//! Always holds: of the samples that memory has at a time, the last one written has the highest
+//! rank. So memory is read, folded and flushed as on a single node.
+
+use super::{NamespaceStore, StoreOutcome};
+use crate::commitlog::Payload;
+use crate::details::SeriesDetails;
+use crate::histograms::STAND_IN;
+use crate::series::{SampleRoute, SeriesSample, State};
+use crate::stamps::{Cover, Rank, Stamp};
+use m3_metric::{Details, Extra, Histogram, Sample, SeriesRef};
+use std::cmp::Ordering;
+
+/// What a write keeps from one sample to the next.
+pub(super) struct Joining<'a> {
+    buffer: &'a [u8],
+    /// Those of the stored samples, which are noted after all of them.
+    pub(super) starts: Vec<SeriesDetails>,
+    /// The series that was last compared with the deletions, and what they take of it.
+    compared: Option<u32>,
+    covers: Vec<Cover>,
+}
+
+impl<'a> Joining<'a> {
+    pub(super) const fn new(buffer: &'a [u8]) -> Self {
+        Self { buffer, starts: Vec::new(), compared: None, covers: Vec::new() }
+    }
+}
+
+impl NamespaceStore {
+    /// Stores a sample and appends it to `payload`, if it changes anything and need not be handed
+    /// back.
+    #[inline(always)]
+    pub(super) fn write_joined(
+        &mut self,
+        series: u32,
+        (sent, extra): (Sample, Option<&Extra>),
+        joining: &mut Joining<'_>,
+        written: &mut StoreOutcome,
+        payload: &mut Payload,
+    ) {
+        let Extra { histogram, details } = extra.copied().unwrap_or_default();
+        let sample = SeriesSample { series, ts_ns: sent.timestamp.0, bits: sent.value_bits };
+        if self.volumes.tombstones().may_take(sample.ts_ns, details.stamp_ms)
+            && self.is_deleted(sample, details.stamp_ms, joining)
+        {
+            written.counts.accepted += 1;
+            written.counts.histograms += u64::from(histogram.is_some());
+            return;
+        }
+        if let Some(histogram) = histogram {
+            let content = histogram.bytes_in(joining.buffer);
+            if !self.write_joined_histogram(sample, content, details, written, payload) {
+                return;
+            }
+        } else {
+            let route = self.present_route(series);
+            if matches!(route, SampleRoute::Undecided | SampleRoute::HandedBack) {
+                let series = SeriesRef::ordinal(series);
+                return written.handed_back.push_with(Sample { series, ..sent }, extra);
+            }
+            written.counts.accepted += 1;
+            if !self.join(sample, None, details) {
+                return;
+            }
+            if route == SampleRoute::Watched {
+                written.watched.push(sample);
+            }
+            self.log_series(series, payload);
+            payload.set_stamp(self.id, details.stamp_ms);
+            payload.sample(sample);
+        }
+        if details.start_ms != 0 {
+            let details = Details::begun(details.start_ms);
+            joining.starts.push(SeriesDetails { series, ts_ns: sample.ts_ns, details });
+        }
+    }
+
+    /// The same for a histogram with these canonical bytes. Returns whether it was stored.
+    #[cold]
+    fn write_joined_histogram(
+        &mut self,
+        sample: SeriesSample,
+        content: &[u8],
+        details: Details,
+        written: &mut StoreOutcome,
+        payload: &mut Payload,
+    ) -> bool {
+        let histogram = match Histogram::decode(&mut &*content) {
+            Ok(histogram) => histogram,
+            Err(why) => {
+                written.counts.bad.add(1, why.to_string());
+                return false;
+            }
+        };
+        written.counts.accepted += 1;
+        written.counts.histograms += 1;
+        let sample = SeriesSample { bits: STAND_IN, ..sample };
+        let is_stored = self.join(sample, Some(&histogram), details);
+        if is_stored {
+            self.log_series(sample.series, payload);
+            payload.set_stamp(self.id, details.stamp_ms);
+            payload.histogram(self.id, sample.series, sample.ts_ns, content);
+        }
+        is_stored
+    }
+
+    #[cold]
+    fn is_deleted(
+        &mut self,
+        sample: SeriesSample,
+        stamp_ms: i64,
+        joining: &mut Joining<'_>,
+    ) -> bool {
+        if joining.compared.replace(sample.series) != Some(sample.series) {
+            let labels = self.table.labels(sample.series);
+            joining.covers.clear();
+            joining.covers.extend(self.volumes.tombstones().covers(labels, (i64::MIN, i64::MAX)));
+        }
+        let is_deleted = joining.covers.iter().any(|cover| cover.takes(sample.ts_ns, stamp_ms));
+        // The series may have been added for this sample. Searches have to leave it out.
+        self.has_idle |= is_deleted;
+        is_deleted
+    }
+
+    /// Adds a sample to memory with its content and its stamp; false if that would change nothing.
+    #[inline(always)]
+    pub(super) fn join(
+        &mut self,
+        SeriesSample { series, ts_ns, bits }: SeriesSample,
+        histogram: Option<&Histogram>,
+        Details { start_ms, stamp_ms }: Details,
+    ) -> bool {
+        let rank = Rank { stamp_ms, bits, histogram };
+        let is_idle = |store: &mut Self, _| !store.is_news(series, ts_ns, rank, start_ms);
+        if !self.append_unless(series, ts_ns, bits, is_idle) {
+            return false;
+        }
+        if stamp_ms != 0 {
+            self.stamps[State::Current as usize].set(series, Stamp { ts_ns, stamp_ms });
+        }
+        if bits == STAND_IN {
+            self.set_content(series, ts_ns, histogram);
+        }
+        true
+    }
+
+    #[cold]
+    fn set_content(&mut self, series: u32, ts_ns: i64, histogram: Option<&Histogram>) {
+        if let Some(histogram) = histogram {
+            return self.histograms[State::Current as usize].push(series, ts_ns, histogram);
+        }
+        // A float with the bits of a stand-in would be taken for a histogram that it replaces.
+        for held in &mut self.histograms {
+            if held.find(series, ts_ns).is_some() {
+                self.stats.broken_streams +=
+                    u64::from(held.delete(series, |ts| ts == ts_ns).is_err());
+            }
+        }
+    }
+
+    /// Whether a sample outranks what memory has at its time, or is the same with a later start.
+    #[inline(never)]
+    fn is_news(&mut self, series: u32, ts_ns: i64, rank: Rank<'_>, start_ms: i64) -> bool {
+        let Some((state, bits)) = self.held(series, ts_ns) else { return true };
+        let state = state as usize;
+        let stamp = self.stamps[state].of(series, (ts_ns, ts_ns)).next();
+        let stamp_ms = stamp.map_or(0, |stamp| stamp.stamp_ms);
+        let content =
+            if bits == STAND_IN { self.histograms[state].find(series, ts_ns) } else { None };
+        match rank.compare(&Rank { stamp_ms, bits, histogram: content.as_ref() }) {
+            Ordering::Equal if start_ms != 0 => {
+                self.details[state].find(series, ts_ns).is_none_or(|held| held.start_ms < start_ms)
+            }
+            order => order.is_gt(),
+        }
+    }
+}

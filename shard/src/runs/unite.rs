@@ -1,0 +1,169 @@
+//! Samples on replicas: putting together what several places have, and leaving out what is deleted.
+//!
+//! Always holds: neither the order of the places nor a repetition changes the result.
+
+use super::Runs;
+use crate::stamps::{Cover, Rank, Stamp};
+use m3_metric::{Details, Histogram};
+use std::cmp::{Ordering, max_by, max_by_key};
+use zerocopy::IntoBytes;
+
+/// A sample with all that belongs to it.
+#[derive(Clone, Copy)]
+struct Whole<'a> {
+    ts_ns: i64,
+    rank: Rank<'a>,
+    start_ms: i64,
+}
+
+impl Whole<'_> {
+    /// What counts of two samples with the same time.
+    fn join(self, other: Self) -> Self {
+        let start_ms = max_by_key(self.start_ms, other.start_ms, |ms| (*ms != 0, *ms));
+        Self { rank: max_by(self.rank, other.rank, Rank::compare), start_ms, ..self }
+    }
+}
+
+impl Runs {
+    /// Adds stamps of samples. Of several of a time, the last one counts.
+    pub fn push_stamps(&mut self, stamps: impl IntoIterator<Item = Stamp>) {
+        self.stamps.extend(stamps);
+    }
+
+    #[cold]
+    pub(super) fn settle_stamps(&mut self) {
+        self.details.resize(self.times.len(), Details::NONE);
+        let mut next = 0;
+        for Stamp { ts_ns, stamp_ms } in self.stamps.drain(..) {
+            let is_next = self.times.get(next) == Some(&ts_ns);
+            if let Ok(at) = if is_next { Ok(next) } else { self.times.binary_search(&ts_ns) } {
+                self.details[at].stamp_ms = stamp_ms;
+                next = at + 1;
+            }
+        }
+    }
+
+    /// Of the starts that were added for a sample, the latest counts instead of the last one.
+    pub(crate) fn prefer_later_starts(&mut self) {
+        self.detail_runs.sort_by_key(|run| run.details.start_ms);
+    }
+
+    /// Removes the samples that a deletion takes. They are settled.
+    pub fn hide(&mut self, cover: Cover) {
+        let first = self.times.partition_point(|ts| *ts < cover.from_ns);
+        if self.times.get(first).is_some_and(|ts| *ts <= cover.to_ns) {
+            let rest = self.split_off(cover.from_ns);
+            let kept = rest.wholes().filter(|one| !cover.takes(one.ts_ns, one.rank.stamp_ms));
+            kept.for_each(|one| self.push_whole(one));
+            self.begin = self.times.len();
+        }
+    }
+
+    /// Adds the samples that another replica has of the series, or another place of this one. Both
+    /// are settled.
+    ///
+    /// Of two samples with the same time, the one with the higher stamp counts, then the one whose
+    /// value has the larger bits. It gets the later start of the two.
+    pub fn unite(&mut self, other: &Self) {
+        let Some(first_ns) = other.times.first().filter(|_| !self.is_same(other)) else { return };
+        let is_plain = |runs: &Self| runs.details.is_empty() && runs.histograms.is_empty();
+        let begin = self.times.len();
+        if self.times.last().is_none_or(|last_ns| last_ns < first_ns) {
+            self.append(other);
+        } else if is_plain(self) && is_plain(other) {
+            self.append(other);
+            self.merge(begin, |a, b| max_by_key(a, b, |value| value.to_bits()));
+        } else {
+            let rest = self.split_off(*first_ns);
+            self.push_joined(&rest, other);
+        }
+        self.begin = self.times.len();
+    }
+
+    /// As [`Self::unite`], with the samples that `read` adds to empty runs.
+    pub(crate) fn unite_read<E>(
+        &mut self,
+        scratch: &mut Self,
+        read: impl FnOnce(&mut Self) -> Result<(), E>,
+    ) -> Result<(), E> {
+        scratch.clear();
+        scratch.want_details(self.wants_details);
+        read(scratch)?;
+        scratch.settle();
+        if self.times.is_empty() {
+            std::mem::swap(self, scratch);
+        } else {
+            self.unite(scratch);
+        }
+        Ok(())
+    }
+
+    fn is_same(&self, other: &Self) -> bool {
+        // Equal sums may differ in their bits: 0 and -0.
+        let sum = |(_, histogram): &(i64, Histogram)| histogram.sum.to_bits();
+        self.times == other.times
+            && self.values.as_bytes() == other.values.as_bytes()
+            && self.details == other.details
+            && self.histograms == other.histograms
+            && self.histograms.iter().map(sum).eq(other.histograms.iter().map(sum))
+    }
+
+    fn append(&mut self, other: &Self) {
+        if !(self.details.is_empty() && other.details.is_empty()) {
+            self.details.resize(self.times.len(), Details::NONE);
+            self.details.extend_from_slice(&other.details);
+            self.details.resize(self.times.len() + other.times.len(), Details::NONE);
+        }
+        self.times.extend_from_slice(&other.times);
+        self.values.extend_from_slice(&other.values);
+        self.histograms.extend_from_slice(&other.histograms);
+    }
+
+    #[cold]
+    fn push_joined(&mut self, ours: &Self, theirs: &Self) {
+        let (mut ours, mut theirs) = (ours.wholes().peekable(), theirs.wholes().peekable());
+        while let (Some(a), Some(b)) = (ours.peek().copied(), theirs.peek().copied()) {
+            let next = match a.ts_ns.cmp(&b.ts_ns) {
+                Ordering::Less => a,
+                Ordering::Equal => a.join(b),
+                Ordering::Greater => b,
+            };
+            ours.next_if(|one| one.ts_ns == next.ts_ns);
+            theirs.next_if(|one| one.ts_ns == next.ts_ns);
+            self.push_whole(next);
+        }
+        ours.chain(theirs).for_each(|one| self.push_whole(one));
+    }
+
+    /// Takes the samples from `from_ns` on.
+    fn split_off(&mut self, from_ns: i64) -> Self {
+        let at = self.times.partition_point(|ts| *ts < from_ns);
+        let histograms = self.histograms.partition_point(|(ts, _)| *ts < from_ns);
+        Self {
+            times: self.times.split_off(at),
+            values: self.values.split_off(at),
+            histograms: self.histograms.split_off(histograms),
+            details: self.details.split_off(at.min(self.details.len())),
+            ..Self::default()
+        }
+    }
+
+    fn wholes(&self) -> impl Iterator<Item = Whole<'_>> {
+        let mut histograms = self.histograms.iter().peekable();
+        self.samples().enumerate().map(move |(at, (ts_ns, bits))| {
+            let histogram = histograms.next_if(|(ts, _)| *ts == ts_ns).map(|(_, one)| one);
+            let Details { start_ms, stamp_ms } = self.details.get(at).copied().unwrap_or_default();
+            Whole { ts_ns, rank: Rank { stamp_ms, bits, histogram }, start_ms }
+        })
+    }
+
+    fn push_whole(&mut self, Whole { ts_ns, rank, start_ms }: Whole<'_>) {
+        let details = Details { start_ms, stamp_ms: rank.stamp_ms };
+        if !(details.is_none() && self.details.is_empty()) {
+            self.details.resize(self.times.len(), Details::NONE);
+            self.details.push(details);
+        }
+        self.push(ts_ns, rank.bits);
+        self.histograms.extend(rank.histogram.map(|histogram| (ts_ns, histogram.clone())));
+    }
+}

@@ -1,0 +1,188 @@
+//! Stamps: what decides on a replica between two samples of a series with the same time.
+//!
+//! On a single node the last one written counts. Replicas get their samples in different orders, so
+//! there the higher [`Rank`] counts, wherever and whenever the two meet. A coordinator stamps late
+//! samples with its clock. Punctual ones have no stamp, and nothing is kept for them here.
+//!
+//! Always holds: a stamp belongs to one sample, and is where that is: in the same generation
+//! of memory, the same frame of the log, the same block file.
+
+use hashbrown::HashMap;
+use m3_metric::Histogram;
+
+/// Most stamps that move when one is put between others.
+const PAGE_STAMPS: usize = 512;
+/// What a series takes besides its stamps, roughly.
+const SERIES_BYTES: usize = 128;
+
+/// What samples of the same series and time are compared by.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Rank<'a> {
+    pub stamp_ms: i64,
+    pub bits: u64,
+    pub histogram: Option<&'a Histogram>,
+}
+
+impl Rank<'_> {
+    /// By stamp, then by the bits of the value, then by the canonical bytes of the histogram.
+    pub(crate) fn compare(&self, other: &Self) -> std::cmp::Ordering {
+        let order = (self.stamp_ms, self.bits).cmp(&(other.stamp_ms, other.bits));
+        order.then_with(|| self.content().cmp(&other.content()))
+    }
+
+    fn content(&self) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        self.histogram.iter().for_each(|histogram| histogram.encode(&mut bytes));
+        bytes
+    }
+}
+
+/// The stamp of a sample.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Stamp {
+    /// The time of the sample, in nanoseconds since the epoch.
+    pub ts_ns: i64,
+    /// In milliseconds since the epoch.
+    pub stamp_ms: i64,
+}
+
+/// What a deletion takes of each of its series.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct Cover {
+    /// The first deleted instant, in nanoseconds since the epoch.
+    pub from_ns: i64,
+    /// The last one. In a cluster it is not after the stamp, so all punctual samples up to here
+    /// count as written before the deletion.
+    pub to_ns: i64,
+    /// Samples with higher stamps were written after the deletion, and stay.
+    pub stamp_ms: i64,
+}
+
+m3_metric::wire::record!(Cover { from_ns, to_ns, stamp_ms });
+
+impl Cover {
+    /// Whether it takes a sample with this time and stamp.
+    #[inline]
+    #[must_use]
+    pub const fn takes(&self, ts_ns: i64, stamp_ms: i64) -> bool {
+        ts_ns <= self.to_ns && ts_ns >= self.from_ns && stamp_ms <= self.stamp_ms
+    }
+
+    /// Whether it takes all that `other` does.
+    #[must_use]
+    pub const fn includes(&self, other: &Self) -> bool {
+        self.takes(other.from_ns, other.stamp_ms) && other.to_ns <= self.to_ns
+    }
+
+    /// Whether it has an instant in `from_ns..=to_ns`.
+    #[must_use]
+    pub const fn overlaps(&self, (from_ns, to_ns): (i64, i64)) -> bool {
+        self.from_ns <= to_ns && self.to_ns >= from_ns
+    }
+}
+
+/// The stamps of one generation of samples.
+#[derive(Default)]
+pub(crate) struct Stamps {
+    /// Pages, of which none is empty. Times ascend through all of them.
+    by_series: HashMap<u32, Vec<Vec<Stamp>>>,
+    count: usize,
+}
+
+/// The page that has the stamp at `ts_ns`, or would get it.
+fn page_of(pages: &[Vec<Stamp>], ts_ns: i64) -> usize {
+    pages[1..].partition_point(|page| page[0].ts_ns <= ts_ns)
+}
+
+impl Stamps {
+    /// Bytes of memory held, roughly.
+    pub(crate) fn memory_bytes(&self) -> u64 {
+        (self.by_series.len() * SERIES_BYTES + self.count * size_of::<Stamp>() * 3 / 2) as u64
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.by_series.is_empty()
+    }
+
+    /// Keeps a stamp, in place of the one that its sample had.
+    pub(crate) fn set(&mut self, series: u32, stamp: Stamp) {
+        let pages = self.by_series.entry(series).or_insert_with(|| vec![Vec::new()]);
+        let number = page_of(pages, stamp.ts_ns);
+        let page = &mut pages[number];
+        match page.binary_search_by_key(&stamp.ts_ns, |held| held.ts_ns) {
+            Ok(at) => page[at] = stamp,
+            Err(at) => {
+                page.insert(at, stamp);
+                self.count += 1;
+            }
+        }
+        if page.len() == PAGE_STAMPS {
+            let upper = page.split_off(PAGE_STAMPS / 2);
+            page.shrink_to_fit();
+            pages.insert(number + 1, upper);
+        }
+    }
+
+    /// The stamps of `series` in `from_ns..=to_ns`, in order of time.
+    pub(crate) fn of(
+        &self,
+        series: u32,
+        (from_ns, to_ns): (i64, i64),
+    ) -> impl Iterator<Item = Stamp> + '_ {
+        let pages = self.by_series.get(&series).into_iter();
+        pages
+            .flat_map(move |pages| &pages[page_of(pages, from_ns)..])
+            .flat_map(move |page| &page[page.partition_point(|held| held.ts_ns < from_ns)..])
+            .copied()
+            .take_while(move |held| held.ts_ns <= to_ns)
+    }
+
+    /// Drops the stamps of `series` at whose times `is_gone` holds. Returns their size in bytes.
+    pub(crate) fn remove(&mut self, series: u32, is_gone: impl Fn(i64) -> bool) -> u64 {
+        let before = self.memory_bytes();
+        let Some(pages) = self.by_series.get_mut(&series) else { return 0 };
+        pages.retain_mut(|page| {
+            self.count -= page.extract_if(.., |held| is_gone(held.ts_ns)).count();
+            !page.is_empty()
+        });
+        if pages.is_empty() {
+            self.by_series.remove(&series);
+        }
+        before - self.memory_bytes()
+    }
+
+    /// Gives the stamps of `series` to the series `to`, which has none.
+    pub(crate) fn rename(&mut self, series: u32, to: u32) {
+        if let Some(pages) = self.by_series.remove(&series) {
+            self.by_series.insert(to, pages);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Stamp, Stamps};
+    use m3_testing::Random;
+    use std::collections::BTreeMap;
+
+    #[test]
+    fn pages_hold_what_a_map_does() {
+        let mut random = Random::new("pages_hold_what_a_map_does");
+        let (mut stamps, mut wanted) = (Stamps::default(), BTreeMap::new());
+        for stamp_ms in 1..8_000 {
+            let ts_ns: i64 = random.below(5_000);
+            stamps.set(7, Stamp { ts_ns, stamp_ms });
+            wanted.insert(ts_ns, stamp_ms);
+            let from_ns: i64 = random.below(5_000);
+            if stamp_ms % 2_000 == 0 {
+                let gone = from_ns..from_ns + 2_000;
+                stamps.remove(7, |ts_ns| gone.contains(&ts_ns));
+                wanted.retain(|ts_ns, _| !gone.contains(ts_ns));
+            }
+            let found = stamps.of(7, (from_ns, from_ns + 50)).map(|one| (one.ts_ns, one.stamp_ms));
+            assert!(found.eq(wanted.range(from_ns..=from_ns + 50).map(|(a, b)| (*a, *b))));
+        }
+        stamps.remove(7, |_| true);
+        assert_eq!(stamps.memory_bytes(), 0);
+    }
+}

@@ -1,0 +1,85 @@
+//! Deletions in a cluster.
+//!
+//! A replica may get a deletion after samples that were written later, and earlier samples
+//! after the deletion. So it takes those with lower stamps, whenever they come and in
+//! whatever file they are.
+//!
+//! Always holds: its tombstone stays until its range has left the retention, or another deletion
+//! includes it.
+
+use super::{Tombstone, Tombstones};
+use crate::owner::Part;
+use crate::stamps::Cover;
+use m3_index::Matchers;
+use m3_metric::wire::record;
+use m3_metric::{Matcher, NamespaceId};
+
+/// A deletion as replicas tell it to each other.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Deletion {
+    pub namespace: NamespaceId,
+    /// The series match all of these.
+    pub matchers: Vec<Matcher>,
+    pub cover: Cover,
+}
+
+record!(Deletion { namespace, matchers, cover });
+
+impl Deletion {
+    /// Whether one of the tombstones of its namespace takes all that it does.
+    #[must_use]
+    pub fn is_among(&self, each: &[Tombstone]) -> bool {
+        each.iter().any(|one| one.cover().includes(&self.cover) && one.matchers == self.matchers)
+    }
+}
+
+/// Adds deletions to `before`, numbered from `next`. Leaves out what they include, and what lies
+/// before `kept_from_ns`.
+#[must_use]
+pub fn with_deletions(
+    before: &[Tombstone],
+    next: u64,
+    deletions: &[Deletion],
+    kept_from_ns: i64,
+) -> Vec<Tombstone> {
+    let mut each = before.to_vec();
+    for (number, new) in (next..).zip(deletions) {
+        if new.is_among(&each) {
+            continue;
+        }
+        each.retain(|old| !(new.cover.includes(&old.cover()) && old.matchers == new.matchers));
+        let Cover { from_ns, to_ns, stamp_ms } = new.cover;
+        let (matchers, part, last_files) = (new.matchers.clone(), Part::ALL, Vec::new());
+        each.push(Tombstone { number, matchers, part, from_ns, to_ns, last_files, stamp_ms });
+    }
+    each.retain(|one| one.to_ns >= kept_from_ns);
+    each
+}
+
+pub(super) fn hull(each: &[Tombstone]) -> Option<Cover> {
+    each.iter().filter(|one| one.stamp_ms != 0).map(Tombstone::cover).reduce(|a, b| Cover {
+        from_ns: a.from_ns.min(b.from_ns),
+        to_ns: a.to_ns.max(b.to_ns),
+        stamp_ms: a.stamp_ms.max(b.stamp_ms),
+    })
+}
+
+impl Tombstones {
+    /// Whether a deletion may take a sample. False for all that were written after the last one.
+    #[inline]
+    pub(crate) fn may_take(&self, ts_ns: i64, stamp_ms: i64) -> bool {
+        self.hull.is_some_and(|hull| hull.takes(ts_ns, stamp_ms))
+    }
+
+    pub(crate) fn stamped(&self) -> impl Iterator<Item = (&Matchers, Cover)> {
+        let all = self.matchers.iter().zip(self.each.iter().map(Tombstone::cover));
+        all.filter(|(_, cover)| cover.stamp_ms != 0)
+    }
+
+    /// What deletions that reach into `range_ns` take of the series with these canonical labels.
+    pub fn covers(&self, labels: &[u8], range_ns: (i64, i64)) -> impl Iterator<Item = Cover> {
+        self.stamped().filter_map(move |(matchers, cover)| {
+            (cover.overlaps(range_ns) && matchers.matches(labels)).then_some(cover)
+        })
+    }
+}

@@ -1,0 +1,123 @@
+//! Corrections and deletions while a node is away.
+
+use super::machines::Three;
+use crate::harness::{PATIENCE, Response, escape, now_ms, until, write_body};
+
+/// Enough for every node to answer for some.
+const SERIES: u32 = 40;
+
+/// Gives all series of a metric a value, through the node `at`.
+fn write(three: &Three, at: usize, name: &str, time_ms: i64, value: f64) {
+    let numbers: Vec<_> = (0..SERIES).map(|number| number.to_string()).collect();
+    let labels: Vec<_> = numbers.iter().map(|n| [("__name__", name), ("n", n.as_str())]).collect();
+    let sample = [(time_ms, value)];
+    let series: Vec<_> = labels.iter().map(|labels| (&labels[..], &sample[..])).collect();
+    until("the write is taken", PATIENCE, || {
+        (three.client(at).remote_write(&write_body(&series)).status < 300).then_some(())
+    });
+}
+
+/// The mean over all series of a metric, in the first answer that the node gives at this level.
+/// Those without a sample count as zero.
+fn mean(three: &Three, at: usize, level: &str, name: &str, time_ms: i64) -> f64 {
+    let query = escape(&format!("sum({name}) / {SERIES} or vector(0)"));
+    let path = format!("/api/v1/query?query={query}&time={}", time_ms / 1000 + 1);
+    let answer = until("the level is met", PATIENCE, || {
+        let answer =
+            three.client(at).send("GET", &path, &[("M3-Read-Consistency-Level", level)], b"");
+        (answer.status == 200).then(|| answer.json())
+    });
+    answer["data"]["result"][0]["value"][1].as_str().unwrap().parse().unwrap()
+}
+
+fn admin(three: &Three, at: usize, route: &str) -> Response {
+    three.client(at).send("POST", &format!("/api/v1/admin/tsdb/{route}"), &[], b"")
+}
+
+/// Waits until two nodes have the same samples with the same stamps.
+fn until_equal(three: &Three, nodes: [usize; 2]) {
+    until("the replicas are equal", PATIENCE, || {
+        let [a, b] = nodes.map(|at| three.client(at).get("/debug/digests").expect(200).json());
+        (a == b).then_some(())
+    });
+}
+
+#[test]
+fn a_correction_that_a_node_missed_counts_everywhere() {
+    let Some(mut three) = Three::start(3) else { return };
+    // Ahead of the clock, so that it is punctual however slow the machine is.
+    let (then, soon) = (now_ms() - 300_000, now_ms() + 60_000);
+    write(&three, 2, "late", then, 7.0);
+    write(&three, 2, "punctual", soon, 7.0);
+    three.kill(2);
+    write(&three, 1, "late", then, 2.0);
+    write(&three, 1, "punctual", soon, 2.0);
+    // The only stamps that are left come from a log.
+    three.kill(0);
+    three.kill(1);
+    three.revive(1);
+    three.revive(2);
+    for at in [1, 2] {
+        assert_eq!(mean(&three, at, "majority", "late", then), 2.0, "the later one");
+        assert_eq!(mean(&three, at, "majority", "punctual", soon), 7.0, "the larger one");
+    }
+    until_equal(&three, [1, 2]);
+    three.kill(1);
+    assert_eq!(mean(&three, 2, "one", "late", then), 2.0);
+}
+
+#[test]
+fn what_is_deleted_while_a_node_is_away_does_not_come_back() {
+    let Some(mut three) = Three::start(3) else { return };
+    let (now, then) = (now_ms(), now_ms() - 400_000);
+    for (name, time_ms) in [("gone", then), ("gone", now), ("again", then), ("kept", then)] {
+        write(&three, 2, name, time_ms, 7.0);
+    }
+    three.kill(2);
+    admin(&three, 0, "delete_series?match[]=gone&match[]=again").expect(204);
+    write(&three, 0, "again", then, 2.0);
+    until("cleaning names who is left out", PATIENCE, || {
+        admin(&three, 1, "clean_tombstones").text().contains("node c is away").then_some(())
+    });
+    three.kill(0);
+    three.kill(1);
+    three.revive(1);
+    three.revive(2);
+    for at in [1, 2] {
+        let asked = [("gone", then), ("gone", now), ("again", then), ("kept", then)];
+        let found = asked.map(|(name, time_ms)| mean(&three, at, "majority", name, time_ms));
+        assert_eq!(found, [0.0, 0.0, 2.0, 7.0], "asked {at}");
+    }
+    until("the node has taken over the deletion", PATIENCE, || {
+        let names = three.client(2).get("/api/v1/label/__name__/values").json();
+        (names["data"] == serde_json::json!(["again", "kept"])).then_some(())
+    });
+    until_equal(&three, [1, 2]);
+    three.kill(1);
+    three.kill(2);
+    three.revive(2);
+    assert_eq!([then, now].map(|time_ms| mean(&three, 2, "one", "gone", time_ms)), [0.0; 2]);
+}
+
+/// Of the two nodes that it pulls from, one has the samples and the other their deletion.
+#[test]
+fn a_node_that_lost_its_disk_is_not_whole_without_the_deletions() {
+    let Some(mut three) = Three::start(3) else { return };
+    let then = now_ms() - 400_000;
+    write(&three, 0, "gone", then, 7.0);
+    write(&three, 0, "kept", then, 7.0);
+    until_equal(&three, [0, 1]);
+    three.kill(0);
+    until("it is deleted", PATIENCE, || {
+        (admin(&three, 1, "delete_series?match[]=gone").status == 204).then_some(())
+    });
+    three.kill(1);
+    std::fs::remove_dir_all(three.places[1].dir.path().join("data")).unwrap();
+    three.places[1].configure("db: {client: {writeTimeout: 1s}}");
+    three.revive(1);
+    three.revive(0);
+    until("it is whole", PATIENCE, || (three.client(1).get("/ready").status == 200).then_some(()));
+    three.kill(0);
+    three.kill(2);
+    assert_eq!(["gone", "kept"].map(|name| mean(&three, 1, "one", name, then)), [0.0, 7.0]);
+}
