@@ -11,7 +11,7 @@ mod heal;
 use crate::access::AccessStats;
 use crate::backup::BackupStats;
 use crate::refusals::Refusal;
-use m3_coordinator::cluster::HealStats;
+use m3_coordinator::cluster::{HealStats, HedgeCounts};
 use m3_coordinator::queries::QueryCounts;
 use m3_coordinator::stats::CallStats;
 use m3_dbnode::downsample::DownsampleStats;
@@ -78,6 +78,8 @@ pub struct CoreStats {
     pub calls: CallStats,
     /// Queries that run, and slow ones.
     pub queries: QueryCounts,
+    /// Reads that asked other replicas, because one was slow.
+    pub hedges: HedgeCounts,
     /// The API's server.
     pub api: StatsSnapshot,
     /// The servers for operators: that of the metrics and that of the aggregator.

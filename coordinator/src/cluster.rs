@@ -31,6 +31,8 @@ use m3_dbnode::DbNode;
 use m3_io::mesh::Port;
 use m3_metric::{FingerprintKey, NamespaceId, WriteBatch};
 use m3_peer::Links;
+pub use read::hedge::HedgeCounts;
+use read::hedge::Hedges;
 use rounds::Rounds;
 pub use rounds::VoidOrdinals;
 use router::Router;
@@ -55,7 +57,9 @@ pub struct Levels {
     pub write: WriteLevel,
     /// How many replicas a read takes samples from, unless it says so itself.
     pub read: ReadLevel,
-    /// How long a write waits for them.
+    /// How long a read waits for a replica at most, before it asks others too.
+    pub fetch_timeout: Duration,
+    /// How long a write waits for its replicas.
     pub write_timeout: Duration,
 }
 
@@ -76,6 +80,7 @@ pub struct Cluster {
     healing: Healing,
     links: Rc<Links>,
     levels: Cell<Levels>,
+    hedges: Hedges,
     node: Rc<DbNode>,
     port: Rc<Port<Message>>,
     shared: Arc<Shared>,
@@ -103,6 +108,7 @@ impl Cluster {
             healing: Healing::new(life),
             links,
             levels: Cell::new(levels),
+            hedges: Hedges::default(),
             node,
             port,
             shared,

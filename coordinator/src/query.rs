@@ -236,11 +236,12 @@ impl Coordinator {
         let namespaces = self.names(running.sources.iter().flatten().copied());
         let mut stats = FetchStats { namespaces, ..FetchStats::default() };
         for (fragment, asked) in pending.into_iter().enumerate() {
-            let mut nodes = running.take(asked.all().await?)?;
+            let (nodes, owners) = asked.all_with_owners(owners).await?;
+            let mut nodes = running.take(nodes)?;
             if let Some(quotas) = over_limit(&nodes, running)? {
                 let answers = nodes.iter().flat_map(|node| &node.answers);
                 running.memory.free_left(answers.map(|answer| answer.held_bytes).sum());
-                let again = self.send_fragment(plan, fragment, running, owners, Some(&quotas));
+                let again = self.send_fragment(plan, fragment, running, &owners, Some(&quotas));
                 nodes = running.take(again.await?.all().await?)?;
             }
             if let Some(traces) = &mut running.traces {

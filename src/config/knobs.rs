@@ -583,7 +583,7 @@ pub static KNOBS: &[Knob] = &[
     ),
     key(
         &["db.client.fetchTimeout"],
-        "How long a query waits for another node.",
+        "How long a query waits for a replica at most, before it asks others too.",
         Target::Duration(|config| &mut config.client.fetch_timeout, MILLISECOND, DAY),
     ),
     key(

@@ -488,6 +488,7 @@ impl Core {
         stats.lines = self.lines.stats();
         stats.refusals = self.calls.refusals();
         stats.queries = self.coordinator.queries().counts();
+        stats.hedges = self.coordinator.cluster().map(|of| of.hedge_counts()).unwrap_or_default();
         stats.snapshots = self.snapshots.get();
         stats.backups = self.backups.get();
         stats.heal = self.coordinator.cluster().map(|cluster| cluster.heal_stats());

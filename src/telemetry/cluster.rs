@@ -13,6 +13,7 @@ pub(super) fn cluster(text: &mut Exposition<'_>, cores: &[CoreStats]) {
     if peers.is_empty() {
         return;
     }
+    hedges(text, cores);
     let asked = |of: fn(&LinkCounts) -> u64| peers.iter().map(|(links, _)| of(links)).sum::<u64>();
     let door = |of: fn(&DoorCounts) -> u64| peers.iter().map(|(_, door)| of(door)).sum::<u64>();
     let both = |out: u64, into: u64| {
@@ -53,6 +54,16 @@ pub(super) fn cluster(text: &mut Exposition<'_>, cores: &[CoreStats]) {
     let reasons = reasons.map(|(name, count)| (format!("{{reason=\"{name}\"}}"), count));
     let help = "Connections with other nodes that have ended, by reason.";
     text.family("m3ring_links_ended_total", help, "counter", reasons);
+}
+
+fn hedges(text: &mut Exposition<'_>, cores: &[CoreStats]) {
+    let won: u64 = cores.iter().map(|core| core.hedges.won).sum();
+    let lost: u64 = cores.iter().map(|core| core.hedges.lost).sum();
+    let results = [("won", won), ("lost", lost)];
+    let results = results.map(|(name, count)| (format!("{{result=\"{name}\"}}"), count as f64));
+    let help =
+        "Reads that turned to other replicas because one was slow; won if those were faster.";
+    text.family("m3ring_read_hedges_total", help, "counter", results);
 }
 
 fn standing(text: &mut Exposition<'_>, state: ClusterState) {

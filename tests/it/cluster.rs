@@ -6,6 +6,7 @@
 mod conflicts;
 mod heal;
 mod machines;
+mod stalls;
 
 use crate::harness::{
     Client, Node, PATIENCE, Random, TempDir, now_ms, parse_exposition, peer, program, setting,

@@ -6,7 +6,10 @@
 //! together as the answers of cores are.
 //!
 //! If a node fails on the way, [`Coordinator::with_owners`] begins the work again with a plan that
-//! leaves it out, as long as there is time.
+//! leaves it out, as long as there is time. For one that stalls, [`hedge`] asks others.
+
+pub(super) mod hedge;
+mod parts;
 
 use super::answer::{self, Failure, ReadHead, ReadReply, join, split};
 use super::{ANSWER_MEMORY_MAX, Cluster, NO_PLACEMENT};
@@ -15,7 +18,8 @@ use crate::message::Message;
 use crate::request::{FetchOptions, Limited, Notes};
 use crate::result_cache::Change;
 use crate::{Coordinator, CoordinatorError};
-use m3_cluster::topology::{ReadLevel, ReadPart, ReadPlan, read_plan};
+use hedge::{Answered, HedgeCounts};
+use m3_cluster::topology::{ReadLevel, ReadPart, ReadPlan, read_plan, read_plan_for};
 use m3_dbnode::query_memory::QueryMemory;
 use m3_dbnode::request::{EvaluateFragment, ReadRaw, ReadSeries};
 use m3_dbnode::second::SecondReplica;
@@ -24,6 +28,7 @@ use m3_io::time::Monotonic;
 use m3_io::{Either, Gate, Gone, PendingReply, oneshot, race, spawn, time};
 use m3_metric::ShardSet;
 use m3_peer::To;
+use parts::{ByNodes, ByShards};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -64,7 +69,16 @@ pub(crate) enum Owners {
     /// The cores of this node.
     Cores,
     /// Nodes of the cluster.
-    Nodes(Rc<ReadPlan>),
+    Nodes(Rc<Planned>),
+}
+
+/// Which nodes answer a read, and what is needed to choose others.
+#[derive(Debug)]
+pub(crate) struct Planned {
+    parts: Vec<ReadPart>,
+    level: ReadLevel,
+    /// Nodes that have failed in this read.
+    failed: BTreeSet<Arc<str>>,
 }
 
 /// What the cores of one node answered.
@@ -81,6 +95,8 @@ pub(crate) struct NodeAnswers<T> {
 pub(crate) enum Pending<T> {
     Cores(Answers<T>),
     Nodes(Vec<PendingReply<Result<NodeAnswers<T>, Failure>>>, Dropped),
+    /// Those of a plan's parts, or of others in their place.
+    Parts(PendingReply<Result<Answered<NodeAnswers<T>>, Failure>>, Dropped),
 }
 
 /// Closes its gate when it is dropped.
@@ -110,6 +126,26 @@ impl<T: Send> Pending<T> {
                 }
                 Ok(all)
             }
+            Self::Parts(answered, _until_all_have_answered) => Ok(answered.await??.answers),
+        }
+    }
+
+    /// As [`Self::all`], and who has answered. They differ from the `asked` ones if a node was
+    /// slow.
+    ///
+    /// # Errors
+    /// Why there is no result.
+    pub(crate) async fn all_with_owners(
+        self,
+        asked: &Owners,
+    ) -> Result<(Vec<NodeAnswers<T>>, Owners), Failure> {
+        match (self, asked) {
+            (Self::Parts(answered, _until_all_have_answered), Owners::Nodes(asked)) => {
+                let Answered { parts, answers } = answered.await??;
+                let planned = Planned { parts, level: asked.level, failed: asked.failed.clone() };
+                Ok((answers, Owners::Nodes(Rc::new(planned))))
+            }
+            (pending, _) => Ok((pending.all().await?, asked.clone())),
         }
     }
 }
@@ -131,9 +167,10 @@ impl Coordinator {
         let level = fetch.read_level.unwrap_or(cluster.levels.get().read);
         let mut failed = BTreeSet::new();
         loop {
-            let plan = cluster.plan(level, &failed)?;
+            let plan = cluster.plan(level, &failed, None)?;
             let unmet = (plan.not_met > 0).then_some(Unmet { level, shards: plan.not_met });
-            match work(&Owners::Nodes(Rc::new(plan))).await {
+            let planned = Planned { parts: plan.parts, level, failed: failed.clone() };
+            match work(&Owners::Nodes(Rc::new(planned))).await {
                 Err(CoordinatorError::NodeFailed { node, why }) => {
                     tracing::debug!(%node, why, "a read begins again without a node");
                     if !failed.insert(node) {
@@ -183,9 +220,7 @@ impl Coordinator {
         terms: &Terms,
     ) -> Result<Pending<R::Answer>, CoordinatorError> {
         match (owners, self.cluster()) {
-            (Owners::Nodes(plan), Some(cluster)) => {
-                Ok(cluster.ask_nodes(nodes_of(plan), request, terms))
-            }
+            (Owners::Nodes(plan), Some(cluster)) => Ok(cluster.ask_each_node(plan, request, terms)),
             _ => Ok(Pending::Cores(self.ask_cores(request, terms).await?)),
         }
     }
@@ -200,21 +235,10 @@ impl Coordinator {
         deadline: Monotonic,
     ) -> Result<Vec<Change>, CoordinatorError> {
         match (owners, self.cluster()) {
-            (Owners::Nodes(plan), Some(cluster)) => {
-                Ok(cluster.changes(nodes_of(plan), deadline).await?)
-            }
+            (Owners::Nodes(plan), Some(cluster)) => Ok(cluster.changes(plan, deadline).await?),
             _ => Ok(Change::of_cores(0, self.ask_all(Message::LastChange).await?)),
         }
     }
-}
-
-/// All nodes that have a part in a plan.
-fn nodes_of(plan: &ReadPlan) -> BTreeSet<Arc<str>> {
-    let of_part = |part: &ReadPart| {
-        let second = part.second.iter().cloned();
-        second.chain([Arc::clone(&part.primary)]).collect::<Vec<_>>()
-    };
-    plan.parts.iter().flat_map(of_part).collect()
 }
 
 /// Fewer replicas were asked than a read's level names.
@@ -237,43 +261,60 @@ impl Notes {
 }
 
 impl Cluster {
-    /// Who answers a read, if these nodes are not asked.
+    /// What became of the reads for which this core asked other replicas, too.
+    #[must_use]
+    pub const fn hedge_counts(&self) -> HedgeCounts {
+        self.hedges.counts()
+    }
+
+    /// Who answers a read of all shards or `only` some, if the `failed` nodes are not asked.
     fn plan(
         &self,
         level: ReadLevel,
         failed: &BTreeSet<Arc<str>>,
+        only: Option<&ShardSet>,
     ) -> Result<ReadPlan, CoordinatorError> {
         let layout = self.layout();
         let layout = layout.ok_or_else(|| CoordinatorError::Away(NO_PLACEMENT.to_owned()))?;
         let is_up =
             |node: &str| !failed.contains(node) && self.is_complete(node) && self.is_up(node);
-        let plan = read_plan(&layout.topology, level, &self.me.id, &is_up);
+        let plan = match only {
+            None => read_plan(&layout.topology, level, &self.me.id, &is_up),
+            Some(shards) => read_plan_for(&layout.topology, level, &self.me.id, &is_up, shards),
+        };
         plan.map_err(|not_met| CoordinatorError::Consistency(not_met.to_string()))
     }
 
     fn ask_plan<R: Sharded>(
         self: &Rc<Self>,
-        plan: &ReadPlan,
+        planned: &Rc<Planned>,
         request: &R,
         series_max: Option<&[Vec<u64>]>,
         terms: &Terms,
     ) -> Pending<R::Answer> {
         let gate = Gate::new();
-        let parts = plan.parts.iter().enumerate().map(|(at, part)| {
-            let (cluster, terms, mut request) = (Rc::clone(self), terms.clone(), request.clone());
-            let ReadPart { primary, second, shards } = part.clone();
-            request.set_shards(shards);
-            let series_max = series_max.map_or_else(Vec::new, |by_node| by_node[at].clone());
-            let head = ReadHead { second, series_max };
-            begin(&gate, async move {
-                if cluster.is_me(&primary) {
-                    cluster.answer_as_primary(request, head, &terms).await
-                } else {
-                    cluster.ask_node(&primary, &request, &head, &terms).await
-                }
-            })
-        });
-        Pending::Nodes(parts.collect(), Dropped(gate))
+        let read = ByShards {
+            cluster: Rc::clone(self),
+            planned: Rc::clone(planned),
+            request: request.clone(),
+            series_max: series_max.map(<[_]>::to_vec),
+            terms: terms.clone(),
+        };
+        Pending::Parts(begin(&gate, read.gather()), Dropped(gate))
+    }
+
+    /// Has the nodes of a plan answer a request, each with all that it has.
+    fn ask_each_node<R: ToOwner + Travels>(
+        self: &Rc<Self>,
+        planned: &Rc<Planned>,
+        request: &R,
+        terms: &Terms,
+    ) -> Pending<R::Answer> {
+        let (cluster, request, terms) = (Rc::clone(self), request.clone(), terms.clone());
+        let ask = async move |node: Arc<str>| cluster.ask_alone(&node, &request, &terms).await;
+        let read = ByNodes { cluster: Rc::clone(self), planned: Rc::clone(planned), ask };
+        let gate = Gate::new();
+        Pending::Parts(begin(&gate, read.gather()), Dropped(gate))
     }
 
     /// Has each of some nodes answer a request with all of its cores.
@@ -286,15 +327,23 @@ impl Cluster {
         let gate = Gate::new();
         let parts = nodes.into_iter().map(|node| {
             let (cluster, request, terms) = (Rc::clone(self), request.clone(), terms.clone());
-            begin(&gate, async move {
-                if cluster.is_me(&node) {
-                    cluster.answer_alone(&request, &terms).await
-                } else {
-                    cluster.ask_node(&node, &request, &ReadHead::default(), &terms).await
-                }
-            })
+            begin(&gate, async move { cluster.ask_alone(&node, &request, &terms).await })
         });
         Pending::Nodes(parts.collect(), Dropped(gate))
+    }
+
+    /// Has a node, which may be this one, answer with what it has itself.
+    async fn ask_alone<R: ToOwner + Travels>(
+        &self,
+        node: &Arc<str>,
+        request: &R,
+        terms: &Terms,
+    ) -> Result<NodeAnswers<R::Answer>, Failure> {
+        if self.is_me(node) {
+            self.answer_alone(request, terms).await
+        } else {
+            self.ask_node(node, request, &ReadHead::default(), terms).await
+        }
     }
 
     /// Asks another node as a whole.
@@ -391,31 +440,28 @@ impl Cluster {
         Ok(NodeAnswers { node: None, answers, changes })
     }
 
-    /// The last changes of settled samples that some nodes know.
+    /// The last changes of settled samples that the nodes of a plan know.
     async fn changes(
         self: &Rc<Self>,
-        nodes: BTreeSet<Arc<str>>,
+        planned: &Rc<Planned>,
         deadline: Monotonic,
     ) -> Result<Vec<Change>, Failure> {
-        let gate = Gate::new();
-        let parts = nodes.into_iter().map(|node| {
-            let cluster = Rc::clone(self);
-            begin(&gate, async move {
-                if cluster.is_me(&node) {
-                    return Ok(cluster.own_changes().await?);
-                }
-                let answer = cluster.ask(&node, answer::CHANGES, Vec::new(), deadline).await?;
-                let changes = split(&answer).map_err(|error| Failure::node(&node, error))?;
-                Ok(changes.0)
-            })
-        });
-        let (parts, _until_all_have_answered): (Vec<_>, _) = (parts.collect(), Dropped(gate));
-        let mut changes = Vec::new();
-        for part in parts {
-            let of_node: Result<Vec<Change>, Failure> = part.await?;
-            changes.extend(of_node?);
+        let ask = async |node: Arc<str>| self.changes_of(&node, deadline).await;
+        let read = ByNodes { cluster: Rc::clone(self), planned: Rc::clone(planned), ask };
+        Ok(Box::pin(read.gather()).await?.answers.concat())
+    }
+
+    /// Those that one node knows.
+    async fn changes_of(
+        &self,
+        node: &Arc<str>,
+        deadline: Monotonic,
+    ) -> Result<Vec<Change>, Failure> {
+        if self.is_me(node) {
+            return Ok(self.own_changes().await?);
         }
-        Ok(changes)
+        let answer = self.ask(node, answer::CHANGES, Vec::new(), deadline).await?;
+        Ok(split(&answer).map_err(|error| Failure::node(node, error))?.0)
     }
 
     /// Those that the cores of this node know.

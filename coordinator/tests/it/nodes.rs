@@ -73,6 +73,7 @@ pub(crate) fn fetch(read_level: ReadLevel) -> FetchOptions {
 }
 
 pub(crate) const LEVELS: Levels = Levels {
+    fetch_timeout: Duration::from_secs(15),
     write: WriteLevel::Majority,
     read: ReadLevel::UnstrictMajority,
     write_timeout: Duration::from_secs(10),

@@ -1,0 +1,270 @@
+//! A node that stalls does not hold up a read: other replicas are asked for its parts, too.
+//!
+//! The parts of a read are about equally large, so those that have answered tell how long a part
+//! takes and which nodes are well. A heavy query is slow in all its parts and is not asked twice.
+//! Parts that take far longer than the others are *late*. Their shards are planned again without
+//! the nodes that have answered nothing, at the same level, and whichever side is complete first
+//! counts. A node may also stall after it has answered something. So while a read lasts, its nodes
+//! are asked something trivial now and then.
+//!
+//! Always holds: the result has all late parts or all their substitutes, never some of both. So no
+//! series is counted twice.
+
+use crate::cluster::answer::Failure;
+use m3_cluster::topology::ReadPart;
+use m3_io::{Either, race, time};
+use m3_metric::ShardSet;
+use std::cell::Cell;
+use std::collections::BTreeSet;
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+/// No part is late sooner than this.
+const PATIENCE_MIN: Duration = Duration::from_millis(100);
+/// A part is late when it has taken so many times as long as the last one that answered.
+const LATE_FACTOR: u32 = 3;
+/// The time between two probes of a node, and what it has to answer one.
+const PROBE_EVERY: Duration = Duration::from_millis(150);
+/// Reads that make up for one that was asked twice in vain.
+const READS_PER_LOSS: u32 = 20;
+/// While so many reads are owed, only the longest patience ends a wait.
+const DEBT_MAX: u32 = 10 * READS_PER_LOSS;
+
+/// Nodes by their ids.
+pub(super) type Nodes = BTreeSet<Arc<str>>;
+
+/// What became of the reads that asked other replicas, too.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct HedgeCounts {
+    /// The other replicas answered.
+    pub won: u64,
+    /// Those that were asked first did.
+    pub lost: u64,
+}
+
+/// A read whose parts other replicas can answer as well.
+pub(super) trait Hedged {
+    type Answer;
+
+    /// Has a part answered.
+    async fn ask(&self, part: ReadPart, is_substitute: bool) -> Result<Self::Answer, Failure>;
+
+    /// Waits for a sign of life from all cores of a node.
+    async fn probe(&self, node: &Arc<str>);
+
+    /// The parts that take the place of the `late` ones; `None` if the read needs a `slow` node.
+    fn substitutes(&self, late: &[ReadPart], slow: &Nodes) -> Option<Vec<ReadPart>>;
+}
+
+/// Answers, each at the place of its part.
+pub(crate) struct Answered<T> {
+    pub parts: Vec<ReadPart>,
+    pub answers: Vec<T>,
+}
+
+/// What one core knows of its hedges.
+#[derive(Debug, Default)]
+pub(crate) struct Hedges {
+    counts: Cell<HedgeCounts>,
+    /// Reads that have yet to make up for lost hedges.
+    debt: Cell<u32>,
+}
+
+impl Hedges {
+    pub(crate) const fn counts(&self) -> HedgeCounts {
+        self.counts.get()
+    }
+
+    /// Has all parts answered, or others in their place. After `patience_max` a part is late
+    /// whatever the others have done.
+    pub(super) async fn gather<H: Hedged>(
+        &self,
+        read: &H,
+        parts: Vec<ReadPart>,
+        patience_max: Duration,
+    ) -> Result<Answered<H::Answer>, Failure> {
+        self.debt.set(self.debt.get().saturating_sub(1));
+        let mut first = Flight::new(parts, |part| read.ask(part, false));
+        let Some(substitutes) = self.watch(read, &mut first, patience_max).await? else {
+            first.finish().await?;
+            return Ok(first.answered());
+        };
+        let mut late = first.take_open();
+        let mut second = Flight::new(substitutes, |part| read.ask(part, true));
+        let is_won = match race(late.finish(), second.finish()).await {
+            Either::Left(Ok(())) => false,
+            Either::Right(Ok(())) => true,
+            Either::Left(Err(why)) => second.finish().await.map(|()| true).map_err(|_| why)?,
+            Either::Right(Err(_)) => late.finish().await.map(|()| false)?,
+        };
+        self.note(is_won);
+        first.0.extend(if is_won { second.0 } else { late.0 });
+        Ok(first.answered())
+    }
+
+    /// Waits until parts are late and returns their substitutes; `None` if there will be none.
+    async fn watch<H: Hedged>(
+        &self,
+        read: &H,
+        flight: &mut Flight<'_, H::Answer>,
+        patience_max: Duration,
+    ) -> Result<Option<Vec<ReadPart>>, Failure> {
+        let begun = time::now();
+        let mut patience = patience_max;
+        while flight.is_open() {
+            let late = flight.open_parts();
+            let is_late = time::sleep_until(begun.plus(patience));
+            let slow = match race(flight.next(), race(is_late, self.stalled(read, &late))).await {
+                Either::Left(answered) => {
+                    answered?;
+                    patience = self.patience(time::now().since(begun)).min(patience_max);
+                    continue;
+                }
+                Either::Right(Either::Right(stalled)) => stalled,
+                Either::Right(Either::Left(())) if patience < patience_max => {
+                    patience = patience_max;
+                    flight.silent_nodes()
+                }
+                Either::Right(Either::Left(())) => {
+                    return Ok(read.substitutes(&late, &flight.suspects()));
+                }
+            };
+            if !slow.is_empty()
+                && let Some(substitutes) = read.substitutes(&late, &slow)
+            {
+                return Ok(Some(substitutes));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Probes the nodes of some parts until one of them gives no sign of life.
+    async fn stalled(&self, read: &impl Hedged, parts: &[ReadPart]) -> Nodes {
+        loop {
+            time::sleep(PROBE_EVERY).await;
+            if self.debt.get() >= DEBT_MAX {
+                continue;
+            }
+            let mut probes = Flight::new(each_alone(nodes_of(parts)), |part| async move {
+                read.probe(&part.primary).await;
+                Ok(())
+            });
+            if let Either::Right(()) = race(probes.finish(), time::sleep(PROBE_EVERY)).await {
+                return probes.silent_nodes();
+            }
+        }
+    }
+
+    /// How long the other parts may take if one has answered after `took`.
+    fn patience(&self, took: Duration) -> Duration {
+        if self.debt.get() >= DEBT_MAX {
+            return Duration::MAX;
+        }
+        took.saturating_mul(LATE_FACTOR).max(PATIENCE_MIN)
+    }
+
+    fn note(&self, is_won: bool) {
+        let mut counts = self.counts.get();
+        if is_won {
+            counts.won += 1;
+        } else {
+            counts.lost += 1;
+            self.debt.set(self.debt.get().min(DEBT_MAX) + READS_PER_LOSS);
+        }
+        self.counts.set(counts);
+    }
+}
+
+/// Parts that were asked together. Those that are dropped are given up.
+struct Flight<'a, T>(Vec<Asked<'a, T>>);
+
+struct Asked<'a, T> {
+    part: ReadPart,
+    work: Pin<Box<dyn Future<Output = Result<T, Failure>> + 'a>>,
+    answer: Option<T>,
+}
+
+impl<'a, T> Flight<'a, T> {
+    fn new<F>(parts: Vec<ReadPart>, ask: impl Fn(ReadPart) -> F) -> Self
+    where
+        F: Future<Output = Result<T, Failure>> + 'a,
+    {
+        let ask = |part: ReadPart| Asked { work: Box::pin(ask(part.clone())), part, answer: None };
+        Self(parts.into_iter().map(ask).collect())
+    }
+
+    fn is_open(&self) -> bool {
+        self.0.iter().any(|one| one.answer.is_none())
+    }
+
+    fn open_parts(&self) -> Vec<ReadPart> {
+        self.0.iter().filter(|one| one.answer.is_none()).map(|one| one.part.clone()).collect()
+    }
+
+    fn take_open(&mut self) -> Self {
+        Self(self.0.extract_if(.., |one| one.answer.is_none()).collect())
+    }
+
+    /// The nodes that have a share in no answer so far.
+    fn silent_nodes(&self) -> Nodes {
+        let nodes = |has_answered: bool| {
+            let asked = self.0.iter().filter(|one| one.answer.is_some() == has_answered);
+            nodes_of(asked.map(|one| &one.part))
+        };
+        &nodes(false) - &nodes(true)
+    }
+
+    /// The silent nodes. If that singles out nobody, the late primaries: they have most of the
+    /// work.
+    fn suspects(&self) -> Nodes {
+        let (silent, late) = (self.silent_nodes(), self.open_parts());
+        if silent.is_empty() || late.len() == self.0.len() {
+            return late.into_iter().map(|part| part.primary).collect();
+        }
+        silent
+    }
+
+    /// Waits for one more answer. After a failure the flight must not be awaited again.
+    async fn next(&mut self) -> Result<(), Failure> {
+        poll_fn(|context| {
+            for one in self.0.iter_mut().filter(|one| one.answer.is_none()) {
+                if let Poll::Ready(answer) = one.work.as_mut().poll(context) {
+                    return Poll::Ready(answer.map(|answer| one.answer = Some(answer)));
+                }
+            }
+            Poll::Pending
+        })
+        .await
+    }
+
+    async fn finish(&mut self) -> Result<(), Failure> {
+        while self.is_open() {
+            self.next().await?;
+        }
+        Ok(())
+    }
+
+    fn answered(self) -> Answered<T> {
+        let answered = |one: Asked<'_, T>| (one.part, one.answer.expect("all parts have answered"));
+        let (parts, answers) = self.0.into_iter().map(answered).unzip();
+        Answered { parts, answers }
+    }
+}
+
+/// All nodes that have a share in some parts.
+pub(super) fn nodes_of<'a>(parts: impl IntoIterator<Item = &'a ReadPart>) -> Nodes {
+    parts.into_iter().flat_map(|part| part.second.iter().chain([&part.primary])).cloned().collect()
+}
+
+/// A part for each node. They name no shards.
+pub(super) fn each_alone(nodes: Nodes) -> Vec<ReadPart> {
+    let shards = Arc::new(ShardSet::new(1));
+    let alone = |primary| ReadPart { primary, second: Vec::new(), shards: Arc::clone(&shards) };
+    nodes.into_iter().map(alone).collect()
+}
+
+#[cfg(test)]
+mod tests;
