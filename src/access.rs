@@ -19,7 +19,7 @@ use crate::config::web::{Account, TokenHash, WebConfig};
 use attempts::{Attempts, network};
 use credentials::Credentials;
 use m3_http::message::Request;
-use m3_io::net::tls::{Acceptor, Options};
+use m3_io::net::tls::{Acceptor, Connector, Options};
 use m3_io::time;
 use m3_metric::User;
 use passwords::{Busy, Passwords};
@@ -43,6 +43,17 @@ pub struct Rules {
     pub config: WebConfig,
     bucket: Option<Bucket>,
     tls: Option<(Options, Acceptor)>,
+    /// What is below the links between nodes; `None` is plain TCP.
+    pub links: Option<LinkTls>,
+}
+
+/// Both ends of TLS between nodes.
+#[derive(Debug)]
+pub struct LinkTls {
+    /// For the links that others open.
+    pub acceptor: Acceptor,
+    /// For those that this node opens.
+    pub connector: Connector,
 }
 
 impl Rules {
@@ -67,8 +78,17 @@ impl Rules {
                 })
             }
         };
+        let links = match &config.cluster_tls {
+            None => None,
+            Some(links) => {
+                let of_server = config.tls.as_ref().map_or(0, |tls| tls.files().count());
+                let options = links.options(&contents[of_server..]);
+                let acceptor = links.acceptor(options.clone())?;
+                Some(LinkTls { acceptor, connector: links.connector(&options)? })
+            }
+        };
         let bucket = config.rate.map(Bucket::new);
-        Ok(Arc::new(Self { config, bucket, tls }))
+        Ok(Arc::new(Self { config, bucket, tls, links }))
     }
 
     /// What accepts connections with TLS, if the file has a certificate.

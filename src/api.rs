@@ -48,6 +48,10 @@ use write::Unpacking;
 /// Seconds after which a node may have what it waits for.
 const UNREADY_RETRY_S: u32 = 1;
 
+/// What a storage node says to writes and queries.
+const NO_COORDINATOR: &str = "this is a storage node: send writes and queries to a coordinator, or \
+    add the section coordinator to its configuration";
+
 /// Answers the calls of one core's clients.
 pub struct CallHandler {
     coordinator: Rc<Coordinator>,
@@ -114,6 +118,10 @@ impl CallHandler {
     pub async fn handle(&self, call: Call, body: &[u8]) -> Result<Reply, ApiError> {
         if self.is_apart.get() && is_on_data(&call) {
             return Err(self.unready());
+        }
+        if !self.shared.settings.config.role.coordinates() && is_on_data(&call) {
+            // At this status a sender keeps its samples until its address is corrected.
+            return Err(ApiError::unavailable(NO_COORDINATOR, UNREADY_RETRY_S));
         }
         match call {
             Call::Write(call) => self.write(&call, body).await,

@@ -59,7 +59,9 @@ fn text(announcement: &Announcement) -> String {
         Some(web) if web.rules().config.tls.is_some() => "https",
         _ => "http",
     };
-    line(format_args!("  API        {http}://{api}   (remote write, PromQL, admin)"));
+    let role = &settings.config.role;
+    let offers = if role.coordinates() { "remote write, PromQL" } else { "a storage node: status" };
+    line(format_args!("  API        {http}://{api}   ({offers}, admin)"));
     line(format_args!("  metrics    {http}://{metrics}/metrics"));
     if let Some(addr) = aggregator {
         line(format_args!("  aggregator {http}://{addr}/status"));
@@ -78,11 +80,18 @@ fn text(announcement: &Announcement) -> String {
             config.environment
         ));
     }
+    if !role.has_shards() {
+        let etcd = settings.config.discovery.endpoints.join(", ");
+        line(format_args!("  role       a coordinator without shards (etcd {etcd})"));
+    }
     line(format_args!("  data       {}", settings.config.data_dir.display()));
     line(format_args!("  cores      {} (cpus {:?})", settings.cpus.len(), settings.cpus));
     line(format_args!("  I/O        {}", driver.driver));
     line(format_args!("  commitlog  {ack}"));
     line(format_args!("  access     {}", access(settings, *api)));
+    if !role.coordinates() {
+        return out;
+    }
     line(format_args!("next: in prometheus.yml"));
     line(format_args!("  remote_write: [{{ url: {http}://{url}/api/v1/prom/remote/write }}]"));
     line(format_args!(

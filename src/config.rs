@@ -19,6 +19,7 @@ mod foreign;
 mod knobs;
 mod lines;
 mod repair;
+mod role;
 mod rules;
 mod schema;
 mod values;
@@ -26,12 +27,13 @@ pub mod web;
 mod yaml;
 
 pub use backup::{BackupAction, BackupConfig};
-pub use cli::{Inspection, Secret};
-pub use discovery::{ClientConfig, DiscoveryConfig, EtcdTls};
+pub use cli::{ClusterAction, Inspection, Secret};
+pub use discovery::{ClientConfig, DiscoveryConfig, EtcdLogin, EtcdTls};
 pub use error::{ConfigError, Place};
 pub use knobs::{KNOBS, Knob};
 pub use lines::{CarbonConfig, StatsdConfig};
 pub use repair::RepairConfig;
+pub use role::Role;
 pub use rules::read_pasted as read_rules;
 pub use values::{LogFormat, LogLevel};
 
@@ -83,6 +85,8 @@ pub enum Command {
     Inspect(PathBuf, Inspection),
     /// Do something with backups of the node of this configuration.
     Backup(Box<Config>, BackupAction),
+    /// Do something with the cluster of the node of this configuration.
+    Cluster(Box<Config>, ClusterAction),
 }
 
 /// The configuration of a node.
@@ -146,6 +150,8 @@ pub struct Config {
     pub host: HostId,
     /// Labels that tell this node's series from those of others, by name.
     pub external_labels: BTreeMap<String, String>,
+    /// What the node does in a cluster.
+    pub role: Role,
     /// Which cluster the node belongs to.
     pub discovery: DiscoveryConfig,
     /// When the nodes of a cluster agree.
@@ -271,6 +277,7 @@ impl Default for Config {
             statsd: StatsdConfig::default(),
             host: HostId::default(),
             external_labels: BTreeMap::new(),
+            role: Role::default(),
             discovery: DiscoveryConfig::default(),
             client: ClientConfig::default(),
             repair: RepairConfig::default(),
@@ -391,21 +398,27 @@ impl Config {
         let mut config = Self::default();
         // Empty until a file says it, because M3's long form alone means a cluster.
         config.discovery.kind.clear();
+        let mut sections = role::Sections::default();
         for path in &flags.files {
             let text = read_file(path)
                 .map_err(|error| ConfigError::Read { file: path.clone(), reason: error })?;
-            schema::apply(&mut config, &yaml::parse(path, &text, &env)?)?;
+            let tree = yaml::parse(path, &text, &env)?;
+            schema::apply(&mut config, &tree)?;
+            sections.add_file(tree);
             config.files.push(path.clone());
         }
         for (flag, value) in &flags.settings {
             let knob = Knob::of_flag(flag).expect("the parser knows the same flags");
             let place = Place::Flag(format!("--{flag}"));
             knob.set(&mut config, value, &place)?;
+            sections.add_flag(knob);
         }
+        sections.find_cluster(&mut config)?;
         config.resolve_host(&env, &read_file)?;
         if config.discovery.settle()? {
             config.later.push("db.discovery.config.seedNodes".to_owned());
         }
+        sections.settle(&mut config)?;
         if config.http_listen.port() != 0 && config.http_listen == config.metrics_listen {
             return Err(ConfigError::Contradiction(format!(
                 "the API and /metrics cannot both listen on {}: give one of \
@@ -425,6 +438,9 @@ impl Config {
         }
         if let Some(action) = flags.backup {
             return Ok(Command::Backup(Box::new(config), action));
+        }
+        if let Some(action) = flags.cluster {
+            return Ok(Command::Cluster(Box::new(config), action));
         }
         if flags.is_health {
             return Ok(Command::Health(Box::new(config)));

@@ -4,7 +4,7 @@ use m3_io::blocking;
 use m3_io::net::tls::client::Client;
 use m3_io::rlimits::rings_are_locked_memory;
 use m3ring::access::{WebFile, secrets};
-use m3ring::config::{BackupAction, Command, Config, Inspection, Secret};
+use m3ring::config::{BackupAction, ClusterAction, Command, Config, Inspection, Secret};
 use m3ring::inspect::{self, InspectError};
 use m3ring::settings::Settings;
 use m3ring::{backup, banner, data_dir, log, node, start_warnings};
@@ -25,7 +25,7 @@ fn main() -> ExitCode {
         String::from_utf8(bytes).map_err(|e| std::io::Error::new(ErrorKind::InvalidData, e))
     };
     let env = |name: &str| std::env::var(name).ok();
-    let config = match Config::load(std::env::args().skip(1), env, read_file) {
+    let mut config = match Config::load(std::env::args().skip(1), env, read_file) {
         Ok(Command::Run(config)) => config,
         Ok(Command::Print(text)) => return show(&text),
         Ok(Command::Health(config)) => return health(&config),
@@ -34,10 +34,18 @@ fn main() -> ExitCode {
         Ok(Command::Make(secret)) => return make(&secret),
         Ok(Command::Inspect(dir, what)) => return inspect(&dir, &what),
         Ok(Command::Backup(config, action)) => return back_up(&config, &action),
+        Ok(Command::Cluster(config, action)) => return tend_cluster(&config, action),
         Err(error) => return fail(&error.to_string(), EXIT_USAGE),
     };
     m3_io::signal::end_at_once();
     log::start(&config);
+    if config.role.is_by_clusters && node::was_alone(&config.data_dir) {
+        tracing::warn!(
+            "coordinator.clusters has no effect, because the data directory is that of a node that \
+             is alone. A coordinator of that cluster needs an empty one (--data-dir)"
+        );
+        config.stay_alone();
+    }
     let settings = match Settings::from_config(&config) {
         Ok(settings) => settings,
         Err(text) => return fail(&text, EXIT_USAGE),
@@ -149,6 +157,13 @@ fn back_up(config: &Config, action: &BackupAction) -> ExitCode {
         }
         Err(error) => fail(&error.to_string(), 1),
     }
+}
+
+fn tend_cluster(config: &Config, action: ClusterAction) -> ExitCode {
+    let done = match action {
+        ClusterAction::RestoreKv => node::restore_kv(config).map(|text| show(&text)),
+    };
+    done.unwrap_or_else(|text| fail(&text, 1))
 }
 
 fn grant() -> ExitCode {

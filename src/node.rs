@@ -19,6 +19,8 @@ mod usage;
 mod whole;
 mod windows;
 
+pub use control_plane::offline::{restore_kv, was_alone};
+
 use crate::config::Config;
 use crate::data_dir;
 use crate::lines::LineAddresses;
@@ -187,13 +189,15 @@ pub fn start(settings: &Settings, announce: impl FnOnce(&Announcement)) -> Resul
     let aggregator = settings.config.aggregator_listen;
     let aggregator =
         aggregator.map(|addr| patience.until_free(|| Reservation::take(addr))).transpose()?;
-    let nodes = settings.config.discovery.is_cluster().then_some(settings.config.node_listen);
+    let is_cluster = settings.config.discovery.is_cluster();
+    let nodes =
+        (is_cluster && settings.config.role.has_shards()).then_some(settings.config.node_listen);
     let nodes = nodes.map(|addr| patience.until_free(|| Reservation::take(addr))).transpose()?;
     let core_count = u16::try_from(cores).map_err(|_| {
         NodeError::Start(format!("{cores} cores are more than the {} a node can have", u16::MAX))
     })?;
     // A node that is alone has nobody to tell.
-    let life = if nodes.is_some() { new_life()? } else { 0 };
+    let life = if is_cluster { new_life()? } else { 0 };
     let shared = Arc::new(shared(settings, (core_count, life), report.clone()));
     let (driver, api_addr, metrics_addr) = (&report, api.addr(), metrics.addr());
     let (mut reserved, packets, lines_addr) = reserve_lines(&settings.config, &mut patience)?;
@@ -241,7 +245,7 @@ pub fn start(settings: &Settings, announce: impl FnOnce(&Announcement)) -> Resul
         let plan = plan.expect("each core starts once");
         let told = Arc::clone(&told);
         Box::pin(async move {
-            if let Err(text) = core::run(id, plan).await {
+            if let Err(text) = Box::pin(core::run(id, plan)).await {
                 told.lock().expect("no core panicked").get_or_insert(text);
             }
         })

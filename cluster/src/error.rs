@@ -169,7 +169,7 @@ impl fmt::Display for Error {
             Self::OtherCluster { known, found: None } => write!(
                 f,
                 "this node belongs to the cluster {known}, but the store is empty; correct the \
-                 addresses of the store, or restore it from a backup"
+                 addresses of the store, or restore it from a backup or with m3ring kv restore"
             ),
             Self::BadDocument { key, reason } => write!(
                 f,

@@ -136,6 +136,10 @@ impl WebFile {
                         meant, restart the node"
                 .to_owned());
         }
+        if before.rules.config.cluster_tls.is_some() != config.cluster_tls.is_some() {
+            // Links stay open for as long as both nodes run, with what they began with.
+            return Err("tls_cluster_config was added or removed, which takes a restart".to_owned());
+        }
         let rules = Rules::new(config, &contents, Some(&before.rules))?;
         Ok(Some(Found { text, contents, rules }))
     }
@@ -143,7 +147,7 @@ impl WebFile {
 
 /// The other files that the file names.
 fn files(config: &WebConfig) -> impl Iterator<Item = &Path> {
-    config.tls.iter().flat_map(TlsConfig::files)
+    config.tls.iter().chain(&config.cluster_tls).flat_map(TlsConfig::files)
 }
 
 fn parse(path: &Path, text: &[u8]) -> Result<WebConfig, String> {

@@ -58,6 +58,24 @@ impl Secret {
     }
 }
 
+/// What is to be done with a cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClusterAction {
+    /// Write a node's copy of the documents into an empty etcd.
+    RestoreKv,
+}
+
+impl ClusterAction {
+    /// Reads the words behind the command `name`.
+    fn parse(name: &str, words: &[String]) -> Result<Self, ConfigError> {
+        let (word, action) = ("restore", Self::RestoreKv);
+        if words == [word] {
+            return Ok(action);
+        }
+        Err(ConfigError::Usage(format!("usage: m3ring {name} {word} [-f FILE.yml]... [flags]")))
+    }
+}
+
 /// What stands on the command line.
 #[derive(Debug, Default)]
 pub(super) struct Flags {
@@ -79,6 +97,8 @@ pub(super) struct Flags {
     pub(super) secret: Option<Secret>,
     /// Something is to be done with backups.
     pub(super) backup: Option<BackupAction>,
+    /// Something is to be done with a cluster.
+    pub(super) cluster: Option<ClusterAction>,
     /// A text that is asked for and needs no configuration.
     pub(super) text: Option<String>,
 }
@@ -95,10 +115,10 @@ enum Flag {
 }
 
 /// What may stand first instead of a flag.
-const COMMANDS: [&str; 8] =
-    ["config", "health", "grant", "inspect", "token", "password", "backup", "restore"];
+const COMMANDS: [&str; 9] =
+    ["config", "health", "grant", "inspect", "token", "password", "backup", "restore", "kv"];
 /// Those that have words behind them.
-const WITH_WORDS: [&str; 5] = ["inspect", "token", "password", "backup", "restore"];
+const WITH_WORDS: [&str; 6] = ["inspect", "token", "password", "backup", "restore", "kv"];
 
 /// Flags that are no knobs.
 const OTHER_FLAGS: [&str; 4] = ["check", "help", "version", "namespace"];
@@ -165,6 +185,9 @@ pub(super) fn parse(args: impl IntoIterator<Item = String>) -> Result<Flags, Con
                 BackupAction::parse(&words)
             };
             flags.backup = Some(found.ok_or_else(|| usage(BackupAction::USAGE))?);
+        }
+        Some((name, words)) if name == "kv" => {
+            flags.cluster = Some(ClusterAction::parse(&name, &words)?);
         }
         Some((name, words)) => {
             let unknown = || {
@@ -238,7 +261,7 @@ fn help() -> String {
 }
 
 /// What can be done, and how.
-const USAGE: [(&str, &str); 14] = [
+const USAGE: [(&str, &str); 15] = [
     ("m3ring [-f FILE.yml]... [flags]", "run the node"),
     ("m3ring config [-f FILE.yml]... [flags]", "print the configuration in force"),
     ("m3ring health [-f FILE.yml]... [flags]", "ask the node that runs with these; exit 0 if well"),
@@ -264,6 +287,10 @@ const USAGE: [(&str, &str); 14] = [
     (
         "m3ring restore FROM [NAME] [--namespace NAME]",
         "make a data directory of a backup, the newest one if none is named",
+    ),
+    (
+        "m3ring kv restore [-f FILE.yml]... [flags]",
+        "fill an etcd that lost its data from a node's copy",
     ),
 ];
 

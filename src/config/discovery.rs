@@ -32,6 +32,8 @@ pub struct DiscoveryConfig {
     pub endpoints: Vec<String>,
     /// How to talk to them.
     pub tls: EtcdTls,
+    /// Who the node is to them.
+    pub login: EtcdLogin,
     /// The long form, while files are read.
     pub(super) clusters: Vec<EtcdCluster>,
     /// How many nodes M3 would run an etcd in, while files are read.
@@ -53,6 +55,16 @@ pub struct EtcdTls {
     pub authority: Option<PathBuf>,
 }
 
+/// A user of etcd. The password is in a file, because the configuration is shown to who may read.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
+pub struct EtcdLogin {
+    /// The name; empty if etcd asks for none.
+    pub username: String,
+    /// The file with the password.
+    pub password_file: Option<PathBuf>,
+}
+
 /// An entry of `etcdClusters`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
@@ -60,6 +72,7 @@ pub(super) struct EtcdCluster {
     zone: String,
     endpoints: Vec<String>,
     tls: Option<EtcdTls>,
+    auth: EtcdLogin,
     // These tune M3's client.
     keep_alive: Unread,
     auto_sync_interval: Unread,
@@ -78,13 +91,14 @@ impl<'de> Deserialize<'de> for Unread {
 
 impl Default for DiscoveryConfig {
     fn default() -> Self {
-        let (endpoints, tls, clusters, seeds) = Default::default();
+        let (endpoints, tls, login, clusters, seeds) = Default::default();
         Self {
             kind: ALONE.to_owned(),
             environment: "default_env".to_owned(),
             zone: "embedded".to_owned(),
             endpoints,
             tls,
+            login,
             clusters,
             seeds,
         }
@@ -128,6 +142,7 @@ impl DiscoveryConfig {
             self.kind = CLUSTER.to_owned();
             self.endpoints = own.endpoints;
             self.tls = own.tls.unwrap_or_default();
+            self.login = own.auth;
         } else if is_long {
             self.kind = ALONE.to_owned();
         }
@@ -143,6 +158,12 @@ impl DiscoveryConfig {
             return Err(ConfigError::Contradiction(
                 "TLS to etcd is incomplete: give caCrtPath, and both crtPath and keyPath if etcd wants \
                  to see a certificate"
+                    .to_owned(),
+            ));
+        }
+        if self.login.username.is_empty() != self.login.password_file.is_none() {
+            return Err(ConfigError::Contradiction(
+                "the login to etcd is incomplete: give both auth.username and auth.passwordFile"
                     .to_owned(),
             ));
         }
@@ -246,6 +267,7 @@ db:
             endpoints: [etcd0:2379, 'https://etcd1:2379']
             keepAlive: {enabled: true, period: 10s}
             dialTimeout: 10s
+            auth: {username: m3, passwordFile: /secret}
             tls: {crtPath: /tls/node.crt, keyPath: /tls/node.key, caCrtPath: /tls/ca.crt}
   client:
     writeConsistencyLevel: all
@@ -274,6 +296,7 @@ db:
         let error = wrong("zone: east\n        service", "zone: south\n        service");
         assert!(error.contains("\"south\"") && error.contains("[\"west\", \"east\"]"), "{error}");
         assert!(wrong("keyPath: /tls/node.key, ", "").contains("give caCrtPath, and both"));
+        assert!(wrong("username: m3, ", "").contains("give both auth.username"));
         assert!(wrong("endpoints: [far", "endpoint: [far").contains("did you mean endpoints?"));
         assert!(wrong("Level: one", "Level: some").contains("expected one of none, one, unstrict"));
         let error = load("db: {discovery: {type: m3db_cluster}}").unwrap_err();

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use m3_metric::limits::{BODY_DECODED_BYTES_MAX, LABEL_LITERAL_BYTES_MAX, LABELS_PER_SERIES_MAX};
 
-use super::{Config, ConfigError, Place, discovery, repair};
+use super::{Config, ConfigError, Place, discovery, repair, role};
 use target::Target;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -517,10 +517,18 @@ pub static KNOBS: &[Knob] = &[
         "The time after which that count begins anew.",
         Target::Duration(|config| &mut config.query.recent.metadata.lookback, MILLISECOND, EVER),
     ),
+    Knob {
+        names: &["role"],
+        flag: "role",
+        about: "What a node of a cluster does: storage has shards, a coordinator takes writes and \
+                queries, all does both; auto goes by the sections db and coordinator.",
+        target: Target::OneOf(|config| &mut config.role.word, role::WORDS),
+    },
     key(
         &["db.listenAddress"],
-        "Where the other nodes of a cluster reach this one; whoever else does can read and write. A \
-         node that is alone does not listen there, and only shows the port in its placement.",
+        "Where the other nodes of a cluster reach this one; without tls_cluster_config whoever else \
+         does can read and write. A node that is alone does not listen there, and only shows the \
+         port in its placement.",
         Target::Address(|config| &mut config.node_listen),
     ),
     key(
@@ -561,6 +569,16 @@ pub static KNOBS: &[Knob] = &[
         &["db.discovery.m3dbCluster.tls.caCrtPath"],
         "The certificates that vouch for etcd's.",
         Target::File(|config| &mut config.discovery.tls.authority),
+    ),
+    key(
+        &["db.discovery.m3dbCluster.auth.username"],
+        "The user as whom the node logs in to etcd.",
+        Target::Text(|config| &mut config.discovery.login.username),
+    ),
+    key(
+        &["db.discovery.m3dbCluster.auth.passwordFile"],
+        "The file with the password of that user.",
+        Target::File(|config| &mut config.discovery.login.password_file),
     ),
     key(
         &["db.client.writeConsistencyLevel"],

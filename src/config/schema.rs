@@ -72,6 +72,22 @@ pub(super) fn apply(config: &mut Config, tree: &Tree) -> Result<(), ConfigError>
     Section { home: home(tree), prefix: String::new() }.apply(config, tree)
 }
 
+/// Applies what stands behind `entry` as if it stood in the section `prefix`, which ends in a dot.
+pub(super) fn apply_in(
+    config: &mut Config,
+    prefix: &str,
+    entry: &Entry,
+) -> Result<(), ConfigError> {
+    Section { home: "", prefix: prefix.to_owned() }.apply_entry(config, entry)
+}
+
+/// Whether a file has the section `coordinator`, or keys of it at its top.
+pub(super) fn has_coordinator(tree: &Tree) -> bool {
+    let Node::Map(entries) = &tree.node else { return false };
+    let is_apart = home(tree) == "coordinator.";
+    entries.iter().any(|entry| entry.key == "coordinator" || is_apart && !is_known(&entry.key))
+}
+
 /// Below which section the keys belong that stand at the top of a file and are not ours.
 fn home(tree: &Tree) -> &'static str {
     let Node::Map(entries) = &tree.node else { return "" };

@@ -2,7 +2,7 @@
 //!
 //! Its sections `tls_server_config`, `http_server_config`, `basic_auth_users` and `rate_limit` are
 //! those that Prometheus and its exporters read. Ours is `users`: what each of them may do, to
-//! which labels they are confined, and their tokens.
+//! which labels they are confined, and their tokens. So is `tls_cluster_config`.
 //!
 //! ```yaml
 //! basic_auth_users:
@@ -42,8 +42,8 @@ pub const LABELS_MAX: usize = 16;
 
 /// What stands before the hash of a token.
 const SHA256: &str = "sha256:";
-const SECTIONS: [&str; 5] =
-    ["tls_server_config", "http_server_config", "basic_auth_users", "rate_limit", "users"];
+const SECTIONS: [&str; 6] =
+    [tls::SERVER, "http_server_config", "basic_auth_users", "rate_limit", "users", tls::CLUSTER];
 /// The headers that can be set, with their values where only some make sense.
 const HEADERS: [(&str, &[&str]); 5] = [
     ("Content-Security-Policy", &[]),
@@ -63,6 +63,8 @@ pub struct WebConfig {
     pub headers: Vec<(&'static str, String)>,
     /// Certificates; `None` is plain HTTP.
     pub tls: Option<TlsConfig>,
+    /// Certificates for the links between nodes; `None` is plain TCP.
+    pub cluster_tls: Option<TlsConfig>,
     /// How many requests are answered.
     pub rate: Option<RateLimit>,
     /// Who may log in. Nobody: everybody may do everything.
@@ -101,7 +103,8 @@ impl WebConfig {
         let (mut passwords, mut users) = (Vec::new(), Vec::new());
         for entry in entries(&tree, "the file", "keys such as users")? {
             match entry.key.as_str() {
-                "tls_server_config" => config.tls = tls::read(file, &entry.value)?,
+                tls::SERVER => config.tls = tls::read(tls::SERVER, file, &entry.value)?,
+                tls::CLUSTER => config.cluster_tls = Some(tls::read_cluster(file, &entry.value)?),
                 "http_server_config" => config.headers = read_http(&entry.value)?,
                 "rate_limit" => config.rate = read_rate(&entry.value)?,
                 "basic_auth_users" => passwords = read_passwords(&entry.value)?,
@@ -143,7 +146,8 @@ impl fmt::Display for WebConfig {
         if confined > 0 {
             write!(f, ", {confined} of them confined to labels")?;
         }
-        f.write_str(if self.tls.is_some() { ", with TLS" } else { "" })
+        f.write_str(if self.tls.is_some() { ", with TLS" } else { "" })?;
+        f.write_str(if self.cluster_tls.is_some() { "; nodes need certificates" } else { "" })
     }
 }
 

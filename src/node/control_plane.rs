@@ -9,6 +9,7 @@ mod documents;
 mod follow;
 mod loss;
 mod membership;
+pub(super) mod offline;
 
 use crate::config::Config;
 use crate::families::Families;

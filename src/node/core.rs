@@ -161,7 +161,7 @@ pub(super) struct Core {
     pub(super) coordinator: Rc<Coordinator>,
     pub(super) calls: Rc<CallHandler>,
     /// Who may come in; `None` is everybody.
-    access: Option<Rc<Access>>,
+    pub(super) access: Option<Rc<Access>>,
     /// What is below the connections of all HTTP.
     tls: Current,
     lines: Rc<Lines>,
@@ -412,6 +412,7 @@ impl Core {
             }
             NodeMessage::Access(rules) => {
                 self.access.iter().for_each(|access| access.set_rules(Arc::clone(&rules)));
+                self.member.get().inspect(|member| member.set_tls(&rules));
             }
             NodeMessage::Usage(back) => self.tell_usage(back),
             NodeMessage::ResetUsage(back) => self.reset_usage(back),

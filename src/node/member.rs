@@ -4,10 +4,12 @@
 //! serves, unless its data directory is new and etcd cannot be reached.
 
 use super::core::{Core, DRAIN};
+use crate::access::Rules;
 use crate::cluster::ClusterView;
 use crate::config::ClientConfig;
 use crate::message::NodeMessage;
 use m3_coordinator::cluster::{Levels, Membership};
+use m3_io::net::tls::Current;
 use m3_io::net::{Options as SocketOptions, TcpListener};
 use m3_io::{CoreId, spawn};
 use m3_peer::{ClusterId, Door, DoorCounts, LinkCounts, Links, Me, Options, Question, To};
@@ -34,6 +36,14 @@ impl Member {
     pub(super) fn counts(&self) -> (LinkCounts, DoorCounts) {
         (self.links.counts(), self.door.counts())
     }
+
+    /// Has the certificates of `rules` below the links that begin from now on.
+    pub(super) fn set_tls(&self, rules: &Rules) {
+        if let Some(tls) = &rules.links {
+            self.links.set_tls(Some(tls.connector.clone()));
+            self.door.set_tls(Current::new(Some(tls.acceptor.clone())));
+        }
+    }
 }
 
 /// When the nodes agree: as the configuration says, unless it was set at run time.
@@ -51,13 +61,12 @@ impl Core {
     /// Uses what is known of the cluster from now on. The first time, the core begins to be a part
     /// of it.
     pub(super) fn adopt_view(self: &Rc<Self>, view: &ClusterView) -> Result<(), String> {
-        let Some(addr) = self.node_addr else { return Ok(()) };
         let config = &self.shared.settings.config;
         let levels = levels(&config.client, view);
         let member = match self.member.get() {
             Some(member) => member,
             None => {
-                let begun = self.begin_membership(addr, view, levels)?;
+                let begun = self.begin_membership(view, levels)?;
                 self.member.get_or_init(|| begun)
             }
         };
@@ -76,7 +85,6 @@ impl Core {
 
     fn begin_membership(
         self: &Rc<Self>,
-        addr: SocketAddr,
         view: &ClusterView,
         levels: Levels,
     ) -> Result<Member, String> {
@@ -107,11 +115,22 @@ impl Core {
             // The other node connects again if the inbox is full.
             let _ = port.try_send(CoreId(core), NodeMessage::Adopt(handed));
         };
-        let door = Door::new(me, options, ask, hand_over);
+        let member = Member { links, door: Door::new(me, options, ask, hand_over) };
+        if let Some(access) = &self.access {
+            member.set_tls(&access.rules());
+        }
+        // A coordinator has no shards, so nobody asks it.
+        if let Some(addr) = self.node_addr {
+            self.open_door(&member.door, addr)?;
+        }
+        Ok(member)
+    }
+
+    fn open_door(&self, door: &Rc<Door>, addr: SocketAddr) -> Result<(), String> {
         let reused = SocketOptions { reuse_port: true, ..SocketOptions::default() };
         let listener = TcpListener::bind(addr, reused).map_err(|error| error.to_string())?;
         let pass = self.served.enter().ok_or("the core is closing")?;
-        let (serving, stop) = (Rc::clone(&door), self.stop.clone());
+        let (serving, stop) = (Rc::clone(door), self.stop.clone());
         spawn(async move {
             let served = serving.listen(listener, DRAIN, stop).await;
             drop(pass);
@@ -119,7 +138,7 @@ impl Core {
                 panic!("the listener for other nodes on {addr} broke: {error}");
             }
         });
-        Ok(Member { links, door })
+        Ok(())
     }
 
     /// Takes over a connection that another core has accepted.

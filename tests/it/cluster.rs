@@ -5,7 +5,9 @@
 
 mod conflicts;
 mod heal;
+mod locks;
 mod machines;
+mod roles;
 mod stalls;
 
 use crate::harness::{

@@ -1,14 +1,18 @@
 //! `tls_server_config`: certificates as Prometheus' exporters have them, in files or in place.
+//! `tls_cluster_config` has the same keys, for the links between nodes.
 
 use super::{bad, entries, items, text, unknown, wrong};
 use crate::config::ConfigError;
 use crate::config::yaml::{Entry, Tree};
-use m3_io::net::tls::{Acceptor, Options, Version};
+use m3_io::net::tls::{Acceptor, ClientAuth, Connector, Options, TlsError, Version};
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
-const SECTION: &str = "tls_server_config";
+/// The section for HTTP.
+pub(super) const SERVER: &str = "tls_server_config";
+/// The section for the links between nodes.
+pub(super) const CLUSTER: &str = "tls_cluster_config";
 /// The keys that hold a certificate or a key, and those that name a file with it.
 const TEXTS: [(&str, &str); 3] =
     [("cert", "cert_file"), ("key", "key_file"), ("client_ca", "client_ca_file")];
@@ -31,6 +35,7 @@ const KEYS: [&str; 13] = [
 /// What the section says. The files that it names are read apart, because they change apart.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TlsConfig {
+    section: &'static str,
     options: Options,
     /// The files of certificate, key and CA of clients, where they are in files.
     files: [Option<PathBuf>; 3],
@@ -60,21 +65,39 @@ impl TlsConfig {
     /// # Errors
     /// Which of them is wrong.
     pub fn acceptor(&self, options: Options) -> Result<Acceptor, String> {
+        Acceptor::new(options).map_err(|error| self.explain(&error))
+    }
+
+    /// What connects to others that have the same CA, and shows them the certificate.
+    ///
+    /// # Errors
+    /// Which of the options is wrong.
+    pub fn connector(&self, options: &Options) -> Result<Connector, String> {
+        let signers = options.client_ca.as_deref().unwrap_or_default();
+        let shown = (&options.certificates[..], &options.key[..]);
+        Connector::new(signers, Some(shown), &[]).map_err(|error| self.explain(&error))
+    }
+
+    fn explain(&self, error: &TlsError) -> String {
         let files: Vec<_> = self.files().map(|file| file.display().to_string()).collect();
-        Acceptor::new(options).map_err(|error| match files.as_slice() {
-            [] => format!("{SECTION}: {error}"),
-            files => format!("{SECTION}: {error} ({})", files.join(", ")),
-        })
+        match files.as_slice() {
+            [] => format!("{}: {error}", self.section),
+            files => format!("{}: {error} ({})", self.section, files.join(", ")),
+        }
     }
 }
 
 /// Reads the section of `file`; paths are relative to that.
-pub(super) fn read(file: &Path, tree: &Tree) -> Result<Option<TlsConfig>, ConfigError> {
+pub(super) fn read(
+    section: &'static str,
+    file: &Path,
+    tree: &Tree,
+) -> Result<Option<TlsConfig>, ConfigError> {
     let mut options = Options { max_version: Version::Tls13, ..Options::default() };
     let mut files = <[Option<PathBuf>; 3]>::default();
-    let all = entries(tree, SECTION, "keys such as cert_file and key_file")?;
+    let all = entries(tree, section, "keys such as cert_file and key_file")?;
     for entry in all {
-        read_entry(&mut options, &mut files, file, entry)?;
+        read_entry(section, &mut options, &mut files, file, entry)?;
     }
     // As with the exporters, a section that names nothing of these is no TLS.
     let has = |name: &str| all.iter().any(|entry| entry.key == name);
@@ -86,24 +109,43 @@ pub(super) fn read(file: &Path, tree: &Tree) -> Result<Option<TlsConfig>, Config
     for (here, file) in &TEXTS[..2] {
         if !has(here) && !has(file) {
             let words = format!("needs {file}, or {here} with the text itself");
-            return Err(wrong(tree.place(), SECTION, words));
+            return Err(wrong(tree.place(), section, words));
         }
     }
     for (here, file) in TEXTS {
         if has(here) && has(file) {
-            return Err(wrong(tree.place(), SECTION, format!("has both {here} and {file}")));
+            return Err(wrong(tree.place(), section, format!("has both {here} and {file}")));
         }
     }
-    Ok(Some(TlsConfig { options, files }))
+    Ok(Some(TlsConfig { section, options, files }))
+}
+
+/// Reads the section for links. Whoever is let in there may do everything, so nothing less than a
+/// verified certificate will do.
+pub(super) fn read_cluster(file: &Path, tree: &Tree) -> Result<TlsConfig, ConfigError> {
+    let has_ca = |tls: &TlsConfig| tls.options.client_ca.is_some() || tls.files[2].is_some();
+    let Some(mut tls) = read(CLUSTER, file, tree)?.filter(has_ca) else {
+        let words = "needs cert_file, key_file, and client_ca_file with the certificate that signs \
+                     those of all nodes";
+        return Err(wrong(tree.place(), CLUSTER, words));
+    };
+    let is_said = entries(tree, CLUSTER, "keys")?.iter().any(|one| one.key == "client_auth_type");
+    if is_said && tls.options.client_auth != ClientAuth::RequireAndVerify {
+        let words = "nodes always verify each other: leave client_auth_type out";
+        return Err(wrong(tree.place(), CLUSTER, words));
+    }
+    tls.options.client_auth = ClientAuth::RequireAndVerify;
+    Ok(tls)
 }
 
 fn read_entry(
+    section: &str,
     options: &mut Options,
     files: &mut [Option<PathBuf>; 3],
     file: &Path,
     entry: &Entry,
 ) -> Result<(), ConfigError> {
-    let key = format!("{SECTION}.{}", entry.key);
+    let key = format!("{section}.{}", entry.key);
     let given = || text(&entry.value, &key, "a text");
     if let Some(at) = TEXTS.iter().position(|(_, file)| *file == entry.key) {
         let here = file.parent().unwrap_or(Path::new(""));
@@ -125,7 +167,7 @@ fn read_entry(
             "true" | "false" => {}
             _ => return Err(bad(&entry.value, &key, "true or false")),
         },
-        _ => return Err(unknown(&format!("{SECTION}."), entry, &KEYS)),
+        _ => return Err(unknown(&format!("{section}."), entry, &KEYS)),
     }
     Ok(())
 }

@@ -20,7 +20,7 @@ use m3_io::net::tls::Connector;
 use m3_io::time::Monotonic;
 use m3_io::{Either, Notify, file, race, time};
 use std::cell::{Cell, RefCell};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,6 +32,8 @@ const ATTEMPTS_MAX: usize = 16;
 const ADOPTED_WITHIN: Duration = Duration::from_secs(5);
 /// Bytes of a certificate or key, with those that vouch for it.
 const PEM_BYTES_MAX: u64 = 1 << 20;
+/// Bytes of a file with a password.
+const PASSWORD_BYTES_MAX: u64 = 4096;
 /// How often a trouble that lasts is told.
 const TOLD_EVERY: Duration = Duration::from_secs(60);
 
@@ -65,7 +67,7 @@ impl Common {
         let membership = Membership::enter(own, &config.host.id, is_new).await?;
         let discovery = &config.discovery;
         let options = options(discovery, membership.cluster).await?;
-        let path = config.data_dir.join("kv").join("cache.kv");
+        let path = copy_path(config);
         let store = CachedKv::open(path, options).await.map_err(|error| error.to_string())?;
         let watch = Cell::new(Some(store.watch("")));
         let mark = WholeMark::of(config).expect("the node is in a cluster");
@@ -242,7 +244,7 @@ impl Common {
 }
 
 /// How etcd is asked.
-async fn options(
+pub(super) async fn options(
     discovery: &DiscoveryConfig,
     cluster: Option<ClusterId>,
 ) -> Result<Options, String> {
@@ -255,7 +257,24 @@ async fn options(
     let mut options = Options::new(&endpoints).map_err(|error| error.to_string())?;
     options.environment.clone_from(&discovery.environment);
     (options.tls, options.cluster) = (tls, cluster);
+    if let Some(path) = &discovery.login.password_file {
+        options.user = Some((discovery.login.username.clone(), password(path).await?));
+    }
     Ok(options)
+}
+
+/// The password in a file, without the end of its line.
+async fn password(path: &Path) -> Result<String, String> {
+    let failed = |why: String| format!("the login to etcd: cannot read {}: {why}", path.display());
+    let read = file::read_file(path, PASSWORD_BYTES_MAX).await;
+    let text = String::from_utf8(read.map_err(|error| failed(error.to_string()))?);
+    let text = text.map_err(|_| failed("it is not UTF-8".to_owned()))?;
+    Ok(text.trim_end_matches(['\r', '\n']).to_owned())
+}
+
+/// Where the node keeps its copy of etcd's documents.
+pub(super) fn copy_path(config: &Config) -> PathBuf {
+    config.data_dir.join("kv").join("cache.kv")
 }
 
 async fn connector(tls: &EtcdTls) -> Result<Option<Connector>, String> {

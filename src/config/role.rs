@@ -1,0 +1,164 @@
+//! What a node does in a cluster. As in M3 the sections of its files say it: `db` has shards,
+//! `coordinator` takes writes and queries.
+//!
+//! Always holds: a node that is alone does both, whatever sections its files have.
+
+use super::values::read_address;
+use super::yaml::{Entry, Node, Tree};
+use super::{Config, ConfigError, DiscoveryConfig, HostId, Knob, schema};
+use std::net::{Ipv4Addr, SocketAddr};
+
+const AUTO: &str = "auto";
+const ALL: &str = "all";
+const STORAGE: &str = "storage";
+const COORDINATOR: &str = "coordinator";
+/// What the setting takes.
+pub(super) const WORDS: &[&str] = &[AUTO, ALL, STORAGE, COORDINATOR];
+
+/// Where a coordinator without `db` finds its cluster.
+const CLUSTERS: &str = "coordinator.clusters";
+/// Where a storage node answers HTTP.
+const STORAGE_LISTEN: &str = "db.httpNodeListenAddress";
+/// M3's port for that.
+const STORAGE_PORT: u16 = 9002;
+/// The name of every coordinator. No machine has it, so none is taken for a replica.
+const COORDINATOR_ID: &str = "(coordinator)";
+
+/// What a node does.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Role {
+    /// One of [`WORDS`].
+    pub(super) word: String,
+    /// Whether the node is in a cluster for no other reason than `coordinator.clusters`.
+    pub is_by_clusters: bool,
+}
+
+impl Default for Role {
+    fn default() -> Self {
+        Self { word: AUTO.to_owned(), is_by_clusters: false }
+    }
+}
+
+impl Role {
+    /// Whether the node stores samples.
+    #[must_use]
+    pub fn has_shards(&self) -> bool {
+        self.word != COORDINATOR
+    }
+
+    /// Whether the node takes writes and queries from clients.
+    #[must_use]
+    pub fn coordinates(&self) -> bool {
+        self.word != STORAGE
+    }
+}
+
+impl Config {
+    /// Has a node stay alone that `coordinator.clusters` would make a coordinator.
+    pub fn stay_alone(&mut self) {
+        self.role = Role::default();
+        self.discovery = DiscoveryConfig::default();
+        self.host = HostId::default();
+    }
+}
+
+/// The sections of all files and flags.
+#[derive(Default)]
+pub(super) struct Sections {
+    files: Vec<Tree>,
+    has_coordinator: bool,
+}
+
+impl Sections {
+    pub(super) fn add_file(&mut self, tree: Tree) {
+        self.has_coordinator |= schema::has_coordinator(&tree);
+        self.files.push(tree);
+    }
+
+    /// A flag counts as its key, if only a coordinator has that.
+    pub(super) fn add_flag(&mut self, knob: &Knob) {
+        self.has_coordinator |= knob.names.iter().all(|name| name.starts_with("coordinator."));
+    }
+
+    /// The value of a key in the last file that has it.
+    fn find(&self, key: &str) -> Option<&Tree> {
+        let apart = key.strip_prefix("coordinator.");
+        self.files.iter().rev().find_map(|file| below(file, key).or_else(|| below(file, apart?)))
+    }
+
+    /// Makes the node a coordinator of the cluster in `coordinator.clusters`, if it has no `db`.
+    pub(super) fn find_cluster(&self, config: &mut Config) -> Result<(), ConfigError> {
+        let is_by_clusters = config.role.word == AUTO && self.find("db").is_none();
+        if !is_by_clusters && config.role.has_shards() {
+            return Ok(());
+        }
+        let Some(Tree { node: Node::List(clusters), .. }) = self.find(CLUSTERS) else {
+            return Ok(());
+        };
+        let client = clusters.first().and_then(|cluster| below(cluster, "client"));
+        let has_etcd = |client: &&Tree| below(client, "config.service.etcdClusters").is_some();
+        let Some(client) = client.filter(has_etcd) else { return Ok(()) };
+        for entry in entries(client) {
+            let prefix = if entry.key == "config" { "db.discovery." } else { "db.client." };
+            schema::apply_in(config, prefix, entry)?;
+        }
+        config.role = Role { word: COORDINATOR.to_owned(), is_by_clusters };
+        config.later.retain(|key| key != CLUSTERS);
+        // Namespaces are those in etcd, and there is one cluster.
+        let unread = entries(&clusters[0]).iter().filter(|entry| entry.key != "client");
+        config.later.extend(unread.map(|entry| format!("{CLUSTERS}[0].{}", entry.key)));
+        config.later.extend((1..clusters.len()).map(|at| format!("{CLUSTERS}[{at}]")));
+        Ok(())
+    }
+
+    /// Decides the role, once it is known whether there is a cluster.
+    pub(super) fn settle(&self, config: &mut Config) -> Result<(), ConfigError> {
+        let role = &mut config.role;
+        if !config.discovery.is_cluster() {
+            if role.is_by_clusters {
+                config.stay_alone();
+            } else if !role.has_shards() || !role.coordinates() {
+                return Err(ConfigError::Contradiction(format!(
+                    "the role is {}, but the node belongs to no cluster: name its etcd in \
+                     db.discovery, or leave the role out",
+                    role.word
+                )));
+            }
+            return Ok(());
+        }
+        if role.word == AUTO {
+            role.word = if self.has_coordinator { ALL } else { STORAGE }.to_owned();
+        }
+        if !role.has_shards() {
+            config.host = HostId { id: COORDINATOR_ID.to_owned(), ..HostId::default() };
+        }
+        if !role.coordinates() && !self.has_coordinator {
+            config.http_listen = self.storage_listen()?;
+            config.later.retain(|key| key != STORAGE_LISTEN);
+        }
+        Ok(())
+    }
+
+    fn storage_listen(&self) -> Result<SocketAddr, ConfigError> {
+        let Some(given) = self.find(STORAGE_LISTEN) else {
+            return Ok((Ipv4Addr::UNSPECIFIED, STORAGE_PORT).into());
+        };
+        let expected = "an IP address and a port, as in 0.0.0.0:9002";
+        let wrong = || schema::bad_value(given, STORAGE_LISTEN, expected);
+        read_address(&given.describe()).ok_or_else(wrong)
+    }
+}
+
+fn entries(tree: &Tree) -> &[Entry] {
+    match &tree.node {
+        Node::Map(entries) => entries,
+        _ => &[],
+    }
+}
+
+/// The value of a key with dots.
+fn below<'a>(tree: &'a Tree, key: &str) -> Option<&'a Tree> {
+    key.split('.').try_fold(tree, |tree, name| {
+        entries(tree).iter().find(|entry| entry.key == name).map(|entry| &entry.value)
+    })
+}

@@ -1,0 +1,165 @@
+//! Certificates between nodes, a password for etcd, and an etcd that has lost everything.
+
+use super::machines::{Place, Three};
+use super::{refusal, sample, value};
+use crate::harness::{Client, PATIENCE, now_ms, parse_exposition, program, until};
+use m3_testing::etcd::Etcd;
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
+use serde_json::json;
+use std::fs;
+use std::process::{Command, Output};
+
+const WEB: &str = "tls_cluster_config: {cert_file: n.pem, key_file: n.key, client_ca_file: ca.pem}";
+
+type Authority = CertifiedIssuer<'static, KeyPair>;
+
+fn authority() -> Authority {
+    let mut params = CertificateParams::default();
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap()
+}
+
+fn write(place: &Place, name: &str, text: &str) {
+    fs::write(place.dir.path().join(name), text).unwrap();
+}
+
+fn certify(place: &Place, signer: &Authority) {
+    let key = KeyPair::generate().unwrap();
+    let params = CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
+    write(place, "n.pem", &params.signed_by(&key, signer).unwrap().pem());
+    write(place, "n.key", &key.serialize_pem());
+}
+
+/// Creates a namespace of which every node has every shard.
+pub fn create(client: &mut Client, places: &[Place]) {
+    let hosts: Vec<_> = places.iter().map(Place::host).collect();
+    let create = json!({ "type": "cluster", "namespaceName": "default", "numShards": "16",
+        "replicationFactor": hosts.len().to_string(), "hosts": hosts });
+    client.post_json("/api/v1/database/create", &create.to_string()).expect(200);
+}
+
+pub fn write_at_last(client: &mut Client, name: &str, time_ms: i64) {
+    let body = sample(name, time_ms);
+    until("a write is taken", PATIENCE, || (client.remote_write(&body).status < 300).then_some(()));
+}
+
+/// Runs a command of the program with the configuration of a node.
+pub fn command(place: &Place, words: &[&str]) -> Output {
+    let api = place.api().to_string();
+    let flags = ["-f", "n.yml", "-f", "more.yml", "--data-dir", "data", "--http.listen", &api];
+    let mut command = Command::new(program());
+    command.args(words).args(flags).env_clear().current_dir(place.dir.path()).output().unwrap()
+}
+
+#[test]
+fn only_nodes_with_a_certificate_of_the_cluster_take_part() {
+    let Some(etcd) = Etcd::start("etcd") else { return };
+    let (ours, other) = (authority(), authority());
+    let places = ["a", "b", "c"].map(|id| Place::new(id, &etcd));
+    for (place, signer) in places.iter().zip([&ours, &ours, &other]) {
+        place.configure("web: {configFile: web.yml}");
+        write(place, "ca.pem", &ours.pem());
+        write(place, "web.yml", WEB);
+        certify(place, signer);
+    }
+    for (wrong, said) in [
+        (
+            WEB.replace(", client_ca_file: ca.pem", ""),
+            "needs cert_file, key_file, and client_ca_file",
+        ),
+        (WEB.replace('}', ", client_auth_type: NoClientCert}"), "always verify each other"),
+    ] {
+        write(&places[0], "wrong.yml", &wrong);
+        let refused = refusal(&places[0], &["--web.config.file", "wrong.yml"]);
+        assert!(refused.contains(said), "{refused}");
+    }
+    let [a, b, c] = places.each_ref().map(Place::start);
+    create(&mut a.client(), &places);
+    let now = now_ms();
+    write_at_last(&mut a.client(), "locked", now);
+    until("b finds it", PATIENCE, || value(&mut b.client(), "locked", now));
+    let of_c = until("c has failed in both directions", PATIENCE, || {
+        let metrics = parse_exposition(&c.metrics_text());
+        let failed = |way| metrics[&format!("m3ring_link_failures_total{{direction=\"{way}\"}}")];
+        (failed("in") > 1.0 && failed("out") > 1.0).then_some(metrics)
+    });
+    assert_eq!(of_c["m3ring_link_questions_received_total"], 0.0);
+    assert_eq!(of_c["m3ring_links{direction=\"out\"}"], 0.0);
+    assert!(c.client().remote_write(&sample("outside", now)).status >= 500);
+
+    // Without a restart a certificate can be renewed, but the lock cannot be taken off.
+    write(&places[0], "web.yml", "{}");
+    certify(&places[2], &ours);
+    write_at_last(&mut c.client(), "inside", now);
+    until("a keeps its lock", PATIENCE, || a.stderr().contains("takes a restart").then_some(()));
+}
+
+#[test]
+fn a_node_logs_in_to_etcd_and_shows_nobody_the_password() {
+    let Some(etcd) = Etcd::start("etcd") else { return };
+    for line in [
+        "user add root:other",
+        "user grant-role root root",
+        "user add m3:sesame",
+        "role add nodes",
+        "role grant-permission nodes --prefix=true readwrite m3ring/",
+        "user grant-role m3 nodes",
+        "auth enable",
+    ] {
+        etcd.ctl(&line.split(' ').collect::<Vec<_>>());
+    }
+    let place = Place::new("a", &etcd);
+    place.configure("db: {discovery: {m3dbCluster: {auth: {username: m3, passwordFile: word}}}}");
+    let refused = refusal(&place, &["--cores", "0", "-f", "n.yml", "-f", "more.yml"]);
+    assert!(refused.contains("the login to etcd: cannot read word"), "{refused}");
+    write(&place, "word", "sesame\n");
+    let node = place.start();
+    create(&mut node.client(), std::slice::from_ref(&place));
+    write_at_last(&mut node.client(), "x", now_ms());
+    let shown = node.client().get("/api/v1/status/config").expect(200).text() + &node.stderr();
+    assert!(shown.contains("passwordFile: word") && !shown.contains("sesame"), "{shown}");
+}
+
+#[test]
+fn an_empty_etcd_is_restored_from_a_node_that_runs() {
+    let Some(mut three) = Three::start(3) else { return };
+    let now = now_ms();
+    write_at_last(&mut three.client(0), "before", now);
+    let path = "/api/v1/services/m3db/placement";
+    let placement = three.client(0).get(path).expect(200).json();
+    let restore = |three: &Three| command(&three.places[1], &["kv", "restore"]);
+    until("the copy has the last placement", PATIENCE, || {
+        let copy = fs::read(three.places[1].dir.path().join("data/kv/cache.kv")).ok()?;
+        let copy = String::from_utf8_lossy(&copy);
+        (copy.matches("AVAILABLE").count() == 3 * 64 && copy.contains("READY")).then_some(())
+    });
+    let needless = restore(&three);
+    assert!(!needless.status.success());
+    assert!(String::from_utf8_lossy(&needless.stderr).contains("nothing was changed"));
+
+    three.etcd.kill(0);
+    three.etcd.wipe(0);
+    three.etcd.restart(0);
+    let create = |client: &mut Client| {
+        let body = r#"{"namespaceName":"second","retentionTime":"24h"}"#;
+        client.post_json("/api/v1/database/create", body)
+    };
+    until("a change is refused with the remedy", PATIENCE, || {
+        create(&mut three.client(0)).expect(503).text().contains("m3ring kv restore").then_some(())
+    });
+    write_at_last(&mut three.client(2), "meanwhile", now);
+    let restored = restore(&three);
+    assert!(restored.status.success(), "{restored:?}");
+    for node in three.nodes.iter().flatten() {
+        until("etcd is followed again", PATIENCE, || {
+            (parse_exposition(&node.metrics_text())["m3ring_etcd_stale_seconds"] == 0.0)
+                .then_some(())
+        });
+    }
+    assert_eq!(three.client(2).get(path).expect(200).json(), placement);
+    let both = "count({__name__=~\"before|meanwhile\"})";
+    assert_eq!(value(&mut three.client(1), both, now), Some(2.0));
+    create(&mut three.client(0)).expect(200);
+    let ready = r#"{"name":"second"}"#;
+    three.client(1).post_json("/api/v1/services/m3db/namespace/ready", ready).expect(200);
+}
