@@ -5,6 +5,7 @@
 //! nothing of HTTP, its routes and status codes.
 
 mod admin;
+mod cluster;
 mod debug;
 pub mod door;
 mod error;
@@ -21,6 +22,7 @@ mod syntax;
 mod usage;
 mod write;
 
+use crate::cluster::others::Others;
 use crate::config::LogLevel;
 use crate::families::Heard;
 use crate::log;
@@ -68,6 +70,8 @@ pub struct CallHandler {
     is_apart: Cell<bool>,
     /// What the node waits for before it is a full member of its cluster.
     waits_for: RefCell<Option<String>>,
+    /// The other nodes of its cluster.
+    others: RefCell<Option<Rc<Others>>>,
 }
 
 /// The panic of a write while it was stored.
@@ -97,6 +101,7 @@ impl CallHandler {
         Self {
             is_apart,
             waits_for: RefCell::new(waits_for),
+            others: RefCell::default(),
             coordinator,
             port,
             shared,

@@ -230,7 +230,7 @@ fn check_apart(dir: &Path, to: &str) -> Result<(), BackupError> {
 }
 
 /// The running node of this configuration, and who asks it.
-fn node(config: &Config, env: Env<'_>) -> Result<Node, BackupError> {
+pub(crate) fn node(config: &Config, env: Env<'_>) -> Result<Node, BackupError> {
     let env = |name: &str| env(name).filter(|value| !value.is_empty());
     let ca = env("M3RING_CA_FILE");
     let scheme = if ca.is_some() { "https" } else { "http" };

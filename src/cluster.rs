@@ -3,6 +3,9 @@
 //! Core 0 follows the documents in etcd. When something has changed it makes a [`ClusterView`] of
 //! them and sends it to all cores, which route by it.
 
+pub mod others;
+pub mod status;
+
 use m3_cluster::admin::read_placement;
 use m3_cluster::kv::Versioned;
 use m3_cluster::topology::{ReadLevel, Topology, WriteLevel};

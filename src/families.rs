@@ -2,7 +2,7 @@
 //! `/api/v1/metadata`.
 //!
 //! Senders repeat it every minute or with every sample. So each core passes on only what is new to
-//! it ([`Heard`]), and core 0 keeps it ([`Families`]).
+//! it ([`Heard`]), and core 0 keeps it ([`Families`]). The nodes of a cluster merge what they keep.
 
 use foldhash::quality::FixedState;
 use m3_metric::family::{FamiliesWanted, FamilyMetadata};
@@ -57,6 +57,10 @@ struct Statement {
     /// The labels to which its author is confined.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     labels: Vec<(String, String)>,
+    /// If it took the place of another one: higher than that of all before it. So nodes agree on
+    /// which ones stay.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    turn: Option<u32>,
 }
 
 /// One statement, as the API returns it.
@@ -74,6 +78,15 @@ impl Statement {
         texts + labels.sum::<usize>() + STATEMENT_BYTES
     }
 
+    fn is_same(&self, other: &Self) -> bool {
+        self.shown() == other.shown() && self.labels == other.labels
+    }
+
+    /// The order in which statements give way in a merge, the same on all nodes.
+    fn rank(&self) -> impl Ord + '_ {
+        (self.turn, &self.help, &self.r#type, &self.unit)
+    }
+
     fn shown(&self) -> Shown<'_> {
         Shown { r#type: &self.r#type, help: &self.help, unit: &self.unit }
     }
@@ -84,6 +97,7 @@ impl Statement {
 pub struct Families {
     by_name: BTreeMap<String, Vec<Statement>>,
     bytes: usize,
+    changes: u64,
 }
 
 impl Families {
@@ -91,17 +105,18 @@ impl Families {
     pub fn add(&mut self, families: Vec<FamilyMetadata>) -> bool {
         let mut is_changed = false;
         for FamilyMetadata { family, metric_type, help, unit, labels } in families {
-            let statement = Statement { r#type: metric_type.name().to_owned(), help, unit, labels };
+            let statement =
+                Statement { r#type: metric_type.name().to_owned(), help, unit, labels, turn: None };
             is_changed |= self.add_one(family, statement);
         }
         is_changed
     }
 
-    fn add_one(&mut self, family: String, statement: Statement) -> bool {
+    fn add_one(&mut self, family: String, mut statement: Statement) -> bool {
         let known = self.by_name.get(&family).map_or(&[][..], Vec::as_slice);
         let name = if known.is_empty() { family.len() } else { 0 };
         let bytes = self.bytes + name + statement.bytes();
-        if known.contains(&statement) || bytes > BYTES_MAX {
+        if known.iter().any(|one| one.is_same(&statement)) || bytes > BYTES_MAX {
             return false;
         }
         self.bytes = bytes;
@@ -112,10 +127,51 @@ impl Families {
         if let (Some((oldest, _)), true) =
             (of_author.next(), of_author.count() + 1 == PER_FAMILY_MAX)
         {
+            let last = known.iter().filter_map(|one| one.turn).max();
+            statement.turn = Some(last.unwrap_or_default().saturating_add(1));
             self.bytes -= known.remove(oldest).bytes();
         }
         known.push(statement);
+        self.changes += 1;
         true
+    }
+
+    /// A number that grows with every change.
+    #[must_use]
+    pub const fn changes(&self) -> u64 {
+        self.changes
+    }
+
+    /// Adds what another node knows; returns whether something is new. Ranks only rise, so nodes
+    /// that merge again and again come to rest.
+    pub fn merge(&mut self, other: Self) -> bool {
+        let before = self.changes;
+        for (family, statements) in other.by_name {
+            statements.into_iter().for_each(|statement| self.merge_one(&family, statement));
+        }
+        self.changes != before
+    }
+
+    fn merge_one(&mut self, family: &str, statement: Statement) {
+        let known = self.by_name.get_mut(family).into_iter().flatten();
+        let of_author: Vec<_> = known.filter(|one| one.labels == statement.labels).collect();
+        let rival = if of_author.iter().any(|one| one.is_same(&statement)) {
+            of_author.into_iter().find(|one| one.is_same(&statement))
+        } else if of_author.len() >= PER_FAMILY_MAX {
+            of_author.into_iter().min_by(|one, other| one.rank().cmp(&other.rank()))
+        } else {
+            None
+        };
+        let Some(rival) = rival else {
+            self.add_one(family.to_owned(), statement);
+            return;
+        };
+        let bytes = self.bytes - rival.bytes() + statement.bytes();
+        if rival.rank() < statement.rank() && bytes <= BYTES_MAX {
+            *rival = statement;
+            self.bytes = bytes;
+            self.changes += 1;
+        }
     }
 
     /// The families that are asked for, as the JSON of Prometheus.
@@ -193,6 +249,25 @@ mod tests {
         assert_eq!(families.find(&ask(Some("c"), None)), "{}");
         let read = Families::decode(&families.encode()).unwrap();
         assert_eq!((read.by_name, read.bytes), (families.by_name, families.bytes));
+    }
+
+    #[test]
+    fn nodes_agree_on_the_newest_statements() {
+        let (mut one, mut other) = (Families::default(), Families::default());
+        let copy = |of: &Families| Families::decode(&of.encode()).unwrap();
+        let helps = |of: &Families| -> HashSet<String> {
+            of.by_name["a"].iter().map(|statement| statement.help.clone()).collect()
+        };
+        for number in (0..10).rev() {
+            let help = number.to_string();
+            (if number % 3 == 0 { &mut one } else { &mut other }).add(vec![said("a", &help)]);
+            one.merge(copy(&other));
+            other.merge(copy(&one));
+            assert!(!one.merge(copy(&other)) && !other.merge(copy(&one)), "they are at rest");
+            assert_eq!(helps(&one), helps(&other));
+            assert!(helps(&one).contains(&help) && helps(&one).len() <= PER_FAMILY_MAX);
+            assert_eq!(one.bytes, copy(&one).bytes);
+        }
     }
 
     #[test]

@@ -5,13 +5,14 @@
 //! becomes a call, a call a request to the coordinator), [`lines`] (the doors that are not
 //! HTTP), [`access`] (who may come in), `page` (for browsers), [`families`], [`quarantine`],
 //! [`refusals`], [`telemetry`], [`log`], [`start_warnings`], [`banner`], [`health`], [`inspect`],
-//! [`backup`], [`data_dir`], [`missing`].
+//! [`backup`], [`cluster`], [`cluster_status`], [`data_dir`], [`missing`].
 
 pub mod access;
 pub mod api;
 pub mod backup;
 pub mod banner;
 pub mod cluster;
+pub mod cluster_status;
 pub mod config;
 pub mod data_dir;
 pub mod families;

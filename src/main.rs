@@ -7,7 +7,7 @@ use m3ring::access::{WebFile, secrets};
 use m3ring::config::{BackupAction, ClusterAction, Command, Config, Inspection, Secret};
 use m3ring::inspect::{self, InspectError};
 use m3ring::settings::Settings;
-use m3ring::{backup, banner, data_dir, log, node, start_warnings};
+use m3ring::{backup, banner, cluster_status, data_dir, log, node, start_warnings};
 use std::io::{BufRead, ErrorKind};
 use std::path::Path;
 use std::process::ExitCode;
@@ -161,6 +161,12 @@ fn back_up(config: &Config, action: &BackupAction) -> ExitCode {
 
 fn tend_cluster(config: &Config, action: ClusterAction) -> ExitCode {
     let done = match action {
+        ClusterAction::Status => {
+            cluster_status::ask(config, &|name| std::env::var(name).ok()).map(|status| {
+                show(&cluster_status::text(&status));
+                ExitCode::from(u8::from(!status.problems.is_empty()))
+            })
+        }
         ClusterAction::RestoreKv => node::restore_kv(config).map(|text| show(&text)),
     };
     done.unwrap_or_else(|text| fail(&text, 1))

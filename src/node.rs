@@ -16,6 +16,7 @@ mod signals;
 mod snapshot;
 mod start;
 mod usage;
+mod visits;
 mod whole;
 mod windows;
 

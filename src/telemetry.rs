@@ -26,6 +26,7 @@ use m3_shard::WriteStats;
 use m3_shard::commitlog::writer::LogStats;
 use m3_shard::replay::ReplayStats;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 pub use families::render;
@@ -120,8 +121,18 @@ pub struct CoreStats {
     pub refusals: BTreeMap<u16, Refusal>,
     /// What the core has asked other nodes, and was asked; `None` on a node that is alone.
     pub peers: Option<(LinkCounts, DoorCounts)>,
+    /// The last visit to each other node; core 0 has them.
+    pub visits: Vec<VisitStats>,
     /// How the node stands in its cluster; core 0 has it.
     pub cluster: Option<ClusterState>,
+}
+
+/// What the last visit to another node has shown.
+#[derive(Clone, Debug)]
+pub struct VisitStats {
+    pub node: Arc<str>,
+    /// By how many seconds its clock is ahead; `None` if it did not answer.
+    pub clock_offset_s: Option<f64>,
 }
 
 /// How a node stands in its cluster.

@@ -1,4 +1,5 @@
 //! Asks a running node for a snapshot: a directory inside its data directory that does not change.
+//! Other commands read its status the same way.
 
 use crate::agent::agent;
 use crate::error::BackupError;
@@ -13,6 +14,8 @@ use ureq::http::Request;
 const ROUTE: &str = "/api/v1/admin/tsdb/snapshot";
 /// How long a node may take for a snapshot.
 const SNAPSHOT_MAX: Duration = Duration::from_secs(600);
+/// How long it may take to tell something.
+const READ_MAX: Duration = Duration::from_secs(30);
 /// What a server with TLS says to who speaks plain HTTP, in Go's words.
 const PLAIN_REFUSED: &str = "HTTP request to an HTTPS server";
 /// Bytes of an answer.
@@ -59,7 +62,7 @@ impl Node {
     /// # Errors
     /// The node does not answer, or refuses.
     pub fn snapshot(&self) -> Result<String, BackupError> {
-        let answer = self.ask("POST", "", "ask the node for a snapshot")?;
+        let answer = self.ask("POST", ROUTE, "ask the node for a snapshot")?;
         let answer: Value = serde_json::from_str(&answer).unwrap_or_default();
         let name = answer["data"]["name"].as_str().filter(|name| is_name(name));
         let odd = || self.failed("ask the node for a snapshot", "its answer has no name");
@@ -71,17 +74,26 @@ impl Node {
     /// # Errors
     /// As [`Self::snapshot`].
     pub fn remove_snapshot(&self, name: &str) -> Result<(), BackupError> {
-        self.ask("DELETE", &format!("/{name}"), "remove the snapshot").map(drop)
+        self.ask("DELETE", &format!("{ROUTE}/{name}"), "remove the snapshot").map(drop)
+    }
+
+    /// The answer of a route that changes nothing. `wanted` says in an error what was tried.
+    ///
+    /// # Errors
+    /// As [`Self::snapshot`].
+    pub fn read(&self, route: &str, wanted: &str) -> Result<String, BackupError> {
+        self.ask("GET", route, wanted)
     }
 
     fn failed(&self, wanted: &str, why: &str) -> BackupError {
         BackupError::Storage { wanted: format!("{wanted} ({})", self.url), why: why.to_owned() }
     }
 
-    fn ask(&self, method: &str, rest: &str, wanted: &str) -> Result<String, BackupError> {
+    fn ask(&self, method: &str, route: &str, wanted: &str) -> Result<String, BackupError> {
         let failed = |why: String| self.failed(wanted, &why);
-        let mut request =
-            Request::builder().method(method).uri(format!("{}{ROUTE}{rest}", self.url));
+        let (right, patience) =
+            if method == "GET" { ("read", READ_MAX) } else { ("admin", SNAPSHOT_MAX) };
+        let mut request = Request::builder().method(method).uri(format!("{}{route}", self.url));
         let login = match &self.login {
             Login::None => None,
             Login::Basic(user, password) => {
@@ -94,7 +106,7 @@ impl Node {
         }
         let request = request.body(()).map_err(|error| failed(error.to_string()))?;
         let request = self.agent.configure_request(request);
-        let request = request.timeout_recv_response(Some(SNAPSHOT_MAX)).build();
+        let request = request.timeout_recv_response(Some(patience)).build();
         let answer = self.agent.run(request);
         let mut answer = answer.map_err(|error| failed(error.to_string()))?;
         let text = answer.body_mut().with_config().limit(ANSWER_BYTES_MAX).read_to_string();
@@ -103,7 +115,7 @@ impl Node {
             200..300 => Ok(text),
             401 | 403 => Err(failed(format!(
                 "the node wants to know who asks: set M3RING_USER and M3RING_PASSWORD, or \
-                 M3RING_TOKEN, of a user with the right admin ({})",
+                 M3RING_TOKEN, of a user with the right {right} ({})",
                 text.trim()
             ))),
             400 if text.contains(PLAIN_REFUSED) => Err(failed(

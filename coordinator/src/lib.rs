@@ -104,6 +104,7 @@ impl Coordinator {
     /// what is not about data.
     pub fn join(&self, membership: Membership) {
         self.node.become_replica();
+        self.queries.number_apart(membership.life);
         let own = (Rc::clone(&self.node), Rc::clone(&self.port));
         let shared = (Arc::clone(&self.shared), Arc::clone(&self.fingerprints));
         self.cluster.get_or_init(|| Rc::new(Cluster::new(membership, own, shared)));

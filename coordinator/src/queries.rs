@@ -119,6 +119,12 @@ impl Queries {
         Self { core, slow_after, next: Cell::new(1), slow, running, ended, ended_bytes }
     }
 
+    /// Goes on with numbers that follow from `random`, so that other nodes have different ones.
+    pub(crate) fn number_apart(&self, random: u64) {
+        // The upper half of the numbers is left to count in.
+        self.next.set(self.next.get() + random % (1 << (CORE_SHIFT - 1)));
+    }
+
     /// Its counters.
     #[must_use]
     pub fn counts(&self) -> QueryCounts {

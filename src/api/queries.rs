@@ -2,64 +2,105 @@
 
 use super::CallHandler;
 use super::error::refuse;
+use crate::cluster::others::{ACTIVE_QUERIES, CANCEL_QUERY};
 use m3_coordinator::message::Message;
 use m3_coordinator::queries::{ENDED_MAX, QueriesAsk, QuerySummary, Summaries, core_of};
 use m3_http::api::{ApiError, ErrorKind, QueriesCall, Reply};
 use m3_http::reply::admin_json;
-use m3_http::reply::json::{Object, push_list};
+use m3_http::reply::json::{Object, push_list, push_strings};
 use m3_metric::Span;
+use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 /// A query's text, the seconds of its range, and what it took.
 type Entry = ((String, i64), QuerySummary);
+
+/// A query that runs, as it stands in the list.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Listed {
+    duration: Duration,
+    json: String,
+}
 
 impl CallHandler {
     pub(super) async fn tell_queries(&self, call: QueriesCall) -> Result<Reply, ApiError> {
         match call {
             QueriesCall::Active => self.active_queries().await,
             QueriesCall::Top { most, age_max } => self.top_queries(most, age_max).await,
-            QueriesCall::Cancel(id) => {
-                let core = core_of(id).filter(|core| core.index() < self.coordinator.cores().len());
-                let is_canceled = match core {
-                    None => false,
-                    Some(core) => {
-                        let ask = |back| Message::Queries(QueriesAsk::Cancel(id, back));
-                        self.coordinator.ask(core, ask).await.map_err(refuse)?
-                    }
-                };
-                if is_canceled {
-                    return Ok(Reply::Data("{\"canceled\":true}".to_owned()));
-                }
-                let words = format!(
-                    "no query {id:016X} runs: /api/v1/status/active_queries lists those that do"
-                );
-                Err(ApiError::new(ErrorKind::NotFound, words))
-            }
+            QueriesCall::Cancel(id) => self.cancel(id).await,
         }
     }
 
+    /// Cancels a query, whichever node has its client.
+    async fn cancel(&self, id: u64) -> Result<Reply, ApiError> {
+        let mut is_canceled = self.cancel_here(id).await?;
+        let mut words =
+            format!("no query {id:016X} runs: /api/v1/status/active_queries lists those that do");
+        if let Some(others) = self.others().filter(|_| !is_canceled) {
+            for heard in others.ask_all::<_, bool>(CANCEL_QUERY, |_| id).await {
+                match heard.answer {
+                    Ok(was_there) => is_canceled |= was_there,
+                    Err(why) => words = format!("{words}; {why}"),
+                }
+            }
+        }
+        if is_canceled {
+            return Ok(Reply::Data("{\"canceled\":true}".to_owned()));
+        }
+        Err(ApiError::new(ErrorKind::NotFound, words))
+    }
+
+    /// Cancels a query of this node's clients, and returns whether there was one.
+    pub(crate) async fn cancel_here(&self, id: u64) -> Result<bool, ApiError> {
+        let core = core_of(id).filter(|core| core.index() < self.coordinator.cores().len());
+        let Some(core) = core else { return Ok(false) };
+        let ask = |back| Message::Queries(QueriesAsk::Cancel(id, back));
+        self.coordinator.ask(core, ask).await.map_err(refuse)
+    }
+
+    /// The queries that run on all nodes, the oldest first.
     pub(super) async fn active_queries(&self) -> Result<Reply, ApiError> {
-        let ask = |back| Message::Queries(QueriesAsk::Running(back));
-        let all = self.coordinator.ask_all(ask).await.map_err(refuse)?;
-        let mut all: Vec<_> = all.into_iter().flatten().collect();
+        let (mut all, mut warnings) = (self.active_here().await?, Vec::new());
+        if let Some(others) = self.others() {
+            for heard in others.ask_all::<_, Vec<Listed>>(ACTIVE_QUERIES, |_| ()).await {
+                match heard.answer {
+                    Ok(of_node) => all.extend(of_node),
+                    Err(why) => warnings.push(why),
+                }
+            }
+        }
         all.sort_by_key(|query| std::cmp::Reverse(query.duration));
         let mut json = String::new();
         let mut object = Object::begin(&mut json);
         object.text("status", "ok");
-        push_list(object.key("data"), &all, |out, query| {
-            let mut object = Object::begin(out);
+        push_list(object.key("data"), &all, |out, query| out.push_str(&query.json));
+        if !warnings.is_empty() {
+            push_strings(object.key("warnings"), warnings.iter().map(String::as_str));
+        }
+        object.end();
+        Ok(admin_json(200, json.into_bytes()))
+    }
+
+    /// The queries of this node's clients.
+    pub(crate) async fn active_here(&self) -> Result<Vec<Listed>, ApiError> {
+        let ask = |back| Message::Queries(QueriesAsk::Running(back));
+        let all = self.coordinator.ask_all(ask).await.map_err(refuse)?;
+        let listed = all.iter().flatten().map(|query| {
+            let mut json = String::new();
+            let mut object = Object::begin(&mut json);
             object.text("duration", &format!("{:.3}s", query.duration.as_secs_f64()));
             object.text("id", &format!("{:016X}", query.id));
             object.text("remote_addr", &query.asked.source.address);
             object.text("query", &query.asked.text).plain("start", query.asked.start_ms);
             object.plain("end", query.asked.end_ms).plain("step", query.asked.step_ms);
+            self.name_node(&mut object);
             for (name, value) in &query.asked.source.details {
                 object.text(name, value);
             }
             object.end();
+            Listed { duration: query.duration, json }
         });
-        object.end();
-        Ok(admin_json(200, json.into_bytes()))
+        Ok(listed.collect())
     }
 
     async fn top_queries(&self, most: usize, age_max: Duration) -> Result<Reply, ApiError> {
@@ -73,6 +114,7 @@ impl CallHandler {
         all.sort_unstable_by(|one, other| one.0.cmp(&other.0));
         let mut json = String::new();
         let mut object = Object::begin(&mut json);
+        self.name_node(&mut object);
         let age_ns = i64::try_from(age_max.as_nanos()).unwrap_or(i64::MAX);
         object.text("topN", &most.to_string()).text("maxLifetime", &Span(age_ns).to_string());
         let kept = ENDED_MAX * self.coordinator.cores().len();

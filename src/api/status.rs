@@ -74,6 +74,7 @@ impl CallHandler {
         let mut json = String::new();
         match call {
             StatusCall::Node(caller) => self.overview(&caller, &mut json).await?,
+            StatusCall::Cluster(caller) => json = self.cluster_status(&caller).await?,
             StatusCall::Runtime => self.runtime(&mut json).await?,
             StatusCall::Flags => push_flags(&mut json, &self.shared.settings.config),
             StatusCall::Config => {
@@ -83,6 +84,7 @@ impl CallHandler {
             StatusCall::Blocks { storage } => {
                 let files = self.coordinator.block_files(storage.as_ref()).await.map_err(refuse)?;
                 let mut object = Object::begin(&mut json);
+                self.name_node(&mut object);
                 push_list(object.key("blocks"), &files, push_file);
                 object.end();
             }
@@ -91,7 +93,9 @@ impl CallHandler {
                 let request = CardinalityRequest { storage, selectors, focus, most, timeout };
                 let found = self.coordinator.cardinality(request).await.map_err(refuse)?;
                 let usage = self.ask_first_core(NodeMessage::Usage).await?;
-                push_cardinality(&mut json, &found, &usage.uses);
+                let mut object = Object::begin(&mut json);
+                self.name_node(&mut object);
+                push_cardinality(object, &found, &usage.uses);
             }
         }
         Ok(Reply::Data(json))
@@ -137,8 +141,7 @@ impl CallHandler {
 }
 
 /// Prometheus' lists, and what `VictoriaMetrics`' cardinality explorer reads besides.
-fn push_cardinality(json: &mut String, found: &Cardinality, uses: &Uses) {
-    let mut object = Object::begin(json);
+fn push_cardinality(mut object: Object<'_>, found: &Cardinality, uses: &Uses) {
     let mut head = Object::begin(object.key("headStats"));
     let (first_ns, last_ns) = found.head.range_ns.unwrap_or_default();
     head.plain("numSeries", found.head.series).plain("numLabelPairs", found.pair_count);

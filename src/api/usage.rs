@@ -47,13 +47,15 @@ impl CallHandler {
         all.retain(|(_, used)| count_max.is_none_or(|most| used.count <= most));
         all.retain(|(_, used)| unused_for.is_none() || used.last_s < until_s);
         all.sort_by_key(|(_, used)| (used.count, used.last_s));
-        Ok(admin_json(200, render(&usage, &all[..all.len().min(most)], found.names.len())))
+        let mut json = String::new();
+        let mut object = Object::begin(&mut json);
+        self.name_node(&mut object);
+        push_usage(object, &usage, &all[..all.len().min(most)], found.names.len());
+        Ok(admin_json(200, json.into_bytes()))
     }
 }
 
-fn render(usage: &Usage, shown: &[(&String, Use)], total: usize) -> Vec<u8> {
-    let mut json = String::new();
-    let mut object = Object::begin(&mut json);
+fn push_usage(mut object: Object<'_>, usage: &Usage, shown: &[(&String, Use)], total: usize) {
     let (bytes, bytes_max) = usage.uses.bytes();
     object.text("status", "success").plain("statsCollectedSince", usage.since_s);
     object.plain("statsCollectedRecordsTotal", total);
@@ -65,5 +67,4 @@ fn render(usage: &Usage, shown: &[(&String, Use)], total: usize) -> Vec<u8> {
         object.plain("lastRequestTimestamp", used.last_s).end();
     });
     object.end();
-    json.into_bytes()
 }

@@ -61,6 +61,8 @@ impl Secret {
 /// What is to be done with a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClusterAction {
+    /// Ask a running node how it is.
+    Status,
     /// Write a node's copy of the documents into an empty etcd.
     RestoreKv,
 }
@@ -68,7 +70,8 @@ pub enum ClusterAction {
 impl ClusterAction {
     /// Reads the words behind the command `name`.
     fn parse(name: &str, words: &[String]) -> Result<Self, ConfigError> {
-        let (word, action) = ("restore", Self::RestoreKv);
+        let (word, action) =
+            if name == "kv" { ("restore", Self::RestoreKv) } else { ("status", Self::Status) };
         if words == [word] {
             return Ok(action);
         }
@@ -115,10 +118,13 @@ enum Flag {
 }
 
 /// What may stand first instead of a flag.
-const COMMANDS: [&str; 9] =
-    ["config", "health", "grant", "inspect", "token", "password", "backup", "restore", "kv"];
+const COMMANDS: [&str; 10] = [
+    "config", "health", "grant", "inspect", "token", "password", "backup", "restore", "kv",
+    "cluster",
+];
 /// Those that have words behind them.
-const WITH_WORDS: [&str; 6] = ["inspect", "token", "password", "backup", "restore", "kv"];
+const WITH_WORDS: [&str; 7] =
+    ["inspect", "token", "password", "backup", "restore", "kv", "cluster"];
 
 /// Flags that are no knobs.
 const OTHER_FLAGS: [&str; 4] = ["check", "help", "version", "namespace"];
@@ -186,7 +192,7 @@ pub(super) fn parse(args: impl IntoIterator<Item = String>) -> Result<Flags, Con
             };
             flags.backup = Some(found.ok_or_else(|| usage(BackupAction::USAGE))?);
         }
-        Some((name, words)) if name == "kv" => {
+        Some((name, words)) if name == "kv" || name == "cluster" => {
             flags.cluster = Some(ClusterAction::parse(&name, &words)?);
         }
         Some((name, words)) => {
@@ -261,7 +267,7 @@ fn help() -> String {
 }
 
 /// What can be done, and how.
-const USAGE: [(&str, &str); 15] = [
+const USAGE: [(&str, &str); 16] = [
     ("m3ring [-f FILE.yml]... [flags]", "run the node"),
     ("m3ring config [-f FILE.yml]... [flags]", "print the configuration in force"),
     ("m3ring health [-f FILE.yml]... [flags]", "ask the node that runs with these; exit 0 if well"),
@@ -287,6 +293,10 @@ const USAGE: [(&str, &str); 15] = [
     (
         "m3ring restore FROM [NAME] [--namespace NAME]",
         "make a data directory of a backup, the newest one if none is named",
+    ),
+    (
+        "m3ring cluster status [-f FILE.yml]...",
+        "nodes, shards, lag and clocks; exit 0 without problems",
     ),
     (
         "m3ring kv restore [-f FILE.yml]... [flags]",

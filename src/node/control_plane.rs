@@ -26,7 +26,6 @@ use m3_dbnode::downsample::{CarbonRules, WindowProgress};
 use m3_dbnode::holds::Holds;
 use m3_io::mesh::Port;
 use m3_io::{Permit, Semaphore, failpoint, file, panics, time};
-use m3_metric::family::FamilyMetadata;
 use m3_metric::{NamespaceId, Span};
 use m3_shard::Extent;
 use m3_shard::volumes::{self, BLOCKS_DIR};
@@ -229,8 +228,8 @@ impl ControlPlane {
 
     /// Keeps what senders say about their metrics. Returns whether [`Self::save_families`] must be
     /// called in a while.
-    pub(super) fn add_families(&self, families: Vec<FamilyMetadata>) -> bool {
-        self.families.borrow_mut().add(families) && !self.are_families_saved.replace(true)
+    pub(super) fn add_families(&self, add: impl FnOnce(&mut Families) -> bool) -> bool {
+        add(&mut self.families.borrow_mut()) && !self.are_families_saved.replace(true)
     }
 
     /// Writes what senders say about their metrics to the KV.

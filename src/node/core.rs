@@ -9,6 +9,7 @@ use crate::access::{Access, Rules};
 use crate::api::CallHandler;
 use crate::api::door::Door;
 use crate::backup::BackupStats;
+use crate::families::Families;
 use crate::lines::Lines;
 use crate::message::NodeMessage;
 use crate::settings::Settings;
@@ -27,7 +28,6 @@ use m3_io::mesh::Port;
 use m3_io::net::tls::Current;
 use m3_io::net::{Options, TcpListener, UdpReservation};
 use m3_io::{CoreId, Gate, ReplyTo, Semaphore, race, spawn, time};
-use m3_metric::family::FamilyMetadata;
 use m3_metric::{Caller, FingerprintKey};
 use m3_shard::commitlog::{LogFailed, SegmentId, release};
 use m3_shard::replay::ReplayStats;
@@ -365,9 +365,10 @@ impl Core {
     }
 
     /// On core 0: keeps what senders say about their metrics, and saves it a little later.
-    fn keep_families(&self, families: Vec<FamilyMetadata>) {
+    /// `add` returns whether anything is new.
+    pub(super) fn keep_families(&self, add: impl FnOnce(&mut Families) -> bool) {
         let Some(control_plane) = self.control_plane.clone() else { return };
-        if !control_plane.add_families(families) {
+        if !control_plane.add_families(add) {
             return;
         }
         let (stop, pass) = (self.stop.clone(), self.served.enter());
@@ -389,7 +390,7 @@ impl Core {
             }
             NodeMessage::Flushed(damaged) => self.flushed(damaged),
             NodeMessage::OldLogsGone => self.node.flushing().set_old_logs_gone(),
-            NodeMessage::Families(families) => self.keep_families(families),
+            NodeMessage::Families(families) => self.keep_families(|known| known.add(families)),
             NodeMessage::FindFamilies(call, back) => {
                 let found = self
                     .control_plane
@@ -494,6 +495,7 @@ impl Core {
         stats.backups = self.backups.get();
         stats.heal = self.coordinator.cluster().map(|cluster| cluster.heal_stats());
         stats.backlog = self.port.backlog() as u64;
+        stats.visits = self.member.get().map(|member| member.visits.stats()).unwrap_or_default();
         stats.peers = self.member.get().map(Member::counts);
         stats.cluster = self.control_plane.as_ref().and_then(|plane| plane.cluster_state());
         stats.access = self.access.as_ref().map(|access| access.stats()).unwrap_or_default();

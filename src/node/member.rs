@@ -4,8 +4,10 @@
 //! serves, unless its data directory is new and etcd cannot be reached.
 
 use super::core::{Core, DRAIN};
+use super::visits::Visits;
 use crate::access::Rules;
 use crate::cluster::ClusterView;
+use crate::cluster::others::{self, ACTIVE_QUERIES, CANCEL_QUERY, Others, REPORT, VISIT};
 use crate::config::ClientConfig;
 use crate::message::NodeMessage;
 use m3_coordinator::cluster::{Levels, Membership};
@@ -29,6 +31,7 @@ const CATCH_UP_WITHIN: Duration = Duration::from_secs(6);
 pub(super) struct Member {
     links: Rc<Links>,
     door: Rc<Door>,
+    pub(super) visits: Visits,
 }
 
 impl Member {
@@ -79,6 +82,8 @@ impl Core {
             cluster.set_incomplete(view.incomplete.clone());
             cluster.set_topology(view.topology.clone());
         }
+        let (me, links) = (config.host.id.as_str().into(), Rc::clone(&member.links));
+        self.calls.set_others(Others { me, view: view.clone(), links });
         self.calls.set_standing(view.waits_for.clone());
         Ok(())
     }
@@ -102,12 +107,12 @@ impl Core {
         if let Some(cluster) = self.coordinator.cluster().cloned() {
             spawn(cluster.heal_always(self.shared.settings.config.repair.options()));
         }
-        let (coordinator, port) = (Rc::clone(&self.coordinator), Rc::clone(&self.port));
+        let (coordinator, core) = (Rc::clone(&self.coordinator), Rc::downgrade(self));
         let ask = move |question: Question| {
             if question.kind < OF_NODE {
                 coordinator.answer(question);
-            } else {
-                spawn(answer(Rc::clone(&port), question));
+            } else if let Some(core) = core.upgrade() {
+                spawn(answer(core, question));
             }
         };
         let port = Rc::clone(&self.port);
@@ -115,7 +120,12 @@ impl Core {
             // The other node connects again if the inbox is full.
             let _ = port.try_send(CoreId(core), NodeMessage::Adopt(handed));
         };
-        let member = Member { links, door: Door::new(me, options, ask, hand_over) };
+        let member = Member {
+            links,
+            door: Door::new(me, options, ask, hand_over),
+            visits: Visits::default(),
+        };
+        spawn(Rc::clone(self).visit_always());
         if let Some(access) = &self.access {
             member.set_tls(&access.rules());
         }
@@ -172,11 +182,21 @@ impl Core {
 }
 
 /// Answers a question about the node.
-async fn answer(port: Rc<m3_io::mesh::Port<NodeMessage>>, question: Question) {
-    let revision = question.body.first_chunk().map(|bytes| u64::from_le_bytes(*bytes));
-    let (CATCH_UP, Some(revision)) = (question.kind, revision) else {
-        let kind = question.kind;
-        return question.refuse(format!("this release does not know questions of kind {kind}"));
+async fn answer(core: Rc<Core>, question: Question) {
+    let calls = &core.calls;
+    match question.kind {
+        CATCH_UP => catch_up(&core.port, question).await,
+        REPORT => others::answer(question, async |()| calls.report().await.ok()).await,
+        ACTIVE_QUERIES => others::answer(question, async |()| calls.active_here().await.ok()).await,
+        CANCEL_QUERY => others::answer(question, async |id| calls.cancel_here(id).await.ok()).await,
+        VISIT => others::answer(question, async |visit| core.receive(visit)).await,
+        kind => question.refuse(format!("this release does not know questions of kind {kind}")),
+    }
+}
+
+async fn catch_up(port: &m3_io::mesh::Port<NodeMessage>, question: Question) {
+    let Some(revision) = question.body.first_chunk().map(|bytes| u64::from_le_bytes(*bytes)) else {
+        return question.refuse("a revision has eight bytes");
     };
     match port.ask(CoreId::FIRST, |back| NodeMessage::CatchUp(revision, back)).await {
         Ok(Ok(())) => question.answer(Vec::new()),

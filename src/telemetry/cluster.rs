@@ -1,6 +1,6 @@
 //! The metric families that only the nodes of a cluster have.
 
-use super::exposition::Exposition;
+use super::exposition::{Exposition, escape};
 use super::{ClusterState, CoreStats};
 use m3_peer::{DoorCounts, EndCounts, LinkCounts};
 
@@ -14,6 +14,7 @@ pub(super) fn cluster(text: &mut Exposition<'_>, cores: &[CoreStats]) {
         return;
     }
     hedges(text, cores);
+    visits(text, cores);
     let asked = |of: fn(&LinkCounts) -> u64| peers.iter().map(|(links, _)| of(links)).sum::<u64>();
     let door = |of: fn(&DoorCounts) -> u64| peers.iter().map(|(_, door)| of(door)).sum::<u64>();
     let both = |out: u64, into: u64| {
@@ -54,6 +55,16 @@ pub(super) fn cluster(text: &mut Exposition<'_>, cores: &[CoreStats]) {
     let reasons = reasons.map(|(name, count)| (format!("{{reason=\"{name}\"}}"), count));
     let help = "Connections with other nodes that have ended, by reason.";
     text.family("m3ring_links_ended_total", help, "counter", reasons);
+}
+
+fn visits(text: &mut Exposition<'_>, cores: &[CoreStats]) {
+    let all = cores.iter().flat_map(|core| &core.visits);
+    let all = all.map(|one| (format!("{{peer=\"{}\"}}", escape(&one.node)), one.clock_offset_s));
+    let up = all.clone().map(|(peer, offset)| (peer, f64::from(u8::from(offset.is_some()))));
+    text.family("m3ring_peer_up", "Whether another node of the placement answers.", "gauge", up);
+    let offsets = all.filter_map(|(peer, offset)| Some((peer, offset?)));
+    let help = "How far the clock of another node is ahead of this one's at least.";
+    text.family("m3ring_peer_clock_offset_seconds", help, "gauge", offsets);
 }
 
 fn hedges(text: &mut Exposition<'_>, cores: &[CoreStats]) {

@@ -9,6 +9,7 @@ mod locks;
 mod machines;
 mod roles;
 mod stalls;
+mod status;
 
 use crate::harness::{
     Client, Node, PATIENCE, Random, TempDir, now_ms, parse_exposition, peer, program, setting,

@@ -169,6 +169,8 @@ pub struct PageCall {
 pub enum StatusCall {
     /// How it is, for who looks after it. With who asks, since it tells about everybody.
     Node(Caller),
+    /// How its cluster is, likewise.
+    Cluster(Caller),
     /// Its process.
     Runtime,
     /// Its settings by name.

@@ -2,6 +2,7 @@
 
 use super::locks::{create, write_at_last};
 use super::machines::{Place, free_ports};
+use super::status::{describe_metric, wait_for_description};
 use super::{sample, value};
 use crate::harness::{Node, PATIENCE, TempDir, now_ms, parse_exposition, until};
 use m3_testing::etcd::Etcd;
@@ -94,6 +95,8 @@ fn coordinators_write_to_storage_nodes_and_read_from_them() {
         assert!(answer.expect(503).text().contains("this is a storage node"));
     }
     client.get("/ready").expect(200);
+    describe_metric(&mut writer.client(), "told");
+    wait_for_description(&mut reader.client(), "told");
     let delete = "/api/v1/admin/tsdb/delete_series";
     writer.client().post_form(delete, &[("match[]", "first")]).expect(204);
     assert_eq!(value(&mut reader.client(), "first", now), None);

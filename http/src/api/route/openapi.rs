@@ -139,6 +139,7 @@ const fn about_find(kind: FindKind) -> &'static str {
 fn about_status(asked: Asked) -> About {
     match asked {
         Asked::Node => ("status", "Tells how the node is: space, what waits, refusals.", &[]),
+        Asked::Cluster => ("status", "Tells how the cluster is: nodes, shards, lag, clocks.", &[]),
         Asked::Runtime => ("status", "Tells about the process.", &[]),
         Asked::Flags => ("status", "Shows how the node was started.", &[]),
         Asked::Config => ("status", "Shows the configuration, without secrets.", &[]),

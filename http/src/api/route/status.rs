@@ -27,6 +27,7 @@ const QUERIES_AGE: Duration = Duration::from_secs(600);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Asked {
     Node,
+    Cluster,
     Runtime,
     Flags,
     Config,
@@ -58,6 +59,7 @@ impl Asked {
             | Self::ScrapePools
             | Self::Alertmanagers => true,
             Self::Node
+            | Self::Cluster
             | Self::Flags
             | Self::Config
             | Self::Series
@@ -87,6 +89,10 @@ impl Api {
             Asked::Node => {
                 let caller = self.query_options(request, None, LimitParam::Fetch)?.caller;
                 Ok(Call::Status(StatusCall::Node(caller)))
+            }
+            Asked::Cluster => {
+                let caller = self.query_options(request, None, LimitParam::Fetch)?.caller;
+                Ok(Call::Status(StatusCall::Cluster(caller)))
             }
             Asked::Runtime => Ok(Call::Status(StatusCall::Runtime)),
             Asked::Flags => Ok(Call::Status(StatusCall::Flags)),

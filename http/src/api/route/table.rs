@@ -221,6 +221,7 @@ static TABLE: &[Entry] = &[
     prefixed("/api/v1/alerts", GET, READ, Kind::Alerts),
     prefixed("/api/v1/status/buildinfo", GET, READ, Kind::BuildInfo),
     status("/api/v1/status/node", GET, READ, Asked::Node),
+    status("/api/v1/status/cluster", GET, READ, Asked::Cluster),
     status("/api/v1/status/runtimeinfo", GET, READ, Asked::Runtime),
     status("/api/v1/status/flags", GET, READ, Asked::Flags),
     status("/api/v1/status/config", GET, READ, Asked::Config),

@@ -1,0 +1,86 @@
+//! `/api/v1/status/cluster`, and what a node tells others whose clients ask about all nodes.
+
+use super::{CallHandler, check_sees_all};
+use crate::cluster::others::{Heard, Others, REPORT};
+use crate::cluster::status::{NodeStatus, Repair, Report, Status};
+use m3_http::api::ApiError;
+use m3_http::reply::json::Object;
+use m3_io::time;
+use m3_metric::Caller;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+impl CallHandler {
+    /// The other nodes from now on.
+    pub(crate) fn set_others(&self, others: Others) {
+        self.others.replace(Some(Rc::new(others)));
+    }
+
+    /// The other nodes, if the node knows its cluster.
+    pub(crate) fn others(&self) -> Option<Rc<Others>> {
+        self.others.borrow().clone()
+    }
+
+    /// In a cluster, says that an object tells about this node alone.
+    pub(super) fn name_node(&self, object: &mut Object<'_>) {
+        let config = &self.shared.settings.config;
+        if config.discovery.is_cluster() {
+            object.text("node", &config.host.id);
+        }
+    }
+
+    /// How the cluster is, as JSON; `null` on a node that is alone.
+    pub(super) async fn cluster_status(&self, caller: &Caller) -> Result<String, ApiError> {
+        check_sees_all(caller)?;
+        if self.is_apart.get() {
+            return Err(self.unready());
+        }
+        let Some(others) = self.others() else { return Ok("null".to_owned()) };
+        let Others { me, view, .. } = &*others;
+        let mut nodes = Vec::new();
+        for Heard { node, answer, trip } in others.ask_all::<_, Report>(REPORT, |_| ()).await {
+            let offset_s = answer.as_ref().ok().map(|report| trip.clock_offset_s(report.clock_ns));
+            nodes.push(NodeStatus::new(view, &node, answer, offset_s));
+        }
+        if view.addresses.contains_key(me) {
+            nodes.push(NodeStatus::new(view, me, Ok(self.report().await?), Some(0.0)));
+        }
+        Ok(serde_json::to_string(&Status::new(view, me, nodes))
+            .expect("texts and numbers are JSON"))
+    }
+
+    /// What this node tells of itself.
+    pub(crate) async fn report(&self) -> Result<Report, ApiError> {
+        let cores = self.core_stats().await?;
+        let healed = || cores.iter().filter_map(|core| core.heal.as_ref());
+        let mut behind_seconds = BTreeMap::<String, f64>::new();
+        for (peer, span) in healed().flat_map(|core| &core.behind) {
+            let most = behind_seconds.entry(peer.to_string()).or_default();
+            *most = most.max(span.as_secs_f64());
+        }
+        let stale_for = cores.iter().find_map(|core| core.cluster?.stale_for);
+        Ok(Report {
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            uptime_seconds: time::now().since(self.shared.started).as_secs(),
+            clock_ns: time::wall_ns(),
+            series: cores.iter().flat_map(|core| &core.namespaces).map(|of| of.series).sum(),
+            waits_for: self.waits_for.borrow().clone(),
+            etcd_stale_seconds: stale_for.map(|span| span.as_secs_f64()),
+            unreached: self.unreached(),
+            behind_seconds,
+            repair: Repair {
+                sweeps: healed().map(|core| core.sweeps).min().unwrap_or_default(),
+                differing_blocks: healed().map(|core| core.differing_blocks).sum(),
+                samples: healed().map(|core| core.pulled_samples).sum(),
+            },
+        })
+    }
+
+    fn unreached(&self) -> Vec<String> {
+        let Some((others, cluster)) = self.others().zip(self.coordinator.cluster()) else {
+            return Vec::new();
+        };
+        let nodes = others.view.addresses.keys();
+        nodes.filter(|node| !cluster.is_up(node)).map(ToString::to_string).collect()
+    }
+}

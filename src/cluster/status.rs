@@ -1,0 +1,227 @@
+//! How a cluster is: the answer of `/api/v1/status/cluster`, and what is wrong by it.
+
+use super::ClusterView;
+use m3_cluster::placement::ShardState;
+use m3_cluster::topology::Topology;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// Clocks that differ by more seconds are a problem: they decide which of two values is the later.
+pub const CLOCK_OFFSET_S_MAX: f64 = 1.0;
+/// So is a replica that is behind another one by more seconds, although both are up.
+const BEHIND_S_MAX: f64 = 60.0;
+
+/// How a cluster is, as one node sees it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Status {
+    /// The cluster's id.
+    pub id: String,
+    /// The node that was asked.
+    pub seen_by: String,
+    pub shards: Coverage,
+    /// Those of the placement, in the order of their ids.
+    pub nodes: Vec<NodeStatus>,
+    /// What needs a look, the worst first.
+    pub problems: Vec<String>,
+}
+
+/// The shards by how many of their replicas can be read.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub struct Coverage {
+    pub all: u32,
+    pub majority: u32,
+    pub minority: u32,
+    pub none: u32,
+}
+
+/// One node of the placement.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct NodeStatus {
+    pub id: String,
+    /// Where the others reach it.
+    pub address: String,
+    pub state: State,
+    /// Why it is not up.
+    pub reason: Option<String>,
+    pub shards: ShardCounts,
+    /// How far its clock is ahead of that of the node that was asked.
+    pub clock_offset_seconds: Option<f64>,
+    /// `None` if it is down.
+    pub report: Option<Report>,
+}
+
+/// Whether a node does its part.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum State {
+    Up,
+    /// It answers, but is no full member.
+    Waiting,
+    Down,
+}
+
+/// A node's shards by their state in the placement.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub struct ShardCounts {
+    pub available: u32,
+    pub initializing: u32,
+    pub leaving: u32,
+}
+
+/// What a node tells of itself. One of another release may leave fields out.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Report {
+    pub version: String,
+    pub uptime_seconds: u64,
+    /// Its wall clock, in nanoseconds since the epoch.
+    pub clock_ns: i64,
+    /// Series in memory, of all namespaces.
+    pub series: u64,
+    /// What it lacks to be a full member.
+    pub waits_for: Option<String>,
+    /// For how long it could not follow etcd; `None` if it can.
+    pub etcd_stale_seconds: Option<f64>,
+    /// The nodes that it does not reach.
+    pub unreached: Vec<String>,
+    /// For how long it may have lacked samples, by the node that has them.
+    pub behind_seconds: BTreeMap<String, f64>,
+    pub repair: Repair,
+}
+
+/// What a node has got from other replicas since its start.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Repair {
+    /// Comparisons of everything.
+    pub sweeps: u64,
+    /// Blocks that these found different.
+    pub differing_blocks: u64,
+    /// Samples that it lacked.
+    pub samples: u64,
+}
+
+impl NodeStatus {
+    /// The node `id`, by its report or by why there is none.
+    #[must_use]
+    pub fn new(
+        view: &ClusterView,
+        id: &str,
+        report: Result<Report, String>,
+        clock_offset_seconds: Option<f64>,
+    ) -> Self {
+        let (state, reason) = match &report {
+            Err(why) => (State::Down, Some(why.clone())),
+            Ok(Report { waits_for: Some(what), .. }) => (State::Waiting, Some(what.clone())),
+            Ok(_) => (State::Up, None),
+        };
+        Self {
+            id: id.to_owned(),
+            address: view.addresses.get(id).cloned().unwrap_or_default(),
+            state,
+            reason,
+            shards: view.topology.as_ref().map(|all| shards_of(all, id)).unwrap_or_default(),
+            clock_offset_seconds,
+            report: report.ok(),
+        }
+    }
+}
+
+fn shards_of(topology: &Topology, id: &str) -> ShardCounts {
+    let mut counts = ShardCounts::default();
+    let replicas = (0..topology.shard_count()).flat_map(|shard| topology.replicas(shard));
+    for replica in replicas.filter(|replica| *replica.instance == *id) {
+        match replica.state {
+            ShardState::Available => counts.available += 1,
+            ShardState::Initializing => counts.initializing += 1,
+            ShardState::Leaving => counts.leaving += 1,
+        }
+    }
+    counts
+}
+
+impl Status {
+    /// Judges what the node `seen_by` has heard of the `nodes`.
+    #[must_use]
+    pub fn new(view: &ClusterView, seen_by: &str, mut nodes: Vec<NodeStatus>) -> Self {
+        nodes.sort_by(|one, other| one.id.cmp(&other.id));
+        let (shards, problems) = Default::default();
+        let mut status =
+            Self { id: view.id.to_string(), seen_by: seen_by.to_owned(), shards, nodes, problems };
+        match &view.topology {
+            None => {
+                let unusable = || "the placement cannot be used: the log says why".to_owned();
+                status.problems.push(view.waits_for.clone().unwrap_or_else(unusable));
+            }
+            Some(topology) => {
+                status.shards = status.coverage(topology);
+                status.problems = status.find_problems();
+            }
+        }
+        status
+    }
+
+    fn is_up(&self, id: &str) -> bool {
+        let found = self.nodes.binary_search_by(|node| node.id.as_str().cmp(id));
+        found.is_ok_and(|at| self.nodes[at].state == State::Up)
+    }
+
+    /// Of the nodes that are up, the one behind which a node is furthest, with the seconds.
+    #[must_use]
+    pub fn furthest_behind<'a>(&self, report: &'a Report) -> Option<(&'a String, &'a f64)> {
+        let behind = report.behind_seconds.iter().filter(|(peer, _)| self.is_up(peer));
+        behind.max_by(|one, other| one.1.total_cmp(other.1))
+    }
+
+    fn coverage(&self, topology: &Topology) -> Coverage {
+        let mut shards = Coverage::default();
+        for shard in 0..topology.shard_count() {
+            let owners = topology.owners(shard) as usize;
+            match topology.serving(shard).filter(|one| self.is_up(&one.instance)).count() {
+                0 => shards.none += 1,
+                up if up >= owners => shards.all += 1,
+                up if up > owners / 2 => shards.majority += 1,
+                _ => shards.minority += 1,
+            }
+        }
+        shards
+    }
+
+    fn find_problems(&self) -> Vec<String> {
+        let Coverage { none, minority, .. } = self.shards;
+        let lacking = [(none, "no replica"), (minority, "no majority of replicas")];
+        let lacking = lacking.into_iter().filter(|(count, _)| *count > 0);
+        let shards =
+            lacking.map(|(count, what)| format!("{count} shards have {what} that can be read"));
+        let away = self.nodes.iter().filter_map(|node| node.reason.clone());
+        shards
+            .chain(away)
+            .chain(self.nodes.iter().flat_map(|node| self.troubles_of(node)))
+            .collect()
+    }
+
+    /// What is wrong with a node that answers.
+    fn troubles_of(&self, node: &NodeStatus) -> Vec<String> {
+        let (id, Some(report)) = (&node.id, &node.report) else { return Vec::new() };
+        let unreached = report.unreached.iter().filter(|peer| self.is_up(peer));
+        let mut troubles: Vec<_> =
+            unreached.map(|peer| format!("node {id} does not reach node {peer}")).collect();
+        if let Some((peer, seconds)) = self.furthest_behind(report)
+            && *seconds > BEHIND_S_MAX
+        {
+            troubles.push(format!("node {id} is {seconds:.0} s behind node {peer}"));
+        }
+        if let Some(seconds) = report.etcd_stale_seconds {
+            troubles.push(format!("node {id} could not follow etcd for {seconds:.0} s"));
+        }
+        if let Some(seconds) = node.clock_offset_seconds.map(f64::abs)
+            && seconds > CLOCK_OFFSET_S_MAX
+        {
+            troubles
+                .push(format!("the clocks of {id} and {} differ by {seconds:.1} s", self.seen_by));
+        }
+        troubles
+    }
+}

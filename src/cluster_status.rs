@@ -1,0 +1,92 @@
+//! `m3ring cluster status`: asks a running node how its cluster is, and puts that on one screen.
+
+use crate::backup::{self, Env};
+use crate::cluster::status::{Coverage, NodeStatus, ShardCounts, State, Status};
+use crate::config::Config;
+use serde::Deserialize;
+use std::fmt::Write as _;
+
+const HEADS: [&str; 11] = [
+    "NODE", "ADDRESS", "STATE", "SHARDS", "SERIES", "BEHIND", "SWEEPS", "REPAIRED", "CLOCK", "UP",
+    "VERSION",
+];
+
+#[derive(Deserialize)]
+struct Answer {
+    data: Option<Status>,
+}
+
+/// Asks the node that runs with `config`, or the one that `M3RING_URL` names.
+///
+/// # Errors
+/// It does not answer, or belongs to no cluster.
+pub fn ask(config: &Config, env: Env<'_>) -> Result<Status, String> {
+    let text = backup::node(config, env)
+        .and_then(|node| node.read("/api/v1/status/cluster", "ask the node about its cluster"));
+    let answer: Answer = serde_json::from_str(&text.map_err(|error| error.to_string())?)
+        .map_err(|error| format!("the node's answer is no status of a cluster: {error}"))?;
+    answer.data.ok_or_else(|| "the node is alone: db.discovery names no cluster".to_owned())
+}
+
+/// The status as a table, with the problems below it.
+#[must_use]
+pub fn text(status: &Status) -> String {
+    let Coverage { all, majority, minority, none } = status.shards;
+    let mut text = format!(
+        "cluster {}, as {} sees it\nshards: {all} with all replicas, {majority} with a majority, \
+         {minority} with fewer, {none} with none\n\n",
+        status.id, status.seen_by
+    );
+    let mut rows = vec![HEADS.map(str::to_owned).to_vec()];
+    rows.extend(status.nodes.iter().map(|node| cells(status, node)));
+    let width = |at: usize| rows.iter().filter_map(|row| row.get(at)).map(String::len).max();
+    // Writing to a String cannot fail.
+    for row in &rows {
+        let pad = |(at, cell)| format!("{cell:0$}", width(at).unwrap_or_default());
+        let padded: Vec<_> = row.iter().enumerate().map(pad).collect();
+        let _ = writeln!(text, "{}", padded.join("  ").trim_end());
+    }
+    text.push_str(if status.problems.is_empty() { "\nno problems\n" } else { "\nproblems:\n" });
+    for problem in &status.problems {
+        let _ = writeln!(text, "  {problem}");
+    }
+    text
+}
+
+fn cells(status: &Status, node: &NodeStatus) -> Vec<String> {
+    let state = match node.state {
+        State::Up => "up",
+        State::Waiting => "waiting",
+        State::Down => "down",
+    };
+    let mut cells =
+        vec![node.id.clone(), node.address.clone(), state.to_owned(), shards(node.shards)];
+    if let Some(report) = &node.report {
+        let behind = status.furthest_behind(report);
+        cells.extend([
+            report.series.to_string(),
+            behind.map_or("-".to_owned(), |(peer, seconds)| format!("{seconds:.1}s ({peer})")),
+            report.repair.sweeps.to_string(),
+            report.repair.samples.to_string(),
+            format!("{:+.3}s", node.clock_offset_seconds.unwrap_or_default()),
+            age(report.uptime_seconds),
+            report.version.clone(),
+        ]);
+    }
+    cells
+}
+
+fn shards(ShardCounts { available, initializing, leaving }: ShardCounts) -> String {
+    let moving = [(initializing, "initializing"), (leaving, "leaving")];
+    let moving = moving.into_iter().filter(|(count, _)| *count > 0);
+    moving.fold(format!("{available} available"), |text, (count, state)| {
+        format!("{text}, {count} {state}")
+    })
+}
+
+/// Seconds in the largest unit of which there are two.
+fn age(seconds: u64) -> String {
+    let mut units = [(86_400, 'd'), (3600, 'h'), (60, 'm')].into_iter();
+    let (size, unit) = units.find(|(size, _)| seconds >= 2 * size).unwrap_or((1, 's'));
+    format!("{}{unit}", seconds / size)
+}

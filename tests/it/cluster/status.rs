@@ -1,0 +1,125 @@
+//! What one node tells about all: the status, metadata, and the queries that run.
+
+use super::locks::{command, write_at_last};
+use super::machines::Three;
+use super::write_and_find;
+use crate::harness::{Client, PATIENCE, now_ms, parse_exposition, until};
+use serde_json::{Value as Json, json};
+use std::cell::RefCell;
+use std::collections::HashMap;
+
+const ALERTS: &str = include_str!("../../../deploy/alerts/m3ring.yml");
+
+fn status(client: &mut Client) -> Json {
+    client.get("/api/v1/status/cluster").expect(200).json()["data"].take()
+}
+
+fn metrics(three: &Three, at: usize) -> HashMap<String, f64> {
+    parse_exposition(&three.nodes[at].as_ref().unwrap().metrics_text())
+}
+
+pub fn describe_metric(client: &mut Client, name: &str) {
+    let text = format!("# HELP {name} About {name}.\n# TYPE {name} gauge\n{name} 1\n");
+    let answer = client.send("POST", "/api/v1/import/prometheus", &[], text.as_bytes());
+    assert!(answer.status < 300, "{}", answer.text());
+}
+
+pub fn wait_for_description(client: &mut Client, name: &str) {
+    let expected = json!([{ "type": "gauge", "help": format!("About {name}."), "unit": "" }]);
+    until("the metadata has come", PATIENCE, || {
+        (client.get("/api/v1/metadata").expect(200).json()["data"][name] == expected).then_some(())
+    });
+}
+
+/// `deploy/check` has only a node that is alone to ask.
+fn assert_alerts_have_their_metrics(metrics: &HashMap<String, f64>) {
+    let (_, group) = ALERTS.split_once("name: m3ring-cluster").unwrap();
+    for name in regex::Regex::new("m3ring_[a-z_]+").unwrap().find_iter(group) {
+        let name = name.as_str();
+        assert!(metrics.keys().any(|series| series.split('{').next() == Some(name)), "{name}");
+    }
+}
+
+#[test]
+fn the_status_says_who_is_away_and_what_was_repaired() {
+    let Some(mut three) = Three::start(3) else { return };
+    let screen = |three: &Three, code: i32| {
+        let output = command(&three.places[0], &["cluster", "status"]);
+        (output.status.code() == Some(code)).then(|| String::from_utf8(output.stdout).unwrap())
+    };
+    let wait_for_c = |three: &Three, up: f64| {
+        let is_so = || metrics(three, 0).get("m3ring_peer_up{peer=\"c\"}") == Some(&up);
+        until("c was visited", PATIENCE, || is_so().then_some(()));
+    };
+    let well = until("all is well", PATIENCE, || screen(&three, 0));
+    assert!(well.contains("64 with all replicas") && well.ends_with("no problems\n"), "{well}");
+    wait_for_c(&three, 1.0);
+    assert_alerts_have_their_metrics(&metrics(&three, 0));
+
+    three.kill(2);
+    wait_for_c(&three, 0.0);
+    write_at_last(&mut three.client(0), "missed", now_ms());
+    describe_metric(&mut three.client(1), "told");
+    let ill = screen(&three, 1).unwrap();
+    println!("{ill}");
+    assert!(ill.contains("64 with a majority") && ill.contains("node c has been down"), "{ill}");
+    let seen = status(&mut three.client(1));
+    let [a, c] = [0, 2].map(|at| &seen["nodes"][at]);
+    assert_eq!([&a["state"], &c["state"]], ["up", "down"]);
+    assert_eq!(c["shards"], json!({ "available": 64, "initializing": 0, "leaving": 0 }));
+    assert_eq!(a["clockOffsetSeconds"], 0.0, "both have this machine's clock");
+    assert_eq!(a["report"]["unreached"], json!(["c"]));
+    assert!(a["report"]["behindSeconds"]["c"].as_f64().unwrap() > 0.0, "{seen}");
+
+    wait_for_description(&mut three.client(0), "told");
+    three.kill(1);
+    three.etcd.kill(0);
+    let worse = until("etcd is missed", PATIENCE, || {
+        screen(&three, 1).filter(|text| text.contains("node a could not follow etcd"))
+    });
+    assert!(worse.contains("64 shards have no majority"), "{worse}");
+    // The node that was told is gone, and c was away then.
+    three.revive(2);
+    wait_for_description(&mut three.client(2), "told");
+    until("c has what it missed", PATIENCE, || {
+        let seen = status(&mut three.client(0));
+        (seen["nodes"][2]["report"]["repair"]["samples"].as_u64()? > 0).then_some(())
+    });
+}
+
+#[test]
+fn routes_tell_about_all_nodes_or_name_the_one() {
+    let Some(three) = Three::start(1) else { return };
+    write_and_find(&[0, 1, 2].map(|at| RefCell::new(three.client(at))));
+    let get = |at: usize, path: &str| three.client(at).get(path).expect(200);
+    assert_eq!(get(0, "/federate?match%5B%5D=found").text().matches("found{").count(), 150);
+    let of_node = |at| get(at, "/api/v1/status/tsdb").json()["data"]["totalSeries"].as_u64();
+    assert_eq!((0..3).filter_map(of_node).sum::<u64>(), 150);
+    for route in ["tsdb", "tsdb/blocks", "top_queries", "metric_names_stats"] {
+        let text = get(1, &format!("/api/v1/status/{route}")).text();
+        assert!(text.contains("\"node\":\"b\""), "{route}: {text}");
+    }
+
+    let slow = ["count_over_time(count(last_over_time(found[9d]))[6h:1s])"; 60].join(" + ");
+    let (mut asker, later_s) = (three.client(0), (now_ms() / 1000 + 6 * 86_400).to_string());
+    std::thread::scope(|scope| {
+        let form = [("query", &*slow), ("time", &*later_s), ("timeout", "1m")];
+        let asked = scope.spawn(move || asker.post_form("/api/v1/query", &form));
+        let listed = until("another node lists the query", PATIENCE, || {
+            get(1, "/api/v1/status/active_queries").json()["data"].get(0).cloned()
+        });
+        assert_eq!(listed["node"], "a");
+        until("another node works on it", PATIENCE, || {
+            (metrics(&three, 1)["m3ring_queries_memory_bytes"] > 0.0).then_some(())
+        });
+        let id = [("id", listed["id"].as_str().unwrap())];
+        three.client(2).post_form("/api/v1/admin/queries/cancel", &id).expect(200);
+        assert!(asked.join().unwrap().text().contains("query was canceled"));
+        three.client(2).post_form("/api/v1/admin/queries/cancel", &id).expect(404);
+    });
+    assert!(metrics(&three, 0)["m3ring_link_questions_total{result=\"given_up\"}"] > 0.0);
+    until("no node works on it any more", PATIENCE, || {
+        let held = |at| metrics(&three, at)["m3ring_queries_memory_bytes"];
+        (0..3).all(|at| held(at) == 0.0).then_some(())
+    });
+}
