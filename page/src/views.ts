@@ -1,5 +1,6 @@
 // The views of the page, in the order of the menu. The first one is shown if the URL names none.
 import type { FunctionComponent } from 'preact'
+import { ClusterView } from './cluster/view'
 import { ExploreView } from './explore/view'
 import { NodeView } from './node/view'
 import { QueryView } from './query/view'
@@ -22,4 +23,5 @@ export const views: readonly [View, ...View[]] = [
   { name: 'query', title: 'Query', titleOf: (params) => params.get('g0.expr') ?? undefined, component: QueryView },
   { name: 'explore', title: 'Explore', component: ExploreView },
   { name: 'node', title: 'Node', component: NodeView },
+  { name: 'cluster', title: 'Cluster', component: ClusterView },
 ]

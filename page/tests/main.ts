@@ -10,6 +10,7 @@ import { join } from 'node:path'
 import type { Browser } from 'playwright-core'
 import { preview } from 'vite'
 import { launch, type Look, visit, type Visitor } from './browser'
+import { cluster } from './cluster'
 import { fill } from './data'
 import { explore } from './explore'
 import { node } from './node'
@@ -48,7 +49,7 @@ export async function main(args: readonly string[]): Promise<number> {
     return 2
   }
   const wanted = rest.find((arg) => !arg.startsWith('--')) ?? ''
-  const checks = [...query, ...explore, ...node, ...pictures].filter(({ name }) => name.includes(wanted))
+  const checks = [...query, ...explore, ...node, ...cluster(binary), ...pictures].filter(({ name }) => name.includes(wanted))
   const browser = await launch()
   let server: Node | undefined
   try {

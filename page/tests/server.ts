@@ -59,7 +59,7 @@ function addressOf(child: ChildProcess): Promise<string> {
 }
 
 /** Ends the process, and waits until it is gone. */
-function end(child: ChildProcess): Promise<void> {
+export function end(child: ChildProcess): Promise<void> {
   if (child.exitCode !== null || child.signalCode !== null || child.pid === undefined) {
     return Promise.resolve()
   }

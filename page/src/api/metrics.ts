@@ -37,6 +37,8 @@ export interface Counted {
 
 /** What has how many series. Lists begin with the largest. */
 export interface Cardinality {
+  /** In a cluster: the node whose series these are. */
+  node?: string
   totalSeries: number
   totalLabelValuePairs: number
   seriesCountByMetricName: (Counted & { requestsCount: number; lastRequestTimestamp: number })[]
@@ -64,6 +66,8 @@ export async function cardinality(
 }
 
 export interface Unread {
+  /** In a cluster: the node whose queries were counted. */
+  node?: string
   /** Since when reads are counted, in seconds. */
   statsCollectedSince: number
   /** Metrics that were written in the last day. */

@@ -2,7 +2,7 @@
 import { type Cardinality, cardinality, type Counted } from '../api/metrics'
 import { paramsOfQuery } from '../query/link'
 import { useAsked } from '../ui/asked'
-import { ErrorBox } from '../ui/notice'
+import { ErrorBox, Notice } from '../ui/notice'
 import { go, Link } from '../ui/place'
 import { Share } from '../ui/share'
 import { type Column, Table } from '../ui/table'
@@ -59,6 +59,7 @@ export function CardinalityPart({ params }: ViewProps) {
         </label>
       </form>
       <ErrorBox error={found.error} onRetry={found.again} />
+      {found.data?.node && <Notice tone="info">Only the series in the shards of {found.data.node} are counted.</Notice>}
       {found.data && !found.error && <Tables found={found.data} match={match} focus={focus} params={params} />}
     </section>
   )

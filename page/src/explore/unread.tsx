@@ -27,6 +27,7 @@ interface Found {
   rows: Row[]
   total: number
   sinceMs: number
+  node: string | undefined
 }
 
 async function find(age: string, signal: AbortSignal): Promise<Found> {
@@ -42,7 +43,7 @@ async function find(age: string, signal: AbortSignal): Promise<Found> {
     lastMs: lastRequestTimestamp * 1000,
   }))
   rows.sort((one, other) => other.series - one.series)
-  return { rows, total: counted.totalSeries, sinceMs: unread.statsCollectedSince * 1000 }
+  return { rows, total: counted.totalSeries, sinceMs: unread.statsCollectedSince * 1000, node: unread.node }
 }
 
 /** A rule for Prometheus' configuration that sends them no longer. */
@@ -68,6 +69,11 @@ export function UnreadPart({ params }: ViewProps) {
         </select>
       </label>
       <ErrorBox error={found.error} onRetry={found.again} />
+      {found.data?.node && (
+        <Notice tone="warn">
+          Only queries to {found.data.node} are counted. Look at the other nodes before you drop a metric.
+        </Notice>
+      )}
       {found.data && !found.error && <List found={found.data} age={age} />}
     </section>
   )

@@ -1,0 +1,57 @@
+// The nodes of the placement, one a row.
+import type { Member, Report } from '../api/cluster'
+import { type Column, Table } from '../ui/table'
+import { count, span } from '../ui/units'
+
+const TONES = { up: 'tone-good', waiting: 'tone-warn', down: 'tone-bad' }
+
+function shardsOf({ shards }: Member): string {
+  const held = Object.entries(shards).filter(([, number]) => number > 0)
+  return held.map(([state, number]) => `${count(number)} ${state}`).join(', ') || 'none'
+}
+
+function clockOf({ clockOffsetSeconds: seconds }: Member): string {
+  if (seconds === null) return '–'
+  return Math.abs(seconds) < 0.001 ? 'in step' : `${span(Math.abs(seconds))} ${seconds > 0 ? 'ahead' : 'late'}`
+}
+
+/** Everybody is behind a node that is down, so only those count that are `up`. */
+function behindOf({ report }: Member, up: ReadonlySet<string>): string {
+  const all = Object.entries(report?.behindSeconds ?? {}).filter(([peer]) => up.has(peer))
+  const [furthest] = all.sort((one, other) => other[1] - one[1])
+  return furthest ? `${span(furthest[1])} (${furthest[0]})` : '–'
+}
+
+function figure(name: string, hint: string, of: (report: Report) => number, show = count): Column<Member> {
+  return {
+    name,
+    hint,
+    numeric: true,
+    by: ({ report }) => (report ? of(report) : Number.NaN),
+    cell: ({ report }) => show(report && of(report)),
+  }
+}
+
+export function Nodes({ nodes }: { nodes: readonly Member[] }) {
+  const up = new Set(nodes.filter(({ state }) => state === 'up').map(({ id }) => id))
+  const columns: Column<Member>[] = [
+    { name: 'Node', by: ({ id }) => id, cell: ({ id }) => <b>{id}</b> },
+    { name: 'State', by: ({ state }) => state, cell: ({ state }) => <span class={TONES[state]}>{state}</span> },
+    { name: 'Address', cell: ({ address }) => <code>{address}</code> },
+    { name: 'Shards', cell: shardsOf },
+    { name: 'Behind', hint: 'How long ago it last had all samples of that node', cell: (node) => behindOf(node, up) },
+    { name: 'Clock', hint: 'Beside that of the node that shows this page', cell: clockOf },
+    figure('Series', 'In memory', ({ series }) => series),
+    figure('Sweeps', 'Comparisons of everything with the other replicas', ({ repair }) => repair.sweeps),
+    figure('Blocks that differed', 'Found by sweeps since its start', ({ repair }) => repair.differingBlocks),
+    figure('Samples repaired', 'Got from other replicas since its start', ({ repair }) => repair.samples),
+    figure('Up for', 'Since its start', ({ uptimeSeconds }) => uptimeSeconds, span),
+    { name: 'Version', cell: ({ report }) => report?.version ?? '–' },
+  ]
+  return (
+    <section class="panel">
+      <h2>Nodes</h2>
+      <Table caption="Nodes" columns={columns} rows={nodes} keyOf={({ id }) => id} empty="There is no placement." />
+    </section>
+  )
+}

@@ -1,0 +1,59 @@
+// One screen for whoever runs a cluster: what is wrong, how safe the shards are, and how each node is.
+import { type ClusterStatus, clusterStatus } from '../api/cluster'
+import { usePolled } from '../node/polled'
+import { ErrorBox, Notice } from '../ui/notice'
+import { count } from '../ui/units'
+import './cluster.css'
+import { Nodes } from './nodes'
+
+const EVERY_MS = 3000
+
+const COVERAGE = [
+  { name: 'all', title: 'with all replicas', tone: 'tone-good' },
+  { name: 'majority', title: 'with a majority', tone: 'tone-warn' },
+  { name: 'minority', title: 'with fewer', tone: 'tone-bad' },
+  { name: 'none', title: 'with none', tone: 'tone-bad' },
+] as const
+
+export function ClusterView() {
+  const { data, error } = usePolled(EVERY_MS, clusterStatus)
+  return (
+    <div class="cluster">
+      <ErrorBox error={error} />
+      {data === null && <Notice tone="info">This node is alone: it belongs to no cluster.</Notice>}
+      {/* An old answer would say that all is well while nobody answers. */}
+      {data && !error && <Cluster status={data} />}
+    </div>
+  )
+}
+
+function Cluster({ status: { id, seenBy, shards, nodes, problems } }: { status: ClusterStatus }) {
+  return (
+    <>
+      <p class="summary">
+        Cluster <code>{id}</code>, as <b>{seenBy}</b> sees it.{' '}
+        {problems.length === 0 && <b class="tone-good">No problems.</b>}
+      </p>
+      {problems.length > 0 && (
+        <Notice tone={shards.minority + shards.none > 0 ? 'bad' : 'warn'}>
+          <ul>
+            {problems.map((problem, at) => (
+              <li key={at}>{problem}</li>
+            ))}
+          </ul>
+        </Notice>
+      )}
+      <section class="panel">
+        <h2>Shards</h2>
+        <ul class="coverage">
+          {COVERAGE.map(({ name, title, tone }) => (
+            <li key={name} class={shards[name] > 0 ? tone : 'muted'}>
+              <b>{count(shards[name])}</b> {title}
+            </li>
+          ))}
+        </ul>
+      </section>
+      <Nodes nodes={nodes} />
+    </>
+  )
+}

@@ -1,0 +1,100 @@
+// The view Cluster, on three real nodes over an etcd.
+import assert from 'node:assert/strict'
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { mkdtemp, rm } from 'node:fs/promises'
+import { type AddressInfo, createServer } from 'node:net'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { fits, hasText } from './asserts'
+import type { Check } from './main'
+import { end, type Node, start } from './server'
+
+async function freePort(): Promise<number> {
+  const server = createServer().listen(0, '127.0.0.1')
+  await once(server, 'listening')
+  const { port } = server.address() as AddressInfo
+  await once(server.close(), 'close')
+  return port
+}
+
+async function startEtcd(): Promise<Node> {
+  const directory = await mkdtemp(join(tmpdir(), 'm3ring-etcd-'))
+  const [url, peers] = [`http://127.0.0.1:${await freePort()}`, `http://127.0.0.1:${await freePort()}`]
+  const flags = [
+    `--data-dir=${directory}`,
+    `--listen-client-urls=${url}`,
+    `--advertise-client-urls=${url}`,
+    `--listen-peer-urls=${peers}`,
+    `--initial-advertise-peer-urls=${peers}`,
+    `--initial-cluster=default=${peers}`,
+  ]
+  const child = spawn('etcd', flags, { stdio: 'ignore' })
+  await once(child, 'spawn')
+  return { url, stop: () => end(child).then(() => rm(directory, { recursive: true, force: true })) }
+}
+
+/** Runs `check` while there are the nodes a, b and c, each with every shard. */
+async function withThree(binary: string, check: (a: Node, b: Node, c: Node) => Promise<void>): Promise<void> {
+  const etcd = await startEtcd()
+  const nodes: Node[] = []
+  const hosts: object[] = []
+  const add = async (id: string) => {
+    const port = await freePort()
+    const discovery = { type: 'm3db_cluster', m3dbCluster: { endpoints: [etcd.url] } }
+    const db = { hostID: { value: id }, listenAddress: `127.0.0.1:${port}`, discovery }
+    const node = await start(binary, JSON.stringify({ db, coordinator: {} }, null, 1))
+    nodes.push(node)
+    hosts.push({ id, address: '127.0.0.1', port, isolationGroup: id, zone: 'embedded' })
+    return node
+  }
+  try {
+    const [a, b, c] = [await add('a'), await add('b'), await add('c')]
+    const database = { type: 'cluster', namespaceName: 'default', numShards: '64', replicationFactor: '3', hosts }
+    const made = await fetch(`${c.url}/api/v1/database/create`, { method: 'POST', body: JSON.stringify(database) })
+    assert(made.ok, await made.text())
+    await check(a, b, c)
+  } finally {
+    await Promise.all([etcd, ...nodes].map((one) => one.stop()))
+  }
+}
+
+export const cluster = (binary: string): Check[] => [
+  {
+    name: 'cluster: a node that is alone says so',
+    run: async ({ page, open }) => {
+      await open('?view=cluster')
+      await hasText(page.getByRole('status'), 'This node is alone')
+    },
+  },
+  {
+    name: 'cluster: nodes that go are seen, with what that means for the shards',
+    run: (user, { picture }) =>
+      withThree(binary, async (a, b, c) => {
+        const { page, open } = user
+        // The page is the one under test, the answers are those of the cluster.
+        await page.route('**/api/v1/status/**', async (route) => {
+          const { pathname, search } = new URL(route.request().url())
+          await route.fulfill({ response: await route.fetch({ url: a.url + pathname + search }) })
+        })
+        const main = page.getByRole('main')
+        await open('?view=cluster')
+        await hasText(main, /No problems.*64 with all replicas/)
+        await hasText(page.getByRole('row'), /^b\s*up.*64 available.*s \([ac]\)\s*in step/)
+        await open('?view=explore&part=unread')
+        await hasText(main, 'Only queries to a are counted')
+        await open('?view=cluster')
+        await c.stop()
+        await hasText(page.getByRole('status'), 'node c has been down')
+        await hasText(page.getByRole('row'), /^c\s*down/)
+        await hasText(main, '64 with a majority')
+        await picture(user, 'cluster-light')
+        await b.stop()
+        await hasText(page.getByRole('alert'), '64 shards have no majority')
+        await page.setViewportSize({ width: 360, height: 780 })
+        await fits(page)
+        await picture(user, 'cluster-phone')
+        await page.unrouteAll({ behavior: 'wait' })
+      }),
+  },
+]
