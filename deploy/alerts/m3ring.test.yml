@@ -120,3 +120,39 @@ tests:
               summary: "The disk of ill has 4.98% left."
               description: "Writes are refused once it is full. Shorten a retention, delete series that nobody reads, or add disk."
               runbook: docs/operations.md#disk
+
+  - name: the nodes of a cluster
+    interval: 1m
+    input_series:
+      # A node that is well, beside one that restarts in five minutes.
+      - {series: 'm3ring_peer_up{instance="well",peer="b"}', values: '1x10 0x4 1x50'}
+      - {series: 'm3ring_peer_up{instance="well",peer="c"}', values: '1x60'}
+      - {series: 'm3ring_cluster_is_member{instance="well"}', values: '0x5 1x55'}
+      - {series: 'm3ring_replica_behind_seconds{instance="well",peer="b"}', values: '1x10 60+60x4 1x50'}
+      - {series: 'm3ring_etcd_stale_seconds{instance="well"}', values: '0+60x3 0x60'}
+      - {series: 'm3ring_peer_clock_offset_seconds{instance="well",peer="c"}', values: '-0.2x60'}
+      - {series: 'm3ring_read_hedges_total{instance="well",result="won"}', values: '0x10 500x50'}
+      # To be behind a node that is down is no second alert.
+      - {series: 'm3ring_peer_up{instance="left",peer="b"}', values: '0x60'}
+      - {series: 'm3ring_replica_behind_seconds{instance="left",peer="b"}', values: '0+60x60'}
+      # A node where all is wrong.
+      - {series: 'm3ring_peer_up{instance="ill",peer="b"}', values: '0x60'}
+      - {series: 'm3ring_peer_up{instance="ill",peer="c"}', values: '0x60'}
+      - {series: 'm3ring_peer_up{instance="ill",peer="d"}', values: '1x60'}
+      - {series: 'm3ring_cluster_is_member{instance="ill"}', values: '0x60'}
+      - {series: 'm3ring_replica_behind_seconds{instance="ill",peer="d"}', values: '0+60x60'}
+      - {series: 'm3ring_etcd_stale_seconds{instance="ill"}', values: '0+60x60'}
+      - {series: 'm3ring_peer_clock_offset_seconds{instance="ill",peer="d"}', values: '-3x60'}
+      - {series: 'm3ring_read_hedges_total{instance="ill",result="won"}', values: '0+60x60'}
+    promql_expr_test:
+      - expr: group by (alertname, instance) (count_over_time(ALERTS{alertstate="firing"}[1h]))
+        eval_time: 1h
+        exp_samples:
+          - {labels: '{alertname="M3ringPeerUnreachable",instance="left"}', value: 1}
+          - {labels: '{alertname="M3ringPeerUnreachable",instance="ill"}', value: 1}
+          - {labels: '{alertname="M3ringPeersUnreachable",instance="ill"}', value: 1}
+          - {labels: '{alertname="M3ringNotAMember",instance="ill"}', value: 1}
+          - {labels: '{alertname="M3ringReplicaBehind",instance="ill"}', value: 1}
+          - {labels: '{alertname="M3ringEtcdAway",instance="ill"}', value: 1}
+          - {labels: '{alertname="M3ringClocksApart",instance="ill"}', value: 1}
+          - {labels: '{alertname="M3ringReplicaSlow",instance="ill"}', value: 1}

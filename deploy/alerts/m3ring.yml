@@ -204,3 +204,61 @@ groups:
           summary: "A backup of {{ $labels.instance }} has failed."
           description: "The log says why. The backups before it are whole and stay."
           runbook: docs/operations.md#backup
+
+  - name: m3ring-cluster
+    rules:
+      - alert: M3ringPeerUnreachable
+        expr: m3ring_peer_up == 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} does not reach node {{ $labels.peer }}."
+          description: "Its shards have one replica less. If that node runs, look at the network and the certificates: m3ring cluster status has the reason."
+          runbook: docs/cluster.md
+      - alert: M3ringPeersUnreachable
+        expr: count without (peer) (m3ring_peer_up == 0) > 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} does not reach {{ $value }} other nodes."
+          description: "With three replicas, shards that two of them have take no writes. m3ring cluster status says how many these are."
+          runbook: docs/cluster.md
+      - alert: M3ringNotAMember
+        expr: m3ring_cluster_is_member == 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is no full member of its cluster."
+          description: "Its /ready says what it waits for. A node that has lost samples gets them back only while all other replicas are up."
+          runbook: docs/cluster.md
+      - alert: M3ringReplicaBehind
+        expr: m3ring_replica_behind_seconds > 300 and m3ring_peer_up == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is {{ $value | humanizeDuration }} behind node {{ $labels.peer }}."
+          description: "Samples of that time may have one copy less. Look whether it is short of disk, memory or cpu."
+          runbook: docs/cluster.md
+      - alert: M3ringEtcdAway
+        expr: m3ring_etcd_stale_seconds > 600
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} could not follow etcd for {{ $value | humanizeDuration }}."
+          description: "Reads and writes go on; namespaces, rules and the placement cannot be changed. m3ring kv restore fills an etcd that has lost its data."
+          runbook: docs/cluster.md
+      - alert: M3ringClocksApart
+        expr: abs(m3ring_peer_clock_offset_seconds) > 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The clocks of {{ $labels.instance }} and node {{ $labels.peer }} differ by {{ $value | humanizeDuration }}."
+          description: "They decide which of two writes or deletions is the later one. Have the wrong clock set (timedatectl, chrony)."
+          runbook: docs/cluster.md
+      - alert: M3ringReplicaSlow
+        expr: rate(m3ring_read_hedges_total{result="won"}[10m]) > 0.1
+        for: 30m
+        labels: {severity: info}
+        annotations:
+          summary: "Queries to {{ $labels.instance }} keep turning to other replicas."
+          description: "One node answers far slower than the others. Answers are complete, but cost more. A query with trace=1 shows who has answered."
+          runbook: docs/cluster.md

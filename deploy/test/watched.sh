@@ -4,8 +4,8 @@
 api=http://127.0.0.1:7201
 # Counters of M3 that lack the suffix _total. They keep the names under which M3's dashboards ask for them.
 names_of_m3='^coordinator_(fetch_errors|fetch_success|http_handler_http_handler_request|write_errors|write_success) counter metrics should have "_total" suffix$'
-# What a node has only if it makes backups.
-optional='^m3ring_backup_'
+# What a node has only if it makes backups, or in a cluster: tests/it/cluster/status.rs looks for the latter.
+optional='^m3ring_(backup|cluster|etcd|peer|replica|read_hedges)_'
 
 alerts_are_tested() {
   local alert page anchor
