@@ -16,7 +16,7 @@ use m3_metric::ShardSet;
 use super::{Topology, WriteLevel};
 
 /// What is known of one write.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Acks {
     topology: Topology,
     level: WriteLevel,
@@ -50,7 +50,7 @@ enum Answer {
 }
 
 /// The answers for one group of shards.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Tally {
     /// 0: the write does not touch the group, or needs no answer.
     needed: u32,

@@ -1,0 +1,277 @@
+//! Floors, hand-over and recovery: one shard whose owners change, crash and lose their disks, while
+//! coordinators with any version of the placement write and read.
+//!
+//! There is one write, since these rules never look at what else a replica has. Once it is
+//! acknowledged, no majority that would answer a read may lack it. A pull is one step here and gets
+//! the least that it may: what its source has synced. `catching_up` looks into that step.
+//!
+//! A disk is lost only while all owners are whole: two copies cannot outlive two losses.
+
+mod cases;
+mod steps;
+
+use crate::search::{Harm, Model};
+use m3_cluster::topology::recovery::Loss;
+use m3_cluster::topology::{HandOver, Members, Ownership, ReadLevel, Recovery, Standing, Task};
+
+const NODES: u8 = 4;
+const VERSIONS_MAX: usize = 8;
+
+const MISSED: Harm = "a majority read misses an acknowledged write";
+const TAKEN_AWAY: Harm = "samples go while they are read";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Flaw {
+    AckBeforeSync,
+    AcksOfTwoVersions,
+    WritesIgnoreFloor,
+    ReadsIgnoreFloor,
+    FloorNotRaised,
+    FloorNotDurable,
+    RaiseBeforeSync,
+    RaiseAtHurtOwner,
+    AnyOwnerIsEnough,
+    RaisesOutliveVersion,
+    JoinsBeforeSync,
+    JoinsWithoutCompare,
+    NobodyRenews,
+    DropsUnderRead,
+    ReadAfterLoss,
+    NoVersionAfterLoss,
+    NoWaitAfterLoss,
+    RecoversFromOne,
+    WholeBeforeSync,
+    SourcesIgnoreFloor,
+    AnswersOutliveOwners,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Move {
+    joins: u8,
+    leaves: Option<u8>,
+}
+
+/// How often each thing may still happen.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+struct Budget {
+    crashes: u8,
+    losses: u8,
+    /// Changes of the placement that concern other shards.
+    changes: u8,
+    cancels: u8,
+    /// Of nodes that never come back.
+    deaths: u8,
+    /// Reads that last while other things happen.
+    long_reads: u8,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Case {
+    /// The first so many nodes own the shard at the beginning.
+    owners: u8,
+    /// One after the other.
+    moves: &'static [Move],
+    budget: Budget,
+    flaw: Option<Flaw>,
+}
+
+/// Where a replica has the write.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+enum Held {
+    Nowhere,
+    InMemory,
+    OnDisk,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+struct Replica {
+    standing: Standing,
+    held: Held,
+}
+
+/// The attempt of a coordinator.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
+struct Attempt {
+    version: u64,
+    /// Who acknowledges it at the next sync.
+    accepted: Members,
+    acked: Members,
+    /// Those who had acknowledged it when a disk was lost.
+    before_loss: Members,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+enum Write {
+    Open(Attempt),
+    Acknowledged,
+}
+
+/// The node that joins. It may not have seen the newest placement.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
+struct Joiner {
+    seen: Ownership,
+    hand_over: HandOver,
+}
+
+/// The owner that has lost something, and the version that it has seen.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+struct Hurt {
+    node: u8,
+    seen: u64,
+    recovery: Recovery,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+struct State {
+    newest: Ownership,
+    /// The owners by version.
+    history: [Members; VERSIONS_MAX],
+    moves_begun: u8,
+    replicas: [Replica; NODES as usize],
+    write: Write,
+    joiner: Joiner,
+    hurt: Option<Hurt>,
+    dead: Option<u8>,
+    /// The node at which a long read runs, which has found the write.
+    read_at: Option<u8>,
+    budget: Budget,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Step {
+    /// The write is sent again by this later version.
+    Resend(u64),
+    BeginMove,
+    Cancel,
+    OtherChange,
+    JoinerLooks,
+    JoinerStores,
+    JoinerCommits,
+    HurtLooks,
+    /// What `Recovery::next` says, unless that is to ask.
+    HurtGoesOn,
+    EndRead,
+    At(u8, Action),
+}
+
+/// What happens at one node.
+#[derive(Clone, Copy, Debug)]
+enum Action {
+    Accept,
+    Sync,
+    Raise,
+    AnswerHurt,
+    Renew,
+    DropShard,
+    BeginRead,
+    Crash,
+    Lose(Loss),
+    Die,
+}
+
+impl State {
+    fn placement(&self, version: u64) -> Ownership {
+        Ownership { version, owners: self.history[version as usize], joins: None, leaves: None }
+    }
+
+    fn replica(&self, node: u8) -> Replica {
+        self.replicas[usize::from(node)]
+    }
+
+    fn living(&self, nodes: Members) -> impl Iterator<Item = Replica> {
+        let living = (0..NODES).filter(move |at| nodes.contains(*at) && self.dead != Some(*at));
+        living.map(|node| self.replica(node))
+    }
+}
+
+impl Case {
+    fn has(&self, flaw: Flaw) -> bool {
+        self.flaw == Some(flaw)
+    }
+
+    fn allows(&self, replica: Replica, task: Task, version: u64) -> bool {
+        let (task, version) = match (self.flaw, task) {
+            (Some(Flaw::WritesIgnoreFloor), Task::Write)
+            | (Some(Flaw::ReadsIgnoreFloor), Task::ReadTogether)
+            | (Some(Flaw::SourcesIgnoreFloor), Task::Source) => (task, u64::MAX),
+            (Some(Flaw::ReadAfterLoss), Task::ReadTogether) => (Task::ReadAlone, version),
+            _ => (task, version),
+        };
+        replica.standing.allows(task, version).is_ok()
+    }
+
+    /// Whether enough owners of `version` would answer a majority read without the write.
+    fn may_miss(&self, state: &State, version: u64) -> bool {
+        let owners = state.placement(version).owners;
+        let lacking = state.living(owners).filter(|replica| replica.held == Held::Nowhere);
+        let answering = lacking.filter(|one| self.allows(*one, Task::ReadTogether, version));
+        answering.count() >= ReadLevel::Majority.needed(owners.len()) as usize
+    }
+}
+
+fn at_every_node(actions: &[Action]) -> Vec<Step> {
+    (0..NODES).flat_map(|node| actions.iter().map(move |action| Step::At(node, *action))).collect()
+}
+
+impl Model for Case {
+    type State = State;
+    type Step = Step;
+
+    fn first(&self) -> State {
+        let owners: Members = (0..self.owners).collect();
+        let replica = |node: usize| Replica {
+            standing: if owners.contains(node as u8) { Standing::FIRST } else { Standing::NONE },
+            held: Held::Nowhere,
+        };
+        State {
+            newest: Ownership { owners, ..Ownership::default() },
+            history: [owners; VERSIONS_MAX],
+            moves_begun: 0,
+            replicas: std::array::from_fn(replica),
+            write: Write::Open(Attempt::default()),
+            joiner: Joiner::default(),
+            hurt: None,
+            dead: None,
+            read_at: None,
+            budget: self.budget,
+        }
+    }
+
+    fn work(&self) -> Vec<Step> {
+        use Action::{AnswerHurt, DropShard, Raise, Renew, Sync};
+        let mut steps = at_every_node(&[Sync, Raise, AnswerHurt, Renew, DropShard]);
+        steps.extend([Step::JoinerLooks, Step::JoinerStores, Step::JoinerCommits]);
+        steps.extend([Step::HurtLooks, Step::HurtGoesOn, Step::EndRead]);
+        steps
+    }
+
+    fn events(&self) -> Vec<Step> {
+        use Action::{Accept, BeginRead, Crash, Die, Lose};
+        let [samples, everything] = [Loss::Samples, Loss::Everything].map(Lose);
+        let mut steps = at_every_node(&[Accept, BeginRead, Crash, samples, everything, Die]);
+        steps.extend([Step::BeginMove, Step::Cancel, Step::OtherChange]);
+        steps.extend((1..VERSIONS_MAX as u64).map(Step::Resend));
+        steps
+    }
+
+    fn after(&self, state: &State, step: Step) -> Option<State> {
+        let mut next = *state;
+        next.take(self, step)?;
+        Some(next)
+    }
+
+    fn harm(&self, state: &State) -> Option<Harm> {
+        if state.read_at.is_some_and(|node| state.replica(node).held == Held::Nowhere) {
+            return Some(TAKEN_AWAY);
+        }
+        let may_miss = || (0..=state.newest.version).any(|version| self.may_miss(state, version));
+        (state.write == Write::Acknowledged && may_miss()).then_some(MISSED)
+    }
+
+    /// No living node still joins, and all living owners serve the newest placement.
+    fn is_settled(&self, state: &State) -> bool {
+        let Ownership { version, owners, joins, .. } = state.newest;
+        (joins.is_none() || joins == state.dead)
+            && state.living(owners).all(|owner| self.allows(owner, Task::ReadTogether, version))
+    }
+}

@@ -1,0 +1,299 @@
+//! What each step does. `None` says that it cannot happen now.
+
+use super::{Action, Attempt, Case, Flaw, Held, Hurt, Joiner, Move, Replica, State, Step, Write};
+use crate::search::{only_if, spend};
+use m3_cluster::topology::recovery::{Loss, Next};
+use m3_cluster::topology::{Floor, Ownership, Recovery, Standing, Task};
+
+impl State {
+    pub(super) fn take(&mut self, case: &Case, step: Step) -> Option<()> {
+        match step {
+            Step::Resend(version) => self.resend(case, version),
+            Step::BeginMove => self.begin_move(case),
+            Step::Cancel => {
+                self.newest.joins?;
+                spend(&mut self.budget.cancels).map(|()| self.publish(self.newest.canceled()))
+            }
+            Step::OtherChange => {
+                spend(&mut self.budget.changes).map(|()| self.publish(self.newest.renewed()))
+            }
+            Step::JoinerLooks => self.joiner_looks(case),
+            Step::JoinerStores => {
+                let (node, standing) = (self.joining()?, self.finished(case)?);
+                self.replica_mut(node).standing = standing;
+                Some(())
+            }
+            Step::JoinerCommits => self.commit(case),
+            Step::HurtLooks => self.hurt_looks(case),
+            Step::HurtGoesOn => self.recover(case),
+            Step::EndRead => self.read_at.take().map(drop),
+            Step::At(node, _) if self.dead == Some(node) => None,
+            Step::At(node, action) => self.act(case, node, action),
+        }
+    }
+
+    fn act(&mut self, case: &Case, node: u8, action: Action) -> Option<()> {
+        let Replica { standing, held } = self.replica(node);
+        match action {
+            Action::Accept => self.accept(case, node),
+            Action::Sync => only_if(held == Held::InMemory).map(|()| self.sync(node)),
+            Action::Raise => self.raise(case, node),
+            Action::AnswerHurt => self.answer_hurt(case, node),
+            Action::Renew => {
+                // Beside a living joiner this could go on for ever: `OtherChange` stands for it.
+                only_if(self.dead.is_some() && self.dead == self.newest.joins)?;
+                only_if(standing.is_ahead_of(&self.newest) && !case.has(Flaw::NobodyRenews))?;
+                self.publish(self.newest.renewed());
+                Some(())
+            }
+            Action::DropShard => {
+                let is_read = self.read_at == Some(node) && !case.has(Flaw::DropsUnderRead);
+                only_if(standing.may_end(&self.newest, node, is_read.into()))?;
+                self.forget_work(node);
+                self.hurt.take_if(|hurt| hurt.node == node);
+                *self.replica_mut(node) = Replica { standing: Standing::NONE, held: Held::Nowhere };
+                Some(())
+            }
+            Action::BeginRead => {
+                only_if(held == Held::OnDisk && self.newest.leaves == Some(node))?;
+                spend(&mut self.budget.long_reads).map(|()| self.read_at = Some(node))
+            }
+            Action::Crash => {
+                spend(&mut self.budget.crashes).map(|()| self.start(case, node, Loss::Nothing))
+            }
+            Action::Lose(loss) => self.lose(case, node, loss),
+            Action::Die => spend(&mut self.budget.deaths).map(|()| self.dead = Some(node)),
+        }
+    }
+
+    fn replica_mut(&mut self, node: u8) -> &mut Replica {
+        &mut self.replicas[usize::from(node)]
+    }
+
+    fn publish(&mut self, next: Ownership) {
+        self.history[next.version as usize] = next.owners;
+        self.newest = next;
+    }
+
+    fn receive(&mut self, node: u8) {
+        self.replica_mut(node).held = self.replica(node).held.max(Held::InMemory);
+    }
+
+    fn pull(&mut self, node: u8, source: u8) {
+        if self.replica(source).held == Held::OnDisk {
+            self.receive(node);
+        }
+    }
+}
+
+/// The write.
+impl State {
+    fn resend(&mut self, case: &Case, version: u64) -> Option<()> {
+        let Write::Open(before) = self.write else { return None };
+        only_if(before.version < version && version <= self.newest.version)?;
+        let kept = if case.has(Flaw::AcksOfTwoVersions) { before } else { Attempt::default() };
+        self.write = Write::Open(Attempt { version, ..kept });
+        Some(())
+    }
+
+    fn accept(&mut self, case: &Case, node: u8) -> Option<()> {
+        let Write::Open(attempt) = self.write else { return None };
+        only_if(self.placement(attempt.version).owners.contains(node))?;
+        only_if(case.allows(self.replica(node), Task::Write, attempt.version))?;
+        self.write = Write::Open(Attempt { accepted: attempt.accepted.with(node), ..attempt });
+        self.receive(node);
+        if self.replica(node).held == Held::OnDisk || case.has(Flaw::AckBeforeSync) {
+            self.acknowledge(node);
+        }
+        Some(())
+    }
+
+    fn sync(&mut self, node: u8) {
+        if self.replica(node).held == Held::InMemory {
+            self.replica_mut(node).held = Held::OnDisk;
+            self.acknowledge(node);
+        }
+    }
+
+    fn acknowledge(&mut self, node: u8) {
+        let Write::Open(attempt @ Attempt { version, accepted, acked, .. }) = self.write else {
+            return;
+        };
+        if accepted.contains(node) {
+            let next =
+                Attempt { accepted: accepted.without(node), acked: acked.with(node), ..attempt };
+            let is_met = next.acked.len() >= self.placement(version).majority();
+            self.write = if is_met { Write::Acknowledged } else { Write::Open(next) };
+        }
+    }
+}
+
+/// The hand-over.
+impl State {
+    fn begin_move(&mut self, case: &Case) -> Option<()> {
+        let Move { joins, leaves } = *case.moves.get(usize::from(self.moves_begun))?;
+        let owners = self.newest.owners;
+        only_if(self.newest.joins.is_none() && !owners.contains(joins))?;
+        only_if(leaves.is_none_or(|node| owners.contains(node)))?;
+        self.moves_begun += 1;
+        self.publish(Ownership { joins: Some(joins), leaves, ..self.newest.renewed() });
+        Some(())
+    }
+
+    fn joining(&self) -> Option<u8> {
+        self.joiner.seen.joins.filter(|node| self.dead != Some(*node))
+    }
+
+    fn joiner_looks(&mut self, case: &Case) -> Option<()> {
+        let node = self.newest.joins?;
+        let Joiner { seen, hand_over } = &mut self.joiner;
+        only_if(*seen != self.newest)?;
+        if case.has(Flaw::RaisesOutliveVersion) {
+            let raised = seen.owners.except(hand_over.to_ask(seen));
+            raised.iter().for_each(|owner| hand_over.answered(&self.newest, owner));
+        }
+        *seen = self.newest;
+        // It has seen that it is no owner, so it does not recover as one any more.
+        self.hurt.take_if(|hurt| hurt.node == node);
+        Some(())
+    }
+
+    fn raise(&mut self, case: &Case, owner: u8) -> Option<()> {
+        let (node, seen) = (self.joining()?, self.joiner.seen);
+        only_if(self.joiner.hand_over.to_ask(&seen).contains(owner))?;
+        let mut standing = self.replica(owner).standing;
+        standing.is_whole |= case.has(Flaw::RaiseAtHurtOwner);
+        let raised = standing.raised(seen.version + 1).ok()?;
+        if !case.has(Flaw::RaiseBeforeSync) {
+            self.sync(owner);
+        }
+        if !case.has(Flaw::FloorNotRaised) {
+            self.replica_mut(owner).standing.floor = raised.floor;
+        }
+        self.pull(node, owner);
+        let credited = if case.has(Flaw::AnyOwnerIsEnough) { seen.leaves? } else { owner };
+        self.joiner.hand_over.answered(&seen, credited);
+        Some(())
+    }
+
+    fn finished(&self, case: &Case) -> Option<Standing> {
+        let is_synced = self.replica(self.joining()?).held != Held::InMemory;
+        let Joiner { seen, hand_over } = &self.joiner;
+        hand_over.finish(seen, is_synced || case.has(Flaw::JoinsBeforeSync))
+    }
+
+    fn commit(&mut self, case: &Case) -> Option<()> {
+        only_if(self.finished(case)? == self.replica(self.joining()?).standing)?;
+        only_if(self.joiner.seen == self.newest || case.has(Flaw::JoinsWithoutCompare))?;
+        self.publish(self.newest.handed_over());
+        self.joiner = Joiner::default();
+        Some(())
+    }
+}
+
+/// Starts and the recovery.
+impl State {
+    /// Ends what `node` was doing with the shard.
+    fn forget_work(&mut self, node: u8) {
+        if let Write::Open(attempt) = &mut self.write {
+            attempt.accepted = attempt.accepted.without(node);
+        }
+        if self.joiner.seen.joins == Some(node) {
+            self.joiner = Joiner::default();
+        }
+        if let Some(hurt) = self.hurt.as_mut().filter(|hurt| hurt.node == node) {
+            hurt.recovery = Recovery::default();
+        }
+    }
+
+    fn start(&mut self, case: &Case, node: u8, loss: Loss) {
+        self.forget_work(node);
+        self.read_at.take_if(|at| *at == node);
+        let replica = self.replica_mut(node);
+        replica.standing = replica.standing.after_start(loss);
+        if loss != Loss::Nothing || replica.held == Held::InMemory {
+            replica.held = Held::Nowhere;
+        }
+        if case.has(Flaw::FloorNotDurable) && node < case.owners && replica.standing.is_whole {
+            replica.standing = Standing::FIRST;
+        }
+    }
+
+    fn lose(&mut self, case: &Case, node: u8, loss: Loss) -> Option<()> {
+        spend(&mut self.budget.losses)?;
+        only_if(self.hurt.is_none())?;
+        self.start(case, node, loss);
+        if let Write::Open(attempt) = &mut self.write {
+            attempt.before_loss = attempt.acked;
+        }
+        // It starts from its copy of the placement, which may be as old as its ownership.
+        let owned = |version: &u64| self.placement(*version).owners.contains(node);
+        let since = (0..=self.newest.version).rev().take_while(owned).last();
+        self.hurt = since.map(|seen| Hurt { node, seen, recovery: Recovery::default() });
+        Some(())
+    }
+
+    fn next_of(&self, hurt: &Hurt) -> Next {
+        hurt.recovery.next(self.replica(hurt.node).standing, &self.placement(hurt.seen), hurt.node)
+    }
+
+    fn hurt_looks(&mut self, case: &Case) -> Option<()> {
+        let mut hurt = self.hurt.filter(|hurt| hurt.seen < self.newest.version)?;
+        if case.has(Flaw::AnswersOutliveOwners)
+            && let Next::Ask(open) = self.next_of(&hurt)
+        {
+            let answered = self.placement(hurt.seen).owners.except(open);
+            answered.iter().for_each(|owner| hurt.recovery.answered(&self.newest, owner));
+        }
+        hurt.seen = self.newest.version;
+        self.hurt = self.newest.owners.contains(hurt.node).then_some(hurt);
+        Some(())
+    }
+
+    fn recover(&mut self, case: &Case) -> Option<()> {
+        let mut hurt = self.hurt?;
+        let Replica { mut standing, held } = self.replica(hurt.node);
+        match self.next_of(&hurt) {
+            Next::NewVersion if case.has(Flaw::NoVersionAfterLoss) => {
+                standing.floor = Floor::From(self.newest.version);
+            }
+            Next::NewVersion => {
+                only_if(hurt.seen == self.newest.version)?;
+                self.publish(self.newest.renewed());
+                hurt.seen = self.newest.version;
+                standing = Standing::after_new_version(hurt.seen);
+            }
+            Next::Wait => {
+                hurt.recovery.waited();
+                // The least that the time does: acknowledgments from before the loss run out.
+                let runs_out = !case.has(Flaw::NoWaitAfterLoss);
+                if runs_out && let Write::Open(attempt) = &mut self.write {
+                    attempt.acked = attempt.acked.except(std::mem::take(&mut attempt.before_loss));
+                }
+            }
+            Next::Finish => {
+                only_if(held != Held::InMemory || case.has(Flaw::WholeBeforeSync))?;
+                standing = standing.made_whole();
+            }
+            Next::Ask(_) | Next::Nothing => return None,
+        }
+        self.replica_mut(hurt.node).standing = standing;
+        self.hurt = (!standing.is_whole).then_some(hurt);
+        Some(())
+    }
+
+    fn answer_hurt(&mut self, case: &Case, source: u8) -> Option<()> {
+        let mut hurt = self.hurt?;
+        let Next::Ask(open) = self.next_of(&hurt) else { return None };
+        only_if(open.contains(source))?;
+        only_if(case.allows(self.replica(source), Task::Source, hurt.seen))?;
+        self.pull(hurt.node, source);
+        let seen = self.placement(hurt.seen);
+        hurt.recovery.answered(&seen, source);
+        if case.has(Flaw::RecoversFromOne) {
+            open.iter().for_each(|owner| hurt.recovery.answered(&seen, owner));
+        }
+        self.hurt = Some(hurt);
+        Some(())
+    }
+}
