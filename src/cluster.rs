@@ -8,15 +8,12 @@ pub mod status;
 
 use m3_cluster::admin::read_placement;
 use m3_cluster::kv::Versioned;
+use m3_cluster::topology::level::{READ_LEVEL, WRITE_LEVEL};
 use m3_cluster::topology::{ReadLevel, Topology, WriteLevel};
 use m3_cluster::{ClusterId, Scope, Service};
 use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
 use std::sync::Arc;
-
-/// The settings of the levels, as M3 names them.
-const WRITE_LEVEL: &str = "m3db.client.write-consistency-level";
-const READ_LEVEL: &str = "m3db.client.read-consistency-level";
 
 /// Documents in etcd by their keys.
 pub type Documents = BTreeMap<String, Versioned>;

@@ -13,6 +13,7 @@ use crate::kv::Kv;
 use crate::namespace::Registry;
 use crate::query_limits::QueryLimits;
 use crate::topic::{self, ADD_REQUEST, INIT_REQUEST, TOPIC, UPDATE_REQUEST, setting_message};
+use crate::topology::level::{READ_LEVEL, ReadLevel, WRITE_LEVEL, WriteLevel};
 
 fn reply(topic: &Map<String, Value>, version: u64) -> AdminReply {
     AdminReply::json(&json!({ "topic": topic, "version": version }))
@@ -154,6 +155,18 @@ impl SettingUpdate {
     }
 }
 
+/// Refuses a level of consistency that does not exist: the nodes would go back to that of their
+/// configuration without a word. An empty one asks for just that.
+fn check_level(setting: &str, read: &Map<String, Value>) -> Result<(), AdminError> {
+    let name = read.get("value").and_then(Value::as_str).filter(|name| !name.is_empty());
+    let checked = match (setting, name) {
+        (WRITE_LEVEL, Some(name)) => name.parse::<WriteLevel>().map(drop),
+        (READ_LEVEL, Some(name)) => name.parse::<ReadLevel>().map(drop),
+        _ => Ok(()),
+    };
+    checked.map_err(|bad| AdminError::bad_request(bad.to_string()))
+}
+
 impl Admin {
     /// `POST /api/v1/kvstore`: shows what a setting is and, if `commit` is true, sets it.
     pub(super) async fn write_setting(
@@ -167,6 +180,9 @@ impl Admin {
         let message = setting_message(&setting)
             .ok_or_else(|| AdminError::bad_request(format!("unsupported kvstore key {setting}")))?;
         let read = jsonpb::read(&value, message)?;
+        if self.is_cluster {
+            check_level(&setting, &read)?;
+        }
         let is_registry = setting == NAMESPACES_SETTING;
         let is_limits = setting == QUERY_LIMITS_SETTING;
         if is_limits {

@@ -7,6 +7,10 @@
 use std::fmt;
 use std::str::FromStr;
 
+/// The settings in the KV that hold the levels, as M3 names them.
+pub const WRITE_LEVEL: &str = "m3db.client.write-consistency-level";
+pub const READ_LEVEL: &str = "m3db.client.read-consistency-level";
+
 /// How many replicas of every shard that a write touches must have it on disk before the client
 /// has its answer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
