@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use crate::{TempDir, peer};
+use crate::{TempDir, own_port, peer};
 
 /// How often a member is asked whether it serves, and how many times.
 const ASKED_EVERY: Duration = Duration::from_millis(50);
@@ -70,7 +70,8 @@ impl Etcd {
         client: &[String],
     ) -> Option<Self> {
         let (etcd, etcdctl) = (peer("etcd")?, peer("etcdctl")?);
-        let members = (0..count).map(|_| Member { port: port(), peers: port(), child: None });
+        let members =
+            (0..count).map(|_| Member { port: own_port(), peers: own_port(), child: None });
         let (members, dir) = (members.collect(), TempDir::new(name));
         let (options, client) = (options.to_vec(), client.to_vec());
         let mut all = Self { etcd, etcdctl, dir, members, options, client, scheme };
@@ -203,6 +204,12 @@ impl Etcd {
         self.wait();
     }
 
+    /// Starts all members again after all were killed: one alone would not serve.
+    pub fn restart_all(&mut self) {
+        (0..self.members.len()).for_each(|number| self.spawn(number));
+        self.wait();
+    }
+
     /// Removes the data of a killed member.
     pub fn wipe(&mut self, number: usize) {
         assert!(self.members[number].child.is_none(), "kill it first");
@@ -214,10 +221,4 @@ impl Drop for Etcd {
     fn drop(&mut self) {
         (0..self.members.len()).for_each(|number| self.kill(number));
     }
-}
-
-/// A port that is free now.
-fn port() -> u16 {
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    listener.local_addr().unwrap().port()
 }

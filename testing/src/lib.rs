@@ -15,11 +15,13 @@
 
 pub mod etcd;
 pub mod outside;
+mod ports;
 mod random;
 mod temp_dir;
 
 pub use etcd::Etcd;
 pub use outside::{peer, shared};
+pub use ports::own_port;
 pub use random::Random;
 pub use temp_dir::TempDir;
 

@@ -1,0 +1,40 @@
+//! Ports for programs that are told where to listen, and that listen there again after a kill.
+//!
+//! A port that the kernel chose can go to any other socket as soon as it is closed. So these lie
+//! below the kernel's range, and each is given once. Processes keep out of each other's way by
+//! blocks: a block belongs to whoever holds the UDP port with its first number.
+
+use std::net::{Ipv4Addr, TcpListener, UdpSocket};
+use std::ops::Range;
+use std::sync::{Mutex, PoisonError};
+
+/// Linux chooses from 32768 on, unless it is told otherwise.
+const PORTS: Range<u16> = 20_000..32_000;
+const BLOCK_PORTS: u16 = 100;
+
+struct Blocks {
+    /// Held until the process ends.
+    claims: Vec<UdpSocket>,
+    left: Range<u16>,
+}
+
+/// A TCP port of the loopback that is free, and that no other test gets.
+///
+/// # Panics
+///
+/// If all are taken.
+pub fn own_port() -> u16 {
+    static BLOCKS: Mutex<Blocks> = Mutex::new(Blocks { claims: Vec::new(), left: 0..0 });
+    let mut blocks = BLOCKS.lock().unwrap_or_else(PoisonError::into_inner);
+    let is_free = |port: &u16| TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_ok();
+    let claim = |first| Some((first, UdpSocket::bind((Ipv4Addr::LOCALHOST, first)).ok()?));
+    loop {
+        if let Some(port) = blocks.left.find(is_free) {
+            return port;
+        }
+        let claimed = PORTS.step_by(BLOCK_PORTS.into()).find_map(claim);
+        let (first, socket) = claimed.unwrap_or_else(|| panic!("all ports of {PORTS:?} are taken"));
+        blocks.claims.push(socket);
+        blocks.left = first..first + BLOCK_PORTS;
+    }
+}
