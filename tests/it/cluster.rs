@@ -4,6 +4,7 @@
 //! Each test prints its figures.
 
 mod conflicts;
+mod faults;
 mod heal;
 mod locks;
 mod machines;
@@ -133,14 +134,11 @@ fn a_sample_is_found_at_every_node_with_one_two_and_three_replicas() {
     for replicas in 1..=3 {
         let Some(three) = Three::start(replicas) else { return };
         write_and_find(&[0, 1, 2].map(|at| std::cell::RefCell::new(three.client(at))));
-        let held: Vec<f64> = three
-            .nodes
-            .iter()
-            .map(|node| {
-                let metrics = parse_exposition(&node.as_ref().unwrap().metrics_text());
-                metrics["m3ring_series{namespace=\"default\"}"]
-            })
-            .collect();
+        let series = |node: &Node| parse_exposition(&node.metrics_text())["m3ring_series{namespace=\"default\"}"];
+        let held = until("the replica that no write waits for has its part", PATIENCE, || {
+            let held: Vec<f64> = three.nodes.iter().flatten().map(series).collect();
+            (held.iter().sum::<f64>() >= 150.0 * f64::from(replicas)).then_some(held)
+        });
         println!("{replicas} replicas of 150 series: the nodes have {held:?}");
         assert_eq!(held.iter().sum::<f64>(), 150.0 * f64::from(replicas));
     }
@@ -151,7 +149,9 @@ fn a_sample_is_found_at_every_node_with_one_two_and_three_replicas() {
 fn no_write_is_lost_while_each_node_is_killed() {
     let kills = setting("M3RING_CLUSTER_KILLS", 3) as usize;
     let mut random = Random::new("cluster_kills");
-    let Some(mut three) = Three::start(3) else { return };
+    let Some(etcd) = Etcd::start("etcd") else { return };
+    let places = ["a", "b", "c"].map(|id| Place::new(id, &etcd));
+    let mut three = Three::start_with_cold_writes(etcd, places);
     let apis: Vec<_> = three.places.iter().map(Place::api).collect();
     let mut ledger = Ledger::default();
     let mut writers: Vec<Writer> = (0..WRITERS).map(|id| Writer::new(id, &mut random)).collect();
@@ -184,6 +184,7 @@ fn no_write_is_lost_while_each_node_is_killed() {
         for at in 0..3 {
             ledger.check(&mut three.client(at), &all, &format!("{what}, asked {at}"));
         }
+        three.wait_until_linked();
         // Whoever is away, the others have everything.
         let away = (victim + 1) % 3;
         three.kill(away);
@@ -196,6 +197,7 @@ fn no_write_is_lost_while_each_node_is_killed() {
             ledger.check_found(&mut three.client(at), 1 + ledger.series() / 50, &what);
         }
         three.revive(away);
+        three.wait_until_linked();
     }
     println!(
         "{kills} kills: {} requests acknowledged, {} at the second node, the longest after {:?}; {} \
@@ -261,9 +263,10 @@ fn levels_can_be_set_at_run_time() {
     assert_eq!(set(&mut three.client(0), "some").status, 400);
     set(&mut three.client(0), "all").expect(200);
     three.kill(2);
-    // Another node hears of it, too.
     let mut client = three.client(1);
-    let refused = client.remote_write(&sample("x", now_ms()));
+    let refused = until("another node hears of it, too", PATIENCE, || {
+        Some(client.remote_write(&sample("x", now_ms()))).filter(|answer| answer.status >= 300)
+    });
     assert!(refused.text().contains("consistency level all"), "{}", refused.text());
     set(&mut client, "one").expect(200);
     assert!(client.remote_write(&sample("x", now_ms())).status < 300);
@@ -292,7 +295,7 @@ fn reads_and_writes_go_on_without_etcd() {
     until("writes are taken", PATIENCE, || {
         (three.client(1).remote_write(&sample("later", now)).status < 300).then_some(())
     });
-    assert_eq!(value(&mut three.client(2), "count(found)", now), Some(150.0));
+    assert_eq!(value(&mut three.client(2), "count(found)", now_ms()), Some(150.0));
 
     three.etcd.restart(0);
     let create = |client: &mut Client| {

@@ -312,6 +312,14 @@ impl Writer {
         sent
     }
 
+    /// Makes one request. `send` gets its body, and says whether it was acknowledged.
+    pub fn write_by(&mut self, generation: u32, send: impl FnOnce(&[u8]) -> bool) {
+        let request = self.request(generation);
+        if send(&self.body(&request)) {
+            self.note_acked(&request);
+        }
+    }
+
     /// The body of a request, whose samples are sent from now on.
     fn body(&mut self, request: &[(Key, Vec<i64>)]) -> Vec<u8> {
         let mut body = WriteRequestWriter::default();

@@ -66,11 +66,13 @@ impl Disk {
         run("mount", &["-t", self.kind, "-o", "loop", &image, &self.data().to_string_lossy()])
     }
 
-    fn cut(&self) -> Result<(), String> {
+    /// From now on nothing reaches it.
+    pub fn cut(&self) -> Result<(), String> {
         run("perl", &["-e", CUT, &self.data().to_string_lossy()])
     }
 
-    fn back(&self) {
+    /// Mounts what a cut has left.
+    pub fn back(&self) {
         run("umount", &[&self.data().to_string_lossy()]).unwrap();
         self.mount().unwrap();
     }

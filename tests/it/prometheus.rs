@@ -11,7 +11,7 @@ use crate::harness::{
 };
 use crate::queries::{FAILING, INSTANT_QUERIES, QUERIES, fill, same};
 use std::collections::HashMap;
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -58,7 +58,7 @@ impl Prometheus {
     }
 
     /// The sum of a family of its own metrics; 0 if it has no samples.
-    fn total(&mut self, family: &str) -> f64 {
+    pub fn total(&mut self, family: &str) -> f64 {
         let samples = self.metrics();
         let is_of = |key: &&String| key.split('{').next() == Some(family);
         samples.keys().filter(is_of).map(|key| samples[key]).sum()
@@ -71,7 +71,7 @@ impl Prometheus {
 
 /// A free port of this machine.
 pub fn free_addr() -> SocketAddr {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap()
+    ([127, 0, 0, 1], m3_testing::own_port()).into()
 }
 
 /// The part of its configuration by which it reads what `node` has.

@@ -3,15 +3,14 @@
 //! Ports stay the same when a process starts again, since the placement names them. Everything
 //! listens on the loopback alone.
 
-use crate::harness::{Client, Node, TempDir};
+use crate::harness::{Client, Node, PATIENCE, TempDir, until};
 use m3_testing::etcd::Etcd;
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::sync::Arc;
 
-/// Ports that nobody uses. All are held until the last one is chosen.
+/// Ports that nobody uses, and that nobody takes while a node is away.
 pub fn free_ports<const N: usize>() -> [u16; N] {
-    let held = [(); N].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
-    held.map(|listener| listener.local_addr().unwrap().port())
+    [(); N].map(|()| m3_testing::own_port())
 }
 
 /// A node's place: what stays the same when it starts again.
@@ -21,18 +20,27 @@ pub struct Place {
     pub dir: Arc<TempDir>,
     /// For other nodes, for the API and for metrics.
     ports: [u16; 3],
+    /// The port that the placement names, if a proxy stands before the node.
+    pub proxy_port: Option<u16>,
+    /// As `--cores` takes them.
+    pub cores: &'static str,
 }
 
 impl Place {
     /// The place of a node of the cluster with this etcd.
     pub fn new(id: &'static str, etcd: &Etcd) -> Self {
-        let place = Self { id, dir: Arc::new(TempDir::new(id)), ports: free_ports() };
+        Self::in_dir(id, etcd, Arc::new(TempDir::new(id)))
+    }
+
+    /// The same in a directory that is there.
+    pub fn in_dir(id: &'static str, etcd: &Etcd, dir: Arc<TempDir>) -> Self {
+        let place = Self { id, dir, ports: free_ports(), proxy_port: None, cores: "0" };
         place.configure("{}");
         let file = format!(
             "db:\n  hostID: {{resolver: config, value: {id}}}\n  listenAddress: 127.0.0.1:{}\n  \
              discovery:\n    type: m3db_cluster\n    m3dbCluster: {{endpoints: [\"{}\"]}}\n",
             place.ports[0],
-            etcd.endpoints()[0]
+            etcd.endpoints().join("\", \"")
         );
         std::fs::write(place.dir.path().join("n.yml"), file).unwrap();
         place
@@ -48,16 +56,22 @@ impl Place {
         ([127, 0, 0, 1], self.ports[1]).into()
     }
 
+    /// Where it listens for other nodes.
+    pub fn door(&self) -> SocketAddr {
+        ([127, 0, 0, 1], self.ports[0]).into()
+    }
+
     /// Starts the node.
     pub fn start(&self) -> Node {
         let [_, api, metrics] = self.ports.map(|port| format!("127.0.0.1:{port}"));
-        let args = ["--cores", "0", "-f", "n.yml", "-f", "more.yml", "--http.listen", &api];
+        let args = ["--cores", self.cores, "-f", "n.yml", "-f", "more.yml", "--http.listen", &api];
         Node::start_in(&self.dir, &[&args[..], &["--metrics.listen", &metrics]].concat())
     }
 
     /// What `database/create` needs to know of it.
     pub fn host(&self) -> serde_json::Value {
-        serde_json::json!({ "id": self.id, "address": "127.0.0.1", "port": self.ports[0],
+        let port = self.proxy_port.unwrap_or(self.ports[0]);
+        serde_json::json!({ "id": self.id, "address": "127.0.0.1", "port": port,
             "isolationGroup": self.id, "zone": "embedded" })
     }
 }
@@ -75,10 +89,49 @@ impl Three {
     pub fn start(replicas: u32) -> Option<Self> {
         let etcd = Etcd::start("etcd")?;
         let places = ["a", "b", "c"].map(|id| Place::new(id, &etcd));
+        Some(Self::start_at(etcd, places, replicas))
+    }
+
+    /// Starts the nodes of places that are prepared.
+    pub fn start_at(etcd: Etcd, places: [Place; 3], replicas: u32) -> Self {
         let nodes = [0, 1, 2].map(|at: usize| Some(places[at].start()));
         let three = Self { etcd, places, nodes };
         three.create(replicas);
-        Some(three)
+        three
+    }
+
+    /// The same with three replicas of a namespace that takes samples however late they are.
+    pub fn start_with_cold_writes(etcd: Etcd, places: [Place; 3]) -> Self {
+        let nodes = places.each_ref().map(|place| Some(place.start()));
+        let instances = places.each_ref().map(|place| {
+            let (id, port) = (place.id, place.host()["port"].take());
+            serde_json::json!({ "id": id, "isolation_group": id, "zone": "embedded", "weight": 1,
+                "endpoint": format!("127.0.0.1:{port}"), "hostname": id, "port": port })
+        });
+        let placement = serde_json::json!({ "num_shards": 64, "replication_factor": 3,
+            "instances": instances });
+        let namespace = r#"{"name":"default","options":{"coldWritesEnabled":true,
+            "retentionOptions":{"retentionPeriodDuration":"48h","blockSizeDuration":"2h",
+            "bufferPastDuration":"10m","bufferFutureDuration":"2m"}}}"#;
+        let three = Self { etcd, places, nodes };
+        for (path, body) in [
+            ("placement/init", &*placement.to_string()),
+            ("namespace", namespace),
+            ("namespace/ready", r#"{"name":"default"}"#),
+        ] {
+            three.client(0).post_json(&format!("/api/v1/services/m3db/{path}"), body).expect(200);
+        }
+        three
+    }
+
+    /// Waits until every node can read all replicas. One that is back is found within a second.
+    pub fn wait_until_linked(&self) {
+        let (path, all) = ("/api/v1/query?query=nothing", [("M3-Read-Consistency-Level", "all")]);
+        until("all nodes reach each other", PATIENCE, || {
+            (0..3)
+                .all(|at| self.client(at).send("GET", path, &all, b"").status == 200)
+                .then_some(())
+        });
     }
 
     fn create(&self, replicas: u32) {

@@ -1,0 +1,155 @@
+//! The load of one round: a writer at each node, and a reader who asks for what was just written.
+
+use crate::harness::{Client, PATIENCE, Response, encode_form, now_ms, write_body};
+use crate::ledger::Writer;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+/// Between two requests of a client, so that other tests get some of the machine.
+const PAUSE: Duration = Duration::from_millis(10);
+
+/// What became of a write. One that is refused is repeated once, at the next node.
+#[derive(Clone, Debug)]
+pub struct Request {
+    pub begun: Instant,
+    pub took: Duration,
+    pub acked_by: Option<usize>,
+    pub refusals: Vec<String>,
+}
+
+pub struct Load {
+    apis: [SocketAddr; 3],
+    round: u32,
+    /// Those that have ended.
+    requests: Mutex<Vec<Request>>,
+    is_over: AtomicBool,
+}
+
+/// Ends the load when it is dropped: a failed assertion must not leave the others running.
+pub struct Running<'a>(pub &'a Load);
+
+impl Drop for Running<'_> {
+    fn drop(&mut self) {
+        self.0.is_over.store(true, Ordering::Relaxed);
+    }
+}
+
+impl Load {
+    pub fn new(apis: [SocketAddr; 3], round: u32) -> Self {
+        Self { apis, round, requests: Mutex::default(), is_over: AtomicBool::new(false) }
+    }
+
+    fn goes_on(&self) -> bool {
+        sleep(PAUSE);
+        !self.is_over.load(Ordering::Relaxed)
+    }
+
+    /// Writes to the node `home` until the round is over.
+    pub fn write(&self, home: usize, writer: &mut Writer) {
+        let _running = Running(self);
+        let mut clients = self.apis.map(Client::new);
+        while self.goes_on() {
+            writer.write_by(self.round, |body| {
+                let (begun, mut refusals) = (Instant::now(), Vec::new());
+                let acked_by = [home, (home + 1) % 3].into_iter().find(|at| {
+                    let answer = success(clients[*at].try_remote_write(body));
+                    answer.map_err(|why| refusals.push(why)).is_ok()
+                });
+                let request = Request { begun, took: begun.elapsed(), acked_by, refusals };
+                self.requests.lock().unwrap().push(request);
+                acked_by.is_some()
+            });
+        }
+    }
+
+    /// Writes at one node and reads at another until the round is over. A read may be refused, but
+    /// one that is answered has the sample. Returns how many were answered.
+    pub fn read(&self) -> usize {
+        let _running = Running(self);
+        let mut clients = self.apis.map(Client::new);
+        let mut answered = 0;
+        for turn in (0..).take_while(|_| self.goes_on()) {
+            let (name, now) = (format!("probe_{}_{turn}", self.round), now_ms());
+            let (written, asked) = (turn % 3, (turn + 1 + turn % 2) % 3);
+            let body = write_body(&[(&[("__name__", &name)], &[(now, 7.0)])]);
+            let found = success(clients[written].try_remote_write(&body))
+                .and_then(|_| success(ask(&mut clients[asked], &name, now, "majority")));
+            if let Ok(found) = found {
+                let value = &found.json()["data"]["result"][0]["value"][1];
+                assert_eq!(value, "7", "{name}, written at {written} and asked at {asked}");
+                answered += 1;
+            }
+        }
+        answered
+    }
+
+    /// The requests that began at `begun` or later, and have ended.
+    pub fn since(&self, begun: Instant) -> Vec<Request> {
+        self.requests.lock().unwrap().iter().filter(|one| one.begun >= begun).cloned().collect()
+    }
+
+    /// Waits until `is_enough` holds for the requests from now on, and returns these.
+    #[track_caller]
+    pub fn wait_until(&self, is_enough: impl Fn(&[Request]) -> bool) -> Vec<Request> {
+        let begun = Instant::now();
+        loop {
+            assert!(self.goes_on(), "a client has failed");
+            let requests = self.since(begun);
+            if is_enough(&requests) {
+                return requests;
+            }
+            let last = &requests[requests.len().saturating_sub(6)..];
+            assert!(begun.elapsed() < PATIENCE, "round {} is stuck: {last:#?}", self.round);
+        }
+    }
+
+    /// Waits until each of `nodes` has acknowledged `count` new requests.
+    #[track_caller]
+    pub fn wait_for_acks(&self, nodes: &[usize], count: usize) -> Vec<Request> {
+        self.wait_until(|requests| nodes.iter().all(|node| acks_of(*node, requests) >= count))
+    }
+}
+
+pub fn acks_of(node: usize, requests: &[Request]) -> usize {
+    requests.iter().filter(|one| one.acked_by == Some(node)).count()
+}
+
+#[track_caller]
+pub fn assert_all_acked(requests: &[Request]) {
+    let failed: Vec<_> = requests.iter().filter(|one| one.acked_by.is_none()).take(3).collect();
+    assert!(failed.is_empty(), "refused by two nodes: {failed:#?}");
+}
+
+/// An instant query at a level of consistency.
+pub fn ask(client: &mut Client, query: &str, time_ms: i64, level: &str) -> io::Result<Response> {
+    let form = encode_form(&[("query", query), ("time", &(time_ms as f64 / 1e3).to_string())]);
+    let path = format!("/api/v1/query?{form}");
+    client.try_send("GET", &path, &[("M3-Read-Consistency-Level", level)], b"")
+}
+
+/// The answer, or why there is no good one. No fault may be blamed on the client, who would drop
+/// the samples then.
+fn success(answer: io::Result<Response>) -> Result<Response, String> {
+    let answer = answer.map_err(|error| error.to_string())?;
+    match answer.status {
+        200..300 => Ok(answer),
+        500.. => Err(format!("{} {}", answer.status, answer.text())),
+        status => panic!("{status} {}", answer.text()),
+    }
+}
+
+/// The median and the 99th percentile, as text.
+pub fn spread(times: impl IntoIterator<Item = Duration>) -> String {
+    let mut times: Vec<_> = times.into_iter().collect();
+    times.sort();
+    let [p50, p99] = [50, 99].map(|percent| times[times.len() * percent / 100]);
+    format!("p50 {p50:.1?}, p99 {p99:.1?} of {}", times.len())
+}
+
+pub fn latencies(requests: &[Request]) -> String {
+    spread(requests.iter().map(|one| one.took))
+}

@@ -1,0 +1,84 @@
+//! A real Prometheus writes to one node and a reader asks another, while each node is killed.
+
+use super::load::ask;
+use super::rig::{ALL, Rig};
+use crate::harness::{Client, PATIENCE, now_ms, peer, until};
+use crate::prometheus::{Prometheus, free_addr};
+use crate::queries::same;
+use std::net::SocketAddr;
+use std::time::Instant;
+
+/// The node that Prometheus writes to.
+const WRITTEN: usize = 0;
+const RETRIED: &str = "prometheus_remote_storage_samples_retried_total";
+
+/// With one shard Prometheus sends in order: who has a scrape has all earlier ones.
+fn config(own: SocketAddr, node: SocketAddr) -> String {
+    format!(
+        "global: {{scrape_interval: 250ms}}\n\
+         scrape_configs: [{{job_name: own, static_configs: [{{targets: ['{own}']}}]}}]\n\
+         remote_write:\n  - url: http://{node}/api/v1/prom/remote/write\n    \
+         queue_config: {{batch_send_deadline: 100ms, max_shards: 1, max_backoff: 200ms}}\n"
+    )
+}
+
+/// The time of the newest scrape at a node, whose answer must show no trace of a fault.
+fn newest_ms(reader: &mut Client) -> i64 {
+    let answer = ask(reader, "timestamp(up)", now_ms(), "unstrict_majority").unwrap().expect(200);
+    assert_eq!(answer.header("m3-results-limited"), None, "{}", answer.text());
+    let seconds = &answer.json()["data"]["result"][0]["value"][1];
+    seconds.as_str().map_or(0, |seconds| (seconds.parse::<f64>().unwrap() * 1e3) as i64)
+}
+
+fn wait_for_scrape(reader: &mut Client) {
+    let begun_ms = now_ms() + 1;
+    until("a new scrape is read", PATIENCE, || (newest_ms(reader) > begun_ms).then_some(()));
+}
+
+fn kill_and_revive(rig: &mut Rig, writer: &mut Prometheus, victim: usize, asked: usize) {
+    rig.three.kill(victim);
+    if victim == WRITTEN {
+        until("Prometheus repeats", PATIENCE, || (writer.total(RETRIED) > 0.0).then_some(()));
+    } else {
+        wait_for_scrape(&mut rig.three.client(asked));
+    }
+    rig.three.revive(victim);
+    rig.wait_until_linked();
+    wait_for_scrape(&mut rig.three.client(asked));
+}
+
+#[test]
+fn neither_prometheus_nor_a_reader_notices_a_kill() {
+    let Some(program) = peer("prometheus") else { return };
+    let Some(mut rig) = Rig::start("prometheus", 1) else { return };
+    let own = free_addr();
+    let mut writer = Prometheus::run(&program, own, &config(own, rig.three.places[WRITTEN].api()));
+    wait_for_scrape(&mut rig.three.client(1));
+    let mut reads = 0;
+    for (victim, asked) in [(2, 1), (1, 2), (WRITTEN, 1)] {
+        assert_eq!(writer.total(RETRIED), 0.0, "the node that is written to was up so far");
+        let mut reader = rig.three.client(asked);
+        std::thread::scope(|scope| {
+            let killer = scope.spawn(|| kill_and_revive(&mut rig, &mut writer, victim, asked));
+            while !killer.is_finished() {
+                assert!(newest_ms(&mut reader) > 0, "nothing is found while {victim} is killed");
+                reads += 1;
+            }
+        });
+    }
+    let (everything, end_ms) = ("{job=\"own\"}[1h]", now_ms());
+    // The second scrape shows that the request with the first one was acknowledged.
+    (0..2).for_each(|_| wait_for_scrape(&mut rig.three.client(1)));
+    let scraped = writer.client.query(everything, end_ms as f64 / 1e3).expect(200).json();
+    let [sent, failed, dropped] = ["", "_failed", "_dropped"]
+        .map(|kind| writer.total(&format!("prometheus_remote_storage_samples{kind}_total")));
+    assert!(sent > 1000.0 && failed + dropped == 0.0, "{sent}: {failed} failed, {dropped} dropped");
+    drop(writer);
+    let stopped = Instant::now();
+    rig.wait_until_equal();
+    println!("Prometheus sent {sent} samples, {reads} reads; equal after {:?}", stopped.elapsed());
+    for at in ALL {
+        let held = ask(&mut rig.three.client(at), everything, end_ms, "one").unwrap().expect(200);
+        same(&scraped, &held.json()).unwrap_or_else(|why| panic!("node {at} alone: {why}"));
+    }
+}

@@ -1,0 +1,253 @@
+//! The network between three nodes: a TCP proxy on the loopback before each of them.
+//!
+//! It reads from a connection's greeting who has opened it, and passes on frame by frame. So it can
+//! part any two nodes in either direction, and damage exactly one frame.
+
+use crate::harness::Random;
+use m3_peer::frame::{HEAD_BYTES, Head, Kind};
+use m3_peer::greeting::{Hello, TICKET_BYTES, Wanted};
+use std::io::{self, Read, Write};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, mpsc};
+use std::thread::{sleep, spawn};
+use std::time::{Duration, Instant};
+
+pub const IDS: [&str; 3] = ["a", "b", "c"];
+/// How long a late frame takes. Linux also waits so long before it repeats a lost segment.
+pub const DELAY: Duration = Duration::from_millis(200);
+/// Frames on their way in one direction of a connection; the sender waits with further ones.
+const FRAMES_MAX: usize = 1024;
+
+/// The way from one node to another.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Way {
+    Open,
+    /// Connections that the first one opens to the second one are ended.
+    Refused,
+    /// Nothing arrives and nobody is told. What was sent comes when the way opens again.
+    Silent,
+    /// So many frames of a hundred are late by [`DELAY`], and those behind them wait.
+    Late {
+        percent: u32,
+    },
+}
+
+/// What happens to one frame.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Damage {
+    FlippedBit,
+    /// The connection ends within it.
+    Truncation,
+}
+
+/// The three proxies, which end with the value.
+pub struct Proxy {
+    pub addrs: [SocketAddr; 3],
+    shared: Arc<Shared>,
+}
+
+struct Shared {
+    state: Mutex<State>,
+    changed: Condvar,
+}
+
+struct State {
+    /// By sender and receiver.
+    ways: [[Way; 3]; 3],
+    next_damage: Option<Damage>,
+    connections: Vec<Arc<Connection>>,
+    random: Random,
+    has_ended: bool,
+}
+
+struct Connection {
+    /// Who has opened it, and who was called.
+    nodes: [usize; 2],
+    streams: [TcpStream; 2],
+    /// Whether it is the link by which a core knows that a node is up.
+    is_main: bool,
+    is_welcome: AtomicBool,
+    /// Whether it was damaged or has ended.
+    is_spoiled: AtomicBool,
+}
+
+struct Frame {
+    kind: Kind,
+    bytes: Vec<u8>,
+    came: Instant,
+}
+
+impl Proxy {
+    /// Proxies before the nodes that listen at `doors`.
+    pub fn start(doors: [SocketAddr; 3], random: Random) -> Self {
+        let (ways, connections) = ([[Way::Open; 3]; 3], Vec::new());
+        let state = State { ways, next_damage: None, connections, random, has_ended: false };
+        let shared = Arc::new(Shared { state: Mutex::new(state), changed: Condvar::new() });
+        let addrs = [0, 1, 2].map(|to| {
+            let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+            let (addr, shared) = (listener.local_addr().unwrap(), Arc::clone(&shared));
+            spawn(move || {
+                for caller in listener.incoming().take_while(|_| !shared.lock().has_ended) {
+                    let shared = Arc::clone(&shared);
+                    spawn(move || shared.serve(caller?, to, doors[to]));
+                }
+            });
+            addr
+        });
+        Self { addrs, shared }
+    }
+
+    pub fn set(&self, from: usize, to: usize, way: Way) {
+        let mut state = self.shared.lock();
+        state.ways[from][to] = way;
+        if way == Way::Refused {
+            let opened = state.connections.iter().filter(|one| one.nodes == [from, to]);
+            opened.for_each(|one| one.end());
+        }
+        self.shared.changed.notify_all();
+    }
+
+    /// Sets both ways between two nodes.
+    pub fn set_between(&self, one: usize, other: usize, way: Way) {
+        self.set(one, other, way);
+        self.set(other, one, way);
+    }
+
+    /// Sets all ways from and to a node.
+    pub fn set_around(&self, node: usize, way: Way) {
+        (1..3).for_each(|further| self.set_between(node, (node + further) % 3, way));
+    }
+
+    pub fn set_all(&self, way: Way) {
+        (0..3).for_each(|node| self.set_around(node, way));
+    }
+
+    /// Has the next question or answer on a sound connection damaged.
+    pub fn damage(&self, damage: Damage) {
+        self.shared.lock().next_damage = Some(damage);
+    }
+
+    pub fn has_damaged(&self) -> bool {
+        self.shared.lock().next_damage.is_none()
+    }
+
+    /// How many links from a core to another node as a whole are up.
+    pub fn main_links(&self) -> usize {
+        let is_up = |one: &Connection| one.is_welcome.load(SeqCst) && !one.is_spoiled.load(SeqCst);
+        self.shared.lock().connections.iter().filter(|one| one.is_main && is_up(one)).count()
+    }
+}
+
+impl Drop for Proxy {
+    fn drop(&mut self) {
+        self.set_all(Way::Refused);
+        self.shared.lock().has_ended = true;
+        // Wakes the threads that accept.
+        self.addrs.iter().for_each(|addr| drop(TcpStream::connect(addr)));
+    }
+}
+
+impl Shared {
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap()
+    }
+
+    /// Waits while the way is silent.
+    fn passable(&self, from: usize, to: usize) -> MutexGuard<'_, State> {
+        self.changed.wait_while(self.lock(), |state| state.ways[from][to] == Way::Silent).unwrap()
+    }
+
+    fn serve(&self, mut caller: TcpStream, to: usize, door: SocketAddr) -> io::Result<()> {
+        let mut ticket = [0; TICKET_BYTES];
+        caller.read_exact(&mut ticket)?;
+        let greeting = Frame::read(&caller)?.bytes;
+        let hello = Hello::decode(&greeting[HEAD_BYTES..]).map_err(io::Error::other)?;
+        let from = IDS.iter().position(|id| **id == *hello.me.node).expect("one of the three");
+        let mut state = self.passable(from, to);
+        if state.ways[from][to] == Way::Refused {
+            return Ok(());
+        }
+        let mut called = TcpStream::connect(door)?;
+        caller.set_nodelay(true).and(called.set_nodelay(true))?;
+        called.write_all(&[&ticket[..], &greeting].concat())?;
+        let connection = Arc::new(Connection {
+            nodes: [from, to],
+            streams: [caller, called],
+            is_main: matches!(hello.wanted, Wanted::Any(_)),
+            is_welcome: AtomicBool::new(false),
+            is_spoiled: AtomicBool::new(false),
+        });
+        state.connections.push(Arc::clone(&connection));
+        drop(state);
+        self.carry(&connection);
+        self.lock().connections.retain(|one| !Arc::ptr_eq(one, &connection));
+        Ok(())
+    }
+
+    /// Reading and delivering have a thread each, so that the delays of frames do not add up.
+    fn carry(&self, connection: &Connection) {
+        std::thread::scope(|scope| {
+            for side in 0..2 {
+                let (sender, frames) = mpsc::sync_channel(FRAMES_MAX);
+                scope.spawn(move || {
+                    let stream = &connection.streams[side];
+                    while Frame::read(stream).is_ok_and(|frame| sender.send(frame).is_ok()) {}
+                    connection.is_spoiled.store(true, SeqCst);
+                });
+                scope.spawn(move || {
+                    let _ = frames.iter().try_for_each(|one| self.deliver(connection, side, one));
+                    // The end of a connection does not pass a silent way either.
+                    drop(self.passable(connection.nodes[side], connection.nodes[1 - side]));
+                    connection.end();
+                });
+            }
+        });
+    }
+
+    fn deliver(&self, connection: &Connection, side: usize, frame: Frame) -> io::Result<()> {
+        let Frame { kind, mut bytes, came } = frame;
+        let (from, to) = (connection.nodes[side], connection.nodes[1 - side]);
+        let mut state = self.passable(from, to);
+        let (chance, bit) = (state.random.below(100), state.random.below(bytes.len() * 8));
+        let is_late = matches!(state.ways[from][to], Way::Late { percent } if chance < percent);
+        let has_data = kind.is_question() || kind == Kind::ANSWER;
+        let spoils = |_: &mut Damage| has_data && !connection.is_spoiled.swap(true, SeqCst);
+        let damage = state.next_damage.take_if(spoils);
+        drop(state);
+        if is_late {
+            sleep(DELAY.saturating_sub(came.elapsed()));
+        }
+        match damage {
+            Some(Damage::FlippedBit) => bytes[bit / 8] ^= 1 << (bit % 8),
+            Some(Damage::Truncation) => bytes.truncate(bit / 8),
+            None => {}
+        }
+        (&connection.streams[1 - side]).write_all(&bytes)?;
+        connection.is_welcome.fetch_or(kind == Kind::WELCOME, SeqCst);
+        if damage == Some(Damage::Truncation) {
+            connection.end();
+        }
+        Ok(())
+    }
+}
+
+impl Connection {
+    fn end(&self) {
+        self.is_spoiled.store(true, SeqCst);
+        self.streams.iter().for_each(|stream| drop(stream.shutdown(Shutdown::Both)));
+    }
+}
+
+impl Frame {
+    fn read(mut stream: &TcpStream) -> io::Result<Self> {
+        let mut head = [0; HEAD_BYTES];
+        stream.read_exact(&mut head)?;
+        // Whichever version the frame says that it has.
+        let Head { kind, length, .. } = Head::decode(&head, head[4]).map_err(io::Error::other)?;
+        let mut bytes = head.to_vec();
+        bytes.resize(HEAD_BYTES + length as usize, 0);
+        stream.read_exact(&mut bytes[HEAD_BYTES..])?;
+        Ok(Self { kind, bytes, came: Instant::now() })
+    }
+}

@@ -1,0 +1,136 @@
+//! Three nodes behind their proxies, and the ledger of all that was sent to them.
+
+use super::load::{Load, Request, Running, spread};
+use super::proxy::{IDS, Proxy};
+use crate::cluster::machines::{Place, Three};
+use crate::harness::{PATIENCE, Random, TempDir, parse_exposition, until};
+use crate::ledger::{Ledger, Writer};
+use m3_testing::Etcd;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+pub const ALL: [usize; 3] = [0, 1, 2];
+/// One node divides its shards in another way than the others.
+const CORES: [&str; 3] = ["0", "1", "0,1"];
+/// The sweep is off, since it would hide what catching up leaves out.
+const CONFIG: &str = "db: {client: {readConsistencyLevel: majority}, repair: {enabled: false}}";
+
+pub struct Rig {
+    pub three: Three,
+    pub proxy: Proxy,
+    pub random: Random,
+    ledger: Ledger,
+    rounds: u32,
+    requests: Vec<Request>,
+    reads: usize,
+    equal_after: Vec<Duration>,
+}
+
+/// The two nodes beside `node`.
+pub fn others(node: usize) -> [usize; 2] {
+    [(node + 1) % 3, (node + 2) % 3]
+}
+
+impl Rig {
+    /// `None` if there is no etcd.
+    pub fn start(name: &str, etcd_members: usize) -> Option<Self> {
+        Self::start_in(name, etcd_members, IDS.map(|id| Arc::new(TempDir::new(id))))
+    }
+
+    pub fn start_in(name: &str, etcd_members: usize, dirs: [Arc<TempDir>; 3]) -> Option<Self> {
+        let etcd = Etcd::start_members("etcd", etcd_members)?;
+        let mut random = Random::new(name);
+        let mut places = ALL.map(|at| Place::in_dir(IDS[at], &etcd, Arc::clone(&dirs[at])));
+        let doors = places.each_ref().map(Place::door);
+        let proxy = Proxy::start(doors, Random::from_seed(random.next()));
+        for (at, place) in places.iter_mut().enumerate() {
+            place.proxy_port = Some(proxy.addrs[at].port());
+            place.cores = CORES[at];
+            place.configure(CONFIG);
+        }
+        let three = Three::start_with_cold_writes(etcd, places);
+        let (ledger, requests, equal_after) = Default::default();
+        let rig = Self { three, proxy, random, ledger, rounds: 0, requests, reads: 0, equal_after };
+        rig.wait_until_linked();
+        Some(rig)
+    }
+
+    /// Runs `faults` under load; it leaves all nodes running and all ways open. Then reads what was
+    /// written. Returns the round's requests.
+    pub fn round(&mut self, faults: impl FnOnce(&mut Self, &Load)) -> Vec<Request> {
+        let (round, begun) = (self.rounds, Instant::now());
+        let load = &Load::new(self.three.places.each_ref().map(Place::api), round);
+        let mut writers = ALL.map(|home| Writer::new(home as u32, &mut self.random));
+        std::thread::scope(|scope| {
+            let running = Running(load);
+            for (home, writer) in writers.iter_mut().enumerate() {
+                scope.spawn(move || load.write(home, writer));
+            }
+            let reader = scope.spawn(|| load.read());
+            load.wait_for_acks(&ALL, 3);
+            faults(self, load);
+            self.wait_until_linked();
+            load.wait_for_acks(&ALL, 1);
+            drop(running);
+            self.reads += reader.join().unwrap();
+        });
+        writers.iter_mut().for_each(|writer| self.ledger.add(&mut writer.sent));
+        for at in ALL {
+            let what = format!("round {round}, asked {at}");
+            self.ledger.check(&mut self.three.client(at), &[round].into(), &what);
+        }
+        self.rounds += 1;
+        self.requests.extend(load.since(begun));
+        load.since(begun)
+    }
+
+    /// Waits until every core reaches both other nodes, and all may be read.
+    pub fn wait_until_linked(&self) {
+        let cores: usize = CORES.iter().map(|list| list.split(',').count()).sum();
+        until("all cores are linked", PATIENCE, || {
+            (self.proxy.main_links() == 2 * cores).then_some(())
+        });
+        self.three.wait_until_linked();
+    }
+
+    /// Waits until all replicas have the same samples. Nobody may write meanwhile.
+    pub fn wait_until_equal(&mut self) {
+        let begun = Instant::now();
+        until("the digests are equal", PATIENCE, || {
+            let digests = |at| self.three.client(at).get("/debug/digests").expect(200).json();
+            let [a, b, c] = ALL.map(digests);
+            let has_samples = a["default"].as_object().is_some_and(|shards| !shards.is_empty());
+            (has_samples && a == b && b == c).then_some(())
+        });
+        self.equal_after.push(begun.elapsed());
+    }
+
+    /// A metric of each node that runs.
+    pub fn each(&self, metric: &str) -> Vec<f64> {
+        let nodes = self.three.nodes.iter().flatten();
+        nodes.map(|node| parse_exposition(&node.metrics_text())[metric]).collect()
+    }
+
+    pub fn total(&self, metric: &str) -> f64 {
+        self.each(metric).iter().sum()
+    }
+
+    /// Reads the samples of all rounds once the replicas are equal, and prints the figures.
+    pub fn finish(mut self, what: &str) {
+        self.wait_until_equal();
+        self.ledger.check(&mut self.three.client(0), &(0..self.rounds).collect(), what);
+        self.ledger.check_found(&mut self.three.client(1), 1 + self.ledger.series() / 50, what);
+        assert!(self.reads > 0, "no read was answered");
+        println!(
+            "{what}: {} rounds, {} writes, {} repeated, {} refused twice; none of {} acknowledged \
+             samples lost, {} reads right meanwhile; equal digests after {}",
+            self.rounds,
+            self.requests.len(),
+            self.requests.iter().filter(|one| !one.refusals.is_empty()).count(),
+            self.requests.iter().filter(|one| one.acked_by.is_none()).count(),
+            self.ledger.acked(),
+            self.reads,
+            spread(self.equal_after),
+        );
+    }
+}
