@@ -419,6 +419,9 @@ impl Config {
             config.later.push("db.discovery.config.seedNodes".to_owned());
         }
         sections.settle(&mut config)?;
+        if config.discovery.is_cluster() {
+            config.rules.iter().try_for_each(rules::check_for_cluster)?;
+        }
         if config.http_listen.port() != 0 && config.http_listen == config.metrics_listen {
             return Err(ConfigError::Contradiction(format!(
                 "the API and /metrics cannot both listen on {}: give one of \

@@ -71,6 +71,8 @@ pub struct LinesStats {
 /// All counters of one core.
 #[derive(Clone, Debug, Default)]
 pub struct CoreStats {
+    /// In a cluster: how long the windows are together that are due and not made.
+    pub windows_behind: Option<m3_metric::Span>,
     pub namespaces: Vec<NamespaceStats>,
     /// The commit log.
     pub log: LogStats,

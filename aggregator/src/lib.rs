@@ -13,6 +13,7 @@
 //! for it. A summary that was kept while samples arrived is only the cheap way to that value: where
 //! it is in doubt, the caller reads the samples again and replaces it.
 
+mod cover;
 pub mod distribution;
 pub mod filter;
 pub mod kinds;
@@ -23,7 +24,9 @@ pub mod summary;
 pub mod transform;
 pub mod untimed;
 pub mod windows;
+mod wire;
 
+pub use cover::Cover;
 pub use filter::Filter;
 pub use kinds::{Aggregation, MetricKind};
 pub use plan::{Output, Plan, Reach, Rollup, Source, Target};

@@ -9,13 +9,14 @@ mod labels;
 
 pub use explain::{Explanation, OutputExplanation, RuleExplanation};
 
+use crate::cover::Cover;
 use crate::kinds::{Aggregation, MetricKind};
 use crate::plan::{Output, Plan, ROLLUP_LABEL, Reach, Rollup, Source, Target, with_aggregation};
 use crate::rules::{Drop, MappingRule, Problem, RULES_MAX, RollupRule, RuleError, RuleKind, Step};
 use crate::transform::Transform;
 use index::FilterIndex;
 use m3_metric::labels::METRIC_NAME;
-use m3_metric::{Labels, StoragePolicy};
+use m3_metric::{Labels, Span, StoragePolicy};
 
 /// Rules, ready for matching.
 #[derive(Debug, Default)]
@@ -98,6 +99,27 @@ impl RuleSet {
             _ => Reach::Window,
         };
         steps.map(of_step).max().unwrap_or_default()
+    }
+
+    /// Whether a rule takes rates or increases of what a rollup has summed up.
+    #[must_use]
+    pub fn has_rates_of_rollups(&self) -> bool {
+        self.rollup.iter().any(|rule| {
+            let mut behind = rule.steps.iter().skip_while(|step| !matches!(step, Step::Rollup(_)));
+            behind.any(|step| matches!(step, Step::Transform(transform) if transform.is_rate()))
+        })
+    }
+
+    /// Adds the series of which windows of this length are made.
+    pub fn cover(&self, resolution: Span, cover: &mut Cover) {
+        let is_in = |all: &[StoragePolicy]| all.iter().any(|one| one.resolution_ns == resolution.0);
+        if is_in(&self.automatic) {
+            return cover.add_all();
+        }
+        let mapping = self.mapping.iter().map(|rule| (&rule.filter, &rule.policies));
+        let all = mapping.chain(self.rollup.iter().map(|rule| (&rule.filter, &rule.policies)));
+        all.filter(|(_, policies)| is_in(policies))
+            .for_each(|(filter, _)| cover.add_filter(filter));
     }
 
     /// Whether a rule keeps samples out of storage that a rollup may need.

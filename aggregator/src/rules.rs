@@ -126,6 +126,22 @@ impl RollupRule {
         self.check_all().map_err(|fault| fault.of(RuleKind::Rollup, &self.name))
     }
 
+    /// Checks that a cluster can carry it out. No node remembers a running sum there, so it has to
+    /// be what is stored.
+    ///
+    /// # Errors
+    /// The text says what to change.
+    pub fn check_for_cluster(&self) -> Result<(), String> {
+        if self.steps.iter().rev().skip(1).any(|step| *step == Step::Transform(Transform::Add)) {
+            return Err(format!(
+                "rollup rule {:?}: in a cluster Add can only be the last step, because a running \
+                 sum goes on from its stored value; move it behind the last rollup",
+                self.name
+            ));
+        }
+        Ok(())
+    }
+
     fn check_all(&self) -> Result<(), Fault> {
         if self.steps.len() > STEPS_MAX {
             return Err(Problem::TooManySteps(self.steps.len()).at(STEPS_MAX));

@@ -24,6 +24,8 @@ pub struct Summary {
     max: f64,
 }
 
+m3_metric::wire::record!(Summary { count, flags, last_ns, last, sum, sum_sq, min, max });
+
 const _: () = assert!(size_of::<Summary>() == 64, "a summary fills one cache line");
 
 impl Summary {

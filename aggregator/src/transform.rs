@@ -42,6 +42,12 @@ impl Transform {
         }
     }
 
+    /// Whether it compares a window with the one before.
+    #[must_use]
+    pub const fn is_rate(self) -> bool {
+        matches!(self, Self::PerSecond | Self::Increase)
+    }
+
     /// What is made of `value`, the value of the window that ends at `end_ns`. `None` means that
     /// the window has no value. Windows have to come in order; one that is not later than the one
     /// before has no rate and no increase.

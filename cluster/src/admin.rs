@@ -334,7 +334,6 @@ impl Admin {
             return Err(AdminError::new(413, words));
         }
         let scope = store::scope_of(request)?;
-        self.check_route(request.route)?;
         let reply = self.route(kv, request, &scope, now_ns).await?;
         let is_news = reply.changed && scope == self.scope;
         Ok(reply.changed(is_news))
@@ -386,7 +385,9 @@ impl Admin {
             AdminRoute::KvStore => self.write_setting(kv, request, scope).await,
             AdminRoute::InfluxCreate => databases::create(kv, request).await,
             AdminRoute::InfluxShow => databases::show(kv).await,
-            AdminRoute::Rules(route) => rules::answer(kv, request, scope, route, now_ns).await,
+            AdminRoute::Rules(route) => {
+                rules::answer(kv, request, scope, route, self.is_cluster, now_ns).await
+            }
         }
     }
 }

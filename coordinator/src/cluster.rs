@@ -18,6 +18,7 @@ pub(crate) mod layout;
 pub(crate) mod read;
 mod rounds;
 mod router;
+pub mod windows;
 pub(crate) mod write;
 
 use crate::message::Message;
@@ -78,6 +79,7 @@ pub struct Membership {
 pub struct Cluster {
     me: Member,
     healing: Healing,
+    windows: windows::Windows,
     links: Rc<Links>,
     levels: Cell<Levels>,
     hedges: Hedges,
@@ -106,6 +108,7 @@ impl Cluster {
         Self {
             me: Member { id, life, cores },
             healing: Healing::new(life),
+            windows: windows::Windows::default(),
             links,
             levels: Cell::new(levels),
             hedges: Hedges::default(),

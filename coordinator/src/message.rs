@@ -5,6 +5,7 @@
 //! is dropped. Every message carries its reply channel.
 
 use crate::CoordinatorError;
+use crate::cluster::windows::WindowsAsk;
 use crate::cluster::{HealAsk, Label, VoidOrdinals};
 use crate::queries::QueriesAsk;
 use crate::usage::Uses;
@@ -66,6 +67,8 @@ pub enum Message {
     RollupParts(Box<SentParts>, ReplyTo<()>),
     /// Tell which closed windows have to be made again. From core 0 to all.
     LateWindows(LateAsk, ReplyTo<LateAnswer>),
+    /// Do a part of making windows in a cluster.
+    Windows(Box<WindowsAsk>),
     /// Tell what the storage holds.
     Inventory(InventoryJob),
     /// List the core's queries, or cancel one.

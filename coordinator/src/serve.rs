@@ -54,6 +54,7 @@ impl Coordinator {
             Message::CloseWindows(job, back) => spawn(async move {
                 back.send(coordinator.close_windows(&job).await);
             }),
+            Message::Windows(ask) => spawn(async move { coordinator.handle_windows(*ask).await }),
             Message::RollupParts(sent, back) => {
                 node.with_downsampler(|downsampler| downsampler.receive(*sent));
                 back.send(());

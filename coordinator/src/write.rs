@@ -6,13 +6,12 @@
 //! directly, and every other owner gets one message. Series whose ordinals are known are sent as
 //! ordinals; for the others the message shares the batch's buffer.
 //!
-//! In a cluster the samples go to all replicas ([`crate::cluster::write`]). Those of windows stay on
-//! the node, since every replica makes them itself.
+//! In a cluster the samples go to all replicas ([`crate::cluster::write`]).
 
 use super::Coordinator;
 use super::error::CoordinatorError;
 use super::router::{Asked, OwnerShare, Router};
-use crate::cluster::{Cluster, NO_PLACEMENT, Split};
+use crate::cluster::{NO_PLACEMENT, Split};
 use crate::message::Message;
 use m3_dbnode::catalog::Catalog;
 use m3_dbnode::request::{Destination, Origin, WriteAnswer, WriteJob};
@@ -21,7 +20,6 @@ use m3_io::{Epoch, oneshot, time};
 use m3_metric::fetch::StorageRestriction;
 use m3_metric::{NamespaceId, Span, Timestamp, WriteBatch, WriteOutcome};
 use m3_shard::Judge;
-use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -99,7 +97,7 @@ impl Coordinator {
     /// batch's buffer is taken, if it is needed.
     pub fn route_known(&self, to: Destination, batch: &mut WriteBatch) -> Option<Routed> {
         self.stamp(to, batch);
-        let routes = match self.replicas(to) {
+        let routes = match self.cluster() {
             Some(cluster) => Routes::Replicas(cluster.split_known(to.namespace, batch)?.into()),
             None => self.route(to.namespace, |router| {
                 Some(Routes::Cores(router.split_known(batch)?, router.epoch()))
@@ -113,11 +111,6 @@ impl Coordinator {
         Some(Routed { routes, buffer })
     }
 
-    /// The cluster, if the samples have replicas.
-    fn replicas(&self, to: Destination) -> Option<&Rc<Cluster>> {
-        self.cluster().filter(|_| to.origin != Origin::Windows)
-    }
-
     /// Stores a batch. It is handed to `recycle` as soon as it is no longer needed, while its
     /// memory is still in the caches.
     pub async fn write(
@@ -126,7 +119,7 @@ impl Coordinator {
         mut batch: WriteBatch,
         recycle: impl FnOnce(WriteBatch),
     ) -> WriteAnswer {
-        let is_alone = self.port.peers().len() == 1 && self.replicas(to).is_none();
+        let is_alone = self.port.peers().len() == 1 && self.cluster().is_none();
         if !is_alone || !batch.fingerprints.is_empty() {
             return self.write_by_router(to, batch, recycle).await;
         }
@@ -149,7 +142,7 @@ impl Coordinator {
     ) -> WriteAnswer {
         self.stamp(to, &mut batch);
         let mut refused = self.refuse(to, &mut batch);
-        let routes = if let Some(cluster) = self.replicas(to) {
+        let routes = if let Some(cluster) = self.cluster() {
             let Some(split) = cluster.split(to.namespace, &batch) else {
                 refused.unavailable.add(batch.samples.len() as u64, NO_PLACEMENT);
                 recycle(batch);

@@ -15,6 +15,8 @@ use crate::namespace::Namespace;
 use m3_cluster::QueryLimits;
 use m3_cluster::namespace::NamespaceMetadata;
 use m3_cluster::rules::Compiled;
+use m3_metric::murmur3::murmur3_32;
+use m3_metric::wire::Wire;
 use m3_metric::{NamespaceId, Span};
 use m3_shard::{CoreStore, Extent, StoreOptions, Window};
 use std::collections::BTreeMap;
@@ -113,6 +115,34 @@ impl Catalog {
         }
         downsampling.carbon = rules;
         self
+    }
+
+    /// The same catalog on a node of a cluster, whose `rules` have this digest.
+    #[must_use]
+    pub fn in_cluster(mut self, rules: u32) -> Self {
+        let what = Arc::get_mut(&mut self.downsampling).expect("nobody else has it yet");
+        let mut bytes = Vec::new();
+        (what.source, what.inputs).write(&mut bytes);
+        for (policy, id, holds_all) in &what.namespaces {
+            (*policy, (*id, *holds_all)).write(&mut bytes);
+        }
+        what.in_cluster = Some(murmur3_32(rules, &bytes));
+        self
+    }
+
+    /// The ends of the first windows whose samples are all there still: those that are stored as
+    /// they were sent, and those that rules drop.
+    #[must_use]
+    pub fn kept_windows(&self, resolution: Span, now_ns: i64) -> (i64, i64) {
+        let first_since = |retention: Span| {
+            let from_ns = now_ns.saturating_sub(retention.0);
+            let into_ns = from_ns.rem_euclid(resolution.0);
+            from_ns.saturating_sub(into_ns).saturating_add(resolution.0 * 2)
+        };
+        let aggregated = self.namespaces.iter().filter(|n| n.resolution == Some(resolution));
+        let longest = aggregated.map(|namespace| namespace.options.retention).max();
+        let own = self.unaggregated().options.retention.min(longest.unwrap_or_default());
+        (first_since(own), first_since(own.min(self.downsampling.input_options().retention)))
     }
 
     /// The namespace for writes and queries that name none: the unaggregated one with the lowest

@@ -9,6 +9,9 @@
 //! Samples of closed windows may still come, change or go. [`late`] knows these windows, and
 //! [`again`] makes their values again.
 //!
+//! In a cluster a core may lack samples. There its windows only tell which samples are late, and
+//! [`anew`] makes the values.
+//!
 //! Always holds: a window's value is a function of the samples that storage has for it. So a crash,
 //! a late sample or a repeated request leads to the same value. Samples that a rule keeps out of
 //! the unaggregated namespace are stored as *inputs*, in a namespace that nobody sees, for as long
@@ -16,6 +19,7 @@
 
 mod again;
 mod aggregated;
+mod anew;
 mod carbon;
 mod intake;
 mod late;
@@ -28,11 +32,13 @@ mod targets;
 mod values;
 
 pub use again::{Again, Piece, Taken, Waiting};
+pub use anew::{Changed, Look, Making, Share, Sheet, StoredSums, Summed, Sums};
 pub use carbon::CarbonRules;
 pub use late::{Extent, WINDOWS_AT_ONCE};
+pub use m3_aggregator::Cover;
 pub use record::Record;
 pub use rollups::{Pass, RollupKey, RollupPart, SentParts};
-pub use rules::{Downsampling, WindowProgress};
+pub use rules::{Downsampling, Progress, WindowProgress};
 pub use values::{Closing, Values};
 
 use aggregated::AggregatedSeries;
@@ -161,7 +167,9 @@ impl Downsampler {
 
     /// Computes `what`, and goes on where values were written before the node started.
     pub fn start(&mut self, what: Arc<Downsampling>, now_ns: i64) {
-        let written = what.written.clone();
+        // A cluster may have made every window that has ended.
+        let is_alone = what.in_cluster.is_none();
+        let written = if is_alone { what.written.clone() } else { WindowProgress::default() };
         self.set_levels(what, |resolution| written.until(resolution), now_ns);
     }
 

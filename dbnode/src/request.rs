@@ -5,7 +5,7 @@
 //! is gone (the client closed its connection) has no effect.
 
 use crate::catalog::Source;
-use crate::downsample::{Again, Pass, Taken, Waiting};
+use crate::downsample::{Again, Look, Making, Pass, Summed, Taken, Waiting};
 use crate::error::FetchError;
 use crate::query_memory::QueryMemory;
 use crate::reach::{Reach, range_ns};
@@ -67,6 +67,9 @@ pub enum Origin {
     AggregateOnly,
     /// Closed windows: their values are stored however old they are.
     Windows,
+    /// Another replica, which names series by labels. Samples are stored where it has them,
+    /// whatever the rules say by now, and their closed windows are made again.
+    Replica,
 }
 
 /// Where samples of a write go.
@@ -127,6 +130,23 @@ impl CloseJob {
             closed_ns: again.closed_ns,
         })
     }
+}
+
+/// Make windows in a cluster: store the values of single series, and tell the shares of rollups.
+#[derive(Clone, Debug)]
+pub struct SumWindows {
+    pub making: Arc<Making>,
+    pub look: Look,
+    /// The samples that are needed. Other replicas are asked the same.
+    pub read: ReadRaw,
+    /// The digest of the asker's rules and namespaces.
+    pub rules: u32,
+    /// The stamp of the values.
+    pub stamp_ms: i64,
+}
+
+impl Request for SumWindows {
+    type Answer = Result<Summed, FetchError>;
 }
 
 /// What core 0 asks about closed windows whose samples have changed.

@@ -6,6 +6,7 @@
 //! stay valid. In the background samples move from memory to block files.
 
 mod again;
+mod anew;
 mod blocks;
 mod clock;
 mod compact;
@@ -345,7 +346,7 @@ impl DbNode {
             _ if what.source != Some(namespace) || !what.is_used() => AggregateMode::Off,
             Origin::Client => AggregateMode::ByRoute,
             Origin::AggregateOnly => AggregateMode::Only,
-            Origin::Direct | Origin::Windows => AggregateMode::Off,
+            Origin::Direct | Origin::Windows | Origin::Replica => AggregateMode::Off,
         };
         failpoint("store", buffer);
         self.note_late(namespace, part.as_slice(), now_ns);
@@ -359,6 +360,8 @@ impl DbNode {
             let mut downsampler = self.downsampler.borrow_mut();
             let to = (namespace, keeps_raw);
             downsampler.take(&mut stores, to, &mut written, now_ns, &mut payload);
+        } else if origin == Origin::Replica && what.is_made_of(namespace) {
+            self.downsampler.borrow_mut().note_pulled(part.as_slice(), buffer, now_ns);
         }
         Some(written)
     }

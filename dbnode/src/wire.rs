@@ -14,7 +14,7 @@ use crate::memory::NoMemory;
 use crate::reach::Reach;
 use crate::request::{
     EvaluateFragment, FindExemplars, FragmentAnswer, MetadataAnswer, MetadataWant, ReadRaw,
-    ReadSeries, Request, SearchLabels, StoreExemplars,
+    ReadSeries, Request, SearchLabels, StoreExemplars, SumWindows,
 };
 use crate::second::{RawSeries, RawSource};
 use crate::trace::FragmentSteps;
@@ -105,6 +105,9 @@ macro_rules! travels {
 
 // Others are 16 (`EvaluateFragment`), 17 (`ReadSeries`) and 21 (`StoreSamples`).
 travels!(SearchLabels = 18, FindExemplars = 19, StoreExemplars = 20, ReadRaw = 22);
+
+travels!(SumWindows = 90);
+record!(SumWindows { making, look, read, rules, stamp_ms });
 
 record!(ReadSeries {
     sources,

@@ -10,19 +10,19 @@ mod follow;
 mod loss;
 mod membership;
 pub(super) mod offline;
+mod rules;
 
 use crate::config::Config;
 use crate::families::Families;
 use crate::message::NodeMessage;
 use common::{Common, numbers_of};
-use m3_aggregator::Rules;
 use m3_cluster::admin::{Admin, AdminReply, AdminRequest, AdminRoute};
 use m3_cluster::kv::file::FileKv;
 use m3_cluster::rules::{Compiled, Current};
 use m3_cluster::{Error, Kv, NamespaceMetadata, QueryLimits, Registry};
 use m3_coordinator::usage::{Usage, Uses};
 use m3_dbnode::catalog::{Catalog, NUMBERS_KEY, Numbers};
-use m3_dbnode::downsample::{CarbonRules, WindowProgress};
+use m3_dbnode::downsample::WindowProgress;
 use m3_dbnode::holds::Holds;
 use m3_io::mesh::Port;
 use m3_io::{Permit, Semaphore, failpoint, file, panics, time};
@@ -30,6 +30,7 @@ use m3_metric::{NamespaceId, Span};
 use m3_shard::Extent;
 use m3_shard::volumes::{self, BLOCKS_DIR};
 use membership::Membership;
+use rules::Configured;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -72,10 +73,7 @@ pub(super) struct ControlPlane {
     holds_saved_ms: Cell<u64>,
     /// How long hidden data stay on disk.
     free_after: Duration,
-    /// Those of carbon's samples, if the node receives them.
-    carbon: Option<Arc<CarbonRules>>,
-    /// The rules of the configuration, which take the place of those in the KV.
-    configured: Option<Rules>,
+    configured: Box<Configured>,
     /// The rules in the KV.
     rules: RefCell<Current>,
     /// How much queries may read.
@@ -131,11 +129,6 @@ impl ControlPlane {
     }
 
     async fn load(config: &Config, kv: FileKv, common: Option<Common>) -> Result<Self, Error> {
-        let configured = config
-            .rules
-            .as_ref()
-            .map(|rules| rules.read().expect("the configuration was checked when it was loaded"));
-        let carbon = config.carbon.is_used().then(|| config.carbon.read_rules());
         let numbers = match kv.get(NUMBERS_KEY).await? {
             Some(found) => Numbers::decode(&found.value).ok_or_else(|| Error::BadDocument {
                 key: NUMBERS_KEY.to_owned(),
@@ -158,8 +151,7 @@ impl ControlPlane {
             is_usage_new: Cell::new(false),
             families: RefCell::new(families.unwrap_or_default()),
             are_families_saved: Cell::new(false),
-            configured,
-            carbon: carbon.map(|rules| Arc::new(CarbonRules::new(rules))),
+            configured: Box::new(Configured::new(config)),
             written: RefCell::new(written),
             recorded_ns: Cell::new(0),
             kv,
@@ -191,8 +183,8 @@ impl ControlPlane {
     pub(super) fn catalog(&self) -> Catalog {
         let numbers = self.numbers.borrow();
         let rules = self.rules.borrow();
-        let rules = match &self.configured {
-            Some(configured) => Compiled::of_config(configured.clone(), &rules.policies),
+        let rules = match self.configured.downsample.in_force() {
+            Some(configured) => Compiled::of_config(configured, &rules.policies),
             None => Compiled::new(&rules),
         };
         // One line, because there may be thousands, and all change together.
@@ -203,7 +195,10 @@ impl ControlPlane {
         let mut catalog = Catalog::new(&self.registered.borrow(), &numbers);
         catalog.query_limits = self.query_limits.get();
         let catalog = catalog.with_rules(rules, &numbers, self.written.borrow().clone());
-        let mut catalog = catalog.with_carbon(self.carbon.clone());
+        let mut catalog = catalog.with_carbon(self.configured.carbon.in_force());
+        if self.common.is_some() {
+            catalog = catalog.in_cluster(self.configured.digest(&self.rules.borrow()));
+        }
         let mut extents = self.extents.borrow_mut();
         let extent = |(id, _)| (id, extents.get(&id).cloned().unwrap_or_default());
         *extents = catalog.storage().into_iter().map(extent).collect();
@@ -281,6 +276,9 @@ impl ControlPlane {
             Some(_) => numbers_of(self.kv.get(NUMBERS_KEY).await?.as_ref())?,
             None => self.renumber(&registered).await?,
         };
+        if self.common.is_some() {
+            self.configured.reload(&self.kv).await?;
+        }
         *self.rules.borrow_mut() = Current::load(&self.kv).await?;
         let namespaces = Catalog::new(&registered, &numbers).namespaces;
         self.query_limits.set(QueryLimits::load(&self.kv).await?);
@@ -306,7 +304,10 @@ impl ControlPlane {
     /// a node that soon ends would begin later after its next start, and a window would be missing.
     async fn begin_windows(&self, resolutions: impl Iterator<Item = Span>) -> Result<(), Error> {
         let mut written = self.written.borrow().clone();
-        written.begin(&resolutions.collect(), time::wall_ns());
+        match self.common {
+            Some(_) => written.join(&resolutions.collect(), time::wall_ns()),
+            None => written.begin(&resolutions.collect(), time::wall_ns()),
+        }
         if written != *self.written.borrow() {
             self.kv.set(WRITTEN_KEY, written.encode()).await?;
             *self.written.borrow_mut() = written;
@@ -330,14 +331,7 @@ impl ControlPlane {
         if let Err(error) = self.follow(port).await {
             return AdminReply::failed(&error);
         }
-        let is_about_rules = matches!(request.route, AdminRoute::Rules(_));
         let reply = self.handle(&self.kv, request).await;
-        if reply.changed && is_about_rules && self.configured.is_some() {
-            tracing::warn!(
-                "rules were changed over HTTP, but those of the configuration are in force: remove \
-                 coordinator.downsample.rules from it"
-            );
-        }
         self.is_behind.set(reply.changed || reply.status >= 500);
         match self.follow(port).await {
             Err(error) => AdminReply::failed(&error),
@@ -346,12 +340,21 @@ impl ControlPlane {
     }
 
     async fn handle(&self, kv: &dyn Kv, request: AdminRequest) -> AdminReply {
+        let is_about_rules = matches!(request.route, AdminRoute::Rules(_));
         let handled = pin!(async {
             failpoint("admin", b"");
             self.admin.handle(kv, request, time::wall_ns()).await
         });
         let handled = panics::catch_future(handled);
-        handled.await.unwrap_or_else(|panicked| AdminReply::failed(&panicked.to_string()))
+        let reply =
+            handled.await.unwrap_or_else(|panicked| AdminReply::failed(&panicked.to_string()));
+        if reply.changed && is_about_rules && self.configured.downsample.in_force().is_some() {
+            tracing::warn!(
+                "rules were changed over HTTP, but those of the configuration are in force: remove \
+                 coordinator.downsample.rules from it"
+            );
+        }
+        reply
     }
 
     /// Waits for the admin request in progress. Until the permit is dropped no other begins.

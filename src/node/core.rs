@@ -304,6 +304,9 @@ impl Core {
     fn lead(self: &Rc<Self>, control_plane: &Rc<ControlPlane>) {
         let coordinator = Rc::clone(&self.coordinator);
         spawn(async move { coordinator.clean_always().await });
+        if self.shared.settings.config.discovery.is_cluster() {
+            return self.downsample_in_cluster(control_plane);
+        }
         let (core, of_windows) = (Rc::clone(self), Rc::clone(control_plane));
         spawn(async move { core.close_windows(of_windows).await });
     }
@@ -485,6 +488,7 @@ impl Core {
         let mut stats = CoreStats::gather(&self.node, self.coordinator.stats());
         stats.replay = self.replay.clone();
         stats.missing = self.missing;
+        stats.windows_behind = self.coordinator.cluster().map(|all| all.windows().behind());
         stats.api = self.api_stats.snapshot();
         stats.metrics = self.metrics_stats.snapshot();
         stats.lines = self.lines.stats();

@@ -32,6 +32,10 @@ pub(super) struct Backlog {
 }
 
 impl Backlog {
+    pub(super) fn note_made(&mut self) {
+        self.made.get_or_insert_with(time::now);
+    }
+
     fn note(&mut self, waiting: &[Waiting]) {
         let windows: u64 = waiting.iter().map(|core| core.windows).sum();
         let since_ns = waiting.iter().filter_map(|core| core.since_ns).min();
@@ -72,11 +76,11 @@ impl Core {
         }
     }
 
-    async fn make_earliest_again(
+    /// The stretch whose turn it is: where it begins, and its resolution.
+    pub(super) async fn due_stretch(
         &self,
-        closed: &BTreeMap<Span, i64>,
         backlog: &mut Backlog,
-    ) -> Result<bool, String> {
+    ) -> Result<Option<(i64, Span)>, String> {
         if backlog.made.is_some_and(|made| time::now().since(made) >= FORGET_EVERY) {
             backlog.made = None;
             self.ask_late(LateAsk::Forget).await?;
@@ -85,11 +89,17 @@ impl Core {
         let looked: Vec<_> = looked.into_iter().map(|answer| answer.waiting).collect();
         backlog.note(&looked);
         if looked.iter().any(|core| core.is_held) {
-            return Ok(false);
+            return Ok(None);
         }
-        let Some(place) = looked.iter().filter_map(|core| core.due).min() else {
-            return Ok(false);
-        };
+        Ok(looked.iter().filter_map(|core| core.due).min())
+    }
+
+    async fn make_earliest_again(
+        &self,
+        closed: &BTreeMap<Span, i64>,
+        backlog: &mut Backlog,
+    ) -> Result<bool, String> {
+        let Some(place) = self.due_stretch(backlog).await? else { return Ok(false) };
         let resolution = place.1;
         let closed_ns = match closed.get(&resolution) {
             Some(closed_ns) => *closed_ns,
@@ -107,7 +117,7 @@ impl Core {
         };
         let until = made.as_ref().ok().copied().flatten().map(|until_ns| (until_ns, closed_ns));
         self.ask_late(LateAsk::End(resolution, until)).await?;
-        backlog.made.get_or_insert_with(time::now);
+        backlog.note_made();
         Ok(made?.is_some())
     }
 
@@ -131,7 +141,8 @@ impl Core {
         rollups.retain(|key| seen.insert(Arc::clone(key)));
         let count = if is_every { count } else { rollups.len() };
         let at_once = (PARTS_MAX / count.max(1)).clamp(1, WINDOWS_AT_ONCE as usize) as i64;
-        let (first_ns, inputs_first_ns) = self.kept_windows(resolution);
+        let (first_ns, inputs_first_ns) =
+            self.coordinator.catalog().kept_windows(resolution, time::wall_ns());
         let drops_inputs = self.coordinator.catalog().downsampling.rules.drops_inputs();
         let Extent { last_ns, reach_ns, has_losses, .. } = whole;
         let all = Again {
@@ -158,22 +169,6 @@ impl Core {
             first_ns = end_ns.saturating_add(resolution.0);
         }
         Ok(until_ns)
-    }
-
-    /// The ends of the first windows whose samples are all there still: those that are stored as
-    /// they were sent, and those that rules drop.
-    fn kept_windows(&self, resolution: Span) -> (i64, i64) {
-        let catalog = self.coordinator.catalog();
-        let (what, now_ns) = (&catalog.downsampling, time::wall_ns());
-        let first_since = |retention: Span| {
-            let from_ns = now_ns.saturating_sub(retention.0);
-            let into_ns = from_ns.rem_euclid(resolution.0);
-            from_ns.saturating_sub(into_ns).saturating_add(resolution.0 * 2)
-        };
-        let aggregated = catalog.namespaces.iter().filter(|n| n.resolution == Some(resolution));
-        let longest = aggregated.map(|namespace| namespace.options.retention).max();
-        let own = catalog.unaggregated().options.retention.min(longest.unwrap_or_default());
-        (first_since(own), first_since(own.min(what.input_options().retention)))
     }
 
     async fn ask_late(&self, ask: LateAsk) -> Result<Vec<LateAnswer>, String> {

@@ -5,6 +5,8 @@
 //! rollup goes into another. The record follows when everything is durable. After a crash windows
 //! are closed again from there, with the same values, since storage has their samples.
 
+mod cluster;
+
 use super::control_plane::ControlPlane;
 use super::core::Core;
 use super::late::Backlog;

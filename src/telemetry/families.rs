@@ -331,6 +331,10 @@ fn downsampling(text: &mut Exposition<'_>, cores: &[CoreStats]) {
     let help = "Seconds for which the first of them has been waiting.";
     let waiting = cores.iter().map(|core| core.downsampled.waiting_s).max().unwrap_or_default();
     text.gauge("m3ring_downsample_waiting_seconds", help, waiting as f64);
+    if let Some(behind) = cores.iter().filter_map(|core| core.windows_behind).max() {
+        let help = "Seconds of windows that are due, and that the cluster has not made yet.";
+        text.gauge("m3ring_downsample_behind_seconds", help, behind.to_ms() as f64 / 1e3);
+    }
     let help = "Samples that a rule kept out of the unaggregated namespace.";
     text.counter("m3ring_downsample_dropped_samples_total", help, sum(|d| d.dropped));
     let help = "Values written to aggregated namespaces.";

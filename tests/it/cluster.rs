@@ -11,6 +11,7 @@ mod machines;
 mod roles;
 mod stalls;
 mod status;
+mod windows;
 
 use crate::harness::{
     Client, Node, PATIENCE, Random, TempDir, now_ms, parse_exposition, peer, program, setting,
@@ -418,17 +419,4 @@ fn a_node_without_its_samples_is_not_read() {
     until("writes are taken", PATIENCE, || {
         (three.client(0).remote_write(&sample("x", now)).status < 300).then_some(())
     });
-}
-
-#[test]
-fn a_cluster_refuses_what_it_cannot_do_yet() {
-    let Some(three) = Three::start(3) else { return };
-    let mut client = three.client(2);
-    let aggregated = r#"{"namespaceName":"more","retentionTime":"24h",
-        "aggregatedNamespace":{"name":"agg","resolution":"1m","retentionTime":"30d"}}"#;
-    let refused = client.post_json("/api/v1/database/create", aggregated);
-    assert_eq!(refused.status, 400, "{}", refused.text());
-    assert!(refused.text().contains("no aggregated namespaces in a cluster"), "{}", refused.text());
-    let rules = client.post_json("/r2/v1/namespaces", r#"{"id":"rules"}"#);
-    assert!(rules.status == 400 && rules.text().contains("no downsampling rules"), "{rules:?}");
 }

@@ -1,8 +1,7 @@
-//! What a cluster refuses: what does not work over several nodes, and placements by which an
-//! instance without a shard's data would count as one that has them.
+//! What a cluster refuses: placements by which an instance without a shard's data would count as
+//! one that has them.
 
 use super::{Admin, AdminError, AdminRoute, RulesRoute};
-use crate::namespace::Registry;
 use crate::placement::{Placement, ShardState};
 
 impl AdminRoute {
@@ -27,31 +26,6 @@ impl AdminRoute {
 }
 
 impl Admin {
-    /// Refuses the routes that a cluster does not have yet.
-    pub(super) fn check_route(&self, route: AdminRoute) -> Result<(), AdminError> {
-        match route {
-            AdminRoute::Rules(_) if self.is_cluster && !route.is_read() => {
-                Err(AdminError::bad_request(
-                    "this version has no downsampling rules in a cluster: they work on a node that \
-                     is alone (db.discovery.type: m3db_single_node)",
-                ))
-            }
-            _ => Ok(()),
-        }
-    }
-
-    /// Refuses namespaces that a cluster does not have yet.
-    pub(super) fn check_registry(&self, registry: &Registry) -> Result<(), AdminError> {
-        let aggregated = || registry.namespaces.iter().find(|(_, o)| o.aggregated().is_some());
-        match self.is_cluster.then(aggregated).flatten() {
-            Some((name, _)) => Err(AdminError::bad_request(format!(
-                "namespace {name:?} is aggregated, and this version has no aggregated namespaces in \
-                 a cluster: they work on a node that is alone (db.discovery.type: m3db_single_node)"
-            ))),
-            None => Ok(()),
-        }
-    }
-
     /// Refuses a placement that gives a shard to an instance that would have to get its data first.
     pub(super) fn check_transition(
         &self,
@@ -90,7 +64,7 @@ impl Admin {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Admin, AdminReply, AdminRequest, AdminRoute, RulesRoute, Service};
+    use super::super::{Admin, AdminReply, AdminRequest, AdminRoute, Service};
     use crate::documents::Scope;
     use crate::kv::memory::MemoryKv;
     use serde_json::{Value, json};
@@ -135,20 +109,6 @@ mod tests {
             assert_eq!(shards.len(), 64);
             assert!(shards.iter().all(|shard| shard["state"] == "INITIALIZING"));
         }
-    }
-
-    #[test]
-    fn what_does_not_work_over_several_nodes_is_refused_and_changes_nothing() {
-        let kv = MemoryKv::default();
-        let aggregated = r#""aggregatedNamespace":{"name":"agg","resolution":"1m","retentionTime":"30d"},"hosts""#;
-        let refused =
-            ask(&kv, AdminRoute::DatabaseCreate, &CREATE.replace("\"hosts\"", aggregated));
-        assert_eq!(refused.status, 400, "{}", refused.body);
-        assert!(refused.body.contains("no aggregated namespaces in a cluster"), "{}", refused.body);
-        assert_eq!(ask(&kv, AdminRoute::PlacementGet(Service::M3db), "").status, 404);
-        let rules = ask(&kv, AdminRoute::Rules(RulesRoute::NamespaceAdd), r#"{"id":"x"}"#);
-        assert!(rules.status == 400 && rules.body.contains("no downsampling rules"), "{rules:?}");
-        assert_eq!(ask(&kv, AdminRoute::Rules(RulesRoute::Namespaces), "").status, 200);
     }
 
     /// An instance that never had a shard would be read as one that has all its samples.

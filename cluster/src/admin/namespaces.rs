@@ -44,10 +44,7 @@ impl Admin {
         let existing = load_placement(kv, scope, Service::M3db).await?;
         let new_placement = self.placement_for(&create, existing.as_ref().map(|(old, _)| old))?;
         let restored = Restored::load(kv, scope).await?;
-        let add = |registry: &mut Registry| {
-            add_created(registry, &create, &restored)?;
-            self.check_registry(registry)
-        };
+        let add = |registry: &mut Registry| add_created(registry, &create, &restored);
         // Checked before the placement is written, so that a refused request changes nothing.
         add(&mut Registry::load_versioned(kv, scope).await?.0)?;
         let (placement, version) = match (new_placement, existing) {
@@ -83,8 +80,7 @@ impl Admin {
         let restored = Restored::load(kv, scope).await?;
         let add = |registry: &mut Registry| {
             restored.give_way(registry, name);
-            registry.add(name, options.clone())?;
-            self.check_registry(registry)
+            Ok(registry.add(name, options.clone())?)
         };
         let registry = change_registry(kv, scope, add).await?;
         restored.forget(kv, [name].into_iter()).await?;
@@ -104,10 +100,7 @@ impl Admin {
                 404,
                 format!("namespace not found: err={}", canonical.text("name")),
             )),
-            other => {
-                other?;
-                self.check_registry(registry)
-            }
+            other => Ok(other?),
         };
         let registry = change_registry(kv, scope, update).await?;
         Ok(AdminReply::json(&registry_document(&registry)).changed(true))

@@ -52,6 +52,7 @@ pub(super) async fn answer(
     request: &AdminRequest,
     scope: &Scope,
     route: RulesRoute,
+    is_cluster: bool,
     now_ns: i64,
 ) -> Result<AdminReply, AdminError> {
     let rules = Rules {
@@ -59,6 +60,7 @@ pub(super) async fn answer(
         namespace: request.id.as_deref().unwrap_or_default(),
         rule: request.rule.as_deref().unwrap_or_default(),
         body: &request.body,
+        is_cluster,
         now_ms: now_ns.div_euclid(1_000_000),
     };
     let answer = match route {
@@ -90,6 +92,7 @@ struct Rules<'a> {
     namespace: &'a str,
     rule: &'a str,
     body: &'a [u8],
+    is_cluster: bool,
     now_ms: i64,
 }
 
@@ -131,6 +134,11 @@ impl Rules<'_> {
         Ok(said(format!("Deleted namespace {}", self.namespace)).changed(true))
     }
 
+    fn check(&self, rules: &RuleSet) -> Result<(), Refusal> {
+        convert::check(rules)?;
+        if self.is_cluster { convert::check_for_cluster(rules) } else { Ok(()) }
+    }
+
     fn validate(&self) -> Answer {
         let rules: RuleSet = view::parse(self.body)?;
         if rules.namespace != self.namespace {
@@ -139,7 +147,7 @@ impl Rules<'_> {
                 self.namespace, rules.namespace
             )));
         }
-        convert::check(&rules)?;
+        self.check(&rules)?;
         Ok(said("Ruleset is valid".to_string()))
     }
 
@@ -178,7 +186,7 @@ impl Rules<'_> {
                 document.namespace
             )));
         }
-        convert::check(&document.view(version))?;
+        self.check(&document.view(version))?;
         self.store.save(document, version).await
     }
 

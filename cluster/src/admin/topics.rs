@@ -189,9 +189,7 @@ impl Admin {
             QueryLimits::read(&read).map_err(AdminError::bad_request)?;
         }
         let document = if is_registry {
-            let registry = Registry::from_json(&Value::Object(read))?;
-            self.check_registry(&registry)?;
-            registry.to_json()
+            Registry::from_json(&Value::Object(read))?.to_json()
         } else {
             Value::Object(read)
         };

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use m3_aggregator::{MappingRule, Reach, RollupRule, RuleSet, Rules};
-use m3_metric::{Labels, StoragePolicy};
+use m3_aggregator::{Cover, MappingRule, Reach, RollupRule, RuleSet, Rules};
+use m3_metric::{Labels, Span, StoragePolicy};
 
 use super::{Current, NAMESPACE_DEFAULT, Policies, convert};
 
@@ -104,6 +104,20 @@ impl Compiled {
     #[must_use]
     pub fn reach(&self) -> Reach {
         self.sets.values().map(RuleSet::reach).max().unwrap_or_default()
+    }
+
+    /// Whether a rule takes rates or increases of what a rollup has summed up.
+    #[must_use]
+    pub fn has_rates_of_rollups(&self) -> bool {
+        self.sets.values().any(RuleSet::has_rates_of_rollups)
+    }
+
+    /// Adds the series of which windows of this length are made.
+    pub fn cover(&self, resolution: Span, cover: &mut Cover) {
+        self.sets
+            .values()
+            .chain([&self.without_rules])
+            .for_each(|set| set.cover(resolution, cover));
     }
 
     /// Whether a rule keeps samples out of storage that a rollup may need.

@@ -27,6 +27,14 @@ pub(crate) fn check(rules: &RuleSet) -> Result<(), Refusal> {
     check_results(&rules.rollup_rules)
 }
 
+/// Checks whether a cluster can carry them out, too.
+pub(crate) fn check_for_cluster(rules: &RuleSet) -> Result<(), Refusal> {
+    for rule in &rules.rollup_rules {
+        rollup(rule)?.iter().try_for_each(RollupRule::check_for_cluster).map_err(Refusal::bad)?;
+    }
+    Ok(())
+}
+
 fn check_names<R: Rule>(rules: &[R]) -> Result<(), Refusal> {
     let mut names: Vec<&str> = rules.iter().map(|rule| &*rule.head().name).collect();
     names.sort_unstable();

@@ -5,6 +5,7 @@
 
 use super::read::{NodeAnswers, Sharded};
 use super::rounds::VoidOrdinals;
+use super::windows;
 use super::write::{WriteHead, WriteReply};
 use super::{ANSWER_MEMORY_MAX, Cluster, heal};
 use crate::ask::{Terms, ToOwner};
@@ -13,7 +14,8 @@ use crate::result_cache::Change;
 use crate::{Coordinator, CoordinatorError};
 use m3_dbnode::error::FetchError;
 use m3_dbnode::request::{
-    EvaluateFragment, FindExemplars, ReadRaw, ReadSeries, SearchLabels, StoreExemplars, WriteJob,
+    EvaluateFragment, FindExemplars, ReadRaw, ReadSeries, SearchLabels, StoreExemplars, SumWindows,
+    WriteJob,
 };
 use m3_dbnode::wire::{StoreSamples, Travels, encode_answers};
 use m3_io::{Either, Gone, oneshot, race, spawn, time};
@@ -170,6 +172,12 @@ impl Coordinator {
             }
             ReadSeries::KIND => {
                 spawn(async move { cluster.evaluate::<ReadSeries>(question).await })
+            }
+            SumWindows::KIND => {
+                spawn(async move { cluster.evaluate::<SumWindows>(question).await })
+            }
+            windows::STANDING | windows::MAKE_AGAIN => {
+                spawn(async move { coordinator.answer_windows(question).await });
             }
             ReadRaw::KIND => spawn(async move { cluster.find::<ReadRaw>(question).await }),
             SearchLabels::KIND => {

@@ -347,7 +347,7 @@ impl Cluster {
     }
 
     /// Asks another node as a whole.
-    async fn ask_node<R: Travels>(
+    pub(super) async fn ask_node<R: Travels>(
         &self,
         node: &Arc<str>,
         request: &R,

@@ -14,8 +14,8 @@ use super::router::Split;
 use super::{Cluster, Label};
 use crate::message::Message;
 use crate::router::{Asked, OwnerShare};
-use m3_cluster::topology::{Acks, Verdict};
-use m3_dbnode::request::{Destination, WriteAnswer, WriteJob};
+use m3_cluster::topology::{Acks, Verdict, WriteLevel};
+use m3_dbnode::request::{Destination, Origin, WriteAnswer, WriteJob};
 use m3_dbnode::wire::{StoreSamples, Travels};
 use m3_io::panics::Panicked;
 use m3_io::time::Monotonic;
@@ -87,7 +87,9 @@ impl Cluster {
             return total;
         }
         let levels = self.levels.get();
-        let mut acks = Acks::new(&layout.topology, levels.write, touched);
+        // Running sums go on from what a majority has, whatever level clients write at.
+        let level = if to.origin == Origin::Windows { WriteLevel::Majority } else { levels.write };
+        let mut acks = Acks::new(&layout.topology, level, touched);
         for (member, _) in layout.members.iter().zip(&is_up).filter(|(_, is_up)| !**is_up) {
             acks.fail(&member.id, DOWN);
         }

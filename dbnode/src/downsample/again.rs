@@ -23,7 +23,7 @@ const SELECTORS_MAX: usize = 4096;
 /// How long transformations remember the last window with a value, unless two windows are longer.
 const REMEMBERED_NS: i64 = 3600 * 1_000_000_000;
 /// So much of that is summed up for the transformations of rollups.
-const ROLLUPS_REMEMBER_NS: i64 = 5 * 60 * 1_000_000_000;
+pub(super) const ROLLUPS_REMEMBER_NS: i64 = 5 * 60 * 1_000_000_000;
 
 /// Windows that are made again at once, the same on all cores.
 #[derive(Clone, Debug)]

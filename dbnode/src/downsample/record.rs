@@ -10,7 +10,7 @@
 //! ```
 
 use super::{Downsampler, late::Extent};
-use m3_metric::Labels;
+use m3_metric::{Labels, Sample};
 use m3_shard::CoreStore;
 use std::fmt::Write as _;
 
@@ -114,25 +114,7 @@ impl Downsampler {
 
     /// Notes that a series loses samples between two instants, both included.
     pub fn note_loss(&mut self, labels: &[u8], (from_ns, to_ns): (i64, i64), now_ns: i64) {
-        let identity = self.identity(labels);
-        let slot = match self.by_labels.get(&identity) {
-            Some(slot) => *slot,
-            None => {
-                let plan = self.what.plan(&Labels::from_canonical(labels));
-                if plan.outputs.is_empty() {
-                    return;
-                }
-                let (slot, _) = self.watch(labels, identity, &plan);
-                if let Some(aggregated) = self.aggregated_mut(slot) {
-                    aggregated.labels = Some(labels.into());
-                }
-                // Open windows may have samples from before anyone aggregated it.
-                for level in &mut self.levels {
-                    level.doubt(slot, now_ns);
-                }
-                slot
-            }
-        };
+        let Some(slot) = self.slot_for(labels, now_ns) else { return };
         let levels = self.aggregated(slot).map_or(0, super::AggregatedSeries::levels);
         for level in (0..self.levels.len()).filter(|level| levels & 1 << level != 0) {
             let (windows, level) = (&self.levels[level].windows, level as u8);
@@ -145,6 +127,47 @@ impl Downsampler {
                 self.late.note((level, resolution_ns), slot, extent, now_ns);
             }
         }
+    }
+
+    /// Notes the closed windows of samples from another replica, whose labels are in `buffer`.
+    pub fn note_pulled(&mut self, samples: &[Sample], buffer: &[u8], now_ns: i64) {
+        let closed_ns = self.closed_until();
+        for same in samples.chunk_by(|a, b| a.series == b.series) {
+            let late = || same.iter().map(|one| one.timestamp.0).filter(|ns| *ns < closed_ns);
+            let Some((from_ns, to_ns)) = late().min().zip(late().max()) else { continue };
+            let Some(slot) = self.slot_for(same[0].series.labels_in(buffer), now_ns) else {
+                continue;
+            };
+            let levels = self.aggregated(slot).map_or(0, super::AggregatedSeries::levels);
+            for level in (0..self.levels.len()).filter(|level| levels & 1 << level != 0) {
+                let (super::Level { windows, closed_ns }, level) =
+                    (&self.levels[level], level as u8);
+                let span = (windows.end_of(from_ns), windows.end_of(to_ns).min(*closed_ns));
+                if span.0 <= span.1 {
+                    let extent = self.extent((level, slot), span, false);
+                    self.late.note((level, windows.resolution().0), slot, extent, now_ns);
+                }
+            }
+        }
+    }
+
+    /// The slot of a series that may not have been written lately; `None` if nothing is made of it.
+    fn slot_for(&mut self, labels: &[u8], now_ns: i64) -> Option<u32> {
+        let identity = self.identity(labels);
+        if let Some(slot) = self.by_labels.get(&identity) {
+            return Some(*slot);
+        }
+        let plan = self.what.plan(&Labels::from_canonical(labels));
+        if plan.outputs.is_empty() {
+            return None;
+        }
+        let (slot, _) = self.watch(labels, identity, &plan);
+        self.aggregated_mut(slot)?.labels = Some(labels.into());
+        // Open windows may have samples from before anyone aggregated it.
+        for level in &mut self.levels {
+            level.doubt(slot, now_ns);
+        }
+        Some(slot)
     }
 
     /// Samples are about to be deleted: until [`Self::release_hold`] nothing is made again.

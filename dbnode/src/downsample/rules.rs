@@ -33,7 +33,21 @@ pub struct Downsampling {
     pub written: WindowProgress,
     /// When this was made, in nanoseconds since the epoch.
     pub now_ns: i64,
+    /// In a cluster, a digest of the rules and namespaces: nodes work together if it is the same.
+    pub in_cluster: Option<u32>,
 }
+
+/// How far a cluster has made the windows of a resolution.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Progress {
+    /// Where the next window begins.
+    pub until_ns: i64,
+    /// Whether the one before it was made. Otherwise a node has first heard of the resolution
+    /// there.
+    pub is_made: bool,
+}
+
+m3_metric::wire::record!(Progress { until_ns, is_made });
 
 /// For each resolution, the end of the last window whose values are stored.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -58,6 +72,7 @@ impl Downsampling {
             inputs,
             written,
             now_ns: time::wall_ns(),
+            in_cluster: None,
         }
     }
 
@@ -86,6 +101,12 @@ impl Downsampling {
     #[must_use]
     pub fn is_used(&self) -> bool {
         !self.rules.is_empty() || self.carbon.is_some() && !self.namespaces.is_empty()
+    }
+
+    /// Whether windows are made of the samples of a namespace.
+    #[must_use]
+    pub fn is_made_of(&self, namespace: NamespaceId) -> bool {
+        [self.source, self.inputs].contains(&Some(namespace))
     }
 
     /// How inputs are stored: for as long as a window may need them, and what came before it.
@@ -133,6 +154,30 @@ impl WindowProgress {
         self.0.retain(|resolution, _| resolutions.contains(&Span(*resolution)));
         for resolution in resolutions {
             self.0.entry(resolution.0).or_insert(now_ns - now_ns.rem_euclid(resolution.0));
+        }
+    }
+
+    /// How far a cluster has made the windows of `resolution`.
+    #[must_use]
+    pub fn progress(&self, resolution: Span) -> Option<Progress> {
+        let at_ns = self.until(resolution)?;
+        let into_ns = at_ns.rem_euclid(resolution.0);
+        Some(Progress { until_ns: at_ns - into_ns, is_made: into_ns == 0 })
+    }
+
+    /// Records it. As long as no window is made, the record is an instant inside the first one.
+    pub fn set_progress(&mut self, resolution: Span, progress: Progress) {
+        self.0.insert(resolution.0, progress.until_ns + i64::from(!progress.is_made));
+    }
+
+    /// As [`Self::begin`] on a node of a cluster, where others may have begun earlier.
+    pub fn join(&mut self, resolutions: &BTreeSet<Span>, now_ns: i64) {
+        self.0.retain(|resolution, _| resolutions.contains(&Span(*resolution)));
+        for resolution in resolutions {
+            if self.until(*resolution).is_none() {
+                let until_ns = now_ns - now_ns.rem_euclid(resolution.0);
+                self.set_progress(*resolution, Progress { until_ns, is_made: false });
+            }
         }
     }
 

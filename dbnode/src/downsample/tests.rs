@@ -1,5 +1,7 @@
 //! The downsampler with a store, without a node around them.
 
+mod anew;
+
 use super::*;
 use crate::namespace::Namespace;
 use m3_aggregator::{Rollup, Rules, RulesDocument};

@@ -151,7 +151,9 @@ impl Downsampler {
                 let Some(mut aggregated) = self.aggregated[slot as usize].take() else { continue };
                 aggregated.seen_ns = aggregated.seen_ns.max(end_ns);
                 let window = (closing.level, end_ns, &summary);
-                self.values_of(&mut aggregated, window, store, &mut closing.rollups, out);
+                if self.what.in_cluster.is_none() {
+                    self.values_of(&mut aggregated, window, store, &mut closing.rollups, out);
+                }
                 self.aggregated[slot as usize] = Some(aggregated);
             }
         }

@@ -224,8 +224,8 @@ impl DbNode {
     /// Has on disk that windows have to be made again, before late samples of them are. Otherwise a
     /// crash could leave samples that no window has, if nobody sends them again.
     pub(super) async fn expect_late(&self, to: Destination, samples: &Samples) {
-        let is_by_client = matches!(to.origin, Origin::Client | Origin::AggregateOnly);
-        if !is_by_client || self.catalog.borrow().downsampling.source != Some(to.namespace) {
+        let is_aggregated = !matches!(to.origin, Origin::Direct | Origin::Windows);
+        if !is_aggregated || !self.catalog.borrow().downsampling.is_made_of(to.namespace) {
             return;
         }
         let times_ns = || samples.as_slice().iter().map(|sample| sample.timestamp.0);

@@ -56,6 +56,9 @@ impl DbNode {
             return Ok(());
         }
         self.restore_late().await;
+        if what.in_cluster.is_some() {
+            return Ok(());
+        }
         for namespace in [what.source, what.inputs].into_iter().flatten() {
             self.each_series(namespace, &[], (from_ns, i64::MAX), |labels, buffer| {
                 let samples = (buffer.runs.times(), buffer.runs.values());
@@ -79,6 +82,9 @@ impl DbNode {
         let Some(mut closing) = self.downsampler.borrow_mut().close(resolution, until_ns) else {
             return Ok(None);
         };
+        if self.catalog().downsampling.in_cluster.is_some() {
+            return Ok(Some(closing));
+        }
         for slot in closing.doubtful() {
             let summary = self.sum_up_surely(slot, resolution, closing.end_ns()).await?;
             closing.correct(slot, summary);

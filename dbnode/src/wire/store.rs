@@ -28,7 +28,7 @@ impl Request for StoreSamples {
     type Answer = WriteAnswer;
 }
 
-numbers!(Origin { Client = 0, Direct = 1, AggregateOnly = 2, Windows = 3 });
+numbers!(Origin { Client = 0, Direct = 1, AggregateOnly = 2, Windows = 3, Replica = 4 });
 record!(Destination { namespace, origin });
 
 impl Travels for StoreSamples {

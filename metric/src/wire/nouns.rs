@@ -6,7 +6,7 @@ use crate::histogram::SCHEMA_CUSTOM;
 use crate::labels::is_canonical;
 use crate::{
     Exemplar, Histogram, Labels, MatchOp, Matcher, NamespaceId, Refused, ResetHint, SeriesExemplar,
-    SeriesExemplars, ShardSet, Timestamp, WriteOutcome,
+    SeriesExemplars, ShardSet, Span, StoragePolicy, Timestamp, WriteOutcome,
 };
 
 numbers!(MatchOp { Equal = 0, NotEqual = 1, Regex = 2, NotRegex = 3 });
@@ -45,7 +45,8 @@ macro_rules! number {
     )+};
 }
 
-number!(NamespaceId, Timestamp);
+number!(NamespaceId, Span, Timestamp);
+record!(StoragePolicy { resolution_ns, retention_ns });
 
 /// The number of all shards, and a bit for each of them.
 impl Wire for ShardSet {

@@ -12,6 +12,7 @@ use super::ask::{News, Since};
 use super::journal::Addressee;
 use super::partner::Partner;
 use crate::cluster::Cluster;
+use m3_dbnode::replica::Period;
 use m3_io::time;
 use std::time::Duration;
 
@@ -39,7 +40,14 @@ impl Cluster {
         let (journal, mut owed) = (self.healing.journal.borrow(), partner.owed.borrow_mut());
         owed.is_everything |= stored.is_none();
         let missed = stored.iter().flatten().filter(|stored| !journal.knows(stored));
-        missed.for_each(|stored| owed.add(stored.period));
+        let what = &self.node.catalog().downsampling;
+        for period in missed.map(|stored| stored.period) {
+            owed.add(period);
+            // What rules have dropped of the batch is stored among the inputs.
+            if let Some(namespace) = what.inputs.filter(|_| what.source == Some(period.namespace)) {
+                owed.add(Period { namespace, ..period });
+            }
+        }
         partner.seen.set(Some(position));
         partner.is_catching_up.set(is_catching_up);
         partner.has_seen.notify_waiters();

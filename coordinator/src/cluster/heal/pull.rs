@@ -108,7 +108,9 @@ impl Cluster {
         WriteBatch { samples, buffer, .. }: WriteBatch,
     ) -> Result<(), String> {
         let period = Period::of_samples(namespace, samples.as_slice());
-        let to = Destination { namespace, origin: Origin::Client };
+        // A node that lost its data gets what windows were made of long ago: none is made again.
+        let origin = if self.is_complete(&self.me.id) { Origin::Replica } else { Origin::Direct };
+        let to = Destination { namespace, origin };
         let (reply, answer) = oneshot();
         let job =
             WriteJob { to, samples, buffer: Arc::new(buffer), epoch: Epoch::default(), reply };

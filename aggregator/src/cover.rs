@@ -1,0 +1,92 @@
+//! One selector in the place of many, so that one read finds all their series.
+//!
+//! Always holds: it matches every series that was added, and perhaps others. Its size has a limit.
+
+use crate::filter::{Filter, Reach};
+use m3_metric::{MatchOp, Matcher};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Labels that are asked about.
+const LABELS_MAX: usize = 32;
+/// Bytes of the pattern for one label. A label with more values may have any.
+const PATTERN_BYTES_MAX: usize = 16 << 10;
+
+/// What some series have in common.
+#[derive(Debug, Default)]
+pub struct Cover {
+    /// The labels that all of them have; `None` as long as there is no series.
+    labels: Option<BTreeMap<String, Choices>>,
+}
+
+/// Regular expressions, one of which matches a label's value.
+#[derive(Debug, Default)]
+struct Choices {
+    all: BTreeSet<String>,
+    bytes: usize,
+}
+
+impl Cover {
+    /// Adds the series that have these labels, whatever others they have.
+    pub fn add<'a>(&mut self, labels: impl IntoIterator<Item = (&'a str, &'a str)>) {
+        self.add_patterns(labels.into_iter().map(|(name, value)| (name, quote(value))).collect());
+    }
+
+    /// Adds every series.
+    pub fn add_all(&mut self) {
+        self.add([]);
+    }
+
+    /// Adds the series that a filter matches.
+    pub fn add_filter(&mut self, filter: &Filter) {
+        let patterns = filter.conditions().iter().filter_map(|condition| {
+            let pattern = match condition.pattern.reach() {
+                Reach::Values(all) => all.into_iter().map(quote).collect::<Vec<_>>().join("|"),
+                Reach::Prefix(prefix) => quote(prefix) + "(?s:.*)",
+                Reach::Any => return None,
+            };
+            Some((condition.name.as_str(), pattern))
+        });
+        self.add_patterns(patterns.collect());
+    }
+
+    /// Adds the series of another cover, given as its [`Self::selector`].
+    pub fn add_selector(&mut self, selector: &[Matcher]) {
+        self.add_patterns(selector.iter().map(|one| (&*one.name, one.value.clone())).collect());
+    }
+
+    fn add_patterns(&mut self, mut patterns: BTreeMap<&str, String>) {
+        let labels = self.labels.get_or_insert_with(|| {
+            let names = patterns.keys().take(LABELS_MAX);
+            names.map(|name| ((*name).to_owned(), Choices::default())).collect()
+        });
+        labels.retain(|name, choices| {
+            let Some(pattern) = patterns.remove(name.as_str()) else { return false };
+            let bytes = pattern.len() + 1;
+            if choices.all.insert(pattern) {
+                choices.bytes += bytes;
+            }
+            choices.bytes <= PATTERN_BYTES_MAX
+        });
+    }
+
+    /// The selector; `None` if nothing was added. One without matchers stands for all series.
+    #[must_use]
+    pub fn selector(self) -> Option<Vec<Matcher>> {
+        let matcher = |(name, choices): (String, Choices)| {
+            Matcher::new(MatchOp::Regex, name, Vec::from_iter(choices.all).join("|"))
+        };
+        Some(self.labels?.into_iter().map(matcher).collect())
+    }
+}
+
+/// The regular expression that matches this text alone.
+fn quote(text: &str) -> String {
+    let mut quoted = String::with_capacity(text.len());
+    for letter in text.chars() {
+        if r"\.+*?()|[]{}^$".contains(letter) {
+            quoted.push('\\');
+        }
+        quoted.push(letter);
+    }
+    quoted
+}

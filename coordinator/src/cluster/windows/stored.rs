@@ -1,0 +1,191 @@
+//! Aggregated namespaces while windows are made: values go to the replicas of their own series, and
+//! what is there already is read from a majority of them.
+
+use crate::Coordinator;
+use crate::ask::Terms;
+use crate::request::FetchOptions;
+use m3_cluster::topology::ReadLevel;
+use m3_dbnode::catalog::Source;
+use m3_dbnode::downsample::{Cover, Downsampling, Making, Share, StoredSums, Sums, Values};
+use m3_dbnode::request::{Destination, Origin, ReadSeries};
+use m3_io::time;
+use m3_metric::value::Series;
+use m3_metric::{Labels, NamespaceId, STALE_NAN_BITS, Span, Timestamp, is_stale};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Windows of shares that are put together at once, unless one rollup has more.
+const PARTS_AT_ONCE: usize = 16_384;
+/// Series whose last few values are read at once.
+const SERIES_AT_ONCE: usize = 1024;
+/// A running sum is first looked for so far back, or one window.
+const SUMS_NEAR: Span = Span::from_s(120);
+/// Then so far, and for so many series at once.
+const SUMS_WITHIN: Span = Span::from_s(24 * 3600);
+const FAR_SERIES_AT_ONCE: usize = 32;
+const READ_WITHIN: Duration = Duration::from_secs(60);
+
+impl Coordinator {
+    /// Puts rollups together from the shares of all shards, and stores their values.
+    pub(super) async fn store_rollups(
+        &self,
+        what: &Arc<Downsampling>,
+        mut shares: Vec<Share>,
+        making: &Making,
+        stamp_ms: i64,
+    ) -> Result<(), String> {
+        shares.sort_by(|a, b| stored_as(a).cmp(stored_as(b)));
+        let mut rest = shares.as_slice();
+        while !rest.is_empty() {
+            let (some, later) = rest.split_at(at_once(rest));
+            let mut sums = Sums::new(what, making, self.shared.storage.shards, some);
+            let mut values = Values::default();
+            loop {
+                let stored = self.last_sums(what, &mut sums, making).await?;
+                if !sums.next_stage(&stored, &mut values) {
+                    break;
+                }
+            }
+            self.store_made(values, making, stamp_ms).await?;
+            rest = later;
+        }
+        Ok(())
+    }
+
+    /// The values from which running sums go on.
+    async fn last_sums(
+        &self,
+        what: &Downsampling,
+        sums: &mut Sums,
+        making: &Making,
+    ) -> Result<StoredSums, String> {
+        let (mut stored, first_ns) = (StoredSums::new(), making.rollups_first_ns);
+        for (policy, mut missing) in sums.wanted() {
+            let Some(namespace) = what.namespace(policy) else { continue };
+            for (back, count) in [(SUMS_NEAR, SERIES_AT_ONCE), (SUMS_WITHIN, FAR_SERIES_AT_ONCE)] {
+                let range_ns = (first_ns - back.max(making.resolution).0, first_ns - 1);
+                for some in missing.chunks(count) {
+                    for series in self.read_made(namespace, some, range_ns).await? {
+                        let last = series.points.iter().rfind(|(_, value)| !is_stale(*value));
+                        let Some((ms, value)) = last else { continue };
+                        stored.insert((policy, series.labels), (Span::from_ms(*ms).0, *value));
+                    }
+                }
+                missing.retain(|labels| !stored.contains_key(&(policy, labels.clone())));
+            }
+        }
+        Ok(stored)
+    }
+
+    /// Stores values on a majority of their replicas.
+    pub(super) async fn store_made(
+        &self,
+        mut values: Values,
+        making: &Making,
+        stamp_ms: i64,
+    ) -> Result<(), String> {
+        if making.is_again {
+            self.mark_lost(&mut values, making).await?;
+        }
+        for (namespace, mut batch) in values.stored {
+            batch.samples.stamp(Timestamp(i64::MAX), stamp_ms);
+            let answer =
+                self.write(Destination { namespace, origin: Origin::Windows }, batch, drop).await;
+            let counts = answer.counts;
+            let panicked = answer.panicked.map(|panicked| panicked.to_string());
+            if let Some(why) = panicked.or(counts.unavailable.last).or(counts.retryable.last) {
+                return Err(why);
+            }
+            let count = counts.bad.count + counts.exhausted.count;
+            if let Some(why) = counts.bad.last.or(counts.exhausted.last) {
+                let namespace = namespace.0;
+                tracing::warn!(namespace, count, %why, "aggregated values are refused");
+            }
+            self.node.with_downsampler(|downsampler| downsampler.count_values(counts.accepted));
+        }
+        Ok(())
+    }
+
+    /// Adds a marker for every stored value whose window has none any more.
+    async fn mark_lost(&self, values: &mut Values, making: &Making) -> Result<(), String> {
+        let lost = std::mem::take(&mut values.lost);
+        let mut wanted: BTreeMap<NamespaceId, Vec<Labels>> = BTreeMap::new();
+        for (namespace, labels) in lost.keys() {
+            wanted.entry(*namespace).or_default().push(Labels::from_canonical(labels));
+        }
+        let range_ns = (making.first_ns, making.reach_ns);
+        for (namespace, all) in wanted {
+            for some in all.chunks(SERIES_AT_ONCE) {
+                for series in self.read_made(namespace, some, range_ns).await? {
+                    let labels = series.labels.as_bytes();
+                    let Some(ends_ns) = lost.get(&(namespace, labels.to_vec())) else { continue };
+                    let valid = series.points.iter().filter(|(_, value)| !is_stale(*value));
+                    let stored = valid.map(|(ms, _)| Span::from_ms(*ms).0);
+                    for end_ns in stored.filter(|end_ns| ends_ns.contains(end_ns)) {
+                        values.store(namespace, labels, end_ns, f64::from_bits(STALE_NAN_BITS));
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// What is stored of these series, and perhaps of others.
+    async fn read_made(
+        &self,
+        namespace: NamespaceId,
+        series: &[Labels],
+        (from_ns, to_ns): (i64, i64),
+    ) -> Result<Vec<Series>, String> {
+        let mut cover = Cover::default();
+        series.iter().for_each(|labels| cover.add(labels.iter()));
+        let Some(matchers) = cover.selector() else { return Ok(Vec::new()) };
+        let request = ReadSeries {
+            sources: vec![Source {
+                namespace,
+                resolution_ms: 0,
+                holds_all: false,
+                from_ms: i64::MIN,
+            }],
+            matchers,
+            start_ms: Timestamp(from_ns).to_ms(),
+            end_ms: Timestamp(to_ns).to_ms(),
+            series_max: u64::MAX,
+            cut: false,
+            samples_max: u64::MAX,
+            is_counted: false,
+            shards: None,
+        };
+        let fetch =
+            FetchOptions { read_level: Some(ReadLevel::Majority), ..FetchOptions::default() };
+        let terms = Terms::from(time::now().plus(READ_WITHIN));
+        let read = self.with_owners(&fetch, async |owners| {
+            let answers = self.ask_owners(owners, &request, None, &terms).await?.all().await?;
+            let mut all = Vec::new();
+            for of_core in answers.into_iter().flat_map(|node| node.answers) {
+                all.append(&mut of_core?);
+            }
+            Ok(all)
+        });
+        read.await.map(|(all, _)| all).map_err(|error| error.to_string())
+    }
+}
+
+/// The labels of the stored rollup that a share goes into.
+fn stored_as(share: &Share) -> &[u8] {
+    share.rollup.last().labels.as_bytes()
+}
+
+/// How many of the sorted `shares` are put together next: all or none of each stored rollup.
+fn at_once(shares: &[Share]) -> usize {
+    let (mut count, mut parts) = (0, 0);
+    for same in shares.chunk_by(|a, b| stored_as(a) == stored_as(b)) {
+        count += same.len();
+        parts += same.iter().map(|share| share.windows.len()).sum::<usize>();
+        if parts >= PARTS_AT_ONCE {
+            break;
+        }
+    }
+    count
+}

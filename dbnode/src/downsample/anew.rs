@@ -1,0 +1,419 @@
+//! Windows as a cluster makes them: from samples alone, without memory of earlier windows, so that
+//! any node can make any window at any time (decision 0032).
+//!
+//! A [`Making`] says which windows. Every core that answers for some shards puts their series on a
+//! [`Sheet`], which gives values of single series and parts of rollups. [`Sums`] puts the parts of
+//! all nodes together.
+//!
+//! A rate needs the last window with a value, up to an hour before. Nearly always that is the one
+//! just before. So series are first read a short way back, and only those that have nothing there
+//! are read again, for the whole hour ([`Look`]).
+
+use super::again::{ROLLUPS_REMEMBER_NS, remembered_ns};
+use super::aggregated::Stage;
+use super::{Downsampler, Downsampling, Pass, RollupKey, RollupPart, SentParts, Values};
+use m3_aggregator::{Cover, Output, Reach, Rollup, Source, Summary, Target, Transform};
+use m3_io::CoreId;
+use m3_metric::wire::{numbers, record};
+use m3_metric::{Labels, Matcher, Span, StoragePolicy};
+use m3_shard::{CoreStore, ShardMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::sync::Arc;
+
+/// How far back the first look goes, unless a window is longer.
+const NEAR_NS: i64 = 120 * 1_000_000_000;
+
+/// Windows to make, named by their ends.
+#[derive(Clone, Debug)]
+pub struct Making {
+    /// Their length.
+    pub resolution: Span,
+    pub first_ns: i64,
+    pub last_ns: i64,
+    /// The last one of outputs that depend on earlier windows; not before `last_ns`.
+    pub reach_ns: i64,
+    /// The first one for which the samples of dropped series are still there.
+    pub inputs_first_ns: i64,
+    /// The first one of rollups.
+    pub rollups_first_ns: i64,
+    /// Whether they were made before, so that a stored value may have to go.
+    pub is_again: bool,
+    /// Whether those of all series are meant. Otherwise those of `changed`, and of their rollups.
+    pub is_every: bool,
+    pub changed: Vec<Changed>,
+}
+
+record!(Making {
+    resolution,
+    first_ns,
+    last_ns,
+    reach_ns,
+    inputs_first_ns,
+    rollups_first_ns,
+    is_again,
+    is_every,
+    changed,
+});
+
+/// A series whose samples have changed in closed windows.
+#[derive(Clone, Debug)]
+pub struct Changed {
+    pub labels: Labels,
+    /// The end of the first of them.
+    pub first_ns: i64,
+    /// The end of the last one.
+    pub last_ns: i64,
+    /// Whether samples were deleted.
+    pub has_losses: bool,
+}
+
+record!(Changed { labels, first_ns, last_ns, has_losses });
+
+/// How far back series are read. Each output of a series is made in exactly one of the two.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Look {
+    Near,
+    Far,
+}
+
+numbers!(Look { Near = 0, Far = 1 });
+
+/// What one core has of a rollup.
+#[derive(Clone, Debug)]
+pub struct Share {
+    pub policy: StoragePolicy,
+    pub rollup: Rollup,
+    /// By their ends, ascending.
+    pub windows: Vec<(i64, Summary)>,
+}
+
+record!(Share { policy, rollup, windows });
+
+/// What is left to do when a core has stored the values of single series.
+#[derive(Debug, Default)]
+pub struct Summed {
+    pub shares: Vec<Share>,
+    /// The series that need [`Look::Far`], if there are any.
+    pub far: Option<Vec<Matcher>>,
+}
+
+record!(Summed { shares, far });
+
+impl Making {
+    /// A selector of all series that are needed; `None` if none is.
+    #[must_use]
+    pub fn selector(&self, what: &Downsampling) -> Option<Vec<Matcher>> {
+        let mut cover = Cover::default();
+        if self.is_every {
+            what.rules.cover(self.resolution, &mut cover);
+            what.carbon.iter().for_each(|_| cover.add_all());
+        }
+        self.changed.iter().for_each(|changed| cover.add(changed.labels.iter()));
+        for rollup in self.changed_rollups(what) {
+            cover.add(what.rules.common_labels(&rollup.labels));
+        }
+        cover.selector()
+    }
+
+    /// The stored rollups that changed series go into.
+    fn changed_rollups(&self, what: &Downsampling) -> HashSet<Rollup> {
+        let outputs = self.changed.iter().flat_map(|changed| what.plan(&changed.labels).outputs);
+        let stored = |output: Output| match output.target {
+            Target::Rollup(rollup) => Some(rollup.last().clone()),
+            Target::Series(_) => None,
+        };
+        outputs.filter(|output| self.concerns(output)).filter_map(stored).collect()
+    }
+
+    const fn concerns(&self, output: &Output) -> bool {
+        output.policy.resolution_ns == self.resolution.0
+    }
+
+    /// From when to when samples are needed, both ends included.
+    #[must_use]
+    pub fn range_ns(&self, what: &Downsampling, look: Look) -> (i64, i64) {
+        let back_ns = match look {
+            _ if what.rules.reach() == Reach::Window => 0,
+            Look::Near => NEAR_NS,
+            Look::Far => remembered_ns(self.resolution.0),
+        };
+        let first_ns = self.shares_first_ns(self.first_ns, what.rules.has_rates_of_rollups());
+        (self.before(first_ns, back_ns + self.resolution.0), self.reach_ns - 1)
+    }
+
+    /// Leaves out the windows before the first ones whose samples are kept: those in the
+    /// unaggregated namespace, and those that rules drop.
+    pub fn keep_to(&mut self, what: &Downsampling, (kept_ns, inputs_ns): (i64, i64), now_ns: i64) {
+        let mut rollups_ns = if what.rules.drops_inputs() { inputs_ns } else { kept_ns };
+        if self.is_again && what.rules.reach() > Reach::Window {
+            // A counter whose earlier samples have expired would seem new, and count whole.
+            let half_ns = (now_ns - rollups_ns).max(0) / 2;
+            rollups_ns = self.before(rollups_ns + half_ns.min(remembered_ns(self.resolution.0)), 0);
+        }
+        self.first_ns = self.first_ns.max(kept_ns);
+        (self.inputs_first_ns, self.rollups_first_ns) = (inputs_ns, rollups_ns.max(self.first_ns));
+    }
+
+    /// The first window that is summed up for a rollup: its own rates need some earlier ones.
+    fn shares_first_ns(&self, first_ns: i64, has_rates: bool) -> i64 {
+        let back_ns = ROLLUPS_REMEMBER_NS.max(2 * self.resolution.0);
+        if has_rates { self.before(first_ns, back_ns) } else { first_ns }
+    }
+
+    /// The last end of a window that is at least `span_ns` before `end_ns`.
+    const fn before(&self, end_ns: i64, span_ns: i64) -> i64 {
+        let at_ns = end_ns.saturating_sub(span_ns);
+        at_ns.saturating_sub(at_ns.rem_euclid(self.resolution.0))
+    }
+
+    fn ends(&self, first_ns: i64, last_ns: i64) -> impl Iterator<Item = i64> + use<> {
+        (first_ns..=last_ns).step_by(self.resolution.0 as usize)
+    }
+}
+
+/// One core's part of a [`Making`].
+pub struct Sheet<'a> {
+    what: &'a Downsampling,
+    making: &'a Making,
+    look: Look,
+    /// The changed series that were not seen yet.
+    changed: BTreeMap<&'a [u8], &'a Changed>,
+    changed_rollups: HashSet<Rollup>,
+    /// Those of the present series.
+    windows: Vec<(i64, Summary)>,
+    shares: Vec<Share>,
+    share_of: HashMap<(StoragePolicy, Rollup), usize>,
+    far: Cover,
+}
+
+impl<'a> Sheet<'a> {
+    #[must_use]
+    pub fn new(what: &'a Downsampling, making: &'a Making, look: Look) -> Self {
+        Self {
+            what,
+            making,
+            look,
+            changed: making.changed.iter().map(|one| (one.labels.as_bytes(), one)).collect(),
+            changed_rollups: making.changed_rollups(what),
+            windows: Vec::new(),
+            shares: Vec::new(),
+            share_of: HashMap::new(),
+            far: Cover::default(),
+        }
+    }
+
+    /// Adds a series with its `samples` (times in ns, in order).
+    pub fn add(&mut self, labels: &Labels, samples: &[(i64, f64)], out: &mut Values) {
+        let (making, changed) = (self.making, self.changed.remove(labels.as_bytes()));
+        let start_of = |sample: &(i64, f64)| making.before(sample.0, 0);
+        let window = |samples: &[(i64, f64)]| {
+            (start_of(&samples[0]) + making.resolution.0, Summary::of(samples.iter().copied()))
+        };
+        self.windows.clear();
+        self.windows.extend(samples.chunk_by(|a, b| start_of(a) == start_of(b)).map(window));
+        let plan = self.what.plan(labels);
+        let kept_ns = if plan.keep_raw { i64::MIN } else { making.inputs_first_ns };
+        let has_losses = changed.is_some_and(|changed| changed.has_losses);
+        for output in plan.outputs.iter().filter(|output| making.concerns(output)) {
+            match &output.target {
+                Target::Series(stored) => self.store(output, stored, changed, kept_ns, out),
+                Target::Rollup(rollup) => self.share(output, rollup, labels, has_losses),
+            }
+        }
+    }
+
+    /// Makes the values of the present series, for windows from `kept_ns` on.
+    fn store(
+        &self,
+        output: &Output,
+        labels: &Labels,
+        changed: Option<&Changed>,
+        kept_ns: i64,
+        out: &mut Values,
+    ) {
+        let (making, namespace) = (self.making, self.what.namespace(output.policy));
+        let (Look::Near, Source::Value(aggregation), Some(namespace)) =
+            (self.look, output.source, namespace)
+        else {
+            return;
+        };
+        let (first_ns, last_ns) = match changed {
+            _ if making.is_every => (making.first_ns, making.last_ns),
+            Some(own) => (own.first_ns.max(making.first_ns), own.last_ns.min(making.last_ns)),
+            None => return,
+        };
+        let has_losses = changed.is_some_and(|changed| changed.has_losses);
+        for end_ns in making.ends(first_ns.max(kept_ns), last_ns) {
+            let at = self.windows.binary_search_by_key(&end_ns, |window| window.0).ok();
+            match at.and_then(|at| self.windows[at].1.value(aggregation)) {
+                Some(value) => out.store(namespace, labels.as_bytes(), end_ns, value),
+                // A marker without a value may have taken the place of its only sample.
+                None if has_losses || at.is_some() => {
+                    out.lose(namespace, labels.as_bytes(), end_ns)
+                }
+                None => {}
+            }
+        }
+    }
+
+    /// Adds what the present series has of a rollup.
+    fn share(&mut self, output: &Output, rollup: &Rollup, labels: &Labels, has_losses: bool) {
+        let making = self.making;
+        if !making.is_every && !self.changed_rollups.contains(rollup.last()) {
+            return;
+        }
+        // All series of a rollup cover the same windows, whatever their own transformations.
+        let first_ns = making.shares_first_ns(making.rollups_first_ns, rollup.has_rates());
+        let mut parts = Vec::new();
+        if has_losses {
+            // Whoever puts them together has to know of windows without samples as well.
+            let ends = making.ends(making.rollups_first_ns, making.reach_ns);
+            parts.extend(ends.map(|end_ns| (end_ns, Summary::default())));
+        }
+        if self.look_for(output, first_ns) == self.look {
+            parts.extend(self.parts(output).filter(|(end_ns, _)| *end_ns >= first_ns));
+        } else if self.windows.last().is_some_and(|(end_ns, _)| *end_ns >= first_ns) {
+            self.far.add(labels.iter());
+        }
+        if parts.is_empty() {
+            return;
+        }
+        let policy = output.policy;
+        let at = *self.share_of.entry((policy, rollup.clone())).or_insert_with(|| {
+            self.shares.push(Share { policy, rollup: rollup.clone(), windows: Vec::new() });
+            self.shares.len() - 1
+        });
+        let windows = &mut self.shares[at].windows;
+        for (end_ns, part) in parts {
+            match windows.binary_search_by_key(&end_ns, |window| window.0) {
+                Ok(at) => windows[at].1.merge(&part),
+                Err(at) => windows.insert(at, (end_ns, part)),
+            }
+        }
+    }
+
+    /// How far back the present series has to be read for the windows from `first_ns` on.
+    fn look_for(&self, output: &Output, first_ns: i64) -> Look {
+        let near = self.making.before(first_ns, NEAR_NS)..first_ns;
+        let is_near = |(end_ns, sum): &(i64, Summary)| near.contains(end_ns) && sum.count() > 0;
+        match output.transforms.iter().copied().filter(|one| Transform::is_rate(*one)).count() {
+            0 => Look::Near,
+            1 if self.windows.iter().any(is_near) => Look::Near,
+            _ => Look::Far,
+        }
+    }
+
+    /// What each window of the present series adds to a rollup.
+    fn parts(&self, output: &Output) -> impl Iterator<Item = (i64, Summary)> {
+        let remembered_ns = remembered_ns(self.making.resolution.0);
+        let (mut stage, mut seen_ns) = (None, i64::MIN);
+        self.windows.iter().map(move |&(end_ns, summary)| {
+            let Source::Value(aggregation) = output.source else { return (end_ns, summary) };
+            let value = summary.value(aggregation).and_then(|value| {
+                // So the value does not depend on how many windows are made together.
+                if end_ns.saturating_sub(seen_ns) > remembered_ns {
+                    stage = Stage::new(&output.transforms);
+                }
+                seen_ns = end_ns;
+                stage.as_mut().map_or(Some(value), |stage| stage.run(end_ns, value))
+            });
+            (end_ns, Summary::of(value.map(|value| (end_ns, value))))
+        })
+    }
+
+    /// Ends the sheet. Series that it `answers_for` and that have no sample left lose their values.
+    pub fn finish(mut self, answers_for: impl Fn(&[u8]) -> bool, out: &mut Values) -> Summed {
+        if self.look == Look::Far {
+            return Summed { shares: self.shares, far: None };
+        }
+        let unseen: Vec<&Changed> = self.changed.values().copied().collect();
+        for gone in unseen.iter().filter(|one| one.has_losses && answers_for(one.labels.as_bytes()))
+        {
+            self.add(&gone.labels, &[], out);
+        }
+        Summed { shares: self.shares, far: self.far.selector() }
+    }
+}
+
+/// The last stored value of some series, with its time.
+pub type StoredSums = HashMap<(StoragePolicy, Labels), (i64, f64)>;
+
+/// Rollups that are put together from the shares of all nodes.
+pub struct Sums {
+    /// One of its own, which remembers nothing.
+    downsampler: Downsampler,
+    resolution: Span,
+    until_ns: i64,
+    pass: Pass,
+    stage: u32,
+}
+
+impl Sums {
+    /// `shares` are all that go into their stored rollups.
+    #[must_use]
+    pub fn new(what: &Arc<Downsampling>, making: &Making, map: ShardMap, shares: &[Share]) -> Self {
+        let pass = Pass::Again { first_ns: making.rollups_first_ns, closed_ns: i64::MAX };
+        let downsampler = Downsampler { what: Arc::clone(what), ..Downsampler::new(map) };
+        let (resolution, until_ns) = (making.resolution, making.reach_ns);
+        let mut sums = Self { downsampler, resolution, until_ns, pass, stage: 1 };
+        for Share { policy, rollup, windows } in shares {
+            let key = Arc::new(RollupKey::new(*policy, rollup.clone(), map));
+            let part = |&(end_ns, summary)| RollupPart { key: Arc::clone(&key), end_ns, summary };
+            sums.receive(windows.iter().map(part).collect());
+        }
+        sums
+    }
+
+    fn receive(&mut self, parts: Vec<RollupPart>) {
+        let (stage, pass) = (self.stage, self.pass);
+        self.downsampler.receive(SentParts { from: CoreId::FIRST, stage, pass, parts });
+    }
+
+    /// The series whose last stored values the next stage goes on from.
+    pub fn wanted(&mut self) -> BTreeMap<StoragePolicy, Vec<Labels>> {
+        let mut wanted: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for (key, _, series) in self.downsampler.sums_to_continue(self.resolution, self.pass) {
+            wanted.entry(key.policy).or_default().extend(series);
+        }
+        wanted.values_mut().for_each(|series| series.sort());
+        wanted
+    }
+
+    /// Makes the values of a stage. Returns whether they go into further rollups.
+    pub fn next_stage(&mut self, stored: &StoredSums, out: &mut Values) -> bool {
+        for (key, _, series) in self.downsampler.sums_to_continue(self.resolution, self.pass) {
+            let last = series.into_iter().map(|labels| stored.get(&(key.policy, labels)).copied());
+            self.downsampler.continue_sums(&key, last.collect(), self.pass);
+        }
+        self.downsampler.roll_up(self.resolution, self.until_ns, (self.stage, self.pass), out);
+        let has_more = !out.parts.is_empty();
+        self.stage += 1;
+        self.receive(std::mem::take(&mut out.parts));
+        has_more
+    }
+}
+
+impl Downsampler {
+    /// The series of the stretch that was taken out ([`Self::take_late`]).
+    #[must_use]
+    pub fn taken_series(&self, store: &CoreStore) -> Vec<Changed> {
+        let series = self.late.taken().into_iter().flat_map(|taken| &taken.series);
+        let changed = series.filter_map(|(slot, extent)| {
+            let labels = Labels::from_canonical(&self.series_labels(*slot, store)?);
+            let super::Extent { first_ns, last_ns, has_losses, .. } = *extent;
+            Some(Changed { labels, first_ns, last_ns, has_losses })
+        });
+        changed.collect()
+    }
+
+    /// To how many rollups the series of this core contribute, roughly.
+    #[must_use]
+    pub const fn rollup_count(&self) -> usize {
+        self.targets.len()
+    }
+
+    /// Counts values that this core has stored for the cluster.
+    pub const fn count_values(&mut self, count: u64) {
+        self.stats.values += count;
+    }
+}

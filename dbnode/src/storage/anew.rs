@@ -1,0 +1,77 @@
+//! A core's part of making windows in a cluster: it reads the series of some shards, merged with
+//! what other replicas have of them.
+
+use super::DbNode;
+use super::raw::Scope;
+use crate::downsample::{Sheet, Summed, Values};
+use crate::error::FetchError;
+use crate::request::{Asked, SumWindows};
+use m3_metric::Labels;
+
+/// Values that are stored at once.
+const VALUES_AT_ONCE: usize = 4096;
+
+impl DbNode {
+    /// Gives `deliver` the values of single series, and answers with the rest.
+    pub async fn sum_windows(
+        &self,
+        asked: Asked<SumWindows>,
+        mut deliver: impl AsyncFnMut(Values) -> Result<(), String>,
+    ) {
+        let summed = loop {
+            let summed = Ok(self.sum_series(&asked, &mut deliver).await);
+            if !self.is_damage_in(&asked.request.read.sources, &summed).await {
+                break summed;
+            }
+        };
+        asked.reply.send(summed.unwrap_or_else(|panicked| Err(FetchError::Panicked(panicked))));
+    }
+
+    async fn sum_series(
+        &self,
+        asked: &Asked<SumWindows>,
+        deliver: &mut impl AsyncFnMut(Values) -> Result<(), String>,
+    ) -> Result<Summed, FetchError> {
+        let SumWindows { making, look, read, rules, .. } = &asked.request;
+        let catalog = self.catalog();
+        let what = &catalog.downsampling;
+        if what.in_cluster != Some(*rules) || !what.resolutions().contains(&making.resolution) {
+            return Err(FetchError::TooMuch("the node has other rules or namespaces".to_owned()));
+        }
+        let is_given_up = || asked.reply.is_abandoned();
+        let mut budget = self.read_budget(asked.deadline()).await;
+        budget.heed(&is_given_up);
+        budget.needs_no_memory();
+        let scope = Scope { shards: read.shards.as_deref(), second: asked.second.as_deref() };
+        let selectors = [read.matchers.as_slice()];
+        let mut series = self.series(&read.sources, &selectors, read.reach, scope, budget).await?;
+        let mut sheet = Sheet::new(what, making, *look);
+        let (mut samples, mut values) = (Vec::new(), Values::default());
+        for at in 0..series.len() {
+            if !series.read(at).await? {
+                break;
+            }
+            samples.clear();
+            series.copy_samples(&mut samples);
+            if let Some(labels) =
+                series.labels(&self.store.borrow()).filter(|_| !samples.is_empty())
+            {
+                sheet.add(&Labels::from_canonical(labels), &samples, &mut values);
+            }
+            if values.len() >= VALUES_AT_ONCE {
+                let stored = series.wait(deliver(std::mem::take(&mut values))).await?;
+                stored.map_err(FetchError::TooMuch)?;
+            }
+        }
+        drop(series);
+        let map = self.shared.shards;
+        let answers_for = |labels: &[u8]| {
+            let hash = map.hash_of(labels);
+            map.core_of(map.shard_of_hash(hash)) == self.flushing.core()
+                && scope.shards.is_none_or(|shards| shards.contains_hash(hash))
+        };
+        let summed = sheet.finish(answers_for, &mut values);
+        deliver(values).await.map_err(FetchError::TooMuch)?;
+        Ok(summed)
+    }
+}

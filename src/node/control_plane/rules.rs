@@ -1,0 +1,179 @@
+//! Rules of the configuration in a cluster. Replicas carry rules out, whichever node took the
+//! samples in. So a node puts those of its configuration into etcd when it starts, and all follow
+//! them.
+//!
+//! Each document names the node that wrote it, which removes it when it starts without such rules.
+
+use super::common::Common;
+use super::{ControlPlane, WRITTEN_KEY};
+use crate::config::Config;
+use m3_aggregator::{Rules, RulesDocument};
+use m3_cluster::kv::{Change, Compare};
+use m3_cluster::rules::Current;
+use m3_cluster::{Error, Kv, Scope};
+use m3_dbnode::downsample::{CarbonRules, Progress};
+use m3_formats::carbon;
+use m3_io::time;
+use m3_metric::Span;
+use m3_metric::murmur3::murmur3_32;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use std::cell::{Cell, RefCell};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How often a node looks whether its rules have to be put into etcd.
+const SHARE_EVERY: Duration = Duration::from_secs(1);
+
+/// The rules of configurations.
+pub(super) struct Configured {
+    /// They take the place of those in the KV.
+    pub(super) downsample: Section<Rules>,
+    /// Those of carbon's samples, if any are received.
+    pub(super) carbon: Section<Arc<CarbonRules>>,
+}
+
+/// The rules below one key of the configuration.
+pub(super) struct Section<T> {
+    key: &'static str,
+    read: fn(&Value) -> Option<T>,
+    /// What this node's configuration has.
+    own: Option<Value>,
+    /// What the cluster has.
+    common: RefCell<Option<Value>>,
+    /// Whether etcd was told of `own` since the start.
+    is_shared: Cell<bool>,
+}
+
+fn read_downsample(rules: &Value) -> Option<Rules> {
+    RulesDocument::deserialize(rules).ok()?.read().ok()
+}
+
+fn read_carbon(rules: &Value) -> Option<Arc<CarbonRules>> {
+    let documents = Vec::<carbon::rules::RuleDocument>::deserialize(rules).ok()?;
+    Some(Arc::new(CarbonRules::new(carbon::rules::Rules::new(&documents).ok()?)))
+}
+
+impl Configured {
+    pub(super) fn new(config: &Config) -> Self {
+        let downsample = config.rules.as_ref().map(|rules| json!(rules));
+        let carbon = config.carbon.is_used().then(|| json!(config.carbon.rules));
+        Self {
+            downsample: Section::new("coordinator.downsample.rules", read_downsample, downsample),
+            carbon: Section::new("coordinator.carbon.ingester.rules", read_carbon, carbon),
+        }
+    }
+
+    /// Takes over the cluster's rules from the node's copy of its documents.
+    pub(super) async fn reload(&self, kv: &dyn Kv) -> Result<(), Error> {
+        self.downsample.reload(kv).await?;
+        self.carbon.reload(kv).await
+    }
+
+    /// The same on all nodes that have the same rules in force. `current` are those of the KV.
+    pub(super) fn digest(&self, current: &Current) -> u32 {
+        let sets =
+            current.sets.iter().map(|set| (&set.namespace, &set.mapping_rules, &set.rollup_rules));
+        let rules = self.downsample.document().unwrap_or_else(|| json!(sets.collect::<Vec<_>>()));
+        murmur3_32(0, json!([rules, self.carbon.document()]).to_string().as_bytes())
+    }
+}
+
+impl<T> Section<T> {
+    fn new(key: &'static str, read: fn(&Value) -> Option<T>, own: Option<Value>) -> Self {
+        Self { key, read, own, common: RefCell::default(), is_shared: Cell::new(false) }
+    }
+
+    fn document(&self) -> Option<Value> {
+        self.common.borrow().clone().or_else(|| self.own.clone())
+    }
+
+    pub(super) fn in_force(&self) -> Option<T> {
+        self.document().map(|rules| (self.read)(&rules).expect("they were checked when they came"))
+    }
+
+    fn setting(&self, scope: &Scope) -> String {
+        scope.setting_key(&format!("m3ring.{}", self.key))
+    }
+
+    async fn reload(&self, kv: &dyn Kv) -> Result<(), Error> {
+        let Some(stored) = kv.get(&self.setting(&Scope::default())).await? else {
+            self.common.replace(None);
+            return Ok(());
+        };
+        let document: Value = serde_json::from_slice(&stored.value).unwrap_or_default();
+        let (key, node, rules) = (self.key, &document["node"], &document["rules"]);
+        if (self.read)(rules).is_none() {
+            tracing::error!(key, %node, "this release cannot read the rules of another node");
+            return Ok(());
+        }
+        let is_news = self.common.replace(Some(rules.clone())).as_ref() != Some(rules);
+        if is_news && self.is_shared.get() && self.own.as_ref().is_some_and(|own| own != rules) {
+            tracing::warn!(key, %node, "a node has started with other rules: they hold for all");
+        }
+        Ok(())
+    }
+
+    /// Tells etcd of this node's rules: once after the start, and whenever it has none.
+    async fn share(&self, common: &Common) -> Result<(), Error> {
+        let is_missing = self.own.is_some() && self.common.borrow().is_none();
+        let is_unused = self.own.is_none() && self.common.borrow().is_none();
+        if is_unused || self.is_shared.get() && !is_missing {
+            return Ok(());
+        }
+        let (key, node) = (self.setting(&common.scope), common.host_id());
+        let stored = common.etcd().get(&key).await?;
+        let found =
+            stored.as_ref().and_then(|one| serde_json::from_slice::<Value>(&one.value).ok());
+        let change = match self.own.as_ref().map(|rules| json!({ "node": node, "rules": rules })) {
+            Some(own)
+                if found.as_ref().is_none_or(|found| !self.is_shared.get() && *found != own) =>
+            {
+                Change::set(key.as_str(), own.to_string().into_bytes())
+            }
+            None if found.is_some_and(|found| found["node"] == node) => {
+                Change::delete(key.as_str())
+            }
+            _ => {
+                self.is_shared.set(true);
+                return Ok(());
+            }
+        };
+        let when = Compare::version(key.as_str(), stored.map_or(0, |one| one.version));
+        if common.etcd().txn(vec![when], vec![change]).await?.is_done {
+            self.is_shared.set(true);
+        }
+        Ok(())
+    }
+}
+
+impl ControlPlane {
+    /// Keeps the rules of the configuration in etcd, as long as the node runs.
+    pub(in crate::node) async fn share_configured(&self) {
+        let Some(common) = &self.common else { return };
+        let Configured { downsample, carbon } = &*self.configured;
+        loop {
+            if let Err(error) = downsample.share(common).await.and(carbon.share(common).await) {
+                common.tell(&format!("the configuration's rules are not in etcd yet: {error}"));
+            }
+            time::sleep(SHARE_EVERY).await;
+        }
+    }
+
+    /// How far the cluster has made windows, as far as this node has recorded it.
+    pub(in crate::node) fn progress(&self, resolution: Span) -> Option<Progress> {
+        self.written.borrow().progress(resolution)
+    }
+
+    /// Records how far the cluster has made windows.
+    pub(in crate::node) async fn record_progress(&self, resolution: Span, progress: Progress) {
+        if self.progress(resolution).is_none_or(|recorded| recorded == progress) {
+            return;
+        }
+        self.written.borrow_mut().set_progress(resolution, progress);
+        let document = self.written.borrow().encode();
+        if let Err(error) = self.kv.set(WRITTEN_KEY, document).await {
+            tracing::warn!(%error, "after a restart, values of windows may be written again");
+        }
+    }
+}

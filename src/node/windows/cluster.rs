@@ -1,0 +1,122 @@
+//! Core 0's three tasks for windows in a cluster: it closes them by its clock, has them made if it
+//! is the maker, and names those whose samples have changed. None of them waits for another.
+
+use super::{LOOK_EVERY, lateness};
+use crate::node::control_plane::ControlPlane;
+use crate::node::core::Core;
+use crate::node::late::Backlog;
+use m3_dbnode::request::CloseJob;
+use m3_io::spawn;
+use m3_io::time::{self, Monotonic};
+use m3_metric::Span;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// So long after this node has closed a window, the others have closed it too.
+const CLOSED_WITHIN: Span = Span::from_s(1);
+/// How long windows wait before the log tells of it, and between two such lines.
+const TOLD_AFTER: Duration = Duration::from_secs(30);
+
+/// Since when something fails, unless the log has told it since.
+#[derive(Default)]
+struct Trouble(Option<Monotonic>);
+
+impl Trouble {
+    /// Returns whether work was done.
+    fn note(&mut self, done: Result<bool, String>, what: &str) -> bool {
+        match &done {
+            Ok(true) => self.0 = None,
+            Ok(false) => {}
+            Err(why) if time::now().since(*self.0.get_or_insert_with(time::now)) < TOLD_AFTER => {
+                tracing::debug!(%why, "{what}");
+            }
+            Err(why) => {
+                self.0 = None;
+                tracing::warn!(%why, "{what}");
+            }
+        }
+        done == Ok(true)
+    }
+}
+
+/// The end of the last window that has ended at `at_ns`.
+const fn last_end(resolution: Span, at_ns: i64) -> i64 {
+    at_ns - at_ns.rem_euclid(resolution.0)
+}
+
+impl Core {
+    /// Starts the tasks.
+    pub(in crate::node) fn downsample_in_cluster(
+        self: &Rc<Self>,
+        control_plane: &Rc<ControlPlane>,
+    ) {
+        let plane = Rc::clone(control_plane);
+        spawn(async move { plane.share_configured().await });
+        let (core, plane) = (Rc::clone(self), Rc::clone(control_plane));
+        spawn(async move { core.close_by_clock(&plane).await });
+        let (core, plane) = (Rc::clone(self), Rc::clone(control_plane));
+        spawn(async move { core.make_ended(&plane).await });
+        let core = Rc::clone(self);
+        spawn(async move { core.name_changed().await });
+    }
+
+    async fn close_by_clock(&self, control_plane: &ControlPlane) {
+        let mut closed: BTreeMap<Span, i64> = BTreeMap::new();
+        while !self.stop.is_closed() {
+            time::sleep(LOOK_EVERY).await;
+            let Some(cluster) = self.coordinator.cluster() else { continue };
+            let resolutions = self.coordinator.catalog().downsampling.resolutions();
+            cluster.windows().keep(&resolutions);
+            closed.retain(|resolution, _| resolutions.contains(resolution));
+            for resolution in resolutions {
+                let late_ns = time::wall_ns().saturating_sub(lateness(resolution).0);
+                let until_ns = last_end(resolution, late_ns);
+                let job = CloseJob { resolution, until_ns, stage: 0, again: None };
+                if closed.get(&resolution) != Some(&until_ns) && self.close(job).await.is_err() {
+                    continue;
+                }
+                closed.insert(resolution, until_ns);
+                let Some(recorded) = control_plane.progress(resolution) else { continue };
+                let due_ns = last_end(resolution, late_ns - CLOSED_WITHIN.0);
+                cluster.windows().set_closed(resolution, until_ns, due_ns, recorded);
+            }
+        }
+    }
+
+    async fn make_ended(&self, control_plane: &ControlPlane) {
+        let mut trouble = Trouble::default();
+        while !self.stop.is_closed() {
+            let mut has_worked = false;
+            for resolution in self.coordinator.catalog().downsampling.resolutions() {
+                let Some(cluster) = self.coordinator.cluster() else { break };
+                let made = self.coordinator.make_windows(resolution).await;
+                has_worked |= trouble.note(made, "windows are made later");
+                if let Some(progress) = cluster.windows().progress(resolution) {
+                    control_plane.record_progress(resolution, progress).await;
+                }
+            }
+            if !has_worked {
+                time::sleep(LOOK_EVERY).await;
+            }
+        }
+    }
+
+    async fn name_changed(&self) {
+        let (mut backlog, mut trouble) = (Backlog::default(), Trouble::default());
+        while !self.stop.is_closed() {
+            let made = self.name_earliest(&mut backlog).await;
+            if !trouble.note(made, "closed windows are made again later") {
+                time::sleep(LOOK_EVERY).await;
+            }
+        }
+    }
+
+    async fn name_earliest(&self, backlog: &mut Backlog) -> Result<bool, String> {
+        let due = self.due_stretch(backlog).await?.filter(|_| self.coordinator.cluster().is_some());
+        let Some((start_ns, resolution)) = due else { return Ok(false) };
+        let made = self.coordinator.make_changed(start_ns, resolution).await;
+        backlog.note_made();
+        made
+    }
+}
