@@ -5,8 +5,9 @@
 //!
 //! The file has the format of the embedded store (`FORMAT.md`), one version of each key, and
 //! nothing that ends with a lease. The id of the cluster is among its documents. It is replaced as a
-//! whole, at most once a second.
+//! whole, at most once a second unless [`CachedKv::save`] asks for it.
 
+use std::cell::Cell;
 use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -14,7 +15,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use m3_io::file::{create_dir_all, read_file, replace_file};
-use m3_io::{spawn, time};
+use m3_io::{Semaphore, spawn, time};
 
 use super::change::{Change, Compare, Txn};
 use super::etcd::{EtcdKv, Options};
@@ -34,6 +35,7 @@ const HEAD_BYTES: usize = 32;
 #[derive(Clone)]
 pub struct CachedKv {
     etcd: EtcdKv,
+    saved: Rc<Saved>,
 }
 
 impl fmt::Debug for CachedKv {
@@ -84,8 +86,17 @@ impl CachedKv {
             None => Content::unknown(),
         };
         let etcd = EtcdKv::with_content(options, content);
-        spawn(save(path, Rc::clone(etcd.content()), etcd.stop()));
-        Ok(Self { etcd })
+        let (content, turn) = (Rc::clone(etcd.content()), Semaphore::new(1));
+        let saved = Rc::new(Saved { path, content, written: Cell::default(), turn });
+        spawn(Rc::clone(&saved).follow(etcd.stop()));
+        Ok(Self { etcd, saved })
+    }
+
+    /// Writes the copy now, with all that watches have told. A failure is logged.
+    pub async fn save(&self) {
+        if self.content().is_some() {
+            self.saved.write().await;
+        }
     }
 
     /// The same store, read from etcd itself: what admin requests use.
@@ -148,27 +159,43 @@ pub async fn restore(path: &Path, mut options: Options) -> Result<usize, Error> 
     Ok(documents.len())
 }
 
-/// Keeps the file as the content is.
-async fn save(path: PathBuf, content: Rc<Content>, stop: m3_io::Gate) {
-    let mut watch = Watch::new(&content, "");
-    let mut written: Vec<u8> = Vec::new();
-    while let m3_io::Either::Right(_) = m3_io::race(stop.closed(), watch.next()).await {
-        if content.is_stale() {
-            continue;
-        }
-        let file = image::encode(&content.table.borrow());
-        match file {
-            Ok(file) if file.get(HEAD_BYTES..) == written.get(HEAD_BYTES..) => continue,
-            Ok(file) => {
-                written.clone_from(&file);
-                if let Err(error) = replace_file(&path, file).await {
-                    written.clear();
-                    warn(&path, &error);
-                }
+/// The copy on disk.
+struct Saved {
+    path: PathBuf,
+    content: Rc<Content>,
+    /// What the file has.
+    written: Cell<Vec<u8>>,
+    /// Admits one writer at a time.
+    turn: Semaphore,
+}
+
+impl Saved {
+    /// Keeps the file as the content is.
+    async fn follow(self: Rc<Self>, stop: m3_io::Gate) {
+        let mut watch = Watch::new(&self.content, "");
+        while let m3_io::Either::Right(_) = m3_io::race(stop.closed(), watch.next()).await {
+            if !self.content.is_stale() && self.write().await {
+                time::sleep(WRITTEN_EVERY).await;
             }
-            Err(error) => warn(&path, &error),
         }
-        time::sleep(WRITTEN_EVERY).await;
+    }
+
+    /// Writes the file if it differs from the content. Returns whether it did differ.
+    async fn write(&self) -> bool {
+        let _turn = self.turn.acquire(1).await;
+        let (file, written) = (image::encode(&self.content.table.borrow()), self.written.take());
+        match file {
+            Ok(file) if file.get(HEAD_BYTES..) == written.get(HEAD_BYTES..) => {
+                self.written.set(written);
+                return false;
+            }
+            Ok(file) => match replace_file(&self.path, file.clone()).await {
+                Ok(()) => self.written.set(file),
+                Err(error) => warn(&self.path, &error),
+            },
+            Err(error) => warn(&self.path, &error),
+        }
+        true
     }
 }
 

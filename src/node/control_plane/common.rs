@@ -39,7 +39,7 @@ const TOLD_EVERY: Duration = Duration::from_secs(60);
 
 /// The store that all nodes of a cluster have in common.
 pub(super) struct Common {
-    store: CachedKv,
+    pub(super) store: CachedKv,
     pub(super) scope: Scope,
     host_id: String,
     pub(super) membership: RefCell<Membership>,

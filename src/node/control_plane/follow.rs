@@ -78,6 +78,8 @@ impl ControlPlane {
             // The watch tells them.
             return Ok(false);
         };
+        // First: a start without etcd refuses a copy that is older than what the node has adopted.
+        common.store.save().await;
         let is_copied = self.copy(common, &told, &numbers).await.map_err(failed)?;
         self.is_behind.set(self.is_behind.get() || is_copied);
         match port {
