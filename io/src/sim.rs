@@ -134,6 +134,12 @@ pub(crate) fn current() -> Option<Rc<World>> {
     WORLD.try_with(|world| world.try_borrow().ok()?.clone()).ok().flatten()
 }
 
+/// The machine whose task this thread runs and the age of its world, for a log of all machines.
+#[must_use]
+pub fn whereabouts() -> Option<(HostId, Duration)> {
+    current().map(|world| (world.here().id, Duration::from_nanos(world.now())))
+}
+
 /// The panic payload of [`crate::runtime::run_cores`] when the node crashed or panicked.
 #[derive(Debug)]
 pub struct NodeEnded;

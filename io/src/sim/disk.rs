@@ -273,6 +273,16 @@ impl Disk {
         inode.changes.push(Change::Write { at, bytes: bytes.to_vec() });
     }
 
+    /// Inverts a byte, for readers and after a power cut alike. False if there is no such byte.
+    pub(super) fn corrupt(&mut self, path: &Path, at: usize) -> bool {
+        let Ok(Entry::File(inode)) = self.find(path) else { return false };
+        let Inode { content, durable, .. } = self.inodes.entry(inode).or_default();
+        for byte in content.get_mut(at).into_iter().chain(durable.get_mut(at)) {
+            *byte = !*byte;
+        }
+        at < content.len()
+    }
+
     pub(super) fn set_len(&mut self, inode: u64, len: u64) {
         let inode = self.inodes.entry(inode).or_default();
         inode.content.resize(len as usize, 0);

@@ -115,7 +115,7 @@ impl SimFile {
         match self.entry {
             Entry::File(inode) => {
                 let mark = self.world.disk().borrow().mark(inode);
-                self.world.take(20_000, 5_000_000).await;
+                self.world.take(20_000, 5_000_000 + self.world.here().slowness_ns.get()).await;
                 let synced = self.world.may_sync();
                 self.world.disk().borrow_mut().settle(inode, mark, synced.is_ok());
                 synced

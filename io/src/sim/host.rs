@@ -7,6 +7,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
+use std::path::Path;
 use std::rc::Rc;
 use std::task::Waker;
 use std::time::Duration;
@@ -40,6 +41,8 @@ pub struct Host {
     drift: Cell<i32>,
     faults: Cell<Faults>,
     direct: Cell<Direct>,
+    /// How much longer the sync of a file may take, in nanoseconds.
+    pub(super) slowness_ns: Cell<u64>,
     pub(super) injected: Cell<u64>,
     pub(super) crash: Cell<Option<Crash>>,
     /// The present life of the program.
@@ -68,6 +71,7 @@ impl Host {
             drift: Cell::default(),
             faults: Cell::default(),
             direct: Cell::default(),
+            slowness_ns: Cell::new(0),
             injected: Cell::new(0),
             crash: Cell::new(None),
             running: RefCell::default(),
@@ -167,6 +171,16 @@ impl Host {
     pub fn lose_disk(&self) {
         assert!(!self.is_running(), "the disk of a running program is not replaced");
         *self.disk.borrow_mut() = Disk::new();
+    }
+
+    /// From now on the sync of a file takes up to `more` longer.
+    pub fn slow_disk(&self, more: Duration) {
+        self.slowness_ns.set(more.as_nanos() as u64);
+    }
+
+    /// Inverts a byte of a file for good, as a bad disk would. False if there is no such byte.
+    pub fn corrupt(&self, path: &Path, at: usize) -> bool {
+        self.disk.borrow_mut().corrupt(path, at)
     }
 
     /// Sets whether the file system supports direct writes.
