@@ -15,7 +15,7 @@ mod grpc;
 mod lease;
 mod link;
 mod packed;
-mod proto;
+pub mod proto;
 #[cfg(test)]
 mod tests;
 

@@ -1,99 +1,100 @@
 //! The messages of etcd's API that this client uses, with the numbers of their fields.
 //!
-//! Fields that nobody here reads or sets are left out; decoding skips them.
+//! Fields that nobody here reads or sets are left out; decoding skips them. The simulator's model
+//! of etcd answers with the same messages.
 
 use prost::{Message, Oneof};
 
 #[derive(Clone, Copy, PartialEq, Message)]
-pub(super) struct Header {
+pub struct Header {
     /// The store's revision when it answered.
     #[prost(int64, tag = "3")]
-    pub(super) revision: i64,
+    pub revision: i64,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct KeyValue {
+pub struct KeyValue {
     #[prost(bytes = "vec", tag = "1")]
-    pub(super) key: Vec<u8>,
+    pub key: Vec<u8>,
     #[prost(int64, tag = "2")]
-    pub(super) create_revision: i64,
+    pub create_revision: i64,
     #[prost(int64, tag = "3")]
-    pub(super) mod_revision: i64,
+    pub mod_revision: i64,
     #[prost(int64, tag = "4")]
-    pub(super) version: i64,
+    pub version: i64,
     #[prost(bytes = "vec", tag = "5")]
-    pub(super) value: Vec<u8>,
+    pub value: Vec<u8>,
     #[prost(int64, tag = "6")]
-    pub(super) lease: i64,
+    pub lease: i64,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct RangeRequest {
+pub struct RangeRequest {
     #[prost(bytes = "vec", tag = "1")]
-    pub(super) key: Vec<u8>,
+    pub key: Vec<u8>,
     /// The first key that is not meant; without it only `key` is.
     #[prost(bytes = "vec", tag = "2")]
-    pub(super) range_end: Vec<u8>,
+    pub range_end: Vec<u8>,
     /// 0: the latest one.
     #[prost(int64, tag = "4")]
-    pub(super) revision: i64,
+    pub revision: i64,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct RangeResponse {
+pub struct RangeResponse {
     #[prost(message, optional, tag = "1")]
-    pub(super) header: Option<Header>,
+    pub header: Option<Header>,
     #[prost(message, repeated, tag = "2")]
-    pub(super) kvs: Vec<KeyValue>,
+    pub kvs: Vec<KeyValue>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct PutRequest {
+pub struct PutRequest {
     #[prost(bytes = "vec", tag = "1")]
-    pub(super) key: Vec<u8>,
+    pub key: Vec<u8>,
     #[prost(bytes = "vec", tag = "2")]
-    pub(super) value: Vec<u8>,
+    pub value: Vec<u8>,
     #[prost(int64, tag = "3")]
-    pub(super) lease: i64,
+    pub lease: i64,
     /// Whether the answer has what was there before.
     #[prost(bool, tag = "4")]
-    pub(super) prev_kv: bool,
+    pub prev_kv: bool,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct PutResponse {
+pub struct PutResponse {
     #[prost(message, optional, tag = "2")]
-    pub(super) prev_kv: Option<KeyValue>,
+    pub prev_kv: Option<KeyValue>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct DeleteRangeRequest {
+pub struct DeleteRangeRequest {
     #[prost(bytes = "vec", tag = "1")]
-    pub(super) key: Vec<u8>,
+    pub key: Vec<u8>,
     #[prost(bool, tag = "3")]
-    pub(super) prev_kv: bool,
+    pub prev_kv: bool,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct DeleteRangeResponse {
+pub struct DeleteRangeResponse {
     #[prost(message, repeated, tag = "3")]
-    pub(super) prev_kvs: Vec<KeyValue>,
+    pub prev_kvs: Vec<KeyValue>,
 }
 
 /// A condition of a transaction: that the target is equal to the value given.
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct Compare {
+pub struct Compare {
     /// 0: the version, 1: the revision of the key's creation.
     #[prost(int32, tag = "2")]
-    pub(super) target: i32,
+    pub target: i32,
     #[prost(bytes = "vec", tag = "3")]
-    pub(super) key: Vec<u8>,
+    pub key: Vec<u8>,
     #[prost(oneof = "Target", tags = "4, 5")]
-    pub(super) value: Option<Target>,
+    pub value: Option<Target>,
 }
 
 #[derive(Clone, Copy, PartialEq, Oneof)]
-pub(super) enum Target {
+pub enum Target {
     #[prost(int64, tag = "4")]
     Version(i64),
     #[prost(int64, tag = "5")]
@@ -101,13 +102,13 @@ pub(super) enum Target {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct RequestOp {
+pub struct RequestOp {
     #[prost(oneof = "Request", tags = "2, 3")]
-    pub(super) request: Option<Request>,
+    pub request: Option<Request>,
 }
 
 #[derive(Clone, PartialEq, Oneof)]
-pub(super) enum Request {
+pub enum Request {
     #[prost(message, tag = "2")]
     Put(PutRequest),
     #[prost(message, tag = "3")]
@@ -115,13 +116,13 @@ pub(super) enum Request {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct ResponseOp {
+pub struct ResponseOp {
     #[prost(oneof = "Response", tags = "2, 3")]
-    pub(super) response: Option<Response>,
+    pub response: Option<Response>,
 }
 
 #[derive(Clone, PartialEq, Oneof)]
-pub(super) enum Response {
+pub enum Response {
     #[prost(message, tag = "2")]
     Put(PutResponse),
     #[prost(message, tag = "3")]
@@ -129,31 +130,31 @@ pub(super) enum Response {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct TxnRequest {
+pub struct TxnRequest {
     #[prost(message, repeated, tag = "1")]
-    pub(super) compare: Vec<Compare>,
+    pub compare: Vec<Compare>,
     #[prost(message, repeated, tag = "2")]
-    pub(super) success: Vec<RequestOp>,
+    pub success: Vec<RequestOp>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct TxnResponse {
+pub struct TxnResponse {
     #[prost(message, optional, tag = "1")]
-    pub(super) header: Option<Header>,
+    pub header: Option<Header>,
     #[prost(bool, tag = "2")]
-    pub(super) succeeded: bool,
+    pub succeeded: bool,
     #[prost(message, repeated, tag = "3")]
-    pub(super) responses: Vec<ResponseOp>,
+    pub responses: Vec<ResponseOp>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct WatchRequest {
+pub struct WatchRequest {
     #[prost(oneof = "WatchAsk", tags = "1, 3")]
-    pub(super) ask: Option<WatchAsk>,
+    pub ask: Option<WatchAsk>,
 }
 
 #[derive(Clone, PartialEq, Oneof)]
-pub(super) enum WatchAsk {
+pub enum WatchAsk {
     #[prost(message, tag = "1")]
     Create(WatchCreateRequest),
     /// Asks for a sign of life.
@@ -162,74 +163,74 @@ pub(super) enum WatchAsk {
 }
 
 #[derive(Clone, Copy, PartialEq, Message)]
-pub(super) struct Empty {}
+pub struct Empty {}
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct WatchCreateRequest {
+pub struct WatchCreateRequest {
     #[prost(bytes = "vec", tag = "1")]
-    pub(super) key: Vec<u8>,
+    pub key: Vec<u8>,
     #[prost(bytes = "vec", tag = "2")]
-    pub(super) range_end: Vec<u8>,
+    pub range_end: Vec<u8>,
     #[prost(int64, tag = "3")]
-    pub(super) start_revision: i64,
+    pub start_revision: i64,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct WatchResponse {
+pub struct WatchResponse {
     #[prost(bool, tag = "4")]
-    pub(super) canceled: bool,
+    pub canceled: bool,
     /// Above 0: the events that the watch asked for are forgotten.
     #[prost(int64, tag = "5")]
-    pub(super) compact_revision: i64,
+    pub compact_revision: i64,
     #[prost(string, tag = "6")]
-    pub(super) cancel_reason: String,
+    pub cancel_reason: String,
     #[prost(message, repeated, tag = "11")]
-    pub(super) events: Vec<WatchEvent>,
+    pub events: Vec<WatchEvent>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct WatchEvent {
+pub struct WatchEvent {
     /// 0: the key was set, 1: it was deleted.
     #[prost(int32, tag = "1")]
-    pub(super) kind: i32,
+    pub kind: i32,
     #[prost(message, optional, tag = "2")]
-    pub(super) kv: Option<KeyValue>,
+    pub kv: Option<KeyValue>,
 }
 
 #[derive(Clone, Copy, PartialEq, Message)]
-pub(super) struct LeaseGrantRequest {
+pub struct LeaseGrantRequest {
     /// In seconds.
     #[prost(int64, tag = "1")]
-    pub(super) ttl: i64,
+    pub ttl: i64,
 }
 
 /// The answer to a grant and to a renewal.
 #[derive(Clone, Copy, PartialEq, Message)]
-pub(super) struct LeaseResponse {
+pub struct LeaseResponse {
     #[prost(int64, tag = "2")]
-    pub(super) id: i64,
+    pub id: i64,
     /// In seconds; 0 if the lease is over.
     #[prost(int64, tag = "3")]
-    pub(super) ttl: i64,
+    pub ttl: i64,
 }
 
 /// A renewal or a revocation.
 #[derive(Clone, Copy, PartialEq, Message)]
-pub(super) struct LeaseRequest {
+pub struct LeaseRequest {
     #[prost(int64, tag = "1")]
-    pub(super) id: i64,
+    pub id: i64,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct AuthenticateRequest {
+pub struct AuthenticateRequest {
     #[prost(string, tag = "1")]
-    pub(super) name: String,
+    pub name: String,
     #[prost(string, tag = "2")]
-    pub(super) password: String,
+    pub password: String,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct AuthenticateResponse {
+pub struct AuthenticateResponse {
     #[prost(string, tag = "2")]
-    pub(super) token: String,
+    pub token: String,
 }
