@@ -304,7 +304,7 @@ pub(crate) async fn read_space(
 }
 
 /// The samples of an answer.
-fn found(answer: &Answer, space: Space, incarnation: u32) -> BTreeMap<Place, u64> {
+pub(crate) fn found(answer: &Answer, space: Space, incarnation: u32) -> BTreeMap<Place, u64> {
     let decoded = decode_response(&answer.body, ANSWER_BYTES_MAX);
     let mut results = decoded.unwrap_or_else(|e| panic!("a read answers nonsense: {e:?}"));
     let mut found = BTreeMap::new();
@@ -343,7 +343,7 @@ fn found(answer: &Answer, space: Space, incarnation: u32) -> BTreeMap<Place, u64
 }
 
 /// The native histogram that is sent in the place of a value; `None` for most values.
-fn histogram_of(value: f64) -> Option<Histogram> {
+pub(crate) fn histogram_of(value: f64) -> Option<Histogram> {
     (value as u64).is_multiple_of(HISTOGRAM_EVERY).then(|| Histogram {
         count: 7.0 * value,
         sum: value,

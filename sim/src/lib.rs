@@ -4,7 +4,8 @@
 //! loses power, is stopped, gets errors from its files, and is started again, each time with
 //! another number of cores. Suggested reading order: [`ledger`] (what must hold), `clients` (what
 //! is done), [`client`] (HTTP), this file (the lives of the node). [`session`] is for tests that
-//! tell a story instead. Some seeds are about downsampling ([`windows`]).
+//! tell a story instead. Some seeds are about downsampling ([`windows`]). [`cluster`] has seeds
+//! of its own, with several nodes.
 //!
 //! Always holds: a seed gives the same run each time ([`Report::trace`]), so its number is enough
 //! to replay a failure: `cargo run -p m3-sim -- --seed N`.
@@ -14,6 +15,7 @@
 
 pub mod client;
 mod clients;
+pub mod cluster;
 pub mod ledger;
 pub mod session;
 pub mod windows;
@@ -93,14 +95,17 @@ impl Report {
 pub struct Failure {
     /// The seed that shows it.
     pub seed: u64,
+    /// Whether that is a seed of [`cluster::run`].
+    pub is_cluster: bool,
     /// What was seen.
     pub text: String,
 }
 
 impl std::fmt::Display for Failure {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Failure { seed, text } = self;
-        write!(f, "seed {seed}: {text}\nagain: cargo run -p m3-sim -- --seed {seed}")
+        let Failure { seed, is_cluster, text } = self;
+        let flag = if *is_cluster { "--cluster " } else { "" };
+        write!(f, "seed {seed}: {text}\nagain: cargo run -p m3-sim -- {flag}--seed {seed}")
     }
 }
 
@@ -128,11 +133,14 @@ pub fn run(seed: u64) -> Result<Report, Failure> {
         let world = World::new(seed);
         world.enter(|| Life::new(&world, seed).all())
     }));
-    ran.map_err(|payload| {
-        let text = payload.downcast_ref::<String>().cloned();
-        let text = text.or_else(|| payload.downcast_ref::<&str>().map(|text| (*text).to_owned()));
-        Failure { seed, text: text.unwrap_or_else(|| "a panic without a text".to_owned()) }
-    })
+    ran.map_err(|payload| Failure { seed, is_cluster: false, text: text_of(&*payload) })
+}
+
+/// What a panic said.
+fn text_of(payload: &dyn std::any::Any) -> String {
+    let text = payload.downcast_ref::<String>().map(String::as_str);
+    let text = text.or_else(|| payload.downcast_ref::<&str>().copied());
+    text.unwrap_or("a panic without a text").to_owned()
 }
 
 /// What the node logs when it stops because its disk failed.

@@ -1,14 +1,20 @@
 //! Runs seeds and names those that break a promise.
 //!
 //! `m3-sim --seed N` runs one and prints its figures; `m3-sim --seeds COUNT [--from N] [--threads
-//! T]` runs many.
+//! T]` runs many. With `--cluster` they are seeds with several nodes. `--log` shows what the nodes
+//! log, and what is done to a cluster.
 
-use m3_sim::{Report, run};
+use m3_sim::{Failure, Report, cluster};
+use std::fmt::{self, Debug};
 use std::process::ExitCode;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
+use tracing_subscriber::filter::{LevelFilter, Targets};
+use tracing_subscriber::fmt::format::Writer;
+use tracing_subscriber::prelude::*;
 
-const USAGE: &str = "usage: m3-sim --seed N | --seeds COUNT [--from N] [--threads T]";
+const USAGE: &str =
+    "usage: m3-sim [--cluster] [--log] (--seed N | --seeds COUNT [--from N] [--threads T])";
 
 #[derive(Debug, Default)]
 struct Plan {
@@ -16,6 +22,8 @@ struct Plan {
     seeds: u64,
     from: u64,
     threads: u64,
+    is_cluster: bool,
+    is_logged: bool,
 }
 
 /// Does what the command line says.
@@ -27,6 +35,32 @@ pub(crate) fn main() -> ExitCode {
             return ExitCode::from(64);
         }
     };
+    if plan.is_logged {
+        show_log();
+    }
+    if plan.is_cluster {
+        carry_out(&plan, cluster::run, cluster::Report::add)
+    } else {
+        carry_out(&plan, m3_sim::run, Report::add)
+    }
+}
+
+/// Has every line of the log begin with the simulated time and machine.
+fn show_log() {
+    let place: fn(&mut Writer<'_>) -> fmt::Result = |out| {
+        let (host, age) = m3_io::sim::whereabouts().unwrap_or_default();
+        write!(out, "{:8.4} host {}", age.as_secs_f64(), host.0)
+    };
+    let lines = tracing_subscriber::fmt::layer().with_ansi(false).with_target(false);
+    let lines = lines.with_timer(place).with_writer(std::io::stderr);
+    let ours = Targets::new().with_target("m3", LevelFilter::DEBUG);
+    tracing_subscriber::registry().with(lines).with(ours).init();
+}
+
+/// Runs a seed and returns its figures.
+type Run<R> = fn(u64) -> Result<R, Failure>;
+
+fn carry_out<R: Debug + Default + Send>(plan: &Plan, run: Run<R>, add: fn(&mut R, &R)) -> ExitCode {
     match plan.seed {
         Some(seed) => match run(seed) {
             Ok(report) => {
@@ -38,7 +72,7 @@ pub(crate) fn main() -> ExitCode {
                 ExitCode::FAILURE
             }
         },
-        None => many(&plan),
+        None => many(plan, run, add),
     }
 }
 
@@ -46,13 +80,17 @@ fn plan(args: impl Iterator<Item = String>) -> Result<Plan, String> {
     let mut plan = Plan { threads: 2, ..Plan::default() };
     let mut args = args;
     while let Some(flag) = args.next() {
-        let value = args.next().ok_or_else(|| format!("{flag} wants a number"))?;
-        let number = value.parse().map_err(|_| format!("{value:?} is not a number"))?;
+        let mut number = || {
+            let value = args.next().ok_or_else(|| format!("{flag} wants a number"))?;
+            value.parse::<u64>().map_err(|_| format!("{value:?} is not a number"))
+        };
         match flag.as_str() {
-            "--seed" => plan.seed = Some(number),
-            "--seeds" => plan.seeds = number,
-            "--from" => plan.from = number,
-            "--threads" => plan.threads = number,
+            "--cluster" => plan.is_cluster = true,
+            "--log" => plan.is_logged = true,
+            "--seed" => plan.seed = Some(number()?),
+            "--seeds" => plan.seeds = number()?,
+            "--from" => plan.from = number()?,
+            "--threads" => plan.threads = number()?,
             _ => return Err(format!("there is no flag {flag}")),
         }
     }
@@ -63,10 +101,10 @@ fn plan(args: impl Iterator<Item = String>) -> Result<Plan, String> {
 }
 
 /// Runs many seeds, each on one thread; stops at the first that breaks a promise.
-fn many(plan: &Plan) -> ExitCode {
+fn many<R: Debug + Default + Send>(plan: &Plan, run: Run<R>, add: fn(&mut R, &R)) -> ExitCode {
     let next = AtomicU64::new(plan.from);
     let end = plan.from + plan.seeds;
-    let total = Mutex::new((0_u64, Report::default(), None));
+    let total = Mutex::new((0_u64, R::default(), None));
     std::thread::scope(|scope| {
         for _ in 0..plan.threads {
             scope.spawn(|| {
@@ -80,7 +118,7 @@ fn many(plan: &Plan) -> ExitCode {
                     match ran {
                         Ok(report) => {
                             total.0 += 1;
-                            total.1.add(&report);
+                            add(&mut total.1, &report);
                         }
                         Err(failure) => {
                             next.store(end, Ordering::Relaxed);

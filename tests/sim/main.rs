@@ -5,6 +5,7 @@
 #![cfg(debug_assertions)]
 
 mod clock;
+mod cluster;
 mod full;
 mod lines;
 mod mutants;

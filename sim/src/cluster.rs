@@ -1,0 +1,190 @@
+//! Three to five unchanged nodes and a model of etcd, each on a machine of one simulated world.
+//!
+//! A run has two phases. In the first, clients write, correct, delete and read at all nodes while
+//! machines, network and etcd fail: a request may be refused, but no answer may be wrong. In the
+//! second nothing fails, and within a minute all replicas must be equal and every node must serve.
+//!
+//! Suggested reading order: `plan` (what a seed chooses), `ledger` (what must hold), `writers` and
+//! `readers`, `network` and `outages` (the faults), `settle` (the second phase), `machine`,
+//! `admin`, `etcd`.
+//!
+//! Always holds: a seed gives the same run each time. No address here is reached by a real socket.
+
+mod admin;
+mod etcd;
+mod ledger;
+mod machine;
+mod network;
+mod outages;
+mod plan;
+mod readers;
+mod report;
+mod settle;
+mod writers;
+
+use crate::{Failure, text_of};
+use etcd::Etcd;
+use ledger::Ledger;
+use m3_io::sim::{Rng, World};
+use m3_io::{Notify, spawn_join, time};
+use machine::Machine;
+use plan::Plan;
+pub use report::{Event, Report};
+use std::cell::{Cell, RefCell};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::rc::Rc;
+use std::time::Duration;
+
+/// How long a cluster without faults may take for anything.
+const PATIENCE: Duration = Duration::from_secs(60);
+/// How often it is asked meanwhile.
+const ASK_EVERY: Duration = Duration::from_millis(500);
+
+/// Runs `seed`.
+///
+/// # Errors
+/// [`Failure`] if an answer is wrong, a node ends by itself, or the cluster does not heal.
+pub fn run(seed: u64) -> Result<Report, Failure> {
+    let ran = catch_unwind(AssertUnwindSafe(|| {
+        let mut rng = Rng::new(seed.wrapping_add(0xc105));
+        let plan = Plan::choose(&mut rng);
+        let world = World::with_hosts(seed, plan.hosts());
+        world.enter(|| {
+            let caught_before = m3_io::panics::caught();
+            let scene = Rc::new(Scene::new(&world, plan, rng));
+            let played = spawn_join(Rc::clone(&scene).play());
+            world.run(|| !played.is_finished());
+            assert_eq!(m3_io::panics::caught(), caught_before, "the work of requests panicked");
+            Report { trace: world.trace(), polls: world.polls(), ..scene.report.take() }
+        })
+    }));
+    ran.map_err(|payload| Failure { seed, is_cluster: true, text: text_of(&*payload) })
+}
+
+/// What the clients and the faults of a run share. They run on a machine that never fails.
+struct Scene {
+    world: Rc<World>,
+    plan: Plan,
+    etcd: Rc<Etcd>,
+    machines: Vec<Rc<Machine>>,
+    ledger: RefCell<Ledger>,
+    rng: RefCell<Rng>,
+    report: RefCell<Report>,
+    /// A write was acknowledged just now: the worst moment for a power cut.
+    acked: Notify,
+    /// Whether the first phase is over.
+    is_calm: Cell<bool>,
+}
+
+impl Scene {
+    fn new(world: &Rc<World>, plan: Plan, mut rng: Rng) -> Self {
+        tracing::info!("{plan:?}");
+        let etcd = Etcd::start(world, plan.etcd_hosts(), Rng::new(rng.next_u64()));
+        let machine = |host| Machine::new(world, host, plan.settings(host, &mut rng));
+        let machines = plan.node_hosts().map(machine).collect();
+        Self {
+            world: Rc::clone(world),
+            ledger: RefCell::new(Ledger::new(plan.skew_ms)),
+            plan,
+            etcd,
+            machines,
+            rng: RefCell::new(rng),
+            report: RefCell::default(),
+            acked: Notify::new(),
+            is_calm: Cell::new(false),
+        }
+    }
+
+    async fn play(self: Rc<Self>) {
+        network::lay(&self);
+        self.start_all();
+        admin::create(&self).await;
+        let mut tasks = vec![
+            spawn_join(admin::change_placement(Rc::clone(&self))),
+            spawn_join(writers::delete(Rc::clone(&self))),
+            spawn_join(network::disturb(Rc::clone(&self))),
+            spawn_join(network::disturb_etcd(Rc::clone(&self))),
+        ];
+        for node in &self.machines {
+            tasks.push(spawn_join(writers::write(Rc::clone(&self), Rc::clone(node))));
+            tasks.push(spawn_join(readers::read(Rc::clone(&self), Rc::clone(node))));
+        }
+        outages::inflict(&self).await;
+        self.is_calm.set(true);
+        for task in tasks {
+            task.await;
+        }
+        settle::check(&self).await;
+    }
+
+    /// Starts the nodes that do not run, perhaps on other cores than before.
+    fn start_all(&self) {
+        for node in self.machines.iter().filter(|node| !node.is_running()) {
+            node.start(1 + self.below(2) as usize);
+        }
+    }
+
+    fn below(&self, bound: u64) -> u64 {
+        self.rng.borrow_mut().below(bound)
+    }
+
+    fn chance(&self, per_mille: u32) -> bool {
+        self.rng.borrow_mut().chance(per_mille)
+    }
+
+    fn one_of<'a, T>(&self, all: &'a [T]) -> &'a T {
+        &all[self.rng.borrow_mut().index(all.len())]
+    }
+
+    fn any_node(&self) -> &Rc<Machine> {
+        self.one_of(&self.machines)
+    }
+
+    /// All nodes in a random order.
+    fn shuffled(&self) -> Vec<Rc<Machine>> {
+        let mut nodes = self.machines.clone();
+        nodes.sort_by_cached_key(|_| self.below(u64::MAX));
+        nodes
+    }
+
+    async fn pause(&self, least_ms: u64, most_ms: u64) {
+        let span_us = self.rng.borrow_mut().between(least_ms * 1000, most_ms * 1000);
+        time::sleep(Duration::from_micros(span_us)).await;
+    }
+
+    fn count(&self, event: Event, times: u64) {
+        self.report.borrow_mut().note(event, times);
+    }
+
+    /// Counts and logs a fault.
+    fn tell(&self, event: Event, what: impl std::fmt::Debug) {
+        tracing::info!("{event:?}: {what:?}");
+        self.count(event, 1);
+    }
+}
+
+/// Repeats `attempt` until it succeeds; panics with its last reason after [`PATIENCE`].
+async fn until<T>(what: &str, mut attempt: impl AsyncFnMut() -> Result<T, String>) -> T {
+    let begun = time::now();
+    loop {
+        let why = match attempt().await {
+            Ok(done) => return done,
+            Err(why) => why,
+        };
+        assert!(time::now().since(begun) < PATIENCE, "{what} after {PATIENCE:?}: {why}");
+        time::sleep(ASK_EVERY).await;
+    }
+}
+
+/// The true time, which the clock of the clients' machine shows.
+fn now_ms() -> i64 {
+    time::wall_ns() / 1_000_000
+}
+
+/// When every run begins. A block of time begins there too.
+const EPOCH_MS: i64 = m3_io::sim::EPOCH_NS / 1_000_000;
+
+/// A time as the parameters of the API take it.
+fn seconds(ms: i64) -> String {
+    format!("{}.{:03}", ms / 1000, ms % 1000)
+}

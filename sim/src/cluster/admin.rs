@@ -1,0 +1,69 @@
+//! The operator: creates the database, and later stores the placement again and again.
+//!
+//! No shard moves, but each time the version grows. So a node that is cut off from etcd coordinates
+//! with an older placement than its replicas have.
+
+use super::etcd::Mood;
+use super::machine::{Machine, NODE_PORT, name_of};
+use super::{Event, Scene, until};
+use serde_json::json;
+use std::rc::Rc;
+
+pub(super) const NAMESPACE: &str = "default";
+pub(super) const PLACEMENT: &str = "/api/v1/services/m3db/placement";
+
+/// Creates placement and namespace, and waits until all nodes serve them.
+pub(super) async fn create(scene: &Scene) {
+    let host = |node: &Rc<Machine>| {
+        json!({ "id": name_of(node.id), "address": node.id.ip().to_string(), "port": NODE_PORT,
+            "isolationGroup": name_of(node.id), "zone": "embedded" })
+    };
+    let hosts: Vec<_> = scene.machines.iter().map(host).collect();
+    let request = json!({ "type": "cluster", "namespaceName": NAMESPACE, "retentionTime": "48h",
+        "numShards": scene.plan.shards, "replicationFactor": scene.plan.replicas, "hosts": hosts });
+    if scene.plan.has_bad_etcd {
+        scene.etcd.set_all(Mood::Losing { per_mille: 50 });
+    }
+    until("there is no database", async || {
+        let node = scene.any_node();
+        // An attempt without an answer may have done it.
+        let known = node.get("/api/v1/services/m3db/namespace").await?;
+        if known["registry"]["namespaces"][NAMESPACE].is_null() {
+            node.post("/api/v1/database/create", &request).await?;
+        }
+        Ok(())
+    })
+    .await;
+    scene.etcd.set_all(Mood::Well);
+    until("the new cluster is not ready", async || all_ready(scene).await).await;
+}
+
+/// Whether all nodes have the newest documents and say that they are ready.
+pub(super) async fn all_ready(scene: &Scene) -> Result<(), String> {
+    for node in &scene.machines {
+        node.ready().await?;
+    }
+    let name = json!({ "name": NAMESPACE });
+    scene.any_node().post("/api/v1/services/m3db/namespace/ready", &name).await.map(drop)
+}
+
+/// Gives the placement new versions until the faults end.
+pub(super) async fn change_placement(scene: Rc<Scene>) {
+    let mut acked = 0;
+    while scene.plan.has_bad_etcd && !scene.is_calm.get() {
+        scene.pause(500, 3000).await;
+        if let Ok(version) = store_again(scene.any_node()).await {
+            assert!(version > acked, "placement {version} is acknowledged after {acked}");
+            scene.tell(Event::PlacementChange, version);
+            acked = version;
+        }
+    }
+}
+
+/// Stores the placement as it is, and returns its new version.
+pub(super) async fn store_again(node: &Machine) -> Result<u64, String> {
+    let mut document = node.get(PLACEMENT).await?;
+    document["confirm"] = json!(true);
+    let stored = node.post(&format!("{PLACEMENT}/set"), &document).await?;
+    Ok(stored["version"].as_u64().expect("a placement has a version"))
+}

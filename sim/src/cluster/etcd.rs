@@ -1,0 +1,191 @@
+//! A model of etcd, which the nodes ask with their real client over the simulated network.
+//!
+//! Agreement is taken for granted: all members answer from one [`Store`]. What is modeled is what a
+//! client can see of a member: it dies, hangs, has no leader, is full, or does as it is asked and
+//! loses the answer; and history is compacted under a watch. It has no leases: nodes use none.
+
+mod grpc;
+mod store;
+
+use grpc::{Call, Status};
+use m3_cluster::kv::etcd::proto::{WatchAsk, WatchRequest, WatchResponse};
+use m3_io::net::{Options, TcpListener};
+use m3_io::sim::{HostId, Rng, World};
+use m3_io::{Either, Notify, race, spawn, time};
+use prost::Message;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::time::Duration;
+use store::Store;
+
+pub(super) const PORT: u16 = 2379;
+
+const NO_LEADER: Status = Status { code: 14, text: "etcdserver: no leader" };
+const LEADER_CHANGED: Status = Status { code: 14, text: "etcdserver: leader changed" };
+const NO_SPACE: Status = Status { code: 8, text: "etcdserver: mvcc: database space exceeded" };
+const COMPACTED: Status =
+    Status { code: 11, text: "etcdserver: mvcc: required revision has been compacted" };
+
+/// How long the members take at most to agree on a request.
+const AGREEMENT_US_MAX: u64 = 5000;
+
+/// How a member behaves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Mood {
+    Well,
+    /// Takes requests, and carries them out only when it is well again, however late that is.
+    Silent,
+    /// Refuses requests and ends its watches.
+    Leaderless,
+    /// Refuses changes.
+    Full,
+    /// Carries requests out, and loses some of the answers.
+    Losing {
+        per_mille: u32,
+    },
+    /// Answers requests, but its watches fall behind.
+    Lagging,
+}
+
+pub(super) struct Etcd {
+    store: RefCell<Store>,
+    moods: RefCell<BTreeMap<HostId, Mood>>,
+    /// The store or a mood has changed.
+    changed: Notify,
+    rng: RefCell<Rng>,
+    /// Watches that were ended because their events were forgotten.
+    pub watches_compacted: Cell<u64>,
+}
+
+impl Etcd {
+    pub(super) fn start(
+        world: &Rc<World>,
+        members: impl Iterator<Item = HostId>,
+        rng: Rng,
+    ) -> Rc<Self> {
+        let (store, moods, changed, watches_compacted) = Default::default();
+        let etcd =
+            Rc::new(Self { store, moods, changed, rng: RefCell::new(rng), watches_compacted });
+        members.for_each(|member| etcd.start_member(world, member));
+        etcd
+    }
+
+    pub(super) fn start_member(self: &Rc<Self>, world: &Rc<World>, member: HostId) {
+        self.set(member, Mood::Well);
+        world.start_program(member, Rc::clone(self).listen(member));
+        let ended = Rc::clone(world).ended(member);
+        world.spawn(async move {
+            if let m3_io::sim::End::Panicked(text) = ended.await {
+                panic!("the model of etcd panicked: {text}");
+            }
+        });
+    }
+
+    pub(super) fn set(&self, member: HostId, mood: Mood) {
+        self.moods.borrow_mut().insert(member, mood);
+        self.changed.notify_waiters();
+    }
+
+    pub(super) fn set_all(&self, mood: Mood) {
+        self.moods.borrow_mut().values_mut().for_each(|one| *one = mood);
+        self.changed.notify_waiters();
+    }
+
+    /// Forgets all history.
+    pub(super) fn compact(&self) {
+        self.store.borrow_mut().compact();
+    }
+
+    fn mood(&self, member: HostId) -> Mood {
+        self.moods.borrow()[&member]
+    }
+
+    async fn listen(self: Rc<Self>, member: HostId) {
+        let listener = TcpListener::bind(SocketAddr::new(member.ip(), PORT), Options::default());
+        let listener = listener.expect("the member has its machine to itself");
+        loop {
+            let Ok((stream, _)) = listener.accept().await else { continue };
+            let etcd = Rc::clone(&self);
+            spawn(grpc::serve(stream, move |call| spawn(Rc::clone(&etcd).answer(member, call))));
+        }
+    }
+
+    async fn answer(self: Rc<Self>, member: HostId, call: Call) {
+        match call.method.as_str() {
+            "/etcdserverpb.KV/Range" => {
+                let range = |store: &mut Store, asked| store.range(&asked).ok_or(COMPACTED);
+                self.answer_once(member, call, range).await;
+            }
+            "/etcdserverpb.KV/Txn" if self.mood(member) == Mood::Full => call.end(NO_SPACE),
+            "/etcdserverpb.KV/Txn" => {
+                self.answer_once(member, call, |store, asked| Ok(store.txn(asked))).await;
+                self.changed.notify_waiters();
+            }
+            "/etcdserverpb.Watch/Watch" => self.watch(member, call).await,
+            other => panic!("it does not know {other}"),
+        }
+    }
+
+    async fn answer_once<Q: Message + Default, A: Message>(
+        &self,
+        member: HostId,
+        mut call: Call,
+        work: impl FnOnce(&mut Store, Q) -> Result<A, Status>,
+    ) {
+        let Some(question) = call.next().await else { return };
+        let agreement = Duration::from_micros(self.rng.borrow_mut().below(AGREEMENT_US_MAX));
+        time::sleep(agreement).await;
+        while self.mood(member) == Mood::Silent {
+            self.changed.notified().await;
+        }
+        let mut rng = self.rng.borrow_mut();
+        let is_lost = match self.mood(member) {
+            Mood::Leaderless => return call.end(NO_LEADER),
+            Mood::Losing { per_mille } => rng.chance(per_mille),
+            _ => false,
+        };
+        match work(&mut self.store.borrow_mut(), question) {
+            _ if is_lost && rng.chance(500) => call.end(LEADER_CHANGED),
+            // This resets the stream.
+            _ if is_lost => drop(call),
+            Ok(answer) => {
+                call.send(&answer);
+                call.end(Status::OK);
+            }
+            Err(status) => call.end(status),
+        }
+    }
+
+    async fn watch(&self, member: HostId, mut call: Call) {
+        let Some(WatchRequest { ask: Some(WatchAsk::Create(mut watch)) }) = call.next().await
+        else {
+            return;
+        };
+        let mut is_asked = true;
+        loop {
+            match self.mood(member) {
+                Mood::Leaderless => return call.end(NO_LEADER),
+                Mood::Silent | Mood::Lagging => {}
+                _ => {
+                    let news: WatchResponse = self.store.borrow().news(&mut watch);
+                    if std::mem::take(&mut is_asked) || news != WatchResponse::default() {
+                        call.send(&news);
+                    }
+                    if news.canceled {
+                        break;
+                    }
+                }
+            }
+            match race(call.next::<WatchRequest>(), self.changed.notified()).await {
+                Either::Left(None) => return,
+                Either::Left(Some(_progress)) => is_asked = true,
+                Either::Right(()) => {}
+            }
+        }
+        self.watches_compacted.set(self.watches_compacted.get() + 1);
+        // A stream outlives its watches.
+        while call.next::<WatchRequest>().await.is_some() {}
+    }
+}

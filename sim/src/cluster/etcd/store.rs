@@ -1,0 +1,116 @@
+//! The content of the model of etcd: a list of all changes, from which every answer is made.
+
+use m3_cluster::kv::etcd::proto::{
+    Compare, DeleteRangeResponse, Header, KeyValue, PutResponse, RangeRequest, RangeResponse,
+    Request, Response, ResponseOp, Target, TxnRequest, TxnResponse, WatchCreateRequest, WatchEvent,
+    WatchResponse,
+};
+use std::collections::BTreeMap;
+
+pub(super) struct Store {
+    /// The oldest first. A deletion has the version 0.
+    changes: Vec<KeyValue>,
+    revision: i64,
+    /// Revisions before this one are forgotten.
+    compacted: i64,
+}
+
+impl Default for Store {
+    fn default() -> Self {
+        Self { changes: Vec::new(), revision: 1, compacted: 0 }
+    }
+}
+
+fn is_within(key: &[u8], first: &[u8], end: &[u8]) -> bool {
+    key == first || (first..end).contains(&key)
+}
+
+impl Store {
+    /// Another user of etcd writes two keys of its own, and compacts up to there.
+    pub(super) fn compact(&mut self) {
+        self.revision += 2;
+        self.compacted = self.revision;
+    }
+
+    /// `None` if the revision is forgotten.
+    pub(super) fn range(&self, asked: &RangeRequest) -> Option<RangeResponse> {
+        let revision = if asked.revision == 0 { self.revision } else { asked.revision };
+        let mut newest = BTreeMap::new();
+        for change in self.changes.iter().take_while(|change| change.mod_revision <= revision) {
+            if is_within(&change.key, &asked.key, &asked.range_end) {
+                newest.insert(&change.key, change);
+            }
+        }
+        let kvs = newest.into_values().filter(|found| found.version > 0).cloned().collect();
+        let header = Some(Header { revision: self.revision });
+        (revision >= self.compacted).then_some(RangeResponse { header, kvs })
+    }
+
+    pub(super) fn txn(&mut self, asked: TxnRequest) -> TxnResponse {
+        let succeeded = asked.compare.iter().all(|compare| self.holds(compare));
+        let before = self.changes.len();
+        let requests = asked.success.into_iter().filter_map(|op| op.request.filter(|_| succeeded));
+        let responses =
+            requests.map(|one| ResponseOp { response: Some(self.apply(one)) }).collect();
+        self.revision += i64::from(self.changes.len() > before);
+        TxnResponse { header: Some(Header { revision: self.revision }), succeeded, responses }
+    }
+
+    /// What a watch has not been told yet. It goes on behind that.
+    pub(super) fn news(&self, watch: &mut WatchCreateRequest) -> WatchResponse {
+        let from = std::mem::replace(&mut watch.start_revision, self.revision + 1);
+        if from < self.compacted {
+            let compact_revision = self.compacted;
+            return WatchResponse { canceled: true, compact_revision, ..WatchResponse::default() };
+        }
+        let is_news = |change: &&KeyValue| {
+            change.mod_revision >= from && is_within(&change.key, &watch.key, &watch.range_end)
+        };
+        let event =
+            |kv: &KeyValue| WatchEvent { kind: (kv.version == 0).into(), kv: Some(kv.clone()) };
+        let events = self.changes.iter().filter(is_news).map(event).collect();
+        WatchResponse { events, ..WatchResponse::default() }
+    }
+
+    fn find(&self, key: &[u8]) -> Option<KeyValue> {
+        self.changes.iter().rfind(|change| change.key == key).filter(|kv| kv.version > 0).cloned()
+    }
+
+    fn holds(&self, compare: &Compare) -> bool {
+        let found = self.find(&compare.key).unwrap_or_default();
+        match compare.value.expect("a condition has a value") {
+            Target::Version(version) => found.version == version,
+            Target::CreateRevision(revision) => found.create_revision == revision,
+        }
+    }
+
+    fn apply(&mut self, request: Request) -> Response {
+        let mod_revision = self.revision + 1;
+        match request {
+            Request::Put(put) => {
+                let before = self.find(&put.key);
+                self.changes.push(KeyValue {
+                    create_revision: before.as_ref().map_or(mod_revision, |kv| kv.create_revision),
+                    version: before.as_ref().map_or(0, |kv| kv.version) + 1,
+                    mod_revision,
+                    key: put.key,
+                    value: put.value,
+                    lease: put.lease,
+                });
+                Response::Put(PutResponse { prev_kv: before.filter(|_| put.prev_kv) })
+            }
+            Request::DeleteRange(delete) => {
+                let before = self.find(&delete.key);
+                if before.is_some() {
+                    self.changes.push(KeyValue {
+                        key: delete.key,
+                        mod_revision,
+                        ..KeyValue::default()
+                    });
+                }
+                let prev_kvs = before.filter(|_| delete.prev_kv).into_iter().collect();
+                Response::DeleteRange(DeleteRangeResponse { prev_kvs })
+            }
+        }
+    }
+}

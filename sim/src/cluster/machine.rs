@@ -1,0 +1,119 @@
+//! The machine of one node: starts and ends the node, and asks it over HTTP.
+//!
+//! Always holds: a node that ends without being told to fails the run.
+
+use super::PATIENCE;
+use crate::client::{Answer, Client, NoAnswer};
+use m3_io::sim::{Crash, End, Host, HostId, World};
+use m3_io::{Notify, time};
+use m3ring::node;
+use m3ring::settings::Settings;
+use serde_json::Value;
+use std::cell::Cell;
+use std::fmt;
+use std::net::SocketAddr;
+use std::rc::Rc;
+
+pub(super) const API_PORT: u16 = 7201;
+pub(super) const NODE_PORT: u16 = 9000;
+
+pub(super) struct Machine {
+    world: Rc<World>,
+    pub id: HostId,
+    settings: Settings,
+    is_running: Cell<bool>,
+    is_ending: Cell<bool>,
+    ended: Notify,
+}
+
+/// The id in the placement of the node on `host`.
+pub(super) fn name_of(host: HostId) -> String {
+    format!("n{}", host.0)
+}
+
+impl fmt::Debug for Machine {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&name_of(self.id))
+    }
+}
+
+impl Machine {
+    pub(super) fn new(world: &Rc<World>, id: HostId, settings: Settings) -> Rc<Self> {
+        let (is_running, is_ending, ended) = Default::default();
+        Rc::new(Self { world: Rc::clone(world), id, settings, is_running, is_ending, ended })
+    }
+
+    pub(super) fn host(&self) -> &Host {
+        self.world.host(self.id)
+    }
+
+    pub(super) fn is_running(&self) -> bool {
+        self.is_running.get()
+    }
+
+    pub(super) fn start(self: &Rc<Self>, cores: usize) {
+        tracing::info!("{self:?} starts on {cores} cores");
+        let settings = Settings { cpus: (0..cores).collect(), ..self.settings.clone() };
+        let started = self.world.on(self.id, || node::start(&settings, |_| {}));
+        let node = started.unwrap_or_else(|error| panic!("{self:?} does not start: {error}"));
+        self.is_running.set(true);
+        self.world.spawn_on(self.id, Rc::clone(self).watch(node));
+    }
+
+    async fn watch(self: Rc<Self>, node: node::Node) {
+        match Rc::clone(&self.world).ended(self.id).await {
+            End::Panicked(text) => panic!("{self:?} panicked: {text}"),
+            End::Returned => node.join().unwrap_or_else(|error| panic!("{self:?} failed: {error}")),
+            End::Crashed(_) => drop(node),
+        }
+        assert!(self.is_ending.take(), "{self:?} ended by itself");
+        self.is_running.set(false);
+        self.ended.notify_waiters();
+    }
+
+    /// Crashes the node, or without a crash asks it to stop.
+    pub(super) fn begin_end(&self, crash: Option<Crash>) {
+        self.is_ending.set(true);
+        match crash {
+            Some(how) => self.host().crash(how),
+            None => self.host().terminate(),
+        }
+    }
+
+    pub(super) async fn ended(&self) {
+        if self.is_running() {
+            let ended = time::timeout(PATIENCE, self.ended.notified()).await;
+            assert!(ended.is_ok(), "{self:?} does not stop within {PATIENCE:?}");
+        }
+    }
+
+    pub(super) fn client(&self) -> Client {
+        Client::new(SocketAddr::new(self.id.ip(), API_PORT))
+    }
+
+    /// An answer of this node if it is a success, otherwise what came instead.
+    pub(super) fn success(&self, answer: Result<Answer, NoAnswer>) -> Result<Answer, String> {
+        match answer {
+            Ok(answer) if answer.status < 300 => Ok(answer),
+            Ok(answer) => Err(format!("{self:?} says {} {}", answer.status, answer.text().trim())),
+            Err(NoAnswer) => Err(format!("{self:?} does not answer")),
+        }
+    }
+
+    pub(super) async fn get(&self, path: &str) -> Result<Value, String> {
+        self.success(self.client().send("GET", path, &[], b"").await).map(|answer| json_of(&answer))
+    }
+
+    pub(super) async fn post(&self, path: &str, body: &Value) -> Result<Value, String> {
+        let answer = self.client().send("POST", path, &[], body.to_string().as_bytes()).await;
+        self.success(answer).map(|answer| json_of(&answer))
+    }
+
+    pub(super) async fn ready(&self) -> Result<(), String> {
+        self.success(self.client().send("GET", "/ready", &[], b"").await).map(drop)
+    }
+}
+
+pub(super) fn json_of(answer: &Answer) -> Value {
+    serde_json::from_slice(&answer.body).unwrap_or_else(|_| panic!("no JSON: {}", answer.text()))
+}

@@ -1,0 +1,225 @@
+//! Faults of the machines, one after the other: nodes end and start, disks are slow, lost or bad.
+//!
+//! Chance alone seldom brings about the worst order, so some outages arrange it: the power fails
+//! right after an acknowledgment, or a disk is lost that had one of only two copies.
+//!
+//! Always holds: at most one node lacks samples that it has acknowledged. A majority promises
+//! nothing beyond that. Between two outages all nodes run.
+
+use super::machine::Machine;
+use super::network::Cuts;
+use super::readers::{self, Level};
+use super::{Event, Scene};
+use m3_io::sim::Crash;
+use m3_io::{blocking, time};
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::time::Duration;
+
+/// No outage begins later than this after the first.
+const OUTAGES_FOR: Duration = Duration::from_secs(10);
+/// How long a power cut waits for an acknowledgment to follow.
+const ACK_WITHIN: Duration = Duration::from_secs(2);
+/// No simulated file is longer.
+const FILE_BYTES_MAX: u64 = 16 << 20;
+
+/// Returns when the last outage is over.
+pub(super) async fn inflict(scene: &Scene) {
+    let mut outages = Outages { scene, harmed: None, may_be_unaware: false };
+    let begun = time::now();
+    scene.pause(500, 1500).await;
+    while time::now().since(begun) < OUTAGES_FOR {
+        match scene.below(10) {
+            0..4 if scene.plan.is_steady => outages.interrupt_catching_up().await,
+            _ if scene.plan.is_steady => outages.isolate(scene.any_node()).await,
+            0..3 => outages.restart_some().await,
+            3 => outages.roll().await,
+            4 | 5 => outages.black_out().await,
+            6 | 7 => outages.lose_one_of_two().await,
+            _ => {
+                let node = outages.victim().await;
+                outages.harm(&node).await;
+            }
+        }
+        scene.start_all();
+        // Some outages meet a node that is still starting.
+        scene.pause(0, if scene.chance(200) { 50 } else { 3000 }).await;
+    }
+}
+
+struct Outages<'a> {
+    scene: &'a Scene,
+    /// The last node that lost samples.
+    harmed: Option<Rc<Machine>>,
+    /// Whether it may say that it is ready only because it has not come across the damage yet.
+    may_be_unaware: bool,
+}
+
+impl Outages<'_> {
+    async fn end(&self, node: &Machine, crash: Option<Crash>) {
+        let event = match crash {
+            Some(Crash::Process) => Event::Kill,
+            Some(Crash::Power) => Event::PowerCut,
+            None => Event::Stop,
+        };
+        self.scene.tell(event, node);
+        node.begin_end(crash);
+        node.ended().await;
+    }
+
+    async fn end_somehow(&self, node: &Machine) {
+        self.end(node, *self.scene.one_of(&[Some(Crash::Process), Some(Crash::Power), None])).await;
+    }
+
+    /// One node is away for a while. Another may end before it could tell what the first missed.
+    async fn restart_some(&self) {
+        let nodes = self.scene.shuffled();
+        self.end_somehow(&nodes[0]).await;
+        self.scene.pause(0, 4000).await;
+        for other in &nodes[1..] {
+            if self.scene.chance(300) {
+                self.end_somehow(other).await;
+            }
+        }
+    }
+
+    /// A node is out of reach until the others have given up on it.
+    async fn isolate(&self, node: &Machine) {
+        let cuts = Cuts::from_nodes(self.scene, node.id);
+        self.scene.pause(3500, 6000).await;
+        cuts.heal(&self.scene.world);
+    }
+
+    /// The first node misses writes, and loses power while its slow disk takes them.
+    async fn interrupt_catching_up(&self) {
+        let (scene, node) = (self.scene, &self.scene.machines[0]);
+        self.isolate(node).await;
+        scene.tell(Event::SlowDisk, node);
+        node.host().slow_disk(Duration::from_millis(scene.below(3000)));
+        scene.pause(1000, 6000).await;
+        self.end(node, Some(Crash::Power)).await;
+        node.host().slow_disk(Duration::ZERO);
+    }
+
+    async fn roll(&self) {
+        self.scene.tell(Event::RollingRestart, &self.scene.machines);
+        for node in &self.scene.machines {
+            self.end(node, None).await;
+            self.scene.pause(0, 500).await;
+            self.scene.start_all();
+            self.scene.pause(100, 1000).await;
+        }
+    }
+
+    /// All machines lose power at once, some of them with much that is not synced.
+    async fn black_out(&self) {
+        let scene = self.scene;
+        for node in scene.machines.iter().filter(|_| scene.chance(700)) {
+            scene.tell(Event::SlowDisk, node);
+            node.host().slow_disk(Duration::from_millis(scene.below(400)));
+        }
+        scene.pause(0, 1500).await;
+        let _ = time::timeout(ACK_WITHIN, scene.acked.notified()).await;
+        scene.tell(Event::Blackout, &scene.machines);
+        scene.machines.iter().for_each(|node| node.begin_end(Some(Crash::Power)));
+        for node in &scene.machines {
+            node.ended().await;
+            node.host().slow_disk(Duration::ZERO);
+        }
+        self.start_without(scene.any_node(), 200).await;
+    }
+
+    /// A node misses writes. Then one of those that have them loses them, while another is out of
+    /// reach: the first two are a majority that knows nothing of these writes.
+    async fn lose_one_of_two(&mut self) {
+        let (scene, victim) = (self.scene, self.victim().await);
+        let mut others = scene.shuffled();
+        others.retain(|node| node.id != victim.id);
+        let (behind, witness) = (&others[0], &others[1]);
+        self.end(behind, Some(Crash::Process)).await;
+        scene.pause(800, 2500).await;
+        // Then it does not hear of the loss either.
+        let unaware = scene.chance(500).then(|| Cuts::from_etcd(scene, behind.id));
+        let apart = Cuts::from_nodes(scene, witness.id);
+        self.harm(&victim).await;
+        scene.start_all();
+        if scene.chance(400) {
+            scene.pause(0, 1500).await;
+            self.end_somehow(&victim).await;
+        }
+        self.start_without(witness, scene.plan.write_timeout_ms + 2000).await;
+        unaware.into_iter().chain([apart]).for_each(|cuts| cuts.heal(&scene.world));
+    }
+
+    /// Starts all nodes but one, and reads at them before they can learn anything from that one.
+    async fn start_without(&self, away: &Machine, wait_ms: u64) {
+        let others = self.scene.machines.iter().filter(|node| node.id != away.id);
+        for node in others.clone().filter(|node| !node.is_running()) {
+            node.start(1 + self.scene.below(2) as usize);
+        }
+        self.scene.pause(wait_ms, wait_ms + 500).await;
+        for node in others.take(2) {
+            let _ = readers::samples(self.scene, node, Level::Majority, None).await;
+            let _ = readers::series(self.scene, node).await;
+        }
+    }
+
+    /// A node that may lose samples: any, once the last one says that it has them back.
+    async fn victim(&self) -> Rc<Machine> {
+        if let Some(last) = &self.harmed
+            && (self.may_be_unaware || last.ready().await.is_err())
+        {
+            return Rc::clone(last);
+        }
+        Rc::clone(self.scene.any_node())
+    }
+
+    /// Takes samples from a node. It may not run afterwards.
+    async fn harm(&mut self, node: &Rc<Machine>) {
+        self.harmed = Some(Rc::clone(node));
+        if !self.scene.plan.has_corruption {
+            self.end_somehow(node).await;
+            self.scene.tell(Event::LostDisk, node);
+            return node.host().lose_disk();
+        }
+        self.may_be_unaware = true;
+        if self.scene.chance(500) {
+            // After a crash, damage to the last frame cannot be told from a torn write. So the node
+            // must have begun to serve, and must stop in order.
+            super::until("a node does not start", async || node.get("/health").await).await;
+            self.end(node, None).await;
+            self.corrupt(node, Path::new("/data/commitlog"));
+        } else if self.scene.chance(500) {
+            // Otherwise the newest samples are still read from memory.
+            self.end_somehow(node).await;
+        }
+        self.corrupt(node, Path::new("/data/blocks"));
+    }
+
+    /// Inverts a byte in about half of the files below `dir`.
+    fn corrupt(&self, node: &Machine, dir: &Path) {
+        let scene = self.scene;
+        scene.world.on(node.id, || {
+            let mut files = files_below(dir);
+            // With that one damaged a node refuses to start, and leaves the choice to a person.
+            files.retain(|path| !path.ends_with("tombstones") && scene.chance(500));
+            for path in &files {
+                let bytes = blocking::read_file(path, FILE_BYTES_MAX).expect("it was listed");
+                let used = bytes.iter().rposition(|byte| *byte != 0).unwrap_or_default();
+                let at = scene.below(used as u64 + 1) as usize;
+                if node.host().corrupt(path, at) {
+                    scene.tell(Event::CorruptedFile, (node, path, at));
+                }
+            }
+        });
+    }
+}
+
+fn files_below(dir: &Path) -> Vec<PathBuf> {
+    let entries = blocking::list_dir(dir).unwrap_or_default().into_iter();
+    let files = entries.flat_map(|entry| {
+        let path = dir.join(&entry.name);
+        if entry.is_dir { files_below(&path) } else { vec![path] }
+    });
+    files.collect()
+}

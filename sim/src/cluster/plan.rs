@@ -1,0 +1,109 @@
+//! What a seed chooses before anything runs: the cluster, its settings and the kinds of faults.
+//!
+//! Each seed leaves some kinds out. With all of them at once few requests would be answered, and
+//! the healing of one fault would hide that another is never healed.
+
+use super::etcd;
+use super::machine::{API_PORT, NODE_PORT, name_of};
+use m3_io::descriptors::Shares;
+use m3_io::sim::{HostId, Rng};
+use m3ring::config::{Command, Config};
+use m3ring::settings::Settings;
+use serde_json::json;
+use std::time::Duration;
+
+#[derive(Debug)]
+pub(super) struct Plan {
+    nodes: u8,
+    etcd_members: u8,
+    pub replicas: u8,
+    pub shards: u64,
+    /// Short, since a node that has lost samples waits for so long.
+    pub write_timeout_ms: u64,
+    /// How far the clock of a node is from the true time at most.
+    pub skew_ms: i64,
+    /// Without it, catching up alone must make the replicas equal.
+    pub has_repair: bool,
+    /// Whether only the first node ever ends, and loses nothing. Replicas compare all they have
+    /// with a node that has started, which would hide what they overlook in its journal.
+    pub is_steady: bool,
+    pub has_corruption: bool,
+    pub has_bad_network: bool,
+    pub has_bad_etcd: bool,
+    pub has_corrections: bool,
+    pub has_deletions: bool,
+}
+
+impl Plan {
+    pub(super) fn choose(rng: &mut Rng) -> Self {
+        let nodes = [3, 3, 3, 3, 4, 5][rng.index(6)];
+        Self {
+            nodes,
+            etcd_members: if rng.chance(500) { 1 } else { 3 },
+            replicas: if rng.chance(800) { 3 } else { rng.between(2, nodes.into()) as u8 },
+            shards: rng.between(5, 16),
+            write_timeout_ms: rng.between(300, 2000),
+            skew_ms: [0, 0, 0, 300, 90_000][rng.index(5)],
+            has_repair: rng.chance(400),
+            is_steady: rng.chance(250),
+            has_corruption: rng.chance(300),
+            has_bad_network: rng.chance(600),
+            has_bad_etcd: rng.chance(500),
+            has_corrections: rng.chance(500),
+            has_deletions: rng.chance(400),
+        }
+    }
+
+    /// The machine of the clients, then those of the nodes, then those of etcd.
+    pub(super) fn hosts(&self) -> u8 {
+        1 + self.nodes + self.etcd_members
+    }
+
+    pub(super) fn node_hosts(&self) -> impl Iterator<Item = HostId> + use<> {
+        (1..=self.nodes).map(HostId)
+    }
+
+    pub(super) fn etcd_hosts(&self) -> impl Iterator<Item = HostId> + use<> {
+        (1 + self.nodes..self.hosts()).map(HostId)
+    }
+
+    /// The settings of a node: its file, and sizes so small that it flushes and merges often.
+    pub(super) fn settings(&self, host: HostId, rng: &mut Rng) -> Settings {
+        let args = ["-f", "node.yml", "--data-dir", "/data", "--cores", "0"].map(str::to_owned);
+        let loaded = Config::load(args, |_| None, |_| Ok(self.file(host)));
+        let Ok(Command::Run(config)) = loaded else { panic!("the configuration: {loaded:?}") };
+        let mut settings = Settings::from_config(&config).expect("the configuration is good");
+        // All nodes of a world draw on the same ones, as they have one thread.
+        settings.shares = Shares { files: 1000, connections: 1000 };
+        settings.memory_limit = u64::MAX;
+        settings.segment_bytes = 16 << (10 + rng.below(3));
+        settings.flush.log_bytes_max = 1 << rng.between(10, 15);
+        settings.flush.look_every = Duration::from_millis(rng.between(200, 1000));
+        settings.flush.files_per_block_max = rng.between(2, 8) as usize;
+        settings.flush.tombstones_max = rng.below(6) as usize;
+        settings.flush.unused_series_min = rng.between(1, 10) as u32;
+        settings.tick_every = Duration::from_millis(rng.between(500, 3000));
+        if self.has_corruption {
+            // So that what another replica has just missed is in a block file.
+            settings.flush.log_bytes_max /= 16;
+            settings.config.scrub_every = Duration::from_secs(5);
+        }
+        settings
+    }
+
+    fn file(&self, host: HostId) -> String {
+        let at = |host: HostId, port: u16| format!("{}:{port}", host.ip());
+        let endpoints: Vec<_> = self.etcd_hosts().map(|host| at(host, etcd::PORT)).collect();
+        let file = json!({
+            "db": {
+                "hostID": { "resolver": "config", "value": name_of(host) },
+                "listenAddress": at(host, NODE_PORT),
+                "discovery": { "type": "m3db_cluster", "m3dbCluster": { "endpoints": endpoints } },
+                "client": { "writeTimeout": format!("{}ms", self.write_timeout_ms) },
+                "repair": { "enabled": self.has_repair, "checkInterval": "5s" },
+            },
+            "coordinator": { "listenAddress": at(host, API_PORT) },
+        });
+        format!("{file:#}")
+    }
+}

@@ -1,0 +1,144 @@
+//! The clients that read, one at each node: samples, an aggregate, and series by their labels.
+//!
+//! The three take different ways through a cluster. A refusal is returned as an error; an answer
+//! that the ledger does not allow fails the run.
+
+use super::ledger::{Area, Moment};
+use super::machine::{Machine, json_of};
+use super::writers::{LATE_MS, series_of};
+use super::{EPOCH_MS, Event, Scene, seconds};
+use crate::clients::{Space, found};
+use crate::ledger::Place;
+use m3_formats::remote_read::{Query, encode_request};
+use m3_metric::{MatchOp, Matcher};
+use serde_json::Value;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+const LEVEL: &str = "M3-Read-Consistency-Level";
+/// No run has a sample after this.
+const END_MS: i64 = EPOCH_MS + 1_200_000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Level {
+    One,
+    /// As good as a majority, unless the answer has a warning.
+    UnstrictMajority,
+    Majority,
+    All,
+}
+
+impl Level {
+    fn header(self) -> (&'static str, &'static str) {
+        match self {
+            Self::One => (LEVEL, "one"),
+            Self::UnstrictMajority => (LEVEL, "unstrict_majority"),
+            Self::Majority => (LEVEL, "majority"),
+            Self::All => (LEVEL, "all"),
+        }
+    }
+}
+
+/// Reads at one node until the faults end.
+pub(super) async fn read(scene: Rc<Scene>, node: Rc<Machine>) {
+    while !scene.is_calm.get() {
+        let writer = scene.any_node();
+        let read = match scene.below(10) {
+            0 => samples(&scene, &node, Level::One, Some(writer)).await.map(drop),
+            1 => samples(&scene, &node, Level::All, Some(writer)).await.map(drop),
+            2 => series(&scene, &node).await,
+            3 => counts(&scene, &node, Level::Majority).await,
+            4 | 5 => counts(&scene, &node, Level::UnstrictMajority).await,
+            _ => samples(&scene, &node, Level::Majority, None).await.map(drop),
+        };
+        tracing::debug!("read at {node:?}: {read:?}");
+        scene.count(if read.is_ok() { Event::ReadJudged } else { Event::ReadRefused }, 1);
+        scene.pause(1, 600 * scene.machines.len() as u64).await;
+    }
+}
+
+/// Reads and judges the samples of one writer, or of all.
+pub(super) async fn samples(
+    scene: &Scene,
+    node: &Machine,
+    level: Level,
+    writer: Option<&Machine>,
+) -> Result<BTreeMap<Place, u64>, String> {
+    let matcher = match writer {
+        Some(writer) => Matcher::new(MatchOp::Equal, "writer", writer.id.0.to_string()),
+        None => Matcher::new(MatchOp::Equal, "__name__", "simulated"),
+    };
+    let body =
+        encode_request(&[Query { start_ms: LATE_MS, end_ms: END_MS, matchers: vec![matcher] }]);
+    let headers = [level.header(), ("Content-Encoding", "snappy")];
+    let begun = if level == Level::One { Moment::BEGINNING } else { scene.ledger.borrow().now() };
+    let answer = node.client().send("POST", "/api/v1/prom/remote/read", &headers, &body).await;
+    let mut found = found(&node.success(answer)?, Space::Raw, 0);
+    for bits in found.values_mut() {
+        let value = f64::from_bits(*bits);
+        assert!(value.fract() == 0.0, "{node:?} has {value}, which nobody sent");
+        *bits = value as u64;
+    }
+    let series = writer.map_or(0..=u32::MAX, series_of);
+    if let Err(wrong) = scene.ledger.borrow().judge(begun, &series, &found) {
+        panic!("a read at {node:?}, level {level:?}: {wrong}");
+    }
+    scene.count(Event::SampleCompared, found.len() as u64);
+    Ok(found)
+}
+
+async fn get(node: &Machine, level: Level, path: &str) -> Result<Value, String> {
+    let answer = node.client().send("GET", path, &[level.header()], b"").await;
+    Ok(json_of(&node.success(answer)?))
+}
+
+fn list(value: &Value) -> impl Iterator<Item = &Value> {
+    value.as_array().into_iter().flatten()
+}
+
+/// Has the replicas count the samples. The first step is old enough to come from a kept result.
+pub(super) async fn counts(scene: &Scene, node: &Machine, level: Level) -> Result<(), String> {
+    let steps_ms = [LATE_MS + 1000, END_MS];
+    let [start, end] = steps_ms.map(seconds);
+    let step = seconds(steps_ms[1] - steps_ms[0]);
+    let query = "sum(count_over_time(simulated[1h]))";
+    let path = format!("/api/v1/query_range?query={query}&start={start}&end={end}&step={step}");
+    let mut begun = scene.ledger.borrow().now();
+    let answer = get(node, level, &path).await?;
+    if level == Level::UnstrictMajority && list(&answer["warnings"]).next().is_some() {
+        begun = Moment::BEGINNING;
+    }
+    for step_ms in steps_ms {
+        let mut points = list(&answer["data"]["result"][0]["values"]);
+        let point = points.find(|point| point[0].as_f64() == Some((step_ms / 1000) as f64));
+        let count = point.and_then(|point| point[1].as_str()?.parse().ok()).unwrap_or(0);
+        let area = Area { series: 0..=u32::MAX, times_ms: LATE_MS..=step_ms };
+        let allowed = scene.ledger.borrow().count(begun, &area);
+        assert!(
+            allowed.contains(&count),
+            "a query at {node:?}, level {level:?}, counts {count} samples, not {allowed:?}: {answer}"
+        );
+    }
+    Ok(())
+}
+
+/// Searches all series, by any of their labels.
+pub(super) async fn series(scene: &Scene, node: &Machine) -> Result<(), String> {
+    let [start, end] = [LATE_MS, END_MS].map(seconds);
+    let label = scene.one_of(&["__name__", "writer", "number"]);
+    let path = format!("/api/v1/series?match[]={{{label}!=\"\"}}&start={start}&end={end}");
+    let begun = scene.ledger.borrow().now();
+    let answer = get(node, Level::Majority, &path).await?;
+    for series in scene.machines.iter().flat_map(|writer| series_of(writer)) {
+        let [writer, number] = [series >> 16, series & 0xffff].map(|part| part.to_string());
+        let is_it = |labels: &&Value| labels["writer"] == writer && labels["number"] == number;
+        let times = list(&answer["data"]).filter(is_it).count();
+        let area = Area { series: series..=series, times_ms: LATE_MS..=END_MS };
+        let may_lack = scene.ledger.borrow().count(begun, &area).contains(&0);
+        assert!(
+            times == 1 || (times == 0 && may_lack),
+            "a search at {node:?} finds series {series} {times} times: {answer}"
+        );
+    }
+    Ok(())
+}

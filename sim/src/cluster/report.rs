@@ -1,0 +1,61 @@
+//! Figures of runs with a cluster. They show that there was something to get wrong.
+
+use std::collections::BTreeMap;
+
+/// What is counted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Event {
+    SampleAcked,
+    SampleInDoubt,
+    SampleCompared,
+    Correction,
+    Deletion,
+    ReadJudged,
+    ReadRefused,
+    PlacementChange,
+    Kill,
+    PowerCut,
+    Stop,
+    Blackout,
+    RollingRestart,
+    LostDisk,
+    CorruptedFile,
+    SlowDisk,
+    ClockJump,
+    Partition,
+    Resets,
+    EtcdFault,
+    EtcdCutOff,
+    WatchCompacted,
+    HealedWithRepair,
+    HealedWithoutRepair,
+}
+
+/// Figures of a run, for people.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Report {
+    /// A hash over every step: the same for the same seed.
+    pub trace: u64,
+    /// Steps of the scheduler.
+    pub polls: u64,
+    pub(super) events: BTreeMap<Event, u64>,
+}
+
+impl Report {
+    /// Adds the figures of another run.
+    pub fn add(&mut self, other: &Self) {
+        self.trace ^= other.trace;
+        self.polls += other.polls;
+        other.events.iter().for_each(|(event, times)| self.note(*event, *times));
+    }
+
+    /// How often something has happened.
+    #[must_use]
+    pub fn count(&self, event: Event) -> u64 {
+        self.events.get(&event).copied().unwrap_or_default()
+    }
+
+    pub(super) fn note(&mut self, event: Event, times: u64) {
+        *self.events.entry(event).or_default() += times;
+    }
+}
