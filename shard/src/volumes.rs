@@ -110,13 +110,21 @@ impl VolumeFile {
         if let Some(open) = self.opened() {
             return Ok(open);
         }
-        let opened = BlockFile::open(&self.dir, self.namespace, &self.name).await;
+        let mut opened = BlockFile::open(&self.dir, self.namespace, &self.name).await;
+        if opened.as_ref().is_err_and(BlockError::is_gone) && self.is_set_aside().await {
+            opened = Err(BlockError::SetAside);
+        }
         if opened.as_ref().is_err_and(BlockError::is_damage) {
             self.is_damaged.set(true);
         }
         let open = Rc::new(opened?);
         *self.open.borrow_mut() = Some(Rc::clone(&open));
         Ok(open)
+    }
+
+    /// Whether another core has found damage in it. Several read a file of a run with other cores.
+    async fn is_set_aside(&self) -> bool {
+        file::exists(self.dir.join(self.name.damaged_name())).await.unwrap_or(false)
     }
 
     /// Closes the file. Whoever uses it may go on.

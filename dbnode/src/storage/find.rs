@@ -203,15 +203,18 @@ impl DbNode {
         for volume in &damaged {
             let path = volume.path();
             let to = path.with_file_name(volume.name.damaged_name());
+            match file::rename(&path, &to).await {
+                // Another core that reads it was first, and has counted it.
+                Err(error) if error.kind() == ErrorKind::NotFound => continue,
+                Err(error) => tracing::warn!(%error, "the next start finds the damage again"),
+                Ok(()) => {}
+            }
             tracing::error!(
                 file = %to.display(),
                 "a block file is damaged and set aside; answers lack its samples and say so"
             );
-            if let Err(error) = file::rename(&path, &to).await {
-                tracing::warn!(%error, "the next start finds the damage again");
-            }
+            self.damaged_files.set(self.damaged_files.get() + 1);
         }
-        self.damaged_files.set(self.damaged_files.get() + damaged.len() as u64);
         !damaged.is_empty()
     }
 

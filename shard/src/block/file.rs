@@ -50,6 +50,8 @@ pub enum BlockError {
     Unknown(&'static str),
     /// A later version of this program wrote it.
     LaterVersion,
+    /// Another core has found damage in it, and has given it another name.
+    SetAside,
 }
 
 impl BlockError {
@@ -74,6 +76,7 @@ impl fmt::Display for BlockError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Io(error) => error.fmt(f),
+            Self::SetAside => f.write_str("another core has found damage in it"),
             Self::Damaged { page } => write!(
                 f,
                 "the page at offset {} is damaged, missing or of another file",
