@@ -6,11 +6,13 @@
 use crate::message::Message;
 use crate::{Coordinator, CoordinatorError};
 use m3_dbnode::query_memory::QueryMemory;
+use m3_dbnode::replica::Period;
 use m3_dbnode::request::{
     Asked, EvaluateFragment, FindExemplars, ReadRaw, ReadSeries, Request, SearchLabels,
     StoreExemplars,
 };
 use m3_dbnode::second::SecondReplica;
+use m3_dbnode::storage::range_ns;
 use m3_io::mesh::Port;
 use m3_io::time::{self, Monotonic};
 use m3_io::{CoreId, Gone, PendingReply, oneshot};
@@ -21,9 +23,9 @@ pub(crate) trait ToOwner: Request {
     /// The message that carries it.
     fn enclose(asked: Asked<Self>) -> Message;
 
-    /// Itself, if it asks for samples as a second replica has them.
-    fn as_raw(&self) -> Option<&ReadRaw> {
-        None
+    /// The periods whose block files a replica needs to answer it alone.
+    fn periods(&self) -> Vec<Period> {
+        Vec::new()
     }
 }
 
@@ -44,14 +46,23 @@ impl ToOwner for ReadRaw {
         Message::Raw(asked)
     }
 
-    fn as_raw(&self) -> Option<&ReadRaw> {
-        Some(self)
+    fn periods(&self) -> Vec<Period> {
+        let each = self.sources.iter().map(|source| {
+            let (first_ns, last_ns) = self.reach.at(source.resolution_ms, i64::MIN);
+            Period { namespace: source.namespace, first_ns, last_ns }
+        });
+        each.collect()
     }
 }
 
 impl ToOwner for SearchLabels {
     fn enclose(asked: Asked<Self>) -> Message {
         Message::Metadata(asked)
+    }
+
+    fn periods(&self) -> Vec<Period> {
+        let (first_ns, last_ns) = range_ns(self.start_ms, self.end_ms);
+        vec![Period { namespace: self.namespace, first_ns, last_ns }]
     }
 }
 

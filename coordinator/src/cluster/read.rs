@@ -390,10 +390,7 @@ impl Cluster {
     ) -> Result<NodeAnswers<R::Answer>, Failure> {
         let requests = self.port.peers().map(|core| (core, request.clone()));
         let work = async { Ok(ask_each(&self.port, requests, terms, None).await?.all().await?) };
-        let answers = match request.as_raw() {
-            Some(read) => self.undamaged(read, work).await?,
-            None => work.await?,
-        };
+        let answers = self.undamaged(&request.periods(), work).await?;
         Ok(NodeAnswers { node: None, answers, changes: Vec::new() })
     }
 
@@ -436,7 +433,7 @@ impl Cluster {
         });
         let asked = ask_each(&self.port, requests, terms, others.as_ref());
         let work = async { Ok(asked.await?.all().await?) };
-        let answers = self.undamaged(&request.to_raw(), work).await?;
+        let answers = self.undamaged(&request.to_raw().periods(), work).await?;
         Ok(NodeAnswers { node: None, answers, changes })
     }
 

@@ -10,7 +10,6 @@ use crate::cluster::answer::Failure;
 use crate::cluster::{Cluster, NO_PLACEMENT};
 use crate::message::Message;
 use m3_dbnode::replica::{Period, ShardSums, Stretch, Sum};
-use m3_dbnode::request::ReadRaw;
 use m3_dbnode::storage::DamagedFile;
 use m3_io::{Gone, ReplyTo};
 use m3_metric::{NamespaceId, ShardSet};
@@ -68,7 +67,7 @@ impl Cluster {
     /// replicas are asked.
     pub(in crate::cluster) async fn undamaged<T>(
         &self,
-        read: &ReadRaw,
+        read: &[Period],
         work: impl Future<Output = Result<T, Failure>>,
     ) -> Result<T, Failure> {
         self.check_undamaged(read).await?;
@@ -78,15 +77,11 @@ impl Cluster {
         Ok(done)
     }
 
-    async fn check_undamaged(&self, read: &ReadRaw) -> Result<(), Failure> {
+    async fn check_undamaged(&self, read: &[Period]) -> Result<(), Failure> {
         let damaged = self.damaged().await?;
-        for source in &read.sources {
-            let (first_ns, last_ns) = read.reach.at(source.resolution_ms, i64::MIN);
-            let period = Period { namespace: source.namespace, first_ns, last_ns };
-            if let Some(file) = damaged.iter().find(|file| file.block().touches(&[period])) {
-                let why = format!("the block file {} is damaged", file.name.file_name());
-                return Err(Failure::node(&self.me.id, why));
-            }
+        if let Some(file) = damaged.iter().find(|file| file.block().touches(read)) {
+            let why = format!("the block file {} is damaged", file.name.file_name());
+            return Err(Failure::node(&self.me.id, why));
         }
         Ok(())
     }
