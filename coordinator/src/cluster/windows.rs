@@ -116,9 +116,14 @@ impl Cluster {
         &self.windows
     }
 
-    /// Where this node stands; `None` if it has no shards, or has closed no such window yet.
+    /// Whether the placement gives this node shards. Otherwise it has no part in windows.
+    #[must_use]
+    pub fn has_windows(&self) -> bool {
+        self.layout().is_some_and(|all| all.members.iter().any(|member| self.is_me(&member.id)))
+    }
+
+    /// Where this node stands; `None` if it has closed no such window.
     fn window_standing(&self, resolution: Span) -> Option<Standing> {
-        self.layout()?.members.iter().find(|member| self.is_me(&member.id))?;
         let mut own = self.windows.levels.borrow().get(&resolution)?.clone();
         own.rules = self.node.catalog().downsampling.in_cluster?;
         own.best.take_if(|best| !self.is_up(&best.node));
@@ -157,11 +162,7 @@ impl Coordinator {
     /// The text says why they wait.
     pub async fn make_windows(&self, resolution: Span) -> Result<bool, String> {
         let Some(cluster) = self.cluster() else { return Ok(false) };
-        let Some(own) = cluster.window_standing(resolution) else {
-            // A node without shards waits for nothing.
-            cluster.windows.change(resolution, |own| own.due_ns = i64::MIN);
-            return Ok(false);
-        };
+        let Some(own) = cluster.window_standing(resolution) else { return Ok(false) };
         if own.is_settled(time::wall_ns()) {
             return Ok(false);
         }

@@ -66,7 +66,8 @@ impl Core {
         while !self.stop.is_closed() {
             time::sleep(LOOK_EVERY).await;
             let Some(cluster) = self.coordinator.cluster() else { continue };
-            let resolutions = self.coordinator.catalog().downsampling.resolutions();
+            let mut resolutions = self.coordinator.catalog().downsampling.resolutions();
+            resolutions.retain(|_| cluster.has_windows());
             cluster.windows().keep(&resolutions);
             closed.retain(|resolution, _| resolutions.contains(resolution));
             for resolution in resolutions {

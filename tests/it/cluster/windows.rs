@@ -216,6 +216,7 @@ fn with_replicas(replicas: u32) {
         places[1].cores = "0,1";
     }
     let mut three = Three::start_at(etcd, places, replicas);
+    let without_shards = Place::new("d", &three.etcd).start();
     let mut client = three.client(2);
     add_mapping(&mut client);
     let mut roll_up = |first: &str| {
@@ -251,6 +252,13 @@ fn with_replicas(replicas: u32) {
     client.post_form("/api/v1/admin/tsdb/delete_series", &gone).expect(204);
     hits.samples.retain(|(pod, _), _| *pod != 3);
     hits.watch(&mut client, WINDOWS, &before);
+    until("nothing waits", PATIENCE, || {
+        (0..3)
+            .all(|at| metric(&three, at, "m3ring_downsample_waiting_windows") == 0.0)
+            .then_some(())
+    });
+    let told = parse_exposition(&without_shards.metrics_text());
+    assert_eq!(told["m3ring_downsample_behind_seconds"], 0.0);
 }
 
 #[test]
