@@ -1,7 +1,8 @@
-//! A real Prometheus with TLS, a password and a token, as its documentation configures them.
+//! A real Prometheus and a real vmagent with TLS, a password and a token, as their documentation
+//! configures them.
 
 use super::{NOTICED, section, user, write_file};
-use crate::harness::{Node, Response, escape, now_ms, peer, program, read_response, until};
+use crate::harness::{Node, PATIENCE, Program, Response, escape, now_ms, peer, program, read_response, until};
 use crate::prometheus::{Prometheus, free_addr};
 use m3_io::net::tls::client::Client as TlsClient;
 use m3_testing::TempDir;
@@ -9,6 +10,7 @@ use m3ring::access::secrets;
 use std::fs;
 use std::io::{BufReader, Write};
 use std::net::{SocketAddr, TcpStream};
+use std::path::PathBuf;
 use std::process::Command;
 use std::sync::Arc;
 
@@ -30,17 +32,21 @@ fn get(addr: SocketAddr, certificate: &str, proof: &str, path: &str) -> std::io:
     read_response(&mut BufReader::new(stream), false)
 }
 
+/// A node with TLS, a password for alice and these users, and the file that says so.
+fn start_locked(dir: &Arc<TempDir>, users: &str) -> (Node, PathBuf) {
+    let hash = secrets::hash_password("geheim").unwrap();
+    let tls = "tls_server_config: {cert_file: cert.pem, key_file: key.pem}\n";
+    let file = write_file(dir, &format!("{tls}basic_auth_users:\n  alice: {hash}\n{users}"));
+    (Node::start_in(dir, &["--cores", "0", "--web.config.file", file.to_str().unwrap()]), file)
+}
+
 #[test]
 fn prometheus_writes_reads_and_scrapes_with_tls_and_each_proof() {
     let Some(prometheus) = peer("prometheus") else { return };
     let dir = Arc::new(TempDir::new("access"));
     let certificate = certify(&dir);
-    let (all, hash) =
-        (user("all", "rights: [read, write]"), secrets::hash_password("geheim").unwrap());
-    let tls = "tls_server_config: {cert_file: cert.pem, key_file: key.pem}\n";
-    let file = format!("{tls}basic_auth_users:\n  alice: {hash}\n{}", section(&[&all]));
-    let file = write_file(&dir, &file);
-    let node = Node::start_in(&dir, &["--cores", "0", "--web.config.file", file.to_str().unwrap()]);
+    let all = user("all", "rights: [read, write]");
+    let (node, file) = start_locked(&dir, &section(&[&all]));
     assert!(node.stderr().contains("https://") && node.stderr().contains("2 users, with TLS"));
     let health = ["health", "--http.listen", &node.api.to_string(), "--web.config.file"];
     let health = Command::new(program()).args(health).arg(&file).output().unwrap();
@@ -90,4 +96,36 @@ fn prometheus_writes_reads_and_scrapes_with_tls_and_each_proof() {
         get(node.api, &renewed, &all.proof, "/health").ok()
     });
     get(node.api, &certificate, &all.proof, "/health").unwrap_err();
+}
+
+#[test]
+fn vmagent_writes_with_tls_and_each_proof() {
+    let Some(vmagent) = peer("vmagent") else { return };
+    let dir = Arc::new(TempDir::new("access"));
+    let certificate = certify(&dir);
+    let all = user("all", "rights: [read, write]");
+    let (node, _) = start_locked(&dir, &section(&[&all]));
+    let token = all.proof.strip_prefix("Bearer ").unwrap();
+    let password = "-remoteWrite.basicAuth.username=alice -remoteWrite.basicAuth.password=geheim";
+    let bearer = format!("-remoteWrite.bearerToken={token}");
+    for (via, proof) in [("password", password), ("token", &bearer)] {
+        let own = free_addr();
+        let scrape = format!(
+            "scrape_configs: [{{job_name: {via}, scrape_interval: 1s, static_configs: \
+             [{{targets: ['{own}']}}]}}]"
+        );
+        fs::write(dir.path().join("scrape.yml"), scrape).unwrap();
+        let args = format!(
+            "-httpListenAddr={own} -promscrape.config=scrape.yml -remoteWrite.tmpDataPath={via} \
+             -remoteWrite.url=https://{}/api/v1/write -remoteWrite.tlsCAFile=cert.pem {proof}",
+            node.api
+        );
+        let args: Vec<String> = args.split(' ').map(str::to_owned).collect();
+        let _agent = Program::run(&vmagent, &args, dir.path());
+        let path = format!("/api/v1/query?query={}", escape(&format!("up{{job='{via}'}}")));
+        until("its samples come", PATIENCE, || {
+            let answer = get(node.api, &certificate, &all.proof, &path).ok()?.json();
+            (answer["data"]["result"][0]["value"][1] == "1").then_some(())
+        });
+    }
 }
