@@ -4,11 +4,13 @@
 //! If an inbox is full, the sender waits, so back-pressure reaches the client's socket; no message
 //! is dropped. Every message carries its reply channel.
 
+pub mod heal;
+pub mod windows;
+
 use crate::CoordinatorError;
-use crate::cluster::windows::WindowsAsk;
-use crate::cluster::{HealAsk, Label, VoidOrdinals};
 use crate::queries::QueriesAsk;
 use crate::usage::Uses;
+use heal::{HealAsk, Label};
 use m3_dbnode::downsample::SentParts;
 use m3_dbnode::request::{
     Asked, CloseAnswer, CloseJob, EraseJob, EvaluateFragment, FindExemplars, LateAnswer, LateAsk,
@@ -16,10 +18,11 @@ use m3_dbnode::request::{
 };
 use m3_dbnode::storage::inventory::InventoryJob;
 use m3_dbnode::storage::{Purged, Rewritten};
-use m3_io::ReplyTo;
+use m3_io::{CoreId, ReplyTo};
 use m3_metric::{Matcher, NamespaceId};
 use m3_shard::tombstones::Tombstone;
 use std::sync::Arc;
+use windows::WindowsAsk;
 
 /// What one core asks another.
 pub enum Message {
@@ -80,6 +83,16 @@ pub enum Message {
 }
 
 const _: () = assert!(size_of::<Message>() <= 256, "a message is moved often: box what is large");
+
+/// What a core has others forget: the ordinals that it told before a round.
+#[derive(Clone, Debug)]
+pub struct VoidOrdinals {
+    /// The node that has the core.
+    pub(crate) node: Arc<str>,
+    pub(crate) core: CoreId,
+    pub(crate) namespace: NamespaceId,
+    pub(crate) round: u64,
+}
 
 /// Series of which samples are to be deleted.
 #[derive(Clone)]

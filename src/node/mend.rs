@@ -3,7 +3,8 @@
 use super::control_plane::ControlPlane;
 use super::core::Core;
 use super::whole::WholeMark;
-use m3_coordinator::cluster::{Cluster, Mending};
+use m3_coordinator::cluster::Cluster;
+use m3_coordinator::message::heal::Mending;
 use m3_io::time;
 use std::time::Duration;
 

@@ -4,12 +4,11 @@
 //! store come to the core that owns their series.
 
 use super::read::{NodeAnswers, Sharded};
-use super::rounds::VoidOrdinals;
 use super::windows;
 use super::write::{WriteHead, WriteReply};
 use super::{ANSWER_MEMORY_MAX, Cluster, heal};
 use crate::ask::{Terms, ToOwner};
-use crate::message::DeleteJob;
+use crate::message::{DeleteJob, VoidOrdinals};
 use crate::result_cache::Change;
 use crate::{Coordinator, CoordinatorError};
 use m3_dbnode::error::FetchError;
@@ -251,6 +250,9 @@ impl Cluster {
             Err(error) => return question.refuse(error.to_string()),
         };
         drop(body);
+        if let Err(why) = self.check_owners(head.owners) {
+            return question.refuse(why);
+        }
         let Some((round, epoch)) = self.enter_round(to.namespace, head.round) else {
             let round = self.round(to.namespace);
             return question.answer(join(&WriteReply { is_understood: false, round }));
@@ -269,15 +271,9 @@ impl Cluster {
 
     /// Answers for some shards.
     async fn evaluate<R: Sharded>(self: &Rc<Self>, question: Question) {
-        if let Some(why) = self.unreadable() {
-            return question.refuse(why);
-        }
-        let read = split::<ReadHead>(&question.body);
-        let read =
-            read.and_then(|(head, request)| Ok((head, R::decode(request, ANSWER_MEMORY_MAX)?)));
-        let (head, request) = match read {
+        let (head, request) = match self.admit_read::<R>(&question.body) {
             Ok(read) => read,
-            Err(error) => return question.refuse(error.to_string()),
+            Err(why) => return question.refuse(why),
         };
         let terms = self.terms(&question);
         let work = self.answer_as_primary(request, head, &terms);
@@ -287,13 +283,9 @@ impl Cluster {
 
     /// Answers with what this node has itself.
     async fn find<R: ToOwner + Travels>(self: &Rc<Self>, question: Question) {
-        if let Some(why) = self.unreadable() {
-            return question.refuse(why);
-        }
-        let read = split::<ReadHead>(&question.body);
-        let request = match read.and_then(|(_, request)| R::decode(request, ANSWER_MEMORY_MAX)) {
-            Ok(request) => request,
-            Err(error) => return question.refuse(error.to_string()),
+        let (_, request) = match self.admit_read::<R>(&question.body) {
+            Ok(read) => read,
+            Err(why) => return question.refuse(why),
         };
         let terms = self.terms(&question);
         let work = async {
@@ -304,6 +296,26 @@ impl Cluster {
         };
         let Either::Left(answered) = race(work, question.given_up()).await else { return };
         reply::<R>(question, answered);
+    }
+
+    /// What another node wants to read, if this one may answer it.
+    fn admit_read<R: Travels>(&self, body: &[u8]) -> Result<(ReadHead, R), String> {
+        if let Some(why) = self.unreadable() {
+            return Err(why);
+        }
+        let ((head, owners), request) = split(body).map_err(|error| error.to_string())?;
+        self.check_owners(owners)?;
+        Ok((head, R::decode(request, ANSWER_MEMORY_MAX).map_err(|error| error.to_string())?))
+    }
+
+    /// Refuses a coordinator that has other owners in mind: it would write where nobody reads, or
+    /// read where nobody writes.
+    fn check_owners(&self, owners: u32) -> Result<(), String> {
+        if self.layout().is_some_and(|layout| layout.owners == owners) {
+            return Ok(());
+        }
+        let id = &self.me.id;
+        Err(format!("stale placement: node {id} has another one; see that all nodes reach etcd"))
     }
 
     /// The terms of a query of another node.

@@ -13,13 +13,12 @@
 
 pub(super) mod ask;
 mod follow;
-pub(super) mod journal;
+mod journal;
 mod mend;
 mod partner;
 mod pull;
 mod repair;
 
-pub use mend::{HealAsk, Mending};
 pub use repair::RepairOptions;
 
 use super::Cluster;

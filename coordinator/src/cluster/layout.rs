@@ -6,6 +6,7 @@
 
 use m3_cluster::topology::Topology;
 use m3_io::CoreId;
+use m3_metric::murmur3::murmur3_32;
 use m3_shard::ShardMap;
 use std::sync::Arc;
 
@@ -35,6 +36,8 @@ pub(crate) struct Slot {
 #[derive(Debug)]
 pub(crate) struct Layout {
     pub topology: Topology,
+    /// A hash of who has which shard, whether they serve it yet or not.
+    pub owners: u32,
     /// In the order of their ids.
     pub members: Vec<Member>,
     /// Those of a node lie side by side.
@@ -77,7 +80,11 @@ impl Layout {
             }
         }
         drop(ids);
-        Self { topology, members, slots, width, first_slots, replicas, shards }
+        let owners = (0..count).fold(count, |hash, shard| {
+            let replicas = topology.replicas(shard).iter();
+            replicas.fold(hash, |hash, replica| murmur3_32(hash, replica.instance.as_bytes()))
+        });
+        Self { topology, owners, members, slots, width, first_slots, replicas, shards }
     }
 
     /// The slots that have the series whose id has this hash: [`Self::width`] of them, in the order

@@ -354,7 +354,8 @@ impl Cluster {
         head: &ReadHead,
         terms: &Terms,
     ) -> Result<NodeAnswers<R::Answer>, Failure> {
-        let mut body = join(head);
+        let owners = self.layout().map_or(0, |layout| layout.owners);
+        let mut body = join(&(head.clone(), owners));
         request.encode(&mut body);
         let answer = self.ask(node, R::KIND, body, terms.deadline).await?;
         let failed = |error: m3_metric::wire::WireError| Failure::node(node, error);

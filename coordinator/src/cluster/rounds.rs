@@ -5,7 +5,7 @@
 //! then may use them later: its write is refused, and it learns them anew.
 
 use super::Cluster;
-use crate::message::Message;
+use crate::message::{Message, VoidOrdinals};
 use m3_io::{CoreId, Drained, Epoch, spawn_join};
 use m3_metric::NamespaceId;
 use m3_metric::wire::{Reader, Wire, WireError, record};
@@ -60,16 +60,6 @@ impl Rounds {
         self.forgotten.retain(|drained| !drained.is_over());
         self.forgotten.clone()
     }
-}
-
-/// What a core has others forget: the ordinals that it told before a round.
-#[derive(Clone, Debug)]
-pub struct VoidOrdinals {
-    /// The node that has the core.
-    pub(super) node: Arc<str>,
-    core: CoreId,
-    namespace: NamespaceId,
-    round: u64,
 }
 
 /// The same on its way: the link says which node it is.

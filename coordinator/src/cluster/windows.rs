@@ -18,15 +18,14 @@ use super::Cluster;
 use super::answer::{join, split};
 use crate::Coordinator;
 use crate::message::Message;
-use late::MadeAgain;
-use m3_dbnode::downsample::{Changed, Making, Progress};
-use m3_dbnode::request::{Asked, SumWindows};
+use crate::message::windows::{Ask, Standing, WindowsAsk};
+use m3_dbnode::downsample::Progress;
 use m3_io::{CoreId, ReplyTo, Semaphore, spawn_join, time};
 use m3_metric::Span;
 use m3_metric::wire::Wire;
 use m3_peer::{Question, To};
 use make::Maker;
-use poll::{Poll, Standing};
+use poll::Poll;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -40,19 +39,6 @@ pub(super) const STANDING: u8 = 91;
 pub(super) const MAKE_AGAIN: u8 = 92;
 /// A node that takes longer to tell where it stands counts as away.
 const POLL_WITHIN: Duration = Duration::from_secs(3);
-
-/// What cores ask each other about the windows of a cluster.
-pub struct WindowsAsk(Ask);
-
-enum Ask {
-    Sum(Asked<SumWindows>),
-    /// Name the series of the stretch that was taken out. From core 0 to all.
-    Changed(ReplyTo<Vec<Changed>>),
-    /// To core 0.
-    Standing(Span, ReplyTo<Option<Standing>>),
-    /// To core 0.
-    Again(Making, ReplyTo<Result<MadeAgain, String>>),
-}
 
 impl From<Ask> for Message {
     fn from(ask: Ask) -> Self {

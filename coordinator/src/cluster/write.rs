@@ -8,11 +8,12 @@
 //! A replica answers for a write when all its cores have. If one cannot take its part, for want of
 //! memory for example, that counts as one failure, whatever its other cores say.
 
+use super::Cluster;
 use super::answer::{join, split};
 use super::layout::{Layout, Slot};
 use super::router::Split;
-use super::{Cluster, Label};
 use crate::message::Message;
+use crate::message::heal::Label;
 use crate::router::{Asked, OwnerShare};
 use m3_cluster::topology::{Acks, Verdict, WriteLevel};
 use m3_dbnode::request::{Destination, Origin, WriteAnswer, WriteJob};
@@ -38,9 +39,11 @@ pub(super) struct WriteHead {
     /// The round of their ordinals; 0 if all name their series by labels.
     pub round: u64,
     pub label: Label,
+    /// [`Layout::owners`] of the coordinator.
+    pub owners: u32,
 }
 
-record!(WriteHead { round, label });
+record!(WriteHead { round, label, owners });
 
 /// Stands before the answer.
 #[derive(Clone, Copy, Debug)]
@@ -176,7 +179,7 @@ impl Part {
         let life = self.layout.members[usize::from(node)].life;
         let request = StoreSamples { to: self.to, samples, buffer };
         let round = if has_ordinals { self.round } else { 0 };
-        let mut body = join(&WriteHead { round, label });
+        let mut body = join(&WriteHead { round, label, owners: self.layout.owners });
         request.encode(&mut body);
         // The answer is read without the samples.
         let request =

@@ -103,16 +103,20 @@ fn shared() -> Shared {
     Shared { storage, query, labels: LabelLimits::default(), results: ResultCache::new(1 << 20) }
 }
 
+pub(crate) fn topology(shards: i64, replicas: i64) -> Topology {
+    let instance =
+        |id: &str| Instance { isolation_group: id.to_owned(), ..Instance::local(id, 9000) };
+    let instances = NAMES.map(instance).to_vec();
+    let kind = PlacementKind::Sharded;
+    let mut placement = Placement::init(kind, instances, shards, replicas).unwrap();
+    NAMES.iter().for_each(|id| placement.mark_available(id));
+    Topology::new(&placement).unwrap()
+}
+
 impl Nodes {
     /// Starts all nodes, and waits until they know each other. Every shard has so many replicas.
     pub(crate) async fn start(replicas: i64) -> Self {
-        let instance =
-            |id: &str| Instance { isolation_group: id.to_owned(), ..Instance::local(id, 9000) };
-        let instances = NAMES.map(instance).to_vec();
-        let kind = PlacementKind::Sharded;
-        let mut placement = Placement::init(kind, instances, PLACEMENT_SHARDS, replicas).unwrap();
-        NAMES.iter().for_each(|id| placement.mark_available(id));
-        let topology = Topology::new(&placement).unwrap();
+        let topology = topology(PLACEMENT_SHARDS, replicas);
         let mut nodes = Vec::new();
         let catalog = catalog(&[namespace(0, None, true)]);
         for name in NAMES {

@@ -1,6 +1,6 @@
 //! Who has a sample when its write is acknowledged, and what senders are told otherwise.
 
-use crate::nodes::{NAMES, Nodes, now_ms, run};
+use crate::nodes::{NAMES, Nodes, now_ms, run, topology};
 use m3_cluster::topology::ReadLevel;
 use m3_metric::NamespaceId;
 use m3_testing::Random;
@@ -115,5 +115,16 @@ fn no_acknowledged_sample_is_lost_while_one_node_at_a_time_is_away() {
                 .collect();
             assert_eq!(found, expected.join("\n"), "SEED={} round {round}", random.seed());
         }
+    });
+}
+
+#[test]
+fn a_coordinator_with_other_owners_in_mind_is_refused() {
+    run(async {
+        let (nodes, now) = (Nodes::start(2).await, now_ms());
+        nodes.coordinator("a").cluster().unwrap().set_topology(Some(topology(7, 2)));
+        let refused = nodes.write("a", 0..50, (now, 1.0)).await;
+        assert!(refused.retryable.last.unwrap().contains("stale placement"));
+        assert!(nodes.query("a", "count(up)", (now, ReadLevel::Majority)).await.is_err());
     });
 }

@@ -41,7 +41,9 @@ fn samples(random: &mut Random) -> Runs {
 }
 
 /// Everything that can be asked of samples.
-fn all(runs: &Runs) -> (Vec<(i64, u64)>, Vec<(i64, Histogram)>, Vec<Details>) {
+type All = (Vec<(i64, u64)>, Vec<(i64, Histogram)>, Vec<Details>);
+
+fn all(runs: &Runs) -> All {
     let details = runs.details().iter().any(|details| !details.is_none());
     let details = if details { runs.details().to_vec() } else { Vec::new() };
     (runs.samples().collect(), runs.histograms().to_vec(), details)

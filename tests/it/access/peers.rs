@@ -2,7 +2,9 @@
 //! configures them.
 
 use super::{NOTICED, section, user, write_file};
-use crate::harness::{Node, PATIENCE, Program, Response, escape, now_ms, peer, program, read_response, until};
+use crate::harness::{
+    Node, PATIENCE, Program, Response, escape, now_ms, peer, program, read_response, until,
+};
 use crate::prometheus::{Prometheus, free_addr};
 use m3_io::net::tls::client::Client as TlsClient;
 use m3_testing::TempDir;

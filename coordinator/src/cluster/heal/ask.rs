@@ -3,13 +3,13 @@
 //! The questions take the link to the node as a whole, so that no large answer delays the
 //! acknowledgment of a write. The core that gets one passes it on.
 
-use super::HealAsk;
-use super::journal::{Addressee, Stored};
+use super::journal::Stored;
 use super::partner::OtherCore;
 use crate::CoordinatorError;
 use crate::cluster::answer::{join, split};
 use crate::cluster::{ANSWER_MEMORY_MAX, Cluster};
 use crate::message::Message;
+use crate::message::heal::{Addressee, HealAsk};
 use m3_cluster::topology::names::Position;
 use m3_dbnode::error::FetchError;
 use m3_dbnode::replica::{Blocks, ShardSums, Stretch};

@@ -9,9 +9,9 @@
 
 use super::LOOK_EVERY;
 use super::ask::{News, Since};
-use super::journal::Addressee;
 use super::partner::Partner;
 use crate::cluster::Cluster;
+use crate::message::heal::Addressee;
 use m3_dbnode::replica::Period;
 use m3_io::time;
 use std::time::Duration;

@@ -8,6 +8,7 @@
 
 use crate::cluster::Cluster;
 use crate::cluster::layout::{Layout, Member, NOBODY};
+use crate::message::heal::{Addressee, Label, Name};
 use m3_cluster::topology::names::{CatchUp, Extent, Position};
 use m3_dbnode::replica::Period;
 use m3_dbnode::request::WriteJob;
@@ -24,27 +25,6 @@ const ENTRIES_MAX: usize = 1 << 16;
 /// Younger entries are not told: the asker's own part may be on its way.
 const TOLD_AFTER: Duration = Duration::from_secs(1);
 
-/// The name of a batch.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Name {
-    /// One core of a coordinator in one life.
-    writer: u64,
-    number: u64,
-}
-
-record!(Name { writer, number });
-
-/// A core that should have some of a part's samples, as the coordinator knew its node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Addressee {
-    /// A hash of the node's id.
-    node: u32,
-    life: u64,
-    core: u32,
-}
-
-record!(Addressee { node, life, core });
-
 impl Addressee {
     pub(super) fn new(node: &Member, core: CoreId) -> Self {
         Self { node: murmur3_32(0, node.id.as_bytes()), life: node.life, core: core.0.into() }
@@ -55,15 +35,6 @@ impl Addressee {
         self.node == asker.node && (self.core == asker.core || self.life != asker.life)
     }
 }
-
-/// What travels with a part, for the journal.
-#[derive(Clone, Debug)]
-pub struct Label {
-    name: Name,
-    others: Vec<Addressee>,
-}
-
-record!(Label { name, others });
 
 /// Samples that a core has stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

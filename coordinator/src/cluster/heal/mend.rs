@@ -9,36 +9,14 @@ use super::partner::Owed;
 use crate::cluster::answer::Failure;
 use crate::cluster::{Cluster, NO_PLACEMENT};
 use crate::message::Message;
-use m3_dbnode::replica::{Period, ShardSums, Stretch, Sum};
+use crate::message::heal::{HealAsk, Mending};
+use m3_dbnode::replica::{Period, Stretch, Sum};
 use m3_dbnode::storage::DamagedFile;
-use m3_io::{Gone, ReplyTo};
+use m3_io::Gone;
 use m3_metric::{NamespaceId, ShardSet};
 use m3_shard::Part;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-
-/// What a node has to get back.
-#[derive(Clone, Debug)]
-pub enum Mending {
-    /// It is not known what is lost.
-    Everything,
-    /// The samples of these files.
-    Files(Vec<DamagedFile>),
-}
-
-/// What the cores of a node ask each other about healing.
-pub enum HealAsk {
-    /// Answer a core of another node.
-    Question { kind: u8, body: Vec<u8>, reply: ReplyTo<Result<Vec<u8>, String>> },
-    /// Tell which damaged files wait to be mended.
-    Damaged(ReplyTo<Vec<DamagedFile>>),
-    /// Pull from all other owners. Answered with the files whose block none of them has whole.
-    Mend(Mending, ReplyTo<Result<Vec<DamagedFile>, String>>),
-    /// All cores have pulled the block of this file.
-    Mended { file: DamagedFile, is_whole: bool, reply: ReplyTo<()> },
-    /// Tell the sums of all samples of a namespace.
-    Sums(NamespaceId, ReplyTo<Result<ShardSums, String>>),
-}
 
 fn stopping(Gone: Gone) -> String {
     "the node is stopping".to_owned()

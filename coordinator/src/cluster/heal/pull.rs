@@ -5,9 +5,10 @@
 //! They are stored as any write is, so index, windows and kept results follow.
 
 use super::ask::{ListBlocks, Pull, SumUp, text};
-use super::journal::{Addressee, Stored};
+use super::journal::Stored;
 use super::partner::{OtherCore, Owed};
 use crate::cluster::Cluster;
+use crate::message::heal::Addressee;
 use m3_dbnode::replica::{Period, ShardSums, Stretch};
 use m3_dbnode::request::{Destination, Origin, WriteJob};
 use m3_io::{CoreId, Epoch, oneshot, spawn, time};

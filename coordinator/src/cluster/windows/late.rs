@@ -6,12 +6,12 @@ use super::{Ask, MAKE_AGAIN};
 use crate::cluster::Cluster;
 use crate::cluster::answer::{join, split};
 use crate::message::Message;
+use crate::message::windows::MadeAgain;
 use crate::{Coordinator, CoordinatorError};
 use m3_dbnode::downsample::{Changed, Making, Taken, WINDOWS_AT_ONCE};
 use m3_dbnode::request::LateAsk;
 use m3_io::time;
 use m3_metric::Span;
-use m3_metric::wire::record;
 use m3_peer::To;
 use std::rc::Rc;
 use std::time::Duration;
@@ -20,17 +20,6 @@ use std::time::Duration;
 const NAMED_AT_ONCE: usize = 4096;
 /// How long the maker may take for the windows that it makes at once.
 const MADE_WITHIN: Duration = Duration::from_secs(3600);
-
-/// The maker's answer. Windows are named by their ends.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct MadeAgain {
-    /// The last window that it has made again.
-    until_ns: i64,
-    /// The last one that was ever made. Later ones get the changes when their time comes.
-    made_ns: i64,
-}
-
-record!(MadeAgain { until_ns, made_ns });
 
 impl Coordinator {
     /// Has the changed windows of the stretch made again that begins at `start_ns`. Returns false

@@ -4,43 +4,14 @@
 //! This is no election, and needs no etcd. If two nodes make the same window, it gets the value of
 //! the one that began later.
 
+use crate::message::windows::{Candidate, Standing};
 use m3_dbnode::downsample::Progress;
 use m3_metric::Span;
-use m3_metric::wire::record;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// A node that closes windows so much later than another one, and one window, is left out.
 const SLOW_NS: i64 = 60 * 1_000_000_000;
-
-/// Where one node stands. Windows are named by their ends.
-#[derive(Clone, Debug)]
-pub(super) struct Standing {
-    /// The last window of which it notes further samples as late.
-    pub closed_ns: i64,
-    /// The last one that is to be made by its clock.
-    pub due_ns: i64,
-    pub progress: Progress,
-    /// The digest of its rules and namespaces.
-    pub rules: u32,
-    /// How many of its makings have failed since the last one that did not.
-    pub failures: u32,
-    /// Whether it is making windows, or about to.
-    pub is_busy: bool,
-    /// The best maker among the nodes that it reaches.
-    pub best: Option<Candidate>,
-}
-
-record!(Standing { closed_ns, due_ns, progress, rules, failures, is_busy, best });
-
-/// A node that could make windows. The least one does, so one that fails hands over to the next.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Candidate {
-    failures: u32,
-    pub node: String,
-}
-
-record!(Candidate { failures, node });
 
 impl Standing {
     pub(super) const fn new(progress: Progress) -> Self {
