@@ -37,8 +37,8 @@ pub struct ClusterView {
 }
 
 impl ClusterView {
-    /// What the documents of a scope say to the node `host_id`. `before` is the view until now: of a
-    /// placement that cannot be used, the one before it stays.
+    /// What the documents of a scope say to the node `host_id`. `before` is the view until now: of
+    /// a placement that cannot be used, the one before it stays.
     #[must_use]
     pub fn new(
         id: ClusterId,

@@ -88,8 +88,8 @@ impl Scope {
         self.key("_sd.placement", service.name())
     }
 
-    /// How the keys begin by which nodes say that they lack samples: each ends with a node's id. Such
-    /// a node takes writes, and nobody reads it.
+    /// How the keys begin by which nodes say that they lack samples: each ends with a node's id.
+    /// Such a node takes writes, and nobody reads it.
     #[must_use]
     pub fn incomplete_prefix(&self) -> String {
         self.key("_m3ring", "incomplete/")

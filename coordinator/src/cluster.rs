@@ -1,5 +1,5 @@
-//! What a coordinator knows in a cluster: which node it is on, who has which shard, and how to reach
-//! the others.
+//! What a coordinator knows in a cluster: which node it is on, who has which shard, and how to
+//! reach the others.
 //!
 //! Owners of data are then the cores of all nodes. A write is decoded, judged and routed once, and
 //! each replica gets its samples at the same time ([`write`]). Of every shard exactly one replica

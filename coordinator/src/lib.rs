@@ -100,8 +100,8 @@ impl Coordinator {
         Self { node, port, shared, routers, fingerprints, stats, deletions, uses, queries, cluster }
     }
 
-    /// Makes it a part of a cluster, for good. A node may learn which one after it has begun to answer
-    /// what is not about data.
+    /// Makes it a part of a cluster, for good. A node may learn which one after it has begun to
+    /// answer what is not about data.
     pub fn join(&self, membership: Membership) {
         self.node.become_replica();
         self.queries.number_apart(membership.life);

@@ -58,7 +58,8 @@ pub struct FetchOptions {
     pub require_no_wait: bool,
     /// How many replicas are asked.
     pub read_level: Option<ReadLevel>,
-    /// Whether the node reads for itself, what it has itself: the limits of all queries together do not hold then.
+    /// Whether the node reads for itself, what it has itself: the limits of all queries together do
+    /// not hold then.
     pub is_own: bool,
 }
 

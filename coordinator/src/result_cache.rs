@@ -80,8 +80,8 @@ impl Change {
     }
 }
 
-/// The last changes that all owners knew when they answered, sorted by owner. A result holds as long
-/// as these are the same.
+/// The last changes that all owners knew when they answered, sorted by owner. A result holds as
+/// long as these are the same.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Changes(Vec<Change>);
 

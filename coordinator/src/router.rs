@@ -2,8 +2,8 @@
 //!
 //! A series is found by the fingerprint of its label bytes ([`known`]). Once the owner has reported
 //! the series' ordinal, only ordinal and sample are sent to it, so the owner compares no bytes and
-//! reads nothing of the request. If the series is unknown, the labels are parsed, judged, and hashed
-//! to find the owner's shard.
+//! reads nothing of the request. If the series is unknown, the labels are parsed, judged, and
+//! hashed to find the owner's shard.
 //!
 //! The fingerprint is compared instead of the bytes because those exceed every cache: comparing
 //! them with the stored ones was the largest cost of a second core (docs/decisions/0011).

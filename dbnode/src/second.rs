@@ -1,9 +1,9 @@
 //! What a second replica has of the same series.
 //!
-//! An acknowledged sample is on a majority of the replicas of its shard, so any two of three have it
-//! together. Who answers a read therefore asks another replica for its samples as storage has them
-//! ([`crate::request::ReadRaw`]), and merges them with its own, series by series, before anything is
-//! made of them.
+//! An acknowledged sample is on a majority of the replicas of its shard, so any two of three have
+//! it together. Who answers a read therefore asks another replica for its samples as storage has
+//! them ([`crate::request::ReadRaw`]), and merges them with its own, series by series, before
+//! anything is made of them.
 //!
 //! Of two samples of a series with the same time, the one with the higher rank counts
 //! ([`m3_shard::runs::Runs::unite`]), and what either replica has deleted is left out. So every
@@ -16,8 +16,8 @@ use m3_shard::packed::PackedOne;
 use m3_shard::tombstones::Deletion;
 use m3_shard::{PackedSeries, ShardMap};
 
-/// The series that one core has, of each namespace that was asked. Their samples are packed, so this
-/// can be sent as it is.
+/// The series that one core has, of each namespace that was asked. Their samples are packed, so
+/// this can be sent as it is.
 #[derive(Debug, Default)]
 pub struct RawSeries {
     /// One for each source of the request, in its order.
@@ -32,14 +32,14 @@ pub struct RawSeries {
 #[derive(Debug)]
 pub struct RawSource {
     pub namespace: NamespaceId,
-    /// From when on the namespace was read, in milliseconds since the epoch; the earliest time if it
-    /// was read from the beginning of the range.
+    /// From when on the namespace was read, in milliseconds since the epoch; the earliest time if
+    /// it was read from the beginning of the range.
     pub from_ms: i64,
     pub series: PackedSeries,
 }
 
-/// What other replicas have of the series of a request. All cores of a node share it, and each takes
-/// the series that are its own.
+/// What other replicas have of the series of a request. All cores of a node share it, and each
+/// takes the series that are its own.
 #[derive(Debug, Default)]
 pub struct SecondReplica {
     answers: Vec<RawSeries>,

@@ -5,8 +5,8 @@
 //! whole series ([`series`]). An answer is read for the request that it answers.
 //!
 //! Always holds: new fields stand at the end of a message, where older nodes do not look. Reading
-//! takes no more memory than allowed, whatever the bytes say. An answer makes the asker do what that
-//! of its own core would.
+//! takes no more memory than allowed, whatever the bytes say. An answer makes the asker do what
+//! that of its own core would.
 
 use crate::catalog::Source;
 use crate::error::FetchError;

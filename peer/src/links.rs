@@ -254,7 +254,8 @@ impl Links {
         counts
     }
 
-    /// Ends the link to a core that was not used for the longest time, if a new one needs its place.
+    /// Ends the link to a core that was not used for the longest time, if a new one needs its
+    /// place.
     fn make_room(&self, node: &Node, core: Option<u16>) -> Result<(), LinkError> {
         let Some(core) = core else { return Ok(()) };
         let max = self.shared.options.links_max;

@@ -1,8 +1,8 @@
 //! `db.discovery` and `db.client`: which cluster the node belongs to, and when its nodes agree.
 //!
-//! M3 has a short form (`m3dbCluster`) and a long one (`config.service` with a list of etcd clusters
-//! by zone). Always holds once a configuration is loaded: what the long form says stands where the
-//! short form has it, so nobody else needs to know that there are two.
+//! M3 has a short form (`m3dbCluster`) and a long one (`config.service` with a list of etcd
+//! clusters by zone). Always holds once a configuration is loaded: what the long form says stands
+//! where the short form has it, so nobody else needs to know that there are two.
 
 use super::rules::items;
 use super::yaml::Tree;

@@ -1,7 +1,7 @@
 //! The KV and what follows from it, on core 0: all other cores are told of changes.
 //!
-//! A node that is alone keeps all documents itself. In a cluster those that concern every node are in
-//! etcd, and [`common`] copies them here; what is this node's own stays here alone.
+//! A node that is alone keeps all documents itself. In a cluster those that concern every node are
+//! in etcd, and [`common`] copies them here; what is this node's own stays here alone.
 
 mod common;
 mod deleted;
@@ -97,8 +97,8 @@ pub(super) struct ControlPlane {
 }
 
 impl ControlPlane {
-    /// Opens the KV of the data directory and loads the namespaces. `is_new` says whether no node has
-    /// used the directory before.
+    /// Opens the KV of the data directory and loads the namespaces. `is_new` says whether no node
+    /// has used the directory before.
     pub(super) async fn open(config: &Config, is_new: bool) -> Result<Self, String> {
         let path = config.data_dir.join("kv").join("store.kv");
         let is_there = file::exists(&path).await;
@@ -118,8 +118,8 @@ impl ControlPlane {
         let control_plane = control_plane.map_err(|error| error.to_string())?;
         if let Some(common) = &control_plane.common {
             let asked = time::timeout(ETCD_PATIENCE, common.etcd().identity()).await;
-            // An empty store may get its documents back. Another cluster's samples must not mix with
-            // these.
+            // An empty store may get its documents back. Another cluster's samples must not mix
+            // with these.
             if let Ok(Err(error @ Error::OtherCluster { found: Some(_), .. })) = asked {
                 return Err(error.to_string());
             }

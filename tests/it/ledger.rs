@@ -275,9 +275,9 @@ impl Writer {
         }
     }
 
-    /// Writes to `nodes` until `stop`, each request to another one first. A request that a node does
-    /// not take goes to the next one at once, as senders behind a balancer do. Returns how many were
-    /// acknowledged, how many needed a second node, and the longest time that one took.
+    /// Writes to `nodes` until `stop`, each request to another one first. A request that a node
+    /// does not take goes to the next one at once, as senders behind a balancer do. Returns how
+    /// many were acknowledged, how many needed a second node, and the longest time that one took.
     ///
     /// # Panics
     /// If all nodes refuse a request for longer than `patience`.

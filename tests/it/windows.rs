@@ -107,8 +107,8 @@ fn windows_are_right_after_kill_minus_nine() {
         node.kill();
         node = Node::start_in(&dir, &args);
     }
-    // The last window closes some seconds after its end, when nobody waits for late samples, and that
-    // of a sum over series a moment later.
+    // The last window closes some seconds after its end, when nobody waits for late samples, and
+    // that of a sum over series a moment later.
     await_windows(&node, "plain", &plain);
     await_windows(&node, "calm", &calm);
     let raw = node.client().query("noisy", now_ms() as f64 / 1000.0).expect(200).json();

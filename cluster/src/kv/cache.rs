@@ -4,8 +4,8 @@
 //! acknowledged before asks [`CachedKv::etcd`]. Changes go to etcd.
 //!
 //! The file has the format of the embedded store (`FORMAT.md`), one version of each key, and
-//! nothing that ends with a lease. The id of the cluster is among its documents. It is replaced as a
-//! whole, at most once a second unless [`CachedKv::save`] asks for it.
+//! nothing that ends with a lease. The id of the cluster is among its documents. It is replaced as
+//! a whole, at most once a second unless [`CachedKv::save`] asks for it.
 
 use std::cell::Cell;
 use std::fmt;

@@ -1,9 +1,9 @@
 //! Reads over nodes: every shard is answered by exactly one replica.
 //!
-//! [`read_plan`] says by which: the *primary* of a part evaluates its shards on all of its cores. At
-//! stronger levels it first asks *second* replicas for their samples of these shards, over its own
-//! links, and has its cores merge them. So what nodes answer is about different series, and is put
-//! together as the answers of cores are.
+//! [`read_plan`] says by which: the *primary* of a part evaluates its shards on all of its cores.
+//! At stronger levels it first asks *second* replicas for their samples of these shards, over its
+//! own links, and has its cores merge them. So what nodes answer is about different series, and is
+//! put together as the answers of cores are.
 //!
 //! If a node fails on the way, [`Coordinator::with_owners`] begins the work again with a plan that
 //! leaves it out, as long as there is time. For one that stalls, [`hedge`] asks others.
@@ -182,8 +182,8 @@ impl Coordinator {
         }
     }
 
-    /// Has the owners of data answer a request, each for its series. `series_max` says for each core
-    /// of each node how many series it may read, unless the request says it for all.
+    /// Has the owners of data answer a request, each for its series. `series_max` says for each
+    /// core of each node how many series it may read, unless the request says it for all.
     ///
     /// # Errors
     /// An owner takes no more requests.
@@ -208,8 +208,8 @@ impl Coordinator {
         Ok(Pending::Cores(self.ask_each(requests, terms).await?))
     }
 
-    /// Has the owners of data answer a request that is not about samples, so that it does no harm if
-    /// several replicas answer the same.
+    /// Has the owners of data answer a request that is not about samples, so that it does no harm
+    /// if several replicas answer the same.
     ///
     /// # Errors
     /// An owner takes no more requests.

@@ -1,8 +1,8 @@
 //! The ordinals that other nodes have of this core's series.
 //!
 //! Before ordinals become invalid, a core begins a new round and asks all nodes that are up to
-//! forget those of earlier ones, as it asks the cores of its own node. A node that cannot be reached
-//! then may use them later: its write is refused, and it learns them anew.
+//! forget those of earlier ones, as it asks the cores of its own node. A node that cannot be
+//! reached then may use them later: its write is refused, and it learns them anew.
 
 use super::Cluster;
 use crate::message::{Message, VoidOrdinals};

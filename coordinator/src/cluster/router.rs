@@ -1,15 +1,15 @@
 //! Finds the replicas of a series, and its ordinal on each, on the core that decoded the request.
 //!
-//! It works as the router of a single node ([`crate::router`]): a series is found by the fingerprint
-//! of its label bytes, and a replica that has told the series' ordinal gets only ordinal and sample.
-//! So a request is decoded and routed once, however many replicas there are.
+//! It works as the router of a single node ([`crate::router`]): a series is found by the
+//! fingerprint of its label bytes, and a replica that has told the series' ordinal gets only
+//! ordinal and sample. So a request is decoded and routed once, however many replicas there are.
 //!
-//! Ordinals are void when the life of a node changes, and when one of its cores asks to forget them.
-//! A core numbers the times at which it asked: its *round*. Its answers name the round that holds
-//! for the ordinals in them, and writes that have ordinals name it, too.
+//! Ordinals are void when the life of a node changes, and when one of its cores asks to forget
+//! them. A core numbers the times at which it asked: its *round*. Its answers name the round that
+//! holds for the ordinals in them, and writes that have ordinals name it, too.
 //!
-//! Always holds: an ordinal was told by its slot for a sample with exactly these label bytes, in the
-//! slot's present round.
+//! Always holds: an ordinal was told by its slot for a sample with exactly these label bytes, in
+//! the slot's present round.
 
 use super::layout::{Layout, Slot};
 use crate::router::known::{Known, NONE};
@@ -264,8 +264,8 @@ impl Router {
         }
     }
 
-    /// The samples for each slot, from a batch that has fingerprints and no label bytes; `None` if a
-    /// replica that is up does not know one of its series.
+    /// The samples for each slot, from a batch that has fingerprints and no label bytes; `None` if
+    /// a replica that is up does not know one of its series.
     pub(crate) fn split_known(&mut self, batch: &WriteBatch, is_up: Vec<bool>) -> Option<Split> {
         let slots_up = self.slots_up(&is_up);
         let mut split = self.begin(batch.samples.len(), is_up);

@@ -1,9 +1,9 @@
-//! Writes to replicas: each gets its samples at the same time, and the client has its answer as soon
-//! as enough of them have synced all.
+//! Writes to replicas: each gets its samples at the same time, and the client has its answer as
+//! soon as enough of them have synced all.
 //!
-//! The cores of this node get a [`WriteJob`], as if the node were alone, those of others the same as
-//! [`StoreSamples`] over their links. Every part has a task of its own, which goes on when the client
-//! has been answered: what a late replica tells of its ordinals is learned all the same.
+//! The cores of this node get a [`WriteJob`], as if the node were alone, those of others the same
+//! as [`StoreSamples`] over their links. Every part has a task of its own, which goes on when the
+//! client has been answered: what a late replica tells of its ordinals is learned all the same.
 //!
 //! A replica answers for a write when all its cores have. If one cannot take its part, for want of
 //! memory for example, that counts as one failure, whatever its other cores say.

@@ -101,8 +101,8 @@ fn is_set(request: &Request, name: &str) -> Result<bool, ApiError> {
     flag.map(Option::unwrap_or_default).map_err(|why| ApiError::bad_parameter(name, &why))
 }
 
-/// Refuses values that M3 does not know in two headers. The second has no effect here, because there
-/// is one sample for each time.
+/// Refuses values that M3 does not know in two headers. The second has no effect here, because
+/// there is one sample for each time.
 fn check_choices(request: &Request) -> Result<(), ApiError> {
     const CHOICES: [(&str, &str, &str); 2] = [
         (

@@ -442,8 +442,8 @@ impl TcpStream {
         }
     }
 
-    /// Keeps an accepted connection open although it is idle, for a peer that comes back at once. It
-    /// makes no room for others then.
+    /// Keeps an accepted connection open although it is idle, for a peer that comes back at once.
+    /// It makes no room for others then.
     pub fn keep(&self) {
         self.shared.is_kept.set(true);
     }

@@ -1,9 +1,9 @@
 //! Tasks and timers of a world: one thread polls the tasks of all cores, in an order that the seed
 //! gives.
 //!
-//! A task belongs to a core of a node or is beside the nodes (clients, and the code that controls the
-//! run). Each poll takes a little simulated time. If no task is ready, the clock jumps to the next
-//! timer.
+//! A task belongs to a core of a node or is beside the nodes (clients, and the code that controls
+//! the run). Each poll takes a little simulated time. If no task is ready, the clock jumps to the
+//! next timer.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};

@@ -94,8 +94,8 @@ impl Host {
         self.ahead_ns.set(i64::try_from(behind.as_nanos()).map_or(i64::MIN, i64::wrapping_neg));
     }
 
-    /// Has both clocks run faster by so many millionths; fewer than 0 is slower. To be called before
-    /// anything runs on the host, since its monotonic clock never goes back.
+    /// Has both clocks run faster by so many millionths; fewer than 0 is slower. To be called
+    /// before anything runs on the host, since its monotonic clock never goes back.
     pub fn set_drift(&self, millionths: i32) {
         self.drift.set(millionths);
     }

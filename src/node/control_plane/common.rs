@@ -1,8 +1,9 @@
 //! The documents that all nodes of a cluster have in common, as one node follows them.
 //!
-//! They are in etcd, and a watch tells what changes. This node copies those on namespaces, rules and
-//! limits into its own store, under the keys that a node alone has. So everything that reads them
-//! there, at the start and in tools, needs not know of the cluster, and the node starts without etcd.
+//! They are in etcd, and a watch tells what changes. This node copies those on namespaces, rules
+//! and limits into its own store, under the keys that a node alone has. So everything that reads
+//! them there, at the start and in tools, needs not know of the cluster, and the node starts
+//! without etcd.
 //!
 //! Always holds: a change counts when this node has adopted it, which is when all cores know it. A
 //! namespace is adopted with its number, which is the cluster's.

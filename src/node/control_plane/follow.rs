@@ -184,7 +184,8 @@ impl ControlPlane {
     ) -> AdminReply {
         let is_change = !request.route.is_read();
         if request.route == AdminRoute::NamespaceReady {
-            // Nodes that have just got their shards need a moment. If one is away, the answer says it.
+            // Nodes that have just got their shards need a moment. If one is away, the answer says
+            // it.
             let _ = common.wait_for(|| common.has_all_available()).await;
         }
         let reply = self.handle(common.etcd(), request).await;

@@ -1,7 +1,8 @@
 //! What a data directory says about the cluster of its node.
 //!
-//! A replica that starts with the wrong directory would answer for samples that it does not have. So
-//! the directory keeps the cluster's id and the node's name, and belongs to no other from then on.
+//! A replica that starts with the wrong directory would answer for samples that it does not have.
+//! So the directory keeps the cluster's id and the node's name, and belongs to no other from then
+//! on.
 
 use m3_cluster::Error;
 use m3_cluster::kv::{ClusterId, Kv, Versioned};

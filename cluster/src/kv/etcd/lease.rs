@@ -1,7 +1,8 @@
 //! Leases of etcd, renewed from here.
 //!
 //! Always holds: a lease counts as lost when four fifths of its time are over since the last
-//! answered renewal was *sent*. etcd counts from when it got it, so it cannot end the lease earlier.
+//! answered renewal was *sent*. etcd counts from when it got it, so it cannot end the lease
+//! earlier.
 
 use std::time::Duration;
 

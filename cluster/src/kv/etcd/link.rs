@@ -169,7 +169,8 @@ impl Link {
         }
     }
 
-    /// The connection, unless it has ended. It stays in its place until the task that keeps it runs.
+    /// The connection, unless it has ended. It stays in its place until the task that keeps it
+    /// runs.
     fn usable(&self) -> Option<Rc<Channel>> {
         self.channel.borrow().clone().filter(|channel| !channel.ended.is_closed())
     }

@@ -32,8 +32,8 @@ impl Drop for Awaited<'_> {
 }
 
 impl TcpStream {
-    /// Adds TLS to a connection whose first bytes were plain, as the client of `host`. The simulated
-    /// world has no TLS.
+    /// Adds TLS to a connection whose first bytes were plain, as the client of `host`. The
+    /// simulated world has no TLS.
     ///
     /// # Errors
     /// Why the handshake failed. The connection is to be closed then.
