@@ -76,6 +76,14 @@ impl Place {
     }
 }
 
+/// Starts the nodes of all places at the same time.
+pub fn start_together(places: &[Place; 3]) -> [Option<Node>; 3] {
+    std::thread::scope(|scope| {
+        let starting = places.each_ref().map(|place| scope.spawn(|| place.start()));
+        starting.map(|node| Some(node.join().unwrap()))
+    })
+}
+
 /// An etcd and three nodes with a namespace.
 #[derive(Debug)]
 pub struct Three {
@@ -102,7 +110,7 @@ impl Three {
 
     /// The same with three replicas of a namespace that takes samples however late they are.
     pub fn start_with_cold_writes(etcd: Etcd, places: [Place; 3]) -> Self {
-        let nodes = places.each_ref().map(|place| Some(place.start()));
+        let nodes = start_together(&places);
         let instances = places.each_ref().map(|place| {
             let (id, port) = (place.id, place.host()["port"].take());
             serde_json::json!({ "id": id, "isolation_group": id, "zone": "embedded", "weight": 1,

@@ -75,13 +75,19 @@ fn wipe_etcd(rig: &mut Rig, load: &Load, phases: &mut Phases) {
     // One node finds it empty at its start, the others while they run.
     rig.three.kill(0);
     rig.three.revive(0);
-    for at in ALL {
+    let refuses = |at| {
         until("the empty etcd is noticed", PATIENCE, || {
             let refused = change(rig, at);
             assert!(refused.status >= 500, "{} {}", refused.status, refused.text());
             refused.text().contains("the store is empty").then_some(())
         });
-    }
+    };
+    // A refusal may take as long as a node waits for etcd.
+    std::thread::scope(|scope| {
+        for at in ALL {
+            scope.spawn(move || refuses(at));
+        }
+    });
     rig.wait_until_linked();
     phases.observe("is empty", rig, load);
     let keys = rig.three.etcd.ctl(&["get", "--prefix", "--keys-only", "m3ring/"]);

@@ -3,6 +3,7 @@
 use super::load::{acks_of, ask, assert_all_acked, latencies};
 use super::rig::{ALL, Rig, others};
 use super::rounds;
+use crate::cluster::machines::start_together;
 use crate::harness::{Client, now_ms};
 use crate::powercut::Disk;
 use std::sync::Arc;
@@ -92,7 +93,7 @@ fn a_power_cut_of_all_nodes_loses_nothing() {
             });
             ALL.into_iter().for_each(|at| rig.three.kill(at));
             disks.iter().for_each(Disk::back);
-            ALL.into_iter().for_each(|at| rig.three.revive(at));
+            rig.three.nodes = start_together(&rig.three.places);
         });
         assert_eq!(rig.total("m3ring_commitlog_damage_total"), 0.0);
     }

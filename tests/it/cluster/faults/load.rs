@@ -11,6 +11,11 @@ use std::time::{Duration, Instant};
 
 /// Between two requests of a client, so that other tests get some of the machine.
 const PAUSE: Duration = Duration::from_millis(10);
+/// Clients keep that pace while a test waits for their requests, and so much longer: the fault that
+/// follows must meet writes on their way.
+const HURRY: Duration = Duration::from_millis(150);
+/// At other times they make so many pauses, or the load would slow down starts and elections.
+const IDLE_PAUSES: usize = 30;
 
 /// What became of a write. One that is refused is repeated once, at the next node.
 #[derive(Clone, Debug)]
@@ -26,6 +31,7 @@ pub struct Load {
     round: u32,
     /// Those that have ended.
     requests: Mutex<Vec<Request>>,
+    awaited: Mutex<Instant>,
     is_over: AtomicBool,
 }
 
@@ -40,11 +46,21 @@ impl Drop for Running<'_> {
 
 impl Load {
     pub fn new(apis: [SocketAddr; 3], round: u32) -> Self {
-        Self { apis, round, requests: Mutex::default(), is_over: AtomicBool::new(false) }
+        let awaited = Mutex::new(Instant::now());
+        Self { apis, round, requests: Mutex::default(), awaited, is_over: AtomicBool::new(false) }
+    }
+
+    pub fn hurry(&self) {
+        *self.awaited.lock().unwrap() = Instant::now();
     }
 
     fn goes_on(&self) -> bool {
-        sleep(PAUSE);
+        for _ in 0..IDLE_PAUSES {
+            sleep(PAUSE);
+            if self.awaited.lock().unwrap().elapsed() < HURRY {
+                break;
+            }
+        }
         !self.is_over.load(Ordering::Relaxed)
     }
 
@@ -97,6 +113,7 @@ impl Load {
     pub fn wait_until(&self, is_enough: impl Fn(&[Request]) -> bool) -> Vec<Request> {
         let begun = Instant::now();
         loop {
+            self.hurry();
             assert!(self.goes_on(), "a client has failed");
             let requests = self.since(begun);
             if is_enough(&requests) {

@@ -59,6 +59,7 @@ impl Partition<'_> {
             while !left.is_empty() {
                 let (from, to) = left.swap_remove(self.rig.random.below(left.len()));
                 self.rig.proxy.set(from, to, way);
+                self.load.hurry();
                 sleep(Duration::from_millis(self.rig.random.below(50)));
             }
         }
@@ -69,7 +70,7 @@ impl Partition<'_> {
         if self.is_long {
             let before = self.rig.total(SILENT_LINKS);
             until("the silence is noticed", PATIENCE, || {
-                self.load.wait_for_acks(with_majority, 10);
+                sleep(Duration::from_millis(200));
                 (self.rig.total(SILENT_LINKS) > before).then_some(())
             });
         }
@@ -116,6 +117,7 @@ fn late_and_damaged_frames_lose_nothing() {
             lossy.extend(load.wait_for_acks(&ALL, 5));
             rig.proxy.set_all(Way::Open);
             for damage in [Damage::FlippedBit, Damage::Truncation].repeat(2) {
+                load.hurry();
                 rig.proxy.damage(damage);
                 flips += f64::from(damage == Damage::FlippedBit);
                 until("a frame is damaged, and every flipped bit counted", PATIENCE, || {
