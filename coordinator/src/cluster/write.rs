@@ -83,9 +83,9 @@ impl Cluster {
         split: Split,
         buffer: &Arc<Vec<u8>>,
     ) -> WriteAnswer {
-        let Split { layout, is_up, shares, rounds, touched, hashes, accepted, histograms, refused } =
+        let Split { layout, is_up, shares, rounds, touched, hashes, accepted, histograms, .. } =
             split;
-        let mut total = WriteAnswer { counts: refused, ..WriteAnswer::default() };
+        let mut total = WriteAnswer { counts: split.refused, ..WriteAnswer::default() };
         if accepted == 0 {
             return total;
         }
