@@ -55,3 +55,21 @@ impl NamespaceStore {
         if self.eviction.is_none() { Some(&self.index) } else { None }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use crate::{NamespaceStore, ShardMap, StoreOptions};
+    use m3_io::CoreId;
+    use m3_metric::{NamespaceId, Span};
+
+    #[test]
+    fn blocks_are_found_on_both_sides_of_1970() {
+        let block = Span::from_s(3600);
+        let options = StoreOptions { retention: block, block, window: None };
+        let shards = ShardMap { num_shards: 64, core_count: 1, hash_seed: 0 };
+        let store = NamespaceStore::new(NamespaceId(0), options, shards, CoreId::FIRST);
+        for number in [-500_000, -2, -1, 0, 1, 500_000] {
+            assert_eq!(store.block_start(number), i64::from(number) * block.0);
+        }
+    }
+}
