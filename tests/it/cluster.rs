@@ -98,6 +98,11 @@ fn six_commands_make_a_cluster() {
     bash.wait().unwrap();
 }
 
+/// The metrics of a node in a cluster; `None` if there is no etcd.
+pub fn metrics_text() -> Option<String> {
+    Three::start(3)?.nodes[0].as_ref().map(Node::metrics_text)
+}
+
 /// The value of an instant query that has one result; `None` without a result.
 fn value(client: &mut Client, query: &str, time_ms: i64) -> Option<f64> {
     let answer = client.query(query, time_ms as f64 / 1e3).expect(200).json();

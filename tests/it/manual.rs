@@ -217,12 +217,14 @@ fn the_page_of_routes_has_them_all() {
 #[test]
 fn metrics_and_settings_have_the_names_that_the_manual_uses() {
     let node = Node::start(&["--cores", "0"]);
-    let metrics = node.metrics_text();
+    let Some(of_replica) = crate::cluster::metrics_text() else { return };
+    let metrics = node.metrics_text() + &of_replica;
     // The default directory, and a label for Thanos.
     let others = ["m3ring_data", "m3ring_node"];
     let shaped = [
         "coordinator.downsample.rules",
         "coordinator.carbon.ingester.rules",
+        "db.httpNodeListenAddress",
         "global.external_labels",
     ];
     let settings = || m3ring::config::KNOBS.iter().flat_map(|knob| knob.names).chain(&shaped);
