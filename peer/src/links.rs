@@ -219,6 +219,14 @@ impl Links {
         })
     }
 
+    /// Waits until each node was reached, or could not be. Until then it counts as down.
+    pub async fn settled(&self) {
+        let nodes: Vec<_> = self.nodes.borrow().values().cloned().collect();
+        for node in nodes {
+            let _ = node.main.settled().await;
+        }
+    }
+
     /// What is known of a node; `None` if it was never reached.
     #[must_use]
     pub fn peer(&self, node: &str) -> Option<PeerInfo> {

@@ -100,6 +100,7 @@ pub(super) async fn run(id: CoreId, plan: CorePlan) -> Result<(), String> {
     });
     if let Some(view) = &begun.view {
         core.adopt_view(view)?;
+        core.wait_for_links().await;
     }
     let http = plan.shared.settings.config.http;
     let connections = http.connections.min(plan.shared.settings.shares.connections);

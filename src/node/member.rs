@@ -26,6 +26,8 @@ const OF_NODE: u8 = 200;
 const CATCH_UP: u8 = 200;
 /// How long another node may take for that.
 const CATCH_UP_WITHIN: Duration = Duration::from_secs(6);
+/// How long a start waits for a node that does not answer.
+const LINKED_WITHIN: Duration = Duration::from_secs(1);
 
 /// One core's part in a cluster.
 pub(super) struct Member {
@@ -149,6 +151,14 @@ impl Core {
             }
         });
         Ok(())
+    }
+
+    /// Waits a moment for the links of a core that has just started. Otherwise its first requests
+    /// would find all other nodes down.
+    pub(super) async fn wait_for_links(&self) {
+        if let Some(member) = self.member.get() {
+            let _ = m3_io::time::timeout(LINKED_WITHIN, member.links.settled()).await;
+        }
     }
 
     /// Takes over a connection that another core has accepted.

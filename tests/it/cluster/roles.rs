@@ -4,7 +4,7 @@ use super::locks::{create, write_at_last};
 use super::machines::{Place, free_ports};
 use super::status::{describe_metric, wait_for_description};
 use super::{sample, value};
-use crate::harness::{Node, PATIENCE, TempDir, now_ms, parse_exposition, until};
+use crate::harness::{Node, TempDir, now_ms, parse_exposition};
 use m3_testing::etcd::Etcd;
 use m3ring::config::{Command, Config};
 use std::sync::Arc;
@@ -105,9 +105,6 @@ fn coordinators_write_to_storage_nodes_and_read_from_them() {
     reader.kill();
     write_at_last(&mut writer.client(), "second", now);
     let reader = start_apart(reader.dir(), &etcd.endpoints()[0]);
-    until("the coordinator has its links", PATIENCE, || {
-        (reader.client().query("second", 0.0).status == 200).then_some(())
-    });
     reader.client().get("/ready").expect(200);
     assert_eq!(value(&mut reader.client(), "second", now), Some(1.0));
 }
