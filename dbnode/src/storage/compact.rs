@@ -4,7 +4,7 @@ use super::DbNode;
 use super::flush::{LATE_NS, QUERIES_EVERY, RETRY_AFTER};
 use m3_io::{file, time};
 use m3_metric::NamespaceId;
-use m3_shard::block::{BlockError, FinishedFile};
+use m3_shard::block::{BlockError, BlockName, FinishedFile, Volume};
 use m3_shard::compact;
 use m3_shard::register::Change;
 use m3_shard::volumes::{VolumeFile, VolumeList};
@@ -115,6 +115,13 @@ impl DbNode {
         list: VolumeList,
         files: &[Rc<VolumeFile>],
     ) -> Result<Option<FinishedFile>, BlockError> {
+        // A crash after a merge may leave a file beside the one that it went into. Written again,
+        // it would take the name of that one, which may have more samples.
+        if let [file] = files
+            && list.iter().any(|other| is_made_of(&other.name, &file.name))
+        {
+            return Ok(None);
+        }
         let (helper, shards) = (self.flushing.merger(), self.shared.shards);
         compact::merge(helper, shards, namespace, dir, &list, files).await
     }
@@ -153,4 +160,10 @@ impl DbNode {
             }
         }
     }
+}
+
+/// Whether `merged` has taken the place of `source`, and so has all its samples.
+fn is_made_of(merged: &BlockName, source: &BlockName) -> bool {
+    let volume = Volume { merges: merged.volume.merges, ..source.volume };
+    volume.merges > source.volume.merges && *merged == BlockName { volume, ..*source }
 }
