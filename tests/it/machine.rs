@@ -102,18 +102,32 @@ fn begin(through: &[&str], dir: &TempDir, args: &[&str]) -> (Child, Output) {
     (child, stderr)
 }
 
-/// The first node is stopped after it has its ports and before it listens, as if its log were long.
+/// A directory whose log takes a while to read. An empty node is faster than a signal.
+fn with_long_log() -> Arc<TempDir> {
+    let dir = Arc::new(TempDir::new("first"));
+    let node = Node::try_start_in(&dir, &["--cores", "0"]).unwrap();
+    let numbers: Vec<_> = (0..100_000).map(|number| number.to_string()).collect();
+    let sample = [(now_ms(), 1.0)];
+    for numbers in numbers.chunks(10_000) {
+        let labels: Vec<_> = numbers.iter().map(|n| [("__name__", "up"), ("n", n)]).collect();
+        let series: Vec<_> = labels.iter().map(|labels| (&labels[..], &sample[..])).collect();
+        node.client().remote_write(&write_body(&series)).expect(200);
+    }
+    dir
+}
+
+/// The first node is stopped after it has its ports and before it listens, while it reads its log.
 #[test]
 fn a_port_is_taken_from_the_first_moment_of_a_start() {
+    let dir = with_long_log();
     let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
     let mut tries = 0;
-    let (mut first, stderr, _dir) = loop {
-        let dir = TempDir::new("first");
+    let (mut first, stderr) = loop {
         let (mut child, stderr) = begin(&[], &dir, &["--http.listen", &free]);
         until("the node has its ports", PATIENCE, || stderr.text().contains("API").then_some(()));
         signal(child.id(), "STOP");
         if TcpStream::connect(&free).is_err() {
-            break (child, stderr, dir);
+            break (child, stderr);
         }
         child.kill().unwrap();
         child.wait().unwrap();
