@@ -28,7 +28,9 @@ pub use heal::{HealStats, RepairOptions};
 use layout::{Layout, Member};
 use m3_cluster::topology::{ReadLevel, Topology, WriteLevel};
 use m3_dbnode::DbNode;
+use m3_dbnode::request::WriteAnswer;
 use m3_io::mesh::Port;
+use m3_io::time::{self, Monotonic};
 use m3_metric::{FingerprintKey, NamespaceId, WriteBatch};
 use m3_peer::Links;
 pub use read::hedge::HedgeCounts;
@@ -56,6 +58,8 @@ pub struct Levels {
     pub write: WriteLevel,
     /// How many replicas a read takes samples from, unless it says so itself.
     pub read: ReadLevel,
+    /// Whether a read merges their samples also if their journals show that they are equal.
+    pub always_merges: bool,
     /// How long a read waits for a replica at most, before it asks others too.
     pub fetch_timeout: Duration,
     /// How long a write waits for its replicas.
@@ -124,6 +128,14 @@ impl Cluster {
     /// The levels from now on.
     pub fn set_levels(&self, levels: Levels) {
         self.levels.set(levels);
+    }
+
+    /// Whether a write that was begun then is worth a second try. A replica that has dropped the
+    /// ordinals in it says so at once, and so does a link that was reset.
+    pub(crate) fn resends(&self, answer: &WriteAnswer, begun: Monotonic) -> bool {
+        answer.counts.retryable.count > 0
+            && answer.panicked.is_none()
+            && time::now().since(begun) < self.levels.get().write_timeout / 4
     }
 
     /// Uses another placement from now on; `None` if there is none any more.

@@ -2,6 +2,8 @@
 
 use crate::Coordinator;
 use crate::message::Message;
+use crate::message::heal::Label;
+use m3_dbnode::request::WriteJob;
 use m3_io::{spawn, time};
 use std::rc::Rc;
 use std::time::Duration;
@@ -28,6 +30,17 @@ impl Coordinator {
         }
     }
 
+    /// Another core has joined a cluster, so this one will in a moment. Nothing is stored before,
+    /// since reads believe its journal.
+    async fn store_once_joined(&self, job: WriteJob, label: Label) {
+        loop {
+            match self.cluster() {
+                Some(cluster) => return cluster.store_part(job, label),
+                None => time::sleep(Duration::from_millis(1)).await,
+            }
+        }
+    }
+
     /// Handles a message without waiting: a core that empties its inbox must not wait for others.
     fn handle(self: &Rc<Self>, message: Message) {
         let (node, coordinator) = (Rc::clone(&self.node), Rc::clone(self));
@@ -35,8 +48,7 @@ impl Coordinator {
             Message::Write(job) => spawn(async move { node.carry_out(job).await }),
             Message::WritePart(job, label) => match self.cluster() {
                 Some(cluster) => cluster.store_part(job, label),
-                // The core joins in a moment, and its partners begin with comparing everything.
-                None => spawn(async move { node.carry_out(job).await }),
+                None => spawn(async move { coordinator.store_once_joined(job, label).await }),
             },
             Message::Heal(ask) => {
                 if let Some(cluster) = self.cluster().cloned() {

@@ -11,7 +11,7 @@
 use super::Coordinator;
 use super::error::CoordinatorError;
 use super::router::{Asked, OwnerShare, Router};
-use crate::cluster::{NO_PLACEMENT, Split};
+use crate::cluster::Split;
 use crate::message::Message;
 use m3_dbnode::catalog::Catalog;
 use m3_dbnode::request::{Destination, Origin, WriteAnswer, WriteJob};
@@ -142,19 +142,20 @@ impl Coordinator {
     ) -> WriteAnswer {
         self.stamp(to, &mut batch);
         let mut refused = self.refuse(to, &mut batch);
-        let routes = if let Some(cluster) = self.cluster() {
-            let Some(split) = cluster.split(to.namespace, &batch) else {
-                refused.unavailable.add(batch.samples.len() as u64, NO_PLACEMENT);
-                recycle(batch);
-                return WriteAnswer { counts: refused, ..WriteAnswer::default() };
-            };
-            Routes::Replicas(Box::new(split))
-        } else {
-            let (split, epoch) =
-                self.route(to.namespace, |router| (router.split(&batch), router.epoch()));
-            refused += split.refused;
-            Routes::Cores(split.shares, epoch)
-        };
+        if let Some(cluster) = self.cluster() {
+            let begun = time::now();
+            let mut answer = Box::pin(cluster.write_batch(to, &mut batch)).await;
+            if cluster.resends(&answer, begun) {
+                answer = Box::pin(cluster.write_batch(to, &mut batch)).await;
+            }
+            recycle(batch);
+            answer.counts += refused;
+            return answer;
+        }
+        let (split, epoch) =
+            self.route(to.namespace, |router| (router.split(&batch), router.epoch()));
+        refused += split.refused;
+        let routes = Routes::Cores(split.shares, epoch);
         let mut answer = if routes.need_buffer() {
             let buffer = Arc::new(std::mem::take(&mut batch.buffer));
             let routed = Routed { routes, buffer: Arc::clone(&buffer) };
@@ -188,6 +189,12 @@ impl Coordinator {
             self.node.note_refused(to.namespace, &judgement);
         }
         judgement.refused
+    }
+
+    /// Whether what [`Self::write_routed`] has begun then should be written again, with its labels.
+    #[must_use]
+    pub fn resends(&self, answer: &WriteAnswer, begun: Monotonic) -> bool {
+        self.cluster().is_some_and(|cluster| cluster.resends(answer, begun))
     }
 
     /// Counts a write that took `span`.

@@ -234,13 +234,18 @@ impl DbNode {
         self.change.set(self.change.get() + 1);
     }
 
-    /// Notes a change if samples are older than what was taken for settled.
-    #[inline]
-    fn note_late(&self, namespace: NamespaceId, samples: &[Sample], now_ns: i64) {
-        let first_ns = samples.iter().map(|sample| sample.timestamp.0).fold(i64::MAX, i64::min);
+    /// Notes a change if a sample at `first_ns` is older than what was taken for settled.
+    pub fn note_if_late(&self, first_ns: i64, now_ns: i64) {
         if first_ns < now_ns.saturating_sub(LATE_AFTER.0) {
             self.note_change();
         }
+    }
+
+    /// Outdates the kept results and sums that samples fall into.
+    #[inline]
+    fn note_late(&self, namespace: NamespaceId, samples: &[Sample], now_ns: i64) {
+        let first_ns = samples.iter().map(|sample| sample.timestamp.0).fold(i64::MAX, i64::min);
+        self.note_if_late(first_ns, now_ns);
         if self.sums.borrow().reaches(first_ns) {
             self.outdate_sums(namespace, samples);
         }

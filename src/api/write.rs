@@ -55,13 +55,16 @@ impl CallHandler {
         call: &WriteCall,
         body: &[u8],
     ) -> Result<WriteAnswer, ApiError> {
-        let turn = self.unpacking.turn(body.len()).await;
+        let mut turn = self.unpacking.turn(body.len()).await;
         if let Some(known) = self.read_known(to, call, body) {
-            drop(turn.permit);
+            drop(turn.permit.take());
+            let begun = time::now();
             let mut answer = self.coordinator.write_routed(to, known.routed).await;
             answer.counts.add_histogram_markers(known.histogram_markers);
             answer.counts.note_exemplars(known.exemplars_sent, known.exemplars.count().await);
-            return Ok(answer);
+            if !self.coordinator.resends(&answer, begun) {
+                return Ok(answer);
+            }
         }
         let mut read = self.read(call, body).await?;
         drop(turn.permit);

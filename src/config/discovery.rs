@@ -190,6 +190,8 @@ pub struct ClientConfig {
     pub write_level: String,
     /// How many replicas a query must hear.
     pub read_level: String,
+    /// `journal` or `raw`: what a query takes from a second replica.
+    pub read_merge: String,
     /// How long a write waits for them.
     pub write_timeout: Duration,
     /// How long a part of a query waits for another node.
@@ -202,6 +204,7 @@ impl Default for ClientConfig {
         Self {
             write_level: "majority".to_owned(),
             read_level: "unstrict_majority".to_owned(),
+            read_merge: "journal".to_owned(),
             write_timeout: Duration::from_secs(10),
             fetch_timeout: Duration::from_secs(15),
         }

@@ -595,6 +595,11 @@ pub static KNOBS: &[Knob] = &[
         ),
     ),
     key(
+        &["db.client.readMerge"],
+        "Whether a second replica's samples are read only if its journal has news, or always.",
+        Target::OneOf(|config| &mut config.client.read_merge, &["journal", "raw"]),
+    ),
+    key(
         &["db.client.writeTimeout"],
         "How long a write waits for the replicas on other nodes.",
         Target::Duration(|config| &mut config.client.write_timeout, MILLISECOND, DAY),
@@ -623,6 +628,11 @@ pub static KNOBS: &[Knob] = &[
         &["db.repair.throttle"],
         "The longest pause after a block that had to be read for it.",
         Target::Duration(|config| &mut config.repair.throttle, Duration::ZERO, EVER),
+    ),
+    key(
+        &["db.bootstrap.peers.streamBytesPerSecondMax"],
+        "How fast a node gets what it lacks from other replicas; 0 for no limit.",
+        Target::Rate(|config| &mut config.repair.rate_max, 0, 1 << 40),
     ),
     key(
         &["db.hostID.resolver"],

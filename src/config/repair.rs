@@ -16,21 +16,35 @@ pub struct RepairConfig {
     pub interval: Duration,
     /// The longest pause between two blocks.
     pub throttle: Duration,
+    /// Most bytes a second that the node takes from other replicas; zero for no limit.
+    pub rate_max: u64,
 }
 
 impl Default for RepairConfig {
     /// M3's defaults, but that M3 does not repair unless it is told to.
     fn default() -> Self {
         let (interval, throttle) = (Duration::from_secs(60), Duration::from_secs(90));
-        Self { is_enabled: true, kind: TYPES[0].to_owned(), interval, throttle }
+        Self {
+            is_enabled: true,
+            kind: TYPES[0].to_owned(),
+            interval,
+            throttle,
+            rate_max: 200 << 20,
+        }
     }
 }
 
 impl RepairConfig {
     #[must_use]
     pub fn options(&self) -> RepairOptions {
-        let Self { is_enabled, interval, throttle, .. } = *self;
+        let Self { is_enabled, interval, throttle, rate_max, .. } = *self;
         let interval = if interval.is_zero() { Self::default().interval } else { interval };
-        RepairOptions { is_enabled, only_compares: self.kind == TYPES[1], interval, throttle }
+        RepairOptions {
+            is_enabled,
+            only_compares: self.kind == TYPES[1],
+            interval,
+            throttle,
+            rate_max,
+        }
     }
 }

@@ -109,6 +109,18 @@ struct Section {
     prefix: String,
 }
 
+/// Applies settings of ours that stand among keys of M3 which do nothing.
+fn apply_knobs_below(config: &mut Config, key: &str, tree: &Tree) -> Result<(), ConfigError> {
+    let Node::Map(entries) = &tree.node else { return Ok(()) };
+    entries.iter().try_for_each(|entry| {
+        let key = format!("{key}.{}", entry.key);
+        match Knob::of_key(&key) {
+            Some(knob) => apply_knob(config, knob, &key, &entry.value),
+            None => apply_knobs_below(config, &key, &entry.value),
+        }
+    })
+}
+
 impl Section {
     fn apply(&self, config: &mut Config, tree: &Tree) -> Result<(), ConfigError> {
         let entries = match &tree.node {
@@ -171,6 +183,9 @@ impl Section {
                 config.later.push(key.clone());
             }
             return Ok(());
+        }
+        if IDLE.contains(&key.as_str()) {
+            apply_knobs_below(config, key, &entry.value)?;
         }
         for (kind, named) in [(IDLE, &mut config.idle), (LATER, &mut config.later)] {
             if kind.contains(&key.as_str()) {

@@ -57,6 +57,7 @@ fn levels(config: &ClientConfig, view: &ClusterView) -> Levels {
     Levels {
         write: view.write_level.unwrap_or_else(|| config.write_level.parse().expect(CHECKED)),
         read: view.read_level.unwrap_or_else(|| config.read_level.parse().expect(CHECKED)),
+        always_merges: config.read_merge == "raw",
         fetch_timeout: config.fetch_timeout,
         write_timeout: config.write_timeout,
     }

@@ -28,4 +28,8 @@ pub(super) fn heal(text: &mut Exposition<'_>, cores: &[CoreStats]) {
     text.counter("m3ring_repair_series_bytes_total", help, sum(|core| core.pulled_bytes));
     let help = "Bytes of the digests of series that it sent for that.";
     text.counter("m3ring_repair_digest_bytes_total", help, sum(|core| core.digest_bytes));
+    let help = "Reads for which a second replica's journal showed that this one has everything.";
+    text.counter("m3ring_replica_reads_witnessed_total", help, sum(|core| core.reads_witnessed));
+    let help = "Reads for which it did not, so that the samples of both were merged.";
+    text.counter("m3ring_replica_reads_merged_total", help, sum(|core| core.reads_merged));
 }

@@ -165,6 +165,7 @@ impl Coordinator {
             kind if heal::ask::KINDS.contains(&kind) => {
                 spawn(async move { cluster.pass_on(question).await });
             }
+            heal::witness::TESTIFY => spawn(async move { cluster.testify(question).await }),
             StoreSamples::KIND => spawn(async move { cluster.store(question).await }),
             EvaluateFragment::KIND => {
                 spawn(async move { cluster.evaluate::<EvaluateFragment>(question).await });
@@ -310,7 +311,7 @@ impl Cluster {
 
     /// Refuses a coordinator that has other owners in mind: it would write where nobody reads, or
     /// read where nobody writes.
-    fn check_owners(&self, owners: u32) -> Result<(), String> {
+    pub(super) fn check_owners(&self, owners: u32) -> Result<(), String> {
         if self.layout().is_some_and(|layout| layout.owners == owners) {
             return Ok(());
         }

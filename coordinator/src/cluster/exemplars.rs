@@ -6,12 +6,15 @@ use crate::Coordinator;
 use m3_dbnode::request::StoreExemplars;
 use m3_dbnode::wire::Travels;
 use m3_io::time::Monotonic;
-use m3_io::{JoinHandle, spawn_join};
+use m3_io::{Notify, spawn};
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::Arc;
 
 impl Cluster {
-    /// Has the replicas store exemplars, and returns how many of them at least one has.
+    /// Has the replicas store exemplars, and waits for as many as a write does. Returns how many
+    /// exemplars at least one has.
     pub(crate) async fn store_exemplars(
         self: &Rc<Self>,
         coordinator: &Coordinator,
@@ -30,31 +33,59 @@ impl Cluster {
         for (replicas, exemplars) in by_replicas {
             let request = StoreExemplars { namespace, late, exemplars };
             let members = replicas.iter().filter(|node| **node != NOBODY);
-            let members = members.map(|node| &layout.members[usize::from(*node)].id);
-            let (own, others): (Vec<_>, Vec<_>) = members.partition(|id| self.is_me(id));
-            let asked: Vec<JoinHandle<u64>> = others
-                .into_iter()
-                .filter(|id| self.is_up(id))
-                .map(|id| {
-                    let (cluster, node, request) = (Rc::clone(self), id.clone(), request.clone());
-                    spawn_join(async move {
-                        let mut body = Vec::new();
-                        request.encode(&mut body);
-                        let answer = cluster.ask(&node, StoreExemplars::KIND, body, deadline).await;
-                        let stored = answer.map(|answer| request.decode_answer(&answer, 0));
-                        stored.map_or(0, Result::unwrap_or_default)
-                    })
-                })
-                .collect();
-            let mut most = 0;
-            if !own.is_empty() {
-                most = coordinator.store_exemplars(request).await;
+            let ids: Vec<_> = members.map(|node| &layout.members[usize::from(*node)].id).collect();
+            let needed = self.levels.get().write.needed(ids.len() as u32).max(1);
+            let tally = Rc::new(Tally::default());
+            for id in ids.iter().filter(|id| !self.is_me(id) && self.is_up(id)) {
+                self.send_exemplars(Arc::clone(id), request.clone(), deadline, Rc::clone(&tally));
             }
-            for one in asked {
-                most = most.max(one.await);
+            if ids.iter().any(|id| self.is_me(id)) {
+                tally.add(coordinator.store_exemplars(request).await);
             }
-            stored += most;
+            while tally.answered.get() < needed && tally.open.get() > 0 {
+                tally.has_changed.notified().await;
+            }
+            stored += tally.most.get();
         }
         stored
+    }
+
+    fn send_exemplars(
+        self: &Rc<Self>,
+        node: Arc<str>,
+        request: StoreExemplars,
+        deadline: Monotonic,
+        tally: Rc<Tally>,
+    ) {
+        let cluster = Rc::clone(self);
+        tally.open.update(|open| open + 1);
+        spawn(async move {
+            let mut body = Vec::new();
+            request.encode(&mut body);
+            if let Ok(answer) = cluster.ask(&node, StoreExemplars::KIND, body, deadline).await
+                && let Ok(stored) = request.decode_answer(&answer, 0)
+            {
+                tally.add(stored);
+            }
+            tally.open.update(|open| open - 1);
+            tally.has_changed.notify_waiters();
+        });
+    }
+}
+
+/// What the replicas of some series have answered.
+#[derive(Default)]
+struct Tally {
+    open: Cell<u32>,
+    answered: Cell<u32>,
+    /// The most exemplars that one has stored.
+    most: Cell<u64>,
+    has_changed: Notify,
+}
+
+impl Tally {
+    fn add(&self, stored: u64) {
+        self.answered.update(|answered| answered + 1);
+        self.most.update(|most| most.max(stored));
     }
 }

@@ -8,8 +8,8 @@
 //! - `repair`: time has passed. This finds what no journal knows of.
 //! - `mend`: the node has lost samples, or a block file is damaged.
 //!
-//! Always holds: a core only takes, and stores nothing for others. No majority read depends on
-//! following or repair: they bring back the third copy.
+//! Always holds: a core only takes, and stores nothing for others. No majority read waits for
+//! following or repair, but it is cheaper if a `witness` shows that nothing is missing.
 
 pub(super) mod ask;
 mod follow;
@@ -18,13 +18,15 @@ mod mend;
 mod partner;
 mod pull;
 mod repair;
+pub(super) mod witness;
 
 pub use repair::RepairOptions;
 
 use super::Cluster;
+use super::layout::Layout;
 use journal::Journal;
 use m3_dbnode::storage::DamagedFile;
-use m3_io::{Semaphore, spawn, time};
+use m3_io::{Notify, Semaphore, spawn, time};
 use partner::Partner;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -54,12 +56,24 @@ pub struct HealStats {
     pub differing_blocks: u64,
     /// Series that did.
     pub differing_series: u64,
+    /// How often a second replica's journal showed that its samples were not needed for a read.
+    pub reads_witnessed: u64,
+    /// How often it did not.
+    pub reads_merged: u64,
 }
 
 /// What a core keeps to heal, and to be healed from.
 pub(super) struct Healing {
     journal: RefCell<Journal>,
+    /// Told after each entry.
+    has_entered: Notify,
+    /// Whether a limit has kept series out. Names and positions prove nothing then.
+    has_refused: Cell<bool>,
     partners: RefCell<Vec<Rc<Partner>>>,
+    /// The layout that the partners are of.
+    laid_out: RefCell<Option<Rc<Layout>>>,
+    /// As [`RepairOptions::rate_max`].
+    rate_max: Cell<u64>,
     /// Admits one transfer at a time, so that what two partners have comes once.
     transfer: Semaphore,
     /// Damaged files of blocks that no other replica has whole.
@@ -73,25 +87,38 @@ impl Healing {
     pub(super) fn new(life: u64) -> Self {
         let (partners, beyond_repair, batches, stats) = Default::default();
         let (journal, transfer) = (RefCell::new(Journal::new(life)), Semaphore::new(1));
-        Self { journal, partners, transfer, beyond_repair, batches, stats }
+        let (has_entered, has_refused, laid_out, rate_max) = Default::default();
+        Self {
+            journal,
+            has_entered,
+            has_refused,
+            partners,
+            laid_out,
+            rate_max,
+            transfer,
+            beyond_repair,
+            batches,
+            stats,
+        }
     }
 }
 
 impl Cluster {
     /// Keeps this core's samples equal to those of the other replicas; never returns.
     pub async fn heal_always(self: Rc<Self>, repair: RepairOptions) {
+        self.healing.rate_max.set(repair.rate_max);
         self.node.restore_sums().await;
         let note = self.node.note("positions");
         let mut saved: Vec<partner::Reached> = note.read().await.unwrap_or_default();
         spawn(Rc::clone(&self).repair_always(repair));
-        let mut laid_out = None;
+        let laid_out = &self.healing.laid_out;
         loop {
             for _ in 0..LOOKS_PER_SAVE {
                 if let Some(layout) = self.layout()
-                    && laid_out.as_ref().is_none_or(|known| !Rc::ptr_eq(known, &layout))
+                    && laid_out.borrow().as_ref().is_none_or(|known| !Rc::ptr_eq(known, &layout))
                 {
                     self.meet_partners(&layout, &saved);
-                    laid_out = Some(layout);
+                    laid_out.replace(Some(layout));
                 }
                 time::sleep(LOOK_EVERY).await;
             }

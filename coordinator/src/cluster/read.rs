@@ -1,9 +1,9 @@
 //! Reads over nodes: every shard is answered by exactly one replica.
 //!
 //! [`read_plan`] says by which: the *primary* of a part evaluates its shards on all of its cores.
-//! At stronger levels it first asks *second* replicas for their samples of these shards, over its
-//! own links, and has its cores merge them. So what nodes answer is about different series, and is
-//! put together as the answers of cores are.
+//! At stronger levels it first asks *second* replicas whether it lacks anything (`heal::witness`).
+//! If it may, it has its cores merge their samples with its own. So what nodes answer is about
+//! different series, and is put together as the answers of cores are.
 //!
 //! If a node fails on the way, [`Coordinator::with_owners`] begins the work again with a plan that
 //! leaves it out, as long as there is time. For one that stalls, [`hedge`] asks others.
@@ -22,7 +22,7 @@ use hedge::{Answered, HedgeCounts};
 use m3_cluster::topology::{ReadLevel, ReadPart, ReadPlan, read_plan, read_plan_for};
 use m3_dbnode::query_memory::QueryMemory;
 use m3_dbnode::request::{EvaluateFragment, ReadRaw, ReadSeries};
-use m3_dbnode::second::SecondReplica;
+use m3_dbnode::second::{RawSeries, SecondReplica};
 use m3_dbnode::wire::{Travels, decode_answers};
 use m3_io::time::Monotonic;
 use m3_io::{Either, Gate, Gone, PendingReply, oneshot, race, spawn, time};
@@ -35,6 +35,9 @@ use std::sync::Arc;
 
 /// A request about series, which can be about some shards alone.
 pub(crate) trait Sharded: ToOwner + Travels {
+    /// Whether the samples of second replicas are merged, whatever their journals say.
+    const NEEDS_SAMPLES: bool = false;
+
     /// Asks about these shards alone.
     fn set_shards(&mut self, shards: Arc<ShardSet>);
     /// How many series a core may read.
@@ -278,11 +281,18 @@ impl Cluster {
         let layout = layout.ok_or_else(|| CoordinatorError::Away(NO_PLACEMENT.to_owned()))?;
         let is_up =
             |node: &str| !failed.contains(node) && self.is_complete(node) && self.is_up(node);
-        let plan = match only {
-            None => read_plan(&layout.topology, level, &self.me.id, &is_up),
-            Some(shards) => read_plan_for(&layout.topology, level, &self.me.id, &is_up, shards),
+        let plan = |is_asked: &dyn Fn(&str) -> bool| match only {
+            None => read_plan(&layout.topology, level, &self.me.id, is_asked),
+            Some(shards) => read_plan_for(&layout.topology, level, &self.me.id, is_asked, shards),
         };
-        plan.map_err(|not_met| CoordinatorError::Consistency(not_met.to_string()))
+        // Where one replica is read, it is none that is catching up, if there is a choice.
+        if matches!(level, ReadLevel::One | ReadLevel::None)
+            && let Ok(plan) = plan(&|node| is_up(node) && !self.is_behind(node))
+            && plan.not_met == 0
+        {
+            return Ok(plan);
+        }
+        plan(&is_up).map_err(|not_met| CoordinatorError::Consistency(not_met.to_string()))
     }
 
     fn ask_plan<R: Sharded>(
@@ -411,15 +421,7 @@ impl Cluster {
         let mut held = terms.budget.as_ref().map(QueryMemory::hold);
         let mut others = None;
         if !second.is_empty() {
-            let terms = Terms::from(terms.deadline);
-            let mut series = Vec::new();
-            for of_node in self.ask_nodes(second, &request.to_raw(), &terms).all().await? {
-                changes.extend(of_node.changes);
-                for of_core in of_node.answers {
-                    series.push(of_core?);
-                }
-            }
-            let all = SecondReplica::new(series, self.shared.storage.shards);
+            let all = self.ask_second(second, &request, terms.deadline, &mut changes).await?;
             if let Some(held) = &mut held {
                 held.grow_to(all.memory_bytes())?;
             }
@@ -436,6 +438,35 @@ impl Cluster {
         let work = async { Ok(asked.await?.all().await?) };
         let answers = self.undamaged(&request.to_raw().periods(), work).await?;
         Ok(NodeAnswers { node: None, answers, changes })
+    }
+
+    /// What second replicas have besides this one. Adds the last changes that they know.
+    async fn ask_second<R: Sharded>(
+        self: &Rc<Self>,
+        second: Vec<Arc<str>>,
+        request: &R,
+        deadline: Monotonic,
+        changes: &mut Vec<Change>,
+    ) -> Result<SecondReplica, Failure> {
+        let (raw, mut series, mut to_merge) = (request.to_raw(), Vec::new(), Vec::new());
+        for node in second {
+            if !R::NEEDS_SAMPLES
+                && !self.levels.get().always_merges
+                && let Some(said) = self.has_all_of(&node, &raw.periods(), deadline).await?
+            {
+                changes.extend(said.changes);
+                series.push(RawSeries { deletions: said.deletions, ..RawSeries::default() });
+            } else {
+                to_merge.push(node);
+            }
+        }
+        for of_node in self.ask_nodes(to_merge, &raw, &deadline.into()).all().await? {
+            changes.extend(of_node.changes);
+            for of_core in of_node.answers {
+                series.push(of_core?);
+            }
+        }
+        Ok(SecondReplica::new(series, self.shared.storage.shards))
     }
 
     /// The last changes of settled samples that the nodes of a plan know.

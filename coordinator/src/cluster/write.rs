@@ -8,10 +8,10 @@
 //! A replica answers for a write when all its cores have. If one cannot take its part, for want of
 //! memory for example, that counts as one failure, whatever its other cores say.
 
-use super::Cluster;
 use super::answer::{join, split};
 use super::layout::{Layout, Slot};
 use super::router::Split;
+use super::{Cluster, NO_PLACEMENT};
 use crate::message::Message;
 use crate::message::heal::Label;
 use crate::router::{Asked, OwnerShare};
@@ -22,7 +22,7 @@ use m3_io::panics::Panicked;
 use m3_io::time::Monotonic;
 use m3_io::{Epoch, ReplyTo, oneshot, spawn, time};
 use m3_metric::wire::record;
-use m3_metric::{Refused, Samples, WriteOutcome};
+use m3_metric::{Refused, Samples, WriteBatch, WriteOutcome};
 use m3_peer::To;
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -75,6 +75,27 @@ struct Part {
 }
 
 impl Cluster {
+    /// Routes a batch and has it stored. If that fails, the batch is as it was.
+    pub(crate) async fn write_batch(
+        self: &Rc<Self>,
+        to: Destination,
+        batch: &mut WriteBatch,
+    ) -> WriteAnswer {
+        let Some(split) = self.split(to.namespace, batch) else {
+            let mut answer = WriteAnswer::default();
+            answer.counts.unavailable.add(batch.samples.len() as u64, NO_PLACEMENT);
+            return answer;
+        };
+        let buffer = Arc::new(std::mem::take(&mut batch.buffer));
+        let answer = self.write(to, split, &buffer).await;
+        // A slow core of this node may still hold it.
+        batch.buffer = match answer.counts.retryable.count {
+            0 => Arc::try_unwrap(buffer).unwrap_or_default(),
+            _ => Arc::unwrap_or_clone(buffer),
+        };
+        answer
+    }
+
     /// Has every replica store its share, and waits until enough of them have. What the shares
     /// refer to by place is in `buffer`.
     pub(crate) async fn write(

@@ -1,14 +1,18 @@
 //! What cores tell each other so that replicas heal.
 
-use m3_dbnode::replica::ShardSums;
+use m3_cluster::topology::names::Position;
+use m3_dbnode::replica::{Period, ShardSums};
 use m3_dbnode::storage::DamagedFile;
 use m3_io::ReplyTo;
+use m3_io::time::Monotonic;
 use m3_metric::NamespaceId;
 use m3_metric::wire::record;
+use m3_shard::Part;
+use std::sync::Arc;
 
 /// The name of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Name {
+pub struct Name {
     /// One core of a coordinator in one life.
     pub(crate) writer: u64,
     pub(crate) number: u64,
@@ -36,6 +40,17 @@ pub struct Label {
 
 record!(Label { name, others });
 
+/// A place in the journal of a core, before which the asker has everything.
+#[derive(Clone, Copy, Debug)]
+pub struct Bookmark {
+    /// Whose journal it is.
+    pub(crate) part: Part,
+    pub(crate) position: Position,
+    pub(crate) asker: Addressee,
+}
+
+record!(Bookmark { part, position, asker });
+
 /// What a node has to get back.
 #[derive(Clone, Debug)]
 pub enum Mending {
@@ -55,6 +70,12 @@ pub enum HealAsk {
     Mend(Mending, ReplyTo<Result<Vec<DamagedFile>, String>>),
     /// All cores have pulled the block of this file.
     Mended { file: DamagedFile, is_whole: bool, reply: ReplyTo<()> },
+    /// Tell the places in the journals of this node, if none is missing.
+    Bookmarks(Arc<str>, ReplyTo<Option<Vec<Bookmark>>>),
+    /// Tell the batches since that place with samples in these periods, if all are known.
+    Names(Bookmark, Vec<Period>, ReplyTo<Option<Vec<Name>>>),
+    /// Tell whether these batches are stored, by that time at the latest.
+    Knows(Vec<Name>, Monotonic, ReplyTo<bool>),
     /// Tell the sums of all samples of a namespace.
     Sums(NamespaceId, ReplyTo<Result<ShardSums, String>>),
 }

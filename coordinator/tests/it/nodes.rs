@@ -37,7 +37,7 @@ use std::time::Duration;
 pub(crate) const NAMES: [&str; 3] = ["a", "b", "c"];
 pub(crate) const SHARDS: ShardMap =
     ShardMap { num_shards: LOCAL_SHARDS, core_count: 1, hash_seed: 0 };
-const PLACEMENT_SHARDS: i64 = 24;
+pub(crate) const PLACEMENT_SHARDS: i64 = 24;
 
 /// One node, as long as its process runs.
 pub(crate) struct Process {
@@ -73,6 +73,7 @@ pub(crate) fn fetch(read_level: ReadLevel) -> FetchOptions {
 }
 
 pub(crate) const LEVELS: Levels = Levels {
+    always_merges: false,
     fetch_timeout: Duration::from_secs(15),
     write: WriteLevel::Majority,
     read: ReadLevel::UnstrictMajority,

@@ -1,6 +1,6 @@
 //! Who has a sample when its write is acknowledged, and what senders are told otherwise.
 
-use crate::nodes::{NAMES, Nodes, now_ms, run, topology};
+use crate::nodes::{NAMES, Nodes, PLACEMENT_SHARDS, now_ms, run, topology};
 use m3_cluster::topology::ReadLevel;
 use m3_metric::NamespaceId;
 use m3_testing::Random;
@@ -69,6 +69,23 @@ fn ordinals_that_a_node_gives_up_are_used_by_nobody() {
         }
         let at = (now_ms + 1000, ReadLevel::All);
         assert_eq!(nodes.query("a", "sum(up)", at).await.unwrap().0, " 950");
+    });
+}
+
+/// As a coordinator without shards, which stands in no placement and is not told.
+#[test]
+fn a_write_with_ordinals_that_were_given_up_is_sent_again() {
+    run(async {
+        let (nodes, now_ms) = (Nodes::start(1).await, now_ms());
+        assert!(nodes.write("a", 0..50, (now_ms, 1.0)).await.is_whole());
+        let replica = nodes.coordinator("b");
+        replica.cluster().unwrap().set_topology(None);
+        replica.void_ordinals(NamespaceId(0)).await.unwrap();
+        replica.cluster().unwrap().set_topology(Some(topology(PLACEMENT_SHARDS, 1)));
+        let counts = nodes.write("a", 0..50, (now_ms + 1, 2.0)).await;
+        assert!(counts.is_whole(), "{counts:?}");
+        let at = (now_ms + 1000, ReadLevel::All);
+        assert_eq!(nodes.query("a", "sum(up)", at).await.unwrap().0, " 100");
     });
 }
 

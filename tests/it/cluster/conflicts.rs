@@ -1,7 +1,8 @@
 //! Corrections and deletions while a node is away.
 
-use super::machines::Three;
-use crate::harness::{PATIENCE, Response, escape, now_ms, until, write_body};
+use super::machines::{Place, Three};
+use crate::harness::{PATIENCE, Response, escape, now_ms, parse_exposition, until, write_body};
+use m3_testing::etcd::Etcd;
 
 /// Enough for every node to answer for some.
 const SERIES: u32 = 40;
@@ -120,4 +121,33 @@ fn a_node_that_lost_its_disk_is_not_whole_without_the_deletions() {
     three.kill(0);
     three.kill(2);
     assert_eq!(["gone", "kept"].map(|name| mean(&three, 1, "one", name, then)), [0.0, 7.0]);
+}
+
+/// How many reads of a node went one way.
+fn reads(three: &Three, at: usize, way: &str) -> f64 {
+    let metrics = parse_exposition(&three.nodes[at].as_ref().unwrap().metrics_text());
+    metrics[&format!("m3ring_replica_reads_{way}_total")]
+}
+
+#[test]
+fn a_replica_is_read_alone_only_while_it_has_everything() {
+    let Some(etcd) = Etcd::start("etcd") else { return };
+    let places = ["a", "b", "c"].map(|id| Place::new(id, &etcd));
+    places[1].configure("db: {client: {readMerge: raw}}");
+    places[2].configure("limits: {seriesPerNamespaceMax: 50}");
+    let (three, now) = (Three::start_at(etcd, places, 3), now_ms());
+    three.wait_until_linked();
+    write(&three, 0, "first", now, 7.0);
+    until("journals make merging needless", PATIENCE, || {
+        assert_eq!(mean(&three, 0, "majority", "first", now), 7.0);
+        (reads(&three, 0, "witnessed") > 0.0 && reads(&three, 2, "witnessed") > 0.0).then_some(())
+    });
+    // Node c gets the batch, and has no room for most of its series.
+    write(&three, 0, "second", now, 3.0);
+    let merged = reads(&three, 2, "merged");
+    until("it merges", PATIENCE, || {
+        assert_eq!(mean(&three, 0, "majority", "second", now), 3.0);
+        (reads(&three, 2, "merged") > merged + 5.0).then_some(())
+    });
+    assert_eq!(reads(&three, 1, "witnessed"), 0.0);
 }

@@ -120,3 +120,9 @@ fn a_node_that_was_alone_stays_so_with_the_file_of_a_coordinator() {
     assert_eq!(value(&mut again.client(), "kept", now), Some(1.0));
     assert!(again.stderr().contains("coordinator.clusters has no effect"));
 }
+
+#[test]
+fn the_rate_of_healing_is_read_among_keys_that_do_nothing() {
+    let file = "db: {bootstrap: {mode: x, peers: {other: 1, streamBytesPerSecondMax: 1MiB}}}";
+    assert_eq!(load(&[file], &[]).unwrap().repair.rate_max, 1 << 20);
+}

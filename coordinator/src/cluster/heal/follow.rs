@@ -77,6 +77,15 @@ impl Cluster {
         }
     }
 
+    /// Whether a node is catching up, as far as this core knows.
+    pub(in crate::cluster) fn is_behind(&self, node: &str) -> bool {
+        let partners = self.healing.partners.borrow();
+        if self.is_me(node) {
+            return !partners.is_empty() && self.is_catching_up();
+        }
+        partners.iter().any(|one| *one.core.node.id == *node && one.is_catching_up.get())
+    }
+
     /// Whether this core has missed writes that it is about to get, or has not looked yet.
     pub(super) fn is_catching_up(&self) -> bool {
         let partners = self.healing.partners.borrow();

@@ -30,6 +30,11 @@ impl Addressee {
         Self { node: murmur3_32(0, node.id.as_bytes()), life: node.life, core: core.0.into() }
     }
 
+    /// Whatever cores the node has after its next start.
+    pub(super) fn in_next_life(node: &Member) -> Self {
+        Self { core: u32::MAX, ..Self::new(node, CoreId::FIRST) }
+    }
+
     /// Whether `asker` may be meant. In another life the node may have other cores.
     const fn means(&self, asker: Self) -> bool {
         self.node == asker.node && (self.core == asker.core || self.life != asker.life)
@@ -79,7 +84,11 @@ impl Journal {
 
     /// Whether the core has its own part of what another one has stored.
     pub(super) fn knows(&self, stored: &Stored) -> bool {
-        stored.name.is_some_and(|name| self.names.contains(&name))
+        stored.name.is_some_and(|name| self.has(&name))
+    }
+
+    pub(super) fn has(&self, name: &Name) -> bool {
+        self.names.contains(name)
     }
 
     /// The asker's next position, and what concerns it up to there; `None` if the journal does not
@@ -91,13 +100,33 @@ impl Journal {
         now: Monotonic,
     ) -> (Position, Option<Vec<Stored>>) {
         let told = self.entries.partition_point(|entry| now.since(entry.at) >= TOLD_AFTER);
-        let extent = Extent { log: self.id, first: self.first, end: self.first + told as u64 };
-        let CatchUp::From(from) = extent.catch_up(position) else {
-            return (extent.reached(), None);
-        };
+        (self.extent(told).reached(), self.among(told, position, asker).map(Iterator::collect))
+    }
+
+    /// The same up to this moment.
+    pub(super) fn all_since(
+        &self,
+        position: Position,
+        asker: Addressee,
+    ) -> Option<impl Iterator<Item = Stored>> {
+        self.among(self.entries.len(), Some(position), asker)
+    }
+
+    const fn extent(&self, told: usize) -> Extent {
+        Extent { log: self.id, first: self.first, end: self.first + told as u64 }
+    }
+
+    /// What concerns the asker among the first `told` entries, from its position on.
+    fn among(
+        &self,
+        told: usize,
+        position: Option<Position>,
+        asker: Addressee,
+    ) -> Option<impl Iterator<Item = Stored>> {
+        let CatchUp::From(from) = self.extent(told).catch_up(position) else { return None };
         let new = self.entries.range(told.min((from - self.first) as usize)..told);
-        let meant = new.filter(|entry| entry.others.iter().any(|other| other.means(asker)));
-        (extent.reached(), Some(meant.map(|entry| entry.stored).collect()))
+        let meant = new.filter(move |entry| entry.others.iter().any(|other| other.means(asker)));
+        Some(meant.map(|entry| entry.stored))
     }
 }
 
@@ -139,10 +168,21 @@ impl Cluster {
             let is_whole = answer.counts.to_repeat() == 0 && answer.panicked.is_none();
             if !others.is_empty() && (is_whole || answer.counts.accepted > 0) {
                 let stored = Stored { name: is_whole.then_some(name), period };
-                cluster.healing.journal.borrow_mut().add(stored, others, time::now());
+                cluster.enter(stored, others);
             }
+            cluster
+                .healing
+                .has_refused
+                .update(|before| before || answer.counts.exhausted.count > 0);
             reply.send(answer);
         });
+    }
+
+    pub(super) fn enter(&self, stored: Stored, others: Vec<Addressee>) {
+        self.healing.journal.borrow_mut().add(stored, others, time::now());
+        self.healing.has_entered.notify_waiters();
+        // A result may have been kept since they were stored, of a replica that lacks them.
+        self.node.note_if_late(stored.period.first_ns, time::wall_ns());
     }
 }
 

@@ -55,7 +55,7 @@ impl Cluster {
         Ok(done)
     }
 
-    async fn check_undamaged(&self, read: &[Period]) -> Result<(), Failure> {
+    pub(super) async fn check_undamaged(&self, read: &[Period]) -> Result<(), Failure> {
         let damaged = self.damaged().await?;
         if let Some(file) = damaged.iter().find(|file| file.block().touches(read)) {
             let why = format!("the block file {} is damaged", file.name.file_name());
@@ -119,6 +119,9 @@ impl Cluster {
                 }
                 reply.send(());
             }
+            HealAsk::Bookmarks(node, reply) => reply.send(self.bookmarks(&node)),
+            HealAsk::Names(since, periods, reply) => reply.send(self.names_since(since, &periods)),
+            HealAsk::Knows(names, until, reply) => reply.send(self.gets_all(names, until).await),
             HealAsk::Sums(namespace, reply) => {
                 let count = self.layout().map_or(1, |layout| layout.topology.shard_count());
                 let period = Period { namespace, first_ns: i64::MIN, last_ns: i64::MAX };

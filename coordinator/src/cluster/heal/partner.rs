@@ -167,6 +167,10 @@ impl Cluster {
 
     /// The positions of now. Of a node that was not heard of since the start, they are as `saved`.
     pub(super) fn reached(&self, saved: &[Reached]) -> Vec<Reached> {
+        if self.healing.has_refused.get() {
+            // The next start, whose limit may be higher, compares everything.
+            return Vec::new();
+        }
         let partners = self.healing.partners.borrow();
         let reached = partners.iter().filter_map(|partner| {
             let OtherCore { node, part, shards } = partner.core.clone();

@@ -11,10 +11,12 @@ use crate::cluster::Cluster;
 use crate::message::heal::Addressee;
 use m3_dbnode::replica::{Period, ShardSums, Stretch};
 use m3_dbnode::request::{Destination, Origin, WriteJob};
+use m3_io::time::Monotonic;
 use m3_io::{CoreId, Epoch, oneshot, spawn, time};
 use m3_metric::{NamespaceId, ShardSet, Span, WriteBatch};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Memory of the samples of one slice, if all of them are lacking.
 const SLICE_BYTES: u64 = 8 << 20;
@@ -90,6 +92,7 @@ impl Cluster {
                 self.node.note_relief();
                 "the node has no memory for it"
             })?;
+        let begun = time::now();
         let digests = self.node.series_digests(here).await.map_err(text)?;
         self.healing.stats.borrow_mut().digest_bytes += size_of_val(&*digests) as u64;
         let stretch = Stretch { part: self.node.part(), ..here.clone() };
@@ -98,6 +101,7 @@ impl Cluster {
         if !theirs.as_bytes().is_empty() {
             let lacking = self.node.lacking(here, &theirs).await.map_err(text)?;
             self.store_pulled(from, here.period.namespace, lacking).await?;
+            self.pace(theirs.as_bytes().len(), begun).await;
         }
         Ok(theirs.iter().count() as u64)
     }
@@ -124,18 +128,29 @@ impl Cluster {
             self.tell_others(from, period);
         }
         if let Some(why) = counts.exhausted.last {
+            self.healing.has_refused.set(true);
             tracing::warn!(count = counts.exhausted.count, why, "another replica has more samples");
         }
         counts.unavailable.last.or(counts.retryable.last).map_or(Ok(()), Err)
     }
 
-    /// Has the other partners compare what was pulled: they may not reach its source.
+    /// Has the other partners compare what was pulled: they may not reach its source. The source
+    /// may not have synced it, so it compares after a start.
     fn tell_others(&self, source: &OtherCore, period: Period) {
-        let partners = self.healing.partners.borrow();
-        let others = partners.iter().map(|partner| &partner.core).filter(|core| *core != source);
+        let Some(layout) = self.layout() else { return };
+        let others = self.other_cores(&layout).into_iter().filter(|core| core != source);
         let others = others.map(|core| Addressee::new(&core.node, CoreId(core.part.number)));
-        let stored = Stored { name: None, period };
-        self.healing.journal.borrow_mut().add(stored, others.collect(), time::now());
+        let owners = self.co_owners(&layout);
+        let later = owners.iter().map(|(node, _)| Addressee::in_next_life(node));
+        self.enter(Stored { name: None, period }, others.chain(later).collect());
+    }
+
+    /// Waits until `bytes` since `begun` are within this core's share of the rate.
+    async fn pace(&self, bytes: usize, begun: Monotonic) {
+        let of_node = bytes as u64 * u64::from(self.me.cores);
+        if let Some(micros) = (of_node * 1_000_000).checked_div(self.healing.rate_max.get()) {
+            time::sleep(begun.plus(Duration::from_micros(micros)).since(time::now())).await;
+        }
     }
 }
 

@@ -28,6 +28,8 @@ pub struct RepairOptions {
     pub interval: Duration,
     /// The longest pause between two blocks.
     pub throttle: Duration,
+    /// Most bytes a second that the node takes from other replicas; zero for no limit.
+    pub rate_max: u64,
 }
 
 /// One comparison with all partners.

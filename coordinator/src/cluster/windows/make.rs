@@ -45,6 +45,9 @@ impl ToOwner for SumWindows {
 }
 
 impl Sharded for SumWindows {
+    /// A second replica may have a sample that it took for punctual and has not synced yet.
+    const NEEDS_SAMPLES: bool = true;
+
     fn set_shards(&mut self, shards: Arc<ShardSet>) {
         self.read.shards = Some(shards);
     }
