@@ -56,6 +56,20 @@ pub(super) struct Asked {
 }
 
 impl OwnerShare {
+    /// Whether two samples have the same ordinal and time, and may differ.
+    pub(super) fn has_conflicts(&self) -> bool {
+        let key = |sample: &Sample| (sample.series.to_ordinal(), sample.timestamp);
+        // Ordinals were given in the order in which the series are sent.
+        if self.samples.as_slice().is_sorted_by(|a, b| key(a) < key(b)) {
+            return false;
+        }
+        let mut sorted = self.samples.as_slice().to_vec();
+        sorted.sort_by_key(key);
+        let has_histograms = self.samples.histogram_count() > 0;
+        let mut pairs = sorted.array_windows();
+        pairs.any(|[a, b]| key(a) == key(b) && (has_histograms || a.value_bits != b.value_bits))
+    }
+
     /// Whether labels or native histograms are in the batch's buffer.
     pub(super) fn needs_buffer(&self) -> bool {
         !self.asked.is_empty() || self.samples.histogram_count() > 0

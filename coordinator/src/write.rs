@@ -42,14 +42,25 @@ enum Routes {
     Replicas(Box<Split>),
 }
 
+impl Routed {
+    /// Whether samples of known series may overwrite each other.
+    #[must_use]
+    pub fn has_conflicts(&self) -> bool {
+        self.routes.shares().iter().any(OwnerShare::has_conflicts)
+    }
+}
+
 impl Routes {
-    /// Whether labels or native histograms are in the batch's buffer.
-    fn need_buffer(&self) -> bool {
-        let shares = match self {
+    fn shares(&self) -> &[OwnerShare] {
+        match self {
             Self::Cores(shares, _) => shares,
             Self::Replicas(split) => &split.shares,
-        };
-        shares.iter().any(OwnerShare::needs_buffer)
+        }
+    }
+
+    /// Whether labels or native histograms are in the batch's buffer.
+    fn need_buffer(&self) -> bool {
+        self.shares().iter().any(OwnerShare::needs_buffer)
     }
 }
 

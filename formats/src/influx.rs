@@ -16,12 +16,13 @@
 //! parser, which clients look for.
 #![warn(clippy::arithmetic_side_effects)]
 
+use crate::naming::{Output, Spelling};
 use crate::sink::{CommonLabels, Refusal, Sink, check_len};
 use crate::text::{is_label_byte, is_metric_byte, split_at_quote};
 use crate::{DecodeLimits, FormatError};
 use m3_metric::labels::METRIC_NAME;
 use m3_metric::time::NS_PER_S;
-use m3_metric::{LabelError, Refused, Timestamp, WriteBatch};
+use m3_metric::{LabelError, Refused, Timestamp};
 use std::borrow::Cow;
 
 /// Characters of a bad line that its error shows, and of the reason.
@@ -112,12 +113,12 @@ impl Contents {
 ///
 /// # Errors
 /// The request is too large. Nothing of it is in the batch then.
-pub fn decode(
+pub fn decode<'a>(
     body: &[u8],
     precision: Precision,
     now: Timestamp,
     limits: DecodeLimits,
-    batch: &mut WriteBatch,
+    batch: impl Into<Output<'a>>,
 ) -> Result<Contents, FormatError> {
     let mut sink = Sink::new(batch, limits);
     check_len(body, limits)?;
@@ -126,10 +127,12 @@ pub fn decode(
     let mut contents = Contents::default();
     let (mut rest, mut number) = (body, 1_u64);
     while !rest.is_empty() {
-        let (line, after) = rest.split_at(line_end(rest));
+        let stop = memchr::memchr2(b'\n', b'"', rest).unwrap_or(rest.len());
+        let has_quote = rest.get(stop) == Some(&b'"');
+        let (line, after) = rest.split_at(if has_quote { line_end(rest) } else { stop });
         let at = number;
         number = number.saturating_add(1);
-        if memchr::memchr(b'"', line).is_some() {
+        if has_quote {
             // Text may span several lines.
             let inside = line.iter().filter(|byte| **byte == b'\n').count() as u64;
             number = number.saturating_add(inside);
@@ -144,7 +147,8 @@ pub fn decode(
             continue;
         }
         let before = sink.mark();
-        let read = reader.read(text).and_then(|()| reader.write(&mut sink, &mut contents));
+        let read =
+            reader.read(text, &mut sink).and_then(|()| reader.write(&mut sink, &mut contents));
         match read {
             Ok(()) => {}
             Err(Refusal::Part(why)) => {
@@ -172,9 +176,6 @@ fn shorten(text: &str) -> Cow<'_, str> {
 /// Where the line at the front of `body` ends: at a newline that is not inside quoted text.
 fn line_end(body: &[u8]) -> usize {
     let plain = memchr::memchr(b'\n', body).unwrap_or(body.len());
-    if memchr::memchr(b'"', &body[..plain]).is_none() {
-        return plain;
-    }
     let (mut is_fields, mut is_text, mut is_escaped, mut before) = (false, false, false, 0);
     for (at, &byte) in body.iter().enumerate() {
         match byte {
@@ -217,7 +218,7 @@ struct LineReader<'a> {
 
 impl<'a> LineReader<'a> {
     /// Reads a whole line.
-    fn read(&mut self, line: &'a str) -> Result<(), Refusal> {
+    fn read(&mut self, line: &'a str, sink: &mut Sink<'_>) -> Result<(), Refusal> {
         let mut rest = line;
         let measurement = take_until(&mut rest, b", ");
         if measurement.is_empty() {
@@ -232,14 +233,7 @@ impl<'a> LineReader<'a> {
         }
         self.name.push('_');
         let tags = rest;
-        let sealed = match self.tags(&mut rest, false)? {
-            Err(LabelError::Duplicate { .. }) => {
-                rest = tags;
-                self.tags(&mut rest, true)?
-            }
-            sealed => sealed,
-        };
-        sealed?;
+        rest = self.common(tags, sink)?;
         rest = rest.trim_start_matches([' ', '\t', '\0']);
         if rest.is_empty() {
             return Err("missing fields".into());
@@ -250,9 +244,44 @@ impl<'a> LineReader<'a> {
             let Some(after) = rest.strip_prefix(',') else { break };
             rest = after;
         }
+        if !sink.needs_labels() && self.fields.iter().all(|field| field.value.is_none()) {
+            // No known name will show that the tags are good.
+            self.all_tags(tags)?;
+        }
         self.keep_apart();
         self.timestamp = self.time(rest.trim_matches([' ', '\t', '\0']))?;
         Ok(())
+    }
+
+    /// Takes the tags at the front of `text` as far as the sink needs them. Returns what follows.
+    fn common(&mut self, text: &'a str, sink: &mut Sink<'_>) -> Result<&'a str, Refusal> {
+        // With an escape, only reading them tells where they end.
+        let stop = memchr::memchr2(b' ', b'\\', text.as_bytes()).map(|at| text.split_at(at));
+        let plain = stop.filter(|(_, after)| after.starts_with(' '));
+        if let Some((tags, after)) = plain {
+            sink.set_sent(Spelling::Influx, &[], tags.as_bytes());
+            if !sink.needs_labels() {
+                return Ok(after);
+            }
+        }
+        let rest = self.all_tags(text)?;
+        if plain.is_none() {
+            sink.set_sent(Spelling::Canonical, &[], self.tags.as_bytes());
+        }
+        Ok(rest)
+    }
+
+    /// Reads them, and returns what follows.
+    fn all_tags(&mut self, text: &'a str) -> Result<&'a str, Refusal> {
+        let mut rest = text;
+        match self.tags(&mut rest, false)? {
+            Err(LabelError::Duplicate { .. }) => {
+                rest = text;
+                self.tags(&mut rest, true)??;
+            }
+            sealed => sealed?,
+        }
+        Ok(rest)
     }
 
     /// Reads the tags at the front of `rest`. With `keeps_names`, names outside of ASCII stay as
@@ -400,10 +429,10 @@ fn number(text: &str) -> Result<f64, &'static str> {
 }
 
 /// Takes everything before the first byte of `ends` that has no backslash before it.
-fn take_until<'a>(rest: &mut &'a str, ends: &[u8]) -> &'a str {
+fn take_until<'a, const N: usize>(rest: &mut &'a str, ends: &[u8; N]) -> &'a str {
     let mut before = 0;
     let end = rest.bytes().position(|byte| {
-        let is_end = before != b'\\' && ends.contains(&byte);
+        let is_end = ends.map(|end| end == byte) != [false; N] && before != b'\\';
         before = byte;
         is_end
     });

@@ -24,6 +24,7 @@ pub mod json_write;
 pub mod limits;
 pub mod lines;
 pub mod metadata;
+pub mod naming;
 pub mod number;
 pub mod otlp;
 pub mod overwritten;

@@ -24,18 +24,20 @@
 #![warn(clippy::arithmetic_side_effects)]
 
 use crate::metadata::{Families, MetricType, shorten};
+use crate::naming::{Output, Spelling};
 use crate::points::Points;
 use crate::proto::{Reader, Value};
 use crate::sink::{CommonLabels, Refusal, Sink, check_len};
 use crate::{Contents, DecodeLimits, FormatError};
 use attributes::Target;
 use m3_metric::labels::METRIC_NAME;
-use m3_metric::{Details, LabelError, STALE_NAN_BITS, Span, Timestamp, WriteBatch};
+use m3_metric::{Details, LabelError, STALE_NAN_BITS, Span, Timestamp};
 use messages::{ExponentialPoint, HistogramPoint, Number, NumberPoint, SummaryPoint};
 use names::Kind;
 use prost::Message;
 use prost::bytes::Bytes;
 use scopes::{Scope, Shared};
+use series::Attributes;
 use std::fmt::Write;
 
 mod attributes;
@@ -45,6 +47,7 @@ mod json;
 mod messages;
 mod names;
 mod scopes;
+mod series;
 
 pub use json::JSON_BYTES_MAX;
 
@@ -96,30 +99,31 @@ pub struct Exported {
 ///
 /// # Errors
 /// The body is malformed or too large. Nothing of it is in the batch then.
-pub fn decode(
+pub fn decode<'a>(
     body: &[u8],
     options: &Options,
     now: Timestamp,
     limits: DecodeLimits,
-    batch: &mut WriteBatch,
+    batch: impl Into<Output<'a>>,
 ) -> Result<Exported, FormatError> {
-    batch.clear();
+    let sink = Sink::new(batch, limits);
     check_len(body, limits)?;
-    read(Bytes::copy_from_slice(body), options, now, limits, batch)
+    read(Bytes::copy_from_slice(body), options, now, sink)
 }
 
 fn read(
     body: Bytes,
     options: &Options,
     now: Timestamp,
-    limits: DecodeLimits,
-    batch: &mut WriteBatch,
+    sink: Sink<'_>,
 ) -> Result<Exported, FormatError> {
     let mut export = Export {
         body,
         options,
         now,
-        sink: Sink::new(batch, limits),
+        sink,
+        context: String::new(),
+        attributes: Attributes::Unnamed,
         read: Exported::default(),
         target: Target::default(),
         scope: Scope::default(),
@@ -145,17 +149,17 @@ fn read(
 ///
 /// # Errors
 /// As [`decode`].
-pub fn decode_json(
+pub fn decode_json<'a>(
     body: &[u8],
     options: &Options,
     now: Timestamp,
     limits: DecodeLimits,
-    batch: &mut WriteBatch,
+    batch: impl Into<Output<'a>>,
 ) -> Result<Exported, FormatError> {
-    batch.clear();
+    let sink = Sink::new(batch, limits);
     let body = json::to_protobuf(body)?;
     check_len(&body, limits)?;
-    read(body.into(), options, now, limits, batch)
+    read(body.into(), options, now, sink)
 }
 
 fn malformed(why: impl std::fmt::Display) -> FormatError {
@@ -208,6 +212,10 @@ struct Export<'a> {
     scope: Scope,
     /// The points that several scopes have.
     shared: Shared,
+    /// What resource and scope add to labels; empty until a point needs it.
+    context: String,
+    /// Those of the point at hand.
+    attributes: Attributes,
     /// The labels of the point at hand.
     labels: CommonLabels,
     /// The first and last time of the resource's points.
@@ -236,6 +244,7 @@ impl Export<'_> {
         for field in messages(frame) {
             let (2, scope) = field? else { continue };
             self.scope = Scope::read(scope)?;
+            self.context.clear();
             for field in messages(scope) {
                 if let (2, metric) = field? {
                     self.metric(metric)?;
@@ -251,7 +260,7 @@ impl Export<'_> {
         for field in messages(frame) {
             if let (1, resource) = field? {
                 let mut message = messages::Resource::default();
-                let resource = self.unpack(resource, &mut message)?;
+                let resource = self.unpack(&[resource], &mut message)?;
                 target = Target::new(&resource.attributes, &self.options.promoted);
             }
         }
@@ -261,18 +270,21 @@ impl Export<'_> {
     /// Unpacks one point or resource into `message`, whose memory is used again.
     fn unpack<'m, M: Message>(
         &self,
-        frame: &[u8],
+        parts: &[&[u8]],
         message: &'m mut M,
     ) -> Result<&'m M, FormatError> {
-        if frame.len() > POINT_BYTES_MAX {
+        let bytes = parts.iter().map(|part| part.len()).sum();
+        if bytes > POINT_BYTES_MAX {
             return Err(FormatError::PartTooLarge {
                 part: "a data point or resource",
-                bytes: frame.len(),
+                bytes,
                 limit: POINT_BYTES_MAX,
             });
         }
         message.clear();
-        message.merge(self.body.slice_ref(frame)).map_err(malformed)?;
+        for part in parts.iter().filter(|part| !part.is_empty()) {
+            message.merge(self.body.slice_ref(part)).map_err(malformed)?;
+        }
         Ok(message)
     }
 
@@ -317,11 +329,12 @@ impl Export<'_> {
                 let (1, point) = field? else { continue };
                 let before = self.sink.mark();
                 self.read.points.begin(before.samples());
+                let parts = self.name_point(number, point);
                 let added = match number {
-                    9 => self.histogram(&metric, self.unpack(point, &mut histogram)?),
-                    10 => self.exponential(&metric, self.unpack(point, &mut exponential)?),
-                    11 => self.summary(&metric, self.unpack(point, &mut summary)?),
-                    _ => self.number(&metric, self.unpack(point, &mut plain)?),
+                    9 => self.histogram(&metric, self.unpack(&parts, &mut histogram)?),
+                    10 => self.exponential(&metric, self.unpack(&parts, &mut exponential)?),
+                    11 => self.summary(&metric, self.unpack(&parts, &mut summary)?),
+                    _ => self.number(&metric, self.unpack(&parts, &mut plain)?),
                 };
                 match added {
                     Ok(()) => {}
@@ -428,12 +441,7 @@ impl Export<'_> {
         let start_ms = i64::try_from(start_ns).map_or(0, |ns| Timestamp(ns).to_ms());
         let start_ms = if self.options.keeps_starts { start_ms } else { 0 };
         self.sink.set_details(Details::begun(start_ms));
-        let always: &[_] = if self.options.promotes_scopes { self.scope.promoted() } else { &[] };
-        self.target.labels_of(attributes, always, &mut self.labels)?;
-        if self.shared.has(metric.sent, &self.labels) {
-            let scope = self.scope.labels();
-            self.target.labels_of(attributes, scope, &mut self.labels)?;
-        }
+        self.label_point(metric, attributes)?;
         let time = match i64::try_from(time_ns) {
             Ok(0) => self.now,
             Ok(ns) => Timestamp(ns),
@@ -465,6 +473,7 @@ impl Export<'_> {
         if !self.target.info(&mut self.labels) {
             return Ok(());
         }
+        self.sink.set_sent(Spelling::Canonical, &[], self.labels.as_bytes());
         self.sink.set_details(Details::NONE);
         self.read.points.end(self.sink.mark().samples());
         let mut time = last;

@@ -20,12 +20,13 @@
 #![warn(clippy::arithmetic_side_effects)]
 
 use crate::metadata::{Families, MetricType, shorten};
+use crate::naming::{Output, Spelling};
 use crate::sink::{CommonLabels, Refusal, Sink, check_len};
 use crate::text::{is_label_byte, is_metric_byte, split_at_quote};
 use crate::{Contents, DecodeLimits, FormatError, time};
 use m3_metric::labels::METRIC_NAME;
 use m3_metric::quote::quote;
-use m3_metric::{Exemplar, Timestamp, WriteBatch};
+use m3_metric::{Exemplar, Timestamp};
 use std::borrow::Cow;
 
 /// Whole numbers below this are seconds, others milliseconds.
@@ -40,11 +41,11 @@ const NAN_BITS: u64 = 0x7ff8_0000_0000_0001;
 ///
 /// # Errors
 /// The body is too large or breaks the format. Nothing of it is in the batch then.
-pub fn decode(
+pub fn decode<'a>(
     body: &[u8],
     now: Timestamp,
     limits: DecodeLimits,
-    batch: &mut WriteBatch,
+    batch: impl Into<Output<'a>>,
 ) -> Result<(Contents, Families), FormatError> {
     let mut sink = Sink::new(batch, limits);
     check_len(body, limits)?;
@@ -109,18 +110,9 @@ impl Page {
         if line.is_empty() {
             return Ok(Line::Empty);
         }
-        self.labels.clear();
-        let mut rest = line;
-        let name = take_while(&mut rest, is_metric_byte);
-        self.labels.push(METRIC_NAME, name);
-        skip_blanks(&mut rest);
-        if let Some(after) = rest.strip_prefix('{') {
-            rest = after;
-            braces(&mut self.labels, &mut rest)?;
-        }
-        if !self.labels.has(METRIC_NAME) || name.starts_with(|c: char| c.is_ascii_digit()) {
-            return Err(expected("the name of a metric", line));
-        }
+        let (series, mut rest) =
+            if sink.needs_labels() { self.series(line)? } else { guess_series(line) };
+        sink.set_sent(Spelling::Text, &[], series.as_bytes());
         skip_blanks(&mut rest);
         let value = take_while(&mut rest, is_word_byte);
         let value = number(value).ok_or_else(|| expected("a number as value", value))?;
@@ -154,6 +146,22 @@ impl Page {
         Ok(Line::Content)
     }
 
+    /// Reads the labels of a line. Returns their text, and what follows.
+    fn series<'a>(&mut self, line: &'a str) -> Result<(&'a str, &'a str), Refusal> {
+        self.labels.clear();
+        let mut rest = line;
+        let name = take_while(&mut rest, is_metric_byte);
+        self.labels.push(METRIC_NAME, name);
+        if let Some(after) = rest.trim_start_matches([' ', '\t']).strip_prefix('{') {
+            rest = after;
+            braces(&mut self.labels, &mut rest)?;
+        }
+        if !self.labels.has(METRIC_NAME) || name.starts_with(|c: char| c.is_ascii_digit()) {
+            return Err(expected("the name of a metric", line));
+        }
+        Ok(line.split_at(line.len().saturating_sub(rest.len())))
+    }
+
     /// Reads `HELP`, `TYPE`, `UNIT` and `EOF`; other comments mean nothing.
     fn comment(&mut self, comment: &str) -> Result<Line, Refusal> {
         let mut rest = comment;
@@ -184,6 +192,14 @@ impl Page {
             }
         }
         Ok(Line::Content)
+    }
+}
+
+/// As [`Page::series`], without reading. An exemplar makes it wrong, and then nobody knows the text.
+fn guess_series(mut line: &str) -> (&str, &str) {
+    match memchr::memrchr(b'}', line.as_bytes()) {
+        Some(brace) => line.split_at(brace.saturating_add(1)),
+        None => (take_while(&mut line, is_metric_byte), line),
     }
 }
 

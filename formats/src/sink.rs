@@ -10,6 +10,7 @@
 #![warn(clippy::arithmetic_side_effects)]
 
 use crate::limits::too_many_samples;
+use crate::naming::{Naming, Output, Sent, Spelling};
 use crate::{DecodeLimits, FormatError};
 use m3_metric::labels::{iter_canonical, varint_len, write_label};
 use m3_metric::limits::{LABEL_BLOCK_BYTES_MAX, LABEL_LITERAL_BYTES_MAX, LABELS_PER_SERIES_MAX};
@@ -80,13 +81,32 @@ pub(crate) struct Sink<'a> {
     block: Vec<u8>,
     /// What is said about the samples at hand.
     details: Details,
+    naming: Naming<'a>,
+    sent: Sent,
+    /// Bytes that names were made of. They count as labels do.
+    named_bytes: usize,
 }
 
 impl<'a> Sink<'a> {
     /// Empties `batch` and writes to it from now on.
-    pub(crate) fn new(batch: &'a mut WriteBatch, limits: DecodeLimits) -> Self {
+    pub(crate) fn new(output: impl Into<Output<'a>>, limits: DecodeLimits) -> Self {
+        let Output { batch, naming } = output.into();
         batch.clear();
-        Self { batch, limits, block: Vec::new(), details: Details::NONE }
+        let (block, sent, named_bytes) = Default::default();
+        Self { batch, limits, block, details: Details::NONE, naming, sent, named_bytes }
+    }
+
+    /// Whether the common labels of a sample are looked at.
+    pub(crate) const fn needs_labels(&self) -> bool {
+        !matches!(self.naming, Naming::Names(_))
+    }
+
+    /// From now on the common labels are what `bytes` mean in `context`. To be called whenever they
+    /// change.
+    pub(crate) fn set_sent(&mut self, spelling: Spelling, context: &[u8], bytes: &[u8]) {
+        if !matches!(self.naming, Naming::Labels) {
+            self.sent.set(spelling, context, bytes);
+        }
     }
 
     /// From now on this is said about the samples.
@@ -103,8 +123,7 @@ impl<'a> Sink<'a> {
         timestamp: Timestamp,
         value: f64,
     ) -> Result<(), Refusal> {
-        common.write(own, &mut self.block)?;
-        let series = self.series()?;
+        let series = self.series(common, own)?;
         self.batch.append(series, timestamp, value);
         self.batch.samples.note_details(self.details);
         Ok(())
@@ -118,8 +137,7 @@ impl<'a> Sink<'a> {
         timestamp: Timestamp,
         histogram: &Histogram,
     ) -> Result<(), Refusal> {
-        common.write(own, &mut self.block)?;
-        let series = self.series()?;
+        let series = self.series(common, own)?;
         let has_room = self.batch.append_histogram(series, timestamp, histogram);
         if has_room && self.batch.buffer.len() <= self.limits.decoded_bytes {
             self.batch.samples.note_details(self.details);
@@ -146,15 +164,41 @@ impl<'a> Sink<'a> {
         !self.batch.exemplars.is_full()
     }
 
-    /// Adds the series at hand, which gets a sample.
-    fn series(&mut self) -> Result<SeriesRef, FormatError> {
+    /// Adds a series, which gets a sample.
+    fn series(
+        &mut self,
+        common: &CommonLabels,
+        own: &[(&str, &str)],
+    ) -> Result<SeriesRef, Refusal> {
+        if self.needs_labels() {
+            common.write(own, &mut self.block)?;
+        }
+        match self.naming {
+            Naming::Labels => {}
+            Naming::Both(key) => match self.sent.name(key, own) {
+                Some((name, _)) => self.batch.fingerprints.push(name),
+                None => (self.naming, self.batch.fingerprints) = (Naming::Labels, Vec::new()),
+            },
+            Naming::Names(key) => {
+                let too_long = || FormatError::Invalid("a series is too long for a name".into());
+                let (name, bytes) = self.sent.name(key, own).ok_or_else(too_long)?;
+                self.batch.fingerprints.push(name);
+                self.named_bytes = self.named_bytes.saturating_add(bytes);
+                self.block.clear();
+            }
+        }
+        Ok(self.push_block()?)
+    }
+
+    /// Adds the labels at hand, if the limits allow one more sample.
+    fn push_block(&mut self) -> Result<SeriesRef, FormatError> {
         let DecodeLimits { decoded_bytes, samples } = self.limits;
         if self.batch.samples.len() >= samples {
             return Err(too_many_samples(samples));
         }
         let too_large = FormatError::LabelsTooLarge { limit: decoded_bytes };
         let labels = self.batch.buffer.len().saturating_add(self.block.len());
-        if labels > decoded_bytes {
+        if labels.max(self.named_bytes) > decoded_bytes {
             return Err(too_large);
         }
         self.batch.series_of_block(&self.block).ok_or(too_large)
@@ -174,6 +218,7 @@ impl<'a> Sink<'a> {
     /// Takes back what was added since `mark`.
     pub(crate) fn back_to(&mut self, mark: Mark) {
         self.batch.samples.truncate(mark.samples);
+        self.batch.fingerprints.truncate(mark.samples);
         self.batch.buffer.truncate(mark.bytes);
     }
 

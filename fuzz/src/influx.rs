@@ -1,6 +1,6 @@
 //! Influx lines: each stands for itself, so a body gives what its lines give one by one.
 
-use crate::decoded::{LIMITS, NOW, is_empty, samples};
+use crate::decoded::{LIMITS, NOW, check_names, is_empty, samples};
 use m3_formats::influx::{Precision, decode};
 use m3_metric::{Timestamp, WriteBatch};
 
@@ -11,6 +11,10 @@ use m3_metric::{Timestamp, WriteBatch};
 pub fn run(data: &[u8]) {
     let precision = ["ns", "us", "ms", "s", "m", "h"][data.len() % 6];
     let precision = Precision::parse(precision).expect("it is a unit");
+    check_names(data, |body, to| {
+        decode(body, precision, Timestamp(NOW), LIMITS, to)
+            .is_ok_and(|read| read.refused.count == 0)
+    });
     let read = |body: &[u8]| {
         let mut batch = WriteBatch::default();
         let read = decode(body, precision, Timestamp(NOW), LIMITS, &mut batch);

@@ -1,7 +1,7 @@
 //! OTLP: each resource stands for itself, so a request gives what its resources give one by one, if
 //! all series have their scope as labels. Otherwise the same samples have at most more labels.
 
-use crate::decoded::{LIMITS, NOW, Sample, is_empty, samples};
+use crate::decoded::{LIMITS, NOW, Sample, check_names, is_empty, samples};
 use m3_formats::otlp::{Options, decode, decode_json};
 use m3_formats::proto::{Field, Reader, Value, put_bytes};
 use m3_metric::{Timestamp, WriteBatch};
@@ -11,6 +11,11 @@ use m3_metric::{Timestamp, WriteBatch};
 /// # Panics
 /// If a promise of the reader is broken.
 pub fn run(data: &[u8]) {
+    check_names(data, |body, to| {
+        let decode = if data.starts_with(b"{") { decode_json } else { decode };
+        let read = decode(body, &options(data.len() % 2 == 1), Timestamp(NOW), LIMITS, to);
+        read.is_ok_and(|read| read.contents.refused.count == 0)
+    });
     let Some((whole, refused)) = read(data, true) else { return };
     if let Some((plain, also_refused)) = read(data, false) {
         let content = |all: &[Sample]| all.iter().map(|one| (one.1, one.2)).collect::<Vec<_>>();
@@ -34,9 +39,13 @@ pub fn run(data: &[u8]) {
     assert_eq!((parts, sum), (whole, refused));
 }
 
-fn read(data: &[u8], promotes_scopes: bool) -> Option<(Vec<Sample>, u64)> {
+fn options(promotes_scopes: bool) -> Options {
     let promoted = vec!["a".to_owned(), "host.name".to_owned()];
-    let options = Options { promoted, promotes_scopes, keeps_starts: true };
+    Options { promoted, promotes_scopes, keeps_starts: true }
+}
+
+fn read(data: &[u8], promotes_scopes: bool) -> Option<(Vec<Sample>, u64)> {
+    let options = options(promotes_scopes);
     let mut batch = WriteBatch::default();
     let decode = if data.starts_with(b"{") { decode_json } else { decode };
     let Ok(read) = decode(data, &options, Timestamp(NOW), LIMITS, &mut batch) else {

@@ -1,6 +1,6 @@
 //! Prometheus' text format: what was read can be written and read again, the same bit for bit.
 
-use crate::decoded::{LIMITS, NOW, Sample, is_empty, samples};
+use crate::decoded::{LIMITS, NOW, Sample, check_names, is_empty, samples};
 use m3_formats::prometheus_text::decode;
 use m3_metric::labels::iter_canonical;
 use m3_metric::{Timestamp, WriteBatch};
@@ -11,6 +11,9 @@ use std::fmt::Write;
 /// # Panics
 /// If a promise of the reader is broken.
 pub fn run(data: &[u8]) {
+    check_names(data, |body, to| {
+        decode(body, Timestamp(NOW), LIMITS, to).is_ok_and(|(read, _)| read.refused.count == 0)
+    });
     let mut batch = WriteBatch::default();
     let Ok((contents, families)) = decode(data, Timestamp(NOW), LIMITS, &mut batch) else {
         is_empty(&batch);

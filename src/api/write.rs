@@ -56,10 +56,13 @@ impl CallHandler {
         body: &[u8],
     ) -> Result<WriteAnswer, ApiError> {
         let mut turn = self.unpacking.turn(body.len()).await;
-        if let Some(known) = self.read_known(to, call, body) {
+        if let Some(known) =
+            self.read_known(to, call, body).or_else(|| self.read_names(to, call, body))
+        {
             drop(turn.permit.take());
             let begun = time::now();
             let mut answer = self.coordinator.write_routed(to, known.routed).await;
+            self.pass_on(&known.families, call.user.as_deref()).await;
             answer.counts.add_histogram_markers(known.histogram_markers);
             answer.counts.note_exemplars(known.exemplars_sent, known.exemplars.count().await);
             if !self.coordinator.resends(&answer, begun) {
@@ -93,10 +96,29 @@ impl CallHandler {
         }
         let known = routed.map(|routed| Known {
             routed,
+            families: Families::default(),
             histogram_markers: batch.histogram_markers,
             exemplars_sent: batch.exemplars.as_slice().len() as u64,
             exemplars: self.store_exemplars(to, call.format, &mut batch),
         });
+        self.reader.recycle(batch);
+        known
+    }
+
+    /// The same for Influx, text and OTLP. Their senders are told of samples that overwrite each
+    /// other, which takes the labels.
+    fn read_names(&self, to: Destination, call: &WriteCall, body: &[u8]) -> Option<Known> {
+        let Body { mut batch, outcome, families, .. } = self.reader.read_names(call, body)?;
+        let is_taken = self.coordinator.takes_all(to, &batch);
+        let routed = is_taken.then(|| self.coordinator.route_known(to, &mut batch)).flatten();
+        let known = routed.filter(|routed| !routed.has_conflicts()).map(|routed| Known {
+            routed,
+            families,
+            histogram_markers: batch.histogram_markers,
+            exemplars_sent: outcome.exemplars_refused,
+            exemplars: self.store_exemplars(to, call.format, &mut batch),
+        });
+        self.reader.note_names(known.is_some());
         self.reader.recycle(batch);
         known
     }
@@ -154,6 +176,7 @@ impl CallHandler {
 /// What was read of a body whose series are all known.
 struct Known {
     routed: Routed,
+    families: Families,
     histogram_markers: u64,
     exemplars_sent: u64,
     exemplars: StoredExemplars,

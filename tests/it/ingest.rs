@@ -397,3 +397,35 @@ fn a_metrics_page() {
     assert!(answer.text().contains("line 2: expected the name of a label"), "{}", answer.text());
     assert!(ask(&mut client, "fine", "", ms).is_empty(), "a bad page is refused as a whole");
 }
+
+/// After some rounds these series are recognized by the bytes that are sent.
+#[test]
+fn known_series_are_answered_as_new_ones_are() {
+    for cores in ["0", "0,1"] {
+        let node = Node::start(&["--cores", cores]);
+        let (mut client, begin_ms) = (node.client(), now_ms() - 10_000);
+        let page = |client: &mut Client, page: String| {
+            client.send("POST", "/api/v1/import/prometheus", &[], page.as_bytes()).expect(204)
+        };
+        for (round, ms) in (0..40).zip(begin_ms..) {
+            let same = format!("m_v{{job=\"t\"}} 1 {ms}\nm_v{{ job=\"t\" }} 1 {ms}\n");
+            let answer = page(&mut client, format!("# HELP m_v round {round}\n{same}"));
+            assert_eq!(answer.header("m3-samples-overwritten"), None);
+            let lines = format!("m,job=i v=2,w=9 {ms}\nm,job=i\\ 2 w=9,v=3 {ms}\n");
+            client.send("POST", "/write?precision=ms", &[], lines.as_bytes()).expect(204);
+            for (job, value) in [("o", 4), ("p", 5)] {
+                let point = json!({"asDouble": value, "timeUnixNano": format!("{ms}000000")});
+                let metric = json!({"name": "m.v", "gauge": {"dataPoints": [point]}});
+                let name = json!({"key": "service.name", "value": {"stringValue": job}});
+                let body = json!({"resourceMetrics": [{"resource": {"attributes": [name]},
+                    "scopeMetrics": [{"metrics": [metric]}]}]});
+                client.post_json(OTLP, &body.to_string()).expect(200);
+            }
+        }
+        let ms = begin_ms + 50;
+        let sums = [("i", "80"), ("i 2", "120"), ("o", "160"), ("p", "200"), ("t", "40")];
+        assert_eq!(ask(&mut client, "sum_over_time(m_v[1m])", "job", ms), pairs(&sums));
+        let twice = format!("m_v{{job=\"t\"}} 1 {ms}\nm_v{{ job=\"t\" }} 2 {ms}\n");
+        assert!(page(&mut client, twice).header("m3-samples-overwritten").is_some());
+    }
+}

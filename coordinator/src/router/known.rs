@@ -14,7 +14,7 @@ pub(crate) const NONE: u32 = u32::MAX;
 
 struct Entry<T> {
     fingerprint: Fingerprint,
-    /// 0 if the fingerprint is one of [`m3_metric::Relabeled`].
+    /// 0 if the fingerprint is one of [`m3_metric::Relabeled`], or of bytes in another format.
     labels_len: u32,
     next: u32,
     what: T,

@@ -2,6 +2,7 @@
 
 use super::*;
 use m3_metric::Labels;
+use m3_metric::WriteBatch;
 
 const NOW: Timestamp = Timestamp(1_700_000_000_987_654_321);
 

@@ -66,6 +66,11 @@ impl Target {
         state.hash_one((&self.identity, &self.promoted))
     }
 
+    /// The same as text, with what a scope adds. Different ones have different texts.
+    pub(super) fn describe(&self, scope: &[(String, String)]) -> String {
+        format!("{:?}", (&self.identity, &self.promoted, scope))
+    }
+
     /// Puts the labels of a point with these attributes into `labels`, and those of its `scope`.
     pub(super) fn labels_of(
         &self,

@@ -93,6 +93,10 @@ pub(super) struct Shared {
 }
 
 impl Shared {
+    pub(super) fn is_empty(&self) -> bool {
+        self.points.is_empty()
+    }
+
     /// Whether the point of the metric `name` with these `labels` is one of them.
     pub(super) fn has(&self, name: &str, labels: &CommonLabels) -> bool {
         !self.points.is_empty() && self.points.contains(&self.point(self.metric(name), labels))
@@ -194,12 +198,7 @@ impl Export<'_> {
     ) -> Result<(), FormatError> {
         for field in messages(metric) {
             let (number @ (5 | 7 | 9 | 10 | 11), data) = field? else { continue };
-            // Where the kinds of points have their attributes.
-            let at = match number {
-                9 => 9,
-                10 => 1,
-                _ => 7,
-            };
+            let (at, _) = super::series::fields_of(number);
             for field in messages(data) {
                 let (1, point) = field? else { continue };
                 if point.len() > POINT_BYTES_MAX {

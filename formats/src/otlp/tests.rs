@@ -3,6 +3,7 @@
 use super::messages::{Any, AnyValue, ExponentialBuckets, KeyValue, Quantile};
 use super::*;
 use crate::proto::{put_bytes, put_varint};
+use m3_metric::WriteBatch;
 use m3_metric::{Histogram, Labels};
 
 const NS: u64 = 1_544_712_660_300_000_000;

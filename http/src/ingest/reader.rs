@@ -8,8 +8,8 @@
 //! 2. [`BodyReader::read`]: with labels, which are unchecked until their series are looked up.
 //! 3. [`BodyReader::read_strictly`]: field by field.
 //!
-//! Remote write 2.0 has the first two, and its labels are checked. Every other format has just
-//! [`BodyReader::read`].
+//! Remote write 2.0 has the first two, and its labels are checked. Influx, text and OTLP have
+//! [`BodyReader::read_names`] in place of the first.
 //!
 //! The series of a user who is confined to labels are known by what was sent and by those labels,
 //! so that the labels are set on new series only.
@@ -20,6 +20,7 @@ use crate::api::{ApiError, ApiSettings, ErrorKind, WriteCall};
 use backoff::Backoff;
 use m3_formats::limits::SAMPLES_PER_REQUEST_MAX;
 use m3_formats::metadata::Families;
+use m3_formats::naming::{Naming, Output};
 use m3_formats::points::{PointTimes, Points};
 use m3_formats::remote_write::{Decoder, Mode};
 use m3_formats::snappy::declared_len;
@@ -69,6 +70,33 @@ type Decoded = Result<(WriteOutcome, Families), ApiError>;
 /// The same with the points of the body.
 type DecodedPoints = Result<(WriteOutcome, Families, Points), ApiError>;
 
+/// What a decoder that checks labels made of a body.
+struct Checked {
+    batch: WriteBatch,
+    decoded: (WriteOutcome, Families, Points),
+}
+
+impl Checked {
+    /// Counts the samples that overwrite each other.
+    fn with_overwritten(mut self, format: Format) -> Body {
+        let (outcome, _, points) = &mut self.decoded;
+        outcome.overwritten = overwritten::find(&self.batch, points);
+        if matches!(format, Format::Otlp | Format::OtlpJson)
+            && let Some(why) = &mut outcome.overwritten.last
+        {
+            why.push_str(OTLP_HINT);
+        }
+        self.into()
+    }
+}
+
+impl From<Checked> for Body {
+    fn from(Checked { batch, decoded: (outcome, families, points) }: Checked) -> Self {
+        let points = points.times(&batch);
+        Self { batch, outcome, families, points, labels_unchecked: false }
+    }
+}
+
 /// Reads the bodies of writes, one after the other.
 #[derive(Debug)]
 pub struct BodyReader {
@@ -81,6 +109,7 @@ pub struct BodyReader {
     otlp: otlp::Options,
     spare: SpareBatches,
     known: Backoff,
+    names: Backoff,
 }
 
 impl BodyReader {
@@ -104,6 +133,7 @@ impl BodyReader {
             otlp: otlp::Options { keeps_starts: settings.keeps_starts, ..settings.otlp.clone() },
             spare: SpareBatches::default(),
             known: Backoff::default(),
+            names: Backoff::default(),
         }
     }
 
@@ -164,6 +194,56 @@ impl BodyReader {
         }
     }
 
+    /// As [`Self::read_known`], for the formats whose names are translated. Nobody has looked for
+    /// samples that overwrite each other. Afterwards call [`Self::note_names`].
+    pub fn read_names(&self, call: &WriteCall, body: &[u8]) -> Option<Body> {
+        let key = self.key_of_names(call).filter(|_| self.names.may_try())?;
+        match self.translate(call, body, Naming::Names(key)).map(Body::from) {
+            Ok(read) if read.outcome.bad.count == 0 => return Some(read),
+            Ok(read) => self.recycle(read.batch),
+            Err(_) => {}
+        }
+        self.note_names(false);
+        None
+    }
+
+    /// As [`Self::note_known`].
+    pub fn note_names(&self, are_known: bool) {
+        if are_known { self.names.succeeded() } else { self.names.failed() }
+    }
+
+    /// `None` if the labels of a call are always needed.
+    fn key_of_names(&self, call: &WriteCall) -> Option<&FingerprintKey> {
+        let has_names = call.format.may_join() && call.map.is_none() && call.metric_type.is_none();
+        self.fingerprints.as_deref().filter(|_| has_names)
+    }
+
+    /// Reads Influx, text or OTLP.
+    fn translate(
+        &self,
+        call: &WriteCall,
+        body: &[u8],
+        naming: Naming<'_>,
+    ) -> Result<Checked, ApiError> {
+        self.plain(call, body, |body, limits, batch| {
+            let (now, to) = (call.now, Output { batch, naming });
+            let read = match call.format {
+                Format::Influx(precision) => {
+                    let bad = influx::decode(body, precision, now, limits, to)?.refused;
+                    let outcome = WriteOutcome { bad, ..WriteOutcome::default() };
+                    return Ok((outcome, Families::default(), Points::default()));
+                }
+                Format::PrometheusText => {
+                    let (contents, families) = prometheus_text::decode(body, now, limits, to)?;
+                    return Ok((contents.outcome(), families, Points::default()));
+                }
+                Format::OtlpJson => otlp::decode_json(body, &self.otlp, now, limits, to)?,
+                _ => otlp::decode(body, &self.otlp, now, limits, to)?,
+            };
+            Ok((read.contents.outcome(), read.families, read.points))
+        })
+    }
+
     /// Takes a batch back, so that a later write can use its memory.
     pub fn recycle(&self, batch: WriteBatch) {
         self.spare.give(batch);
@@ -182,33 +262,24 @@ impl BodyReader {
             Format::RemoteWrite | Format::RemoteWriteZstd => {
                 self.remote_write(call, body, Mode::Fast)
             }
-            Format::RemoteWrite2 => self.plain(call, body, |body, limits, batch| {
-                let mut decoder = self.remote_write2.borrow_mut();
-                let (contents, families) = decoder.read(body, limits.decoded_bytes, batch)?;
-                Ok((contents.outcome(), families, Points::default()))
-            }),
-            Format::Json => self.plain(call, body, |body, _, batch| {
-                batch.clear();
-                json_write::decode(body, batch)?;
-                Ok(Default::default())
-            }),
-            Format::Influx(precision) => self.plain(call, body, |body, limits, batch| {
-                let contents = influx::decode(body, precision, call.now, limits, batch)?;
-                let outcome = WriteOutcome { bad: contents.refused, ..WriteOutcome::default() };
-                Ok((outcome, Families::default(), Points::default()))
-            }),
-            Format::PrometheusText => self.plain(call, body, |body, limits, batch| {
-                let (contents, families) = prometheus_text::decode(body, call.now, limits, batch)?;
-                Ok((contents.outcome(), families, Points::default()))
-            }),
-            Format::Otlp => self.plain(call, body, |body, limits, batch| {
-                let read = otlp::decode(body, &self.otlp, call.now, limits, batch)?;
-                Ok((read.contents.outcome(), read.families, read.points))
-            }),
-            Format::OtlpJson => self.plain(call, body, |body, limits, batch| {
-                let read = otlp::decode_json(body, &self.otlp, call.now, limits, batch)?;
-                Ok((read.contents.outcome(), read.families, read.points))
-            }),
+            Format::RemoteWrite2 => self
+                .plain(call, body, |body, limits, batch| {
+                    let mut decoder = self.remote_write2.borrow_mut();
+                    let (contents, families) = decoder.read(body, limits.decoded_bytes, batch)?;
+                    Ok((contents.outcome(), families, Points::default()))
+                })
+                .map(Body::from),
+            Format::Json => self
+                .plain(call, body, |body, _, batch| {
+                    batch.clear();
+                    json_write::decode(body, batch)?;
+                    Ok(Default::default())
+                })
+                .map(Body::from),
+            Format::Influx(_) | Format::PrometheusText | Format::Otlp | Format::OtlpJson => {
+                let naming = self.key_of_names(call).map_or(Naming::Labels, Naming::Both);
+                self.translate(call, body, naming).map(|read| read.with_overwritten(call.format))
+            }
         }?;
         if let Some(metric_type) = call.metric_type {
             read.families.set_type(metric_type, &read.batch);
@@ -230,7 +301,7 @@ impl BodyReader {
         call: &WriteCall,
         body: &[u8],
         decode: impl Fn(&[u8], DecodeLimits, &mut WriteBatch) -> DecodedPoints,
-    ) -> Result<Body, ApiError> {
+    ) -> Result<Checked, ApiError> {
         let (mut batch, decoded) = self.within(body.len(), |limits, batch| {
             let decoded = if call.encoding == Encoding::Identity {
                 decode(body, limits, batch)?
@@ -240,18 +311,8 @@ impl BodyReader {
             self.map_labels(call, batch)?;
             Ok(decoded)
         })?;
-        let (mut outcome, families, points) = decoded;
         batch.date(call.arrival());
-        if call.format.may_join() {
-            outcome.overwritten = overwritten::find(&batch, &points);
-            if matches!(call.format, Format::Otlp | Format::OtlpJson)
-                && let Some(why) = &mut outcome.overwritten.last
-            {
-                why.push_str(OTLP_HINT);
-            }
-        }
-        let points = points.times(&batch);
-        Ok(Body { batch, outcome, families, points, labels_unchecked: false })
+        Ok(Checked { batch, decoded })
     }
 
     /// Reads a body of `len` bytes whose size in memory is not known before. It gets as much as is

@@ -1,0 +1,89 @@
+//! The series of a point: its name ([`crate::naming`]), and its labels if they are needed.
+
+use super::{Export, Metric, POINT_BYTES_MAX};
+use crate::naming::Spelling;
+use crate::proto::Reader;
+use m3_metric::LabelError;
+use prost::bytes::Bytes;
+use std::ops::Range;
+
+/// What was done with the attributes of a point.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Attributes {
+    /// Nothing: its labels will name it.
+    Unnamed,
+    /// They name it.
+    Named,
+    /// They name it, and are not unpacked.
+    Skipped,
+}
+
+/// The fields in which the points of a kind of data have their attributes and their exemplars.
+pub(super) const fn fields_of(data: u64) -> (u64, Option<u64>) {
+    match data {
+        9 => (9, Some(8)),
+        10 => (1, Some(11)),
+        11 => (7, None),
+        _ => (7, Some(5)),
+    }
+}
+
+/// Where the attributes of a point are, if they stand together, and whether it has exemplars.
+fn survey(data: u64, point: &[u8]) -> Option<(Range<usize>, bool)> {
+    let (attributes, exemplars) = fields_of(data);
+    let (mut reader, mut span, mut has_exemplars, mut at) = (Reader::new(point), 0..0, false, 0);
+    while let Some(field) = reader.next().ok()? {
+        if field.number == attributes {
+            let start =
+                if span.is_empty() { at } else { (span.end == at).then_some(span.start)? };
+            span = start..reader.position();
+        }
+        has_exemplars |= Some(field.number) == exemplars;
+        at = reader.position();
+    }
+    Some((span, has_exemplars))
+}
+
+impl Export<'_> {
+    /// Names a point by its attributes, if it can. Returns its parts that have to be unpacked.
+    pub(super) fn name_point<'p>(&mut self, data: u64, point: &'p [u8]) -> [&'p [u8]; 2] {
+        // Where scopes clash, labels also depend on the other points of the request.
+        let may_name = self.shared.is_empty() && point.len() <= POINT_BYTES_MAX;
+        let Some((span, has_exemplars)) = survey(data, point).filter(|_| may_name) else {
+            self.attributes = Attributes::Unnamed;
+            return [point, &[]];
+        };
+        if self.context.is_empty() {
+            let always: &[_] =
+                if self.options.promotes_scopes { self.scope.promoted() } else { &[] };
+            self.context = self.target.describe(always);
+        }
+        self.sink.set_sent(Spelling::Otlp, self.context.as_bytes(), &point[span.clone()]);
+        if has_exemplars || self.sink.needs_labels() {
+            self.attributes = Attributes::Named;
+            return [point, &[]];
+        }
+        self.attributes = Attributes::Skipped;
+        [&point[..span.start], &point[span.end..]]
+    }
+
+    /// Makes the labels of the point that was named last.
+    pub(super) fn label_point(
+        &mut self,
+        metric: &Metric<'_>,
+        attributes: &[Bytes],
+    ) -> Result<(), LabelError> {
+        if self.attributes == Attributes::Skipped {
+            return Ok(());
+        }
+        let always: &[_] = if self.options.promotes_scopes { self.scope.promoted() } else { &[] };
+        self.target.labels_of(attributes, always, &mut self.labels)?;
+        if self.shared.has(metric.sent, &self.labels) {
+            self.target.labels_of(attributes, self.scope.labels(), &mut self.labels)?;
+        }
+        if self.attributes == Attributes::Unnamed {
+            self.sink.set_sent(Spelling::Canonical, &[], self.labels.as_bytes());
+        }
+        Ok(())
+    }
+}
