@@ -170,6 +170,9 @@ impl Labels {
         if bytes.len() > LABEL_BLOCK_BYTES_MAX {
             return Err(LabelError::BlockTooLong { bytes: bytes.len() });
         }
+        if bytes.is_ascii() && is_canonical_ascii(bytes) {
+            return Ok(Self::from_canonical(bytes));
+        }
         let mut builder = LabelsBuilder::default();
         let mut rest = bytes;
         let mut index = 0;
@@ -220,7 +223,7 @@ impl Labels {
     /// The value of label `name`, if the series has it.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<&str> {
-        self.iter().find(|(n, _)| *n == name).map(|(_, v)| v)
+        fields(&self.0).find(|field| field.name == name.as_bytes()).map(|field| text(field.value))
     }
 
     /// Whether there is no label.
@@ -239,14 +242,16 @@ impl Labels {
     #[must_use]
     pub fn filtered(&self, mut keep: impl FnMut(&str) -> bool) -> Self {
         let mut out = Vec::with_capacity(self.0.len());
-        let mut rest: &[u8] = &self.0;
-        while !rest.is_empty() {
-            let before = rest;
-            let (name, _) = read_label(&mut rest).expect("a Labels is canonical");
-            if keep(text(name)) {
-                out.extend_from_slice(&before[..before.len() - rest.len()]);
+        let (mut labels, mut kept_from, mut begin) = (self.iter(), 0, 0);
+        while let Some((name, _)) = labels.next() {
+            let end = self.0.len() - labels.rest.len();
+            if !keep(name) {
+                out.extend_from_slice(&self.0[kept_from..begin]);
+                kept_from = end;
             }
+            begin = end;
         }
+        out.extend_from_slice(&self.0[kept_from..]);
         Self(out.into())
     }
 
@@ -272,7 +277,8 @@ impl PartialOrd for Labels {
 /// Prometheus' order of label sets: label by label, name before value, the shorter set first.
 impl Ord for Labels {
     fn cmp(&self, other: &Self) -> Ordering {
-        self.iter().cmp(other.iter())
+        let [own, other] = [self, other].map(|all| fields(&all.0).map(|one| (one.name, one.value)));
+        own.cmp(other)
     }
 }
 
@@ -286,19 +292,36 @@ pub struct Field<'a> {
 }
 
 /// The labels of the canonical block `bytes`, names ascending, without a look at their letters.
-pub fn fields(mut bytes: &[u8]) -> impl Iterator<Item = Field<'_>> {
-    std::iter::from_fn(move || {
-        let before = bytes;
+#[inline]
+pub fn fields(bytes: &[u8]) -> impl Iterator<Item = Field<'_>> {
+    Fields(bytes)
+}
+
+struct Fields<'a>(&'a [u8]);
+
+impl<'a> Iterator for Fields<'a> {
+    type Item = Field<'a>;
+
+    #[inline(always)]
+    fn next(&mut self) -> Option<Field<'a>> {
+        let before = self.0;
         let (name, value) = match short_label(before) {
             Some((name, value, rest)) => {
-                bytes = rest;
+                self.0 = rest;
                 (name, value)
             }
             None if before.is_empty() => return None,
-            None => read_label(&mut bytes).expect("the block is canonical"),
+            None => read_label(&mut self.0).expect("the block is canonical"),
         };
-        Some(Field { name, value, bytes: &before[..before.len() - bytes.len()] })
-    })
+        Some(Field { name, value, bytes: &before[..before.len() - self.0.len()] })
+    }
+}
+
+/// The order of two names. Their first bytes mostly decide, which saves a call.
+#[inline]
+#[must_use]
+pub fn compare_names(a: &[u8], b: &[u8]) -> Ordering {
+    a.first().cmp(&b.first()).then_with(|| a.cmp(b))
 }
 
 /// Name and value of a canonical block's first label, and the rest of the block; `None` if a length
@@ -313,23 +336,32 @@ fn short_label(block: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
 
 /// Iterates over the names and values of a canonical block.
 #[derive(Clone)]
-pub struct LabelsIter<'a>(&'a [u8]);
+pub struct LabelsIter<'a> {
+    rest: &'a [u8],
+    /// The same as text, or nothing. Most blocks are text as a whole, which is checked far faster
+    /// than each name and value.
+    text: &'a str,
+}
 
 /// Names and values of the canonical block `bytes`, names ascending.
 #[must_use]
 pub fn iter_canonical(bytes: &[u8]) -> LabelsIter<'_> {
-    LabelsIter(bytes)
+    LabelsIter { rest: bytes, text: std::str::from_utf8(bytes).unwrap_or_default() }
 }
 
 impl<'a> Iterator for LabelsIter<'a> {
     type Item = (&'a str, &'a str);
 
+    #[inline]
     fn next(&mut self) -> Option<Self::Item> {
-        if self.0.is_empty() {
-            return None;
+        if let Some((name, value, rest)) = short_label(self.text.as_bytes()) {
+            let (label, after) = self.text.split_at(self.text.len() - rest.len());
+            (self.rest, self.text) = (rest, after);
+            return Some((&label[4..4 + name.len()], &label[label.len() - value.len()..]));
         }
-        let (name, value) = read_label(&mut self.0).expect("the block is canonical");
-        Some((text(name), text(value)))
+        let field = fields(self.rest).next()?;
+        (self.rest, self.text) = (&self.rest[field.bytes.len()..], "");
+        Some((text(field.name), text(field.value)))
     }
 }
 
@@ -415,7 +447,24 @@ pub fn is_canonical(bytes: &[u8]) -> bool {
     if bytes.len() > LABEL_BLOCK_BYTES_MAX {
         return false;
     }
-    let mut rest = bytes;
+    if bytes.is_ascii() { is_canonical_ascii(bytes) } else { is_canonical_text(bytes) }
+}
+
+/// In a block of ASCII every length takes one byte, and all is text.
+fn is_canonical_ascii(mut rest: &[u8]) -> bool {
+    let (mut previous, mut count): (&[u8], _) = (&[], 0);
+    while let Some((name, value, after)) = short_label(rest) {
+        let between = [rest[4 + name.len()], rest[5 + name.len()]];
+        let has_value = !value.is_empty() && between.map(usize::from) == [0x12, value.len()];
+        if !has_value || compare_names(previous, name).is_ge() {
+            return false;
+        }
+        (previous, rest, count) = (name, after, count + 1);
+    }
+    rest.is_empty() && count > 0 && count <= LABELS_PER_SERIES_MAX
+}
+
+fn is_canonical_text(mut rest: &[u8]) -> bool {
     let mut previous: &[u8] = &[];
     let mut count = 0;
     while !rest.is_empty() {
@@ -529,7 +578,12 @@ fn skip(rest: &mut &[u8], count: usize) -> Result<(), LabelError> {
 ///
 /// # Errors
 /// `Malformed` when it does not end within ten bytes or the input.
+#[inline]
 pub fn read_varint(rest: &mut &[u8]) -> Result<u64, LabelError> {
+    if let [byte @ ..0x80, after @ ..] = *rest {
+        *rest = after;
+        return Ok(u64::from(*byte));
+    }
     let mut value = 0u64;
     for (i, &byte) in rest.iter().take(10).enumerate() {
         if i == 9 && byte > 1 {

@@ -11,7 +11,7 @@ use crate::number::add_compensated;
 use crate::operator::AggregateOp;
 use foldhash::quality::RandomState;
 use m3_metric::Labels;
-use m3_metric::labels::{METRIC_NAME, fields};
+use m3_metric::labels::{METRIC_NAME, compare_names, fields};
 use m3_metric::wire::{Reader, Wire, WireError, record};
 use std::collections::HashMap;
 
@@ -68,7 +68,7 @@ impl Grouping {
         group.clear();
         let mut listed = self.labels.iter().map(String::as_bytes).peekable();
         for field in fields(canonical) {
-            while listed.next_if(|label| *label < field.name).is_some() {}
+            while listed.next_if(|label| compare_names(label, field.name).is_lt()).is_some() {}
             let is_listed = match listed.peek() {
                 Some(label) => *label == field.name,
                 None if self.without => false,

@@ -19,6 +19,7 @@ use m3_metric::Matcher;
 mod cost;
 mod describe;
 mod eval;
+mod instant;
 mod mixed;
 mod starts;
 mod wire;
@@ -138,6 +139,19 @@ impl Fragment {
     #[must_use]
     pub const fn looks_ahead(&self) -> bool {
         matches!(&self.work.series, SeriesWork::Extended(call) if call.after_ms() > 0)
+    }
+
+    /// Whether the newest sample of the selection is all that is looked at.
+    #[must_use]
+    pub const fn needs_only_newest(&self) -> bool {
+        matches!(&self.work.series, SeriesWork::Instant { lookup, .. }
+            if lookup.count == 1 && lookup.start_ms >= self.selection.end_ms)
+    }
+
+    /// How many steps are evaluated of each series.
+    #[must_use]
+    pub const fn steps(&self) -> usize {
+        self.work.series.steps()
     }
 
     /// Whether [`crate::Samples::starts`] are looked at.

@@ -7,7 +7,7 @@
 
 use crate::annotation::{Annotations, Pos};
 use crate::error::QueryError;
-use crate::matrix::{Grid, Interval};
+use crate::matrix::{Grid, Interval, Row};
 use crate::number::{add_compensated, float, quantile, seconds};
 use crate::resolution::{Resolutions, VALID_FOR, reach_ms, resolution_ms};
 use crate::samples::Floats;
@@ -164,6 +164,7 @@ pub(crate) struct Scratch {
     extremes: Vec<usize>,
     sorted: Vec<f64>,
     sums: Sums,
+    differences: differences::Differences,
     /// Those of the series that comes next; usually none.
     pub(crate) starts: Starts,
 }
@@ -196,20 +197,21 @@ struct EdgeResolutions {
     at_end: f64,
 }
 
-/// Evaluates `call` for one series. `emit` receives steps and values in
-/// order. Returns the largest number of samples in a window.
+/// Evaluates `call` for one series into an empty row. Returns the most samples in a window.
 pub(crate) fn walk(
     call: &RangeCall,
     args: &[ScalarArg],
     floats: Floats<'_>,
     scratch: &mut Scratch,
     annotations: &mut Annotations,
-    mut emit: impl FnMut(usize, f64),
+    row: &mut Row,
 ) -> Result<usize, QueryError> {
     let Floats { mut times, mut values, resolutions } = floats;
     let mut kept = (std::mem::take(&mut scratch.times), std::mem::take(&mut scratch.values));
+    // One pass tells of most counters that they have neither stale markers nor resets.
+    let is_rising = call.function.wants_counter() && rises(values);
     // Folded without an early exit, so that the compiler can use SIMD.
-    if values.iter().fold(false, |found, v| found | is_stale(*v)) {
+    if !is_rising && values.iter().fold(false, |found, v| found | is_stale(*v)) {
         kept.0.clear();
         kept.1.clear();
         for (&time, &value) in times.iter().zip(values) {
@@ -241,17 +243,22 @@ pub(crate) fn walk(
         extreme,
         next,
     };
-    walker.prepare();
+    walker.prepare(is_rising);
     let result = if walker.has_many_differences() {
-        Ok(match starts {
-            [] => walker.run_differences::<false>(&mut emit),
-            _ => walker.run_differences::<true>(&mut emit),
-        })
+        Ok(walker.run_differences(row))
     } else {
-        walker.run(annotations, &mut emit)
+        walker.run(annotations, row)
     };
     (scratch.times, scratch.values) = kept;
     result
+}
+
+/// Whether there are values, all are numbers, and none is below the one before it.
+fn rises(values: &[f64]) -> bool {
+    let [first, later @ ..] = values else { return false };
+    // Counted, so that the compiler can use SIMD.
+    let rising = values.iter().zip(later).map(|(before, after)| usize::from(after >= before));
+    !first.is_nan() && rising.fold(0, usize::wrapping_add) == later.len()
 }
 
 struct Walker<'a> {
@@ -275,7 +282,7 @@ struct Walker<'a> {
 
 impl Walker<'_> {
     /// Finds the counter resets of the whole series.
-    fn prepare(&mut self) {
+    fn prepare(&mut self, is_rising: bool) {
         self.scratch.resets.clear();
         self.scratch.extremes.clear();
         self.scratch.sums.clear();
@@ -288,12 +295,11 @@ impl Walker<'_> {
             self.call.function,
             RangeFunction::Rate | RangeFunction::Increase | RangeFunction::Resets
         ) {
-            let mut pairs = self.values.iter().zip(self.values.iter().skip(1));
             if !self.starts.is_empty() {
                 let mut resets = std::mem::take(&mut self.scratch.resets);
                 resets.extend((1..self.values.len()).filter(|at| self.is_reset(*at)));
                 self.scratch.resets = resets;
-            } else if pairs.any(|(before, after)| after < before) {
+            } else if !is_rising {
                 let pairs = self.values.windows(2).enumerate();
                 let resets = pairs.filter(|(_, p)| p[1] < p[0]).map(|(i, _)| i + 1);
                 self.scratch.resets.extend(resets);
@@ -307,11 +313,7 @@ impl Walker<'_> {
             || self.starts.get(at).is_some_and(|now| now.is_anew(self.starts[at - 1]))
     }
 
-    fn run(
-        &mut self,
-        annotations: &mut Annotations,
-        emit: &mut impl FnMut(usize, f64),
-    ) -> Result<usize, QueryError> {
+    fn run(&mut self, annotations: &mut Annotations, row: &mut Row) -> Result<usize, QueryError> {
         let (mut low, mut high, mut most, mut widest) = (0, 0, 0, 0);
         for step in 0..self.call.lookup.count {
             let end_ms = self.call.lookup.time(step);
@@ -333,7 +335,7 @@ impl Walker<'_> {
                 let (samples, is_widened) = (first..high, first < low);
                 let found = self.evaluate(step, end_ms, samples, is_widened, annotations)?;
                 if let Some(value) = found {
-                    emit(step, value);
+                    row.push(step, value);
                 }
             } else if high == self.times.len() && self.call.lookup.step_ms > 0 {
                 break;

@@ -19,6 +19,10 @@
 //! Steps are in units of the stream's [`Unit`]. The first sample of a stream is stored apart, in
 //! its [`Start`]. Always holds: decoding returns exactly the bits that were encoded.
 
+mod columns;
+
+pub(crate) use columns::ColumnDecoder;
+
 /// The coarsest exact unit of a stream's timestamps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unit {

@@ -9,6 +9,7 @@
 //! Native histograms are added beside the samples that stand for them ([`crate::histograms`]).
 //! Which of them count is known after the last run ([`Runs::settle`]).
 
+use crate::codec::{BrokenStream, ColumnDecoder, Start};
 use crate::details::{self, DetailRun};
 use crate::stamps::Stamp;
 use m3_metric::{Details, Histogram, Timestamp};
@@ -38,6 +39,7 @@ pub struct Runs {
     /// Where the present run begins.
     begin: usize,
     merged: (Vec<i64>, Vec<f64>),
+    decoder: Option<Box<ColumnDecoder>>,
     /// What was written first comes first; sorted once they are settled.
     histograms: Vec<(i64, Histogram)>,
     /// Whether details are wanted, which most readers do not need.
@@ -101,12 +103,15 @@ impl Runs {
         self.values.push(f64::from_bits(bits));
     }
 
-    /// As [`Self::push`], if the time is in `from_ns..=to_ns`.
-    #[inline]
-    pub fn push_within(&mut self, from_ns: i64, to_ns: i64, ts_ns: i64, bits: u64) {
-        if ts_ns >= from_ns && ts_ns <= to_ns {
-            self.push(ts_ns, bits);
-        }
+    /// Adds the samples in `range_ns` of the stream whose bytes `copy` writes to the present run.
+    pub(crate) fn push_stream(
+        &mut self,
+        start: Start,
+        copy: impl FnOnce(&mut Vec<u8>),
+        range_ns: (i64, i64),
+    ) -> Result<(), BrokenStream> {
+        let out = (&mut self.times, &mut self.values);
+        self.decoder.get_or_insert_default().read(start, copy, range_ns, out)
     }
 
     /// Removes the samples of the present run in `from_ns..=to_ns`.

@@ -143,9 +143,7 @@ impl ClosedStream {
         if self.start.ts_ns > to_ns || self.last_ts_ns < from_ns {
             return Ok(());
         }
-        codec::decode(self.start, &self.bytes, |ts, bits| {
-            out.push_within(from_ns, to_ns, ts, bits);
-        })
+        out.push_stream(self.start, |to| to.extend_from_slice(&self.bytes), (from_ns, to_ns))
     }
 }
 
@@ -250,6 +248,12 @@ impl Hot {
     #[must_use]
     pub const fn is_open_in(&self, block: i32) -> bool {
         self.flags & FLAG_OPEN != 0 && self.block == block
+    }
+
+    /// Time and value bits of the last sample of the open stream, if there is one.
+    #[must_use]
+    pub const fn last_of_open(&self) -> Option<(i64, u64)> {
+        if self.flags & FLAG_OPEN == 0 { None } else { Some((self.last_ts_ns, self.last_bits)) }
     }
 
     /// Whether the last sample is at `ts_ns`, in the open stream.
@@ -426,17 +430,15 @@ impl Hot {
         cold: &Cold,
         cells: &Cells,
         (from_ns, to_ns): (i64, i64),
-        scratch: &mut Vec<u8>,
         out: &mut Runs,
     ) -> Result<(), BrokenStream> {
         let (ts_ns, bits) = cold.open_start;
         if self.flags & FLAG_OPEN == 0 || ts_ns > to_ns || self.last_ts_ns < from_ns {
             return Ok(());
         }
-        scratch.clear();
-        self.copy_open((cold.head, 0), cells, usize::MAX, scratch);
+        let copy = |to: &mut Vec<u8>| self.copy_open((cold.head, 0), cells, usize::MAX, to);
         let start = Start { ts_ns, bits, unit: self.unit() };
-        codec::decode(start, scratch, |ts, bits| out.push_within(from_ns, to_ns, ts, bits))
+        out.push_stream(start, copy, (from_ns, to_ns))
     }
 }
 

@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Series between two checks of the clock.
-const SERIES_PER_LOOK: usize = 4;
+const SERIES_PER_LOOK: usize = 8;
 /// Samples between two checks of the clock, for long series.
 const SAMPLES_PER_LOOK: usize = 4_000;
 /// Series compared by their labels before the clock is checked.
@@ -354,11 +354,16 @@ impl<'a> ReadBudget<'a> {
         self.heeds_memory = false;
     }
 
+    /// Counts work that took as long as so many samples.
+    pub(super) const fn spend(&mut self, samples: usize) {
+        self.samples = self.samples.saturating_add(samples);
+    }
+
     /// To be called between two series; `samples` were read from the last one.
     pub(super) async fn pause(&mut self, samples: usize) -> Result<(), FetchError> {
         failpoint("fetch", b"");
         self.series += 1;
-        self.samples += samples;
+        self.spend(samples);
         if self.series < SERIES_PER_LOOK && self.samples < SAMPLES_PER_LOOK {
             return Ok(());
         }

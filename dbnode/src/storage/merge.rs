@@ -13,7 +13,7 @@ use crate::catalog::Source;
 use crate::error::FetchError;
 use crate::reach::Reach;
 use m3_metric::{Histogram, Matcher, Span};
-use m3_query::Samples;
+use m3_query::{Fragment, Samples};
 use m3_shard::select::Union;
 use m3_shard::{CoreStore, ReadBuffer};
 use std::ops::Range;
@@ -155,9 +155,19 @@ impl DbNode {
 }
 
 impl SeriesReader<'_> {
-    /// From now on also reads the details of samples.
-    pub(super) fn want_details(&mut self) {
-        self.parts.iter_mut().for_each(|part| part.reader.want_details(true));
+    /// From now on reads what a fragment looks at.
+    pub(super) fn read_for(&mut self, fragment: &Fragment) {
+        // Between resolutions, earlier samples decide which is taken.
+        let is_plain = matches!(&*self.parts, [part] if part.resolution_ms == 0);
+        for part in &mut self.parts {
+            part.reader.want_details(fragment.uses_starts());
+            part.reader.read_for_query(is_plain && fragment.needs_only_newest());
+        }
+    }
+
+    /// Counts the steps that were evaluated of a series: they may be far more than its samples.
+    pub(super) const fn note_steps(&mut self, steps: usize) {
+        self.budget.spend(steps);
     }
 
     /// The number of series.

@@ -62,6 +62,13 @@ impl Reader<'_> {
         self.theirs.runs.want_details(wants_details);
     }
 
+    /// From now on may leave out what the evaluation of a query does not look at.
+    pub(super) const fn read_for_query(&mut self, wants_newest: bool) {
+        if self.theirs.is_empty() && self.tombstones.is_none() {
+            (self.buffer.wants_newest, self.buffer.skips_stamps) = (wants_newest, true);
+        }
+    }
+
     /// Reads series number `at` into the buffer; false if the namespace is gone.
     pub(super) async fn read(
         &mut self,
@@ -243,9 +250,7 @@ impl DbNode {
         let scope = Scope { shards: request.shards.as_deref(), second: asked.second.as_deref() };
         let series = self.series(sources, &selectors, reach, scope, budget);
         let mut series = series.await?;
-        if fragment.uses_starts() {
-            series.want_details();
-        }
+        series.read_for(fragment);
         trace.note_search(series.file_count());
         answer.warnings = std::mem::take(&mut series.warnings);
         answer.warnings.extend(scope.second.iter().flat_map(|second| second.warnings()).cloned());
@@ -287,6 +292,7 @@ impl DbNode {
                 }
             }
             trace.note_series(begun, weight);
+            series.note_steps(fragment.steps());
         }
         answer.metrics = metrics.finish();
         answer.trace = trace.end();

@@ -8,6 +8,10 @@ use std::fmt::{Display, Write};
 /// Appends `text` as a JSON string.
 pub fn push_string(out: &mut String, text: &str) {
     out.push('"');
+    if !may_need_escapes(text.as_bytes()) {
+        out.push_str(text);
+        return out.push('"');
+    }
     let mut plain = 0;
     for (at, byte) in text.bytes().enumerate() {
         let escape = match byte {
@@ -29,6 +33,22 @@ pub fn push_string(out: &mut String, text: &str) {
     }
     out.push_str(&text[plain..]);
     out.push('"');
+}
+
+/// Looks at eight bytes at once: one that is below a bound borrows its highest bit when the bound
+/// is subtracted.
+fn may_need_escapes(bytes: &[u8]) -> bool {
+    const EACH: u64 = 0x0101_0101_0101_0101;
+    let below = |word: u64, bound: u64| word.wrapping_sub(EACH * bound) & !word & (EACH * 0x80);
+    let equal = |word: u64, byte: u8| below(word ^ (EACH * u64::from(byte)), 1);
+    let has_any = |word: &[u8; 8]| {
+        let word = u64::from_le_bytes(*word);
+        below(word, 0x20) | equal(word, b'"') | equal(word, b'\\') != 0
+    };
+    match bytes.last_chunk() {
+        Some(last) => has_any(last) || bytes.as_chunks().0.iter().any(has_any),
+        None => bytes.iter().any(|byte| matches!(byte, b'"' | b'\\' | ..0x20)),
+    }
 }
 
 /// Appends `"name":`, after a comma unless it is the first.

@@ -115,3 +115,18 @@ fn canonical_is_what_parse_would_give() {
         }
     }
 }
+
+#[test]
+fn blocks_of_ascii_are_judged_as_others_are() {
+    let mut random = m3_testing::Random::new("blocks_of_ascii_are_judged_as_others_are");
+    let good = Labels::from_pairs([("a", "\x12\x01b"), ("ab", "c"), ("b", "\n")]).unwrap();
+    for _ in 0..50_000 {
+        let mut bytes = good.as_bytes().to_vec();
+        for _ in 0..random.below(3) {
+            let at = random.below(bytes.len());
+            bytes[at] = random.of(&[0, 1, 2, 3, 6, 7, 8, 0x0a, 0x12, b'a', b'b']);
+        }
+        bytes.truncate(random.below(2 * bytes.len()));
+        assert_eq!(is_canonical_ascii(&bytes), is_canonical_text(&bytes), "{bytes:?}");
+    }
+}

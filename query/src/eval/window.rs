@@ -140,7 +140,7 @@ impl Pieces for WindowTask {
         if self.histograms.is_empty() {
             let floats = Floats { times: &self.times, values: &self.values, resolutions: &[] };
             let notes = &mut cx.annotations;
-            walk(&self.call, &self.args, floats, &mut self.scratch, notes, |s, v| row.push(s, v))?;
+            walk(&self.call, &self.args, floats, &mut self.scratch, notes, &mut row)?;
         } else {
             self.mixed(name, &mut row, cx)?;
         }

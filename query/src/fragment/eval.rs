@@ -1,5 +1,6 @@
 //! The evaluation of a fragment over the series of one core.
 
+use super::instant::Instants;
 use super::{
     Aggregation, Body, Counting, Fragment, Partial, SAMPLE_BYTES, SeriesWork, StepCounts, mixed,
     starts,
@@ -8,16 +9,14 @@ use crate::annotation::{Annotations, Note, Notes};
 use crate::error::QueryError;
 use crate::extended::{ExtendedCall, Wanted};
 use crate::fold::{Fold, Grouping};
-use crate::matrix::{Grid, METADATA, RawRow, Row, is_metadata, is_reserved};
+use crate::matrix::{METADATA, RawRow, Row, is_metadata};
 use crate::number::seconds;
 use crate::operator::AggregateOp;
 use crate::rank::Ranking;
-use crate::resolution::reach_ms;
 use crate::samples::{Floats, Samples};
-use crate::window::{ScalarArg, Scratch, first_after, walk};
+use crate::window::{ScalarArg, Scratch, walk};
 use m3_metric::Labels;
 use m3_metric::labels::{METRIC_NAME, fields};
-use m3_metric::sample::is_stale;
 
 /// Bytes of a series in a result beside its samples, with labels of the usual length.
 const ROW_BYTES: u64 = 512;
@@ -38,6 +37,7 @@ pub struct FragmentEval {
     /// The scalar arguments of the range function, if there is one.
     pub(super) args: Vec<ScalarArg>,
     sink: Sink,
+    instants: Instants,
     pub(super) scratch: Scratch,
     /// The cells of the last series, for their memory.
     pub(super) row: Vec<f64>,
@@ -63,6 +63,7 @@ impl FragmentEval {
             fragment: fragment.clone(),
             args: args.iter().copied().map(ScalarArg::Constant).collect(),
             sink: Sink::of(fragment),
+            instants: Instants::default(),
             scratch: Scratch::default(),
             row: Vec::new(),
             series_fetched: 0,
@@ -115,15 +116,15 @@ impl FragmentEval {
         match &self.fragment.work.series {
             SeriesWork::Instant { lookup, lookback_ms }
             | SeriesWork::Start { lookup, lookback_ms } => {
-                instant(lookup, *lookback_ms, floats, &mut row, |_, value| value);
+                self.instants.select(lookup, *lookback_ms, floats, &mut row, |_, value| value);
             }
             SeriesWork::Timestamp { lookup, lookback_ms, .. } => {
-                instant(lookup, *lookback_ms, floats, &mut row, |time, _| seconds(time));
+                self.instants
+                    .select(lookup, *lookback_ms, floats, &mut row, |time, _| seconds(time));
             }
             SeriesWork::Range { call, .. } => {
-                let emit = |step, value| row.push(step, value);
                 let notes = &mut self.annotations;
-                window_most = walk(call, &self.args, floats, &mut self.scratch, notes, emit)?;
+                window_most = walk(call, &self.args, floats, &mut self.scratch, notes, &mut row)?;
             }
             SeriesWork::Extended(call) if call.wanted == Wanted::Samples => {
                 let (times_ms, values) = call.points(floats);
@@ -179,10 +180,10 @@ impl FragmentEval {
         if !function.wants_counter() {
             return;
         }
-        let name = metric_of(canonical);
-        if name == self.judged {
+        if name_of(canonical) == self.judged.as_bytes() {
             return;
         }
+        let name = metric_of(canonical);
         name.clone_into(&mut self.judged);
         let is_stripped = self.fragment.work.strip.iter().any(|name| name == METRIC_NAME);
         if !is_stripped && !looks_like_counter(name) {
@@ -325,50 +326,16 @@ pub(super) fn grouping_of(fragment: &Fragment, aggregation: &Aggregation) -> Gro
 
 /// The name of a series' metric; nothing if it has none.
 pub(super) fn metric_of(canonical: &[u8]) -> &str {
+    std::str::from_utf8(name_of(canonical)).unwrap_or_default()
+}
+
+fn name_of(canonical: &[u8]) -> &[u8] {
     let name = fields(canonical).find(|field| field.name == METRIC_NAME.as_bytes());
-    name.and_then(|field| std::str::from_utf8(field.value).ok()).unwrap_or_default()
+    name.map_or(&[], |field| field.value)
 }
 
 /// Whether a metric's name says that it is a counter; a series without a name is not judged.
 pub(crate) fn looks_like_counter(name: &str) -> bool {
     name.is_empty()
         || ["_total", "_sum", "_count", "_bucket"].iter().any(|suffix| name.ends_with(suffix))
-}
-
-/// Finds for each step the newest sample in `(time - lookback, time]`, or an aggregated one that is
-/// still valid; a stale marker is none. It is not inlined, because its loop needs the registers.
-#[inline(never)]
-pub(super) fn instant(
-    lookup: &Grid,
-    lookback_ms: i64,
-    floats: Floats<'_>,
-    row: &mut Row,
-    result: impl Fn(i64, f64) -> f64,
-) {
-    let Floats { times, values, resolutions } = floats;
-    let count = times.len().min(values.len());
-    let (times, values) = (&times[..count], &values[..count]);
-    let (mut next, mut passed, mut next_time) = (0, 0, lookup.start_ms);
-    for step in 0..lookup.count {
-        let time = next_time;
-        next_time = time.saturating_add(lookup.step_ms);
-        next = first_after(time, times, next, &mut passed);
-        let Some(at) = next.checked_sub(1) else { continue };
-        if times[at] <= time.saturating_sub(lookback_ms)
-            && (resolutions.is_empty()
-                || times[at] <= time.saturating_sub(reach_ms(resolutions, times[at], 1)))
-        {
-            if next == times.len() {
-                break;
-            }
-            continue;
-        }
-        let value = values[at];
-        // Nearly no value is one of the two with a meaning in a row.
-        if !is_reserved(value) {
-            row.push_cell(step, result(times[at], value));
-        } else if !is_stale(value) {
-            row.push_cell(step, result(times[at], f64::NAN));
-        }
-    }
 }

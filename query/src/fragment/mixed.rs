@@ -1,6 +1,7 @@
 //! Series that have native histograms.
 
-use super::eval::{instant, metric_of};
+use super::eval::metric_of;
+use super::instant::Instants;
 use super::{Counting, FragmentEval, SeriesWork};
 use crate::annotation::Notes;
 use crate::error::QueryError;
@@ -159,7 +160,7 @@ fn newest(lookup: &Grid, lookback_ms: i64, samples: &Samples<'_>, wanted: Wanted
     let time_of = |time_ms: i64, _: f64| time_ms as f64;
     let mut found = Row::default();
     let floats = Floats { times: &times, values: &ends, resolutions };
-    instant(lookup, lookback_ms, floats, &mut found, time_of);
+    Instants::default().select(lookup, lookback_ms, floats, &mut found, time_of);
     // A histogram that is the newest at several steps is copied once.
     let (mut at, mut last) = (0, None);
     for (step, time_ms) in found.samples() {

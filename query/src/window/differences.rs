@@ -1,88 +1,103 @@
 //! `rate`, `increase` and `delta` of many windows at once.
 //!
-//! The results are those of [`super::extrapolation`], to the bit. But here they are computed in a
-//! loop without branches: the compiler computes several windows with one instruction, and no
-//! division waits for the one before it. That takes a quarter of the time.
+//! Which samples a window has, and how far their difference is extrapolated, follows from the times
+//! alone. The series of one scrape share these, so it is worked out once, in a loop without branches
+//! that the compiler vectorizes. What is left for a series is a subtraction and a product a window.
+//!
+//! Always holds: the results are those of [`Walker::extrapolated`], to the bit. That computes the
+//! few windows which have a reset, or whose counter is near zero.
 
 use super::{RangeCall, RangeFunction, Walker, Window};
-use crate::number::{float, seconds};
+use crate::matrix::{ABSENT, Row, present};
+use crate::number::seconds;
 
-/// Windows that are computed at once.
+/// Windows whose factors are computed at once.
 const MANY: usize = 64;
 
-/// Windows whose results are still to be computed, each at the same place of all lists. Places that
-/// are not in use have any content.
+/// The windows of a call over some times, from the first with two samples to the last.
+#[derive(Debug, Default)]
 pub(super) struct Differences {
-    len: usize,
-    steps: [usize; MANY],
-    /// Milliseconds from the window's start to its first sample, from there to the last one, and
-    /// from there to its end.
-    to_start: [f64; MANY],
-    sampled: [f64; MANY],
-    to_end: [f64; MANY],
-    /// How many samples follow the first one.
-    intervals: [f64; MANY],
-    /// The first value.
-    first: [f64; MANY],
-    /// The difference between the first and the last value.
-    result: [f64; MANY],
+    /// What they were made of.
+    call: Option<RangeCall>,
+    times: Vec<i64>,
+    first_step: usize,
+    /// The first sample of each window, and the one behind its last. Both ascend.
+    bounds: Vec<(usize, usize)>,
+    /// For each: what its difference is multiplied by, and how many times the difference its first
+    /// value must be for the counter to be far from zero.
+    factors: Vec<(f64, f64)>,
+    /// The most samples in a window.
+    most: usize,
 }
 
 impl Differences {
-    fn new() -> Self {
-        let none = [0.0; MANY];
-        Self {
-            len: 0,
-            steps: [0; MANY],
-            to_start: none,
-            sampled: none,
-            to_end: none,
-            intervals: none,
-            first: none,
-            result: none,
+    fn prepare(&mut self, call: &RangeCall, times: &[i64]) {
+        if self.call.as_ref() != Some(call) || self.times != times {
+            self.call = Some(*call);
+            times.clone_into(&mut self.times);
+            self.find_bounds(call, times);
+            self.find_factors(call, times);
         }
     }
 
-    /// The results of all windows, as `call` wants them.
-    fn results(&self, call: &RangeCall) -> [f64; MANY] {
-        let is_counter = call.function != RangeFunction::Delta;
-        let is_rate = call.function == RangeFunction::Rate;
-        let length = if is_rate { seconds(call.range_ms) } else { 1.0 };
-        let mut results = self.factors(is_counter);
-        let windows = results.iter_mut().zip(&self.result);
-        if is_rate && call.edge_ms > 0 {
-            // The order of rounding in Prometheus 2.
-            windows.for_each(|(factor, result)| *factor = result * *factor / length);
-        } else {
-            windows.for_each(|(factor, result)| *factor = result * (*factor / length));
+    fn find_bounds(&mut self, call: &RangeCall, times: &[i64]) {
+        self.bounds.clear();
+        let (mut low, mut high, mut most, mut first_step) = (0, 0, 0, 0);
+        let (mut passed_by_low, mut passed_by_high) = (0, 0);
+        let (mut next_ms, reach_ms) = (call.lookup.start_ms, call.reach_ms());
+        for step in 0..call.lookup.count {
+            let end_ms = next_ms;
+            next_ms = end_ms.saturating_add(call.lookup.step_ms);
+            high = first_after(end_ms, times, high, &mut passed_by_high);
+            low = first_after(
+                end_ms.saturating_sub(reach_ms),
+                &times[..high],
+                low,
+                &mut passed_by_low,
+            );
+            most = most.max(high - low);
+            if high - low < 2 && high == times.len() {
+                break;
+            }
+            if most < 2 {
+                first_step = step + 1;
+            } else {
+                self.bounds.push((low, high));
+            }
         }
-        results
+        while self.bounds.pop_if(|(low, high)| *high - *low < 2).is_some() {}
+        (self.most, self.first_step) = (most, first_step);
     }
 
-    /// How many times larger each difference is over the whole window.
-    fn factors(&self, is_counter: bool) -> [f64; MANY] {
-        let mut factors = [0.0; MANY];
-        for (at, factor) in factors.iter_mut().enumerate() {
-            let sampled = self.sampled[at] / 1000.0;
-            let between = sampled / self.intervals[at];
-            let (limit, half) = (between * 1.1, between / 2.0);
-            let (to_start, to_end) = (self.to_start[at] / 1000.0, self.to_end[at] / 1000.0);
-            let to_start = if to_start >= limit { half } else { to_start };
-            let to_end = if to_end >= limit { half } else { to_end };
-            let (first, result) = (self.first[at], self.result[at]);
-            let to_zero = sampled * (first / result);
-            let is_near_zero = is_counter & (result > 0.0) & (first >= 0.0) & (to_zero < to_start);
-            let to_start = if is_near_zero { to_zero } else { to_start };
-            *factor = (sampled + to_start + to_end) / sampled;
+    fn find_factors(&mut self, call: &RangeCall, times: &[i64]) {
+        self.factors.clear();
+        let is_divided = call.function == RangeFunction::Rate && call.edge_ms == 0;
+        let length = if is_divided { seconds(call.range_ms) } else { 1.0 };
+        let mut end_ms = call.lookup.time(self.first_step);
+        let [mut to_start, mut sampled, mut to_end, mut intervals] = [[0.0; MANY]; 4];
+        for bounds in self.bounds.chunks(MANY) {
+            for (at, (low, high)) in (0..MANY).zip(bounds) {
+                if let window @ [first, .., last] = &times[*low..*high] {
+                    to_start[at] =
+                        whole(first.saturating_sub(end_ms.saturating_sub(call.range_ms)));
+                    sampled[at] = whole(last - first);
+                    to_end[at] = whole(end_ms.saturating_sub(*last));
+                    intervals[at] = whole(window.len() as i64 - 1);
+                }
+                end_ms = end_ms.saturating_add(call.lookup.step_ms);
+            }
+            self.factors.extend((0..bounds.len().min(MANY)).map(|at| {
+                let sampled = sampled[at] / 1000.0;
+                let between = sampled / intervals[at];
+                let (limit, half) = (between * 1.1, between / 2.0);
+                let (to_start, to_end) = (to_start[at] / 1000.0, to_end[at] / 1000.0);
+                let to_start = if to_start >= limit { half } else { to_start };
+                let to_end = if to_end >= limit { half } else { to_end };
+                let factor = (sampled + to_start + to_end) / sampled;
+                // The second is more than `to_start / sampled`, however that is rounded.
+                (factor / length, factor - 0.999)
+            }));
         }
-        factors
-    }
-
-    /// Hands over the results of all windows.
-    fn finish(&mut self, call: &RangeCall, emit: &mut impl FnMut(usize, f64)) {
-        let results = self.results(call);
-        let len = std::mem::take(&mut self.len);
-        self.steps[..len].iter().zip(&results).for_each(|(step, result)| emit(*step, *result));
     }
 }
 
@@ -93,65 +108,55 @@ impl Walker<'_> {
         matches!(self.call.function, Rate | Increase | Delta)
             && self.resolutions.is_empty()
             && self.call.lookup.count > 4
+            && !self.has_starts_within()
     }
 
-    /// As [`Self::run`], for differences over samples as they were sent. Nearly no series has
-    /// starts, and looking for them in every window would cost a tenth.
-    pub(super) fn run_differences<const HAS_STARTS: bool>(
-        &mut self,
-        emit: &mut impl FnMut(usize, f64),
-    ) -> usize {
-        let (call, times, values) = (self.call, self.times, self.values);
-        let (mut low, mut high, mut most) = (0, 0, 0);
-        let (mut passed_by_low, mut passed_by_high) = (0, 0);
-        let mut windows = Differences::new();
-        for step in 0..call.lookup.count {
-            let end_ms = call.lookup.time(step);
-            let after_ms = end_ms.saturating_sub(call.reach_ms());
-            high = first_after(end_ms, times, high, &mut passed_by_high);
-            low = first_after(after_ms, &times[..high], low, &mut passed_by_low);
-            let count = high - low;
-            most = most.max(count);
-            let start_ms = end_ms.saturating_sub(call.range_ms);
-            if HAS_STARTS && count > 0 && self.zero_within(low, start_ms).is_some() {
-                // It is rare that a counter began in the window, and then the formula is another.
-                windows.finish(call, emit);
-                let (times, values) = (&times[low..high], &values[low..high]);
-                let window = Window { times, values, start_ms, end_ms, is_widened: false };
-                if let Some(value) = self.extrapolated(&window, low, high) {
-                    emit(step, value);
-                }
-                continue;
-            }
-            if count < 2 {
-                if count == 0 && high == times.len() && call.lookup.step_ms > 0 {
-                    break;
-                }
-                continue;
-            }
-            let (first, last) = (values[low], values[high - 1]);
-            let mut result = last - first;
-            for at in self.resets_within(low, high) {
-                result += values[at - 1];
-            }
-            if HAS_STARTS {
-                self.note_overlaps(low, high);
-            }
-            let at = windows.len;
-            windows.steps[at] = step;
-            windows.to_start[at] = milliseconds(times[low].saturating_sub(start_ms));
-            windows.sampled[at] = milliseconds(times[high - 1] - times[low]);
-            windows.to_end[at] = milliseconds(end_ms.saturating_sub(times[high - 1]));
-            windows.intervals[at] = float(count - 1);
-            windows.first[at] = first;
-            windows.result[at] = result;
-            windows.len += 1;
-            if windows.len == MANY {
-                windows.finish(call, emit);
+    /// Whether a counter began in a window, or too early. Then the formula is another.
+    fn has_starts_within(&self) -> bool {
+        let start_ms = self.call.lookup.start_ms.saturating_sub(self.call.range_ms);
+        !self.overlaps.is_empty()
+            || self.starts.iter().any(|one| one.zero_after(start_ms).is_some())
+    }
+
+    /// As [`Self::run`], for differences over samples as they were sent.
+    pub(super) fn run_differences(&mut self, row: &mut Row) -> usize {
+        let (call, values) = (self.call, self.values);
+        let mut windows = std::mem::take(&mut self.scratch.differences);
+        windows.prepare(call, self.times);
+        // Prometheus 2 rounds in another order.
+        let is_divided = call.function == RangeFunction::Rate && call.edge_ms > 0;
+        let (is_counter, length) = (call.function.wants_counter(), seconds(call.range_ms));
+        let mut next_reset = self.next_reset();
+        row.first = windows.first_step;
+        row.values.resize(windows.bounds.len(), ABSENT);
+        let cells = row.values.iter_mut().zip(&windows.bounds).zip(&windows.factors);
+        for (at, ((cell, &(low, high)), &(factor, far))) in cells.enumerate() {
+            let Some(&[first, .., last]) = values.get(low..high) else { continue };
+            let difference = last - first;
+            let is_far = first > difference * far || difference == 0.0;
+            if high <= next_reset && (is_far || !is_counter && !difference.is_nan()) {
+                *cell = if is_divided { difference * factor / length } else { difference * factor };
+            } else {
+                *cell = self.one_difference(row.first + at, low, high);
+                next_reset = self.next_reset();
             }
         }
-        windows.finish(call, emit);
-        most
+        self.scratch.differences = windows;
+        self.scratch.differences.most
+    }
+
+    /// The first reset that can still be in a window.
+    fn next_reset(&self) -> usize {
+        self.scratch.resets.get(self.reset).copied().unwrap_or(usize::MAX)
+    }
+
+    #[cold]
+    fn one_difference(&mut self, step: usize, low: usize, high: usize) -> f64 {
+        let (times, values) = (&self.times[low..high], &self.values[low..high]);
+        let end_ms = self.call.lookup.time(step);
+        let start_ms = end_ms.saturating_sub(self.call.range_ms);
+        let window = Window { times, values, start_ms, end_ms, is_widened: false };
+        self.extrapolated(&window, low, high).map_or(ABSENT, present)
     }
 }
 
@@ -171,6 +176,6 @@ pub(crate) fn first_after(time_ms: i64, times: &[i64], at: usize, passed: &mut u
 }
 
 #[allow(clippy::cast_precision_loss, reason = "as Prometheus converts")]
-const fn milliseconds(ms: i64) -> f64 {
-    ms as f64
+const fn whole(number: i64) -> f64 {
+    number as f64
 }

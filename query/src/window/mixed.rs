@@ -10,7 +10,7 @@ use super::{
 use crate::annotation::{Annotations, Note, Notes};
 use crate::error::QueryError;
 use crate::histogram::{Incompatible, Many, Sum, divided, is_end, is_reset, is_same};
-use crate::matrix::{Interval, Sample};
+use crate::matrix::{Interval, Row, Sample};
 use crate::number::{float, seconds};
 use crate::samples::Floats;
 use m3_metric::{Histogram, ResetHint, is_stale};
@@ -36,12 +36,11 @@ pub(crate) fn walk_mixed(
     let (times, values): (Vec<i64>, Vec<f64>) = floats.filter(|(_, v)| !is_stale(*v)).unzip();
     let histograms: Vec<_> =
         series.histograms.iter().filter(|(_, h)| !is_end(h)).copied().collect();
-    let mut results = Vec::new();
+    let mut results = Row::default();
     let resolutions = series.floats.resolutions;
     let all_floats = Floats { times: &times, values: &values, resolutions };
-    let mut most =
-        walk(call, args, all_floats, scratch, annotations, |step, v| results.push((step, v)))?;
-    let mut results = results.into_iter().peekable();
+    let mut most = walk(call, args, all_floats, scratch, annotations, &mut results)?;
+    let mut results = results.samples().peekable();
     let starts = scratch.starts.along(histograms.iter().map(|(time, _)| *time));
     let float_starts = scratch.starts.along(times.iter().copied());
     let mut resets = match call.function {

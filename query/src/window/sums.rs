@@ -6,8 +6,11 @@
 //! window is tiny beside what came before it, there is no sum and the caller adds the samples.
 
 /// How much smaller than the largest sum a window may be. A pair of floats has some 105 bits, of
-/// which a million additions may spoil 20, and the result needs 55.
-const SHARE_MIN: f64 = 1e-9;
+/// which a million additions may spoil 23, and the result needs 55.
+const SHARE_MIN: f64 = 1e-8;
+/// Additions after which the second float of a pair is made as small as it can be. In between, none
+/// has to wait for the rounding error of the one before it.
+const LOOSE: usize = 16;
 
 /// Sums from the beginning of a series.
 #[derive(Debug, Default)]
@@ -28,13 +31,16 @@ impl Sums {
     pub(super) fn prepare(&mut self, values: &[f64]) {
         let (mut sum, mut rest, mut largest) = (0.0_f64, 0.0, 0.0_f64);
         self.before.clear();
-        self.before.push((0.0, 0.0));
-        self.before.extend(values.iter().map(|value| {
-            let (next, lost) = exact_sum(sum, *value);
-            (sum, rest) = exact_sum(next, rest + lost);
-            largest = largest.max(sum.abs());
-            (sum, rest)
-        }));
+        self.before.resize(values.len() + 1, (0.0, 0.0));
+        for (sums, values) in self.before[1..].chunks_mut(LOOSE).zip(values.chunks(LOOSE)) {
+            for (to, value) in sums.iter_mut().zip(values) {
+                let (next, lost) = exact_sum(sum, *value);
+                (sum, rest) = (next, rest + lost);
+                largest = if sum.abs() > largest { sum.abs() } else { largest };
+                *to = (sum, rest);
+            }
+            (sum, rest) = exact_sum(sum, rest);
+        }
         if !(sum + rest).is_finite() {
             self.before.clear();
         }

@@ -9,14 +9,42 @@ fn run(
     values: &[f64],
     scratch: &mut Scratch,
 ) -> Vec<(usize, f64)> {
-    let mut out = Vec::new();
+    let mut row = Row::default();
     let args = [ScalarArg::Constant(0.5), ScalarArg::Constant(0.3)];
     let notes = &mut Annotations::default();
-    walk(call, &args, Floats { times, values, resolutions: &[] }, scratch, notes, |s, v| {
-        out.push((s, v))
-    })
-    .unwrap();
-    out
+    walk(call, &args, Floats { times, values, resolutions: &[] }, scratch, notes, &mut row)
+        .unwrap();
+    row.samples().collect()
+}
+
+#[test]
+fn counters_that_share_their_times_have_their_own_rates() {
+    use RangeFunction as F;
+    let mut random = Random::new("counters_that_share_their_times");
+    let mut scratch = Scratch::default();
+    let mut times: Vec<i64> = (0..120).map(|at| at * 15_000).collect();
+    let lookup = Grid::new(-50_000, 2_000_000, 20_000);
+    for _ in 0..150 {
+        let function = random.of(&[F::Rate, F::Increase, F::Delta]);
+        let (range_ms, edge_ms) = (random.of(&[20_000, 60_000, 300_000]), random.below(2));
+        let call =
+            RangeCall { function, range_ms, edge_ms, lookup, eval: lookup, pos: Pos::default() };
+        for _ in 0..4 {
+            times[random.below(120_usize)] += random.of(&[0, 0, 3]);
+            let mut value: f64 = random.of(&[-9.0, 0.0, 1.0, 1e6]);
+            let grow = |_| {
+                value =
+                    if random.below(90) == 0 { 0.0 } else { value + random.of(&[0.0, 0.1, 7.0]) };
+                value
+            };
+            let values: Vec<f64> = times.iter().map(grow).collect();
+            let single = (0..lookup.count).filter_map(|step| {
+                let one = RangeCall { lookup: Grid::single(lookup.time(step)), ..call };
+                Some((step, run(&one, &times, &values, &mut Scratch::default()).first()?.1))
+            });
+            assert_eq!(run(&call, &times, &values, &mut scratch), single.collect::<Vec<_>>());
+        }
+    }
 }
 
 #[test]

@@ -17,6 +17,44 @@ fn round_trip(samples: &[(i64, u64)], unit: Unit) {
     let start = Start { ts_ns: first.0, bits: first.1, unit };
     decode(start, &stream, |ts, bits| seen.push((ts, bits))).unwrap();
     assert_eq!(seen, samples);
+    assert_eq!(columns(start, &stream, (i64::MIN, i64::MAX)).unwrap(), samples);
+}
+
+fn columns(
+    start: Start,
+    stream: &[u8],
+    range_ns: (i64, i64),
+) -> Result<Vec<(i64, u64)>, BrokenStream> {
+    let (mut times, mut values) = (Vec::new(), Vec::new());
+    let copy = |to: &mut Vec<u8>| to.extend_from_slice(stream);
+    ColumnDecoder::default().read(start, copy, range_ns, (&mut times, &mut values))?;
+    assert_eq!(times.len(), values.len());
+    Ok(times.into_iter().zip(values.into_iter().map(f64::to_bits)).collect())
+}
+
+#[test]
+fn columns_have_the_samples_of_any_range() {
+    let mut random = Random::new("columns_have_the_samples_of_any_range");
+    for _ in 0..1_000 {
+        let unit = random.of(&[Unit::Millisecond, Unit::Nanosecond]);
+        let usual = random.of(&[1, 15_000, i64::from(u32::MAX) - 3]);
+        let (mut ts, mut value, mut samples) = (-40_000 * unit.ns(), 0.0_f64, Vec::new());
+        let (fraction, run_max) = (random.of(&[1.0, 0.5, 0.1]), random.of(&[1, 3, 12, 200]));
+        while samples.len() < 500 {
+            let step = usual + random.of(&[0, 0, 1, 7, 300, 70_000]);
+            value += fraction * random.of(&[0.0, 1.0, -200.0, 1e5, -1e9, 1e14]);
+            for _ in 0..=random.below(run_max) {
+                ts += step * unit.ns();
+                samples.push((ts, value.to_bits()));
+            }
+        }
+        let (start, mut stream) = (Start { ts_ns: samples[0].0, bits: samples[0].1, unit }, vec![]);
+        encode_all(start, samples[1..].iter().copied(), &mut stream);
+        assert_eq!(columns(start, &stream, (i64::MIN, i64::MAX)).unwrap(), samples);
+        let [from, to] = [(); 2].map(|()| random.of(&samples).0 + random.of(&[-1, 0, 1]));
+        samples.retain(|(ts, _)| (from..=to).contains(ts));
+        assert_eq!(columns(start, &stream, (from, to)).unwrap(), samples);
+    }
 }
 
 #[test]
@@ -99,6 +137,7 @@ fn broken_streams_are_errors() {
     let start = Start { ts_ns: 0, bits: 0, unit: Unit::Millisecond };
     for bytes in [&[4u8, 1, 2][..], &[5], &[0xff], &[16 << 3], &[7 << 3]] {
         assert_eq!(decode(start, bytes, |_, _| {}), Err(BrokenStream), "{bytes:?}");
+        assert_eq!(columns(start, bytes, (0, i64::MAX)), Err(BrokenStream), "{bytes:?}");
     }
 }
 

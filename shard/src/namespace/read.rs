@@ -2,7 +2,7 @@
 
 use super::NamespaceStore;
 use crate::codec::BrokenStream;
-use crate::runs::Runs;
+use crate::runs::{Runs, STAND_IN};
 use crate::series::State;
 use m3_metric::{Details, Histogram, SeriesOrdinal, Timestamp};
 
@@ -21,7 +21,13 @@ pub struct ReadBuffer {
     pub runs: Runs,
     /// On a replica: the samples of one file, or of memory.
     pub(crate) place: Runs,
-    scratch: Vec<u8>,
+    /// Whether only the newest sample of the range is needed. Others may come with it.
+    pub wants_newest: bool,
+    /// Whether the samples will meet neither those of another replica nor deletions. Those in
+    /// memory then need their stamps only if they meet those of a file.
+    pub skips_stamps: bool,
+    /// What `times_ms` was made of, one by one. The series of one scrape have the same times.
+    converted_ns: Vec<i64>,
 }
 
 impl ReadBuffer {
@@ -35,7 +41,16 @@ impl ReadBuffer {
             self.finish_details();
         }
         self.runs.take_histograms(&mut self.histograms);
+        self.values.clear();
+        self.values.extend_from_slice(self.runs.values());
+        if self.times_ms.len() != self.values.len() || self.converted_ns != self.runs.times() {
+            self.convert_times();
+        }
+    }
+
+    fn convert_times(&mut self) {
         let times = self.runs.times();
+        times.clone_into(&mut self.converted_ns);
         self.times_ms.clear();
         if times.first().is_some_and(|first| *first >= 0) {
             // Without a sign, the division by a constant takes half as long.
@@ -43,8 +58,6 @@ impl ReadBuffer {
         } else {
             self.times_ms.extend(times.iter().map(|ts_ns| Timestamp(*ts_ns).to_ms()));
         }
-        self.values.clear();
-        self.values.extend_from_slice(self.runs.values());
         let pairs = self.times_ms.iter().zip(self.times_ms.iter().skip(1));
         // Folded without an early exit, so that the compiler can use SIMD.
         if pairs.fold(false, |found, (before, now)| found | (before == now)) {
@@ -112,33 +125,49 @@ impl NamespaceStore {
     ) -> Result<(), BrokenStream> {
         // A series that left memory since the caller found it had no samples there.
         let Some(series) = self.table.current(series.0) else { return Ok(()) };
-        let ReadBuffer { runs, place, scratch, .. } = out;
-        if !self.volumes.is_replica() {
-            return self.read_generations(series, range_ns, scratch, runs);
+        let ReadBuffer { runs, place, wants_newest, skips_stamps, .. } = out;
+        let is_alone = *skips_stamps && runs.times().is_empty() && !runs.wants_details();
+        if !self.volumes.is_replica() || is_alone {
+            if *wants_newest && let Some((ts_ns, bits)) = self.newest(series, range_ns) {
+                runs.push(ts_ns, bits);
+                runs.end();
+                return Ok(());
+            }
+            return self.read_generations(series, range_ns, runs);
         }
         runs.unite_read(place, |runs| {
-            self.read_generations(series, range_ns, scratch, runs)?;
+            self.read_generations(series, range_ns, runs)?;
             self.stamps.iter().for_each(|stamps| runs.push_stamps(stamps.of(series, range_ns)));
             runs.prefer_later_starts();
             Ok(())
         })
     }
 
+    /// The newest sample in memory, if it is a float in the range and takes no decoding.
+    fn newest(&self, series: u32, (from_ns, to_ns): (i64, i64)) -> Option<(i64, u64)> {
+        let (ts_ns, bits) = self.table.hot(series).last_of_open()?;
+        let may_be_replaced = self.late.iter().any(|late| late.has(series));
+        let is_it = (from_ns..=to_ns).contains(&ts_ns) && bits != STAND_IN && !may_be_replaced;
+        is_it.then_some((ts_ns, bits))
+    }
+
     fn read_generations(
         &self,
         series: u32,
         range_ns: (i64, i64),
-        scratch: &mut Vec<u8>,
         runs: &mut Runs,
     ) -> Result<(), BrokenStream> {
         let (hot, cold) = (self.table.hot(series), self.table.cold(series));
         for state in State::ALL {
             for held_as in held_as(state, hot.is_behind(self.is_odd)) {
-                for part in cold.parts(*held_as) {
+                // From the end, since most queries are about the last hour.
+                let parts = cold.parts(*held_as);
+                let too_early = parts.iter().rposition(|part| part.last_ts_ns < range_ns.0);
+                for part in &parts[too_early.map_or(0, |at| at + 1)..] {
                     part.read(range_ns, runs)?;
                 }
                 if *held_as == State::Current {
-                    hot.read_open(cold, &self.cells, range_ns, scratch, runs)?;
+                    hot.read_open(cold, &self.cells, range_ns, runs)?;
                 }
                 runs.end();
             }

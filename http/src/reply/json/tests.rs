@@ -30,3 +30,15 @@ fn strings_survive_a_parser() {
     assert!(ascii.is_ascii());
     assert_eq!(serde_json::from_str::<String>(&ascii).unwrap(), hard);
 }
+
+#[test]
+fn any_character_anywhere_in_a_text_comes_back() {
+    for (before, after) in (0..20).flat_map(|before| [0, 3, 9].map(|after| (before, after))) {
+        for letter in '\0'..'\u{100}' {
+            let text = format!("{}{letter}{}", "a".repeat(before), "b".repeat(after));
+            let mut json = String::new();
+            push_string(&mut json, &text);
+            assert_eq!(serde_json::from_str::<String>(&json).unwrap(), text);
+        }
+    }
+}

@@ -1,0 +1,238 @@
+//! Decodes a stream in memory into columns, which is half of the work of a query.
+//!
+//! A table says what each control byte announces, so the usual token takes no branch that depends
+//! on it. Streams of integers and of other values have a loop each. A long run takes no time
+//! outside of the range that is wanted.
+//!
+//! Always holds: the samples are those that [`super::decode`] gives.
+
+use super::{BrokenStream, CLASS_RUN, Decoder, STEP_BYTES, Start, VALUE_BYTES, VALUE_XOR};
+use super::{WINDOW, integer, word};
+
+/// Samples that are decoded before those in the range are handed over.
+const CHUNK: usize = 160;
+/// The longest run that is written without a look at its length.
+const SHORT_RUN: usize = 8;
+/// No control byte. It stands behind the stream, so that whole windows can be read up to its end.
+const END: u8 = 5;
+
+/// A signed number in the lowest bytes of a word.
+#[derive(Clone, Copy)]
+struct Signed {
+    mask: u64,
+    sign: u64,
+}
+
+impl Signed {
+    const fn of(bytes: u8) -> Self {
+        let above = 1 << (8 * bytes);
+        Self { mask: above - 1, sign: above >> 1 }
+    }
+
+    #[inline(always)]
+    const fn read(&self, word: u64) -> i64 {
+        (word & self.mask ^ self.sign).wrapping_sub(self.sign) as i64
+    }
+}
+
+/// What each control byte announces.
+struct Table {
+    /// The length of the token in a stream of other values, and in one of integers; zero if it is
+    /// not usual there.
+    len: [[u8; 256]; 2],
+    value_at: [u8; 256],
+    step: [Signed; 256],
+    difference: [Signed; 256],
+    /// Moves the bytes of an XOR to the top of a word.
+    xor_factor: [u64; 256],
+}
+
+static TABLE: Table = {
+    let none = [Signed::of(0); 256];
+    let (len, value_at, xor_factor) = ([[0; 256]; 2], [0; 256], [0; 256]);
+    let mut table = Table { len, value_at, step: none, difference: none, xor_factor };
+    let mut control = 0;
+    while control < 128 {
+        let (time_class, class) = (control & 7, control >> 3);
+        if time_class < STEP_BYTES.len() && class != 7 {
+            let (step_bytes, value_bytes) = (STEP_BYTES[time_class], VALUE_BYTES[class]);
+            let (len, is_xor) = (1 + step_bytes + value_bytes, class >= VALUE_XOR as usize);
+            table.value_at[control] = 1 + step_bytes;
+            table.step[control] = Signed::of(step_bytes);
+            if is_xor {
+                table.xor_factor[control] = 1 << (64 - 8 * value_bytes);
+            } else {
+                table.difference[control] = Signed::of(value_bytes);
+                table.len[1][control] = len;
+            }
+            if is_xor || class == 0 {
+                table.len[0][control] = len;
+            }
+        }
+        control += 1;
+    }
+    // A run of one is a token that changes nothing.
+    let one = (CLASS_RUN | 1 << 3) as usize;
+    (table.len[0][one], table.len[1][one]) = (1, 1);
+    table
+};
+
+/// Times in nanoseconds, and as many values.
+type Out<'a> = (&'a mut Vec<i64>, &'a mut Vec<f64>);
+
+/// Decodes streams, one after the other, with reused memory.
+#[derive(Debug)]
+pub(crate) struct ColumnDecoder {
+    stream: Vec<u8>,
+    chunk: Chunk,
+}
+
+/// Samples that are not handed over yet.
+#[derive(Debug)]
+struct Chunk {
+    times: [i64; CHUNK + SHORT_RUN],
+    values: [f64; CHUNK + SHORT_RUN],
+    len: usize,
+}
+
+impl Default for ColumnDecoder {
+    fn default() -> Self {
+        Self { stream: Vec::new(), chunk: Chunk { times: [0; _], values: [0.0; _], len: 0 } }
+    }
+}
+
+impl ColumnDecoder {
+    /// Appends the samples in `range_ns` of the stream whose bytes `copy` writes. Its times ascend.
+    pub(crate) fn read(
+        &mut self,
+        start: Start,
+        copy: impl FnOnce(&mut Vec<u8>),
+        range_ns: (i64, i64),
+        out: Out<'_>,
+    ) -> Result<(), BrokenStream> {
+        self.stream.clear();
+        copy(&mut self.stream);
+        self.stream.extend_from_slice(&[END; WINDOW]);
+        self.chunk.read(start, &self.stream, range_ns, out)
+    }
+}
+
+impl Chunk {
+    fn read(
+        &mut self,
+        start: Start,
+        mut rest: &[u8],
+        range_ns: (i64, i64),
+        mut out: Out<'_>,
+    ) -> Result<(), BrokenStream> {
+        let mut last =
+            Decoder { unit_ns: start.unit.ns(), ts: start.ts_ns, step: 0, bits: start.bits };
+        self.len = 0;
+        self.push(start.ts_ns, start.bits);
+        while rest.len() > WINDOW && last.ts < range_ns.1 {
+            let (before, bits) = (rest.len(), last.bits);
+            rest = match integer(bits) {
+                Some(whole) => self.usual_tokens::<true>(&mut last, whole, rest),
+                None => self.usual_tokens::<false>(&mut last, bits as i64, rest),
+            };
+            if self.len >= CHUNK {
+                self.hand_over(range_ns, &mut out);
+            } else if rest.len() == before && rest[0] & 7 == CLASS_RUN {
+                self.hand_over(range_ns, &mut out);
+                long_run(&mut last, Decoder::run(&mut rest)?, range_ns, &mut out)?;
+            } else if rest.len() == before {
+                last.token(&mut rest, &mut |ts_ns, bits| self.push(ts_ns, bits))?;
+            }
+        }
+        self.hand_over(range_ns, &mut out);
+        if rest.len() < WINDOW { Err(BrokenStream) } else { Ok(()) }
+    }
+
+    fn push(&mut self, ts_ns: i64, bits: u64) {
+        (self.times[self.len], self.values[self.len]) = (ts_ns, f64::from_bits(bits));
+        self.len += 1;
+    }
+
+    /// Decodes until a token is unusual or the chunk is full, and returns the rest of the stream.
+    /// `value` is the last one: the integer, or else its bits.
+    #[inline(never)]
+    fn usual_tokens<'a, const IS_WHOLE: bool>(
+        &mut self,
+        last: &mut Decoder,
+        mut value: i64,
+        mut rest: &'a [u8],
+    ) -> &'a [u8] {
+        let float = |value: i64| if IS_WHOLE { value as f64 } else { f64::from_bits(value as u64) };
+        let (Decoder { unit_ns, mut ts, mut step, .. }, mut at) = (*last, self.len);
+        while at < CHUNK
+            && let Some(token) = rest.first_chunk::<WINDOW>()
+        {
+            let control = usize::from(token[0]);
+            let len = usize::from(TABLE.len[usize::from(IS_WHOLE)][control]);
+            if !(1..=WINDOW).contains(&len) {
+                let (count, step_ns) = (control >> 3, step.wrapping_mul(unit_ns));
+                if token[0] & 7 != CLASS_RUN || count > SHORT_RUN {
+                    break;
+                }
+                let mut next = ts;
+                for time in &mut self.times[at..at + SHORT_RUN] {
+                    next = next.wrapping_add(step_ns);
+                    *time = next;
+                }
+                self.values[at..at + SHORT_RUN].fill(float(value));
+                ts = ts.wrapping_add(step_ns.wrapping_mul(count as i64));
+                (at, rest) = (at + count, &rest[1..]);
+                continue;
+            }
+            let changed = step.wrapping_add(TABLE.step[control].read(word(token, 1)));
+            if u32::try_from(changed).is_err() {
+                break;
+            }
+            step = changed;
+            ts = ts.wrapping_add(step.wrapping_mul(unit_ns));
+            let part = word(token, usize::from(TABLE.value_at[control] & 7));
+            value = if IS_WHOLE {
+                value.wrapping_add(TABLE.difference[control].read(part))
+            } else {
+                value ^ part.wrapping_mul(TABLE.xor_factor[control]) as i64
+            };
+            (self.times[at], self.values[at]) = (ts, float(value));
+            (at, rest) = (at + 1, &rest[len..]);
+        }
+        (*last, self.len) = (Decoder { unit_ns, ts, step, bits: float(value).to_bits() }, at);
+        rest
+    }
+
+    fn hand_over(&mut self, (from_ns, to_ns): (i64, i64), out: &mut Out<'_>) {
+        let mut times = &self.times[..std::mem::take(&mut self.len)];
+        if times.last().is_some_and(|last| *last > to_ns) {
+            times = &times[..times.partition_point(|ts| *ts <= to_ns)];
+        }
+        let is_early = |ts: &i64| *ts < from_ns;
+        let begin =
+            if times.first().is_some_and(is_early) { times.partition_point(is_early) } else { 0 };
+        out.0.extend_from_slice(&times[begin..]);
+        out.1.extend_from_slice(&self.values[begin..times.len()]);
+    }
+}
+
+/// Appends what a run of `count` samples has in the range.
+fn long_run(
+    last: &mut Decoder,
+    count: u16,
+    (from_ns, to_ns): (i64, i64),
+    out: &mut Out<'_>,
+) -> Result<(), BrokenStream> {
+    let (ts, count) = (last.ts, i64::from(count));
+    let step_ns = last.step.checked_mul(last.unit_ns).filter(|ns| *ns > 0).ok_or(BrokenStream)?;
+    let time = |number: i64| ts.wrapping_add(step_ns.wrapping_mul(number));
+    let until = |limit_ns: i64| match limit_ns {
+        _ if limit_ns <= ts => 0,
+        _ if limit_ns >= time(count) => count,
+        _ => (limit_ns.saturating_sub(ts) / step_ns).min(count),
+    };
+    out.0.extend((until(from_ns.saturating_sub(1)) + 1..until(to_ns) + 1).map(time));
+    out.1.resize(out.0.len(), f64::from_bits(last.bits));
+    last.ts = time(count);
+    Ok(())
+}
