@@ -81,9 +81,11 @@ impl Sum {
     /// That of one series, whose samples are settled.
     #[must_use]
     pub fn of_series(labels: &[u8], runs: &Runs) -> Self {
-        let mut digest = Digest::of_series(labels, runs.times(), runs.values(), runs.histograms());
+        // The digest's own hash would take longer for the labels than for a minute of samples.
+        let name = twox_hash::XxHash64::oneshot(0, labels).to_le_bytes();
+        let mut digest = Digest::of_series(&name, runs.times(), runs.values(), runs.histograms());
         if !runs.details().is_empty() {
-            digest += Digest::of_stamps(labels, runs.times(), runs.details());
+            digest += Digest::of_stamps(&name, runs.times(), runs.details());
         }
         let samples = runs.times().len();
         let bytes = samples * size_of::<Sample>() + runs.histograms().len() * HISTOGRAM_BYTES;

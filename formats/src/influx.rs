@@ -220,17 +220,7 @@ impl<'a> LineReader<'a> {
     /// Reads a whole line.
     fn read(&mut self, line: &'a str, sink: &mut Sink<'_>) -> Result<(), Refusal> {
         let mut rest = line;
-        let measurement = take_until(&mut rest, b", ");
-        if measurement.is_empty() {
-            return Err("missing measurement".into());
-        }
-        self.name.clear();
-        let measurement = unescape(measurement, b", ");
-        if would_vanish(&measurement) {
-            self.name.push_str(&measurement);
-        } else {
-            push_name(&mut self.name, &measurement, is_metric_byte);
-        }
+        self.measurement(&mut rest)?;
         self.name.push('_');
         let tags = rest;
         rest = self.common(tags, sink)?;
@@ -250,6 +240,28 @@ impl<'a> LineReader<'a> {
         }
         self.keep_apart();
         self.timestamp = self.time(rest.trim_matches([' ', '\t', '\0']))?;
+        Ok(())
+    }
+
+    /// Takes the measurement, with which the names of the line's series begin.
+    fn measurement(&mut self, rest: &mut &'a str) -> Result<(), Refusal> {
+        self.name.clear();
+        let (plain, after) =
+            rest.split_at(rest.bytes().take_while(|byte| is_metric_byte(*byte)).count());
+        if after.starts_with(',') && plain.starts_with(|c: char| !c.is_ascii_digit()) {
+            self.name.push_str(plain);
+            *rest = after;
+            return Ok(());
+        }
+        let measurement = unescape(take_until(rest, b", "), b", ");
+        if measurement.is_empty() {
+            return Err("missing measurement".into());
+        }
+        if would_vanish(&measurement) {
+            self.name.push_str(&measurement);
+        } else {
+            push_name(&mut self.name, &measurement, is_metric_byte);
+        }
         Ok(())
     }
 
@@ -501,7 +513,7 @@ fn is_label_name(text: &str) -> bool {
 }
 
 /// Appends `text` as a name, with `_` for each byte that may not stand in one.
-fn push_name(out: &mut String, text: &str, may_stand: fn(u8) -> bool) {
+fn push_name(out: &mut String, text: &str, may_stand: impl Fn(u8) -> bool + Copy) {
     match text.as_bytes().first() {
         Some(b'0'..=b'9') => {
             out.push('_');
@@ -512,7 +524,7 @@ fn push_name(out: &mut String, text: &str, may_stand: fn(u8) -> bool) {
 }
 
 /// The same for the rest of a name, which may begin with a digit.
-fn push_tail(out: &mut String, text: &str, may_stand: fn(u8) -> bool) {
+fn push_tail(out: &mut String, text: &str, may_stand: impl Fn(u8) -> bool + Copy) {
     if text.bytes().all(may_stand) {
         out.push_str(text);
     } else {

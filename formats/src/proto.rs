@@ -52,7 +52,7 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// What is wrong with the bytes.
-    #[inline]
+    #[inline(always)]
     #[allow(clippy::should_implement_trait, reason = "an iterator of results cannot use `?`")]
     pub fn next(&mut self) -> Result<Option<Field<'a>>, &'static str> {
         if self.at >= self.bytes.len() {
@@ -80,15 +80,19 @@ impl<'a> Reader<'a> {
         Ok(Some(Field { number, value }))
     }
 
-    #[inline]
+    #[inline(always)]
     fn varint(&mut self) -> Result<u64, &'static str> {
+        let (value, len) = match self.bytes[self.at..] {
+            [low @ ..0x80, ..] => (u64::from(low), 1),
+            [low, high @ ..0x80, ..] => (u64::from(low & 0x7f) | u64::from(high) << 7, 2),
+            _ => return self.long_varint(),
+        };
+        self.at += len;
+        Ok(value)
+    }
+
+    fn long_varint(&mut self) -> Result<u64, &'static str> {
         let rest = &self.bytes[self.at..];
-        if let Some(&byte) = rest.first()
-            && byte < 0x80
-        {
-            self.at += 1;
-            return Ok(u64::from(byte));
-        }
         let mut value = 0u64;
         for (place, &byte) in rest.iter().take(10).enumerate() {
             if place == 9 && byte > 1 {

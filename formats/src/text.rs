@@ -6,8 +6,17 @@ pub(crate) const fn is_label_byte(byte: u8) -> bool {
 }
 
 /// The same for names of metrics.
+#[inline]
 pub(crate) const fn is_metric_byte(byte: u8) -> bool {
-    is_label_byte(byte) || byte == b':'
+    const TABLE: [bool; 256] = {
+        let (mut table, mut byte) = ([false; 256], 0);
+        while byte < 0x80 {
+            table[byte as usize] = is_label_byte(byte) || byte == b':';
+            byte += 1;
+        }
+        table
+    };
+    TABLE[byte as usize]
 }
 
 /// Splits `text` at the first quote that has no backslash before it. `None` if there is none.

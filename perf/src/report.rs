@@ -107,6 +107,8 @@ const SECTIONS: &[Section] = &[
             PER_SERIES,
         ],
     ),
+    ("formats", "Influx, text and OTLP, in turns", &[CPU, RATE, RESIDENT]),
+    ("flush", "With flushes and without, in turns", &[CPU, RATE, RESIDENT]),
     (
         "shapes",
         "Other data",

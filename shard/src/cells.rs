@@ -87,6 +87,17 @@ impl Cells {
         &self.pieces[id as usize / CELLS_PER_PIECE][id as usize % CELLS_PER_PIECE]
     }
 
+    /// Reads both cache lines of a cell, if there is one, and returns the next.
+    #[inline]
+    pub(crate) fn touch(&self, id: CellId, read: &mut u8) -> CellId {
+        if id == NO_CELL {
+            return id;
+        }
+        let cell = self.get(id);
+        *read ^= cell.payload[CELL_PAYLOAD_BYTES - 1];
+        cell.next
+    }
+
     /// The cell with byte `at` of a stream, or its last one. The search begins at a cell that is
     /// not behind it. Each cell comes with the number of bytes before it.
     #[must_use]

@@ -41,6 +41,7 @@ mod outcome;
 mod read;
 mod replica;
 mod route;
+mod warm;
 mod window;
 mod write;
 
@@ -49,6 +50,7 @@ pub use freeze::FrozenBatch;
 pub use head::Head;
 pub use outcome::{LearnedSeries, StoreOutcome};
 pub use read::ReadBuffer;
+pub(crate) use warm::WARMED_AT_ONCE;
 pub use window::{FUTURE_MAX, Refusal, StoreOptions, Window};
 
 /// Counters of a namespace since the start.
@@ -95,6 +97,8 @@ pub struct NamespaceStore {
     is_odd: bool,
     /// Series before this one were in the log before its present generation.
     logged_before: u32,
+    /// The series that a replay expects next.
+    replayed_next: u32,
     /// Bytes of their labels that this generation has again.
     repeated_label_bytes: u64,
     index: Index,
@@ -152,6 +156,7 @@ impl NamespaceStore {
             scratch: Vec::new(),
             is_odd: false,
             logged_before: 0,
+            replayed_next: 0,
             repeated_label_bytes: 0,
             index: Index::default(),
             eviction: None,
@@ -431,7 +436,11 @@ impl NamespaceStore {
         if self.shards.local_core(shard) != Some(self.core) {
             return Ok(None);
         }
-        if let Some(series) = self.table.find(canonical) {
+        // Each generation of the log has the series again, in much the same order.
+        let next = self.replayed_next;
+        let is_next = self.table.ordinals().contains(&next) && self.table.labels(next) == canonical;
+        if let Some(series) = is_next.then_some(next).or_else(|| self.table.find(canonical)) {
+            self.replayed_next = series + 1;
             return Ok(Some(series));
         }
         if !labels::is_canonical(canonical) {

@@ -8,7 +8,7 @@
 
 use crate::block::Deleted;
 use crate::block::{BlockError, BlockFile, LoadedRows};
-use crate::namespace::{NamespaceStore, ReadBuffer};
+use crate::namespace::{NamespaceStore, ReadBuffer, WARMED_AT_ONCE};
 use crate::volumes::VolumeList;
 use foldhash::fast;
 use foldhash::quality::RandomState;
@@ -326,6 +326,14 @@ impl Selection {
         range_ns: (i64, i64),
         out: &mut ReadBuffer,
     ) -> Result<(), BlockError> {
+        if at.is_multiple_of(WARMED_AT_ONCE) {
+            let next = self.series[at..].iter().take(WARMED_AT_ONCE);
+            let in_memory = next.filter_map(|origin| match origin {
+                Origin::Memory(series) => Some(*series),
+                Origin::File(_) => None,
+            });
+            store.warm(in_memory, (!out.wants_newest).then_some(range_ns));
+        }
         out.runs.clear();
         for (_, file, row) in self.rows_of(at..at + 1) {
             if let Ok(found) = loaded.0.binary_search_by_key(file, |(file, _)| *file) {

@@ -455,6 +455,16 @@ impl Cold {
         self.parts.iter().map(|part| part.block)
     }
 
+    /// The first cell of the open stream, unless that begins after `to_ns`.
+    pub(crate) const fn head_until(&self, to_ns: i64) -> CellId {
+        if self.open_start.0 <= to_ns { self.head } else { NO_CELL }
+    }
+
+    /// All closed streams.
+    pub(crate) fn closed(&self) -> &[ClosedStream] {
+        &self.parts
+    }
+
     /// The closed streams in this state.
     #[must_use]
     pub fn parts(&self, state: State) -> &[ClosedStream] {

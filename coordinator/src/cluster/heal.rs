@@ -74,7 +74,9 @@ pub(super) struct Healing {
     laid_out: RefCell<Option<Rc<Layout>>>,
     /// As [`RepairOptions::rate_max`].
     rate_max: Cell<u64>,
-    /// Admits one transfer at a time, so that what two partners have comes once.
+    /// Admits one period at a time, so that the second partner's sums are equal by then.
+    comparison: Semaphore,
+    /// Admits one transfer at a time, of catching up or of repair.
     transfer: Semaphore,
     /// Damaged files of blocks that no other replica has whole.
     beyond_repair: RefCell<BTreeSet<DamagedFile>>,
@@ -95,6 +97,7 @@ impl Healing {
             partners,
             laid_out,
             rate_max,
+            comparison: Semaphore::new(1),
             transfer,
             beyond_repair,
             batches,

@@ -8,7 +8,7 @@
 //! few windows which have a reset, or whose counter is near zero.
 
 use super::{RangeCall, RangeFunction, Walker, Window};
-use crate::matrix::{ABSENT, Row, present};
+use crate::matrix::{ABSENT, Row, is_absent, present};
 use crate::number::seconds;
 
 /// Windows whose factors are computed at once.
@@ -120,29 +120,52 @@ impl Walker<'_> {
 
     /// As [`Self::run`], for differences over samples as they were sent.
     pub(super) fn run_differences(&mut self, row: &mut Row) -> usize {
-        let (call, values) = (self.call, self.values);
+        let call = self.call;
         let mut windows = std::mem::take(&mut self.scratch.differences);
         windows.prepare(call, self.times);
-        // Prometheus 2 rounds in another order.
-        let is_divided = call.function == RangeFunction::Rate && call.edge_ms > 0;
-        let (is_counter, length) = (call.function.wants_counter(), seconds(call.range_ms));
-        let mut next_reset = self.next_reset();
         row.first = windows.first_step;
         row.values.resize(windows.bounds.len(), ABSENT);
-        let cells = row.values.iter_mut().zip(&windows.bounds).zip(&windows.factors);
-        for (at, ((cell, &(low, high)), &(factor, far))) in cells.enumerate() {
-            let Some(&[first, .., last]) = values.get(low..high) else { continue };
-            let difference = last - first;
-            let is_far = first > difference * far || difference == 0.0;
-            if high <= next_reset && (is_far || !is_counter && !difference.is_nan()) {
-                *cell = if is_divided { difference * factor / length } else { difference * factor };
-            } else {
-                *cell = self.one_difference(row.first + at, low, high);
-                next_reset = self.next_reset();
+        let mut at = 0;
+        loop {
+            let cells = &mut row.values[at..];
+            let count =
+                self.usual_differences(&windows.bounds[at..], &windows.factors[at..], cells);
+            if call.function == RangeFunction::Rate && call.edge_ms > 0 {
+                // The order of rounding in Prometheus 2.
+                let present = cells[..count].iter_mut().filter(|cell| !is_absent(**cell));
+                present.for_each(|cell| *cell /= seconds(call.range_ms));
             }
+            at += count;
+            let Some((low, high)) = windows.bounds.get(at) else { break };
+            row.values[at] = self.one_difference(row.first + at, *low, *high);
+            at += 1;
         }
         self.scratch.differences = windows;
         self.scratch.differences.most
+    }
+
+    /// Fills the cells of windows until one needs more than its factor, and returns their number.
+    #[inline(never)]
+    fn usual_differences(
+        &self,
+        bounds: &[(usize, usize)],
+        factors: &[(f64, f64)],
+        cells: &mut [f64],
+    ) -> usize {
+        let before_reset = &self.values[..self.next_reset().min(self.values.len())];
+        let is_gauge = !self.call.function.wants_counter();
+        let windows = cells.iter_mut().zip(bounds).zip(factors);
+        for (at, ((cell, &(low, high)), &(factor, far))) in windows.enumerate() {
+            let Some(window) = before_reset.get(low..high) else { return at };
+            let &[first, .., last] = window else { continue };
+            let difference = last - first;
+            let is_far = first > difference * far || difference == 0.0;
+            if !is_far && (!is_gauge || difference.is_nan()) {
+                return at;
+            }
+            *cell = difference * factor;
+        }
+        bounds.len()
     }
 
     /// The first reset that can still be in a window.

@@ -127,7 +127,10 @@ impl Payload {
                 write_varint(&mut self.section, zigzag(change));
             }
         }
-        self.section.extend_from_slice(&value_bytes(class, sample.bits)[..count]);
+        // Eight bytes are a single store; another length would be a call.
+        let end = self.section.len() + count;
+        self.section.extend_from_slice(&value_bytes(class, sample.bits));
+        self.section.truncate(end);
         self.section[at] = control;
     }
 

@@ -97,12 +97,13 @@ async fn merge(
     let mut out = Vec::with_capacity(a.len() + b.len());
     while !a.is_empty() && !b.is_empty() {
         with(store, namespace, |store| {
-            for _ in 0..SERIES_AT_ONCE {
-                let (Some(first), Some(second)) = (a.first(), b.first()) else { break };
-                let is_first = compare(store, *first, *second) == Ordering::Less;
-                let from = if is_first { &mut a } else { &mut b };
-                out.push(from[0]);
-                *from = &from[1..];
+            for _ in 0..SERIES_AT_ONCE / 4 {
+                let Some((next, later)) = b.split_first() else { break };
+                let (before, after) =
+                    a.split_at(count_while(a, |one| compare(store, *one, *next).is_lt()));
+                out.extend_from_slice(before);
+                out.push(*next);
+                (a, b) = (later, after);
             }
         })?;
         yield_now().await;
@@ -110,4 +111,14 @@ async fn merge(
     out.extend_from_slice(a);
     out.extend_from_slice(b);
     Some(out)
+}
+
+/// As `partition_point`, in steps that double. Neighbors mostly stay together, and each comparison
+/// waits for memory.
+fn count_while(sorted: &[u32], is_before: impl Fn(&u32) -> bool) -> usize {
+    let (mut known, mut step) = (0, 1);
+    while sorted.get(known + step - 1).is_some_and(&is_before) {
+        (known, step) = (known + step, 2 * step);
+    }
+    known + sorted[known..sorted.len().min(known + step - 1)].partition_point(is_before)
 }

@@ -37,6 +37,7 @@ impl Cluster {
             let settled = Period { last_ns: settled_ns.saturating_sub(1), ..block };
             let pieces = if owed.is_everything { &[young, settled][..] } else { &[block] };
             for period in pieces.iter().filter_map(|p| p.within(block)).flat_map(|p| owed.of(p)) {
+                let _one = self.healing.comparison.acquire(1).await;
                 let differing = self.compare(from, period).await?;
                 self.pull(from, period, &differing).await?;
             }

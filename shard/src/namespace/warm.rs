@@ -1,0 +1,50 @@
+//! Brings what a query is about to read into the CPU's caches.
+//!
+//! Reading a series follows some five pointers, and waits for memory at each. Here each step is
+//! taken for several series in a row, so the CPU waits for all of them at once.
+
+use super::NamespaceStore;
+use crate::cells::NO_CELL;
+use m3_metric::SeriesOrdinal;
+
+/// Series that are fetched at once.
+pub(crate) const WARMED_AT_ONCE: usize = 16;
+/// The most closed streams of each. More would not stay in the caches.
+const STREAMS_MAX: usize = 32;
+const LINE_BYTES: usize = 64;
+
+/// Reads a byte of each cache line.
+fn touch(bytes: &[u8]) -> u8 {
+    bytes.iter().step_by(LINE_BYTES).fold(0, |all, byte| all ^ byte)
+}
+
+impl NamespaceStore {
+    /// Fetches the labels of some series, and their samples in `range_ns` if there is one.
+    pub(crate) fn warm(
+        &self,
+        all: impl Iterator<Item = SeriesOrdinal>,
+        range_ns: Option<(i64, i64)>,
+    ) {
+        let mut ordinals = [None; WARMED_AT_ONCE];
+        ordinals.iter_mut().zip(all).for_each(|(to, series)| *to = self.table.current(series.0));
+        let mut read = 0;
+        ordinals.iter().flatten().for_each(|series| read ^= touch(self.table.labels(*series)));
+        if let Some((from_ns, to_ns)) = range_ns {
+            let colds = ordinals.map(|series| series.map(|series| self.table.cold(series)));
+            let mut cells = colds.map(|cold| cold.map_or(NO_CELL, |cold| cold.head_until(to_ns)));
+            let closed = || colds.iter().flatten().map(|cold| cold.closed());
+            closed().filter_map(<[_]>::last).for_each(|last| read ^= last.last_ts_ns as u8);
+            while cells != [NO_CELL; WARMED_AT_ONCE] {
+                cells = cells.map(|cell| self.cells.touch(cell, &mut read));
+            }
+            for parts in closed() {
+                let recent = parts.iter().rev().take(STREAMS_MAX);
+                let wanted = recent.take_while(|part| part.last_ts_ns >= from_ns);
+                wanted
+                    .filter(|part| part.start.ts_ns <= to_ns)
+                    .for_each(|part| read ^= touch(&part.bytes));
+            }
+        }
+        std::hint::black_box(read);
+    }
+}
