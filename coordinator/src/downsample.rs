@@ -44,7 +44,8 @@ impl Coordinator {
                 answer.add(self.deliver(values, next).await?);
                 Ok(())
             };
-            let parts = self.node.make_again(again, deliver).await?;
+            // Rare and large, so it gets memory of its own.
+            let parts = Box::pin(self.node.make_again(again, deliver)).await?;
             answer.add(self.deliver(Values { parts, ..Values::default() }, next).await?);
             return Ok(answer);
         }
