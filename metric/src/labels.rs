@@ -330,7 +330,7 @@ pub fn compare_names(a: &[u8], b: &[u8]) -> Ordering {
 fn short_label(block: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
     let [0x0a, len @ ..0x80, 0x0a, name_len, ..] = *block else { return None };
     let (label, rest) = block.split_at_checked(usize::from(len) + 2)?;
-    let (name, value) = label[4..].split_at_checked(usize::from(name_len))?;
+    let (name, value) = label.get(4..)?.split_at_checked(usize::from(name_len))?;
     Some((name, value.get(2..)?, rest))
 }
 
