@@ -109,16 +109,19 @@ struct Section {
     prefix: String,
 }
 
-/// Applies settings of ours that stand among keys of M3 which do nothing.
-fn apply_knobs_below(config: &mut Config, key: &str, tree: &Tree) -> Result<(), ConfigError> {
-    let Node::Map(entries) = &tree.node else { return Ok(()) };
-    entries.iter().try_for_each(|entry| {
+/// Applies settings of ours that stand among keys of M3 which do nothing. Returns whether there is
+/// nothing else.
+fn apply_knobs_below(config: &mut Config, key: &str, tree: &Tree) -> Result<bool, ConfigError> {
+    let Node::Map(entries) = &tree.node else { return Ok(false) };
+    let mut are_all_ours = !entries.is_empty();
+    for entry in entries {
         let key = format!("{key}.{}", entry.key);
         match Knob::of_key(&key) {
-            Some(knob) => apply_knob(config, knob, &key, &entry.value),
-            None => apply_knobs_below(config, &key, &entry.value),
+            Some(knob) => apply_knob(config, knob, &key, &entry.value)?,
+            None => are_all_ours &= apply_knobs_below(config, &key, &entry.value)?,
         }
-    })
+    }
+    Ok(are_all_ours)
 }
 
 impl Section {
@@ -184,8 +187,8 @@ impl Section {
             }
             return Ok(());
         }
-        if IDLE.contains(&key.as_str()) {
-            apply_knobs_below(config, key, &entry.value)?;
+        if IDLE.contains(&key.as_str()) && apply_knobs_below(config, key, &entry.value)? {
+            return Ok(());
         }
         for (kind, named) in [(IDLE, &mut config.idle), (LATER, &mut config.later)] {
             if kind.contains(&key.as_str()) {
