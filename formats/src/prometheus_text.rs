@@ -195,7 +195,7 @@ impl Page {
     }
 }
 
-/// As [`Page::series`], without reading. An exemplar makes it wrong, and then nobody knows the text.
+/// As [`Page::series`], without reading. An exemplar makes it wrong; then nobody knows the text.
 fn guess_series(mut line: &str) -> (&str, &str) {
     match memchr::memrchr(b'}', line.as_bytes()) {
         Some(brace) => line.split_at(brace.saturating_add(1)),

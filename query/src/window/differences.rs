@@ -1,8 +1,8 @@
 //! `rate`, `increase` and `delta` of many windows at once.
 //!
 //! Which samples a window has, and how far their difference is extrapolated, follows from the times
-//! alone. The series of one scrape share these, so it is worked out once, in a loop without branches
-//! that the compiler vectorizes. What is left for a series is a subtraction and a product a window.
+//! alone. The series of one scrape share these, so it is worked out once, in a loop that the
+//! compiler vectorizes. What is left for a series is a subtraction and a product a window.
 //!
 //! Always holds: the results are those of [`Walker::extrapolated`], to the bit. That computes the
 //! few windows which have a reset, or whose counter is near zero.
