@@ -148,7 +148,12 @@ pub fn yield_now() -> impl Future<Output = ()> {
         let now = time::now();
         if now.since(LAST_POLL.get()) >= POLL_INTERVAL_MIN {
             LAST_POLL.set(now);
-            compio::runtime::Runtime::with_current(|rt| rt.poll_with(Some(Duration::ZERO)));
+            compio::runtime::Runtime::with_current(|runtime| {
+                // A driver that was not woken has the kernel wait for no time, by a real timer. In a
+                // virtual machine that took a tenth of a query's time.
+                runtime.waker().wake();
+                runtime.poll_with(Some(Duration::ZERO));
+            });
         }
         cx.waker().wake_by_ref();
         Poll::Pending
