@@ -35,6 +35,7 @@ pub use writer::WriteRequestWriter;
 
 mod packed;
 mod strict;
+mod window;
 mod writer;
 
 /// How many times the bytes of a body the contents of its native histograms may take. Here a bucket
