@@ -12,6 +12,7 @@
 //!   damage is left as it is, every file of it.
 
 mod ordinals;
+mod segments;
 mod unused;
 
 use crate::commitlog::entry::{BadEntry, Entries, Entry};
@@ -26,6 +27,7 @@ use m3_io::file::{self, File};
 use m3_metric::labels::QUOTED_ID_VERSION;
 use m3_metric::{NamespaceId, SeriesExemplar, ShardId};
 use ordinals::Ordinals;
+use segments::Segments;
 use std::fmt;
 use std::io;
 use std::path::PathBuf;
@@ -95,6 +97,8 @@ pub struct ReplayOptions {
     /// Namespaces below this number were created; those among them that no longer exist were
     /// deleted.
     pub namespaces_below: u32,
+    /// Whether logs are written past the page cache, where the file system allows it.
+    pub is_direct: bool,
 }
 
 /// Reads the segments in `listing` into `store`.
@@ -174,14 +178,18 @@ impl LogReader<'_> {
         if !self.is_ours(log[0], header.as_ref()) {
             return Ok(());
         }
+        // Cores that read the same log share what the page cache has of it.
+        let is_direct =
+            self.options.is_direct && header.as_ref().is_some_and(|h| self.is_one_cores(h));
         let (used, unused) = unused::split_off(&self.options.dir, log).await?;
+        let mut segments = Segments::new(&self.options.dir, used, is_direct);
         let mut seq = self.begin_log(log[0], header.as_ref());
         for (at, id) in used.iter().enumerate() {
             if id.seq != seq {
                 self.damage(*id, 0, 0, "the segment before this one is missing");
             }
             seq = id.seq.wrapping_add(1);
-            match self.read_segment(*id).await? {
+            match self.read_segment(*id, segments.read(at).await?)? {
                 End::Sealed => {}
                 End::Uncut(end) => self.cut(*id, end).await?,
                 End::Open { last, offset, rest, torn } => {
@@ -252,10 +260,12 @@ impl LogReader<'_> {
 
     /// Whether this core reads the log that begins with the segment `first` and its `header`.
     fn is_ours(&self, first: SegmentId, header: Option<&SegmentHeader>) -> bool {
-        let is_one_cores = |header: &SegmentHeader| {
-            header.core_count == self.options.shards.core_count && self.is_spread_alike(header)
-        };
-        !header.is_some_and(is_one_cores) || first.core == self.options.core
+        !header.is_some_and(|header| self.is_one_cores(header)) || first.core == self.options.core
+    }
+
+    /// Whether all series of the segment belong to one core of this run.
+    const fn is_one_cores(&self, header: &SegmentHeader) -> bool {
+        header.core_count == self.options.shards.core_count && self.is_spread_alike(header)
     }
 
     /// Whether the segment's shards are those of this run.
@@ -271,13 +281,12 @@ impl LogReader<'_> {
         id.core % self.options.shards.core_count == self.options.core
     }
 
-    async fn read_segment(&mut self, id: SegmentId) -> io::Result<End> {
+    fn read_segment(&mut self, id: SegmentId, bytes: &[u8]) -> io::Result<End> {
         let path = segment::path(&self.options.dir, id);
-        let bytes = file::read_file(&path, SEGMENT_BYTES_READ_MAX).await?;
         self.stats.segments += 1;
         self.stats.bytes += bytes.len() as u64;
         self.same_shards = false;
-        match SegmentHeader::decode(&bytes) {
+        match SegmentHeader::decode(bytes) {
             Ok(header) if header.id == id => {
                 self.same_shards = self.is_spread_alike(&header);
                 if header.generation == id.seq {
@@ -311,7 +320,7 @@ impl LogReader<'_> {
                 self.damage(id, 0, frame::SEGMENT_HEADER_BYTES as u64, &error.to_string());
             }
         }
-        Ok(self.read_frames(id, &bytes))
+        Ok(self.read_frames(id, bytes))
     }
 
     fn read_frames(&mut self, id: SegmentId, bytes: &[u8]) -> End {

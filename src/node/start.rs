@@ -19,7 +19,7 @@ use m3_dbnode::storage::{DbNode, Flushing};
 use m3_io::idle::{Helper, Priority};
 use m3_io::{CoreId, PendingReply, ReplyTo, file, oneshot, time};
 use m3_shard::CoreStore;
-use m3_shard::commitlog::{self, CommitLog, SegmentId, release, writer};
+use m3_shard::commitlog::{self, Ack, CommitLog, SegmentId, release, writer};
 use m3_shard::flush::Flusher;
 use m3_shard::register::{self, Needed, Owner, Register, RegisterFile};
 use m3_shard::replay::{self, ReplayOptions, ReplayStats};
@@ -232,7 +232,7 @@ async fn replay(plan: &CorePlan, catalog: &Catalog) -> Result<Replayed, NotBegun
     }
     catalog.apply(&mut store);
     store.exemplars_mut().set_count_max(exemplars_per_core(&plan.shared));
-    let begun = time::now();
+    let (begun, config) = (time::now(), &plan.shared.settings.config);
     let options = ReplayOptions {
         dir: plan.log_dir.clone(),
         core: id.0,
@@ -241,6 +241,7 @@ async fn replay(plan: &CorePlan, catalog: &Catalog) -> Result<Replayed, NotBegun
         // and is judged there.
         now_ns: i64::MIN,
         namespaces_below: catalog.numbers_below,
+        is_direct: config.direct && config.ack == Ack::Durable,
     };
     let stats = replay::replay(&options, &plan.listing, &mut store)
         .await

@@ -82,6 +82,7 @@ async fn replay_here(dir: &Path) -> io::Result<Replayed> {
         shards: SHARDS,
         now_ns: NOW,
         namespaces_below: NAMESPACES + 1,
+        is_direct: true,
     };
     let stats = replay::replay(&options, &listing, &mut store).await?;
     Ok(Replayed { stats, held: held(&store) })

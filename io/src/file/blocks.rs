@@ -61,7 +61,7 @@ impl Blocks {
     }
 
     /// Makes room for `more` bytes, and for zeros up to the end of their block.
-    fn reserve(&mut self, more: usize) {
+    pub(super) fn reserve(&mut self, more: usize) {
         let len = (self.len() + more).next_multiple_of(BLOCK_BYTES);
         if self.memory.capacity() >= self.begin + len.max(1) {
             return;

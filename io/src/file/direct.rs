@@ -5,6 +5,8 @@
 //! them only at the first write: see [`is_refused`]. Others accept the flags and do not keep the
 //! promise: the kernel's FUSE answers an asynchronous direct write before the sync. So only file
 //! systems that are known to keep it are used.
+//!
+//! What was written so is in no cache, and is read fastest in the same way.
 
 use std::io;
 use std::ops::Range;
@@ -17,7 +19,7 @@ use super::blocks::{BLOCK_BYTES, Blocks};
 use super::open::{File, How, advance};
 use super::space;
 use crate::kernel::{self, Release};
-use crate::{error, pool, time};
+use crate::{JoinHandle, error, give_way, pool, spawn_join, time, yield_now};
 
 /// File systems that are known to make such writes durable, by their number in `statfs(2)`.
 const TRUSTED: [u32; 4] = [
@@ -52,6 +54,36 @@ impl File {
         let mut options = OpenOptions::new();
         options.read(true).write(true).custom_flags(libc::O_DIRECT | libc::O_DSYNC);
         File::open(path.as_ref(), &options, How::OpenDirect).await
+    }
+
+    /// Begins to read a whole file of at most `max_bytes` past the page cache, into the memory of
+    /// `blocks`. When this returns the disk has been asked, and works while the core does.
+    ///
+    /// The result is `None` whatever has failed: then the file has to be read in the usual way.
+    pub async fn read_ahead(
+        path: &Path,
+        max_bytes: u64,
+        mut blocks: Blocks,
+    ) -> Option<JoinHandle<Option<Blocks>>> {
+        let file = File::open_direct(path).await.ok()?;
+        let len = usize::try_from(file.len().await.ok().filter(|len| *len <= max_bytes)?).ok()?;
+        blocks.resize(0);
+        blocks.reserve(len);
+        let reading = spawn_join(async move {
+            let Blocks { mut memory, begin } = blocks;
+            let end = begin + len.next_multiple_of(BLOCK_BYTES);
+            while memory.len() < begin + len {
+                let at = (memory.len() - begin) as u64;
+                let (read, back) = file.read_part(memory, end, at).await;
+                read.ok().filter(|count| *count > 0)?;
+                memory = back;
+            }
+            Some(Blocks { memory, begin })
+        });
+        // The task hands its read to the ring, and then the ring is submitted.
+        yield_now().await;
+        give_way(Duration::ZERO).await;
+        Some(reading)
     }
 
     /// Writes all of `blocks` at `offset`. If the file was opened by [`File::open_direct`], the

@@ -145,7 +145,12 @@ impl File {
     }
 
     /// Reads once, filling `buf` from its length to `end` at most.
-    async fn read_part(&self, buf: Vec<u8>, end: usize, at: u64) -> (io::Result<usize>, Vec<u8>) {
+    pub(super) async fn read_part(
+        &self,
+        buf: Vec<u8>,
+        end: usize,
+        at: u64,
+    ) -> (io::Result<usize>, Vec<u8>) {
         #[cfg(debug_assertions)]
         if let Backend::Sim(sim) = &self.backend {
             let mut buf = buf;

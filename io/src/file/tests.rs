@@ -248,3 +248,21 @@ fn the_room_on_a_disk_is_known() {
         assert!(disk_space(dir.path().join("none")).await.is_err());
     });
 }
+
+#[test]
+fn what_is_read_ahead_is_the_whole_file_whatever_the_memory_held() {
+    on_each(|_| async {
+        let dir = TempDir::new("io");
+        let (path, mut memory) = (dir.path().join("log"), Blocks::default());
+        for len in [3 * BLOCK_BYTES + 5, BLOCK_BYTES, 0, 1, 3 << 20] {
+            let bytes: Vec<u8> = (0..len).map(|at| (at % 251 + len) as u8).collect();
+            replace_file(&path, bytes.clone()).await.unwrap();
+            let Some(reading) = File::read_ahead(&path, 3 << 20, memory).await else {
+                return assert!(is_refused(&File::open_direct(&path).await.unwrap_err()));
+            };
+            memory = reading.await.unwrap();
+            assert!(memory.bytes() == bytes, "{len} bytes");
+        }
+        assert!(File::read_ahead(&path, 1 << 20, memory).await.is_none(), "it is too large");
+    });
+}

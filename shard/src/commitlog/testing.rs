@@ -158,6 +158,7 @@ pub(crate) async fn replay_all(
             shards,
             now_ns: plan.now_ns,
             namespaces_below: plan.namespaces_below,
+            is_direct: true,
         };
         let stats = replay::replay(&options, &listing, &mut store).await?;
         out.push((store, stats));

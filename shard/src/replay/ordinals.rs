@@ -2,7 +2,7 @@
 //!
 //! Ordinals begin anywhere and have gaps, since series leave memory and others move. Most samples
 //! are of the series after the one before. So neighbors lie together, and a sample's group is
-//! mostly that of the last one.
+//! mostly that of the last one, or the next.
 //!
 //! Always holds: memory is in proportion to the series that the log defines, whatever it says.
 
@@ -17,8 +17,10 @@ pub(super) struct Ordinals {
     groups: Vec<[u32; GROUP as usize]>,
     /// The place of a group by the ordinals in it, divided by [`GROUP`].
     places: HashMap<u32, u32>,
-    /// The group that was used last, and its place.
-    last: Option<(u32, u32)>,
+    /// The reverse.
+    numbers: Vec<u32>,
+    /// The place of the group that was used last.
+    last: u32,
 }
 
 impl Ordinals {
@@ -28,6 +30,7 @@ impl Ordinals {
             let place = self.groups.len() as u32;
             self.groups.push([super::UNKNOWN; GROUP as usize]);
             self.places.insert(series / GROUP, place);
+            self.numbers.push(series / GROUP);
             place
         });
         self.groups[place as usize][(series % GROUP) as usize] = ours;
@@ -42,14 +45,10 @@ impl Ordinals {
 
     #[inline]
     fn place(&mut self, group: u32) -> Option<u32> {
-        if let Some((last, place)) = self.last
-            && last == group
-        {
-            return Some(place);
-        }
-        let place = *self.places.get(&group)?;
-        self.last = Some((group, place));
-        Some(place)
+        let is_at = |place: &u32| self.numbers.get(*place as usize) == Some(&group);
+        let near = [self.last, self.last + 1].into_iter().find(is_at);
+        self.last = near.or_else(|| self.places.get(&group).copied())?;
+        Some(self.last)
     }
 }
 

@@ -120,8 +120,14 @@ impl Replica {
         let (logs, core, shards) = (dir.path().join("log"), 0, SHARDS);
         file::create_dir_all(&logs).await.unwrap();
         let listing = listing(&logs);
-        let options =
-            ReplayOptions { dir: logs.clone(), core, shards, now_ns: NOW_NS, namespaces_below: 9 };
+        let options = ReplayOptions {
+            dir: logs.clone(),
+            core,
+            shards,
+            now_ns: NOW_NS,
+            namespaces_below: 9,
+            is_direct: true,
+        };
         assert!(replay(&options, &listing, &mut store).await.unwrap().damage.is_empty());
         let volume =
             Volume { epoch: store.find_volumes().await.unwrap() + 1, number: 0, merges: 0 };

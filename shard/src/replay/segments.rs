@@ -1,0 +1,59 @@
+//! Gets the segments of a log from the disk, each while the core works on the one before it.
+//!
+//! A log that was written past the page cache is read so, too, into the same memory again and
+//! again. The last segment never is: what the cache has of it decides where the log ends.
+
+use super::SEGMENT_BYTES_READ_MAX;
+use crate::commitlog::frame::SegmentId;
+use crate::commitlog::segment;
+use m3_io::JoinHandle;
+use m3_io::file::{self, Blocks, File};
+use std::io;
+use std::path::Path;
+
+/// The bytes of the segments of one log, in their order.
+pub(super) struct Segments<'a> {
+    dir: &'a Path,
+    all: &'a [SegmentId],
+    is_direct: bool,
+    /// The read of the next one, if it has begun.
+    ahead: Option<JoinHandle<Option<Blocks>>>,
+    /// The present one is in either of these.
+    direct: Blocks,
+    cached: Vec<u8>,
+}
+
+impl<'a> Segments<'a> {
+    pub(super) fn new(dir: &'a Path, all: &'a [SegmentId], is_direct: bool) -> Self {
+        let (ahead, direct, cached) = Default::default();
+        Self { dir, all, is_direct, ahead, direct, cached }
+    }
+
+    /// The bytes of segment number `at`, which is the first one or follows the one before.
+    pub(super) async fn read(&mut self, at: usize) -> io::Result<&[u8]> {
+        if at == 0 {
+            self.begin(0).await;
+        }
+        let read = match self.ahead.take() {
+            Some(reading) => reading.await,
+            None => None,
+        };
+        self.cached = Vec::new();
+        self.begin(at + 1).await;
+        if let Some(read) = read {
+            self.direct = read;
+            return Ok(self.direct.bytes());
+        }
+        let path = segment::path(self.dir, self.all[at]);
+        self.cached = file::read_file(&path, SEGMENT_BYTES_READ_MAX).await?;
+        Ok(&self.cached)
+    }
+
+    async fn begin(&mut self, at: usize) {
+        let memory = std::mem::take(&mut self.direct);
+        if self.is_direct && at + 1 < self.all.len() {
+            let path = segment::path(self.dir, self.all[at]);
+            self.ahead = File::read_ahead(&path, SEGMENT_BYTES_READ_MAX, memory).await;
+        }
+    }
+}
