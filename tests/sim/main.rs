@@ -6,6 +6,7 @@
 
 mod clock;
 mod cluster;
+mod cores;
 mod full;
 mod lines;
 mod mutants;

@@ -20,6 +20,7 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
+mod gather;
 mod generations;
 mod reserve;
 
@@ -72,9 +73,6 @@ impl Options {
 pub const SEGMENT_BYTES: u64 = 64 << 20;
 /// Default of [`Options::pending_bytes_max`].
 pub const PENDING_BYTES_MAX: usize = 8 << 20;
-/// Shortest and longest time that a frame waits for requests that are likely to come.
-const GATHER_MIN: Duration = Duration::from_micros(250);
-const GATHER_MAX: Duration = Duration::from_millis(2);
 /// Zeros are written ahead up to the next multiple of this.
 const WRITE_AHEAD_BYTES: u64 = 4 << 20;
 /// How often a buffered log is synced.
@@ -394,6 +392,8 @@ struct Writer {
     expected: u64,
     /// How long the frame waits for them.
     window: Duration,
+    /// Until when a small frame waits, however many requests it has.
+    paced_until: Monotonic,
 }
 
 impl Writer {
@@ -410,6 +410,7 @@ impl Writer {
             zeros: Zeros::default(),
             expected: 0,
             window: Duration::ZERO,
+            paced_until: synced,
         }
     }
 
@@ -458,31 +459,6 @@ impl Writer {
         Work::Write(payload)
     }
 
-    /// Waits for requests that are likely to come, so that they share a sync. After a sync its
-    /// requests are answered all at once; without waiting, the first client to send again would
-    /// begin a frame, and the others would miss it. The frame expects as many requests as took part
-    /// in the last sync or waited when it ended, and it waits not much longer than that sync took.
-    /// If writes take no time, as in a buffered log, it still waits for the minimum, because a
-    /// frame per request would cost more.
-    async fn gather(&self) {
-        let deadline = m3_io::time::now().plus(self.window);
-        loop {
-            let work = self.log.0.work.notified();
-            {
-                let state = self.log.0.state.borrow();
-                let is_whole = state.waiting >= self.expected || self.log.is_full(&state);
-                let is_cut = state.generations.is_cut();
-                if state.pending.is_empty() || is_whole || is_cut || state.closing {
-                    return;
-                }
-            }
-            let left = deadline.since(m3_io::time::now());
-            if left.is_zero() || m3_io::time::timeout(left, work).await.is_err() {
-                return;
-            }
-        }
-    }
-
     /// Waits for work. A buffered log with unsynced frames waits at most until a second after its
     /// last sync.
     async fn wait(&mut self) -> Result<(), LogFailed> {
@@ -517,7 +493,7 @@ impl Writer {
             self.sync().await?;
         }
         let took = m3_io::time::now().since(begun);
-        self.window = took.clamp(GATHER_MIN, GATHER_MAX);
+        self.note_frame(begun, took);
         let mut state = self.log.0.state.borrow_mut();
         self.expected += state.waiting;
         state.acked += 1;
