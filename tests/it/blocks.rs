@@ -79,6 +79,27 @@ fn samples_are_served_from_memory_and_files_whatever_the_cores() {
 }
 
 #[test]
+fn a_query_searches_no_file_whose_samples_are_all_of_another_time() {
+    let mut node = Node::start(&[&["--cores", "0"][..], &FLUSH].concat());
+    let noon_ms = (now_ms() / DAY_MS - 2) * DAY_MS + DAY_MS / 2;
+    let body = write_body(&[(&[("__name__", "once")], &[(noon_ms, 1.0)])]);
+    node.client().remote_write(&body).expect(200);
+    write_until_flushed(&node, &[0], 3.0);
+    node.kill();
+    node.restart(&["--cores", "0"]);
+    // A selector looks back five minutes.
+    for (after_ms, files) in [(-1, 0), (0, 1), (299_999, 1), (600_000, 0)] {
+        let time = (noon_ms + after_ms) as f64 / 1e3;
+        let answer = node.client().get(&format!("/api/v1/query?query=once&time={time}&trace=1"));
+        assert_eq!(answer.json()["data"]["result"].as_array().unwrap().len(), files);
+        assert!(answer.text().contains(&format!("; {files} block files")), "{}", answer.text());
+    }
+    let later_s = noon_ms / 1000 + 600;
+    let path = format!("/api/v1/series?match[]=once&start={later_s}&end={}", later_s + 1);
+    assert_eq!(node.client().get(&path).json()["data"][0]["__name__"], "once");
+}
+
+#[test]
 fn a_damaged_block_is_named_and_the_rest_is_served() {
     let args = [&["--cores", "0"][..], &FLUSH].concat();
     let mut node = Node::start(&args);

@@ -2,7 +2,7 @@
 //! disk before a late sample is acknowledged.
 
 use super::DbNode;
-use super::find::FileRows;
+use super::find::{FileRows, Purpose};
 use super::raw::Scope;
 use crate::catalog::Source;
 use crate::downsample::{Again, Piece, Record, RollupPart, Values};
@@ -184,7 +184,8 @@ impl DbNode {
     ) -> Result<(), FetchError> {
         let mut budget = self.read_budget(time::now().plus(READ_MAX)).await;
         budget.needs_no_memory();
-        let found = self.find(namespace, selectors, range_ns, None, &mut budget).await?;
+        let found =
+            self.find(namespace, selectors, range_ns, None, Purpose::Labels, &mut budget).await?;
         let note = |labels: &[u8], (first_ns, last_ns): (i64, i64)| {
             let span = (first_ns.max(range_ns.0), last_ns.min(range_ns.1));
             if span.0 <= span.1 {

@@ -11,7 +11,7 @@ use m3_io::{failpoint, file};
 use m3_metric::{Matcher, NamespaceId, SeriesOrdinal, ShardSet, Timestamp};
 use m3_shard::NamespaceStore;
 use m3_shard::block::Deleted;
-use m3_shard::block::{BlockError, BlockFile, BlockName};
+use m3_shard::block::{BlockError, BlockFile, BlockName, Summary};
 use m3_shard::select::Selection;
 use m3_shard::volumes::{VolumeFile, VolumeList};
 use std::future::Future;
@@ -45,6 +45,15 @@ pub(super) struct Found {
     moves: u64,
 }
 
+/// What a search is for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    /// Labels. As in M3, all series of a block count that the range touches.
+    Labels,
+    /// Samples. Files that have none in the range are left out: most of a block's, for a dashboard.
+    Samples,
+}
+
 /// Series in a block file.
 pub(super) struct FileRows {
     pub(super) file: Rc<BlockFile>,
@@ -72,6 +81,7 @@ impl DbNode {
         selectors: &[&[Matcher]],
         (from_ns, to_ns): (i64, i64),
         shards: Option<&ShardSet>,
+        purpose: Purpose,
         budget: &mut ReadBudget<'_>,
     ) -> Result<Found, FetchError> {
         let compile = |matchers: &&[Matcher]| Matchers::compile(matchers);
@@ -99,6 +109,10 @@ impl DbNode {
         for volume in volumes.iter().filter(|volume| volume.name.overlaps(from_ns, to_ns)) {
             let Some(file) = self.open(namespace, volume, budget).await? else { continue };
             volume.touch();
+            let Summary { first_ns, last_ns, .. } = *file.summary();
+            if purpose == Purpose::Samples && (last_ns < from_ns || to_ns < first_ns) {
+                continue;
+            }
             let mut rows = Postings::default();
             for matchers in &compiled {
                 rows = rows.or(&file.labels().search(matchers));

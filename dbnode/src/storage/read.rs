@@ -1,7 +1,7 @@
 //! The reading half of a core's storage: fragments of queries, whole series, labels.
 
 use super::DbNode;
-use super::find::{FileRows, Found, ReadBudget};
+use super::find::{FileRows, Found, Purpose, ReadBudget};
 use super::raw::{Scope, Theirs};
 use crate::catalog::Source;
 use crate::error::FetchError;
@@ -210,7 +210,9 @@ impl DbNode {
         budget: &mut ReadBudget<'_>,
     ) -> Result<(Reader<'a>, Vec<String>), FetchError> {
         let range_ns = (from_ns, to_ns);
-        let mut found = self.find(namespace, selectors, range_ns, scope.shards, budget).await?;
+        let mut found = self
+            .find(namespace, selectors, range_ns, scope.shards, Purpose::Samples, budget)
+            .await?;
         let warnings = std::mem::take(&mut found.warnings);
         let theirs = Theirs::new(scope, self.store.borrow().core(), namespace);
         let selection = self.select(namespace, found, &theirs, budget).await?;
@@ -322,7 +324,8 @@ impl DbNode {
         let selectors: Vec<&[Matcher]> = job.selectors.iter().map(Vec::as_slice).collect();
         let selectors = if selectors.is_empty() { &everything[..] } else { &selectors };
         let mut budget = self.read_budget(asked.deadline()).await;
-        let mut found = self.find(job.namespace, selectors, range, None, &mut budget).await?;
+        let mut found =
+            self.find(job.namespace, selectors, range, None, Purpose::Labels, &mut budget).await?;
         let warnings = std::mem::take(&mut found.warnings);
         if let MetadataWant::Series(most) = &job.want {
             let most = usize::try_from(*most).unwrap_or(usize::MAX);

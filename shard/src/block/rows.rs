@@ -2,6 +2,7 @@
 
 use super::file::BlockError;
 use m3_metric::labels::read_varint;
+use std::cell::Cell;
 use std::ops::Range;
 
 /// Series between two entries of the index over the directory.
@@ -56,14 +57,18 @@ pub(super) struct Row {
     pub(super) timeline: u32,
 }
 
+/// Where the entry of a series is, where its values begin, and the timeline of the series before.
+type Mark = (u32, u64, u32);
+
 /// The directory of the series.
 #[derive(Debug)]
 pub(super) struct Rows {
     bytes: Vec<u8>,
     count: u32,
-    /// Every [`ROWS_PER_MARK`] series: where the entry is, where the values begin, and the timeline
-    /// of the series before.
-    marks: Vec<(u32, u64, u32)>,
+    /// One for every [`ROWS_PER_MARK`] series.
+    marks: Vec<Mark>,
+    /// The row that was asked for last. The next one is mostly a little behind it.
+    last: Cell<(u32, Mark)>,
 }
 
 impl Rows {
@@ -91,7 +96,7 @@ impl Rows {
             }
         }
         if at == place.end && rest.is_empty() {
-            Ok(Self { bytes, count, marks })
+            Ok(Self { bytes, count, marks, last: Cell::new((u32::MAX, Mark::default())) })
         } else {
             Err(BROKEN)
         }
@@ -102,17 +107,21 @@ impl Rows {
         if row >= self.count {
             return None;
         }
-        let (entry, mut at, mut timeline) = self.marks[(row / ROWS_PER_MARK) as usize];
+        let marked = (row - row % ROWS_PER_MARK, self.marks[(row / ROWS_PER_MARK) as usize]);
+        let last = Some(self.last.get()).filter(|(last, _)| (marked.0..=row).contains(last));
+        let (known, (entry, mut at, mut timeline)) = last.unwrap_or(marked);
         let mut rest = &self.bytes[entry as usize..];
-        for _ in 0..row % ROWS_PER_MARK {
+        for _ in known..row {
             let before = read_row(&mut rest, at, timeline)?;
             (at, timeline) = (before.bytes.end, before.timeline);
         }
+        let entry = u32::try_from(self.bytes.len() - rest.len()).ok()?;
+        self.last.set((row, (entry, at, timeline)));
         read_row(&mut rest, at, timeline)
     }
 
     pub(super) fn memory_bytes(&self) -> u64 {
-        (self.bytes.capacity() + self.marks.capacity() * size_of::<(u32, u64, u32)>()) as u64
+        (self.bytes.capacity() + self.marks.capacity() * size_of::<Mark>()) as u64
     }
 }
 

@@ -100,7 +100,7 @@ impl<'a> BitWriter<'a> {
 
 /// The 64 bits from byte `at` on; zeros behind the end.
 #[inline]
-pub(super) fn word(bytes: &[u8], at: usize) -> u64 {
+pub(crate) fn word(bytes: &[u8], at: usize) -> u64 {
     if let Some(&found) = bytes.get(at..).and_then(<[u8]>::first_chunk) {
         return u64::from_le_bytes(found);
     }
@@ -149,7 +149,8 @@ fn unpack_groups<const BITS: usize>(bytes: &[u8], into: &mut [i64]) {
             ((word >> (start % 8)) & ((1 << BITS) - 1)) as i64
         };
         if let Some(group) = group.as_mut_array::<8>() {
-            *group = [0, 1, 2, 3, 4, 5, 6, 7].map(number);
+            // The length is known, so this is unrolled. An array's `map` stays a call.
+            group.iter_mut().enumerate().for_each(|(index, to)| *to = number(index));
         } else {
             group.iter_mut().zip(0..).for_each(|(to, index)| *to = number(index));
         }

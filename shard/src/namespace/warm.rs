@@ -35,7 +35,7 @@ impl NamespaceStore {
             let closed = || colds.iter().flatten().map(|cold| cold.closed());
             closed().filter_map(<[_]>::last).for_each(|last| read ^= last.last_ts_ns as u8);
             while cells != [NO_CELL; WARMED_AT_ONCE] {
-                cells = cells.map(|cell| self.cells.touch(cell, &mut read));
+                cells.iter_mut().for_each(|cell| *cell = self.cells.touch(*cell, &mut read));
             }
             for parts in closed() {
                 let recent = parts.iter().rev().take(STREAMS_MAX);
