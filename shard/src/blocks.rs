@@ -10,6 +10,7 @@
 //! times have the same number if and only if they lie in the same block.
 
 use m3_metric::Span;
+use std::ops::Range;
 
 /// A stretch of time in which all blocks have one size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,6 +44,8 @@ pub(crate) struct Blocks {
     /// Eras before it, ascending. Each holds a sample at the time it is left, so there are no more
     /// than blocks with samples.
     earlier: Vec<Era>,
+    /// The instants and the number of the block that was written last.
+    written: (Range<i64>, i32),
 }
 
 impl Blocks {
@@ -53,7 +56,8 @@ impl Blocks {
     #[must_use]
     pub(crate) fn new(block: Span) -> Self {
         assert!(block >= Span::from_s(60), "block numbers are kept in an i32");
-        Self { latest: Era { from_ns: i64::MIN, block, shift: 0 }, earlier: Vec::new() }
+        let latest = Era { from_ns: i64::MIN, block, shift: 0 };
+        Self { latest, earlier: Vec::new(), written: (0..0, 0) }
     }
 
     /// The number of the block that holds `ts_ns`.
@@ -65,6 +69,17 @@ impl Blocks {
             return self.latest.number_of(ts_ns) as i32;
         }
         self.era_of(ts_ns).number_of(ts_ns) as i32
+    }
+
+    /// The same for a sample that is written. It takes no division if the one before was in that
+    /// block, too.
+    #[inline(always)]
+    pub(crate) fn number_of_next(&mut self, ts_ns: i64) -> i32 {
+        if !self.written.0.contains(&ts_ns) {
+            let (first_ns, last_ns) = self.bounds(ts_ns);
+            self.written = (first_ns..last_ns, self.number_of(ts_ns));
+        }
+        self.written.1
     }
 
     /// The first and the last instant of the block that holds `ts_ns`.
@@ -97,6 +112,7 @@ impl Blocks {
             return;
         };
         assert!(block >= Span::from_s(60), "block numbers are kept in an i32");
+        self.written = (0..0, 0);
         // Eras without a sample were only planned.
         while self.latest.number_of(self.latest.from_ns) > last
             && let Some(before) = self.earlier.pop()

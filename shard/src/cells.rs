@@ -83,6 +83,30 @@ impl Cells {
         }
     }
 
+    /// Appends the first `len` of `bytes`, if the cell `tail` has room for all of them behind the
+    /// `used` ones. The cell is rarely in a cache, so it is only written.
+    #[inline]
+    pub(crate) fn append_within<const N: usize>(
+        &mut self,
+        (tail, used): (CellId, u8),
+        bytes: &[u8; N],
+        len: u8,
+    ) -> bool {
+        if tail == NO_CELL {
+            return false;
+        }
+        let cell = self.at(tail);
+        debug_assert_eq!(cell.used, used, "a series knows how full its last cell is");
+        let Some(room) = cell.payload[usize::from(used)..].first_chunk_mut() else { return false };
+        (*room, cell.used) = (*bytes, used + len);
+        true
+    }
+
+    /// Bytes in a cell.
+    pub(crate) fn len_of(&self, id: CellId) -> u8 {
+        self.get(id).used
+    }
+
     fn get(&self, id: CellId) -> &Cell {
         &self.pieces[id as usize / CELLS_PER_PIECE][id as usize % CELLS_PER_PIECE]
     }

@@ -48,6 +48,16 @@ impl Unit {
         }
     }
 
+    /// How many units `span_ns` is, if it is whole ones.
+    #[inline]
+    pub(crate) fn count(self, span_ns: i64) -> Option<i64> {
+        match self {
+            // To divide by a constant is to multiply.
+            Self::Millisecond => self.holds(span_ns).then_some(span_ns / 1_000_000),
+            Self::Nanosecond => Some(span_ns),
+        }
+    }
+
     /// Whether the unit holds `ts_ns` exactly.
     #[must_use]
     pub const fn holds(self, ts_ns: i64) -> bool {
@@ -122,7 +132,7 @@ pub fn encode_run(count: u16) -> Token {
 
 /// Encodes a sample that follows one with `last_step` (in units) and `last_bits`.
 #[must_use]
-#[inline]
+#[inline(always)]
 pub fn encode(last_step: u32, step: i64, last_bits: u64, bits: u64) -> Token {
     let mut token = Token { bytes: [0; 24], len: 1 };
     let change = step.wrapping_sub(i64::from(last_step));
@@ -146,7 +156,7 @@ pub fn encode(last_step: u32, step: i64, last_bits: u64, bits: u64) -> Token {
     token
 }
 
-#[inline]
+#[inline(always)]
 fn encode_value(token: &mut Token, last_bits: u64, bits: u64) -> u8 {
     if bits == last_bits {
         return 0;

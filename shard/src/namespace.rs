@@ -290,21 +290,26 @@ impl NamespaceStore {
     }
 
     /// Appends the labels of `series` to `payload`, unless the log's generation has them.
-    #[inline]
+    #[inline(always)]
     fn log_series(&mut self, series: u32, payload: &mut Payload) {
         if !self.table.hot(series).is_logged() {
-            let (hot, cold) = self.table.entry(series);
-            hot.set_logged();
-            let (shard, kind) = (cold.shard.0, cold.kind);
-            if series < self.logged_before {
-                self.repeated_label_bytes += u64::from(self.table.hot(series).label_len);
-            }
-            payload.series(self.id, series, shard, kind, self.table.labels(series));
+            self.log_labels(series, payload);
         }
     }
 
+    #[cold]
+    fn log_labels(&mut self, series: u32, payload: &mut Payload) {
+        let (hot, cold) = self.table.entry(series);
+        hot.set_logged();
+        let (shard, kind) = (cold.shard.0, cold.kind);
+        if series < self.logged_before {
+            self.repeated_label_bytes += u64::from(self.table.hot(series).label_len);
+        }
+        payload.series(self.id, series, shard, kind, self.table.labels(series));
+    }
+
     /// Adds a sample to its series; false if it is stored already.
-    #[inline]
+    #[inline(always)]
     fn append(&mut self, series: u32, ts_ns: i64, bits: u64) -> bool {
         self.append_unless(series, ts_ns, bits, |store, is_last| {
             store.is_known((series, ts_ns, bits), is_last)
@@ -313,7 +318,7 @@ impl NamespaceStore {
 
     /// Adds a sample to its series. One that is not after the last is left out if `is_idle` says
     /// that it changes nothing; that is told whether it repeats the last one.
-    #[inline]
+    #[inline(always)]
     fn append_unless(
         &mut self,
         series: u32,
@@ -321,7 +326,7 @@ impl NamespaceStore {
         bits: u64,
         is_idle: impl FnOnce(&mut Self, bool) -> bool,
     ) -> bool {
-        let block = self.blocks.number_of(ts_ns);
+        let block = self.blocks.number_of_next(ts_ns);
         let (hot, cold) = self.table.entry(series);
         if hot.is_behind(self.is_odd) {
             hot.freeze(cold, &mut self.cells);

@@ -37,7 +37,7 @@ const _: () = assert!(STAGE_BYTES >= TOKEN_BYTES_MAX);
 
 /// Tokens of a stream after which the next sample begins a new one. A repeated value takes no token
 /// of its own.
-pub const PAGE_TOKENS: u16 = 128;
+pub const PAGE_TOKENS: u8 = 128;
 
 /// A sample of a series that is known by its ordinal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,7 +74,9 @@ pub struct Hot {
     step: u32,
     tail: CellId,
     run: u16,
-    tokens: u16,
+    tokens: u8,
+    /// Bytes in the cell `tail`, so that nobody waits for that cell to add more.
+    tail_len: u8,
     stage_len: u8,
     flags: u8,
     stage: [u8; STAGE_BYTES],
@@ -175,6 +177,7 @@ impl Hot {
             tail: NO_CELL,
             run: 0,
             tokens: 0,
+            tail_len: 0,
             stage_len: 0,
             flags: 0,
             stage: [0; STAGE_BYTES],
@@ -264,7 +267,7 @@ impl Hot {
 
     /// Appends a sample of block `block` unless it is late. Touches `cold` only when a stream
     /// opens.
-    #[inline]
+    #[inline(always)]
     pub fn append(
         &mut self,
         cold: &mut Cold,
@@ -277,10 +280,9 @@ impl Hot {
             let same = ts_ns == self.last_ts_ns && bits == self.last_bits;
             return if same { Appended::Duplicate } else { Appended::Late };
         }
-        if self.flags & FLAG_OPEN == 0 || block != self.block || !self.unit().holds(ts_ns) {
-            return self.open(cold, cells, block, ts_ns, bits);
-        }
-        let step = (ts_ns - self.last_ts_ns) / self.unit().ns();
+        let is_open = self.flags & FLAG_OPEN != 0 && block == self.block;
+        let step = is_open.then(|| self.unit().count(ts_ns - self.last_ts_ns)).flatten();
+        let Some(step) = step else { return self.open(cold, cells, block, ts_ns, bits) };
         if step == i64::from(self.step) && bits == self.last_bits && self.run < u16::MAX {
             self.run += 1;
         } else if self.tokens < PAGE_TOKENS {
@@ -297,6 +299,7 @@ impl Hot {
         if self.flags & FLAG_NANOSECONDS == 0 { Unit::Millisecond } else { Unit::Nanosecond }
     }
 
+    #[inline(always)]
     fn push_token(&mut self, cold: &mut Cold, cells: &mut Cells, step: i64, bits: u64) {
         if self.run > 0 {
             let run = codec::encode_run(self.run);
@@ -309,7 +312,7 @@ impl Hot {
         self.step = u32::try_from(step).unwrap_or(0);
     }
 
-    #[inline]
+    #[inline(always)]
     fn stage(&mut self, cold: &mut Cold, cells: &mut Cells, token: &Token) {
         if self.stage_len as usize + token.len() > STAGE_BYTES {
             self.spill(cold, cells);
@@ -325,15 +328,21 @@ impl Hot {
         self.stage_len += token.len() as u8;
     }
 
+    #[inline(never)]
     fn spill(&mut self, cold: &mut Cold, cells: &mut Cells) {
-        let (tail, first) = cells.append(self.tail, &self.stage[..self.stage_len as usize]);
+        let len = std::mem::take(&mut self.stage_len);
+        if cells.append_within((self.tail, self.tail_len), &self.stage, len) {
+            self.tail_len += len;
+            return;
+        }
+        let (tail, first) = cells.append(self.tail, &self.stage[..usize::from(len)]);
         if let Some(first) = first {
             cold.head = first;
         }
-        self.tail = tail;
-        self.stage_len = 0;
+        (self.tail, self.tail_len) = (tail, cells.len_of(tail));
     }
 
+    #[inline(never)]
     fn open(
         &mut self,
         cold: &mut Cold,

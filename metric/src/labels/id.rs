@@ -32,9 +32,21 @@ pub fn quoted_id(canonical: &[u8]) -> String {
     id
 }
 
+/// Whether a text needs no escapes.
+fn is_plain(text: &[u8]) -> bool {
+    static IS_ODD: [u8; 256] = {
+        let (mut all, mut byte) = ([1; 256], b' ');
+        while byte <= b'~' {
+            (all[byte as usize], byte) = ((byte == b'"') as u8, byte + 1);
+        }
+        all
+    };
+    // Without a branch for each byte.
+    text.iter().fold(0, |found, byte| found | IS_ODD[usize::from(*byte)]) == 0
+}
+
 fn push_literal(id: &mut String, text: &str) {
-    let is_plain = |byte| matches!(byte, b' '..=b'~') && byte != b'"';
-    if text.bytes().all(is_plain) {
+    if is_plain(text.as_bytes()) {
         return id.push_str(text);
     }
     for c in text.chars() {

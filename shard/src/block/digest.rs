@@ -4,6 +4,7 @@
 //! their digests are equal, but for a chance of 2^-64 or less. It is a sum, so samples can be added
 //! and taken away. It protects from mistakes, not from an attacker.
 
+use crate::column::bits::word;
 use m3_metric::{Details, Histogram};
 use std::ops::AddAssign;
 
@@ -62,12 +63,10 @@ impl AddAssign for Digest {
 
 /// Hashes bytes by words; the last one is filled with zeros, and their number comes last.
 fn hash(bytes: &[u8], seed: u64) -> u64 {
-    let mut state = seed;
-    for chunk in bytes.chunks(8) {
-        let mut word = [0; 8];
-        word[..chunk.len()].copy_from_slice(chunk);
-        state = mix(state ^ u64::from_le_bytes(word));
-    }
+    let (words, rest) = bytes.as_chunks();
+    let last = (!rest.is_empty()).then(|| word(rest, 0));
+    let words = words.iter().map(|word| u64::from_le_bytes(*word)).chain(last);
+    let state = words.fold(seed, |state, word| mix(state ^ word));
     mix(state ^ bytes.len() as u64)
 }
 

@@ -101,7 +101,7 @@ impl Payload {
     }
 
     /// Adds a sample to the open section.
-    #[inline]
+    #[inline(always)]
     pub fn sample(&mut self, sample: SeriesSample) {
         let last = self.last.unwrap_or(SeriesSample { series: u32::MAX, ts_ns: 0, bits: 0 });
         self.last = Some(sample);
@@ -457,6 +457,7 @@ impl Samples<'_> {
         self.count
     }
 
+    #[inline]
     fn read(&mut self) -> Result<SeriesSample, BadEntry> {
         let control = byte(&mut self.bytes)?;
         let mut sample = self.last;

@@ -12,7 +12,7 @@
 use super::NamespaceStore;
 use crate::block::Content;
 use crate::blocks::Blocks;
-use crate::codec::{self, BrokenStream, Start};
+use crate::codec::{BrokenStream, Start};
 use crate::column::histograms::Page;
 use crate::details::DetailRun;
 use crate::histograms::read_page;
@@ -178,7 +178,8 @@ impl FrozenBatch {
         for series in &self.series {
             runs.clear();
             for (start, bytes) in &self.streams[series.streams.clone()] {
-                codec::decode(*start, &self.bytes[bytes.clone()], |ts, bits| runs.push(ts, bits))?;
+                let copy = |to: &mut Vec<u8>| to.extend_from_slice(&self.bytes[bytes.clone()]);
+                runs.push_stream(*start, copy, (i64::MIN, i64::MAX))?;
             }
             runs.end();
             self.late[series.late.clone()].iter().for_each(|(ts, bits)| runs.push(*ts, *bits));

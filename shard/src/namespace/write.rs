@@ -95,6 +95,8 @@ impl NamespaceStore {
     }
 
     /// Stores a float, unless it has to be handed back. Returns whether it is here.
+    ///
+    /// All that the usual sample needs is inlined here: calls took a quarter of its time.
     #[inline(always)]
     fn write_float(
         &mut self,
