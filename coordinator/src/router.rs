@@ -124,7 +124,8 @@ impl Router {
     /// Empty shares with room for `count` samples in all.
     fn shares(&self, count: usize) -> Vec<OwnerShare> {
         let cores = usize::from(self.shards.core_count);
-        let room = if cores == 1 { count } else { count / cores + count / 8 + 1 };
+        // A share is rarely further from the mean than four times its square root.
+        let room = count.min(count / cores + 4 * (count / cores).isqrt() + 1);
         let share = || OwnerShare { samples: Samples::with_capacity(room), asked: Vec::new() };
         std::iter::repeat_with(share).take(cores).collect()
     }
