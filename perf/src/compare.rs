@@ -28,6 +28,8 @@ const REQUESTS_MAX: usize = 200;
 const TOLERANCE: f64 = 1e-9;
 /// How long some servers take until written samples can be read.
 const VISIBLE_MAX: Duration = Duration::from_secs(60);
+/// How long a server has to be nearly idle before it is asked.
+const QUIET_FOR: Duration = Duration::from_secs(8);
 const POLL: Duration = Duration::from_millis(250);
 
 /// A query: its name, its text, its range and its step in seconds; a range of zero is an instant.
@@ -138,6 +140,22 @@ impl Side {
         Ok(Self { connection, target, pid, _server: server })
     }
 
+    /// Waits for flushes and merges after the load, which would count as work of the first queries.
+    fn wait_until_quiet(&self) -> Result<(), String> {
+        let begun = Instant::now();
+        let (mut busy, mut used_s) = (begun, process::exact_cpu_s(self.pid)?);
+        // Only a server that was loaded for long has much left to do.
+        let quiet_for = QUIET_FOR.min(Duration::from_secs_f64(used_s));
+        while busy.elapsed() < quiet_for && begun.elapsed() < VISIBLE_MAX {
+            std::thread::sleep(POLL);
+            let before_s = std::mem::replace(&mut used_s, process::exact_cpu_s(self.pid)?);
+            if used_s - before_s > POLL.as_secs_f64() / 10.0 {
+                busy = Instant::now();
+            }
+        }
+        Ok(())
+    }
+
     fn ask(&mut self, request: &str) -> Result<(), String> {
         let mut status = self.connection.exchange(request.as_bytes());
         if status.is_err() {
@@ -178,6 +196,8 @@ pub(crate) fn run(options: &Options, bodies: &Bodies) -> Result<Record, String> 
         Side::begin(&other, others.as_ref().unwrap_or(bodies))?
     };
     process::pin(options.cpu);
+    first.wait_until_quiet()?;
+    second.wait_until_quiet()?;
     let mut record = Record::default();
     load::begin_record(&mut record, options, bodies);
     let mut by_query = Record::default();
