@@ -74,7 +74,9 @@ impl fmt::Display for Hex<'_> {
 
 fn read_hex(text: &str) -> Option<[u8; 32]> {
     let mut hash = [0; 32];
-    if text.len() != 2 * hash.len() || !text.is_ascii() {
+    // A capital letter is one flipped bit away from the one that was written.
+    let is_digit = |byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
+    if text.len() != 2 * hash.len() || !text.bytes().all(is_digit) {
         return None;
     }
     for (byte, at) in hash.iter_mut().zip((0..).step_by(2)) {
@@ -244,9 +246,11 @@ mod tests {
         let bytes = written.encode();
         assert_eq!(Manifest::decode("b", &bytes).unwrap(), written);
         for at in 0..bytes.len() {
-            let mut flipped = bytes.clone();
-            flipped[at] ^= 1;
-            assert!(Manifest::decode("b", &flipped).is_err(), "byte {at}");
+            for bit in 0..8 {
+                let mut flipped = bytes.clone();
+                flipped[at] ^= 1 << bit;
+                assert!(Manifest::decode("b", &flipped).is_err(), "byte {at}, bit {bit}");
+            }
             assert!(Manifest::decode("b", &bytes[..at]).is_err(), "cut at {at}");
         }
     }
