@@ -1,5 +1,5 @@
-//! More cores than the machine of the tests has, at ten million samples a second. Simulated cores
-//! take no time, so this counts work and says nothing of speed (decision 0035).
+//! More cores than the machine of the tests has. The simulated world takes one step at a time, so
+//! this counts work and says nothing of speed (decision 0036).
 
 use m3_formats::remote_write::WriteRequestWriter;
 use m3_io::sim::End;
@@ -18,16 +18,6 @@ const ROUNDS: u32 = 4;
 const WARM_ROUNDS: u32 = 1;
 /// From one request to the next, of any sender.
 const REQUEST_EVERY: Duration = Duration::from_micros(200);
-
-/// What the rounds took.
-#[derive(Clone, Copy, Debug, Default)]
-struct Work {
-    /// Steps of the scheduler, those of the senders included.
-    steps: u64,
-    frames: u64,
-    log_bytes: u64,
-    time: Duration,
-}
 
 fn client(port: u16) -> Client {
     Client::new(([127, 0, 0, 1], port).into())
@@ -59,17 +49,9 @@ async fn send_all(clients: Vec<Client>, rounds: std::ops::Range<u32>) -> Vec<Cli
     clients_back
 }
 
-/// Frames and bytes of all logs.
-async fn logged() -> [u64; 2] {
-    let text = client(7203).send("GET", "/metrics", &[], b"").await.expect("an answer").text();
-    ["m3ring_commitlog_frames_total ", "m3ring_commitlog_bytes_total "].map(|name| {
-        let value = text.lines().find_map(|line| line.strip_prefix(name));
-        value.and_then(|value| value.parse().ok()).expect("a counter")
-    })
-}
-
-fn work_of(cores: usize) -> Work {
-    let work = Rc::new(Cell::new(Work::default()));
+/// Steps of the scheduler for a request, those of its sender included.
+fn steps_of(cores: usize) -> u64 {
+    let work = Rc::new(Cell::new(0));
     Session::with(0, |session| {
         let settings = session.settings_mut();
         (settings.segment_bytes, settings.flush.log_bytes_max) = (1 << 20, 1 << 40);
@@ -80,16 +62,9 @@ fn work_of(cores: usize) -> Work {
         let end = session.life(cores, |mut asker| async move {
             let clients = (0..SENDERS).map(|_| client(7201)).collect();
             let clients = send_all(clients, 0..WARM_ROUNDS).await;
-            let ([frames, log_bytes], steps, begun) = (logged().await, world.polls(), time::now());
+            let before = world.polls();
             send_all(clients, WARM_ROUNDS..WARM_ROUNDS + ROUNDS).await;
-            let (steps, time) = (world.polls() - steps, time::now().since(begun));
-            let after = logged().await;
-            work.set(Work {
-                steps,
-                frames: after[0] - frames,
-                log_bytes: after[1] - log_bytes,
-                time,
-            });
+            work.set((world.polls() - before) / u64::from(SENDERS * ROUNDS));
             let path = "/api/v1/query?query=sum(count_over_time(up{sender=\"7\"}[1h]))";
             let text = asker.send("GET", path, &[], b"").await.expect("an answer").text();
             assert!(text.contains(&format!("\"{}\"", SERIES * (WARM_ROUNDS + ROUNDS))), "{text}");
@@ -100,18 +75,10 @@ fn work_of(cores: usize) -> Work {
 }
 
 #[test]
-fn many_cores_do_not_sync_more_often_than_a_disk_can() {
+fn a_request_takes_a_few_steps_for_each_core_however_many_there_are() {
     for cores in [8, 64] {
-        let Work { steps, frames, log_bytes, time } = work_of(cores);
-        let requests = u64::from(SENDERS * ROUNDS);
-        let per_second = |count: u64| count as f64 / time.as_secs_f64();
-        println!(
-            "{cores} cores: {:.1} M samples/s, {} steps a request, {:.0} frames/s of {} bytes",
-            per_second(requests * u64::from(SERIES)) / 1e6,
-            steps / requests,
-            per_second(frames),
-            log_bytes / frames
-        );
-        assert!(frames <= time.as_micros() as u64 / 50 + cores as u64, "{frames} in {time:?}");
+        let steps = steps_of(cores);
+        println!("{cores} cores: {steps} steps a request");
+        assert!(steps <= 16 + 4 * cores as u64);
     }
 }

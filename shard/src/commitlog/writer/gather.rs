@@ -1,5 +1,5 @@
 //! When a frame is written: it waits for the requests that are likely to come (decision 0004), and
-//! on a machine with many cores for its share of the disk (decision 0035).
+//! on a machine with many cores for its share of the disk (decision 0036).
 
 use super::{Ack, Writer};
 use m3_io::time::{self, Monotonic};
