@@ -149,8 +149,8 @@ pub fn yield_now() -> impl Future<Output = ()> {
         if now.since(LAST_POLL.get()) >= POLL_INTERVAL_MIN {
             LAST_POLL.set(now);
             compio::runtime::Runtime::with_current(|runtime| {
-                // A driver that was not woken has the kernel wait for no time, by a real timer. In a
-                // virtual machine that took a tenth of a query's time.
+                // A driver that was not woken has the kernel wait for no time, by a real timer. In
+                // a virtual machine that took a tenth of a query's time.
                 runtime.waker().wake();
                 runtime.poll_with(Some(Duration::ZERO));
             });

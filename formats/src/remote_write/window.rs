@@ -126,7 +126,7 @@ impl<'a> Window<'a> {
 
     fn literal(&mut self, tag: u8, rest: &'a [u8]) -> Option<()> {
         let mut len = usize::from(tag >> 2) + 1;
-        // From 61 on, the length less one follows the tag; the value is 60 plus its number of bytes.
+        // From 61 on, the length less one follows the tag, in as many bytes as this is over 60.
         let (extra, rest) = rest.split_at_checked(len.saturating_sub(60))?;
         if !extra.is_empty() {
             let mut word = [0; 8];
