@@ -3,10 +3,11 @@ import assert from 'node:assert/strict'
 import { hasText, placeOf } from './asserts'
 import type { Check } from './main'
 
-/** Runs for a minute, if nobody cancels it. */
-const SLOW = Array.from({ length: 8 }, (_, at) => `count_over_time(count({__name__=~".+"} offset ${at}s)[6d:1s])`).join(
-  ' + ',
-)
+/** Looks at 10^11 samples, so no machine ends it before it is canceled. */
+const SLOW = Array.from(
+  { length: 24 },
+  (_, at) => `count_over_time(mad_over_time(vector(time())[12h:1s])[1d:1s] offset ${at}s)`,
+).join(' + ')
 
 export const node: Check[] = [
   {

@@ -11,6 +11,7 @@
 use crate::annotation::Pos;
 use crate::matrix::{Grid, Interval};
 use crate::number::{float, seconds};
+use crate::portion::Portion;
 use crate::resolution::{Resolutions, reach_ms};
 use crate::samples::Floats;
 use crate::window::RangeFunction;
@@ -139,14 +140,28 @@ impl ExtendedCall {
 
     /// Evaluates the call for one series of floats. `emit` receives steps and values in order.
     /// Returns the largest number of samples that a window needed.
-    pub(crate) fn walk(&self, floats: Floats<'_>, mut emit: impl FnMut(usize, f64)) -> usize {
+    pub(crate) fn walk(
+        &self,
+        floats: Floats<'_>,
+        portion: &mut Portion,
+        mut emit: impl FnMut(usize, f64),
+    ) -> usize {
         let without_ends = without_ends(floats);
         let track = Track::new(without_ends.as_ref(), floats);
         let (mut cursor, mut most) = (Cursor::default(), 0);
+        let scans = track.falls || self.wanted == Wanted::Result(RangeFunction::Changes);
+        portion.begin(track.times.len(), self.lookup.count);
         for step in 0..self.lookup.count {
+            if portion.ends_at(step) {
+                break;
+            }
             let window = self.window(step);
             let samples = self.samples(&mut cursor, window, track.times, floats.resolutions);
             most = most.max(samples.len());
+            if portion.is_done(step) {
+                continue;
+            }
+            portion.spend(if scans { samples.len() } else { 0 });
             if let Some(value) = self.of_floats(&track, samples, window) {
                 emit(step, value);
             }

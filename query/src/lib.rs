@@ -24,6 +24,7 @@ mod number;
 mod operator;
 pub mod pattern;
 pub mod plan;
+mod portion;
 pub mod promql;
 mod rank;
 pub mod resolution;

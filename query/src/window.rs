@@ -9,6 +9,7 @@ use crate::annotation::{Annotations, Pos};
 use crate::error::QueryError;
 use crate::matrix::{Grid, Interval, Row};
 use crate::number::{add_compensated, float, quantile, seconds};
+use crate::portion::Portion;
 use crate::resolution::{Resolutions, VALID_FOR, reach_ms, resolution_ms};
 use crate::samples::Floats;
 use m3_metric::sample::is_stale;
@@ -92,6 +93,23 @@ impl RangeFunction {
         }
     }
 
+    /// Whether it looks at every sample of a window, however much that shares with the one before.
+    const fn scans(self) -> bool {
+        matches!(
+            self,
+            Self::Stddev
+                | Self::Stdvar
+                | Self::Mad
+                | Self::Quantile
+                | Self::Changes
+                | Self::Deriv
+                | Self::PredictLinear
+                | Self::Smoothing
+                | Self::TimeOfMin
+                | Self::TimeOfMax
+        )
+    }
+
     /// How many scalar arguments it takes beside the window.
     pub(crate) const fn args(self) -> usize {
         match self {
@@ -133,6 +151,11 @@ impl RangeCall {
         self.range_ms.saturating_add(self.edge_ms)
     }
 
+    /// How many steps a window is long.
+    fn overlap(&self) -> i64 {
+        self.range_ms / self.lookup.step_ms.max(1)
+    }
+
     /// Where its windows are.
     pub(crate) const fn windows(&self) -> Windows {
         Windows { lookup: self.lookup, before_ms: self.reach_ms(), after_ms: 0 }
@@ -167,6 +190,8 @@ pub(crate) struct Scratch {
     differences: differences::Differences,
     /// Those of the series that comes next; usually none.
     pub(crate) starts: Starts,
+    /// The steps of that series which are next.
+    pub(crate) portion: Portion,
 }
 
 /// Windows that share a sample from which on sums from the beginning pay.
@@ -197,7 +222,8 @@ struct EdgeResolutions {
     at_end: f64,
 }
 
-/// Evaluates `call` for one series into an empty row. Returns the most samples in a window.
+/// Evaluates `call` for the next portion of a series' steps, into the row that has those before it.
+/// Returns the most samples in a window.
 pub(crate) fn walk(
     call: &RangeCall,
     args: &[ScalarArg],
@@ -286,9 +312,9 @@ impl Walker<'_> {
         self.scratch.resets.clear();
         self.scratch.extremes.clear();
         self.scratch.sums.clear();
-        let overlap = self.call.range_ms / self.call.lookup.step_ms.max(1);
+        self.scratch.portion.begin(self.values.len(), self.call.lookup.count);
         let is_sum = matches!(self.call.function, RangeFunction::Sum | RangeFunction::Avg);
-        if is_sum && self.call.lookup.count > 1 && overlap >= OVERLAP_MIN {
+        if is_sum && self.call.lookup.count > 1 && self.call.overlap() >= OVERLAP_MIN {
             self.scratch.sums.prepare(self.values);
         }
         if matches!(
@@ -315,7 +341,11 @@ impl Walker<'_> {
 
     fn run(&mut self, annotations: &mut Annotations, row: &mut Row) -> Result<usize, QueryError> {
         let (mut low, mut high, mut most, mut widest) = (0, 0, 0, 0);
+        let scans = self.call.function.scans();
         for step in 0..self.call.lookup.count {
+            if self.scratch.portion.ends_at(step) {
+                break;
+            }
             let end_ms = self.call.lookup.time(step);
             let start_ms = end_ms.saturating_sub(self.call.reach_ms());
             while high < self.times.len() && self.times[high] <= end_ms {
@@ -331,7 +361,13 @@ impl Walker<'_> {
                 widest
             };
             most = most.max(high - first);
+            if self.scratch.portion.is_done(step) {
+                continue;
+            }
             if first < high {
+                if scans {
+                    self.scratch.portion.spend(high - first);
+                }
                 let (samples, is_widened) = (first..high, first < low);
                 let found = self.evaluate(step, end_ms, samples, is_widened, annotations)?;
                 if let Some(value) = found {
@@ -383,11 +419,11 @@ impl Walker<'_> {
                 return Ok(instant_change(&window, Some(is_reset)));
             }
             F::Idelta => return Ok(instant_change(&window, None)),
-            F::Sum => match self.scratch.sums.between(low, high) {
+            F::Sum => match self.sum_between(low, high) {
                 Some((sum, rest)) => sum + rest,
                 None => sum(values),
             },
-            F::Avg => match self.scratch.sums.between(low, high) {
+            F::Avg => match self.sum_between(low, high) {
                 Some((sum, rest)) => sum / float(values.len()) + rest / float(values.len()),
                 None => average(values),
             },
@@ -427,6 +463,15 @@ impl Walker<'_> {
         }))
     }
 
+    /// The sum of a window and what its rounding left out, unless its samples have to be added up.
+    fn sum_between(&mut self, low: usize, high: usize) -> Option<(f64, f64)> {
+        let known = self.scratch.sums.between(low, high);
+        if known.is_none() {
+            self.scratch.portion.spend(high - low);
+        }
+        known
+    }
+
     /// Indexes in `(low, high)` whose value is below the previous one.
     fn resets_within(&mut self, low: usize, high: usize) -> &[usize] {
         let resets = &self.scratch.resets;
@@ -435,6 +480,7 @@ impl Walker<'_> {
         }
         let rest = &resets[self.reset..];
         let count = rest.iter().take_while(|i| **i < high).count();
+        self.scratch.portion.spend(count);
         &rest[..count]
     }
 

@@ -543,6 +543,22 @@ fn everything_at_once_for_developers() {
     assert!(text.contains("m3ring_series") && text.contains("GOMAXPROCS"));
 }
 
+#[test]
+fn a_query_of_one_series_gives_way_and_ends_at_its_timeout() {
+    let node = Node::start(&["--cores", "0"]);
+    let times: Vec<i64> = (0..50_000).map(|at| 1_700_000_000_000 + at * 1000).collect();
+    write(&node, "long", 1, &times);
+    // Each looks at some 10^11 samples: over the stored ones, and over those of a subquery.
+    for windows in ["long[30d]", "vector(time())[1d:1s]"] {
+        let query = format!("count_over_time(mad_over_time({windows})[10d:1s])");
+        let form = [("query", &*query), ("time", "1701000000"), ("timeout", "1s")];
+        let answer = node.client().post_form("/api/v1/query", &form).expect(503).json();
+        assert_eq!(answer["errorType"], "timeout", "{query}");
+        // The only core is free again.
+        write(&node, "other", 1, &times[..1]);
+    }
+}
+
 /// A query that would take hours.
 const ENDLESS: &str = "quantile_over_time(0.5, endless[1h:1s])";
 

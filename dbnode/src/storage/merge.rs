@@ -165,9 +165,14 @@ impl SeriesReader<'_> {
         }
     }
 
-    /// Counts the steps that were evaluated of a series: they may be far more than its samples.
-    pub(super) const fn note_steps(&mut self, steps: usize) {
-        self.budget.spend(steps);
+    /// Counts what the evaluation of a series took: that may be far more than its samples.
+    pub(super) const fn note_work(&mut self, samples: usize) {
+        self.budget.spend(samples);
+    }
+
+    /// Gives way in the middle of a series, if it is time to.
+    pub(super) async fn look(&mut self) -> Result<(), FetchError> {
+        self.budget.look().await
     }
 
     /// The number of series.

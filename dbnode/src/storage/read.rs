@@ -265,36 +265,36 @@ impl DbNode {
         self.count_series(answer.docs, answer.matched.min(request.series_max))?;
         let mut evaluation = FragmentEval::new(fragment);
         let mut metrics = MetricCounts::default();
-        for at in 0..answer.matched.min(request.series_max) as usize {
+        'series: for at in 0..answer.matched.min(request.series_max) as usize {
             if !series.read(at).await? {
                 break;
             }
             trace.note_disk(self.count_disk(&mut series)?);
-            let store = self.store.borrow();
-            let Some(labels) = series.labels(&store) else { continue };
-            let samples = series.samples();
-            let Samples { values, histograms, resolutions, .. } = samples;
-            let weights = histograms.iter().map(|(_, histogram)| histogram_weight(histogram));
-            let weight = values.len() as u64 + weights.sum::<u64>();
-            answer.bytes += labels.len() as u64 + 16 * weight;
-            let (has_samples, is_aggregated) = (weight > 0, series.is_aggregated());
-            metrics.count(labels, has_samples, is_aggregated);
-            answer.aggregated += u64::from(is_aggregated);
-            let begun = trace.clock();
-            if has_samples {
-                answer.with_samples += 1;
-                for (_, resolution_ms) in resolutions {
-                    if !answer.resolutions_ms.contains(resolution_ms) {
-                        answer.resolutions_ms.push(*resolution_ms);
-                    }
+            let begun;
+            let weight = {
+                let store = self.store.borrow();
+                let Some(labels) = series.labels(&store) else { continue };
+                let samples = series.samples();
+                let weight = note_series(answer, labels, &samples, series.is_aggregated());
+                metrics.count(labels, weight > 0, series.is_aggregated());
+                begun = trace.clock();
+                if weight > 0 {
+                    evaluation.push_some(labels, &samples).map_err(FetchError::Query)?;
                 }
-                evaluation.push(labels, &samples).map_err(FetchError::Query)?;
-                if let Some(held) = &mut held {
-                    held.grow_to(evaluation.held_bytes())?;
-                }
+                weight
+            };
+            while evaluation.has_steps_left() {
+                series.look().await?;
+                let store = self.store.borrow();
+                // Its namespace is gone. No other series can be pushed before this one is whole.
+                let Some(labels) = series.labels(&store) else { break 'series };
+                evaluation.push_some(labels, &series.samples()).map_err(FetchError::Query)?;
+            }
+            if let Some(held) = &mut held {
+                held.grow_to(evaluation.held_bytes())?;
             }
             trace.note_series(begun, weight);
-            series.note_steps(fragment.steps());
+            series.note_work(evaluation.take_work());
         }
         answer.metrics = metrics.finish();
         answer.trace = trace.end();
@@ -467,6 +467,28 @@ impl DbNode {
         }
         Ok(out)
     }
+}
+
+/// Counts a series for the answer. Returns how many samples it weighs.
+fn note_series(
+    answer: &mut FragmentAnswer,
+    labels: &[u8],
+    samples: &Samples<'_>,
+    is_aggregated: bool,
+) -> u64 {
+    let weights = samples.histograms.iter().map(|(_, histogram)| histogram_weight(histogram));
+    let weight = samples.values.len() as u64 + weights.sum::<u64>();
+    answer.bytes += labels.len() as u64 + 16 * weight;
+    answer.aggregated += u64::from(is_aggregated);
+    if weight > 0 {
+        answer.with_samples += 1;
+        for (_, resolution_ms) in samples.resolutions {
+            if !answer.resolutions_ms.contains(resolution_ms) {
+                answer.resolutions_ms.push(*resolution_ms);
+            }
+        }
+    }
+    weight
 }
 
 /// The label names of the series that were found, sorted.

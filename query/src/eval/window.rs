@@ -21,6 +21,12 @@ pub(super) struct WindowTask {
     counting: Counting,
     source: Source,
     args: Vec<ScalarArg>,
+    /// The series that are whole.
+    done: usize,
+    /// The pieces that left steps of their series to another.
+    pauses: usize,
+    /// The present series: its labels, and its results so far.
+    row: Row,
     out: Vec<Row>,
     scratch: Scratch,
     times: Vec<i64>,
@@ -51,11 +57,43 @@ impl WindowTask {
             counting,
             source,
             args,
+            done: 0,
+            pauses: 0,
+            row: Row::default(),
             out: Vec::new(),
             scratch: Scratch::default(),
             times: Vec::new(),
             values: Vec::new(),
             histograms: Vec::new(),
+        }
+    }
+
+    /// Takes the samples of the next series.
+    fn begin_series(&mut self, cx: &mut Context) {
+        let (labels, drops_name) = match &mut self.source {
+            Source::Rows(rows, grid) => {
+                let mut row = std::mem::take(&mut rows[self.done]);
+                self.histograms = of_subquery(&row.take_histograms(), *grid);
+                self.times.clear();
+                self.values.clear();
+                for (step, value) in row.samples() {
+                    self.times.push(grid.time(step));
+                    self.values.push(value);
+                }
+                (row.labels, row.drops_name)
+            }
+            Source::Raw(rows) => {
+                let row = &mut rows[self.done];
+                self.times = std::mem::take(&mut row.times_ms);
+                self.values = std::mem::take(&mut row.values);
+                self.histograms = std::mem::take(&mut row.histograms);
+                (std::mem::take(&mut row.labels), false)
+            }
+        };
+        self.row = Row { labels, drops_name, ..Row::default() };
+        // Windows in a subquery leave that to those over it.
+        if matches!(self.counting, Counting::BySteps | Counting::AtOnce) {
+            self.count_windows(&mut cx.counts);
         }
     }
 
@@ -104,38 +142,19 @@ fn of_subquery(histograms: &Histograms, grid: Grid) -> Vec<(i64, Arc<Histogram>)
 
 impl Pieces for WindowTask {
     fn count(&self) -> usize {
-        match &self.source {
+        let series = match &self.source {
             Source::Rows(rows, _) => rows.len(),
             Source::Raw(rows) => rows.len(),
-        }
+        };
+        series + self.pauses
     }
 
-    fn piece(&mut self, index: usize, cx: &mut Context) -> Result<usize, QueryError> {
-        let (labels, drops_name) = match &mut self.source {
-            Source::Rows(rows, grid) => {
-                let mut row = std::mem::take(&mut rows[index]);
-                self.histograms = of_subquery(&row.take_histograms(), *grid);
-                self.times.clear();
-                self.values.clear();
-                for (step, value) in row.samples() {
-                    self.times.push(grid.time(step));
-                    self.values.push(value);
-                }
-                (row.labels, row.drops_name)
-            }
-            Source::Raw(rows) => {
-                let row = &mut rows[index];
-                self.times = std::mem::take(&mut row.times_ms);
-                self.values = std::mem::take(&mut row.values);
-                self.histograms = std::mem::take(&mut row.histograms);
-                (std::mem::take(&mut row.labels), false)
-            }
-        };
-        // Windows in a subquery leave that to those over it.
-        if matches!(self.counting, Counting::BySteps | Counting::AtOnce) {
-            self.count_windows(&mut cx.counts);
+    fn piece(&mut self, _: usize, cx: &mut Context) -> Result<usize, QueryError> {
+        if !self.scratch.portion.is_resumed() {
+            self.begin_series(cx);
         }
-        let mut row = Row::default();
+        let mut row = std::mem::take(&mut self.row);
+        let labels = std::mem::take(&mut row.labels);
         let name = labels.get(METRIC_NAME).unwrap_or_default();
         if self.histograms.is_empty() {
             let floats = Floats { times: &self.times, values: &self.values, resolutions: &[] };
@@ -144,18 +163,25 @@ impl Pieces for WindowTask {
         } else {
             self.mixed(name, &mut row, cx)?;
         }
+        let touched = self.times.len() + self.call.lookup.count + self.scratch.portion.take_spent();
+        if self.scratch.portion.has_more() {
+            self.pauses += 1;
+            self.row = Row { labels, ..row };
+            return Ok(touched);
+        }
+        self.done += 1;
         if !row.values.is_empty() {
             let function = self.call.function;
             if function.wants_counter() && row.has_floats() && !looks_like_counter(name) {
                 cx.annotations.maybe_not_counter(name, self.call.pos);
             }
-            (row.labels, row.drops_name) = (labels, drops_name);
+            row.labels = labels;
             if !function.keeps_name() {
                 row.drop_name(cx.delays_names);
             }
             self.out.push(row);
         }
-        Ok(self.times.len() + self.call.lookup.count)
+        Ok(touched)
     }
 
     fn finish(&mut self, _: &mut Context) -> Result<Data, QueryError> {

@@ -8,6 +8,7 @@ use crate::annotation::{Note, Notes};
 use crate::histogram::{Incompatible, Sum, is_end, is_reset, is_same, scaled};
 use crate::matrix::{Interval, Sample};
 use crate::number::{float, seconds};
+use crate::portion::Portion;
 use crate::samples::Floats;
 use crate::window::RangeFunction;
 use m3_metric::{Histogram, ResetHint};
@@ -39,18 +40,29 @@ impl ExtendedCall {
         &self,
         floats: Floats<'_>,
         histograms: &[(i64, Histogram)],
+        portion: &mut Portion,
         mut emit: impl FnMut(usize, Sample),
     ) -> (usize, Notes) {
         let (without_ends, resolutions) = (without_ends(floats), floats.resolutions);
         let all = Mixed::new(Track::new(without_ends.as_ref(), floats), histograms);
         let (mut of_floats, mut of_histograms) = (Cursor::default(), Cursor::default());
         let (mut most, mut notes) = (0, Notes::default());
+        let weight = histograms.iter().map(|(_, h)| h.weight()).sum::<usize>();
+        portion.begin(floats.times.len() + weight, self.lookup.count);
         for step in 0..self.lookup.count {
+            if portion.ends_at(step) {
+                break;
+            }
             let window = self.window(step);
             let floats = self.samples(&mut of_floats, window, all.floats.times, resolutions);
             let histograms = self.samples(&mut of_histograms, window, &all.histogram_times, &[]);
-            let held = all.histograms[histograms.clone()].iter().map(|(_, h)| h.weight());
-            most = most.max(floats.len() + held.sum::<usize>());
+            if portion.is_done(step) {
+                continue;
+            }
+            let weights = all.histograms[histograms.clone()].iter().map(|(_, h)| h.weight());
+            let held = floats.len() + weights.sum::<usize>();
+            most = most.max(held);
+            portion.spend(held);
             let is_counted = matches!(
                 self.wanted,
                 Wanted::Result(RangeFunction::Changes | RangeFunction::Resets)

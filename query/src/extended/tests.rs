@@ -12,7 +12,7 @@ fn call(function: RangeFunction, edges: Edges, range_ms: i64, lookup: Grid) -> E
 
 fn run(call: &ExtendedCall, floats: Floats<'_>) -> Vec<(usize, f64)> {
     let mut out = Vec::new();
-    call.walk(floats, |step, value| out.push((step, value)));
+    call.walk(floats, &mut Portion::default(), |step, value| out.push((step, value)));
     out
 }
 

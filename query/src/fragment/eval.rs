@@ -41,6 +41,8 @@ pub struct FragmentEval {
     pub(super) scratch: Scratch,
     /// The cells of the last series, for their memory.
     pub(super) row: Vec<f64>,
+    /// The results so far of a series that has steps left.
+    pub(super) begun: Option<Row>,
     series_fetched: u64,
     samples_fetched: u64,
     pub(super) counts: StepCounts,
@@ -66,6 +68,7 @@ impl FragmentEval {
             instants: Instants::default(),
             scratch: Scratch::default(),
             row: Vec::new(),
+            begun: None,
             series_fetched: 0,
             samples_fetched: 0,
             counts: StepCounts::default(),
@@ -82,11 +85,37 @@ impl FragmentEval {
     /// `TooManySamples` when the results outgrow the query's limit, `Execution` when a function's
     /// arguments are out of range.
     pub fn push(&mut self, labels: &[u8], samples: &Samples<'_>) -> Result<(), QueryError> {
+        self.push_some(labels, samples)?;
+        while self.has_steps_left() {
+            self.push_some(labels, samples)?;
+        }
+        Ok(())
+    }
+
+    /// Whether the series of the last [`Self::push_some`] has to be pushed again.
+    #[must_use]
+    pub const fn has_steps_left(&self) -> bool {
+        self.begun.is_some()
+    }
+
+    /// The work since this was last asked, beside reading the samples; in samples.
+    pub fn take_work(&mut self) -> usize {
+        self.fragment.steps().saturating_add(self.scratch.portion.take_spent())
+    }
+
+    /// As [`Self::push`], for a caller that has other work: if the windows of the series are long and
+    /// many, only some of them are evaluated.
+    ///
+    /// # Errors
+    /// Those of [`Self::push`].
+    pub fn push_some(&mut self, labels: &[u8], samples: &Samples<'_>) -> Result<(), QueryError> {
         assert_eq!(samples.times_ms.len(), samples.values.len(), "each value has its time");
         debug_assert!(samples.times_ms.is_sorted_by(|a, b| a < b), "times ascend");
         debug_assert!(samples.histograms.is_sorted_by(|(a, _), (b, _)| a < b), "times ascend");
-        self.series_fetched += 1;
-        self.samples_fetched += (samples.values.len() + samples.histograms.len()) as u64;
+        if !self.has_steps_left() {
+            self.series_fetched += 1;
+            self.samples_fetched += (samples.values.len() + samples.histograms.len()) as u64;
+        }
         if let SeriesWork::Raw { start_ms, end_ms, .. } = self.fragment.work.series {
             return self.take_raw(labels, mixed::raw_row(samples, start_ms, end_ms));
         }
@@ -111,7 +140,7 @@ impl FragmentEval {
     }
 
     fn push_floats(&mut self, canonical: &[u8], floats: Floats<'_>) -> Result<(), QueryError> {
-        let mut row = self.new_row();
+        let mut row = self.next_row();
         let mut window_most = 0;
         match &self.fragment.work.series {
             SeriesWork::Instant { lookup, lookback_ms }
@@ -132,9 +161,14 @@ impl FragmentEval {
                 return self.take_raw(canonical, RawRow { times_ms, values, ..RawRow::default() });
             }
             SeriesWork::Extended(call) => {
-                window_most = call.walk(floats, |step, value| row.push(step, value));
+                let portion = &mut self.scratch.portion;
+                window_most = call.walk(floats, portion, |step, value| row.push(step, value));
             }
             SeriesWork::Raw { .. } => unreachable!("taken as they are"),
+        }
+        if self.scratch.portion.has_more() {
+            self.begun = Some(row);
+            return self.check(window_most as u64);
         }
         if self.fragment.options.counting != Counting::No {
             self.counts.add_floats(&self.fragment, &row, floats);
@@ -161,8 +195,11 @@ impl FragmentEval {
         self.check(window_most as u64)
     }
 
-    /// An empty row with the memory of the last one.
-    pub(super) fn new_row(&mut self) -> Row {
+    /// The row of the series that was begun, or an empty one with the memory of the last.
+    pub(super) fn next_row(&mut self) -> Row {
+        if let Some(row) = self.begun.take() {
+            return row;
+        }
         let mut values = std::mem::take(&mut self.row);
         values.clear();
         Row { values, ..Row::default() }
@@ -261,7 +298,7 @@ impl FragmentEval {
         self.check(0)
     }
 
-    const fn check(&self, more: u64) -> Result<(), QueryError> {
+    pub(super) const fn check(&self, more: u64) -> Result<(), QueryError> {
         if self.held.saturating_add(more) > self.fragment.options.samples_max {
             return Err(QueryError::TooManySamples);
         }

@@ -30,7 +30,7 @@ impl FragmentEval {
         let (floats, histograms) = (samples.floats(), samples.histograms);
         let metric = metric_of(canonical);
         let mut window_most = 0;
-        let mut row = self.new_row();
+        let mut row = self.next_row();
         match &self.fragment.work.series {
             SeriesWork::Instant { lookup, lookback_ms } => {
                 newest(lookup, *lookback_ms, &samples, Wanted::Sample, &mut row);
@@ -60,11 +60,16 @@ impl FragmentEval {
             }
             SeriesWork::Extended(call) => {
                 let emit = |step, sample| row.push_sample(step, sample);
-                let (most, notes) = call.walk_mixed(floats, histograms, emit);
+                let portion = &mut self.scratch.portion;
+                let (most, notes) = call.walk_mixed(floats, histograms, portion, emit);
                 self.annotations.note(notes, metric, call.pos);
                 window_most = most;
             }
             SeriesWork::Start { .. } | SeriesWork::Raw { .. } => unreachable!("taken as floats"),
+        }
+        if self.scratch.portion.has_more() {
+            self.begun = Some(row);
+            return self.check(window_most as u64);
         }
         if self.fragment.options.counting != Counting::No {
             self.counts.add_floats(&self.fragment, &row, floats);

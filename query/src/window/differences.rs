@@ -109,6 +109,17 @@ impl Walker<'_> {
             && self.resolutions.is_empty()
             && self.call.lookup.count > 4
             && !self.has_starts_within()
+            && !self.has_many_resets()
+    }
+
+    /// Whether the resets of all windows are more than can be added up without a pause.
+    fn has_many_resets(&self) -> bool {
+        let resets = self.scratch.resets.len();
+        resets > 0 && {
+            let overlap = usize::try_from(self.call.overlap()).unwrap_or(usize::MAX);
+            let windows = overlap.min(self.call.lookup.count);
+            !self.scratch.portion.allows(resets.saturating_mul(windows))
+        }
     }
 
     /// Whether a counter began in a window, or too early. Then the formula is another.

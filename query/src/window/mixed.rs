@@ -55,12 +55,20 @@ pub(crate) fn walk_mixed(
     }
     let mut notes = Notes::default();
     let (mut of_floats, mut of_histograms) = (0..0, 0..0);
+    let weight = histograms.iter().map(|(_, h)| h.weight()).sum::<usize>();
+    scratch.portion.begin(times.len() + weight, call.lookup.count);
     for step in 0..call.lookup.count {
+        if scratch.portion.ends_at(step) {
+            break;
+        }
         let end_ms = call.lookup.time(step);
         let start_ms = end_ms.saturating_sub(call.reach_ms());
         advance(&mut of_floats, times.len(), |at| times[at], start_ms, end_ms);
         advance(&mut of_histograms, histograms.len(), |at| histograms[at].0, start_ms, end_ms);
         let result = results.next_if(|(at, _)| *at == step).map(|(_, value)| value);
+        if scratch.portion.is_done(step) {
+            continue;
+        }
         if of_histograms.is_empty() {
             if let Some(value) = result {
                 emit(step, Sample::Float(value));
@@ -79,6 +87,7 @@ pub(crate) fn walk_mixed(
         };
         let held = window.histograms.iter().map(|(_, h)| h.weight()).sum::<usize>();
         most = most.max(of_floats.len() + held);
+        scratch.portion.spend(of_floats.len() + held);
         scratch.starts.is_overlapping |= window.has_overlap();
         if let Some(sample) = window.evaluate(result, &mut notes) {
             emit(step, sample);

@@ -7,6 +7,7 @@ mod answers;
 mod chains;
 mod extremes;
 mod histogram;
+mod portions;
 mod renamed;
 mod script;
 mod scripts;

@@ -3,7 +3,7 @@
 use super::locks::{command, write_at_last};
 use super::machines::Three;
 use super::write_and_find;
-use crate::harness::{Client, PATIENCE, now_ms, parse_exposition, until};
+use crate::harness::{Client, PATIENCE, now_ms, parse_exposition, until, write_body};
 use serde_json::{Value as Json, json};
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -100,7 +100,14 @@ fn routes_tell_about_all_nodes_or_name_the_one() {
         assert!(text.contains("\"node\":\"b\""), "{route}: {text}");
     }
 
-    let slow = ["count_over_time(count(last_over_time(found[9d]))[6h:1s])"; 60].join(" + ");
+    // Some 10^11 samples are looked at, so no machine ends the query before it is canceled.
+    let now = now_ms();
+    let samples: Vec<(i64, f64)> = (0..2000).map(|at| (now - 2000 + at, at as f64)).collect();
+    for number in 0..30 {
+        let labels = [("__name__", "long"), ("number", &number.to_string())];
+        three.client(0).remote_write(&write_body(&[(&labels, &samples)])).expect(200);
+    }
+    let slow = ["count_over_time(count(mad_over_time(long[9d]))[6h:1s])"; 60].join(" + ");
     let (mut asker, later_s) = (three.client(0), (now_ms() / 1000 + 6 * 86_400).to_string());
     std::thread::scope(|scope| {
         let form = [("query", &*slow), ("time", &*later_s), ("timeout", "1m")];
