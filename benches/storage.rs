@@ -27,12 +27,12 @@ fn main() {
         let jittered = |i: usize| i as i64 * STEP_NS + (mix(i as u64) % 5) as i64 * 1_000_000;
         let samples: Vec<_> = (0..count).map(|i| (jittered(i), value(i).to_bits())).collect();
         let part = ClosedStream::encode(0, &samples);
-        println_size(name, part.bytes.len(), count);
+        println_size(name, part.bytes().len(), count);
         let mut group = criterion.benchmark_group(name);
-        case(&mut group, "encode", count, || ClosedStream::encode(0, &samples).bytes.len());
+        case(&mut group, "encode", count, || ClosedStream::encode(0, &samples).bytes().len());
         case(&mut group, "decode", count, || {
             let mut sum = 0u64;
-            let decoded = codec::decode(part.start, &part.bytes, |ts, bits| {
+            let decoded = codec::decode(part.start(), part.bytes(), |ts, bits| {
                 sum = sum.wrapping_add(bits ^ ts as u64);
             });
             assert!(decoded.is_ok());

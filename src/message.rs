@@ -74,6 +74,8 @@ pub enum NodeMessage {
     /// All cores have replayed: start to listen, with what is known of the cluster. From core 0 to
     /// the others.
     Serve(Option<Arc<ClusterView>>),
+    /// The node is to stop: answer when the log is short enough. From core 0 to all.
+    ShortenLog(ReplyTo<()>),
     /// Take no more requests and answer when those in progress are done. From core 0 to all.
     Drain(ReplyTo<()>),
     /// Close the log and end. From core 0 to all, once all have drained.
@@ -127,6 +129,7 @@ impl NodeMessage {
             Self::CatchUp(..) => "catch up",
             Self::Adopt(_) => "adopt",
             Self::Serve(_) => "serve",
+            Self::ShortenLog(_) => "shorten log",
             Self::Drain(_) => "drain",
             Self::Close => "close",
         }

@@ -55,6 +55,7 @@ How:
   --query-rate N    queries a second over all of them; 0 is as fast as answers come (0)
   --query-path PATH where the Prometheus API is (/api/v1)
   --again           send the same rounds once more, and record that apart (`load`)
+  --orderly         stop the server with SIGTERM instead of killing it (`restart`)
   --verify          ask afterwards whether all that was acknowledged is there
   --cpu N           pin the generator to this cpu
   --other-cpu N     the same in the turns of the second one of `pair`
@@ -125,6 +126,7 @@ pub(crate) struct Options {
     pub(crate) query_path: String,
     pub(crate) verify: bool,
     pub(crate) again: bool,
+    pub(crate) orderly: bool,
     pub(crate) cpu: Option<usize>,
     pub(crate) other_cpu: Option<usize>,
     pub(crate) pid: Option<u32>,
@@ -176,6 +178,7 @@ impl Default for Options {
             query_path: "/api/v1".to_owned(),
             verify: false,
             again: false,
+            orderly: false,
             cpu: None,
             other_cpu: None,
             pid: None,
@@ -227,6 +230,7 @@ impl Options {
                 }
                 "--help" => options.action = Action::Help,
                 "--verify" => options.verify = true,
+                "--orderly" => options.orderly = true,
                 "--again" => options.again = true,
                 _ => {
                     let value = args.next().ok_or_else(|| format!("{flag} wants a value"))?;

@@ -94,10 +94,11 @@ const SECTIONS: &[Section] = &[
     ),
     (
         "restart",
-        "From kill -9 to ready",
+        "From kill -9, or from a stop, to ready",
         &[
             Column("series", "series", 0, 1.0),
             Column("M samples", "acknowledged", 2, 1e6),
+            Column("ending ms", "ending_ms", 0, 1.0),
             Column("port held ms", "port_held_ms", 0, 1.0),
             Column("ready ms", "ready_ms", 0, 1.0),
             Column("all series answer ms", "answering_ms", 0, 1.0),

@@ -1,6 +1,6 @@
-//! Measures how long a killed server takes to be ready again.
+//! Measures how long a server that was killed or stopped takes to be ready again.
 //!
-//! The server is loaded, killed with `kill -9` under load, and started again by the same command.
+//! The server is loaded, ended with `kill -9` or SIGTERM, and started again by the same command.
 //! Times count from the start of the second process. The machine does not fail, so writes in the
 //! page cache survive.
 
@@ -13,7 +13,7 @@ use crate::record::Record;
 use crate::server::{READY_MAX, Server, wait_free};
 use crate::workload::Bodies;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// A server that is ready but has not found all series after this time has lost some.
 const FOUND_MAX: Duration = Duration::from_secs(15);
@@ -32,7 +32,13 @@ pub(crate) fn run(options: &Options, target: &Target, bodies: &Bodies) -> Result
         return Err(format!("loading: {error}"));
     }
     let loaded = Usage::of(server.pid())?;
-    server.kill()?;
+    let asked = Instant::now();
+    if options.orderly {
+        server.stop();
+    } else {
+        server.kill()?;
+    }
+    let ending = asked.elapsed();
     let held = wait_free(target)?;
     let disk_bytes = options.data_dir.as_deref().map(process::disk_bytes);
 
@@ -68,6 +74,7 @@ pub(crate) fn run(options: &Options, target: &Target, bodies: &Bodies) -> Result
     load::begin_record(&mut record, options, bodies);
     record
         .count("acknowledged", sent.samples)
+        .number("ending_ms", ms(ending), 1)
         .number("port_held_ms", ms(held), 1)
         .number("ready_ms", ms(ready), 1)
         .number("answering_ms", answered.map_or(f64::NAN, ms), 1)

@@ -193,7 +193,7 @@ impl Late {
             let block = block_of(late[0].0);
             runs.clear();
             for part in cold.take_block(block) {
-                codec::decode(part.start, &part.bytes, |ts, bits| runs.push(ts, bits))?;
+                codec::decode(part.start(), part.bytes(), |ts, bits| runs.push(ts, bits))?;
             }
             runs.end();
             late.iter().for_each(|(ts_ns, bits)| runs.push(*ts_ns, *bits));

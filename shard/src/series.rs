@@ -25,10 +25,12 @@ use crate::runs::Runs;
 use m3_metric::{ShardId, ValueKind};
 use std::cell::Cell;
 
+mod closed;
 mod delete;
 mod find;
 mod route;
 
+pub use closed::ClosedStream;
 pub use find::Searches;
 pub use route::{AggregateMode, SampleRoute};
 
@@ -38,6 +40,8 @@ const _: () = assert!(STAGE_BYTES >= TOKEN_BYTES_MAX);
 /// Tokens of a stream after which the next sample begins a new one. A repeated value takes no token
 /// of its own.
 pub const PAGE_TOKENS: u8 = 128;
+/// Few streams are longer.
+const USUAL_STREAM_BYTES: usize = 8 * PAGE_TOKENS as usize;
 
 /// A sample of a series that is known by its ordinal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -106,47 +110,6 @@ pub struct Cold {
     flushed: u32,
     /// How many of the parts are flushed or frozen.
     frozen: u32,
-}
-
-#[derive(Clone, Debug)]
-pub struct ClosedStream {
-    /// The number of the block it lies in.
-    pub block: i32,
-    /// Its first sample.
-    pub start: Start,
-    /// The time of its last sample, in nanoseconds.
-    pub last_ts_ns: i64,
-    /// The encoded samples after the first.
-    pub bytes: Box<[u8]>,
-}
-
-impl ClosedStream {
-    /// Encodes `samples` (times in ns, strictly ascending, and value bits), all in block `block`.
-    ///
-    /// # Panics
-    /// If there are none.
-    #[must_use]
-    pub fn encode(block: i32, samples: &[(i64, u64)]) -> Self {
-        let (&(ts_ns, bits), rest) = samples.split_first().expect("a part holds a sample");
-        let whole_ms = samples.iter().all(|(ts, _)| Unit::Millisecond.holds(*ts));
-        let unit = if whole_ms { Unit::Millisecond } else { Unit::Nanosecond };
-        let start = Start { ts_ns, bits, unit };
-        let mut bytes = Vec::new();
-        codec::encode_all(start, rest.iter().copied(), &mut bytes);
-        let last_ts_ns = rest.last().map_or(ts_ns, |(ts, _)| *ts);
-        Self { block, start, last_ts_ns, bytes: bytes.into() }
-    }
-
-    /// Adds the samples in `from_ns..=to_ns` to `out`.
-    ///
-    /// # Errors
-    /// [`BrokenStream`] if the bytes in memory are not what was written.
-    pub fn read(&self, (from_ns, to_ns): (i64, i64), out: &mut Runs) -> Result<(), BrokenStream> {
-        if self.start.ts_ns > to_ns || self.last_ts_ns < from_ns {
-            return Ok(());
-        }
-        out.push_stream(self.start, |to| to.extend_from_slice(&self.bytes), (from_ns, to_ns))
-    }
 }
 
 /// How a sample was appended.
@@ -388,17 +351,11 @@ impl Hot {
         if self.flags & FLAG_OPEN == 0 {
             return;
         }
-        let mut bytes = Vec::new();
+        let mut bytes = Vec::with_capacity(USUAL_STREAM_BYTES);
         self.copy_open((cold.head, 0), cells, usize::MAX, &mut bytes);
         let (ts_ns, bits) = cold.open_start;
         let start = Start { ts_ns, bits, unit: self.unit() };
-        let last_ts_ns = self.last_ts_ns;
-        cold.insert_part(ClosedStream {
-            block: self.block,
-            start,
-            last_ts_ns,
-            bytes: bytes.into(),
-        });
+        cold.insert_part(ClosedStream::new(self.block, start, self.last_ts_ns, &bytes));
         if cold.head != NO_CELL {
             cells.release(cold.head);
         }
@@ -487,7 +444,7 @@ impl Cold {
 
     /// Inserts a closed stream among the current ones, in order of time.
     pub fn insert_part(&mut self, part: ClosedStream) {
-        let before = |p: &ClosedStream| p.start.ts_ns < part.start.ts_ns;
+        let before = |p: &ClosedStream| p.first_ts_ns < part.first_ts_ns;
         let at = self.frozen as usize + self.parts(State::Current).partition_point(before);
         if self.parts.len() == self.parts.capacity() {
             // Most series have few parts, so doubling would waste memory.
@@ -507,14 +464,14 @@ impl Cold {
     /// Bytes of the current closed streams.
     #[must_use]
     pub fn current_bytes(&self) -> usize {
-        self.parts(State::Current).iter().map(|part| part.bytes.len()).sum()
+        self.parts(State::Current).iter().map(|part| part.bytes().len()).sum()
     }
 
     /// Drops the streams that are in block files: the flushed ones, and with `frozen` those, too.
     /// Returns their size in bytes.
     pub fn drop_written(&mut self, frozen: bool) -> u64 {
         let count = if frozen { self.frozen } else { self.flushed };
-        let bytes = self.parts.drain(..count as usize).map(|part| part.bytes.len() as u64).sum();
+        let bytes = self.parts.drain(..count as usize).map(|part| part.bytes().len() as u64).sum();
         self.flushed = 0;
         self.frozen -= count;
         self.parts.shrink_to_fit();
@@ -529,7 +486,7 @@ impl Cold {
         self.parts.retain(|part| {
             let keep = part.last_ts_ns >= limit_ns;
             if !keep {
-                freed += part.bytes.len() as u64;
+                freed += part.bytes().len() as u64;
                 self.flushed -= u32::from(at < flushed);
                 self.frozen -= u32::from(at < frozen);
             }

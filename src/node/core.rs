@@ -429,6 +429,7 @@ impl Core {
             NodeMessage::RemoveSnapshot(name, back) => self.remove_snapshot(name, back),
             NodeMessage::Stats(back) => back.send(Box::new(self.stats())),
             NodeMessage::Admin(request, back) => self.administer(request, back),
+            NodeMessage::ShortenLog(back) => self.shorten_log(back),
             NodeMessage::Drain(back) => self.drain(back),
             NodeMessage::Cluster(view, back) => {
                 if let Err(why) = self.adopt_view(&view) {
@@ -462,6 +463,14 @@ impl Core {
         let served = self.served.clone();
         spawn(async move {
             served.drained().await;
+            back.send(());
+        });
+    }
+
+    fn shorten_log(&self, back: ReplyTo<()>) {
+        let node = Rc::clone(&self.node);
+        spawn(async move {
+            node.shorten_log().await;
             back.send(());
         });
     }

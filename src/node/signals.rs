@@ -5,15 +5,16 @@ use m3_io::mesh::Port;
 use m3_io::spawn;
 use std::rc::Rc;
 
-/// On SIGTERM or SIGINT, stops all cores: first their servers, then what lines have left to be
-/// stored, and the logs after all are done, because a write may involve two cores.
+/// On SIGTERM or SIGINT, has long logs flushed and then stops all cores: first their servers, then
+/// what lines have left to be stored, and the logs after all are done, because a write may involve
+/// two cores.
 pub(super) fn stop_all(port: Rc<Port<NodeMessage>>) {
     spawn(async move {
         match m3_io::signal::terminate().await {
             Ok(signal) => tracing::info!(?signal, "stopping"),
             Err(error) => tracing::error!(%error, "cannot wait for signals: stopping"),
         }
-        for step in [NodeMessage::Drain, NodeMessage::FinishLines] {
+        for step in [NodeMessage::ShortenLog, NodeMessage::Drain, NodeMessage::FinishLines] {
             // A core that has stopped has nothing left to do.
             let _ = port.ask_all(step).await;
         }

@@ -2,7 +2,7 @@
 
 use crate::crash::core_lists;
 use crate::harness::{
-    Node, Random, STOP_MAX, STOP_TAKES, TempDir, parse_exposition, until, write_body,
+    Node, PATIENCE, Random, STOP_MAX, STOP_TAKES, TempDir, parse_exposition, until, write_body,
 };
 use crate::ledger::{LastAnswer, Ledger, Writer};
 use std::collections::BTreeSet;
@@ -104,6 +104,45 @@ fn a_stop_loses_nothing_and_is_quick() {
         assert_eq!(metrics["m3ring_commitlog_damage_total"], 0.0, "{what}");
     }
     assert!(quickest < STOP_TAKES, "{quickest:?}");
+}
+
+#[test]
+fn a_stop_spares_the_next_start_a_long_log() {
+    let args = ["--cores", "0", "--commitlog.flushBytes", "256KiB"];
+    let mut node = Node::start(&args);
+    let metric = |node: &Node, name: &str| parse_exposition(&node.metrics_text())[name];
+    // The labels of these alone are a long log, and each generation has them again.
+    let values: Vec<String> = (0..1000).map(|number| format!("{number:0>900}")).collect();
+    let labels: Vec<_> = values.iter().map(|text| [("__name__", "wide"), ("id", text)]).collect();
+    let now = crate::harness::now_ms();
+    let write = |node: &Node, ms: i64| {
+        let sample = [(ms, 1.0)];
+        let series: Vec<_> = labels.iter().map(|labels| (&labels[..], &sample[..])).collect();
+        node.client().remote_write(&write_body(&series)).expect(200);
+    };
+    let restart = |node: &mut Node, rounds: usize| {
+        node.restart(&args);
+        let answer =
+            node.client().query("sum(count_over_time(wide[1h]))", now as f64 / 1000.0 + 1.0);
+        let count = &answer.expect(200).json()["data"]["result"][0]["value"][1];
+        assert_eq!(*count, (rounds * 1000).to_string());
+        metric(node, "m3ring_replay_samples_total")
+    };
+    write(&node, now - 3000);
+    until("a flush", PATIENCE, || (metric(&node, "m3ring_flushes_total") > 0.0).then_some(()));
+    write(&node, now - 2000);
+    assert_eq!(node.terminate().0.code(), Some(0));
+    assert_eq!(restart(&mut node, 2), 0.0);
+
+    // The same for a log that an earlier run has left.
+    write(&node, now - 1000);
+    node.kill();
+    let old = segments(node.dir());
+    assert_eq!(restart(&mut node, 3), 1000.0);
+    until("it is given up", PATIENCE, || old.iter().all(|path| !path.exists()).then_some(()));
+    write(&node, now);
+    assert_eq!(node.terminate().0.code(), Some(0));
+    assert_eq!(restart(&mut node, 4), 0.0);
 }
 
 #[test]

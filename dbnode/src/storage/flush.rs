@@ -36,6 +36,11 @@ const SERIES_AT_ONCE: usize = 1024;
 /// A core whose memory is scarce flushes if its log has at least this part of what it flushes at
 /// anyway: a flush of little would free little.
 const SCARCE_PART: u64 = 8;
+/// A log that is so many times as long as what a core flushes at is flushed before a stop. It gets
+/// there with the labels of many series.
+const LONG_LOG_FACTOR: u64 = 2;
+/// The longest that a stop waits for that. Docker kills a process after ten seconds.
+const STOP_WAIT_MAX: Duration = Duration::from_secs(8);
 
 /// When a core flushes and merges.
 #[derive(Clone, Copy, Debug)]
@@ -62,6 +67,10 @@ pub struct Flushing {
     options: FlushOptions,
     /// Bytes that were replayed at the start and are not flushed yet.
     replayed_bytes: Cell<u64>,
+    /// Bytes of logs that a flush has begun with, and none has released.
+    unreleased_bytes: Cell<u64>,
+    /// Whether a stop waits for the log to be short.
+    is_stopping: Cell<bool>,
     /// What a start must find of this core.
     pub(super) register: RegisterFile,
     /// Bytes that the log has again since it was cut, because nothing else keeps them.
@@ -124,6 +133,8 @@ impl Flushing {
             epoch,
             options,
             replayed_bytes: Cell::new(replayed_bytes),
+            unreleased_bytes: Cell::new(0),
+            is_stopping: Cell::new(false),
             register,
             repeated_bytes: Cell::new(0),
             are_old_logs_gone: Cell::new(false),
@@ -232,6 +243,30 @@ impl DbNode {
         }
     }
 
+    /// Before a stop: has a long log flushed, so that the next start need not read it. The node
+    /// serves meanwhile, which it cannot do while it reads its log.
+    pub async fn shorten_log(&self) {
+        let flushing = &self.flushing;
+        let (before, until) = (flushing.stats.get(), time::now().plus(STOP_WAIT_MAX));
+        let is_in_vain = || {
+            let stats = flushing.stats.get();
+            // The first flush of a run does not release the log.
+            let are_done = stats.flushes >= before.flushes + 2;
+            are_done || stats.failures > before.failures || time::now() >= until
+        };
+        flushing.is_stopping.set(true);
+        while self.is_log_long() && !is_in_vain() {
+            time::sleep(flushing.options.look_every).await;
+        }
+        flushing.is_stopping.set(false);
+    }
+
+    /// Whether a start would take long to read the log.
+    fn is_log_long(&self) -> bool {
+        let bytes = self.unflushed_bytes() + self.flushing.unreleased_bytes.get();
+        bytes >= self.flushing.options.log_bytes_max.saturating_mul(LONG_LOG_FACTOR)
+    }
+
     /// Makes a write or a query wait while memory is short and a flush is about to free some, at
     /// most until `until`. Returns whether the limit is reached all the same.
     pub async fn make_way(&self, until: Monotonic) -> bool {
@@ -295,6 +330,9 @@ impl DbNode {
             let change = if is_refusing { 1 } else { u32::MAX };
             count.fetch_add(change, Ordering::Relaxed);
         }
+        if flushing.is_stopping.get() && self.is_log_long() {
+            return true;
+        }
         if self.unflushed_bytes() == 0 {
             return false;
         }
@@ -320,6 +358,7 @@ impl DbNode {
         let begun = time::now();
         let flushing = &self.flushing;
         flushing.begun_ns.set(time::wall_ns());
+        flushing.unreleased_bytes.update(|bytes| bytes + self.unflushed_bytes());
         flushing.replayed_bytes.set(0);
         let (generation, exemplars) = {
             let _no_deletion = flushing.freezing.acquire(1).await;
@@ -345,6 +384,9 @@ impl DbNode {
         // On a full disk, samples go first: what was just released may make room.
         if !are_kept && !self.log_exemplars(exemplars).await? {
             tracing::warn!("the disk is full: exemplars are in memory only until the next flush");
+        }
+        if is_released {
+            flushing.unreleased_bytes.set(0);
         }
         self.free_written(false).await;
         let files: u64 = written.iter().map(|(_, files)| files.len() as u64).sum();

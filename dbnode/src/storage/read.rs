@@ -283,15 +283,18 @@ impl DbNode {
                 }
                 weight
             };
-            while evaluation.has_steps_left() {
+            loop {
+                if let Some(held) = &mut held {
+                    held.grow_to(evaluation.held_bytes())?;
+                }
+                if !evaluation.has_steps_left() {
+                    break;
+                }
                 series.look().await?;
                 let store = self.store.borrow();
                 // Its namespace is gone. No other series can be pushed before this one is whole.
                 let Some(labels) = series.labels(&store) else { break 'series };
                 evaluation.push_some(labels, &series.samples()).map_err(FetchError::Query)?;
-            }
-            if let Some(held) = &mut held {
-                held.grow_to(evaluation.held_bytes())?;
             }
             trace.note_series(begun, weight);
             series.note_work(evaluation.take_work());

@@ -103,8 +103,8 @@ impl FragmentEval {
         self.fragment.steps().saturating_add(self.scratch.portion.take_spent())
     }
 
-    /// As [`Self::push`], for a caller that has other work: if the windows of the series are long and
-    /// many, only some of them are evaluated.
+    /// As [`Self::push`], for a caller that has other work: if the windows of the series are long
+    /// and many, only some of them are evaluated.
     ///
     /// # Errors
     /// Those of [`Self::push`].
@@ -313,7 +313,9 @@ impl FragmentEval {
             Sink::Raw(rows) => rows.len(),
             Sink::Fold(_) | Sink::Ranking(_) => 0,
         };
-        self.held.saturating_mul(SAMPLE_BYTES).saturating_add(rows as u64 * ROW_BYTES)
+        let begun = if self.has_steps_left() { self.fragment.steps() as u64 } else { 0 };
+        let samples = self.held.saturating_add(begun);
+        samples.saturating_mul(SAMPLE_BYTES).saturating_add(rows as u64 * ROW_BYTES)
     }
 
     /// The results of this core.

@@ -478,6 +478,7 @@ impl Samples<'_> {
         Ok(sample)
     }
 
+    #[inline]
     fn read_value(&mut self, class: u8) -> Result<u64, BadEntry> {
         let count = match class {
             0 => return Ok(0),
@@ -489,10 +490,12 @@ impl Samples<'_> {
             _ => 8,
         };
         let (head, tail) = self.bytes.split_at_checked(count).ok_or(BadEntry("value past end"))?;
-        let mut word = [0u8; 8];
-        word[..count].copy_from_slice(head);
+        // Eight bytes are a single load; a copy of another length would be a call.
+        let word = match self.bytes.first_chunk() {
+            Some(eight) => u64::from_le_bytes(*eight) & u64::MAX >> (64 - 8 * count),
+            None => head.iter().rfold(0, |word, byte| word << 8 | u64::from(*byte)),
+        };
         self.bytes = tail;
-        let word = u64::from_le_bytes(word);
         Ok(match class {
             1..=4 => {
                 let unused = 64 - 8 * count as u32;
@@ -507,6 +510,7 @@ impl Samples<'_> {
 impl Iterator for Samples<'_> {
     type Item = Result<SeriesSample, BadEntry>;
 
+    #[inline]
     fn next(&mut self) -> Option<Self::Item> {
         if self.count == 0 {
             return (!std::mem::take(&mut self.bytes).is_empty())

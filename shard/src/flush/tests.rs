@@ -304,6 +304,34 @@ async fn delete(
 }
 
 #[test]
+fn series_are_in_the_order_of_label_tables_however_they_came() {
+    on_each(|| async {
+        let mut random = Random::new("series_are_in_the_order_of_label_tables");
+        let dir = TempDir::in_memory("order");
+        let store = start(dir.path(), 0).await;
+        for count in [5000, 3, 0, 700] {
+            let mut batch = WriteBatch::default();
+            for _ in 0..count {
+                let (name, job) = (format!("m{}", random.below(40)), random.next().to_string());
+                // A capital letter comes before the metric's name.
+                let pairs = [("__name__", name.as_str()), (random.of(&["Job", "job"]), &job)];
+                let labels = Labels::from_pairs(pairs).unwrap();
+                let series = batch.series(&labels).unwrap();
+                batch.samples.push(Sample { series, timestamp: Timestamp(NOW_NS), value_bits: 0 });
+            }
+            store_all(&store, &batch);
+            let order = order::update(&store, NAMESPACE).await.unwrap();
+            with(&store, |store| {
+                let labels = |series: &u32| store.labels(SeriesOrdinal(*series));
+                let mut expected: Vec<u32> = store.ordinals().collect();
+                expected.sort_by(|a, b| m3_index::table_order(labels(a), labels(b)));
+                assert!(order.series() == expected);
+            });
+        }
+    });
+}
+
+#[test]
 fn the_last_written_sample_counts_wherever_it_is() {
     on_each(|| async {
         let mut random = Random::new("the_last_written_sample_counts_wherever_it_is");

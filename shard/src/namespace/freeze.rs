@@ -90,8 +90,8 @@ impl NamespaceStore {
         let (streams, late) = (out.streams.len(), out.late.len());
         for part in cold.parts(State::Frozen) {
             let begin = out.bytes.len();
-            out.bytes.extend_from_slice(&part.bytes);
-            out.streams.push((part.start, begin..out.bytes.len()));
+            out.bytes.extend_from_slice(part.bytes());
+            out.streams.push((part.start(), begin..out.bytes.len()));
         }
         self.late[State::Frozen as usize].copy(series, &mut out.late);
         if out.streams.len() == streams && out.late.len() == late {

@@ -41,8 +41,8 @@ impl NamespaceStore {
                 let recent = parts.iter().rev().take(STREAMS_MAX);
                 let wanted = recent.take_while(|part| part.last_ts_ns >= from_ns);
                 wanted
-                    .filter(|part| part.start.ts_ns <= to_ns)
-                    .for_each(|part| read ^= touch(&part.bytes));
+                    .filter(|part| part.first_ts_ns <= to_ns)
+                    .for_each(|part| read ^= touch(part.bytes()));
             }
         }
         std::hint::black_box(read);

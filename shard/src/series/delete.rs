@@ -36,7 +36,7 @@ impl Hot {
 
 impl Cold {
     fn delete(&mut self, (from_ns, to_ns): (i64, i64), spared: &[i64]) -> Result<(), BrokenStream> {
-        let is_apart = |p: &ClosedStream| p.last_ts_ns < from_ns || p.start.ts_ns > to_ns;
+        let is_apart = |p: &ClosedStream| p.last_ts_ns < from_ns || p.first_ts_ns > to_ns;
         if self.parts.iter().all(is_apart) {
             return Ok(());
         }
@@ -48,8 +48,8 @@ impl Cold {
                 continue;
             }
             let mut rest = Vec::new();
-            if part.start.ts_ns < from_ns || part.last_ts_ns > to_ns || !spared.is_empty() {
-                codec::decode(part.start, &part.bytes, |ts_ns, bits| {
+            if part.first_ts_ns < from_ns || part.last_ts_ns > to_ns || !spared.is_empty() {
+                codec::decode(part.start(), part.bytes(), |ts_ns, bits| {
                     if ts_ns < from_ns || ts_ns > to_ns || spared.binary_search(&ts_ns).is_ok() {
                         rest.push((ts_ns, bits));
                     }
@@ -73,7 +73,7 @@ impl Cold {
         let last = self.parts.iter().max_by_key(|part| part.last_ts_ns);
         let mut found = None;
         if let Some(part) = last {
-            codec::decode(part.start, &part.bytes, |ts_ns, bits| found = Some((ts_ns, bits)))?;
+            codec::decode(part.start(), part.bytes(), |ts_ns, bits| found = Some((ts_ns, bits)))?;
         }
         Ok(found)
     }

@@ -121,11 +121,11 @@ impl Hot {
             return Err(BrokenStream);
         }
         let parts = cold.parts(state);
-        let before = parts.partition_point(|part| part.start.ts_ns <= ts_ns);
+        let before = parts.partition_point(|part| part.first_ts_ns <= ts_ns);
         let Some(part) = parts[..before].last().filter(|part| ts_ns <= part.last_ts_ns) else {
             return Ok(None);
         };
-        let at = search.insert(Search::resume(*search, (state, NO_CELL), part.start, ts_ns));
-        at.place.find(part.bytes.get(at.place.at()..).ok_or(BrokenStream)?, ts_ns)
+        let at = search.insert(Search::resume(*search, (state, NO_CELL), part.start(), ts_ns));
+        at.place.find(part.bytes().get(at.place.at()..).ok_or(BrokenStream)?, ts_ns)
     }
 }

@@ -1,0 +1,89 @@
+//! A stream that no sample is added to any more. Most samples in memory are in these.
+
+use crate::codec::{self, BrokenStream, Start, Unit};
+use crate::runs::Runs;
+
+/// The samples of a series in a stretch of one block.
+#[derive(Clone, Debug)]
+pub struct ClosedStream {
+    /// The number of the block it lies in.
+    pub block: i32,
+    /// The parts of its [`Start`], which as one field would take eight bytes more.
+    unit: Unit,
+    first_bits: u64,
+    pub first_ts_ns: i64,
+    /// The time of its last sample, in nanoseconds.
+    pub last_ts_ns: i64,
+    bytes: StreamBytes,
+}
+
+const _: () = assert!(size_of::<ClosedStream>() == 48, "a series has some of them");
+
+/// The most bytes that fit where the address of more would be.
+const FEW_BYTES: usize = 7;
+
+/// Half of all series do not change, and their streams are a step and a run.
+#[derive(Clone, Debug)]
+enum StreamBytes {
+    Few(u8, [u8; FEW_BYTES]),
+    Many(Box<[u8]>),
+}
+
+impl ClosedStream {
+    /// The bytes are copied: a vector that has grown would keep up to twice their memory.
+    pub(super) fn new(block: i32, start: Start, last_ts_ns: i64, bytes: &[u8]) -> Self {
+        let mut few = [0; FEW_BYTES];
+        let bytes = match few.get_mut(..bytes.len()) {
+            Some(place) => {
+                place.copy_from_slice(bytes);
+                StreamBytes::Few(bytes.len() as u8, few)
+            }
+            None => StreamBytes::Many(bytes.into()),
+        };
+        let Start { ts_ns: first_ts_ns, bits: first_bits, unit } = start;
+        Self { block, unit, first_bits, first_ts_ns, last_ts_ns, bytes }
+    }
+
+    /// Encodes `samples` (times in ns, strictly ascending, and value bits), all in block `block`.
+    ///
+    /// # Panics
+    /// If there are none.
+    #[must_use]
+    pub fn encode(block: i32, samples: &[(i64, u64)]) -> Self {
+        let (&(ts_ns, bits), rest) = samples.split_first().expect("a part holds a sample");
+        let whole_ms = samples.iter().all(|(ts, _)| Unit::Millisecond.holds(*ts));
+        let unit = if whole_ms { Unit::Millisecond } else { Unit::Nanosecond };
+        let start = Start { ts_ns, bits, unit };
+        let mut bytes = Vec::new();
+        codec::encode_all(start, rest.iter().copied(), &mut bytes);
+        Self::new(block, start, rest.last().map_or(ts_ns, |(ts, _)| *ts), &bytes)
+    }
+
+    /// Its first sample.
+    #[inline]
+    #[must_use]
+    pub const fn start(&self) -> Start {
+        Start { ts_ns: self.first_ts_ns, bits: self.first_bits, unit: self.unit }
+    }
+
+    /// The encoded samples after the first.
+    #[inline]
+    #[must_use]
+    pub fn bytes(&self) -> &[u8] {
+        match &self.bytes {
+            StreamBytes::Few(len, bytes) => &bytes[..usize::from(*len)],
+            StreamBytes::Many(bytes) => bytes,
+        }
+    }
+
+    /// Adds the samples in `from_ns..=to_ns` to `out`.
+    ///
+    /// # Errors
+    /// [`BrokenStream`] if the bytes in memory are not what was written.
+    pub fn read(&self, (from_ns, to_ns): (i64, i64), out: &mut Runs) -> Result<(), BrokenStream> {
+        if self.first_ts_ns > to_ns || self.last_ts_ns < from_ns {
+            return Ok(());
+        }
+        out.push_stream(self.start(), |to| to.extend_from_slice(self.bytes()), (from_ns, to_ns))
+    }
+}
