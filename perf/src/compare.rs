@@ -133,6 +133,10 @@ impl Side {
             if let Some(error) = sent.first_error {
                 return Err(format!("{}: loading: {error}", options.name));
             }
+            if sent.unsent > 0 {
+                let (name, seconds) = (&options.name, options.seconds);
+                return Err(format!("{name} has not taken all in {seconds} s: raise --seconds"));
+            }
             pid = started.pid();
             server = Some(started);
         }
