@@ -136,6 +136,28 @@ fn write_and_find(clients: &[std::cell::RefCell<Client>; 3]) {
 }
 
 #[test]
+fn ready_waits_for_a_placement_that_the_node_has_not_heard_of() {
+    let Some(etcd) = Etcd::start("etcd") else { return };
+    let places = ["a", "b", "c"].map(|id| Place::new(id, &etcd));
+    let nodes = places.each_ref().map(|place| Some(place.start()));
+    let three = Three { etcd, places, nodes };
+    let (late, mut client) = (three.nodes[1].as_ref().unwrap().pid(), three.client(1));
+    client.get("/health").expect(200);
+    // The node gets the request and the news of etcd at the same moment.
+    crate::harness::signal(late, "STOP");
+    three.create_database(3);
+    let body = r#"{"name":"default"}"#;
+    let request = format!(
+        "POST /api/v1/services/m3db/namespace/ready HTTP/1.1\r\nHost: x\r\n\
+         Content-Length: {}\r\n\r\n{body}",
+        body.len()
+    );
+    client.write_raw(request.as_bytes()).unwrap();
+    crate::harness::signal(late, "CONT");
+    client.read_response(false).unwrap().expect(200);
+}
+
+#[test]
 fn a_sample_is_found_at_every_node_with_one_two_and_three_replicas() {
     for replicas in 1..=3 {
         let Some(three) = Three::start(replicas) else { return };

@@ -183,7 +183,8 @@ impl ControlPlane {
         request: AdminRequest,
     ) -> AdminReply {
         let is_change = !request.route.is_read();
-        if request.route == AdminRoute::NamespaceReady {
+        // A node that has not heard of the placement yet would see nobody to wait for.
+        if request.route == AdminRoute::NamespaceReady && common.catch_up().await.is_ok() {
             // Nodes that have just got their shards need a moment. If one is away, the answer says
             // it.
             let _ = common.wait_for(|| common.has_all_available()).await;

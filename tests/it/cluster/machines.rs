@@ -143,13 +143,18 @@ impl Three {
     }
 
     fn create(&self, replicas: u32) {
+        self.create_database(replicas);
+        let ready = r#"{"name":"default"}"#;
+        self.client(1).post_json("/api/v1/services/m3db/namespace/ready", ready).expect(200);
+    }
+
+    /// Has the first node create placement and namespace.
+    pub fn create_database(&self, replicas: u32) {
         let hosts: Vec<_> = self.places.iter().map(Place::host).collect();
         let create = serde_json::json!({ "type": "cluster", "namespaceName": "default",
             "retentionTime": "48h", "numShards": "64", "replicationFactor": replicas.to_string(),
             "hosts": hosts });
         self.client(0).post_json("/api/v1/database/create", &create.to_string()).expect(200);
-        let ready = r#"{"name":"default"}"#;
-        self.client(1).post_json("/api/v1/services/m3db/namespace/ready", ready).expect(200);
     }
 
     pub fn client(&self, at: usize) -> Client {
