@@ -24,7 +24,7 @@ mod packed;
 mod search;
 mod texts;
 
-pub use builder::{TableBuilder, metric_name, table_order};
+pub use builder::{TableBuilder, table_order};
 
 use layout::{Column, Group, Layout, Part, Values};
 use m3_metric::labels::{varint_len, write_varint};

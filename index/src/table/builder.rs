@@ -32,9 +32,7 @@ pub fn table_order(a: &[u8], b: &[u8]) -> Ordering {
     metric_name(a).cmp(metric_name(b)).then_with(|| a.cmp(b))
 }
 
-/// The name of the metric in a canonical block; empty if it has none.
-#[must_use]
-pub fn metric_name(canonical: &[u8]) -> &[u8] {
+fn metric_name(canonical: &[u8]) -> &[u8] {
     let mut rest = canonical;
     while !rest.is_empty() {
         let (name, value) = next_label(&mut rest);

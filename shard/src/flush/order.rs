@@ -7,20 +7,17 @@
 
 use crate::namespace::{NamespaceStore, Order};
 use crate::store::CoreStore;
-use foldhash::fast::FixedState;
-use m3_index::{metric_name, table_order};
+use m3_index::table_order;
 use m3_io::yield_now;
 use m3_metric::{NamespaceId, SeriesOrdinal};
 use std::cell::RefCell;
 use std::cmp::Ordering;
-use std::hash::BuildHasher;
+use std::collections::VecDeque;
 use std::ops::Range;
 use std::rc::Rc;
 
 /// Series sorted or merged before other tasks of the core run.
 const SERIES_AT_ONCE: usize = 512;
-/// The most heaps that series are put on before they are sorted.
-const HEAPS_MAX: usize = 4096;
 
 /// Brings the order up to date and returns it; `None` if there is no such namespace.
 pub(super) async fn update(store: &RefCell<CoreStore>, namespace: NamespaceId) -> Option<Order> {
@@ -36,59 +33,22 @@ pub(super) async fn update(store: &RefCell<CoreStore>, namespace: NamespaceId) -
     } else {
         (order.series, (order.end.max(ordinals.start)..ordinals.end).collect())
     };
-    let new = sort(store, namespace, new).await?;
+    let mut runs = VecDeque::new();
+    for run in new.chunks(SERIES_AT_ONCE) {
+        let mut run = run.to_vec();
+        with(store, namespace, |store| run.sort_by(|a, b| compare(store, *a, *b)))?;
+        runs.push_back(run);
+        yield_now().await;
+    }
+    while runs.len() > 1 {
+        let (a, b) = (runs.pop_front()?, runs.pop_front()?);
+        runs.push_back(merge(store, namespace, &a, &b).await?);
+    }
+    let new = runs.pop_front().unwrap_or_default();
     let series = Rc::new(merge(store, namespace, &sorted, &new).await?);
     let order = Order { series, end: ordinals.end };
     store.borrow_mut().namespace_mut(namespace)?.set_order(order.clone());
     Some(order)
-}
-
-/// Sorts series in steps.
-async fn sort(
-    store: &RefCell<CoreStore>,
-    namespace: NamespaceId,
-    series: Vec<u32>,
-) -> Option<Vec<u32>> {
-    let series = by_metric(store, namespace, series).await?;
-    // Runs of equal length are merged at once, while their labels are in the CPU's caches.
-    let mut runs: Vec<Vec<u32>> = Vec::new();
-    for run in series.chunks(SERIES_AT_ONCE) {
-        let mut run = run.to_vec();
-        with(store, namespace, |store| run.sort_by(|a, b| compare(store, *a, *b)))?;
-        yield_now().await;
-        while let Some(before) = runs.pop_if(|before| before.len() <= run.len()) {
-            run = merge(store, namespace, &before, &run).await?;
-        }
-        runs.push(run);
-    }
-    let mut sorted = runs.pop().unwrap_or_default();
-    while let Some(before) = runs.pop() {
-        sorted = merge(store, namespace, &before, &sorted).await?;
-    }
-    Some(sorted)
-}
-
-/// The same series, those of each metric together. They arrive by targets; runs of these would have
-/// all metrics, and each merge would wait for the labels of every series again.
-async fn by_metric(
-    store: &RefCell<CoreStore>,
-    namespace: NamespaceId,
-    series: Vec<u32>,
-) -> Option<Vec<u32>> {
-    if series.len() <= SERIES_AT_ONCE {
-        return Some(series);
-    }
-    let mut heaps = vec![Vec::new(); HEAPS_MAX];
-    for some in series.chunks(SERIES_AT_ONCE) {
-        with(store, namespace, |store| {
-            for one in some {
-                let name = metric_name(store.labels(SeriesOrdinal(*one)));
-                heaps[FixedState::default().hash_one(name) as usize % HEAPS_MAX].push(*one);
-            }
-        })?;
-        yield_now().await;
-    }
-    Some(heaps.concat())
 }
 
 /// The series of `order` by the ordinals that they have now, and all other series of `ordinals`.
@@ -127,7 +87,7 @@ fn compare(store: &NamespaceStore, a: u32, b: u32) -> Ordering {
     table_order(store.labels(SeriesOrdinal(a)), store.labels(SeriesOrdinal(b)))
 }
 
-/// Merges two sorted lists. Each in turn gives all that it has before the other's next series.
+/// Merges two sorted lists.
 async fn merge(
     store: &RefCell<CoreStore>,
     namespace: NamespaceId,
@@ -138,13 +98,12 @@ async fn merge(
     while !a.is_empty() && !b.is_empty() {
         with(store, namespace, |store| {
             for _ in 0..SERIES_AT_ONCE / 4 {
-                let Some(next) = b.first() else { break };
+                let Some((next, later)) = b.split_first() else { break };
                 let (before, after) =
                     a.split_at(count_while(a, |one| compare(store, *one, *next).is_lt()));
                 out.extend_from_slice(before);
-                // No two series are equal, so `next` is before all that is left of the other list.
                 out.push(*next);
-                (a, b) = (&b[1..], after);
+                (a, b) = (later, after);
             }
         })?;
         yield_now().await;
