@@ -21,8 +21,6 @@ pub(super) struct WindowTask {
     counting: Counting,
     source: Source,
     args: Vec<ScalarArg>,
-    /// The series that are whole.
-    done: usize,
     /// The pieces that left steps of their series to another.
     pauses: usize,
     /// The present series: its labels, and its results so far.
@@ -57,7 +55,6 @@ impl WindowTask {
             counting,
             source,
             args,
-            done: 0,
             pauses: 0,
             row: Row::default(),
             out: Vec::new(),
@@ -68,11 +65,11 @@ impl WindowTask {
         }
     }
 
-    /// Takes the samples of the next series.
-    fn begin_series(&mut self, cx: &mut Context) {
+    /// Takes the samples of series number `index`.
+    fn begin_series(&mut self, index: usize, cx: &mut Context) {
         let (labels, drops_name) = match &mut self.source {
             Source::Rows(rows, grid) => {
-                let mut row = std::mem::take(&mut rows[self.done]);
+                let mut row = std::mem::take(&mut rows[index]);
                 self.histograms = of_subquery(&row.take_histograms(), *grid);
                 self.times.clear();
                 self.values.clear();
@@ -83,7 +80,7 @@ impl WindowTask {
                 (row.labels, row.drops_name)
             }
             Source::Raw(rows) => {
-                let row = &mut rows[self.done];
+                let row = &mut rows[index];
                 self.times = std::mem::take(&mut row.times_ms);
                 self.values = std::mem::take(&mut row.values);
                 self.histograms = std::mem::take(&mut row.histograms);
@@ -149,9 +146,9 @@ impl Pieces for WindowTask {
         series + self.pauses
     }
 
-    fn piece(&mut self, _: usize, cx: &mut Context) -> Result<usize, QueryError> {
+    fn piece(&mut self, index: usize, cx: &mut Context) -> Result<usize, QueryError> {
         if !self.scratch.portion.is_resumed() {
-            self.begin_series(cx);
+            self.begin_series(index - self.pauses, cx);
         }
         let mut row = std::mem::take(&mut self.row);
         let labels = std::mem::take(&mut row.labels);
@@ -169,7 +166,6 @@ impl Pieces for WindowTask {
             self.row = Row { labels, ..row };
             return Ok(touched);
         }
-        self.done += 1;
         if !row.values.is_empty() {
             let function = self.call.function;
             if function.wants_counter() && row.has_floats() && !looks_like_counter(name) {

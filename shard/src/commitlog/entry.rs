@@ -5,7 +5,7 @@
 //! that losing one frame does not change what another means.
 
 use super::frame::FRAME_HEADER_BYTES;
-use crate::column::bits::{unzigzag, zigzag};
+use crate::column::bits::{unzigzag, word, zigzag};
 use crate::details::SeriesDetails;
 use crate::series::SeriesSample;
 use m3_metric::labels::{is_canonical, read_varint, write_varint};
@@ -489,12 +489,8 @@ impl Samples<'_> {
             4 => 6,
             _ => 8,
         };
-        let (head, tail) = self.bytes.split_at_checked(count).ok_or(BadEntry("value past end"))?;
-        // Eight bytes are a single load; a copy of another length would be a call.
-        let word = match self.bytes.first_chunk() {
-            Some(eight) => u64::from_le_bytes(*eight) & u64::MAX >> (64 - 8 * count),
-            None => head.iter().rfold(0, |word, byte| word << 8 | u64::from(*byte)),
-        };
+        let tail = self.bytes.get(count..).ok_or(BadEntry("value past end"))?;
+        let word = word(self.bytes, 0) & u64::MAX >> (64 - 8 * count);
         self.bytes = tail;
         Ok(match class {
             1..=4 => {
