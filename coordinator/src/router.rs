@@ -27,11 +27,17 @@ use m3_metric::{
 use m3_shard::{LearnedSeries, ShardMap};
 use std::sync::Arc;
 
+/// Series that their owners have refused, at which a router forgets everything if they are most of
+/// what it knows. A sender over the limit of series may have new ones without end.
+const REFUSED_MAX: usize = 1 << 18;
+
 /// Where a series is.
 struct Place {
     /// Its ordinal, once its owner has reported it.
     series: u32,
     owner: u16,
+    /// Whether the owner was asked and has told no ordinal.
+    is_refused: bool,
 }
 
 /// The samples of one core.
@@ -91,6 +97,8 @@ pub(super) struct Router {
     limits: LabelLimits,
     key: Arc<FingerprintKey>,
     known: Known<Place>,
+    /// How many of them are refused.
+    refused: usize,
     /// That of the writes that were routed since everything was forgotten last. They may have
     /// ordinals, or get some in their answers.
     epoch: Epoch,
@@ -103,7 +111,7 @@ impl Router {
     #[must_use]
     pub(super) fn new(shards: ShardMap, limits: LabelLimits, key: Arc<FingerprintKey>) -> Self {
         let (known, epoch, forgotten) = Default::default();
-        Self { shards, limits, key, known, epoch, forgotten }
+        Self { shards, limits, key, known, refused: 0, epoch, forgotten }
     }
 
     /// What a write holds as long as it needs ordinals, and until it has learned from its answers.
@@ -115,7 +123,7 @@ impl Router {
     /// forgotten ordinal. That includes writes from before an earlier call, since several cores may
     /// ask at once.
     pub(super) fn forget(&mut self) -> Vec<Drained> {
-        self.known = Known::default();
+        (self.known, self.refused) = Default::default();
         self.forgotten.push(self.epoch.end());
         self.forgotten.retain(|drained| !drained.is_over());
         self.forgotten.clone()
@@ -150,8 +158,8 @@ impl Router {
 
     /// The samples for each core, in their order.
     pub(super) fn split(&mut self, batch: &WriteBatch) -> Split {
-        if self.known.is_full() {
-            self.known = Known::default();
+        if self.known.is_full() || self.refused > REFUSED_MAX.max(self.known.len() / 2) {
+            (self.known, self.refused) = Default::default();
         }
         let shares = self.shares(batch.samples.len());
         let mut split = Split { shares, refused: WriteOutcome::default() };
@@ -169,7 +177,7 @@ impl Router {
                 Some(fingerprint) => {
                     self.known.follow_or_add(previous, fingerprint, labels_len, || {
                         let owner = owner(self.shards, &self.limits, labels)?;
-                        Ok(Place { series: NONE, owner })
+                        Ok(Place { series: NONE, owner, is_refused: false })
                     })
                 }
                 // They are too long for an entry.
@@ -210,14 +218,16 @@ impl Router {
         if !self.epoch.is(epoch) {
             return;
         }
-        let mut asked = asked.iter();
-        for LearnedSeries { position, series } in told {
-            // Both are in the order of the samples.
-            let Some(one) = asked.find(|one| one.position == *position) else { return };
-            if let Some(fingerprint) = one.fingerprint
-                && let Some(place) = self.known.get_mut(one.entry, fingerprint, one.labels_len)
-            {
-                place.series = *series;
+        // Both are in the order of the samples.
+        let mut told = told.iter().peekable();
+        for one in asked {
+            let series = told.next_if(|told| told.position == one.position).map(|told| told.series);
+            let Some(fingerprint) = one.fingerprint else { continue };
+            if let Some(place) = self.known.get_mut(one.entry, fingerprint, one.labels_len) {
+                self.refused -= usize::from(place.is_refused);
+                place.series = series.unwrap_or(place.series);
+                place.is_refused = place.series == NONE;
+                self.refused += usize::from(place.is_refused);
             }
         }
     }
@@ -230,6 +240,10 @@ impl Router {
 /// the owner, so that all replicas of a series have it or none.
 #[cold]
 fn owner(shards: ShardMap, limits: &LabelLimits, labels: &[u8]) -> Result<u16, LabelError> {
+    // The only core judges them itself.
+    if shards.core_count == 1 {
+        return Ok(0);
+    }
     let labels = Labels::parse(labels)?;
     limits.check(labels.as_bytes())?;
     Ok(shards.core_of(shards.shard_of(labels.as_bytes())).0)

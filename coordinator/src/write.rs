@@ -1,10 +1,10 @@
 //! Writes: judge a batch, split it by owner, store, answer when every part is durable.
 //!
-//! The core that has the request judges its samples, once for all owners. With one core a batch
-//! then goes straight into the store, unless its format wants the series to be known by
-//! fingerprints. With several, the router knows each sample's owner. The core's own share is stored
-//! directly, and every other owner gets one message. Series whose ordinals are known are sent as
-//! ordinals; for the others the message shares the batch's buffer.
+//! The core that has the request judges its samples, once for all owners. The router knows each
+//! sample's owner. The core's own share is stored directly, and every other owner gets one message.
+//! Series whose ordinals are known are sent as ordinals; for the others the message shares the
+//! batch's buffer. With one core, a batch of a format that is never read by fingerprints goes
+//! straight into the store.
 //!
 //! In a cluster the samples go to all replicas ([`crate::cluster::write`]).
 
@@ -294,7 +294,7 @@ impl Coordinator {
             }
         }
         let mut take = |asked: &[Asked], answer: WriteAnswer| {
-            if !answer.learned.is_empty() {
+            if !asked.is_empty() {
                 self.route(to.namespace, |router| router.learn(&epoch, asked, &answer.learned));
             }
             total.counts += answer.counts;

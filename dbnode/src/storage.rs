@@ -263,7 +263,7 @@ impl DbNode {
             return bytes_max;
         }
         let labels = part.as_slice().iter().map(|sample| match sample.series.to_ordinal() {
-            Some(ordinal) => store.labels(SeriesOrdinal(ordinal)).len() as u64,
+            Some(ordinal) => store.labels_len(SeriesOrdinal(ordinal)),
             None => u64::from(sample.series.labels_len()),
         });
         let histograms = part.extras().filter_map(|extra| extra.histogram);

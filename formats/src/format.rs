@@ -31,6 +31,12 @@ impl Format {
         matches!(self, Self::Influx(_) | Self::PrometheusText | Self::Otlp | Self::OtlpJson)
     }
 
+    /// Whether a body of known series can be read for the fingerprints of their label bytes alone.
+    #[must_use]
+    pub const fn has_fingerprints(self) -> bool {
+        matches!(self, Self::RemoteWrite | Self::RemoteWrite2)
+    }
+
     /// The format that a body really has, where its encoding is not the one that was announced: a
     /// vmagent that was restarted sends what it kept on disk in one encoding under the name of the
     /// other.

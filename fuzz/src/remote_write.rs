@@ -145,7 +145,7 @@ fn held(store: &NamespaceStore) -> Held {
     for series in store.search(&everything, i64::MIN / 2, i64::MAX / 2).iter() {
         store.read(series, i64::MIN, i64::MAX, &mut buffer).expect("memory holds what was put in");
         let labels = store.labels(series);
-        assert!(labels::is_canonical(labels));
+        assert!(labels::is_canonical(&labels));
         let bits = buffer.values.iter().map(|value| value.to_bits());
         let samples: BTreeMap<_, _> = buffer.times_ms.iter().copied().zip(bits).collect();
         assert!(held.insert(labels.to_vec(), samples).is_none(), "a series twice");

@@ -55,6 +55,11 @@ impl Grouping {
         self
     }
 
+    /// The only labels that decide a series' group; `None` if any may.
+    pub(crate) fn only_labels(&self) -> Option<&[String]> {
+        (!self.without).then_some(&self.labels)
+    }
+
     /// The labels of the group that `labels` belongs to.
     pub(crate) fn group(&self, labels: &Labels) -> Labels {
         let mut group = Vec::new();
@@ -94,14 +99,20 @@ pub(crate) struct Groups {
     /// By the canonical block of the labels.
     index: HashMap<Box<[u8]>, usize, RandomState>,
     pub(crate) labels: Vec<Labels>,
+    /// The group that was asked for last. The series of a target follow each other.
+    last: usize,
 }
 
 impl Groups {
     /// The number of the group whose labels are the block `canonical`.
     pub(crate) fn number(&mut self, canonical: &[u8]) -> usize {
-        if let Some(at) = self.find(canonical) {
-            return at;
+        if self.labels.get(self.last).is_none_or(|last| last.as_bytes() != canonical) {
+            self.last = self.find(canonical).unwrap_or_else(|| self.add(canonical));
         }
+        self.last
+    }
+
+    fn add(&mut self, canonical: &[u8]) -> usize {
         let at = self.labels.len();
         self.index.insert(canonical.into(), at);
         self.labels.push(Labels::from_canonical(canonical));

@@ -15,6 +15,7 @@ use crate::matrix::{Grid, RawRow, Row};
 use crate::operator::AggregateOp;
 use crate::window::RangeCall;
 use m3_metric::Matcher;
+use m3_metric::labels::METRIC_NAME;
 
 mod cost;
 mod describe;
@@ -146,6 +147,16 @@ impl Fragment {
     pub const fn needs_only_newest(&self) -> bool {
         matches!(&self.work.series, SeriesWork::Instant { lookup, .. }
             if lookup.count == 1 && lookup.start_ms >= self.selection.end_ms)
+    }
+
+    /// The names of the labels that are looked at, if not all are. The others may be left out of
+    /// what is pushed.
+    #[must_use]
+    pub fn labels_used(&self) -> Option<Vec<String>> {
+        // The results of a ranking are series, with all their labels.
+        let fold = self.work.aggregation.as_ref().filter(|aggregation| !aggregation.is_ranked())?;
+        // Annotations name the metric.
+        Some([fold.grouping.only_labels()?, &[METRIC_NAME.to_owned()]].concat())
     }
 
     /// How many steps are evaluated of each series.

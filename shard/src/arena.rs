@@ -1,4 +1,4 @@
-//! The label bytes of a namespace in order of arrival. They never move.
+//! The records of a namespace's labels ([`crate::labels`]) in order of arrival. They never move.
 //!
 //! Senders repeat their series in the same order. So the bytes to compare next lie right after
 //! those just compared, where the processor prefetches them.
@@ -8,10 +8,10 @@
 //! used for new ones.
 
 /// Bytes of one piece of memory; a block never crosses pieces.
-const PIECE_BYTES: usize = 128 << 10;
+const PIECE_BYTES: usize = 256 << 10;
 /// Number of smaller pieces, the first being the smallest, so that a small namespace takes little
 /// memory.
-const SMALL_PIECES: usize = 5;
+const SMALL_PIECES: usize = 6;
 /// Blocks begin at multiples of this, so a u32 can address 32 GiB.
 const ALIGN: usize = 8;
 
@@ -34,13 +34,13 @@ pub struct LabelArena {
 }
 
 impl LabelArena {
-    /// Stores `block` and returns its position.
+    /// Stores `parts` as one block and returns its position.
     ///
     /// # Panics
     /// If the arena would exceed 32 GiB, or if the block is larger than a piece. Callers bound
     /// both.
-    pub fn push(&mut self, block: &[u8]) -> Place {
-        let padded = block.len().next_multiple_of(ALIGN);
+    pub fn push(&mut self, parts: &[&[u8]]) -> Place {
+        let padded = parts.iter().map(|part| part.len()).sum::<usize>().next_multiple_of(ALIGN);
         assert!(padded <= PIECE_BYTES, "a label block is bounded far below a piece");
         let last = self.pieces.get(self.last);
         if self.begun == 0 || last.is_none_or(|piece| piece.capacity() - piece.len() < padded) {
@@ -48,7 +48,7 @@ impl LabelArena {
         }
         let piece = &mut self.pieces[self.last];
         let offset = piece.len();
-        piece.extend_from_slice(block);
+        parts.iter().for_each(|part| piece.extend_from_slice(part));
         piece.resize(offset + padded, 0);
         let place = (self.last * PIECE_BYTES + offset) / ALIGN;
         Place(u32::try_from(place).expect("32 GiB of labels on one core is over every limit"))
@@ -67,30 +67,18 @@ impl LabelArena {
         }
     }
 
-    /// The `len` bytes at `place`.
+    /// The block at `place`, and those that follow it in its piece.
     #[inline]
     #[must_use]
-    pub fn block(&self, place: Place, len: u32) -> &[u8] {
+    pub fn from(&self, place: Place) -> &[u8] {
         let at = place.0 as usize * ALIGN;
-        let offset = at % PIECE_BYTES;
-        &self.pieces[at / PIECE_BYTES][offset..offset + len as usize]
+        &self.pieces[at / PIECE_BYTES][at % PIECE_BYTES..]
     }
 
-    /// From now on blocks go to new pieces. Those that are to stay are copied there with
-    /// [`Self::copy`].
+    /// From now on blocks go to new pieces. Those that are to stay have to be pushed again.
     pub fn begin_again(&mut self) {
         self.old = (0..self.pieces.len()).filter(|at| self.pieces[*at].capacity() > 0).collect();
         self.begun = 0;
-    }
-
-    /// Stores a block from before [`Self::begin_again`] once more.
-    pub fn copy(&mut self, place: Place, len: u32) -> Place {
-        let number = place.0 as usize * ALIGN / PIECE_BYTES;
-        let offset = place.0 as usize * ALIGN % PIECE_BYTES;
-        let piece = std::mem::take(&mut self.pieces[number]);
-        let copied = self.push(&piece[offset..offset + len as usize]);
-        self.pieces[number] = piece;
-        copied
     }
 
     /// Gives up everything from before [`Self::begin_again`]. To drop what is returned frees it.
@@ -100,11 +88,6 @@ impl LabelArena {
         // The lowest number is used first.
         self.free.extend(old.iter().rev());
         pieces
-    }
-
-    #[must_use]
-    pub fn block_bytes(&self) -> u64 {
-        self.pieces.iter().map(|piece| piece.len() as u64).sum()
     }
 
     /// Bytes of memory held.

@@ -29,6 +29,7 @@ pub mod extent;
 pub mod flush;
 pub mod histograms;
 pub mod judge;
+mod labels;
 pub mod late;
 pub mod namespace;
 pub mod owner;
@@ -46,6 +47,7 @@ pub mod volumes;
 
 pub use extent::Extent;
 pub use judge::{Judge, Judgement};
+pub use labels::LabelPicker;
 pub use namespace::{
     Head, LearnedSeries, NamespaceStore, OldSeries, ReadBuffer, StoreOptions, StoreOutcome, Window,
     WriteStats,

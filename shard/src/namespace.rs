@@ -13,6 +13,7 @@ use crate::commitlog::entry::BadEntry;
 use crate::details::DetailRuns;
 use crate::extent::Extent;
 use crate::histograms::Histograms;
+use crate::labels::LabelPicker;
 use crate::late::Late;
 use crate::owner::ShardMap;
 use crate::series::{AggregateMode, Appended, Searches, SeriesSample, State};
@@ -24,6 +25,7 @@ use m3_index::{Index, Matchers, Postings, TABLE_ROWS_MAX};
 use m3_io::CoreId;
 use m3_metric::labels::LabelLimits;
 use m3_metric::{Details, Labels, NamespaceId, SeriesOrdinal, ShardId, ValueKind, labels};
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::Path;
@@ -222,6 +224,7 @@ impl NamespaceStore {
     #[must_use]
     pub fn memory_bytes(&self) -> u64 {
         self.table.memory_bytes()
+            + self.table.closed_bytes()
             + self.cells.memory_bytes()
             + self.late.iter().map(Late::memory_bytes).sum::<u64>()
             + self.histograms.iter().map(Histograms::memory_bytes).sum::<u64>()
@@ -236,7 +239,7 @@ impl NamespaceStore {
 
     /// Bytes of its series' labels.
     #[must_use]
-    pub fn label_bytes(&self) -> u64 {
+    pub const fn label_bytes(&self) -> u64 {
         self.table.label_bytes()
     }
 
@@ -305,7 +308,7 @@ impl NamespaceStore {
         if series < self.logged_before {
             self.repeated_label_bytes += u64::from(self.table.hot(series).label_len);
         }
-        payload.series(self.id, series, shard, kind, self.table.labels(series));
+        payload.series(self.id, series, shard, kind, &self.table.labels(series));
     }
 
     /// Adds a sample to its series; false if it is stored already.
@@ -443,7 +446,8 @@ impl NamespaceStore {
         }
         // Each generation of the log has the series again, in much the same order.
         let next = self.replayed_next;
-        let is_next = self.table.ordinals().contains(&next) && self.table.labels(next) == canonical;
+        let is_next =
+            self.table.ordinals().contains(&next) && self.table.has_labels(next, canonical);
         if let Some(series) = is_next.then_some(next).or_else(|| self.table.find(canonical)) {
             self.replayed_next = series + 1;
             return Ok(Some(series));
@@ -541,8 +545,20 @@ impl NamespaceStore {
 
     /// The canonical labels of `series`.
     #[must_use]
-    pub fn labels(&self, series: SeriesOrdinal) -> &[u8] {
+    pub fn labels(&self, series: SeriesOrdinal) -> Cow<'_, [u8]> {
         self.table.labels(series.0)
+    }
+
+    /// A canonical block with at least those labels of `series` that `picker` wants.
+    #[inline]
+    pub fn pick<'a>(&'a self, series: SeriesOrdinal, picker: &'a mut LabelPicker) -> &'a [u8] {
+        picker.pick(self.table.label_store(), self.table.hot(series.0).labels())
+    }
+
+    /// The number of bytes of [`Self::labels`].
+    #[must_use]
+    pub fn labels_len(&self, series: SeriesOrdinal) -> u64 {
+        u64::from(self.table.hot(series.0).labels().len)
     }
 
     /// The virtual shard of `series`.
@@ -556,7 +572,7 @@ impl NamespaceStore {
     pub fn hash(&self, series: SeriesOrdinal) -> u32 {
         let known = &self.table.cold(series.0).hash;
         if known.get() == 0 {
-            known.set(self.shards.hash_of(self.labels(series)));
+            known.set(self.shards.hash_of(&self.labels(series)));
         }
         known.get()
     }

@@ -8,6 +8,7 @@
 
 use crate::block::Deleted;
 use crate::block::{BlockError, BlockFile, LoadedRows};
+use crate::labels::LabelPicker;
 use crate::namespace::{NamespaceStore, ReadBuffer, WARMED_AT_ONCE};
 use crate::volumes::VolumeList;
 use foldhash::fast;
@@ -15,6 +16,7 @@ use foldhash::quality::RandomState;
 use hashbrown::{HashMap, HashTable};
 use m3_index::Postings;
 use m3_metric::SeriesOrdinal;
+use std::borrow::Cow;
 use std::hash::BuildHasher;
 use std::ops::Range;
 use std::rc::Rc;
@@ -94,10 +96,27 @@ impl Selection {
     /// # Panics
     /// If there is no such series.
     #[must_use]
-    pub fn labels<'a>(&'a self, store: &'a NamespaceStore, at: usize) -> &'a [u8] {
+    pub fn labels<'a>(&'a self, store: &'a NamespaceStore, at: usize) -> Cow<'a, [u8]> {
         match &self.series[at] {
             Origin::Memory(series) => store.labels(*series),
-            Origin::File(range) => &self.labels[range.clone()],
+            Origin::File(range) => Cow::Borrowed(&self.labels[range.clone()]),
+        }
+    }
+
+    /// At least those labels of series number `at` that `picker` wants, and the bytes of all.
+    ///
+    /// # Panics
+    /// If there is no such series.
+    #[inline]
+    pub fn pick<'a>(
+        &'a self,
+        store: &'a NamespaceStore,
+        at: usize,
+        picker: &'a mut LabelPicker,
+    ) -> (&'a [u8], u64) {
+        match &self.series[at] {
+            Origin::Memory(series) => (store.pick(*series, picker), store.labels_len(*series)),
+            Origin::File(range) => (&self.labels[range.clone()], range.len() as u64),
         }
     }
 
@@ -114,7 +133,7 @@ impl Selection {
                 self.by_ordinal.insert(series.0, at as u32);
                 continue;
             }
-            let hash = self.hasher.hash_one(self.labels(store, at));
+            let hash = self.hasher.hash_one(&*self.labels(store, at));
             self.by_hash.insert_unique(hash, (hash, at as u32), |(hash, _)| *hash);
         }
     }
@@ -202,7 +221,7 @@ impl Selection {
         }
         let hash = self.hasher.hash_one(&self.labels[begin..]);
         let is_same = |(other, at): &(u64, u32)| {
-            *other == hash && self.labels(store, *at as usize) == &self.labels[begin..]
+            *other == hash && *self.labels(store, *at as usize) == self.labels[begin..]
         };
         if let Some((_, at)) = self.by_hash.find(hash, is_same) {
             self.labels.truncate(begin);
@@ -292,7 +311,7 @@ impl Selection {
             Some((_, file, row)) if *file != REPLICAS => {
                 self.files[*file as usize].0.hash(*row, store.shards())
             }
-            _ => Ok(store.shards().hash_of(self.labels(store, at))),
+            _ => Ok(store.shards().hash_of(&self.labels(store, at))),
         }
     }
 

@@ -1,8 +1,7 @@
 //! One series: hot state in one cache line, and state that is rarely needed.
 //!
-//! A sample of a known series touches only one line of [`Hot`] and the series' label bytes, until
-//! its 18 staged bytes spill into a cell. Samples that repeat step and value only increment a
-//! counter.
+//! A sample of a known series touches only one line of [`Hot`], until its 18 staged bytes spill
+//! into a cell. Samples that repeat step and value only increment a counter.
 //!
 //! A stream is short: it closes after [`PAGE_TOKENS`] tokens, and a closed stream is found by its
 //! times and decoded alone. So a query of the last minutes decodes one stream, however long the
@@ -19,8 +18,10 @@
 //!   are sorted by time and disjoint. Of samples with equal times the one in the later state wins.
 //! - Only a late sample may replace a sample with the same time, since it arrived later.
 
+use crate::arena::Place;
 use crate::cells::{CellId, Cells, NO_CELL};
 use crate::codec::{self, BrokenStream, Start, TOKEN_BYTES_MAX, Token, Unit};
+use crate::labels::Stored;
 use crate::runs::Runs;
 use m3_metric::{ShardId, ValueKind};
 use std::cell::Cell;
@@ -65,8 +66,8 @@ const GONE: u32 = 1 << 31;
 #[derive(Clone, Copy)]
 #[repr(C, align(64))]
 pub struct Hot {
-    /// The position of the label bytes, in the arena's units.
-    pub label_place: u32,
+    /// The position of the labels.
+    pub label_place: Place,
     /// The number of label bytes; more than any labels have if the series is gone from here.
     pub label_len: u32,
     /// The series that followed this one last time. If this one is gone, its ordinal now.
@@ -128,7 +129,7 @@ pub enum Appended {
 impl Hot {
     /// A series whose labels are at `label_place`, without samples.
     #[must_use]
-    pub fn new(label_place: u32, label_len: u32) -> Self {
+    pub fn new(label_place: Place, label_len: u32) -> Self {
         Self {
             label_place,
             label_len,
@@ -147,10 +148,9 @@ impl Hot {
         }
     }
 
-    /// The number of label bytes, also of a series that is gone from here.
-    #[must_use]
-    pub const fn len_of_labels(&self) -> u32 {
-        self.label_len & !GONE
+    /// Where its labels are, also if the series is gone from here.
+    pub(crate) const fn labels(&self) -> Stored {
+        Stored { place: self.label_place, len: self.label_len & !GONE }
     }
 
     /// Whether the series has another ordinal now, or none.
@@ -169,7 +169,7 @@ impl Hot {
 
     /// The same state for another ordinal, which neither the commit log nor the aggregator knows.
     #[must_use]
-    pub const fn moved(mut self, label_place: u32, next: u32) -> Self {
+    pub const fn moved(mut self, label_place: Place, next: u32) -> Self {
         self.label_place = label_place;
         self.next = next;
         self.flags &= !(FLAG_LOGGED | route::FLAGS);
@@ -459,6 +459,12 @@ impl Cold {
         let (taken, kept) = current.into_iter().partition(|p| p.block == block);
         self.parts.extend::<Vec<_>>(kept);
         taken
+    }
+
+    /// Bytes of memory of the closed streams.
+    pub(crate) fn closed_bytes(&self) -> u64 {
+        let owned: usize = self.parts.iter().map(ClosedStream::owned_bytes).sum();
+        (self.parts.capacity() * size_of::<ClosedStream>() + owned) as u64
     }
 
     /// Bytes of the current closed streams.

@@ -12,11 +12,12 @@ mod region;
 
 pub use region::OldRegion;
 
-use crate::arena::{LabelArena, Place};
+use crate::labels::LabelStore;
 use crate::series::{Cold, Hot, NO_SUCCESSOR};
 use foldhash::quality::RandomState;
 use hashbrown::HashTable;
 use m3_metric::{SeriesOrdinal, ShardId, ValueKind};
+use std::borrow::Cow;
 use std::hash::BuildHasher;
 use std::ops::Range;
 
@@ -24,13 +25,15 @@ use std::ops::Range;
 const PIECE: usize = 1 << 16;
 /// Ordinals that are given out in all. The last piece has none, as [`NO_SUCCESSOR`] is there.
 const ORDINALS_MAX: u32 = u32::MAX - (PIECE as u32 - 1);
+/// Series by which the memory of all streams is estimated.
+const SERIES_COUNTED_MAX: u64 = 1024;
 
 /// All series of one namespace on one core.
 #[derive(Default)]
 pub struct SeriesTable {
     hot: Vec<Vec<Hot>>,
     cold: Vec<Vec<Cold>>,
-    labels: LabelArena,
+    labels: LabelStore,
     by_hash: HashTable<(u32, u32)>,
     seed: RandomState,
     /// The first ordinal in use ([`region`]).
@@ -66,9 +69,21 @@ impl SeriesTable {
     /// The canonical label bytes of `series`.
     #[inline]
     #[must_use]
-    pub fn labels(&self, series: u32) -> &[u8] {
-        let hot = self.hot(series);
-        self.labels.block(Place(hot.label_place), hot.len_of_labels())
+    pub fn labels(&self, series: u32) -> Cow<'_, [u8]> {
+        self.labels.get(self.hot(series).labels())
+    }
+
+    /// Whether the canonical label bytes of `series` are `bytes`.
+    #[inline]
+    #[must_use]
+    pub fn has_labels(&self, series: u32, bytes: &[u8]) -> bool {
+        let labels = self.hot(series).labels();
+        labels.len as usize == bytes.len() && self.labels.is(labels.place, bytes)
+    }
+
+    /// The labels of all series, for what [`Hot::labels`] says.
+    pub(crate) const fn label_store(&self) -> &LabelStore {
+        &self.labels
     }
 
     /// The hot state of `series`.
@@ -101,8 +116,8 @@ impl SeriesTable {
         let next = self.hot(previous).next;
         // There is no such entry if the successor is unknown, or is gone and forgotten.
         let guess = self.hot.get(next as usize / PIECE)?.get(next as usize % PIECE)?;
-        let hit = guess.label_len as usize == bytes.len()
-            && self.labels.block(Place(guess.label_place), guess.label_len) == bytes;
+        let hit =
+            guess.label_len as usize == bytes.len() && self.labels.is(guess.label_place, bytes);
         hit.then_some(next)
     }
 
@@ -122,7 +137,7 @@ impl SeriesTable {
     #[must_use]
     pub fn find(&self, bytes: &[u8]) -> Option<u32> {
         let hash = self.hash(bytes);
-        let same = |entry: &(u32, u32)| entry.0 == hash && self.labels(entry.1) == bytes;
+        let same = |entry: &(u32, u32)| entry.0 == hash && self.has_labels(entry.1, bytes);
         self.by_hash.find(spread(hash), same).map(|entry| entry.1)
     }
 
@@ -132,9 +147,8 @@ impl SeriesTable {
     /// If no ordinal is left ([`Self::has_ordinals`]).
     pub fn insert(&mut self, canonical: &[u8], shard: ShardId, kind: ValueKind) -> SeriesOrdinal {
         debug_assert!(self.find(canonical).is_none());
-        let place = self.labels.push(canonical);
-        let len = u32::try_from(canonical.len()).expect("label blocks are bounded");
-        let ordinal = self.push(Hot::new(place.0, len), Cold::new(shard, kind));
+        let labels = self.labels.push(canonical);
+        let ordinal = self.push(Hot::new(labels.place, labels.len), Cold::new(shard, kind));
         let hash = self.hash(canonical);
         self.by_hash.insert_unique(spread(hash), (hash, ordinal), |entry| spread(entry.0));
         SeriesOrdinal(ordinal)
@@ -163,9 +177,21 @@ impl SeriesTable {
             && self.count() < ORDINALS_MAX - PIECE as u32 - self.end
     }
 
+    /// The sum of all series' label bytes. They take less memory than that.
     #[must_use]
-    pub fn label_bytes(&self) -> u64 {
-        self.labels.block_bytes()
+    pub const fn label_bytes(&self) -> u64 {
+        self.labels.label_bytes()
+    }
+
+    /// Bytes of memory of the closed streams. Of many series only [`SERIES_COUNTED_MAX`] are looked
+    /// at, so that a scrape of the node's metrics does not hold up writes.
+    #[must_use]
+    pub fn closed_bytes(&self) -> u64 {
+        let all = u64::from(self.end - self.first);
+        let counted = all.min(SERIES_COUNTED_MAX);
+        // Steps of a large prime reach each series once, and not the same one of every target.
+        let series = (0..counted).map(|step| self.first + (step * 0xffff_fffb % all) as u32);
+        series.map(|series| self.cold(series).closed_bytes()).sum::<u64>() * all / counted.max(1)
     }
 
     /// Bytes of memory of entries, labels and the hash table; streams are counted separately.

@@ -157,7 +157,7 @@ impl CallHandler {
         let histogram_markers = batch.histogram_markers;
         // The batch's memory goes to the next request.
         let recycle = |batch| self.reader.recycle(batch);
-        let mut answer = if format == Format::RemoteWrite2 {
+        let mut answer = if format.has_fingerprints() {
             self.coordinator.write_by_router(to, batch, recycle).await
         } else {
             self.coordinator.write(to, batch, recycle).await

@@ -134,7 +134,6 @@ fn api_settings(shared: &Shared, fingerprints: &Arc<FingerprintKey>) -> ApiSetti
         body_decoded_bytes_max: config.body_decoded_bytes_max,
         budget: Arc::clone(shared.storage.memory.budget()),
         fingerprints: Some(Arc::clone(fingerprints)),
-        has_router: shared.storage.shards.core_count > 1 || config.discovery.is_cluster(),
         otlp: OtlpOptions {
             promotes_scopes: config.otlp_scopes,
             ..OtlpOptions::promoting(&config.otlp_promoted)

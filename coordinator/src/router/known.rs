@@ -7,7 +7,7 @@ use hashbrown::HashTable;
 use m3_metric::Fingerprint;
 
 /// Entries at which a router forgets everything and starts over. An entry takes 32 bytes and some
-/// more in the table, a twentieth of what a core holds for a series.
+/// more in the table, a tenth of what a core holds for a series.
 const ENTRIES_MAX: usize = 16 << 20;
 /// No entry.
 pub(crate) const NONE: u32 = u32::MAX;

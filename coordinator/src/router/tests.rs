@@ -130,7 +130,7 @@ impl Cores {
 
 #[test]
 fn what_owners_have_told_goes_by_ordinals() {
-    for count in [2, 3] {
+    for count in [1, 2, 3] {
         let mut cores = Cores::new(count);
         let mut request = batch(5000, 'a');
         assert_eq!(cores.write(&request), 0);
@@ -297,4 +297,28 @@ fn every_sample_lands_in_its_series_whatever_senders_change() {
     for (labels, points) in &expected {
         assert_eq!(held.get(labels), Some(points), "SEED={}", random.seed());
     }
+}
+
+/// As with a label that has a new value in every sample, on a node that is at its limit of series.
+#[test]
+fn series_that_are_refused_do_not_pile_up() {
+    let mut cores = Cores::new(1);
+    let taken = batch(1000, 'a');
+    cores.stores[0].set_series_max(1000);
+    cores.write(&taken);
+    let mut offer = |batch: &WriteBatch| {
+        let share = cores.router.split(batch).shares.remove(0);
+        let mut payload = Payload::default();
+        let told = cores.stores[0].write(share.samples.whole(), &batch.buffer, &mut payload);
+        cores.router.learn(&cores.router.epoch(), &share.asked, &told.learned);
+        (told.counts.accepted, cores.router.known.len())
+    };
+    // The same ones again and again are no reason to forget anything.
+    let refused = batch(10_000, 'b');
+    assert!((0..30).all(|_| offer(&refused) == (0, 11_000)));
+    for suffix in ('c'..='z').chain('A'..='H') {
+        let (accepted, known) = offer(&batch(10_000, suffix));
+        assert!(accepted == 0 && known < REFUSED_MAX + 12_000, "{known} are known");
+    }
+    assert_eq!(offer(&taken).0, 1000);
 }

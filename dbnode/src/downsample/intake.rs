@@ -101,7 +101,7 @@ impl Downsampler {
         series: u32,
     ) -> SampleRoute {
         let Some(own) = store.namespace_mut(namespace) else { return SampleRoute::Stored };
-        let labels = Labels::from_canonical(own.labels(SeriesOrdinal(series)));
+        let labels = Labels::from_canonical(&own.labels(SeriesOrdinal(series)));
         let plan = self.what.plan(&labels);
         let identity = self.identity(labels.as_bytes());
         let route = if plan.is_plain() {
@@ -243,7 +243,7 @@ impl Downsampler {
         series: u32,
     ) -> Option<super::ordinals::Entry> {
         let labels = store.namespace(namespace)?.labels(SeriesOrdinal(series));
-        let slot = *self.by_labels.get(&self.identity(labels))?;
+        let slot = *self.by_labels.get(&self.identity(&labels))?;
         self.name(slot, series);
         self.by_ordinal.get(series)
     }

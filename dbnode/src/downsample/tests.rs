@@ -165,8 +165,8 @@ impl Node {
                 let labels = store.labels(SeriesOrdinal(series));
                 let samples = buffer.runs.times().iter().zip(buffer.runs.values());
                 let samples: Vec<_> = samples.map(|(ts_ns, value)| (*ts_ns, *value)).collect();
-                if !samples.is_empty() && self.downsampler.is_needed(&piece, labels) {
-                    self.downsampler.series_again(&mut piece, labels, &samples, &mut out);
+                if !samples.is_empty() && self.downsampler.is_needed(&piece, &labels) {
+                    self.downsampler.series_again(&mut piece, &labels, &samples, &mut out);
                 }
             }
         }
@@ -192,7 +192,7 @@ impl Node {
         let store = self.store.namespace(namespace).unwrap();
         let everything = m3_index::Matchers::compile(&[]).unwrap();
         let found = store.search(&everything, i64::MIN / 2, i64::MAX / 2);
-        found.iter().map(|series| name_of(store.labels(series))).collect()
+        found.iter().map(|series| name_of(&store.labels(series))).collect()
     }
 }
 
@@ -426,7 +426,8 @@ fn series_that_move_in_memory_are_followed() {
     assert_eq!(node.close(1), [("up".to_owned(), 1, 3.0)]);
     let ordinal = node.store.namespace(SOURCE).unwrap().ordinals().start;
     assert!(ordinal > 0, "the series has another ordinal");
-    assert_eq!(name_of(node.store.namespace(SOURCE).unwrap().labels(SeriesOrdinal(ordinal))), "up");
+    let labels = node.store.namespace(SOURCE).unwrap().labels(SeriesOrdinal(ordinal));
+    assert_eq!(name_of(&labels), "up");
 }
 
 #[test]

@@ -5,6 +5,7 @@ use super::{AggregatedSeries, Downsampler, RollupKey, RollupPart};
 use m3_aggregator::{ClosedWindow, Slot, Source, Summary};
 use m3_metric::{NamespaceId, Sample, SeriesOrdinal, Span, Timestamp, WriteBatch};
 use m3_shard::CoreStore;
+use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
@@ -189,35 +190,35 @@ impl Downsampler {
                 continue;
             }
             let labels = match &output.to {
-                Destination::Series(labels) => Some(labels.as_bytes()),
+                Destination::Series(labels) => Some(Cow::Borrowed(labels.as_bytes())),
                 _ => self.labels_of(aggregated, store),
             };
             if let Some((labels, value)) = labels.zip(sum.value(m3_aggregator::Aggregation::Last)) {
-                out.store(output.namespace, labels, end_ns, value);
+                out.store(output.namespace, &labels, end_ns, value);
                 self.stats.values += 1;
             }
         }
         aggregated.outputs = outputs;
     }
 
-    /// The canonical labels of a aggregated series, wherever they are.
+    /// The canonical labels of an aggregated series, wherever they are.
     fn labels_of<'a>(
         &self,
         aggregated: &'a AggregatedSeries,
         store: &'a CoreStore,
-    ) -> Option<&'a [u8]> {
+    ) -> Option<Cow<'a, [u8]>> {
         let within = |namespace: Option<NamespaceId>, ordinal: Option<u32>| {
             Some(store.namespace(namespace?)?.labels(SeriesOrdinal(ordinal?)))
         };
         within(self.what.source, aggregated.ordinal)
             .or_else(|| within(self.what.inputs, aggregated.input))
-            .or(aggregated.labels.as_deref())
+            .or_else(|| aggregated.labels.as_deref().map(Cow::Borrowed))
     }
 
     /// The canonical labels of the series in `slot`.
     #[must_use]
     pub fn series_labels(&self, slot: u32, store: &CoreStore) -> Option<Vec<u8>> {
-        Some(self.labels_of(self.aggregated(slot)?, store)?.to_vec())
+        Some(self.labels_of(self.aggregated(slot)?, store)?.into_owned())
     }
 
     /// Ends a window, of which every slot was looked at, and returns the parts of rollups.

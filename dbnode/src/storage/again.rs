@@ -130,7 +130,7 @@ impl DbNode {
             let is_needed = {
                 let store = self.store.borrow();
                 let labels = series.next_labels(&store, at);
-                labels.is_some_and(|labels| self.downsampler.borrow().is_needed(piece, labels))
+                labels.is_some_and(|labels| self.downsampler.borrow().is_needed(piece, &labels))
             };
             if !is_needed {
                 series.skip(at).await?;
@@ -143,7 +143,7 @@ impl DbNode {
             series.copy_samples(&mut samples);
             if let Some(labels) = series.labels(&self.store.borrow()) {
                 let mut downsampler = self.downsampler.borrow_mut();
-                downsampler.series_again(piece, labels, &samples, &mut values);
+                downsampler.series_again(piece, &labels, &samples, &mut values);
             }
             if values.len() >= VALUES_AT_ONCE {
                 let stored = series.wait(deliver(std::mem::take(&mut values))).await?;
@@ -212,7 +212,7 @@ impl DbNode {
             read.map_err(|_| FetchError::Broken)?;
             let times = buffer.runs.times();
             if let (Some(first_ns), Some(last_ns)) = (times.first(), times.last()) {
-                note(store.labels(series), (*first_ns, *last_ns));
+                note(&store.labels(series), (*first_ns, *last_ns));
             }
         }
         Ok(())

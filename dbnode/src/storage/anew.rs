@@ -56,7 +56,7 @@ impl DbNode {
             if let Some(labels) =
                 series.labels(&self.store.borrow()).filter(|_| !samples.is_empty())
             {
-                sheet.add(&Labels::from_canonical(labels), &samples, &mut values);
+                sheet.add(&Labels::from_canonical(&labels), &samples, &mut values);
             }
             if values.len() >= VALUES_AT_ONCE {
                 let stored = series.wait(deliver(std::mem::take(&mut values))).await?;

@@ -72,7 +72,8 @@ impl DbNode {
             let hash = reader.selection.hash(store, at).map_err(|_| FetchError::Broken)?;
             let runs = &reader.buffer.runs;
             if !runs.times().is_empty() && local.is_in(stretch.part, local.shard_of_hash(hash)) {
-                add(&mut made, Scanned { hash, labels: reader.selection.labels(store, at), runs })?;
+                let labels = &reader.selection.labels(store, at);
+                add(&mut made, Scanned { hash, labels, runs })?;
             }
         }
         Ok(made)

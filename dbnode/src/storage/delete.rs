@@ -124,7 +124,7 @@ impl DbNode {
             let found: Vec<u32> = found.iter().map(|SeriesOrdinal(series)| series).collect();
             for series in found.chunks(SERIES_AT_ONCE) {
                 let label_bytes = self.store.borrow().namespace(namespace).map_or(0, |store| {
-                    let labels = |series: &u32| store.labels(SeriesOrdinal(*series)).len() as u64;
+                    let labels = |series: &u32| store.labels_len(SeriesOrdinal(*series));
                     series.iter().map(labels).sum()
                 });
                 // A deletion takes less than a sample of each series would.
@@ -136,7 +136,7 @@ impl DbNode {
                 if let Some(store) = self.store.borrow_mut().namespace_mut(namespace) {
                     let mut downsampler = self.downsampler.borrow_mut();
                     let labels = series.iter().map(|series| store.labels(SeriesOrdinal(*series)));
-                    labels.for_each(|labels| downsampler.samples_are_deleted(labels));
+                    labels.for_each(|labels| downsampler.samples_are_deleted(&labels));
                     let deleted = if cover.stamp_ms == 0 {
                         store.delete(series, (cover.from_ns, cover.to_ns), &mut self.log.pending())
                     } else {

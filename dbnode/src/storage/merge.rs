@@ -14,8 +14,9 @@ use crate::error::FetchError;
 use crate::reach::Reach;
 use m3_metric::{Histogram, Matcher, Span};
 use m3_query::{Fragment, Samples};
-use m3_shard::select::Union;
-use m3_shard::{CoreStore, ReadBuffer};
+use m3_shard::select::{Selection, Union};
+use m3_shard::{CoreStore, LabelPicker, NamespaceStore, ReadBuffer};
+use std::borrow::Cow;
 use std::ops::Range;
 
 /// Series numbered between two looks at the clock.
@@ -220,7 +221,11 @@ impl SeriesReader<'_> {
     }
 
     /// The labels of series number `at`, which is to be read or skipped next.
-    pub(super) fn next_labels<'s>(&'s self, store: &'s CoreStore, at: usize) -> Option<&'s [u8]> {
+    pub(super) fn next_labels<'s>(
+        &'s self,
+        store: &'s CoreStore,
+        at: usize,
+    ) -> Option<Cow<'s, [u8]>> {
         if let [part] = self.parts.as_slice() {
             return part.reader.labels(store, at);
         }
@@ -311,12 +316,36 @@ impl SeriesReader<'_> {
     }
 
     /// The labels of the series that was read last; `None` if its namespace is gone.
-    pub(super) fn labels<'s>(&'s self, store: &'s CoreStore) -> Option<&'s [u8]> {
+    pub(super) fn labels<'s>(&'s self, store: &'s CoreStore) -> Option<Cow<'s, [u8]>> {
+        let (selection, store, at) = self.present(store)?;
+        Some(selection.labels(store, at))
+    }
+
+    /// At least those of them that `picker` wants, and the bytes of all.
+    #[inline]
+    pub(super) fn pick<'s>(
+        &'s self,
+        store: &'s CoreStore,
+        picker: &'s mut LabelPicker,
+    ) -> Option<(&'s [u8], u64)> {
+        let (selection, store, at) = self.present(store)?;
+        Some(selection.pick(store, at, picker))
+    }
+
+    /// Where the series is that was read last; `None` if its namespace is gone.
+    #[inline]
+    fn present<'s>(
+        &'s self,
+        store: &'s CoreStore,
+    ) -> Option<(&'s Selection, &'s NamespaceStore, usize)> {
+        let within = |part: &'s Part<'_>, at| {
+            Some((&part.reader.selection, store.namespace(part.reader.namespace)?, at))
+        };
         if let [part] = self.parts.as_slice() {
-            return part.reader.labels(store, part.next);
+            return within(part, part.next);
         }
         let mut present = self.parts.iter().filter(|part| part.is_present);
-        present.find_map(|part| part.reader.labels(store, part.next - 1))
+        present.find_map(|part| within(part, part.next - 1))
     }
 
     /// The number of block files that have some of them.

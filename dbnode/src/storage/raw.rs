@@ -145,7 +145,7 @@ impl DbNode {
                 let Some(store) = store.namespace(source.namespace) else { break };
                 let hash = reader.selection.hash(store, at).map_err(|_| FetchError::Broken)?;
                 let labels = reader.selection.labels(store, at);
-                series.push(hash, labels, &reader.buffer.runs).map_err(too_long)?;
+                series.push(hash, &labels, &reader.buffer.runs).map_err(too_long)?;
                 if let Some(held) = &mut held {
                     held.grow_to(bytes + series.as_bytes().len() as u64)?;
                 }

@@ -21,7 +21,8 @@ use m3_metric::{Labels, Matcher, NamespaceId};
 use m3_query::{FragmentEval, Partial, Samples};
 use m3_shard::select::{Loaded, Selection};
 use m3_shard::tombstones::Tombstones;
-use m3_shard::{CoreStore, NamespaceStore, ReadBuffer};
+use m3_shard::{CoreStore, LabelPicker, NamespaceStore, ReadBuffer};
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::pin::pin;
@@ -35,7 +36,7 @@ const NAME_BYTES: u64 = 96;
 /// Reads the series of a selection in one namespace one after the other.
 pub(super) struct Reader<'a> {
     node: &'a DbNode,
-    namespace: NamespaceId,
+    pub(super) namespace: NamespaceId,
     pub(super) selection: Selection,
     range_ns: (i64, i64),
     /// Samples that were read from files, and the series they are of.
@@ -52,7 +53,7 @@ pub(super) struct Reader<'a> {
 
 impl Reader<'_> {
     /// The labels of series number `at`; `None` if the namespace is gone.
-    pub(super) fn labels<'s>(&'s self, store: &'s CoreStore, at: usize) -> Option<&'s [u8]> {
+    pub(super) fn labels<'s>(&'s self, store: &'s CoreStore, at: usize) -> Option<Cow<'s, [u8]>> {
         store.namespace(self.namespace).map(|store| self.selection.labels(store, at))
     }
 
@@ -85,7 +86,8 @@ impl Reader<'_> {
             && let Some(store) = self.node.store.borrow().namespace(self.namespace)
         {
             self.buffer.runs.settle();
-            let covers = tombstones.covers(self.selection.labels(store, at), self.range_ns);
+            let labels = self.selection.labels(store, at);
+            let covers = tombstones.covers(&labels, self.range_ns);
             covers.for_each(|cover| self.buffer.runs.hide(cover));
         }
         self.buffer.finish();
@@ -165,7 +167,7 @@ impl DbNode {
             let store = self.store.borrow();
             let Some(labels) = reader.labels(&store, at) else { break };
             if !reader.buffer.values.is_empty() {
-                each(labels, &reader.buffer);
+                each(&labels, &reader.buffer);
             }
         }
         Ok(())
@@ -265,6 +267,7 @@ impl DbNode {
         self.count_series(answer.docs, answer.matched.min(request.series_max))?;
         let mut evaluation = FragmentEval::new(fragment);
         let mut metrics = MetricCounts::default();
+        let mut picker = LabelPicker::new(fragment.labels_used());
         'series: for at in 0..answer.matched.min(request.series_max) as usize {
             if !series.read(at).await? {
                 break;
@@ -273,9 +276,9 @@ impl DbNode {
             let begun;
             let weight = {
                 let store = self.store.borrow();
-                let Some(labels) = series.labels(&store) else { continue };
+                let Some((labels, bytes)) = series.pick(&store, &mut picker) else { continue };
                 let samples = series.samples();
-                let weight = note_series(answer, labels, &samples, series.is_aggregated());
+                let weight = note_series(answer, bytes, &samples, series.is_aggregated());
                 metrics.count(labels, weight > 0, series.is_aggregated());
                 begun = trace.clock();
                 if weight > 0 {
@@ -293,7 +296,7 @@ impl DbNode {
                 series.look().await?;
                 let store = self.store.borrow();
                 // Its namespace is gone. No other series can be pushed before this one is whole.
-                let Some(labels) = series.labels(&store) else { break 'series };
+                let Some((labels, _)) = series.pick(&store, &mut picker) else { break 'series };
                 evaluation.push_some(labels, &series.samples()).map_err(FetchError::Query)?;
             }
             trace.note_series(begun, weight);
@@ -369,7 +372,7 @@ impl DbNode {
             budget.pause(0).await?;
             let store = self.store.borrow();
             let Some(store) = store.namespace(job.namespace) else { break };
-            series.push(Labels::from_canonical(selection.labels(store, at)));
+            series.push(Labels::from_canonical(&selection.labels(store, at)));
         }
         Ok(series)
     }
@@ -464,7 +467,7 @@ impl DbNode {
             let store = self.store.borrow();
             let Some(labels) = series.labels(&store) else { continue };
             let points = times_ms.iter().copied().zip(values.iter().copied());
-            let labels = Labels::from_canonical(labels);
+            let labels = Labels::from_canonical(&labels);
             let histograms = histograms.to_vec();
             out.push(Series { labels, points: points.collect(), histograms });
         }
@@ -475,13 +478,13 @@ impl DbNode {
 /// Counts a series for the answer. Returns how many samples it weighs.
 fn note_series(
     answer: &mut FragmentAnswer,
-    labels: &[u8],
+    label_bytes: u64,
     samples: &Samples<'_>,
     is_aggregated: bool,
 ) -> u64 {
     let weights = samples.histograms.iter().map(|(_, histogram)| histogram_weight(histogram));
     let weight = samples.values.len() as u64 + weights.sum::<u64>();
-    answer.bytes += labels.len() as u64 + 16 * weight;
+    answer.bytes += label_bytes + 16 * weight;
     answer.aggregated += u64::from(is_aggregated);
     if weight > 0 {
         answer.with_samples += 1;

@@ -21,9 +21,6 @@ pub struct ApiSettings {
     pub budget: Arc<Budget>,
     /// The key of the fingerprints, on a node that knows series by their fingerprints.
     pub fingerprints: Option<Arc<FingerprintKey>>,
-    /// Whether the series of remote write 1.0 are known so, too. With one core they are found
-    /// faster by their label bytes, which stand in the request.
-    pub has_router: bool,
     /// What becomes of OTLP metrics.
     pub otlp: otlp::Options,
     /// Whether samples keep the start timestamps that come with remote write 2.0 and OTLP.
@@ -49,7 +46,6 @@ impl Default for ApiSettings {
             body_decoded_bytes_max: BODY_DECODED_BYTES_MAX,
             budget: Budget::new(0),
             fingerprints: None,
-            has_router: true,
             otlp: otlp::Options::default(),
             keeps_starts: false,
             metric_stats_max: METRIC_STATS_MAX,

@@ -103,7 +103,6 @@ pub struct BodyReader {
     decoded_bytes_max: usize,
     budget: Arc<Budget>,
     fingerprints: Option<Arc<FingerprintKey>>,
-    has_router: bool,
     remote_write: RefCell<Decoder>,
     remote_write2: RefCell<remote_write2::Decoder>,
     otlp: otlp::Options,
@@ -124,7 +123,6 @@ impl BodyReader {
             decoded_bytes_max: settings.body_decoded_bytes_max,
             budget: Arc::clone(&settings.budget),
             fingerprints: settings.fingerprints.clone(),
-            has_router: settings.has_router,
             remote_write: RefCell::new(Decoder::new(limits)),
             remote_write2: RefCell::new(
                 remote_write2::Decoder::new(limits, settings.fingerprints.clone())
@@ -143,17 +141,14 @@ impl BodyReader {
     pub fn read_known(&self, call: &WriteCall, body: &[u8]) -> Option<WriteBatch> {
         let key = self.fingerprints.as_ref()?;
         let prints = self.relabeled(call);
-        let is_version_2 = call.format == Format::RemoteWrite2;
-        let is_version_1 =
-            call.format == Format::RemoteWrite && (self.has_router || prints.is_some());
-        if !is_version_1 && !is_version_2 || call.map.is_some() && prints.is_none() {
+        if !call.format.has_fingerprints() || call.map.is_some() && prints.is_none() {
             return None;
         }
         if !self.known.may_try() {
             return None;
         }
         let mut batch = self.spare.take();
-        let is_read = if is_version_2 {
+        let is_read = if call.format == Format::RemoteWrite2 {
             // The message is unpacked as a whole, and has no place in the batch.
             let declared = declared_len(body, self.decoded_bytes_max).ok();
             let promise = declared.and_then(|bytes| self.promise(bytes, &batch).ok());
@@ -177,8 +172,7 @@ impl BodyReader {
     /// The fingerprints of the series of a call whose sender is confined to labels and asks for no
     /// others; `None` for any other.
     fn relabeled(&self, call: &WriteCall) -> Option<Relabeled<'_>> {
-        let is_known_so = matches!(call.format, Format::RemoteWrite | Format::RemoteWrite2);
-        let map = call.map.as_ref().filter(|_| is_known_so)?;
+        let map = call.map.as_ref().filter(|_| call.format.has_fingerprints())?;
         call.user.as_deref().filter(|user| map.is_of(user))?;
         let labels = map.labels().ok()?;
         Relabeled::new(self.fingerprints.as_ref()?, labels.as_bytes())

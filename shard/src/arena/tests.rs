@@ -2,18 +2,21 @@
 
 use super::*;
 
+/// The most label bytes, and the head of their record.
+const LONGEST: usize = m3_metric::limits::LABEL_BLOCK_BYTES_MAX + 4;
+
 fn block(number: usize) -> Vec<u8> {
-    let len = if number % 500 == 7 { PIECE_BYTES - 1 } else { 5 + number * 31 % 900 };
+    let len = if number % 500 == 7 { LONGEST } else { 5 + number * 31 % 900 };
     (0..len).map(|i| (number * 7 + i) as u8).collect()
 }
 
 #[test]
 fn blocks_of_every_size_are_found_again() {
     let mut arena = LabelArena::default();
-    let places: Vec<_> = (0..2500).map(|number| arena.push(&block(number))).collect();
+    let places: Vec<_> = (0..2500).map(|number| arena.push(&[&block(number)])).collect();
     for (number, place) in places.iter().enumerate() {
         let want = block(number);
-        assert_eq!(arena.block(*place, want.len() as u32), want, "block {number}");
+        assert_eq!(arena.from(*place)[..want.len()], want, "block {number}");
     }
     assert!(arena.memory_bytes() < 4 << 20);
 }
@@ -21,28 +24,30 @@ fn blocks_of_every_size_are_found_again() {
 #[test]
 fn a_small_arena_takes_little() {
     let mut arena = LabelArena::default();
-    arena.push(b"a");
+    arena.push(&[b"a"]);
     assert!(arena.memory_bytes() <= 4096, "{}", arena.memory_bytes());
 }
 
 #[test]
 fn what_is_not_copied_is_given_back() {
     let mut arena = LabelArena::default();
-    let mut places: Vec<_> = (0..2500).map(|number| (number, arena.push(&block(number)))).collect();
+    let mut places: Vec<_> =
+        (0..2500).map(|number| (number, arena.push(&[&block(number)]))).collect();
     let most = arena.memory_bytes();
     for round in 0..50 {
         arena.begin_again();
         places.retain(|(number, _)| number % 3 != round % 3);
         for (number, place) in &mut places {
-            *place = arena.copy(*place, block(*number).len() as u32);
+            let old = arena.from(*place)[..block(*number).len()].to_vec();
+            *place = arena.push(&[&old]);
         }
         let count = places.len();
         let begin = 10_000 * (round + 1);
-        places.extend((begin..begin + 2500 - count).map(|at| (at, arena.push(&block(at)))));
+        places.extend((begin..begin + 2500 - count).map(|at| (at, arena.push(&[&block(at)]))));
         drop(arena.take_old());
         for (number, place) in &places {
             let want = block(*number);
-            assert_eq!(arena.block(*place, want.len() as u32), want, "block {number}");
+            assert_eq!(arena.from(*place)[..want.len()], want, "block {number}");
         }
         assert!(arena.memory_bytes() < most * 2, "round {round}");
     }

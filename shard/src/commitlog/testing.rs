@@ -242,7 +242,7 @@ impl Cores {
             for series in 0..old.series_count() {
                 let (shard, labels) =
                     (old.shard(SeriesOrdinal(series)), old.labels(SeriesOrdinal(series)));
-                let found = new.replay_series(shard, ValueKind::Float, labels);
+                let found = new.replay_series(shard, ValueKind::Float, &labels);
                 assert_eq!(found.unwrap(), Some(series));
             }
             core.store = store;
@@ -285,7 +285,7 @@ pub(crate) fn read_stores<'a>(
             let samples: BTreeMap<_, _> = buffer.times_ms.iter().copied().zip(bits).collect();
             assert_eq!(samples.len(), buffer.times_ms.len(), "a time twice");
             if !samples.is_empty() {
-                let name = name_of(store.labels(series));
+                let name = name_of(&store.labels(series));
                 assert!(held.insert(name, samples).is_none(), "a series twice");
             }
         }

@@ -11,7 +11,6 @@ use m3_index::table_order;
 use m3_io::yield_now;
 use m3_metric::{NamespaceId, SeriesOrdinal};
 use std::cell::RefCell;
-use std::cmp::Ordering;
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::rc::Rc;
@@ -35,9 +34,7 @@ pub(super) async fn update(store: &RefCell<CoreStore>, namespace: NamespaceId) -
     };
     let mut runs = VecDeque::new();
     for run in new.chunks(SERIES_AT_ONCE) {
-        let mut run = run.to_vec();
-        with(store, namespace, |store| run.sort_by(|a, b| compare(store, *a, *b)))?;
-        runs.push_back(run);
+        runs.push_back(with(store, namespace, |store| sort(store, run))?);
         yield_now().await;
     }
     while runs.len() > 1 {
@@ -83,8 +80,11 @@ fn with<T>(
     store.borrow().namespace(namespace).map(work)
 }
 
-fn compare(store: &NamespaceStore, a: u32, b: u32) -> Ordering {
-    table_order(store.labels(SeriesOrdinal(a)), store.labels(SeriesOrdinal(b)))
+fn sort(store: &NamespaceStore, series: &[u32]) -> Vec<u32> {
+    let mut all: Vec<_> =
+        series.iter().map(|one| (store.labels(SeriesOrdinal(*one)), *one)).collect();
+    all.sort_by(|a, b| table_order(&a.0, &b.0));
+    all.into_iter().map(|(_, series)| series).collect()
 }
 
 /// Merges two sorted lists.
@@ -99,8 +99,10 @@ async fn merge(
         with(store, namespace, |store| {
             for _ in 0..SERIES_AT_ONCE / 4 {
                 let Some((next, later)) = b.split_first() else { break };
-                let (before, after) =
-                    a.split_at(count_while(a, |one| compare(store, *one, *next).is_lt()));
+                let labels = |series: &u32| store.labels(SeriesOrdinal(*series));
+                let of_next = labels(next);
+                let is_before = |one: &u32| table_order(&labels(one), &of_next).is_lt();
+                let (before, after) = a.split_at(count_while(a, is_before));
                 out.extend_from_slice(before);
                 out.push(*next);
                 (a, b) = (later, after);

@@ -324,7 +324,7 @@ fn series_are_in_the_order_of_label_tables_however_they_came() {
             with(&store, |store| {
                 let labels = |series: &u32| store.labels(SeriesOrdinal(*series));
                 let mut expected: Vec<u32> = store.ordinals().collect();
-                expected.sort_by(|a, b| m3_index::table_order(labels(a), labels(b)));
+                expected.sort_by(|a, b| m3_index::table_order(&labels(a), &labels(b)));
                 assert!(order.series() == expected);
             });
         }

@@ -138,7 +138,7 @@ impl NamespaceStore {
     fn relocate(&mut self, series: u32) {
         let successor = self.table.hot(series).next;
         let ordinal = self.table.relocate(series);
-        self.index.insert(SeriesOrdinal(ordinal), self.table.labels(ordinal));
+        self.index.insert(SeriesOrdinal(ordinal), &self.table.labels(ordinal));
         let (hot, cold) = (self.table.hot(ordinal), self.table.cold(ordinal));
         let late = self.late.iter().flat_map(|late| late.times(series));
         let late = late.map(|ts_ns| self.blocks.number_of(ts_ns));
@@ -166,7 +166,7 @@ impl NamespaceStore {
         if let Some(ordinal) = self.table.current(series) {
             return ordinal;
         }
-        let labels = self.table.labels(series).to_vec();
+        let labels = self.table.labels(series).into_owned();
         let ordinal = self.table.find(&labels).unwrap_or_else(|| {
             let (shard, kind) = (self.table.cold(series).shard, self.table.cold(series).kind);
             self.insert_owned(&labels, shard, kind)

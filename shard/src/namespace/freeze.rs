@@ -108,7 +108,7 @@ impl NamespaceStore {
         let stamps = out.stamps.len();
         out.stamps.extend(self.stamps[State::Frozen as usize].of(series, (i64::MIN, i64::MAX)));
         let begin = out.bytes.len();
-        out.bytes.extend_from_slice(self.table.labels(series));
+        self.table.label_store().append_to(self.table.hot(series).labels(), &mut out.bytes);
         out.series.push(FrozenSeries {
             labels: begin..out.bytes.len(),
             streams: streams..out.streams.len(),

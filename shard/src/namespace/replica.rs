@@ -119,7 +119,7 @@ impl NamespaceStore {
         if joining.compared.replace(sample.series) != Some(sample.series) {
             let labels = self.table.labels(sample.series);
             joining.covers.clear();
-            joining.covers.extend(self.volumes.tombstones().covers(labels, (i64::MIN, i64::MAX)));
+            joining.covers.extend(self.volumes.tombstones().covers(&labels, (i64::MIN, i64::MAX)));
         }
         let is_deleted = joining.covers.iter().any(|cover| cover.takes(sample.ts_ns, stamp_ms));
         // The series may have been added for this sample. Searches have to leave it out.

@@ -376,3 +376,25 @@ fn details_sent_again_are_not_logged_again() {
     all.iter().for_each(|(n, start_ms)| assert_eq!(write_with(*n, *start_ms), (0, 0), "{n}"));
     assert!(write_with(70, 9).1 > 0, "another start is news");
 }
+
+#[test]
+fn memory_counts_the_samples_of_closed_streams() {
+    let mut random = Random::new("memory_counts_the_samples_of_closed_streams");
+    // Few series are all counted, of many only some.
+    for (count, rounds) in [(100, 5_000), (1_500, 520)] {
+        let names: Vec<String> = (0..count).map(|number| format!("series{number}")).collect();
+        let mut store = store(ONE);
+        let mut held_early = 0;
+        for round in 0..rounds {
+            let at_ns = NOW - 3_600_000_000_000 + round * 1_000_000;
+            // Random bits do not compress.
+            let mut sample = |name| (name, at_ns, f64::from_bits(random.next() >> 2));
+            write(&mut store, &names.iter().map(|name| sample(name.as_str())).collect::<Vec<_>>());
+            if round == i64::from(crate::series::PAGE_TOKENS) {
+                held_early = store.memory_bytes();
+            }
+        }
+        let each = (store.memory_bytes() - held_early) / (count * (rounds as u64 - 128));
+        assert!((7..14).contains(&each), "{each} bytes a sample of {count} series");
+    }
+}

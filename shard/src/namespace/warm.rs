@@ -28,7 +28,10 @@ impl NamespaceStore {
         let mut ordinals = [None; WARMED_AT_ONCE];
         ordinals.iter_mut().zip(all).for_each(|(to, series)| *to = self.table.current(series.0));
         let mut read = 0;
-        ordinals.iter().flatten().for_each(|series| read ^= touch(self.table.labels(*series)));
+        let store = self.table.label_store();
+        let labels = ordinals.map(|series| series.map(|series| self.table.hot(series).labels()));
+        labels.iter().flatten().for_each(|labels| read ^= touch(store.first_bytes(*labels)));
+        labels.iter().flatten().for_each(|labels| read ^= touch(store.further_bytes(*labels)));
         if let Some((from_ns, to_ns)) = range_ns {
             let colds = ordinals.map(|series| series.map(|series| self.table.cold(series)));
             let mut cells = colds.map(|cold| cold.map_or(NO_CELL, |cold| cold.head_until(to_ns)));

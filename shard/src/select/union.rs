@@ -7,6 +7,7 @@
 use super::{Origin, Selection};
 use foldhash::quality::RandomState;
 use hashbrown::HashTable;
+use std::borrow::Cow;
 use std::hash::BuildHasher;
 
 /// Series of several selections, numbered from 0 on.
@@ -37,10 +38,10 @@ impl Union {
         &mut self,
         selection: usize,
         at: usize,
-        labels: impl Fn(usize, usize) -> &'a [u8],
+        labels: impl Fn(usize, usize) -> Cow<'a, [u8]>,
     ) -> u32 {
         let added = labels(selection, at);
-        let hash = self.hasher.hash_one(added);
+        let hash = self.hasher.hash_one(&*added);
         let origins = &self.origins;
         let is_same = |(other, number): &(u64, u32)| {
             let (selection, at) = origins[*number as usize];
@@ -94,7 +95,7 @@ mod tests {
         let mut union = Union::default();
         let mut numbers = Vec::new();
         for (selection, series) in labels.iter().enumerate() {
-            let add = |at| union.add(selection, at, |selection, at| labels[selection][at]);
+            let add = |at| union.add(selection, at, |selection, at| labels[selection][at].into());
             numbers.push((0..series.len()).map(add).collect::<Vec<_>>());
         }
         assert_eq!(numbers, [vec![0, 1, 2], vec![2, 3, 0]]);

@@ -76,6 +76,14 @@ impl ClosedStream {
         }
     }
 
+    /// Bytes of memory that it has besides itself.
+    pub(super) fn owned_bytes(&self) -> usize {
+        match &self.bytes {
+            StreamBytes::Few(..) => 0,
+            StreamBytes::Many(bytes) => bytes.len(),
+        }
+    }
+
     /// Adds the samples in `from_ns..=to_ns` to `out`.
     ///
     /// # Errors

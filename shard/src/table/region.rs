@@ -8,7 +8,6 @@
 //! series is now, if it is anywhere. So whoever still has an old ordinal can follow it.
 
 use super::{PIECE, SeriesTable, spread};
-use crate::arena::Place;
 use crate::series::{Cold, Hot, NO_SUCCESSOR};
 
 /// Memory that nobody uses any more. To drop it may take a while, on any thread.
@@ -30,8 +29,8 @@ impl SeriesTable {
     /// Moves `series` of the old region, with all its state, and returns its new ordinal.
     pub fn relocate(&mut self, series: u32) -> u32 {
         let old = *self.hot(series);
-        let hash = self.hash(self.labels(series));
-        let place = self.labels.copy(Place(old.label_place), old.label_len);
+        let labels = self.labels(series).into_owned();
+        let (hash, place) = (self.hash(&labels), self.labels.push(&labels).place);
         // The successor is known already if it was moved before.
         let next = match old.next {
             NO_SUCCESSOR => NO_SUCCESSOR,
@@ -40,7 +39,7 @@ impl SeriesTable {
         let (_, cold) = self.entry(series);
         let rest = Cold::new(cold.shard, cold.kind);
         let cold = std::mem::replace(cold, rest);
-        let ordinal = self.push(old.moved(place.0, next), cold);
+        let ordinal = self.push(old.moved(place, next), cold);
         self.entry(series).0.go(ordinal);
         let entry = self.by_hash.find_mut(spread(hash), |entry| entry.1 == series);
         entry.expect("a living series is found by its hash").1 = ordinal;
@@ -49,7 +48,7 @@ impl SeriesTable {
 
     /// Removes `series` of the old region, which has no samples.
     pub fn remove(&mut self, series: u32) {
-        let hash = self.hash(self.labels(series));
+        let hash = self.hash(&self.labels(series));
         let entry = self.by_hash.find_entry(spread(hash), |entry| entry.1 == series);
         entry.expect("a living series is found by its hash").remove();
         self.entry(series).0.go(NO_SUCCESSOR);

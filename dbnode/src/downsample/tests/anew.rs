@@ -47,7 +47,7 @@ fn sum(
         let mut buffer = ReadBuffer::default();
         store.read(series, from_ns, to_ns, &mut buffer).unwrap();
         let samples = buffer.runs.times().iter().copied().zip(buffer.runs.values().iter().copied());
-        sheet.add(&Labels::from_canonical(store.labels(series)), &Vec::from_iter(samples), out);
+        sheet.add(&Labels::from_canonical(&store.labels(series)), &Vec::from_iter(samples), out);
     }
     let mut bytes = Vec::new();
     sheet.finish(|_| true, out).write(&mut bytes);

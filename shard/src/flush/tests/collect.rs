@@ -42,7 +42,7 @@ fn check_listing(store: &RefCell<CoreStore>, random: &mut Random) {
     let of_job = Matchers::compile(&[Matcher::new(MatchOp::NotEqual, "job", &job)]).unwrap();
     with(store, |store| {
         let found = store.search(&of_job, EVER.0, EVER.1);
-        let labels = |series| Labels::from_canonical(store.labels(series));
+        let labels = |series| Labels::from_canonical(&store.labels(series));
         let jobs = found.iter().filter_map(|series| labels(series).get("job").map(str::to_owned));
         let jobs: std::collections::BTreeSet<String> = jobs.collect();
         assert_eq!(store.label_values("job", &found), Vec::from_iter(jobs));

@@ -233,7 +233,7 @@ impl Replica {
         with(&self.store, |store| {
             for at in 0..selection.len() {
                 selection.gather(store, at, &loaded, EVER, &mut buffer).unwrap();
-                packed.push(0, selection.labels(store, at), &buffer.runs).unwrap();
+                packed.push(0, &selection.labels(store, at), &buffer.runs).unwrap();
             }
         });
         packed

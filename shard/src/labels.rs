@@ -1,0 +1,237 @@
+//! The labels of a namespace's series in memory. What those of a target share is kept once.
+//!
+//! Most of a series' label bytes are those that service discovery gives to all series of its
+//! target. So the first series of a target is kept whole and is the *base* of the others. They
+//! keep only the labels that the base lacks, and where to find the rest in it (decision 0037).
+//!
+//! A record in the arena, with numbers in little endian:
+//!
+//! ```text
+//! whole:   u32 WHOLE, the label bytes
+//! other:   u32 the place of its base, then until all label bytes are there:
+//!          u16 own, u16 from, u16 shared, `own` bytes; `shared` bytes of the base at `from` follow
+//! ```
+//!
+//! Always holds: stretches consist of whole labels. A base is whole, and no older than the last
+//! [`LabelStore::begin_again`] before the records that name it.
+
+mod pick;
+
+pub use pick::LabelPicker;
+
+use crate::arena::{LabelArena, Place};
+use foldhash::fast::FixedState;
+use m3_metric::labels::{compare_names, fields};
+use std::borrow::Cow;
+use std::hash::BuildHasher;
+
+/// Stands for the place of the base in a record that has none.
+const WHOLE: u32 = u32::MAX;
+/// Targets whose bases are remembered. The series of a target come within moments of each other,
+/// so this has to cover only the scrapes that a sender has in flight.
+const TARGETS: usize = 1024;
+/// The label by which Prometheus tells the targets of a job apart. Series without it count as one
+/// target.
+const TARGET_LABEL: &[u8] = b"instance";
+/// Few records of series that have a base are longer.
+const USUAL_RECORD_BYTES: usize = 128;
+
+/// Where the labels of a series are.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Stored {
+    pub place: Place,
+    /// The number of label bytes.
+    pub len: u32,
+}
+
+/// The series that the next ones of a target are compared with.
+#[derive(Clone, Copy)]
+struct Base {
+    target: u64,
+    labels: Stored,
+}
+
+/// The labels of one namespace on one core.
+#[derive(Default)]
+pub(crate) struct LabelStore {
+    arena: LabelArena,
+    /// By the hash of the target; a target replaces another one.
+    bases: Vec<Option<Base>>,
+    record: Vec<u8>,
+    /// Label bytes of the series from before [`Self::begin_again`], and of those since.
+    old_bytes: u64,
+    new_bytes: u64,
+}
+
+impl LabelStore {
+    /// Stores canonical label bytes.
+    pub(crate) fn push(&mut self, canonical: &[u8]) -> Stored {
+        let len = u32::try_from(canonical.len()).expect("label blocks are bounded");
+        self.new_bytes += u64::from(len);
+        self.bases.resize(TARGETS, None);
+        let target = target_of(canonical);
+        let slot = target as usize % TARGETS;
+        if let Some(base) = self.bases[slot].filter(|base| base.target == target) {
+            let bytes = &record(&self.arena, base.labels.place).1[..base.labels.len as usize];
+            if write_record(canonical, base.labels.place, bytes, &mut self.record) {
+                return Stored { place: self.arena.push(&[&self.record]), len };
+            }
+        }
+        let labels = Stored { place: self.arena.push(&[&WHOLE.to_le_bytes(), canonical]), len };
+        self.bases[slot] = Some(Base { target, labels });
+        labels
+    }
+
+    /// The label bytes.
+    #[inline]
+    pub(crate) fn get(&self, labels: Stored) -> Cow<'_, [u8]> {
+        if let Some(whole) = self.whole(labels) {
+            return Cow::Borrowed(whole);
+        }
+        let mut out = Vec::with_capacity(labels.len as usize);
+        self.append_to(labels, &mut out);
+        Cow::Owned(out)
+    }
+
+    /// Appends the label bytes to `out`.
+    #[inline]
+    pub(crate) fn append_to(&self, labels: Stored, out: &mut Vec<u8>) {
+        if let Some(whole) = self.whole(labels) {
+            return out.extend_from_slice(whole);
+        }
+        for (own, shared) in self.stretches(labels) {
+            out.extend_from_slice(own);
+            out.extend_from_slice(shared);
+        }
+    }
+
+    /// Whether the label bytes at `place`, which are as many, are `bytes`.
+    #[inline]
+    pub(crate) fn is(&self, place: Place, mut bytes: &[u8]) -> bool {
+        let labels = Stored { place, len: bytes.len() as u32 };
+        if let Some(whole) = self.whole(labels) {
+            return whole == bytes;
+        }
+        let mut comes_next = |stretch: &[u8]| bytes.split_off(..stretch.len()) == Some(stretch);
+        self.stretches(labels).all(|(own, shared)| comes_next(own) && comes_next(shared))
+    }
+
+    /// The label bytes, if they are kept whole.
+    #[inline(always)]
+    fn whole(&self, labels: Stored) -> Option<&[u8]> {
+        let (base, bytes) = record(&self.arena, labels.place);
+        (base == WHOLE).then(|| &bytes[..labels.len as usize])
+    }
+
+    /// The label bytes of a series that has a base, in turns its own and those of the base.
+    #[inline(always)]
+    fn stretches(&self, labels: Stored) -> impl Iterator<Item = (&[u8], &[u8])> {
+        let (base, mut rest) = record(&self.arena, labels.place);
+        let (base, mut left) = (record(&self.arena, Place(base)).1, labels.len as usize);
+        std::iter::from_fn(move || {
+            let head = rest.first_chunk::<6>().filter(|_| left > 0)?;
+            let number = |at: usize| usize::from(u16::from_le_bytes([head[at], head[at + 1]]));
+            let own;
+            (own, rest) = rest[head.len()..].split_at(number(0));
+            let shared = &base[number(2)..][..number(4)];
+            left -= own.len() + shared.len();
+            Some((own, shared))
+        })
+    }
+
+    /// The memory that is read first for these labels. To name it reads none of it.
+    pub(crate) fn first_bytes(&self, labels: Stored) -> &[u8] {
+        let record = self.arena.from(labels.place);
+        &record[..record.len().min(USUAL_RECORD_BYTES)]
+    }
+
+    /// About the memory that is read after [`Self::first_bytes`].
+    pub(crate) fn further_bytes(&self, labels: Stored) -> &[u8] {
+        let (base, own) = record(&self.arena, labels.place);
+        let bytes = if base == WHOLE { own } else { record(&self.arena, Place(base)).1 };
+        &bytes[..bytes.len().min(labels.len as usize)]
+    }
+
+    /// What is pushed from now on needs nothing from before.
+    pub(crate) fn begin_again(&mut self) {
+        self.arena.begin_again();
+        self.bases.clear();
+        self.old_bytes += std::mem::take(&mut self.new_bytes);
+    }
+
+    /// Gives up everything from before [`Self::begin_again`]. To drop what is returned frees it.
+    pub(crate) fn take_old(&mut self) -> Vec<Vec<u8>> {
+        self.old_bytes = 0;
+        self.arena.take_old()
+    }
+
+    /// The sum of all series' label bytes, as the log or a query has them.
+    pub(crate) const fn label_bytes(&self) -> u64 {
+        self.old_bytes + self.new_bytes
+    }
+
+    /// Bytes of memory held.
+    pub(crate) fn memory_bytes(&self) -> u64 {
+        let own = self.bases.capacity() * size_of::<Option<Base>>() + self.record.capacity();
+        self.arena.memory_bytes() + own as u64
+    }
+}
+
+/// The base that a record names, and the rest of it with whatever follows.
+#[inline(always)]
+fn record(arena: &LabelArena, place: Place) -> (u32, &[u8]) {
+    let (base, rest) = arena.from(place).split_first_chunk().expect("a record has a head");
+    (u32::from_le_bytes(*base), rest)
+}
+
+/// A hash of the target that a series is of.
+fn target_of(canonical: &[u8]) -> u64 {
+    let label = fields(canonical).find(|label| label.name == TARGET_LABEL);
+    FixedState::default().hash_one(label.map_or(&[][..], |label| label.value))
+}
+
+/// Makes `record` of a series that has `base`. False if that saves less than a third, or if a
+/// length does not fit.
+fn write_record(canonical: &[u8], place: Place, base: &[u8], record: &mut Vec<u8>) -> bool {
+    if canonical.len().max(base.len()) > usize::from(u16::MAX) {
+        return false;
+    }
+    record.clear();
+    record.extend_from_slice(&place.0.to_le_bytes());
+    let (mut rest, mut base_rest) = (canonical, base);
+    while !rest.is_empty() {
+        let own;
+        (own, base_rest) = next_in_common(rest, base_rest);
+        let shared = bytes_in_common(&rest[own..], base_rest);
+        for number in [own, base.len() - base_rest.len(), shared] {
+            record.extend_from_slice(&(number as u16).to_le_bytes());
+        }
+        record.extend_from_slice(&rest[..own]);
+        (rest, base_rest) = (&rest[own + shared..], &base_rest[shared..]);
+    }
+    record.len() <= canonical.len() * 2 / 3
+}
+
+/// The bytes of `labels` before the first label that `base` has too, and the base from there on.
+fn next_in_common<'a>(labels: &[u8], mut base: &'a [u8]) -> (usize, &'a [u8]) {
+    let mut own = 0;
+    for label in fields(labels) {
+        let before = fields(base).take_while(|other| compare_names(other.name, label.name).is_lt());
+        base = &base[before.map(|other| other.bytes.len()).sum()..];
+        if base.starts_with(label.bytes) {
+            break;
+        }
+        own += label.bytes.len();
+    }
+    (own, base)
+}
+
+/// The bytes of the whole labels that both begin with.
+fn bytes_in_common(labels: &[u8], mut base: &[u8]) -> usize {
+    let same =
+        fields(labels).take_while(|one| base.split_off(..one.bytes.len()) == Some(one.bytes));
+    same.map(|label| label.bytes.len()).sum()
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,93 @@
+//! The labels that a query looks at, of one series after the other.
+//!
+//! `sum by (job)` needs two labels of a dozen. What it needs of a base is searched once for all
+//! series of the target, so most series cost only the few labels that are their own.
+
+use super::{LabelStore, Stored};
+use m3_metric::labels::{compare_names, fields};
+
+/// Picks labels for one query. All series that it is used for have to be in memory from its first
+/// use to its last: it knows stretches of a base by their addresses.
+#[derive(Debug, Default)]
+pub struct LabelPicker {
+    /// Sorted; `None` stands for all.
+    names: Option<Vec<String>>,
+    /// Of the last series' shared stretches, in their order.
+    found: Vec<Found>,
+    picked: Vec<u8>,
+}
+
+/// The labels that were picked from a stretch of a base.
+#[derive(Debug, Default)]
+struct Found {
+    /// The stretch's address and length.
+    stretch: (usize, usize),
+    labels: Vec<u8>,
+    /// Whether no wanted label can follow the stretch.
+    is_last: bool,
+}
+
+impl LabelPicker {
+    /// Picks at least the labels of these names, or all.
+    #[must_use]
+    pub fn new(mut names: Option<Vec<String>>) -> Self {
+        names.iter_mut().for_each(|names| names.sort_unstable());
+        Self { names, ..Self::default() }
+    }
+
+    /// A canonical block with the wanted ones of `labels`.
+    #[inline]
+    pub(crate) fn pick<'a>(&'a mut self, store: &'a LabelStore, labels: Stored) -> &'a [u8] {
+        if let Some(whole) = store.whole(labels) {
+            return whole;
+        }
+        let Self { names, found, picked } = self;
+        picked.clear();
+        let Some(names) = names else {
+            store.append_to(labels, picked);
+            return picked;
+        };
+        for (at, (own, shared)) in store.stretches(labels).enumerate() {
+            if !append_named(own, names, picked) {
+                break;
+            }
+            if at == found.len() {
+                found.push(Found::default());
+            }
+            let found = found[at].within(shared, names);
+            picked.extend_from_slice(&found.labels);
+            if found.is_last {
+                break;
+            }
+        }
+        picked
+    }
+}
+
+impl Found {
+    #[inline]
+    fn within(&mut self, shared: &[u8], names: &[String]) -> &Self {
+        let stretch = (shared.as_ptr().addr(), shared.len());
+        if self.stretch != stretch {
+            self.stretch = stretch;
+            self.labels.clear();
+            self.is_last = !append_named(shared, names, &mut self.labels);
+        }
+        self
+    }
+}
+
+/// Appends the labels that have one of `names`. Returns whether more of them may follow.
+#[inline(always)]
+fn append_named(labels: &[u8], names: &[String], out: &mut Vec<u8>) -> bool {
+    for label in fields(labels) {
+        let found = names.binary_search_by(|name| compare_names(name.as_bytes(), label.name));
+        if found.is_ok() {
+            out.extend_from_slice(label.bytes);
+        }
+        if found.map_or_else(|passed| passed, |at| at + 1) == names.len() {
+            return false;
+        }
+    }
+    true
+}
