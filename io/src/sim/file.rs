@@ -116,6 +116,9 @@ impl SimFile {
             Entry::File(inode) => {
                 let mark = self.world.disk().borrow().mark(inode);
                 self.world.take(20_000, 5_000_000 + self.world.here().slowness_ns.get()).await;
+                while self.world.here().is_stalled(&self.path) {
+                    self.world.take(5_000_000, 20_000_000).await;
+                }
                 let synced = self.world.may_sync();
                 self.world.disk().borrow_mut().settle(inode, mark, synced.is_ok());
                 synced

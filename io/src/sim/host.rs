@@ -47,6 +47,7 @@ pub struct Host {
     direct: Cell<Direct>,
     /// How much longer the sync of a file may take, in nanoseconds.
     pub(super) slowness_ns: Cell<u64>,
+    stalled: Cell<fn(&Path) -> bool>,
     pub(super) injected: Cell<u64>,
     pub(super) crash: Cell<Option<Crash>>,
     /// The current incarnation of the program.
@@ -76,6 +77,7 @@ impl Host {
             faults: Cell::default(),
             direct: Cell::default(),
             slowness_ns: Cell::new(0),
+            stalled: Cell::new(|_| false),
             injected: Cell::new(0),
             crash: Cell::new(None),
             running: RefCell::default(),
@@ -193,6 +195,15 @@ impl Host {
     /// From now on the sync of a file takes up to `more` longer.
     pub fn slow_disk(&self, more: Duration) {
         self.slowness_ns.set(more.as_nanos() as u64);
+    }
+
+    /// From now on the syncs of the files that `which` selects wait, and all others continue.
+    pub fn stall_syncs(&self, which: fn(&Path) -> bool) {
+        self.stalled.set(which);
+    }
+
+    pub(super) fn is_stalled(&self, path: &Path) -> bool {
+        self.stalled.get()(path)
     }
 
     /// Inverts a byte of a file permanently, as a bad disk would. False if there is no such byte.
