@@ -8,6 +8,7 @@ mod conflicts;
 mod faults;
 mod machines;
 mod mistakes;
+mod moves;
 mod readiness;
 mod restores;
 mod roles;
@@ -417,7 +418,7 @@ fn a_node_without_its_samples_is_not_read() {
     let now = now_ms();
     write_and_find([0, 1, 2].map(|at| three.client(at)));
     three.kill(1);
-    std::fs::remove_dir_all(three.specs[1].dir.path().join("data")).unwrap();
+    three.specs[1].wipe();
     three.revive(1);
     mistakes::until_unready(&three.specs[1], "lost samples");
     three.node(1).wait_for_log("lost samples");

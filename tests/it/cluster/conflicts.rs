@@ -9,19 +9,31 @@ use crate::harness::{
 const SERIES: u32 = 40;
 
 /// Gives all series of a metric a value, through the node `at`.
-pub fn write(three: &TestCluster, at: usize, name: &str, time_ms: i64, value: f64) {
+pub fn write<const N: usize>(
+    cluster: &TestCluster<N>,
+    at: usize,
+    name: &str,
+    time_ms: i64,
+    value: f64,
+) {
     let body = numbered_body(name, SERIES as usize, &[(time_ms, value)]);
-    wait_until("the write is accepted", || three.client(at).remote_write(&body).status < 300);
+    wait_until("the write is accepted", || cluster.client(at).remote_write(&body).status < 300);
 }
 
 /// The mean over all series of a metric, in the first response that the node gives at this level.
 /// Those without a sample count as zero.
-pub fn mean(three: &TestCluster, at: usize, level: &str, name: &str, time_ms: i64) -> f64 {
+pub fn mean<const N: usize>(
+    cluster: &TestCluster<N>,
+    at: usize,
+    level: &str,
+    name: &str,
+    time_ms: i64,
+) -> f64 {
     let query = escape(&format!("sum({name}) / {SERIES} or vector(0)"));
     let path = format!("/api/v1/query?query={query}&time={}", time_ms / 1000 + 1);
     let response = until("the level is met", PATIENCE, || {
         let response =
-            three.client(at).send("GET", &path, &[("M3-Read-Consistency-Level", level)], b"");
+            cluster.client(at).send("GET", &path, &[("M3-Read-Consistency-Level", level)], b"");
         (response.status == 200).then(|| response.json())
     });
     response["data"]["result"][0]["value"][1].as_str().unwrap().parse().unwrap()
@@ -132,7 +144,7 @@ fn a_bootstrap_includes_the_deletions() {
     three.kill(0);
     wait_until("it is deleted", || admin(&three, 1, "delete_series?match[]=gone").status == 204);
     three.kill(1);
-    std::fs::remove_dir_all(three.specs[1].dir.path().join("data")).unwrap();
+    three.specs[1].wipe();
     three.specs[1].configure("db: {client: {writeTimeout: 1s}}");
     three.revive(1);
     three.revive(0);

@@ -3,11 +3,16 @@
 //! Ports stay the same when a process starts again, since the placement names them. Everything
 //! listens only on the loopback.
 
-use crate::harness::{Client, Node, TempDir, wait_until};
+use crate::harness::{Client, Node, PATIENCE, Response, TempDir, until, wait_until};
+use m3_cluster::placement::Placement;
 use m3_testing::etcd::Etcd;
 use serde_json::{Value as Json, json};
 use std::net::SocketAddr;
 use std::sync::Arc;
+
+pub const PLACEMENT: &str = "/api/v1/services/m3db/placement";
+/// The ids of the nodes of a [`TestCluster`].
+pub const IDS: [&str; 8] = ["a", "b", "c", "d", "e", "f", "g", "h"];
 
 /// Free ports that no other test takes while a node is down.
 pub fn free_ports<const N: usize>() -> [u16; N] {
@@ -37,14 +42,24 @@ impl NodeSpec {
     pub fn in_dir(id: &'static str, etcd: &Etcd, dir: Arc<TempDir>) -> Self {
         let spec = Self { id, dir, ports: free_ports(), proxy_port: None, cores: "0" };
         spec.configure("{}");
-        let file = format!(
-            "db:\n  hostID: {{resolver: config, value: {id}}}\n  listenAddress: 127.0.0.1:{}\n  \
-             discovery:\n    type: m3db_cluster\n    m3dbCluster: {{endpoints: [\"{}\"]}}\n",
-            spec.ports[0],
-            etcd.endpoints().join("\", \"")
-        );
-        std::fs::write(spec.dir.path().join("n.yml"), file).unwrap();
+        spec.use_etcd(&etcd.endpoints());
         spec
+    }
+
+    /// Makes the node reach etcd at these addresses from its next start on.
+    pub fn use_etcd(&self, endpoints: &[String]) {
+        let (id, port) = (self.id, self.ports[0]);
+        let file = format!(
+            "db:\n  hostID: {{resolver: config, value: {id}}}\n  listenAddress: 127.0.0.1:{port}\n  \
+             discovery:\n    type: m3db_cluster\n    m3dbCluster: {{endpoints: [\"{}\"]}}\n",
+            endpoints.join("\", \"")
+        );
+        std::fs::write(self.dir.path().join("n.yml"), file).unwrap();
+    }
+
+    /// Removes the data directory of a node that is down.
+    pub fn wipe(&self) {
+        std::fs::remove_dir_all(self.dir.path().join("data")).unwrap();
     }
 
     /// More configuration, which wins over what is there.
@@ -76,29 +91,45 @@ impl NodeSpec {
         json!({ "id": self.id, "address": "127.0.0.1", "port": port,
             "isolationGroup": self.id, "zone": "embedded" })
     }
+
+    /// The node as an instance of a placement, in an isolation group of its own.
+    pub fn instance(&self) -> Json {
+        let (id, port) = (self.id, self.host()["port"].take());
+        json!({ "id": id, "isolation_group": id, "zone": "embedded", "weight": 1,
+            "endpoint": format!("127.0.0.1:{port}"), "hostname": id, "port": port })
+    }
 }
 
 /// Starts an etcd and prepares the nodes `a`, `b` and `c`; `None` if there is no etcd.
 pub fn prepare() -> Option<(Etcd, [NodeSpec; 3])> {
+    prepare_many()
+}
+
+/// [`prepare`] with any number of nodes.
+pub fn prepare_many<const N: usize>() -> Option<(Etcd, [NodeSpec; N])> {
     let etcd = Etcd::start("etcd")?;
-    let specs = ["a", "b", "c"].map(|id| NodeSpec::new(id, &etcd));
+    let specs = std::array::from_fn(|at| NodeSpec::new(IDS[at], &etcd));
     Some((etcd, specs))
 }
 
 /// Starts the nodes of all specs at the same time.
-pub fn start_together(specs: &[NodeSpec; 3]) -> [Option<Node>; 3] {
+pub fn start_together<const N: usize>(specs: &[NodeSpec; N]) -> [Option<Node>; N] {
+    start_first(specs, N)
+}
+
+fn start_first<const N: usize>(specs: &[NodeSpec; N], count: usize) -> [Option<Node>; N] {
     std::thread::scope(|scope| {
-        let starting = specs.each_ref().map(|spec| scope.spawn(|| spec.start()));
-        starting.map(|node| Some(node.join().unwrap()))
+        let start = |at: usize| (at < count).then(|| scope.spawn(move || specs[at].start()));
+        std::array::from_fn(start).map(|node| Some(node?.join().unwrap()))
     })
 }
 
-/// An etcd and three nodes with a namespace.
+/// An etcd and some nodes with a namespace.
 #[derive(Debug)]
-pub struct TestCluster {
+pub struct TestCluster<const N: usize = 3> {
     pub etcd: Etcd,
-    pub specs: [NodeSpec; 3],
-    pub nodes: [Option<Node>; 3],
+    pub specs: [NodeSpec; N],
+    pub nodes: [Option<Node>; N],
 }
 
 impl TestCluster {
@@ -132,33 +163,9 @@ impl TestCluster {
         retention: &Json,
     ) -> Self {
         let nodes = start_together(&specs);
-        let instances = specs.each_ref().map(|spec| {
-            let (id, port) = (spec.id, spec.host()["port"].take());
-            json!({ "id": id, "isolation_group": id, "zone": "embedded", "weight": 1,
-                "endpoint": format!("127.0.0.1:{port}"), "hostname": id, "port": port })
-        });
-        let placement = json!({ "num_shards": shards, "replication_factor": 3,
-            "instances": instances });
-        let options = json!({ "coldWritesEnabled": true, "retentionOptions": retention });
         let three = Self { etcd, specs, nodes };
-        for (path, body) in [
-            ("placement/init", placement),
-            ("namespace", json!({ "name": "default", "options": options })),
-            ("namespace/ready", json!({ "name": "default" })),
-        ] {
-            let path = format!("/api/v1/services/m3db/{path}");
-            three.client(0).post_json(&path, &body.to_string()).expect(200);
-        }
-        three.wait_until_linked();
+        three.create_with_cold_writes(3, 3, shards, retention);
         three
-    }
-
-    /// Waits until every node can read all replicas. One that is back is found within a second.
-    pub fn wait_until_linked(&self) {
-        let (path, all) = ("/api/v1/query?query=nothing", [("M3-Read-Consistency-Level", "all")]);
-        wait_until("all nodes reach each other", || {
-            (0..3).all(|at| self.client(at).send("GET", path, &all, b"").status == 200)
-        });
     }
 
     fn create(&self, replicas: u32) {
@@ -174,6 +181,77 @@ impl TestCluster {
             "retentionTime": "48h", "numShards": "64", "replicationFactor": replicas.to_string(),
             "hosts": hosts });
         self.client(0).post_json("/api/v1/database/create", &create.to_string()).expect(200);
+    }
+}
+
+impl<const N: usize> TestCluster<N> {
+    /// Starts the first nodes as the `members` of a placement, with a namespace that accepts
+    /// samples of any age for 30 days. The others are spares, which [`Self::revive`] starts.
+    pub fn start_some(
+        etcd: Etcd,
+        specs: [NodeSpec; N],
+        members: usize,
+        replicas: u32,
+        shards: u32,
+    ) -> Self {
+        let retention = json!({ "retentionPeriodDuration": "720h", "blockSizeDuration": "2h",
+            "bufferPastDuration": "10m", "bufferFutureDuration": "2m" });
+        let nodes = start_first(&specs, members);
+        let cluster = Self { etcd, specs, nodes };
+        cluster.create_with_cold_writes(members, replicas, shards, &retention);
+        cluster
+    }
+
+    fn create_with_cold_writes(&self, members: usize, replicas: u32, shards: u32, kept: &Json) {
+        let instances: Vec<_> = self.specs[..members].iter().map(NodeSpec::instance).collect();
+        let placement = json!({ "num_shards": shards, "replication_factor": replicas,
+            "instances": instances });
+        let options = json!({ "coldWritesEnabled": true, "retentionOptions": kept });
+        for (path, body) in [
+            ("placement/init", placement),
+            ("namespace", json!({ "name": "default", "options": options })),
+            ("namespace/ready", json!({ "name": "default" })),
+        ] {
+            let path = format!("/api/v1/services/m3db/{path}");
+            self.client(0).post_json(&path, &body.to_string()).expect(200);
+        }
+        self.wait_until_linked_at(&(0..members).collect::<Vec<_>>());
+    }
+
+    /// Waits until every node can read all replicas. One that is back is found within a second.
+    pub fn wait_until_linked(&self) {
+        self.wait_until_linked_at(&(0..N).collect::<Vec<_>>());
+    }
+
+    /// [`Self::wait_until_linked`] for some of the nodes.
+    #[track_caller]
+    pub fn wait_until_linked_at(&self, nodes: &[usize]) {
+        let (path, all) = ("/api/v1/query?query=nothing", [("M3-Read-Consistency-Level", "all")]);
+        wait_until("all nodes reach each other", || {
+            nodes.iter().all(|at| self.client(*at).send("GET", path, &all, b"").status == 200)
+        });
+    }
+
+    /// Posts to an endpoint below [`PLACEMENT`], such as `/replace`.
+    pub fn change(&self, at: usize, endpoint: &str, body: &Json) -> Response {
+        self.client(at).post_json(&format!("{PLACEMENT}{endpoint}"), &body.to_string())
+    }
+
+    /// The placement in etcd, read through a node.
+    #[track_caller]
+    pub fn placement(&self, at: usize) -> Placement {
+        let read = || Some(self.client(at).get(PLACEMENT)).filter(|one| one.status == 200);
+        let response = until("the placement can be read", PATIENCE, read);
+        Placement::from_json(&response.json()["placement"]).unwrap()
+    }
+
+    /// Waits until all shards are available, and returns that placement.
+    #[track_caller]
+    pub fn wait_for_moves(&self, at: usize) -> Placement {
+        until("the moves have ended", PATIENCE, || {
+            std::thread::sleep(std::time::Duration::from_millis(80));
+            Some(self.placement(at)).filter(|placement| placement.unavailable().is_empty())
+        })
     }
 
     pub fn client(&self, at: usize) -> Client {

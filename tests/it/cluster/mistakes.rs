@@ -1,13 +1,11 @@
 //! Mistakes of an operator that must not make results partial without a warning.
 
 use super::conflicts::{mean, write};
-use super::machines::{NodeSpec, TestCluster, prepare};
+use super::machines::{NodeSpec, PLACEMENT, TestCluster, prepare};
 use super::sample;
 use crate::harness::{Client, NAMESPACE, Response, now_ms, wait_until};
 use serde_json::json;
 use std::process::Command;
-
-const PLACEMENT: &str = "/api/v1/services/m3db/placement";
 
 /// Waits until `/ready` of a node is 503 with this text.
 pub fn until_unready(spec: &NodeSpec, text: &str) {
@@ -70,7 +68,7 @@ fn a_deleted_placement_comes_back_only_with_its_owners() {
     }
     // A node that was wiped meanwhile must not count as complete.
     three.kill(2);
-    std::fs::remove_dir_all(three.specs[2].dir.path().join("data")).unwrap();
+    three.specs[2].wipe();
     three.specs[2].configure("db: {client: {writeTimeout: 1s}}");
     three.revive(2);
     init_placement(&three, ["a", "b", "c"], 3).expect(200);

@@ -1,0 +1,3 @@
+//! Shards move between real nodes: nodes are added, replaced and removed.
+
+mod contents;
