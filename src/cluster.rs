@@ -34,6 +34,8 @@ pub struct ClusterView {
     pub id: ClusterId,
     /// Who has which shard; `None` without a placement.
     pub topology: Option<Topology>,
+    /// The highest epoch that the node has adopted, also if the placement is deleted.
+    pub epoch: i64,
     /// Where the nodes in the placement listen for each other.
     pub addresses: BTreeMap<Arc<str>, String>,
     /// Nodes that lack samples they had acknowledged: they take writes and are not read.
@@ -63,6 +65,7 @@ impl ClusterView {
         let mut view = Self {
             id,
             topology: None,
+            epoch: before.map_or(0, |before| before.epoch),
             addresses: BTreeMap::new(),
             incomplete: incomplete.map(Arc::from).collect(),
             write_level: level(WRITE_LEVEL).and_then(read_level),
@@ -77,6 +80,10 @@ impl ClusterView {
         };
         let read = || -> Result<_, Box<dyn std::error::Error>> {
             let placement = read_placement(&key, stored)?;
+            let (epoch, own) = (placement.cutover_ns, view.epoch);
+            if epoch < own && own > 0 {
+                return Err(format!("its epoch {epoch} is lower than this node's, {own}").into());
+            }
             Ok((Topology::new(&placement)?, placement))
         };
         match read() {
@@ -85,7 +92,7 @@ impl ClusterView {
                     (Arc::from(id.as_str()), one.endpoint.clone())
                 };
                 view.addresses = placement.instances.iter().map(address).collect();
-                view.topology = Some(topology);
+                (view.epoch, view.topology) = (topology.epoch(), Some(topology));
             }
             Err(why) => {
                 tracing::error!(%why, "the placement cannot be used; the one before it stays");
@@ -102,8 +109,7 @@ impl ClusterView {
     pub fn with_own_state(mut self, host_id: &str, is_complete: bool) -> Self {
         self.incomplete.remove(host_id);
         let Some(topology) = &self.topology else { return self };
-        let mut shards = 0..topology.shard_count();
-        if !is_complete && shards.any(|shard| topology.is_served_by(shard, host_id)) {
+        if !is_complete && topology.is_holder(host_id) {
             self.incomplete.insert(host_id.into());
         }
         self.waits_for = self.lacks(host_id);
@@ -128,7 +134,8 @@ impl ClusterView {
             let ids: Vec<&str> = self.addresses.keys().map(|id| &**id).collect();
             return Some(format!(
                 "the placement names the instances [{}] and not node {host_id}, so it stores nothing: \
-                 set db.hostID to the id of the instance that it replaces, or use --role coordinator",
+                 add it with m3ring placement add, stop it if it was removed, set db.hostID to the \
+                 id of the instance that it replaces, or use --role coordinator",
                 ids.join(", ")
             ));
         }
@@ -136,9 +143,11 @@ impl ClusterView {
         let shards = 0..topology.shard_count();
         let is_waiting = |shard: &u32| {
             let mut replicas = topology.replicas(*shard).iter();
-            replicas.any(|replica| *replica.instance == *host_id && !replica.serves())
+            replicas.any(|replica| *replica.instance == *host_id && !replica.holds())
         };
-        match shards.filter(is_waiting).count() {
+        // A node that copies shards coordinates requests like any other.
+        let joining = topology.moves().iter().filter(|one| *one.to == *host_id).count();
+        match shards.filter(is_waiting).count() - joining {
             0 => None,
             count => Some(format!("{count} shards of node {host_id} are not available yet")),
         }

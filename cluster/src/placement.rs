@@ -9,6 +9,7 @@
 
 mod assign;
 mod messages;
+mod moves;
 
 pub use messages::{
     ADD_REQUEST, INIT_REQUEST, PLACEMENT, REMOVE_REQUEST, REPLACE_REQUEST, SET_REQUEST,

@@ -6,15 +6,13 @@
 //!
 //! What a replica may do depends on its state:
 //!
-//! | state | gets writes | counts for writes | may be read |
-//! |---|---|---|---|
-//! | available | yes | yes | yes |
-//! | leaving | yes | yes | yes |
-//! | initializing | no: it copies the shard | no | no |
+//! | state | serves: gets writes, counts for them, may be read |
+//! |---|---|
+//! | available | yes |
+//! | leaving | yes, unless the shard is frozen |
+//! | initializing | no: it copies the shard |
 //!
-//! The three columns always agree, so one word covers them: a replica *serves* or it does not. A
-//! moving shard has both a leaving and an initializing replica, so the number of serving replicas
-//! stays constant.
+//! A frozen shard counts as if it had its new owners and the joining one were down (decision 0040).
 //!
 //! [`level`] says how many replicas a write or a read needs, [`Acks`] counts the acknowledgments of
 //! a write, and [`read_plan`] chooses the replicas for a read.
@@ -46,7 +44,9 @@ pub use recovery::Recovery;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::placement::{BadPlacement, Placement, Shard, ShardState};
+use m3_metric::ShardSet;
+
+use crate::placement::{BadPlacement, Instance, Placement, Shard, ShardState};
 
 /// The replicas of every shard of a service. Cheap to clone.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,6 +61,24 @@ struct Tables {
     groups: Vec<Group>,
     /// The group of each shard.
     group_of: Vec<u32>,
+    /// The [`Topology::cutover`] of each shard.
+    gains: Vec<i64>,
+    epoch: i64,
+    /// In the order of their shards.
+    moves: Vec<Move>,
+    has_frozen: bool,
+}
+
+/// A shard that an instance copies, to become an owner.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Move {
+    pub shard: u32,
+    pub to: Arc<str>,
+    pub source: Arc<str>,
+    /// Whether the source leaves. Otherwise the move adds a replica.
+    pub is_replacement: bool,
+    /// The epoch of the freeze, while the shard is frozen.
+    pub frozen_at: Option<i64>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -68,6 +86,10 @@ struct Node {
     id: Arc<str>,
     /// The groups that it serves.
     groups: Vec<u32>,
+    /// The shards that it has or copies.
+    held: ShardSet,
+    /// See [`Topology::last_gain`].
+    last_gain: i64,
 }
 
 /// All shards with the same replicas.
@@ -87,12 +109,20 @@ struct Group {
 pub struct Replica {
     pub instance: Arc<str>,
     pub state: ShardState,
+    /// Whether the shard is frozen, on whichever instance.
+    pub is_frozen: bool,
 }
 
 impl Replica {
     /// Whether it gets writes, counts for them and may be read.
     #[must_use]
     pub const fn serves(&self) -> bool {
+        self.holds() && !(self.is_frozen && matches!(self.state, ShardState::Leaving))
+    }
+
+    /// Whether it has the samples that it acknowledged, even if it does not serve now.
+    #[must_use]
+    pub const fn holds(&self) -> bool {
         matches!(self.state, ShardState::Available | ShardState::Leaving)
     }
 }
@@ -102,11 +132,12 @@ type ShardCopy = (usize, ShardState, bool);
 
 impl Group {
     /// A group without shards yet.
-    fn new(ids: &[Arc<str>], held: &[ShardCopy]) -> Self {
+    fn new(ids: &[Arc<str>], held: &[ShardCopy], is_frozen: bool) -> Self {
         let mut group = Self { replicas: vec![], nodes: vec![], owners: 0, shards: vec![] };
         for (node, state, is_new) in held {
-            let replica = Replica { instance: Arc::clone(&ids[*node]), state: *state };
-            group.owners += u32::from(replica.serves() || *is_new);
+            let replica = Replica { instance: Arc::clone(&ids[*node]), state: *state, is_frozen };
+            let joins = is_frozen && !replica.holds();
+            group.owners += u32::from(replica.serves() || *is_new || joins);
             group.nodes.extend(replica.serves().then_some(*node));
             group.replicas.push(replica);
         }
@@ -129,19 +160,31 @@ impl Topology {
         placement.check()?;
         let ids: Vec<Arc<str>> = placement.instances.keys().map(|id| id.as_str().into()).collect();
         let mut by_shard = vec![Vec::<ShardCopy>::new(); placement.shards as usize];
+        let (mut gains, mut is_frozen) = (vec![0; by_shard.len()], vec![false; by_shard.len()]);
         for (node, instance) in placement.instances.values().enumerate() {
             for shard in &instance.shards {
-                by_shard[shard.id as usize].push((node, shard.state, is_new(shard)));
+                let at = shard.id as usize;
+                by_shard[at].push((node, shard.state, is_new(shard)));
+                is_frozen[at] |= shard.frozen_at().is_some();
+                if shard.state != ShardState::Initializing {
+                    gains[at] = shard.cutover_ns.max(gains[at]);
+                }
             }
         }
-        let mut nodes: Vec<Node> =
-            ids.iter().map(|id| Node { id: Arc::clone(id), groups: Vec::new() }).collect();
+        let node = |(id, instance): (&Arc<str>, &Instance)| {
+            let mut held = ShardSet::new(placement.shards.max(1));
+            instance.shards.iter().for_each(|shard| held.insert(shard.id));
+            let owned = instance.shards.iter().filter(|one| one.state != ShardState::Initializing);
+            let last_gain = owned.map(|shard| gains[shard.id as usize]).fold(0, i64::max);
+            Node { id: Arc::clone(id), groups: Vec::new(), held, last_gain }
+        };
+        let mut nodes: Vec<Node> = ids.iter().zip(placement.instances.values()).map(node).collect();
         let mut groups = Vec::<Group>::new();
         let mut known = BTreeMap::new();
         let mut group_of = Vec::with_capacity(by_shard.len());
-        for (shard, held) in (0..placement.shards).zip(&by_shard) {
-            let group = *known.entry(held).or_insert_with(|| {
-                groups.push(Group::new(&ids, held));
+        for ((shard, held), is_frozen) in (0..placement.shards).zip(&by_shard).zip(is_frozen) {
+            let group = *known.entry((held, is_frozen)).or_insert_with(|| {
+                groups.push(Group::new(&ids, held, is_frozen));
                 groups.len() - 1
             });
             groups[group].shards.push(shard);
@@ -150,19 +193,90 @@ impl Topology {
         for (number, group) in (0..).zip(&groups) {
             group.nodes.iter().for_each(|node| nodes[*node].groups.push(number));
         }
-        Ok(Self { tables: Arc::new(Tables { nodes, groups, group_of }) })
+        let (epoch, moves) = (placement.cutover_ns, moves_of(placement, &ids, &by_shard));
+        let has_frozen = moves.iter().any(|one| one.frozen_at.is_some());
+        Ok(Self {
+            tables: Arc::new(Tables { nodes, groups, group_of, gains, epoch, moves, has_frozen }),
+        })
     }
 
     /// The topology of a standalone node, which has all `shards`.
     #[must_use]
     pub fn standalone(instance: &str, shards: u32) -> Self {
         let id: Arc<str> = instance.into();
-        let replica = Replica { instance: Arc::clone(&id), state: ShardState::Available };
-        let shards: Vec<u32> = (0..shards).collect();
-        let group_of = vec![0; shards.len()];
-        let group = Group { replicas: vec![replica], nodes: vec![0], owners: 1, shards };
-        let (nodes, groups) = (vec![Node { id, groups: vec![0] }], vec![group]);
-        Self { tables: Arc::new(Tables { nodes, groups, group_of }) }
+        let group = Group::new(&[Arc::clone(&id)], &[(0, ShardState::Available, false)], false);
+        let tables = Tables {
+            nodes: vec![Node { id, groups: vec![0], held: ShardSet::all(shards), last_gain: 0 }],
+            groups: vec![Group { shards: (0..shards).collect(), ..group }],
+            group_of: vec![0; shards as usize],
+            gains: vec![0; shards as usize],
+            epoch: 0,
+            moves: Vec::new(),
+            has_frozen: false,
+        };
+        Self { tables: Arc::new(tables) }
+    }
+
+    /// Grows with every step of a move; 0 until the first one.
+    #[must_use]
+    pub fn epoch(&self) -> i64 {
+        self.tables.epoch
+    }
+
+    /// The moves in progress, in the order of their shards.
+    #[must_use]
+    pub fn moves(&self) -> &[Move] {
+        &self.tables.moves
+    }
+
+    #[must_use]
+    pub fn has_frozen(&self) -> bool {
+        self.tables.has_frozen
+    }
+
+    /// The shards that an instance holds or copies.
+    #[must_use]
+    pub fn held_by(&self, id: &str) -> ShardSet {
+        let held = self.node(id).map(|node| self.nodes()[node].held.clone());
+        held.unwrap_or_else(|| ShardSet::new(self.shard_count().max(1)))
+    }
+
+    /// The ids of the instances that hold or copy a shard, ascending.
+    pub fn storing(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.nodes().iter().filter(|node| !node.held.is_empty()).map(|node| &node.id)
+    }
+
+    /// The last epoch in which a replica began to serve `shard`; 0 if it has never moved.
+    #[must_use]
+    pub fn cutover(&self, shard: u32) -> i64 {
+        self.tables.gains.get(shard as usize).copied().unwrap_or_default()
+    }
+
+    /// The last epoch in which some replica began to serve a shard that the instance `id` holds.
+    #[must_use]
+    pub fn last_gain(&self, id: &str) -> i64 {
+        self.node(id).map_or(0, |node| self.nodes()[node].last_gain)
+    }
+
+    /// Whether some shard is on more than one instance.
+    #[must_use]
+    pub fn is_replicated(&self) -> bool {
+        self.groups().iter().any(|group| group.replicas.len() > 1)
+    }
+
+    /// Whether the holders of `shard` for which `is_source` is true have, together, all that a
+    /// joining replica needs: the leaving replica is among them, or the others are no quorum.
+    pub fn is_enough(&self, shard: u32, is_source: impl Fn(&str) -> bool) -> bool {
+        let (mut holders, mut others) = (0, 0);
+        for replica in self.holders(shard) {
+            let is_source = is_source(&replica.instance);
+            if is_source && replica.state == ShardState::Leaving {
+                return true;
+            }
+            holders += 1;
+            others += u32::from(!is_source);
+        }
+        others < WriteLevel::Majority.needed(holders)
     }
 
     fn nodes(&self) -> &[Node] {
@@ -203,8 +317,13 @@ impl Topology {
         self.replicas(shard).iter().filter(|replica| replica.serves())
     }
 
+    /// The replicas of `shard` that have its samples: those that serve, and a frozen leaving one.
+    pub fn holders(&self, shard: u32) -> impl Iterator<Item = &Replica> {
+        self.replicas(shard).iter().filter(|replica| replica.holds())
+    }
+
     /// The number of replicas of `shard` that consistency levels refer to: those that serve it, and
-    /// while the shard is new also those that do not serve it yet.
+    /// while the shard is new or frozen also those that do not serve it yet.
     ///
     /// The instances of a new placement become available one by one. The first must not count as a
     /// majority, since the others start without its samples.
@@ -225,6 +344,33 @@ impl Topology {
     pub fn is_served_by(&self, shard: u32, instance: &str) -> bool {
         self.serving(shard).any(|replica| *replica.instance == *instance)
     }
+
+    /// Whether an instance is among the [`Self::holders`] of any shard.
+    #[must_use]
+    pub fn is_holder(&self, id: &str) -> bool {
+        let mut replicas = self.groups().iter().flat_map(|group| &group.replicas);
+        replicas.any(|replica| replica.holds() && *replica.instance == *id)
+    }
+}
+
+fn moves_of(placement: &Placement, ids: &[Arc<str>], by_shard: &[Vec<ShardCopy>]) -> Vec<Move> {
+    let mut moves = Vec::new();
+    for (id, instance) in ids.iter().zip(placement.instances.values()) {
+        for shard in instance.shards.iter().filter(|shard| shard.is_joining()) {
+            let leaves = |(node, state, _): &ShardCopy| {
+                *state == ShardState::Leaving && *ids[*node] == *shard.source
+            };
+            moves.push(Move {
+                shard: shard.id,
+                to: Arc::clone(id),
+                source: shard.source.as_str().into(),
+                is_replacement: by_shard[shard.id as usize].iter().any(leaves),
+                frozen_at: shard.frozen_at(),
+            });
+        }
+    }
+    moves.sort_by_key(|one| one.shard);
+    moves
 }
 
 /// Whether the instance begins without samples, because the shard has none yet.

@@ -16,13 +16,16 @@ pub(crate) mod read;
 mod rounds;
 pub mod windows;
 
+use crate::CoordinatorError;
 use crate::message::Message;
+use crate::rpc::RpcError;
 use crate::shared::Shared;
 use journal::Journal;
 use layout::{Layout, Member};
 use m3_cluster::topology::{ReadLevel, Topology, WriteLevel};
 use m3_dbnode::DbNode;
 use m3_dbnode::catalog::Catalog;
+use m3_io::Notify;
 use m3_io::mesh::Port;
 use m3_io::time::{self, Monotonic};
 use m3_metric::NamespaceId;
@@ -98,6 +101,10 @@ pub struct Cluster {
     pub(crate) shared: Arc<Shared>,
     /// Built from the newest placement and the last contact with its nodes.
     layout: RefCell<Option<Rc<Layout>>>,
+    /// Notified when the core gets another placement.
+    pub(crate) changed: Notify,
+    /// The last epoch in which the node gave a shard away. It may free that at any time since.
+    released_at: Cell<i64>,
     /// Nodes that lack samples which they had acknowledged.
     incomplete: RefCell<BTreeSet<Arc<str>>>,
     /// When this core had others forget ordinals.
@@ -128,6 +135,8 @@ impl Cluster {
             port,
             shared,
             layout,
+            changed: Notify::new(),
+            released_at: Cell::new(0),
             incomplete,
             rounds,
         }
@@ -144,9 +153,51 @@ impl Cluster {
 
     /// Uses another placement from now on; `None` if there is none any more.
     pub fn set_topology(&self, topology: Option<Topology>) {
+        if let Some(topology) = &topology {
+            self.peers.adopt_gain(topology.last_gain(&self.me.id));
+            let held = topology.held_by(&self.me.id);
+            let before = self.layout().map(|before| before.topology.held_by(&self.me.id));
+            if before.is_none_or(|before| before.iter().any(|shard| !held.contains(shard))) {
+                self.released_at.set(topology.epoch());
+            }
+        }
         let layout = topology.map(|topology| Rc::new(self.lay_out(topology)));
         self.layout.replace(layout);
         self.placed_at.set(time::now());
+        self.changed.notify_waiters();
+    }
+
+    /// The epoch of this core's placement; 0 without one.
+    #[must_use]
+    pub fn epoch(&self) -> i64 {
+        self.layout.borrow().as_ref().map_or(0, |layout| layout.topology.epoch())
+    }
+
+    /// Rejects a request that was planned in another epoch than this core's.
+    pub(crate) fn check_epoch(&self, epoch: i64) -> Result<(), RpcError> {
+        (self.epoch() == epoch).then_some(()).ok_or_else(|| self.stale_placement())
+    }
+
+    /// Rejects a request that was planned with another placement: it would write where nobody
+    /// reads, or read where nobody writes. Otherwise returns the layout.
+    pub(crate) fn check_placement(&self, owners: u32, epoch: i64) -> Result<Rc<Layout>, RpcError> {
+        let is_same = |own: &Rc<Layout>| (own.owners, own.topology.epoch()) == (owners, epoch);
+        self.layout.borrow().clone().filter(is_same).ok_or_else(|| self.stale_placement())
+    }
+
+    /// Fails a read that began in `epoch` if the node has given shards away since: it may have
+    /// freed them while the read ran.
+    pub(crate) fn check_still_held(&self, epoch: i64) -> Result<(), RpcError> {
+        (self.released_at.get() <= epoch).then_some(()).ok_or_else(|| self.stale_placement())
+    }
+
+    fn stale_placement(&self) -> RpcError {
+        RpcError::StalePlacement { node: Arc::clone(&self.me.id) }
+    }
+
+    /// Whether a shard is frozen, so that another epoch is about to begin.
+    pub(crate) fn has_frozen(&self) -> bool {
+        self.layout.borrow().as_ref().is_some_and(|layout| layout.topology.has_frozen())
     }
 
     /// Sets the nodes that lack samples which they had acknowledged. They get writes and count for
@@ -186,7 +237,7 @@ impl Cluster {
     }
 
     /// What is known of a node.
-    fn member(&self, id: &Arc<str>) -> Member {
+    pub(crate) fn member(&self, id: &Arc<str>) -> Member {
         if self.is_me(id) {
             return self.me.clone();
         }
@@ -204,6 +255,11 @@ impl Cluster {
             *present = Rc::new(self.lay_out(present.topology.clone()));
         }
         Some(Rc::clone(present))
+    }
+
+    /// The present layout, for a request that needs one.
+    pub(crate) fn placed_layout(&self) -> Result<Rc<Layout>, CoordinatorError> {
+        self.layout().ok_or_else(|| CoordinatorError::Unavailable(NO_PLACEMENT.to_owned()))
     }
 
     /// Forgets what does not hold with a new catalog.

@@ -49,7 +49,12 @@ impl Fetcher {
     /// The reader for a request. The node's reads of its own data involve no peers.
     pub(crate) fn reader(&self, fetch: &FetchOptions) -> Reader {
         let cluster = self.cluster.get().filter(|_| !fetch.is_own).cloned();
-        Reader { port: Rc::clone(&self.port), shared: Arc::clone(&self.shared), cluster }
+        Reader {
+            port: Rc::clone(&self.port),
+            shared: Arc::clone(&self.shared),
+            cluster,
+            layout: None,
+        }
     }
 
     /// The namespaces that serve a read from `start_ms` to `end_ms`, the finest resolution first:

@@ -126,7 +126,8 @@ impl Coordinator {
         let own = (Rc::clone(&self.node), Rc::clone(&self.port));
         let new = || Rc::new(Cluster::new(membership, own, Arc::clone(&self.shared)));
         let cluster = self.cluster.get_or_init(new);
-        self.replica.get_or_init(|| Rc::new(Replica::new(Rc::clone(cluster))));
+        self.replica
+            .get_or_init(|| Rc::new(Replica::new(Rc::clone(cluster), Rc::clone(&self.writer))));
     }
 
     /// Counts a write that took `span`.

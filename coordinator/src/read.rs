@@ -8,6 +8,7 @@
 pub(crate) mod owners;
 
 use crate::cluster::Cluster;
+use crate::cluster::layout::Layout;
 use crate::cluster::read::hedge::{part_per_node, read_all};
 use crate::fan_out::{NodeResults, RequestLimits, ToOwner, send_each};
 use crate::message::Message;
@@ -67,17 +68,25 @@ pub(crate) struct Reader {
     pub shared: Arc<Shared>,
     /// `None` if the read involves no other node.
     pub cluster: Option<Rc<Cluster>>,
+    /// In a cluster: the layout that the read was planned with. All nodes that take part must have
+    /// its epoch.
+    pub layout: Option<Rc<Layout>>,
 }
 
 impl Reader {
-    pub(crate) fn of(cluster: &Rc<Cluster>) -> Self {
+    pub(crate) fn of(cluster: &Rc<Cluster>, layout: Option<Rc<Layout>>) -> Self {
         let (port, shared) = (Rc::clone(&cluster.port), Arc::clone(&cluster.shared));
-        Self { port, shared, cluster: Some(Rc::clone(cluster)) }
+        Self { port, shared, cluster: Some(Rc::clone(cluster)), layout }
+    }
+
+    /// The cluster, and the layout that the read was planned with.
+    fn planned(&self) -> Option<(&Cluster, &Layout)> {
+        self.cluster.as_deref().zip(self.layout.as_deref())
     }
 
     /// The cluster through which `node` is reached; `None` if it is this node.
-    fn remote(&self, node: &str) -> Option<&Rc<Cluster>> {
-        self.cluster.as_ref().filter(|cluster| !cluster.is_me(node))
+    fn remote(&self, node: &str) -> Option<(&Cluster, &Layout)> {
+        self.planned().filter(|(cluster, _)| !cluster.is_me(node))
     }
 
     /// Has the primary of a part serve a request. `series_max` has a limit for each of its cores,
@@ -91,20 +100,24 @@ impl Reader {
     ) -> Result<NodeResults<R::Response>, ReadError> {
         request.set_shards(shards);
         match self.remote(&primary) {
-            Some(peers) => peers.read_remote(&primary, request, &second, series_max, limits).await,
+            Some((peers, layout)) => {
+                peers.read_remote((layout, &primary), request, &second, series_max, limits).await
+            }
             None => self.read_as_primary(request, second, series_max, limits).await,
         }
     }
 
     /// Has a node serve a request from all of its own data.
-    async fn read_node<R: ToOwner + ReadRpc>(
+    pub(crate) async fn read_node<R: ToOwner + ReadRpc>(
         &self,
         node: &Arc<str>,
         request: &R,
         limits: &RequestLimits,
     ) -> Result<NodeResults<R::Response>, ReadError> {
         match self.remote(node) {
-            Some(peers) => peers.read_remote(node, request.clone(), &[], Vec::new(), limits).await,
+            Some((peers, layout)) => {
+                peers.read_remote((layout, node), request.clone(), &[], Vec::new(), limits).await
+            }
             None => self.read_local(request, limits).await,
         }
     }
@@ -132,14 +145,14 @@ impl Reader {
         let cores = self.port.peers();
         let (mut changes, mut others) = (Vec::new(), None);
         let mut held = limits.budget.as_ref().map(QueryMemory::hold);
-        if let Some(cluster) = &self.cluster {
+        if let Some(planned @ (cluster, _)) = self.planned() {
             if !series_max.is_empty() && series_max.len() != cores.len() {
                 return Err(ReadError::node(&cluster.me.id, "it has other cores than before"));
             }
             changes = self.own_changes().await?;
             if !second.is_empty() {
                 let all =
-                    self.read_second(cluster, second, &request, limits.deadline, &mut changes);
+                    self.read_second(planned, second, &request, limits.deadline, &mut changes);
                 let all = all.await?;
                 if let Some(held) = &mut held {
                     held.grow_to(all.memory_bytes())?;
@@ -163,7 +176,7 @@ impl Reader {
     /// know.
     async fn read_second<R: Sharded>(
         &self,
-        cluster: &Cluster,
+        (cluster, layout): (&Cluster, &Layout),
         second: Vec<Arc<str>>,
         request: &R,
         deadline: Monotonic,
@@ -173,7 +186,8 @@ impl Reader {
         for node in second {
             if !R::NEEDS_SAMPLES
                 && !cluster.levels().always_merges
-                && let Some(digest) = cluster.has_all_of(&node, &raw.periods(), deadline).await?
+                && let Some(digest) =
+                    cluster.has_all_of((layout, &node), &raw.periods(), deadline).await?
             {
                 changes.extend(digest.changes);
                 series.push(RawSeries { deletions: digest.deletions, ..RawSeries::default() });
@@ -193,18 +207,21 @@ impl Reader {
     }
 
     /// Runs a read of this node's samples. It fails if it needs a corrupt file that a replica can
-    /// replace.
+    /// replace, or if the node may lack shards that the plan gave it.
     async fn if_intact<T>(
         &self,
         periods: impl FnOnce() -> Vec<Period>,
         read: impl Future<Output = Result<T, Gone>>,
     ) -> Result<T, ReadError> {
-        let Some(cluster) = &self.cluster else { return Ok(read.await?) };
-        let periods = periods();
+        let Some((cluster, layout)) = self.planned() else { return Ok(read.await?) };
+        let (periods, epoch) = (periods(), layout.topology.epoch());
+        let stale = |error| ReadError::node(&cluster.me.id, error);
+        cluster.check_epoch(epoch).map_err(stale)?;
         cluster.check_intact(&periods).await?;
         let result = read.await?;
         // The read may be the one that found the corruption.
         cluster.check_intact(&periods).await?;
+        cluster.check_still_held(epoch).map_err(stale)?;
         Ok(result)
     }
 
@@ -215,7 +232,7 @@ impl Reader {
         deadline: Monotonic,
     ) -> Result<Vec<Change>, ReadError> {
         match self.remote(node) {
-            Some(peers) => Ok(peers.call(node, GetChanges {}, deadline).await?.changes),
+            Some((peers, _)) => Ok(peers.call(node, GetChanges {}, deadline).await?.changes),
             None => Ok(self.own_changes().await?),
         }
     }

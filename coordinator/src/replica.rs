@@ -3,11 +3,12 @@
 //!
 //! A *peer* is a core of another node with which this core has series in common. There is one way
 //! to get samples from it, `pull`: compare a period by checksums, and store what only the peer has.
-//! There are three reasons to pull:
+//! There are four reasons to pull:
 //!
 //! - `catch_up`: the peer's journal lists a write that this core did not get.
 //! - `repair`: time has passed. This finds what no journal knows of.
 //! - `bootstrap`: the node has lost samples, or a block file is corrupt.
+//! - `join`: a shard moves to this node.
 //!
 //! Invariant: a core only pulls, and stores nothing on behalf of others. No majority read waits for
 //! catch-up or repair, but it is cheaper if a `digest` read shows that nothing is missing.
@@ -15,16 +16,20 @@
 mod bootstrap;
 mod catch_up;
 mod digest;
+mod files;
 mod forward;
+mod join;
 mod pull;
 mod repair;
 mod serve;
 
+pub use join::{MovePhase, MoveStatus};
 pub use repair::RepairOptions;
 
 use crate::cluster::Cluster;
 use crate::cluster::peers::SavedPosition;
 use crate::read::Reader;
+use crate::write::Writer;
 use m3_dbnode::DbNode;
 use m3_dbnode::storage::CorruptFile;
 use m3_io::{Semaphore, race, spawn, time};
@@ -60,13 +65,21 @@ pub struct AntiEntropyStats {
     pub digest_reads: u64,
     /// How often a second replica's samples had to be merged.
     pub merged_reads: u64,
+    /// Bytes of block files that the core has received.
+    pub file_bytes: u64,
+    /// Bytes of block files that it is yet to receive, estimated.
+    pub file_bytes_left: u64,
+    /// The shards that move to the node; on core 0.
+    pub moves: MoveStatus,
 }
 
 /// One core's part of a replica.
 pub struct Replica {
     cluster: Rc<Cluster>,
     reader: Reader,
+    writer: Rc<Writer>,
     node: Rc<DbNode>,
+    joiner: join::Joiner,
     /// As [`RepairOptions::rate_max`].
     rate_max: Cell<u64>,
     /// Admits one period at a time, so that the second peer's checksums are equal by then.
@@ -79,11 +92,22 @@ pub struct Replica {
 }
 
 impl Replica {
-    pub(crate) fn new(cluster: Rc<Cluster>) -> Self {
-        let (rate_max, beyond_repair, stats) = Default::default();
+    pub(crate) fn new(cluster: Rc<Cluster>, writer: Rc<Writer>) -> Self {
+        let (joiner, rate_max, beyond_repair, stats) = Default::default();
         let (comparison, transfer) = (Semaphore::new(1), Semaphore::new(1));
-        let (reader, node) = (Reader::of(&cluster), Rc::clone(&cluster.node));
-        Self { cluster, reader, node, rate_max, comparison, transfer, beyond_repair, stats }
+        let (reader, node) = (Reader::of(&cluster, None), Rc::clone(&cluster.node));
+        Self {
+            cluster,
+            reader,
+            writer,
+            node,
+            joiner,
+            rate_max,
+            comparison,
+            transfer,
+            beyond_repair,
+            stats,
+        }
     }
 
     /// Keeps this core's samples equal to those of the other replicas; never returns.
@@ -97,7 +121,7 @@ impl Replica {
         loop {
             for _ in 0..POLLS_PER_SAVE {
                 self.follow_new_peers();
-                time::sleep(POLL_EVERY).await;
+                race(self.cluster.changed.notified(), time::sleep(POLL_EVERY)).await;
             }
             // After a limit kept series out, the next start, whose limit may be higher, compares
             // everything.
@@ -138,6 +162,7 @@ impl Replica {
             behind: behind.into_iter().collect(),
             digest_reads: self.cluster.peers.digest_reads.get(),
             merged_reads: self.cluster.peers.merged_reads.get(),
+            moves: self.move_status(),
             ..self.stats.borrow().clone()
         }
     }

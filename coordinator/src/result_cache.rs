@@ -42,6 +42,8 @@ pub struct Key {
     pub caller: Caller,
     /// How the samples are fetched.
     pub fetch: String,
+    /// The epoch of the placement. The changes of a shard's former replicas are not tracked.
+    pub epoch: i64,
 }
 
 /// The settled steps of a cached result.

@@ -104,6 +104,7 @@ table! {
     // Downsampling.
     91: GetWindowStatus => Option<WindowStatus>;
     92: Recompute => Recomputed;
+    93: GetLateWindows => LateWindows;
     // The node itself.
     200: AwaitRevision => Empty;
     201: GetReport => Document;

@@ -27,7 +27,7 @@ impl Coordinator {
         if let Some(replica) = self.replica() {
             replica.serve(&mut rpcs);
             rpcs.on(self, async |this, request: StoreExemplars, _| {
-                Ok(ExemplarsStored { count: this.writer.store_exemplars(request).await })
+                Ok(ExemplarsStored { count: this.writer.store_as_replica(request).await? })
             });
         }
         rpcs
@@ -48,7 +48,7 @@ impl Coordinator {
     async fn store_once_joined(&self, job: WriteJob, header: WriteHeader) {
         loop {
             match self.cluster() {
-                Some(cluster) => return cluster.store_share(job, header.batch, header.settings),
+                Some(cluster) => return cluster.store_share(job, header),
                 None => time::sleep(Duration::from_millis(1)).await,
             }
         }
@@ -60,7 +60,7 @@ impl Coordinator {
         match message {
             Message::Write(job, None) => spawn(async move { node.run_write_job(job).await }),
             Message::Write(job, Some(header)) => match self.cluster() {
-                Some(cluster) => cluster.store_share(job, header.batch, header.settings),
+                Some(cluster) => cluster.store_share(job, header),
                 None => spawn(async move { coordinator.store_once_joined(job, header).await }),
             },
             Message::Replica(message) => {

@@ -313,6 +313,8 @@ pub struct StoreExemplars {
     /// What to do with out-of-order exemplars.
     pub late: LateExemplarPolicy,
     pub exemplars: Vec<SeriesExemplar>,
+    /// Between nodes: the epoch of the placement that the exemplars were routed by.
+    pub epoch: i64,
 }
 
 impl Request for StoreExemplars {

@@ -91,7 +91,7 @@ message!(ReadSeries {
 message!(ReadRaw { sources = 1, matchers = 2, reach = 3, has_details = 4, shards = 5 });
 message!(SearchLabels { namespace = 1, selectors = 2, start_ms = 3, end_ms = 4, want = 5 });
 message!(FindExemplars { namespace = 1, selectors = 2, start_ms = 3, end_ms = 4 });
-message!(StoreExemplars { namespace = 1, late = 2, exemplars = 3 });
+message!(StoreExemplars { namespace = 1, late = 2, exemplars = 3, epoch = 4 });
 message!(SumWindows { window_job = 1, look = 2, read = 3, rules = 4, stamp_ms = 5 });
 
 record!(ReadRange { range_ns, resolutions_before, resolutions_after });

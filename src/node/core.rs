@@ -290,6 +290,8 @@ impl Core {
         if self.shared.settings.config.discovery.is_cluster() {
             let coordinator = Rc::clone(&self.coordinator);
             spawn(async move { coordinator.deleter.take_deletions_always().await });
+            let (core, plane) = (Rc::clone(self), Rc::clone(control_plane));
+            spawn(async move { core.run_moves(&plane).await });
             let publishing = Rc::clone(control_plane);
             spawn(async move { publishing.run_publisher().await });
             let (core, plane) = (Rc::clone(self), Rc::clone(control_plane));

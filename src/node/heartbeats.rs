@@ -28,7 +28,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const HEARTBEAT_EVERY: Duration = Duration::from_secs(2);
-/// The interval for a node whose namespaces or rules differ.
+/// The interval for a node whose namespaces or rules differ, and while shards move: if etcd fails
+/// then, requests wait until the nodes have the same epoch.
 const DIFFERING_EVERY: Duration = Duration::from_millis(400);
 /// How often core 0 looks for nodes that have come up.
 const CHECK_EVERY: Duration = Duration::from_millis(40);
@@ -50,12 +51,13 @@ struct PeerHeartbeats {
 
 impl PeerHeartbeats {
     /// Whether a heartbeat is due; `up` is the incarnation that its link has.
-    fn is_due(&self, up: Option<u64>) -> bool {
+    fn is_due(&self, up: Option<u64>, is_moving: bool) -> bool {
         let pause = match self.differs_since {
             _ if up.is_some() && up != self.responded.map(|(incarnation, _)| incarnation) => {
                 CHECK_EVERY
             }
             Some(_) => DIFFERING_EVERY,
+            None if is_moving => DIFFERING_EVERY,
             None => HEARTBEAT_EVERY,
         };
         !self.is_in_flight && self.finished_at.is_none_or(|at| time::now().since(at) >= pause)
@@ -87,12 +89,13 @@ impl Core {
             if let Some((others, member)) = self.calls.others().zip(self.member.get()) {
                 let nodes = &others.view.addresses;
                 member.heartbeats.0.borrow_mut().retain(|node, _| nodes.contains_key(node));
+                let is_moving =
+                    others.view.topology.as_ref().is_some_and(|of| !of.moves().is_empty());
                 for node in nodes.keys().filter(|node| **node != others.me) {
                     let up = others.links.peer(node).filter(|link| link.is_up);
-                    if member
-                        .heartbeats
-                        .change(node, |peer| peer.is_due(up.map(|link| link.incarnation)))
-                    {
+                    if member.heartbeats.change(node, |peer| {
+                        peer.is_due(up.map(|link| link.incarnation), is_moving)
+                    }) {
                         member.heartbeats.change(node, |peer| peer.is_in_flight = true);
                         spawn(Rc::clone(&self).contact(Rc::clone(&others), Arc::clone(node)));
                     }

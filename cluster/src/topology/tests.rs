@@ -123,3 +123,33 @@ fn the_first_node_of_a_new_placement_is_no_majority() {
     assert_eq!(serving(&topology, 0), ["b"]);
     assert_eq!(topology.owners(0), 3);
 }
+
+#[test]
+fn a_frozen_shard_counts_its_new_owners_with_the_joining_one_down() {
+    let mut placement = three_nodes();
+    move_shard(&mut placement, 5, "a", "d");
+    assert!(placement.freeze("d", &[5], 100) && !placement.freeze("d", &[5], 200));
+    let topology = Topology::new(&placement).unwrap();
+    assert_eq!((serving(&topology, 5), topology.owners(5)), (vec!["b", "c"], 3));
+    assert_eq!((topology.epoch(), topology.moves()[0].frozen_at), (100, Some(100)));
+    let is_enough = |ids: &[&str]| topology.is_enough(5, |id| ids.contains(&id));
+    assert!(is_enough(&["a"]) && is_enough(&["b", "c"]) && !is_enough(&["b"]));
+
+    assert!(placement.finish("d", &[(5, 100)], 50), "a clock that is behind stops nothing");
+    let topology = Topology::new(&placement).unwrap();
+    assert_eq!((serving(&topology, 5), topology.epoch()), (vec!["b", "c", "d"], 101));
+    assert_eq!(["a", "b", "d"].map(|id| topology.last_gain(id)), [0, 101, 101]);
+}
+
+#[test]
+fn a_thaw_voids_the_finish_of_that_freeze() {
+    let mut placement = placement(&["a"], 1, 1);
+    move_shard(&mut placement, 0, "a", "b");
+    placement.freeze("b", &[0], 100);
+    assert!(placement.thaw(100, 200) && !placement.thaw(100, 300));
+    let topology = Topology::new(&placement).unwrap();
+    assert_eq!((serving(&topology, 0), topology.last_gain("a")), (vec!["a"], 200));
+    placement.freeze("b", &[0], 400);
+    assert!(!placement.finish("b", &[(0, 100)], 500) && placement.finish("b", &[(0, 400)], 500));
+    assert!(placement.instances.keys().eq(["b"]), "an instance goes with its last shard");
+}

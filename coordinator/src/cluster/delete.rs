@@ -7,7 +7,7 @@
 pub(crate) mod exchange;
 
 use super::quorum::Retries;
-use super::{CLOCKS_DISAGREE, Cluster, NO_PLACEMENT};
+use super::{CLOCKS_DISAGREE, Cluster};
 use crate::CoordinatorError;
 use crate::message::{DeleteJob, Message};
 use crate::rpc::{self, CleanTombstones, DeleteSeries, Empty, RpcError};
@@ -29,6 +29,13 @@ const DELETE_WITHIN: Duration = Duration::from_secs(3600);
 /// Most deletions that a namespace may remember when a client requests one. From other nodes a
 /// replica takes up to [`TOMBSTONES_MAX`], so what several have admitted at once fits everywhere.
 const DELETIONS_MAX: usize = 1_000;
+
+/// What the coordinator of a deletion went by.
+#[derive(Clone, Copy)]
+pub(crate) struct Sender {
+    pub settings: Option<u32>,
+    pub epoch: i64,
+}
 
 impl DeleteJob {
     /// What the job deletes in one of its namespaces.
@@ -68,7 +75,7 @@ impl Cluster {
     pub(crate) async fn delete(self: &Rc<Self>, job: DeleteJob) -> Result<(), CoordinatorError> {
         // The job names the namespaces that these settings have.
         let settings = self.settings();
-        let mut retries = Retries::new(self.levels.get().write_timeout);
+        let mut retries = Retries::new(self, self.levels.get().write_timeout);
         loop {
             let done = self.delete_once(job.clone(), settings).await;
             let is_worth_retry = match &done {
@@ -87,7 +94,7 @@ impl Cluster {
         job: DeleteJob,
         settings: Option<u32>,
     ) -> Result<(), CoordinatorError> {
-        let layout = self.layout().ok_or_else(no_placement)?;
+        let layout = self.placed_layout()?;
         let shards = ShardSet::all(layout.topology.shard_count());
         let mut acks = Acks::new(&layout.topology, self.levels.get().write, shards);
         self.fail_unusable(&mut acks);
@@ -106,7 +113,8 @@ impl Cluster {
         }
         let ids = layout.members.iter().map(|member| Arc::clone(&member.id));
         let usable = ids.filter(|id| self.is_usable(id)).collect();
-        if let Verdict::Failed(text) = self.delete_on_all(usable, &job, settings, acks).await {
+        let sender = Sender { settings, epoch: layout.topology.epoch() };
+        if let Verdict::Failed(text) = self.delete_on_all(usable, &job, sender, acks).await {
             return Err(CoordinatorError::Deletion(text));
         }
         // What the client writes next gets a higher stamp.
@@ -118,7 +126,7 @@ impl Cluster {
         self: &Rc<Self>,
         nodes: Vec<Arc<str>>,
         job: &DeleteJob,
-        settings: Option<u32>,
+        sender: Sender,
         acks: Acks,
     ) -> Verdict {
         let is_open = matches!(acks.verdict(), Verdict::Waiting);
@@ -127,7 +135,7 @@ impl Cluster {
             let (cluster, job, acks) = (Rc::clone(self), job.clone(), Rc::clone(&acks));
             let (pass, decided) = (decided.enter(), decided.clone());
             spawn(async move {
-                let verdict = match cluster.delete_on(&node, job, settings).await {
+                let verdict = match cluster.delete_on(&node, job, sender).await {
                     Ok(Empty {}) => acks.borrow_mut().ack(&node),
                     Err(error) => acks.borrow_mut().fail(&node, error.to_string()),
                 };
@@ -149,24 +157,29 @@ impl Cluster {
         &self,
         node: &Arc<str>,
         job: DeleteJob,
-        settings: Option<u32>,
+        sender: Sender,
     ) -> Result<Empty, RpcError> {
         if self.is_me(node) {
-            return self.delete_as_replica(job, settings).await;
+            return self.delete_as_replica(job, sender).await;
         }
+        let Sender { settings, epoch } = sender;
         let DeleteJob { namespaces, selectors, start_ms, end_ms, stamp_ms } = job;
-        let request = DeleteSeries { namespaces, selectors, start_ms, end_ms, stamp_ms, settings };
+        let request =
+            DeleteSeries { namespaces, selectors, start_ms, end_ms, stamp_ms, settings, epoch };
         rpc::call(&self.links, To::node(node), request, DELETE_WITHIN).await
     }
 
-    /// Carries out a deletion on this node, if it has the coordinator's `settings`.
+    /// Carries out a deletion on this node, if it has the coordinator's settings and epoch.
     pub(crate) async fn delete_as_replica(
         &self,
         job: DeleteJob,
-        settings: Option<u32>,
+        Sender { settings, epoch }: Sender,
     ) -> Result<Empty, RpcError> {
         self.check_settings(settings).map_err(RpcError::handler)?;
+        self.check_epoch(epoch)?;
         self.delete_here(job).await.map_err(RpcError::handler)?;
+        // A joining replica may have taken this node's deletions in the meantime.
+        self.check_epoch(epoch)?;
         Ok(Empty {})
     }
 
@@ -181,10 +194,9 @@ impl Cluster {
         self: &Rc<Self>,
         here: impl Future<Output = Result<(), CoordinatorError>>,
     ) -> Result<(), CoordinatorError> {
-        let layout = self.layout().ok_or_else(no_placement)?;
-        let others = layout.members.iter().filter(|member| !self.is_me(&member.id));
-        let pending = others.map(|member| {
-            let (cluster, node) = (Rc::clone(self), Arc::clone(&member.id));
+        let layout = self.placed_layout()?;
+        let pending = layout.topology.storing().filter(|id| !self.is_me(id)).map(|id| {
+            let (cluster, node) = (Rc::clone(self), Arc::clone(id));
             spawn_join(async move {
                 if !cluster.is_up(&node) {
                     return Err(CoordinatorError::Unavailable(format!(
@@ -207,8 +219,4 @@ impl Cluster {
         }
         done
     }
-}
-
-pub(crate) fn no_placement() -> CoordinatorError {
-    CoordinatorError::Unavailable(NO_PLACEMENT.to_owned())
 }

@@ -8,7 +8,7 @@
 
 use crate::cluster::Cluster;
 use crate::cluster::layout::{Layout, Member, NOBODY};
-use crate::rpc::{BatchHeader, BatchId, JournalCursor, JournalEntry, Recipient};
+use crate::rpc::{BatchHeader, BatchId, JournalCursor, JournalEntry, Recipient, WriteHeader};
 use m3_cluster::topology::journal::{CatchUp, JournalExtent, JournalPosition};
 use m3_dbnode::replica::Period;
 use m3_dbnode::request::{WriteJob, WriteResponse};
@@ -16,7 +16,7 @@ use m3_io::time::{self, Monotonic};
 use m3_io::{CoreId, Notify, oneshot, spawn};
 use m3_metric::murmur3::murmur3_32;
 use std::cell::{Cell, RefCell};
-use std::collections::{HashSet, VecDeque};
+use std::collections::{HashSet, VecDeque, vec_deque};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -121,6 +121,17 @@ impl Journal {
         (self.extent(visible).reached(), entries.map(Iterator::collect))
     }
 
+    /// As [`Self::since`], but all entries up to the journal's end, for a joining replica.
+    pub(crate) fn all_since(
+        &self,
+        position: Option<JournalPosition>,
+    ) -> (JournalPosition, Option<Vec<JournalEntry>>) {
+        let records = self.records.borrow();
+        let new = self.records_from(&records, records.len(), position);
+        let entries = new.map(|new| new.map(|record| record.entry).collect());
+        (self.extent(records.len()).reached(), entries)
+    }
+
     /// The batches since a cursor that have samples in `periods`; `None` if that is not known, or
     /// if samples came without a batch.
     pub(crate) fn batches_since(
@@ -151,10 +162,20 @@ impl Journal {
         position: Option<JournalPosition>,
         reader: Recipient,
     ) -> Option<impl Iterator<Item = JournalEntry>> {
-        let CatchUp::From(from) = self.extent(count).catch_up(position) else { return None };
-        let new = records.range(count.min((from - self.first.get()) as usize)..count);
+        let new = self.records_from(records, count, position)?;
         let meant = new.filter(move |record| record.others.iter().any(|one| one.includes(reader)));
         Some(meant.map(|record| record.entry))
+    }
+
+    /// Those of the first `count` records that follow `position`.
+    fn records_from<'a>(
+        &self,
+        records: &'a VecDeque<Record>,
+        count: usize,
+        position: Option<JournalPosition>,
+    ) -> Option<vec_deque::Iter<'a, Record>> {
+        let CatchUp::From(from) = self.extent(count).catch_up(position) else { return None };
+        Some(records.range(count.min((from - self.first.get()) as usize)..count))
     }
 }
 
@@ -184,17 +205,17 @@ impl Cluster {
         headers
     }
 
-    /// Stores a share of a batch if this core has the coordinator's `settings`, and adds it to the
-    /// journal. Does not wait.
-    pub(crate) fn store_share(
-        self: &Rc<Self>,
-        mut job: WriteJob,
-        BatchHeader { id, others }: BatchHeader,
-        settings: Option<u32>,
-    ) {
-        if let Err(why) = self.check_settings(settings) {
+    /// Stores a share of a batch if this core has the coordinator's settings and placement, and
+    /// adds it to the journal. Does not wait.
+    pub(crate) fn store_share(self: &Rc<Self>, mut job: WriteJob, header: WriteHeader) {
+        let WriteHeader { batch: BatchHeader { id, others }, owners, settings, epoch, .. } = header;
+        let check = move |cluster: &Self| {
+            cluster.check_placement(owners, epoch).map_err(|why| why.to_string())?;
+            cluster.check_settings(settings).map_err(|why| why.to_string())
+        };
+        if let Err(why) = check(self) {
             let mut rejected = WriteResponse::default();
-            rejected.counts.retryable.add(job.samples.len() as u64, why.to_string());
+            rejected.counts.retryable.add(job.samples.len() as u64, why);
             return job.reply.send(rejected);
         }
         let period = Period::of_samples(job.to.namespace, job.samples.as_slice());
@@ -205,12 +226,13 @@ impl Cluster {
         spawn(async move { node.run_write_job(job).await });
         spawn(async move {
             let Ok(mut result) = result.await else { return };
-            // Rules that changed meanwhile may have dropped what other replicas stored.
-            if let Err(why) = cluster.check_settings(settings) {
-                result.counts.retryable.add(1, why.to_string());
+            // Rules that changed meanwhile may have dropped what other replicas stored. And after
+            // a freeze, a joining replica may have read the journal for the last time.
+            if let Err(why) = check(&cluster) {
+                result.counts.retryable.add(1, why);
             }
             let is_complete = result.counts.retryable_count() == 0 && result.panicked.is_none();
-            if !others.is_empty() && (is_complete || result.counts.accepted > 0) {
+            if is_complete || result.counts.accepted > 0 {
                 cluster.record(JournalEntry { batch: is_complete.then_some(id), period }, others);
             }
             cluster

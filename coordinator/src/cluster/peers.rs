@@ -7,10 +7,12 @@ use m3_cluster::topology::journal::JournalPosition;
 use m3_dbnode::replica::Period;
 use m3_io::time::{self, Monotonic};
 use m3_io::{CoreId, Gate, Notify};
+use m3_metric::murmur3::murmur3_32;
 use m3_metric::wire::record;
 use m3_metric::{ShardSet, Span};
 use m3_shard::ShardRange;
 use std::cell::{Cell, Ref, RefCell};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,14 +22,28 @@ const GAP_MAX: Span = Span::from_s(300);
 /// The most periods in a backlog. Beyond that, everything is compared.
 const PERIODS_MAX: usize = 256;
 
+/// Other nodes, each with the shards to get from it.
+pub(crate) type Sources = Vec<(Member, Arc<ShardSet>)>;
+
 /// A core of another node, in one incarnation of that node.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub(crate) struct PeerCore {
     pub(crate) node: Member,
     /// The core's part of its node's series.
     pub(crate) part: ShardRange,
     /// The shards that both nodes have.
     pub(crate) shards: Arc<ShardSet>,
+    /// The last epoch in which it is known to have them, which requests to it carry.
+    pub(crate) epoch: Cell<i64>,
+    /// Whether this node copies the shards to become an owner. Otherwise it is one.
+    pub(crate) is_move: bool,
+}
+
+/// A core stays the same peer over epochs.
+impl PartialEq for PeerCore {
+    fn eq(&self, other: &Self) -> bool {
+        (&self.node, self.part, &self.shards) == (&other.node, other.part, &other.shards)
+    }
 }
 
 /// The periods that have to be compared with a peer.
@@ -133,6 +149,8 @@ pub(crate) struct Peers {
     layout: RefCell<Option<Rc<Layout>>>,
     /// The digest of the namespaces that the positions are valid for.
     namespaces: Cell<u32>,
+    /// The last epoch in which a replica of this node's shards began to serve.
+    last_gain: Cell<i64>,
     /// The positions on disk, as far as they are valid.
     saved: RefCell<Vec<SavedPosition>>,
     /// How often a peer's journal showed that a read did not need its samples.
@@ -156,6 +174,11 @@ impl Peers {
 
     /// Makes `cores` the peers, and returns those that are new.
     pub(crate) fn update(&self, mut cores: Vec<PeerCore>, layout: Rc<Layout>) -> Vec<Rc<Peer>> {
+        self.all().iter().for_each(|peer| {
+            if cores.contains(&peer.core) {
+                peer.core.epoch.set(layout.topology.epoch());
+            }
+        });
         self.layout.replace(Some(layout));
         let (mut all, saved) = (self.all.borrow_mut(), self.saved.borrow());
         all.extract_if(.., |peer| !cores.contains(&peer.core))
@@ -170,25 +193,45 @@ impl Peers {
     /// namespace that was deleted and is back, or that a shorter retention had hidden.
     pub(super) fn adopt_namespaces(&self, digest: u32) {
         if self.namespaces.replace(digest) != digest {
-            self.all.take().iter().for_each(|peer| peer.removed.close());
-            self.layout.take();
-            self.saved.take();
+            self.discard();
+        }
+    }
+
+    /// Discards all positions if a replica has begun to serve. Batches from before do not concern
+    /// it, and it may know a batch from another shard without having its samples of this one.
+    pub(super) fn adopt_gain(&self, last_gain: i64) {
+        if self.last_gain.replace(last_gain) != last_gain {
+            self.discard();
+        }
+    }
+
+    fn discard(&self) {
+        self.all.take().iter().for_each(|peer| peer.removed.close());
+        self.layout.take();
+        self.saved.take();
+    }
+
+    /// The digest of what positions are valid for.
+    fn validity(&self) -> u32 {
+        match self.last_gain.get() {
+            0 => self.namespaces.get(),
+            epoch => murmur3_32(self.namespaces.get(), &epoch.to_le_bytes()),
         }
     }
 
     /// Uses the positions that [`Self::save`] returned before a restart.
-    pub(crate) fn restore(&self, (positions, namespaces): &(Vec<SavedPosition>, u32)) {
-        if *namespaces == self.namespaces.get() {
+    pub(crate) fn restore(&self, (positions, validity): &(Vec<SavedPosition>, u32)) {
+        if *validity == self.validity() {
             self.saved.replace(positions.clone());
         }
     }
 
-    /// The positions to write to disk, with the digest of their namespaces; none unless
+    /// The positions to write to disk, with what they are valid for; none unless
     /// `are_valid`. A node that was not reached since the start keeps its saved positions.
     pub(crate) fn save(&self, are_valid: bool) -> (Vec<SavedPosition>, u32) {
         let (all, mut saved) = (self.all(), self.saved.borrow_mut());
         let current = all.iter().filter_map(|peer| {
-            let PeerCore { node, part, shards } = peer.core.clone();
+            let PeerCore { node, part, shards, .. } = peer.core.clone();
             let position = peer.position.get()?;
             Some(SavedPosition { node: node.id.to_string(), part, shards, position })
         });
@@ -197,29 +240,47 @@ impl Peers {
         if !are_valid {
             saved.clear();
         }
-        (saved.clone(), self.namespaces.get())
+        (saved.clone(), self.validity())
     }
 }
 
 impl Cluster {
-    /// The other nodes that have shards of this one, with these shards.
-    pub(crate) fn co_owners<'a>(&self, layout: &'a Layout) -> Vec<(&'a Member, Arc<ShardSet>)> {
+    /// The other nodes that serve shards which this one serves, with these shards.
+    pub(crate) fn co_owners(&self, layout: &Layout) -> Sources {
         let topology = &layout.topology;
-        let common = |node: &'a Member| {
-            let mut shards = ShardSet::new(topology.shard_count());
-            let both = |at: &u32| [&node.id, &self.me.id].map(|id| topology.is_served_by(*at, id));
-            (0..shards.of()).filter(|at| both(at) == [true; 2]).for_each(|at| shards.insert(at));
-            (!shards.is_empty()).then(|| (node, Arc::new(shards)))
-        };
-        layout.members.iter().filter(|node| !self.is_me(&node.id)).filter_map(common).collect()
+        let own = (0..topology.shard_count()).filter(|at| topology.is_served_by(*at, &self.me.id));
+        let pairs = own.flat_map(|at| topology.serving(at).map(move |one| (&one.instance, at)));
+        self.sources(layout, pairs)
+    }
+
+    /// Groups pairs of a node and a shard by node, without this one.
+    pub(crate) fn sources<'a>(
+        &self,
+        layout: &Layout,
+        pairs: impl Iterator<Item = (&'a Arc<str>, u32)>,
+    ) -> Sources {
+        let mut by_node = BTreeMap::new();
+        for (node, shard) in pairs.filter(|(node, _)| !self.is_me(node)) {
+            let none = || ShardSet::new(layout.topology.shard_count());
+            by_node.entry(node).or_insert_with(none).insert(shard);
+        }
+        by_node.into_iter().map(|(node, shards)| (self.member(node), Arc::new(shards))).collect()
     }
 
     /// The cores that may have series of this one, on the nodes that were reached.
     pub(crate) fn peer_cores(&self, layout: &Layout) -> Vec<PeerCore> {
+        self.cores_of(&self.co_owners(layout), layout.topology.epoch())
+    }
+
+    /// The cores of `nodes` that may have series of this one in `epoch`.
+    pub(crate) fn cores_of(&self, nodes: &[(Member, Arc<ShardSet>)], epoch: i64) -> Vec<PeerCore> {
         let mut cores = Vec::new();
-        for (node, shards) in self.co_owners(layout) {
+        for (node, shards) in nodes {
             let parts = (0..node.cores).map(|core| ShardRange::of_core(CoreId(core), node.cores));
-            let core = |part| PeerCore { node: node.clone(), part, shards: Arc::clone(&shards) };
+            let core = |part| {
+                let (node, shards, epoch) = (node.clone(), Arc::clone(shards), Cell::new(epoch));
+                PeerCore { node, part, shards, epoch, is_move: false }
+            };
             cores.extend(parts.filter(|part| part.overlaps(self.node.digests.part())).map(core));
         }
         cores
@@ -228,7 +289,7 @@ impl Cluster {
     /// Whether other nodes have shards of this one.
     #[must_use]
     pub fn has_co_owners(&self) -> bool {
-        self.layout().is_some_and(|layout| layout.width > 1)
+        self.layout().is_some_and(|layout| layout.topology.is_replicated())
     }
 
     /// Whether a node is catching up, as far as this core knows.

@@ -6,8 +6,9 @@
 
 use super::Cluster;
 use crate::CoordinatorError;
-use m3_cluster::topology::{Acks, Verdict};
+use m3_cluster::topology::{Acks, Verdict, WriteLevel};
 use m3_dbnode::cluster_time::ClockReading;
+use m3_io::race;
 use m3_io::time::{self, Monotonic};
 use m3_metric::{ShardSet, Span};
 use std::collections::BTreeSet;
@@ -50,26 +51,49 @@ pub struct Heartbeat {
 }
 
 /// The retries of one request.
-pub(crate) struct Retries {
+pub(crate) struct Retries<'a> {
+    cluster: &'a Cluster,
+    timeout: Duration,
+    /// The epoch of the last attempt.
+    epoch: i64,
+    /// The end of the retries in this epoch, and of all.
     until: Monotonic,
+    last: Monotonic,
     done: usize,
 }
 
-impl Retries {
-    /// For a request that may take `timeout`. No retry begins after a quarter of it.
-    pub(crate) fn new(timeout: Duration) -> Self {
-        Self { until: time::now().plus(timeout / 4), done: 0 }
+impl<'a> Retries<'a> {
+    /// For a request that may take `timeout`. No retry begins after a quarter of it, or after three
+    /// quarters while shards move.
+    pub(crate) fn new(cluster: &'a Cluster, timeout: Duration) -> Self {
+        let (now, epoch) = (time::now(), cluster.epoch());
+        let (until, last) = (now.plus(timeout / 4), now.plus(timeout / 4 * 3));
+        Self { cluster, timeout, epoch, until, last, done: 0 }
+    }
+
+    /// Whether another epoch has begun since the last attempt.
+    pub(crate) fn is_outdated(&self) -> bool {
+        self.epoch != self.cluster.epoch()
     }
 
     /// Waits for the next retry. Returns whether there is one.
     pub(crate) async fn next(&mut self) -> bool {
-        let left = self.until.since(time::now());
-        let Some(pause_ms) = PAUSES_MS.get(self.done).filter(|_| !left.is_zero()) else {
-            return false;
-        };
-        self.done += 1;
-        time::sleep(left.min(Duration::from_millis(*pause_ms))).await;
-        true
+        if !self.is_outdated() {
+            let is_frozen = self.cluster.has_frozen();
+            let left = if is_frozen { self.last } else { self.until }.since(time::now());
+            let pause_ms = PAUSES_MS.get(self.done).or(PAUSES_MS.last().filter(|_| is_frozen));
+            let Some(pause_ms) = pause_ms.filter(|_| !left.is_zero()) else { return false };
+            self.done += 1;
+            let pause = time::sleep(left.min(Duration::from_millis(*pause_ms)));
+            race(self.cluster.changed.notified(), pause).await;
+            if !self.is_outdated() {
+                return true;
+            }
+        }
+        let now = time::now();
+        self.until = self.last.min(now.plus(self.timeout / 4));
+        (self.epoch, self.done) = (self.cluster.epoch(), 0);
+        now < self.last
     }
 }
 
@@ -112,12 +136,15 @@ impl Cluster {
         self.why_unusable(node).is_none()
     }
 
-    /// Whether replicas that are missing now may be usable in a moment, as in a rolling restart.
+    /// Whether replicas that are missing now may be usable in a moment, as in a rolling restart
+    /// or a freeze.
     pub(crate) fn is_settling(&self) -> bool {
         let is_recent = |at: Monotonic| time::now().since(at) < SETTLES_WITHIN;
         let has_changed = |node: &str| self.links.peer(node).is_some_and(|of| is_recent(of.since));
         self.layout().is_some_and(|layout| {
-            is_recent(self.placed_at.get()) || layout.members.iter().any(|one| has_changed(&one.id))
+            layout.topology.has_frozen()
+                || is_recent(self.placed_at.get())
+                || layout.members.iter().any(|one| has_changed(&one.id))
         })
     }
 
@@ -132,11 +159,14 @@ impl Cluster {
 
     /// Whether enough replicas of every shard are usable for a write.
     pub fn check_write_quorum(&self) -> Result<(), CoordinatorError> {
-        let layout = self
-            .layout()
-            .ok_or_else(|| CoordinatorError::Unavailable(super::NO_PLACEMENT.to_owned()))?;
+        let layout = self.placed_layout()?;
         let shards = ShardSet::all(layout.topology.shard_count());
-        let mut acks = Acks::new(&layout.topology, self.levels.get().write, shards);
+        let level = match self.levels.get().write {
+            // A frozen shard may have no replica to send samples to.
+            WriteLevel::None if layout.topology.has_frozen() => WriteLevel::One,
+            level => level,
+        };
+        let mut acks = Acks::new(&layout.topology, level, shards);
         self.fail_unusable(&mut acks);
         match acks.verdict() {
             Verdict::Failed(text) => Err(CoordinatorError::Consistency(text)),
@@ -144,11 +174,14 @@ impl Cluster {
         }
     }
 
-    /// As [`Self::check_write_quorum`], but waits while the nodes are finding each other.
+    /// As [`Self::check_write_quorum`], but waits while the nodes are finding each other, or a
+    /// freeze leaves too few replicas.
     pub(crate) async fn wait_for_write_quorum(&self) -> Result<(), CoordinatorError> {
-        let are_all_usable =
-            self.layout().is_some_and(|all| all.members.iter().all(|one| self.is_usable(&one.id)));
-        let mut retries = Retries::new(self.levels.get().write_timeout);
+        let are_all_usable = !self.has_frozen()
+            && self
+                .layout()
+                .is_some_and(|all| all.members.iter().all(|one| self.is_usable(&one.id)));
+        let mut retries = Retries::new(self, self.levels.get().write_timeout);
         loop {
             let quorum = if are_all_usable { Ok(()) } else { self.check_write_quorum() };
             if quorum.is_ok() || !self.is_settling() || !retries.next().await {
@@ -159,7 +192,8 @@ impl Cluster {
 
     /// Whether enough replicas of every shard are usable for a read.
     pub fn check_read_quorum(&self) -> Result<(), CoordinatorError> {
-        self.plan(self.levels.get().read, &BTreeSet::new(), None).map(drop)
+        let layout = self.placed_layout()?;
+        self.plan(&layout, self.levels.get().read, &BTreeSet::new(), None).map(drop)
     }
 
     /// Whether this node's clock agrees with most others.

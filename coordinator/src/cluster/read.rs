@@ -7,7 +7,8 @@
 mod checks;
 pub(crate) mod hedge;
 
-use super::{Cluster, NO_PLACEMENT};
+use super::Cluster;
+use super::layout::Layout;
 use crate::CoordinatorError;
 use crate::fan_out::{NodeResults, RequestLimits};
 use crate::rpc::{self, ReadError, ReadHeader, ReadResponse, ReadRpc, Rpc};
@@ -53,13 +54,11 @@ impl Cluster {
     /// Plans a read of all shards or `only` some, without the `failed` nodes.
     pub(crate) fn plan(
         &self,
+        layout: &Layout,
         level: ReadLevel,
         failed: &BTreeSet<Arc<str>>,
         only: Option<&ShardSet>,
     ) -> Result<ReadPlan, CoordinatorError> {
-        let layout = self.layout();
-        let layout =
-            layout.ok_or_else(|| CoordinatorError::Unavailable(NO_PLACEMENT.to_owned()))?;
         let is_up =
             |node: &str| !failed.contains(node) && self.is_complete(node) && self.is_usable(node);
         let plan = |is_read: &dyn Fn(&str) -> bool| match only {
@@ -76,19 +75,19 @@ impl Cluster {
         plan(&is_up).map_err(|not_met| CoordinatorError::Consistency(not_met.to_string()))
     }
 
-    /// Sends a read to another node, which merges the samples of the `second` replicas with its
-    /// own. `series_max` is as in [`ReadHeader`].
+    /// Sends a read that was planned with `layout` to another node, which merges the samples of the
+    /// `second` replicas with its own. `series_max` is as in [`ReadHeader`].
     pub(crate) async fn read_remote<R: ReadRpc>(
         &self,
-        node: &Arc<str>,
+        (layout, node): (&Layout, &Arc<str>),
         request: R,
         second: &[Arc<str>],
         series_max: Vec<u64>,
         limits: &RequestLimits,
     ) -> Result<NodeResults<R::Response>, ReadError> {
-        let owners = self.layout().map_or(0, |layout| layout.owners);
+        let (owners, epoch) = (layout.owners, layout.topology.epoch());
         let second = second.iter().map(ToString::to_string).collect();
-        let header = ReadHeader { second, series_max, owners, settings: self.settings() };
+        let header = ReadHeader { second, series_max, owners, settings: self.settings(), epoch };
         let response = self.call(node, (header, request), limits.deadline).await?;
         let ReadResponse { status, results: responses } = response;
         let node = Some(Arc::clone(node));

@@ -98,10 +98,9 @@ impl Cluster {
         }
     }
 
-    /// The other nodes of the placement that are up.
+    /// The other nodes that hold or copy shards, and are up.
     pub(super) fn others(&self) -> Vec<Arc<str>> {
         let Some(layout) = self.layout() else { return Vec::new() };
-        let ids = layout.members.iter().map(|member| &member.id);
-        ids.filter(|id| !self.is_me(id) && self.is_up(id)).cloned().collect()
+        layout.topology.storing().filter(|id| !self.is_me(id) && self.is_up(id)).cloned().collect()
     }
 }

@@ -12,7 +12,6 @@
 pub(crate) mod poll;
 
 use super::Cluster;
-use super::layout::Member;
 use crate::message::windows::WindowsError;
 use crate::rpc::{self, GetWindowStatus, WindowStatus};
 use m3_dbnode::downsample::Progress;
@@ -85,11 +84,12 @@ impl Cluster {
         &self.windows
     }
 
-    /// Whether the placement gives this node shards. Otherwise it has no part in windows.
+    /// Whether the placement gives this node shards, even ones that it still copies. Otherwise it
+    /// has no part in windows.
     #[must_use]
     pub fn has_windows(&self) -> bool {
-        let is_own = |member: &Member| self.is_me(&member.id) && self.owns_address();
-        self.layout().is_some_and(|all| all.members.iter().any(is_own))
+        let is_own = |id: &Arc<str>| self.is_me(id) && self.owns_address();
+        self.layout().is_some_and(|all| all.topology.storing().any(is_own))
     }
 
     /// The status of this node; `None` if it has closed no such window.

@@ -7,7 +7,7 @@
 use super::WindowEvaluator;
 use crate::CoordinatorError;
 use crate::cluster::Cluster;
-use crate::cluster::delete::no_placement;
+use crate::cluster::layout::Layout;
 use crate::cluster::windows::poll::Poll;
 use crate::fan_out::ToOwner;
 use crate::message::Message;
@@ -41,6 +41,9 @@ const MINUTE_BYTES: u64 = 16;
 /// A failure halves what is read at once. So many successful jobs double it again.
 const BACKOFF_PER_FAILURE: u32 = 32;
 const BACKOFF_MAX: u32 = 6 * BACKOFF_PER_FAILURE;
+
+/// A plan, and the layout that it is for.
+type Plan = (Rc<Layout>, ReadPlan);
 
 impl ToOwner for SumWindows {
     fn into_message(request: CoreRequest<Self>) -> Message {
@@ -97,6 +100,7 @@ impl WindowEvaluator {
             WindowsMessage::Changed(back) => {
                 back.send(self.node.windows.downsampler().taken_series(&self.node.store()))
             }
+            WindowsMessage::Late(back) => back.send(self.node.windows.export_late()),
             WindowsMessage::Status(resolution, back) => {
                 back.send(cluster.window_status(resolution))
             }
@@ -258,13 +262,14 @@ impl<'a> Leader<'a> {
     ) -> Result<Vec<WindowShares>, WindowsError> {
         let mut plan = self.plan(shards, request.window_job.reach_ns)?;
         loop {
+            let epoch = plan.0.topology.epoch();
             let (node, why) = match self.read_parts(plan, request).await {
                 Ok(summed) => return Ok(summed),
                 Err(ReadError::Fetch(error)) => return Err(CoordinatorError::from(error).into()),
                 Err(ReadError::Node { node, why }) => (node, why),
             };
             let error = WindowsError::NodeFailed { node: Arc::clone(&node), why };
-            if !self.failed.insert(node) {
+            if epoch == self.cluster.epoch() && !self.failed.insert(node) {
                 return Err(error);
             }
             plan = self.plan(shards, request.window_job.reach_ns).map_err(|_| error)?;
@@ -274,13 +279,13 @@ impl<'a> Leader<'a> {
     /// Unlike a query's, no part is hedged: another replica may not have closed the windows.
     async fn read_parts(
         &self,
-        plan: ReadPlan,
+        (layout, plan): Plan,
         request: &SumWindows,
     ) -> Result<Vec<WindowShares>, ReadError> {
         let deadline = time::now().plus(SUM_WITHIN);
         let start = |part| {
-            let (reader, request, limits) =
-                (Reader::of(self.cluster), request.clone(), deadline.into());
+            let reader = Reader::of(self.cluster, Some(Rc::clone(&layout)));
+            let (request, limits) = (request.clone(), deadline.into());
             spawn_join(async move { reader.read_part(part, request, Vec::new(), &limits).await })
         };
         // All end before a failure counts, or they would run beside the next attempt.
@@ -300,22 +305,22 @@ impl<'a> Leader<'a> {
     }
 
     /// Plans the reads, always of a majority, whatever level queries have: a value stays for years.
-    fn plan(&self, shards: &ShardSet, until_ns: i64) -> Result<ReadPlan, WindowsError> {
-        let layout = self.cluster.layout().ok_or_else(no_placement)?;
+    fn plan(&self, shards: &ShardSet, until_ns: i64) -> Result<Plan, WindowsError> {
+        let layout = self.cluster.placed_layout()?;
         let is_fit = |node: &str| {
             let is_well = !self.failed.contains(node) && self.cluster.is_complete(node);
             is_well && self.poll.may_read(node, until_ns)
         };
         let plan =
             read_plan_for(&layout.topology, ReadLevel::Majority, &self.poll.me, &is_fit, shards);
-        plan.map_err(|not_met| WindowsError::NoMajority {
+        plan.map(|plan| (layout, plan)).map_err(|not_met| WindowsError::NoMajority {
             shards: not_met.shards,
             unusable: not_met.unreachable.join(", "),
         })
     }
 
     fn shard_count(&self) -> Result<u32, WindowsError> {
-        Ok(self.cluster.layout().ok_or_else(no_placement)?.topology.shard_count())
+        Ok(self.cluster.placed_layout()?.topology.shard_count())
     }
 
     fn halvings(&self) -> u32 {

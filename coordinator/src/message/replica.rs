@@ -2,15 +2,15 @@
 
 use crate::CoordinatorError;
 use crate::rpc::{
-    BatchId, Checksums, GetChecksums, JournalCursor, JournalPage, ListBlocks, PullSeries,
-    ReadJournal, RpcError,
+    BatchId, Checksums, CoreHeader, GetChecksums, JournalCursor, JournalPage, ListBlocks,
+    PullSeries, ReadJournal, RpcError,
 };
 use m3_dbnode::error::FetchError;
 use m3_dbnode::replica::{BlockList, Period, ShardDigests};
 use m3_dbnode::storage::CorruptFile;
 use m3_io::time::Monotonic;
 use m3_io::{Gone, ReplyTo};
-use m3_metric::NamespaceId;
+use m3_metric::{NamespaceId, ShardSet};
 use m3_shard::PackedSeries;
 use std::sync::Arc;
 
@@ -23,11 +23,24 @@ pub enum BootstrapScope {
     Files(Vec<CorruptFile>),
 }
 
+/// A step of a joining replica with one source.
+#[derive(Clone, Debug)]
+pub struct JoinStep {
+    pub(crate) source: Arc<str>,
+    /// The incarnation of the source that was found fit.
+    pub(crate) incarnation: u64,
+    pub(crate) shards: Arc<ShardSet>,
+    pub(crate) epoch: i64,
+    /// What earlier rounds have achieved counts only as long as this stays the same.
+    pub(crate) attempt: u64,
+    /// Whether to fetch block files. Otherwise the step is a round that pulls samples.
+    pub(crate) is_files: bool,
+}
+
 /// A request of another node on its way to the core that it addresses.
 pub struct Forwarded<Q, T> {
     pub(crate) request: Q,
-    /// The digest of the sender's namespaces and rules.
-    pub(crate) settings: Option<u32>,
+    pub(crate) header: CoreHeader,
     pub(crate) reply: ReplyTo<Result<T, RpcError>>,
 }
 
@@ -41,14 +54,16 @@ pub enum ReplicaMessage {
     CorruptFiles(ReplyTo<Vec<CorruptFile>>),
     /// Pull from all other owners. Returns the files whose block is corrupt on all of them.
     Bootstrap(BootstrapScope, ReplyTo<Result<Vec<CorruptFile>, ReplicaError>>),
+    /// Do the core's part of copying shards from one node.
+    Join(Box<JoinStep>, ReplyTo<Result<(), ReplicaError>>),
     /// All cores have pulled the block of this file.
     Restored {
         file: CorruptFile,
         is_complete: bool,
         reply: ReplyTo<()>,
     },
-    /// Return the core's cursors in the journals of this node, if none is missing.
-    Cursors(Arc<str>, ReplyTo<Option<Vec<JournalCursor>>>),
+    /// Return the core's cursors in the journals of this node, if none is missing in this epoch.
+    Cursors(Arc<str>, i64, ReplyTo<Option<Vec<JournalCursor>>>),
     /// Return the batches since the cursor with samples in these periods, if all are known.
     BatchesSince(JournalCursor, Vec<Period>, ReplyTo<Option<Vec<BatchId>>>),
     /// Return whether these batches are stored, by that time at the latest.
@@ -57,7 +72,7 @@ pub enum ReplicaMessage {
     AllChecksums(NamespaceId, ReplyTo<Result<ShardDigests, ReplicaError>>),
 }
 
-/// Why catch-up, repair or bootstrap has to be tried again.
+/// Why catch-up, repair, bootstrap or a move has to be tried again.
 #[derive(Debug, thiserror::Error)]
 pub enum ReplicaError {
     #[error(transparent)]
@@ -73,6 +88,21 @@ pub enum ReplicaError {
     NoMemory,
     #[error("node {node} is down, and may have the only other copy")]
     OwnerDown { node: Arc<str> },
+    #[error("this node rejects series that it has to take over: {why}")]
+    Rejected { why: String },
+    #[error("node {node} has a corrupt block file, which has to be restored or removed first")]
+    Corrupt { node: Arc<str> },
+    #[error(
+        "too few replicas of shard {shard} can be copied from: [{nodes}] are down or bootstrapping"
+    )]
+    TooFewSources { shard: u32, nodes: String },
+    #[error(
+        "node {node} keeps shard {shard} and is down or bootstrapping, so a freeze would leave too \
+         few replicas; start it, or cancel the move and replace it first"
+    )]
+    OwnerUnfit { node: Arc<str>, shard: u32 },
+    #[error("what was copied has to be compared again")]
+    Outdated,
 }
 
 impl ReplicaError {

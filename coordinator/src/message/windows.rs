@@ -14,6 +14,8 @@ pub enum WindowsMessage {
     Sum(CoreRequest<SumWindows>),
     /// List the changed series of the range that was taken out. From core 0 to all.
     Changed(ReplyTo<Vec<ChangedSeries>>),
+    /// Return the core's late-windows file.
+    Late(ReplyTo<Vec<u8>>),
     /// To core 0.
     Status(Span, ReplyTo<Option<WindowStatus>>),
     /// To core 0.

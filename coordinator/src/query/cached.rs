@@ -19,7 +19,8 @@ impl QueryEngine {
         deadline: Monotonic,
     ) -> Result<QueryOutput, CoordinatorError> {
         let cache = &self.shared.results;
-        let Some((key, last_ms)) = cache.is_on().then(|| key(request)).flatten() else {
+        let epoch = self.fetcher.cluster.get().map_or(0, |cluster| cluster.epoch());
+        let Some((key, last_ms)) = cache.is_on().then(|| key(request, epoch)).flatten() else {
             return self.evaluate_uncached(request, deadline).await;
         };
         // Read before the query, since samples may arrive while it runs.
@@ -139,7 +140,7 @@ fn settled_until(
 }
 
 /// The key of a request whose steps can be computed one by one, and its last step.
-fn key(request: &QueryRequest) -> Option<(Key, i64)> {
+fn key(request: &QueryRequest, epoch: i64) -> Option<(Key, i64)> {
     let QueryRequest { text, start_ms, end_ms, fetch, .. } = request;
     let step_ms = request.step_ms.filter(|step| *step > 0)?;
     let is_plain = request.series_shown_max.is_none_or(|limit| limit == 0)
@@ -158,7 +159,7 @@ fn key(request: &QueryRequest) -> Option<(Key, i64)> {
     let (caller, timeout) = (fetch.caller.clone(), Duration::ZERO);
     let fetch = FetchOptions { timeout, caller: Caller::default(), ..fetch.clone() };
     let fetch = format!("{fetch:?}");
-    Some((Key { text, step_ms, phase_ms, steps, caller, fetch }, last_ms))
+    Some((Key { text, step_ms, phase_ms, steps, caller, fetch, epoch }, last_ms))
 }
 
 /// Whether a step's value may depend on the query's first or last step: through `@ end()`, or the
@@ -208,7 +209,7 @@ mod tests {
                 uses_cache: true,
                 fetch,
             };
-            key(&request).unwrap().0
+            key(&request, 0).unwrap().0
         };
         let everybody = key_of(Caller::default(), 1);
         assert_eq!(everybody, key_of(Caller::default(), 2));

@@ -53,10 +53,11 @@ impl Reader {
             return Ok((work(&owners).await?, None));
         };
         let level = fetch.read_level.unwrap_or(cluster.levels().read);
-        let mut retries = Retries::new(fetch.timeout);
+        let mut retries = Retries::new(cluster, fetch.timeout);
         loop {
-            let plan = cluster.plan(level, &failed, None);
-            // A replica that rejected the read may be about to adopt the same settings.
+            let layout = cluster.placed_layout()?;
+            let plan = cluster.plan(&layout, level, &failed, None);
+            // A replica that rejected the read may be about to adopt the same settings or epoch.
             if !plan.as_ref().is_ok_and(|plan| plan.not_met == 0)
                 && (!failed.is_empty() || cluster.is_settling())
                 && retries.next().await
@@ -66,9 +67,18 @@ impl Reader {
             }
             let plan = plan?;
             let unmet = (plan.not_met > 0).then_some(UnmetLevel { level, shards: plan.not_met });
-            let (reader, parts) = (self.clone(), plan.parts.into());
+            let epoch = layout.topology.epoch();
+            let (reader, parts) =
+                (Self { layout: Some(layout), ..self.clone() }, plan.parts.into());
             let namespaces = cluster.node.catalog().namespaces_digest;
             match work(&Owners { reader, parts, level, failed: failed.clone() }).await {
+                // The nodes are not at fault, and the next plan may need all of them.
+                Err(CoordinatorError::NodeFailed { why, .. }) if epoch != cluster.epoch() => {
+                    if !retries.next().await {
+                        return Err(CoordinatorError::Consistency(why));
+                    }
+                    failed.clear();
+                }
                 Err(CoordinatorError::NodeFailed { node, why }) => {
                     tracing::debug!(%node, why, "a read restarts without a node");
                     if !failed.insert(node) {
@@ -149,8 +159,8 @@ impl Owners {
 
     /// Plans the read without the `slow` nodes; `None` if that would not meet its level.
     fn plan_without(&self, slow: &Nodes, only: Option<&ShardSet>) -> Option<Vec<ReadPart>> {
-        let cluster = self.reader.cluster.as_ref()?;
-        let plan = cluster.plan(self.level, &(&self.failed | slow), only).ok()?;
+        let (cluster, layout) = self.reader.planned()?;
+        let plan = cluster.plan(layout, self.level, &(&self.failed | slow), only).ok()?;
         (plan.not_met == 0).then_some(plan.parts)
     }
 }
@@ -246,7 +256,7 @@ impl<R: Sharded> Hedged for ByShards<R> {
             // The quotas are for the cores that have counted their series a moment ago.
             return None;
         }
-        let count = self.owners.reader.cluster.as_ref()?.layout()?.topology.shard_count();
+        let count = self.owners.reader.layout.as_ref()?.topology.shard_count();
         let mut shards = ShardSet::new(count);
         for shard in (0..count).filter(|at| late.iter().any(|part| part.shards.contains(*at))) {
             shards.insert(shard);

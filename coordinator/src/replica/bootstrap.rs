@@ -1,15 +1,15 @@
 //! Bootstrap: a node restores from its peers what it has lost.
 //!
 //! An acknowledged sample may have been on this node and on any one other. So it pulls from *all*
-//! other owners (`m3_cluster::topology::recovery`). That includes those that have lost data
-//! themselves: they give what is left, and two such nodes would otherwise wait for each other.
+//! other owners, also from one that a freeze keeps from serving. That includes those that have lost
+//! data themselves: they give what is left, and two such nodes would otherwise wait for each other.
 
 use super::Replica;
-use crate::cluster::delete::no_placement;
 use crate::cluster::peers::Backlog;
 use crate::message::Message;
 use crate::message::replica::{BootstrapScope, ReplicaError, ReplicaMessage};
 use crate::rpc::ListBlocks;
+use m3_cluster::topology::Replica as ShardReplica;
 use m3_dbnode::replica::{DigestRange, Period, SampleDigest, ShardDigests};
 use m3_dbnode::storage::CorruptFile;
 use m3_metric::{NamespaceId, ShardSet};
@@ -68,8 +68,19 @@ impl Replica {
         scope: BootstrapScope,
     ) -> Result<Vec<CorruptFile>, ReplicaError> {
         let cluster = &self.cluster;
-        let layout = cluster.layout().ok_or_else(no_placement)?;
-        let owners = cluster.co_owners(&layout);
+        let layout = cluster.placed_layout()?;
+        let topology = &layout.topology;
+        // The finish of a frozen shard that this node joins may be on its way to etcd.
+        let is_own =
+            |one: &ShardReplica| cluster.is_me(&one.instance) && (one.holds() || one.is_frozen);
+        let own =
+            (0..topology.shard_count()).filter(|at| topology.replicas(*at).iter().any(is_own));
+        let own: Vec<u32> = own.collect();
+        let holders = |shard: &u32| {
+            let shard = *shard;
+            topology.holders(shard).map(move |one| (&one.instance, shard))
+        };
+        let owners = cluster.sources(&layout, own.iter().flat_map(holders));
         if let Some((down, _)) = owners.iter().find(|(node, _)| !cluster.is_up(&node.id)) {
             return Err(ReplicaError::OwnerDown { node: Arc::clone(&down.id) });
         }
@@ -91,7 +102,11 @@ impl Replica {
             backlog.add(file.block());
         }
         let mut corrupt = Vec::new();
-        for core in cluster.peer_cores(&layout) {
+        for core in cluster.cores_of(&owners, topology.epoch()) {
+            if backlog.is_everything {
+                cluster.take_deletions(&core.node.id).await?;
+                self.fetch_files(&core).await?;
+            }
             self.pull_backlog(&core, &backlog).await?;
             // After the pull, whose reads may have found the corruption.
             let blocks = self.call(&core, ListBlocks {}).await?.corrupt;
@@ -103,8 +118,7 @@ impl Replica {
                 cluster.is_me(id)
                     || corrupt.iter().any(|(of, at)| of == id && file.block().touches(at))
             };
-            let mut shards = owners.iter().flat_map(|(_, shards)| shards.iter());
-            shards.any(|shard| layout.topology.serving(shard).all(|one| is_hit(&one.instance)))
+            own.iter().any(|shard| topology.holders(*shard).all(|one| is_hit(&one.instance)))
         });
         Ok(files)
     }

@@ -8,8 +8,8 @@
 //! after what was pulled is synced.
 
 use super::{POLL_EVERY, Replica};
-use crate::cluster::peers::Peer;
-use crate::rpc::{JournalPage, ReadJournal, Recipient};
+use crate::cluster::peers::{Backlog, Peer};
+use crate::rpc::{JournalEntry, JournalPage, ReadJournal, Recipient};
 use m3_dbnode::replica::Period;
 use m3_io::time;
 use std::time::Duration;
@@ -25,7 +25,8 @@ impl Replica {
     pub(super) async fn follow(&self, peer: &Peer) {
         let reader = Recipient::new(&self.cluster.me, self.cluster.port.core());
         loop {
-            match self.call(&peer.core, ReadJournal { position: peer.seen.get(), reader }).await {
+            let request = ReadJournal { position: peer.seen.get(), reader, lists_all: false };
+            match self.call(&peer.core, request).await {
                 Ok(page) => self.add_to_backlog(peer, page),
                 Err(_) => peer.fall_behind(),
             }
@@ -34,21 +35,27 @@ impl Replica {
     }
 
     fn add_to_backlog(&self, peer: &Peer, page: JournalPage) {
-        let JournalPage { position, entries, is_catching_up } = page;
-        let mut backlog = peer.backlog.borrow_mut();
+        let JournalPage { position, mut entries, is_catching_up } = page;
+        if let Some(entries) = &mut entries {
+            entries.retain(|entry| !self.cluster.journal.has(entry));
+        }
+        self.add_entries(&mut peer.backlog.borrow_mut(), entries);
+        peer.seen.set(Some(position));
+        peer.is_catching_up.set(is_catching_up);
+        peer.polled.notify_waiters();
+    }
+
+    /// Adds the periods of journal entries to a backlog; everything if they are not known.
+    pub(super) fn add_entries(&self, backlog: &mut Backlog, entries: Option<Vec<JournalEntry>>) {
         backlog.is_everything |= entries.is_none();
-        let missed = entries.iter().flatten().filter(|entry| !self.cluster.journal.has(entry));
         let what = &self.node.catalog().downsampling;
-        for period in missed.map(|entry| entry.period) {
+        for period in entries.into_iter().flatten().map(|entry| entry.period) {
             backlog.add(period);
             // What rules have dropped of the batch is stored among the inputs.
             if let Some(namespace) = what.inputs.filter(|_| what.source == Some(period.namespace)) {
                 backlog.add(Period { namespace, ..period });
             }
         }
-        peer.seen.set(Some(position));
-        peer.is_catching_up.set(is_catching_up);
-        peer.polled.notify_waiters();
     }
 
     /// Pulls the backlog of a peer; never returns.

@@ -9,8 +9,9 @@ use m3_io::CoreId;
 
 impl Replica {
     /// This core's cursors in the journals of a node; `None` if it lacks one.
-    pub(super) fn cursors(&self, node: &str) -> Option<Vec<JournalCursor>> {
+    pub(super) fn cursors(&self, node: &str, epoch: i64) -> Option<Vec<JournalCursor>> {
         let cluster = &self.cluster;
+        cluster.check_epoch(epoch).ok()?;
         if !cluster.peers.are_of(&cluster.layout()?) || cluster.journal.has_rejected.get() {
             return None;
         }
@@ -25,9 +26,10 @@ impl Replica {
     /// A node that may not be read returns `None` here, and gives the reason when its samples are
     /// requested.
     pub(super) async fn read_digest(&self, request: ReadDigest) -> Option<JournalDigest> {
-        let (ReadDigest { owners, periods, cursors, settings }, cluster) = (request, &self.cluster);
+        let (ReadDigest { owners, periods, cursors, settings, epoch }, cluster) =
+            (request, &self.cluster);
         // These checks come before the journals, which list what was restored until then.
-        self.check_readable(owners, settings).ok()?;
+        self.check_readable(owners, epoch, settings).ok()?;
         cluster.check_intact(&periods).await.ok()?;
         let changes = self.reader.own_changes().await.ok()?;
         let mut batches = Vec::new();

@@ -24,7 +24,8 @@ impl Replica {
     where
         (CoreHeader, Q): Rpc,
     {
-        let header = CoreHeader { core: peer.part, settings: self.cluster.settings() };
+        let (settings, epoch) = (self.cluster.settings(), peer.epoch.get());
+        let header = CoreHeader { core: peer.part, settings, epoch, is_move: peer.is_move };
         let to = To { incarnation: Some(peer.node.incarnation), ..To::node(&peer.node.id) };
         rpc::call(&self.cluster.links, to, (header, request), SCAN_WITHIN).await
     }
@@ -32,13 +33,14 @@ impl Replica {
     /// Has the core that a request addresses serve it.
     pub(super) async fn forward<Q, T: Send>(
         &self,
-        (CoreHeader { core, settings }, request): (CoreHeader, Q),
+        (header, request): (CoreHeader, Q),
         wrap: fn(Forwarded<Q, T>) -> ReplicaMessage,
     ) -> Result<T, RpcError> {
+        let core = header.core;
         if core.of != self.cluster.me.cores {
             return Err(RpcError::CoreCountChanged);
         }
-        let message = |reply| Message::Replica(wrap(Forwarded { request, settings, reply }));
+        let message = |reply| Message::Replica(wrap(Forwarded { request, header, reply }));
         self.cluster.port.call(CoreId(core.number), message).await?
     }
 
@@ -72,7 +74,10 @@ impl Replica {
             ReplicaMessage::Bootstrap(scope, reply) => {
                 reply.send(Box::pin(self.bootstrap_core(scope)).await);
             }
+            ReplicaMessage::Join(step, reply) => reply.send(Box::pin(self.join_step(*step)).await),
             ReplicaMessage::Restored { file, is_complete, reply } => {
+                // The file may have had shards that the node is copying.
+                self.joiner.start_over();
                 if is_complete {
                     Box::pin(node.files.remove_repaired(file)).await;
                 } else {
@@ -80,7 +85,7 @@ impl Replica {
                 }
                 reply.send(());
             }
-            ReplicaMessage::Cursors(node, reply) => reply.send(self.cursors(&node)),
+            ReplicaMessage::Cursors(node, epoch, reply) => reply.send(self.cursors(&node, epoch)),
             ReplicaMessage::BatchesSince(cursor, periods, reply) => {
                 reply.send(self.cluster.journal.batches_since(cursor, &periods));
             }
@@ -95,20 +100,35 @@ impl Replica {
 
     async fn reply<Q, T: Send>(
         &self,
-        Forwarded { request, settings, reply }: Forwarded<Q, T>,
+        Forwarded { request, header, reply }: Forwarded<Q, T>,
         read: impl AsyncFnOnce(Q) -> Result<T, FetchError>,
     ) {
+        let checked = async {
+            self.admit(&header)?;
+            let result = read(request).await.map_err(CoordinatorError::from);
+            self.cluster.check_still_held(header.epoch)?;
+            result.map_err(RpcError::handler)
+        };
+        reply.send(checked.await);
+    }
+
+    /// Checks a request on the core that serves it. Having the epoch of a freeze proves to a
+    /// joining replica that this core acknowledges no further write of an earlier one.
+    pub(super) fn admit(&self, header: &CoreHeader) -> Result<(), RpcError> {
         // With other settings, the peer would take samples that this core hides for compared.
-        if let Err(error) = self.cluster.check_settings(settings) {
-            return reply.send(Err(RpcError::handler(error)));
+        self.cluster.check_settings(header.settings).map_err(RpcError::handler)?;
+        if let Some(why) = self.cluster.unreadable().filter(|_| header.is_move) {
+            return Err(RpcError::handler(why));
         }
-        let result = read(request).await;
-        reply.send(result.map_err(|error| RpcError::handler(CoordinatorError::from(error))));
+        self.cluster.check_epoch(header.epoch)
     }
 
     fn read_journal(&self, request: &ReadJournal) -> JournalPage {
-        let (position, entries) =
-            self.cluster.journal.since(request.position, request.reader, time::now());
+        let journal = &self.cluster.journal;
+        let (position, entries) = match request.lists_all {
+            true => journal.all_since(request.position),
+            false => journal.since(request.position, request.reader, time::now()),
+        };
         JournalPage { position, entries, is_catching_up: self.cluster.is_catching_up() }
     }
 }

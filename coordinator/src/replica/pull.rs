@@ -118,8 +118,9 @@ impl Replica {
         WriteBatch { samples, buffer, .. }: WriteBatch,
     ) -> Result<(), ReplicaError> {
         let period = Period::of_samples(namespace, samples.as_slice());
-        // After a loss, the samples are those of long computed windows: none is recomputed.
-        let origin = if self.cluster.is_complete(&self.cluster.me.id) {
+        // After a loss and in a move, the samples are those of long computed windows: none is
+        // recomputed.
+        let origin = if self.cluster.is_complete(&self.cluster.me.id) && !from.is_move {
             Origin::Replica
         } else {
             Origin::Direct
@@ -137,6 +138,9 @@ impl Replica {
             self.notify_peers(from, period);
         }
         if let Some(why) = counts.exhausted.last {
+            if from.is_move {
+                return Err(ReplicaError::Rejected { why });
+            }
             self.cluster.journal.has_rejected.set(true);
             tracing::warn!(count = counts.exhausted.count, why, "another replica has more samples");
         }
@@ -145,9 +149,10 @@ impl Replica {
     }
 
     /// Has the other peers compare what was pulled: they may not reach its source. The source
-    /// may not have synced it, so it compares after a start.
-    fn notify_peers(&self, source: &PeerCore, period: Period) {
-        let Some(layout) = self.cluster.layout() else { return };
+    /// may not have synced it, so it compares after a start. A move concerns no peer: all compare
+    /// everything when it is finished.
+    pub(super) fn notify_peers(&self, source: &PeerCore, period: Period) {
+        let Some(layout) = self.cluster.layout().filter(|_| !source.is_move) else { return };
         let others = self.cluster.peer_cores(&layout).into_iter().filter(|core| core != source);
         let others = others.map(|core| Recipient::new(&core.node, CoreId(core.part.number)));
         let owners = self.cluster.co_owners(&layout);

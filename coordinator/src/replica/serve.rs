@@ -4,15 +4,16 @@
 //! on the core that owns their series.
 
 use super::Replica;
+use crate::cluster::delete::Sender;
 use crate::fan_out::{NodeResults, RequestLimits, ToOwner};
 use crate::message::replica::ReplicaMessage;
 use crate::message::windows::WindowsMessage;
 use crate::message::{DeleteJob, Message, StaleOrdinals};
-use crate::read::Sharded;
+use crate::read::{Reader, Sharded};
 use crate::rpc::{
-    CleanTombstones, DeleteSeries, Dispatcher, Empty, ForgetOrdinals, GetChanges, GetWindowStatus,
-    LastChanges, ListDeletions, ReadDigest, ReadError, ReadHeader, ReadResponse, ReadStatus,
-    Recompute, RpcError, WriteAck, WriteHeader,
+    CleanTombstones, DeleteSeries, Dispatcher, Empty, ForgetOrdinals, GetChanges, GetLateWindows,
+    GetWindowStatus, LastChanges, LateWindows, ListDeletions, ReadDigest, ReadError, ReadHeader,
+    ReadResponse, ReadStatus, Recompute, RpcError, WriteAck, WriteHeader,
 };
 use m3_dbnode::request::{
     EvaluateFragment, FindExemplars, ReadRaw, ReadSeries, Request, SearchLabels, SumWindows,
@@ -58,6 +59,10 @@ impl Replica {
             let message = |reply| WindowsMessage::Status(resolution, reply).into();
             Ok(cluster.port.call(CoreId::FIRST, message).await?)
         });
+        rpcs.on(cluster, async |cluster, GetLateWindows {}, _| {
+            let message = |reply| WindowsMessage::Late(reply).into();
+            Ok(LateWindows { records: cluster.port.call_all(message).await? })
+        });
         rpcs.on(cluster, async |cluster, Recompute { job }, _| {
             let message = |reply| WindowsMessage::Recompute(job, reply).into();
             cluster.port.call(CoreId::FIRST, message).await?.map_err(RpcError::handler)
@@ -70,14 +75,13 @@ impl Replica {
         (header, StoreSamples { to, samples, buffer }): (WriteHeader, StoreSamples),
         _: &IncomingRequest,
     ) -> Result<WriteAck, RpcError> {
-        self.check_owners(header.owners)?;
         let cluster = &self.cluster;
         let Some((round, epoch)) = cluster.enter_round(to.namespace, header.round) else {
             return Ok(WriteAck { round: cluster.round(to.namespace), result: None });
         };
         let (reply, result) = oneshot();
         let job = WriteJob { to, samples, buffer, epoch, reply };
-        cluster.store_share(job, header.batch, header.settings);
+        cluster.store_share(job, header);
         Ok(WriteAck { round, result: Some(result.await?) })
     }
 
@@ -87,9 +91,9 @@ impl Replica {
         (header, request): (ReadHeader, R),
         incoming: &IncomingRequest,
     ) -> Result<ReadResponse<R>, RpcError> {
-        let limits = self.admit_read(&header, incoming)?;
+        let (reader, limits) = self.admit_read(&header, incoming)?;
         let second = header.second.into_iter().map(Arc::from).collect();
-        let read = self.reader.read_as_primary(request, second, header.series_max, &limits);
+        let read = reader.read_as_primary(request, second, header.series_max, &limits);
         respond(read, incoming).await
     }
 
@@ -99,8 +103,8 @@ impl Replica {
         (header, request): (ReadHeader, R),
         incoming: &IncomingRequest,
     ) -> Result<ReadResponse<R>, RpcError> {
-        let limits = self.admit_read(&header, incoming)?;
-        respond(self.reader.read_local(&request, &limits), incoming).await
+        let (reader, limits) = self.admit_read(&header, incoming)?;
+        respond(reader.read_local(&request, &limits), incoming).await
     }
 
     /// Serves the samples that a primary merges with its own.
@@ -109,44 +113,37 @@ impl Replica {
         (header, request): (ReadHeader, ReadRaw),
         incoming: &IncomingRequest,
     ) -> Result<ReadResponse<ReadRaw>, RpcError> {
-        let limits = self.admit_read(&header, incoming)?;
+        let (reader, limits) = self.admit_read(&header, incoming)?;
         let read = async {
-            let changes = self.reader.own_changes().await?;
-            Ok(NodeResults { changes, ..self.reader.read_local(&request, &limits).await? })
+            let changes = reader.own_changes().await?;
+            Ok(NodeResults { changes, ..reader.read_local(&request, &limits).await? })
         };
         respond(read, incoming).await
     }
 
-    /// The deadline and memory budget of a read, if this node may serve it.
+    /// The reader, deadline and memory budget of a read, if this node may serve it.
     fn admit_read(
         &self,
         header: &ReadHeader,
         incoming: &IncomingRequest,
-    ) -> Result<RequestLimits, RpcError> {
-        self.check_readable(header.owners, header.settings)?;
+    ) -> Result<(Reader, RequestLimits), RpcError> {
+        let reader = self.check_readable(header.owners, header.epoch, header.settings)?;
         let budget = Some(self.cluster.shared.storage.queries_memory.begin());
-        Ok(RequestLimits { deadline: time::now().plus(incoming.time_left), budget })
+        Ok((reader, RequestLimits { deadline: time::now().plus(incoming.time_left), budget }))
     }
 
     pub(super) fn check_readable(
         &self,
         owners: u32,
+        epoch: i64,
         settings: Option<u32>,
-    ) -> Result<(), RpcError> {
+    ) -> Result<Reader, RpcError> {
         if let Some(why) = self.cluster.unreadable() {
             return Err(RpcError::handler(why));
         }
-        self.check_owners(owners)?;
-        self.cluster.check_settings(settings).map_err(RpcError::handler)
-    }
-
-    /// Rejects a coordinator whose placement has other owners: it would write where nobody reads,
-    /// or read where nobody writes.
-    fn check_owners(&self, owners: u32) -> Result<(), RpcError> {
-        if self.cluster.layout().is_some_and(|layout| layout.owners == owners) {
-            return Ok(());
-        }
-        Err(RpcError::StalePlacement { node: Arc::clone(&self.cluster.me.id) })
+        let layout = self.cluster.check_placement(owners, epoch)?;
+        self.cluster.check_settings(settings).map_err(RpcError::handler)?;
+        Ok(Reader::of(&self.cluster, Some(layout)))
     }
 
     async fn forget_ordinals(
@@ -166,9 +163,10 @@ impl Replica {
         request: DeleteSeries,
         _: &IncomingRequest,
     ) -> Result<Empty, RpcError> {
-        let DeleteSeries { namespaces, selectors, start_ms, end_ms, stamp_ms, settings } = request;
+        let DeleteSeries { namespaces, selectors, start_ms, end_ms, stamp_ms, settings, epoch } =
+            request;
         let job = DeleteJob { namespaces, selectors, start_ms, end_ms, stamp_ms };
-        self.cluster.delete_as_replica(job, settings).await
+        self.cluster.delete_as_replica(job, Sender { settings, epoch }).await
     }
 }
 

@@ -52,7 +52,7 @@ fn parts_are_the_whole() {
 
 fn key(text: &str) -> Key {
     let (text, caller, fetch) = (text.to_owned(), Caller::default(), String::new());
-    Key { text, step_ms: 1, phase_ms: 0, steps: 100, caller, fetch }
+    Key { text, step_ms: 1, phase_ms: 0, steps: 100, caller, fetch, epoch: 0 }
 }
 
 fn kept(count: usize) -> CachedResult {

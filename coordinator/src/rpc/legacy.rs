@@ -45,15 +45,15 @@ macro_rules! v1 {
 /// Implements [`V1`] by fields in this order, which `$write` and `$read` enclose. Those behind the
 /// semicolon are not in version 1.
 macro_rules! fields {
-    ($write:ident, $read:ident: $($type:ty { $($field:ident),* $(; $added:ident)? })+) => {$(
+    ($write:ident, $read:ident: $($type:ty { $($field:ident),* $(; $($added:ident),+)? })+) => {$(
         v1!(
             $type,
-            |Self { $($field,)* $($added: _)? }, out| {
+            |Self { $($field,)* $($($added: _),+)? }, out| {
                 $write(out, |_out| { $($field.write(_out);)* })
             },
             |from| $read(from, |_from| Ok(Self {
                 $($field: Wire::read(_from)?,)*
-                $($added: Default::default())?
+                $($($added: Default::default()),+)?
             }))?
         );
     )+};
@@ -101,10 +101,10 @@ fields! { write_plain, read_plain:
     ReadRaw { sources, matchers, reach, has_details, shards }
     SearchLabels { namespace, selectors, start_ms, end_ms, want }
     FindExemplars { namespace, selectors, start_ms, end_ms }
-    StoreExemplars { namespace, late, exemplars }
+    StoreExemplars { namespace, late, exemplars; epoch }
     ExemplarsStored { count }
     ForgetOrdinals { core, namespace, round }
-    ReadJournal { position, reader }
+    ReadJournal { position, reader; lists_all }
     JournalPage { position, entries, is_catching_up }
     BlockList { held, corrupt }
     GetChecksums { range }
@@ -113,15 +113,16 @@ fields! { write_plain, read_plain:
     JournalDigest { batches, changes, deletions }
     WindowStatus { closed_ns, due_ns, progress, rules, failures, is_busy, best }
     Empty {} GetChanges {} CleanTombstones {} ListBlocks {} GetEtcdCopy {}
+    GetLateWindows {} LateWindows { records }
 }
 
 fields! { write_sized, read_sized:
-    ReadHeader { second, series_max, owners; settings }
-    WriteHeader { round, batch, owners; settings }
-    CoreHeader { core; settings }
+    ReadHeader { second, series_max, owners; settings, epoch }
+    WriteHeader { round, batch, owners; settings, epoch }
+    CoreHeader { core; settings, epoch, is_move }
     LastChanges { changes }
-    DeleteSeries { namespaces, selectors, start_ms, end_ms, stamp_ms; settings }
-    ReadDigest { owners, periods, cursors; settings }
+    DeleteSeries { namespaces, selectors, start_ms, end_ms, stamp_ms; settings, epoch }
+    ReadDigest { owners, periods, cursors; settings, epoch }
     ListDeletions { digest }
     DeletionList { deletions }
     GetWindowStatus { resolution }

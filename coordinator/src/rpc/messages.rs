@@ -2,8 +2,9 @@
 //!
 //! A `message!` can gain and lose fields. A `record!` is a value inside one, and never changes.
 //!
-//! A field named `settings` is the digest of the sender's namespaces and rules, and `owners` is the
-//! digest of its placement's shard owners. A replica rejects a request if its own differ.
+//! A field named `settings` is the digest of the sender's namespaces and rules. `epoch` and
+//! `owners` are the epoch and the digest of the shard owners of the placement that the request was
+//! planned with. A replica rejects a request if its own differ.
 
 use crate::result_cache::Change;
 use m3_cluster::topology::journal::JournalPosition;
@@ -49,6 +50,7 @@ messages! {
         series_max: Vec<u64> = 2,
         owners: u32 = 3,
         settings: Option<u32> = 4,
+        epoch: i64 = 5,
     }
 
     /// Precedes the results of a read.
@@ -65,6 +67,7 @@ messages! {
         batch: BatchHeader = 2,
         owners: u32 = 3,
         settings: Option<u32> = 4,
+        epoch: i64 = 5,
     }
 
     WriteAck {
@@ -91,6 +94,7 @@ messages! {
         end_ms: i64 = 4,
         stamp_ms: i64 = 5,
         settings: Option<u32> = 6,
+        epoch: i64 = 7,
     }
 
     /// Remove deleted samples from the disk.
@@ -105,10 +109,19 @@ messages! {
         /// The core, by its part of the node's series.
         core: ShardRange = 1,
         settings: Option<u32> = 2,
+        epoch: i64 = 3,
+        /// Whether the sender is to become an owner by what it gets. A node that has lost samples
+        /// rejects such a request.
+        is_move: bool = 4,
     }
 
     /// Return the journal entries from `position` on that concern `reader`.
-    ReadJournal { position: Option<JournalPosition> = 1, reader: Recipient = 2 }
+    ReadJournal {
+        position: Option<JournalPosition> = 1,
+        reader: Recipient = 2,
+        /// Whether to return all entries, whomever they concern and however young they are.
+        lists_all: bool = 3,
+    }
 
     JournalPage {
         /// Where the next read starts.
@@ -135,6 +148,7 @@ messages! {
         periods: Vec<Period> = 2,
         cursors: Vec<JournalCursor> = 3,
         settings: Option<u32> = 4,
+        epoch: i64 = 5,
     }
 
     JournalDigest {
@@ -181,6 +195,13 @@ messages! {
         until_ns: i64 = 1,
         /// The last window that was ever computed. Later ones include the changes when they are.
         computed_ns: i64 = 2,
+    }
+
+    /// Return the windows that wait to be recomputed.
+    GetLateWindows {}
+    LateWindows {
+        /// The late-windows file of each core.
+        records: Vec<Vec<u8>> = 1,
     }
 }
 

@@ -92,8 +92,9 @@ impl Writer {
         let quorum = Quorum::new(acks, (split.accepted, split.histograms), reply);
         let quorum = Rc::new(RefCell::new(quorum));
         let deadline = time::now().plus(levels.write_timeout);
-        let (owners, settings) = (layout.owners, cluster.settings());
-        let header = |batch| WriteHeader { round: 0, batch, owners, settings };
+        let (owners, epoch, settings) =
+            (layout.owners, layout.topology.epoch(), cluster.settings());
+        let header = |batch| WriteHeader { round: 0, batch, owners, settings, epoch };
         let headers =
             cluster.batch_headers(&layout, &split.hashes).into_iter().map(header).collect();
         let writes = layout.members.iter().zip(by_replica(to, split, headers, buffer));
@@ -135,9 +136,7 @@ impl Writer {
             let (reply, response) = oneshot();
             let job = WriteJob { to, buffer, samples, epoch, reply };
             match (header, self.cluster.get()) {
-                (Some(header), Some(cluster)) if is_own => {
-                    cluster.store_share(job, header.batch, header.settings)
-                }
+                (Some(header), Some(cluster)) if is_own => cluster.store_share(job, header),
                 // If the job cannot be sent, its reply channel is dropped with it.
                 (header, _) => drop(self.port.send(core, Message::Write(job, header)).await),
             }

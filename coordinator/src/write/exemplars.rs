@@ -1,9 +1,10 @@
 //! Stores exemplars on the cores that own their series, on all replicas.
 
 use super::Writer;
-use crate::cluster::Cluster;
 use crate::cluster::layout::NOBODY;
+use crate::cluster::{Cluster, Retries};
 use crate::fan_out::send_each;
+use crate::rpc::RpcError;
 use m3_dbnode::request::StoreExemplars;
 use m3_io::time::{self, Monotonic};
 use m3_io::{Notify, spawn};
@@ -26,18 +27,34 @@ impl Writer {
         late: LateExemplarPolicy,
         exemplars: Vec<SeriesExemplar>,
     ) -> u64 {
-        let request = StoreExemplars { namespace, late, exemplars };
-        match self.cluster.get() {
-            Some(cluster) => {
-                self.replicate_exemplars(cluster, request, time::now().plus(STORE_WITHIN)).await
+        let request = StoreExemplars { namespace, late, exemplars, epoch: 0 };
+        let Some(cluster) = self.cluster.get() else { return self.store_exemplars(request).await };
+        let deadline = time::now().plus(STORE_WITHIN);
+        let mut retries = Retries::new(cluster, cluster.levels().write_timeout);
+        let mut most = 0;
+        loop {
+            // Without a quorum the replicas that are up still get them.
+            let has_quorum = cluster.wait_for_write_quorum().await.is_ok();
+            let (stored, is_met) = self.replicate_exemplars(cluster, &request, deadline).await;
+            most = stored.max(most);
+            if is_met || !has_quorum || !cluster.is_settling() || !retries.next().await {
+                return most;
             }
-            None => self.store_exemplars(request).await,
         }
+    }
+
+    /// Stores exemplars on this node, if it has the sender's epoch before and after.
+    pub(crate) async fn store_as_replica(&self, request: StoreExemplars) -> Result<u64, RpcError> {
+        let epoch = request.epoch;
+        let check = || self.cluster.get().map_or(Ok(()), |cluster| cluster.check_epoch(epoch));
+        check()?;
+        let stored = self.store_exemplars(request).await;
+        check().map(|()| stored)
     }
 
     /// Stores exemplars on the cores of this node.
     pub(crate) async fn store_exemplars(&self, request: StoreExemplars) -> u64 {
-        let StoreExemplars { namespace, late, exemplars } = request;
+        let StoreExemplars { namespace, late, exemplars, epoch } = request;
         let shards = self.shared.storage.shards;
         let mut parts = vec![Vec::new(); usize::from(shards.core_count)];
         for one in exemplars {
@@ -45,8 +62,8 @@ impl Writer {
             parts[usize::from(owner.0)].push(one);
         }
         let parts = self.port.peers().zip(parts).filter(|(_, part)| !part.is_empty());
-        let requests =
-            parts.map(|(core, exemplars)| (core, StoreExemplars { namespace, late, exemplars }));
+        let requests = parts
+            .map(|(core, exemplars)| (core, StoreExemplars { namespace, late, exemplars, epoch }));
         let limits = time::now().plus(STORE_WITHIN).into();
         // Only a core that is stopping takes no request.
         let stored = send_each(&self.port, requests, &limits, None).await;
@@ -54,24 +71,24 @@ impl Writer {
     }
 
     /// Has the replicas store exemplars, and waits for as many as a write does. Returns how many
-    /// exemplars at least one has.
+    /// exemplars at least one has, and whether enough have responded.
     async fn replicate_exemplars(
         &self,
         cluster: &Rc<Cluster>,
-        request: StoreExemplars,
+        request: &StoreExemplars,
         deadline: Monotonic,
-    ) -> u64 {
-        let Some(layout) = cluster.layout() else { return 0 };
-        let StoreExemplars { namespace, late, exemplars } = request;
+    ) -> (u64, bool) {
+        let Some(layout) = cluster.layout() else { return (0, false) };
+        let (namespace, late, epoch) = (request.namespace, request.late, layout.topology.epoch());
         let shards = self.shared.storage.shards;
         let mut by_replicas: BTreeMap<Vec<u16>, Vec<_>> = BTreeMap::new();
-        for one in exemplars {
+        for one in &request.exemplars {
             let replicas = layout.replicas_of(shards.hash_of(one.series.as_bytes()));
-            by_replicas.entry(replicas.to_vec()).or_default().push(one);
+            by_replicas.entry(replicas.to_vec()).or_default().push(one.clone());
         }
-        let mut stored = 0;
+        let (mut stored, mut is_met) = (0, true);
         for (replicas, exemplars) in by_replicas {
-            let request = StoreExemplars { namespace, late, exemplars };
+            let request = StoreExemplars { namespace, late, exemplars, epoch };
             let members = replicas.iter().filter(|node| **node != NOBODY);
             let ids: Vec<_> = members.map(|node| &layout.members[usize::from(*node)].id).collect();
             let needed = cluster.levels().write.needed(ids.len() as u32).max(1);
@@ -85,15 +102,18 @@ impl Writer {
                     Rc::clone(&tally),
                 );
             }
-            if ids.iter().any(|id| cluster.is_me(id) && cluster.is_usable(id)) {
-                tally.add(self.store_exemplars(request).await);
+            if ids.iter().any(|id| cluster.is_me(id) && cluster.is_usable(id))
+                && let Ok(count) = self.store_as_replica(request).await
+            {
+                tally.add(count);
             }
             while tally.responded.get() < needed && tally.open.get() > 0 {
                 tally.has_changed.notified().await;
             }
             stored += tally.most.get();
+            is_met &= tally.responded.get() >= needed;
         }
-        stored
+        (stored, is_met)
     }
 
     fn send_exemplars(

@@ -37,6 +37,8 @@ impl Writer {
             let higher_ms = Timestamp(now_ns).to_ms().max(winner_ms.saturating_add(1));
             restamp(batch, higher_ms);
             stamp_ms = Some(higher_ms);
+            // A shard may have been frozen meanwhile. The attempt reports it if there is no quorum.
+            let _ = cluster.wait_for_write_quorum().await;
             let resent = self.write_with_retries(cluster, to, batch).await;
             if resent.counts.retryable_count() > 0 || resent.panicked.is_some() {
                 return resent;
@@ -58,7 +60,7 @@ impl Writer {
         to: Destination,
         batch: &mut WriteBatch,
     ) -> WriteResponse {
-        let mut retries = Retries::new(cluster.levels().write_timeout);
+        let mut retries = Retries::new(cluster, cluster.levels().write_timeout);
         loop {
             let response = self.write_once(to, std::mem::take(batch), |back| *batch = back).await;
             if !Self::is_worth_retry(&response) || !retries.next().await {
@@ -69,7 +71,8 @@ impl Writer {
         }
     }
 
-    /// A replica may have dropped ordinals, lost its link, or be about to adopt the same settings.
+    /// A replica may have dropped ordinals, lost its link, or be about to adopt the same settings
+    /// or epoch.
     fn is_worth_retry(response: &WriteResponse) -> bool {
         response.panicked.is_none() && response.counts.retryable.count > 0
     }

@@ -186,6 +186,8 @@ impl Groups {
         self.key.resize(self.width, NOBODY);
         // The nodes are part of the key, since a node that was never reached has no slots.
         self.key.extend_from_slice(layout.replicas_of(hash));
+        // So is the size of the quorum, which a freeze may change for only some of their shards.
+        self.key.push(layout.topology.owners(layout.shard_of(hash)) as u16);
         if let Some(group) = self.by_key.get(&self.key) {
             return *group;
         }

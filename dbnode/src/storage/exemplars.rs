@@ -33,7 +33,7 @@ impl Exemplars {
     /// Stores exemplars of series that this core owns, and returns how many are durable. Failures
     /// are not worth a retry, so no reason is reported.
     pub async fn write(&self, request: StoreExemplars) -> u64 {
-        let StoreExemplars { namespace, late, exemplars } = request;
+        let StoreExemplars { namespace, late, exemplars, .. } = request;
         let mut stored = 0;
         for piece in exemplars.chunks(EXEMPLARS_AT_ONCE) {
             let bytes = piece.iter().map(|one| log_bytes_max(&one.series, &one.exemplar)).sum();

@@ -221,6 +221,19 @@ impl WindowManager {
         }
     }
 
+    /// The dirty windows, as their file has them.
+    #[must_use]
+    pub fn export_late(&self) -> Vec<u8> {
+        self.downsampler.borrow().to_save(&self.state.store.borrow()).0.encode()
+    }
+
+    /// Takes over the dirty windows of another node. Returns whether they are on disk.
+    pub async fn import_late(&self, record: &DirtyRecord) -> bool {
+        self.downsampler.borrow_mut().restore_late(record, self.state.now_ns());
+        self.save_late().await;
+        !self.downsampler.borrow().needs_saving()
+    }
+
     /// Persists the dirty windows if they have changed. After a failure, the next late sample
     /// retries.
     pub(super) async fn save_late(&self) {

@@ -300,6 +300,7 @@ fn store_exemplars(random: &mut Random) -> StoreExemplars {
         SeriesExemplar { series, exemplar }
     };
     StoreExemplars {
+        epoch: random.below(i64::MAX),
         namespace: NamespaceId(random.below(9)),
         late: random.of(&[LateExemplarPolicy::Reject, LateExemplarPolicy::Accept]),
         exemplars: some(random, one),

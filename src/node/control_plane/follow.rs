@@ -93,6 +93,11 @@ impl ControlPlane {
         let before = cluster_store.view.borrow().clone();
         let host = (&cluster_store.scope, cluster_store.host_id());
         let view = ClusterView::new(id, host, &watched, before.as_deref());
+        if view.epoch != before.map_or(0, |before| before.epoch) {
+            // A node that went back to an earlier epoch after a crash would acknowledge writes that
+            // a joining replica has been promised it does not.
+            cluster_store.store.save().await?;
+        }
         cluster_store
             .set_view(ClusterView { needs_shards: cluster_store.has_shards(), ..view }, port)
             .await?;

@@ -69,6 +69,11 @@ impl ControlPlane {
         self.cluster_store.as_ref().is_some_and(has_lost)
     }
 
+    /// Whether the data directory has every write that the node acknowledged.
+    pub(in crate::node) fn is_complete(&self) -> bool {
+        self.cluster_store.as_ref().is_none_or(|cluster_store| cluster_store.is_complete.get())
+    }
+
     /// Records that the node lacks no data. The cores learn of it with the next view.
     pub(in crate::node) async fn set_complete(&self) -> Result<(), ControlError> {
         let Some(cluster_store) = &self.cluster_store else { return Ok(()) };

@@ -1,16 +1,17 @@
-//! What a node writes to etcd by itself: that its new shards are available, who owns the shards,
-//! that it has lost samples, and its checkpoint.
+//! What a node writes to etcd by itself: that its new shards are available, the steps of moves,
+//! who owns the shards, that it has lost samples, and its checkpoint.
 //!
 //! These are tasks of their own, so that an etcd that does not respond delays no adoption.
 
 use super::ControlError;
 use super::ControlPlane;
 use super::cluster_store::ClusterStore;
-use crate::message::NodeMessage;
+use crate::message::{ADOPTED_WITHIN, NodeMessage};
 use crate::node::checkpoints::Checkpoint;
 use m3_cluster::admin::{Owners, read_placement};
 use m3_cluster::kv::{Change, Compare, Kv};
-use m3_cluster::placement::Placement;
+use m3_cluster::limits::CAS_ATTEMPTS_MAX;
+use m3_cluster::placement::{Placement, ShardState};
 use m3_cluster::{Error, Service};
 use m3_io::mesh::Port;
 use m3_io::race;
@@ -56,13 +57,53 @@ impl ControlPlane {
             && let Some((placement, version)) = cluster_store.placement()?
         {
             let is_new = !cluster_store.membership.borrow().has_served;
-            if is_new && placement.is_initializing(cluster_store.host_id()) {
+            let own = placement.instances.get(cluster_store.host_id()).map(|own| &own.shards);
+            let has_none = own.into_iter().flatten().all(|shard| {
+                shard.state == ShardState::Initializing && shard.frozen_at().is_none()
+            });
+            if is_new && has_none && placement.is_initializing(cluster_store.host_id()) {
                 // A node that has acknowledged nothing lacks nothing.
                 self.set_complete().await?;
             }
             cluster_store.publish_shards(placement, version).await?;
         }
         Ok(cluster_store.publish_loss().await?)
+    }
+
+    /// Applies a step of a move to the placement in etcd, and waits until this node has adopted the
+    /// result. `step` returns whether it changed anything, and so does this.
+    pub(in crate::node) async fn change_placement(
+        &self,
+        step: impl Fn(&mut Placement) -> bool,
+    ) -> Result<bool, ControlError> {
+        let Some(cluster_store) = &self.cluster_store else { return Ok(false) };
+        let (etcd, key) = (cluster_store.etcd(), cluster_store.scope.placement_key(Service::M3db));
+        let mut attempts = 0;
+        loop {
+            let Some(stored) = etcd.get(&key).await? else { return Ok(false) };
+            let mut placement = read_placement(&key, &stored)?;
+            let is_changed = step(&mut placement);
+            if is_changed {
+                let document = placement.to_json().to_string().into_bytes();
+                match etcd.compare_and_set(&key, stored.version, document).await {
+                    Err(Error::Conflict { .. }) if attempts < CAS_ATTEMPTS_MAX => {
+                        attempts += 1;
+                        continue;
+                    }
+                    result => result?,
+                };
+            }
+            let epoch = placement.cutover_ns;
+            let has_epoch = || self.view().is_some_and(|view| view.epoch >= epoch);
+            cluster_store.wait_until(time::now().plus(ADOPTED_WITHIN), has_epoch).await?;
+            return Ok(is_changed);
+        }
+    }
+
+    /// Waits until this node adopts other documents, for `pause` at most.
+    pub(in crate::node) async fn wait_for_change(&self, pause: Duration) {
+        let Some(cluster_store) = &self.cluster_store else { return time::sleep(pause).await };
+        race(cluster_store.has_adopted.notified(), time::sleep(pause)).await;
     }
 
     /// Writes checkpoints as long as the node runs. The other nodes keep them; etcd does too, for

@@ -120,7 +120,10 @@ impl Core {
         &self,
         backlog: &mut Backlog,
     ) -> Result<bool, CloseError> {
-        let due = self.due_range(backlog).await?.filter(|_| self.coordinator.cluster().is_some());
+        let due = self
+            .due_range(backlog)
+            .await?
+            .filter(|_| self.coordinator.cluster().is_some_and(|cluster| cluster.has_windows()));
         let Some((start_ns, resolution)) = due else { return Ok(false) };
         let computed = self.coordinator.windows.recompute_changed(start_ns, resolution).await;
         backlog.note_recomputed();

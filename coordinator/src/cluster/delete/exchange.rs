@@ -74,7 +74,7 @@ impl Cluster {
     /// Calls [`Self::take_deletions`] for every node that is up, if this one has shards.
     pub(crate) async fn take_all_deletions(&self) {
         let Some(layout) = self.layout() else { return };
-        let ids = || layout.members.iter().map(|member| &member.id);
+        let ids = || layout.topology.storing();
         if !ids().any(|id| self.is_me(id)) {
             return;
         }

@@ -9,6 +9,7 @@
 //! Invariant: in case of any doubt, the samples of both replicas are merged.
 
 use crate::cluster::Cluster;
+use crate::cluster::layout::Layout;
 use crate::message::Message;
 use crate::message::replica::ReplicaMessage;
 use crate::rpc::{JournalDigest, ReadDigest, ReadError};
@@ -27,11 +28,11 @@ impl Cluster {
     /// The digest of `second`, if this node has every write in `periods` that it has acknowledged.
     pub(crate) async fn has_all_of(
         &self,
-        second: &Arc<str>,
+        (layout, second): (&Layout, &Arc<str>),
         periods: &[Period],
         deadline: Monotonic,
     ) -> Result<Option<JournalDigest>, ReadError> {
-        let digest = self.compare_journals(second, periods, deadline).await?;
+        let digest = self.compare_journals(layout, second, periods, deadline).await?;
         let peers = &self.peers;
         let counter = if digest.is_some() { &peers.digest_reads } else { &peers.merged_reads };
         counter.update(|count| count + 1);
@@ -40,16 +41,18 @@ impl Cluster {
 
     async fn compare_journals(
         &self,
+        layout: &Layout,
         second: &Arc<str>,
         periods: &[Period],
         deadline: Monotonic,
     ) -> Result<Option<JournalDigest>, ReadError> {
-        let message = |reply| Message::Replica(ReplicaMessage::Cursors(Arc::clone(second), reply));
+        let (owners, epoch) = (layout.owners, layout.topology.epoch());
+        let message =
+            |reply| Message::Replica(ReplicaMessage::Cursors(Arc::clone(second), epoch, reply));
         let of_cores: Option<Vec<_>> = self.port.call_all(message).await?.into_iter().collect();
-        let Some((of_cores, layout)) = of_cores.zip(self.layout()) else { return Ok(None) };
+        let Some(of_cores) = of_cores else { return Ok(None) };
         let (periods, cursors, settings) = (periods.to_vec(), of_cores.concat(), self.settings());
-        let request =
-            ReadDigest { owners: layout.owners, periods, cursors: cursors.clone(), settings };
+        let request = ReadDigest { owners, periods, cursors: cursors.clone(), settings, epoch };
         let digest = self.call(second, request, deadline).await?;
         let Some(mut digest) = digest.filter(|digest| digest.batches.len() == cursors.len()) else {
             return Ok(None);

@@ -102,11 +102,13 @@ pub(super) fn put_all() {
     let found = SeriesExemplars { series: series.clone(), exemplars: vec![exemplar.clone()] };
     put("requests", "find_exemplars", &read_input(&find, Ok(vec![found])));
     let exemplars = vec![SeriesExemplar { series: series.clone(), exemplar }];
-    let store = StoreExemplars { namespace, late: LateExemplarPolicy::Accept, exemplars };
+    let store = StoreExemplars { namespace, late: LateExemplarPolicy::Accept, exemplars, epoch: 0 };
     put("requests", "store_exemplars", &input(&store, &ExemplarsStored { count: 1 }));
     let batch = BatchHeader { id: BatchId { writer: 1, number: 2 }, others: Vec::new() };
-    let write =
-        (WriteHeader { round: 1, batch, owners: 3, settings: None }, samples(namespace, &series));
+    let write = (
+        WriteHeader { round: 1, batch, owners: 3, settings: None, epoch: 7 },
+        samples(namespace, &series),
+    );
     put(
         "requests",
         "store_samples",

@@ -1,0 +1,88 @@
+//! One core's part of a move: block files, and rounds that pull what the source has stored since
+//! the round before.
+//!
+//! Invariant: the end of the source's journal is read before a round pulls, and is remembered only
+//! after what it pulled is synced.
+
+use crate::cluster::peers::{Backlog, PeerCore};
+use crate::message::replica::{JoinStep, ReplicaError};
+use crate::replica::Replica;
+use crate::rpc::{JournalPage, ListBlocks, ReadJournal, Recipient};
+use m3_cluster::topology::journal::JournalPosition;
+use std::cell::{Cell, RefCell};
+use std::sync::Arc;
+
+/// For cores of sources: the position in the journal before which this core has all samples of the
+/// given shards.
+#[derive(Default)]
+pub(super) struct Positions {
+    attempt: Cell<u64>,
+    known: RefCell<Vec<(PeerCore, JournalPosition)>>,
+}
+
+/// Whether `all` is the same core as `some`, with at least its shards.
+fn covers(all: &PeerCore, some: &PeerCore) -> bool {
+    (&all.node, all.part) == (&some.node, some.part)
+        && some.shards.iter().all(|shard| all.shards.contains(shard))
+}
+
+impl Positions {
+    fn get(&self, attempt: u64, source: &PeerCore) -> Option<JournalPosition> {
+        if self.attempt.replace(attempt) != attempt {
+            self.known.take();
+        }
+        let known = self.known.borrow();
+        known.iter().rfind(|(core, _)| covers(core, source)).map(|(_, position)| *position)
+    }
+
+    fn set(&self, source: PeerCore, position: JournalPosition) {
+        let mut known = self.known.borrow_mut();
+        let has_restarted =
+            |core: &PeerCore| core.node.id == source.node.id && core.node != source.node;
+        known.retain(|(core, _)| !covers(&source, core) && !has_restarted(core));
+        known.push((source, position));
+    }
+}
+
+impl Replica {
+    /// Does this core's part of a step, with each core of the source that has series of it.
+    pub(in crate::replica) async fn join_step(&self, step: JoinStep) -> Result<(), ReplicaError> {
+        let JoinStep { source, incarnation, shards, epoch, attempt, is_files } = step;
+        let node = self.cluster.member(&source);
+        if node.incarnation != incarnation || node.cores == 0 {
+            return Err(ReplicaError::OwnerDown { node: source });
+        }
+        for core in self.cluster.cores_of(&[(node, shards)], epoch) {
+            let core = PeerCore { is_move: true, ..core };
+            let position = self.joiner.positions.get(attempt, &core);
+            if !is_files {
+                let end = self.pull_since(&core, position).await?;
+                self.joiner.positions.set(core, end);
+            } else if position.is_none() {
+                self.cluster.take_deletions(&source).await?;
+                self.fetch_files(&core).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Pulls and syncs the deletions of a source, and what it has stored since `position`. Returns
+    /// the next position.
+    async fn pull_since(
+        &self,
+        source: &PeerCore,
+        position: Option<JournalPosition>,
+    ) -> Result<JournalPosition, ReplicaError> {
+        let reader = Recipient::new(&self.cluster.me, self.cluster.port.core());
+        let request = ReadJournal { position, reader, lists_all: true };
+        let JournalPage { position: end, entries, .. } = self.call(source, request).await?;
+        let mut backlog = Backlog::default();
+        self.add_entries(&mut backlog, entries);
+        self.pull_backlog(source, &backlog).await?;
+        // After the pull, whose reads may have found the corruption.
+        if !self.call(source, ListBlocks {}).await?.corrupt.is_empty() {
+            return Err(ReplicaError::Corrupt { node: Arc::clone(&source.node.id) });
+        }
+        Ok(end)
+    }
+}
