@@ -23,6 +23,7 @@ mod usage;
 mod write;
 
 use crate::cluster::others::OtherNodes;
+use crate::cluster::progress::Meter;
 use crate::config::LogLevel;
 use crate::families::ForwardedMetadata;
 use crate::log;
@@ -71,6 +72,8 @@ pub struct CallHandler {
     waits_for: RefCell<Option<String>>,
     /// The other nodes of the cluster.
     others: RefCell<Option<Rc<OtherNodes>>>,
+    /// Measures the shard moves to this node while there are any; core 0 has it.
+    meter: RefCell<Option<Rc<RefCell<Meter>>>>,
 }
 
 /// A panic that left a write partly stored.
@@ -101,6 +104,7 @@ impl CallHandler {
             is_joining,
             waits_for: RefCell::new(waits_for),
             others: RefCell::default(),
+            meter: RefCell::default(),
             coordinator,
             port,
             shared,

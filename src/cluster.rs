@@ -4,6 +4,7 @@
 //! from them and sends it to all cores, which route by it.
 
 pub mod others;
+pub mod progress;
 pub mod status;
 
 use m3_cluster::admin::read_placement;

@@ -11,7 +11,9 @@ mod reference;
 
 use crate::access::AccessStats;
 use crate::backup::BackupStats;
+use crate::cluster::progress::Progress;
 use crate::rejections::RejectionsByCause;
+use m3_cluster::topology::Topology;
 use m3_coordinator::cluster::HedgeCounts;
 use m3_coordinator::queries::QueryCounts;
 use m3_coordinator::replica::AntiEntropyStats;
@@ -124,6 +126,18 @@ pub struct CoreStats {
     pub heartbeats: Vec<HeartbeatStats>,
     /// The node's membership state; core 0 has it.
     pub cluster: Option<ClusterState>,
+    /// The placement, if there is one; core 0 has it.
+    pub placement: Option<PlacementStats>,
+}
+
+/// The placement as a node has it.
+#[derive(Clone, Debug)]
+pub struct PlacementStats {
+    /// The node's id.
+    pub me: Arc<str>,
+    pub topology: Topology,
+    /// `None` unless shards are moving to the node.
+    pub progress: Option<Progress>,
 }
 
 /// The result of the last heartbeat to a peer.

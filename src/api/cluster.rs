@@ -3,19 +3,55 @@
 use super::{CallHandler, check_sees_all, not_ready};
 use crate::cluster::address_problem;
 use crate::cluster::others::{NodeResponse, OtherNodes};
+use crate::cluster::progress::{Meter, READ_EVERY, Reading};
 use crate::cluster::status::{NodeStatus, Repair, Report, Status};
+use crate::message::NodeMessage;
+use crate::telemetry::PlacementStats;
 use m3_coordinator::cluster::Cluster;
 use m3_coordinator::rpc::GetReport;
 use m3_http::api::ApiError;
 use m3_http::reply::json::Object;
-use m3_io::time;
+use m3_io::mesh::Port;
+use m3_io::{CoreId, spawn, time};
 use m3_metric::Caller;
+use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
+use std::sync::Arc;
+
+/// Gives the counters of all cores to `meter`, until it is dropped.
+async fn run_meter(port: Rc<Port<NodeMessage>>, meter: Weak<RefCell<Meter>>) {
+    while let Ok(cores) = port.call_all(NodeMessage::Stats).await {
+        let cores: Vec<_> = cores.iter().filter_map(|core| core.anti_entropy.as_ref()).collect();
+        match meter.upgrade() {
+            Some(meter) => meter.borrow_mut().record(time::now(), Reading::new(&cores)),
+            None => return,
+        }
+        time::sleep(READ_EVERY).await;
+    }
+}
 
 impl CallHandler {
     pub(crate) fn set_others(&self, others: OtherNodes) {
+        let moves = others.view.topology.as_ref().map_or(&[][..], |topology| topology.moves());
+        if self.port.core() != CoreId::FIRST || moves.iter().all(|one| one.to != others.me) {
+            self.meter.take();
+        } else if self.meter.borrow().is_none() {
+            let meter = Rc::default();
+            spawn(run_meter(Rc::clone(&self.port), Rc::downgrade(&meter)));
+            self.meter.replace(Some(meter));
+        }
         self.others.replace(Some(Rc::new(others)));
+    }
+
+    /// The placement and the node's progress in it; `None` on all cores but the first.
+    pub(crate) fn placement_stats(&self) -> Option<PlacementStats> {
+        let others = self.others().filter(|_| self.port.core() == CoreId::FIRST)?;
+        Some(PlacementStats {
+            me: Arc::clone(&others.me),
+            topology: others.view.topology.clone()?,
+            progress: self.meter.borrow().as_ref().map(|meter| meter.borrow().progress()),
+        })
     }
 
     /// The other nodes, if the node knows its cluster.
@@ -48,7 +84,7 @@ impl CallHandler {
         if view.addresses.contains_key(me) {
             nodes.push(NodeStatus::new(view, me, Ok(self.report().await?), Some(0.0)));
         }
-        Ok(serde_json::to_string(&Status::new(view, me, nodes))
+        Ok(serde_json::to_string(&Status::new(view, me, nodes, time::wall_ns()))
             .expect("texts and numbers are JSON"))
     }
 
@@ -62,11 +98,17 @@ impl CallHandler {
             *most = most.max(span.as_secs_f64());
         }
         let stale_for = cores.iter().find_map(|core| core.cluster?.stale_for);
+        let placement = cores.iter().find_map(|core| core.placement.as_ref());
+        let namespaces = || cores.iter().flat_map(|core| &core.namespaces);
+        let log_bytes: u64 = cores.iter().map(|core| core.unflushed_bytes).sum();
         Ok(Report {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             uptime_seconds: time::now().since(self.shared.started).as_secs(),
             clock_ns: time::wall_ns(),
-            series: cores.iter().flat_map(|core| &core.namespaces).map(|of| of.series).sum(),
+            series: namespaces().map(|of| of.series).sum(),
+            disk_bytes: log_bytes + namespaces().map(|of| of.file_bytes).sum::<u64>(),
+            epoch: placement.map_or(0, |of| of.topology.epoch()),
+            joining: placement.and_then(|of| of.progress.clone()),
             waits_for: self.membership_problem(),
             etcd_stale_seconds: stale_for.map(|span| span.as_secs_f64()),
             etcd_rolled_back: cores

@@ -1,11 +1,17 @@
 //! The status of a cluster: the response of `/api/v1/status/cluster`, and the problems in it.
 
+mod moves;
+
+pub use super::progress::Phase;
+pub use moves::MoveReport;
+
 use super::ClusterView;
+use super::progress::Progress;
 use m3_cluster::placement::ShardState;
 use m3_cluster::topology::Topology;
 use m3_coordinator::rpc::RpcError;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Clocks that differ by more seconds are a problem: they decide which of two values is the later.
 pub const CLOCK_OFFSET_S_MAX: f64 = 1.0;
@@ -20,11 +26,23 @@ pub struct Status {
     pub id: String,
     /// The node that served the request.
     pub seen_by: String,
+    #[serde(default)]
+    pub placement: PlacementStatus,
     pub shards: Coverage,
     /// The nodes of the placement, in the order of their ids.
     pub nodes: Vec<NodeStatus>,
+    /// The instances that receive shards, in the order of their ids.
+    #[serde(default)]
+    pub moves: Vec<MoveReport>,
     /// What needs attention, the worst first.
     pub problems: Vec<String>,
+}
+
+/// The placement of the node that served the request.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct PlacementStatus {
+    /// A string, because JavaScript's numbers cannot hold it.
+    pub epoch: String,
 }
 
 /// The shards by how many of their replicas can be read.
@@ -81,6 +99,12 @@ pub struct Report {
     pub clock_ns: i64,
     /// Series in memory, of all namespaces.
     pub series: u64,
+    /// Bytes of block files, and of the commit log that is not in them yet.
+    pub disk_bytes: u64,
+    /// The epoch of the node's placement.
+    pub epoch: i64,
+    /// `None` unless shards are moving to the node.
+    pub joining: Option<Progress>,
     /// What the node lacks to be a full member.
     pub waits_for: Option<String>,
     /// For how long the node could not follow etcd; `None` if it can.
@@ -133,39 +157,50 @@ impl NodeStatus {
             Ok(Report { waits_for: Some(what), .. }) => (State::Waiting, Some(what.clone())),
             Ok(_) => (State::Up, None),
         };
+        let shards = view.topology.as_ref().map(|topology| ShardCounts::of(topology, id));
         Self {
             id: id.to_owned(),
             address: view.addresses.get(id).cloned().unwrap_or_default(),
             state,
             reason,
-            shards: view.topology.as_ref().map(|all| shards_of(all, id)).unwrap_or_default(),
+            shards: shards.unwrap_or_default(),
             clock_offset_seconds,
             report: report.ok(),
         }
     }
 }
 
-fn shards_of(topology: &Topology, id: &str) -> ShardCounts {
-    let mut counts = ShardCounts::default();
-    let replicas = (0..topology.shard_count()).flat_map(|shard| topology.replicas(shard));
-    for replica in replicas.filter(|replica| *replica.instance == *id) {
-        match replica.state {
-            ShardState::Available => counts.available += 1,
-            ShardState::Initializing => counts.initializing += 1,
-            ShardState::Leaving => counts.leaving += 1,
+impl ShardCounts {
+    /// The shards of instance `id`.
+    #[must_use]
+    pub fn of(topology: &Topology, id: &str) -> Self {
+        let mut counts = Self::default();
+        let replicas = (0..topology.shard_count()).flat_map(|shard| topology.replicas(shard));
+        for replica in replicas.filter(|replica| *replica.instance == *id) {
+            match replica.state {
+                ShardState::Available => counts.available += 1,
+                ShardState::Initializing => counts.initializing += 1,
+                ShardState::Leaving => counts.leaving += 1,
+            }
         }
+        counts
     }
-    counts
 }
 
 impl Status {
-    /// Evaluates the status of the `nodes`, as the node `seen_by` got it.
+    /// Evaluates the status of the `nodes`, as the node `seen_by` got it at `now_ns`.
     #[must_use]
-    pub fn new(view: &ClusterView, seen_by: &str, mut nodes: Vec<NodeStatus>) -> Self {
+    pub fn new(view: &ClusterView, seen_by: &str, mut nodes: Vec<NodeStatus>, now_ns: i64) -> Self {
         nodes.sort_by(|one, other| one.id.cmp(&other.id));
-        let (shards, problems) = Default::default();
-        let mut status =
-            Self { id: view.id.to_string(), seen_by: seen_by.to_owned(), shards, nodes, problems };
+        let mut status = Self {
+            id: view.id.to_string(),
+            seen_by: seen_by.to_owned(),
+            placement: PlacementStatus { epoch: view.epoch.to_string() },
+            shards: Coverage::default(),
+            nodes,
+            moves: Vec::new(),
+            problems: Vec::new(),
+        };
         match &view.topology {
             None => {
                 let unusable = || "the placement cannot be used: the log says why".to_owned();
@@ -173,7 +208,9 @@ impl Status {
             }
             Some(topology) => {
                 status.shards = status.coverage(topology);
+                status.moves = status.find_moves(topology, now_ns);
                 status.problems = status.find_problems();
+                status.problems.extend(status.epoch_problems(view.epoch, now_ns));
                 status
                     .problems
                     .extend(view.waits_for.clone().filter(|_| view.is_left_out(seen_by)));
@@ -182,9 +219,13 @@ impl Status {
         status
     }
 
-    fn is_up(&self, id: &str) -> bool {
+    fn node(&self, id: &str) -> Option<&NodeStatus> {
         let found = self.nodes.binary_search_by(|node| node.id.as_str().cmp(id));
-        found.is_ok_and(|at| self.nodes[at].state == State::Up)
+        found.ok().map(|at| &self.nodes[at])
+    }
+
+    fn is_up(&self, id: &str) -> bool {
+        self.node(id).is_some_and(|node| node.state == State::Up)
     }
 
     /// Of the nodes that are up, the one behind which a node is furthest, with the seconds.
@@ -196,9 +237,15 @@ impl Status {
 
     fn coverage(&self, topology: &Topology) -> Coverage {
         let mut shards = Coverage::default();
+        let moving: BTreeSet<u32> = topology.moves().iter().map(|one| one.shard).collect();
         for shard in 0..topology.shard_count() {
-            let owners = topology.owners(shard) as usize;
-            match topology.serving(shard).filter(|one| self.is_up(&one.instance)).count() {
+            // A freeze lasts a moment and loses no replica, so it does not count here.
+            let owners = if moving.contains(&shard) {
+                topology.holders(shard).count()
+            } else {
+                topology.owners(shard) as usize
+            };
+            match topology.holders(shard).filter(|one| self.is_up(&one.instance)).count() {
                 0 => shards.none += 1,
                 up if up >= owners => shards.all += 1,
                 up if up > owners / 2 => shards.majority += 1,
@@ -217,6 +264,7 @@ impl Status {
         let down = self.nodes.iter().filter_map(|node| node.reason.clone());
         shards
             .chain(down)
+            .chain(self.moves.iter().filter_map(|one| one.problem.clone()))
             .chain(self.nodes.iter().flat_map(|node| self.problems_of(node)))
             .collect()
     }

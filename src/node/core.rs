@@ -519,6 +519,7 @@ impl Core {
         let is_full_member = || self.calls.membership_problem().is_none();
         stats.cluster =
             self.control_plane.as_ref().and_then(|of| of.cluster_state(is_full_member()));
+        stats.placement = self.calls.placement_stats();
         stats.access = self.access.as_ref().map(|access| access.stats()).unwrap_or_default();
         stats
     }

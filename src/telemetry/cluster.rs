@@ -1,7 +1,9 @@
 //! The metric families that only the nodes of a cluster have.
 
+use super::PlacementStats;
 use super::exposition::{COUNTER, Exposition, GAUGE};
 use super::families::Scrape;
+use crate::cluster::status::ShardCounts;
 use m3_coordinator::replica::AntiEntropyStats;
 use m3_peer::{EndCounts, LinkCounts, ListenerCounts};
 use std::collections::BTreeMap;
@@ -15,6 +17,49 @@ pub(super) fn membership(text: &mut Exposition, s: &Scrape<'_>) {
     text.gauge("m3ring_etcd_stale_seconds", help, stale_s);
     let help = "The newest etcd revision that the node has applied.";
     text.gauge("m3ring_etcd_revision", help, state.revision as f64);
+}
+
+pub(super) fn moves(text: &mut Exposition, s: &Scrape<'_>) {
+    let Some(placement) = s.cores.iter().find_map(|core| core.placement.as_ref()) else { return };
+    let PlacementStats { me, topology, progress } = placement;
+    let help = "The placement's epoch, which is the Unix time of the last step of a shard move; 0 \
+                before the first.";
+    text.gauge("m3ring_cluster_epoch_seconds", help, topology.epoch() as f64 / 1e9);
+    let ShardCounts { available, initializing, leaving } = ShardCounts::of(topology, me);
+    let states = [("available", available), ("initializing", initializing), ("leaving", leaving)];
+    let states = states.map(|(state, count)| (state, u64::from(count)));
+    let help = "The node's shards by their state: available, initializing or leaving.";
+    text.by(GAUGE, "m3ring_cluster_shards", "state", help, &states);
+    let help = "Shards of the cluster that are moving.";
+    text.gauge("m3ring_cluster_moving_shards", help, topology.moves().len() as f64);
+    let frozen = topology.moves().iter().filter_map(|one| one.frozen_at).count();
+    let help = "Shards of the cluster that are frozen for the last step of their move.";
+    text.gauge("m3ring_cluster_frozen_shards", help, frozen as f64);
+    let mut incoming: BTreeMap<[&str; 1], f64> =
+        topology.instances().filter(|id| *id != me).map(|id| ([&**id], 0.0)).collect();
+    for one in topology.moves() {
+        incoming.entry([&*one.to]).and_modify(|count| *count += 1.0);
+    }
+    let help = "Shards that are moving to a peer.";
+    text.family(GAUGE, "m3ring_peer_incoming_shards", ["peer"], help, incoming);
+
+    let all = || s.cores.iter().filter_map(|core| core.anti_entropy.as_ref());
+    let Some(moves) = all().next().map(|first| &first.moves) else { return };
+    let help = "Bytes of block files that the node copied from other nodes, to take over shards \
+                or to bootstrap.";
+    text.counter("m3ring_move_file_bytes_total", help, all().map(|core| core.file_bytes).sum());
+    let left: u64 = all().map(|core| core.file_bytes_left).sum();
+    let help = "An estimate of the bytes of block files that the node has yet to copy.";
+    text.gauge("m3ring_move_remaining_bytes", help, left as f64);
+    let stalled_s = progress.as_ref().map_or(0, |of| of.stalled_seconds);
+    let help = "How long the shard moves to the node have made no progress; 0 without any.";
+    text.gauge("m3ring_move_stalled_seconds", help, stalled_s as f64);
+    let help = "Shards that the node has taken over.";
+    text.counter("m3ring_move_finished_shards_total", help, moves.finished_shards);
+    let help = "How often the node has frozen shards to take them over.";
+    text.counter("m3ring_move_freezes_total", help, moves.freezes);
+    let help = "The duration of the node's last freeze of shards.";
+    text.gauge("m3ring_move_last_freeze_seconds", help, moves.last_freeze.as_secs_f64());
 }
 
 pub(super) fn links(text: &mut Exposition, s: &Scrape<'_>) {

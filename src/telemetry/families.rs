@@ -53,7 +53,7 @@ impl Scrape<'_> {
 /// A group of families, with its heading in the reference page.
 type Section = (&'static str, fn(&mut Exposition, &Scrape<'_>));
 
-pub(super) const SECTIONS: [Section; 14] = [
+pub(super) const SECTIONS: [Section; 15] = [
     ("Process", process),
     ("Writes", writes),
     ("Queries", queries),
@@ -66,6 +66,7 @@ pub(super) const SECTIONS: [Section; 14] = [
     ("Memory, disk and backups", resources),
     ("Downsampling", downsampling),
     ("Cluster membership", cluster::membership),
+    ("Cluster placement and shard moves", cluster::moves),
     ("Cluster connections", cluster::links),
     ("Cluster repair", cluster::repair),
 ];

@@ -1,9 +1,10 @@
 //! Generates `docs/metrics.md` from the code that renders `/metrics`, and checks the help texts.
 
-use super::CoreStats;
 use super::exposition::Exposition;
 use super::families::{NodeStats, SECTIONS, Scrape};
+use super::{CoreStats, PlacementStats};
 use crate::generated::{check_help, check_page};
+use m3_cluster::topology::Topology;
 use m3_io::file::DiskSpace;
 
 const INTRODUCTION: &str = "\
@@ -23,6 +24,11 @@ fn the_metrics_reference_is_up_to_date() {
         anti_entropy: Some(Default::default()),
         peers: Some(Default::default()),
         cluster: Some(Default::default()),
+        placement: Some(PlacementStats {
+            me: "a".into(),
+            topology: Topology::standalone("a", 1),
+            progress: None,
+        }),
         ..CoreStats::default()
     };
     let (catalog, space) = (Default::default(), Some(DiskSpace { total: 0, available: 0 }));
