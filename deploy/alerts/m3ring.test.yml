@@ -132,6 +132,11 @@ tests:
       - {series: 'm3ring_etcd_stale_seconds{instance="well"}', values: '0+60x3 0x60'}
       - {series: 'm3ring_peer_clock_offset_seconds{instance="well",peer="c"}', values: '-0.2x60'}
       - {series: 'm3ring_read_hedges_total{instance="well",result="won"}', values: '0x10 500x50'}
+      # Shards move to the peer that restarts, and to the node itself, with a pause for a large file.
+      - {series: 'm3ring_peer_incoming_shards{instance="well",peer="b"}', values: '16x60'}
+      - {series: 'm3ring_move_stalled_seconds{instance="well"}', values: '0x10 0+60x10 0x40'}
+      # A node that is down, and to which nothing moves.
+      - {series: 'm3ring_peer_incoming_shards{instance="left",peer="b"}', values: '0x60'}
       # Lag behind a node that is down does not fire a second alert.
       - {series: 'm3ring_peer_up{instance="left",peer="b"}', values: '0x60'}
       - {series: 'm3ring_replica_behind_seconds{instance="left",peer="b"}', values: '0+60x60'}
@@ -144,6 +149,8 @@ tests:
       - {series: 'm3ring_etcd_stale_seconds{instance="ill"}', values: '0+60x60'}
       - {series: 'm3ring_peer_clock_offset_seconds{instance="ill",peer="d"}', values: '-3x60'}
       - {series: 'm3ring_read_hedges_total{instance="ill",result="won"}', values: '0+60x60'}
+      - {series: 'm3ring_peer_incoming_shards{instance="ill",peer="b"}', values: '16x60'}
+      - {series: 'm3ring_move_stalled_seconds{instance="ill"}', values: '0+60x60'}
     promql_expr_test:
       - expr: group by (alertname, instance) (count_over_time(ALERTS{alertstate="firing"}[1h]))
         eval_time: 1h
@@ -156,3 +163,5 @@ tests:
           - {labels: '{alertname="M3ringEtcdAway",instance="ill"}', value: 1}
           - {labels: '{alertname="M3ringClocksApart",instance="ill"}', value: 1}
           - {labels: '{alertname="M3ringReplicaSlow",instance="ill"}', value: 1}
+          - {labels: '{alertname="M3ringMoveStuck",instance="ill"}', value: 1}
+          - {labels: '{alertname="M3ringMoveTargetDown",instance="ill"}', value: 1}

@@ -262,3 +262,18 @@ groups:
           summary: "Queries to {{ $labels.instance }} keep hedging to other replicas."
           description: "One node responds far more slowly than the others. Results are complete, but cost more. A query with trace=1 shows which nodes responded."
           runbook: docs/cluster.md#failure-recovery
+      - alert: M3ringMoveStuck
+        expr: m3ring_move_stalled_seconds > 900
+        labels: {severity: warning}
+        annotations:
+          summary: "The shard move to {{ $labels.instance }} has made no progress for {{ $value | humanizeDuration }}."
+          description: "The former owners keep serving, but other placement changes are rejected. m3ring cluster status names the cause, and m3ring placement cancel ends the move."
+          runbook: docs/scaling.md#a-move-is-stuck
+      - alert: M3ringMoveTargetDown
+        expr: m3ring_peer_incoming_shards > 0 and m3ring_peer_up == 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} shards cannot move, because {{ $labels.instance }} does not reach node {{ $labels.peer }}."
+          description: "Start that node, and the move resumes. If it is lost, run m3ring placement cancel."
+          runbook: docs/scaling.md#a-move-is-stuck
