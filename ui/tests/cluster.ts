@@ -1,4 +1,4 @@
-// The Cluster view, on three real nodes and an etcd.
+// The Cluster view, on real nodes and an etcd.
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -7,6 +7,7 @@ import { type AddressInfo, createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { fits, hasText } from './asserts'
+import type { Session } from './browser'
 import type { Check } from './main'
 import { end, type Node, start } from './server'
 
@@ -34,8 +35,33 @@ async function startEtcd(): Promise<Node> {
   return { url, stop: () => end(child).then(() => rm(directory, { recursive: true, force: true })) }
 }
 
+interface Member extends Node {
+  port: number
+}
+
+interface Three {
+  a: Member
+  b: Member
+  c: Member
+  /** Starts a node that is not in the placement. */
+  add: (id: string) => Promise<Member>
+}
+
+async function post(node: Node, path: string, body: object): Promise<void> {
+  const response = await fetch(`${node.url}/api/v1/${path}`, { method: 'POST', body: JSON.stringify(body) })
+  assert(response.ok, await response.text())
+}
+
+/** The UI is the one under test; its status requests go to `node`. */
+async function showStatusOf({ page }: Session, node: Node): Promise<void> {
+  await page.route('**/api/v1/status/**', async (route) => {
+    const { pathname, search } = new URL(route.request().url())
+    await route.fulfill({ response: await route.fetch({ url: node.url + pathname + search }) })
+  })
+}
+
 /** Runs `check` on a cluster of the nodes a, b and c, each with every shard. */
-async function withThree(binary: string, check: (a: Node, b: Node, c: Node) => Promise<void>): Promise<void> {
+async function withThree(binary: string, check: (three: Three) => Promise<void>): Promise<void> {
   const etcd = await startEtcd()
   const nodes: Node[] = []
   const hosts: object[] = []
@@ -46,14 +72,13 @@ async function withThree(binary: string, check: (a: Node, b: Node, c: Node) => P
     const node = await start(binary, JSON.stringify({ db, coordinator: {} }, null, 1))
     nodes.push(node)
     hosts.push({ id, address: '127.0.0.1', port, isolationGroup: id, zone: 'embedded' })
-    return node
+    return { ...node, port }
   }
   try {
     const [a, b, c] = [await add('a'), await add('b'), await add('c')]
     const database = { type: 'cluster', namespaceName: 'default', numShards: '64', replicationFactor: '3', hosts }
-    const made = await fetch(`${c.url}/api/v1/database/create`, { method: 'POST', body: JSON.stringify(database) })
-    assert(made.ok, await made.text())
-    await check(a, b, c)
+    await post(c, 'database/create', database)
+    await check({ a, b, c, add })
   } finally {
     await Promise.all([etcd, ...nodes].map((one) => one.stop()))
   }
@@ -70,13 +95,9 @@ export const cluster = (binary: string): Check[] => [
   {
     name: 'cluster: stopped nodes are shown as down, with the effect on the shards',
     run: (user, { picture }) =>
-      withThree(binary, async (a, b, c) => {
+      withThree(binary, async ({ a, b, c }) => {
         const { page, open } = user
-        // The UI is the one under test; its status requests go to the cluster.
-        await page.route('**/api/v1/status/**', async (route) => {
-          const { pathname, search } = new URL(route.request().url())
-          await route.fulfill({ response: await route.fetch({ url: a.url + pathname + search }) })
-        })
+        await showStatusOf(user, a)
         const main = page.getByRole('main')
         await open('?view=cluster')
         await hasText(main, /No problems.*64 with all replicas/)
@@ -94,6 +115,29 @@ export const cluster = (binary: string): Check[] => [
         await page.setViewportSize({ width: 360, height: 780 })
         await fits(page)
         await picture(user, 'cluster-phone')
+        await page.unrouteAll({ behavior: 'wait' })
+      }),
+  },
+  {
+    name: 'cluster: a move is shown with its nodes, and with the cause when it is stuck',
+    run: (user, { picture }) =>
+      withThree(binary, async ({ a, b, add }) => {
+        const { page, open } = user
+        const d = await add('d')
+        await showStatusOf(user, a)
+        await open('?view=cluster')
+        await hasText(page.getByRole('main'), /No problems.*64 with all replicas/)
+        const instance = { id: 'd', endpoint: `127.0.0.1:${d.port}`, isolationGroup: 'c', zone: 'embedded', weight: 1 }
+        // Without b the move cannot finish, so it stays on the page.
+        await b.stop()
+        await post(a, 'services/m3db/placement/replace', { leavingInstanceIDs: ['c'], candidates: [instance] })
+        await hasText(page.getByRole('row'), /^d\s*c\s*stuck.*64.*\/s/)
+        await hasText(page.getByRole('status'), 'it needs node b, which is down')
+        await hasText(page.getByRole('row'), /^c\s*up.*64 leaving/)
+        await hasText(page.getByRole('row'), /^d\s*up.*64 initializing/)
+        await picture(user, 'cluster-move')
+        await post(a, 'services/m3db/placement/cancel', {})
+        await page.getByRole('heading', { name: 'Shard moves' }).waitFor({ state: 'detached' })
         await page.unrouteAll({ behavior: 'wait' })
       }),
   },

@@ -6,6 +6,7 @@ export interface Report {
   version: string
   uptimeSeconds: number
   series: number
+  diskBytes: number
   /** Replication lag in seconds, by peer. */
   behindSeconds: Record<string, number>
   repair: { sweeps: number; differingBlocks: number; samples: number }
@@ -20,12 +21,28 @@ export interface Member {
   report: Report | null
 }
 
+/** The shards that move to one node. */
+export interface Move {
+  instance: string
+  sources: string[]
+  shards: number
+  frozenShards: number
+  phase: 'files' | 'samples' | 'waiting' | 'frozen' | 'unreachable'
+  bytesCopied: number
+  bytesLeft: number
+  bytesPerSecond: number
+  secondsLeft: number | null
+  /** Why the move is stuck. The status lists it among its problems, too. */
+  problem: string | null
+}
+
 export interface ClusterStatus {
   id: string
   seenBy: string
   /** The number of shards by how many of their replicas are readable. */
   shards: Record<'all' | 'majority' | 'minority' | 'none', number>
   nodes: Member[]
+  moves: Move[]
   problems: string[]
 }
 

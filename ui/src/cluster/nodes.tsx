@@ -1,17 +1,17 @@
 // The table of the placement's nodes.
 import type { Member, Report } from '../api/cluster'
 import { type Column, Table } from '../ui/table'
-import { count, span } from '../ui/units'
+import { bytes, count, span } from '../ui/units'
 
 const TONES = { up: 'tone-good', waiting: 'tone-warn', down: 'tone-bad' }
 
 /** The placement calls a shard available even while its node serves nothing. */
+const AVAILABLE = { up: 'available', waiting: 'not ready', down: 'unavailable' }
+
 function shardsOf({ shards, state: nodeState }: Member): string {
   const held = Object.entries(shards).filter(([, number]) => number > 0)
-  const assigned = held.reduce((sum, [, number]) => sum + number, 0)
-  const unserved = nodeState === 'down' ? 'unavailable' : 'not ready'
-  if (nodeState !== 'up' && assigned > 0) return `${count(assigned)} ${unserved}`
-  return held.map(([state, number]) => `${count(number)} ${state}`).join(', ') || 'none'
+  const nameOf = (state: string) => (state === 'available' ? AVAILABLE[nodeState] : state)
+  return held.map(([state, number]) => `${count(number)} ${nameOf(state)}`).join(', ') || 'none'
 }
 
 function clockOf({ clockOffsetSeconds: seconds }: Member): string {
@@ -46,6 +46,7 @@ export function Nodes({ nodes }: { nodes: readonly Member[] }) {
     { name: 'Lag', hint: 'Replication lag behind the named peer', cell: (node) => behindOf(node, up) },
     { name: 'Clock skew', hint: 'Relative to the node that serves this UI', cell: clockOf },
     figure('Series', 'In memory', ({ series }) => series),
+    figure('Data', 'Block files and the commit log', ({ diskBytes }) => diskBytes, bytes),
     figure('Repair runs', 'Full comparisons with the other replicas', ({ repair }) => repair.sweeps),
     figure('Mismatched blocks', 'Found by repair since the node started', ({ repair }) => repair.differingBlocks),
     figure('Samples repaired', 'Fetched from peers since the node started', ({ repair }) => repair.samples),

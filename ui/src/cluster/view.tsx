@@ -1,9 +1,10 @@
-// The Cluster view: problems, shard availability, and the state of each node.
+// The Cluster view: problems, shard availability, shard moves, and the state of each node.
 import { type ClusterStatus, clusterStatus } from '../api/cluster'
 import { usePolled } from '../node/polled'
 import { ErrorBox, Notice } from '../ui/notice'
 import { count } from '../ui/units'
 import './cluster.css'
+import { Moves } from './moves'
 import { Nodes } from './nodes'
 
 const EVERY_MS = 3000
@@ -27,7 +28,7 @@ export function ClusterView() {
   )
 }
 
-function Cluster({ status: { id, seenBy, shards, nodes, problems } }: { status: ClusterStatus }) {
+function Cluster({ status: { id, seenBy, shards, nodes, moves, problems } }: { status: ClusterStatus }) {
   return (
     <>
       <p class="summary">
@@ -53,6 +54,7 @@ function Cluster({ status: { id, seenBy, shards, nodes, problems } }: { status: 
           ))}
         </ul>
       </section>
+      {moves.length > 0 && <Moves moves={moves} />}
       <Nodes nodes={nodes} />
     </>
   )

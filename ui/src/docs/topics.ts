@@ -14,6 +14,7 @@ export const TOPICS = {
   'Rejected writes': 'troubleshooting#writes-are-rejected',
   Downsampling: 'downsampling',
   'Cluster setup': 'cluster',
+  Scaling: 'scaling',
   'Cluster errors': 'troubleshooting#cluster-errors',
 } as const
 
