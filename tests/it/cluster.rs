@@ -12,6 +12,7 @@ mod moves;
 mod readiness;
 mod restores;
 mod roles;
+mod scaling_page;
 mod security;
 mod stalls;
 mod status;

@@ -3,7 +3,7 @@
 //! The manual is the README and the pages in `docs`. Each `sh` block runs in a shell, in order, and
 //! a `json` or `text` block after it must match its output; `...` matches anything. Every `##`
 //! section gets its own node. A `yaml` block that begins with `# NAME.yml` is saved as that file.
-//! The `bash` blocks of the cluster page are run by the cluster tests.
+//! The `bash` blocks of the pages on clusters and scaling are run by the cluster tests.
 
 use crate::harness::{
     Client, Node, PATIENCE, TempDir, encode_form, now_ms, peer, program, write_body,

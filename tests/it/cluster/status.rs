@@ -1,6 +1,6 @@
 //! Cluster-wide views from one node: status, metadata, and active queries.
 
-use super::machines::TestCluster;
+use super::machines::{TestCluster, prepare_many};
 use super::security::{command, write_until_accepted};
 use super::write_and_find;
 use crate::harness::{
@@ -15,8 +15,8 @@ fn status(client: &mut Client) -> Json {
     client.get("/api/v1/status/cluster").expect(200).json()["data"].take()
 }
 
-fn metrics(three: &TestCluster, at: usize) -> HashMap<String, f64> {
-    parse_exposition(&three.node(at).metrics_text())
+fn metrics<const N: usize>(cluster: &TestCluster<N>, at: usize) -> HashMap<String, f64> {
+    parse_exposition(&cluster.node(at).metrics_text())
 }
 
 pub fn describe_metric(client: &mut Client, name: &str) {
@@ -93,6 +93,61 @@ fn the_status_reports_down_nodes_and_repairs() {
         let seen = status(&mut three.client(0));
         (seen["nodes"][2]["report"]["repair"]["samples"].as_u64()? > 0).then_some(())
     });
+}
+
+#[test]
+fn the_status_and_the_metrics_show_a_move_and_why_it_is_stuck() {
+    let Some((etcd, specs)) = prepare_many::<4>() else { return };
+    let mut cluster = TestCluster::start_some(etcd, specs, 3, 3, 8);
+    let samples = [(now_ms(), 1.0)];
+    cluster.client(0).remote_write(&numbered_body("moved", 100, &samples)).expect(200);
+    cluster.revive(3);
+    let unlisted = until("d has the placement", PATIENCE, || {
+        Some(cluster.client(3).get("/ready")).filter(|ready| ready.text().contains("not node d"))
+    });
+    assert_eq!(unlisted.status, 503);
+    cluster.client(3).get("/health").expect(200);
+    let mut a = cluster.client(0);
+    let mut wait_for = |what: &str, holds: &dyn Fn(&Json) -> bool| {
+        until(what, PATIENCE, || Some(status(&mut a)).filter(holds))
+    };
+    let before = wait_for("all is well", &|seen| seen["problems"] == json!([]));
+    assert_eq!((&before["moves"], &before["placement"]["epoch"]), (&json!([]), &json!("0")));
+    assert!(before["nodes"][0]["report"]["diskBytes"].as_u64() > Some(0), "{before}");
+
+    // No shard is frozen while an owner that stays is down.
+    cluster.kill(1);
+    let candidates = [cluster.specs[3].instance()];
+    let replace = json!({ "leavingInstanceIDs": ["c"], "candidates": candidates });
+    cluster.change(0, "/replace", &replace).expect(200);
+    let seen = wait_for("d has copied", &|seen| seen["moves"][0]["bytesCopied"].as_u64() > Some(0));
+    let moved = &seen["moves"][0];
+    assert_eq!((&moved["instance"], &moved["sources"]), (&json!("d"), &json!(["c"])));
+    assert_eq!([&moved["shards"], &moved["frozenShards"]], [8, 0]);
+    assert!(moved["problem"].as_str().unwrap().contains("needs node b, which is down"), "{seen}");
+    assert!(seen["problems"].as_array().unwrap().contains(&moved["problem"]), "{seen}");
+    assert_ne!(seen["placement"]["epoch"], "0");
+    assert_eq!(seen["nodes"][3]["state"], "up");
+    cluster.wait_until_ready(3);
+    assert_eq!(metrics(&cluster, 0)["m3ring_peer_incoming_shards{peer=\"d\"}"], 8.0);
+    assert_eq!(metrics(&cluster, 3)["m3ring_cluster_shards{state=\"initializing\"}"], 8.0);
+    wait_until("d has stalled", || metrics(&cluster, 3)["m3ring_move_stalled_seconds"] > 0.0);
+
+    cluster.kill(3);
+    let seen = wait_for("d is missed", &|seen| seen["moves"][0]["phase"] == "unreachable");
+    assert!(seen["moves"][0]["problem"].as_str().unwrap().contains("cancel d"), "{seen}");
+
+    cluster.revive(1);
+    cluster.revive(3);
+    let is_well = |seen: &Json| seen["moves"] == json!([]) && seen["problems"] == json!([]);
+    wait_for("the move has ended", &is_well);
+    wait_until("d has counted it", || {
+        let after = metrics(&cluster, 3);
+        after["m3ring_move_finished_shards_total"] == 8.0
+            && after["m3ring_move_last_freeze_seconds"] > 0.0
+            && after["m3ring_move_stalled_seconds"] == 0.0
+    });
+    wait_until("c is not ready", || cluster.client(2).get("/ready").status == 503);
 }
 
 #[test]
