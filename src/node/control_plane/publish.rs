@@ -82,6 +82,14 @@ impl ControlPlane {
         loop {
             let Some(stored) = etcd.get(&key).await? else { return Ok(false) };
             let mut placement = read_placement(&key, &stored)?;
+            if cluster_store.is_rolled_back()
+                || self
+                    .view()
+                    .is_some_and(|view| view.epoch > placement.cutover_ns && view.epoch > 0)
+            {
+                // A step from an outdated placement could undo one that nodes have adopted.
+                return Err(Error::RolledBack.into());
+            }
             let is_changed = step(&mut placement);
             if is_changed {
                 let document = placement.to_json().to_string().into_bytes();
