@@ -106,7 +106,7 @@ pub struct Config {
     pub scrub_every: Duration,
     /// Retention while no unaggregated namespace has been created; zero means forever.
     pub retention: Duration,
-    /// How long expired data and deleted namespaces stay on disk.
+    /// How long expired data, deleted namespaces and shards that have moved away stay on disk.
     pub free_after: Duration,
     pub backup: BackupConfig,
     pub log_format: LogFormat,

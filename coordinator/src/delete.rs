@@ -7,6 +7,8 @@
 //!
 //! In a cluster every node does so with its own data ([`crate::cluster::delete`]).
 
+mod free;
+
 use crate::CoordinatorError;
 use crate::cluster::ClusterCell;
 use crate::cluster::delete::exchange::POLL_EVERY;
@@ -15,7 +17,7 @@ use crate::message::{DeleteJob, Message};
 use crate::request::{SearchRequest, Selectors};
 use m3_dbnode::DbNode;
 use m3_dbnode::request::EraseJob;
-use m3_dbnode::storage::check_selector;
+use m3_dbnode::storage::{PurgeResult, check_selector};
 use m3_io::mesh::Port;
 use m3_io::{CoreId, Semaphore, oneshot, time};
 use m3_metric::{Matcher, NamespaceId};
@@ -42,6 +44,9 @@ pub struct Deleter {
     cluster: ClusterCell,
     /// Admits one deletion at a time.
     turn: Semaphore,
+    /// Held while files are rewritten, so that none is rewritten twice at once. It is acquired
+    /// before `turn`.
+    purging: Semaphore,
     /// The highest number that a tombstone had since the start.
     last_number: Cell<u64>,
     /// The number of tombstones that could not be dropped the last time.
@@ -52,7 +57,8 @@ impl Deleter {
     pub(crate) fn new(fetcher: Rc<Fetcher>) -> Self {
         let (node, port) = (Rc::clone(&fetcher.node), Rc::clone(&fetcher.port));
         let (cluster, turn) = (Rc::clone(&fetcher.cluster), Semaphore::new(1));
-        Self { node, port, fetcher, cluster, turn, last_number: Cell::new(0), stuck: Cell::new(0) }
+        let (purging, last_number, stuck) = (Semaphore::new(1), Cell::new(0), Cell::new(0));
+        Self { node, port, fetcher, cluster, turn, purging, last_number, stuck }
     }
 
     /// The first of `count` new numbers, above those of `before` and of all that were dropped.
@@ -245,6 +251,14 @@ impl Deleter {
         }
         let written = tombstones::write(&dir, namespace, &each).await;
         written.map_err(|error| CoordinatorError::Deletion(error.to_string()))?;
+        self.send_tombstones(namespace, each).await
+    }
+
+    async fn send_tombstones(
+        &self,
+        namespace: NamespaceId,
+        each: Vec<Tombstone>,
+    ) -> Result<(), CoordinatorError> {
         let each = Arc::new(each);
         self.port.call_all(|back| Message::Tombstones(namespace, Arc::clone(&each), back)).await?;
         Ok(())
@@ -252,6 +266,7 @@ impl Deleter {
 
     /// Removes deleted samples from the disk in all namespaces, on core 0.
     pub async fn lead_cleaning(&self) -> Result<(), CoordinatorError> {
+        let _purging = self.purging.acquire(1).await;
         let _turn = self.turn.acquire(1).await;
         for (namespace, _) in self.node.catalog().storage() {
             self.clean(namespace).await?;
@@ -284,12 +299,22 @@ impl Deleter {
 
     /// Has all cores rewrite their files without deleted samples. Returns whether none is left.
     async fn purge(&self, namespace: NamespaceId, last: u64) -> Result<bool, CoordinatorError> {
-        let (mut is_clean, mut rewritten) = (true, Vec::new());
-        for purged in self.port.call_all(|back| Message::Purge(namespace, back)).await? {
-            let purged = purged.map_err(|error| CoordinatorError::Deletion(error.to_string()))?;
-            is_clean &= purged.is_clean;
-            rewritten.extend(purged.rewritten);
-        }
+        let purged = self.port.call_all(|back| Message::Purge(namespace, back)).await?;
+        let purged: Result<_, _> = purged.into_iter().collect();
+        let purged = purged.map_err(|error| CoordinatorError::Deletion(error.to_string()))?;
+        self.finish_purge(namespace, last, purged).await
+    }
+
+    /// Has all cores switch to the files that some have rewritten under the tombstones up to
+    /// `last`. Returns whether every core is clean.
+    async fn finish_purge(
+        &self,
+        namespace: NamespaceId,
+        last: u64,
+        purged: Vec<PurgeResult>,
+    ) -> Result<bool, CoordinatorError> {
+        let is_clean = purged.iter().all(|core| core.is_clean);
+        let rewritten: Vec<_> = purged.into_iter().flat_map(|core| core.rewritten).collect();
         if !rewritten.is_empty() {
             let files = Arc::new(rewritten);
             let message = |back| Message::Rewritten(namespace, Arc::clone(&files), last, back);
@@ -313,13 +338,14 @@ impl Deleter {
                     .deleter
                     .tombstones(*id)
                     .iter()
-                    .filter(|one| one.stamp_ms == 0)
+                    .filter(|one| one.stamp_ms == 0 && one.is_deletion())
                     .count();
                 count > tombstones_max + self.stuck.get()
             };
             let ids = self.node.catalog().storage().into_iter().map(|(id, _)| id).filter(many);
             let ids: Vec<_> = ids.collect();
             for namespace in ids {
+                let _purging = self.purging.acquire(1).await;
                 let _turn = self.turn.acquire(1).await;
                 if let Err(error) = self.clean(namespace).await {
                     self.stuck.set(self.node.deleter.tombstones(namespace).len());

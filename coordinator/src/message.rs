@@ -12,6 +12,7 @@ use crate::queries::TrackerRequest;
 use crate::rpc::WriteHeader;
 use crate::usage::Uses;
 use m3_dbnode::downsample::SentParts;
+use m3_dbnode::error::DeleteError;
 use m3_dbnode::request::{
     CloseJob, CloseResponse, CoreRequest, EraseJob, EvaluateFragment, FindExemplars, LateRequest,
     LateResponse, ReadRaw, ReadSeries, SearchLabels, StoreExemplars, WriteJob,
@@ -19,9 +20,9 @@ use m3_dbnode::request::{
 use m3_dbnode::storage::inventory::InventoryJob;
 use m3_dbnode::storage::{PurgeResult, RewrittenFile};
 use m3_io::{CoreId, ReplyTo};
-use m3_metric::{Matcher, NamespaceId};
+use m3_metric::{Matcher, NamespaceId, ShardSet};
 use m3_shard::block::BlockError;
-use m3_shard::tombstones::Tombstone;
+use m3_shard::tombstones::{FileNumber, Tombstone};
 use replica::ReplicaMessage;
 use std::sync::Arc;
 use windows::WindowsMessage;
@@ -58,6 +59,8 @@ pub enum Message {
     /// Read these files in place of the old ones, which have nothing that the tombstone with this
     /// number or an earlier one covers. From core 0 to all.
     Rewritten(NamespaceId, Arc<Vec<RewrittenFile>>, u64, ReplyTo<()>),
+    /// Do a part of freeing shards that have moved away. From core 0 to all.
+    Free(FreeMessage),
     /// Forget ordinals that are about to become invalid, and respond when no write in progress has
     /// any.
     ForgetOrdinals(StaleOrdinals, ReplyTo<()>),
@@ -80,6 +83,20 @@ pub enum Message {
 }
 
 const _: () = assert!(size_of::<Message>() <= 256, "a message is moved often: box what is large");
+
+/// A core's part in freeing shards that have moved to other nodes.
+pub enum FreeMessage {
+    /// Number the next block files above this one, and return the number of the last file.
+    SkipFiles(u32, ReplyTo<u32>),
+    /// Drop these shards from memory, and return the last file that may have samples of them.
+    Drop(Arc<ShardSet>, ReplyTo<Result<FileNumber, DeleteError>>),
+    /// Evict the dropped series and release the commit log, in the background.
+    CleanUp(ReplyTo<()>),
+    /// Return whether that is done.
+    IsCleanedUp(ReplyTo<bool>),
+    /// Rewrite some of the block files that have freed shards.
+    Rewrite(NamespaceId, ReplyTo<PurgeResult>),
+}
 
 /// The ordinals of one core's series in one namespace.
 #[derive(Clone, Debug)]

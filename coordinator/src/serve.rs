@@ -107,6 +107,9 @@ impl Coordinator {
                 node.deleter.replace_rewritten(namespace, &files, purged).await;
                 back.send(());
             }),
+            Message::Free(message) => {
+                spawn(async move { coordinator.deleter.handle(message).await })
+            }
             Message::ForgetOrdinals(request, back) => {
                 let writes = self.writer.forget_ordinals(&request);
                 spawn(async move {

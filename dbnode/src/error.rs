@@ -55,6 +55,11 @@ pub enum DeleteError {
     /// The node is exiting, or a stream cannot be decoded.
     #[error(transparent)]
     Store(#[from] FetchError),
+    /// Shards were to be freed, and the placement has changed.
+    #[error("the node serves some of the shards again")]
+    Served,
+    #[error(transparent)]
+    Save(#[from] SaveError),
 }
 
 /// Why a core did not join a snapshot.

@@ -25,6 +25,7 @@ mod exemplars;
 mod files;
 mod find;
 mod flush;
+mod free;
 pub mod inventory;
 mod merge;
 mod peer_series;

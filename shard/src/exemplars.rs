@@ -185,7 +185,13 @@ impl Exemplars {
 
     /// Drops the exemplars of deleted namespaces.
     pub fn keep_namespaces(&mut self, is_there: impl Fn(NamespaceId) -> bool) {
-        if self.by_series.keys().all(|series| is_there(series.namespace)) {
+        self.retain(|namespace, _| is_there(namespace));
+    }
+
+    /// Drops the exemplars of the series that are not `is_kept`.
+    pub fn retain(&mut self, is_kept: impl Fn(NamespaceId, &Labels) -> bool) {
+        let is_kept = |series: &Series| is_kept(series.namespace, &series.labels);
+        if self.by_series.keys().all(|series| is_kept(series)) {
             return;
         }
         let ring = std::mem::take(&mut self.ring);
@@ -193,7 +199,7 @@ impl Exemplars {
         self.first += ring.len() as u64;
         self.by_series.clear();
         self.bytes = 0;
-        for held in ring.into_iter().filter(|held| is_there(held.series.namespace)) {
+        for held in ring.into_iter().filter(|held| is_kept(&held.series)) {
             self.insert(LateExemplarPolicy::Accept, held);
         }
     }

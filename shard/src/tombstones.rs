@@ -4,8 +4,8 @@
 //! as a [`Tombstone`]: queries leave out what it covers, and compaction writes a file without it.
 //! When no file has anything of it left, the tombstone is dropped.
 //!
-//! A shard that moves to another node is dropped in the same way ([`leave`]), so the files that
-//! contain it need no rewrite.
+//! Shards that have moved to other nodes are dropped in the same way ([`leave`]). Such a tombstone
+//! is local to its node: it has no stamp, and is never sent to a peer.
 //!
 //! Always holds: a tombstone covers samples that were written before the deletion, and no others.
 //! These are in files up to a certain volume of each core. What is written later comes into later
@@ -23,7 +23,7 @@ use crate::block::{BlockFile, BlockName, DeletedSamples};
 use crate::owner::ShardRange;
 use crate::stamps::DeletionScope;
 use m3_index::{IndexError, Matchers};
-use m3_metric::Matcher;
+use m3_metric::{Matcher, ShardSet};
 use std::sync::Arc;
 
 /// Most tombstones of a namespace.
@@ -38,6 +38,9 @@ pub struct Tombstone {
     pub matchers: Vec<Matcher>,
     /// The series are in this shard range.
     pub part: ShardRange,
+    /// The series are in these shards of the placement, which have left the node. `None` for a
+    /// deletion.
+    pub shards: Option<ShardSet>,
     /// The first deleted instant, in nanoseconds since the epoch.
     pub from_ns: i64,
     /// The last deleted instant.
@@ -63,6 +66,12 @@ impl Tombstone {
     #[must_use]
     pub const fn cover(&self) -> DeletionScope {
         DeletionScope { from_ns: self.from_ns, to_ns: self.to_ns, stamp_ms: self.stamp_ms }
+    }
+
+    /// Whether it deletes samples, as opposed to dropping shards that have left the node.
+    #[must_use]
+    pub const fn is_deletion(&self) -> bool {
+        self.shards.is_none()
     }
 
     /// Whether the file may have samples that are deleted.
@@ -98,6 +107,7 @@ pub fn with(
         number,
         matchers: matchers.clone(),
         part: ShardRange::ALL,
+        shards: None,
         from_ns: range_ns.0,
         to_ns: range_ns.1,
         last_files: last_files.to_vec(),
@@ -106,19 +116,30 @@ pub fn with(
     before.iter().filter(is_kept).cloned().chain(new).collect()
 }
 
-/// Adds a tombstone to `before` for the shards of `part`, which leave the node: their series in
-/// files up to `last_files` are no longer served. If the shards return, they do so in later files.
+/// Adds a tombstone to `before` for `shards`, which leave the node: their series in files up to
+/// `last_files` are no longer served. If the shards return, they do so in later files. It replaces
+/// the earlier tombstones of subsets of `shards`, which cover no later files than it does.
 #[must_use]
 pub fn leave(
     before: &[Tombstone],
     number: u64,
-    part: ShardRange,
+    shards: &ShardSet,
     last_files: &[FileNumber],
 ) -> Vec<Tombstone> {
-    let (matchers, last_files) = (Vec::new(), last_files.to_vec());
-    let (from_ns, to_ns) = (i64::MIN, i64::MAX);
-    let left = Tombstone { number, matchers, part, from_ns, to_ns, last_files, stamp_ms: 0 };
-    before.iter().cloned().chain([left]).collect()
+    let is_subset =
+        |old: &ShardSet| old.of() == shards.of() && old.iter().all(|shard| shards.contains(shard));
+    let kept = before.iter().filter(|old| !old.shards.as_ref().is_some_and(is_subset));
+    let left = Tombstone {
+        number,
+        matchers: Vec::new(),
+        part: ShardRange::ALL,
+        shards: Some(shards.clone()),
+        from_ns: i64::MIN,
+        to_ns: i64::MAX,
+        last_files: last_files.to_vec(),
+        stamp_ms: 0,
+    };
+    kept.cloned().chain([left]).collect()
 }
 
 /// The tombstones of one namespace, ready for use.
@@ -157,6 +178,13 @@ impl Tombstones {
         self.each.iter().any(|tombstone| tombstone.number > after && tombstone.concerns(name))
     }
 
+    /// Whether the file `name` may have shards that have left the node, by a tombstone with a
+    /// number above `after`.
+    #[must_use]
+    pub fn have_left(&self, name: &BlockName, after: u64) -> bool {
+        self.each.iter().any(|one| !one.is_deletion() && one.number > after && one.concerns(name))
+    }
+
     /// The samples of `file` that tombstones with a number above `after` cover.
     pub async fn deleted(&self, name: &BlockName, file: &BlockFile, after: u64) -> DeletedSamples {
         let mut deleted = DeletedSamples::default();
@@ -165,6 +193,9 @@ impl Tombstones {
                 let mut rows = file.labels().search(matchers);
                 if tombstone.part != ShardRange::ALL {
                     rows = rows.and(&file.rows_in(tombstone.part).await);
+                }
+                if let Some(shards) = &tombstone.shards {
+                    rows = rows.and(&file.rows_of(shards).await);
                 }
                 deleted.add(file, rows, tombstone.cover());
             }

@@ -128,6 +128,12 @@ impl VolumeFile {
         *self.deleted.borrow_mut() = None;
     }
 
+    /// The last tombstone up to which the file is known to have nothing that they cover.
+    #[must_use]
+    pub const fn purged(&self) -> &Cell<u64> {
+        &self.purged
+    }
+
     /// Notes that a query uses the file.
     pub fn touch(&self) {
         self.uses.set(self.uses.get() + 1);

@@ -159,9 +159,10 @@ pub static SETTINGS: &[Setting] = settings! {
     "commitlog.flushBytes", flag "commitlog.flushBytes" => Size(flush_bytes, 1 << 16, 1 << 40);
     /// Period in which every block file is read once to detect corruption; 0s disables it.
     "blocks.scrubEvery", flag "blocks.scrubEvery" => Duration(scrub_every, Duration::ZERO, EVER);
-    /// How long expired data and deleted namespaces stay on disk. Until then a longer retention, a
-    /// corrected clock or a namespace of the same name recovers them. They are deleted earlier if
-    /// the disk is nearly full; 0s deletes them at once.
+    /// How long expired data, deleted namespaces and shards that have moved to other nodes stay on
+    /// disk. Until then a longer retention, a corrected clock or a namespace of the same name
+    /// recovers the first two. They are deleted earlier if the disk is nearly full; 0s deletes them
+    /// at once.
     "blocks.freeAfter", flag "blocks.freeAfter" => Duration(free_after, Duration::ZERO, EVER);
     /// Destination of scheduled backups: a directory or s3://BUCKET/PREFIX, with credentials found
     /// as the AWS tools find them. Empty disables scheduled backups.

@@ -57,7 +57,8 @@ impl DeleteJob {
         if count <= count_max {
             let (before, gone_ns) =
                 (node.deleter.tombstones(namespace), node.retention.gone_before(namespace));
-            count = with_deletions(&before, 0, &self.deletions(namespace), gone_ns).len();
+            let after = with_deletions(&before, 0, &self.deletions(namespace), gone_ns);
+            count = after.iter().filter(|one| one.is_deletion()).count();
         }
         if count <= count_max {
             return Ok(());

@@ -4,6 +4,7 @@
 
 use super::{Period, ShardDigests};
 use m3_metric::wire::record;
+use m3_metric::{NamespaceId, ShardSet};
 use m3_shard::ShardRange;
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
@@ -50,6 +51,22 @@ impl DigestCache {
         self.last_ns = self.by_key.keys().map(|key| key.block.last_ns).max();
     }
 
+    /// Adjusts the digests of a namespace to the removal of all samples of `shards`. Those of other
+    /// shards stay, so that nothing has to be read again.
+    pub(crate) fn remove_shards(&mut self, namespace: NamespaceId, shards: &ShardSet) {
+        self.by_key.retain(|key, cell| {
+            if key.block.namespace != namespace {
+                return true;
+            }
+            let Some(all) = cell.get().filter(|_| key.shard_count == shards.of()) else {
+                return false;
+            };
+            let kept = all.iter().filter(|(shard, _)| !shards.contains(*shard)).copied();
+            *cell = Rc::new(OnceCell::from(kept.collect::<ShardDigests>()));
+            true
+        });
+    }
+
     pub(crate) fn iter(&self) -> impl Iterator<Item = (DigestKey, &ShardDigests)> {
         self.by_key.iter().filter_map(|(key, cell)| Some((*key, cell.get()?)))
     }
@@ -58,7 +75,6 @@ impl DigestCache {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use m3_metric::NamespaceId;
 
     #[test]
     fn a_digest_read_during_a_change_is_not_cached() {

@@ -15,13 +15,17 @@ use crate::replica::Period;
 use crate::request::EraseJob;
 use m3_index::{IndexError, Matchers};
 use m3_io::panics::abort_on_panic_future;
+use m3_io::time::Monotonic;
 use m3_io::{Drained, file, time, yield_now};
 use m3_metric::{Matcher, NamespaceId, SeriesOrdinal};
 use m3_shard::block::{self, BlockError, BlockName, FinishedFile};
 use m3_shard::commitlog::Payload;
-use m3_shard::register::RegisterChange;
+use m3_shard::register::{NamespaceFile, RegisterChange};
 use m3_shard::stamps::DeletionScope;
 use m3_shard::tombstones::{Deletion, Tombstone, Tombstones};
+use m3_shard::volumes::VolumeFile;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::pin::pin;
 use std::rc::Rc;
@@ -29,7 +33,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Series whose samples are deleted between two yields.
-const SERIES_AT_ONCE: usize = 64;
+pub(super) const SERIES_AT_ONCE: usize = 64;
 /// How long a deletion waits for earlier queries. A slower query may return an overwritten value of
 /// a sample that is being deleted.
 const QUERY_WAIT: Duration = Duration::from_secs(5);
@@ -51,7 +55,7 @@ pub struct RewrittenFile {
 }
 
 impl PurgeResult {
-    const fn nothing() -> Self {
+    pub(super) const fn nothing() -> Self {
         Self { is_clean: true, rewritten: Vec::new() }
     }
 }
@@ -66,11 +70,22 @@ pub fn check_selector(matchers: &[Matcher]) -> Result<(), IndexError> {
 
 /// Deletes samples from a core's memory and block files.
 pub struct Deleter {
-    state: Rc<CoreState>,
+    pub(super) state: Rc<CoreState>,
     files: Rc<BlockFiles>,
-    flusher: Rc<FlushManager>,
-    compactor: Rc<Compactor>,
+    pub(super) flusher: Rc<FlushManager>,
+    pub(super) compactor: Rc<Compactor>,
     windows: Rc<WindowManager>,
+    /// Files with freed shards that are not to be rewritten now.
+    pub(super) postponed: RefCell<BTreeMap<NamespaceFile, Postponed>>,
+}
+
+/// Why a file with freed shards is not rewritten now.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Postponed {
+    /// It expires soon, and has other shards too.
+    Expiring,
+    /// The last attempt failed; the next one is at this time.
+    Until(Monotonic),
 }
 
 impl Deleter {
@@ -81,7 +96,7 @@ impl Deleter {
         compactor: Rc<Compactor>,
         windows: Rc<WindowManager>,
     ) -> Self {
-        Self { state, files, flusher, compactor, windows }
+        Self { state, files, flusher, compactor, windows, postponed: RefCell::new(BTreeMap::new()) }
     }
 
     /// Runs an [`EraseJob`]. Windows that lose samples are recomputed afterwards.
@@ -144,42 +159,52 @@ impl Deleter {
             };
             let found: Vec<u32> = found.iter().map(|SeriesOrdinal(series)| series).collect();
             for series in found.chunks(SERIES_AT_ONCE) {
-                let label_bytes =
-                    self.state.store.borrow().namespace(namespace).map_or(0, |store| {
-                        let labels = |series: &u32| store.labels_len(SeriesOrdinal(*series));
-                        series.iter().map(labels).sum()
-                    });
-                // A deletion entry is smaller than one sample per series.
-                let room =
-                    self.state.log.room(Payload::added_bytes_max(series.len(), 0, label_bytes));
-                if cover.stamp_ms == 0 {
-                    abort_on_panic_future(pin!(room)).await?;
-                }
-                self.state.check_usable()?;
-                if let Some(store) = self.state.store.borrow_mut().namespace_mut(namespace) {
-                    let mut downsampler = self.windows.downsampler.borrow_mut();
-                    let labels = series.iter().map(|series| store.labels(SeriesOrdinal(*series)));
-                    labels.for_each(|labels| downsampler.samples_are_deleted(&labels));
-                    let deleted = if cover.stamp_ms == 0 {
-                        store.delete(
-                            series,
-                            (cover.from_ns, cover.to_ns),
-                            &mut self.state.log.pending(),
-                        )
-                    } else {
-                        store.delete_covered(series, cover)
-                    };
-                    deleted.map_err(|_| FetchError::Undecodable)?;
-                }
+                self.erase_series(namespace, series, cover).await?;
                 yield_now().await;
             }
         }
         Ok(self.state.synced().await?)
     }
 
+    /// Deletes samples of a few series from memory. The caller keeps their ordinals valid.
+    pub(super) async fn erase_series(
+        &self,
+        namespace: NamespaceId,
+        series: &[u32],
+        cover: DeletionScope,
+    ) -> Result<(), DeleteError> {
+        let label_bytes = self.state.store.borrow().namespace(namespace).map_or(0, |store| {
+            let labels = |series: &u32| store.labels_len(SeriesOrdinal(*series));
+            series.iter().map(labels).sum()
+        });
+        // A deletion entry is smaller than one sample per series.
+        let room = self.state.log.room(Payload::added_bytes_max(series.len(), 0, label_bytes));
+        if cover.stamp_ms == 0 {
+            abort_on_panic_future(pin!(room)).await?;
+        }
+        self.state.check_usable()?;
+        let mut stores = self.state.store.borrow_mut();
+        let Some(store) = stores.namespace_mut(namespace) else { return Ok(()) };
+        let mut downsampler = self.windows.downsampler.borrow_mut();
+        let labels = series.iter().map(|series| store.labels(SeriesOrdinal(*series)));
+        labels.for_each(|labels| downsampler.samples_are_deleted(&labels));
+        let deleted = if cover.stamp_ms == 0 {
+            store.delete(series, (cover.from_ns, cover.to_ns), &mut self.state.log.pending())
+        } else {
+            store.delete_covered(series, cover)
+        };
+        Ok(deleted.map_err(|_| FetchError::Undecodable)?)
+    }
+
     /// Replaces a namespace's tombstones, which hides the samples they cover from all queries.
     pub fn set_tombstones(&self, namespace: NamespaceId, each: Arc<Vec<Tombstone>>) {
         let tombstones = Tombstones::new(each).expect("they were compiled to delete from memory");
+        let known = self.state.tombstones(namespace).last().map_or(0, |last| last.number);
+        let new = tombstones.each().iter().filter(|one| one.number > known);
+        for shards in new.filter_map(|one| one.shards.as_ref()) {
+            self.state.digests.borrow_mut().remove_shards(namespace, shards);
+            self.postponed.borrow_mut().retain(|(of, _), _| *of != namespace);
+        }
         if let Some(store) = self.state.store.borrow_mut().namespace_mut(namespace) {
             store.volumes_mut().set_tombstones(Rc::new(tombstones));
         }
@@ -193,55 +218,72 @@ impl Deleter {
             time::sleep(QUERIES_EVERY).await;
         }
         let _turn = self.compactor.lock.acquire(1).await;
-        let (files, dir) = {
-            let store = self.state.store.borrow();
-            let Some(store) = store.namespace(namespace) else { return Ok(PurgeResult::nothing()) };
-            (store.volumes().to_purge(), Rc::clone(store.volumes().dir()))
-        };
+        let files = self.state.with(namespace, |store| store.volumes().to_purge());
+        let Some(files) = files else { return Ok(PurgeResult::nothing()) };
         let mut purged = PurgeResult::nothing();
         for volume in files {
             // A file that several cores read is rewritten by its owner only.
-            if !self.state.store.borrow().keeps(&volume.name) {
-                continue;
-            }
-            let open = match volume.open().await {
-                Ok(open) => open,
-                // It has expired since.
-                Err(BlockError::Io(error)) if error.kind() == ErrorKind::NotFound => continue,
-                // Nothing in it is served any more.
-                Err(error) if error.is_corruption() && self.files.quarantine(namespace).await => {
-                    continue;
-                }
-                Err(error) => return Err(error),
-            };
-            // Holding the list would keep the compacted file from being removed.
-            let list = match self.state.store.borrow().namespace(namespace) {
-                Some(store) => store.volumes().list(),
-                None => return Ok(PurgeResult::nothing()),
-            };
-            if list.deleted(&volume, &open).await.is_empty() {
-                continue;
-            }
-            drop((list, open));
-            let (name, files) = (volume.name, vec![volume]);
-            if !self.compactor.has_space(&dir, &files).await {
-                return Err(BlockError::Io(ErrorKind::StorageFull.into()));
-            }
-            let written = if name.part.is_of(self.state.shared.shards) {
-                self.compactor.merge(namespace, files).await
-            } else {
-                let written = self.compactor.rewrite(namespace, &files).await;
-                written.map(|by| purged.rewritten.push(RewrittenFile { name, by }))
-            };
-            match written {
-                Err(error) if error.is_corruption() && self.files.quarantine(namespace).await => {}
-                written => written?,
+            if self.state.store.borrow().keeps(&volume.name) {
+                self.purge_file(volume, true, &mut purged).await?;
             }
         }
         purged.is_clean = purged.rewritten.is_empty()
             && !self.flusher.is_writing()
             && self.has_no_leftovers(namespace).await?;
         Ok(purged)
+    }
+
+    /// Removes from a file what tombstones cover. Unless it `may_rewrite`, it does so only if that
+    /// is the whole file, and otherwise returns false. The caller holds the compaction lock.
+    pub(super) async fn purge_file(
+        &self,
+        volume: Rc<VolumeFile>,
+        may_rewrite: bool,
+        purged: &mut PurgeResult,
+    ) -> Result<bool, BlockError> {
+        let (namespace, name) = volume.of_namespace();
+        let open = match volume.open().await {
+            Ok(open) => open,
+            // It has expired since.
+            Err(BlockError::Io(error)) if error.kind() == ErrorKind::NotFound => return Ok(true),
+            // Nothing in it is served any more.
+            Err(error) if error.is_corruption() && self.files.quarantine(namespace).await => {
+                return Ok(true);
+            }
+            Err(error) => return Err(error),
+        };
+        let listed = self.state.with(namespace, |store| {
+            let volumes = store.volumes();
+            let last = volumes.tombstones().last_number();
+            (volumes.list().without_memory(), last, Rc::clone(volumes.dir()))
+        });
+        let Some((list, last, dir)) = listed else { return Ok(true) };
+        let deleted = list.deleted(&volume, &open).await;
+        if deleted.is_empty() {
+            volume.purged().update(|known| known.max(last));
+            return Ok(true);
+        }
+        let has_rest = deleted.whole().len() < u64::from(open.summary().series);
+        // Holding the list would keep the compacted file from being removed.
+        drop((list, open));
+        let files = vec![volume];
+        if has_rest && !may_rewrite {
+            return Ok(false);
+        }
+        if has_rest && !self.compactor.has_space(&dir, &files).await {
+            return Err(BlockError::Io(ErrorKind::StorageFull.into()));
+        }
+        let written = if name.part.is_of(self.state.shared.shards) {
+            self.compactor.merge(namespace, files).await
+        } else {
+            let written = self.compactor.rewrite(namespace, &files).await;
+            written.map(|by| purged.rewritten.push(RewrittenFile { name, by }))
+        };
+        match written {
+            Err(error) if error.is_corruption() && self.files.quarantine(namespace).await => {}
+            written => written?,
+        }
+        Ok(true)
     }
 
     /// Switches to the new files of `rewritten`, and returns once no query reads the old ones.
@@ -284,7 +326,10 @@ impl Deleter {
 
     /// Whether the disk has only files that the core lists. Any other file would be read at the
     /// next startup, and may contain deleted samples.
-    async fn has_no_leftovers(&self, namespace: NamespaceId) -> Result<bool, BlockError> {
+    pub(super) async fn has_no_leftovers(
+        &self,
+        namespace: NamespaceId,
+    ) -> Result<bool, BlockError> {
         let dir = {
             let store = self.state.store.borrow();
             let Some(store) = store.namespace(namespace) else { return Ok(true) };

@@ -19,17 +19,17 @@ const COUNTED_AT_ONCE: usize = 4096;
 const SERIES_BYTES: u64 = 300;
 
 impl FlushManager {
-    /// Starts evicting series without samples where that is worthwhile. Must be called before the
-    /// flush starts.
-    pub(super) async fn evict_series(&self) {
+    /// Starts evicting series without samples where that is worthwhile, or with `is_forced` where
+    /// there are any. Must be called before the flush starts.
+    pub(super) async fn evict_series(&self, is_forced: bool) {
         for namespace in self.state.namespaces() {
             // It ends early if the namespace is deleted.
-            let _ = self.collect_series_of(namespace).await;
+            let _ = self.collect_series_of(namespace, is_forced).await;
         }
     }
 
-    async fn collect_series_of(&self, namespace: NamespaceId) -> Option<()> {
-        let unused_min = self.options.unused_series_min;
+    async fn collect_series_of(&self, namespace: NamespaceId, is_forced: bool) -> Option<()> {
+        let unused_min = if is_forced { 1 } else { self.options.unused_series_min };
         // Nothing is counted if there are too few series at all.
         let may_be_due =
             |store: &mut NamespaceStore| store.is_eviction_due(store.series_count(), unused_min);
@@ -38,7 +38,8 @@ impl FlushManager {
         let _room = {
             let mut store = self.state.store.borrow_mut();
             let store = store.namespace_mut(namespace)?;
-            if !store.is_eviction_due(unused, unused_min) {
+            let counted = if is_forced && unused > 0 { store.series_count() } else { unused };
+            if !store.is_eviction_due(counted, unused_min) {
                 return None;
             }
             // Surviving series are in memory twice for a while.

@@ -107,6 +107,8 @@ pub struct FlushManager {
     is_writing: Cell<bool>,
     /// Whether memory still holds the samples of the last flush.
     has_written: Cell<bool>,
+    /// How often [`Self::request_cleanup`] was called, and how many of these calls are carried out.
+    cleanups: Cell<(u64, u64)>,
     /// Held while this core is about to free memory.
     relief: RefCell<Option<PendingRelease>>,
     /// Held while samples are deleted from memory, to keep a flush from starting.
@@ -170,6 +172,7 @@ impl FlushManager {
             stats: Cell::default(),
             is_writing: Cell::new(false),
             has_written: Cell::new(false),
+            cleanups: Cell::default(),
             relief: RefCell::new(None),
             freezing: Semaphore::new(1),
         }
@@ -188,6 +191,25 @@ impl FlushManager {
     /// The number of the last file that the core started to write.
     pub(super) const fn last_file(&self) -> FileNumber {
         FileNumber { epoch: self.epoch, number: self.number.get() }
+    }
+
+    /// Numbers the core's next files above `number`. Returns the number of its last file.
+    pub fn skip_files_to(&self, number: u32) -> u32 {
+        self.number.update(|last| last.max(number));
+        self.number.get()
+    }
+
+    /// Has the core evict all series without samples and release its commit log soon, however few
+    /// and short they are.
+    pub fn request_cleanup(&self) {
+        self.cleanups.update(|(requested, done)| (requested + 1, done));
+    }
+
+    /// Whether a [`Self::request_cleanup`] is not carried out yet.
+    #[must_use]
+    pub const fn is_cleanup_pending(&self) -> bool {
+        let (requested, done) = self.cleanups.get();
+        requested > done
     }
 
     /// How often a core looks for work in the background.
@@ -231,11 +253,16 @@ impl FlushManager {
                 // The next log generation redefines all series, so renumbering them now costs
                 // nothing. An unreleased log may have samples of series that have none in memory,
                 // and deleting those requires the series to exist.
-                if self.is_log_released.get() {
-                    self.evict_series().await;
+                let (may_evict, (wanted, _)) = (self.is_log_released.get(), self.cleanups.get());
+                if may_evict {
+                    self.evict_series(self.is_cleanup_pending()).await;
                 }
                 self.free_if_scarce().await;
-                return self.flush().await;
+                self.flush().await?;
+                if may_evict {
+                    self.cleanups.update(|(requested, _)| (requested, wanted));
+                }
+                return Ok(());
             }
             self.free_if_scarce().await;
             self.update_relief();
@@ -314,8 +341,8 @@ impl FlushManager {
         self.unflushed_samples() >= self.options.log_bytes_max / SCARCE_PART
     }
 
-    /// Whether the log is long enough, memory is scarce, the disk is full, or a block that had
-    /// samples at the time of the last flush has ended.
+    /// Whether the log is long enough, memory is scarce, the disk is full, a cleanup is requested,
+    /// or a block that had samples at the time of the last flush has ended.
     fn is_flush_due(&self) -> bool {
         let is_rejecting = self.state.log.is_rejecting();
         if is_rejecting != self.is_rejecting.replace(is_rejecting) {
@@ -324,6 +351,11 @@ impl FlushManager {
             count.fetch_add(change, Ordering::Relaxed);
         }
         if self.is_stopping.get() && self.is_log_long() {
+            return true;
+        }
+        // After its first flush a core waits for the others, since it cannot release its log yet.
+        let is_waiting = !self.are_old_logs_gone.get() && self.stats.get().flushes > 0;
+        if self.is_cleanup_pending() && !is_waiting {
             return true;
         }
         if self.unflushed_bytes() == 0 {

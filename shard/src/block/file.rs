@@ -20,7 +20,7 @@ use crate::runs::Runs;
 use m3_index::{LabelTable, Postings};
 use m3_io::file::KeptFile;
 use m3_io::yield_now;
-use m3_metric::{NamespaceId, SeriesOrdinal};
+use m3_metric::{NamespaceId, SeriesOrdinal, ShardSet};
 use std::cell::{Cell, RefCell};
 use std::io;
 use std::ops::Range;
@@ -268,6 +268,23 @@ impl BlockFile {
             // A series without labels is unreadable in any shard.
             let hash = self.hash(row, self.shards).unwrap_or_default();
             if places.contains(&self.shards.place(self.shards.shard_of_hash(hash))) {
+                found.push(SeriesOrdinal(row));
+            }
+            if row % HASHED_AT_ONCE == 0 {
+                yield_now().await;
+            }
+        }
+        found.into_iter().collect()
+    }
+
+    /// The series in `shards` of a placement. Hashes their labels as [`Self::rows_in`] does.
+    pub async fn rows_of(&self, shards: &ShardSet) -> Postings {
+        if shards.is_all() {
+            return Postings::range(0..self.summary.series);
+        }
+        let mut found = Vec::new();
+        for row in 0..self.summary.series {
+            if shards.contains_hash(self.hash(row, self.shards).unwrap_or_default()) {
                 found.push(SeriesOrdinal(row));
             }
             if row % HASHED_AT_ONCE == 0 {

@@ -5,7 +5,7 @@ use crate::column::bits::{unzigzag, zigzag};
 use crate::owner::ShardRange;
 use m3_io::file;
 use m3_metric::labels::{read_varint, write_varint};
-use m3_metric::{MatchOp, Matcher, NamespaceId};
+use m3_metric::{MatchOp, Matcher, NamespaceId, ShardSet};
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
@@ -19,6 +19,8 @@ const VERSION_WHOLE: u32 = 1;
 const VERSION_PARTS: u32 = 2;
 /// Format version that adds a stamp to each tombstone.
 const VERSION_STAMPS: u32 = 3;
+/// Format version that adds a set of the placement's shards to each tombstone.
+const VERSION_SHARDS: u32 = 4;
 /// Magic, version and checksum.
 const HEAD_BYTES: usize = 16;
 /// Larger files are not read.
@@ -63,6 +65,7 @@ fn checksum(namespace: NamespaceId, body: &[u8]) -> u32 {
 /// The lowest version that can hold a tombstone, so that older programs read what they understand.
 const fn version_for(tombstone: &Tombstone) -> u32 {
     match (tombstone.stamp_ms, tombstone.part) {
+        _ if !tombstone.is_deletion() => VERSION_SHARDS,
         (0, ShardRange::ALL) => VERSION_WHOLE,
         (0, _) => VERSION_PARTS,
         _ => VERSION_STAMPS,
@@ -84,6 +87,9 @@ pub(super) fn encode(each: &[Tombstone], namespace: NamespaceId) -> Vec<u8> {
         }
         if version >= VERSION_STAMPS {
             write_varint(&mut body, zigzag(tombstone.stamp_ms));
+        }
+        if version >= VERSION_SHARDS {
+            write_shards(&mut body, tombstone.shards.as_ref());
         }
         write_varint(&mut body, tombstone.last_files.len() as u64);
         for FileNumber { epoch, number } in &tombstone.last_files {
@@ -107,6 +113,16 @@ pub(super) fn encode(each: &[Tombstone], namespace: NamespaceId) -> Vec<u8> {
     bytes
 }
 
+fn write_shards(body: &mut Vec<u8>, shards: Option<&ShardSet>) {
+    let of = shards.map_or(0, ShardSet::of);
+    write_varint(body, u64::from(of));
+    let begin = body.len();
+    body.resize(begin + of.div_ceil(8) as usize, 0);
+    for shard in shards.into_iter().flat_map(ShardSet::iter) {
+        body[begin + shard as usize / 8] |= 1 << (shard % 8);
+    }
+}
+
 /// Why a tombstone file cannot be decoded.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum DecodeError {
@@ -127,7 +143,7 @@ pub(super) fn decode(bytes: &[u8], namespace: NamespaceId) -> Result<Vec<Tombsto
     if head[..8] != MAGIC {
         return Err(DecodeError::Magic);
     }
-    let version = (VERSION_WHOLE..=VERSION_STAMPS).find(|known| head[8..12] == known.to_le_bytes());
+    let version = (VERSION_WHOLE..=VERSION_SHARDS).find(|known| head[8..12] == known.to_le_bytes());
     let version = version.ok_or(DecodeError::LaterVersion)?;
     if head[12..] != checksum(namespace, body).to_le_bytes() {
         return Err(DecodeError::Checksum);
@@ -145,13 +161,24 @@ fn read_all(rest: &mut &[u8], version: u32) -> Option<Vec<Tombstone>> {
         let part = if version >= VERSION_PARTS { read_part(rest)? } else { ShardRange::ALL };
         let stamp_ms =
             if version >= VERSION_STAMPS { unzigzag(read_varint(rest).ok()?) } else { 0 };
+        let shards = if version >= VERSION_SHARDS { Some(read_shards(rest)?) } else { None };
+        let shards = shards.filter(|shards| shards.of() > 0);
         let last_files = (0..read_count(rest)?).map(|_| {
             let [epoch, number] = [(); 2].map(|()| u32::try_from(read_varint(rest).ok()?).ok());
             Some(FileNumber { epoch: epoch?, number: number? })
         });
         let last_files = last_files.collect::<Option<_>>()?;
         let matchers = (0..read_count(rest)?).map(|_| read_matcher(rest)).collect::<Option<_>>()?;
-        each.push(Tombstone { number, matchers, part, from_ns, to_ns, last_files, stamp_ms });
+        each.push(Tombstone {
+            number,
+            matchers,
+            part,
+            shards,
+            from_ns,
+            to_ns,
+            last_files,
+            stamp_ms,
+        });
     }
     Some(each)
 }
@@ -159,6 +186,16 @@ fn read_all(rest: &mut &[u8], version: u32) -> Option<Vec<Tombstone>> {
 fn read_part(rest: &mut &[u8]) -> Option<ShardRange> {
     let [number, of] = [(); 2].map(|()| u16::try_from(read_varint(rest).ok()?).ok());
     Some(ShardRange { number: number?, of: of? }).filter(|part| part.number < part.of)
+}
+
+fn read_shards(rest: &mut &[u8]) -> Option<ShardSet> {
+    let of = u32::try_from(read_varint(rest).ok()?).ok()?;
+    let (bits, tail) = rest.split_at_checked(of.div_ceil(8) as usize)?;
+    *rest = tail;
+    let mut shards = ShardSet::new(of);
+    let is_in = |shard: &u32| bits[*shard as usize / 8] >> (shard % 8) & 1 == 1;
+    (0..of).filter(is_in).for_each(|shard| shards.insert(shard));
+    Some(shards)
 }
 
 fn read_matcher(rest: &mut &[u8]) -> Option<Matcher> {

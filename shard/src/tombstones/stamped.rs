@@ -50,7 +50,17 @@ pub fn with_deletions(
         each.retain(|old| !(new.cover.includes(&old.cover()) && old.matchers == new.matchers));
         let DeletionScope { from_ns, to_ns, stamp_ms } = new.cover;
         let (matchers, part, last_files) = (new.matchers.clone(), ShardRange::ALL, Vec::new());
-        each.push(Tombstone { number, matchers, part, from_ns, to_ns, last_files, stamp_ms });
+        let shards = None;
+        each.push(Tombstone {
+            number,
+            matchers,
+            part,
+            shards,
+            from_ns,
+            to_ns,
+            last_files,
+            stamp_ms,
+        });
     }
     each.retain(|one| one.to_ns >= kept_from_ns);
     each

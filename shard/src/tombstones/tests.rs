@@ -18,6 +18,12 @@ fn last_files(files: &[(u32, u32)]) -> Vec<FileNumber> {
     files.iter().map(|(epoch, number)| FileNumber { epoch: *epoch, number: *number }).collect()
 }
 
+fn shards(of: u32, each: &[u32]) -> ShardSet {
+    let mut shards = ShardSet::new(of);
+    each.iter().for_each(|shard| shards.insert(*shard));
+    shards
+}
+
 #[test]
 fn a_tombstone_concerns_what_was_written_before_it() {
     let selectors = [selector("x")];
@@ -58,18 +64,25 @@ fn the_file_round_trips_and_every_changed_byte_is_detected() {
     let mut all = with(&[], 1, &[selector("x"), selector("")], (i64::MIN, i64::MAX), &files, 0);
     all.extend(with(&all, 3, &[Vec::new()], (-5, 5), &[], i64::MIN).pop());
     check_file(&all, 1);
-    check_file(&leave(&all, 4, ShardRange { number: 5, of: 64 }, &files), 2);
+    for of in [1, 7, 8, 100, 1024] {
+        check_file(&leave(&all, 4, &shards(of, &[0, of / 2, of - 1]), &files), 4);
+    }
+    all[0].part = ShardRange { number: 5, of: 64 };
+    check_file(&all, 2);
 }
 
-/// Version 1 as programs before parts of shards wrote it, and version 2.
+/// Version 1 as programs before parts of shards wrote it, and versions 2 and 4.
 #[test]
 fn the_bytes_are_those_that_blocks_md_describes() {
-    let left = leave(&[], 3, ShardRange { number: 5, of: 64 }, &last_files(&[(1, 7)]));
-    let all = [Tombstone { part: ShardRange::ALL, ..left[0].clone() }];
+    let left = leave(&[], 3, &shards(10, &[0, 2, 9]), &last_files(&[(1, 7)]));
+    let all = [Tombstone { shards: None, ..left[0].clone() }];
+    let range = [Tombstone { part: ShardRange { number: 5, of: 64 }, ..all[0].clone() }];
     let always =
         b"\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01\xfe\xff\xff\xff\xff\xff\xff\xff\xff\x01";
     let head = |version| [&b"M3RTMB\r\n"[..], &[version, 0, 0, 0]].concat();
-    for (each, version, part) in [(&all[..], 1, &[][..]), (&left[..], 2, &[5, 64][..])] {
+    let versions =
+        [(&all[..], 1, &[][..]), (&range[..], 2, &[5, 64]), (&left[..], 4, &[0, 1, 0, 10, 5, 2])];
+    for (each, version, part) in versions {
         let bytes = encode(each, NAMESPACE);
         assert_eq!(bytes[..12], head(version));
         assert_eq!(bytes[16..], [&[1, 3][..], always, part, &[1, 1, 7, 0]].concat());
@@ -93,6 +106,25 @@ fn deletions_with_stamps_have_version_3_and_replace_what_they_include() {
     assert_eq!(numbers(deletion(4, 10), 0), [3, 4]);
     assert_eq!(numbers(deletion(6, 8), 0), [3, 4]);
     assert_eq!(numbers(deletion(6, 8), 6), [4]);
+}
+
+#[test]
+fn shards_that_leave_and_deletions_do_not_replace_each_other() {
+    let numbers = |all: &[Tombstone]| all.iter().map(|one| one.number).collect::<Vec<_>>();
+    let files = last_files(&[(1, 1)]);
+    let cover = DeletionScope { from_ns: i64::MIN, to_ns: 5, stamp_ms: 9 };
+    let everything = [Deletion { namespace: NAMESPACE, matchers: Vec::new(), cover }];
+    let left = leave(&[], 1, &ShardSet::all(10), &files);
+    assert!(!everything[0].is_among(&left), "the node still has to take the deletion");
+    assert_eq!(Tombstones::new(left.into()).unwrap().stamped().count(), 0);
+
+    let both = with_deletions(&leave(&[], 1, &shards(10, &[1, 2]), &files), 2, &everything, 0);
+    check_file(&both, 4);
+    let after = |new: ShardSet| numbers(&leave(&both, 3, &new, &files));
+    assert_eq!(after(shards(10, &[1, 3])), [1, 2, 3]);
+    assert_eq!(after(shards(11, &[1, 2])), [1, 2, 3], "shards of another placement");
+    assert_eq!(after(shards(10, &[1, 2, 3])), [2, 3]);
+    check_file(&both[1..], 3);
 }
 
 fn check_file(all: &[Tombstone], version: u8) {

@@ -31,7 +31,12 @@ pub(super) async fn list(dir: &Path, out: &mut dyn Write) -> Result<(), InspectE
         }
         list_blocks(&blocks, namespace, out).await?;
         let dir = block::directory(&dir.join(BLOCKS_DIR), namespace.id);
-        let deletions = tombstones::read(&dir, namespace.id).await?.len();
+        let each = tombstones::read(&dir, namespace.id).await?;
+        let deletions = each.iter().filter(|one| one.is_deletion()).count();
+        for shards in each.iter().filter_map(|one| one.shards.as_ref()) {
+            let (count, of) = (shards.len(), shards.of());
+            writeln!(out, "  {count} of {of} shards are freed, but may still be in block files")?;
+        }
         if deletions > 0 {
             writeln!(out, "  {deletions} deletions that are not yet applied on disk")?;
         }

@@ -3,6 +3,7 @@
 use super::*;
 use crate::block::{self, BlockName};
 use crate::compact::CopyTarget;
+use m3_metric::ShardSet;
 
 /// Some of M3's shards.
 const MOVED: [ShardRange; 3] = [
@@ -66,10 +67,9 @@ fn shards_move_without_rewriting_files() {
         assert_eq!(read_all(&other).await, moved, "the other node has them");
 
         let before = file_names(&store).await;
-        let (last, mut each) = (FileNumber { epoch: 1, number: 1 }, Vec::new());
-        for (number, part) in (1..).zip(MOVED) {
-            each = tombstones::leave(&each, number, part, &[last]);
-        }
+        let mut left = ShardSet::new(64);
+        MOVED.iter().for_each(|part| left.insert(part.number.into()));
+        let each = tombstones::leave(&[], 1, &left, &[FileNumber { epoch: 1, number: 1 }]);
         let dir = with(&store, |store| store.volumes().dir().clone());
         tombstones::write(&dir, NAMESPACE, &each).await.unwrap();
         let store = start(here.path(), 1).await;
