@@ -98,6 +98,8 @@ pub struct CoreStats {
     pub backlog: u64,
     /// Files that were missing at the start; core 0 has it.
     pub missing: u64,
+    /// Shards that have moved away and are not freed yet, and the bytes of files with freed ones.
+    pub to_free: (u64, u64),
     /// The counters of scheduled backups; core 0 has them.
     pub backups: BackupStats,
     /// The number and size of snapshots; core 0 has them.

@@ -138,7 +138,11 @@ impl ShardRecord {
 
     /// Notes that `shards` are dropped from memory and hidden in files.
     pub fn set_dropped(&mut self, shards: &ShardSet) {
-        shards.iter().for_each(|shard| self.states[shard as usize] = State::Dropped);
+        for (shard, state) in (0..).zip(&mut self.states) {
+            if shards.contains(shard) && matches!(state, State::GivenAway { .. }) {
+                *state = State::Dropped;
+            }
+        }
     }
 
     #[must_use]

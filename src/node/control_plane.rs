@@ -15,6 +15,7 @@ pub(super) mod offline;
 mod publish;
 mod retention;
 mod rules;
+mod shards;
 
 use crate::config::Config;
 use crate::families::Families;

@@ -3,6 +3,7 @@
 use super::CorePlan;
 use super::control_plane::ControlPlane;
 use super::error::StartError;
+use super::freeing::Freeing;
 use super::member::Member;
 use super::signals;
 use super::start;
@@ -75,6 +76,7 @@ pub(super) async fn run(id: CoreId, plan: CorePlan) -> Result<(), StartError> {
         Rc::new(CallHandler::new(Rc::clone(&coordinator), Rc::clone(&port), of_calls, reader));
     let lines = Rc::new(Lines::new(&coordinator, Rc::clone(&port), &plan.shared.settings.config));
     let core = Rc::new(Core {
+        freeing: Freeing::new(&node),
         port,
         node,
         coordinator,
@@ -172,6 +174,8 @@ pub(super) struct Core {
     /// The core's cluster state, once it has joined a cluster.
     pub(super) member: OnceCell<Member>,
     pub(super) control_plane: Option<Rc<ControlPlane>>,
+    /// On core 0: the shards that are to be freed.
+    pub(super) freeing: Freeing,
     replay: ReplayStats,
     /// Files that were missing at the start, on core 0.
     missing: u64,
@@ -292,6 +296,8 @@ impl Core {
             spawn(async move { coordinator.deleter.take_deletions_always().await });
             let (core, plane) = (Rc::clone(self), Rc::clone(control_plane));
             spawn(async move { core.run_moves(&plane).await });
+            let (core, plane) = (Rc::clone(self), Rc::clone(control_plane));
+            spawn(async move { core.run_freeing(&plane).await });
             let publishing = Rc::clone(control_plane);
             spawn(async move { publishing.run_publisher().await });
             let (core, plane) = (Rc::clone(self), Rc::clone(control_plane));
@@ -502,6 +508,7 @@ impl Core {
         let mut stats = CoreStats::gather(&self.node, self.coordinator.stats());
         stats.replay = self.replay.clone();
         stats.missing = self.missing;
+        stats.to_free = (self.freeing.waiting().into(), self.node.deleter.bytes_to_rewrite());
         stats.windows_behind = self.coordinator.cluster().map(|all| all.windows().behind());
         stats.api = self.api_stats.snapshot();
         stats.metrics = self.metrics_stats.snapshot();

@@ -1,20 +1,201 @@
 //! Frees the shards that the node gave away. Runs on core 0.
+//!
+//! A [`ShardRecord`] follows the placement and says which shards are due. The task that also copies
+//! shards to the node frees them, so a shard is never freed and copied at the same time.
 
 use super::control_plane::{ControlError, ControlPlane};
 use super::core::Core;
 use m3_cluster::topology::Topology;
+use m3_dbnode::DbNode;
+use m3_dbnode::given_away::{Role, ShardRecord};
+use m3_dbnode::storage::{lacking_bytes, until};
+use m3_io::time::{self, Monotonic};
+use m3_io::{file, race};
 use m3_metric::ShardSet;
+use std::cell::{Cell, RefCell};
+use std::time::Duration;
+
+/// The delay before a failed step is repeated.
+const RETRY_AFTER: Duration = Duration::from_secs(10);
+/// How often core 0 checks whether this process is the instance that has its id.
+const CHECK_EVERY: Duration = Duration::from_secs(1);
+/// After so many failed checks in a row, another process may be that instance.
+const CHECKS_UNTIL_DISTRUST: u32 = 5;
+
+/// What core 0 knows of the data of each shard.
+pub(super) struct Freeing {
+    /// Whether the node had samples at its start.
+    had_data: bool,
+    /// `None` until the first placement.
+    record: RefCell<Option<ShardRecord>>,
+    /// The record as the KV has it.
+    saved: RefCell<Vec<u8>>,
+    retry_at: Cell<Monotonic>,
+}
+
+impl Freeing {
+    /// Call this after all cores have replayed their logs.
+    pub(super) fn new(node: &DbNode) -> Self {
+        let had_data = node.store().namespaces().any(|store| !store.extent().is_empty());
+        let (record, saved) = Default::default();
+        Self { had_data, record, saved, retry_at: Cell::new(time::now()) }
+    }
+
+    /// How many shards have moved to other nodes and are not freed yet.
+    pub(super) fn waiting(&self) -> u32 {
+        self.record.borrow().as_ref().map_or(0, ShardRecord::waiting)
+    }
+
+    /// Makes the record one of a placement with `count` shards.
+    async fn load(
+        &self,
+        control_plane: &ControlPlane,
+        count: u32,
+        has_moves: bool,
+    ) -> Result<(), ControlError> {
+        if self.record.borrow().is_none() {
+            let record = match control_plane.shard_record().await? {
+                Some(bytes) => ShardRecord::decode(&bytes),
+                None if self.had_data && has_moves => Some(ShardRecord::before_moves(count)),
+                None => Some(ShardRecord::new(count, self.had_data)),
+            };
+            self.record.borrow_mut().get_or_insert(record.unwrap_or(ShardRecord::new(count, true)));
+        }
+        // With another number of shards, the series of each former shard may be in any new one.
+        if self.with(|record| record.shard_count()) != count {
+            self.record.replace(Some(ShardRecord::new(count, true)));
+        }
+        Ok(())
+    }
+
+    fn with<T>(&self, work: impl FnOnce(&mut ShardRecord) -> T) -> T {
+        work(self.record.borrow_mut().as_mut().expect("the record is loaded"))
+    }
+
+    async fn save(&self, control_plane: &ControlPlane) -> Result<(), ControlError> {
+        let document = self.with(|record| record.encode());
+        if *self.saved.borrow() != document {
+            // After an error the KV may have either document.
+            self.saved.take();
+            control_plane.save_shard_record(document.clone()).await?;
+            self.saved.replace(document);
+        }
+        Ok(())
+    }
+}
 
 impl Core {
-    /// Frees the shards that the node has not held for long enough.
-    pub(super) async fn free_shards(&self, _: &ControlPlane, _: &Topology) {}
+    /// Follows `topology`, and frees the shards that the node gave away long enough ago. The caller
+    /// knows that this process is the instance that has its id, or that there is none.
+    pub(super) async fn free_shards(&self, control_plane: &ControlPlane, topology: &Topology) {
+        let freeing = &self.freeing;
+        let (count, epoch) = (topology.shard_count(), topology.epoch());
+        if let Err(error) = freeing.load(control_plane, count, epoch > 0).await {
+            return tracing::warn!(%error, "cannot read which shards the node has");
+        }
+        self.observe_shards(control_plane, topology);
+        if epoch > 0 && freeing.waiting() > 0 && time::now() >= freeing.retry_at.get() {
+            self.free_due(control_plane).await;
+        }
+        if let Err(error) = freeing.save(control_plane).await {
+            // With an older record, a restart frees the same shards later.
+            tracing::debug!(%error, "cannot record which shards the node has");
+        }
+    }
 
-    /// Records that these shards are about to be copied to the node.
+    fn observe_shards(&self, control_plane: &ControlPlane, topology: &Topology) {
+        let config = &self.shared.settings.config;
+        let placed = |shard| {
+            let own = topology.replicas(shard).iter().find(|of| *of.instance == *config.host.id);
+            let role =
+                own.map_or(Role::None, |own| if own.holds() { Role::Holds } else { Role::Copies });
+            (role, topology.cutover(shard))
+        };
+        let (before, uptime_ms) = (self.freeing.waiting(), control_plane.uptime_ms());
+        let lost = self.freeing.with(|record| record.observe(topology.epoch(), uptime_ms, placed));
+        if lost > 0 {
+            tracing::warn!(
+                shards = lost,
+                "the placement no longer gives some shards to this node, but no move has copied \
+                 them. Their data stay on this disk, and are served again if the shards return"
+            );
+        }
+        let shards = self.freeing.waiting().saturating_sub(before);
+        if shards > 0 {
+            tracing::info!(
+                shards,
+                until = until(config.free_after),
+                "shards have moved to other nodes; their data stay for blocks.freeAfter"
+            );
+        }
+    }
+
+    async fn free_due(&self, control_plane: &ControlPlane) {
+        let (freeing, deleter) = (&self.freeing, &self.coordinator.deleter);
+        if freeing.with(|record| record.has_dropped()) && deleter.is_cleaned_up().await {
+            freeing.with(ShardRecord::set_cleaned_up);
+        }
+        let space = file::disk_space(&self.node.log().options().dir).await;
+        let is_disk_short = space.is_ok_and(|space| lacking_bytes(space) > 0);
+        let (uptime_ms, free_after_ms) = (control_plane.uptime_ms(), control_plane.free_after_ms());
+        let due = freeing.with(|record| record.due(uptime_ms, free_after_ms, is_disk_short));
+        if due.is_empty() {
+            return;
+        }
+        match deleter.free_shards(due.clone()).await {
+            Ok(true) => {
+                freeing.with(|record| record.set_dropped(&due));
+                let shards = due.len();
+                tracing::info!(shards, is_disk_short, "freeing shards that moved to other nodes");
+            }
+            Ok(false) => {}
+            Err(error) => {
+                freeing.retry_at.set(time::now().plus(RETRY_AFTER));
+                tracing::warn!(%error, "cannot free the shards that moved to other nodes yet");
+            }
+        }
+    }
+
+    /// Records that these shards are about to be copied to the node. No tombstone hides what it
+    /// stores from now on.
     pub(super) async fn keep_shards(
         &self,
-        _: &ControlPlane,
-        _: &ShardSet,
+        control_plane: &ControlPlane,
+        shards: &ShardSet,
     ) -> Result<(), ControlError> {
-        Ok(())
+        self.freeing.load(control_plane, shards.of(), true).await?;
+        self.freeing.with(|record| record.keep(shards));
+        let aligned = self.coordinator.deleter.align_file_numbers().await;
+        aligned.map_err(|_| ControlError::Stopping)?;
+        self.freeing.save(control_plane).await
+    }
+
+    /// Rewrites the block files that have freed shards; never returns.
+    pub(super) async fn run_freeing(&self, control_plane: &ControlPlane) {
+        let rewriting = self.coordinator.deleter.rewrite_freed_always();
+        race(rewriting, self.watch_identity(control_plane)).await;
+    }
+
+    /// If another process acts as this instance, a move copies that one's data. This one must not
+    /// free its own when the instance has left the placement. Never returns.
+    async fn watch_identity(&self, control_plane: &ControlPlane) {
+        let (id, mut failed) = (&self.shared.settings.config.host.id, 0_u32);
+        loop {
+            time::sleep(CHECK_EVERY).await;
+            let Some(topology) = control_plane.view().and_then(|view| view.topology.clone()) else {
+                continue;
+            };
+            let is_proven = self.coordinator.cluster().is_some_and(|of| of.owns_address());
+            let is_in_doubt = !is_proven && topology.is_holder(id);
+            failed = if is_in_doubt { failed.saturating_add(1) } else { 0 };
+            let (count, has_moves) = (topology.shard_count(), topology.epoch() > 0);
+            if failed >= CHECKS_UNTIL_DISTRUST
+                && self.freeing.load(control_plane, count, has_moves).await.is_ok()
+            {
+                self.freeing.with(ShardRecord::distrust);
+                // The next check tries again.
+                let _ = self.freeing.save(control_plane).await;
+            }
+        }
     }
 }

@@ -17,6 +17,10 @@ pub(super) fn membership(text: &mut Exposition, s: &Scrape<'_>) {
     text.gauge("m3ring_etcd_stale_seconds", help, stale_s);
     let help = "The newest etcd revision that the node has applied.";
     text.gauge("m3ring_etcd_revision", help, state.revision as f64);
+    let help = "Shards that have moved to other nodes and stay on this one for blocks.freeAfter.";
+    text.gauge("m3ring_shards_to_free", help, s.sum(|c| c.to_free.0) as f64);
+    let help = "Size of the block files that are yet to be rewritten without freed shards.";
+    text.gauge("m3ring_files_to_rewrite_bytes", help, s.sum(|c| c.to_free.1) as f64);
 }
 
 pub(super) fn moves(text: &mut Exposition, s: &Scrape<'_>) {

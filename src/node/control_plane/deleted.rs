@@ -14,7 +14,7 @@ use m3_shard::volumes;
 use std::io;
 
 impl ControlPlane {
-    pub(super) fn free_after_ms(&self) -> u64 {
+    pub(in crate::node) fn free_after_ms(&self) -> u64 {
         u64::try_from(self.free_after.as_millis()).unwrap_or(u64::MAX)
     }
 

@@ -56,6 +56,8 @@ pub(in crate::node) enum ControlError {
     ViewNotSent,
     #[error("a core has stopped and did not get the change; it holds after a restart")]
     CatalogNotSent,
+    #[error("the node is stopping")]
+    Stopping,
 }
 
 /// Why the endpoints, TLS files or login of etcd cannot be used.
