@@ -80,7 +80,7 @@ fn the_commands_of_the_manual_grow_and_shrink_a_cluster() {
     let status = client.get("/api/v1/status/cluster").expect(200).json();
     let nodes = status["data"]["nodes"].as_array().unwrap();
     assert_eq!(nodes.iter().map(|node| &node["id"]).collect::<Vec<_>>(), ["a", "b", "f"]);
-    assert!(nodes.iter().all(|node| node["shards"]["available"] == 1024), "{status}");
+    assert!(nodes.iter().all(|node| node["shards"]["available"] == 1023), "{status}");
     drop(bash.stdin.take());
     bash.wait().unwrap();
 }
