@@ -9,6 +9,7 @@
 mod address;
 mod backups;
 mod bootstrap;
+mod candidates;
 mod checkpoints;
 mod complete_marker;
 mod control_plane;

@@ -7,10 +7,12 @@
 //! Invariants: a rejected request changes nothing. A change gets a 2xx response only once it is
 //! durable. Each environment and zone has its own keys.
 
+mod candidates;
 mod changes;
 mod clustered;
 mod databases;
 mod namespaces;
+mod operations;
 mod owners;
 mod placements;
 mod restored;
@@ -18,10 +20,14 @@ mod rules;
 mod store;
 mod topics;
 
+pub use candidates::{Probe, Probed};
 pub use owners::Owners;
 pub use restored::restore_registry;
 pub use rules::{RuleKind, RulesRoute};
 pub use store::read_placement;
+
+use std::cell::OnceCell;
+use std::rc::Rc;
 
 use serde_json::{Map, Value, json};
 
@@ -31,7 +37,7 @@ pub use crate::documents::Service;
 use crate::jsonpb::{self, BadDocument, MessageSchema};
 use crate::kv::Kv;
 use crate::namespace::BadNamespace;
-use crate::placement::{BadPlacement, LOCAL_ID};
+use crate::placement::{BadChange, BadPlacement, LOCAL_ID};
 use m3_metric::limits::ADMIN_BODY_BYTES_MAX;
 
 /// JSON, the content type of most responses.
@@ -69,6 +75,12 @@ pub enum AdminRoute {
     PlacementRemove(Service),
     /// `POST .../placement/replace`.
     PlacementReplace(Service),
+    /// `POST .../placement/replication`.
+    PlacementReplication(Service),
+    /// `POST .../placement/cancel`.
+    PlacementCancel(Service),
+    /// `POST .../placement/update`.
+    PlacementUpdate(Service),
     /// `DELETE .../placement`.
     PlacementDeleteAll(Service),
     /// `DELETE .../placement/{id}`.
@@ -210,6 +222,8 @@ struct Call<'a> {
     kv: &'a dyn Kv,
     request: &'a AdminRequest,
     scope: &'a Scope,
+    /// The time of the request in Unix nanoseconds.
+    now_ns: i64,
 }
 
 impl From<BadDocument> for AdminError {
@@ -221,6 +235,12 @@ impl From<BadDocument> for AdminError {
 impl From<BadPlacement> for AdminError {
     fn from(error: BadPlacement) -> Self {
         Self::bad_request(error)
+    }
+}
+
+impl From<BadChange> for AdminError {
+    fn from(error: BadChange) -> Self {
+        Self::new(if matches!(error, BadChange::NotFound(_)) { 404 } else { 400 }, error)
     }
 }
 
@@ -236,7 +256,7 @@ impl From<BadNamespace> for AdminError {
 }
 
 /// What the admin endpoints need to know about the node.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone)]
 pub struct Admin {
     /// The node's name in placements. Its shards become available as soon as they are assigned.
     pub host_id: String,
@@ -247,6 +267,8 @@ pub struct Admin {
     /// Whether the store is a cluster's. Then every node marks its own shards, and operations that
     /// do not work across nodes are rejected.
     pub is_cluster: bool,
+    /// How the node reaches instances; set once it has joined its cluster.
+    pub probe: OnceCell<Rc<dyn Probe>>,
 }
 
 impl Default for Admin {
@@ -257,6 +279,7 @@ impl Default for Admin {
             port: 9000,
             scope: Scope::default(),
             is_cluster: false,
+            probe: OnceCell::new(),
         }
     }
 }
@@ -295,12 +318,12 @@ impl Admin {
             return Err(AdminError::new(413, message));
         }
         let scope = store::scope_of(request)?;
-        let reply = self.route(Call { kv, request, scope: &scope }, now_ns).await?;
+        let reply = self.route(Call { kv, request, scope: &scope, now_ns }).await?;
         let is_news = reply.changed && scope == self.scope;
         Ok(reply.changed(is_news))
     }
 
-    async fn route(&self, call: Call<'_>, now_ns: i64) -> AdminResult {
+    async fn route(&self, call: Call<'_>) -> AdminResult {
         match call.request.route {
             AdminRoute::DatabaseCreate => self.create_database(call).await,
             AdminRoute::NamespaceGet => namespaces::show(call).await,
@@ -313,11 +336,16 @@ impl Admin {
             AdminRoute::PlacementGet(service) => placements::show(call, service).await,
             AdminRoute::PlacementInit(service) => self.init_placement(call, service).await,
             AdminRoute::PlacementSet(service) => self.set_placement(call, service).await,
-            AdminRoute::PlacementAdd(service) => placements::add(call, service).await,
-            AdminRoute::PlacementRemove(service) => placements::remove(call, service).await,
-            AdminRoute::PlacementReplace(service) => placements::replace(call, service).await,
-            AdminRoute::PlacementDeleteAll(service) => placements::delete_all(call, service).await,
-            AdminRoute::PlacementDeleteOne(service) => placements::delete_one(call, service).await,
+            AdminRoute::PlacementAdd(service)
+            | AdminRoute::PlacementRemove(service)
+            | AdminRoute::PlacementReplace(service)
+            | AdminRoute::PlacementReplication(service)
+            | AdminRoute::PlacementCancel(service)
+            | AdminRoute::PlacementUpdate(service)
+            | AdminRoute::PlacementDeleteOne(service) => self.change_placement(call, service).await,
+            AdminRoute::PlacementDeleteAll(service) => {
+                placements::delete_all(call, service, self.is_cluster).await
+            }
             AdminRoute::TopicGet => topics::show(call).await,
             AdminRoute::TopicInit => topics::init(call).await,
             AdminRoute::TopicAdd => topics::add(call).await,
@@ -326,7 +354,9 @@ impl Admin {
             AdminRoute::KvStore => self.write_setting(call).await,
             AdminRoute::InfluxCreate => databases::create(call.kv, call.request).await,
             AdminRoute::InfluxShow => databases::show(call.kv).await,
-            AdminRoute::Rules(route) => rules::respond(call, route, self.is_cluster, now_ns).await,
+            AdminRoute::Rules(route) => {
+                rules::respond(call, route, self.is_cluster, call.now_ns).await
+            }
         }
     }
 }

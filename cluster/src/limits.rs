@@ -30,3 +30,5 @@ pub const INSTANCES_MAX: usize = 1_024;
 pub const SCOPE_NAME_BYTES_MAX: usize = 96;
 /// Attempts of a compare-and-set that fails because of other changes.
 pub const CAS_ATTEMPTS_MAX: usize = 8;
+/// Attempts to change a placement, which nodes write all the time while shards move.
+pub const PLACEMENT_ATTEMPTS_MAX: usize = 64;

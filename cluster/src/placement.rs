@@ -8,12 +8,21 @@
 //! that are not leaving, and no instance lists a shard twice.
 
 mod assign;
+mod error;
 mod messages;
 mod moves;
+mod operations;
+mod plan;
+mod ranges;
+mod replicas;
+mod transition;
 
+pub use error::BadChange;
 pub use messages::{
-    ADD_REQUEST, INIT_REQUEST, PLACEMENT, REMOVE_REQUEST, REPLACE_REQUEST, SET_REQUEST,
+    ADD_REQUEST, INIT_REQUEST, PLACEMENT, REMOVE_REQUEST, REPLACE_REQUEST, REPLICATION_REQUEST,
+    SET_REQUEST,
 };
+pub use operations::Operation;
 
 use std::collections::BTreeMap;
 
@@ -26,6 +35,8 @@ use crate::limits::{INSTANCES_MAX, SHARDS_MAX};
 pub const LOCAL_ID: &str = "m3db_local";
 /// Shards of a local placement, and per host of a cluster.
 pub const SHARDS_PER_HOST: u32 = 64;
+/// Shards of a cluster that may grow. An odd number spreads every shard over all cores of a node.
+pub const SHARDS_DEFAULT: u32 = 1023;
 pub const REPLICAS_DEFAULT: u32 = 3;
 
 /// How a service uses shards.
@@ -171,6 +182,10 @@ impl Shard {
             cutoff_ns: 0,
             redirect: None,
         }
+    }
+
+    pub(crate) fn available(id: u32) -> Self {
+        Self { state: ShardState::Available, ..Self::initializing(id) }
     }
 
     fn from_canonical(shard: &Map<String, Value>) -> Self {

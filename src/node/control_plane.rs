@@ -68,7 +68,7 @@ pub(super) struct ControlPlane {
     kv: FileKv,
     /// The documents that all nodes share; `None` on a standalone node.
     cluster_store: Option<ClusterStore>,
-    admin: Admin,
+    pub(super) admin: Admin,
     blocks_dir: PathBuf,
     numbers: RefCell<NamespaceNumbers>,
     registered: RefCell<Vec<NamespaceMetadata>>,
@@ -173,6 +173,7 @@ impl ControlPlane {
                 port: config.node_listen.port(),
                 scope: config.discovery.scope(),
                 is_cluster: cluster_store.is_some(),
+                ..Admin::default()
             },
             cluster_store,
             blocks_dir: config.data_dir.join(BLOCKS_DIR),

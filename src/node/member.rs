@@ -4,6 +4,7 @@
 //! serves, unless its data directory is new and etcd cannot be reached.
 
 use super::address::AddressCheck;
+use super::candidates::LinkProbe;
 use super::control_plane::ControlPlane;
 use super::core::{Core, DRAIN};
 use super::heartbeats::Heartbeats;
@@ -133,6 +134,9 @@ impl Core {
         };
         let options = Options::default();
         let links = Links::new(me.clone(), options);
+        if let Some(control_plane) = &self.control_plane {
+            control_plane.admin.probe.get_or_init(|| Rc::new(LinkProbe(Rc::clone(&links))));
+        }
         let owns_address = || Arc::clone(&self.shared.owns_address);
         self.coordinator.join(Membership {
             id: node,

@@ -58,6 +58,8 @@ pub struct PeerInfo {
     pub incarnation: u64,
     /// The number of cores in that incarnation.
     pub cores: u16,
+    /// The protocol version of the links to that incarnation.
+    pub version: u8,
     pub is_up: bool,
     /// When `is_up` last changed.
     pub since: Monotonic,
@@ -84,8 +86,8 @@ struct Node {
     shared: Rc<Shared>,
     main: Link,
     cores: RefCell<BTreeMap<u16, Rc<Link>>>,
-    /// The incarnation and the number of cores from the last handshake.
-    known: Cell<Option<(u64, u16)>>,
+    /// The incarnation, the number of cores and the protocol version from the last handshake.
+    known: Cell<Option<(u64, u16, u8)>>,
     /// Closes when the node is not wanted any more.
     wanted: Gate,
 }
@@ -153,6 +155,14 @@ impl Links {
         let shared =
             Rc::new(Shared { me, options, tls: RefCell::default(), counts: Rc::default() });
         Rc::new(Self { shared, nodes: RefCell::default() })
+    }
+
+    /// Links to no node yet, with the identity, limits and TLS connector of these.
+    #[must_use]
+    pub fn separate(&self) -> Rc<Self> {
+        let links = Self::new(self.shared.me.clone(), self.shared.options);
+        links.set_tls(self.shared.tls.borrow().clone());
+        links
     }
 
     /// Sets which other nodes there are, by name, and their addresses as `host:port`. Links to
@@ -242,7 +252,8 @@ impl Links {
         match time::timeout(time_left, node.link(None)).await {
             Ok(met) => met.map(|client| {
                 let (incarnation, cores) = (client.other().incarnation, client.other().cores);
-                PeerInfo { incarnation, cores, is_up: true, since: node.main.since.get() }
+                let (version, since) = (client.version(), node.main.since.get());
+                PeerInfo { incarnation, cores, version, is_up: true, since }
             }),
             Err(_) => Err(LinkError::Timeout { node: Arc::clone(&node.name), after: time_left }),
         }
@@ -321,9 +332,9 @@ impl Node {
     }
 
     fn info(&self) -> Option<PeerInfo> {
-        let (incarnation, cores) = self.known.get()?;
+        let (incarnation, cores, version) = self.known.get()?;
         let is_up = self.main.client().is_some();
-        Some(PeerInfo { incarnation, cores, is_up, since: self.main.since.get() })
+        Some(PeerInfo { incarnation, cores, version, is_up, since: self.main.since.get() })
     }
 
     fn error(&self, failure: CallError, time_left: Duration) -> LinkError {
@@ -452,7 +463,7 @@ impl Node {
             client.end("it is not needed any more");
             return Err(EndReason::Stopped("it is not needed any more".into()).into());
         }
-        self.known.set(Some((client.other().incarnation, client.other().cores)));
+        self.known.set(Some((client.other().incarnation, client.other().cores, client.version())));
         Ok((client, incoming))
     }
 }

@@ -1,11 +1,10 @@
 //! Checks that only apply in a cluster: no placement may make an instance count as having a shard
 //! whose data it lacks.
 
-use super::{Admin, AdminError, AdminRequest, AdminRoute, Owners, RulesRoute, Service};
-use crate::documents::Scope;
-use crate::kv::Kv;
+use super::{Admin, AdminError, AdminRoute, Call, Owners, RulesRoute, Service};
+use crate::Error;
+use crate::limits::VALUE_BYTES_MAX;
 use crate::placement::{Placement, ShardState};
-use std::collections::BTreeMap;
 
 impl AdminRoute {
     /// Whether the endpoint is read-only.
@@ -28,172 +27,77 @@ impl AdminRoute {
     }
 }
 
+/// Who has assigned the shards of a new placement.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Assignment {
+    /// The node, from a list of instances.
+    Dealt,
+    /// The request.
+    Given,
+}
+
 impl Admin {
     /// Prepares a placement for creation. If it follows a deleted one, its shards have data and
     /// start as available, so that an instance with an empty directory bootstraps before it is
     /// read.
     pub(super) async fn first_version(
         &self,
-        kv: &dyn Kv,
-        request: &AdminRequest,
-        (scope, service): (&Scope, Service),
+        call: Call<'_>,
+        service: Service,
         mut placement: Placement,
+        assignment: Assignment,
     ) -> Result<Placement, AdminError> {
-        let key = Owners::key(scope);
-        if self.is_cluster
-            && service == Service::M3db
-            && kv.get(&scope.placement_key(service)).await?.is_none()
-            && let Some(stored) = kv.get(&key).await?
+        if !self.is_cluster
+            || service != Service::M3db
+            || call.kv.get(&call.scope.placement_key(service)).await?.is_some()
         {
-            if !request.force {
-                Owners::decode(&key, &stored)?.check_kept(&placement)?;
-            }
-            let shards = placement.instances.values_mut().flat_map(|one| &mut one.shards);
-            shards.for_each(|shard| shard.state = ShardState::Available);
+            return Ok(placement);
         }
-        Ok(placement)
-    }
-
-    /// Rejects a placement that gives a shard to an instance that would have to get its data first.
-    pub(super) fn check_transition(
-        &self,
-        from: &Placement,
-        to: &Placement,
-    ) -> Result<(), AdminError> {
-        if !self.is_cluster {
-            return Ok(());
-        }
-        if (from.shards, from.replicas) != (to.shards, to.replicas) {
-            return Err(AdminError::bad_request(format!(
-                "the placement has {} shards in {} replicas, and this version changes neither",
-                from.shards, from.replicas
-            )));
-        }
-        let has = |placement: &Placement, id: &str, shard: u32| {
-            let instance = placement.instances.get(id);
-            instance.and_then(|one| one.shards.iter().find(|has| has.id == shard).map(|s| s.state))
+        placement.check_moves(&Placement::default())?;
+        let key = Owners::key(call.scope);
+        let Some(stored) = call.kv.get(&key).await? else { return Ok(placement) };
+        let owners = match Owners::decode(&key, &stored) {
+            Err(error) if !call.request.force => return Err(error.into()),
+            decoded => decoded.unwrap_or_default(),
         };
-        for (id, instance) in &to.instances {
-            for shard in &instance.shards {
-                let before = has(from, id, shard.id);
-                let is_marked = shard.state != ShardState::Initializing;
-                if before.is_none() || (is_marked && before == Some(ShardState::Initializing)) {
-                    return Err(AdminError::bad_request(format!(
-                        "instance {id} does not have the data of shard {}, and this version does \
-                         not move shards between instances",
-                        shard.id
-                    )));
-                }
-                if !is_marked && before != Some(ShardState::Initializing) {
-                    return Err(AdminError::bad_request(format!(
-                        "shard {} has data and cannot be INITIALIZING again: instance {id} would \
-                         count as complete with an empty directory",
-                        shard.id
-                    )));
-                }
+        let kept = match assignment {
+            Assignment::Dealt => owners.restore(&placement).map(|restored| placement = restored),
+            Assignment::Given => owners.check_kept(&placement),
+        };
+        let is_kept = kept.is_ok();
+        if !call.request.force {
+            kept?;
+        }
+        placement.cutover_ns = placement.cutover_ns.max(owners.epoch());
+        if placement.cutover_ns > 0 {
+            placement.next_epoch(call.now_ns);
+        }
+        // A leaver may have been frozen, so every holder begins to serve anew. But a cutover time
+        // also permits the other instances to delete the shard, which a forced placement must not.
+        let cutover_ns = if is_kept { placement.cutover_ns } else { 0 };
+        for shard in placement.instances.values_mut().flat_map(|one| &mut one.shards) {
+            let is_joining = shard.is_joining();
+            shard.cutover_ns = if is_joining { 0 } else { cutover_ns };
+            if shard.state == ShardState::Initializing && !is_joining {
+                shard.state = ShardState::Available;
             }
         }
-        check_majorities_stay(from, to)
+        placement.check_moves(&Placement::default())?;
+        Ok(placement)
     }
 }
 
-/// Rejects a placement that drops so many owners of a shard that the rest may lack samples.
-fn check_majorities_stay(from: &Placement, to: &Placement) -> Result<(), AdminError> {
-    let owners = |placement: &Placement| {
-        let mut counts = BTreeMap::<u32, u32>::new();
-        for shard in placement.instances.values().flat_map(|instance| &instance.shards) {
-            *counts.entry(shard.id).or_default() += 1;
-        }
-        counts
-    };
-    let after = owners(to);
-    for (shard, before) in owners(from) {
-        let left = after.get(&shard).copied().unwrap_or_default();
-        if left * 2 < before {
-            return Err(AdminError::bad_request(format!(
-                "shard {shard} would keep {left} of its {before} instances, which may lack samples \
-                 that the others acknowledged. Start a lost instance with an empty directory instead"
-            )));
-        }
+/// Rejects moves that could not finish, because the document grows by their cutover times.
+pub(super) fn check_size(placement: &Placement) -> Result<(), Error> {
+    /// The digits of the cutover times of a joiner and a leaver.
+    const GROWTH_BYTES: usize = 2 * 19;
+    let size = placement.to_json().to_string().len() + GROWTH_BYTES * placement.moving_count();
+    if size > VALUE_BYTES_MAX {
+        let what = "bytes of the placement while these shards move";
+        return Err(Error::TooLarge { what, size, max: VALUE_BYTES_MAX });
     }
     Ok(())
 }
 
 #[cfg(test)]
-mod tests {
-    use super::super::{Admin, AdminReply, AdminRequest, AdminRoute, Service};
-    use crate::documents::Scope;
-    use crate::kv::memory::MemoryKv;
-    use serde_json::{Value, json};
-    use std::pin::pin;
-    use std::task::{Context, Poll, Waker};
-
-    const CREATE: &str = r#"{"type":"cluster","namespaceName":"default","retentionTime":"48h",
-        "numShards":"64","replicationFactor":"3","hosts":[
-        {"id":"a","address":"127.0.0.1","port":9000,"isolationGroup":"a","zone":"embedded"},
-        {"id":"b","address":"127.0.0.1","port":9100,"isolationGroup":"b","zone":"embedded"},
-        {"id":"c","address":"127.0.0.1","port":9200,"isolationGroup":"c","zone":"embedded"}]}"#;
-
-    fn execute(kv: &MemoryKv, route: AdminRoute, body: &str) -> AdminReply {
-        let scope = Scope { environment: "production".to_owned(), ..Scope::default() };
-        let admin = Admin { host_id: "a".to_owned(), is_cluster: true, scope, ..Admin::default() };
-        let request = AdminRequest {
-            environment: "production".to_owned(),
-            body: body.as_bytes().to_vec(),
-            ..AdminRequest::new(route)
-        };
-        let mut handled = pin!(admin.handle(kv, request, 0));
-        match handled.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
-            Poll::Ready(reply) => reply,
-            Poll::Pending => panic!("a store in memory responds at once"),
-        }
-    }
-
-    fn placement(kv: &MemoryKv) -> Value {
-        let body = execute(kv, AdminRoute::PlacementGet(Service::M3db), "").body;
-        serde_json::from_str(&body).unwrap()
-    }
-
-    #[test]
-    fn no_node_marks_the_shards_of_a_new_placement_for_others() {
-        let kv = MemoryKv::default();
-        let created = execute(&kv, AdminRoute::DatabaseCreate, CREATE);
-        assert_eq!((created.status, created.changed), (200, true), "{}", created.body);
-        let found = placement(&kv);
-        assert_eq!(found["version"], 1);
-        for id in ["a", "b", "c"] {
-            let shards = found["placement"]["instances"][id]["shards"].as_array().unwrap();
-            assert_eq!(shards.len(), 64);
-            assert!(shards.iter().all(|shard| shard["state"] == "INITIALIZING"));
-        }
-    }
-
-    /// An instance that never had a shard would be read as one that has all its samples.
-    #[test]
-    fn an_instance_gets_no_shard_whose_data_it_lacks() {
-        let kv = MemoryKv::default();
-        execute(&kv, AdminRoute::DatabaseCreate, CREATE);
-        let found = placement(&kv)["placement"].clone();
-        let set = |change: fn(&mut Value)| {
-            let mut next = found.clone();
-            change(&mut next);
-            let body = json!({ "placement": next, "confirm": true, "force": true });
-            execute(&kv, AdminRoute::PlacementSet(Service::M3db), &body.to_string())
-        };
-        let replaced = set(|next| {
-            let mut taken = next["instances"]["c"].take();
-            taken["id"] = json!("d");
-            next["instances"].as_object_mut().unwrap().remove("c");
-            next["instances"]["d"] = taken;
-        });
-        assert!(replaced.body.contains("instance d does not have the data"), "{}", replaced.body);
-        let marked = set(|next| next["instances"]["b"]["shards"][7]["state"] = json!("AVAILABLE"));
-        assert!(marked.body.contains("the data of shard 7"), "{}", marked.body);
-        let dropped =
-            set(|next| next["instances"].as_object_mut().unwrap().retain(|id, _| id == "a"));
-        assert!(dropped.body.contains("would keep 1 of its 3 instances"), "{}", dropped.body);
-        let moved = set(|next| next["instances"]["b"]["endpoint"] = json!("b.example:9000"));
-        assert_eq!(moved.status, 200, "{}", moved.body);
-        assert_eq!(placement(&kv)["placement"]["instances"]["b"]["endpoint"], "b.example:9000");
-    }
-}
+mod tests;

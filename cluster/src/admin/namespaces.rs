@@ -2,16 +2,18 @@
 
 use serde_json::{Value, json};
 
+use super::clustered::Assignment;
 use super::placements::absent;
 use super::restored::RestoredNamespaces;
 use super::store::{change_registry, load_placement, placement_document};
-use super::{Admin, AdminError, AdminReply, AdminResult, Call, Service};
+use super::{Admin, AdminError, AdminReply, AdminResult, Call, Owners, Service};
 use crate::jsonpb::{self, Canonical};
+use crate::limits::SHARDS_MAX;
 use crate::namespace::{
     ADD_REQUEST, BadMetadata, BadNamespace, CREATE_REQUEST, CreateRequest, DatabaseType, Host,
     NamespaceOptions, READY_REQUEST, Registry, StagingStatus, UPDATE_REQUEST,
 };
-use crate::placement::{Instance, Placement, REPLICAS_DEFAULT, SHARDS_PER_HOST};
+use crate::placement::{Instance, Placement, REPLICAS_DEFAULT, SHARDS_DEFAULT, SHARDS_PER_HOST};
 
 const PLACEMENT_STANDS: &str = "cannot use database create API to modify clustered placements \
     after they are instantiated. Use the placement APIs directly to make placement changes, or \
@@ -33,8 +35,12 @@ impl Admin {
     /// `POST /api/v1/database/create`.
     pub(super) async fn create_database(&self, call: Call<'_>) -> AdminResult {
         let canonical = call.request.read_durations(&CREATE_REQUEST)?;
-        let create = CreateRequest::from_canonical(&canonical)?;
+        let mut create = CreateRequest::from_canonical(&canonical)?;
         let existing = load_placement(call.kv, call.scope, Service::M3db).await?;
+        // A deleted placement comes back with its own number of shards, whatever the default is.
+        if existing.is_none() && create.shards <= 0 {
+            create.shards = Owners::recorded_shards(call).await?;
+        }
         let new_placement = self.placement_for(&create, existing.as_ref().map(|(old, _)| old))?;
         let restored = RestoredNamespaces::load(call.kv, call.scope).await?;
         let add = |registry: &mut Registry| add_created(registry, &create, &restored);
@@ -42,8 +48,8 @@ impl Admin {
         add(&mut Registry::load_versioned(call.kv, call.scope).await?.0)?;
         let (placement, version) = match (new_placement, existing) {
             (Some(placement), _) => {
-                let of = (call.scope, Service::M3db);
-                let placement = self.first_version(call.kv, call.request, of, placement).await?;
+                let placement =
+                    self.first_version(call, Service::M3db, placement, Assignment::Dealt).await?;
                 let version =
                     self.put_placement(call.kv, call.scope, Service::M3db, 0, &placement).await?;
                 (placement, version)
@@ -142,8 +148,10 @@ impl Admin {
             }
             DatabaseType::Cluster => {
                 let hosts = u32::try_from(create.hosts.len()).unwrap_or(u32::MAX);
-                let shards = hosts.saturating_mul(SHARDS_PER_HOST).checked_next_power_of_two();
-                let shards = requested(create.shards, shards.unwrap_or(u32::MAX));
+                // One less than M3's number, since an odd one loads all cores alike.
+                let shards = hosts.saturating_mul(SHARDS_PER_HOST).min(SHARDS_MAX);
+                let shards = (shards.next_power_of_two() - 1).max(SHARDS_DEFAULT);
+                let shards = requested(create.shards, shards);
                 let replicas = requested(create.replicas, REPLICAS_DEFAULT);
                 let instances = create.hosts.iter().map(instance_of).collect();
                 Ok(Placement::init(kind, instances, shards, replicas)?)

@@ -4,29 +4,30 @@
 //! at once. A local placement therefore has two versions: as created, and as served. In a cluster
 //! every node marks its shards when it sees the placement.
 
+use std::collections::BTreeSet;
+
 use serde_json::{Map, Value, json};
 
+use super::clustered::{Assignment, check_size};
 use super::store::{load_placement, placement_document, read_placement, store_placement};
-use super::{Admin, AdminError, AdminReply, AdminResult, Call, Service};
+use super::{Admin, AdminError, AdminReply, AdminResult, Call, Owners, Service};
 use crate::Error;
 use crate::documents::Scope;
 use crate::jsonpb::Canonical;
-use crate::kv::Kv;
-use crate::placement::{
-    ADD_REQUEST, INIT_REQUEST, Instance, Placement, PlacementKind, REMOVE_REQUEST, REPLACE_REQUEST,
-    SET_REQUEST,
-};
+use crate::kv::{Change, Compare, Kv};
+use crate::limits::PLACEMENT_ATTEMPTS_MAX;
+use crate::placement::{INIT_REQUEST, Instance, Placement, SET_REQUEST};
 
 /// M3's error if there is no placement.
 pub(super) fn absent() -> AdminError {
     AdminError::not_found("placement does not exist")
 }
 
-fn reply(placement: &Placement, version: u64) -> AdminReply {
+pub(super) fn reply(placement: &Placement, version: u64) -> AdminReply {
     AdminReply::json(&placement_document(placement, version))
 }
 
-fn instances(request: &Map<String, Value>, field: &str) -> Vec<Instance> {
+pub(super) fn instances(request: &Map<String, Value>, field: &str) -> Vec<Instance> {
     request.objects(field).map(Instance::from_canonical).collect()
 }
 
@@ -65,8 +66,7 @@ impl Admin {
             canonical.int("numShards"),
             canonical.int("replicationFactor"),
         )?;
-        let placement =
-            self.first_version(call.kv, call.request, (call.scope, service), placement).await?;
+        let placement = self.first_version(call, service, placement, Assignment::Dealt).await?;
         if call.request.dry_run {
             return Ok(reply(&placement, 0));
         }
@@ -88,18 +88,23 @@ impl Admin {
                 "unable to validate new placement: {error}"
             )));
         }
-        let placement =
-            self.first_version(call.kv, call.request, (call.scope, service), placement).await?;
         let existing = load_placement(call.kv, call.scope, service).await?;
-        if let Some((existing, _)) = existing.as_ref().filter(|_| service == Service::M3db) {
-            self.check_transition(existing, &placement)?;
-        }
-        let current = existing.map_or(0, |(_, version)| version);
+        let current = existing.as_ref().map_or(0, |(_, version)| *version);
         let requested = u64::from(canonical.uint("version"));
         if requested != 0 && requested != current {
             let key = call.scope.placement_key(service);
             return Err(Error::Conflict { key, expected: requested, found: current }.into());
         }
+        let placement = match existing {
+            None => self.first_version(call, service, placement, Assignment::Given).await?,
+            Some((existing, _)) if self.is_cluster && service == Service::M3db => {
+                let next = existing.set(placement, call.now_ns)?;
+                check_size(&next)?;
+                self.check_instances(&existing, &next, &[], &mut BTreeSet::new()).await?;
+                next
+            }
+            Some(_) => placement,
+        };
         let is_confirmed = canonical.flag("confirm") && !call.request.dry_run;
         let version = if is_confirmed {
             self.put_placement(call.kv, call.scope, service, current, &placement).await?
@@ -133,85 +138,33 @@ pub(super) async fn show(call: Call<'_>, service: Service) -> AdminResult {
     Ok(reply(&read_placement(&key, &stored)?, stored.version))
 }
 
-/// `POST .../placement`.
-pub(super) async fn add(call: Call<'_>, service: Service) -> AdminResult {
-    let canonical = call.request.read(&ADD_REQUEST)?;
-    change_stateless(call, service, |placement| {
-        let added = instances(&canonical, "instances");
-        if !added.iter().any(|instance| instance.zone == call.scope.zone) {
-            return Err(AdminError::bad_request("no new instances found in the valid zone"));
-        }
-        Ok(placement.add_stateless(added)?)
-    })
-    .await
-}
-
-/// `POST .../placement/remove`.
-pub(super) async fn remove(call: Call<'_>, service: Service) -> AdminResult {
-    let canonical = call.request.read(&REMOVE_REQUEST)?;
-    let leaving = canonical.texts("instanceIds");
-    change_stateless(call, service, |placement| take_out(placement, &leaving)).await
-}
-
-/// `POST .../placement/replace`.
-pub(super) async fn replace(call: Call<'_>, service: Service) -> AdminResult {
-    let canonical = call.request.read(&REPLACE_REQUEST)?;
-    let leaving = canonical.texts("leavingInstanceIDs");
-    change_stateless(call, service, |placement| {
-        take_out(placement, &leaving)?;
-        Ok(placement.add_stateless(instances(&canonical, "candidates"))?)
-    })
-    .await
-}
-
-/// `DELETE .../placement/{id}`.
-pub(super) async fn delete_one(call: Call<'_>, service: Service) -> AdminResult {
-    let leaving = [call.request.id()?.to_string()];
-    change_stateless(call, service, |placement| take_out(placement, &leaving)).await
-}
-
-/// `DELETE .../placement`.
-pub(super) async fn delete_all(call: Call<'_>, service: Service) -> AdminResult {
+/// `DELETE .../placement`. In a cluster, the same transaction records who holds the shards.
+pub(super) async fn delete_all(call: Call<'_>, service: Service, is_cluster: bool) -> AdminResult {
     let key = call.scope.placement_key(service);
-    let was =
-        if call.request.dry_run { call.kv.get(&key).await? } else { call.kv.delete(&key).await? };
-    match was {
-        Some(_) => Ok(AdminReply::deleted()),
-        None => Err(AdminError::not_found("key not found")),
-    }
-}
-
-/// Removes the leaving instances, each of which must exist.
-fn take_out(placement: &mut Placement, leaving: &[String]) -> Result<(), AdminError> {
-    for id in leaving {
-        if placement.instances.remove(id).is_none() {
-            return Err(AdminError::not_found(format!("instance not found: {id}")));
+    let mut attempts = 1..PLACEMENT_ATTEMPTS_MAX;
+    loop {
+        let stored = call.kv.get(&key).await?;
+        let stored = stored.ok_or_else(|| AdminError::not_found("key not found"))?;
+        let mut then = vec![Change::delete(key.as_str())];
+        // A placement that cannot be read or used can still be deleted.
+        let placement = read_placement(&key, &stored).ok().filter(|found| found.check().is_ok());
+        if let Some(placement) = placement.filter(|_| is_cluster && service == Service::M3db) {
+            let moving = placement.moving_count();
+            if moving > 0 && !call.request.force {
+                return Err(AdminError::bad_request(format!(
+                    "{moving} shards are moving: wait for the moves to finish or cancel them, or \
+                     add ?force=true"
+                )));
+            }
+            let record = |owners: Owners| Change::set(Owners::key(call.scope), owners.encode());
+            then.extend(Owners::of(&placement).map(record));
+        }
+        let when = vec![Compare::version(key.as_str(), stored.version)];
+        if call.request.dry_run || call.kv.txn(when, then).await?.is_done {
+            return Ok(AdminReply::deleted());
+        }
+        if attempts.next().is_none() {
+            return Err(AdminError::conflict("the placement keeps changing: try again"));
         }
     }
-    Ok(())
-}
-
-/// Changes the instances of a placement without shards. Instances with shards would have to hand
-/// them over, which needs a cluster.
-async fn change_stateless(
-    call: Call<'_>,
-    service: Service,
-    change: impl Fn(&mut Placement) -> Result<(), AdminError>,
-) -> AdminResult {
-    let (mut placement, version) =
-        load_placement(call.kv, call.scope, service).await?.ok_or_else(absent)?;
-    // Errors in the request are reported first.
-    change(&mut placement)?;
-    if service.kind() != PlacementKind::Stateless {
-        return Err(AdminError::bad_request(format!(
-            "the instances of {} hold shards, and this version does not move shards between \
-             instances: no instance can be added, removed or replaced",
-            service.name()
-        )));
-    }
-    if call.request.dry_run {
-        return Ok(reply(&placement, version + 1));
-    }
-    let version = store_placement(call.kv, call.scope, service, version, &placement).await?;
-    Ok(reply(&placement, version))
 }

@@ -16,7 +16,7 @@ use crate::namespace::Registry;
 use m3_metric::limits::ADMIN_BODY_BYTES_MAX;
 
 /// Runs a future that never waits, such as one over a store in memory.
-fn ready<T>(future: impl Future<Output = T>) -> T {
+pub(super) fn ready<T>(future: impl Future<Output = T>) -> T {
     let mut future = pin!(future);
     match future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(value) => value,
@@ -36,7 +36,7 @@ fn send(kv: &MemoryKv, method: &str, target: &str, body: &str) -> (u16, Value) {
 }
 
 /// The request of a recorded line, if it is for an admin endpoint.
-fn request_of(line: &Value) -> Option<AdminRequest> {
+pub(super) fn request_of(line: &Value) -> Option<AdminRequest> {
     let method = line["method"].as_str().unwrap_or("GET");
     let target = line["path"].as_str()?;
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
@@ -112,6 +112,9 @@ fn placement_route(
         ("POST", ["set"]) => AdminRoute::PlacementSet(service),
         ("POST", ["remove"]) => AdminRoute::PlacementRemove(service),
         ("POST", ["replace"]) => AdminRoute::PlacementReplace(service),
+        ("POST", ["replication"]) => AdminRoute::PlacementReplication(service),
+        ("POST", ["cancel"]) => AdminRoute::PlacementCancel(service),
+        ("POST", ["update"]) => AdminRoute::PlacementUpdate(service),
         ("DELETE", [id]) => {
             let route = AdminRoute::PlacementDeleteOne(service);
             return Some((route, Some((*id).to_string())));
@@ -359,7 +362,7 @@ fn places_coordinators_freely_and_keeps_shards_in_place() {
     assert_eq!(send(&kv, "POST", &format!("{base}/init"), &init.to_string()).0, 200);
     let (status, response) = send(&kv, "DELETE", &format!("{base}/m3db_local"), "");
     assert_eq!(status, 400);
-    assert!(response["error"].as_str().unwrap().contains("does not move shards"));
+    assert!(response["error"].as_str().unwrap().contains("m3ring cluster found"));
 }
 
 #[test]
@@ -409,6 +412,9 @@ fn no_body_and_no_header_breaks_a_route() {
         ("POST", "services/m3db/placement/set"),
         ("POST", "services/m3db/placement/remove"),
         ("POST", "services/m3db/placement/replace"),
+        ("POST", "services/m3db/placement/replication"),
+        ("POST", "services/m3db/placement/cancel"),
+        ("POST", "services/m3db/placement/update"),
         ("POST", "topic/init"),
         ("POST", "topic"),
         ("PUT", "topic"),

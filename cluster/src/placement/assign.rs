@@ -1,10 +1,12 @@
 //! The first placement of a service: which instance gets which shards.
 //!
 //! Each shard goes to the instances with the lowest load for their weight, each in another
-//! isolation group. Ties are decided by id, so the same request gives the same placement.
+//! isolation group. Ties are decided by id, so the same request gives the same placement. Shards
+//! are dealt range by range, so that every instance has some for each of its cores.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::ranges::Ranges;
 use super::{BadPlacement, Instance, Placement, PlacementKind, Shard};
 use crate::limits::{INSTANCES_MAX, SHARDS_MAX};
 
@@ -47,12 +49,15 @@ impl Placement {
         let groups: BTreeSet<&str> =
             candidates.iter().map(|candidate| candidate.group.as_str()).collect();
         check_groups(groups.len(), self.replicas)?;
-        for shard in 0..self.shards {
+        let (mut shards, ranges) = (Vec::from_iter(0..self.shards), Ranges::of(self.shards));
+        shards.sort_by_key(|shard| ranges.of_shard(*shard));
+        for shard in shards {
             for id in take_shard(&mut candidates, self.replicas) {
                 let instance = self.instances.get_mut(&id).expect("candidates come from instances");
                 instance.shards.push(Shard::initializing(shard));
             }
         }
+        self.instances.values_mut().for_each(|one| one.shards.sort_by_key(|shard| shard.id));
         Ok(())
     }
 

@@ -16,7 +16,7 @@ pub const INIT_REQUEST: MessageSchema = MessageSchema {
     ],
 };
 
-/// `POST .../placement`.
+/// `POST .../placement` and `.../placement/update`.
 pub const ADD_REQUEST: MessageSchema = MessageSchema {
     name: "admin.PlacementAddRequest",
     fields: &[
@@ -26,7 +26,7 @@ pub const ADD_REQUEST: MessageSchema = MessageSchema {
     ],
 };
 
-/// `POST .../placement/remove`.
+/// `POST .../placement/remove` and `.../placement/cancel`.
 pub const REMOVE_REQUEST: MessageSchema = MessageSchema {
     name: "admin.PlacementRemoveRequest",
     fields: &[field("instanceIds", Texts), field("force", Bool), field("optionOverride", Any)],
@@ -40,6 +40,16 @@ pub const REPLACE_REQUEST: MessageSchema = MessageSchema {
         field("candidates", List(&INSTANCE)),
         field("force", Bool),
         field("optionOverride", Any),
+    ],
+};
+
+/// `POST .../placement/replication`.
+pub const REPLICATION_REQUEST: MessageSchema = MessageSchema {
+    name: "admin.PlacementReplicationRequest",
+    fields: &[
+        field("replicationFactor", Int32),
+        field("instances", List(&INSTANCE)),
+        field("force", Bool),
     ],
 };
 

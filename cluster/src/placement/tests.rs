@@ -1,5 +1,8 @@
 //! Which instance gets which shards.
 
+mod balance;
+mod operations;
+
 use std::collections::BTreeSet;
 
 use super::{Instance, Placement, PlacementKind, ShardState};
@@ -23,6 +26,38 @@ fn init(
     let placement = placement.map_err(|error| error.to_string())?;
     placement.check().unwrap();
     Ok(placement)
+}
+
+/// A sharded placement whose instances serve all their shards.
+fn served(instances: &[Instance], shards: u32, replicas: u32) -> Placement {
+    let created = init(PlacementKind::Sharded, instances, shards.into(), replicas.into());
+    let mut placement = created.unwrap();
+    instances.iter().for_each(|one| placement.mark_available(&one.id));
+    placement
+}
+
+/// The shards that `id` copies.
+fn joining(placement: &Placement, id: &str) -> Vec<u32> {
+    let shards = placement.instances[id].shards.iter().filter(|shard| shard.is_joining());
+    shards.map(|shard| shard.id).collect()
+}
+
+/// Finishes the moves of `shards` to `id`, as its node does.
+fn finish(placement: &mut Placement, id: &str, shards: &[u32]) {
+    placement.freeze(id, shards, 0);
+    let own = placement.instances[id].shards.iter().filter(|shard| shards.contains(&shard.id));
+    let frozen: Vec<_> = own.filter_map(|shard| Some((shard.id, shard.frozen_at()?))).collect();
+    placement.finish(id, &frozen, 0);
+}
+
+/// The placement after all its moves.
+fn settled(mut placement: Placement) -> Placement {
+    let joiners = placement.instances.keys().filter(|id| !joining(&placement, id).is_empty());
+    for id in joiners.cloned().collect::<Vec<_>>() {
+        let shards = joining(&placement, &id);
+        finish(&mut placement, &id, &shards);
+    }
+    placement
 }
 
 #[test]

@@ -519,6 +519,12 @@ pub enum AdminRoute {
     PlacementRemove(Service),
     /// POST `.../placement/replace`.
     PlacementReplace(Service),
+    /// POST `.../placement/replication`.
+    PlacementReplication(Service),
+    /// POST `.../placement/cancel`.
+    PlacementCancel(Service),
+    /// POST `.../placement/update`.
+    PlacementUpdate(Service),
     /// POST `.../placement/set`.
     PlacementSet(Service),
     /// DELETE `.../placement/{id}`.

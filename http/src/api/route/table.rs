@@ -358,6 +358,36 @@ const PLACEMENTS: &[PlacementRoute] = &[
         AdminRoute::PlacementReplace,
     ),
     (
+        "/replication",
+        [
+            "/api/v1/services/m3db/placement/replication",
+            "/api/v1/services/m3aggregator/placement/replication",
+            "/api/v1/services/m3coordinator/placement/replication",
+        ],
+        POST,
+        AdminRoute::PlacementReplication,
+    ),
+    (
+        "/cancel",
+        [
+            "/api/v1/services/m3db/placement/cancel",
+            "/api/v1/services/m3aggregator/placement/cancel",
+            "/api/v1/services/m3coordinator/placement/cancel",
+        ],
+        POST,
+        AdminRoute::PlacementCancel,
+    ),
+    (
+        "/update",
+        [
+            "/api/v1/services/m3db/placement/update",
+            "/api/v1/services/m3aggregator/placement/update",
+            "/api/v1/services/m3coordinator/placement/update",
+        ],
+        POST,
+        AdminRoute::PlacementUpdate,
+    ),
+    (
         "/set",
         [
             "/api/v1/services/m3db/placement/set",
