@@ -47,7 +47,7 @@ impl Options {
 impl Default for Options {
     fn default() -> Self {
         Self {
-            links_max: 512,
+            links_max: 4096,
             accepted_max: 4096,
             requests_max: 1024,
             window_bytes: 8 << 20,
