@@ -318,9 +318,10 @@ impl Router {
 
     /// Empty shares with room for `count` samples on each usable member.
     fn begin(&self, count: usize, usable: Vec<bool>) -> Split {
+        let of_node = count * self.layout.width / self.layout.members.len().max(1);
         let share = |(slot, state): (&Slot, &SlotState)| {
             let node = usize::from(slot.node);
-            let mean = count / usize::from(self.layout.members[node].cores);
+            let mean = of_node / usize::from(self.layout.members[node].cores);
             // A share is rarely further from the mean than four times its square root.
             let room = if usable[node] { count.min(mean + 4 * mean.isqrt() + 1) } else { 0 };
             Share {
