@@ -1,5 +1,5 @@
 //! Requests a snapshot from a running node: an immutable directory inside its data directory. Other
-//! commands read the node's status through the same client.
+//! commands read the node's status and change its placement through the same client.
 
 use crate::agent::{SILENCE_MAX, agent};
 use crate::error::{BackupError, FailureCause};
@@ -10,8 +10,9 @@ use base64::prelude::BASE64_STANDARD;
 use m3_io::net::tls::client::Client;
 use serde_json::Value;
 use std::time::Duration;
-use ureq::Agent;
-use ureq::http::Request;
+use ureq::http::request::Builder;
+use ureq::http::{Request, Response};
+use ureq::{Agent, AsSendBody, Body};
 
 const ROUTE: &str = "/api/v1/admin/tsdb/snapshot";
 /// How long a node may take for a snapshot.
@@ -23,7 +24,8 @@ const PLAIN_REJECTED: &str = "HTTP request to an HTTPS server";
 /// How often a request that the node's `rate_limit` rejects is repeated, and after which pause.
 const RETRIES_MAX: u32 = 60;
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-const RESPONSE_BYTES_MAX: u64 = 1 << 20;
+/// The largest response is a placement.
+const RESPONSE_BYTES_MAX: u64 = 32 << 20;
 
 /// The credentials for the node.
 #[derive(Clone, Default)]
@@ -41,6 +43,19 @@ impl std::fmt::Debug for Login {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Login")
     }
+}
+
+/// A request to a node.
+#[derive(Clone, Copy, Debug)]
+pub struct NodeRequest<'a> {
+    pub method: &'a str,
+    pub route: &'a str,
+    /// JSON, or empty.
+    pub body: &'a str,
+    /// Whether a change of the placement is only tried.
+    pub is_dry_run: bool,
+    /// Describes the request in errors.
+    pub wanted: &'a str,
 }
 
 /// A running node.
@@ -89,16 +104,39 @@ impl Node {
     }
 
     fn call(&self, method: &str, route: &str, wanted: &str) -> Result<String, BackupError> {
-        self.send(method, route, wanted, RETRIES_MAX)
+        let request = NodeRequest { method, route, body: "", is_dry_run: false, wanted };
+        self.accept(wanted, self.exchange(request)?)
     }
 
-    fn send(
+    /// Returns the status and the text of the response. Fails if there is none, or if the node does
+    /// not admit this client.
+    pub fn exchange(&self, request: NodeRequest<'_>) -> Result<(u16, String), BackupError> {
+        self.send(request, RETRIES_MAX)
+    }
+
+    /// The text of a successful response; otherwise the node's error.
+    pub fn accept(&self, wanted: &str, response: (u16, String)) -> Result<String, BackupError> {
+        let (status, text) = response;
+        if (200..300).contains(&status) {
+            return Ok(text);
+        }
+        let document: Value = serde_json::from_str(&text).unwrap_or_default();
+        let why = document["error"].as_str().unwrap_or(text.trim());
+        Err(self.failed(wanted, &format!("the node responds {status}: {why}")))
+    }
+
+    fn run(
         &self,
-        method: &str,
-        route: &str,
-        wanted: &str,
-        retries: u32,
-    ) -> Result<String, BackupError> {
+        request: Builder,
+        body: impl AsSendBody,
+        timeout: Duration,
+    ) -> Result<Response<Body>, ureq::Error> {
+        let request = self.agent.configure_request(request.body(body)?);
+        self.agent.run(request.timeout_recv_response(Some(timeout)).build())
+    }
+
+    fn send(&self, sent: NodeRequest<'_>, retries: u32) -> Result<(u16, String), BackupError> {
+        let NodeRequest { method, route, body, is_dry_run, wanted } = sent;
         let failed = |why: String| self.failed(wanted, &why);
         let (permission, timeout) =
             if method == "GET" { ("read", READ_MAX) } else { ("admin", SNAPSHOT_MAX) };
@@ -122,15 +160,17 @@ impl Node {
         if let Some(login) = login {
             request = request.header("Authorization", login);
         }
-        let request = request.body(()).map_err(|error| failed(error.to_string()))?;
-        let request = self.agent.configure_request(request);
-        let request = request.timeout_recv_response(Some(timeout)).build();
-        let response = self.agent.run(request);
+        if is_dry_run {
+            request = request.header("Dry-Run", "true");
+        }
+        let response = match body {
+            "" => self.run(request, (), timeout),
+            _ => self.run(request.header("Content-Type", "application/json"), body, timeout),
+        };
         let mut response = response.map_err(|error| failed(explain(&error)))?;
         let text = response.body_mut().with_config().limit(RESPONSE_BYTES_MAX).read_to_string();
         let text = text.map_err(|error| failed(error.to_string()))?;
         match response.status().as_u16() {
-            200..300 => Ok(text),
             401 | 403 => Err(failed(format!(
                 "the node requires authentication: set M3RING_USER and M3RING_PASSWORD, or \
                  M3RING_TOKEN, of a user with the permission {permission} ({})",
@@ -138,14 +178,14 @@ impl Node {
             ))),
             429 if retries > 0 => {
                 m3_io::helper::sleep(RETRY_PAUSE);
-                self.send(method, route, wanted, retries - 1)
+                self.send(sent, retries - 1)
             }
             400 if text.contains(PLAIN_REJECTED) => Err(failed(
                 "the node accepts only HTTPS: set M3RING_URL to its address, as in \
                  https://localhost:7201, and M3RING_CA_FILE to a file with its certificate"
                     .to_owned(),
             )),
-            status => Err(failed(format!("the node responds {status}: {}", text.trim()))),
+            status => Ok((status, text)),
         }
     }
 }
