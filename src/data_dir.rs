@@ -105,7 +105,7 @@ pub fn check(dir: &Path) -> Result<(), DataDirError> {
 }
 
 /// Whether a node has stored something there.
-fn has_node_data(dir: &Path) -> bool {
+pub(crate) fn has_node_data(dir: &Path) -> bool {
     let has = |name: &str, is_ours: fn(&str) -> bool| {
         let entries = blocking::list_dir(dir.join(name));
         entries.is_ok_and(|entries| entries.iter().any(|entry| is_ours(&entry.name)))

@@ -15,6 +15,7 @@ mod complete_marker;
 mod control_plane;
 mod core;
 mod error;
+mod found;
 mod freeing;
 mod grace_period;
 mod heartbeats;
@@ -29,6 +30,7 @@ mod windows;
 
 pub use control_plane::offline::{restore_kv, was_standalone};
 pub use error::{CoreFailure, NodeError};
+pub(crate) use found::{FoundStep, found_cluster};
 
 use crate::config::Config;
 use crate::data_dir;

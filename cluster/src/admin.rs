@@ -21,6 +21,7 @@ mod store;
 mod topics;
 
 pub use candidates::{Probe, Probed};
+pub use databases::KEY as INFLUX_DATABASES_KEY;
 pub use owners::Owners;
 pub use restored::restore_registry;
 pub use rules::{RuleKind, RulesRoute};

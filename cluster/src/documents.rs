@@ -97,7 +97,9 @@ impl Scope {
         self.key("_checkpoint", node)
     }
 
-    pub(crate) fn topic_key(&self, topic: &str) -> String {
+    /// The key of a topic; with an empty name, the prefix of all topics.
+    #[must_use]
+    pub fn topic_key(&self, topic: &str) -> String {
         self.key("_topic", topic)
     }
 }

@@ -11,7 +11,7 @@ mod create;
 mod messages;
 mod update;
 
-pub use create::{CreateRequest, DatabaseType, Host};
+pub use create::{CreateRequest, DatabaseType, Host, block_size_for};
 pub(crate) use messages::REGISTRY;
 pub use messages::{ADD_REQUEST, CREATE_REQUEST, NAMESPACE_OPTIONS, READY_REQUEST, UPDATE_REQUEST};
 

@@ -9,6 +9,7 @@ mod deleted;
 mod documents;
 mod error;
 mod follow;
+pub(super) mod founding;
 mod loss;
 mod membership;
 pub(super) mod offline;

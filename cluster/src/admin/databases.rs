@@ -6,7 +6,8 @@ use crate::documents::unreadable;
 use crate::kv::Kv;
 use serde_json::json;
 
-const KEY: &str = "_m3ring/influx-databases";
+/// The key of the names, a JSON array.
+pub const KEY: &str = "_m3ring/influx-databases";
 const DATABASES_MAX: usize = 1000;
 /// Bytes of a database's name.
 const NAME_BYTES_MAX: usize = 256;

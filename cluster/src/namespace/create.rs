@@ -167,7 +167,8 @@ fn read_block_size(
 }
 
 /// The block size that M3 recommends for a retention.
-fn block_size_for(retention_ns: i64) -> i64 {
+#[must_use]
+pub fn block_size_for(retention_ns: i64) -> i64 {
     BLOCK_SIZES.iter().find(|(up_to, _)| retention_ns <= *up_to).map_or(DAY_NS, |(_, size)| *size)
 }
 

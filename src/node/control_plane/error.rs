@@ -24,9 +24,9 @@ pub(in crate::node) enum ControlError {
     )]
     OtherNode { found: String, own: String },
     #[error(
-        "the data directory has samples of a standalone node, and this version does not take \
-         them into a cluster: give an empty one with --data-dir, or start it standalone \
-         (db.discovery.type: m3db_single_node)"
+        "the data directory has samples of a standalone node: make it the first member of a new \
+         cluster with m3ring cluster found and this configuration, or give an empty directory with \
+         --data-dir, or start it standalone (db.discovery.type: m3db_single_node)"
     )]
     WasStandalone,
     #[error(

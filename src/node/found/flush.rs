@@ -1,0 +1,108 @@
+//! Moves the samples of the commit log to block files.
+//!
+//! The cores start as those of a standalone node do. Instead of listening they flush once and stop.
+
+use super::error::FoundError;
+use crate::lines::LineAddresses;
+use crate::message::NodeMessage;
+use crate::node::error::StartError;
+use crate::node::{CorePlan, MESH_CAPACITY, shared, start};
+use crate::settings::Settings;
+use m3_io::mesh::mesh;
+use m3_io::{CoreId, blocking, driver, runtime, spawn};
+use m3_shard::commitlog::segment::Listing;
+use m3_shard::commitlog::{SegmentId, release};
+use m3_shard::register;
+use m3_shard::volumes::BLOCKS_DIR;
+use std::io;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
+
+/// Proof that block files have all samples of the earlier runs.
+pub(super) struct Flushed {
+    log_dir: PathBuf,
+    /// The run that flushed. Its own commit log has only exemplars.
+    pub(super) epoch: u32,
+    corrupt: Vec<SegmentId>,
+}
+
+impl Flushed {
+    /// Releases the commit logs of earlier runs. The registers go too, since compaction will
+    /// replace files that they list; the next start writes new ones.
+    pub(super) async fn release_logs(&self) -> io::Result<()> {
+        register::remove_others(&self.log_dir, 0).await?;
+        release::old_logs(&self.log_dir, self.epoch, &self.corrupt).await
+    }
+}
+
+/// Replays and flushes on all cores. The caller has locked the data directory.
+pub(super) fn flush_logs(settings: &Settings) -> Result<Flushed, FoundError> {
+    let config = &settings.config;
+    let log_dir = config.data_dir.join("commitlog");
+    blocking::create_dir_all(&log_dir)?;
+    let entries = blocking::list_dir(&log_dir)?;
+    let listing = Listing::from_names(entries.iter().map(|entry| entry.name.as_str()));
+    let cores = settings.cpus.len();
+    let driver = driver::probe(config.io_driver, cores, runtime::RING_ENTRIES_DEFAULT)?;
+    // The runtime rejects a count that does not fit.
+    let core_count = u16::try_from(cores).unwrap_or(u16::MAX);
+    let shared = Arc::new(shared(settings, (core_count, 0), driver.clone()));
+    let ports = mesh(cores, MESH_CAPACITY).into_iter().zip(mesh(cores, MESH_CAPACITY));
+    let plans = ports.map(|(port, data)| CorePlan {
+        shared: Arc::clone(&shared),
+        listing: listing.clone(),
+        log_dir: log_dir.clone(),
+        blocks_dir: config.data_dir.join(BLOCKS_DIR),
+        api_addr: config.http_listen,
+        metrics_addr: config.metrics_listen,
+        lines_addr: LineAddresses::default(),
+        packets: Arc::default(),
+        aggregator_addr: None,
+        node_addr: None,
+        port,
+        data,
+    });
+    let plans: Arc<Mutex<Vec<_>>> = Arc::new(Mutex::new(plans.map(Some).collect()));
+    let options = runtime::Options {
+        cpus: settings.cpus.clone(),
+        ring_entries: driver.ring_entries,
+        driver,
+        tasks_max: runtime::TASKS_MAX_DEFAULT,
+    };
+    let results = Arc::new(Mutex::new(Vec::new()));
+    let of_cores = Arc::clone(&results);
+    let cores = runtime::start_cores(options, move |id| {
+        let plan = plans.lock().expect("no core panicked")[id.index()].take();
+        let (plan, results) = (plan.expect("each core starts once"), Arc::clone(&of_cores));
+        Box::pin(async move {
+            let result = Box::pin(flush_core(id, &plan)).await;
+            results.lock().expect("no core panicked").push(result);
+        })
+    });
+    cores?.join();
+    let mut results = std::mem::take(&mut *results.lock().expect("no core panicked"));
+    // `Closed` only follows from the error of another core.
+    results.sort_by_key(|result| matches!(result, Err(FoundError::Start(StartError::Closed))));
+    let corrupt = results.into_iter().collect::<Result<Vec<_>, _>>()?.concat();
+    Ok(Flushed { log_dir, epoch: listing.next_epoch(), corrupt })
+}
+
+/// Returns the corrupt segments that the replay found.
+async fn flush_core(id: CoreId, plan: &CorePlan) -> Result<Vec<SegmentId>, FoundError> {
+    plan.shared.settings.shares.apply();
+    let started = match Box::pin(start::begin(id, plan)).await {
+        Ok(started) => started,
+        Err(error) => {
+            for core in plan.port.peers().filter(|core| *core != id) {
+                let _ = plan.port.send(core, NodeMessage::Close).await;
+            }
+            return Err(error.into());
+        }
+    };
+    let log = started.node.log().clone();
+    // A failure also ends the flush or the closing, which report it.
+    spawn(async move { drop(log.run().await) });
+    started.node.flusher.flush().await?;
+    started.node.log().close().await?;
+    Ok(started.replay.corrupt)
+}
