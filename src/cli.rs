@@ -7,10 +7,12 @@ mod backup;
 mod client;
 mod cluster;
 mod commands;
+mod format;
 mod health;
 mod help;
 mod inspect;
 mod node;
+mod placement;
 mod secrets;
 
 use crate::access::secrets::SecretError;
@@ -24,6 +26,8 @@ use std::process::ExitCode;
 
 /// The exit code for an invalid command line or configuration, as in sysexits.h.
 const EXIT_USAGE: u8 = 64;
+/// The exit code if the shard moves that a command waited for were canceled.
+const EXIT_CANCELED: u8 = 2;
 
 /// The result of a command: whether it found everything in order, or why it could not run.
 type Outcome = Result<bool, Box<dyn Error>>;
@@ -40,7 +44,8 @@ pub fn main() -> ExitCode {
                 || error.is::<ConfigError>()
                 || error.is::<SettingsError>()
                 || error.is::<SecretError>();
-            ExitCode::from(if is_usage { EXIT_USAGE } else { 1 })
+            let other = if error.is::<placement::Canceled>() { EXIT_CANCELED } else { 1 };
+            ExitCode::from(if is_usage { EXIT_USAGE } else { other })
         }
     }
 }
@@ -60,8 +65,12 @@ fn env(name: &str) -> Option<String> {
 }
 
 /// Prints the output of a command that has succeeded.
-#[expect(clippy::print_stdout, reason = "this is the program's output")]
 fn show(text: &str) -> Outcome {
-    print!("{text}");
+    print(text);
     Ok(true)
+}
+
+#[expect(clippy::print_stdout, reason = "this is the program's output")]
+fn print(text: &str) {
+    print!("{text}");
 }

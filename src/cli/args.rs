@@ -3,7 +3,7 @@
 //! `--flag value` and `--flag=value` are the same. If a flag is repeated the last value applies,
 //! except that every `-f` adds a file.
 
-use super::commands::{COMMANDS, Command, NODE};
+use super::commands::{COMMANDS, Command, FLAGS, Flag, NODE};
 use super::{Outcome, env, help, node, show};
 use crate::config::{
     Config, ConfigError, FILE_BYTES_MAX, SETTINGS, Setting, Sources, nearest, without_hashes,
@@ -14,8 +14,8 @@ use std::path::Path;
 
 /// Maximum number of `-f` flags.
 const FILES_MAX: usize = 16;
-/// The long flags that are not settings.
-const OTHER_FLAGS: [&str; 5] = ["check", "help", "version", "namespace", "partial"];
+/// The long flags that are neither settings nor in [`FLAGS`].
+const OTHER_FLAGS: [&str; 3] = ["check", "help", "version"];
 
 /// An invalid command line.
 #[derive(Debug, thiserror::Error)]
@@ -26,8 +26,12 @@ pub(super) enum UsageError {
     UnexpectedValue(String),
     #[error("-f is given more than {FILES_MAX} times")]
     TooManyFiles,
-    #[error("{0} is for m3ring restore; see m3ring restore --help")]
-    OnlyForRestore(&'static str),
+    #[error("--{flag} is for m3ring {}; see m3ring {} --help", commands.join(", "), commands[0])]
+    ForOtherCommands { flag: &'static str, commands: Vec<&'static str> },
+    #[error("{what} is {given:?}, expected {expected}")]
+    BadValue { what: String, given: String, expected: &'static str },
+    #[error("{0}")]
+    Combination(&'static str),
     #[error("unknown flag {0}; see m3ring --help")]
     UnknownFlag(String),
     #[error("unknown flag {0}; did you mean --{1}?")]
@@ -48,14 +52,14 @@ pub(super) struct Invocation {
     /// The arguments after the command's name. Their number fits the command.
     pub(super) args: Vec<String>,
     pub(super) sources: Sources,
-    pub(super) namespace: Option<String>,
-    pub(super) is_partial: bool,
+    /// The command's own flags with their values, in the order given.
+    flags: Vec<(&'static str, String)>,
 }
 
 impl Invocation {
     pub(super) fn parse(args: impl IntoIterator<Item = String>) -> Result<Self, UsageError> {
         let (mut words, mut switches) = (Vec::new(), Vec::new());
-        let (mut sources, mut namespace) = (Sources::default(), None);
+        let (mut sources, mut given) = (Sources::default(), Vec::new());
         let mut args = args.into_iter();
         while let Some(arg) = args.next() {
             if !arg.starts_with('-') {
@@ -67,24 +71,31 @@ impl Invocation {
                 let value = inline.map(str::to_owned).or_else(|| args.next());
                 value.ok_or_else(|| UsageError::MissingValue(name.to_owned()))
             };
-            match name {
-                "-f" if sources.files.len() == FILES_MAX => return Err(UsageError::TooManyFiles),
-                "-f" => sources.files.push(value()?.into()),
-                "--namespace" => namespace = Some(value()?),
-                "-d" | "--check" | "--partial" | "-h" | "--help" | "-V" | "--version" => {
-                    if inline.is_some() {
-                        return Err(UsageError::UnexpectedValue(name.to_owned()));
-                    }
-                    switches.push(arg);
+            let own = FLAGS.iter().find(|flag| name.strip_prefix("--") == Some(flag.name));
+            let is_switch = own.is_some_and(|flag| flag.value.is_empty())
+                || matches!(name, "-d" | "--check" | "-h" | "--help" | "-V" | "--version");
+            match (name, own) {
+                ("-f", _) if sources.files.len() == FILES_MAX => {
+                    return Err(UsageError::TooManyFiles);
                 }
+                ("-f", _) => sources.files.push(value()?.into()),
+                _ if is_switch && inline.is_some() => {
+                    return Err(UsageError::UnexpectedValue(name.to_owned()));
+                }
+                (_, Some(flag)) if is_switch => given.push((flag.name, String::new())),
+                (_, Some(flag)) => given.push((flag.name, value()?)),
+                _ if is_switch => switches.push(arg),
                 _ => sources.flags.push((setting_of(name)?, value()?)),
             }
         }
         let has = |flag: &str| switches.iter().any(|switch| switch == flag);
-        let (command, is_partial) = (command_of(&words)?, has("--partial"));
-        if (namespace.is_some() || is_partial) && command.name != "restore" {
-            let flag = if is_partial { "--partial" } else { "--namespace" };
-            return Err(UsageError::OnlyForRestore(flag));
+        let command = command_of(&words)?;
+        let (flags, others): (Vec<_>, Vec<_>) =
+            given.into_iter().partition(|(name, _)| command.flags().any(|own| own.name == *name));
+        for (flag, value) in others {
+            // A command's own flag may have the name of a setting.
+            let setting = setting_of(&format!("--{flag}")).map_err(|_| for_other_commands(flag))?;
+            sources.flags.push((setting, value));
         }
         let args = command.arguments(&words).filter(|args| command.accepts(args.len()));
         let run: fn(&Self) -> Outcome = if has("-h") || has("--help") {
@@ -102,7 +113,27 @@ impl Invocation {
             command.run
         };
         let args = args.unwrap_or_default().to_vec();
-        Ok(Self { command, run, args, sources, namespace, is_partial })
+        Ok(Self { command, run, args, sources, flags })
+    }
+
+    /// The value of one of the command's own flags, if it was given.
+    pub(super) fn flag(&self, name: &str) -> Option<&str> {
+        self.flags.iter().rfind(|(given, _)| *given == name).map(|(_, value)| value.as_str())
+    }
+
+    pub(super) fn has(&self, name: &str) -> bool {
+        self.flag(name).is_some()
+    }
+
+    /// The value of a flag that takes a positive number.
+    pub(super) fn count(&self, name: &str) -> Result<Option<u32>, UsageError> {
+        let Some(given) = self.flag(name) else { return Ok(None) };
+        let count = given.parse().ok().filter(|count| *count > 0);
+        count.map(Some).ok_or_else(|| UsageError::BadValue {
+            what: format!("--{name}"),
+            given: given.to_owned(),
+            expected: "a whole number above 0",
+        })
     }
 
     pub(super) fn optional(&self, index: usize) -> Option<&str> {
@@ -131,11 +162,18 @@ fn command_of(words: &[String]) -> Result<&'static Command, UsageError> {
     })
 }
 
+fn for_other_commands(flag: &'static str) -> UsageError {
+    let named = FLAGS.iter().filter(|one| one.name == flag);
+    let commands = named.flat_map(|one: &Flag| one.commands).copied().collect();
+    UsageError::ForOtherCommands { flag, commands }
+}
+
 fn setting_of(name: &str) -> Result<&'static Setting, UsageError> {
     let with_flags = SETTINGS.iter().filter(|setting| !setting.flag.is_empty());
     let found = with_flags.clone().find(|setting| name.strip_prefix("--") == Some(setting.flag));
     found.ok_or_else(|| {
         let flags = with_flags.map(|setting| setting.flag).chain(OTHER_FLAGS);
+        let flags = flags.chain(FLAGS.iter().map(|flag| flag.name));
         match nearest(name.trim_start_matches('-'), flags) {
             Some(flag) => UsageError::MisspelledFlag(name.to_owned(), flag),
             None => UsageError::UnknownFlag(name.to_owned()),

@@ -73,9 +73,9 @@ pub(super) fn remove(invocation: &Invocation) -> Outcome {
 pub(super) fn restore(invocation: &Invocation) -> Outcome {
     let (config, from) = prepare(invocation)?;
     let store = Store::open(from, Access::Read, &env)?;
-    let (dir, only) = (&config.data_dir, invocation.namespace.as_deref());
+    let (dir, only) = (&config.data_dir, invocation.flag("namespace"));
     m3_backup::check_apart(dir, from)?;
-    let (name, accepts_partial) = (invocation.optional(1), invocation.is_partial);
+    let (name, accepts_partial) = (invocation.optional(1), invocation.has("partial"));
     let wanted = RestoreRequest { name, is_selective: only.is_some(), accepts_partial };
     let choose = |dir: &Path| Ok(namespace::choose(dir, only.unwrap_or_default())?);
     show(&report::restored(&m3_backup::restore(&store, wanted, dir, choose)?, dir, only))

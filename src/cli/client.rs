@@ -4,11 +4,14 @@
 
 use super::{env, health};
 use crate::access::{WebError, WebFile};
+use crate::cluster::status::Status;
 use crate::config::Config;
+use m3_backup::BackupError;
 use m3_backup::node::{Login, Node};
 use m3_io::blocking;
 use m3_io::net::tls::client::Client;
 use m3_io::net::tls::{Options, TlsError};
+use serde::Deserialize;
 
 /// Maximum size of a file with certificates or a key.
 const PEM_BYTES_MAX: u64 = 1 << 20;
@@ -23,6 +26,29 @@ pub(super) enum ClientError {
     IncompleteIdentity,
     #[error("a certificate cannot be used: {0}")]
     Certificate(#[from] TlsError),
+    #[error(transparent)]
+    Request(#[from] BackupError),
+    #[error("the node's response is not {what}: {reason}")]
+    Malformed { what: &'static str, reason: String },
+    #[error(
+        "the node is standalone: db.discovery names no cluster. m3ring cluster found makes it the \
+         first member of one"
+    )]
+    Standalone,
+}
+
+#[derive(Deserialize)]
+struct StatusResponse {
+    data: Option<Status>,
+}
+
+/// The status of the cluster, as `node` sees it.
+pub(super) fn cluster_status(node: &Node) -> Result<Status, ClientError> {
+    let json = node.read("/api/v1/status/cluster", "get the cluster's status from the node")?;
+    let response: StatusResponse = serde_json::from_str(&json).map_err(|error| {
+        ClientError::Malformed { what: "a cluster status", reason: error.to_string() }
+    })?;
+    response.data.ok_or(ClientError::Standalone)
 }
 
 /// An environment variable, unless it is empty.

@@ -1,10 +1,15 @@
-//! `m3ring cluster status`, which prints a running node's view of its cluster, and the entry point
-//! of `m3ring kv restore`.
+//! `m3ring cluster status`, which prints a running node's view of its cluster, and the entry points
+//! of `m3ring cluster found` and `m3ring kv restore`.
 
 use super::args::Invocation;
-use super::{Outcome, client, show};
+use super::format::{age, progress, size, table};
+use super::placement::{SHARDS_DEFAULT, instance_at};
+use super::{Outcome, client, print, show};
 use crate::cluster::status::{Coverage, NodeStatus, ShardCounts, State, Status};
-use serde::Deserialize;
+use crate::config::LogLevel;
+use crate::log;
+use crate::node::{FoundStep, found_cluster};
+use crate::settings::Settings;
 use std::fmt::Write as _;
 
 const COLUMNS: [&str; 11] = [
@@ -12,26 +17,48 @@ const COLUMNS: [&str; 11] = [
     "VERSION",
 ];
 
-#[derive(Deserialize)]
-struct Response {
-    data: Option<Status>,
-}
-
-#[derive(Debug, thiserror::Error)]
-enum StatusError {
-    #[error("the node's response is not a cluster status: {0}")]
-    Malformed(serde_json::Error),
-    #[error("the node is standalone: db.discovery names no cluster")]
-    Standalone,
-}
-
 pub(super) fn status(invocation: &Invocation) -> Outcome {
-    let node = client::node(&invocation.config()?)?;
-    let json = node.read("/api/v1/status/cluster", "get the cluster's status from the node")?;
-    let response: Response = serde_json::from_str(&json).map_err(StatusError::Malformed)?;
-    let status = response.data.ok_or(StatusError::Standalone)?;
+    let status = client::cluster_status(&client::node(&invocation.config()?)?)?;
     show(&text(&status))?;
     Ok(status.problems.is_empty())
+}
+
+pub(super) fn found(invocation: &Invocation) -> Outcome {
+    let mut config = invocation.config()?;
+    let listen = config.node_listen.to_string();
+    let mut instance =
+        instance_at(&config.host.id, invocation.flag("endpoint").unwrap_or(&listen))?;
+    instance.zone.clone_from(&config.discovery.zone);
+    if let Some(group) = invocation.flag("group") {
+        group.clone_into(&mut instance.isolation_group);
+    }
+    let shards = invocation.count("shards")?.unwrap_or(SHARDS_DEFAULT);
+    // The steps say what a node would log.
+    if config.log_level == LogLevel::Info {
+        config.log_level = LogLevel::Warn;
+    }
+    log::start(&config);
+    let _ = m3_io::rlimits::raise();
+    let (etcd, environment) =
+        (config.discovery.endpoints.join(", "), &config.discovery.environment);
+    let report = |step| {
+        let line = match step {
+            FoundStep::Checked => {
+                format!("etcd ({etcd}) has no other cluster in the environment {environment}")
+            }
+            FoundStep::Flushing => "flushing the commit log to block files".to_owned(),
+            FoundStep::Compacting(files, bytes) => format!(
+                "compacting {files} block files ({}) that overlap or may have deleted samples",
+                size(bytes)
+            ),
+            FoundStep::Compacted(percent) => format!("compacted {percent}%"),
+            FoundStep::Publishing => {
+                "writing the namespaces, rules and placement to etcd".to_owned()
+            }
+        };
+        print(&format!("{line}\n"));
+    };
+    show(&found_cluster(&Settings::from_config(&config)?, (instance, shards), &report)?)
 }
 
 pub(super) fn restore_kv(invocation: &Invocation) -> Outcome {
@@ -46,14 +73,13 @@ fn text(status: &Status) -> String {
          {minority} with fewer, {none} with none\n\n",
         status.id, status.seen_by
     );
-    let mut rows = vec![COLUMNS.map(str::to_owned).to_vec()];
-    rows.extend(status.nodes.iter().map(|node| cells(status, node)));
-    let width = |at: usize| rows.iter().filter_map(|row| row.get(at)).map(String::len).max();
+    text.push_str(&table(&COLUMNS, status.nodes.iter().map(|node| cells(status, node))));
+    if !status.moves.is_empty() {
+        text.push_str("\nmoves:\n");
+    }
     // Writing to a String cannot fail.
-    for row in &rows {
-        let pad = |(at, cell)| format!("{cell:0$}", width(at).unwrap_or_default());
-        let padded: Vec<_> = row.iter().enumerate().map(pad).collect();
-        let _ = writeln!(text, "{}", padded.join("  ").trim_end());
+    for report in &status.moves {
+        let _ = writeln!(text, "  {}", progress(report));
     }
     text.push_str(if status.problems.is_empty() { "\nno problems\n" } else { "\nproblems:\n" });
     for problem in &status.problems {
@@ -91,11 +117,4 @@ fn shards(ShardCounts { available, initializing, leaving }: ShardCounts) -> Stri
     moving.fold(format!("{available} available"), |text, (count, state)| {
         format!("{text}, {count} {state}")
     })
-}
-
-/// Formats seconds in the largest unit that gives a value of at least 2.
-fn age(seconds: u64) -> String {
-    let mut units = [(86_400, 'd'), (3600, 'h'), (60, 'm')].into_iter();
-    let (size, unit) = units.find(|(size, _)| seconds >= 2 * size).unwrap_or((1, 's'));
-    format!("{}{unit}", seconds / size)
 }

@@ -1,7 +1,7 @@
 //! The table of commands. Parsing, dispatch and `--help` all work from it.
 
 use super::args::Invocation;
-use super::{Outcome, backup, cluster, health, inspect, node, secrets};
+use super::{Outcome, backup, cluster, health, inspect, node, placement, secrets};
 
 #[derive(Debug)]
 pub(super) struct Command {
@@ -17,7 +17,20 @@ pub(super) struct Command {
     pub(super) run: fn(&Invocation) -> Outcome,
 }
 
+/// A flag that is no setting. Flags with the same name either all have a value or none has.
+pub(super) struct Flag {
+    pub(super) name: &'static str,
+    /// The value as the help shows it; empty if the flag takes none.
+    pub(super) value: &'static str,
+    pub(super) about: &'static str,
+    pub(super) commands: &'static [&'static str],
+}
+
 impl Command {
+    pub(super) fn flags(&self) -> impl Iterator<Item = &'static Flag> {
+        FLAGS.iter().filter(|flag| flag.commands.contains(&self.name))
+    }
+
     /// The first word of the name.
     pub(super) fn group(&self) -> &'static str {
         self.name.split(' ').next().unwrap_or_default()
@@ -52,6 +65,12 @@ const DESTINATION: &str = "TO is a directory or s3://BUCKET/PREFIX. S3 credentia
 const CLIENT: &str = "A running node is reached at the address in its configuration, or at \
     M3RING_URL. For authentication set M3RING_TOKEN, or M3RING_USER and M3RING_PASSWORD. For TLS \
     set M3RING_CA_FILE, and for a client certificate M3RING_CERT_FILE and M3RING_KEY_FILE.";
+const MOVES: &str = "The command shows the progress until the shards have moved. Ctrl-C does not \
+    stop the moves. It exits with 0 if they have finished, with 1 if the change was rejected, and \
+    with 2 if they were canceled. The user needs the permission admin.";
+const INSTANCE: &str = "ID is the node's db.hostID, and HOST:PORT is where the other nodes reach \
+    its db.listenAddress. ID=HOST:PORT@GROUP also names its isolation group. The replicas of a \
+    shard are in different groups, such as racks or zones.";
 
 /// What runs if no command is named.
 pub(super) static NODE: Command = Command {
@@ -215,10 +234,136 @@ pub(super) static COMMANDS: &[Command] = &[
     Command {
         name: "cluster status",
         args: "",
-        summary: "Show the nodes, shards, replication lag and clocks of the cluster.",
+        summary: "Show the nodes, shards, moves, replication lag and clocks of the cluster.",
         details: &["Exits with 1 if the cluster has a problem.", CLIENT],
         settings: Some(&[LISTEN, WEB]),
         run: cluster::status,
+    },
+    Command {
+        name: "cluster found",
+        args: "",
+        summary: "Make a stopped standalone node the first member of a new cluster.",
+        details: &[
+            "Give the -f files that the node will have in the cluster, and run the command as \
+             the node's user. It flushes and compacts the data directory, copies the namespaces, \
+             rules and runtime settings to etcd, and creates a placement with this node and one \
+             replica. Then start the node, and add others with m3ring placement add.",
+            "etcd must have no placement and no namespaces in that environment; nodes with empty \
+             directories may already run. After a crash, repeat the command. Once it has \
+             finished, the directory no longer starts as a standalone node.",
+            "examples:\n\
+             m3ring cluster found -f n.yml\n\
+             m3ring cluster found -f n.yml --endpoint db1.example.com:9000 --group rack1",
+        ],
+        settings: Some(&[DATA_DIR, "db.hostID", "db.listenAddress", "io.cores", LOGGING]),
+        run: cluster::found,
+    },
+    Command {
+        name: "placement",
+        args: "",
+        summary: "Same as placement show.",
+        details: &[CLIENT],
+        settings: Some(&[LISTEN, WEB]),
+        run: placement::show,
+    },
+    Command {
+        name: "placement show",
+        args: "",
+        summary: "Show the instances of the cluster, their shards and the moves.",
+        details: &[CLIENT],
+        settings: Some(&[LISTEN, WEB]),
+        run: placement::show,
+    },
+    Command {
+        name: "placement init",
+        args: "ID=HOST:PORT...",
+        summary: "Create the placement and a namespace for a cluster of empty nodes.",
+        details: &[
+            "An existing placement is kept, and so are existing namespaces, so the command can \
+             be repeated. The new namespace is named default and accepts samples of any age. \
+             While the node or etcd is unavailable, the command retries for two minutes.",
+            INSTANCE,
+            "examples:\n\
+             m3ring placement init a=db1:9000 b=db2:9000 c=db3:9000 --retention 90d",
+            CLIENT,
+        ],
+        settings: Some(&[LISTEN, WEB]),
+        run: placement::init,
+    },
+    Command {
+        name: "placement add",
+        args: "[ID=HOST:PORT...]",
+        summary: "Add running nodes to the cluster, or raise the replication factor.",
+        details: &[
+            "Start each node with an empty data directory first. With --replicas the factor is \
+             raised in steps of one, each with one of the new nodes. If the command is \
+             interrupted between steps, repeat it.",
+            INSTANCE,
+            MOVES,
+            "examples:\n\
+             m3ring placement add d=db4:9000 --dry-run\n\
+             m3ring placement add b=db2:9000 c=db3:9000 --replicas 3",
+            CLIENT,
+        ],
+        settings: Some(&[LISTEN, WEB]),
+        run: placement::add,
+    },
+    Command {
+        name: "placement replace",
+        args: "OLD NEW=HOST:PORT",
+        summary: "Move the shards of a node, which may be down, to a new one.",
+        details: &[
+            "Start the new node with an empty data directory first. It gets the isolation group \
+             and the weight of the old one.",
+            MOVES,
+            "examples:\n\
+             m3ring placement replace c e=db5:9000",
+            CLIENT,
+        ],
+        settings: Some(&[LISTEN, WEB]),
+        run: placement::replace,
+    },
+    Command {
+        name: "placement remove",
+        args: "ID...",
+        summary: "Move the shards of nodes to the remaining ones.",
+        details: &[
+            "Keep the nodes running until the command says that they can be stopped. Nodes that \
+             share a shard are removed one after the other.",
+            MOVES,
+            "examples:\n\
+             m3ring placement remove d --dry-run",
+            CLIENT,
+        ],
+        settings: Some(&[LISTEN, WEB]),
+        run: placement::remove,
+    },
+    Command {
+        name: "placement cancel",
+        args: "[ID...]",
+        summary: "Cancel all moves, or those to and from some nodes.",
+        details: &[
+            "Shards that are still being copied stay with their sources. Shards that have moved \
+             stay where they are.",
+            "examples:\n\
+             m3ring placement cancel d",
+            CLIENT,
+        ],
+        settings: Some(&[LISTEN, WEB]),
+        run: placement::cancel,
+    },
+    Command {
+        name: "placement update",
+        args: "ID",
+        summary: "Change the weight, isolation group or endpoint of a node.",
+        details: &[
+            MOVES,
+            "examples:\n\
+             m3ring placement update d --weight 2",
+            CLIENT,
+        ],
+        settings: Some(&[LISTEN, WEB]),
+        run: placement::update,
     },
     Command {
         name: "kv restore",
@@ -230,5 +375,119 @@ pub(super) static COMMANDS: &[Command] = &[
         ],
         settings: Some(&[DATA_DIR]),
         run: cluster::restore_kv,
+    },
+];
+
+/// The commands that change the placement.
+const CHANGES: &[&str] = &[
+    "placement add",
+    "placement replace",
+    "placement remove",
+    "placement cancel",
+    "placement update",
+];
+
+pub(super) static FLAGS: &[Flag] = &[
+    Flag {
+        name: "ready",
+        value: "",
+        about: "Check GET /ready: whether the node should get requests.",
+        commands: &["health"],
+    },
+    Flag {
+        name: "namespace",
+        value: "NAME",
+        about: "Restore only this namespace.",
+        commands: &["restore"],
+    },
+    Flag {
+        name: "partial",
+        value: "",
+        about: "Restore the intact files of a backup that has corrupt ones.",
+        commands: &["restore"],
+    },
+    Flag {
+        name: "endpoint",
+        value: "HOST:PORT",
+        about: "Where other nodes reach this one. [db.listenAddress]",
+        commands: &["cluster found"],
+    },
+    Flag {
+        name: "endpoint",
+        value: "HOST:PORT",
+        about: "Where other nodes reach the node from now on.",
+        commands: &["placement update"],
+    },
+    Flag {
+        name: "group",
+        value: "GROUP",
+        about: "The isolation group. [the node's id]",
+        commands: &["cluster found", "placement add"],
+    },
+    Flag {
+        name: "group",
+        value: "GROUP",
+        about: "The isolation group, if it changes.",
+        commands: &["placement replace", "placement update"],
+    },
+    Flag {
+        name: "weight",
+        value: "N",
+        about: "The relative share of the shards. [that of most nodes]",
+        commands: &["placement add"],
+    },
+    Flag {
+        name: "weight",
+        value: "N",
+        about: "The relative share of the shards, if it changes.",
+        commands: &["placement replace", "placement update"],
+    },
+    Flag {
+        name: "shards",
+        value: "N",
+        about: "The number of shards, which cannot be changed later. [1023]",
+        commands: &["cluster found", "placement init"],
+    },
+    Flag {
+        name: "replicas",
+        value: "N",
+        about: "The replication factor. [3]",
+        commands: &["placement init"],
+    },
+    Flag {
+        name: "replicas",
+        value: "N",
+        about: "Raise the replication factor to this.",
+        commands: &["placement add"],
+    },
+    Flag {
+        name: "retention",
+        value: "DURATION",
+        about: "How long the namespace keeps samples. [30d]",
+        commands: &["placement init"],
+    },
+    Flag {
+        name: "watch",
+        value: "",
+        about: "Show the progress until the moves have ended.",
+        commands: &["placement show", "placement"],
+    },
+    Flag {
+        name: "dry-run",
+        value: "",
+        about: "Show what would move, and change nothing.",
+        commands: CHANGES,
+    },
+    Flag {
+        name: "no-wait",
+        value: "",
+        about: "Exit as soon as the moves have begun.",
+        commands: CHANGES,
+    },
+    Flag {
+        name: "force",
+        value: "",
+        about: "Make the change although other shards are still moving.",
+        commands: &["placement add", "placement replace", "placement remove", "placement update"],
     },
 ];

@@ -1,8 +1,8 @@
 //! `m3ring health`: checks whether a running node is healthy, for an image without a shell.
 //!
-//! A blocking GET of `/health` over a plain socket, without a runtime. A node keeps its last good
-//! web configuration while the files on disk are broken, so the files are only a hint: the check
-//! uses whichever of HTTP and HTTPS the node speaks, and does not verify its certificate.
+//! A blocking GET of `/health` or `/ready` over a plain socket, without a runtime. A node keeps its
+//! last good web configuration while the files on disk are broken, so the files are only a hint:
+//! the check uses whichever of HTTP and HTTPS the node speaks, and does not verify its certificate.
 //!
 //! Invariant: the check ends within [`TIMEOUT`] and reads at most [`HEAD_BYTES_MAX`] bytes of a
 //! response, whatever listens there.
@@ -53,10 +53,10 @@ impl fmt::Display for Healthy {
 /// Why a node is not healthy.
 #[derive(Debug, thiserror::Error)]
 enum HealthError {
-    #[error("no response from {addr}/health: {source}")]
-    NoResponse { addr: SocketAddr, source: io::Error },
-    #[error("{addr}/health responded with {line:?} instead of 200")]
-    NotOk { addr: SocketAddr, line: String },
+    #[error("no response from {addr}{path}: {source}")]
+    NoResponse { addr: SocketAddr, path: &'static str, source: io::Error },
+    #[error("{addr}{path} responded with {line:?} instead of 200")]
+    NotOk { addr: SocketAddr, path: &'static str, line: String },
 }
 
 pub(super) fn run(invocation: &Invocation) -> Outcome {
@@ -64,17 +64,22 @@ pub(super) fn run(invocation: &Invocation) -> Outcome {
     // A running node does not depend on this file being valid, so neither does its probe.
     let file = config.web_config_file.as_deref().and_then(|path| WebFile::open(path).ok());
     let tls = file.as_ref().and_then(|file| file.rules().tls_options());
-    show(&format!("{}\n", check(config.http_listen, tls)?))
+    let path = if invocation.has("ready") { "/ready" } else { "/health" };
+    show(&format!("{}\n", check(config.http_listen, path, tls)?))
 }
 
 /// Checks the node that listens on `listen`, an address from the configuration; for an unspecified
 /// address, this machine's own. `tls` is what the node is believed to use.
-fn check(listen: SocketAddr, tls: Option<&Options>) -> Result<Healthy, HealthError> {
+fn check(
+    listen: SocketAddr,
+    path: &'static str,
+    tls: Option<&Options>,
+) -> Result<Healthy, HealthError> {
     let (addr, deadline) = (local_address(listen), time::now().plus(TIMEOUT));
-    let plain = || status_line(addr, None, deadline);
+    let plain = || status_line(addr, path, None, deadline);
     let secured = || {
         let client = Client::for_probe(tls).map_err(io::Error::other)?;
-        status_line(addr, Some(&client), deadline)
+        status_line(addr, path, Some(&client), deadline)
     };
     // The likely protocol goes first, because the node counts and logs the wrong one.
     let response = match if tls.is_some() { secured() } else { plain() } {
@@ -87,14 +92,14 @@ fn check(listen: SocketAddr, tls: Option<&Options>) -> Result<Healthy, HealthErr
     let line = match response {
         Ok(line) => line,
         Err(error) if is_client_rejected(&error) => return Ok(Healthy::DemandedCertificate(addr)),
-        Err(source) => return Err(HealthError::NoResponse { addr, source }),
+        Err(source) => return Err(HealthError::NoResponse { addr, path, source }),
     };
     let mut words = line.split(' ');
     let is_http = words.next().is_some_and(|version| version.starts_with("HTTP/1."));
     if is_http && words.next() == Some("200") {
         return Ok(Healthy::Responded(addr));
     }
-    Err(HealthError::NotOk { addr, line })
+    Err(HealthError::NotOk { addr, path, line })
 }
 
 /// The address by which this machine reaches a server that listens on `listen`.
@@ -113,7 +118,12 @@ trait Stream: Read + Write {}
 impl<T: Read + Write> Stream for T {}
 
 /// Sends the request and returns the first line of the response, without its line break.
-fn status_line(addr: SocketAddr, tls: Option<&Client>, deadline: Monotonic) -> io::Result<String> {
+fn status_line(
+    addr: SocketAddr,
+    path: &str,
+    tls: Option<&Client>,
+    deadline: Monotonic,
+) -> io::Result<String> {
     let left = || {
         let left = deadline.since(time::now());
         if left.is_zero() { Err(io::Error::from(io::ErrorKind::TimedOut)) } else { Ok(left) }
@@ -127,7 +137,7 @@ fn status_line(addr: SocketAddr, tls: Option<&Client>, deadline: Monotonic) -> i
         Some(client) => Box::new(client.connect(&addr.ip().to_string(), own)?),
         None => Box::new(own),
     };
-    let request = format!("GET /health HTTP/1.1\r\nHost: {addr}\r\nConnection: close\r\n\r\n");
+    let request = format!("GET {path} HTTP/1.1\r\nHost: {addr}\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes())?;
     let mut head = [0; HEAD_BYTES_MAX];
     let mut len = 0;

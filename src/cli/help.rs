@@ -1,6 +1,7 @@
 //! The text of `--help`, generated from the tables of commands and settings.
 
-use super::commands::{COMMANDS, Command};
+use super::commands::{COMMANDS, Command, Flag};
+use super::format::wrap;
 use crate::config::{Config, SETTINGS};
 
 /// The width to which paragraphs are wrapped.
@@ -11,7 +12,12 @@ pub(super) fn text(command: &'static Command) -> String {
     let flags = if command.has_settings() { " [-f FILE.yml]... [flags]" } else { "" };
     let mut text = format!("usage: {}{flags}\n", usage(command));
     for paragraph in [&command.summary].into_iter().chain(command.details) {
-        text.push_str(&format!("\n{}\n", wrap(paragraph)));
+        // Examples have their own line breaks.
+        let lines: Vec<_> = match paragraph.contains('\n') {
+            true => paragraph.lines().map(str::to_owned).collect(),
+            false => vec![wrap(paragraph, COLUMNS)],
+        };
+        text.push_str(&format!("\n{}\n", lines.join("\n  ")));
     }
     let commands: Vec<_> = subcommands(command).map(|sub| row(&usage(sub), sub.summary)).collect();
     if !commands.is_empty() {
@@ -48,17 +54,15 @@ fn flags_of(command: &Command) -> Vec<[String; 2]> {
             rows.push([format!("--{} {}", setting.flag, setting.placeholder()), about]);
         }
     }
-    match command.name {
-        "" => rows.extend([
+    for Flag { name, value, about, .. } in command.flags() {
+        rows.push(row(format!("--{name} {value}").trim_end(), about));
+    }
+    if command.name.is_empty() {
+        rows.extend([
             row("-d", "Print the configuration in effect and exit, as m3ring config does."),
             row("--check", "Validate the configuration and exit, with 0 if it is valid."),
             row("-V, --version", "Print the version and exit."),
-        ]),
-        "restore" => rows.extend([
-            row("--namespace NAME", "Restore only this namespace."),
-            row("--partial", "Restore the intact files of a backup that has corrupt ones."),
-        ]),
-        _ => {}
+        ]);
     }
     rows.push(row("-h, --help", "Print this help and exit."));
     rows
@@ -71,15 +75,4 @@ fn row(first: &str, second: &str) -> [String; 2] {
 fn columns(rows: &[[String; 2]]) -> String {
     let width = rows.iter().map(|[first, _]| first.len()).max().unwrap_or(0);
     rows.iter().map(|[first, second]| format!("  {first:<width$}  {second}\n")).collect()
-}
-
-fn wrap(paragraph: &str) -> String {
-    let mut lines: Vec<String> = Vec::new();
-    for word in paragraph.split(' ') {
-        match lines.last_mut().filter(|line| line.len() + word.len() < COLUMNS) {
-            Some(line) => line.extend([" ", word]),
-            None => lines.push(word.to_owned()),
-        }
-    }
-    lines.join("\n")
 }

@@ -30,15 +30,16 @@ fn server(pieces: &'static [&'static [u8]]) -> SocketAddr {
 #[test]
 fn a_node_is_healthy() {
     let addr = server(&[b"HTTP/1.1 2", b"00 OK\r", b"\n", b"Content-Length: 0\r\n\r\n"]);
-    assert_eq!(check(addr, None).unwrap(), Healthy::Responded(addr));
+    assert_eq!(check(addr, "/health", None).unwrap(), Healthy::Responded(addr));
 }
 
 #[test]
 fn another_response_is_shown() {
     let addr = server(&[b"HTTP/1.1 503 Service Unavailable\r\n\r\n"]);
-    let text = check(addr, None).unwrap_err().to_string();
+    let text = check(addr, "/health", None).unwrap_err().to_string();
     assert!(text.contains("503 Service Unavailable"), "{text}");
-    let text = check(server(&[b"SSH-2.0-OpenSSH_9.2\r\n"]), None).unwrap_err().to_string();
+    let text =
+        check(server(&[b"SSH-2.0-OpenSSH_9.2\r\n"]), "/health", None).unwrap_err().to_string();
     assert!(text.contains("SSH-2.0"), "{text}");
 }
 
@@ -47,7 +48,7 @@ fn a_closed_port_is_named() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let addr = listener.local_addr().unwrap();
     drop(listener);
-    let error = check(addr, None).unwrap_err();
+    let error = check(addr, "/health", None).unwrap_err();
     assert!(matches!(&error, HealthError::NoResponse { source, .. }
         if source.kind() == ErrorKind::ConnectionRefused));
     assert!(error.to_string().contains(&addr.to_string()), "{error}");
@@ -56,11 +57,11 @@ fn a_closed_port_is_named() {
 #[test]
 fn silence_and_endless_lines_end() {
     let within = |ms| time::now().plus(Duration::from_millis(ms));
-    let error = status_line(server(&[b"HTTP/1.1 "]), None, within(50)).unwrap_err();
+    let error = status_line(server(&[b"HTTP/1.1 "]), "/health", None, within(50)).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::TimedOut);
     static LONG: [u8; HEAD_BYTES_MAX + 1] = [b'x'; HEAD_BYTES_MAX + 1];
     static LONG_LINE: &[&[u8]] = &[&LONG];
-    let error = status_line(server(LONG_LINE), None, within(10_000)).unwrap_err();
+    let error = status_line(server(LONG_LINE), "/health", None, within(10_000)).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::InvalidData);
 }
 

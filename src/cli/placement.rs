@@ -1,0 +1,361 @@
+//! `m3ring placement`: shows and changes which nodes hold which shards, through the HTTP API of any
+//! node.
+//!
+//! The node decides what moves, and rejects what is unsafe. A command fills in defaults, reports
+//! the difference between the placements before and after (`moves`), and follows it (`progress`).
+
+mod api;
+mod init;
+mod moves;
+mod progress;
+
+pub(super) use init::init;
+pub(super) use progress::Canceled;
+
+use super::args::{Invocation, UsageError};
+use super::client::ClientError;
+use super::format::{self, table};
+use super::{Outcome, print};
+use crate::cluster::status::Status;
+use api::{Api, Change};
+use m3_cluster::placement::{Instance, Placement, ShardState};
+use moves::Moves;
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+use std::error::Error;
+
+/// Enough to spread evenly over a hundred nodes.
+pub(super) const SHARDS_DEFAULT: u32 = 1023;
+
+const COLUMNS: [&str; 7] =
+    ["INSTANCE", "GROUP", "WEIGHT", "ENDPOINT", "AVAILABLE", "INITIALIZING", "LEAVING"];
+
+#[derive(Debug, thiserror::Error)]
+enum PlacementError {
+    #[error("the placement has no instance {id}; it has {}", known.join(", "))]
+    UnknownInstance { id: String, known: Vec<String> },
+    #[error("the replication factor is {current}, and it cannot be lowered to {wanted}")]
+    FewerReplicas { current: u32, wanted: u32 },
+    #[error(
+        "{replicas} replicas need as many isolation groups, and there would be {groups}: the \
+         cluster needs nodes in more groups"
+    )]
+    TooFewGroups { replicas: u32, groups: usize },
+}
+
+/// The instance `id` at `endpoint`, in a group of its own and with the weight 1.
+pub(super) fn instance_at(id: &str, endpoint: &str) -> Result<Instance, UsageError> {
+    let parsed = endpoint.rsplit_once(':').and_then(|(host, port)| {
+        let bracketed = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
+        let is_valid = !host.is_empty() && !host.contains(['/', ' ', ':', '=']);
+        let port = port.parse::<u16>().ok().filter(|port| *port > 0)?;
+        Some((bracketed.or(is_valid.then_some(host))?, port))
+    });
+    let (host, port) = parsed.ok_or_else(|| UsageError::BadValue {
+        what: format!("the endpoint of {id}"),
+        given: endpoint.to_owned(),
+        expected: "HOST:PORT with the port of the node's db.listenAddress, as in db1:9000",
+    })?;
+    Ok(Instance {
+        id: id.to_owned(),
+        isolation_group: id.to_owned(),
+        weight: 1,
+        endpoint: endpoint.to_owned(),
+        hostname: host.to_owned(),
+        port: port.into(),
+        ..Instance::default()
+    })
+}
+
+/// Parses `ID=HOST:PORT` or `ID=HOST:PORT@GROUP`. `group` applies if the argument names none.
+fn parse_instance(argument: &str, group: Option<&str>) -> Result<Instance, UsageError> {
+    let named = argument.split_once('=').filter(|(id, _)| !id.is_empty());
+    let (id, rest) = named.ok_or_else(|| UsageError::BadValue {
+        what: "a new instance".to_owned(),
+        given: argument.to_owned(),
+        expected: "ID=HOST:PORT, as in d=db4:9000",
+    })?;
+    let (endpoint, own_group) = rest.split_once('@').unwrap_or((rest, ""));
+    let group = Some(own_group).filter(|own| !own.is_empty()).or(group).unwrap_or(id);
+    Ok(Instance { isolation_group: group.to_owned(), ..instance_at(id, endpoint)? })
+}
+
+/// Instances as requests name them.
+fn documents(instances: &[Instance]) -> Value {
+    let document = |one: &Instance| {
+        json!({ "id": one.id, "isolationGroup": one.isolation_group, "zone": one.zone,
+            "weight": one.weight, "endpoint": one.endpoint, "hostname": one.hostname,
+            "port": one.port })
+    };
+    instances.iter().map(document).collect()
+}
+
+fn check_groups<'a>(
+    instances: impl Iterator<Item = &'a Instance>,
+    replicas: u32,
+) -> Result<(), PlacementError> {
+    let groups = instances.map(|one| &one.isolation_group).collect::<BTreeSet<_>>().len();
+    if groups < replicas as usize {
+        return Err(PlacementError::TooFewGroups { replicas, groups });
+    }
+    Ok(())
+}
+
+/// A command's view of the cluster.
+struct Session<'a> {
+    invocation: &'a Invocation,
+    api: Api,
+    status: Status,
+    placement: Placement,
+}
+
+impl<'a> Session<'a> {
+    fn open(invocation: &'a Invocation) -> Result<Self, Box<dyn Error>> {
+        let api = Api::new(&invocation.config()?)?;
+        Ok(Self { invocation, status: api.status()?, placement: api.placement()?, api })
+    }
+
+    fn instance(&self, id: &str) -> Result<&Instance, PlacementError> {
+        let all = &self.placement.instances;
+        let known = || all.keys().cloned().collect();
+        all.get(id).ok_or_else(|| PlacementError::UnknownInstance { id: id.into(), known: known() })
+    }
+
+    /// Checks that the arguments name instances.
+    fn check_ids(&self) -> Result<(), PlacementError> {
+        self.invocation.args.iter().try_for_each(|id| self.instance(id).map(drop))
+    }
+
+    /// Gives a new instance the cluster's zone, and `weight` or else the most common one.
+    fn complete(&self, instance: Instance, weight: Option<u32>) -> Instance {
+        let others = || self.placement.instances.values();
+        let count = |weight: &u32| others().filter(|other| other.weight == *weight).count();
+        let common = others().map(|other| other.weight).max_by_key(count);
+        let zone = others().map(|other| &other.zone).find(|zone| !zone.is_empty());
+        let zone = zone.unwrap_or(&self.api.zone).clone();
+        Instance { zone, weight: weight.or(common).unwrap_or(1).max(1), ..instance }
+    }
+
+    fn request(&self, route: &'static str, mut body: Value) -> Change {
+        if self.invocation.has("force") {
+            body["force"] = json!(true);
+        }
+        Change { route, body, is_dry_run: self.invocation.has("dry-run") }
+    }
+
+    /// The placement that a change would give.
+    fn try_change(&self, route: &'static str, body: Value) -> Result<Placement, ClientError> {
+        self.api.change(&Change { is_dry_run: true, ..self.request(route, body) })
+    }
+
+    /// Whether the command waits for the moves that it starts.
+    fn waits(&self) -> bool {
+        !self.invocation.has("dry-run") && !self.invocation.has("no-wait")
+    }
+
+    /// Moves shards until all instances have their share. One change moves at most one replica of a
+    /// shard, which may not be enough for several new instances.
+    fn rebalance(&mut self) -> Outcome {
+        let body = json!({ "instances": [] });
+        for _ in 1..self.placement.replicas {
+            if Moves::of(&self.try_change("/update", body.clone())?).is_empty() {
+                break;
+            }
+            print("rebalancing\n");
+            self.change("/update", body.clone())?;
+        }
+        Ok(true)
+    }
+
+    /// Makes a change, reports it, and waits for the moves that it starts.
+    fn change(&mut self, route: &'static str, body: Value) -> Outcome {
+        let change = self.request(route, body);
+        let after = self.api.change(&change)?;
+        let before = std::mem::replace(&mut self.placement, after);
+        let started = Moves::of(&self.placement).without(&Moves::of(&before));
+        let canceled = Moves::of(&before).canceled_in(&self.placement);
+        let shard_bytes = moves::shard_bytes(&self.status, &before);
+        print(&moves::describe(&started, &canceled, shard_bytes, change.is_dry_run));
+        if change.is_dry_run {
+            return Ok(true);
+        }
+        if !started.is_empty() && self.invocation.has("no-wait") {
+            print("m3ring placement show --watch shows the progress.\n");
+            return Ok(true);
+        }
+        self.follow(started, &before)
+    }
+
+    /// Waits for `moves`, and says which instances have left since `before`.
+    fn follow(&mut self, moves: Moves, before: &Placement) -> Outcome {
+        let mut canceled = 0;
+        if !moves.is_empty() {
+            (self.placement, canceled) = progress::follow(&self.api, moves)?;
+        }
+        for id in before.instances.keys().filter(|id| !self.placement.instances.contains_key(*id)) {
+            print(&format!("{id} is no longer in the placement and can be stopped\n"));
+        }
+        if canceled > 0 { Err(Canceled { shards: canceled }.into()) } else { Ok(true) }
+    }
+
+    /// Waits for the moves that are in progress.
+    fn follow_all(&mut self) -> Outcome {
+        let before = self.placement.clone();
+        self.follow(Moves::of(&before), &before)
+    }
+
+    /// Raises the replication factor to `wanted`. Each step takes one of the `new` instances, and
+    /// the last one all that are left.
+    fn raise(&mut self, wanted: u32, mut new: Vec<Instance>) -> Outcome {
+        let current = self.placement.replicas;
+        check_groups(self.placement.instances.values().chain(&new), wanted)?;
+        let body = |replicas: u32, new: &[Instance]| json!({ "replicationFactor": replicas, "instances": documents(new) });
+        if wanted > current + 1 {
+            if self.invocation.has("no-wait") {
+                let why = "--no-wait allows one step: raise --replicas by only 1";
+                return Err(UsageError::Combination(why).into());
+            }
+            // A mistake in the last instance would otherwise show only after hours.
+            self.try_change("/replication", body(current + 1, &new))?;
+        }
+        for replicas in current + 1..=wanted {
+            let count = if replicas == wanted { new.len() } else { new.len().min(1) };
+            let joining: Vec<_> = new.drain(..count).collect();
+            let with: String = joining.iter().map(|one| format!(", adding {}", one.id)).collect();
+            if self.invocation.has("dry-run") && replicas > current + 1 {
+                let shards = self.placement.shards;
+                print(&format!("then replication factor {replicas}{with}: {shards} more shards\n"));
+                continue;
+            }
+            print(&format!("replication factor {replicas}{with}\n"));
+            if replicas < wanted && !self.invocation.has("dry-run") {
+                print("If this command is interrupted, repeat it for the remaining steps.\n");
+            }
+            self.change("/replication", body(replicas, &joining))?;
+        }
+        Ok(true)
+    }
+}
+
+pub(super) fn show(invocation: &Invocation) -> Outcome {
+    let mut session = Session::open(invocation)?;
+    let Placement { instances, shards, replicas, .. } = &session.placement;
+    let cells = |one: &Instance| {
+        let count = |state| one.shards.iter().filter(|shard| shard.state == state).count();
+        let states = [ShardState::Available, ShardState::Initializing, ShardState::Leaving];
+        let about = [&one.id, &one.isolation_group, &one.weight.to_string(), &one.endpoint];
+        about.into_iter().cloned().chain(states.map(|state| count(state).to_string())).collect()
+    };
+    let rows = table(&COLUMNS, instances.values().map(cells));
+    print(&format!("{shards} shards, replication factor {replicas}\n\n{rows}\n"));
+    if Moves::of(&session.placement).is_empty() {
+        print("no shards are moving\n");
+    } else if invocation.has("watch") {
+        return session.follow_all();
+    } else {
+        for report in &session.status.moves {
+            print(&format!("{}\n", format::progress(report)));
+            report.problem.iter().for_each(|problem| print(&format!("  {problem}\n")));
+        }
+    }
+    Ok(true)
+}
+
+pub(super) fn add(invocation: &Invocation) -> Outcome {
+    let (weight, replicas) = (invocation.count("weight")?, invocation.count("replicas")?);
+    let parsed = invocation.args.iter().map(|one| parse_instance(one, invocation.flag("group")));
+    let parsed: Vec<_> = parsed.collect::<Result<_, _>>()?;
+    if parsed.is_empty() && replicas.is_none() {
+        return Err(UsageError::Combination("give ID=HOST:PORT, or --replicas, or both").into());
+    }
+    let mut session = Session::open(invocation)?;
+    let mut new: Vec<_> = parsed.into_iter().map(|one| session.complete(one, weight)).collect();
+    if let Some(wanted) = replicas {
+        let current = session.placement.replicas;
+        if wanted < current {
+            return Err(PlacementError::FewerReplicas { current, wanted }.into());
+        }
+        // An interrupted command has added some of them.
+        let is_added = |one: &mut Instance| {
+            session.instance(&one.id).is_ok_and(|known| known.endpoint == one.endpoint)
+        };
+        let is_repeated = new.extract_if(.., is_added).count() > 0 || invocation.args.is_empty();
+        if is_repeated && session.waits() {
+            session.follow_all()?;
+        }
+        if wanted == current && new.is_empty() {
+            return super::show(&format!("the replication factor is {current}: nothing to add\n"));
+        }
+    }
+    let has_several = new.len() > 1;
+    match replicas.filter(|wanted| *wanted > session.placement.replicas) {
+        Some(wanted) => session.raise(wanted, new)?,
+        None => session.change("", json!({ "instances": documents(&new) }))?,
+    };
+    // With `--force`, the moves of another change may still run.
+    if has_several && session.waits() && Moves::of(&session.placement).is_empty() {
+        session.rebalance()?;
+    }
+    Ok(true)
+}
+
+pub(super) fn replace(invocation: &Invocation) -> Outcome {
+    let (old, new) = (&invocation.args[0], &invocation.args[1]);
+    let weight = invocation.count("weight")?;
+    // Mistakes in the arguments are reported without a node.
+    parse_instance(new, None)?;
+    let mut session = Session::open(invocation)?;
+    let leaving = session.instance(old)?;
+    let new = parse_instance(new, invocation.flag("group").or(Some(&leaving.isolation_group)))?;
+    let new = session.complete(new, weight.or(Some(leaving.weight)));
+    let body = json!({ "leavingInstanceIDs": [old], "candidates": documents(&[new]) });
+    session.change("/replace", body)
+}
+
+pub(super) fn remove(invocation: &Invocation) -> Outcome {
+    let mut session = Session::open(invocation)?;
+    session.check_ids()?;
+    let (ids, Placement { instances, replicas, .. }) = (&invocation.args, &session.placement);
+    check_groups(instances.values().filter(|one| !ids.contains(&one.id)), *replicas)?;
+    let together = json!({ "instanceIds": ids });
+    // One change moves at most one replica of a shard, so nodes that share one leave in turn.
+    if ids.len() == 1
+        || invocation.has("no-wait")
+        || session.try_change("/remove", together.clone()).is_ok()
+    {
+        return session.change("/remove", together);
+    }
+    for (at, id) in ids.iter().enumerate() {
+        if at > 0 && invocation.has("dry-run") {
+            print(&format!("then {id} would be removed\n"));
+            continue;
+        }
+        print(&format!("removing {id} ({} of {})\n", at + 1, ids.len()));
+        session.change("/remove", json!({ "instanceIds": [id] }))?;
+    }
+    Ok(true)
+}
+
+pub(super) fn cancel(invocation: &Invocation) -> Outcome {
+    let mut session = Session::open(invocation)?;
+    session.check_ids()?;
+    if Moves::of(&session.placement).is_empty() {
+        return super::show("no shards are moving\n");
+    }
+    session.change("/cancel", json!({ "instanceIds": invocation.args }))
+}
+
+pub(super) fn update(invocation: &Invocation) -> Outcome {
+    let (id, weight) = (&invocation.args[0], invocation.count("weight")?);
+    let group = invocation.flag("group");
+    let endpoint = invocation.flag("endpoint").map(|at| instance_at(id, at)).transpose()?;
+    if weight.is_none() && group.is_none() && endpoint.is_none() {
+        return Err(UsageError::Combination("give --weight, --group or --endpoint").into());
+    }
+    let mut session = Session::open(invocation)?;
+    let old = session.instance(id)?;
+    let instance = json!({ "id": id, "weight": weight.unwrap_or(old.weight),
+        "isolationGroup": group.unwrap_or(&old.isolation_group),
+        "endpoint": endpoint.as_ref().unwrap_or(old).endpoint });
+    session.change("/update", json!({ "instances": [instance] }))
+}

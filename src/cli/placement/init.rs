@@ -1,0 +1,108 @@
+//! `m3ring placement init`: creates the placement and the first namespace of a new cluster.
+//!
+//! It is meant to run as a job beside starting nodes. So it retries, and keeps what exists.
+
+use super::api::{Api, PLACEMENT};
+use super::{SHARDS_DEFAULT, documents, parse_instance};
+use crate::cli::args::{Invocation, UsageError};
+use crate::cli::client::ClientError;
+use crate::cli::{Outcome, print, show};
+use m3_backup::BackupError;
+use m3_backup::node::NodeRequest;
+use m3_cluster::namespace::block_size_for;
+use m3_cluster::placement::{Instance, REPLICAS_DEFAULT};
+use m3_io::helper;
+use m3_io::time::{self, Monotonic};
+use m3_metric::go_duration;
+use serde_json::{Value, json};
+use std::time::Duration;
+
+const NAMESPACES: &str = "/api/v1/services/m3db/namespace";
+const NAME: &str = "default";
+const RETENTION_DEFAULT: &str = "30d";
+/// How long the command retries while the node or etcd is unavailable, and the pause in between.
+const RETRY_FOR: Duration = Duration::from_secs(120);
+const RETRY_AFTER: Duration = Duration::from_millis(500);
+
+pub(in crate::cli) fn init(invocation: &Invocation) -> Outcome {
+    let shards = invocation.count("shards")?.unwrap_or(SHARDS_DEFAULT);
+    let replicas = invocation.count("replicas")?.unwrap_or(REPLICAS_DEFAULT);
+    let retention = invocation.flag("retention").unwrap_or(RETENTION_DEFAULT);
+    let retention_ns = go_duration::parse(retention).ok().filter(|ns| *ns > 0);
+    let retention_ns = retention_ns.ok_or_else(|| UsageError::BadValue {
+        what: "--retention".to_owned(),
+        given: retention.to_owned(),
+        expected: "a duration, as in 30d",
+    })?;
+    let api = Api::new(&invocation.config()?)?;
+    let in_zone = |one| Instance { zone: api.zone.clone(), ..one };
+    let instances = invocation.args.iter().map(|one| parse_instance(one, None).map(in_zone));
+    let instances: Vec<_> = instances.collect::<Result<_, _>>()?;
+    let client = Retrying { api: &api, until: time::now().plus(RETRY_FOR) };
+
+    let has_placement = client.send(PLACEMENT, None, "get the placement")?.is_some();
+    // Rejects a standalone node, which would accept a placement and ignore it.
+    if let Err(error @ ClientError::Standalone) = api.status() {
+        return Err(error.into());
+    }
+    let body = json!({ "numShards": shards, "replicationFactor": replicas,
+        "instances": documents(&instances) });
+    let route = format!("{PLACEMENT}/init");
+    if has_placement || client.send(&route, Some(body), "create the placement")?.is_none() {
+        print("the cluster has a placement, which is kept\n");
+    } else {
+        print(&format!(
+            "created a placement with {shards} shards and replication factor {replicas}\n"
+        ));
+    }
+
+    let registry = client.send(NAMESPACES, None, "get the namespaces")?.unwrap_or_default();
+    if registry["registry"]["namespaces"].as_object().is_some_and(|all| !all.is_empty()) {
+        return show("the cluster has namespaces, which are kept\n");
+    }
+    let options = json!({ "coldWritesEnabled": true, "retentionOptions": {
+        "retentionPeriodNanos": retention_ns.to_string(),
+        "blockSizeNanos": block_size_for(retention_ns).to_string(),
+        "bufferPastDuration": "10m", "bufferFutureDuration": "2m" } });
+    let body = json!({ "name": NAME, "options": options });
+    client.send(NAMESPACES, Some(body), "create the namespace")?;
+    print(&format!("created the namespace {NAME} with a retention of {retention}\n"));
+    let route = format!("{NAMESPACES}/ready");
+    client.send(&route, Some(json!({ "name": NAME })), "wait for the nodes")?;
+    show("the cluster is ready\n")
+}
+
+struct Retrying<'a> {
+    api: &'a Api,
+    until: Monotonic,
+}
+
+impl Retrying<'_> {
+    /// Posts `body`, or without one gets `route`. Returns `None` if the document to create exists,
+    /// or the one to get does not.
+    fn send(
+        &self,
+        route: &str,
+        body: Option<Value>,
+        wanted: &str,
+    ) -> Result<Option<Value>, BackupError> {
+        let (method, harmless) = if body.is_some() { ("POST", 409) } else { ("GET", 404) };
+        let body = &body.map(|body| body.to_string()).unwrap_or_default();
+        let request = NodeRequest { method, route, body, is_dry_run: false, wanted };
+        let mut is_reported = false;
+        loop {
+            let response = self.api.node.exchange(request);
+            let status = response.as_ref().ok().map(|(status, _)| *status);
+            match response.and_then(|response| self.api.node.accept(wanted, response)) {
+                Ok(text) => return Ok(Some(serde_json::from_str(&text).unwrap_or_default())),
+                Err(_) if status == Some(harmless) => return Ok(None),
+                Err(error) if status.is_some_and(|status| status < 500) => return Err(error),
+                Err(error) if time::now() >= self.until => return Err(error),
+                Err(error) if !is_reported => print(&format!("retrying: {error}\n")),
+                Err(_) => {}
+            }
+            is_reported = true;
+            helper::sleep(RETRY_AFTER);
+        }
+    }
+}

@@ -1,0 +1,117 @@
+//! Follows shard moves until they end: in one view on a terminal, and in plain lines otherwise.
+//!
+//! The placement says whether a move has ended, and the cluster's status how far it is. The command
+//! only reads, so the moves do not depend on it.
+
+use super::api::Api;
+use super::moves::Moves;
+use crate::cli::client::ClientError;
+use crate::cli::format::{age, progress, wrap};
+use crate::cli::print;
+use crate::cluster::status::MoveReport;
+use m3_cluster::placement::Placement;
+use m3_io::helper;
+use m3_io::time::{self, Monotonic};
+use std::io::IsTerminal as _;
+use std::time::Duration;
+
+/// The pause between requests doubles from the first value to the second.
+const POLL_EVERY: [Duration; 2] = [Duration::from_millis(125), Duration::from_secs(1)];
+/// How long the node or etcd may be unavailable before the command gives up.
+const UNAVAILABLE_MAX: Duration = Duration::from_secs(600);
+/// Without a terminal, how often a move is printed while its phase stays the same.
+const PRINT_EVERY: Duration = Duration::from_secs(10);
+/// The width of the view. A line that the terminal broke could not be overwritten.
+const COLUMNS: usize = 79;
+
+/// Moves have ended without giving their targets the shards.
+#[derive(Debug, thiserror::Error)]
+#[error("the moves of {shards} shards were canceled; m3ring placement show shows the placement")]
+pub(in crate::cli) struct Canceled {
+    pub(super) shards: usize,
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("{0}. The moves continue: follow them at another node with m3ring placement show --watch")]
+pub(super) struct GaveUp(ClientError);
+
+/// Waits until all of `pending` have ended. Returns the placement then, and how many were canceled.
+pub(super) fn follow(api: &Api, mut pending: Moves) -> Result<(Placement, usize), GaveUp> {
+    print("Ctrl-C does not stop the moves; m3ring placement cancel does.\n");
+    let (begun, targets) = (time::now(), pending.targets());
+    let mut view = View::new();
+    let (mut canceled, mut responded, mut pause) = (0, begun, POLL_EVERY[0]);
+    loop {
+        match api.placement().and_then(|placement| Ok((placement, api.status()?))) {
+            Ok((placement, mut status)) => {
+                responded = time::now();
+                canceled += pending.canceled_in(&placement).len();
+                pending.keep_pending(&placement);
+                status.moves.retain(|report| targets.contains(&report.instance));
+                // The status lists a move until the node has adopted its end.
+                if pending.is_empty() && status.moves.is_empty() {
+                    view.erase();
+                    if canceled == 0 {
+                        let took = age(responded.since(begun).as_secs());
+                        print(&format!("all moves have finished after {took}\n"));
+                    }
+                    return Ok((placement, canceled));
+                }
+                view.show_moves(&status.moves);
+            }
+            Err(error) if time::now().since(responded) > UNAVAILABLE_MAX => {
+                return Err(GaveUp(error));
+            }
+            Err(error) => view.show(&[format!("retrying: {error}")], "unavailable".to_owned()),
+        }
+        helper::sleep(pause);
+        pause = POLL_EVERY[1].min(pause * 2);
+    }
+}
+
+struct View {
+    is_terminal: bool,
+    /// The lines on the terminal that the next update replaces.
+    drawn: usize,
+    /// The state that was last printed as plain lines, and when.
+    printed: Option<(String, Monotonic)>,
+}
+
+impl View {
+    fn new() -> Self {
+        Self { is_terminal: std::io::stdout().is_terminal(), drawn: 0, printed: None }
+    }
+
+    fn show_moves(&mut self, reports: &[MoveReport]) {
+        let (mut lines, mut state) = (Vec::new(), Vec::new());
+        for report in reports {
+            lines.push(progress(report));
+            lines.extend(report.problem.iter().map(|problem| format!("problem: {problem}")));
+            state.push((&report.instance, &report.phase, report.problem.is_some()));
+        }
+        self.show(&lines, format!("{state:?}"));
+    }
+
+    /// Plain lines are printed at once only if their `state` is new.
+    fn show(&mut self, lines: &[String], state: String) {
+        let now = time::now();
+        let is_recent =
+            |(last, at): &(String, Monotonic)| *last == state && now.since(*at) < PRINT_EVERY;
+        if self.is_terminal {
+            let text: String = lines.iter().map(|line| wrap(line, COLUMNS) + "\n").collect();
+            self.erase();
+            print(&text);
+            self.drawn = text.lines().count();
+        } else if !self.printed.as_ref().is_some_and(is_recent) {
+            lines.iter().for_each(|line| print(&format!("{line}\n")));
+            self.printed = Some((state, now));
+        }
+    }
+
+    fn erase(&mut self) {
+        if self.drawn > 0 {
+            // Moves the cursor up, and clears the screen from there.
+            print(&format!("\x1b[{}A\x1b[J", std::mem::take(&mut self.drawn)));
+        }
+    }
+}
