@@ -6,9 +6,11 @@
 mod anti_entropy;
 mod conflicts;
 mod faults;
+mod found;
 mod machines;
 mod mistakes;
 mod moves;
+mod placement_commands;
 mod readiness;
 mod restores;
 mod roles;

@@ -31,7 +31,7 @@ const SHOWN_MAX: usize = 5;
 const NOISE: &str = "noise_of_this_test";
 
 /// The directories of all commits, by name.
-fn commits() -> Option<Vec<PathBuf>> {
+pub fn commits() -> Option<Vec<PathBuf>> {
     let entries = fs::read_dir(shared("stored")?).unwrap();
     let paths = entries.map(|entry| entry.unwrap().path());
     let mut paths: Vec<_> = paths.filter(|path| path.join("answers.json").is_file()).collect();
@@ -40,7 +40,7 @@ fn commits() -> Option<Vec<PathBuf>> {
     Some(paths)
 }
 
-fn json(path: &Path) -> Json {
+pub fn json(path: &Path) -> Json {
     let text = fs::read(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
     serde_json::from_slice(&text).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
@@ -69,7 +69,7 @@ fn unpack(archive: &Path, strip: usize, into: &Path) -> Option<()> {
 }
 
 /// A copy of the data directory of a commit, where [`Node`] looks for it.
-fn copy(commit: &Path) -> Option<Arc<TempDir>> {
+pub fn copy(commit: &Path) -> Option<Arc<TempDir>> {
     let dir = TempDir::new("stored");
     // The archive has one directory, whose name does not matter.
     unpack(&commit.join("data.tar.zst"), 1, &dir.path().join("data"))?;
@@ -138,7 +138,7 @@ fn same_results(node: &Node, commit: &Path, when: &str) {
 }
 
 /// Where the node's results differ from those that are `recorded`.
-fn differences_from(node: &Node, recorded: &Json) -> Vec<String> {
+pub fn differences_from(node: &Node, recorded: &Json) -> Vec<String> {
     let requests = recorded["asked"].as_array().expect("a list of requests");
     assert!(!requests.is_empty());
     let mut found = Vec::new();
