@@ -1,4 +1,4 @@
-# The values of the chart: one node with a disk of its own.
+# The values of the chart: one node with a disk of its own, or with `cluster` several.
 #   helm install m3ring deploy/helm/m3ring --set image.repository=REGISTRY/m3ring
 
 image:
@@ -7,6 +7,44 @@ image:
   tag: ""
   pullPolicy: IfNotPresent
 imagePullSecrets: []
+
+# Several nodes that replicate each other. docs/install.md says how to add, remove and restart them.
+cluster:
+  # This cannot be changed by an upgrade.
+  enabled: false
+  # The number of pods. A new pod stores nothing before `m3ring placement add`. Run `m3ring placement remove` before you lower it.
+  replicas: 3
+  # Instead of `replicas`: the number of pods by zone, as in {eu-1a: 1, eu-1b: 1, eu-1c: 1}. A shard's replicas are then in
+  # different zones. Each zone is a StatefulSet, and an upgrade leaves it to you to restart one zone after the other.
+  zones: {}
+  zoneLabel: topology.kubernetes.io/zone
+  # Whether each pod must have a machine to itself (required), or shares one if it has to (preferred).
+  antiAffinity: required
+  # The chart does not run etcd.
+  etcd:
+    # Hosts and ports, as in [etcd-0.etcd:2379, etcd-1.etcd:2379, etcd-2.etcd:2379].
+    endpoints: []
+    # Clusters with different environments can share an etcd. Empty is NAMESPACE.NAME of the release.
+    env: ""
+    # For TLS, a secret with the key ca.crt. For a client certificate, also one with tls.crt and tls.key; it may be the same.
+    caSecret: ""
+    clientSecret: ""
+    # For authentication, a user and the secret with its password.
+    username: ""
+    passwordSecret: ""
+    passwordKey: password
+  # The job that creates the placement and the namespace `default`. It changes neither once they exist.
+  init:
+    enabled: true
+    replicationFactor: 3
+    # 0 is the default of `m3ring placement init`. The number cannot be changed later.
+    shards: 0
+    retention: 30d
+    # If the API has TLS or users: https, and variables such as M3RING_CA_FILE and M3RING_TOKEN, with the files that they name.
+    scheme: http
+    env: []
+    volumes: []
+    volumeMounts: []
 
 # The node's configuration, as `m3ring config` prints it with every key. A change restarts the node.
 config:

@@ -6,4 +6,4 @@ metadata:
     {{- include "m3ring.labels" . | nindent 4 }}
 data:
   m3dbnode.yml: |
-    {{- toYaml .Values.config | nindent 4 }}
+    {{- include "m3ring.config" . | nindent 4 }}
