@@ -8,7 +8,7 @@ scrape_configs:
       - targets: ["localhost:9090"]
   - job_name: m3ring
     static_configs:
-      - targets: ["a:7203", "b:7203", "c:7203"]
+      - targets: ["a:7203", "b:7203", "c:7203", "d:7203"]
 remote_write:
   - url: http://a:7201/api/v1/prom/remote/write
   - url: http://b:7201/api/v1/prom/remote/write

@@ -1,6 +1,12 @@
 # Three nodes with three replicas and an etcd; a Prometheus that writes to two of them, and a Grafana that queries the third:
 #   docker compose -f deploy/docker/cluster.yaml up --build
 # The nodes' APIs are on ports 7201, 7301 and 7401, Grafana is on 3000 (admin, admin), Prometheus on 9090.
+#
+# A fourth node, d, is on port 7501. It stores nothing and is not ready, which also raises an alert, until you add it:
+#   docker compose -f deploy/docker/cluster.yaml exec a /m3ring placement add d=d:9000 --dry-run
+#   docker compose -f deploy/docker/cluster.yaml exec a /m3ring placement add d=d:9000
+#   docker compose -f deploy/docker/cluster.yaml exec a /m3ring placement show
+#   docker compose -f deploy/docker/cluster.yaml exec a /m3ring placement remove d
 x-node: &node
   image: m3ring
   build: ../..
@@ -41,27 +47,20 @@ services:
     networks: {default: {aliases: [m3ring]}}
     ports: ["7401:7201", "7403:7203"]
     volumes: ["c_data:/var/lib/m3db", "./cluster-node.yml:/etc/m3dbnode/m3dbnode.yml:ro"]
+  d:
+    <<: *node
+    environment: {ID: d}
+    ports: ["7501:7201", "7503:7203"]
+    volumes: ["d_data:/var/lib/m3db", "./cluster-node.yml:/etc/m3dbnode/m3dbnode.yml:ro"]
 
-  # Creates the database once, and exits. Its namespace rejects samples older than ten minutes, such as a backlog after an
-  # outage. To accept them, recreate it with coldWritesEnabled (docs/operations.md, "Retention of a namespace").
+  # Creates the placement and the namespace unless they exist, and exits.
   create:
-    image: curlimages/curl:8.11.1
+    <<: *node
     restart: on-failure
     depends_on: [a, b, c]
-    command:
-      - --fail-with-body
-      - --retry
-      - "60"
-      - --retry-delay
-      - "1"
-      - --retry-all-errors
-      - http://a:7201/api/v1/database/create
-      - --data
-      - >-
-        {"type":"cluster","namespaceName":"default","retentionTime":"720h","numShards":"64","replicationFactor":"3","hosts":[
-        {"id":"a","address":"a","port":9000,"isolationGroup":"a","zone":"embedded"},
-        {"id":"b","address":"b","port":9000,"isolationGroup":"b","zone":"embedded"},
-        {"id":"c","address":"c","port":9000,"isolationGroup":"c","zone":"embedded"}]}
+    healthcheck: {disable: true}
+    environment: {M3RING_URL: "http://a:7201"}
+    command: [placement, init, "a=a:9000", "b=b:9000", "c=c:9000", --replicas, "3", --retention, 30d]
 
   prometheus:
     image: prom/prometheus:v3.5.0
@@ -88,5 +87,6 @@ volumes:
   a_data:
   b_data:
   c_data:
+  d_data:
   prometheus_data:
   grafana_data:

@@ -1,0 +1,167 @@
+# shellcheck shell=bash disable=SC2154
+# A part of deploy/check: runs the clusters of the Helm chart and of the Compose file as processes, against a real etcd.
+#
+# A container is a process with its own host name, loopback address and directory. Its configuration, arguments and probes
+# come from the files under test. Only paths and listen addresses are changed.
+
+declare -A address=()
+series=200
+
+start_network() {
+  ip link set lo up
+  echo '127.0.0.1 localhost etcd' >"$work/hosts"
+  mount --bind "$work/hosts" /etc/hosts
+  trap '[ $? = 0 ] || tail -n 30 "$work"/*.log >&2' EXIT
+}
+
+# eventually COMMAND...
+eventually() {
+  local end=$((SECONDS + 120))
+  until "$@" >"$work/attempt" 2>&1; do
+    [ $SECONDS -lt $end ] || fail "$*: $(cat "$work/attempt")"
+    sleep 0.2
+  done
+}
+
+# create_container NAME DNS-NAME...: the configuration is on standard input.
+create_container() {
+  address[$1]=127.0.1.$((${#address[@]} + 1))
+  echo "${address[$1]} ${*:2}" >>"$work/hosts"
+  mkdir -p "$work/$1/etc/m3dbnode"
+  sed -E "s#/(etc|var)/#$work/$1&#; s/0\.0\.0\.0/${address[$1]}/" >"$work/$1/etc/m3dbnode/m3dbnode.yml"
+}
+
+# m3ring_in NAME ARGUMENT...
+m3ring_in() {
+  local name=$1 listen=(--http.listen "${address[$1]}:7201" --metrics.listen "${address[$1]}:7203")
+  shift
+  # shellcheck disable=SC2016 # The inner shell expands them.
+  timeout 600 unshare --uts sh -c 'hostname "$0" && exec "$@"' "$name" "$program" "${@/#\/etc\//$work/$name/etc/}" "${listen[@]}"
+}
+
+write_series() {
+  seq $series | sed 's/.*/moved{n="&"} 1/' | curl -sS --fail-with-body --data-binary @- "http://${address[$1]}:7201/api/v1/import/prometheus"
+}
+
+has_all_series() {
+  curl -sS "http://${address[$1]}:7201/api/v1/query" -H 'M3-Read-Consistency-Level: majority' -d 'query=count(last_over_time(moved[1h]))' |
+    jq -e "., .data.result[0].value[1] == \"$series\""
+}
+
+# has_members NAME IDS: whether exactly these instances have shards, all of them available.
+has_members() {
+  curl -sS "http://${address[$1]}:7201/api/v1/services/m3db/placement" | jq -e --arg ids "$2" '.placement.instances |
+    map_values([.shards[].state] | unique) | ., (keys | join(" ")) == $ids and all(. == ["AVAILABLE"])'
+}
+
+compose_runs_a_cluster() {
+  local file=deploy/docker/cluster.yaml name words commands=0
+  start_network
+  yq .services $file >"$work/services.json"
+  mapfile -t words < <(jq -r --arg dir "$work/etcd" '.etcd.command[] | sub("^/etcd$"; $dir)' "$work/services.json")
+  "${words[@]}" >"$work/etcd.log" 2>&1 &
+  for name in a b c d; do
+    grep -qF "\"$name:7203\"" deploy/docker/cluster-prometheus.yml || fail "Prometheus does not scrape $name"
+    create_container $name $name <"deploy/docker/$(jq -r ".$name.volumes[1] | split(\":\")[0]" "$work/services.json")"
+    ID=$(jq -r ".$name.environment.ID" "$work/services.json") m3ring_in $name -f /etc/m3dbnode/m3dbnode.yml >"$work/$name.log" 2>&1 &
+  done
+  mapfile -t words < <(jq -r '.create.command[]' "$work/services.json")
+  M3RING_URL=$(jq -r .create.environment.M3RING_URL "$work/services.json") eventually "$program" "${words[@]}"
+  eventually has_members a "a b c"
+  eventually write_series a
+  eventually m3ring_in d health
+  while read -ra words; do
+    m3ring_in "${words[@]}" >>"$work/commands.log" 2>&1 </dev/null || fail "the header's command ${words[*]}"
+    case "${words[*]}" in
+      *--dry-run | *remove*) eventually has_members b "a b c" ;;
+      *) eventually has_members b "a b c d" ;;
+    esac
+    eventually has_all_series c
+    commands=$((commands + 1))
+  done < <(sed -n "s|^#   docker compose -f $file exec \(.*\) /m3ring|\1|p" $file)
+  [ $commands = 4 ] || fail "the header of $file has $commands commands for nodes"
+  ok "the Compose cluster starts, and the commands in its header add and remove the fourth node"
+}
+
+# An etcd that requires a client certificate and a password, and the secrets for it.
+start_secured_etcd() {
+  local tls=$work/secrets/etcd-tls new=(req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 1) command
+  mkdir -p "$tls" "$work/secrets/etcd-user"
+  echo -n sesame >"$work/secrets/etcd-user/word"
+  openssl "${new[@]}" -subj /CN=ca -keyout "$work/ca.key" -out "$tls/ca.crt" 2>"$work/openssl.log"
+  openssl "${new[@]}" -subj /CN=etcd -keyout "$tls/tls.key" -out "$tls/tls.crt" -CA "$tls/ca.crt" -CAkey "$work/ca.key" \
+    -addext basicConstraints=CA:FALSE -addext subjectAltName=DNS:etcd,IP:127.0.0.1 2>"$work/openssl.log"
+  etcd --data-dir "$work/etcd" --listen-client-urls https://127.0.0.1:2379 --advertise-client-urls https://etcd:2379 --bcrypt-cost 4 \
+    --cert-file "$tls/tls.crt" --key-file "$tls/tls.key" --trusted-ca-file "$tls/ca.crt" --client-cert-auth >"$work/etcd.log" 2>&1 &
+  for command in 'user add root:sesame' 'user grant-role root root' 'auth enable'; do
+    # shellcheck disable=SC2086 # Several words.
+    eventually etcdctl --endpoints https://etcd:2379 --cacert "$tls/ca.crt" --cert "$tls/tls.crt" --key "$tls/tls.key" $command
+  done
+}
+
+# render REPLICAS: the release, as one object with a key for each kind.
+render() {
+  helm template one deploy/helm/m3ring -n shop --set "cluster.enabled=true,cluster.replicas=$1" --set-json 'cluster.etcd={
+    "endpoints": ["etcd:2379"], "caSecret": "etcd-tls", "clientSecret": "etcd-tls",
+    "username": "root", "passwordSecret": "etcd-user", "passwordKey": "word"}' 2>"$work/helm.log" |
+    yq -s 'INDEX(.kind)' >"$work/release.json"
+}
+
+rendered() { jq -r "$1" "$work/release.json"; }
+
+start_pod() {
+  local pod=one-m3ring-$1 domain words from to
+  domain=$(rendered .StatefulSet.spec.serviceName).shop.svc
+  create_container "$pod" "$pod.$domain" "$domain" < <(rendered '.ConfigMap.data["m3dbnode.yml"]')
+  while read -r from to; do
+    install -D "$work/secrets/$from" "$work/$pod$to"
+  done < <(rendered '.StatefulSet.spec.template.spec | (.containers[0].volumeMounts | INDEX(.name)) as $mounts | .volumes[] |
+    $mounts[.name].mountPath as $dir | .projected.sources[]?.secret | .name as $name | .items[] | "\($name)/\(.key) \($dir)/\(.path)"')
+  mapfile -t words < <(rendered '.StatefulSet.spec.template.spec.containers[0].args[]')
+  m3ring_in "$pod" "${words[@]}" >"$work/$pod.log" 2>&1 &
+}
+
+# probe startup|readiness ORDINAL
+probe() {
+  local words
+  mapfile -t words < <(rendered ".StatefulSet.spec.template.spec.containers[0].$1Probe.exec.command[1:][]")
+  m3ring_in "one-m3ring-$2" "${words[@]}"
+}
+
+is_unready() { ! probe readiness "$1"; }
+
+run_job() {
+  local words job='.Job.spec.template.spec.containers[0]'
+  mapfile -t words < <(rendered "$job.args[]")
+  eventually env "$(rendered "$job.env[] | .name + \"=\" + .value")" "$program" "${words[@]}"
+}
+
+chart_runs_a_cluster() {
+  local ordinal first=one-m3ring-0 three="one-m3ring-0 one-m3ring-1 one-m3ring-2" pod job fourth
+  start_network
+  start_secured_etcd
+  render 3
+  for ordinal in 0 1 2; do start_pod $ordinal; done
+  for ordinal in 0 1 2; do eventually probe startup $ordinal; done
+  is_unready 0 >"$work/attempt" 2>&1 || fail "a pod is ready without a placement"
+  run_job
+  for ordinal in 0 1 2; do eventually probe readiness $ordinal; done
+  eventually write_series $first
+
+  pod=$(rendered .StatefulSet.spec.template) job=$(rendered .Job.metadata.name)
+  render 4
+  [ "$(rendered .StatefulSet.spec.template)" = "$pod" ] || fail "scaling up restarts the pods"
+  [ "$(rendered .Job.metadata.name)" != "$job" ] || fail "scaling up changes the job, which Kubernetes rejects"
+  start_pod 3
+  eventually probe startup 3
+  run_job
+  has_members $first "$three" >"$work/attempt" || fail "the second job has changed the placement: $(cat "$work/attempt")"
+  is_unready 3 >"$work/attempt" 2>&1 || fail "a pod is ready before it is added"
+
+  fourth=$(grep -o 'm3ring placement add [^`]*' docs/install.md | sed 's/.* //; s/m3ring-/one-&/g; s/NAMESPACE/shop/')
+  m3ring_in $first placement add "$fourth" -f /etc/m3dbnode/m3dbnode.yml >"$work/add.log" 2>&1 || fail "placement add $fourth"
+  eventually has_members $first "$three one-m3ring-3"
+  eventually probe readiness 3
+  eventually has_all_series one-m3ring-3
+  ok "the chart's pods and job form a cluster on a secured etcd, and a fourth pod joins as the manual says"
+}
