@@ -17,29 +17,20 @@
 //! [`level`] says how many replicas a write or a read needs, [`Acks`] counts the acknowledgments of
 //! a write, and [`read_plan`] chooses the replicas for a read.
 //!
-//! The per-shard rules for nodes that join, leave and lose their disks are in [`ownership`] (owners
-//! and moves), [`floor`] (fencing), [`hand_over`] (becoming an owner), [`recovery`] (startup after
-//! data loss) and [`journal`] (catch-up positions). `cluster/tests` model-checks them.
+//! [`journal`] has the positions from which replicas catch up. `cluster/tests` model-checks moves,
+//! the counting and the catch-up.
 //!
 //! Invariant: replicas are sorted by instance id, so all nodes with the same placement choose the
 //! same primary.
 
 mod acks;
-pub mod floor;
-pub mod hand_over;
 pub mod journal;
 pub mod level;
-pub mod ownership;
 mod read;
-pub mod recovery;
 
 pub use acks::{Acks, Verdict};
-pub use floor::{Floor, Rejection, ReplicaStatus, ReplicaTask};
-pub use hand_over::HandOver;
 pub use level::{BadLevel, ReadLevel, WriteLevel};
-pub use ownership::{Members, Ownership};
 pub use read::{ConsistencyError, ReadPart, ReadPlan, read_plan, read_plan_for};
-pub use recovery::Recovery;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

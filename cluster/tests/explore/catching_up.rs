@@ -3,7 +3,7 @@
 //!
 //! A *round* reads a peer's journal, pulls from the peer's storage, syncs, and stores the position.
 //! At its end the follower must have on disk everything that the peer had acknowledged at its
-//! start; `owners` relies on that. Rounds must also be able to bring every follower that far.
+//! start; `moves` relies on that. Rounds must also be able to bring every follower that far.
 
 use crate::search::{Model, STUCK, Violation, assert_found, assert_holds, only_if, spend};
 use m3_cluster::topology::journal::{CatchUp, JournalExtent, JournalPosition};

@@ -4,9 +4,10 @@
 //! The verdict of [`Acks`] is compared with a count by shard, made from the placement. And once a
 //! write has a majority, every plan of a majority read must reach a node that has it.
 
+use crate::members::Members;
 use crate::search::{Model, STUCK, Violation, assert_found, assert_holds, only_if};
 use m3_cluster::placement::{Instance, Placement, PlacementKind, Shard, ShardState};
-use m3_cluster::topology::{Acks, Members, ReadLevel, Topology, Verdict, WriteLevel, read_plan};
+use m3_cluster::topology::{Acks, ReadLevel, Topology, Verdict, WriteLevel, read_plan};
 use m3_metric::ShardSet;
 use std::collections::BTreeSet;
 use std::hash::{Hash, Hasher};

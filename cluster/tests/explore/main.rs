@@ -1,9 +1,9 @@
-//! Model checks of the rules in `topology`: every order of events among a few nodes is explored.
+//! Model checks of the replication rules: every order of events among a few nodes is explored.
 //!
-//! Each model simulates disks, links and clocks, and leaves every decision to the real functions.
-//! Each also has *seeded bugs*: a parameter makes it ignore or misuse one rule, and the search must
-//! then find a violation. That shows that the rule is needed, and that the model can detect its
-//! absence.
+//! Each model simulates disks, links and clocks, and calls the real functions for the decisions
+//! that this crate makes. Each also has *seeded bugs*: a parameter makes it ignore or misuse one
+//! rule, and the search must then find a violation. That shows that the rule is needed, and that
+//! the model can detect its absence.
 //!
 //! `M3RING_EXPLORE=1` adds larger cases, which take minutes and several GiB. With `--nocapture`
 //! every case prints its number of states, and every seeded bug a shortest path to its violation.
@@ -16,7 +16,8 @@
 
 mod catching_up;
 mod counting;
-mod owners;
+mod members;
+mod moves;
 mod search;
 
 fn wants_larger_cases() -> bool {

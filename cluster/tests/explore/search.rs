@@ -32,8 +32,9 @@ pub trait Model: Debug {
 }
 
 /// Lets a step go on only if `condition` holds.
-pub fn only_if(condition: bool) -> Option<()> {
-    condition.then_some(())
+#[inline(always)]
+pub const fn only_if(condition: bool) -> Option<()> {
+    if condition { Some(()) } else { None }
 }
 
 /// Lets a step go on only if it may happen once more.
@@ -55,7 +56,8 @@ pub fn assert_found(bug: impl Debug, model: &impl Model, violation: Violation) {
     match search(model) {
         Ok(states) => panic!("{model:?} does no harm in {states} states"),
         Err(found) => {
-            println!("{bug:?}: {} after {:?}", found.violation, found.way);
+            let SearchResult { states, way, .. } = &found;
+            println!("{bug:?}, in {states} states: {} after {way:?}", found.violation);
             assert_eq!(found.violation, violation, "{model:?}");
         }
     }
@@ -64,6 +66,7 @@ pub fn assert_found(bug: impl Debug, model: &impl Model, violation: Violation) {
 struct SearchResult<Step> {
     violation: Violation,
     way: Vec<Step>,
+    states: usize,
 }
 
 struct Visit<M: Model> {
@@ -85,7 +88,7 @@ fn search<M: Model>(model: &M) -> Result<usize, SearchResult<M::Step>> {
     while let Some(state) = visits.get(at).map(|visit| Rc::clone(&visit.state)) {
         assert!(visits.len() <= STATES_MAX, "{model:?} has more than {STATES_MAX} states");
         if let Some(violation) = model.violation(&state) {
-            return Err(SearchResult { violation, way: way_to(&visits, at) });
+            return Err(SearchResult { violation, way: way_to(&visits, at), states: visits.len() });
         }
         for (place, step) in steps.iter().enumerate() {
             let Some(next) = model.after(&state, *step) else { continue };
@@ -101,7 +104,9 @@ fn search<M: Model>(model: &M) -> Result<usize, SearchResult<M::Step>> {
         at += 1;
     }
     match first_stuck(model, &visits) {
-        Some(at) => Err(SearchResult { violation: STUCK, way: way_to(&visits, at) }),
+        Some(at) => {
+            Err(SearchResult { violation: STUCK, way: way_to(&visits, at), states: visits.len() })
+        }
         None => Ok(visits.len()),
     }
 }
