@@ -15,6 +15,7 @@ mod layout;
 mod name;
 mod output;
 mod pages;
+mod receive;
 mod rows;
 #[cfg(test)]
 mod tests;
@@ -27,3 +28,4 @@ pub use layout::Content;
 pub use name::{BlockName, Volume, directory};
 pub use output::{Files, FinishedFile, Output};
 pub use pages::PageCheck;
+pub use receive::{PIECE_ALIGN, StoredFiles, receive};

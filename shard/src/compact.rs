@@ -4,7 +4,7 @@
 //! more. A query reads all of them, so they are merged into one: series by series in the order of
 //! labels that all files have. The core reads, and its helper thread decodes, merges and encodes.
 //!
-//! The samples of some shards are copied to a file of their own in the same way ([`copy`]).
+//! The samples of some shards are copied for another node in the same way ([`export`]).
 //!
 //! Always holds: the output equals its inputs together, where the last write of a timestamp wins
 //! and deleted samples are omitted. Inputs that a crash leaves beside it are thus harmless, as long
@@ -18,8 +18,9 @@ use crate::owner::{ShardMap, ShardRange};
 use crate::runs::Runs;
 use crate::volumes::{VolumeFile, VolumeList};
 use m3_index::{LabelTable, Postings, table_order};
+use m3_io::file::File;
 use m3_io::idle::Helper;
-use m3_metric::{NamespaceId, SeriesOrdinal};
+use m3_metric::{NamespaceId, SeriesOrdinal, ShardSet};
 use std::cmp::Ordering;
 use std::io;
 use std::ops::Range;
@@ -68,9 +69,6 @@ pub struct CopyTarget<'a> {
 /// oldest first. Leaves out what the tombstones of `list` cover. Returns nothing if no sample is
 /// left.
 ///
-/// This copies shards for another node. All shards for one of its cores are copied together: their
-/// series are interleaved with others, so each copy reads the files from end to end.
-///
 /// # Errors
 /// If a file cannot be read or written. Then nothing has changed.
 pub async fn copy(
@@ -80,22 +78,8 @@ pub async fn copy(
     list: &VolumeList,
     files: &[Rc<VolumeFile>],
 ) -> Result<Option<FinishedFile>, BlockError> {
-    let CopyTarget { dir, namespace, name, parts } = target;
-    let mut inputs = Vec::with_capacity(files.len());
-    for file in files {
-        let open = file.open().await?;
-        let deleted = list.deleted(file, &open).await;
-        let mut rows = Postings::default();
-        for part in parts {
-            rows = rows.or(&open.rows_in(*part).await);
-        }
-        let rows = rows.and_not(deleted.whole());
-        inputs.push(Input { file: open, deleted, rows });
-    }
-    let mut out = Files::new(dir);
-    let content = inputs.iter().map(|input| input.file.content()).max().unwrap_or_default();
-    let builder = BlockBuilder::new(content, namespace, &name, shards);
-    let written = match write(helper, &inputs, name, builder, list.is_replica(), &mut out).await {
+    let mut out = Files::new(target.dir);
+    let written = match write_copy(helper, shards, (target, None), list, files, &mut out).await {
         Ok(()) => out.name_all().await.map_err(BlockError::Io),
         Err(error) => Err(error),
     };
@@ -107,6 +91,58 @@ pub async fn copy(
             Err(written.err().unwrap_or(BlockError::Io(io::ErrorKind::NotFound.into())))
         }
     }
+}
+
+/// Like [`copy`], of the series in `wanted` only. The file is open and has no name, so it is gone
+/// once it is closed. A crash may leave an unfinished file, which the next start removes.
+///
+/// The series of a shard are interleaved with others, so each call reads the files from end to end.
+///
+/// # Errors
+/// If a file cannot be read or written.
+pub async fn export(
+    helper: &Helper,
+    shards: ShardMap,
+    (target, wanted): (CopyTarget<'_>, &ShardSet),
+    list: &VolumeList,
+    files: &[Rc<VolumeFile>],
+) -> Result<Option<(FinishedFile, File)>, BlockError> {
+    let mut out = Files::new(target.dir);
+    let open = match write_copy(helper, shards, (target, Some(wanted)), list, files, &mut out).await
+    {
+        Ok(()) => out.open_last().await.map_err(BlockError::Io),
+        Err(error) => Err(error),
+    };
+    out.remove_all().await;
+    open
+}
+
+async fn write_copy(
+    helper: &Helper,
+    shards: ShardMap,
+    (target, wanted): (CopyTarget<'_>, Option<&ShardSet>),
+    list: &VolumeList,
+    files: &[Rc<VolumeFile>],
+    out: &mut Files<'_>,
+) -> Result<(), BlockError> {
+    let CopyTarget { namespace, name, parts, .. } = target;
+    let mut inputs = Vec::with_capacity(files.len());
+    for file in files {
+        let open = file.open().await?;
+        let deleted = list.deleted(file, &open).await;
+        let mut rows = Postings::default();
+        for part in parts {
+            rows = rows.or(&open.rows_in(*part).await);
+        }
+        if let Some(wanted) = wanted.filter(|wanted| !wanted.is_all()) {
+            rows = rows.and(&open.rows_of(wanted).await);
+        }
+        let rows = rows.and_not(deleted.whole());
+        inputs.push(Input { file: open, deleted, rows });
+    }
+    let content = inputs.iter().map(|input| input.file.content()).max().unwrap_or_default();
+    let builder = BlockBuilder::new(content, namespace, &name, shards);
+    write(helper, &inputs, name, builder, list.is_replica(), out).await
 }
 
 /// A file to read.

@@ -108,6 +108,8 @@ pub struct NamespaceStore {
     eviction: Option<Eviction>,
     moves: u64,
     active: BTreeMap<i32, Postings>,
+    /// The blocks that got samples between the last two freezes, and since the last one.
+    unflushed: [BTreeSet<i32>; 2],
     /// The oldest timestamp that was written to memory since the start.
     oldest_written_ns: i64,
     extent: Arc<Extent>,
@@ -168,6 +170,7 @@ impl NamespaceStore {
             eviction: None,
             moves: 0,
             active: BTreeMap::new(),
+            unflushed: Default::default(),
             oldest_written_ns: i64::MAX,
             extent: Arc::default(),
             order: Order::default(),
@@ -383,6 +386,7 @@ impl NamespaceStore {
 
     fn set_active(&mut self, block: i32, series: u32) {
         self.active.entry(block).or_default().extend([SeriesOrdinal(series)]);
+        self.unflushed[1].insert(block);
     }
 
     #[inline(always)]

@@ -6,10 +6,10 @@
 
 use crate::block::DeletedSamples;
 use crate::block::{self, BlockError, BlockFile, BlockName, FinishedFile};
-use crate::owner::ShardMap;
+use crate::owner::{ShardMap, ShardRange};
 use crate::tombstones::{self, Tombstones};
 use m3_io::{Drained, Epoch, file};
-use m3_metric::NamespaceId;
+use m3_metric::{NamespaceId, ShardSet};
 use std::cell::{Cell, RefCell};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -179,6 +179,20 @@ pub struct HiddenFiles {
     pub range_ns: (i64, i64),
 }
 
+/// Says that the core has all samples of some shards that were in some files of another node.
+#[derive(Clone, Debug)]
+pub struct Receipt {
+    /// The incarnation of that node.
+    pub source: u64,
+    /// The shard range of its files.
+    pub part: ShardRange,
+    /// A hash of their names.
+    pub signature: u64,
+    pub shards: Arc<ShardSet>,
+    /// Whether the core had no samples of the block before.
+    pub was_empty: bool,
+}
+
 /// The block files of one namespace.
 #[derive(Debug)]
 pub struct Volumes {
@@ -191,6 +205,8 @@ pub struct Volumes {
     corrupt: Vec<BlockName>,
     /// The queries that began before the current tombstones.
     unaware: Vec<Drained>,
+    /// What was received since the start, by block. Dropped whenever samples may have been lost.
+    receipts: BTreeMap<(i64, i64), Vec<Receipt>>,
     uses: Rc<Cell<u64>>,
 }
 
@@ -199,8 +215,8 @@ impl Volumes {
     #[must_use]
     pub fn new(blocks: &Path, namespace: NamespaceId) -> Self {
         let dir = block::directory(blocks, namespace).into();
-        let (visible, recent, corrupt, unaware, uses) = Default::default();
-        Self { dir, namespace, visible, recent, corrupt, unaware, uses }
+        let (visible, recent, corrupt, unaware, receipts, uses) = Default::default();
+        Self { dir, namespace, visible, recent, corrupt, unaware, receipts, uses }
     }
 
     /// Whether the namespace is a replica in a cluster ([`crate::stamps`]).
@@ -228,7 +244,28 @@ impl Volumes {
 
     /// All files: those of [`Self::list`], and those whose samples are still in memory.
     pub fn all(&self) -> impl Iterator<Item = &BlockName> {
-        self.visible.iter().chain(&self.recent).map(|file| &file.name)
+        self.files().map(|file| &file.name)
+    }
+
+    /// The files that [`Self::all`] names.
+    pub fn files(&self) -> impl Iterator<Item = &Rc<VolumeFile>> {
+        self.visible.iter().chain(&self.recent)
+    }
+
+    /// What was received of the block with this first and last instant.
+    #[must_use]
+    pub fn receipts(&self, block: (i64, i64)) -> &[Receipt] {
+        self.receipts.get(&block).map_or(&[], Vec::as_slice)
+    }
+
+    /// Whether anything was received from this incarnation of a node.
+    #[must_use]
+    pub fn has_receipts_of(&self, source: u64) -> bool {
+        self.receipts.values().flatten().any(|receipt| receipt.source == source)
+    }
+
+    pub fn add_receipt(&mut self, block: (i64, i64), receipt: Receipt) {
+        self.receipts.entry(block).or_default().push(receipt);
     }
 
     /// The files with samples that tombstones may cover, also those whose samples are in memory.
@@ -246,8 +283,20 @@ impl Volumes {
         &self.visible.tombstones
     }
 
+    /// Whether a tombstone that other nodes do not have concerns a file: one without a stamp,
+    /// and with a number above `purged`.
+    #[must_use]
+    pub fn has_local_tombstone(&self, name: &BlockName, purged: u64) -> bool {
+        let mut each = self.visible.tombstones.each().iter();
+        each.any(|one| one.stamp_ms == 0 && one.number > purged && one.concerns(name))
+    }
+
     /// Uses these tombstones from now on.
     pub fn set_tombstones(&mut self, tombstones: Rc<Tombstones>) {
+        // Other nodes keep what a tombstone without a stamp covers.
+        if tombstones.each().iter().any(|one| one.stamp_ms == 0) {
+            self.receipts.clear();
+        }
         self.visible.tombstones = tombstones;
         self.unaware.push(self.visible.hidden.end());
     }
@@ -282,7 +331,7 @@ impl Volumes {
         })
     }
 
-    /// Adds files that exist since before the start.
+    /// Adds files that exist since before the start, or that came from another node.
     pub fn found(&mut self, files: Vec<FinishedFile>) {
         let files = files.into_iter().map(|name| self.file(name)).collect();
         self.show(files);
@@ -291,6 +340,7 @@ impl Volumes {
     /// Adds files that were found corrupt before the start.
     pub fn found_corrupt(&mut self, names: impl IntoIterator<Item = BlockName>) {
         self.corrupt.extend(names);
+        self.receipts.clear();
     }
 
     /// Files in which corruption was found. Their samples are missing from all results.
@@ -310,7 +360,7 @@ impl Volumes {
         let (corrupt, kept): (Vec<_>, Vec<_>) = self.visible.iter().cloned().partition(is_corrupt);
         if !corrupt.is_empty() {
             self.visible.files = Rc::new(kept);
-            self.corrupt.extend(corrupt.iter().map(|file| file.name));
+            self.found_corrupt(corrupt.iter().map(|file| file.name));
         }
         corrupt
     }
@@ -375,6 +425,7 @@ impl Volumes {
         mut bytes: u64,
         may_go: impl Fn(&BlockName) -> bool,
     ) -> Vec<Rc<VolumeFile>> {
+        self.receipts.retain(|(_, last_ns), _| *last_ns >= limit_ns);
         let is_hidden = |file: &&Rc<VolumeFile>| file.name.last_ns < limit_ns && may_go(&file.name);
         let mut hidden: Vec<_> = self.visible.iter().filter(is_hidden).cloned().collect();
         hidden.sort_by_key(|file| file.name.last_ns);
@@ -393,6 +444,7 @@ impl Volumes {
     /// such samples from memory.
     pub fn expire(&mut self, limit_ns: i64) -> Vec<Rc<VolumeFile>> {
         self.corrupt.retain(|name| name.last_ns >= limit_ns);
+        self.receipts.retain(|(_, last_ns), _| *last_ns >= limit_ns);
         let is_kept = |file: &Rc<VolumeFile>| file.name.last_ns >= limit_ns;
         let (recent, mut expired): (Vec<_>, Vec<_>) =
             std::mem::take(&mut self.recent).into_iter().partition(is_kept);
@@ -420,7 +472,9 @@ impl Volumes {
         has_ended: impl Fn(i64) -> bool,
     ) -> Option<Vec<Rc<VolumeFile>>> {
         let mut by_block: BTreeMap<(i64, i64), Vec<&Rc<VolumeFile>>> = BTreeMap::new();
-        for file in self.visible.iter() {
+        // On a replica the order of files decides nothing, so those of other cores are no obstacle.
+        let counts = |file: &&Rc<VolumeFile>| !self.is_replica() || file.name.part.is_of(shards);
+        for file in self.visible.iter().filter(counts) {
             by_block.entry((file.name.start_ns, file.name.last_ns)).or_default().push(file);
         }
         // After the block size has changed, blocks may overlap. Their files stay as they are, since
@@ -540,7 +594,6 @@ pub async fn remove_deleted(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ShardRange;
     use crate::block::Volume;
 
     /// The file of flush `number`, whose block lasts 10 ns.

@@ -12,6 +12,7 @@
 
 use crate::owner::ShardRange;
 use m3_metric::NamespaceId;
+use m3_metric::wire::record;
 use std::path::{Path, PathBuf};
 
 const SUFFIX: &str = ".block";
@@ -44,6 +45,9 @@ pub struct Volume {
     /// of its newest input.
     pub merges: u32,
 }
+
+record!(BlockName { start_ns, last_ns, part, volume });
+record!(Volume { epoch, number, merges });
 
 impl BlockName {
     #[must_use]

@@ -4,6 +4,7 @@
 
 use super::name::BlockName;
 use m3_io::file::{self, File};
+use m3_metric::wire::record;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
@@ -24,6 +25,8 @@ pub struct FinishedFile {
     /// The file size.
     pub bytes: u64,
 }
+
+record!(FinishedFile { name, bytes });
 
 /// The block files that one flush or compaction writes.
 #[derive(Debug)]
@@ -82,6 +85,20 @@ impl<'a> Files<'a> {
         };
         self.unfinished.insert(name, (file, len));
         Ok(())
+    }
+
+    /// Syncs what was appended so far.
+    pub(super) async fn sync_unfinished(&self) -> io::Result<()> {
+        for file in self.unfinished.values().filter_map(|(file, _)| file.as_ref()) {
+            file.sync_data().await?;
+        }
+        Ok(())
+    }
+
+    /// Opens the last complete file, which has not been renamed.
+    pub(crate) async fn open_last(&self) -> io::Result<Option<(FinishedFile, File)>> {
+        let Some(last) = self.done.last() else { return Ok(None) };
+        Ok(Some((*last, File::open_read(self.dir.join(last.name.unfinished_name())).await?)))
     }
 
     /// Durably renames all files, which must be complete, to their final names.

@@ -16,7 +16,7 @@ pub(super) const PAGE_BYTES: usize = 4096;
 pub(super) const PAYLOAD_BYTES: usize = PAGE_BYTES - 4;
 
 /// The checksum of page `number` of the file `identity`.
-fn checksum(identity: u32, number: u64, payload: &[u8]) -> u32 {
+pub(super) fn checksum(identity: u32, number: u64, payload: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c_append(identity, &number.to_le_bytes()), payload)
 }
 

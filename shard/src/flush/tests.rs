@@ -3,6 +3,7 @@
 mod collect;
 mod moves;
 mod replicas;
+mod transfer;
 
 use super::*;
 use crate::commitlog::Payload;

@@ -51,6 +51,7 @@ impl NamespaceStore {
     pub fn freeze(&mut self) {
         self.is_odd = !self.is_odd;
         self.searches.clear();
+        self.unflushed[0] = std::mem::take(&mut self.unflushed[1]);
         self.late.rotate_left(1);
         self.histograms.rotate_left(1);
         // Entries of evicted series may remain.
@@ -64,6 +65,15 @@ impl NamespaceStore {
             self.late[State::Current as usize].count() == 0,
             "dropped since the last one"
         );
+    }
+
+    /// Whether a block that the range touches has got samples since the last freeze, or, if the
+    /// flush of that freeze `is_running`, since the one before.
+    #[must_use]
+    pub fn has_unflushed(&self, (from_ns, to_ns): (i64, i64), is_running: bool) -> bool {
+        let blocks = self.blocks.number_of(from_ns)..=self.blocks.number_of(to_ns);
+        let mut unflushed = self.unflushed[usize::from(!is_running)..].iter().flatten();
+        unflushed.any(|block| blocks.contains(block))
     }
 
     /// The kinds of data that the frozen samples may contain.

@@ -1,0 +1,153 @@
+//! Stores the block files of another node.
+//!
+//! Checksums and header depend on a file's name, and the name's volume belongs to the node. So each
+//! page is verified under the old name and written under the new one. Nothing is decoded.
+//!
+//! Always holds: a file gets its name only after all its pages were verified and synced.
+
+use super::file::{BlockError, BlockFile};
+use super::layout::{Content, FOOTER_BYTES, FOOTER_MAGIC, Footer, HEADER_MAGIC, Header};
+use super::name::BlockName;
+use super::output::{Files, FinishedFile, Output};
+use super::pages::{PAGE_BYTES, PAYLOAD_BYTES, checksum};
+use crate::owner::ShardMap;
+use m3_io::yield_now;
+use m3_metric::{NamespaceId, ShardSet};
+use std::path::Path;
+use zerocopy::FromBytes;
+
+/// The length of a piece of a file is a multiple of this.
+pub const PIECE_ALIGN: u64 = PAGE_BYTES as u64;
+/// Most bytes that are written between two syncs. A long sync would delay those of the commit log.
+const UNSYNCED_BYTES_MAX: u64 = 8 << 20;
+/// Most series of a file that [`BlockFile::is_mostly_within`] looks at.
+const SAMPLED_ROWS: u32 = 1024;
+/// Series hashed before the task yields.
+const HASHED_AT_ONCE: usize = 64;
+
+/// The files that [`receive`] has stored.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StoredFiles {
+    pub files: Vec<FinishedFile>,
+    /// The time of their last sample, in nanoseconds since the epoch.
+    pub last_ns: i64,
+}
+
+/// Stores files of another node in `dir`, each under the name that comes with it, which must be of
+/// the same block. `next` returns the pieces of all files in order.
+///
+/// # Errors
+/// Those of `next` and of the disk, or a file is corrupt or of a later version. No file is left.
+pub async fn receive<E: From<BlockError>>(
+    dir: &Path,
+    namespace: NamespaceId,
+    files: &[(FinishedFile, BlockName)],
+    mut next: impl AsyncFnMut() -> Result<Vec<u8>, E>,
+) -> Result<StoredFiles, E> {
+    let mut out = Files::new(dir);
+    let stored = async {
+        let mut last_ns = i64::MIN;
+        for (from, to) in files {
+            last_ns = last_ns.max(receive_one(&mut out, namespace, from, *to, &mut next).await?);
+        }
+        Ok(StoredFiles { files: out.name_all().await.map_err(BlockError::Io)?, last_ns })
+    };
+    let stored: Result<_, E> = stored.await;
+    if stored.is_err() {
+        out.remove_all().await;
+    }
+    stored
+}
+
+/// Returns the time of the file's last sample.
+async fn receive_one<E: From<BlockError>>(
+    out: &mut Files<'_>,
+    namespace: NamespaceId,
+    from: &FinishedFile,
+    name: BlockName,
+    next: &mut impl AsyncFnMut() -> Result<Vec<u8>, E>,
+) -> Result<i64, E> {
+    let identities = [from.name, name].map(|name| name.identity(namespace));
+    let (mut at, mut synced) = (0, 0);
+    loop {
+        let mut bytes = next().await?;
+        let (page, len) = (at / PIECE_ALIGN, bytes.len() as u64);
+        if len == 0 || !len.is_multiple_of(PIECE_ALIGN) || len > from.bytes - at {
+            return Err(BlockError::corrupt(page).into());
+        }
+        rename_pages(&mut bytes, page, identities, &name)?;
+        at += len;
+        let last_ns =
+            (at == from.bytes).then(|| last_ns_of(&bytes, at / PIECE_ALIGN)).transpose()?;
+        let output = Output { name, bytes, is_last: last_ns.is_some() };
+        out.append(output).await.map_err(BlockError::Io)?;
+        if let Some(last_ns) = last_ns {
+            return Ok(last_ns);
+        }
+        if at - synced >= UNSYNCED_BYTES_MAX {
+            out.sync_unfinished().await.map_err(BlockError::Io)?;
+            synced = at;
+        }
+    }
+}
+
+/// Verifies pages of the file `old`, from number `first` on, and makes them pages of `new`.
+fn rename_pages(
+    pages: &mut [u8],
+    first: u64,
+    [old, new]: [u32; 2],
+    name: &BlockName,
+) -> Result<(), BlockError> {
+    for (number, page) in (first..).zip(pages.chunks_exact_mut(PAGE_BYTES)) {
+        let (payload, crc) = page.split_at_mut(PAYLOAD_BYTES);
+        if checksum(old, number, payload).to_le_bytes() != *crc {
+            return Err(BlockError::corrupt(number));
+        }
+        if number == 0 {
+            rename_header(payload, name)?;
+        }
+        crc.copy_from_slice(&checksum(new, number, payload).to_le_bytes());
+    }
+    Ok(())
+}
+
+fn rename_header(payload: &mut [u8], name: &BlockName) -> Result<(), BlockError> {
+    let header = Header::mut_from_prefix(payload).ok().map(|(header, _)| header);
+    let header = header.filter(|header| header.magic == HEADER_MAGIC);
+    let header = header.ok_or(BlockError::Unknown("it does not begin with a header"))?;
+    Content::of_version(header.version.get()).ok_or(BlockError::LaterVersion)?;
+    // The directory of timelines counts from the start of the block.
+    if (header.start_ns.get(), header.last_ns.get()) != (name.start_ns, name.last_ns) {
+        return Err(BlockError::Unknown("it is of another block"));
+    }
+    (header.core, header.cores) = (name.part.number.into(), name.part.of.into());
+    (header.epoch, header.number) = (name.volume.epoch.into(), name.volume.number.into());
+    header.merges = name.volume.merges.into();
+    Ok(())
+}
+
+/// The time of the last sample, from the last pages of a file that has `page_count`.
+fn last_ns_of(pages: &[u8], page_count: u64) -> Result<i64, BlockError> {
+    let end = pages.len() - (PAGE_BYTES - PAYLOAD_BYTES);
+    let footer = Footer::ref_from_bytes(&pages[end - FOOTER_BYTES..end]).ok();
+    let footer = footer.filter(|footer| footer.magic == FOOTER_MAGIC);
+    footer.map(|footer| footer.last_ns.get()).ok_or(BlockError::corrupt(page_count))
+}
+
+impl BlockFile {
+    /// Whether a sample of the series is in `wanted`. It is exact for small files, and may miss a
+    /// fraction of a percent in others: hashing all labels takes longer than sending the file.
+    pub async fn is_mostly_within(&self, wanted: &ShardSet, shards: ShardMap) -> bool {
+        let count = self.summary().series;
+        let step = count.div_ceil(SAMPLED_ROWS).max(1) as usize;
+        for (at, row) in (0..count).step_by(step).enumerate() {
+            if !self.hash(row, shards).is_ok_and(|hash| wanted.contains_hash(hash)) {
+                return false;
+            }
+            if at % HASHED_AT_ONCE == 0 {
+                yield_now().await;
+            }
+        }
+        true
+    }
+}
