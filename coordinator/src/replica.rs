@@ -32,6 +32,7 @@ use crate::read::Reader;
 use crate::write::Writer;
 use m3_dbnode::DbNode;
 use m3_dbnode::storage::CorruptFile;
+use m3_io::time::Monotonic;
 use m3_io::{Semaphore, race, spawn, time};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -80,8 +81,11 @@ pub struct Replica {
     writer: Rc<Writer>,
     node: Rc<DbNode>,
     joiner: join::Joiner,
+    fetches: files::Fetches,
     /// As [`RepairOptions::rate_max`].
     rate_max: Cell<u64>,
+    /// On core 0: until when the bytes that the node has taken use up its rate.
+    paced_until: Cell<Monotonic>,
     /// Admits one period at a time, so that the second peer's checksums are equal by then.
     comparison: Semaphore,
     /// Admits one transfer at a time, of catch-up or of repair.
@@ -93,7 +97,7 @@ pub struct Replica {
 
 impl Replica {
     pub(crate) fn new(cluster: Rc<Cluster>, writer: Rc<Writer>) -> Self {
-        let (joiner, rate_max, beyond_repair, stats) = Default::default();
+        let (joiner, fetches, rate_max, beyond_repair, stats) = Default::default();
         let (comparison, transfer) = (Semaphore::new(1), Semaphore::new(1));
         let (reader, node) = (Reader::of(&cluster, None), Rc::clone(&cluster.node));
         Self {
@@ -102,7 +106,9 @@ impl Replica {
             writer,
             node,
             joiner,
+            fetches,
             rate_max,
+            paced_until: Cell::new(time::now()),
             comparison,
             transfer,
             beyond_repair,
@@ -162,6 +168,7 @@ impl Replica {
             behind: behind.into_iter().collect(),
             digest_reads: self.cluster.peers.digest_reads.get(),
             merged_reads: self.cluster.peers.merged_reads.get(),
+            file_bytes_left: self.fetches.bytes_left.get(),
             moves: self.move_status(),
             ..self.stats.borrow().clone()
         }

@@ -12,6 +12,7 @@ pub use messages::*;
 
 use legacy::V1;
 use m3_dbnode::replica::BlockList;
+use m3_dbnode::replica::files::FileOffer;
 use m3_dbnode::request::{
     EvaluateFragment, FindExemplars, ReadRaw, ReadSeries, SearchLabels, StoreExemplars, SumWindows,
 };
@@ -100,6 +101,9 @@ table! {
     72: (CoreHeader, GetChecksums) => Checksums;
     73: (CoreHeader, PullSeries) => PackedSeries;
     74: ReadDigest => Option<JournalDigest>;
+    75: (CoreHeader, ListFiles) => FileList;
+    76: (CoreHeader, OfferFiles) => Option<FileOffer>;
+    77: (CoreHeader, ReadPiece) => FilePiece;
     80: ListDeletions => DeletionList;
     // Downsampling.
     91: GetWindowStatus => Option<WindowStatus>;

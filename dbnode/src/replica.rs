@@ -4,6 +4,7 @@
 //! shards that differ, one digest per series. Only series whose digests differ are transferred.
 
 pub(crate) mod cache;
+pub mod files;
 pub mod state_file;
 
 use m3_metric::wire::{Reader, Wire, WireError, record};

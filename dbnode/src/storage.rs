@@ -5,7 +5,8 @@
 //! 1. `CoreState`: the store, the commit log, the catalog and the clock. All components use it.
 //! 2. [`BlockFiles`]: registers, quarantines and removes files. [`Scrubber`] and [`Retention`] need
 //!    nothing else.
-//! 3. [`FlushManager`]: flushes and eviction. [`Compactor`] merges the files that it writes.
+//! 3. [`FlushManager`]: flushes and eviction. [`Compactor`] merges the files that it writes, and
+//!    [`Transfers`] exchanges them with other nodes.
 //! 4. `Scanner`: finds and reads series in turns, for [`Reads`], [`Exemplars`] and [`Digests`].
 //! 5. [`WindowManager`]: the downsampler, and the reads that restore and recompute its windows.
 //! 6. [`Deleter`] and [`Snapshotter`], which hold back several of the others while they work.
@@ -36,6 +37,7 @@ mod retention;
 mod scrub;
 mod snapshot;
 mod state;
+mod transfer;
 mod windows;
 
 pub use compact::Compactor;
@@ -49,6 +51,7 @@ pub use read::Reads;
 pub use retention::{Retention, lacking_bytes, until};
 pub use scrub::Scrubber;
 pub use snapshot::{SnapshotJob, Snapshotter};
+pub use transfer::{ReceivedFiles, TransferError, Transfers};
 pub use windows::WindowManager;
 
 pub use crate::read_range::range_ns;
@@ -100,6 +103,7 @@ pub struct DbNode {
     pub retention: Retention,
     pub scrubber: Scrubber,
     pub snapshotter: Snapshotter,
+    pub transfers: Transfers,
 }
 
 impl DbNode {
@@ -142,6 +146,12 @@ impl DbNode {
             retention: Retention::new(state.clone(), files.clone()),
             scrubber: Scrubber::new(state.clone(), files.clone()),
             snapshotter: Snapshotter::new(state.clone(), files.clone(), windows.clone()),
+            transfers: Transfers::new(
+                state.clone(),
+                files.clone(),
+                flusher.clone(),
+                compactor.clone(),
+            ),
             state,
             scanner,
             files,
@@ -402,6 +412,7 @@ impl DbNode {
     fn may_lose_to_files(&self, part: SampleRange<'_>, now_ns: i64) -> bool {
         let age = time::now().since(self.flusher.in_memory_since());
         let until_ns = now_ns.saturating_sub(age.as_nanos() as i64);
+        let until_ns = until_ns.max(self.transfers.received_until_ns.get());
         let is_old = |sample: &Sample| sample.timestamp.0 <= until_ns;
         let is_unstamped = |extra: Option<&Extra>| extra.is_none_or(|of| of.details.stamp_ms == 0);
         // A branch-free pass first, because almost always no sample is that old.

@@ -2,17 +2,19 @@
 
 use crate::CoordinatorError;
 use crate::rpc::{
-    BatchId, Checksums, CoreHeader, GetChecksums, JournalCursor, JournalPage, ListBlocks,
-    PullSeries, ReadJournal, RpcError,
+    BatchId, Checksums, CoreHeader, FileList, FilePiece, GetChecksums, JournalCursor, JournalPage,
+    ListBlocks, ListFiles, OfferFiles, PullSeries, ReadJournal, ReadPiece, RpcError,
 };
 use m3_dbnode::error::FetchError;
+use m3_dbnode::replica::files::{FileGroup, FileOffer};
 use m3_dbnode::replica::{BlockList, Period, ShardDigests};
-use m3_dbnode::storage::CorruptFile;
+use m3_dbnode::storage::{CorruptFile, ReceivedFiles};
 use m3_io::time::Monotonic;
 use m3_io::{Gone, ReplyTo};
 use m3_metric::{NamespaceId, ShardSet};
-use m3_shard::PackedSeries;
+use m3_shard::{PackedSeries, ShardRange};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// What a node has to restore from its peers.
 #[derive(Clone, Debug)]
@@ -44,12 +46,37 @@ pub struct Forwarded<Q, T> {
     pub(crate) reply: ReplyTo<Result<T, RpcError>>,
 }
 
+/// A core of another node that block files come from, as the core that asks for them knows it.
+#[derive(Clone, Debug)]
+pub struct FileSource {
+    pub(crate) id: Arc<str>,
+    pub(crate) incarnation: u64,
+    pub(crate) part: ShardRange,
+    pub(crate) shards: Arc<ShardSet>,
+    pub(crate) epoch: i64,
+    pub(crate) is_move: bool,
+}
+
+/// A request of another node for block files.
+pub enum FileRequest {
+    List(Forwarded<ListFiles, FileList>),
+    Offer(Forwarded<OfferFiles, Option<FileOffer>>),
+    Read(Forwarded<ReadPiece, FilePiece>),
+}
+
 /// A message between the cores of a replica.
 pub enum ReplicaMessage {
     ReadJournal(Forwarded<ReadJournal, JournalPage>),
     ListBlocks(Forwarded<ListBlocks, BlockList>),
     GetChecksums(Forwarded<GetChecksums, Checksums>),
     PullSeries(Forwarded<PullSeries, PackedSeries>),
+    Files(FileRequest),
+    /// Fetch these shards of a group, and have the cores install them.
+    FetchGroup(Box<(FileSource, FileGroup, Arc<ShardSet>)>, ReplyTo<Result<(), ReplicaError>>),
+    InstallFiles(Arc<(FileSource, ReceivedFiles)>, ReplyTo<()>),
+    /// Take this much time of the node's rate, from that instant on at the earliest. Returns when
+    /// it is over.
+    Pace(Monotonic, Duration, ReplyTo<Monotonic>),
     /// List the corrupt files that wait to be restored.
     CorruptFiles(ReplyTo<Vec<CorruptFile>>),
     /// Pull from all other owners. Returns the files whose block is corrupt on all of them.

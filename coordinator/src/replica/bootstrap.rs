@@ -102,11 +102,11 @@ impl Replica {
             backlog.add(file.block());
         }
         let mut corrupt = Vec::new();
-        for core in cluster.cores_of(&owners, topology.epoch()) {
-            if backlog.is_everything {
-                cluster.take_deletions(&core.node.id).await?;
-                self.fetch_files(&core).await?;
-            }
+        let cores = cluster.cores_of(&owners, topology.epoch());
+        if backlog.is_everything {
+            self.fetch_files(&cores).await?;
+        }
+        for core in cores {
             self.pull_backlog(&core, &backlog).await?;
             // After the pull, whose reads may have found the corruption.
             let blocks = self.call(&core, ListBlocks {}).await?.corrupt;

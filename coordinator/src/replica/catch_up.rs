@@ -9,6 +9,7 @@
 
 use super::{POLL_EVERY, Replica};
 use crate::cluster::peers::{Backlog, Peer};
+use crate::message::replica::ReplicaError;
 use crate::rpc::{JournalEntry, JournalPage, ReadJournal, Recipient};
 use m3_dbnode::replica::Period;
 use m3_io::time;
@@ -58,6 +59,14 @@ impl Replica {
         }
     }
 
+    async fn catch_up_on(&self, peer: &Peer, backlog: &Backlog) -> Result<(), ReplicaError> {
+        // After a loss this runs before the bootstrap, and would pull whole blocks.
+        if backlog.is_everything && !self.cluster.is_complete(&self.cluster.me.id) {
+            self.fetch_files(std::slice::from_ref(&peer.core)).await?;
+        }
+        self.pull_backlog(&peer.core, backlog).await
+    }
+
     /// Pulls the backlog of a peer; never returns.
     pub(super) async fn catch_up(&self, peer: &Peer) {
         loop {
@@ -70,7 +79,7 @@ impl Replica {
             if !backlog.is_empty() {
                 peer.fall_behind();
                 let mut pause = POLL_EVERY;
-                while let Err(error) = self.pull_backlog(&peer.core, &backlog).await {
+                while let Err(error) = self.catch_up_on(peer, &backlog).await {
                     tracing::debug!(node = %peer.core.node.id, %error, "catch-up is postponed");
                     time::sleep(pause).await;
                     pause = RETRY_AFTER_MAX.min(2 * pause);

@@ -1,12 +1,299 @@
-//! Fetches the block files of a peer.
+//! Fetches the block files of peers, so that the pull that follows finds little (decision 0042).
+//!
+//! A core goes through the file groups of a peer, and has each that it lacks fetched by the core of
+//! its own node that keeps files of that shard range. So a group is fetched once for the node,
+//! and every core waits for all groups that have series of it.
+//!
+//! Invariant: nothing here is needed for completeness, except that [`Replica::received_blocks`]
+//! names no block of which the peer has more.
 
 use super::Replica;
+use crate::cluster::layout::Member;
 use crate::cluster::peers::PeerCore;
-use crate::message::replica::ReplicaError;
+use crate::message::Message;
+use crate::message::replica::{FileSource, ReplicaError, ReplicaMessage};
+use crate::rpc::{GetChecksums, ListFiles, OfferFiles, ReadPiece};
+use m3_dbnode::replica::files::{FileGroup, FileOffer, PIECE_BYTES_MAX};
+use m3_dbnode::replica::{DigestRange, Period};
+use m3_dbnode::storage::{ReceivedFiles, TransferError};
+use m3_io::{CoreId, Notify, Semaphore, spawn_join, time};
+use m3_metric::ShardSet;
+use m3_shard::block::PIECE_ALIGN;
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeSet, VecDeque};
+use std::rc::Rc;
+use std::sync::Arc;
+
+/// The most pieces of one group that are requested and not written yet.
+const PIECES_IN_FLIGHT: usize = 8;
+/// The most groups that a core fetches at a time, each from another peer.
+const GROUPS_AT_ONCE: usize = 4;
+/// The first protocol version with requests for files.
+const VERSION_MIN: u8 = 2;
+
+/// A core's transfers of block files.
+pub(super) struct Fetches {
+    /// The blocks that are being fetched. Another peer may have the same shards.
+    blocks: RefCell<BTreeSet<Period>>,
+    block_done: Notify,
+    groups: Semaphore,
+    /// Held while an owner restores its files. Catch-up and bootstrap would count them twice.
+    restoring: Semaphore,
+    pub(super) bytes_left: Cell<u64>,
+}
+
+impl Default for Fetches {
+    fn default() -> Self {
+        let (blocks, block_done, bytes_left) = Default::default();
+        let (groups, restoring) = (Semaphore::new(GROUPS_AT_ONCE), Semaphore::new(1));
+        Self { blocks, block_done, groups, restoring, bytes_left }
+    }
+}
+
+/// A group to fetch, whose estimated size counts as left until this is dropped.
+struct Planned<'a> {
+    from: &'a PeerCore,
+    group: FileGroup,
+    bytes: u64,
+    left: &'a Cell<u64>,
+}
+
+impl Drop for Planned<'_> {
+    fn drop(&mut self) {
+        self.left.update(|left| left.wrapping_sub(self.bytes));
+    }
+}
+
+fn source_of(peer: &PeerCore) -> FileSource {
+    let PeerCore { node, part, shards, epoch, is_move } = peer.clone();
+    let Member { id, incarnation, .. } = node;
+    FileSource { id, incarnation, part, shards, epoch: epoch.get(), is_move }
+}
+
+fn peer_of(source: &FileSource) -> PeerCore {
+    let FileSource { id, incarnation, part, shards, epoch, is_move } = source.clone();
+    let node = Member { id, incarnation, cores: part.of, is_local: false };
+    PeerCore { node, part, shards, epoch: Cell::new(epoch), is_move }
+}
 
 impl Replica {
-    /// Fetches the block files of the peer's shards that this core lacks.
-    pub(super) async fn fetch_files(&self, _: &PeerCore) -> Result<(), ReplicaError> {
+    /// Takes the deletions of peers, and the block files of their shards that this core lacks. Of
+    /// a shard that several have, the first one sends the files.
+    pub(super) async fn fetch_files(&self, peers: &[PeerCore]) -> Result<(), ReplicaError> {
+        let _one = match peers.iter().all(|peer| peer.is_move) {
+            true => None,
+            false => Some(self.fetches.restoring.acquire(1).await),
+        };
+        let mut plan = Vec::new();
+        for (at, from) in peers.iter().enumerate() {
+            let version = self.cluster.links.peer(&from.node.id).map(|peer| peer.version);
+            if version >= Some(VERSION_MIN) {
+                self.cluster.take_deletions(&from.node.id).await?;
+                let groups = self.list_groups(from).await?;
+                plan.extend(self.plan_groups(from, &peers[..at], groups));
+            }
+        }
+        for planned in plan {
+            let (from, group) = (planned.from, planned.group);
+            let wanted = Arc::new(self.lacking_shards(from, &group).await?);
+            if !wanted.is_empty() {
+                let job = Box::new((source_of(from), group, wanted));
+                let message = |reply| Message::Replica(ReplicaMessage::FetchGroup(job, reply));
+                self.cluster.port.call(self.cores_of(&group).0, message).await??;
+            }
+        }
         Ok(())
     }
+
+    /// The first and the last core of this node that have shards of a group.
+    fn cores_of(&self, group: &FileGroup) -> (CoreId, CoreId) {
+        self.cluster.shared.storage.shards.cores_of(group.part)
+    }
+
+    /// The groups of a peer that may have series of this core.
+    async fn list_groups(&self, from: &PeerCore) -> Result<Vec<FileGroup>, ReplicaError> {
+        let mut groups = self.call(from, ListFiles {}).await?.groups;
+        let (core, shards) = (self.cluster.port.core(), self.cluster.shared.storage.shards);
+        groups.retain(|group| group.part.concerns(core, shards));
+        Ok(groups)
+    }
+
+    /// Estimates what this core will write of each group, after those of the peers `before`.
+    fn plan_groups<'a>(
+        &'a self,
+        from: &'a PeerCore,
+        before: &[PeerCore],
+        groups: Vec<FileGroup>,
+    ) -> Vec<Planned<'a>> {
+        let held = self.cluster.layout().map(|layout| layout.topology.held_by(&from.node.id).len());
+        let held = u64::from(held.unwrap_or_default().max(from.shards.len()).max(1));
+        let others: Vec<_> = before.iter().filter(|peer| peer.node != from.node).collect();
+        let is_first = |shard: &u32| others.iter().all(|peer| !peer.shards.contains(*shard));
+        let has_listed = |group: &FileGroup| {
+            before.iter().any(|peer| peer.node == from.node && peer.part.overlaps(group.part))
+        };
+        let plan = |group: FileGroup| {
+            let is_own = self.cores_of(&group).0 == self.cluster.port.core() && !has_listed(&group);
+            let new = self.node.transfers.not_received(from.node.incarnation, &group, &from.shards);
+            let count = if is_own { new.iter().filter(is_first).count() as u64 } else { 0 };
+            let (bytes, left) = (group.bytes / held * count, &self.fetches.bytes_left);
+            left.update(|left| left.wrapping_add(bytes));
+            Planned { from, group, bytes, left }
+        };
+        groups.into_iter().map(plan).collect()
+    }
+
+    /// The peer's shards of which this core lacks most samples in a group. The pull gets the rest.
+    async fn lacking_shards(
+        &self,
+        from: &PeerCore,
+        group: &FileGroup,
+    ) -> Result<ShardSet, ReplicaError> {
+        let (transfers, period) = (&self.node.transfers, group.block);
+        let mut lacking = ShardSet::new(from.shards.of());
+        if self.node.store().namespace(period.namespace).is_none()
+            || self.node.catalog().is_deleted(period.namespace)
+        {
+            return Ok(lacking);
+        }
+        let new = transfers.not_received(from.node.incarnation, group, &from.shards);
+        if new.is_empty() || !transfers.had_samples(period) {
+            return Ok(new);
+        }
+        // Both sides cache these digests, which the pull needs anyway.
+        let here = DigestRange { period, shards: Arc::new(new), part: from.part };
+        let range = DigestRange { part: self.node.digests.part(), ..here.clone() };
+        let theirs = self.call(from, GetChecksums { range }).await?.by_shard;
+        let own = self.node.digests.by_shard(&here).await?;
+        for (shard, sum) in theirs.into_iter().filter(|(shard, _)| here.shards.contains(*shard)) {
+            let found = own.binary_search_by_key(&shard, |(shard, _)| *shard);
+            if found.map_or(0, |at| own[at].1.samples) < sum.samples.div_ceil(2) {
+                lacking.insert(shard);
+            }
+        }
+        Ok(lacking)
+    }
+
+    /// Fetches some shards of a group whose range this core keeps, and has all cores install them.
+    /// Must run to its end.
+    pub(super) async fn fetch_group(
+        self: &Rc<Self>,
+        (source, group, wanted): (FileSource, FileGroup, Arc<ShardSet>),
+    ) -> Result<(), ReplicaError> {
+        let fetches = &self.fetches;
+        while !fetches.blocks.borrow_mut().insert(group.block) {
+            fetches.block_done.notified().await;
+        }
+        let fetched = async {
+            let wanted = self.node.transfers.not_received(source.incarnation, &group, &wanted);
+            let Some(received) = self.receive_group(&source, &group, wanted).await? else {
+                return Ok(());
+            };
+            let (files, (first, last)) = (Arc::new((source, received)), self.cores_of(&group));
+            for core in (first.0..=last.0).rev() {
+                let install = |reply| ReplicaMessage::InstallFiles(Arc::clone(&files), reply);
+                self.cluster.port.call(CoreId(core), |to| Message::Replica(install(to))).await?;
+            }
+            Ok(())
+        };
+        let fetched = fetched.await;
+        fetches.blocks.borrow_mut().remove(&group.block);
+        fetches.block_done.notify_waiters();
+        fetched
+    }
+
+    /// Writes the files with `wanted` to disk; `None` if that is left to the pull.
+    async fn receive_group(
+        self: &Rc<Self>,
+        source: &FileSource,
+        group: &FileGroup,
+        wanted: ShardSet,
+    ) -> Result<Option<ReceivedFiles>, ReplicaError> {
+        if wanted.is_empty() {
+            return Ok(None);
+        }
+        let _turn = self.fetches.groups.acquire(1).await;
+        let (from, shards) = (Rc::new(peer_of(source)), Arc::new(wanted));
+        let bytes = group.bytes.min(PIECES_IN_FLIGHT as u64 * PIECE_BYTES_MAX);
+        let _reserved = self.reserve(bytes)?;
+        let request =
+            OfferFiles { block: group.block, part: group.part, shards: Arc::clone(&shards) };
+        let Some(offer) = self.call(&from, request).await? else { return Ok(None) };
+        let (mut requests, mut in_flight) = (pieces(&offer, self.piece_bytes()), VecDeque::new());
+        let next = async || {
+            for request in requests.by_ref().take(PIECES_IN_FLIGHT - in_flight.len()) {
+                let (this, from) = (Rc::clone(self), Rc::clone(&from));
+                in_flight
+                    .push_back(spawn_join(async move { this.read_piece(&from, request).await }));
+            }
+            let piece = in_flight.pop_front().ok_or(TransferError::NoSuchPiece)?;
+            piece.await.map_err(|error| TransferError::Source(error.into()))
+        };
+        let asked = (source.incarnation, group, shards);
+        match self.node.transfers.receive(asked, offer, next).await {
+            // The source finds the corruption when the pull reads the block.
+            Err(error) if error.is_of_content() => {
+                tracing::warn!(node = %source.id, %error, "the block is copied sample by sample");
+                Ok(None)
+            }
+            received => received.map_err(ReplicaError::storage),
+        }
+    }
+
+    /// At a low rate the pieces are small, so that the source sees a steady reader.
+    fn piece_bytes(&self) -> u64 {
+        let in_flight = PIECES_IN_FLIGHT as u64 * u64::from(self.cluster.me.cores);
+        match self.rate_max.get() {
+            0 => PIECE_BYTES_MAX,
+            rate => (rate / in_flight).clamp(1, PIECE_BYTES_MAX).next_multiple_of(PIECE_ALIGN),
+        }
+    }
+
+    async fn read_piece(&self, from: &PeerCore, piece: ReadPiece) -> Result<Vec<u8>, ReplicaError> {
+        self.pace(piece.len, time::now()).await?;
+        let bytes = self.call(from, piece).await?.0;
+        self.stats.borrow_mut().file_bytes += bytes.len() as u64;
+        Ok(bytes)
+    }
+
+    /// Has this core serve files that the node has received.
+    pub(super) fn install_files(&self, (source, received): &(FileSource, ReceivedFiles)) {
+        self.node.transfers.install(received);
+        if !received.stored.files.is_empty() {
+            self.notify_peers(&peer_of(source), received.block);
+        }
+    }
+
+    /// The blocks of which a peer has nothing but files that this core has received. They need no
+    /// comparison, which would decode them.
+    pub(super) async fn received_blocks(
+        &self,
+        from: &PeerCore,
+    ) -> Result<BTreeSet<Period>, ReplicaError> {
+        let (transfers, source) = (&self.node.transfers, from.node.incarnation);
+        if !transfers.has_received_from(source) {
+            return Ok(BTreeSet::new());
+        }
+        let groups = self.list_groups(from).await?;
+        let mut blocks: BTreeSet<_> = groups.iter().map(|group| group.block).collect();
+        for group in &groups {
+            if !group.is_flushed || !transfers.has_received(source, group, &from.shards) {
+                blocks.remove(&group.block);
+            }
+        }
+        Ok(blocks)
+    }
+}
+
+/// The requests for all bytes of an offer, in order.
+fn pieces(offer: &FileOffer, len_max: u64) -> impl Iterator<Item = ReadPiece> + use<> {
+    let id = offer.id;
+    offer.files.clone().into_iter().enumerate().flat_map(move |(file, named)| {
+        (0..named.bytes).step_by(len_max as usize).map(move |offset| ReadPiece {
+            offer: id,
+            file,
+            offset,
+            len: len_max.min(named.bytes - offset),
+        })
+    })
 }

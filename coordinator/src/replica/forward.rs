@@ -7,12 +7,16 @@ use super::Replica;
 use crate::CoordinatorError;
 use crate::cluster::peers::PeerCore;
 use crate::message::Message;
-use crate::message::replica::{Forwarded, ReplicaMessage};
-use crate::rpc::{self, Checksums, CoreHeader, JournalPage, ReadJournal, Rpc, RpcError};
+use crate::message::replica::{FileRequest, Forwarded, ReplicaMessage};
+use crate::rpc::{
+    self, Checksums, CoreHeader, FileList, FilePiece, JournalPage, OfferFiles, ReadJournal,
+    ReadPiece, Rpc, RpcError,
+};
 use m3_dbnode::error::FetchError;
-use m3_dbnode::storage::SCAN_WITHIN;
+use m3_dbnode::storage::{SCAN_WITHIN, TransferError};
 use m3_io::{CoreId, time};
 use m3_peer::To;
+use std::rc::Rc;
 
 impl Replica {
     /// Sends a request to a core of another replica.
@@ -45,7 +49,7 @@ impl Replica {
     }
 
     /// Handles a message of another core.
-    pub(crate) async fn handle(&self, message: ReplicaMessage) {
+    pub(crate) async fn handle(self: &Rc<Self>, message: ReplicaMessage) {
         let node = &self.node;
         match message {
             ReplicaMessage::ReadJournal(forwarded) => {
@@ -65,6 +69,18 @@ impl Replica {
                     node.digests.differing_series(&request.range, &request.digests).await
                 }))
                 .await;
+            }
+            ReplicaMessage::Files(request) => Box::pin(self.serve_files(request)).await,
+            ReplicaMessage::FetchGroup(job, reply) => {
+                reply.send(Box::pin(self.fetch_group(*job)).await);
+            }
+            ReplicaMessage::InstallFiles(files, reply) => {
+                self.install_files(&files);
+                reply.send(());
+            }
+            ReplicaMessage::Pace(begun, span, reply) => {
+                self.paced_until.update(|until| until.max(begun).plus(span));
+                reply.send(self.paced_until.get());
             }
             ReplicaMessage::CorruptFiles(reply) => {
                 let mut files = node.files.corrupt();
@@ -94,6 +110,28 @@ impl Replica {
             }
             ReplicaMessage::AllChecksums(namespace, reply) => {
                 reply.send(Box::pin(self.core_checksums(namespace)).await);
+            }
+        }
+    }
+
+    async fn serve_files(&self, request: FileRequest) {
+        let transfers = &self.node.transfers;
+        let failed = |error: TransferError| FetchError::Block(error.to_string());
+        match request {
+            FileRequest::List(forwarded) => {
+                self.reply(forwarded, async |_| Ok(FileList { groups: transfers.groups() })).await;
+            }
+            FileRequest::Offer(forwarded) => {
+                self.reply(forwarded, async |OfferFiles { block, part, shards }| {
+                    Box::pin(transfers.offer(block, part, &shards)).await.map_err(failed)
+                })
+                .await;
+            }
+            FileRequest::Read(forwarded) => {
+                self.reply(forwarded, async |ReadPiece { offer, file, offset, len }| {
+                    transfers.read(offer, file, (offset, len)).await.map(FilePiece).map_err(failed)
+                })
+                .await;
             }
         }
     }

@@ -7,13 +7,16 @@
 use super::Replica;
 use crate::CoordinatorError;
 use crate::cluster::peers::{Backlog, PeerCore};
-use crate::message::replica::ReplicaError;
+use crate::message::Message;
+use crate::message::replica::{ReplicaError, ReplicaMessage};
 use crate::rpc::{GetChecksums, JournalEntry, ListBlocks, PullSeries, Recipient};
 use m3_dbnode::replica::{DigestRange, Period, ShardDigests};
 use m3_dbnode::request::{Destination, Origin, WriteJob};
+use m3_io::budget::MemoryReservation;
 use m3_io::time::Monotonic;
 use m3_io::{CoreId, Epoch, oneshot, spawn, time};
 use m3_metric::{NamespaceId, ShardSet, Span, WriteBatch};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,7 +38,12 @@ impl Replica {
         // Deletions come first, or what the peer has deleted would look like a difference.
         self.cluster.take_deletions(&from.node.id).await?;
         let settled_ns = self.node.now_ns().saturating_sub(SETTLED_AFTER.0);
-        for block in self.call(from, ListBlocks {}).await?.held {
+        let received = match backlog.is_everything {
+            true => self.received_blocks(from).await?,
+            false => BTreeSet::new(),
+        };
+        let held = self.call(from, ListBlocks {}).await?.held;
+        for block in held.into_iter().filter(|block| !received.contains(block)) {
             // Compared separately, or whole series would be sent for a sample in flight.
             let young = Period { first_ns: settled_ns, ..block };
             let settled = Period { last_ns: settled_ns.saturating_sub(1), ..block };
@@ -92,11 +100,7 @@ impl Replica {
     }
 
     async fn pull_slice(&self, from: &PeerCore, here: &DigestRange) -> Result<u64, ReplicaError> {
-        let _reserved =
-            self.cluster.shared.storage.memory.budget().reserve(SLICE_BYTES).ok_or_else(|| {
-                self.node.flusher.update_relief();
-                ReplicaError::NoMemory
-            })?;
+        let _reserved = self.reserve(SLICE_BYTES)?;
         let begun = time::now();
         let digests = self.node.digests.series_digests(here).await?;
         self.stats.borrow_mut().digest_bytes += size_of_val(&*digests) as u64;
@@ -106,7 +110,7 @@ impl Replica {
         if !theirs.as_bytes().is_empty() {
             let lacking = self.node.digests.missing_samples(here, &theirs).await?;
             self.store_pulled(from, here.period.namespace, lacking).await?;
-            self.pace(theirs.as_bytes().len(), begun).await;
+            self.pace(theirs.as_bytes().len() as u64, begun).await?;
         }
         Ok(theirs.iter().count() as u64)
     }
@@ -160,12 +164,22 @@ impl Replica {
         self.cluster.record(JournalEntry { batch: None, period }, others.chain(later).collect());
     }
 
-    /// Waits until `bytes` since `begun` are within this core's share of the rate.
-    async fn pace(&self, bytes: usize, begun: Monotonic) {
-        let of_node = bytes as u64 * u64::from(self.cluster.me.cores);
-        if let Some(micros) = (of_node * 1_000_000).checked_div(self.rate_max.get()) {
-            time::sleep(begun.plus(Duration::from_micros(micros)).since(time::now())).await;
+    /// Waits until `bytes`, whose transfer began at `begun`, are within the node's rate.
+    pub(super) async fn pace(&self, bytes: u64, begun: Monotonic) -> Result<(), ReplicaError> {
+        if let Some(nanos) = bytes.saturating_mul(1_000_000_000).checked_div(self.rate_max.get()) {
+            let pace = |reply| ReplicaMessage::Pace(begun, Duration::from_nanos(nanos), reply);
+            let until = self.cluster.port.call(CoreId::FIRST, |to| Message::Replica(pace(to)));
+            time::sleep_until(until.await?).await;
         }
+        Ok(())
+    }
+
+    /// Reserves memory for what another replica sends.
+    pub(super) fn reserve(&self, bytes: u64) -> Result<MemoryReservation, ReplicaError> {
+        self.cluster.shared.storage.memory.budget().reserve(bytes).ok_or_else(|| {
+            self.node.flusher.update_relief();
+            ReplicaError::NoMemory
+        })
     }
 }
 

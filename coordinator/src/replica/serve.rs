@@ -6,7 +6,7 @@
 use super::Replica;
 use crate::cluster::delete::Sender;
 use crate::fan_out::{NodeResults, RequestLimits, ToOwner};
-use crate::message::replica::ReplicaMessage;
+use crate::message::replica::{FileRequest, ReplicaMessage};
 use crate::message::windows::WindowsMessage;
 use crate::message::{DeleteJob, Message, StaleOrdinals};
 use crate::read::{Reader, Sharded};
@@ -42,6 +42,15 @@ impl Replica {
         rpcs.on(self, async |this, r, _| this.forward(r, ReplicaMessage::ListBlocks).await);
         rpcs.on(self, async |this, r, _| this.forward(r, ReplicaMessage::GetChecksums).await);
         rpcs.on(self, async |this, r, _| this.forward(r, ReplicaMessage::PullSeries).await);
+        rpcs.on(self, async |this, r, _| {
+            this.forward(r, |r| ReplicaMessage::Files(FileRequest::List(r))).await
+        });
+        rpcs.on(self, async |this, r, _| {
+            this.forward(r, |r| ReplicaMessage::Files(FileRequest::Offer(r))).await
+        });
+        rpcs.on(self, async |this, r, _| {
+            this.forward(r, |r| ReplicaMessage::Files(FileRequest::Read(r))).await
+        });
         rpcs.on(self, async |this, request: ReadDigest, _| Ok(this.read_digest(request).await));
         rpcs.on(self, async |this, GetChanges {}, _| {
             Ok(LastChanges { changes: this.reader.own_changes().await? })

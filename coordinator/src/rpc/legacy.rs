@@ -9,6 +9,7 @@
 use super::RpcError;
 use super::messages::*;
 use m3_dbnode::replica::BlockList;
+use m3_dbnode::replica::files::FileOffer;
 use m3_dbnode::request::{
     EvaluateFragment, FindExemplars, ReadRaw, ReadSeries, SearchLabels, StoreExemplars, SumWindows,
 };
@@ -128,6 +129,16 @@ fields! { write_sized, read_sized:
     GetWindowStatus { resolution }
     Recompute { job }
 }
+
+// Never sent in version 1, whose nodes do not know these requests.
+fields! { write_plain, read_plain:
+    ListFiles {}
+    FileList { groups }
+    OfferFiles { block, part, shards }
+    FileOffer { id, files, signature, digests }
+    ReadPiece { offer, file, offset, len }
+}
+v1!(FilePiece, |piece, out| piece.write(out), |from| Self::read(from)?);
 
 impl<A: V1, B: V1> V1 for (A, B) {
     fn write_v1(&self, out: &mut Vec<u8>) {

@@ -11,10 +11,11 @@ use m3_cluster::topology::journal::JournalPosition;
 use m3_dbnode::downsample::{Progress, WindowJob};
 use m3_dbnode::error::FetchError;
 use m3_dbnode::message;
+use m3_dbnode::replica::files::FileGroup;
 use m3_dbnode::replica::{DigestRange, Period, ShardDigests};
 use m3_dbnode::request::{Request, WriteResponse};
 use m3_metric::wire::{Reader, Wire, WireError, record};
-use m3_metric::{Matcher, NamespaceId, Span};
+use m3_metric::{Matcher, NamespaceId, ShardSet, Span};
 use m3_shard::ShardRange;
 use m3_shard::tombstones::Deletion;
 use serde::{Deserialize, Serialize};
@@ -163,6 +164,36 @@ messages! {
     /// Return all deletions, or none if they have this digest.
     ListDeletions { digest: u64 = 1 }
     DeletionList { deletions: Vec<Deletion> = 1 }
+}
+
+// Block files.
+messages! {
+    /// List the core's files.
+    ListFiles {}
+    FileList { groups: Vec<FileGroup> = 1 }
+
+    /// Prepare files with the samples that a group has of some shards. The response is `None` if
+    /// the core cannot.
+    OfferFiles { block: Period = 1, part: ShardRange = 2, shards: Arc<ShardSet> = 3 }
+
+    /// Return bytes of a file of an offer.
+    ReadPiece { offer: u64 = 1, file: usize = 2, offset: u64 = 3, len: u64 = 4 }
+}
+
+/// Pages of a block file, behind their length.
+#[derive(Debug)]
+pub struct FilePiece(pub Vec<u8>);
+
+impl Wire for FilePiece {
+    fn write(&self, out: &mut Vec<u8>) {
+        self.0.len().write(out);
+        out.extend_from_slice(&self.0);
+    }
+
+    fn read(from: &mut Reader<'_>) -> Result<Self, WireError> {
+        let len = from.len(1)?;
+        Ok(Self(from.take(len)?.to_vec()))
+    }
 }
 
 // Downsampling. Windows are identified by their end times.

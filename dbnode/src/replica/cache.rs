@@ -28,6 +28,8 @@ pub(crate) struct DigestCache {
     last_ns: Option<i64>,
     /// Whether the saved digests were loaded already, or must no longer be.
     pub(crate) is_restored: bool,
+    /// Whether the cache may have digests that an earlier run saved.
+    pub(crate) has_restored: bool,
     /// A hash of what is on disk.
     pub(crate) saved: Option<u32>,
 }
@@ -37,6 +39,10 @@ impl DigestCache {
     pub(crate) fn cell(&mut self, key: DigestKey) -> Rc<OnceCell<ShardDigests>> {
         self.last_ns = self.last_ns.max(Some(key.block.last_ns));
         Rc::clone(self.by_key.entry(key).or_default())
+    }
+
+    pub(crate) fn get(&self, key: DigestKey) -> Option<&ShardDigests> {
+        self.by_key.get(&key)?.get()
     }
 
     /// Whether a sample with this timestamp may affect a cached digest.

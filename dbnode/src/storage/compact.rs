@@ -83,8 +83,13 @@ impl Compactor {
     /// cannot wait: the commit log and flushes.
     pub(super) async fn has_space(&self, dir: &Path, files: &[Rc<VolumeFile>]) -> bool {
         let bytes: u64 = files.iter().map(|file| file.bytes).sum();
-        let kept = self.state.log.options().segment_bytes * 2;
+        let kept = self.reserve_bytes();
         file::disk_space(dir).await.map_or(true, |space| space.available >= bytes + kept)
+    }
+
+    /// The disk space that is left to the commit log and to flushes.
+    pub(super) fn reserve_bytes(&self) -> u64 {
+        self.state.log.options().segment_bytes * 2
     }
 
     /// Replaces files of one block with a single file that omits deleted samples. The caller holds

@@ -92,10 +92,11 @@ impl Digests {
             && (store.block_bounds(first_ns) == (first_ns, last_ns) || has_file())
     }
 
-    /// Drops all cached digests, also on disk, after a loss of unknown samples.
+    /// Drops the digests of earlier runs, also on disk, after a loss of unknown samples.
     pub async fn clear(&self) -> Result<(), SaveError> {
         self.state.digests.borrow_mut().is_restored = true;
-        self.state.digests.borrow_mut().forget(|_| true);
+        let has_restored = std::mem::take(&mut self.state.digests.borrow_mut().has_restored);
+        self.state.digests.borrow_mut().forget(|_| has_restored);
         self.save().await
     }
 
@@ -148,6 +149,7 @@ impl Digests {
         for SavedDigests { key, signature, sums } in all {
             if !key.block.touches(&in_memory) && signature == self.signature(key.block) {
                 cache.cell(key).get_or_init(|| sums);
+                cache.has_restored = true;
             }
         }
     }

@@ -59,7 +59,7 @@ impl BlockFiles {
         BlockList { held, corrupt: self.corrupt().iter().map(CorruptFile::block).collect() }
     }
 
-    fn serves(&self, block: Period) -> bool {
+    pub(super) fn serves(&self, block: Period) -> bool {
         !self.state.catalog.borrow().is_deleted(block.namespace)
             && block.last_ns >= self.state.kept_from(block.namespace)
     }

@@ -212,6 +212,12 @@ impl FlushManager {
         requested > done
     }
 
+    /// A volume that no file of this core has, and that no tombstone names yet.
+    pub(super) fn next_volume(&self) -> Volume {
+        self.number.set(self.number.get() + 1);
+        Volume { epoch: self.epoch, number: self.number.get(), merges: 0 }
+    }
+
     /// How often a core looks for work in the background.
     #[must_use]
     pub const fn look_every(&self) -> Duration {

@@ -52,16 +52,16 @@ impl Replica {
         if node.incarnation != incarnation || node.cores == 0 {
             return Err(ReplicaError::OwnerDown { node: source });
         }
-        for core in self.cluster.cores_of(&[(node, shards)], epoch) {
-            let core = PeerCore { is_move: true, ..core };
-            let position = self.joiner.positions.get(attempt, &core);
-            if !is_files {
-                let end = self.pull_since(&core, position).await?;
-                self.joiner.positions.set(core, end);
-            } else if position.is_none() {
-                self.cluster.take_deletions(&source).await?;
-                self.fetch_files(&core).await?;
-            }
+        let cores = self.cluster.cores_of(&[(node, shards)], epoch).into_iter();
+        let cores = cores.map(|core| PeerCore { is_move: true, ..core });
+        let position = |core: &PeerCore| self.joiner.positions.get(attempt, core);
+        if is_files {
+            let new: Vec<_> = cores.filter(|core| position(core).is_none()).collect();
+            return self.fetch_files(&new).await;
+        }
+        for core in cores {
+            let end = self.pull_since(&core, position(&core)).await?;
+            self.joiner.positions.set(core, end);
         }
         Ok(())
     }

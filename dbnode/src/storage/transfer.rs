@@ -1,0 +1,97 @@
+//! Block files that travel between nodes: `send` offers and reads them, `receive` stores them
+//! (decision 0042).
+//!
+//! Invariant: a receipt or a digest says that the core has a sample only if a synced file has it.
+
+mod receive;
+mod send;
+
+pub use receive::ReceivedFiles;
+
+use super::compact::Compactor;
+use super::files::BlockFiles;
+use super::flush::FlushManager;
+use super::state::CoreState;
+use crate::replica::Period;
+use crate::replica::cache::DigestKey;
+use m3_metric::ShardSet;
+use m3_shard::block::{BlockError, BlockName};
+use m3_shard::{NamespaceStore, ShardRange};
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+/// Why files were not sent or stored.
+#[derive(Debug, thiserror::Error)]
+pub enum TransferError {
+    #[error("cannot copy a block file: {0}")]
+    Block(#[from] BlockError),
+    #[error(
+        "the disk has {available} bytes free, and block files of another node need {needed}, with \
+         the reserve for the commit log: free some space or enlarge the disk"
+    )]
+    NoSpace { needed: u64, available: u64 },
+    #[error("a core sends at most {max} blocks at a time; try again")]
+    TooManyOffers { max: usize },
+    #[error("the block files on offer have no such piece, or were not read in time; try again")]
+    NoSuchPiece,
+    /// The other node did not send a piece.
+    #[error(transparent)]
+    Source(Box<dyn std::error::Error + Send + Sync>),
+}
+
+impl TransferError {
+    /// Whether a file is corrupt or of a later version, so that another attempt is of no use.
+    #[must_use]
+    pub const fn is_of_content(&self) -> bool {
+        matches!(self, Self::Block(error) if !matches!(error, BlockError::Io(_)))
+    }
+}
+
+/// Sends a core's block files to other nodes, and stores theirs.
+pub struct Transfers {
+    state: Rc<CoreState>,
+    files: Rc<BlockFiles>,
+    flusher: Rc<FlushManager>,
+    compactor: Rc<Compactor>,
+    offers: Rc<RefCell<BTreeMap<u64, Rc<send::OpenOffer>>>>,
+    last_offer: Cell<u64>,
+    /// Received files have samples up to this time, which memory never had.
+    pub(super) received_until_ns: Cell<i64>,
+}
+
+impl Transfers {
+    pub(super) fn new(
+        state: Rc<CoreState>,
+        files: Rc<BlockFiles>,
+        flusher: Rc<FlushManager>,
+        compactor: Rc<Compactor>,
+    ) -> Self {
+        let (offers, last_offer) = Default::default();
+        let received_until_ns = Cell::new(i64::MIN);
+        Self { state, files, flusher, compactor, offers, last_offer, received_until_ns }
+    }
+
+    fn own_part(&self) -> ShardRange {
+        ShardRange::of_core(self.state.core, self.state.shared.shards.core_count)
+    }
+
+    /// Whether some samples of a block may be in none of the core's files.
+    fn has_unflushed(&self, store: &NamespaceStore, block: Period) -> bool {
+        store.has_unflushed(span(block), self.flusher.is_writing())
+    }
+}
+
+const fn span(block: Period) -> (i64, i64) {
+    (block.first_ns, block.last_ns)
+}
+
+/// The files with samples in a block, whatever their own blocks and shard ranges are.
+fn touching(store: &NamespaceStore, block: Period) -> impl Iterator<Item = &BlockName> {
+    store.volumes().all().filter(move |name| name.overlaps(block.first_ns, block.last_ns))
+}
+
+/// The key of the digests of all series that the core has in a block.
+const fn key_of(block: Period, shards: &ShardSet) -> DigestKey {
+    DigestKey { block, shard_count: shards.of(), part: ShardRange::ALL }
+}
