@@ -15,6 +15,7 @@ use crate::cluster::peers::Sources;
 use crate::message::Message;
 use crate::message::replica::{JoinStep, ReplicaError, ReplicaMessage};
 use m3_cluster::topology::Move;
+use m3_io::time::Monotonic;
 use m3_io::{spawn_join, time};
 use m3_metric::ShardSet;
 use std::cell::{Cell, RefCell};
@@ -26,8 +27,9 @@ use std::time::Duration;
 /// Shards are ready for their freeze after a round that is this short, or after so many rounds.
 const SHORT_ROUND: Duration = Duration::from_secs(2);
 const ROUNDS_MAX: u32 = 5;
-/// A source that has failed so often in a row is avoided, if other replicas can take its place.
-const FAILURES_MAX: u32 = 3;
+/// A source that has been failing this long is avoided, and the other shards go on without it. A
+/// shorter failure is usual: nodes adopt an epoch at different times.
+const FAILING_FOR_MAX: Duration = Duration::from_secs(3);
 
 /// What a joining replica is doing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -66,8 +68,8 @@ pub(super) struct Joiner {
     attempted: RefCell<(Vec<u32>, u32)>,
     /// The rounds of this attempt.
     rounds: Cell<u32>,
-    /// How often each source has failed in a row.
-    failures: RefCell<BTreeMap<Arc<str>, u32>>,
+    /// The first and the last time of each source's failures in a row.
+    failures: RefCell<BTreeMap<Arc<str>, (Monotonic, Monotonic)>>,
     /// When exemplars were first copied in this attempt, in milliseconds since the epoch.
     exemplars_ms: Cell<Option<i64>>,
     positions: round::Positions,
@@ -123,11 +125,11 @@ impl Replica {
         // Each shard's files come from one source.
         let first = plan.iter().filter_map(|(one, from)| Some((*from.first()?, one.shard)));
         let first = self.cluster.sources(&layout, first);
-        self.run_steps(&layout, (first, true), (&mut plan, &mut problem)).await;
+        self.run_steps(&layout, (first, true), (&mut plan, &mut problem)).await?;
         self.update_moves(|status| status.phase = MovePhase::Samples);
         let begun = time::now();
         let sources = self.sources_of(&layout, &plan);
-        self.run_steps(&layout, (sources, false), (&mut plan, &mut problem)).await;
+        self.run_steps(&layout, (sources, false), (&mut plan, &mut problem)).await?;
         self.joiner.rounds.update(|rounds| rounds + u32::from(!plan.is_empty()));
         if time::now().since(begun) >= SHORT_ROUND && self.joiner.rounds.get() < ROUNDS_MAX {
             return problem.map_or(Ok(Vec::new()), Err);
@@ -151,7 +153,7 @@ impl Replica {
         let (mut plan, mut problem) = self.plan_moves(&layout, true);
         self.update_moves(|status| status.phase = MovePhase::Frozen);
         let sources = self.sources_of(&layout, &plan);
-        self.run_steps(&layout, (sources, false), (&mut plan, &mut problem)).await;
+        self.run_steps(&layout, (sources, false), (&mut plan, &mut problem)).await?;
         if let Some(why) = problem.filter(|_| plan.is_empty()) {
             return Err(why);
         }
@@ -188,8 +190,12 @@ impl Replica {
         for one in moves.filter(|one| one.frozen_at.is_some() == is_frozen) {
             let holders = topology.holders(one.shard).map(|replica| &replica.instance);
             let (mut fit, unfit): (Vec<_>, Vec<_>) = holders.partition(|id| self.is_fit(id));
-            let setbacks = |id: &Arc<str>| failures.get(id).map_or(0, |count| count / FAILURES_MAX);
-            fit.sort_by_key(|id| (setbacks(id), **id != one.source));
+            // Of the sources that keep failing, the one that was tried longest ago comes first.
+            let failed_at = |id: &Arc<str>| {
+                let (first, last) = *failures.get(id)?;
+                (last.since(first) >= FAILING_FOR_MAX).then_some(last)
+            };
+            fit.sort_by_key(|id| (failed_at(id), **id != one.source));
             let is_enough = |count: &usize| {
                 topology.is_enough(one.shard, |id| fit[..*count].iter().any(|of| ***of == *id))
             };
@@ -220,14 +226,14 @@ impl Replica {
         }
     }
 
-    /// Has all cores fetch files or do a round, with all sources at once. Removes the shards of a
-    /// source that fails from the plan, and records why.
+    /// Has all cores fetch files or do a round, with all sources at once. Fails if a source does.
+    /// If that lasts, removes its shards from the plan instead, and records why.
     async fn run_steps(
         self: &Rc<Self>,
         layout: &Layout,
         (sources, is_files): (Sources, bool),
         (plan, problem): (&mut Plan<'_>, &mut Option<ReplicaError>),
-    ) {
+    ) -> Result<(), ReplicaError> {
         let (epoch, attempt) = (layout.topology.epoch(), self.joiner.attempt.get());
         let start = |(node, shards): (Member, Arc<ShardSet>)| {
             let (source, incarnation) = (Arc::clone(&node.id), node.incarnation);
@@ -238,22 +244,28 @@ impl Replica {
             let run = async move { port.call_all(message).await?.into_iter().collect() };
             (node.id, spawn_join(run))
         };
-        let mut failed = BTreeSet::new();
+        let (mut failed, mut passing) = (BTreeSet::new(), None);
         for (node, pending) in sources.into_iter().map(start).collect::<Vec<_>>() {
             let result: Result<(), ReplicaError> = pending.await;
             let mut failures = self.joiner.failures.borrow_mut();
             match result {
                 Ok(()) if is_files => {}
                 Ok(()) => drop(failures.remove(&node)),
+                Err(why) if epoch != self.cluster.epoch() => passing = Some(why),
                 Err(why) => {
-                    // Every request fails when another epoch begins.
-                    *failures.entry(Arc::clone(&node)).or_default() +=
-                        u32::from(epoch == self.cluster.epoch());
-                    *problem = Some(why);
-                    failed.insert(node);
+                    let now = time::now();
+                    let (first, last) = failures.entry(Arc::clone(&node)).or_insert((now, now));
+                    *last = now;
+                    if now.since(*first) < FAILING_FOR_MAX {
+                        passing = Some(why);
+                    } else {
+                        *problem = Some(why);
+                        failed.insert(node);
+                    }
                 }
             }
         }
         plan.retain(|(_, from)| from.iter().all(|id| !failed.contains(*id)));
+        passing.map_or(Ok(()), Err)
     }
 }
