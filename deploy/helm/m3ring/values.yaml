@@ -41,6 +41,7 @@ cluster:
     shards: 0
     retention: 30d
     # If the API has TLS or users: https, and variables such as M3RING_CA_FILE and M3RING_TOKEN, with the files that they name.
+    # The job connects to the headless service, so the API's certificate must name NAME-peers.NAMESPACE.svc.
     scheme: http
     env: []
     volumes: []
