@@ -121,20 +121,25 @@ export const cluster = (binary: string): Check[] => [
   {
     name: 'cluster: a move is shown with its nodes, and with the cause when it is stuck',
     run: (user, { picture }) =>
-      withThree(binary, async ({ a, b, add }) => {
+      withThree(binary, async ({ a, b, c, add }) => {
         const { page, open } = user
         const d = await add('d')
         await showStatusOf(user, a)
         await open('?view=cluster')
         await hasText(page.getByRole('main'), /No problems.*64 with all replicas/)
-        const instance = { id: 'd', endpoint: `127.0.0.1:${d.port}`, isolationGroup: 'c', zone: 'embedded', weight: 1 }
-        // Without b the move cannot finish, so it stays on the page.
+        const replace = (old: string, id: string, { port }: Member) => {
+          const instance = { id, endpoint: `127.0.0.1:${port}`, isolationGroup: 'c', zone: 'embedded', weight: 1 }
+          return post(a, 'services/m3db/placement/replace', { leavingInstanceIDs: [old], candidates: [instance] })
+        }
+        await replace('c', 'd', d)
+        await hasText(page.getByRole('row'), /^d\s*up.*64 available/)
+        // Without b the next move cannot finish, so it stays on the page.
         await b.stop()
-        await post(a, 'services/m3db/placement/replace', { leavingInstanceIDs: ['c'], candidates: [instance] })
-        await hasText(page.getByRole('row'), /^d\s*c\s*stuck.*64.*\/s/)
+        await replace('d', 'c', c)
+        await hasText(page.getByRole('row'), /^c\s*d\s*stuck.*64.*\/s/)
         await hasText(page.getByRole('status'), 'it needs node b, which is down')
-        await hasText(page.getByRole('row'), /^c\s*up.*64 leaving/)
-        await hasText(page.getByRole('row'), /^d\s*up.*64 initializing/)
+        await hasText(page.getByRole('row'), /^d\s*up.*64 leaving/)
+        await hasText(page.getByRole('row'), /^c\s*up.*64 initializing/)
         await picture(user, 'cluster-move')
         await post(a, 'services/m3db/placement/cancel', {})
         await page.getByRole('heading', { name: 'Shard moves' }).waitFor({ state: 'detached' })

@@ -115,39 +115,49 @@ fn the_status_and_the_metrics_show_a_move_and_why_it_is_stuck() {
     assert_eq!((&before["moves"], &before["placement"]["epoch"]), (&json!([]), &json!("0")));
     assert!(before["nodes"][0]["report"]["diskBytes"].as_u64() > Some(0), "{before}");
 
+    let replace = |cluster: &TestCluster<4>, old: &str, new: usize| {
+        let candidates = [cluster.specs[new].instance()];
+        let body = json!({ "leavingInstanceIDs": [old], "candidates": candidates });
+        cluster.change(0, "/replace", &body).expect(200);
+    };
+    let is_well = |seen: &Json| seen["moves"] == json!([]) && seen["problems"] == json!([]);
+    replace(&cluster, "c", 3);
+    let after =
+        wait_for("d has replaced c", &|seen| is_well(seen) && seen["nodes"][2]["id"] == "d");
+    assert_ne!(after["placement"]["epoch"], "0");
+    wait_until("d has counted it", || {
+        let of_d = metrics(&cluster, 3);
+        of_d["m3ring_move_finished_shards_total"] == 8.0
+            && of_d["m3ring_move_last_freeze_seconds"] > 0.0
+    });
+    wait_until("c is not ready", || cluster.client(2).get("/ready").status == 503);
+
     // No shard is frozen while an owner that stays is down.
     cluster.kill(1);
-    let candidates = [cluster.specs[3].instance()];
-    let replace = json!({ "leavingInstanceIDs": ["c"], "candidates": candidates });
-    cluster.change(0, "/replace", &replace).expect(200);
-    let seen = wait_for("d has copied", &|seen| seen["moves"][0]["bytesCopied"].as_u64() > Some(0));
+    write_until_accepted(&mut cluster.client(0), "missed", now_ms());
+    replace(&cluster, "d", 2);
+    let seen = wait_for("c has copied", &|seen| seen["moves"][0]["bytesCopied"].as_u64() > Some(0));
     let moved = &seen["moves"][0];
-    assert_eq!((&moved["instance"], &moved["sources"]), (&json!("d"), &json!(["c"])));
+    assert_eq!((&moved["instance"], &moved["sources"]), (&json!("c"), &json!(["d"])));
     assert_eq!([&moved["shards"], &moved["frozenShards"]], [8, 0]);
     assert!(moved["problem"].as_str().unwrap().contains("needs node b, which is down"), "{seen}");
     assert!(seen["problems"].as_array().unwrap().contains(&moved["problem"]), "{seen}");
-    assert_ne!(seen["placement"]["epoch"], "0");
-    assert_eq!(seen["nodes"][3]["state"], "up");
-    cluster.wait_until_ready(3);
-    assert_eq!(metrics(&cluster, 0)["m3ring_peer_incoming_shards{peer=\"d\"}"], 8.0);
-    assert_eq!(metrics(&cluster, 3)["m3ring_cluster_shards{state=\"initializing\"}"], 8.0);
-    wait_until("d has stalled", || metrics(&cluster, 3)["m3ring_move_stalled_seconds"] > 0.0);
+    assert_eq!(seen["nodes"][2]["state"], "up");
+    cluster.wait_until_ready(2);
+    assert_eq!(metrics(&cluster, 0)["m3ring_peer_incoming_shards{peer=\"c\"}"], 8.0);
+    assert_eq!(metrics(&cluster, 2)["m3ring_cluster_shards{state=\"initializing\"}"], 8.0);
+    wait_until("c has stalled", || metrics(&cluster, 2)["m3ring_move_stalled_seconds"] > 0.0);
 
-    cluster.kill(3);
-    let seen = wait_for("d is missed", &|seen| seen["moves"][0]["phase"] == "unreachable");
-    assert!(seen["moves"][0]["problem"].as_str().unwrap().contains("cancel d"), "{seen}");
+    cluster.kill(2);
+    let seen = wait_for("c is missed", &|seen| seen["moves"][0]["phase"] == "unreachable");
+    assert!(seen["moves"][0]["problem"].as_str().unwrap().contains("cancel c"), "{seen}");
 
     cluster.revive(1);
-    cluster.revive(3);
-    let is_well = |seen: &Json| seen["moves"] == json!([]) && seen["problems"] == json!([]);
+    cluster.revive(2);
     wait_for("the move has ended", &is_well);
-    wait_until("d has counted it", || {
-        let after = metrics(&cluster, 3);
-        after["m3ring_move_finished_shards_total"] == 8.0
-            && after["m3ring_move_last_freeze_seconds"] > 0.0
-            && after["m3ring_move_stalled_seconds"] == 0.0
+    wait_until("c has stopped measuring", || {
+        metrics(&cluster, 2)["m3ring_move_stalled_seconds"] == 0.0
     });
-    wait_until("c is not ready", || cluster.client(2).get("/ready").status == 503);
 }
 
 #[test]
