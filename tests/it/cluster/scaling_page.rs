@@ -2,7 +2,8 @@
 
 use super::machines::free_ports;
 use super::value;
-use crate::harness::{Client, PATIENCE, TempDir, now_ms, peer, program};
+use crate::harness::{Client, PATIENCE, TempDir, now_ms, peer, program, until};
+use serde_json::json;
 use std::collections::BTreeMap;
 use std::fs;
 use std::net::SocketAddr;
@@ -20,7 +21,7 @@ const STANDALONE: &str = "
         curl -fs localhost:7201/api/v1/import/prometheus --data-binary @-
     kill $!
     wait $!\n";
-const END: &str = "m3ring cluster status -f n.yml\necho 'the page has ended'\nread -r line\n";
+const END: &str = "echo 'the page has ended'\nread -r line\n";
 
 fn blocks(language: &str) -> String {
     let fenced = PAGE.split("\n```").skip(1).step_by(2);
@@ -77,8 +78,11 @@ fn the_commands_of_the_manual_grow_and_shrink_a_cluster() {
     // Node f was added last.
     let mut client = Client::new(SocketAddr::from(([127, 0, 0, 1], ports["7601"])));
     assert_eq!(value(&mut client, "count(kept)", now), Some(100.0));
-    let status = client.get("/api/v1/status/cluster").expect(200).json();
-    let nodes = status["data"]["nodes"].as_array().unwrap();
+    let status = until("all is well", PATIENCE, || {
+        let status = client.get("/api/v1/status/cluster").expect(200).json()["data"].take();
+        (status["moves"] == json!([]) && status["problems"] == json!([])).then_some(status)
+    });
+    let nodes = status["nodes"].as_array().unwrap();
     assert_eq!(nodes.iter().map(|node| &node["id"]).collect::<Vec<_>>(), ["a", "b", "f"]);
     assert!(nodes.iter().all(|node| node["shards"]["available"] == 1023), "{status}");
     drop(bash.stdin.take());
