@@ -48,7 +48,7 @@ export function Nodes({ nodes }: { nodes: readonly Member[] }) {
     figure('Series', 'In memory', ({ series }) => series),
     figure('Data', 'Block files and the commit log', ({ diskBytes }) => diskBytes, bytes),
     figure('Repair runs', 'Full comparisons with the other replicas', ({ repair }) => repair.sweeps),
-    figure('Mismatched blocks', 'Found by repair since the node started', ({ repair }) => repair.differingBlocks),
+    figure('Mismatches', 'Blocks that repair found to differ since the start', ({ repair }) => repair.differingBlocks),
     figure('Samples repaired', 'Fetched from peers since the node started', ({ repair }) => repair.samples),
     figure('Uptime', 'Since the node started', ({ uptimeSeconds }) => uptimeSeconds, span),
     { name: 'Version', cell: ({ report }) => report?.version ?? '–' },
