@@ -147,7 +147,7 @@ mod tests {
 
     const EPOCH: i64 = 1000 * NS_PER_S;
 
-    /// The only shard moves to d from the last of `holders`, which leaves unless `replicas` is more.
+    /// The only shard moves to d from the last of `holders`, which leaves unless `replicas` rises.
     fn view(holders: &[&str], replicas: u32, frozen_at: i64) -> ClusterView {
         let source = holders[holders.len() - 1];
         let leaves = replicas as usize == holders.len();
