@@ -7,6 +7,7 @@ mod anti_entropy;
 mod conflicts;
 mod faults;
 mod found;
+mod freeing;
 mod machines;
 mod mistakes;
 mod moves;

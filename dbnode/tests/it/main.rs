@@ -3,4 +3,5 @@
 #![allow(clippy::unwrap_used, reason = "a test stops at what it does not expect")]
 
 mod core;
+mod freeing;
 mod replicas;
