@@ -3,13 +3,14 @@
 
 use super::args::Invocation;
 use super::format::{age, progress, size, table};
-use super::placement::{SHARDS_DEFAULT, instance_at};
+use super::placement::instance_at;
 use super::{Outcome, client, print, show};
 use crate::cluster::status::{Coverage, NodeStatus, ShardCounts, State, Status};
 use crate::config::LogLevel;
 use crate::log;
 use crate::node::{FoundStep, found_cluster};
 use crate::settings::Settings;
+use m3_cluster::placement::SHARDS_DEFAULT;
 use std::fmt::Write as _;
 
 const COLUMNS: [&str; 11] = [

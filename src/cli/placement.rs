@@ -24,9 +24,6 @@ use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::error::Error;
 
-/// Enough to spread evenly over a hundred nodes.
-pub(super) const SHARDS_DEFAULT: u32 = 1023;
-
 const COLUMNS: [&str; 7] =
     ["INSTANCE", "GROUP", "WEIGHT", "ENDPOINT", "AVAILABLE", "INITIALIZING", "LEAVING"];
 
@@ -41,6 +38,11 @@ enum PlacementError {
          cluster needs nodes in more groups"
     )]
     TooFewGroups { replicas: u32, groups: usize },
+    #[error(
+        "{reason}\n{shards} shards are still moving. Wait with m3ring placement show --watch, or \
+         stop them with m3ring placement cancel; --force replaces a node that cannot finish"
+    )]
+    DuringMoves { reason: ClientError, shards: usize },
 }
 
 /// The instance `id` at `endpoint`, in a group of its own and with the weight 1.
@@ -170,7 +172,13 @@ impl<'a> Session<'a> {
     /// Makes a change, reports it, and waits for the moves that it starts.
     fn change(&mut self, route: &'static str, body: Value) -> Outcome {
         let change = self.request(route, body);
-        let after = self.api.change(&change)?;
+        let shards = Moves::of(&self.placement).len();
+        let after = match self.api.change(&change) {
+            Err(reason) if shards > 0 && route != "/cancel" && !self.invocation.has("force") => {
+                return Err(PlacementError::DuringMoves { reason, shards }.into());
+            }
+            after => after?,
+        };
         let before = std::mem::replace(&mut self.placement, after);
         let started = Moves::of(&self.placement).without(&Moves::of(&before));
         let canceled = Moves::of(&before).canceled_in(&self.placement);
@@ -209,7 +217,10 @@ impl<'a> Session<'a> {
     fn raise(&mut self, wanted: u32, mut new: Vec<Instance>) -> Outcome {
         let current = self.placement.replicas;
         check_groups(self.placement.instances.values().chain(&new), wanted)?;
-        let body = |replicas: u32, new: &[Instance]| json!({ "replicationFactor": replicas, "instances": documents(new) });
+        let body = |replicas: u32, new: &[Instance]| {
+            let instances = documents(new);
+            json!({ "replicationFactor": replicas, "instances": instances })
+        };
         if wanted > current + 1 {
             if self.invocation.has("no-wait") {
                 let why = "--no-wait allows one step: raise --replicas by only 1";

@@ -3,14 +3,14 @@
 //! It is meant to run as a job beside starting nodes. So it retries, and keeps what exists.
 
 use super::api::{Api, PLACEMENT};
-use super::{SHARDS_DEFAULT, documents, parse_instance};
+use super::{documents, parse_instance};
 use crate::cli::args::{Invocation, UsageError};
 use crate::cli::client::ClientError;
 use crate::cli::{Outcome, print, show};
 use m3_backup::BackupError;
 use m3_backup::node::NodeRequest;
 use m3_cluster::namespace::block_size_for;
-use m3_cluster::placement::{Instance, REPLICAS_DEFAULT};
+use m3_cluster::placement::{Instance, REPLICAS_DEFAULT, SHARDS_DEFAULT};
 use m3_io::helper;
 use m3_io::time::{self, Monotonic};
 use m3_metric::go_duration;

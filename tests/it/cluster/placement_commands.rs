@@ -114,7 +114,7 @@ fn nodes_are_added_updated_replaced_and_removed() {
     wait_until("the progress is shown", || watching.stdout().contains("d: 64 shards from c"));
     let status = Running::start(&cluster.specs[4], "cluster status").end(1).0;
     assert_contains(&status, &["moves:", "d: 64 shards from c"]);
-    fails(&cluster.specs[4], "placement update e --weight 1", 1, &["all shards available"]);
+    fails(&cluster.specs[4], "placement update e --weight 1", 1, &["64 shards are still moving"]);
     cluster.kill(4);
     wait_until("the command retries", || watching.stdout().contains("retrying"));
     cluster.revive(4);
