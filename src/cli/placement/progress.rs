@@ -12,6 +12,7 @@ use crate::cluster::status::MoveReport;
 use m3_cluster::placement::Placement;
 use m3_io::helper;
 use m3_io::time::{self, Monotonic};
+use std::collections::btree_map::{BTreeMap, Entry};
 use std::io::IsTerminal as _;
 use std::time::Duration;
 
@@ -57,54 +58,57 @@ pub(super) fn follow(api: &Api, mut pending: Moves) -> Result<(Placement, usize)
                     }
                     return Ok((placement, canceled));
                 }
-                view.show_moves(&status.moves);
+                view.show(status.moves.iter().map(describe).collect());
             }
             Err(error) if time::now().since(responded) > UNAVAILABLE_MAX => {
                 return Err(GaveUp(error));
             }
-            Err(error) => view.show(&[format!("retrying: {error}")], "unavailable".to_owned()),
+            Err(error) => view.show(vec![(String::new(), format!("retrying: {error}"))]),
         }
         helper::sleep(pause);
         pause = POLL_EVERY[1].min(pause * 2);
     }
 }
 
+/// The key and the text of a move for [`View::show`].
+fn describe(report: &MoveReport) -> (String, String) {
+    let MoveReport { instance, phase, problem, .. } = report;
+    let key = format!("{instance} {phase:?} {}", problem.is_some());
+    let problem = problem.as_ref().map(|problem| format!("\nproblem: {problem}"));
+    (key, format!("{}{}", progress(report), problem.unwrap_or_default()))
+}
+
 struct View {
     is_terminal: bool,
     /// The lines on the terminal that the next update replaces.
     drawn: usize,
-    /// The state that was last printed as plain lines, and when.
-    printed: Option<(String, Monotonic)>,
+    /// When texts were printed as plain lines, by their keys.
+    printed: BTreeMap<String, Monotonic>,
 }
 
 impl View {
     fn new() -> Self {
-        Self { is_terminal: std::io::stdout().is_terminal(), drawn: 0, printed: None }
+        Self { is_terminal: std::io::stdout().is_terminal(), drawn: 0, printed: BTreeMap::new() }
     }
 
-    fn show_moves(&mut self, reports: &[MoveReport]) {
-        let (mut lines, mut state) = (Vec::new(), Vec::new());
-        for report in reports {
-            lines.push(progress(report));
-            lines.extend(report.problem.iter().map(|problem| format!("problem: {problem}")));
-            state.push((&report.instance, &report.phase, report.problem.is_some()));
-        }
-        self.show(&lines, format!("{state:?}"));
-    }
-
-    /// Plain lines are printed at once only if their `state` is new.
-    fn show(&mut self, lines: &[String], state: String) {
-        let now = time::now();
-        let is_recent =
-            |(last, at): &(String, Monotonic)| *last == state && now.since(*at) < PRINT_EVERY;
+    /// Shows texts, each with a key for its subject and state. As plain lines, those whose key was
+    /// printed recently are left out, since the phases of a move alternate.
+    fn show(&mut self, texts: Vec<(String, String)>) {
         if self.is_terminal {
-            let text: String = lines.iter().map(|line| wrap(line, COLUMNS) + "\n").collect();
+            let lines = texts.iter().flat_map(|(_, text)| text.lines());
+            let text: String = lines.map(|line| wrap(line, COLUMNS) + "\n").collect();
             self.erase();
             print(&text);
             self.drawn = text.lines().count();
-        } else if !self.printed.as_ref().is_some_and(is_recent) {
-            lines.iter().for_each(|line| print(&format!("{line}\n")));
-            self.printed = Some((state, now));
+            return;
+        }
+        let now = time::now();
+        self.printed.retain(|_, at| now.since(*at) < PRINT_EVERY);
+        for (key, text) in texts {
+            if let Entry::Vacant(entry) = self.printed.entry(key) {
+                entry.insert(now);
+                print(&format!("{text}\n"));
+            }
         }
     }
 
