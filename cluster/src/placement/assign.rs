@@ -50,7 +50,7 @@ impl Placement {
             candidates.iter().map(|candidate| candidate.group.as_str()).collect();
         check_groups(groups.len(), self.replicas)?;
         let (mut shards, ranges) = (Vec::from_iter(0..self.shards), Ranges::of(self.shards));
-        shards.sort_by_key(|shard| ranges.of_shard(*shard));
+        shards.sort_by_key(|shard| ranges.position(*shard));
         for shard in shards {
             for id in take_shard(&mut candidates, self.replicas) {
                 let instance = self.instances.get_mut(&id).expect("candidates come from instances");

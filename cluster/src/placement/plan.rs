@@ -251,7 +251,20 @@ impl Plan {
     }
 
     /// Lets `takers` take slots from `givers` while that evens out their loads.
-    fn even_out(&mut self, mut takers: BTreeSet<usize>, givers: &[usize], only_displaced: bool) {
+    fn even_out(&mut self, takers: &BTreeSet<usize>, givers: &[usize], only_displaced: bool) {
+        // A taker that found nothing may find something after others have taken their share.
+        while self.take_turns(takers.clone(), givers, only_displaced) {}
+    }
+
+    /// Lets the least loaded of `takers` take a slot, until each has once found none. Returns
+    /// whether any slot has changed hands.
+    fn take_turns(
+        &mut self,
+        mut takers: BTreeSet<usize>,
+        givers: &[usize],
+        only_displaced: bool,
+    ) -> bool {
+        let mut has_changed = false;
         while let Some(taker) = self.least_loaded(&takers) {
             let (cost, gain) =
                 (self.nodes[taker].cost(), |giver: &usize| self.nodes[*giver].gain());
@@ -261,16 +274,20 @@ impl Plan {
             let mut fuller: Vec<usize> = givers.iter().copied().filter(can_give).collect();
             fuller.sort_by(|a, b| compare(gain(b), gain(a)));
             match fuller.iter().find_map(|giver| self.choose(*giver, taker, only_displaced)) {
-                Some(slot) => self.give(slot, taker),
+                Some(slot) => {
+                    self.give(slot, taker);
+                    has_changed = true;
+                }
                 None => _ = takers.remove(&taker),
             }
         }
+        has_changed
     }
 
     /// Gives `takers` their share of the shards.
     pub(super) fn fill(&mut self, takers: &[String]) {
         let givers: Vec<usize> = (1..self.nodes.len()).collect();
-        self.even_out(self.numbers(takers), &givers, false);
+        self.even_out(&self.numbers(takers), &givers, false);
     }
 
     /// Gives `takers` as many of the slots without an owner as their groups allow.
@@ -285,7 +302,7 @@ impl Plan {
         }
         // The last slots may have fit only instances that had enough.
         let givers: Vec<usize> = all.iter().copied().collect();
-        self.even_out(all, &givers, true);
+        self.even_out(&all, &givers, true);
     }
 
     /// Takes a slot from its owner.

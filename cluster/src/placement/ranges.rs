@@ -1,32 +1,42 @@
 //! Which cores a shard loads.
 //!
-//! A node orders its series by their hash modulo 64 and gives each core a stretch of that order
-//! (`ShardMap::place` in `m3_shard`). A shard is the hash modulo the number of shards. So shards
-//! load the same cores if they are equal modulo the greatest common divisor of the two numbers;
-//! such shards form a *range*. With an odd number of shards there is one range, and every shard
-//! loads all cores alike.
+//! A node divides its series into 1,024 local shards by their hash, orders these, and gives each
+//! core a stretch of that order (`ShardMap::place` in `m3_shard`). A shard of the placement is the
+//! hash modulo another number. So shards load the same cores if they are equal modulo the greatest
+//! common divisor of the two numbers. With an odd number of shards all are equal, and every shard
+//! loads all cores alike. Shards that are adjacent in the node's order form a *range*.
 
-/// The modulus by which a node orders its series.
-const RANGES_MAX: u32 = 64;
+/// The shards into which a node divides its series.
+const LOCAL_SHARDS: u32 = 1024;
+/// A node orders them by their number modulo this one first.
+const STRIDE: u32 = 64;
+/// Ranges that are told apart: four for each core of a node with 64.
+const RANGES_MAX: u32 = 256;
 
 /// The ranges of a placement's shards.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Ranges {
-    /// A power of two.
-    count: u32,
+    /// The common divisor, a power of two.
+    positions: u32,
 }
 
 impl Ranges {
     pub(super) const fn of(shards: u32) -> Self {
-        Self { count: 1 << (shards | RANGES_MAX).trailing_zeros() }
+        Self { positions: 1 << (shards | LOCAL_SHARDS).trailing_zeros() }
     }
 
-    pub(super) const fn count(self) -> usize {
-        self.count as usize
+    pub(super) fn count(self) -> usize {
+        self.positions.min(RANGES_MAX) as usize
     }
 
-    pub(super) const fn of_shard(self, shard: u32) -> usize {
-        (shard % self.count) as usize
+    /// The position of `shard` in the order by which cores divide the series.
+    pub(super) const fn position(self, shard: u32) -> usize {
+        let rest = shard % self.positions;
+        (rest % STRIDE * self.positions.div_ceil(STRIDE) + rest / STRIDE) as usize
+    }
+
+    pub(super) fn of_shard(self, shard: u32) -> usize {
+        self.position(shard) * self.count() / self.positions as usize
     }
 }
 
@@ -61,7 +71,8 @@ impl Spread {
         let first = self.counts.len() / 2;
         let mut surplus = vec![0_i64; self.counts.len()];
         for at in 2..self.counts.len() {
-            let own = i64::from(self.counts[at] - taker.counts[at]) << at.ilog2();
+            let own =
+                i64::from(self.counts[at] - taker.counts[at]) << at.ilog2().min(STRIDE.ilog2());
             surplus[at] = surplus[at / 2] + own;
         }
         let mut ranges: Vec<usize> = (0..first).filter(|at| self.counts[first + at] > 0).collect();

@@ -99,15 +99,7 @@ impl Placement {
     /// if any replica has changed.
     pub(super) fn follow(&mut self, before: &Self, now_ns: i64) {
         self.cutover_ns = before.cutover_ns;
-        let key = |(one, shard): (&Instance, &Shard)| {
-            (
-                one.id.clone(),
-                shard.id,
-                shard.state,
-                shard.is_joining().then(|| shard.source.clone()),
-            )
-        };
-        if !all(self).map(key).eq(all(before).map(key)) {
+        if !all(self).map(role).eq(all(before).map(role)) {
             self.next_epoch(now_ns);
         }
         // The shards whose freeze ends, because their move does not go on as it was.
@@ -136,6 +128,11 @@ impl Placement {
             }
         }
     }
+}
+
+/// What a replica does, apart from its cutover time.
+fn role<'a>((one, shard): (&'a Instance, &'a Shard)) -> (&'a str, u32, ShardState, &'a str) {
+    (&one.id, shard.id, shard.state, if shard.is_joining() { &shard.source } else { "" })
 }
 
 fn check_groups(

@@ -32,7 +32,10 @@ impl Probe for Cluster {
 }
 
 fn instances(ids: &str) -> Vec<Value> {
-    let one = |id| json!({ "id": id, "isolationGroup": id, "zone": "embedded", "endpoint": format!("{id}:9000") });
+    let one = |id| {
+        let endpoint = format!("{id}:9000");
+        json!({ "id": id, "isolationGroup": id, "zone": "embedded", "endpoint": endpoint })
+    };
     ids.chars().map(one).collect()
 }
 

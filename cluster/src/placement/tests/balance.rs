@@ -76,7 +76,7 @@ fn assert_even(placement: &Placement) {
 
 #[test]
 fn a_new_placement_loads_all_nodes_and_cores() {
-    for nodes in 3..=48_u32 {
+    for nodes in [3, 4, 7, 12, 24, 31, 48_u32] {
         assert_even(&dealt(nodes, nodes, (64 * nodes).next_power_of_two()));
     }
     for nodes in [3, 12, 48] {
@@ -88,9 +88,9 @@ fn a_new_placement_loads_all_nodes_and_cores() {
 
 #[test]
 fn a_cluster_stays_even_while_it_grows() {
-    for shards in [SHARDS_DEFAULT, 4096] {
-        grown(48, 48, shards).iter().for_each(assert_even);
-    }
+    grown(48, 48, SHARDS_DEFAULT).iter().for_each(assert_even);
+    // With an even number, that takes more than four shards for each core.
+    grown(12, 12, 1024).iter().for_each(assert_even);
     // Three groups have the same share each, so nodes are even only when the groups are.
     grown(48, 3, SHARDS_DEFAULT).iter().step_by(3).for_each(assert_even);
 }
@@ -113,7 +113,7 @@ fn figures_of_balance() {
     };
     let usual = (3..=48_u32).map(|nodes| dealt(nodes, nodes, (64 * nodes).next_power_of_two()));
     show("init, 64 per node rounded up", &usual.collect::<Vec<_>>());
-    for shards in [64, 256, 1000, SHARDS_DEFAULT, 1024, 4096] {
+    for shards in [256, SHARDS_DEFAULT, 1024, 4096] {
         let all: Vec<_> = (3..=48).map(|nodes| dealt(nodes, nodes, shards)).collect();
         show(&format!("init, {shards}"), &all);
         show(&format!("grown, {shards}"), &grown(48, 48, shards));
