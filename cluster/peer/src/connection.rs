@@ -235,7 +235,9 @@ impl Connection {
             if silence >= silence_max {
                 return self.end(EndReason::Silent(silence));
             }
-            if now.since(self.last_sent.get()) >= look_every && self.outgoing.borrow().is_empty() {
+            // A ping during the handshake could arrive after it, in the wrong version.
+            let is_idle = self.outgoing.borrow().is_agreed() && self.outgoing.borrow().is_empty();
+            if is_idle && now.since(self.last_sent.get()) >= look_every {
                 self.send(Message::about(0, Kind::PING, Vec::new()));
             }
         }

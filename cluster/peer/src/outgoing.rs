@@ -49,6 +49,12 @@ impl Outgoing {
         self.version = version;
     }
 
+    /// Whether the handshake is over.
+    #[must_use]
+    pub fn is_agreed(&self) -> bool {
+        self.version != GREETING_VERSION
+    }
+
     /// Bytes of bodies that wait.
     #[must_use]
     pub fn bytes(&self) -> usize {

@@ -9,7 +9,9 @@ use m3_io::time::{self, timeout};
 use m3_testing::Random;
 
 use super::LONG;
-use super::harness::{ECHO, SIZED, STUCK, TestNode, at_once, everywhere, links_to, me, until};
+use super::harness::{
+    ECHO, SIZED, SLOW, STUCK, TestNode, at_once, everywhere, in_world, links_to, me, until,
+};
 use super::proxy::Proxy;
 use crate::frame::{Kind, Message};
 use crate::greeting::{Hello, TargetCore, Ticket};
@@ -25,6 +27,19 @@ fn links_at(addr: std::net::SocketAddr) -> Rc<Links> {
     let links = Links::new(me("a", 1), Options::default());
     links.set_nodes([("b".into(), addr.to_string())].into());
     links
+}
+
+#[test]
+fn a_link_survives_a_slow_handshake() {
+    in_world(Random::new("a_link_survives_a_slow_handshake").seed(), async {
+        let peer = TestNode::start("b", Options::default());
+        let proxy = Proxy::start(peer.addr);
+        proxy.faults.is_stalled.set(true);
+        let links = links_at(proxy.addr);
+        time::sleep(Options::default().ping_every + Duration::from_millis(200)).await;
+        proxy.faults.is_stalled.set(false);
+        links.call(To::node("b"), SLOW, |_| vec![], SOON).await.unwrap();
+    });
 }
 
 #[test]
