@@ -4,6 +4,7 @@
 //! test prints its figures.
 
 mod anti_entropy;
+mod candidates;
 mod conflicts;
 mod faults;
 mod found;
