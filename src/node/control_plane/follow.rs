@@ -186,6 +186,12 @@ impl ControlPlane {
             true => self.handle(&cluster_store.store, request).await,
             false => self.handle(cluster_store.etcd(), request).await,
         };
+        if let (404, Some(error @ Error::OtherCluster { .. })) =
+            (reply.status, cluster_store.store.sync_error())
+        {
+            // The documents are not missing: etcd has lost them.
+            return AdminReply { status: 503, ..AdminReply::failed(&error.to_string()) };
+        }
         if !is_change || reply.status >= 300 {
             return reply;
         }
