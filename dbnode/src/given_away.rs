@@ -32,6 +32,8 @@ enum State {
     Held,
     /// Only data that other nodes have too.
     Copied,
+    /// A copy whose move may have been finished.
+    Frozen,
     /// Perhaps data that no other node has.
     Unknown,
     /// Other nodes took it over at the uptime `since_ms`. `is_witnessed` if this node was running.
@@ -92,8 +94,8 @@ impl ShardRecord {
                 (_, State::Held) if !has_moved => State::Unknown,
                 (Role::Copies, _) => State::Copied,
                 // The copy may have been finished just before the node stopped.
-                (Role::None, State::Copied) if !has_moved && !self.is_following => State::Unknown,
-                (Role::None, State::Held | State::Copied) => given_away,
+                (Role::None, State::Frozen) if !has_moved && !self.is_following => State::Unknown,
+                (Role::None, State::Held | State::Copied | State::Frozen) => given_away,
                 (Role::None, other) => other,
             };
             lost += u32::from(next == State::Unknown && *state != next);
@@ -109,11 +111,11 @@ impl ShardRecord {
         self.replace(State::Held, State::Unknown);
     }
 
-    /// Notes that `shards` are about to be copied to this node.
-    pub fn keep(&mut self, shards: &ShardSet) {
+    /// Notes that `shards` are about to be copied to this node, for the last time if `are_frozen`.
+    pub fn keep(&mut self, shards: &ShardSet, are_frozen: bool) {
         for (shard, state) in (0..).zip(&mut self.states) {
             if shards.contains(shard) && !matches!(state, State::Held | State::Unknown) {
-                *state = State::Copied;
+                *state = if are_frozen { State::Frozen } else { State::Copied };
             }
         }
     }
@@ -179,6 +181,7 @@ impl ShardRecord {
                 State::Absent => "absent".to_owned(),
                 State::Held => "held".to_owned(),
                 State::Copied => "copied".to_owned(),
+                State::Frozen => "frozen".to_owned(),
                 State::Unknown => "unknown".to_owned(),
                 State::GivenAway { since_ms, is_witnessed } => {
                     format!("moved {since_ms} {is_witnessed}")
@@ -203,6 +206,7 @@ impl ShardRecord {
                 ["absent"] => State::Absent,
                 ["held"] => State::Held,
                 ["copied"] => State::Copied,
+                ["frozen"] => State::Frozen,
                 ["unknown"] => State::Unknown,
                 ["moved", since_ms, is_witnessed] => State::GivenAway {
                     since_ms: since_ms.parse().ok()?,

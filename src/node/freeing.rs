@@ -156,15 +156,16 @@ impl Core {
         }
     }
 
-    /// Records that these shards are about to be copied to the node. No tombstone hides what it
-    /// stores from now on.
+    /// Records that these shards are about to be copied to the node, for the last time if
+    /// `are_frozen`. No tombstone hides what it stores from now on.
     pub(super) async fn keep_shards(
         &self,
         control_plane: &ControlPlane,
         shards: &ShardSet,
+        are_frozen: bool,
     ) -> Result<(), ControlError> {
         self.freeing.load(control_plane, shards.of(), true).await?;
-        self.freeing.with(|record| record.keep(shards));
+        self.freeing.with(|record| record.keep(shards, are_frozen));
         let aligned = self.coordinator.deleter.align_file_numbers().await;
         aligned.map_err(|_| ControlError::Stopping)?;
         self.freeing.save(control_plane).await

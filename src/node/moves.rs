@@ -137,10 +137,14 @@ impl Joining<'_> {
             tracing::info!(shards = moves.len(), "copying shards that move to this node");
         }
         self.replica.set_joining(moves.iter().map(|one| one.shard).collect());
-        let frozen = moves.iter().filter(|one| one.frozen_at.is_some()).count();
-        if frozen > 0 {
+        let none = || ShardSet::new(topology.shard_count());
+        let (mut frozen, mut copied) = (none(), none());
+        for one in &moves {
+            if one.frozen_at.is_some() { &mut frozen } else { &mut copied }.insert(one.shard);
+        }
+        if !frozen.is_empty() {
             self.frozen_since.get_or_insert_with(time::now);
-            return self.finish(topology, frozen).await;
+            return self.finish(topology, &frozen).await;
         }
         if let Some(since) = self.frozen_since.take() {
             self.replica.update_moves(|status| status.last_freeze = time::now().since(since));
@@ -151,9 +155,7 @@ impl Joining<'_> {
             self.next_freeze = time::now();
             return Ok(false);
         }
-        let mut shards = ShardSet::new(topology.shard_count());
-        moves.iter().for_each(|one| shards.insert(one.shard));
-        self.core.keep_shards(self.control_plane, &shards).await?;
+        self.core.keep_shards(self.control_plane, &copied, false).await?;
         let ready = self.replica.copy_shards(topology.epoch()).await?;
         if ready.is_empty() || time::now() < self.next_freeze {
             return Ok(ready.is_empty());
@@ -169,13 +171,13 @@ impl Joining<'_> {
     }
 
     /// Runs the last round of the `frozen` shards, and becomes their owner. Returns whether it did.
-    async fn finish(&self, topology: &Topology, frozen: usize) -> Result<bool, StepError> {
+    async fn finish(&self, topology: &Topology, frozen: &ShardSet) -> Result<bool, StepError> {
         let (control_plane, node) = (self.control_plane, &self.core.node);
-        self.core.keep_shards(control_plane, &topology.held_by(self.id)).await?;
+        self.core.keep_shards(control_plane, frozen, true).await?;
         let shards = self.replica.pull_frozen(topology.epoch()).await?;
         if !control_plane.is_complete() && !topology.is_holder(self.id) {
             // An earlier process with another directory may have sent the finish of any of them.
-            if shards.len() < frozen {
+            if shards.len() < frozen.len() as usize {
                 return Err(StepError::Incomplete);
             }
             control_plane.set_complete().await?;

@@ -55,7 +55,7 @@ fn a_shard_that_was_taken_without_a_move_is_never_freed() {
         assert_eq!(observe(&mut record, epoch, &[(Role::None, moved_at); 3]), 2);
         // Later moves pass on what the new owners have, also by way of this node.
         for role in [Role::None, Copies, Role::None] {
-            record.keep(&ShardSet::new(3));
+            record.keep(&ShardSet::new(3), false);
             assert_eq!(observe(&mut record, 30, &[(role, 30), (Role::None, 30), MOVED[2]]), 0);
             assert!(due(&restarted(&record), u64::MAX, true).is_empty());
         }
@@ -84,10 +84,14 @@ fn a_shard_that_comes_back_is_kept_and_a_canceled_copy_is_freed() {
     done.set_cleaned_up();
     assert_eq!(restarted(&done).waiting(), 0);
 
-    record.keep(&ShardSet::all(3));
+    record.keep(&ShardSet::all(3), false);
     record.set_cleaned_up();
     assert!(due(&restarted(&record), u64::MAX, true).is_empty());
     let canceled = [(Role::None, 20), (Holds, 10), (Role::None, 30)];
+    let mut down = restarted(&record);
+    observe(&mut down, 30, &canceled);
+    assert_eq!(due(&down, DAY_MS, false), [0, 2], "neither was ever frozen");
+    record.keep(&ShardSet::all(3), true);
     let mut down = restarted(&record);
     observe(&mut record, 30, &canceled);
     assert_eq!(due(&record, DAY_MS, false), [0, 2]);
