@@ -7,10 +7,10 @@
 //! (the same under snapshots), `M3RING_BACKUP_ROUNDS` (backups that are disturbed),
 //! `M3RING_CLUSTER_KILLS` (how often a node of a cluster is killed), `M3RING_CLUSTER_SCALE` and
 //! `M3RING_ETCD_AWAY_SECONDS` (the rounds of a cluster's faults, and how long its etcd is down),
-//! `M3RING_E2E_SECONDS` (how long a
-//! real Prometheus writes), `M3RING_HOSTILE_SCALE` (the size of attacks), `M3RING_BIN` (another
-//! build of the node), `M3RING_REQUIRE_PEERS=1` (a missing program or shared file is a failure,
-//! not a skip), `M3RING_KEEP=1` (keep data directories).
+//! `M3RING_E2E_SECONDS` (how long a real Prometheus writes), `M3RING_HOSTILE_SCALE` (the size of
+//! attacks), `M3RING_BIN` (another build of the node), `M3RING_RELEASED_BIN` (the last release, for
+//! the test that is ignored by default), `M3RING_REQUIRE_PEERS=1` (a missing program or shared file
+//! is a failure, not a skip), `M3RING_KEEP=1` (keep data directories).
 #![allow(
     unreachable_pub,
     clippy::disallowed_methods,

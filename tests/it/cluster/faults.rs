@@ -6,13 +6,13 @@
 
 mod etcd;
 mod kills;
-mod load;
+pub mod load;
 mod network;
-mod prometheus;
+pub mod prometheus;
 mod proxy;
 mod rig;
 
 /// The rounds of a test that has `usual` of them in the gate.
-fn rounds(usual: usize) -> usize {
+pub fn rounds(usual: usize) -> usize {
     usual * crate::harness::setting("M3RING_CLUSTER_SCALE", 1) as usize
 }

@@ -30,6 +30,8 @@ pub struct NodeSpec {
     pub proxy_port: Option<u16>,
     /// The value of `--cores`.
     pub cores: &'static str,
+    /// Another program than the one under test.
+    pub program: Option<String>,
 }
 
 impl NodeSpec {
@@ -40,7 +42,8 @@ impl NodeSpec {
 
     /// [`Self::new`] in an existing directory.
     pub fn in_dir(id: &'static str, etcd: &Etcd, dir: Arc<TempDir>) -> Self {
-        let spec = Self { id, dir, ports: free_ports(), proxy_port: None, cores: "0" };
+        let ports = free_ports();
+        let spec = Self { id, dir, ports, proxy_port: None, cores: "0", program: None };
         spec.configure("{}");
         spec.use_etcd(&etcd.endpoints());
         spec
@@ -81,7 +84,11 @@ impl NodeSpec {
         let args = ["--cores", self.cores, "-f", "n.yml", "-f", "more.yml", "--http.listen", &api];
         let args = [&args[..], &["--metrics.listen", &metrics]].concat();
         // These nodes start often and hold little: clearing huge pages would dominate their work.
-        let started = Node::try_start_through(&["env", "MIMALLOC_ALLOW_THP=0"], &self.dir, &args);
+        let mut through = vec!["env", "MIMALLOC_ALLOW_THP=0"];
+        if let Some(program) = &self.program {
+            through.extend(["sh", "-c", r#"shift; exec "$0" "$@""#, program]);
+        }
+        let started = Node::try_start_through(&through, &self.dir, &args);
         started.unwrap_or_else(|rejected| panic!("{}\n{}", rejected.status, rejected.stderr))
     }
 
@@ -249,7 +256,7 @@ impl<const N: usize> TestCluster<N> {
     #[track_caller]
     pub fn wait_for_moves(&self, at: usize) -> Placement {
         until("the moves have ended", PATIENCE, || {
-            std::thread::sleep(std::time::Duration::from_millis(80));
+            std::thread::sleep(std::time::Duration::from_millis(150));
             Some(self.placement(at)).filter(|placement| placement.unavailable().is_empty())
         })
     }

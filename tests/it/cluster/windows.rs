@@ -5,7 +5,8 @@
 
 use super::machines::{NodeSpec, TestCluster, free_ports, prepare};
 use crate::harness::{
-    Client, Node, PATIENCE, encode_form, now_ms, parse_exposition, until, wait_until, write_body,
+    Client, Node, PATIENCE, Response, encode_form, now_ms, parse_exposition, until, wait_until,
+    write_body,
 };
 use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;
@@ -18,10 +19,10 @@ const WINDOWS: i64 = 5;
 const RULES: &str = "/r2/v1/namespaces/default";
 
 /// Values by the name or pod of their series, and by the number of their window.
-type Values = BTreeMap<(String, i64), f64>;
+pub type Values = BTreeMap<(String, i64), f64>;
 
 /// Counters `hits` of some pods, with samples at the same times.
-struct Hits {
+pub struct Hits {
     /// The start of the first window.
     begin_ms: i64,
     /// The values, by pod and by milliseconds since `begin_ms`.
@@ -29,12 +30,12 @@ struct Hits {
 }
 
 impl Hits {
-    fn new() -> Self {
+    pub fn new() -> Self {
         Self { begin_ms: now_ms() / 1000 * 1000, samples: BTreeMap::new() }
     }
 
     /// Writes a sample of each pod so far into each of the first `windows`.
-    fn write(&mut self, client: &mut Client, into_ms: i64, windows: i64) {
+    pub fn write(&mut self, client: &mut Client, into_ms: i64, windows: i64) {
         let times = || (0..windows).map(|window| window * 1000 + into_ms);
         let value = |pod: i64, ms: i64| ((pod + 1) * ms) as f64;
         let pods: Vec<_> = (0..PODS).map(|pod| pod.to_string()).collect();
@@ -51,7 +52,7 @@ impl Hits {
 
     /// Each pod's sum, and over all pods the running sum of their increases: that of their last
     /// values.
-    fn expected(&self) -> Values {
+    pub fn expected(&self) -> Values {
         let (mut values, mut last) = (Values::new(), BTreeMap::new());
         for ((pod, ms), value) in &self.samples {
             *values.entry((pod.to_string(), ms / 1000)).or_default() += value;
@@ -64,7 +65,7 @@ impl Hits {
     }
 
     /// The content of the aggregated namespace; `None` if the query is rejected.
-    fn read(&self, client: &mut Client, selector: &str) -> Option<Values> {
+    pub fn read(&self, client: &mut Client, selector: &str) -> Option<Values> {
         std::thread::sleep(Duration::from_millis(100));
         let path =
             format!("/api/v1/query?{}", encode_form(&[("query", &format!("{selector}[10m]"))]));
@@ -86,7 +87,7 @@ impl Hits {
 
     /// Waits for the first `windows`. No value is ever seen but the right one, or that from
     /// `before`.
-    fn watch(&self, client: &mut Client, windows: i64, before: &Values) {
+    pub fn watch(&self, client: &mut Client, windows: i64, before: &Values) {
         let expected = self.expected();
         until("the windows have their values", PATIENCE, || {
             let seen = self.read(client, r#"{app="shop"}"#)?;
@@ -101,22 +102,26 @@ impl Hits {
 }
 
 /// Creates the aggregated namespace, and waits until all nodes make so many outputs of `hits`.
-fn create_aggregated(three: &TestCluster, holds_all: bool, outputs: usize) {
+pub fn create_aggregated<const N: usize>(
+    cluster: &TestCluster<N>,
+    holds_all: bool,
+    outputs: usize,
+) {
     let namespace = json!({ "name": "seconds", "options": {
         "retentionOptions": { "retentionPeriodDuration": "72h", "blockSizeDuration": "2h",
             "bufferPastDuration": "10m", "bufferFutureDuration": "2m" },
         "aggregationOptions": { "aggregations": [{ "aggregated": true, "attributes": {
             "resolutionDuration": "1s", "downsampleOptions": { "all": holds_all } } }] } } });
     let path = "/api/v1/services/m3db/namespace";
-    three.client(1).post_json(path, &namespace.to_string()).expect(200);
-    wait_for_outputs(three, outputs);
+    cluster.client(1).post_json(path, &namespace.to_string()).expect(200);
+    wait_for_outputs(cluster, outputs);
 }
 
-fn wait_for_outputs(three: &TestCluster, count: usize) {
+fn wait_for_outputs<const N: usize>(cluster: &TestCluster<N>, count: usize) {
     let series = json!({ "labels": { "__name__": "hits", "app": "shop", "pod": "0" } }).to_string();
-    for at in 0..3 {
+    for node in cluster.nodes.iter().flatten() {
         until("every node has the rules", PATIENCE, || {
-            let reported = three.client(at).post_json("/api/v1/rules/explain", &series).json();
+            let reported = node.client().post_json("/api/v1/rules/explain", &series).json();
             (reported["data"]["outputs"].as_array()?.len() == count).then_some(())
         });
     }
@@ -140,11 +145,21 @@ fn configured_rules(last_steps: [&str; 2]) -> Json {
 }
 
 /// Has each series of `hits` summed up, by R2's routes.
-fn add_mapping(client: &mut Client) {
+pub fn add_mapping(client: &mut Client) {
     client.post_json("/r2/v1/namespaces", r#"{"id":"default"}"#).expect(201);
     let sums = json!({ "name": "sums", "filter": "__name__:hits", "aggregation": ["Sum"],
         "storagePolicies": ["1s:72h"], "tags": [{ "name": "of", "value": "second" }] });
     client.post_json(&format!("{RULES}/mapping-rules"), &sums.to_string()).expect(201);
+}
+
+/// Has `hits` rolled up into a running sum, after the transformation `first`.
+pub fn add_rollup(client: &mut Client, first: &str) -> Response {
+    let rollup = json!({ "newName": "hits_by_app", "tags": ["app"], "aggregation": ["Sum"] });
+    let pipeline =
+        json!([{ "transformation": first }, { "rollup": rollup }, { "transformation": "Add" }]);
+    let rule = json!({ "name": "by app", "filter": "__name__:hits",
+        "targets": [{ "pipeline": pipeline, "storagePolicies": ["1s:72h"] }] });
+    client.post_json(&format!("{RULES}/rollup-rules"), &rule.to_string())
 }
 
 /// Only c has rules in its configuration, and only c listens for lines.
@@ -208,17 +223,9 @@ fn with_replicas(replicas: u32) {
     let without_shards = NodeSpec::new("d", &three.etcd).start();
     let mut client = three.client(2);
     add_mapping(&mut client);
-    let mut roll_up = |first: &str| {
-        let rollup = json!({ "newName": "hits_by_app", "tags": ["app"], "aggregation": ["Sum"] });
-        let pipeline =
-            json!([{ "transformation": first }, { "rollup": rollup }, { "transformation": "Add" }]);
-        let rule = json!({ "name": "by app", "filter": "__name__:hits",
-            "targets": [{ "pipeline": pipeline, "storagePolicies": ["1s:72h"] }] });
-        client.post_json(&format!("{RULES}/rollup-rules"), &rule.to_string())
-    };
-    let rejected = roll_up("Add").expect(400).text();
+    let rejected = add_rollup(&mut client, "Add").expect(400).text();
     assert!(rejected.contains("in a cluster Add can only be the last step"), "{rejected}");
-    roll_up("Increase").expect(201);
+    add_rollup(&mut client, "Increase").expect(201);
     create_aggregated(&three, false, 2);
     let mut hits = Hits::new();
     hits.write(&mut three.client(0), 100, WINDOWS);

@@ -27,8 +27,10 @@ pub struct Request {
 }
 
 pub struct Load {
-    apis: [SocketAddr; 3],
+    apis: Vec<SocketAddr>,
     round: u32,
+    /// The pauses between two requests while the test does not wait for them.
+    pub idle_pauses: usize,
     /// The completed requests.
     requests: Mutex<Vec<Request>>,
     awaited: Mutex<Instant>,
@@ -36,9 +38,10 @@ pub struct Load {
 }
 
 impl Load {
-    pub fn new(apis: [SocketAddr; 3], round: u32) -> Self {
+    pub fn new(apis: Vec<SocketAddr>, round: u32) -> Self {
         let awaited = Mutex::new(Instant::now());
-        Self { apis, round, requests: Mutex::default(), awaited, is_over: AtomicBool::new(false) }
+        let (requests, is_over) = Default::default();
+        Self { apis, round, idle_pauses: IDLE_PAUSES, requests, awaited, is_over }
     }
 
     /// Ends the load when the result is dropped.
@@ -50,39 +53,52 @@ impl Load {
         *self.awaited.lock().unwrap() = Instant::now();
     }
 
-    fn goes_on(&self) -> bool {
-        for _ in 0..IDLE_PAUSES {
+    pub fn is_over(&self) -> bool {
+        self.is_over.load(Ordering::Relaxed)
+    }
+
+    /// Pauses between two requests, and returns whether the round goes on.
+    pub fn goes_on(&self) -> bool {
+        for _ in 0..self.idle_pauses {
             sleep(PAUSE);
             if self.awaited.lock().unwrap().elapsed() < HURRY {
                 break;
             }
         }
-        !self.is_over.load(Ordering::Relaxed)
+        !self.is_over()
     }
 
     /// Writes to the node `home` until the round is over.
     pub fn write(&self, home: usize, writer: &mut Writer) {
         let _running = self.running();
-        let mut clients = self.apis.map(Client::new);
+        let mut clients = self.clients();
         while self.goes_on() {
-            writer.write_by(self.round, |body| {
-                let (begun, mut rejections) = (Instant::now(), Vec::new());
-                let acked_by = [home, (home + 1) % 3].into_iter().find(|at| {
-                    let response = success(clients[*at].try_remote_write(body));
-                    response.map_err(|why| rejections.push(why)).is_ok()
-                });
-                let request = Request { begun, took: begun.elapsed(), acked_by, rejections };
-                self.requests.lock().unwrap().push(request);
-                acked_by.is_some()
-            });
+            writer.write_by(self.round, |body| self.send(&mut clients, home, body));
         }
+    }
+
+    /// A new client of each node that gets the load.
+    pub fn clients(&self) -> Vec<Client> {
+        self.apis.iter().copied().map(Client::new).collect()
+    }
+
+    /// Makes one [`Request`] to the node `home`, and returns whether it was acknowledged.
+    pub fn send(&self, clients: &mut [Client], home: usize, body: &[u8]) -> bool {
+        let (begun, mut rejections) = (Instant::now(), Vec::new());
+        let acked_by = [home, (home + 1) % clients.len()].into_iter().find(|at| {
+            let response = success(clients[*at].try_remote_write(body));
+            response.map_err(|why| rejections.push(why)).is_ok()
+        });
+        let request = Request { begun, took: begun.elapsed(), acked_by, rejections };
+        self.requests.lock().unwrap().push(request);
+        acked_by.is_some()
     }
 
     /// Writes at one node and reads at another until the round is over. A read may be rejected, but
     /// a successful one must have the sample. Returns the number of successful reads.
     pub fn read(&self) -> usize {
         let _running = self.running();
-        let mut clients = self.apis.map(Client::new);
+        let mut clients = self.clients();
         let mut succeeded = 0;
         for turn in (0..).take_while(|_| self.goes_on()) {
             let (name, now) = (format!("probe_{}_{turn}", self.round), now_ms());
@@ -152,7 +168,7 @@ pub fn query_at_level(
 
 /// A successful response, or the error. No fault may cause a 4xx status, since clients drop the
 /// samples then.
-fn success(response: io::Result<Response>) -> Result<Response, String> {
+pub fn success(response: io::Result<Response>) -> Result<Response, String> {
     let response = response.map_err(|error| error.to_string())?;
     match response.status {
         200..300 => Ok(response),

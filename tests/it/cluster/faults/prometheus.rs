@@ -10,10 +10,10 @@ use std::time::Instant;
 
 /// The node that Prometheus writes to.
 const WRITTEN: usize = 0;
-const RETRIED: &str = "prometheus_remote_storage_samples_retried_total";
+pub const RETRIED: &str = "prometheus_remote_storage_samples_retried_total";
 
 /// With one shard Prometheus sends in order: a node that has a scrape has all earlier ones.
-fn config(own: SocketAddr, node: SocketAddr) -> String {
+pub fn config(own: SocketAddr, node: SocketAddr) -> String {
     format!(
         "global: {{scrape_interval: 250ms}}\n\
          scrape_configs: [{{job_name: own, static_configs: [{{targets: ['{own}']}}]}}]\n\
@@ -23,7 +23,7 @@ fn config(own: SocketAddr, node: SocketAddr) -> String {
 }
 
 /// The time of the newest scrape at a node, whose response must show no trace of a fault.
-fn newest_ms(reader: &mut Client) -> i64 {
+pub fn newest_ms(reader: &mut Client) -> i64 {
     let response =
         query_at_level(reader, "timestamp(up)", now_ms(), "unstrict_majority").unwrap().expect(200);
     assert_eq!(response.header("m3-results-limited"), None, "{}", response.text());
@@ -31,7 +31,7 @@ fn newest_ms(reader: &mut Client) -> i64 {
     seconds.as_str().map_or(0, |seconds| (seconds.parse::<f64>().unwrap() * 1e3) as i64)
 }
 
-fn wait_for_scrape(reader: &mut Client) {
+pub fn wait_for_scrape(reader: &mut Client) {
     let begun_ms = now_ms() + 1;
     wait_until("a new scrape is read", || newest_ms(reader) > begun_ms);
 }

@@ -59,7 +59,7 @@ impl Rig {
     /// written. Returns the round's requests.
     pub fn round(&mut self, faults: impl FnOnce(&mut Self, &Load)) -> Vec<Request> {
         let (round, begun) = (self.rounds, Instant::now());
-        let load = &Load::new(self.three.specs.each_ref().map(NodeSpec::api), round);
+        let load = &Load::new(self.three.specs.iter().map(NodeSpec::api).collect(), round);
         let mut writers = ALL.map(|home| Writer::new(home as u32, &mut self.random));
         std::thread::scope(|scope| {
             let running = load.running();

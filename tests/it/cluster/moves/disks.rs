@@ -1,0 +1,54 @@
+//! A disk is wiped and a node is replaced, under load.
+
+use super::clients::{COUNT_HISTORY, try_count};
+use super::rig::{COORDINATOR, Rig, Shape};
+use crate::cluster::conflicts::{mean, write};
+use crate::cluster::faults::rounds;
+use crate::harness::now_ms;
+
+test_each_shape!(a_disk_is_wiped_and_a_node_is_replaced);
+
+fn a_disk_is_wiped_and_a_node_is_replaced(shape: Shape) {
+    let Some(mut rig) = Rig::start("moves_disks", shape) else { return };
+    for _ in 0..rounds(1) {
+        let mut members = rig.members();
+        let [leaver, wiped] =
+            [(); 2].map(|()| members.swap_remove(rig.random.below(members.len())));
+        let change = rig.replace(leaver);
+        let outcome = rig.round(change.leaver, |rig, _| {
+            // The bootstrap runs beside the move, and needs the samples of the leaver.
+            if shape.replicas > 1 {
+                wipe(rig, wiped);
+            }
+            rig.submit(&change);
+            rig.cluster.wait_until_ready(wiped);
+        });
+        outcome.assert_available();
+        rig.conclude(&change);
+    }
+    if shape.replicas == 1 {
+        lose_the_only_replica(&mut rig);
+    }
+}
+
+fn wipe(rig: &mut Rig, node: usize) {
+    rig.cluster.kill(node);
+    rig.cluster.specs[node].wipe();
+    rig.cluster.revive(node);
+}
+
+/// The samples of the node are lost, and no others. Its shards take new ones.
+fn lose_the_only_replica(rig: &mut Rig) {
+    let [wiped, other] = rig.members()[..] else { panic!("the shape has two members") };
+    let kept = rig.cluster.digests(other);
+    wipe(rig, wiped);
+    rig.cluster.node(wiped).wait_for_log("lost samples");
+    rig.cluster.wait_until_ready(wiped);
+    rig.settle();
+    assert_eq!(rig.cluster.digests(other), kept);
+    let left = try_count(&mut rig.cluster.client(COORDINATOR), COUNT_HISTORY, "majority").unwrap();
+    assert!((1..rig.history).contains(&left), "{left} of {}", rig.history);
+    let now = now_ms();
+    write(&rig.cluster, COORDINATOR, "later", now, 7.0);
+    assert_eq!(mean(&rig.cluster, other, "majority", "later", now), 7.0);
+}

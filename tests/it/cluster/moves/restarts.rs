@@ -1,0 +1,63 @@
+//! Rolling restarts under load: after a move, and between the last release and this one.
+
+use super::rig::{COORDINATOR, Rig, Shape};
+use crate::cluster::faults::rounds;
+
+/// Restarts members one after the other, as the manual says, with `program` or the one under test.
+fn restart(rig: &mut Rig, members: &[usize], program: Option<&str>) {
+    let outcome = rig.round(None, |rig, load| {
+        for &at in members {
+            load.hurry();
+            rig.cluster.nodes[at].take().unwrap().terminate();
+            rig.cluster.specs[at].program = program.map(str::to_owned);
+            rig.cluster.revive(at);
+            rig.cluster.wait_until_ready(at);
+            if program.is_some() {
+                // The last release is ready before its peers use it.
+                rig.settle();
+            }
+        }
+    });
+    if rig.shape.replicas >= 3 {
+        outcome.assert_available();
+        let mut rejections = outcome.writes.iter().flat_map(|one| &one.rejections);
+        assert_eq!(rejections.find(|why| why.contains("consistency")), None);
+    }
+}
+
+test_each_shape!(a_rolling_restart_after_a_move_loses_nothing);
+
+fn a_rolling_restart_after_a_move_loses_nothing(shape: Shape) {
+    let Some(mut rig) = Rig::start("moves_restarts", shape) else { return };
+    let change = rig.add();
+    rig.round(None, |rig, _| rig.submit(&change)).assert_available();
+    let members = rig.members();
+    for _ in 0..rounds(1) {
+        restart(&mut rig, &members, None);
+    }
+}
+
+/// Building the last release takes minutes, so `.ci/release` runs this and the gate does not.
+#[test]
+#[ignore = "needs the program of the last release in M3RING_RELEASED_BIN"]
+fn releases_are_mixed_both_ways_and_no_shard_moves_until_all_are_upgraded() {
+    let released = std::env::var("M3RING_RELEASED_BIN").expect("M3RING_RELEASED_BIN is set");
+    for shape in Shape::ALL {
+        let rig = Rig::start_with("moves_upgrade", shape, 1, "", Some(&released));
+        let Some(mut rig) = rig else { return };
+        let members = rig.members();
+        for _ in 0..rounds(1) {
+            restart(&mut rig, &members, None);
+            restart(&mut rig, &members, Some(&released));
+        }
+        restart(&mut rig, &members[1..], None);
+        let (change, before) = (rig.add(), rig.placement());
+        let rejected = rig.cluster.change(COORDINATOR, change.endpoint, &change.body);
+        assert!(rejected.status >= 400, "{}", rejected.text());
+        assert!(rejected.text().contains("upgrade"), "{}", rejected.text());
+        assert_eq!(rig.placement(), before);
+        restart(&mut rig, &members[..1], None);
+        rig.round(None, |rig, _| rig.submit(&change)).assert_available();
+        rig.conclude(&change);
+    }
+}
