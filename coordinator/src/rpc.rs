@@ -29,6 +29,9 @@ use std::time::Duration;
 /// The most memory that a decoded request or response may take.
 const DECODED_BYTES_MAX: usize = 1 << 30;
 
+/// How [`RpcError::StalePlacement`] begins. Errors reach other nodes as text.
+pub(crate) const STALE_PLACEMENT: &str = "stale placement";
+
 /// A request that one node sends to another.
 pub trait Rpc: Body<()> + 'static {
     /// Identifies the request in its frame.
@@ -137,7 +140,7 @@ pub enum RpcError {
     Stopping,
     #[error("the request was canceled")]
     Canceled,
-    #[error("stale placement: node {node} has another one; see that all nodes reach etcd")]
+    #[error("{STALE_PLACEMENT}: node {node} has another one; see that all nodes reach etcd")]
     StalePlacement { node: Arc<str> },
     #[error("the node has other cores than before")]
     CoreCountChanged,

@@ -81,7 +81,10 @@ impl Cluster {
             let done = self.delete_once(job.clone(), settings).await;
             let is_worth_retry = match &done {
                 Err(CoordinatorError::Unavailable(_)) => self.is_settling(),
-                Err(CoordinatorError::Deletion(_)) => settings == self.settings(),
+                Err(CoordinatorError::Deletion(why)) => {
+                    retries.note(why);
+                    settings == self.settings()
+                }
                 _ => false,
             };
             if !is_worth_retry || !retries.next().await {

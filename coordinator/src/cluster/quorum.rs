@@ -6,6 +6,7 @@
 
 use super::Cluster;
 use crate::CoordinatorError;
+use crate::rpc::STALE_PLACEMENT;
 use m3_cluster::topology::{Acks, Verdict, WriteLevel};
 use m3_dbnode::cluster_time::ClockReading;
 use m3_io::race;
@@ -60,28 +61,35 @@ pub(crate) struct Retries<'a> {
     until: Monotonic,
     last: Monotonic,
     done: usize,
+    /// Whether a replica had another placement. One of the two nodes is about to adopt it.
+    has_met_stale: bool,
 }
 
 impl<'a> Retries<'a> {
     /// For a request that may take `timeout`. No retry begins after a quarter of it, or after three
-    /// quarters while shards move.
+    /// quarters if it waits for another epoch.
     pub(crate) fn new(cluster: &'a Cluster, timeout: Duration) -> Self {
         let (now, epoch) = (time::now(), cluster.epoch());
         let (until, last) = (now.plus(timeout / 4), now.plus(timeout / 4 * 3));
-        Self { cluster, timeout, epoch, until, last, done: 0 }
+        Self { cluster, timeout, epoch, until, last, done: 0, has_met_stale: false }
+    }
+
+    /// Takes note of why an attempt failed.
+    pub(crate) fn note(&mut self, why: &str) {
+        self.has_met_stale |= why.contains(STALE_PLACEMENT);
     }
 
     /// Whether another epoch has begun since the last attempt.
-    pub(crate) fn is_outdated(&self) -> bool {
+    fn is_outdated(&self) -> bool {
         self.epoch != self.cluster.epoch()
     }
 
     /// Waits for the next retry. Returns whether there is one.
     pub(crate) async fn next(&mut self) -> bool {
         if !self.is_outdated() {
-            let is_frozen = self.cluster.has_frozen();
-            let left = if is_frozen { self.last } else { self.until }.since(time::now());
-            let pause_ms = PAUSES_MS.get(self.done).or(PAUSES_MS.last().filter(|_| is_frozen));
+            let is_patient = self.has_met_stale || self.cluster.has_frozen();
+            let left = if is_patient { self.last } else { self.until }.since(time::now());
+            let pause_ms = PAUSES_MS.get(self.done).or(PAUSES_MS.last().filter(|_| is_patient));
             let Some(pause_ms) = pause_ms.filter(|_| !left.is_zero()) else { return false };
             self.done += 1;
             let pause = time::sleep(left.min(Duration::from_millis(*pause_ms)));

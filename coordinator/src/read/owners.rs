@@ -81,6 +81,7 @@ impl Reader {
                 }
                 Err(CoordinatorError::NodeFailed { node, why }) => {
                     tracing::debug!(%node, why, "a read restarts without a node");
+                    retries.note(&why);
                     if !failed.insert(node) {
                         return Err(CoordinatorError::Consistency(why));
                     }

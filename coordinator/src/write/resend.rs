@@ -63,6 +63,7 @@ impl Writer {
         let mut retries = Retries::new(cluster, cluster.levels().write_timeout);
         loop {
             let response = self.write_once(to, std::mem::take(batch), |back| *batch = back).await;
+            retries.note(response.counts.retryable.last.as_deref().unwrap_or_default());
             if !Self::is_worth_retry(&response) || !retries.next().await {
                 return response;
             }
