@@ -3,10 +3,13 @@
 //! A run has two phases. In the first, clients write, correct, delete and read at all nodes while
 //! machines, network and etcd fail: a request may be rejected, but no response may be wrong. In the
 //! second nothing fails, and within a minute all replicas must be equal and every node must serve.
+//! In a quarter of the seeds shards move during the first phase. In another quarter it is a script
+//! of faults around one move.
 //!
 //! Suggested reading order: `plan` (what a seed chooses), `ledger` (what must hold), `writers` and
 //! `readers`, `network` and `outages` (the faults), `changes` and `markers` (namespaces, rules and
-//! restores of etcd), `settle` (the second phase), `machine`, `admin`, `etcd`.
+//! restores of etcd), `moves` and `steps` (shard moves), `scenarios` and `stage` (the scripts),
+//! `settle` (the second phase), `machine`, `admin`, `etcd`.
 //!
 //! Always holds: a seed gives the same run each time. No address here is reached by a real socket.
 
@@ -16,20 +19,24 @@ mod etcd;
 mod ledger;
 mod machine;
 mod markers;
+mod moves;
 mod network;
 mod outages;
 mod plan;
 mod readers;
+mod scenarios;
 mod settle;
+mod stage;
+mod steps;
 mod writers;
 
 use crate::{Event, Failure, Report, catch_failure, now_ms, seconds};
 use etcd::Etcd;
 use ledger::Ledger;
-use m3_io::sim::{Rng, World};
+use m3_io::sim::{Crash, Rng, World};
 use m3_io::{Notify, Semaphore, spawn_join, time};
-use machine::Machine;
-use plan::Plan;
+use machine::{Machine, name_of};
+use plan::{Moves, Plan};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
@@ -46,7 +53,7 @@ const POLL_EVERY: Duration = Duration::from_millis(500);
 pub fn run(seed: u64) -> Result<Report, Failure> {
     catch_failure(seed, true, || {
         let mut rng = Rng::new(seed.wrapping_add(0xc105));
-        let plan = Plan::choose(&mut rng);
+        let plan = Plan::choose(seed, &mut rng);
         let world = World::with_hosts(seed, plan.hosts());
         world.enter(|| {
             let caught_before = m3_io::panics::caught();
@@ -101,6 +108,19 @@ impl Simulation {
         self.start_all();
         admin::create(&self).await;
         changes::prepare(&self).await;
+        writers::write_history(&self).await;
+        match self.plan.moves {
+            Moves::Scripted(scenario) => {
+                self.log_fault(Event::Scenario, scenario);
+                Box::pin(scenarios::play(&self, scenario)).await;
+            }
+            _ => Box::pin(Rc::clone(&self).play_at_random()).await,
+        }
+        self.etcd.hold(&[]);
+        settle::check(&self).await;
+    }
+
+    async fn play_at_random(self: Rc<Self>) {
         let mut tasks = vec![
             spawn_join(admin::change_placement(Rc::clone(&self))),
             spawn_join(changes::make(Rc::clone(&self))),
@@ -118,14 +138,46 @@ impl Simulation {
         for task in tasks {
             task.await;
         }
-        settle::check(&self).await;
     }
 
     /// Starts the nodes that do not run, perhaps on other cores than before.
     fn start_all(&self) {
-        for node in self.machines.iter().filter(|node| !node.is_running()) {
-            node.start(1 + self.below(2) as usize);
+        self.machines.iter().for_each(|node| self.start(node));
+    }
+
+    /// A destroyed node gets a new machine only after it has left the placement.
+    fn start(&self, node: &Rc<Machine>) {
+        node.is_destroyed.update(|is_destroyed| is_destroyed && self.is_member(node));
+        if !node.is_running() && !node.is_destroyed.get() {
+            node.start(1 + self.below(self.plan.cores_max()) as usize);
         }
+    }
+
+    /// Crashes a node if it runs, or without a crash stops it gracefully.
+    async fn end(&self, node: &Machine, crash: Option<Crash>) {
+        let event = match crash {
+            Some(Crash::Process) => Event::Kill,
+            Some(Crash::Power) => Event::PowerCut,
+            None => Event::Stop,
+        };
+        self.log_fault(event, node);
+        node.begin_end(crash);
+        node.ended().await;
+    }
+
+    fn lose_disk(&self, node: &Machine) {
+        self.log_fault(Event::LostDisk, node);
+        node.disks_lost.update(|count| count + 1);
+        node.host().lose_disk();
+    }
+
+    /// Whether the placement in etcd names a node.
+    fn is_member(&self, node: &Machine) -> bool {
+        self.etcd.placement().instances.contains_key(&name_of(node.id))
+    }
+
+    fn members(&self) -> Vec<Rc<Machine>> {
+        self.machines.iter().filter(|node| self.is_member(node)).cloned().collect()
     }
 
     fn below(&self, bound: u64) -> u64 {

@@ -1,35 +1,32 @@
 //! The operator: creates the database, and later stores the placement again and again.
 //!
-//! No shard moves, but each time the version grows. So a node that is cut off from etcd coordinates
-//! with an older placement than its replicas have.
+//! That moves no shard, but each time the version grows. So a node that is cut off from etcd
+//! coordinates with an older placement than its replicas have.
 
 use super::etcd::Behavior;
-use super::machine::{Machine, NODE_PORT, name_of};
+use super::machine::{Machine, NAMESPACE, NODE_PORT, name_of};
+use super::plan::Moves;
 use super::{Event, Simulation, until};
-use serde_json::json;
+use serde_json::{Value, json};
 use std::rc::Rc;
 
-pub(super) const NAMESPACE: &str = "default";
+pub(super) const NAMESPACES: &str = "/api/v1/services/m3db/namespace";
 pub(super) const PLACEMENT: &str = "/api/v1/services/m3db/placement";
 
 /// Creates placement and namespace, and waits until all nodes serve them.
 pub(super) async fn create(sim: &Simulation) {
-    let host = |node: &Rc<Machine>| {
-        json!({ "id": name_of(node.id), "address": node.id.ip().to_string(), "port": NODE_PORT,
-            "isolationGroup": name_of(node.id), "zone": "embedded" })
-    };
-    let hosts: Vec<_> = sim.machines.iter().map(host).collect();
-    let request = json!({ "type": "cluster", "namespaceName": NAMESPACE, "retentionTime": "48h",
-        "numShards": sim.plan.shards, "replicationFactor": sim.plan.replicas, "hosts": hosts });
     if sim.plan.has_bad_etcd {
         sim.etcd.set_all(Behavior::Losing { per_mille: 50 });
     }
     until("there is no database", async || {
         let node = sim.any_node();
         // An attempt without a response may have done it.
-        let known = node.get("/api/v1/services/m3db/namespace").await?;
+        let known = node.get(NAMESPACES).await?;
         if known["registry"]["namespaces"][NAMESPACE].is_null() {
-            node.post("/api/v1/database/create", &request).await?;
+            match sim.plan.moves {
+                Moves::None => create_database(sim, node).await?,
+                _ => create_with_cold_writes(sim, node).await?,
+            }
         }
         Ok(())
     })
@@ -38,13 +35,46 @@ pub(super) async fn create(sim: &Simulation) {
     until("the new cluster is not ready", async || all_ready(sim).await).await;
 }
 
-/// Whether all nodes have the newest documents and say that they are ready.
+async fn create_database(sim: &Simulation, node: &Machine) -> Result<(), String> {
+    let host = |node: &Rc<Machine>| {
+        json!({ "id": name_of(node.id), "address": node.id.ip().to_string(), "port": NODE_PORT,
+            "isolationGroup": name_of(node.id), "zone": "embedded" })
+    };
+    let hosts: Vec<_> = sim.machines.iter().map(host).collect();
+    let request = json!({ "type": "cluster", "namespaceName": NAMESPACE, "retentionTime": "48h",
+        "numShards": sim.plan.shards, "replicationFactor": sim.plan.replicas, "hosts": hosts });
+    node.post("/api/v1/database/create", &request).await.map(drop)
+}
+
+/// Only blocks that have ended move as files, so the namespace must accept old samples.
+async fn create_with_cold_writes(sim: &Simulation, node: &Machine) -> Result<(), String> {
+    if sim.members().is_empty() {
+        let members = &sim.machines[..sim.plan.members.into()];
+        let instances: Vec<_> = members.iter().map(|node| instance(node)).collect();
+        let request = json!({ "numShards": sim.plan.shards, "instances": instances,
+            "replicationFactor": sim.plan.replicas });
+        node.post(&format!("{PLACEMENT}/init"), &request).await?;
+    }
+    let retention = json!({ "retentionPeriodDuration": "48h", "blockSizeDuration": "2h",
+        "bufferPastDuration": "10m", "bufferFutureDuration": "2m" });
+    let options = json!({ "coldWritesEnabled": true, "retentionOptions": retention });
+    node.post(NAMESPACES, &json!({ "name": NAMESPACE, "options": options })).await.map(drop)
+}
+
+/// A node as the placement endpoints take it.
+pub(super) fn instance(node: &Machine) -> Value {
+    let (id, endpoint) = (name_of(node.id), format!("{}:{NODE_PORT}", node.id.ip()));
+    json!({ "id": id, "isolationGroup": id, "zone": "embedded", "weight": 1, "endpoint": endpoint,
+        "hostname": id, "port": NODE_PORT })
+}
+
+/// Whether all nodes of the placement have the newest documents and say that they are ready.
 pub(super) async fn all_ready(sim: &Simulation) -> Result<(), String> {
-    for node in &sim.machines {
+    for node in sim.members() {
         node.ready().await?;
     }
     let name = json!({ "name": NAMESPACE });
-    sim.any_node().post("/api/v1/services/m3db/namespace/ready", &name).await.map(drop)
+    sim.any_node().post(&format!("{NAMESPACES}/ready"), &name).await.map(drop)
 }
 
 /// Gives the placement new versions until the faults end.

@@ -4,12 +4,14 @@
 //! Each change makes samples visible that were dropped or hidden before. [`super::markers`] checks
 //! that none of them is missing from a response without a warning.
 
+use super::admin::{self, NAMESPACES};
 use super::etcd::{self, Store};
 use super::machine::{Machine, name_of};
 use super::markers::{METRIC, Markers, Target};
 use super::network::Cuts;
+use super::plan::Moves;
 use super::readers::list;
-use super::{Event, Simulation, admin, until};
+use super::{Event, Simulation, until};
 use m3_cluster::kv::etcd::Options;
 use m3_cluster::kv::restore::{RestoreSource, restore};
 use m3_io::oneshot;
@@ -18,7 +20,6 @@ use serde_json::{Value, json};
 use std::path::Path;
 use std::rc::Rc;
 
-const NAMESPACES: &str = "/api/v1/services/m3db/namespace";
 const SECOND: &str = "second";
 const RULES: &str = "/r2/v1/namespaces/default";
 
@@ -39,7 +40,11 @@ pub(super) async fn make(sim: Rc<Simulation>) {
         return;
     }
     let (sim, _turn) = (&*sim, sim.operator.acquire(1).await);
-    let target = *sim.one_of(&[Target::Dropped, Target::Second, Target::Lengthened]);
+    let target = *sim.one_of(match sim.plan.moves {
+        Moves::None => &[Target::Dropped, Target::Second, Target::Lengthened][..],
+        // The hidden samples of a deleted namespace do not move with their shard.
+        _ => &[Target::Dropped, Target::Lengthened],
+    });
     let (mut markers, unaware) = (Markers::new(target), sim.any_node());
     sim.log_fault(Event::SettingChange, (target, unaware));
     match target {
@@ -59,8 +64,10 @@ pub(super) async fn make(sim: Rc<Simulation>) {
     let writer = || (node.disks_lost.get() == disk).then_some(&*node);
     observe(sim, &mut markers, writer).await;
     cuts.heal(&sim.world);
-    // A change that only one node has seen is lost with that node's disk.
+    // A change that only one node has seen is lost with that node's disk. And a node with an empty
+    // disk trusts the placement in etcd, so that must not lose the steps of a move.
     if let Some(snapshot) = snapshot
+        && sim.plan.moves == Moves::None
         && admin::all_ready(sim).await.is_ok()
     {
         roll_back(sim, snapshot).await;

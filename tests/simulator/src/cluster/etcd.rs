@@ -3,18 +3,26 @@
 //! Consensus is taken for granted: all members serve from one [`Store`]. The model covers what a
 //! client can see of a member: it dies, hangs, has no leader, is full, or executes a request and
 //! loses the response; and history is compacted under a watch. It has no leases: nodes use none.
+//!
+//! It also reads the placements that it stores, and can delay the transactions of a move's steps.
 
 mod grpc;
 mod store;
 
+use super::steps::{self, Step};
 use grpc::{Call, Status};
-use m3_cluster::kv::etcd::proto::{WatchRequest, WatchRequestKind, WatchResponse};
+use m3_cluster::kv::etcd::ROOT;
+use m3_cluster::kv::etcd::proto::{
+    Request, TxnRequest, TxnResponse, WatchRequest, WatchRequestKind, WatchResponse,
+};
+use m3_cluster::placement::Placement;
+use m3_cluster::{Scope, Service};
 use m3_io::net::{Options, TcpListener};
 use m3_io::sim::{HostId, Rng, World};
 use m3_io::{Either, Notify, Semaphore, race, spawn, time};
 use prost::Message;
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
@@ -58,6 +66,25 @@ pub(super) struct Etcd {
     pub restarting: Semaphore,
     /// The number of watches that were canceled because their events were compacted.
     pub watches_compacted: Cell<u64>,
+    /// The placement that was stored last.
+    placement: RefCell<Option<Rc<Placement>>>,
+    /// The steps of all stored placements.
+    stored: RefCell<Vec<Step>>,
+    canceled: RefCell<Vec<(String, u32)>>,
+    /// The steps whose transactions wait, each with whether one has come.
+    held: RefCell<BTreeMap<Step, bool>>,
+}
+
+/// The placement that a transaction stores, if any.
+fn placement_of(txn: &TxnRequest) -> Option<Placement> {
+    let key = format!("{ROOT}{}", Scope::default().placement_key(Service::M3db));
+    txn.success.iter().find_map(|op| match &op.request {
+        Some(Request::Put(put)) if put.key == key.as_bytes() => {
+            let document = serde_json::from_slice(&put.value).expect("a placement is JSON");
+            Some(Placement::from_json(&document).expect("nodes store placements"))
+        }
+        _ => None,
+    })
 }
 
 impl Etcd {
@@ -68,7 +95,19 @@ impl Etcd {
     ) -> Rc<Self> {
         let (store, behaviors, changed, watches_compacted) = Default::default();
         let (rng, restarting) = (RefCell::new(rng), Semaphore::new(1));
-        let etcd = Rc::new(Self { store, behaviors, changed, rng, restarting, watches_compacted });
+        let (placement, stored, canceled, held) = Default::default();
+        let etcd = Rc::new(Self {
+            store,
+            behaviors,
+            changed,
+            rng,
+            restarting,
+            watches_compacted,
+            placement,
+            stored,
+            canceled,
+            held,
+        });
         members.for_each(|member| etcd.start_member(world, member));
         etcd
     }
@@ -109,6 +148,79 @@ impl Etcd {
         self.store.replace(snapshot);
     }
 
+    /// The placement that was stored last; an empty one before the first.
+    pub(super) fn placement(&self) -> Rc<Placement> {
+        let empty = || Rc::new(Placement::from_canonical(&serde_json::Map::new()));
+        self.placement.borrow().clone().unwrap_or_else(empty)
+    }
+
+    /// How many stored placements have taken `step`.
+    pub(super) fn count(&self, step: Step) -> u64 {
+        self.stored.borrow().iter().filter(|one| **one == step).count() as u64
+    }
+
+    /// The shards whose moves to an instance were canceled.
+    pub(super) fn canceled(&self, id: &str) -> Vec<u32> {
+        self.canceled.borrow().iter().filter(|(to, _)| to == id).map(|(_, shard)| *shard).collect()
+    }
+
+    /// From now on the transactions of `steps` wait, and all others are executed, however late.
+    pub(super) fn hold(&self, steps: &[Step]) {
+        tracing::info!("etcd holds {steps:?}");
+        let held = steps.iter().map(|step| (*step, self.is_holding(*step))).collect();
+        self.held.replace(held);
+        self.changed.notify_waiters();
+    }
+
+    pub(super) fn is_holding(&self, step: Step) -> bool {
+        self.held.borrow().get(&step) == Some(&true)
+    }
+
+    /// Waits up to `most` for a condition on the placement or its steps. Returns whether it holds.
+    pub(super) async fn wait(&self, most: Duration, holds: impl Fn(&Self) -> bool) -> bool {
+        let waited = async {
+            while !holds(self) {
+                self.changed.notified().await;
+            }
+        };
+        time::timeout(most, waited).await.is_ok()
+    }
+
+    /// The steps that a transaction would take now.
+    fn steps_of(&self, txn: &TxnRequest) -> BTreeSet<Step> {
+        let after = placement_of(txn).filter(|_| self.store.borrow().succeeds(txn));
+        after.map(|after| steps::between(&self.placement(), &after)).unwrap_or_default()
+    }
+
+    async fn delay(&self, txn: &TxnRequest) {
+        let is_held = |step: &Step| self.held.borrow().contains_key(step);
+        if let Some(step) = self.steps_of(txn).into_iter().find(is_held) {
+            self.held.borrow_mut().insert(step, true);
+            self.changed.notify_waiters();
+            while is_held(&step) {
+                self.changed.notified().await;
+            }
+        }
+    }
+
+    fn execute(&self, store: &mut Store, txn: TxnRequest) -> TxnResponse {
+        if let Some(after) = placement_of(&txn).filter(|_| store.succeeds(&txn)) {
+            let before = self.placement();
+            if before.cutover_ns > 0 || steps::moves(&after).next().is_some() {
+                let steps = steps::between(&before, &after);
+                let moves = steps::moves(&after).map(|(to, of)| (of.id, &of.source, to));
+                tracing::info!("etcd stores {steps:?}; moves: {:?}", Vec::from_iter(moves));
+                if let Err(wrong) = steps::validate(&before, &after) {
+                    panic!("a node stores a wrong placement: {wrong}");
+                }
+                self.stored.borrow_mut().extend(steps);
+                self.canceled.borrow_mut().extend(steps::canceled(&before, &after));
+            }
+            self.placement.replace(Some(Rc::new(after)));
+        }
+        store.txn(txn)
+    }
+
     fn behavior(&self, member: HostId) -> Behavior {
         self.behaviors.borrow()[&member]
     }
@@ -123,15 +235,18 @@ impl Etcd {
         }
     }
 
-    async fn respond(self: Rc<Self>, member: HostId, call: Call) {
+    async fn respond(self: Rc<Self>, member: HostId, mut call: Call) {
         match call.method.as_str() {
             "/etcdserverpb.KV/Range" => {
-                let range = |store: &mut Store, request| store.range(&request).ok_or(COMPACTED);
-                self.respond_once(member, call, range).await;
+                let Some(request) = call.next().await else { return };
+                self.respond_once(member, call, |store| store.range(&request).ok_or(COMPACTED))
+                    .await;
             }
             "/etcdserverpb.KV/Txn" if self.behavior(member) == Behavior::Full => call.end(NO_SPACE),
             "/etcdserverpb.KV/Txn" => {
-                self.respond_once(member, call, |store, request| Ok(store.txn(request))).await;
+                let Some(txn) = call.next().await else { return };
+                self.delay(&txn).await;
+                self.respond_once(member, call, |store| Ok(self.execute(store, txn))).await;
                 self.changed.notify_waiters();
             }
             "/etcdserverpb.Watch/Watch" => self.watch(member, call).await,
@@ -139,13 +254,12 @@ impl Etcd {
         }
     }
 
-    async fn respond_once<Q: Message + Default, A: Message>(
+    async fn respond_once<A: Message>(
         &self,
         member: HostId,
         mut call: Call,
-        work: impl FnOnce(&mut Store, Q) -> Result<A, Status>,
+        work: impl FnOnce(&mut Store) -> Result<A, Status>,
     ) {
-        let Some(request) = call.next().await else { return };
         let agreement = Duration::from_micros(self.rng.borrow_mut().below(AGREEMENT_US_MAX));
         time::sleep(agreement).await;
         while self.behavior(member) == Behavior::Silent {
@@ -157,7 +271,7 @@ impl Etcd {
             Behavior::Losing { per_mille } => rng.chance(per_mille),
             _ => false,
         };
-        match work(&mut self.store.borrow_mut(), request) {
+        match work(&mut self.store.borrow_mut()) {
             _ if is_lost && rng.chance(500) => call.end(LEADER_CHANGED),
             // This resets the stream.
             _ if is_lost => drop(call),

@@ -8,12 +8,13 @@ use m3_io::sim::{Crash, End, Host, HostId, World};
 use m3_io::{Notify, time};
 use m3ring::node;
 use m3ring::settings::Settings;
-use serde_json::Value;
+use serde_json::{Map, Value};
 use std::cell::Cell;
 use std::fmt;
 use std::net::SocketAddr;
 use std::rc::Rc;
 
+pub(super) const NAMESPACE: &str = "default";
 pub(super) const API_PORT: u16 = 7201;
 pub(super) const NODE_PORT: u16 = 9000;
 
@@ -26,6 +27,11 @@ pub(super) struct Machine {
     ended: Notify,
     /// How often the machine's disk was lost or rolled back.
     pub disks_lost: Cell<u32>,
+    pub starts: Cell<u32>,
+    /// Whether it stays down until it has left the placement.
+    pub is_destroyed: Cell<bool>,
+    /// The node's limit of series from its next start on; 0 is none.
+    pub series_max: Cell<u64>,
 }
 
 /// The placement's instance id of the node on `host`.
@@ -42,8 +48,19 @@ impl fmt::Debug for Machine {
 impl Machine {
     pub(super) fn new(world: &Rc<World>, id: HostId, settings: Settings) -> Rc<Self> {
         let (is_running, is_ending, ended, disks_lost) = Default::default();
-        let world = Rc::clone(world);
-        Rc::new(Self { world, id, settings, is_running, is_ending, ended, disks_lost })
+        let (starts, is_destroyed, series_max) = Default::default();
+        Rc::new(Self {
+            world: Rc::clone(world),
+            id,
+            settings,
+            is_running,
+            is_ending,
+            ended,
+            disks_lost,
+            starts,
+            is_destroyed,
+            series_max,
+        })
     }
 
     pub(super) fn host(&self) -> &Host {
@@ -56,10 +73,12 @@ impl Machine {
 
     pub(super) fn start(self: &Rc<Self>, cores: usize) {
         tracing::info!("{self:?} starts on {cores} cores");
-        let settings = Settings { cpus: (0..cores).collect(), ..self.settings.clone() };
+        let mut settings = Settings { cpus: (0..cores).collect(), ..self.settings.clone() };
+        settings.config.series_per_namespace_max = self.series_max.get();
         let started = self.world.on(self.id, || node::start(&settings, |_| {}));
         let node = started.unwrap_or_else(|error| panic!("{self:?} does not start: {error}"));
         self.is_running.set(true);
+        self.starts.update(|count| count + 1);
         self.world.spawn_on(self.id, Rc::clone(self).watch(node));
     }
 
@@ -74,8 +93,11 @@ impl Machine {
         self.ended.notify_waiters();
     }
 
-    /// Crashes the node, or without a crash stops it gracefully.
+    /// Crashes the node if it runs, or without a crash stops it gracefully.
     pub(super) fn begin_end(&self, crash: Option<Crash>) {
+        if !self.is_running() {
+            return;
+        }
         self.is_ending.set(true);
         match crash {
             Some(how) => self.host().crash(how),
@@ -88,6 +110,22 @@ impl Machine {
             let ended = time::timeout(TIMEOUT, self.ended.notified()).await;
             assert!(ended.is_ok(), "{self:?} does not stop within {TIMEOUT:?}");
         }
+    }
+
+    /// The node cannot save its copy of etcd, and so keeps the placement that it has.
+    pub(super) fn stall_placement(&self) {
+        tracing::info!("{self:?} does not sync its copy of etcd");
+        self.host().stall_syncs(|path| path.starts_with("/data/kv"));
+    }
+
+    /// The node admits writes, and does not acknowledge them.
+    pub(super) fn stall_log(&self) {
+        tracing::info!("{self:?} does not sync its commit log");
+        self.host().stall_syncs(|path| path.extension().is_some_and(|ending| ending == "log"));
+    }
+
+    pub(super) fn resume_disk(&self) {
+        self.host().stall_syncs(|_| false);
     }
 
     pub(super) fn client(&self) -> Client {
@@ -127,6 +165,11 @@ impl Machine {
 
     pub(super) async fn delete(&self, path: &str) -> Result<(), String> {
         self.send("DELETE", path, &[], b"").await.map(drop)
+    }
+
+    /// The digests of the shards of which the node has samples, by their numbers.
+    pub(super) async fn digests(&self) -> Result<Map<String, Value>, String> {
+        Ok(self.get("/debug/digests").await?[NAMESPACE].as_object().cloned().unwrap_or_default())
     }
 
     pub(super) async fn ready(&self) -> Result<(), String> {

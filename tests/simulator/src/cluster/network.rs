@@ -5,6 +5,7 @@
 
 use super::etcd::Behavior;
 use super::machine::Machine;
+use super::plan::Moves;
 use super::{Event, Simulation};
 use m3_io::sim::links::NetworkFaults;
 use m3_io::sim::{Crash, HostId, World};
@@ -56,7 +57,7 @@ pub(super) fn set_up(sim: &Simulation) {
         if sim.plan.skew_ms > 0 {
             node.host().set_drift(sim.below(2 * DRIFT_MAX) as i32 - DRIFT_MAX as i32);
         }
-        if sim.chance(400) {
+        if !matches!(sim.plan.moves, Moves::Scripted(_)) && sim.chance(400) {
             let least = Duration::from_millis(1 + sim.below(40));
             sim.world.set_latency(node.id, sim.any_node().id, least, 2 * least);
         }

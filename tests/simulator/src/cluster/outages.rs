@@ -2,17 +2,21 @@
 //! rolled back.
 //!
 //! Chance seldom brings about the worst order, so some outages arrange it: the power fails right
-//! after an acknowledgment, or a disk is lost that had one of only two copies.
+//! after an acknowledgment, or a disk is lost that had one of only two copies. In runs that move
+//! shards, the operator acts before each outage, and etcd delays a step of the move until then.
 //!
 //! Always holds: at most one node lacks samples that it has acknowledged. A majority guarantees
-//! nothing beyond that. Between two outages all nodes run.
+//! nothing beyond that, and a single replica nothing at all. Between two outages all nodes run,
+//! except one that is destroyed and waits for its replacement.
 
-use super::machine::Machine;
+use super::machine::{Machine, name_of};
 use super::network::Cuts;
+use super::plan::Moves;
 use super::readers::{self, Level};
-use super::{Event, Simulation};
+use super::steps::{self, Step};
+use super::{Event, Simulation, moves};
 use m3_io::sim::Crash;
-use m3_io::{blocking, time};
+use m3_io::{blocking, spawn, time};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
@@ -23,18 +27,26 @@ const OUTAGES_FOR: Duration = Duration::from_secs(10);
 const ACK_WITHIN: Duration = Duration::from_secs(2);
 /// How much older than a node's end a snapshot must be, so that the rollback is noticed.
 const ROLLBACK_NOTICED_AFTER: Duration = Duration::from_secs(6);
+/// How long an outage waits for a move to reach the step that etcd holds.
+const STEP_WITHIN: Duration = Duration::from_millis(2500);
 /// No simulated file is longer.
 const FILE_BYTES_MAX: u64 = 16 << 20;
+const COMPLETE_MARKER: &str = "/data/commitlog/whole.json";
 
 /// Injects outages, and returns when the last one is over.
-pub(super) async fn inject(sim: &Simulation) {
+pub(super) async fn inject(sim: &Rc<Simulation>) {
     let mut outages = Outages { sim, harmed: None, may_be_unaware: false };
     let begun = time::now();
     sim.pause(500, 1500).await;
     while time::now().since(begun) < OUTAGES_FOR {
+        let is_moving = sim.plan.moves == Moves::Random && move_shards(sim).await;
         match sim.below(10) {
+            _ if is_moving && sim.chance(600) => outages.disturb_move().await,
             0..4 if sim.plan.is_steady => outages.interrupt_catching_up().await,
             _ if sim.plan.is_steady => outages.isolate(sim.any_node()).await,
+            4.. if !outages.may_harm() => outages.black_out().await,
+            _ if !outages.may_harm() => outages.restart_some().await,
+            8.. if sim.plan.moves == Moves::Random && sim.chance(700) => outages.destroy().await,
             0..4 if sim.plan.has_disk_rollbacks => outages.roll_back_one_of_two().await,
             0..3 => outages.restart_some().await,
             3 => outages.roll().await,
@@ -51,6 +63,29 @@ pub(super) async fn inject(sim: &Simulation) {
     }
 }
 
+/// Changes the placement. Mostly etcd then holds a step, and executes it during the next outage.
+/// Returns whether shards move.
+async fn move_shards(sim: &Rc<Simulation>) -> bool {
+    let held = *sim.one_of(&[Some(Step::Freeze), Some(Step::Finish), Some(Step::Finish), None]);
+    sim.etcd.hold(held.as_slice());
+    moves::operate(sim).await;
+    match held {
+        Some(step) if sim.is_moving() => {
+            sim.etcd.wait(STEP_WITHIN, |etcd| etcd.is_holding(step)).await;
+        }
+        _ => sim.pause(0, 200).await,
+    }
+    if sim.chance(300) {
+        moves::operate(sim).await;
+    }
+    let later = Rc::clone(sim);
+    spawn(async move {
+        later.pause(0, *later.one_of(&[20, 500, 4000])).await;
+        later.etcd.hold(&[]);
+    });
+    sim.is_moving()
+}
+
 struct Outages<'a> {
     sim: &'a Simulation,
     /// The last node that lost samples.
@@ -60,19 +95,72 @@ struct Outages<'a> {
 }
 
 impl Outages<'_> {
-    async fn end(&self, node: &Machine, crash: Option<Crash>) {
-        let event = match crash {
-            Some(Crash::Process) => Event::Kill,
-            Some(Crash::Power) => Event::PowerCut,
-            None => Event::Stop,
-        };
-        self.sim.log_fault(event, node);
-        node.begin_end(crash);
-        node.ended().await;
+    async fn end_somehow(&self, node: &Machine) {
+        self.sim
+            .end(node, *self.sim.one_of(&[Some(Crash::Process), Some(Crash::Power), None]))
+            .await;
     }
 
-    async fn end_somehow(&self, node: &Machine) {
-        self.end(node, *self.sim.one_of(&[Some(Crash::Process), Some(Crash::Power), None])).await;
+    /// A fault of the joiner, the leaver or another owner of a shard that moves.
+    async fn disturb_move(&mut self) {
+        let (sim, placement) = (self.sim, self.sim.etcd.placement());
+        let moves = Vec::from_iter(steps::moves(&placement));
+        let (joiner, shard) = *sim.one_of(&moves);
+        let holders = Vec::from_iter(steps::holders(&placement, shard.id));
+        let id = *sim.one_of(&[joiner, &shard.source, *sim.one_of(&holders)]);
+        let node = sim.machines.iter().find(|node| name_of(node.id) == id).expect("it is placed");
+        let may_end = !sim.plan.is_steady;
+        match sim.below(6) {
+            0 => {
+                let cuts = [Cuts::from_etcd(sim, node.id), Cuts::from_nodes(sim, node.id)];
+                sim.pause(500, 5000).await;
+                cuts.into_iter().for_each(|cuts| cuts.heal(&sim.world));
+            }
+            1 if may_end => {
+                self.end_somehow(node).await;
+                sim.pause(0, 4000).await;
+            }
+            2 | 3 if may_end && self.may_harm() => {
+                let victim = self.victim_or(node).await;
+                self.harm(&victim).await;
+            }
+            _ => {
+                sim.log_fault(Event::StalledDisk, node);
+                if sim.chance(500) {
+                    node.stall_placement()
+                } else {
+                    node.stall_log()
+                }
+                sim.pause(200, 4000).await;
+                if may_end && sim.chance(400) {
+                    sim.end(node, Some(Crash::Power)).await;
+                }
+                node.resume_disk();
+            }
+        }
+    }
+
+    /// A node is lost with its disk, and the operator replaces it.
+    async fn destroy(&mut self) {
+        let (sim, node) = (self.sim, self.victim().await);
+        sim.log_fault(Event::DestroyedNode, &node);
+        sim.end(&node, Some(Crash::Power)).await;
+        sim.lose_disk(&node);
+        node.is_destroyed.set(true);
+        self.harmed = Some(node);
+        // The first change may be the cancellation of other moves.
+        for _ in 0..2 {
+            if sim.destroyed().is_some() {
+                moves::operate(sim).await;
+            }
+        }
+    }
+
+    /// Whether every shard has a second copy, and none is lost with a destroyed node.
+    fn may_harm(&self) -> bool {
+        let placement = self.sim.etcd.placement();
+        let has_two = |shard| steps::holders(&placement, shard).count() > 1;
+        (0..placement.shards).all(has_two) && self.sim.destroyed().is_none()
     }
 
     /// One node is down for a while. Another may exit before it has passed on what the first
@@ -102,14 +190,14 @@ impl Outages<'_> {
         sim.log_fault(Event::SlowDisk, node);
         node.host().slow_disk(Duration::from_millis(sim.below(3000)));
         sim.pause(1000, 6000).await;
-        self.end(node, Some(Crash::Power)).await;
+        self.sim.end(node, Some(Crash::Power)).await;
         node.host().slow_disk(Duration::ZERO);
     }
 
     async fn roll(&self) {
         self.sim.log_fault(Event::RollingRestart, &self.sim.machines);
         for node in &self.sim.machines {
-            self.end(node, None).await;
+            self.sim.end(node, None).await;
             self.sim.pause(0, 500).await;
             self.sim.start_all();
             self.sim.pause(100, 1000).await;
@@ -141,7 +229,7 @@ impl Outages<'_> {
         let mut others = sim.shuffled();
         others.retain(|node| node.id != victim.id);
         let (behind, holder) = (&others[0], &others[1]);
-        self.end(behind, Some(Crash::Process)).await;
+        self.sim.end(behind, Some(Crash::Process)).await;
         sim.pause(800, 2500).await;
         // Then it does not hear of the loss either.
         let unaware = sim.chance(500).then(|| Cuts::from_etcd(sim, behind.id));
@@ -164,24 +252,30 @@ impl Outages<'_> {
         others.retain(|node| node.id != victim.id);
         let (behind, holder) = (&others[0], &others[1]);
         let is_etcd_healthy = !sim.plan.has_bad_etcd && !sim.plan.has_changes;
-        let only_etcd_knows = is_etcd_healthy && sim.chance(500);
+        let only_etcd_knows = is_etcd_healthy && sim.plan.moves == Moves::None && sim.chance(500);
         if only_etcd_knows {
-            self.end(behind, Some(Crash::Process)).await;
+            self.sim.end(behind, Some(Crash::Process)).await;
         }
         let snapshot = victim.host().snapshot_disk();
-        time::sleep(ROLLBACK_NOTICED_AFTER).await;
+        time::sleep(ROLLBACK_NOTICED_AFTER / 2).await;
+        let epoch = sim.etcd.placement().cutover_ns;
+        time::sleep(ROLLBACK_NOTICED_AFTER / 2).await;
         if !only_etcd_knows {
-            self.end(behind, Some(Crash::Process)).await;
+            self.sim.end(behind, Some(Crash::Process)).await;
             sim.pause(800, 2500).await;
         }
         let without_etcd =
             (!only_etcd_knows && sim.chance(500)).then(|| Cuts::from_etcd(sim, victim.id));
         let apart = Cuts::from_nodes(sim, holder.id);
         self.end_somehow(&victim).await;
-        sim.log_fault(Event::DiskRollback, &victim);
-        victim.host().restore_disk(snapshot);
-        victim.disks_lost.update(|count| count + 1);
-        self.harmed = Some(Rc::clone(&victim));
+        // Otherwise the disk would forget a freeze. With a node that has missed it, that makes a
+        // majority in the old epoch, which the protocol does not survive.
+        if epoch == sim.etcd.placement().cutover_ns {
+            sim.log_fault(Event::DiskRollback, &victim);
+            victim.host().restore_disk(snapshot);
+            victim.disks_lost.update(|count| count + 1);
+            self.harmed = Some(Rc::clone(&victim));
+        }
         self.start_without(holder, 0).await;
         self.start_without(holder, sim.plan.write_timeout_ms + 2000).await;
         without_etcd.into_iter().chain([apart]).for_each(|cuts| cuts.heal(&sim.world));
@@ -190,9 +284,7 @@ impl Outages<'_> {
     /// Starts all nodes but one, and reads at them before they can learn anything from that one.
     async fn start_without(&self, absent: &Machine, wait_ms: u64) {
         let others = self.sim.machines.iter().filter(|node| node.id != absent.id);
-        for node in others.clone().filter(|node| !node.is_running()) {
-            node.start(1 + self.sim.below(2) as usize);
-        }
+        others.clone().for_each(|node| self.sim.start(node));
         self.sim.pause(wait_ms, wait_ms + 500).await;
         for node in others.take(2) {
             let _ = readers::samples(self.sim, node, Level::Majority, None).await;
@@ -202,12 +294,23 @@ impl Outages<'_> {
 
     /// A node that may lose samples: any, once the last one reports that it has bootstrapped.
     async fn victim(&self) -> Rc<Machine> {
-        if let Some(last) = &self.harmed
-            && (self.may_be_unaware || last.ready().await.is_err())
-        {
-            return Rc::clone(last);
+        self.victim_or(self.sim.any_node()).await
+    }
+
+    async fn victim_or(&self, wanted: &Rc<Machine>) -> Rc<Machine> {
+        match &self.harmed {
+            Some(last) if self.may_be_unaware || self.may_lack_samples(last).await => {
+                Rc::clone(last)
+            }
+            _ => Rc::clone(wanted),
         }
-        Rc::clone(self.sim.any_node())
+    }
+
+    async fn may_lack_samples(&self, node: &Machine) -> bool {
+        // A joiner is ready, although a finish from before its loss may be on the way to etcd.
+        let is_marked = || blocking::read_file(Path::new(COMPLETE_MARKER), FILE_BYTES_MAX).is_ok();
+        self.sim.is_member(node)
+            && (node.ready().await.is_err() || !self.sim.world.on(node.id, is_marked))
     }
 
     /// Wipes or corrupts the disk of a node, which may be stopped afterwards.
@@ -215,16 +318,15 @@ impl Outages<'_> {
         self.harmed = Some(Rc::clone(node));
         if !self.sim.plan.has_corruption {
             self.end_somehow(node).await;
-            self.sim.log_fault(Event::LostDisk, node);
-            node.disks_lost.update(|count| count + 1);
-            return node.host().lose_disk();
+            return self.sim.lose_disk(node);
         }
         self.may_be_unaware = true;
+        self.sim.start(node);
         if self.sim.chance(500) {
             // After a crash, corruption of the last frame looks like a torn write. So the node must
             // have begun to serve, and must stop gracefully.
             super::until("a node does not start", async || node.get("/health").await).await;
-            self.end(node, None).await;
+            self.sim.end(node, None).await;
             self.corrupt(node, Path::new("/data/commitlog"));
         } else if self.sim.chance(500) {
             // Otherwise the newest samples are still read from memory.

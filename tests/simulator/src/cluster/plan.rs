@@ -11,9 +11,72 @@ use m3ring::settings::Settings;
 use serde_json::json;
 use std::time::Duration;
 
+/// Whether and how shards move.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Moves {
+    None,
+    /// The operator changes the placement at random, under all faults.
+    Random,
+    Scripted(Scenario),
+}
+
+/// The scripts in [`super::scenarios`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Scenario {
+    SplitWhileCopying,
+    SplitAtFreeze,
+    SplitAtFinish,
+    StaleSources,
+    StaleMajority,
+    StaleBootstrap,
+    SlowSync,
+    SlowRead,
+    LastChanges,
+    WritesDuringRounds,
+    WriteWithoutJoiner,
+    WritesBeforeGain,
+    WritesBeforeThaw,
+    WritesBeforeCancel,
+    OvertakenFinish,
+    SourceLosesDisk,
+    LeaverLosesDisk,
+    JoinerLosesDisk,
+    JoinerLosesPower,
+    JoinerAtLimit,
+    FilesBesideFiles,
+}
+
+/// Each scenario with the replication factors that it may begin with. Seeds take them in turn.
+const SCENARIOS: &[(Scenario, &[u8])] = &[
+    (Scenario::SplitWhileCopying, &[3]),
+    (Scenario::SplitAtFreeze, &[3]),
+    (Scenario::SplitAtFinish, &[3]),
+    (Scenario::StaleSources, &[3]),
+    (Scenario::StaleMajority, &[3]),
+    (Scenario::StaleBootstrap, &[3]),
+    (Scenario::SlowSync, &[3]),
+    (Scenario::SlowRead, &[2]),
+    (Scenario::LastChanges, &[3]),
+    (Scenario::WritesDuringRounds, &[1]),
+    (Scenario::WriteWithoutJoiner, &[1, 2]),
+    (Scenario::WritesBeforeGain, &[3]),
+    (Scenario::WritesBeforeThaw, &[3]),
+    (Scenario::WritesBeforeCancel, &[3]),
+    (Scenario::OvertakenFinish, &[3]),
+    (Scenario::SourceLosesDisk, &[3]),
+    (Scenario::LeaverLosesDisk, &[3]),
+    (Scenario::JoinerLosesDisk, &[3]),
+    (Scenario::JoinerLosesPower, &[3]),
+    (Scenario::JoinerAtLimit, &[1]),
+    (Scenario::FilesBesideFiles, &[3]),
+];
+
 #[derive(Debug)]
 pub(super) struct Plan {
+    pub moves: Moves,
     nodes: u8,
+    /// How many of the nodes are in the first placement.
+    pub members: u8,
     etcd_members: u8,
     pub replicas: u8,
     pub shards: u64,
@@ -38,14 +101,73 @@ pub(super) struct Plan {
     pub has_wrong_clock: bool,
     /// Whether namespaces and rules change while a node lacks etcd, and etcd is rolled back.
     pub has_changes: bool,
+    /// How long nodes keep shards that they gave away; `None` is longer than any run.
+    pub free_after: Option<Duration>,
 }
 
 impl Plan {
-    pub(super) fn choose(rng: &mut Rng) -> Self {
+    pub(super) fn choose(seed: u64, rng: &mut Rng) -> Self {
+        match seed % 4 {
+            1 => Self::with_moves(rng),
+            3 => Self::scripted(SCENARIOS[(seed / 4) as usize % SCENARIOS.len()], rng),
+            _ => Self::without_moves(rng),
+        }
+    }
+
+    fn with_moves(rng: &mut Rng) -> Self {
+        let faults = Self::without_moves(rng);
+        let replicas = [1, 2, 3, 3][rng.index(4)];
+        let nodes = (replicas + 1).max(3) + u8::from(rng.chance(300));
+        // Samples that a namespace's retention hides must stay until it is lengthened.
+        let free_after_s = [None, Some(0), Some(6), Some(6)][rng.index(4)];
+        let free_after_s = free_after_s.filter(|_| !faults.has_changes);
+        Self {
+            moves: Moves::Random,
+            nodes,
+            members: rng.between(replicas.into(), (nodes - 1).into()) as u8,
+            replicas,
+            free_after: free_after_s.map(Duration::from_secs),
+            // It takes three clocks to tell which is wrong.
+            has_wrong_clock: faults.has_wrong_clock && replicas == 3,
+            ..faults
+        }
+    }
+
+    fn scripted((scenario, replicas): (Scenario, &[u8]), rng: &mut Rng) -> Self {
+        let replicas = replicas[rng.index(replicas.len())];
+        let frees_at_once = matches!(scenario, Scenario::SlowRead | Scenario::StaleBootstrap);
+        let has_no_spare =
+            matches!(scenario, Scenario::WritesBeforeGain | Scenario::FilesBesideFiles);
+        Self {
+            moves: Moves::Scripted(scenario),
+            nodes: (replicas + 1).max(3),
+            members: replicas + u8::from(has_no_spare),
+            etcd_members: 1,
+            replicas,
+            shards: if scenario == Scenario::SlowRead { 1 } else { rng.between(5, 16) },
+            write_timeout_ms: 2000,
+            skew_ms: 0,
+            has_repair: scenario == Scenario::FilesBesideFiles,
+            is_steady: false,
+            has_corruption: false,
+            has_bad_network: false,
+            has_bad_etcd: false,
+            has_corrections: false,
+            has_deletions: false,
+            has_disk_rollbacks: false,
+            has_wrong_clock: false,
+            has_changes: false,
+            free_after: Some(Duration::from_secs(if frees_at_once { 0 } else { 2 })),
+        }
+    }
+
+    fn without_moves(rng: &mut Rng) -> Self {
         let nodes = [3, 3, 3, 3, 4, 5][rng.index(6)];
         let (has_bad_network, skew_ms) = (rng.chance(600), [0, 0, 0, 300, 90_000][rng.index(5)]);
         Self {
+            moves: Moves::None,
             nodes,
+            members: nodes,
             etcd_members: if rng.chance(500) { 1 } else { 3 },
             replicas: if rng.chance(800) { 3 } else { rng.between(2, nodes.into()) as u8 },
             shards: rng.between(5, 16),
@@ -61,7 +183,19 @@ impl Plan {
             has_disk_rollbacks: !has_bad_network && rng.chance(500),
             has_wrong_clock: skew_ms == 0 && rng.chance(300),
             has_changes: rng.chance(300),
+            free_after: None,
         }
+    }
+
+    /// Whether nodes must end without samples of other nodes' shards. Without a grace period, a
+    /// write or a pull that was under way may store some after their shard was freed.
+    pub(super) fn frees_all(&self) -> bool {
+        self.moves == Moves::None || self.free_after.is_some_and(|after| !after.is_zero())
+    }
+
+    /// With three cores, a core's series are on two cores of a peer that has two.
+    pub(super) fn cores_max(&self) -> u64 {
+        if self.moves == Moves::Random && self.nodes == 3 { 3 } else { 2 }
     }
 
     /// How far the time that a node works by is from the true time at most.
@@ -99,6 +233,10 @@ impl Plan {
         settings.flush.tombstones_max = rng.below(6) as usize;
         settings.flush.unused_series_min = rng.between(1, 10) as u32;
         settings.tick_every = Duration::from_millis(rng.between(500, 3000));
+        settings.config.free_after = self.free_after.unwrap_or(settings.config.free_after);
+        if self.moves == Moves::Scripted(Scenario::FilesBesideFiles) {
+            settings.flush.log_bytes_max = 64;
+        }
         if self.has_corruption {
             // So that what another replica has just missed is in a block file.
             settings.flush.log_bytes_max /= 16;

@@ -5,7 +5,7 @@
 
 use super::ledger::{AckCount, SampleRange};
 use super::machine::Machine;
-use super::writers::{LATE_MS, series_of};
+use super::writers::{LATE_MS, OLDEST_MS, series_of};
 use super::{EPOCH_MS, Event, Simulation, seconds};
 use crate::clients::{Namespace, decode_samples};
 use crate::ledger::SampleKey;
@@ -51,10 +51,14 @@ pub(super) async fn read(sim: Rc<Simulation>, node: Rc<Machine>) {
             4 | 5 => counts(&sim, &node, Level::UnstrictMajority).await,
             _ => samples(&sim, &node, Level::Majority, None).await.map(drop),
         };
-        tracing::debug!("read at {node:?}: {read:?}");
-        sim.count(if read.is_ok() { Event::ReadValidated } else { Event::ReadRejected }, 1);
+        count_outcome(&sim, &node, &read);
         sim.pause(1, 600 * sim.machines.len() as u64).await;
     }
+}
+
+pub(super) fn count_outcome(sim: &Simulation, node: &Machine, read: &Result<(), String>) {
+    tracing::debug!("read at {node:?}: {read:?}");
+    sim.count(if read.is_ok() { Event::ReadValidated } else { Event::ReadRejected }, 1);
 }
 
 /// Reads and validates the samples of one writer, or of all.
@@ -69,7 +73,7 @@ pub(super) async fn samples(
         None => Matcher::new(MatchOp::Equal, "__name__", "simulated"),
     };
     let body =
-        encode_request(&[Query { start_ms: LATE_MS, end_ms: END_MS, matchers: vec![matcher] }]);
+        encode_request(&[Query { start_ms: OLDEST_MS, end_ms: END_MS, matchers: vec![matcher] }]);
     let headers = [level.header(), ("Content-Encoding", "snappy")];
     let begun = if level == Level::One { AckCount::BEGINNING } else { sim.ledger.borrow().now() };
     let response = node.send("POST", "/api/v1/prom/remote/read", &headers, &body).await?;

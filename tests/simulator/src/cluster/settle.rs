@@ -3,24 +3,24 @@
 //! Replicas are compared before anything new is written, since catching up with a new write could
 //! bring along what was overlooked before.
 
-use super::admin::{self, NAMESPACE, PLACEMENT};
 use super::machine::name_of;
 use super::markers::{self, Target};
 use super::readers::{self, Level};
-use super::{Event, Simulation, until, writers};
-use serde_json::Value;
+use super::steps::{self, Step};
+use super::{Event, Simulation, admin, until, writers};
 use std::collections::BTreeMap;
 
-/// Fails the run unless all replicas become equal, and all nodes serve and stop in order.
+/// Fails the run unless all moves end, all replicas become equal, and all nodes serve and stop.
 pub(super) async fn check(sim: &Simulation) {
     tracing::info!("the faults are over");
-    let placement =
-        until("there is no placement", async || sim.any_node().get(PLACEMENT).await).await;
+    until("the moves have not ended", async || end_moves(sim)).await;
     until("the cluster has not converged", async || {
-        for node in &sim.machines {
+        // A change that got no response may still have begun a move.
+        end_moves(sim)?;
+        for node in sim.members() {
             node.ready().await?;
         }
-        let stored = compare_digests(sim, &placement["placement"]).await?;
+        let stored = compare_digests(sim).await?;
         compare_samples(sim, stored).await
     })
     .await;
@@ -35,24 +35,56 @@ pub(super) async fn check(sim: &Simulation) {
         1,
     );
     sim.count(Event::WatchCompacted, sim.etcd.watches_compacted.get());
+    for (event, step) in [
+        (Event::MoveBegun, Step::Begin),
+        (Event::Freeze, Step::Freeze),
+        (Event::Finish, Step::Finish),
+        (Event::Thaw, Step::Thaw),
+        (Event::Cancel, Step::Cancel),
+    ] {
+        sim.count(event, sim.etcd.count(step));
+    }
 }
 
-/// The number of samples, if the replicas of each shard have the same digest.
-async fn compare_digests(sim: &Simulation, placement: &Value) -> Result<u64, String> {
-    let mut first = BTreeMap::new();
+/// Succeeds when no shard moves. Moves must not need a destroyed node that is being replaced.
+fn end_moves(sim: &Simulation) -> Result<(), String> {
+    if let Some(dead) = sim.destroyed().filter(|dead| !sim.is_leaving(dead)) {
+        dead.is_destroyed.set(false);
+    }
+    sim.start_all();
+    let placement = sim.etcd.placement();
+    if let Some((joiner, shard)) = steps::moves(&placement).next() {
+        return Err(format!("{joiner} still has {shard:?}"));
+    }
+    for shard in 0..placement.shards {
+        let holders = Vec::from_iter(steps::holders(&placement, shard));
+        assert!(holders.len() == placement.replicas as usize, "{holders:?} hold shard {shard}");
+    }
+    Ok(())
+}
+
+/// The number of samples, if the replicas of each shard have the same digest and others have freed
+/// it.
+async fn compare_digests(sim: &Simulation) -> Result<u64, String> {
+    let (mut first, placement) = (BTreeMap::new(), sim.etcd.placement());
     for node in &sim.machines {
-        let response = node.get("/debug/digests").await?;
-        let mut digests = response[NAMESPACE].as_object().cloned().unwrap_or_default();
-        let shards = placement["instances"][name_of(node.id)]["shards"].as_array();
-        for shard in shards.expect("every node is in the placement") {
-            let shard = shard["id"].as_u64().expect("a shard has a number");
+        let mut digests = node.digests().await?;
+        let instance = placement.instances.get(&name_of(node.id));
+        for shard in instance.iter().flat_map(|one| &one.shards).map(|shard| shard.id) {
             let own = digests.remove(&shard.to_string()).unwrap_or_default();
             let (other, theirs) = first.entry(shard).or_insert((node, own.clone()));
             if own != *theirs {
                 return Err(format!("shard {shard} is {own} at {node:?}, {theirs} at {other:?}"));
             }
         }
-        assert!(digests.is_empty(), "{node:?} has samples of the shards of others: {digests:?}");
+        // A node that starts after the cancellation of its move cannot tell whether it had
+        // finished, and keeps the copy.
+        for shard in sim.etcd.canceled(&name_of(node.id)).iter().filter(|_| node.starts.get() > 1) {
+            digests.remove(&shard.to_string());
+        }
+        if !digests.is_empty() && sim.plan.frees_all() {
+            return Err(format!("{node:?} has samples of the shards of others: {digests:?}"));
+        }
     }
     Ok(first.values().filter_map(|(_, digest)| digest["samples"].as_u64()).sum())
 }

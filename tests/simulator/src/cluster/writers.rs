@@ -2,8 +2,9 @@
 
 use super::ledger::SampleRange;
 use super::machine::Machine;
+use super::plan::Moves;
 use super::readers::{self, Level};
-use super::{EPOCH_MS, Event, Simulation, now_ms, seconds};
+use super::{EPOCH_MS, Event, Simulation, now_ms, seconds, until};
 use crate::client::{Client, Response};
 use crate::clients::push_sample;
 use crate::ledger::SampleKey;
@@ -12,6 +13,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::rc::Rc;
 
+const DELETE_SERIES: &str = "/api/v1/admin/tsdb/delete_series";
 /// The series of a writer.
 const SERIES: u64 = 12;
 /// How many of its series a writer writes at a time. The others may lose their ordinals meanwhile.
@@ -21,6 +23,10 @@ const SERIES_AT_ONCE: u64 = 4;
 pub(super) const LATE_MS: i64 = EPOCH_MS - 400_000;
 /// Out-of-order samples have so few timestamps that they often correct each other.
 const LATE_TIMES: u64 = 3;
+/// The time of the first sample in runs that move shards, and of one in a later block. Queries that
+/// count samples do not reach back to them.
+pub(super) const OLDEST_MS: i64 = EPOCH_MS - 7 * 3_600_000;
+const OLD_MS: i64 = EPOCH_MS - 3 * 3_600_000;
 
 type Samples = BTreeMap<SampleKey, u64>;
 
@@ -49,6 +55,26 @@ pub(super) async fn write(sim: Rc<Simulation>, node: Rc<Machine>) {
         }
         sim.pause(1, 250 * sim.machines.len() as u64).await;
     }
+}
+
+/// Fills blocks that have ended, which move as files.
+pub(super) async fn write_history(sim: &Simulation) {
+    if sim.plan.moves != Moves::None {
+        for ms in [OLDEST_MS, OLD_MS] {
+            let write = async || write_all_series(sim, sim.any_node(), ms).await;
+            until("a new cluster takes no old samples", write).await;
+        }
+    }
+}
+
+/// Writes one sample of every series of the writer at `node`.
+pub(super) async fn write_all_series(
+    sim: &Simulation,
+    node: &Machine,
+    ms: i64,
+) -> Result<(), String> {
+    let samples = series_of(node).map(|series| ((series, ms), any_value(sim))).collect();
+    send(sim, node, &mut node.client(), &samples).await
 }
 
 /// A random value, so that the larger one is not always the later one.
@@ -132,15 +158,26 @@ async fn delete_some(sim: &Simulation, node: &Machine) {
         range.series = series..=series;
         selector.push_str(&format!(",number=\"{number}\""));
     }
-    let mut path = format!("/api/v1/admin/tsdb/delete_series?match[]=simulated{{{selector}}}");
+    let mut path = format!("{DELETE_SERIES}?match[]=simulated{{{selector}}}");
     if sim.chance(600) {
         let start = if sim.chance(300) { LATE_MS } else { now_ms() - sim.below(8000) as i64 };
         let end = start + sim.below(5000) as i64;
         range.times_ms = start..=end;
         path.push_str(&format!("&start={}&end={}", seconds(start), seconds(end)));
     }
+    send_deletion(sim, node, &path, range).await;
+}
+
+/// Deletes all samples of one writer through `node`.
+pub(super) async fn delete_all_series(sim: &Simulation, node: &Machine, writer: &Machine) {
+    let range = SampleRange { series: series_of(writer), times_ms: i64::MIN..=i64::MAX };
+    let path = format!("{DELETE_SERIES}?match[]=simulated{{writer=\"{}\"}}", writer.id.0);
+    send_deletion(sim, node, &path, range).await;
+}
+
+async fn send_deletion(sim: &Simulation, node: &Machine, path: &str, range: SampleRange) {
     let id = sim.ledger.borrow_mut().delete(range.clone(), now_ms());
-    let done = node.success(node.client().post(&path, b"").await).map(drop);
+    let done = node.success(node.client().post(path, b"").await).map(drop);
     tracing::debug!("deletion at {node:?} of {range:?}: {done:?}");
     if done.is_ok() {
         sim.ledger.borrow_mut().ack(id, now_ms());

@@ -47,8 +47,12 @@ impl Store {
         (revision >= self.compacted).then_some(RangeResponse { header, kvs })
     }
 
+    pub(super) fn succeeds(&self, request: &TxnRequest) -> bool {
+        request.compare.iter().all(|compare| self.holds(compare))
+    }
+
     pub(super) fn txn(&mut self, request: TxnRequest) -> TxnResponse {
-        let succeeded = request.compare.iter().all(|compare| self.holds(compare));
+        let succeeded = self.succeeds(&request);
         let before = self.changes.len();
         let requests =
             request.success.into_iter().filter_map(|op| op.request.filter(|_| succeeded));
