@@ -159,7 +159,7 @@ impl Etcd {
         self.stored.borrow().iter().filter(|one| **one == step).count() as u64
     }
 
-    /// The shards whose moves to an instance were canceled.
+    /// The shards whose moves to an instance were canceled while they were frozen.
     pub(super) fn canceled(&self, id: &str) -> Vec<u32> {
         self.canceled.borrow().iter().filter(|(to, _)| to == id).map(|(_, shard)| *shard).collect()
     }

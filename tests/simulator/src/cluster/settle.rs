@@ -77,7 +77,7 @@ async fn compare_digests(sim: &Simulation) -> Result<u64, String> {
                 return Err(format!("shard {shard} is {own} at {node:?}, {theirs} at {other:?}"));
             }
         }
-        // A node that starts after the cancellation of its move cannot tell whether it had
+        // A node that starts after the cancellation of a frozen move cannot tell whether it had
         // finished, and keeps the copy.
         for shard in sim.etcd.canceled(&name_of(node.id)).iter().filter(|_| node.starts.get() > 1) {
             digests.remove(&shard.to_string());

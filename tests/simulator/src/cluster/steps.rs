@@ -39,9 +39,10 @@ pub(super) fn holders(placement: &Placement, shard: u32) -> impl Iterator<Item =
     replicas(placement).filter(move |(_, one)| holds(one)).map(|(id, _)| id)
 }
 
-/// The joiners that lose a shard from one placement to the next, with that shard.
+/// The joiners that lose a frozen shard from one placement to the next, with that shard.
 pub(super) fn canceled(before: &Placement, after: &Placement) -> Vec<(String, u32)> {
-    let gone = moves(before).filter(|(id, shard)| find(after, id, shard.id).is_none());
+    let frozen = moves(before).filter(|(_, shard)| shard.cutover_ns != 0);
+    let gone = frozen.filter(|(id, shard)| find(after, id, shard.id).is_none());
     gone.map(|(id, shard)| (id.to_owned(), shard.id)).collect()
 }
 
