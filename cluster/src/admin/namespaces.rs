@@ -13,7 +13,7 @@ use crate::namespace::{
     ADD_REQUEST, BadMetadata, BadNamespace, CREATE_REQUEST, CreateRequest, DatabaseType, Host,
     NamespaceOptions, READY_REQUEST, Registry, StagingStatus, UPDATE_REQUEST,
 };
-use crate::placement::{Instance, Placement, REPLICAS_DEFAULT, SHARDS_DEFAULT, SHARDS_PER_HOST};
+use crate::placement::{Instance, Placement, REPLICAS_DEFAULT, SHARDS_PER_HOST};
 
 const PLACEMENT_STANDS: &str = "cannot use database create API to modify clustered placements \
     after they are instantiated. Use the placement APIs directly to make placement changes, or \
@@ -148,10 +148,8 @@ impl Admin {
             }
             DatabaseType::Cluster => {
                 let hosts = u32::try_from(create.hosts.len()).unwrap_or(u32::MAX);
-                // One less than M3's number, since an odd one loads all cores alike.
                 let shards = hosts.saturating_mul(SHARDS_PER_HOST).min(SHARDS_MAX);
-                let shards = (shards.next_power_of_two() - 1).max(SHARDS_DEFAULT);
-                let shards = requested(create.shards, shards);
+                let shards = requested(create.shards, shards.next_power_of_two());
                 let replicas = requested(create.replicas, REPLICAS_DEFAULT);
                 let instances = create.hosts.iter().map(instance_of).collect();
                 Ok(Placement::init(kind, instances, shards, replicas)?)

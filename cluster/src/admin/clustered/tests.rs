@@ -11,7 +11,7 @@ use super::super::{Admin, Probe, Probed, Service};
 use crate::documents::Scope;
 use crate::kv::Kv;
 use crate::kv::memory::MemoryKv;
-use crate::placement::{Instance, Placement, SHARDS_DEFAULT, ShardState};
+use crate::placement::{Instance, Placement, ShardState};
 
 /// A store, and the instances that a probe finds.
 #[derive(Default)]
@@ -270,5 +270,5 @@ fn a_deleted_placement_of_an_earlier_release_comes_back() {
 
     let other = Rc::new(Cluster::default());
     other.request(&create).unwrap();
-    assert_eq!(other.placement().shards, SHARDS_DEFAULT);
+    assert_eq!(other.placement().shards, 256, "M3's default");
 }
