@@ -9,8 +9,11 @@ use m3_testing::etcd::Etcd;
 use serde_json::{Value as Json, json};
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 pub const PLACEMENT: &str = "/api/v1/services/m3db/placement";
+/// A move is many steps, and its nodes wait between some of them.
+pub const MOVE_PATIENCE: Duration = PATIENCE.saturating_mul(3);
 /// The ids of the nodes of a [`TestCluster`].
 pub const IDS: [&str; 8] = ["a", "b", "c", "d", "e", "f", "g", "h"];
 
@@ -255,8 +258,8 @@ impl<const N: usize> TestCluster<N> {
     /// Waits until all shards are available, and returns that placement.
     #[track_caller]
     pub fn wait_for_moves(&self, at: usize) -> Placement {
-        until("the moves have ended", PATIENCE, || {
-            std::thread::sleep(std::time::Duration::from_millis(150));
+        until("the moves have ended", MOVE_PATIENCE, || {
+            std::thread::sleep(Duration::from_millis(150));
             Some(self.placement(at)).filter(|placement| placement.unavailable().is_empty())
         })
     }

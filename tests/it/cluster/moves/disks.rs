@@ -1,14 +1,15 @@
-//! A disk is wiped and a node is replaced, under load.
+//! A disk is wiped and a node is replaced, under load. A rolling restart follows.
 
 use super::clients::{COUNT_HISTORY, try_count};
+use super::restarts::restart;
 use super::rig::{COORDINATOR, Rig, Shape};
 use crate::cluster::conflicts::{mean, write};
 use crate::cluster::faults::rounds;
 use crate::harness::now_ms;
 
-test_each_shape!(a_disk_is_wiped_and_a_node_is_replaced);
+test_each_shape!(a_disk_is_wiped_a_node_is_replaced_and_all_restart);
 
-fn a_disk_is_wiped_and_a_node_is_replaced(shape: Shape) {
+fn a_disk_is_wiped_a_node_is_replaced_and_all_restart(shape: Shape) {
     let Some(mut rig) = Rig::start("moves_disks", shape) else { return };
     for _ in 0..rounds(1) {
         let mut members = rig.members();
@@ -25,6 +26,8 @@ fn a_disk_is_wiped_and_a_node_is_replaced(shape: Shape) {
         });
         outcome.assert_available();
         rig.conclude(&change);
+        let members = rig.members();
+        restart(&mut rig, &members, None);
     }
     if shape.replicas == 1 {
         lose_the_only_replica(&mut rig);

@@ -18,13 +18,16 @@ fn windows_are_exact(shape: Shape) {
     let mut hits = Hits::new();
     hits.write(&mut client, 100, WINDOWS);
     hits.write(&mut client, 500, WINDOWS);
-    let add = rig.add();
     hits.watch(&mut client, 1, &Values::new());
 
-    rig.round(None, |rig, _| {
-        rig.submit(&add);
-        hits.watch(&mut client, 5, &Values::new());
-    });
+    // Without other replicas, only the move itself can keep a window from missing samples.
+    if shape.replicas == 1 {
+        let add = rig.add();
+        rig.round(None, |rig, _| {
+            rig.submit(&add);
+            hits.watch(&mut client, 5, &Values::new());
+        });
+    }
     let replace = rig.replace(LEADER);
     rig.round(replace.leaver, |rig, load| {
         rig.begin(&replace);

@@ -4,10 +4,8 @@
 use super::etcd_proxy::Hold;
 use super::rig::{COORDINATOR, Change, Move, Rig, Shape, Step, moves, owners};
 use crate::cluster::faults::load::Load;
-use crate::cluster::faults::rounds;
 use crate::harness::{SignalOnDrop, signal, wait_until};
 use m3_cluster::placement::Placement;
-use serde_json::json;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -45,12 +43,14 @@ test_each_shape!(no_operation_loses_samples_to_a_kill_at_any_step);
 fn no_operation_loses_samples_to_a_kill_at_any_step(shape: Shape) {
     let first = Shape::ALL.iter().position(|one| *one == shape).unwrap() * OPERATIONS.len();
     // The replication factor cannot be lowered, so each pass has a new cluster.
-    for pass in 0..rounds(1) {
+    let rounds: Vec<_> =
+        OPERATIONS.into_iter().cycle().take(shape.rounds(OPERATIONS.len())).collect();
+    for (pass, operations) in rounds.chunks(OPERATIONS.len()).enumerate() {
         let config = "blocks: {freeAfter: 0s}";
         let Some(mut rig) = Rig::start_with("moves_kills", shape, 3, config, None) else { return };
-        let shift = rig.random.below(OPERATIONS.len());
-        for (at, operation) in OPERATIONS.into_iter().enumerate() {
-            let number = first + pass + (at + shift) % OPERATIONS.len();
+        let shift = rig.random.below(operations.len());
+        for (at, &operation) in operations.iter().enumerate() {
+            let number = first + pass + (at + shift) % operations.len();
             let (step, victim) = (STEPS[number % STEPS.len()], VICTIMS[number % VICTIMS.len()]);
             println!("{operation:?}, with a kill of the {victim:?} when it is {step:?}");
             operate(&mut rig, operation, step, victim);
@@ -146,16 +146,22 @@ test_each_shape!(a_move_is_canceled_or_thawed_without_a_loss);
 
 fn a_move_is_canceled_or_thawed_without_a_loss(shape: Shape) {
     let Some(mut rig) = Rig::start("moves_canceled", shape) else { return };
-    for _ in 0..rounds(1) {
-        let change = rig.replace_any();
-        cancel(&mut rig, &change, Step::Copying);
-        cancel(&mut rig, &change, Step::Frozen);
-        thaw(&mut rig, &change);
-        rig.conclude(&change);
+    let mut change = rig.replace_any();
+    for round in 0..shape.rounds(3) {
+        if round > 0 && round % 3 == 0 {
+            change = rig.replace_any();
+        }
+        match round % 3 {
+            0 => cancel(&mut rig, &change, Step::Frozen),
+            1 => cancel(&mut rig, &change, Step::Copying),
+            _ => {
+                thaw(&mut rig, &change);
+                rig.conclude(&change);
+            }
+        }
     }
 }
 
-/// The joiner's held request reaches etcd after the move was canceled.
 fn cancel(rig: &mut Rig, change: &Change, step: Step) {
     let all_owners = |placement: Placement| {
         (0..placement.shards).map(|shard| owners(&placement, shard)).collect::<Vec<_>>()
@@ -164,8 +170,7 @@ fn cancel(rig: &mut Rig, change: &Change, step: Step) {
     let outcome = rig.round(None, |rig, load| {
         rig.begin(change);
         rig.advance_to(step, load);
-        rig.submit(&Change { endpoint: "/cancel", body: json!({}), leaver: None, joiner: None });
-        rig.proxy.hold(Hold::Nothing);
+        rig.cancel();
     });
     assert_eq!(all_owners(rig.placement()), before);
     assert_eq!(rig.members().len(), rig.shape.members);

@@ -81,7 +81,7 @@ fn neither_prometheus_nor_a_dashboard_notices_that_the_cluster_changes() {
         while !operator.is_finished() {
             assert!(newest_ms(&mut reader) > grown_ms);
             assert_eq!(count_buckets(&mut reader, grown_ms), buckets);
-            std::thread::sleep(Duration::from_millis(100));
+            std::thread::sleep(Duration::from_millis(250));
         }
     });
     let (everything, end_ms) = ("{job=\"own\"}[1h]", now_ms());

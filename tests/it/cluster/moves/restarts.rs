@@ -1,10 +1,10 @@
-//! Rolling restarts under load: after a move, and between the last release and this one.
+//! Rolling restarts under load, also between the last release and this one.
 
 use super::rig::{COORDINATOR, Rig, Shape};
 use crate::cluster::faults::rounds;
 
 /// Restarts members one after the other, as the manual says, with `program` or the one under test.
-fn restart(rig: &mut Rig, members: &[usize], program: Option<&str>) {
+pub fn restart(rig: &mut Rig, members: &[usize], program: Option<&str>) {
     let outcome = rig.round(None, |rig, load| {
         for &at in members {
             load.hurry();
@@ -22,18 +22,6 @@ fn restart(rig: &mut Rig, members: &[usize], program: Option<&str>) {
         outcome.assert_available();
         let mut rejections = outcome.writes.iter().flat_map(|one| &one.rejections);
         assert_eq!(rejections.find(|why| why.contains("consistency")), None);
-    }
-}
-
-test_each_shape!(a_rolling_restart_after_a_move_loses_nothing);
-
-fn a_rolling_restart_after_a_move_loses_nothing(shape: Shape) {
-    let Some(mut rig) = Rig::start("moves_restarts", shape) else { return };
-    let change = rig.add();
-    rig.round(None, |rig, _| rig.submit(&change)).assert_available();
-    let members = rig.members();
-    for _ in 0..rounds(1) {
-        restart(&mut rig, &members, None);
     }
 }
 

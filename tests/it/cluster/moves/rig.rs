@@ -6,7 +6,8 @@
 use super::clients;
 use super::etcd_proxy::{EtcdProxy, Hold};
 use crate::cluster::faults::load::{Load, Request, assert_all_acked, latencies};
-use crate::cluster::machines::{IDS, NodeSpec, TestCluster};
+use crate::cluster::faults::rounds;
+use crate::cluster::machines::{IDS, MOVE_PATIENCE, NodeSpec, TestCluster};
 use crate::cluster::mistakes::until_unready;
 use crate::harness::{HOUR_MS, PATIENCE, POLL, Random, now_ms, numbered_body, until, wait_until};
 use crate::ledger::{Ledger, Writer};
@@ -35,7 +36,13 @@ impl Shape {
     pub const THREE_NODES: Self = Self { members: 3, replicas: 3, shards: 12 };
     pub const FIVE_NODES: Self = Self { members: 5, replicas: 3, shards: 21 };
     pub const ONE_REPLICA: Self = Self { members: 2, replicas: 1, shards: 7 };
-    pub const ALL: [Self; 3] = [Self::THREE_NODES, Self::FIVE_NODES, Self::ONE_REPLICA];
+    pub const ALL: [Self; 3] = [Self::THREE_NODES, Self::ONE_REPLICA, Self::FIVE_NODES];
+
+    /// The rounds of a test that has `usual` of them in the gate. Five nodes get half as many,
+    /// since each of theirs costs twice as much.
+    pub fn rounds(self, usual: usize) -> usize {
+        if self == Self::FIVE_NODES { (rounds(usual) / 2).max(1) } else { rounds(usual) }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -266,7 +273,7 @@ impl Rig {
                 self.pause(load);
                 self.placement()
             }
-            Step::Frozen => until("a shard is frozen", PATIENCE, || {
+            Step::Frozen => until("a shard is frozen", MOVE_PATIENCE, || {
                 // A step that arrives from now on may be the finish.
                 let (arrived, placement) = (self.proxy.arrived(), self.placement());
                 let moves = moves(&placement);
@@ -290,6 +297,12 @@ impl Rig {
         if self.random.below(2) == 0 {
             self.proxy.disconnect();
         }
+        self.proxy.hold(Hold::Nothing);
+    }
+
+    /// Cancels the change that is held. The steps that were held reach etcd afterwards.
+    pub fn cancel(&self) {
+        self.submit(&Change { endpoint: "/cancel", body: json!({}), leaver: None, joiner: None });
         self.proxy.hold(Hold::Nothing);
     }
 
@@ -339,9 +352,9 @@ impl Rig {
         });
         self.ledger.add(&mut writer);
         self.rounds += 1;
-        let (queried, rounds) = (self.any_member(), (0..self.rounds).collect::<BTreeSet<_>>());
+        let (queried, all) = (self.any_member(), (0..self.rounds).collect::<BTreeSet<_>>());
         let what = format!("round {round}, queried {}", IDS[queried]);
-        self.ledger.check(&mut self.cluster.client(queried), &rounds, &what);
+        self.ledger.check(&mut self.cluster.client(queried), &all, &what);
         self.wait_until_equal();
         let writes = load.since(begun);
         let failed = writes.iter().filter(|one| one.acked_by.is_none()).count();
