@@ -12,8 +12,8 @@ pub fn restart(rig: &mut Rig, members: &[usize], program: Option<&str>) {
             rig.cluster.specs[at].program = program.map(str::to_owned);
             rig.cluster.revive(at);
             rig.cluster.wait_until_ready(at);
-            if program.is_some() {
-                // The last release is ready before its peers use it.
+            if rig.cluster.specs.iter().any(|spec| spec.program.is_some()) {
+                // The last release rejects a write if it has not linked to the node yet.
                 rig.settle();
             }
         }
