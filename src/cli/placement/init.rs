@@ -14,7 +14,8 @@ use m3_cluster::placement::{Instance, REPLICAS_DEFAULT, SHARDS_DEFAULT};
 use m3_io::helper;
 use m3_io::time::{self, Monotonic};
 use m3_metric::go_duration;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 const NAMESPACES: &str = "/api/v1/services/m3db/namespace";
@@ -23,6 +24,13 @@ const RETENTION_DEFAULT: &str = "30d";
 /// How long the command retries while the node or etcd is unavailable, and the pause in between.
 const RETRY_FOR: Duration = Duration::from_secs(120);
 const RETRY_AFTER: Duration = Duration::from_millis(500);
+
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the cluster has no namespace and keeps its samples forever, so a new one could expire some. \
+     To create it, name the nodes of the placement and give --retention"
+)]
+struct MayExpire;
 
 pub(in crate::cli) fn init(invocation: &Invocation) -> Outcome {
     let shards = invocation.count("shards")?.unwrap_or(SHARDS_DEFAULT);
@@ -40,7 +48,7 @@ pub(in crate::cli) fn init(invocation: &Invocation) -> Outcome {
     let instances: Vec<_> = instances.collect::<Result<_, _>>()?;
     let client = Retrying { api: &api, until: time::now().plus(RETRY_FOR) };
 
-    let has_placement = client.send(PLACEMENT, None, "get the placement")?.is_some();
+    let existing = client.send(PLACEMENT, None, "get the placement")?;
     // Rejects a standalone node, which would accept a placement and ignore it.
     if let Err(error @ ClientError::Standalone) = api.status() {
         return Err(error.into());
@@ -48,7 +56,7 @@ pub(in crate::cli) fn init(invocation: &Invocation) -> Outcome {
     let body = json!({ "numShards": shards, "replicationFactor": replicas,
         "instances": documents(&instances) });
     let route = format!("{PLACEMENT}/init");
-    if has_placement || client.send(&route, Some(body), "create the placement")?.is_none() {
+    if existing.is_some() || client.send(&route, Some(body), "create the placement")?.is_none() {
         print("the cluster has a placement, which is kept\n");
     } else {
         print(&format!(
@@ -59,6 +67,14 @@ pub(in crate::cli) fn init(invocation: &Invocation) -> Outcome {
     let registry = client.send(NAMESPACES, None, "get the namespaces")?.unwrap_or_default();
     if registry["registry"]["namespaces"].as_object().is_some_and(|all| !all.is_empty()) {
         return show("the cluster has namespaces, which are kept\n");
+    }
+    // Only a repeated command may go on. Any other cluster may have samples that it keeps forever.
+    if let Some(existing) = &existing {
+        let ids = existing["placement"]["instances"].as_object().into_iter().flat_map(Map::keys);
+        let given: BTreeSet<_> = instances.iter().map(|one| &one.id).collect();
+        if invocation.flag("retention").is_none() || given != ids.collect() {
+            return Err(MayExpire.into());
+        }
     }
     let options = json!({ "coldWritesEnabled": true, "retentionOptions": {
         "retentionPeriodNanos": retention_ns.to_string(),
