@@ -40,7 +40,7 @@ enum PlacementError {
     TooFewGroups { replicas: u32, groups: usize },
     #[error(
         "{reason}\n{shards} shards are still moving. Wait with m3ring placement show --watch, or \
-         stop them with m3ring placement cancel; --force replaces a node that cannot finish"
+         stop them with m3ring placement cancel. --force makes the change anyway"
     )]
     DuringMoves { reason: ClientError, shards: usize },
 }

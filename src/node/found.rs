@@ -26,8 +26,8 @@ use std::net::IpAddr;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-const NO_NAMESPACE: &str = "No namespace has been created, so samples are kept forever: \
-    --retention does not apply in a cluster.\nThe first unaggregated namespace that is created \
+const NO_NAMESPACE: &str = "No namespace has been created, so samples are kept forever. \
+    A cluster's node does not start with --retention.\nThe first unaggregated namespace that is created \
     gets the samples.\n";
 const NEXT_STEPS: &str = "Start it with this configuration. To grow to three replicas, start two \
     more nodes and run\n  m3ring placement add ID=HOST:PORT ID=HOST:PORT --replicas 3\n";
@@ -117,6 +117,10 @@ fn check_endpoint(config: &Config, instance: &Instance) -> Result<(), FoundError
     }
     if is_loopback && !listen.ip().is_loopback() {
         return Err(FoundError::Loopback { endpoint, listen });
+    }
+    // Another host may forward a port.
+    if is_loopback && instance.port != u32::from(listen.port()) {
+        return Err(FoundError::OtherPort { endpoint, listen });
     }
     Ok(())
 }

@@ -25,12 +25,12 @@ pub trait Probe {
 /// Why an instance cannot take part in a change.
 #[derive(Debug, thiserror::Error)]
 enum BadCandidate {
-    #[error("instance {id} has the endpoint {endpoint:?}, expected host:port")]
+    #[error("instance {id} has the endpoint {endpoint:?}, expected host:port of its machine")]
     Endpoint { id: String, endpoint: String },
     #[error(
         "instance {id} does not respond at {endpoint}: {why}. Start a storage node there, with \
-         that db.hostID and this cluster's etcd. The endpoint is its db.listenAddress, on which a \
-         coordinator or a standalone node does not listen"
+         that db.hostID and this cluster's etcd. The endpoint is its db.listenAddress, not the \
+         port of its API; a coordinator or a standalone node does not listen there"
     )]
     Unreachable { id: String, endpoint: String, why: String },
     #[error(
@@ -75,7 +75,8 @@ impl Admin {
         instances.sort_by_key(|one| !is_new(one));
         for one in &instances {
             let (host, port) = one.endpoint.rsplit_once(':').unwrap_or_default();
-            if host.is_empty() || port.parse::<u16>().is_err() {
+            let is_wildcard = is_new(one) && ["0.0.0.0", "[::]"].contains(&host);
+            if host.is_empty() || is_wildcard || port.parse::<u16>().is_err() {
                 let (id, endpoint) = (one.id.clone(), one.endpoint.clone());
                 return Err(AdminError::bad_request(BadCandidate::Endpoint { id, endpoint }));
             }

@@ -120,7 +120,8 @@ pub enum ReplicaError {
     #[error("node {node} has a corrupt block file, which has to be restored or removed first")]
     Corrupt { node: Arc<str> },
     #[error(
-        "too few replicas of shard {shard} can be copied from: [{nodes}] are down or bootstrapping"
+        "too few replicas of shard {shard} can be copied from: [{nodes}] are down, \
+         bootstrapping, or not at their endpoints (m3ring placement update ID --endpoint)"
     )]
     TooFewSources { shard: u32, nodes: String },
     #[error(

@@ -52,6 +52,11 @@ pub(super) enum FoundError {
     Compact { file: PathBuf, reason: BlockError },
     #[error("{0}. No sample is lost, and the command can be repeated")]
     File(#[from] io::Error),
+    #[error(
+        "the endpoint is {endpoint}, but the node listens on {listen} (db.listenAddress): leave \
+         --endpoint out"
+    )]
+    OtherPort { endpoint: String, listen: SocketAddr },
     #[error(transparent)]
     DataDir(#[from] DataDirError),
     #[error(transparent)]

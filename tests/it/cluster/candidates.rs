@@ -28,6 +28,10 @@ fn only_a_node_of_this_cluster_with_the_given_id_can_be_added() {
     misnamed["id"] = json!("e");
     assert_rejected(&cluster, &misnamed, "node d responds at the address of node e");
 
+    let mut wildcard = new.clone();
+    wildcard["endpoint"] = json!(new["endpoint"].as_str().unwrap().replace("127.0.0.1", "0.0.0.0"));
+    assert_rejected(&cluster, &wildcard, "expected host:port of its machine");
+
     cluster.kill(2);
     assert_rejected(&cluster, &new, "every instance that stays must be up");
     assert_eq!(cluster.placement(0), before);

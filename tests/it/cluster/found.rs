@@ -196,6 +196,7 @@ fn mistakes_are_explained_and_change_nothing() {
     a.configure("db: {discovery: {type: m3db_single_node}}");
     fails(&a, "cluster found", 1, &["names no etcd"]);
     a.configure("{}");
+    fails(&a, "cluster found --endpoint 127.0.0.1:1", 1, &["the node listens on"]);
     etcd.kill(0);
     fails(&a, "cluster found", 1, &[&etcd.endpoints()[0], "unreachable", "still standalone"]);
     etcd.restart(0);
@@ -209,6 +210,10 @@ fn mistakes_are_explained_and_change_nothing() {
     wait_until("the node is ready", || node.client().get("/ready").status == 200);
     assert_eq!(node.client().number("count(kept)", now), SERIES as f64);
     succeeds(&a, "placement show", &["10 shards, replication factor 1", "rack1"]);
+    for line in [named(&a), format!("{} --retention 1d", named(&b))] {
+        fails(&a, &format!("placement init {line}"), 1, &["could expire"]);
+    }
+    succeeds(&a, &format!("placement init {} --retention 1d", named(&a)), &["retention of 1d"]);
 }
 
 #[test]
