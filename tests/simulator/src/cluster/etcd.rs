@@ -79,7 +79,8 @@ pub(super) struct Etcd {
 fn placement_of(txn: &TxnRequest) -> Option<Placement> {
     let key = format!("{ROOT}{}", Scope::default().placement_key(Service::M3db));
     txn.success.iter().find_map(|op| match &op.request {
-        Some(Request::Put(put)) if put.key == key.as_bytes() => {
+        // `m3ring kv restore` stores empty values to raise the version of a key.
+        Some(Request::Put(put)) if put.key == key.as_bytes() && !put.value.is_empty() => {
             let document = serde_json::from_slice(&put.value).expect("a placement is JSON");
             Some(Placement::from_json(&document).expect("nodes store placements"))
         }
