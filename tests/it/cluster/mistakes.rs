@@ -129,5 +129,7 @@ fn a_disk_that_was_rolled_back_is_not_read() {
     assert_eq!(partial.header("m3-results-limited"), Some("read_consistency_not_met"));
     three.revive(0);
     three.wait_until_ready(1);
+    // Otherwise the read may go to the third node, which need not have caught up yet.
+    [0, 2].into_iter().for_each(|at| three.kill(at));
     assert_eq!(mean(&three, 1, "one", "after", now), 7.0);
 }
