@@ -15,6 +15,7 @@ mod operations;
 mod plan;
 mod ranges;
 mod replicas;
+mod stored;
 mod transition;
 
 pub use error::BadChange;

@@ -135,6 +135,12 @@ pub(super) async fn show(call: Call<'_>, service: Service) -> AdminResult {
         }
     };
     let stored = stored.ok_or_else(absent)?;
+    // Clients poll this during a move, so a canonical document is not encoded again.
+    if Placement::from_stored(&stored.value).is_some() {
+        let (text, version) = (String::from_utf8_lossy(&stored.value), stored.version);
+        let body = format!("{{\"placement\":{text},\"version\":{version}}}\n");
+        return Ok(AdminReply { body, ..AdminReply::json(&Value::Null) });
+    }
     Ok(reply(&read_placement(&key, &stored)?, stored.version))
 }
 

@@ -71,6 +71,9 @@ pub(super) async fn load_placement(
 }
 
 pub fn read_placement(key: &str, stored: &Versioned) -> Result<Placement, Error> {
+    if let Some(placement) = Placement::from_stored(&stored.value) {
+        return Ok(placement);
+    }
     Placement::from_json(&parse(key, stored)?).map_err(|error| unreadable(key, &error))
 }
 
