@@ -210,6 +210,17 @@ fn mistakes_are_explained_and_change_nothing() {
     wait_until("the node is ready", || node.client().get("/ready").status == 200);
     assert_eq!(node.client().number("count(kept)", now), SERIES as f64);
     succeeds(&a, "placement show", &["10 shards, replication factor 1", "rack1"]);
+}
+
+#[test]
+fn init_expires_no_samples_of_a_founded_cluster_by_accident() {
+    let Some((_etcd, [a, b, _])) = prepare() else { return };
+    let mut node = Node::start_in(&a.dir, &["--cores", "0"]);
+    write(&mut node.client(), "kept", now_ms(), 1.0);
+    node.kill();
+    succeeds(&a, "cluster found --shards 10", &["kept forever"]);
+    let node = a.start();
+    wait_until("the node is ready", || node.client().get("/ready").status == 200);
     for line in [named(&a), format!("{} --retention 1d", named(&b))] {
         fails(&a, &format!("placement init {line}"), 1, &["could expire"]);
     }
