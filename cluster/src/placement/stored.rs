@@ -1,8 +1,8 @@
 //! Reads a placement in exactly the form that [`Placement::to_json`] writes.
 //!
 //! Core 0 of every node reads the placement at each step of a move, and serves no write meanwhile.
-//! With a thousand shards that takes tens of milliseconds by way of [`crate::jsonpb`], which accepts
-//! all spellings of a document.
+//! With a thousand shards that takes tens of milliseconds by way of [`crate::jsonpb`], which
+//! accepts all spellings of a document.
 
 use std::collections::BTreeMap;
 
