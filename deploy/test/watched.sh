@@ -29,7 +29,7 @@ watch_a_node() {
   ip link set lo up
   "$program" --data-dir "$work/data" >"$work/log" 2>&1 &
   for _ in $(seq 300); do curl -sf -o /dev/null "$api/health" && break; sleep 0.1; done
-  now=$(date +%s)
+  now=$(date +%s) watched_at=$now
   for ago in 60 45 30 15 0; do
     curl -sf "$api/api/v1/import/prometheus" --data-binary "watched{ago=\"$ago\"} 1" || fail "the node: $(cat "$work/log")"
     curl -sf "$api/api/v1/query_range?query=watched&start=$((now - 60))&end=$now&step=15" >/dev/null
@@ -53,9 +53,9 @@ exists() {
   done
 }
 
-# run_query EXPRESSION WHERE: sets `found` to the number of series in the result.
+# run_query EXPRESSION WHERE: sets `found` to the number of series in the result, as of the last stored metrics.
 run_query() {
-  curl -s "$api/api/v1/query" --data-urlencode "query=$1" >"$work/response"
+  curl -s "$api/api/v1/query" --data-urlencode "query=$1" -d "time=$watched_at" >"$work/response"
   found=$(jq -e 'select(.status == "success") | .data.result | length' "$work/response") || fail "$2: $(cat "$work/response")"
 }
 
