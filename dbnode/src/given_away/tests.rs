@@ -49,7 +49,7 @@ fn a_node_that_was_down_waits_for_the_grace_period_even_if_the_disk_is_short() {
 
 #[test]
 fn a_shard_that_was_taken_without_a_move_is_never_freed() {
-    // A placement that is created anew, and an old one that is set by force.
+    // A placement that is deleted and created, and an old one that is set by force.
     for (epoch, moved_at) in [(0, 0), (20, 0), (20, 10)] {
         let mut record = holder();
         assert_eq!(observe(&mut record, epoch, &[(Role::None, moved_at); 3]), 2);
