@@ -72,7 +72,7 @@ impl Admin {
         if placement.cutover_ns > 0 {
             placement.next_epoch(call.now_ns);
         }
-        // A leaver may have been frozen, so every holder begins to serve anew. But a cutover time
+        // A leaver may have been frozen, so every holder begins to serve again. But a cutover time
         // also permits the other instances to delete the shard, which a forced placement must not.
         let cutover_ns = if is_kept { placement.cutover_ns } else { 0 };
         for shard in placement.instances.values_mut().flat_map(|one| &mut one.shards) {

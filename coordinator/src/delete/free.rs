@@ -132,7 +132,7 @@ impl Deleter {
     }
 
     async fn drop_shards(&self, shards: &ShardSet) -> Result<FileNumber, DeleteError> {
-        // The shards of a placement that is created anew are served without a copy.
+        // The shards of a recreated placement are served without a copy.
         let serves = || {
             let Some(cluster) = self.cluster.get() else { return false };
             let Some(layout) = cluster.layout() else { return false };
