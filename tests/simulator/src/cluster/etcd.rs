@@ -2,7 +2,7 @@
 //!
 //! Consensus is taken for granted: all members serve from one [`Store`]. The model covers what a
 //! client can see of a member: it dies, hangs, has no leader, is full, or executes a request and
-//! loses the response; and history is compacted under a watch. It has no leases: nodes use none.
+//! loses the response; history is compacted under a watch; and leases expire.
 //!
 //! It also reads the placements that it stores, and can delay the transactions of a move's steps.
 
@@ -13,7 +13,8 @@ use super::steps::{self, Step};
 use grpc::{Call, Status};
 use m3_cluster::kv::etcd::ROOT;
 use m3_cluster::kv::etcd::proto::{
-    Request, TxnRequest, TxnResponse, WatchRequest, WatchRequestKind, WatchResponse,
+    Empty, LeaseGrantRequest, LeaseRequest, LeaseResponse, Request, TxnRequest, TxnResponse,
+    WatchRequest, WatchRequestKind, WatchResponse,
 };
 use m3_cluster::placement::Placement;
 use m3_cluster::{Scope, Service};
@@ -35,7 +36,10 @@ const LEADER_CHANGED: Status = Status { code: 14, text: "etcdserver: leader chan
 const NO_SPACE: Status = Status { code: 8, text: "etcdserver: mvcc: database space exceeded" };
 const COMPACTED: Status =
     Status { code: 11, text: "etcdserver: mvcc: required revision has been compacted" };
+const NO_LEASE: Status = Status { code: 5, text: "etcdserver: requested lease not found" };
 
+/// How often etcd looks for expired leases.
+const EXPIRE_EVERY: Duration = Duration::from_millis(500);
 /// How long the members take at most to agree on a request.
 const AGREEMENT_US_MAX: u64 = 5000;
 
@@ -110,7 +114,20 @@ impl Etcd {
             held,
         });
         members.for_each(|member| etcd.start_member(world, member));
+        world.spawn(Rc::clone(&etcd).expire_leases());
         etcd
+    }
+
+    async fn expire_leases(self: Rc<Self>) {
+        loop {
+            time::sleep(EXPIRE_EVERY).await;
+            let is_working =
+                |one: &Behavior| !matches!(one, Behavior::Silent | Behavior::Leaderless);
+            let has_leader = self.behaviors.borrow().values().any(is_working);
+            if has_leader && self.store.borrow_mut().age_leases(EXPIRE_EVERY) {
+                self.changed.notify_waiters();
+            }
+        }
     }
 
     pub(super) fn start_member(self: &Rc<Self>, world: &Rc<World>, member: HostId) {
@@ -204,7 +221,10 @@ impl Etcd {
         }
     }
 
-    fn execute(&self, store: &mut Store, txn: TxnRequest) -> TxnResponse {
+    fn execute(&self, store: &mut Store, txn: TxnRequest) -> Result<TxnResponse, Status> {
+        if store.lacks_lease(&txn) {
+            return Err(NO_LEASE);
+        }
         if let Some(after) = placement_of(&txn).filter(|_| store.succeeds(&txn)) {
             let before = self.placement();
             if before.cutover_ns > 0 || steps::moves(&after).next().is_some() {
@@ -219,7 +239,7 @@ impl Etcd {
             }
             self.placement.replace(Some(Rc::new(after)));
         }
-        store.txn(txn)
+        Ok(store.txn(txn))
     }
 
     fn behavior(&self, member: HostId) -> Behavior {
@@ -243,11 +263,36 @@ impl Etcd {
                 self.respond_once(member, call, |store| store.range(&request).ok_or(COMPACTED))
                     .await;
             }
-            "/etcdserverpb.KV/Txn" if self.behavior(member) == Behavior::Full => call.end(NO_SPACE),
+            "/etcdserverpb.KV/Txn" | "/etcdserverpb.Lease/LeaseGrant"
+                if self.behavior(member) == Behavior::Full =>
+            {
+                call.end(NO_SPACE)
+            }
             "/etcdserverpb.KV/Txn" => {
                 let Some(txn) = call.next().await else { return };
                 self.delay(&txn).await;
-                self.respond_once(member, call, |store| Ok(self.execute(store, txn))).await;
+                self.respond_once(member, call, |store| self.execute(store, txn)).await;
+                self.changed.notify_waiters();
+            }
+            "/etcdserverpb.Lease/LeaseGrant" => {
+                let Some(LeaseGrantRequest { ttl }) = call.next().await else { return };
+                let id = 1 + self.rng.borrow_mut().below(1 << 62).cast_signed();
+                let grant = |store: &mut Store| {
+                    store.grant(id, ttl);
+                    Ok(LeaseResponse { id, ttl })
+                };
+                self.respond_once(member, call, grant).await;
+            }
+            "/etcdserverpb.Lease/LeaseKeepAlive" => {
+                let Some(LeaseRequest { id }) = call.next().await else { return };
+                let renew = |store: &mut Store| Ok(LeaseResponse { id, ttl: store.renew(id) });
+                self.respond_once(member, call, renew).await;
+            }
+            "/etcdserverpb.Lease/LeaseRevoke" => {
+                let Some(LeaseRequest { id }) = call.next().await else { return };
+                let revoke =
+                    |store: &mut Store| store.revoke(id).then_some(Empty {}).ok_or(NO_LEASE);
+                self.respond_once(member, call, revoke).await;
                 self.changed.notify_waiters();
             }
             "/etcdserverpb.Watch/Watch" => self.watch(member, call).await,

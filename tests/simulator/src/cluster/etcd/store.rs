@@ -6,6 +6,7 @@ use m3_cluster::kv::etcd::proto::{
     WatchResponse,
 };
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 #[derive(Clone)]
 pub(in crate::cluster) struct Store {
@@ -14,11 +15,19 @@ pub(in crate::cluster) struct Store {
     revision: i64,
     /// Revisions before this one are compacted.
     compacted: i64,
+    leases: BTreeMap<i64, Lease>,
+}
+
+#[derive(Clone, Copy)]
+struct Lease {
+    ttl_s: i64,
+    /// The time since it was granted or renewed.
+    age: Duration,
 }
 
 impl Default for Store {
     fn default() -> Self {
-        Self { changes: Vec::new(), revision: 1, compacted: 0 }
+        Self { changes: Vec::new(), revision: 1, compacted: 0, leases: BTreeMap::new() }
     }
 }
 
@@ -60,6 +69,55 @@ impl Store {
             requests.map(|one| ResponseOp { response: Some(self.apply(one)) }).collect();
         self.revision += i64::from(self.changes.len() > before);
         TxnResponse { header: Some(Header { revision: self.revision }), succeeded, responses }
+    }
+
+    pub(super) fn grant(&mut self, id: i64, ttl_s: i64) {
+        self.leases.insert(id, Lease { ttl_s, age: Duration::ZERO });
+    }
+
+    /// Returns the TTL of the lease, or 0 if it has ended.
+    pub(super) fn renew(&mut self, id: i64) -> i64 {
+        self.leases.get_mut(&id).map_or(0, |lease| {
+            lease.age = Duration::ZERO;
+            lease.ttl_s
+        })
+    }
+
+    /// Ends a lease and deletes its keys. Returns whether it existed.
+    pub(super) fn revoke(&mut self, id: i64) -> bool {
+        let is_attached =
+            |kv: &&KeyValue| kv.lease == id && self.find(&kv.key).as_ref() == Some(*kv);
+        let keys = Vec::from_iter(self.changes.iter().filter(is_attached).map(|kv| kv.key.clone()));
+        self.revision += i64::from(!keys.is_empty());
+        let mod_revision = self.revision;
+        let deletion = |key| KeyValue { key, mod_revision, ..KeyValue::default() };
+        self.changes.extend(keys.into_iter().map(deletion));
+        self.leases.remove(&id).is_some()
+    }
+
+    /// Lets `span` pass for all leases. Returns whether one has expired.
+    pub(super) fn age_leases(&mut self, span: Duration) -> bool {
+        let mut expired = Vec::new();
+        for (id, lease) in &mut self.leases {
+            // A part of the first span was before the renewal.
+            if lease.age.as_secs() >= lease.ttl_s.unsigned_abs() {
+                expired.push(*id);
+            }
+            lease.age += span;
+        }
+        for id in &expired {
+            self.revoke(*id);
+        }
+        !expired.is_empty()
+    }
+
+    /// Whether a transaction would attach a key to a lease that has ended.
+    pub(super) fn lacks_lease(&self, request: &TxnRequest) -> bool {
+        let is_unknown = |op: &Option<Request>| match op {
+            Some(Request::Put(put)) => put.lease != 0 && !self.leases.contains_key(&put.lease),
+            _ => false,
+        };
+        self.succeeds(request) && request.success.iter().any(|op| is_unknown(&op.request))
     }
 
     /// The events that a watch has not received yet. Advances the watch past them.
