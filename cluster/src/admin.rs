@@ -18,14 +18,16 @@ mod placements;
 mod restored;
 mod rules;
 mod store;
+mod tier;
 mod topics;
 
-pub use candidates::{Probe, Probed};
+pub use candidates::{NodeReport, Probe, Probed};
 pub use databases::KEY as INFLUX_DATABASES_KEY;
 pub use owners::Owners;
 pub use restored::restore_registry;
 pub use rules::{RuleKind, RulesRoute};
 pub use store::read_placement;
+pub use tier::{SWITCH_AFTER_DEFAULT, TierSwitch};
 
 use std::cell::OnceCell;
 use std::rc::Rc;

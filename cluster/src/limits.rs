@@ -32,3 +32,7 @@ pub const SCOPE_NAME_BYTES_MAX: usize = 96;
 pub const CAS_ATTEMPTS_MAX: usize = 8;
 /// Attempts to change a placement, which nodes write all the time while shards move.
 pub const PLACEMENT_ATTEMPTS_MAX: usize = 64;
+/// Members of a shard set of aggregators.
+pub const SHARD_SET_MEMBERS_MAX: u32 = 3;
+/// Nanoseconds from the creation or deletion of an aggregator tier until it takes effect: a day.
+pub const SWITCH_AFTER_NS_MAX: i64 = 86_400_000_000_000;

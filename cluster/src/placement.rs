@@ -10,6 +10,7 @@
 mod assign;
 mod error;
 mod messages;
+mod mirrored;
 mod moves;
 mod operations;
 mod plan;

@@ -3,7 +3,7 @@
 //! The handshake of a link already checks the node id and the cluster. The links are separate from
 //! those that the node uses, since a candidate is in no placement yet.
 
-use m3_cluster::admin::{Probe, Probed};
+use m3_cluster::admin::{NodeReport, Probe, Probed};
 use m3_cluster::placement::Instance;
 use m3_peer::{LinkError, Links};
 use std::rc::Rc;
@@ -25,7 +25,11 @@ impl Probe for LinkProbe {
             let mut versions = Vec::new();
             for one in instances {
                 versions.push(match links.meet(&one.id, RESPONDS_WITHIN).await {
-                    Ok(peer) => Ok(peer.version),
+                    Ok(peer) => Ok(NodeReport {
+                        version: peer.version,
+                        is_aggregator: false,
+                        has_samples: true,
+                    }),
                     Err(LinkError::Down { why, .. }) => Err(why.to_string()),
                     Err(error) => Err(error.to_string()),
                 });

@@ -7,18 +7,29 @@
 use std::collections::BTreeSet;
 use std::pin::Pin;
 
-use super::{Admin, AdminError};
+use super::{Admin, AdminError, Service};
 use crate::placement::{Instance, Placement};
 
 /// The first protocol version whose requests carry the epoch.
 const VERSION_MIN: u8 = 2;
 
-/// For each instance the protocol version that it speaks, or why there is no link to it.
-pub type Probed<'a> = Pin<Box<dyn Future<Output = Vec<Result<u8, String>>> + 'a>>;
+/// What a node says about itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct NodeReport {
+    /// The protocol version that it speaks.
+    pub version: u8,
+    pub is_aggregator: bool,
+    /// Whether it may have stored a sample.
+    pub has_samples: bool,
+}
+
+/// For each instance its report, or why there is no link to it.
+pub type Probed<'a> = Pin<Box<dyn Future<Output = Vec<Result<NodeReport, String>>> + 'a>>;
 
 /// Connects to instances.
 pub trait Probe {
-    /// Checks that each instance responds at its endpoint, with its id and in this cluster.
+    /// Checks that each instance responds at its endpoint, with its id and in this cluster. This
+    /// node may be among them.
     fn probe<'a>(&'a self, instances: &'a [&'a Instance]) -> Probed<'a>;
 }
 
@@ -33,6 +44,28 @@ enum BadCandidate {
          port of its API; a coordinator or a standalone node does not listen there"
     )]
     Unreachable { id: String, endpoint: String, why: String },
+    #[error(
+        "instance {id} does not respond at {endpoint}: {why}. Start m3ring there with --role \
+         aggregator, that db.hostID and this cluster's etcd. The endpoint is its db.listenAddress"
+    )]
+    NoAggregator { id: String, endpoint: String, why: String },
+    #[error("instance {id} at {endpoint} is a storage node: start it with --role aggregator")]
+    IsStorage { id: String, endpoint: String },
+    #[error(
+        "instance {id} at {endpoint} is an aggregator: start it without --role aggregator, or add \
+         it to the placement of m3aggregator"
+    )]
+    IsAggregator { id: String, endpoint: String },
+    #[error(
+        "storage node {id} does not respond at {endpoint}: {why}. All must be up, to show that \
+         their release can work with an aggregator tier. Start it, or replace it first"
+    )]
+    DownBeforeTier { id: String, endpoint: String, why: String },
+    #[error(
+        "instance {id} at {endpoint} runs an older release, which cannot work with an aggregator \
+         tier (protocol version {version}, expected {VERSION_MIN}): upgrade it first"
+    )]
+    OldForTier { id: String, endpoint: String, version: u8 },
     #[error(
         "instance {id} does not respond at {endpoint}: {why}. Before shards move for the first \
          time, every instance that stays must be up, to show that its release can move shards. \
@@ -51,6 +84,7 @@ impl Admin {
     /// endpoint, and at the first epoch all that stay. `probed` has those that have responded.
     pub(super) async fn check_instances(
         &self,
+        service: Service,
         before: &Placement,
         next: &Placement,
         readdressed: &[Instance],
@@ -81,21 +115,58 @@ impl Admin {
                 return Err(AdminError::bad_request(BadCandidate::Endpoint { id, endpoint }));
             }
         }
-        let probe = self.probe.get().ok_or_else(|| {
-            AdminError::new(503, "this node has not joined its cluster yet: try again")
-        })?;
-        for (one, result) in instances.iter().zip(probe.probe(&instances).await) {
+        let is_tier = service == Service::M3aggregator;
+        for (one, result) in instances.iter().zip(self.joined_probe()?.probe(&instances).await) {
             let (id, endpoint) = (one.id.clone(), one.endpoint.clone());
             return Err(AdminError::bad_request(match result {
-                Ok(VERSION_MIN..) => {
+                Ok(node) if is_tier && !node.is_aggregator => {
+                    BadCandidate::IsStorage { id, endpoint }
+                }
+                Ok(node) if !is_tier && node.is_aggregator => {
+                    BadCandidate::IsAggregator { id, endpoint }
+                }
+                Ok(NodeReport { version: VERSION_MIN.., .. }) => {
                     probed.insert(id);
                     continue;
                 }
-                Ok(version) => BadCandidate::OldRelease { id, endpoint, version },
+                Ok(NodeReport { version, .. }) => {
+                    BadCandidate::OldRelease { id, endpoint, version }
+                }
+                Err(why) if is_tier => BadCandidate::NoAggregator { id, endpoint, why },
                 Err(why) if is_new(one) => BadCandidate::Unreachable { id, endpoint, why },
                 Err(why) => BadCandidate::Down { id, endpoint, why },
             }));
         }
         Ok(())
+    }
+
+    /// Checks that the storage nodes can work with an aggregator tier, and returns whether any may
+    /// have stored a sample.
+    pub(super) async fn probe_storage(&self, storage: &Placement) -> Result<bool, AdminError> {
+        let instances: Vec<&Instance> = storage.instances.values().collect();
+        let mut has_samples = false;
+        for (one, result) in instances.iter().zip(self.joined_probe()?.probe(&instances).await) {
+            let (id, endpoint) = (one.id.clone(), one.endpoint.clone());
+            match result {
+                Ok(node) if node.version >= VERSION_MIN => has_samples |= node.has_samples,
+                Ok(NodeReport { version, .. }) => {
+                    let old = BadCandidate::OldForTier { id, endpoint, version };
+                    return Err(AdminError::bad_request(old));
+                }
+                // All nodes have shown their release before the first epoch.
+                Err(_) if storage.cutover_ns != 0 || id == self.host_id => has_samples = true,
+                Err(why) => {
+                    let down = BadCandidate::DownBeforeTier { id, endpoint, why };
+                    return Err(AdminError::bad_request(down));
+                }
+            }
+        }
+        Ok(has_samples)
+    }
+
+    fn joined_probe(&self) -> Result<&dyn Probe, AdminError> {
+        let not_yet =
+            || AdminError::new(503, "this node has not joined its cluster yet: try again");
+        Ok(&**self.probe.get().ok_or_else(not_yet)?)
     }
 }

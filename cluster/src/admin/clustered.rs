@@ -1,6 +1,7 @@
 //! Checks that only apply in a cluster: no placement may make an instance count as having a shard
 //! whose data it lacks.
 
+use super::tier::{check_one_placement, has_tier};
 use super::{Admin, AdminError, AdminRoute, Call, Owners, RulesRoute, Service};
 use crate::Error;
 use crate::limits::VALUE_BYTES_MAX;
@@ -54,8 +55,15 @@ impl Admin {
             return Ok(placement);
         }
         placement.check_moves(&Placement::default())?;
+        check_one_placement(call, service, &placement).await?;
         let key = Owners::key(call.scope);
-        let Some(stored) = call.kv.get(&key).await? else { return Ok(placement) };
+        let Some(stored) = call.kv.get(&key).await? else {
+            // An epoch keeps out the nodes of releases that know no tier.
+            if has_tier(call).await? {
+                placement.next_epoch(call.now_ns);
+            }
+            return Ok(placement);
+        };
         let owners = match Owners::decode(&key, &stored) {
             Err(error) if !call.request.force => return Err(error.into()),
             decoded => decoded.unwrap_or_default(),
@@ -69,7 +77,7 @@ impl Admin {
             kept?;
         }
         placement.cutover_ns = placement.cutover_ns.max(owners.epoch());
-        if placement.cutover_ns > 0 {
+        if placement.cutover_ns > 0 || has_tier(call).await? {
             placement.next_epoch(call.now_ns);
         }
         // A leaver may have been frozen, so every holder begins to serve again. But a cutover time

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use super::clustered::check_size;
 use super::placements::{absent, instances, reply};
 use super::store::{load_placement, store_placement};
+use super::tier::{check_one_placement, has_tier};
 use super::{Admin, AdminError, AdminRequest, AdminResult, AdminRoute, Call, Service};
 use crate::Error;
 use crate::jsonpb::Canonical;
@@ -62,10 +63,11 @@ impl Admin {
             } else {
                 // Errors in the request are reported first.
                 placement.check_names(&operation, &call.scope.zone)?;
-                self.check_can_move(service, &placement)?;
+                self.check_can_move(call, service, &placement).await?;
                 let next = placement.apply(&operation, &call.scope.zone, force, call.now_ns)?;
                 check_size(&next)?;
-                self.check_instances(&placement, &next, readdressed, &mut probed).await?;
+                check_one_placement(call, service, &next).await?;
+                self.check_instances(service, &placement, &next, readdressed, &mut probed).await?;
                 next
             };
             if next == placement {
@@ -86,13 +88,24 @@ impl Admin {
         }
     }
 
-    fn check_can_move(&self, service: Service, placement: &Placement) -> Result<(), AdminError> {
-        if service != Service::M3db || placement.is_mirrored || !placement.is_sharded {
-            return Err(AdminError::bad_request(format!(
-                "the instances of {} hold shards, and this version does not move shards between \
-                 instances: no instance can be added, removed or replaced",
-                service.name()
-            )));
+    async fn check_can_move(
+        &self,
+        call: Call<'_>,
+        service: Service,
+        placement: &Placement,
+    ) -> Result<(), AdminError> {
+        if service == Service::M3aggregator && !has_tier(call).await? {
+            return Err(AdminError::bad_request(
+                "this placement of m3aggregator is no aggregator tier, because its instances did \
+                 not respond as aggregators of this cluster when it was created: no instance can \
+                 be added, removed or replaced. Set it, or delete it and create it again",
+            ));
+        }
+        if service == Service::M3db && (placement.is_mirrored || !placement.is_sharded) {
+            return Err(AdminError::bad_request(
+                "this placement of m3db is mirrored or has no shards: no instance can be added, \
+                 removed or replaced",
+            ));
         }
         if !self.is_cluster {
             return Err(AdminError::bad_request(

@@ -9,7 +9,10 @@ use std::collections::BTreeSet;
 use serde_json::{Map, Value, json};
 
 use super::clustered::{Assignment, check_size};
-use super::store::{load_placement, placement_document, read_placement, store_placement};
+use super::store::{
+    keeps_changing, load_placement, placement_document, read_placement, store_placement,
+};
+use super::tier::{BadTier, check_one_placement, delete_tier, has_former_tier, has_tier};
 use super::{Admin, AdminError, AdminReply, AdminResult, Call, Owners, Service};
 use crate::Error;
 use crate::documents::Scope;
@@ -66,6 +69,10 @@ impl Admin {
             canonical.int("numShards"),
             canonical.int("replicationFactor"),
         )?;
+        let switch_after = canonical.text("switchAfter");
+        if service == Service::M3aggregator && self.is_tier(call, &placement, switch_after).await? {
+            return self.create_tier(call, placement, switch_after).await;
+        }
         let placement = self.first_version(call, service, placement, Assignment::Dealt).await?;
         if call.request.dry_run {
             return Ok(reply(&placement, 0));
@@ -77,6 +84,9 @@ impl Admin {
     /// `POST .../placement/set`: writes only if the request confirms it.
     pub(super) async fn set_placement(&self, call: Call<'_>, service: Service) -> AdminResult {
         let canonical = call.request.read(&SET_REQUEST)?;
+        if service == Service::M3aggregator && has_tier(call).await? {
+            return Err(BadTier::Set.into());
+        }
         let placement = canonical
             .object("placement")
             .ok_or_else(|| AdminError::bad_request("missing required field: placement"))?;
@@ -100,7 +110,8 @@ impl Admin {
             Some((existing, _)) if self.is_cluster && service == Service::M3db => {
                 let next = existing.set(placement, call.now_ns)?;
                 check_size(&next)?;
-                self.check_instances(&existing, &next, &[], &mut BTreeSet::new()).await?;
+                check_one_placement(call, service, &next).await?;
+                self.check_instances(service, &existing, &next, &[], &mut BTreeSet::new()).await?;
                 next
             }
             Some(_) => placement,
@@ -150,11 +161,18 @@ pub(super) async fn delete_all(call: Call<'_>, service: Service, is_cluster: boo
     let mut attempts = 1..PLACEMENT_ATTEMPTS_MAX;
     loop {
         let stored = call.kv.get(&key).await?;
-        let stored = stored.ok_or_else(|| AdminError::not_found("key not found"))?;
-        let mut then = vec![Change::delete(key.as_str())];
+        let is_aggregator = service == Service::M3aggregator;
+        let Some(stored) = stored else {
+            if is_aggregator && call.request.force && has_former_tier(call).await? {
+                return delete_tier(call, None, 0).await?.ok_or_else(keeps_changing);
+            }
+            return Err(AdminError::not_found("key not found"));
+        };
         // A placement that cannot be read or used can still be deleted.
         let placement = read_placement(&key, &stored).ok().filter(|found| found.check().is_ok());
-        if let Some(placement) = placement.filter(|_| is_cluster && service == Service::M3db) {
+        let is_tier = is_aggregator && has_tier(call).await?;
+        let placement = placement.filter(|_| is_tier || (is_cluster && service == Service::M3db));
+        if let Some(placement) = &placement {
             let moving = placement.moving_count();
             if moving > 0 && !call.request.force {
                 return Err(AdminError::bad_request(format!(
@@ -162,15 +180,22 @@ pub(super) async fn delete_all(call: Call<'_>, service: Service, is_cluster: boo
                      add ?force=true"
                 )));
             }
-            let record = |owners: Owners| Change::set(Owners::key(call.scope), owners.encode());
-            then.extend(Owners::of(&placement).map(record));
         }
-        let when = vec![Compare::version(key.as_str(), stored.version)];
-        if call.request.dry_run || call.kv.txn(when, then).await?.is_done {
-            return Ok(AdminReply::deleted());
+        let reply = if is_tier {
+            delete_tier(call, placement, stored.version).await?
+        } else {
+            let record = |owners: Owners| Change::set(Owners::key(call.scope), owners.encode());
+            let mut then = vec![Change::delete(key.as_str())];
+            then.extend(placement.as_ref().and_then(Owners::of).map(record));
+            let when = vec![Compare::version(key.as_str(), stored.version)];
+            let is_done = call.request.dry_run || call.kv.txn(when, then).await?.is_done;
+            is_done.then(AdminReply::deleted)
+        };
+        if let Some(reply) = reply {
+            return Ok(reply);
         }
         if attempts.next().is_none() {
-            return Err(AdminError::conflict("the placement keeps changing: try again"));
+            return Err(keeps_changing());
         }
     }
 }

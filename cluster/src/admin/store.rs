@@ -93,3 +93,8 @@ pub(super) async fn store_placement(
 pub(super) fn placement_document(placement: &Placement, version: u64) -> Value {
     json!({ "placement": placement.to_json(), "version": version })
 }
+
+/// The error when every attempt to write a placement has lost against another change.
+pub(super) fn keeps_changing() -> AdminError {
+    AdminError::conflict("the placement keeps changing: try again")
+}

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::mirrored::set_id;
 use super::ranges::Ranges;
 use super::{BadPlacement, Instance, Placement, PlacementKind, Shard};
 use crate::limits::{INSTANCES_MAX, SHARDS_MAX};
@@ -37,7 +38,14 @@ impl Placement {
             PlacementKind::Mirrored => placement.assign_mirrored()?,
             _ => placement.assign_sharded()?,
         }
+        placement.instances.values_mut().for_each(|one| one.shards.sort_by_key(|shard| shard.id));
         Ok(placement)
+    }
+
+    fn dealing_order(&self) -> Vec<u32> {
+        let (mut shards, ranges) = (Vec::from_iter(0..self.shards), Ranges::of(self.shards));
+        shards.sort_by_key(|shard| ranges.position(*shard));
+        shards
     }
 
     fn assign_sharded(&mut self) -> Result<(), BadPlacement> {
@@ -49,15 +57,12 @@ impl Placement {
         let groups: BTreeSet<&str> =
             candidates.iter().map(|candidate| candidate.group.as_str()).collect();
         check_groups(groups.len(), self.replicas)?;
-        let (mut shards, ranges) = (Vec::from_iter(0..self.shards), Ranges::of(self.shards));
-        shards.sort_by_key(|shard| ranges.position(*shard));
-        for shard in shards {
+        for shard in self.dealing_order() {
             for id in take_shard(&mut candidates, self.replicas) {
                 let instance = self.instances.get_mut(&id).expect("candidates come from instances");
                 instance.shards.push(Shard::initializing(shard));
             }
         }
-        self.instances.values_mut().for_each(|one| one.shards.sort_by_key(|shard| shard.id));
         Ok(())
     }
 
@@ -71,15 +76,14 @@ impl Placement {
             .iter()
             .map(|(set, members)| {
                 let weight = self.instances[&members[0]].weight;
-                Candidate::new(&format!("{set:010}"), &set.to_string(), weight)
+                Candidate::new(&set_id(*set), &set.to_string(), weight)
             })
             .collect();
-        for shard in 0..self.shards {
+        for shard in self.dealing_order() {
             for padded in take_shard(&mut candidates, 1) {
                 let set: u32 = padded.parse().expect("the id is the padded set");
                 for member in &sets[&set] {
                     let instance = self.instances.get_mut(member).expect("members are instances");
-                    instance.shard_set = set;
                     instance.shards.push(Shard::initializing(shard));
                 }
             }
@@ -93,7 +97,7 @@ impl Placement {
     }
 
     /// The members of each shard set: as the instances say, or grouped here.
-    fn shard_sets(&self) -> Result<BTreeMap<u32, Vec<String>>, BadPlacement> {
+    pub(super) fn shard_sets(&self) -> Result<BTreeMap<u32, Vec<String>>, BadPlacement> {
         let mut sets: BTreeMap<u32, Vec<String>> = BTreeMap::new();
         for instance in self.instances.values() {
             sets.entry(instance.shard_set).or_default().push(instance.id.clone());
@@ -105,27 +109,10 @@ impl Placement {
             return self.grouped_sets();
         }
         for (set, members) in &sets {
-            self.check_set(*set, members)?;
+            let members: Vec<&Instance> = members.iter().map(|id| &self.instances[id]).collect();
+            check_set(*set, &members, self.replicas)?;
         }
         Ok(sets)
-    }
-
-    fn check_set(&self, set: u32, members: &[String]) -> Result<(), BadPlacement> {
-        if members.len() != self.replicas as usize {
-            return Err(BadPlacement::ShardSetSize {
-                set,
-                members: members.len(),
-                replicas: self.replicas,
-            });
-        }
-        let of = |id: &String| &self.instances[id];
-        let groups: BTreeSet<&str> =
-            members.iter().map(|id| of(id).isolation_group.as_str()).collect();
-        check_groups(groups.len(), self.replicas)?;
-        if members.iter().any(|id| of(id).weight != of(&members[0]).weight) {
-            return Err(BadPlacement::ShardSetWeights { set });
-        }
-        Ok(())
     }
 
     /// Groups instances of equal weight from different isolation groups. The largest groups come
@@ -211,6 +198,24 @@ pub(super) fn by_id(instances: Vec<Instance>) -> Result<BTreeMap<String, Instanc
         }
     }
     Ok(named)
+}
+
+/// Checks that a shard set has one member for each replica, with equal weights and in different
+/// isolation groups.
+pub(super) fn check_set(
+    set: u32,
+    members: &[&Instance],
+    replicas: u32,
+) -> Result<(), BadPlacement> {
+    if members.len() != replicas as usize {
+        return Err(BadPlacement::ShardSetSize { set, members: members.len(), replicas });
+    }
+    let groups: BTreeSet<&str> = members.iter().map(|one| one.isolation_group.as_str()).collect();
+    check_groups(groups.len(), replicas)?;
+    if members.iter().any(|one| one.weight != members[0].weight) {
+        return Err(BadPlacement::ShardSetWeights { set });
+    }
+    Ok(())
 }
 
 fn check_groups(groups: usize, replicas: u32) -> Result<(), BadPlacement> {

@@ -45,6 +45,53 @@ pub enum BadChange {
          whole: cancel without naming instances, or replace the new instance with force"
     )]
     PartOfRaise,
+    #[error(
+        "no valid instance for mirror placement in the candidate list: a shard set is added as a \
+         whole, as {replicas} instances of equal weight in different isolation groups"
+    )]
+    NoWholeSet { replicas: u32 },
+    #[error(
+        "found {named} count of shard set id {set}, expecting {}: a shard set is removed as a \
+         whole, so name all of [{}], or replace one of them",
+        members.len(), members.join(", ")
+    )]
+    PartOfSet { set: u32, named: usize, members: Vec<String> },
+    #[error("no shard set would be left: delete the placement instead")]
+    LastSet,
+    #[error(
+        "the shard set of instance {id} would get none of the {shards} shards: use more shards, \
+         fewer sets or a higher weight"
+    )]
+    IdleSet { id: String, shards: u32 },
+    #[error(
+        "could not replace {leaving} instances with {candidates} instances for mirrored replace"
+    )]
+    TooFewCandidates { leaving: usize, candidates: usize },
+    #[error("could not find instances with weight {weight} in the candidate list")]
+    OtherWeight { weight: u32 },
+    #[error(
+        "no valid instance for mirror placement in the candidate list: the replacement of {id} \
+         must not be in an isolation group of the other members, [{}]",
+        groups.join(", ")
+    )]
+    NoSuccessor { id: String, groups: Vec<String> },
+    #[error("shard sets cannot be added or changed while shards move: wait or cancel the moves")]
+    SetsDuringMoves,
+    #[error(
+        "the shards that still move have a replica in their new shard set already: let them \
+         finish, or use force to remove that set or to replace a member that is down"
+    )]
+    SetMoveHasProgressed,
+    #[error(
+        "the replacement has taken over some shards, and the members of a shard set must own the \
+         same ones: let it finish, or replace the new instance with force"
+    )]
+    ReplaceHasProgressed,
+    #[error(
+        "the replication factor of a mirrored placement cannot be changed: delete the placement \
+         and create it again"
+    )]
+    RaiseOfSets,
     #[error("shard {shard} has more than one move, and only one replica may move at a time")]
     TwoMoves { shard: u32 },
     #[error("instance {id} would copy shard {shard} from {from}, which does not have it")]

@@ -13,6 +13,7 @@ pub const INIT_REQUEST: MessageSchema = MessageSchema {
         field("numShards", Int32),
         field("replicationFactor", Int32),
         field("optionOverride", Any),
+        field("switchAfter", Text),
     ],
 };
 

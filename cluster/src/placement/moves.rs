@@ -53,6 +53,7 @@ impl Placement {
 
     /// Makes the instance `id` an owner of shards, each given with the epoch of its freeze. A shard
     /// that has another freeze or none stays as it is. An instance goes with its last shard.
+    /// In a mirrored placement the next replica of the shard begins to move to the same set.
     pub fn finish(&mut self, id: &str, shards: &[(u32, i64)], now_ns: i64) -> bool {
         let (epoch, mut sources) = (self.epoch_after(now_ns), Vec::new());
         for shard in self.instances.get_mut(id).into_iter().flat_map(|one| &mut one.shards) {
@@ -62,12 +63,16 @@ impl Placement {
                 self.cutover_ns = epoch;
             }
         }
+        let finished: Vec<u32> = sources.iter().map(|(_, shard)| *shard).collect();
         for (source, shard) in sources {
             let Some(instance) = self.instances.get_mut(&source) else { continue };
             let has_left = |one: &mut Shard| one.id == shard && one.state == ShardState::Leaving;
             if instance.shards.extract_if(.., has_left).count() > 0 && instance.shards.is_empty() {
                 self.instances.remove(&source);
             }
+        }
+        if self.is_mirrored && !finished.is_empty() {
+            self.continue_moves(id, &finished);
         }
         self.cutover_ns == epoch
     }

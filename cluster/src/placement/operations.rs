@@ -1,4 +1,4 @@
-//! What an operator can do to a sharded placement, and the guards of these operations.
+//! What an operator can do to a placement with shards, and the guards of these operations.
 //!
 //! The guards come in M3's order: the instances exist or are absent, the zone, all shards are
 //! available, the isolation groups. An operation only starts moves; the nodes finish them.
@@ -68,7 +68,10 @@ impl Placement {
             return Err(BadChange::NotFound(id));
         }
         let added = by_id(operation.added().to_vec())?;
-        let may_stay = |one: &Instance| matches!(operation, Operation::Add(_)) && one.is_leaving();
+        let may_stay = |one: &Instance| {
+            matches!(operation, Operation::Add(_))
+                && (one.is_leaving() || self.is_in_leaving_set(one))
+        };
         let is_taken = |id: &&String| self.instances.get(*id).is_some_and(|one| !may_stay(one));
         if let Some(id) = added.keys().find(is_taken) {
             return Err(BadPlacement::InstanceExists(id.clone()).into());
@@ -105,6 +108,7 @@ impl Placement {
         };
         let mut next = self.clone();
         match operation {
+            _ if self.is_mirrored => next.apply_to_sets(operation, check_available())?,
             Operation::Cancel(ids) => next.cancel(ids)?,
             Operation::Remove(ids) if self.are_only_joining(ids) => next.cancel(ids)?,
             Operation::Update(changed) => {
@@ -132,6 +136,48 @@ impl Placement {
         Ok(next)
     }
 
+    /// Applies `operation` to a mirrored placement. `available` is the result of that guard.
+    fn apply_to_sets(
+        &mut self,
+        operation: &Operation,
+        available: Result<(), BadChange>,
+    ) -> Result<(), BadChange> {
+        let exists = |one: &Instance| self.instances.contains_key(&one.id);
+        match operation {
+            Operation::Cancel(ids) => self.cancel_in_sets(ids)?,
+            Operation::Add(added) if added.iter().all(exists) => {
+                self.cancel_in_sets(&ids(added))?
+            }
+            Operation::Add(added) => available.and_then(|()| self.add_sets(added))?,
+            Operation::Remove(ids) if self.have_no_data(ids) => self.cancel_in_sets(ids)?,
+            Operation::Remove(ids) => available.and_then(|()| self.remove_sets(ids))?,
+            Operation::Replace { leaving, candidates } => {
+                available.and_then(|()| self.replace_members(leaving, candidates))?;
+            }
+            Operation::Update(changed) => {
+                if self.update(changed) || changed.is_empty() {
+                    available?;
+                    self.check_not_moving()?;
+                    self.plan_sets(Self::rebalance)?;
+                }
+            }
+            Operation::Raise { .. } => return Err(BadChange::RaiseOfSets),
+        }
+        self.check_sets()
+    }
+
+    /// Whether each of the instances is a replacement or in a new shard set, and no copy to it or
+    /// to that set has finished.
+    fn have_no_data(&self, ids: &[String]) -> bool {
+        let is_new = |one: &Instance| one.shards.iter().all(Shard::is_joining);
+        ids.iter().map(|id| &self.instances[id]).all(|one| {
+            let is_member = |other: &&Instance| other.shard_set == one.shard_set;
+            let members: Vec<&Instance> = self.instances.values().filter(is_member).collect();
+            let is_candidate = members.len() > self.replicas as usize && is_new(one);
+            is_candidate || members.into_iter().all(|its| is_new(its) && ids.contains(&its.id))
+        })
+    }
+
     /// Whether the instances have nothing but copies in progress, so that removing them cancels
     /// these.
     fn are_only_joining(&self, ids: &[String]) -> bool {
@@ -145,7 +191,7 @@ impl Placement {
         self.instances.values().filter(stays).map(|one| one.id.clone()).collect()
     }
 
-    fn insert_empty(&mut self, added: &[Instance]) -> Result<(), BadPlacement> {
+    pub(super) fn insert_empty(&mut self, added: &[Instance]) -> Result<(), BadPlacement> {
         let empty = |one: &Instance| Instance { shards: Vec::new(), ..one.clone() };
         self.add_stateless(added.iter().map(empty).collect())
     }
@@ -156,7 +202,7 @@ impl Placement {
         plan.write(self)
     }
 
-    fn add(&mut self, added: &[Instance]) -> Result<(), BadChange> {
+    pub(super) fn add(&mut self, added: &[Instance]) -> Result<(), BadChange> {
         let (returning, new): (Vec<Instance>, Vec<Instance>) =
             added.iter().cloned().partition(|one| self.instances.contains_key(&one.id));
         if !returning.is_empty() {
@@ -168,7 +214,11 @@ impl Placement {
         plan.write(self)
     }
 
-    fn replace(&mut self, leaving: &[String], candidates: &[Instance]) -> Result<(), BadChange> {
+    pub(super) fn replace(
+        &mut self,
+        leaving: &[String],
+        candidates: &[Instance],
+    ) -> Result<(), BadChange> {
         self.insert_empty(candidates)?;
         let (mut plan, staying) = (Plan::new(self), self.staying(leaving));
         // A candidate also takes over the copies in progress.

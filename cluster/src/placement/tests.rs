@@ -1,6 +1,7 @@
 //! Which instance gets which shards.
 
 mod balance;
+mod mirrored;
 mod operations;
 
 use std::collections::BTreeSet;

@@ -34,7 +34,10 @@ impl Placement {
                     return Err(BadChange::NoJoiner { id: one.id.clone(), shard });
                 }
             }
-            check_groups(shard, owners, before)?;
+            // The groups of a mirrored placement are checked for each shard set.
+            if !self.is_mirrored {
+                check_groups(shard, owners, before)?;
+            }
         }
         Ok(())
     }

@@ -1,19 +1,21 @@
 //! The placement endpoints of a cluster.
 
-use std::cell::{OnceCell, RefCell};
+mod tier;
+
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use serde_json::{Value, json};
 
 use super::super::tests::{ready, request_of};
-use super::super::{Admin, Probe, Probed, Service};
+use super::super::{Admin, NodeReport, Probe, Probed, Service};
 use crate::documents::Scope;
 use crate::kv::Kv;
 use crate::kv::memory::MemoryKv;
 use crate::placement::{Instance, Placement, ShardState};
 
-/// A store, and the instances that a probe finds.
+/// A store, and the instances that a probe finds. Those with capital letters are aggregators.
 #[derive(Default)]
 struct Cluster {
     kv: MemoryKv,
@@ -21,13 +23,21 @@ struct Cluster {
     odd: RefCell<BTreeMap<&'static str, Result<u8, String>>>,
     /// A placement that another node writes during the next probe.
     racing: RefCell<Option<Placement>>,
+    /// Whether no node has stored a sample.
+    is_empty: Cell<bool>,
+    /// The seconds that have passed.
+    seconds: Cell<i64>,
 }
 
 impl Probe for Cluster {
     fn probe<'a>(&'a self, instances: &'a [&'a Instance]) -> Probed<'a> {
         self.racing.take().inspect(|placement| self.store(placement));
-        let version = |one: &&Instance| self.odd.borrow().get(&*one.id).cloned().unwrap_or(Ok(2));
-        Box::pin(std::future::ready(instances.iter().map(version).collect()))
+        let report = |one: &&Instance| {
+            let version = self.odd.borrow().get(&*one.id).cloned().unwrap_or(Ok(2))?;
+            let is_aggregator = one.id.starts_with(char::is_uppercase);
+            Ok(NodeReport { version, is_aggregator, has_samples: !self.is_empty.get() })
+        };
+        Box::pin(std::future::ready(instances.iter().map(report).collect()))
     }
 }
 
@@ -60,7 +70,7 @@ impl Cluster {
         let admin = Admin { host_id: "a".to_owned(), is_cluster: true, probe, ..Admin::default() };
         let mut request = request_of(line).unwrap();
         request.force = request.is_set("force");
-        let reply = ready(admin.handle(&self.kv, request, 1));
+        let reply = ready(admin.handle(&self.kv, request, 1 + self.seconds.get() * 1_000_000_000));
         let document: Value = serde_json::from_str(&reply.body).unwrap();
         match reply.status {
             200 => Ok(document),
