@@ -73,7 +73,12 @@ fn text(announcement: &Announcement) -> String {
     if let Some(addr) = aggregator {
         line(format!("  aggregator {http}://{addr}/status"));
     }
-    let listeners = [("carbon", lines.carbon), ("pickle", lines.pickle), ("statsd", lines.statsd)];
+    let listeners = [
+        ("carbon", lines.carbon),
+        ("pickle", lines.pickle),
+        ("statsd", lines.statsd),
+        ("m3msg", lines.m3msg),
+    ];
     for (name, addr) in listeners {
         if let Some(addr) = addr {
             line(format!("  {name:10} {addr}"));

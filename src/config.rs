@@ -15,6 +15,7 @@ mod dump;
 mod error;
 mod foreign;
 mod lines;
+mod m3msg;
 mod repair;
 mod role;
 mod rules;
@@ -30,6 +31,7 @@ pub use discovery::{ClientConfig, DiscoveryConfig, EtcdLogin, EtcdTls};
 pub use error::{ConfigError, Location};
 pub(crate) use error::{nearest, without_hashes};
 pub use lines::{CarbonConfig, StatsdConfig};
+pub use m3msg::M3msgConfig;
 pub use repair::RepairConfig;
 pub use role::Role;
 pub use rules::read_pasted as read_rules;
@@ -131,6 +133,7 @@ pub struct Config {
     pub rules: Option<RulesDocument>,
     pub carbon: CarbonConfig,
     pub statsd: StatsdConfig,
+    pub m3msg: M3msgConfig,
     pub host: HostId,
     /// Labels that distinguish this node's series from those of other nodes.
     pub external_labels: BTreeMap<String, String>,
@@ -252,6 +255,7 @@ impl Default for Config {
             query: QueryConfig::default(),
             rules: None,
             carbon: CarbonConfig::default(),
+            m3msg: M3msgConfig::default(),
             statsd: StatsdConfig::default(),
             host: HostId::default(),
             external_labels: BTreeMap::new(),

@@ -1,12 +1,13 @@
-//! One core's listeners for the line protocols, carbon and StatsD.
+//! One core's listeners for the line protocols, carbon and StatsD, and for m3msg.
 //!
-//! These protocols have no responses. Samples that cannot be stored at once are held for a while,
-//! which applies backpressure to connections, and are then counted as lost. At most one malformed
-//! line a minute is logged.
+//! The line protocols have no responses. Samples that cannot be stored at once are held for a
+//! while, which applies backpressure to connections, and are then counted as lost. At most one
+//! malformed line a minute is logged.
 //!
 //! Suggested reading order: [`Lines`], `carbon`, `statsd`.
 
 mod carbon;
+mod m3msg;
 mod statsd;
 
 use crate::config::Config;
@@ -20,15 +21,16 @@ use m3_io::mesh::Port;
 use m3_io::net::{Options, TcpListener, UdpSocket, datagrams_dropped};
 use m3_io::time::{self, Monotonic};
 use m3_io::{CoreId, Gate, Pass, panics, spawn};
-use m3_lines::server::{self, Framing, Handler, LineLimits, LineStats};
+use m3_lines::server::{self, Framing, Handler, LineLimits, LineStats, Responder};
 use m3_metric::fetch::StorageRestriction;
-use m3_metric::{NamespaceId, WriteBatch};
+use m3_metric::{NamespaceId, WriteBatch, WriteOutcome};
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
 use carbon::CarbonHandler;
+use m3msg::M3msgHandler;
 use statsd::StatsdHandler;
 
 /// How long samples wait for memory before they are dropped.
@@ -56,6 +58,8 @@ pub struct LineAddresses {
     pub pickle: Option<SocketAddr>,
     /// StatsD's lines, over TCP and UDP.
     pub statsd: Option<SocketAddr>,
+    /// The messages of M3's aggregators, over TCP.
+    pub m3msg: Option<SocketAddr>,
 }
 
 /// The line protocol listeners of one core.
@@ -63,6 +67,7 @@ pub(crate) struct Lines {
     store: Rc<LineStore>,
     carbon: Option<Rc<CarbonHandler>>,
     statsd: Rc<StatsdHandler>,
+    m3msg: Rc<M3msgHandler>,
     stats: Rc<LineStats>,
     /// On core 0: the UDP ports of the node.
     ports: RefCell<Vec<u16>>,
@@ -84,7 +89,8 @@ impl Lines {
         let carbon = || Rc::new(CarbonHandler::new(&config.carbon, Rc::clone(&store)));
         let carbon = config.carbon.is_used().then(carbon);
         let statsd = Rc::new(StatsdHandler::new(&config.statsd, Rc::clone(&store), port));
-        Self { store, carbon, statsd, stats: Rc::default(), ports: RefCell::default() }
+        let m3msg = Rc::new(M3msgHandler::new(&config.m3msg.blackhole_policies, Rc::clone(&store)));
+        Self { store, carbon, statsd, m3msg, stats: Rc::default(), ports: RefCell::default() }
     }
 
     /// Listens on `at` until `stop` closes. Each listener holds a pass of `served`, and so does the
@@ -112,6 +118,11 @@ impl Lines {
         if let (Some(addr), Some(pickle)) = (at.pickle, &pickle) {
             open.connections(addr, messages, pickle)?;
         }
+        if let Some(addr) = at.m3msg {
+            let messages = Framing::Messages(m3_formats::m3msg::MESSAGE_BYTES_MAX);
+            let open = Listeners { stats: &self.m3msg.sockets, stop, served };
+            open.connections(addr, messages, &self.m3msg)?;
+        }
         if let Some(addr) = at.statsd {
             open.connections(addr, statsd_lines, &self.statsd)?;
             open.packets(addr, &self.statsd)?;
@@ -137,7 +148,12 @@ impl Lines {
     pub(crate) fn stats(&self) -> LinesStats {
         let packets_dropped = self.ports.borrow().iter().copied().map(datagrams_dropped).sum();
         let sockets = self.stats.snapshot();
-        LinesStats { sockets, packets_dropped, ..self.store.counts.get() }
+        LinesStats {
+            sockets,
+            packets_dropped,
+            m3msg: self.m3msg.stats(),
+            ..self.store.counts.get()
+        }
     }
 }
 
@@ -153,7 +169,7 @@ impl Listeners<'_> {
         self.served.enter().ok_or(ListenError::Closing)
     }
 
-    fn connections<H: Handler>(
+    fn connections<H: Responder>(
         &self,
         addr: SocketAddr,
         framing: Framing,
@@ -219,18 +235,28 @@ impl LineStore {
         }
     }
 
-    /// Stores the samples of `batch`, which is empty afterwards. Without a `storage` they go to the
-    /// unaggregated namespace, and the downsampling rules apply.
+    /// Like [`Self::write`], and counts the samples that are not stored as lost.
     async fn append(&self, storage: Option<&StorageRestriction>, batch: &mut WriteBatch) {
         let count = batch.samples.len() as u64;
-        let begun = time::now();
-        let namespace = match self.admit(storage).await {
-            Ok(namespace) => namespace,
-            Err(why) => {
-                batch.clear();
-                return self.lose(count, &why.to_string());
-            }
+        let counts = match self.write(storage, batch).await {
+            Ok(counts) => counts,
+            Err(why) => return self.lose(count, &why.to_string()),
         };
+        let rejected = [&counts.bad, &counts.retryable, &counts.unavailable, &counts.exhausted];
+        for rejected in rejected.into_iter().filter(|rejected| rejected.count > 0) {
+            self.lose(rejected.count, rejected.last.as_deref().unwrap_or_default());
+        }
+    }
+
+    /// Stores the samples of `batch`, which is empty afterwards. Without a `storage` they go to the
+    /// unaggregated namespace, and the downsampling rules apply.
+    async fn write(
+        &self,
+        storage: Option<&StorageRestriction>,
+        batch: &mut WriteBatch,
+    ) -> Result<WriteOutcome, CoordinatorError> {
+        let begun = time::now();
+        let namespace = self.admit(storage).await.inspect_err(|_| batch.clear())?;
         let origin = if storage.is_some() { Origin::Direct } else { Origin::Client };
         let spare = Cell::new(None);
         let to = Destination { namespace, origin };
@@ -241,12 +267,8 @@ impl LineStore {
         if let Some(panicked) = outcome.panicked {
             panics::abort_on_panic(|| panic!("storing lines panicked: {}", panicked.text));
         }
-        let counts = outcome.counts;
-        self.coordinator.note_write(&counts, time::now().since(begun));
-        let rejected = [&counts.bad, &counts.retryable, &counts.unavailable, &counts.exhausted];
-        for rejected in rejected.into_iter().filter(|rejected| rejected.count > 0) {
-            self.lose(rejected.count, rejected.last.as_deref().unwrap_or_default());
-        }
+        self.coordinator.note_write(&outcome.counts, time::now().since(begun));
+        Ok(outcome.counts)
     }
 
     /// The namespace for a write, as soon as there is memory for it.

@@ -274,6 +274,7 @@ fn reserve_lines(
         carbon: take(config.carbon.listen, true)?,
         pickle: take(config.carbon.pickle_listen, false)?,
         statsd: take(config.statsd.listen, true)?,
+        m3msg: take(config.m3msg.listen, false)?,
     };
     Ok((reserved, packets, addresses))
 }

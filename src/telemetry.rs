@@ -6,6 +6,7 @@
 mod cluster;
 mod exposition;
 mod families;
+mod m3msg;
 #[cfg(test)]
 mod reference;
 
@@ -71,6 +72,19 @@ pub struct LinesStats {
     /// Packets that the kernel dropped because the node did not read them in time. Core 0 has the
     /// total of all cores.
     pub packets_dropped: u64,
+    pub m3msg: M3msgStats,
+}
+
+/// The counters of one core's m3msg listener.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct M3msgStats {
+    pub sockets: LineStatsSnapshot,
+    pub stored: u64,
+    /// Messages that can never be stored.
+    pub rejected: u64,
+    pub blackholed: u64,
+    /// Messages that the producer has to send again.
+    pub unacknowledged: u64,
 }
 
 /// All counters of one core.

@@ -251,6 +251,11 @@ pub static SETTINGS: &[Setting] = settings! {
     /// Storage policy of the aggregated namespace for StatsD metrics. With none they go to the
     /// unaggregated namespace, where downsampling rules apply.
     "coordinator.statsd.policy" => Policy(statsd.policy);
+    /// TCP listen address for m3msg, in which M3's aggregators send their output. The usual port is
+    /// 7507.
+    "coordinator.ingest.m3msg.server.listenAddress" => Listener(m3msg.listen);
+    /// M3's TLS mode for the m3msg listener. Both values mean plaintext; enforced is rejected.
+    "coordinator.ingest.m3msg.server.tls.mode" => OneOf(m3msg.tls_mode, super::m3msg::TLS_MODES);
     /// Timeout of a query that does not set its own.
     "coordinator.query.timeout" => Duration(query.timeout, MILLISECOND, DAY);
     /// Queries that take longer than this are logged as slow; 0s means 1s.

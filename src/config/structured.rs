@@ -4,7 +4,7 @@ use super::dump::{json, quoted_always};
 use super::role::STORAGE_LISTEN;
 use super::schema::{bad_value, push_once, unknown_in};
 use super::yaml::{Entry, Node, Tree};
-use super::{Config, ConfigError, RestrictMatcher, RestrictTags, document, lines, rules};
+use super::{Config, ConfigError, RestrictMatcher, RestrictTags, document, lines, m3msg, rules};
 use std::collections::BTreeMap;
 
 pub(super) const DEFAULTS: &str = "coordinator.statsd.defaults";
@@ -65,6 +65,18 @@ pub(super) static STRUCTURED: &[Structured] = &[
         read: |config, key, tree| lines::read_defaults(&mut config.statsd, key, tree),
         print: |Config { statsd, .. }| {
             (statsd.defaults != Default::default()).then(|| json(&statsd.defaults))
+        },
+    },
+    Structured {
+        key: "coordinator.ingest.m3msg.handler.blackholePolicies",
+        about: "Storage policies whose m3msg messages are acknowledged without being stored.",
+        expected: m3msg::POLICIES,
+        read: |config, key, tree| {
+            m3msg::read_policies(key, tree).map(|all| config.m3msg.blackhole_policies = all)
+        },
+        print: |Config { m3msg, .. }| {
+            let all: Vec<_> = m3msg.blackhole_policies.iter().map(ToString::to_string).collect();
+            (!all.is_empty()).then(|| json(&all))
         },
     },
     Structured {

@@ -3,7 +3,7 @@
 //! `docs/metrics.md` is generated from this code. A help text must make sense on its own.
 
 use super::exposition::{COUNTER, Exposition, GAUGE};
-use super::{CoreStats, LinesStats, NamespaceStats, cluster};
+use super::{CoreStats, LinesStats, NamespaceStats, cluster, m3msg};
 use crate::shared::Shared;
 use m3_coordinator::stats::{LATENCY_BOUNDS_S, Latency};
 use m3_dbnode::catalog::Catalog;
@@ -53,13 +53,14 @@ impl Scrape<'_> {
 /// A group of families, with its heading in the reference page.
 type Section = (&'static str, fn(&mut Exposition, &Scrape<'_>));
 
-pub(super) const SECTIONS: [Section; 15] = [
+pub(super) const SECTIONS: [Section; 16] = [
     ("Process", process),
     ("Writes", writes),
     ("Queries", queries),
     ("HTTP", http),
     ("Authentication and TLS", security),
     ("Carbon and StatsD", lines),
+    ("m3msg", m3msg::listener),
     ("Namespaces", namespaces),
     ("Block files", block_files),
     ("Commit log", commit_log),

@@ -9,6 +9,7 @@ mod conflicts;
 mod faults;
 mod found;
 mod freeing;
+mod m3msg;
 mod machines;
 mod mistakes;
 mod moves;

@@ -50,6 +50,7 @@ mod lines;
 mod live_copy;
 mod m3_recorded;
 mod m3_similar;
+mod m3msg;
 mod machine;
 mod manual;
 mod memory;

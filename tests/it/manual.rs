@@ -63,6 +63,7 @@ impl Reader {
         let name = name.unwrap_or_else(|| panic!("no name in the first line: {file}"));
         let file =
             file.replace("0.0.0.0:7204", "127.0.0.1:0").replace("0.0.0.0:8125", "127.0.0.1:0");
+        let file = file.replace("0.0.0.0:7507", "127.0.0.1:0");
         // The node runs in another directory than its reader.
         let here = format!("configFile: {}/", self.dir.path().display());
         let file = file.replace("configFile: ", &here);

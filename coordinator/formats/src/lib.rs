@@ -7,7 +7,7 @@
 //! Suggested reading order: [`error`], [`limits`], [`format`]; [`json_write`], the smallest format;
 //! `sink`, which the formats below share; [`influx`], [`prometheus_text`], [`otlp`]; [`proto`],
 //! [`remote_write`], [`remote_write2`], [`remote_read`]; [`encoding`], how bodies are compressed;
-//! [`carbon`] and [`statsd`], which have no responses.
+//! [`carbon`] and [`statsd`], which have no responses; [`m3msg`].
 //!
 //! Always holds: no I/O and no clock. A decoder never panics on bytes, takes memory only within the
 //! limits it is given, and allocates nothing per sample.
@@ -22,6 +22,7 @@ pub mod influx;
 pub mod json_write;
 pub mod limits;
 pub mod lines;
+pub mod m3msg;
 pub mod metadata;
 pub mod naming;
 pub mod number;

@@ -33,6 +33,8 @@ pub struct LineLimits {
     pub connections: usize,
     /// A connection that sends nothing for this long is closed.
     pub idle_timeout: Duration,
+    /// A connection that does not read its response within this time is closed.
+    pub write_timeout: Duration,
     /// During shutdown, how long an idle connection or socket is still read.
     pub last_read: Duration,
     /// How long work in progress may take during shutdown.
@@ -48,6 +50,7 @@ impl Default for LineLimits {
         Self {
             connections: 1024,
             idle_timeout: Duration::from_secs(600),
+            write_timeout: Duration::from_secs(30),
             last_read: Duration::from_millis(50),
             drain_timeout: Duration::from_secs(1),
             exhausted_pause: Duration::from_millis(100),
@@ -60,6 +63,22 @@ impl Default for LineLimits {
 pub trait Handler: 'static {
     /// Handles complete lines or messages, typically some tens of kilobytes at once.
     fn handle(&self, part: &[u8]) -> impl Future<Output = ()>;
+}
+
+/// Handles what a connection receives, and may respond.
+pub trait Responder: 'static {
+    /// Handles complete lines or messages. Returns the bytes for the client, if there are any.
+    fn respond(&self, part: &[u8]) -> impl Future<Output = Vec<u8>>;
+
+    /// Called when a message over the size limit closes its connection.
+    fn note_too_long(&self) {}
+}
+
+impl<H: Handler> Responder for H {
+    async fn respond(&self, part: &[u8]) -> Vec<u8> {
+        self.handle(part).await;
+        Vec::new()
+    }
 }
 
 /// What the connections of a listener share.
@@ -76,7 +95,7 @@ struct ServerState<H> {
 ///
 /// # Errors
 /// The listener failed. Open connections are still served until `stop` closes.
-pub async fn serve_connections<H: Handler>(
+pub async fn serve_connections<H: Responder>(
     listener: TcpListener,
     framing: Framing,
     limits: LineLimits,
@@ -90,7 +109,7 @@ pub async fn serve_connections<H: Handler>(
     accept::serve(listener, shared, pauses, stop).await
 }
 
-impl<H: Handler> Server for ServerState<H> {
+impl<H: Responder> Server for ServerState<H> {
     fn connections(&self) -> &Gate {
         &self.connections
     }
@@ -107,6 +126,6 @@ impl<H: Handler> Server for ServerState<H> {
         connection::run(self, stream).await;
     }
 
-    /// Line protocols have no response.
+    /// These protocols have no error response.
     async fn reject(&self, _stream: TcpStream) {}
 }

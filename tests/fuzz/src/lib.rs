@@ -22,6 +22,7 @@ pub mod fragment;
 pub mod http_head;
 pub mod influx;
 pub mod json_write;
+pub mod m3msg;
 pub mod multipart;
 #[cfg(debug_assertions)]
 pub mod node;
@@ -56,6 +57,7 @@ pub const TARGETS: &[Target] = &[
     ("http_head", http_head::run),
     ("influx", influx::run),
     ("json_write", json_write::run),
+    ("m3msg", m3msg::run),
     ("multipart", multipart::run),
     // Release builds have no simulated world (`m3_io::sim`).
     #[cfg(debug_assertions)]

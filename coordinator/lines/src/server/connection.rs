@@ -1,7 +1,8 @@
-//! The loop of one connection: read, pass complete lines to the handler, repeat.
+//! The loop of one connection: read, pass complete lines to the handler, send its response,
+//! repeat.
 
 use super::framing::{Frame, Framer};
-use super::{Handler, ServerState};
+use super::{Responder, ServerState};
 use m3_io::net::TcpStream;
 use m3_io::{Either, race, time};
 use std::io;
@@ -12,7 +13,7 @@ const READ_BYTES_MIN: usize = 4 << 10;
 const READ_BYTES_MAX: usize = 64 << 10;
 
 /// Serves a connection until it closes.
-pub(super) async fn run<H: Handler>(shared: &ServerState<H>, stream: TcpStream) {
+pub(super) async fn run<H: Responder>(shared: &ServerState<H>, stream: TcpStream) {
     let mut framer = Framer::new(shared.framing);
     let mut waiting = Vec::new();
     let mut room = READ_BYTES_MIN;
@@ -38,19 +39,20 @@ pub(super) async fn run<H: Handler>(shared: &ServerState<H>, stream: TcpStream) 
             // More data has probably arrived. Lines that are read together share one fsync.
             room = (room * 2).min(READ_BYTES_MAX);
         }
-        if !dispatch(shared, &mut framer, &mut waiting).await {
+        if !dispatch(shared, &stream, &mut framer, &mut waiting).await {
             return;
         }
     }
     if !waiting.is_empty() && framer.may_end_here() {
-        shared.handler.handle(&waiting).await;
+        respond(shared, &stream, &waiting).await;
     }
 }
 
 /// Handles and removes the complete lines or messages in the buffer. Returns whether the connection
 /// can be read further.
-async fn dispatch<H: Handler>(
+async fn dispatch<H: Responder>(
     shared: &ServerState<H>,
+    stream: &TcpStream,
     framer: &mut Framer,
     waiting: &mut Vec<u8>,
 ) -> bool {
@@ -58,7 +60,9 @@ async fn dispatch<H: Handler>(
         let done = match framer.cut(waiting) {
             Frame::Whole(0) => return true,
             Frame::Whole(len) => {
-                shared.handler.handle(&waiting[..len]).await;
+                if !respond(shared, stream, &waiting[..len]).await {
+                    return false;
+                }
                 len
             }
             Frame::Skip(len) => {
@@ -70,6 +74,7 @@ async fn dispatch<H: Handler>(
             }
             Frame::Broken => {
                 shared.stats.update(|all| all.too_long += 1);
+                shared.handler.note_too_long();
                 return false;
             }
         };
@@ -78,6 +83,19 @@ async fn dispatch<H: Handler>(
             return true;
         }
     }
+}
+
+/// Handles `part` and sends the response. Returns whether the connection is still usable.
+async fn respond<H: Responder>(shared: &ServerState<H>, stream: &TcpStream, part: &[u8]) -> bool {
+    let response = shared.handler.respond(part).await;
+    if response.is_empty() {
+        return true;
+    }
+    let sent = time::timeout(shared.limits.write_timeout, stream.write_all(response)).await;
+    if sent.is_err() {
+        shared.stats.update(|all| all.timeouts += 1);
+    }
+    matches!(sent, Ok((Ok(()), _)))
 }
 
 /// Makes room for a read of `room` bytes. `room` at most doubles with each read, so a client's

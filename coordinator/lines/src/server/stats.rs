@@ -20,7 +20,7 @@ pub struct LineStatsSnapshot {
     pub connections_rejected: u64,
     /// Times that the process was out of descriptors.
     pub accept_exhausted: u64,
-    /// Connections closed because they were idle.
+    /// Connections closed because they were idle or did not read their responses.
     pub timeouts: u64,
     /// Lines and messages over the length limit.
     pub too_long: u64,
