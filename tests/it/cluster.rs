@@ -21,6 +21,7 @@ mod scaling_page;
 mod security;
 mod stalls;
 mod status;
+mod tier;
 mod windows;
 
 use crate::harness::{

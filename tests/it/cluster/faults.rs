@@ -9,7 +9,7 @@ mod kills;
 pub mod load;
 mod network;
 pub mod prometheus;
-mod proxy;
+pub mod proxy;
 mod rig;
 
 /// The rounds of a test that has `usual` of them in the gate.

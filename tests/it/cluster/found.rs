@@ -2,6 +2,7 @@
 
 use super::machines::{NodeSpec, TestCluster, prepare};
 use super::placement_commands::{Running, fails, named, succeeds};
+use super::windows::{Hits, ROLLUPS, add_mapping, add_rollups, add_rule};
 use crate::blocks::{flushing, write_until_flushed};
 use crate::harness::{
     Client, HOUR_MS, MINUTE_MS, NAMESPACE, Node, PATIENCE, assert_contains, encode_form, now_ms,
@@ -14,7 +15,6 @@ use std::collections::BTreeMap;
 use std::fs;
 
 const SERIES: usize = 40;
-const RULES: &str = "/r2/v1/namespaces/default";
 
 fn write(client: &mut Client, name: &str, time_ms: i64, value: f64) {
     client.remote_write(&numbered_body(name, SERIES, &[(time_ms, value)])).expect(200);
@@ -29,11 +29,10 @@ fn create_namespace(client: &mut Client, name: &str, aggregation: &Json) {
     client.post_json(NAMESPACE, &body.to_string()).expect(200);
 }
 
-/// Creates a namespace with windows of a second, and an empty set of rules.
-fn prepare_rules(client: &mut Client) {
+/// Creates a namespace with windows of a second.
+fn create_seconds(client: &mut Client) {
     let attributes = json!({ "resolutionDuration": "1s", "downsampleOptions": { "all": false } });
     create_namespace(client, "seconds", &json!({ "aggregated": true, "attributes": attributes }));
-    client.post_json("/r2/v1/namespaces", r#"{"id":"default"}"#).expect(201);
 }
 
 /// The sums that the rule must produce for each series of `hits`, by the end of their window.
@@ -103,10 +102,11 @@ fn one_node_becomes_three_with_all_its_data() {
     let (now, mut sums) = (now_ms(), Sums::default());
     let mut node = fill_standalone(&specs[0], now - 5 * HOUR_MS);
     let mut client = node.client();
-    prepare_rules(&mut client);
+    create_seconds(&mut client);
+    client.post_json("/r2/v1/namespaces", r#"{"id":"default"}"#).expect(201);
     let rule = json!({ "name": "sums", "filter": "__name__:hits", "aggregation": ["Sum"],
         "storagePolicies": ["1s:72h"] });
-    client.post_json(&format!("{RULES}/mapping-rules"), &rule.to_string()).expect(201);
+    add_rule(&mut client, "mapping", &rule);
     let closed_ms = (now - 5 * MINUTE_MS) / 1000 * 1000;
     sums.add(&mut client, closed_ms, 8.0);
     sums.add(&mut client, closed_ms + 1000, 1.0);
@@ -165,24 +165,32 @@ fn one_node_becomes_three_with_all_its_data() {
 }
 
 #[test]
+fn running_sums_continue_in_a_founded_cluster() {
+    let Some((_etcd, [a, ..])) = prepare() else { return };
+    let mut node = Node::start_in(&a.dir, &["--cores", "0"]);
+    let mut client = node.client();
+    create_namespace(&mut client, "default", &json!({ "aggregated": false }));
+    create_seconds(&mut client);
+    add_mapping(&mut client);
+    add_rollups(&mut client, &ROLLUPS);
+    let mut hits = Hits::since(12, &ROLLUPS);
+    hits.write(&mut client, 100, 2);
+    hits.wait_until_exact(&mut client);
+    node.kill();
+    succeeds(&a, "cluster found --shards 10", &["only member"]);
+    let node = a.start();
+    let open = hits.current_window() - 12;
+    hits.write_into(&mut node.client(), 100, open..open + 2);
+    hits.wait_until_exact(&mut node.client());
+}
+
+#[test]
 fn mistakes_are_explained_and_change_nothing() {
     let Some((mut etcd, [a, b, _])) = prepare() else { return };
     fails(&a, "cluster found", 1, &["has no data of a standalone node"]);
     let (mut node, now) = (Node::start_in(&a.dir, &["--cores", "0"]), now_ms());
     write(&mut node.client(), "kept", now, 1.0);
-    prepare_rules(&mut node.client());
-    let steps = json!([{ "transformation": "Increase" }, { "transformation": "Add" },
-        { "rollup": { "newName": "total", "tags": ["job"], "aggregation": ["Sum"] } }]);
-    let rule = json!({ "name": "running", "filter": "__name__:hits",
-        "targets": [{ "pipeline": steps, "storagePolicies": ["1s:72h"] }] });
-    let path = format!("{RULES}/rollup-rules");
-    let rule = node.client().post_json(&path, &rule.to_string()).expect(201).json();
     fails(&a, "cluster found", 1, &["is running on", "stop it first"]);
-    node.kill();
-    fails(&a, "cluster found", 1, &["cannot evaluate a rule", "running"]);
-    node.restart(&["--cores", "0"]);
-    let path = format!("{path}/{}", rule["id"].as_str().unwrap());
-    node.client().send("DELETE", &path, &[], b"").expect(200);
     node.kill();
 
     let rejected = Node::try_start_in(&a.dir, &["--cores", "0", "-f", "n.yml"]).unwrap_err();

@@ -3,7 +3,7 @@
 //! Ports stay the same when a process starts again, since the placement names them. Everything
 //! listens only on the loopback.
 
-use crate::harness::{Client, Node, PATIENCE, Response, TempDir, until, wait_until};
+use crate::harness::{Client, Node, PATIENCE, Response, TempDir, in_parallel, until, wait_until};
 use m3_cluster::placement::Placement;
 use m3_testing::etcd::Etcd;
 use serde_json::{Value as Json, json};
@@ -12,6 +12,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub const PLACEMENT: &str = "/api/v1/services/m3db/placement";
+/// The placement of the aggregator tier.
+pub const TIER: &str = "/api/v1/services/m3aggregator/placement";
 /// A move is many steps, and its nodes wait between some of them.
 pub const MOVE_PATIENCE: Duration = PATIENCE.saturating_mul(3);
 /// The ids of the nodes of a [`TestCluster`].
@@ -27,12 +29,14 @@ pub fn free_ports<const N: usize>() -> [u16; N] {
 pub struct NodeSpec {
     pub id: &'static str,
     pub dir: Arc<TempDir>,
-    /// The ports for peers, for the API and for metrics.
-    ports: [u16; 3],
+    /// The ports for peers, for the API, for metrics and for an aggregator's status.
+    ports: [u16; 4],
     /// The port that the placement names, if a proxy stands before the node.
     pub proxy_port: Option<u16>,
     /// The value of `--cores`.
     pub cores: &'static str,
+    /// The value of `--role`.
+    pub role: Option<&'static str>,
     /// Another program than the one under test.
     pub program: Option<String>,
 }
@@ -46,7 +50,7 @@ impl NodeSpec {
     /// [`Self::new`] in an existing directory.
     pub fn in_dir(id: &'static str, etcd: &Etcd, dir: Arc<TempDir>) -> Self {
         let ports = free_ports();
-        let spec = Self { id, dir, ports, proxy_port: None, cores: "0", program: None };
+        let spec = Self { id, dir, ports, proxy_port: None, cores: "0", role: None, program: None };
         spec.configure("{}");
         spec.use_etcd(&etcd.endpoints());
         spec
@@ -61,6 +65,20 @@ impl NodeSpec {
             endpoints.join("\", \"")
         );
         std::fs::write(self.dir.path().join("n.yml"), file).unwrap();
+    }
+
+    /// Makes the node a standalone one from its next start on.
+    pub fn use_no_etcd(&self) {
+        std::fs::write(self.dir.path().join("n.yml"), "{}").unwrap();
+    }
+
+    pub fn is_aggregator(&self) -> bool {
+        self.role == Some("aggregator")
+    }
+
+    /// A client of an aggregator's `/health`, `/status` and `/resign`.
+    pub fn status_client(&self) -> Client {
+        Client::new(([127, 0, 0, 1], self.ports[3]).into())
     }
 
     /// Removes the data directory of a node that is down.
@@ -83,9 +101,13 @@ impl NodeSpec {
     }
 
     pub fn start(&self) -> Node {
-        let [_, api, metrics] = self.ports.map(|port| format!("127.0.0.1:{port}"));
+        let [_, api, metrics, status] = self.ports.map(|port| format!("127.0.0.1:{port}"));
         let args = ["--cores", self.cores, "-f", "n.yml", "-f", "more.yml", "--http.listen", &api];
-        let args = [&args[..], &["--metrics.listen", &metrics]].concat();
+        let mut args = [&args[..], &["--metrics.listen", &metrics]].concat();
+        args.extend(self.role.into_iter().flat_map(|role| ["--role", role]));
+        if self.is_aggregator() {
+            args.extend(["--aggregator.listen", &status]);
+        }
         // These nodes start often and hold little: clearing huge pages would dominate their work.
         let mut through = vec!["env", "MIMALLOC_ALLOW_THP=0"];
         if let Some(program) = &self.program {
@@ -242,6 +264,65 @@ impl<const N: usize> TestCluster<N> {
         });
     }
 
+    /// Starts spares as aggregators, and creates a tier with these shard sets. It takes over at
+    /// once if no sample has been written.
+    pub fn start_tier(&mut self, sets: &[&[usize]]) {
+        let request = self.start_shard_sets(sets);
+        self.create_tier(sets, &request);
+    }
+
+    /// Starts spares as aggregators, and returns the request that creates a tier of them.
+    pub fn start_shard_sets(&mut self, sets: &[&[usize]]) -> Json {
+        let numbered = sets.iter().zip(1..);
+        let instances: Vec<_> =
+            numbered.flat_map(|(members, set)| self.start_aggregators(members, set)).collect();
+        json!({ "num_shards": 8, "replication_factor": sets[0].len(), "instances": instances })
+    }
+
+    /// Starts spares as aggregators, and returns them as the instances of a shard set.
+    pub fn start_aggregators(&mut self, members: &[usize], set: u32) -> Vec<Json> {
+        members.iter().for_each(|at| self.specs[*at].role = Some("aggregator"));
+        self.revive_together(members);
+        let instance = |at: &usize| {
+            let mut instance = self.specs[*at].instance();
+            instance["shard_set_id"] = set.into();
+            instance
+        };
+        members.iter().map(instance).collect()
+    }
+
+    /// Sends the request of [`Self::start_shard_sets`], and waits until the aggregators are ready.
+    pub fn create_tier(&self, sets: &[&[usize]], request: &Json) {
+        self.change_tier("POST", "/init", request);
+        sets.concat().into_iter().for_each(|at| self.wait_until_ready(at));
+    }
+
+    /// Sends a request to an endpoint below [`TIER`] until the placement has changed. A slow node
+    /// or etcd may cause a rejection, also of a request that took effect.
+    #[track_caller]
+    pub fn change_tier(&self, method: &str, endpoint: &str, body: &Json) {
+        let members = || self.tier().map(|tier| tier.instances.into_keys().collect::<Vec<_>>());
+        let (path, before, mut last) = (format!("{TIER}{endpoint}"), members(), String::new());
+        let json = [("Content-Type", "application/json")];
+        wait_until("the change of the tier is accepted", || {
+            let response = self.client(0).send(method, &path, &json, body.to_string().as_bytes());
+            if response.status != 200 && response.text() != last {
+                last = response.text();
+                println!("{method} {path}: {} {last}", response.status);
+            }
+            response.status == 200 || members() != before
+        });
+    }
+
+    /// The placement of the tier, if there is one.
+    #[track_caller]
+    pub fn tier(&self) -> Option<Placement> {
+        let read = || Some(self.client(0).get(TIER)).filter(|one| [200, 404].contains(&one.status));
+        let response = until("the placement of the tier can be read", PATIENCE, read);
+        let parse = || Placement::from_json(&response.json()["placement"]).unwrap();
+        (response.status == 200).then(parse)
+    }
+
     /// Posts to an endpoint below [`PLACEMENT`], such as `/replace`.
     pub fn change(&self, at: usize, endpoint: &str, body: &Json) -> Response {
         self.client(at).post_json(&format!("{PLACEMENT}{endpoint}"), &body.to_string())
@@ -292,5 +373,23 @@ impl<const N: usize> TestCluster<N> {
     /// Starts a node again with what it has stored.
     pub fn revive(&mut self, at: usize) {
         self.nodes[at] = Some(self.specs[at].start());
+    }
+
+    /// [`Self::revive`] for several nodes at the same time.
+    pub fn revive_together(&mut self, nodes: &[usize]) {
+        let specs = &self.specs;
+        let started = in_parallel(nodes.len(), |number| specs[nodes[number]].start());
+        nodes.iter().zip(started).for_each(|(at, node)| self.nodes[*at] = Some(node));
+    }
+
+    /// The nodes that run.
+    pub fn running(&self) -> Vec<usize> {
+        (0..N).filter(|at| self.nodes[*at].is_some()).collect()
+    }
+
+    /// Kills these nodes, and starts them again once all are down.
+    pub fn restart(&mut self, nodes: &[usize]) {
+        nodes.iter().for_each(|at| self.kill(*at));
+        self.revive_together(nodes);
     }
 }

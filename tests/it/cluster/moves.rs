@@ -36,7 +36,7 @@ mod contents;
 mod disks;
 mod downsampling;
 mod etcd;
-mod etcd_proxy;
+pub mod etcd_proxy;
 mod kills;
 mod prometheus;
 mod restarts;

@@ -5,18 +5,30 @@
 
 use super::machines::{NodeSpec, TestCluster, free_ports, prepare};
 use crate::harness::{
-    Client, Node, PATIENCE, Response, encode_form, now_ms, parse_exposition, until, wait_until,
-    write_body,
+    Client, PATIENCE, encode_form, now_ms, parse_exposition, until, wait_until, write_body,
 };
 use serde_json::{Value as Json, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::net::TcpStream;
-use std::time::Duration;
+use std::ops::Range;
+use std::time::{Duration, Instant};
 
-const PODS: i64 = 24;
+pub const PODS: i64 = 24;
 const WINDOWS: i64 = 5;
+/// A window is open for at least so many further windows.
+pub const OPEN_WINDOWS: i64 = 15;
 const RULES: &str = "/r2/v1/namespaces/default";
+/// Selects all that the rules make of `hits`.
+pub const ALL: &str = r#"{app="shop"}"#;
+
+/// The steps of a rollup rule: transformations, and the word `rollup`.
+pub type Steps = [&'static str; 3];
+pub const ADD_LAST: Steps = ["Increase", "rollup", "Add"];
+pub const ADD_FIRST: Steps = ["Increase", "Add", "rollup"];
+/// The name of a rollup's series, and its steps.
+pub type Rollup = (&'static str, Steps);
+pub const ROLLUPS: [Rollup; 2] = [("hits_by_app", ADD_LAST), ("hits_of_pods", ADD_FIRST)];
 
 /// Values by the name or pod of their series, and by the number of their window.
 pub type Values = BTreeMap<(String, i64), f64>;
@@ -24,19 +36,43 @@ pub type Values = BTreeMap<(String, i64), f64>;
 /// Counters `hits` of some pods, with samples at the same times.
 pub struct Hits {
     /// The start of the first window.
-    begin_ms: i64,
+    pub begin_ms: i64,
     /// The values, by pod and by milliseconds since `begin_ms`.
-    samples: BTreeMap<(i64, i64), f64>,
+    pub samples: BTreeMap<(i64, i64), f64>,
+    /// The rollups that are expected.
+    pub rollups: Vec<Rollup>,
 }
 
 impl Hits {
     pub fn new() -> Self {
-        Self { begin_ms: now_ms() / 1000 * 1000, samples: BTreeMap::new() }
+        Self::since(0, &ROLLUPS[..1])
+    }
+
+    /// The first window began so many seconds ago, so it is due earlier.
+    pub fn since(seconds: i64, rollups: &[Rollup]) -> Self {
+        let begin_ms = (now_ms() / 1000 - seconds) * 1000;
+        Self { begin_ms, samples: BTreeMap::new(), rollups: rollups.to_vec() }
+    }
+
+    /// The number of the window that a sample with the current time belongs to.
+    pub fn current_window(&self) -> i64 {
+        (now_ms() - self.begin_ms) / 1000
     }
 
     /// Writes a sample of each pod so far into each of the first `windows`.
     pub fn write(&mut self, client: &mut Client, into_ms: i64, windows: i64) {
-        let times = || (0..windows).map(|window| window * 1000 + into_ms);
+        self.write_into(client, into_ms, 0..windows);
+    }
+
+    /// [`Self::write`] for any windows.
+    pub fn write_into(&mut self, client: &mut Client, into_ms: i64, windows: Range<i64>) {
+        let body = self.add(&windows.map(|window| window * 1000 + into_ms).collect::<Vec<_>>());
+        wait_until("the write is accepted", || client.remote_write(&body).status < 300);
+    }
+
+    /// Adds a sample of each pod at these times since `begin_ms`, and returns them as a request.
+    pub fn add(&mut self, times_ms: &[i64]) -> Vec<u8> {
+        let times = || times_ms.iter().copied();
         let value = |pod: i64, ms: i64| ((pod + 1) * ms) as f64;
         let pods: Vec<_> = (0..PODS).map(|pod| pod.to_string()).collect();
         let mut series = Vec::new();
@@ -46,43 +82,65 @@ impl Hits {
             series.push(([("__name__", "hits"), ("app", "shop"), ("pod", name.as_str())], samples));
         }
         let series: Vec<_> = series.iter().map(|(labels, all)| (&labels[..], &all[..])).collect();
-        let body = write_body(&series);
-        wait_until("the write is accepted", || client.remote_write(&body).status < 300);
+        write_body(&series)
     }
 
-    /// Each pod's sum, and over all pods the running sum of their increases: that of their last
-    /// values.
+    /// Each pod's sum, and the rollups. The running sum of a counter's increases is its last value.
     pub fn expected(&self) -> Values {
-        let (mut values, mut last) = (Values::new(), BTreeMap::new());
+        let mut values = Values::new();
+        let mut last: BTreeMap<i64, BTreeMap<i64, f64>> = BTreeMap::new();
         for ((pod, ms), value) in &self.samples {
             *values.entry((pod.to_string(), ms / 1000)).or_default() += value;
-            last.insert((pod, ms / 1000), value);
+            last.entry(ms / 1000).or_default().insert(*pod, *value);
         }
-        for ((_, window), value) in last {
-            *values.entry(("hits_by_app".to_owned(), window)).or_default() += value;
+        let mut so_far = BTreeMap::new();
+        for (window, of_window) in last {
+            so_far.extend(of_window.clone());
+            for (name, steps) in &self.rollups {
+                // Only a running sum after the rollup keeps a pod that has no sample in a window.
+                let pods = if *steps == ADD_LAST { &so_far } else { &of_window };
+                values.insert(((*name).to_owned(), window), pods.values().sum());
+            }
         }
         values
     }
 
     /// The content of the aggregated namespace; `None` if the query is rejected.
     pub fn read(&self, client: &mut Client, selector: &str) -> Option<Values> {
-        std::thread::sleep(Duration::from_millis(100));
-        let path =
-            format!("/api/v1/query?{}", encode_form(&[("query", &format!("{selector}[10m]"))]));
-        let headers = [("M3-Metrics-Type", "aggregated"), ("M3-Storage-Policy", "1s:72h")];
-        let response =
-            Some(client.send("GET", &path, &headers, b"")).filter(|one| one.status == 200)?;
-        let mut values = Values::new();
-        for series in response.json()["data"]["result"].as_array().unwrap() {
-            let label = |name: &str| series["metric"][name].as_str();
-            let name = label("pod").or(label("__name__")).unwrap_or_default();
-            for point in series["values"].as_array().unwrap() {
-                let window = point[0].as_f64().unwrap() as i64 - self.begin_ms / 1000 - 1;
-                let value = point[1].as_str().unwrap().parse().unwrap();
-                assert_eq!(values.insert((name.to_owned(), window), value), None, "{series}");
+        read_windows(client, &format!("{selector}[1d]"), self.begin_ms)
+    }
+
+    /// Waits until the windows for which `is_meant` holds are `expected`, whatever they are before.
+    #[track_caller]
+    pub fn wait_for(&self, client: &mut Client, expected: &Values, is_meant: impl Fn(i64) -> bool) {
+        let begun = Instant::now();
+        loop {
+            let seen = self.read(client, ALL).unwrap_or_default();
+            let keys: BTreeSet<_> = seen.keys().chain(expected.keys()).collect();
+            let mut wrong: Vec<_> =
+                keys.into_iter().map(|at| (at.1, &at.0, seen.get(at), expected.get(at))).collect();
+            wrong.retain(|(window, _, seen, expected)| is_meant(*window) && seen != expected);
+            if wrong.is_empty() {
+                return;
             }
+            wrong.sort_by_key(|one| one.0);
+            let windows: BTreeSet<_> = wrong.iter().map(|one| one.0).collect();
+            assert!(
+                begun.elapsed() < PATIENCE,
+                "{} values are wrong, in the windows {windows:?} after {} ms. \
+                 The first, as (window, series, seen, expected): {:?}",
+                wrong.len(),
+                self.begin_ms,
+                &wrong[..wrong.len().min(30)]
+            );
+            std::thread::sleep(Duration::from_millis(300));
         }
-        Some(values)
+    }
+
+    /// Waits until all windows have the values of [`Self::expected`].
+    #[track_caller]
+    pub fn wait_until_exact(&self, client: &mut Client) {
+        self.wait_for(client, &self.expected(), |_| true);
     }
 
     /// Waits for the first `windows`. No value is ever seen but the right one, or that from
@@ -90,7 +148,7 @@ impl Hits {
     pub fn watch(&self, client: &mut Client, windows: i64, before: &Values) {
         let expected = self.expected();
         until("the windows have their values", PATIENCE, || {
-            let seen = self.read(client, r#"{app="shop"}"#)?;
+            let seen = self.read(client, ALL)?;
             for (at, value) in &seen {
                 let right = [expected.get(at), before.get(at)];
                 assert!(right.contains(&Some(value)), "{at:?} is {value}, not one of {right:?}");
@@ -99,6 +157,26 @@ impl Hits {
             seen.iter().filter(is_meant).eq(expected.iter().filter(is_meant)).then_some(())
         });
     }
+}
+
+/// The result of a range selector in the aggregated namespace; `None` if the query is rejected.
+pub fn read_windows(client: &mut Client, query: &str, begin_ms: i64) -> Option<Values> {
+    std::thread::sleep(Duration::from_millis(100));
+    let path = format!("/api/v1/query?{}", encode_form(&[("query", query)]));
+    let headers = [("M3-Metrics-Type", "aggregated"), ("M3-Storage-Policy", "1s:72h")];
+    let response =
+        Some(client.send("GET", &path, &headers, b"")).filter(|one| one.status == 200)?;
+    let mut values = Values::new();
+    for series in response.json()["data"]["result"].as_array().unwrap() {
+        let label = |name: &str| series["metric"][name].as_str();
+        let name = label("pod").or(label("__name__")).unwrap_or_default();
+        for point in series["values"].as_array().unwrap() {
+            let window = point[0].as_f64().unwrap() as i64 - begin_ms / 1000 - 1;
+            let value = point[1].as_str().unwrap().parse().unwrap();
+            assert_eq!(values.insert((name.to_owned(), window), value), None, "{series}");
+        }
+    }
+    Some(values)
 }
 
 /// Creates the aggregated namespace, and waits until all nodes make so many outputs of `hits`.
@@ -113,21 +191,22 @@ pub fn create_aggregated<const N: usize>(
         "aggregationOptions": { "aggregations": [{ "aggregated": true, "attributes": {
             "resolutionDuration": "1s", "downsampleOptions": { "all": holds_all } } }] } } });
     let path = "/api/v1/services/m3db/namespace";
-    cluster.client(1).post_json(path, &namespace.to_string()).expect(200);
+    cluster.client(0).post_json(path, &namespace.to_string()).expect(200);
     wait_for_outputs(cluster, outputs);
 }
 
-fn wait_for_outputs<const N: usize>(cluster: &TestCluster<N>, count: usize) {
+/// Waits until the rules of all nodes that take queries make so many outputs of `hits`.
+pub fn wait_for_outputs<const N: usize>(cluster: &TestCluster<N>, count: usize) {
     let series = json!({ "labels": { "__name__": "hits", "app": "shop", "pod": "0" } }).to_string();
-    for node in cluster.nodes.iter().flatten() {
+    for at in cluster.running().into_iter().filter(|at| !cluster.specs[*at].is_aggregator()) {
         until("every node has the rules", PATIENCE, || {
-            let reported = node.client().post_json("/api/v1/rules/explain", &series).json();
+            let reported = cluster.client(at).post_json("/api/v1/rules/explain", &series).json();
             (reported["data"]["outputs"].as_array()?.len() == count).then_some(())
         });
     }
 }
 
-fn configured_rules(last_steps: [&str; 2]) -> Json {
+fn configured_rules(steps: Steps) -> Json {
     let policies = json!([{ "resolution": "1s", "retention": "72h" }]);
     let step = |step| match step {
         "rollup" => json!({ "rollup": { "metricName": "hits_by_app", "groupBy": ["app"],
@@ -141,25 +220,50 @@ fn configured_rules(last_steps: [&str; 2]) -> Json {
             { "name": "sums", "filter": "__name__:hits", "aggregations": ["Sum"],
                 "storagePolicies": policies, "tags": [{ "name": "of", "value": "second" }] }],
         "rollupRules": [{ "name": "by app", "filter": "__name__:hits", "storagePolicies": policies,
-            "transforms": [step("Increase"), step(last_steps[0]), step(last_steps[1])] }] } })
+            "transforms": steps.map(step) }] } })
 }
 
-/// Has each series of `hits` summed up, by R2's routes.
-pub fn add_mapping(client: &mut Client) {
+/// Creates a rule by R2's routes, and returns its path. `kind` is `mapping` or `rollup`.
+pub fn add_rule(client: &mut Client, kind: &str, rule: &Json) -> String {
+    let path = format!("{RULES}/{kind}-rules");
+    let created = client.post_json(&path, &rule.to_string()).expect(201).json();
+    format!("{path}/{}", created["id"].as_str().unwrap())
+}
+
+/// Creates the set of rules, and has each series of `hits` summed up. Returns that rule's path.
+pub fn add_mapping(client: &mut Client) -> String {
     client.post_json("/r2/v1/namespaces", r#"{"id":"default"}"#).expect(201);
     let sums = json!({ "name": "sums", "filter": "__name__:hits", "aggregation": ["Sum"],
         "storagePolicies": ["1s:72h"], "tags": [{ "name": "of", "value": "second" }] });
-    client.post_json(&format!("{RULES}/mapping-rules"), &sums.to_string()).expect(201);
+    add_rule(client, "mapping", &sums)
 }
 
-/// Has `hits` rolled up into a running sum, after the transformation `first`.
-pub fn add_rollup(client: &mut Client, first: &str) -> Response {
-    let rollup = json!({ "newName": "hits_by_app", "tags": ["app"], "aggregation": ["Sum"] });
-    let pipeline =
-        json!([{ "transformation": first }, { "rollup": rollup }, { "transformation": "Add" }]);
-    let rule = json!({ "name": "by app", "filter": "__name__:hits",
+/// Keeps the series that match `filter` out of the unaggregated namespace. Returns the rule's path.
+pub fn add_drop(client: &mut Client, filter: &str) -> String {
+    let drop = json!({ "name": "drop", "filter": filter, "dropPolicy": 2 });
+    let path = add_rule(client, "mapping", &drop);
+    client.post_json("/api/v1/services/m3db/namespace/ready", r#"{"name":"seconds"}"#).expect(200);
+    path
+}
+
+/// Has `hits` rolled up into the series `name`. Returns the rule's path.
+pub fn add_rollup(client: &mut Client, name: &str, steps: &[&str]) -> String {
+    let step = |step: &&str| match *step {
+        "rollup" => {
+            json!({ "rollup": { "newName": name, "tags": ["app"], "aggregation": ["Sum"] } })
+        }
+        "Last" => json!({ "aggregation": step }),
+        _ => json!({ "transformation": step }),
+    };
+    let pipeline: Vec<_> = steps.iter().map(step).collect();
+    let rule = json!({ "name": name, "filter": "__name__:hits", "keepOriginal": true,
         "targets": [{ "pipeline": pipeline, "storagePolicies": ["1s:72h"] }] });
-    client.post_json(&format!("{RULES}/rollup-rules"), &rule.to_string())
+    add_rule(client, "rollup", &rule)
+}
+
+/// [`add_rollup`] for each of them.
+pub fn add_rollups(client: &mut Client, rollups: &[Rollup]) -> Vec<String> {
+    rollups.iter().map(|(name, steps)| add_rollup(client, name, steps)).collect()
 }
 
 /// Only c has rules in its configuration, and only c listens for lines.
@@ -167,7 +271,7 @@ pub fn add_rollup(client: &mut Client, first: &str) -> Response {
 fn windows_are_right_after_their_leader_died_with_a_stale_replica_and_without_etcd() {
     let Some((etcd, specs)) = prepare() else { return };
     let [carbon, statsd] = free_ports().map(|port| format!("127.0.0.1:{port}"));
-    let coordinator = json!({ "downsample": configured_rules(["rollup", "Add"]),
+    let coordinator = json!({ "downsample": configured_rules(ADD_LAST),
         "carbon": { "ingester": { "listenAddress": carbon } },
         "statsd": { "listenAddress": statsd, "flushInterval": "1s" } });
     specs[2].configure(&json!({ "coordinator": coordinator }).to_string());
@@ -223,11 +327,9 @@ fn with_replicas(replicas: u32) {
     let without_shards = NodeSpec::new("d", &three.etcd).start();
     let mut client = three.client(2);
     add_mapping(&mut client);
-    let rejected = add_rollup(&mut client, "Add").expect(400).text();
-    assert!(rejected.contains("in a cluster Add can only be the last step"), "{rejected}");
-    add_rollup(&mut client, "Increase").expect(201);
-    create_aggregated(&three, false, 2);
-    let mut hits = Hits::new();
+    add_rollups(&mut client, &ROLLUPS);
+    create_aggregated(&three, false, 3);
+    let mut hits = Hits::since(0, &ROLLUPS);
     hits.write(&mut three.client(0), 100, WINDOWS);
     hits.write(&mut three.client(1), 500, WINDOWS);
     hits.watch(&mut client, 1, &Values::new());
@@ -238,7 +340,7 @@ fn with_replicas(replicas: u32) {
     three.revive(0);
     hits.watch(&mut client, WINDOWS, &Values::new());
     let held = [0, 1, 2].map(|at| three.node(at).metric(r#"m3ring_series{namespace="seconds"}"#));
-    assert_eq!(held.iter().sum::<f64>(), (PODS + 1) as f64 * f64::from(replicas), "{held:?}");
+    assert_eq!(held.iter().sum::<f64>(), (PODS + 2) as f64 * f64::from(replicas), "{held:?}");
 
     // The selector matches only samples: their values have to follow.
     let before = hits.expected();
@@ -254,21 +356,21 @@ fn with_replicas(replicas: u32) {
 }
 
 #[test]
-fn configured_rules_come_and_go_with_their_node_unless_a_cluster_cannot_carry_them_out() {
+fn configured_rules_come_and_go_with_their_node_and_running_sums_survive_a_restart() {
     let Some(mut three) = TestCluster::start(3) else { return };
-    let rules =
-        |steps| json!({ "coordinator": { "downsample": configured_rules(steps) } }).to_string();
-    three.kill(2);
-    three.specs[2].configure(&rules(["Add", "rollup"]));
-    let rejected = Node::try_start_in(&three.specs[2].dir, &["-f", "n.yml", "-f", "more.yml"]);
-    let error = rejected.unwrap_err().stderr;
-    assert!(error.contains(r#""by app": in a cluster Add can only be the last step"#), "{error}");
-    three.specs[2].configure(&rules(["rollup", "Add"]));
-    three.revive(2);
+    let rules = json!({ "coordinator": { "downsample": configured_rules(ADD_FIRST) } });
+    three.specs[2].configure(&rules.to_string());
+    three.restart(&[2]);
     create_aggregated(&three, false, 2);
-    three.kill(2);
+    let mut hits = Hits::since(12, &[("hits_by_app", ADD_FIRST)]);
+    hits.write(&mut three.client(0), 100, 2);
+    hits.wait_until_exact(&mut three.client(0));
+    three.restart(&[0, 1, 2]);
+    let open = hits.current_window() - 12;
+    hits.write_into(&mut three.client(0), 100, open..open + 2);
+    hits.wait_until_exact(&mut three.client(1));
     three.specs[2].configure("{}");
-    three.revive(2);
+    three.restart(&[2]);
     wait_for_outputs(&three, 0);
 }
 
@@ -288,9 +390,7 @@ fn a_replica_catches_up_on_samples_from_before_and_after_a_rule_that_drops_them(
     });
     three.nodes[2].take().unwrap().terminate();
     hits.write(&mut client, 100, WINDOWS);
-    let drop = json!({ "name": "drop", "filter": "__name__:hits", "dropPolicy": 2 });
-    client.post_json(&format!("{RULES}/mapping-rules"), &drop.to_string()).expect(201);
-    client.post_json("/api/v1/services/m3db/namespace/ready", r#"{"name":"seconds"}"#).expect(200);
+    add_drop(&mut client, "__name__:hits");
     hits.write(&mut client, 500, WINDOWS);
     three.revive(2);
     let digests = |at| three.digests(at);

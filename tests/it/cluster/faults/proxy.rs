@@ -1,8 +1,9 @@
-//! The network between three nodes: a TCP proxy on the loopback before each of them.
+//! The network between nodes: a TCP proxy on the loopback before each of them.
 //!
 //! A proxy learns the caller from a connection's greeting, and forwards frame by frame. So it can
 //! partition any two nodes in either direction, and corrupt exactly one frame.
 
+use crate::cluster::machines::IDS;
 use crate::harness::Random;
 use m3_peer::frame::{HEAD_BYTES, Head, Kind};
 use m3_peer::greeting::{Hello, TICKET_BYTES, TargetCore};
@@ -13,7 +14,6 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, mpsc};
 use std::thread::{sleep, spawn};
 use std::time::{Duration, Instant};
 
-pub const IDS: [&str; 3] = ["a", "b", "c"];
 /// The delay of a late frame. Linux waits as long before it retransmits a lost segment.
 pub const DELAY: Duration = Duration::from_millis(200);
 /// Frames on their way in one direction of a connection; the sender waits with further ones.
@@ -41,9 +41,9 @@ pub enum Corruption {
     Truncation,
 }
 
-/// The three proxies, which end with the value.
+/// The proxies, which end with the value.
 pub struct Proxy {
-    pub addrs: [SocketAddr; 3],
+    pub addrs: Vec<SocketAddr>,
     shared: Arc<Shared>,
 }
 
@@ -54,7 +54,7 @@ struct Shared {
 
 struct State {
     /// The state of each path, by sender and receiver.
-    ways: [[Route; 3]; 3],
+    ways: Vec<Vec<Route>>,
     next_corruption: Option<Corruption>,
     connections: Vec<Arc<Connection>>,
     random: Random,
@@ -80,22 +80,23 @@ struct Frame {
 
 impl Proxy {
     /// Proxies before the nodes that listen at `peer_addrs`.
-    pub fn start(peer_addrs: [SocketAddr; 3], random: Random) -> Self {
-        let (ways, connections) = ([[Route::Open; 3]; 3], Vec::new());
+    pub fn start(peer_addrs: &[SocketAddr], random: Random) -> Self {
+        let ways = vec![vec![Route::Open; peer_addrs.len()]; peer_addrs.len()];
+        let connections = Vec::new();
         let state = State { ways, next_corruption: None, connections, random, has_ended: false };
         let shared = Arc::new(Shared { state: Mutex::new(state), changed: Condvar::new() });
-        let addrs = [0, 1, 2].map(|to| {
+        let addrs = peer_addrs.iter().copied().enumerate().map(|(to, peer_addr)| {
             let listener = TcpListener::bind("127.0.0.1:0").unwrap();
             let (addr, shared) = (listener.local_addr().unwrap(), Arc::clone(&shared));
             spawn(move || {
                 for caller in listener.incoming().take_while(|_| !shared.lock().has_ended) {
                     let shared = Arc::clone(&shared);
-                    spawn(move || shared.serve(caller?, to, peer_addrs[to]));
+                    spawn(move || shared.serve(caller?, to, peer_addr));
                 }
             });
             addr
         });
-        Self { addrs, shared }
+        Self { addrs: addrs.collect(), shared }
     }
 
     pub fn set(&self, from: usize, to: usize, way: Route) {
@@ -116,11 +117,12 @@ impl Proxy {
 
     /// Sets all ways from and to a node.
     pub fn set_around(&self, node: usize, way: Route) {
-        (1..3).for_each(|further| self.set_between(node, (node + further) % 3, way));
+        let others = (0..self.addrs.len()).filter(|other| *other != node);
+        others.for_each(|other| self.set_between(node, other, way));
     }
 
     pub fn set_all(&self, way: Route) {
-        (0..3).for_each(|node| self.set_around(node, way));
+        (0..self.addrs.len()).for_each(|node| self.set_around(node, way));
     }
 
     /// Corrupts the next request or response on an intact connection.
@@ -163,7 +165,7 @@ impl Shared {
         caller.read_exact(&mut ticket)?;
         let greeting = Frame::read(&caller)?.bytes;
         let hello = Hello::decode(&greeting[HEAD_BYTES..]).map_err(io::Error::other)?;
-        let from = IDS.iter().position(|id| **id == *hello.me.node).expect("one of the three");
+        let from = IDS.iter().position(|id| **id == *hello.me.node).expect("one of the nodes");
         let mut state = self.passable(from, to);
         if state.ways[from][to] == Route::Refused {
             return Ok(());

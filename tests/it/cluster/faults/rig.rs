@@ -1,8 +1,8 @@
 //! Three nodes behind their proxies, and the ledger of all that was sent to them.
 
 use super::load::{Load, Request, spread};
-use super::proxy::{IDS, Proxy};
-use crate::cluster::machines::{NodeSpec, TestCluster};
+use super::proxy::Proxy;
+use crate::cluster::machines::{IDS, NodeSpec, TestCluster};
 use crate::harness::{Random, TempDir, wait_until};
 use crate::ledger::{Ledger, Writer};
 use m3_testing::Etcd;
@@ -34,7 +34,7 @@ pub fn others(node: usize) -> [usize; 2] {
 impl Rig {
     /// `None` if there is no etcd.
     pub fn start(name: &str, etcd_members: usize) -> Option<Self> {
-        Self::start_in(name, etcd_members, IDS.map(|id| Arc::new(TempDir::new(id))))
+        Self::start_in(name, etcd_members, ALL.map(|at| Arc::new(TempDir::new(IDS[at]))))
     }
 
     pub fn start_in(name: &str, etcd_members: usize, dirs: [Arc<TempDir>; 3]) -> Option<Self> {
@@ -42,7 +42,7 @@ impl Rig {
         let mut random = Random::new(name);
         let mut specs = ALL.map(|at| NodeSpec::in_dir(IDS[at], &etcd, Arc::clone(&dirs[at])));
         let peer_addrs = specs.each_ref().map(NodeSpec::peer_addr);
-        let proxy = Proxy::start(peer_addrs, Random::from_seed(random.next()));
+        let proxy = Proxy::start(&peer_addrs, Random::from_seed(random.next()));
         for (at, spec) in specs.iter_mut().enumerate() {
             spec.proxy_port = Some(proxy.addrs[at].port());
             spec.cores = CORES[at];

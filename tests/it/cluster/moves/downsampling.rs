@@ -1,8 +1,7 @@
 //! Downsampled values are exact across moves, also if the downsampling leader is replaced.
 
 use super::rig::{COORDINATOR, Rig, Shape, Step};
-use crate::cluster::windows::{Hits, Values, add_mapping, add_rollup, create_aggregated};
-use crate::harness::wait_until;
+use crate::cluster::windows::{ADD_LAST, Hits, Values, add_mapping, add_rollup, create_aggregated};
 
 /// Enough for windows to become due during both changes.
 const WINDOWS: i64 = 15;
@@ -13,7 +12,7 @@ fn windows_are_exact(shape: Shape) {
     let Some(mut rig) = Rig::start("moves_downsampling", shape) else { return };
     let mut client = rig.cluster.client(COORDINATOR);
     add_mapping(&mut client);
-    add_rollup(&mut client, "Increase").expect(201);
+    add_rollup(&mut client, "hits_by_app", &ADD_LAST);
     create_aggregated(&rig.cluster, false, 2);
     let mut hits = Hits::new();
     hits.write(&mut client, 100, WINDOWS);
@@ -40,8 +39,7 @@ fn windows_are_exact(shape: Shape) {
         rig.conclude(&replace);
     });
     // A window may be computed between the parts of a late write, so only the end result counts.
-    let expected = Some(hits.expected());
-    wait_until("the windows are exact", || hits.read(&mut client, r#"{app="shop"}"#) == expected);
+    hits.wait_until_exact(&mut client);
 }
 
 #[test]
