@@ -90,11 +90,11 @@ impl Writer {
         Ok(namespace(&self.node, storage)?.id)
     }
 
-    /// Waits for a moment, if memory is about to become free and `until` has not passed. Returns
-    /// whether it did.
+    /// Pauses a write that does not fit, if memory may become free before `until`. Returns whether
+    /// it did; otherwise the write must be rejected.
     pub async fn wait_for_memory(&self, until: Monotonic) -> bool {
         self.node.flusher.update_relief();
-        self.shared.storage.memory.budget().wait(until).await
+        self.shared.storage.memory.budget().delay_write(until).await
     }
 
     /// Stores a batch. `recycle` gets it as soon as it is not needed, while its memory is still in

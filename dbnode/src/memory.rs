@@ -82,7 +82,6 @@ pub struct NoMemory {
 #[derive(Debug)]
 pub struct Memory {
     budget: Arc<Budget>,
-    rejected_writes: AtomicU64,
     rejected_queries: AtomicU64,
     /// Whether a write was rejected and little memory has been freed since.
     writes_wait: AtomicBool,
@@ -99,8 +98,8 @@ impl Memory {
     }
 
     fn within(budget: Arc<Budget>) -> Self {
-        let (rejected_writes, rejected_queries, writes_wait) = Default::default();
-        Self { budget, rejected_writes, rejected_queries, writes_wait }
+        let (rejected_queries, writes_wait) = Default::default();
+        Self { budget, rejected_queries, writes_wait }
     }
 
     /// The budget, for reservations made before a request is dispatched.
@@ -121,19 +120,18 @@ impl Memory {
         self.budget.is_full() && (!self.collect() || self.budget.is_full())
     }
 
-    /// Whether little memory is left.
+    /// Whether little memory is left, or too little for a write that waits.
     #[must_use]
     pub fn is_scarce(&self) -> bool {
-        !self.budget.has_room(self.limit() / SCARCE_PART)
+        !self.budget.has_room(self.limit() / SCARCE_PART) || self.budget.has_waiting_writes()
     }
 
     /// Whether so little is left that writes should wait for more.
-    #[must_use]
-    pub fn is_short(&self) -> bool {
+    fn is_short(&self) -> bool {
         !self.budget.has_room((self.limit() / WAIT_PART).min(WAIT_ROOM_MAX))
     }
 
-    /// Delays a write while memory is short and more is about to be freed, at most until `until`.
+    /// Delays a request while memory is short and more is about to be freed, at most until `until`.
     /// Returns whether the limit is still reached.
     pub async fn wait(&self, until: Monotonic) -> bool {
         while self.is_short() && self.budget.wait(until).await {}
@@ -160,30 +158,34 @@ impl Memory {
     /// Writes and queries rejected since startup.
     #[must_use]
     pub fn rejected(&self) -> (u64, u64) {
-        let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        (read(&self.rejected_writes), read(&self.rejected_queries))
+        (self.budget.rejected_writes(), self.rejected_queries.load(Ordering::Relaxed))
     }
 
     /// Admits a write unless the limit is reached, or was reached and little has been freed since.
-    /// Waits first if memory is about to be freed.
+    /// Waits first if memory may be freed.
     pub async fn admit_write(&self) -> Result<(), NoMemory> {
-        let is_full = self.wait(time::now().plus(WAIT_MAX)).await;
         let waits = self.writes_wait.load(Ordering::Relaxed);
-        if is_full || waits && !self.budget.has_room(self.limit() / FREE_AGAIN_PART) {
-            return Err(self.reject_write());
-        }
+        let room = if waits { self.limit() / FREE_AGAIN_PART } else { 0 };
+        self.wait_for_room(room, time::now().plus(WAIT_MAX)).await?;
         if waits {
             self.writes_wait.store(false, Ordering::Relaxed);
         }
         Ok(())
     }
 
-    /// Counts a write (or its remainder) as rejected, and returns the error.
-    #[must_use]
-    pub fn reject_write(&self) -> NoMemory {
-        self.rejected_writes.fetch_add(1, Ordering::Relaxed);
-        self.writes_wait.store(true, Ordering::Relaxed);
-        self.rejection("the write is rejected for now")
+    /// Lets an admitted write continue once the limit is not reached, or rejects its remainder.
+    pub async fn continue_write(&self, until: Monotonic) -> Result<(), NoMemory> {
+        self.wait_for_room(0, until).await
+    }
+
+    async fn wait_for_room(&self, room: u64, until: Monotonic) -> Result<(), NoMemory> {
+        while self.wait(until).await || room > 0 && !self.budget.has_room(room) {
+            if !self.budget.delay_write(until).await {
+                self.writes_wait.store(true, Ordering::Relaxed);
+                return Err(self.rejection("the write is rejected for now"));
+            }
+        }
+        Ok(())
     }
 
     /// Lets a query start or continue, unless the limit is reached.
@@ -230,7 +232,7 @@ mod tests {
     use m3_io::budget::{Budget, LOOK_EVERY};
     use m3_io::driver::Driver;
     use m3_io::time;
-    use std::pin::pin;
+    use std::pin::{Pin, pin};
     use std::sync::atomic::{AtomicU64, Ordering};
     use std::task::{Context, Poll, Waker};
 
@@ -261,18 +263,63 @@ mod tests {
         }
     }
 
+    /// Whether `future` is still waiting after it has checked a few times.
+    async fn waits<T>(future: Pin<&mut impl Future<Output = T>>) -> bool {
+        time::timeout(3 * LOOK_EVERY, future).await.is_err()
+    }
+
+    fn run(test: impl Future<Output = ()>) {
+        m3_io::runtime::run_here(Driver::Epoll, test).unwrap();
+    }
+
     #[test]
-    fn a_write_waits_only_while_memory_is_about_to_become_free() {
-        let memory = Memory::within(Budget::reading(3200, || 3200));
-        assert!(ready(memory.admit_write()).is_err());
-        let waited = m3_io::runtime::run_here(Driver::Epoll, async {
+    fn a_write_keeps_waiting_between_two_releases() {
+        let memory = Memory::within(Budget::reading(3200, || 3000));
+        let in_flight = memory.budget.reserve(200).unwrap();
+        assert!(ready(memory.admit_write()).is_err(), "nothing has been freed so far");
+        run(async {
             let relief = memory.budget.relief();
-            let mut write = pin!(memory.admit_write());
-            let is_waiting = time::timeout(10 * LOOK_EVERY, write.as_mut()).await.is_err();
+            let mut first = pin!(memory.admit_write());
+            assert!(waits(first.as_mut()).await);
             drop(relief);
-            (is_waiting, write.await.is_err())
+            let (mut second, mut body) = (pin!(memory.admit_write()), memory.budget.nothing());
+            let mut third = pin!(body.extend_soon(1));
+            assert!(waits(first.as_mut()).await, "it began before the release ended");
+            assert!(waits(second.as_mut()).await, "it began just after that");
+            assert!(waits(third.as_mut()).await, "its body is still arriving");
+            drop(in_flight);
+            assert!(first.await.is_ok() && second.await.is_ok() && third.await);
         });
-        assert_eq!(waited.unwrap(), (true, true), "it waited, and was rejected in the end");
+        assert_eq!(memory.rejected(), (1, 0));
+    }
+
+    /// With a large limit, writes resume only with more room than that at which they are delayed.
+    #[test]
+    fn a_write_waits_for_the_room_at_which_writes_resume() {
+        const GIB: u64 = 1 << 30;
+        let memory = Memory::within(Budget::reading(32 * GIB, || 30 * GIB));
+        let mut held = memory.budget.reserve(2 * GIB).unwrap();
+        assert!(ready(memory.admit_write()).is_err());
+        held.settle(GIB / 2);
+        run(async {
+            let _relief = memory.budget.relief();
+            let mut write = pin!(memory.admit_write());
+            assert!(waits(write.as_mut()).await);
+            drop(held);
+            assert!(write.await.is_ok());
+        });
+    }
+
+    #[test]
+    fn memory_is_scarce_while_a_large_body_waits() {
+        let memory = Memory::within(Budget::reading(3200, || 1600));
+        run(async {
+            let (_relief, mut body) = (memory.budget.relief(), memory.budget.nothing());
+            let mut write = pin!(body.extend_soon(2000));
+            assert!(!memory.is_scarce());
+            assert!(waits(write.as_mut()).await && memory.is_scarce());
+        });
+        assert!(!memory.is_scarce());
     }
 
     #[test]

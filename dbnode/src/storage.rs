@@ -333,8 +333,12 @@ impl DbNode {
         while done < samples.len() {
             if done > 0 {
                 // Aggregated values skip the check: they are few, and nobody would resend them.
-                if to.origin != Origin::Windows && self.flusher.wait_for_memory(until).await {
-                    break;
+                if to.origin != Origin::Windows {
+                    self.flusher.update_relief();
+                    if let Err(full) = self.state.shared.memory.continue_write(until).await {
+                        response.counts.unavailable.add((samples.len() - done) as u64, full.text);
+                        break;
+                    }
                 }
                 m3_io::yield_now().await;
             }
@@ -356,10 +360,6 @@ impl DbNode {
                 }
             }
             done += part.len();
-        }
-        let left = (samples.len() - done) as u64;
-        if left > 0 {
-            response.counts.unavailable.add(left, self.state.shared.memory.reject_write().text);
         }
         Ok(response)
     }

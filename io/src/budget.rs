@@ -6,8 +6,8 @@
 //! about to allocate a lot first reserves it ([`Budget::reserve`]) and shrinks the reservation as
 //! the memory becomes resident. So concurrent requests cannot all count on the same free memory.
 //!
-//! Code that is about to free memory announces it ([`Budget::relief`]). While a release is pending,
-//! writes wait instead of being rejected.
+//! Code that can free memory announces it ([`Budget::relief`]). While a release is pending, and for
+//! a while after it, writes wait instead of being rejected ([`Budget::delay_write`]).
 
 #[cfg(test)]
 mod tests;
@@ -38,6 +38,11 @@ pub struct Budget {
     rejected: AtomicU64,
     /// The number of pending releases.
     relieving: AtomicU64,
+    /// When the last release ended, in microseconds since `begun`; 0 if none has.
+    released_at: AtomicU64,
+    /// The number of writes in [`Self::delay_write`].
+    waiting_writes: AtomicU64,
+    rejected_writes: AtomicU64,
     /// Time of the last reading, in microseconds since `begun`.
     read_at: AtomicU64,
     read: fn() -> u64,
@@ -60,6 +65,9 @@ impl Budget {
             reserved: AtomicU64::new(0),
             rejected: AtomicU64::new(0),
             relieving: AtomicU64::new(0),
+            released_at: AtomicU64::new(0),
+            waiting_writes: AtomicU64::new(0),
+            rejected_writes: AtomicU64::new(0),
             read_at: AtomicU64::new(0),
             read,
         })
@@ -103,16 +111,15 @@ impl Budget {
         MemoryReservation { budget: Arc::clone(self), bytes: 0 }
     }
 
-    /// Announces that memory is about to be freed, until the result is dropped.
+    /// Announces that memory is freed as soon as it is scarce, until the result is dropped.
     pub fn relief(self: &Arc<Self>) -> PendingRelease {
         self.relieving.fetch_add(1, Ordering::Relaxed);
         PendingRelease(Arc::clone(self))
     }
 
     /// Whether memory is about to become free.
-    #[must_use]
-    pub fn is_release_pending(&self) -> bool {
-        self.relieving.load(Ordering::Relaxed) > 0
+    fn is_release_pending(&self) -> bool {
+        self.relieving.load(Ordering::Acquire) > 0
     }
 
     /// Pauses briefly if memory is about to be freed and `until` has not passed. Returns whether it
@@ -123,6 +130,38 @@ impl Budget {
             time::sleep(LOOK_EVERY).await;
         }
         is_worth_it
+    }
+
+    /// Pauses a write that does not fit and may wait [`WAIT_MAX`], which ends at `until`. Returns
+    /// whether it should check again; otherwise it is counted as rejected.
+    ///
+    /// A write is rejected early only if there was nothing to free during the [`WAIT_MAX`] before
+    /// it began either. Between two flushes no release is pending, although requests in flight and
+    /// the allocators of other cores are about to return memory.
+    pub async fn delay_write(&self, until: Monotonic) -> bool {
+        let is_recent = |at| until < self.begun.plus(Duration::from_micros(at) + 2 * WAIT_MAX);
+        let may_get_room = self.is_release_pending()
+            || matches!(self.released_at.load(Ordering::Relaxed), at @ 1.. if is_recent(at));
+        if !may_get_room || time::now() >= until {
+            self.rejected_writes.fetch_add(1, Ordering::Relaxed);
+            return false;
+        }
+        self.waiting_writes.fetch_add(1, Ordering::Relaxed);
+        let _waiting = WaitingWrite(self);
+        time::sleep(LOOK_EVERY).await;
+        true
+    }
+
+    /// Whether a write is waiting because it does not fit.
+    #[must_use]
+    pub fn has_waiting_writes(&self) -> bool {
+        self.waiting_writes.load(Ordering::Relaxed) > 0
+    }
+
+    /// How many writes were rejected since the start.
+    #[must_use]
+    pub fn rejected_writes(&self) -> u64 {
+        self.rejected_writes.load(Ordering::Relaxed)
     }
 
     /// How often a reservation was rejected since the start.
@@ -141,11 +180,15 @@ impl Budget {
         )
     }
 
+    fn micros_since_begun(&self) -> u64 {
+        u64::try_from(time::now().since(self.begun).as_micros()).unwrap_or(u64::MAX)
+    }
+
     fn renew(&self) {
         if self.limit == 0 {
             return;
         }
-        let now = u64::try_from(time::now().since(self.begun).as_micros()).unwrap_or(u64::MAX);
+        let now = self.micros_since_begun();
         let last = self.read_at.load(Ordering::Relaxed);
         let is_fresh = now < last.saturating_add(FRESH_FOR.as_micros() as u64);
         // One core reads; meanwhile the others use the last reading.
@@ -176,7 +219,18 @@ pub struct PendingRelease(Arc<Budget>);
 
 impl Drop for PendingRelease {
     fn drop(&mut self) {
-        self.0.relieving.fetch_sub(1, Ordering::Relaxed);
+        self.0.released_at.fetch_max(self.0.micros_since_begun().max(1), Ordering::Relaxed);
+        // Whoever sees no pending release also sees when the last one ended.
+        self.0.relieving.fetch_sub(1, Ordering::Release);
+    }
+}
+
+/// Counts a write as waiting until dropped, which also happens if its client disconnects.
+struct WaitingWrite<'a>(&'a Budget);
+
+impl Drop for WaitingWrite<'_> {
+    fn drop(&mut self) {
+        self.0.waiting_writes.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -204,14 +258,14 @@ impl MemoryReservation {
         false
     }
 
-    /// Like [`Self::extend`], but waits for memory that is about to become free.
+    /// Like [`Self::extend`], for a write, which waits for memory that may become free.
     pub async fn extend_soon(&mut self, more: u64) -> bool {
         let until = time::now().plus(WAIT_MAX);
         loop {
             if self.extend(more) {
                 return true;
             }
-            if !self.budget.wait(until).await {
+            if !self.budget.delay_write(until).await {
                 return false;
             }
         }

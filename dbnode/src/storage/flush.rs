@@ -109,7 +109,7 @@ pub struct FlushManager {
     has_written: Cell<bool>,
     /// How often [`Self::request_cleanup`] was called, and how many of these calls are carried out.
     cleanups: Cell<(u64, u64)>,
-    /// Held while this core is about to free memory.
+    /// Held while this core can free memory.
     relief: RefCell<Option<PendingRelease>>,
     /// Held while samples are deleted from memory, to keep a flush from starting.
     pub(super) freezing: Semaphore,
@@ -305,11 +305,12 @@ impl FlushManager {
         self.state.shared.memory.wait(until).await
     }
 
-    /// Tells all cores whether this one is about to free memory, because a flush is running or due,
-    /// or because memory holds flushed samples.
+    /// Tells all cores whether this one frees memory as soon as it is scarce: a flush is running or
+    /// worth it, or memory holds flushed samples. It must not depend on whether memory is scarce
+    /// now, because another core can fill it before the next update.
     pub fn update_relief(&self) {
         let memory = &self.state.shared.memory;
-        let is_near = memory.is_scarce()
+        let is_near = memory.limit() > 0
             && (self.is_writing.get() || self.has_written.get() || self.is_flush_worth_it());
         let mut relief = self.relief.borrow_mut();
         if is_near != relief.is_some() {
@@ -321,10 +322,10 @@ impl FlushManager {
     async fn free_if_scarce(&self) {
         if self.state.shared.memory.is_scarce() && self.has_written.get() {
             self.free_written(true).await;
-            self.has_written.set(false);
             // The encoder thread's allocator holds freed memory; return it to the OS.
             let _ = self.flusher.helper.run(memory::release_all).await;
             self.state.shared.memory.collect();
+            self.has_written.set(false);
         }
     }
 
@@ -398,6 +399,7 @@ impl FlushManager {
         };
         let mut written = Vec::new();
         self.is_writing.set(true);
+        self.update_relief();
         for namespace in self.state.namespaces() {
             written.push((namespace, self.write_until_done(namespace).await));
         }

@@ -1,6 +1,8 @@
 //! Reservations count until they are settled or dropped. A limit of 0 means no limit.
 
-use super::Budget;
+use super::{Budget, WAIT_MAX};
+use crate::driver::Driver;
+use crate::{runtime, time};
 
 #[test]
 fn reservations_are_within_the_limit_all_together() {
@@ -26,6 +28,22 @@ fn only_a_budget_with_a_limit_becomes_full() {
     assert!(!none.is_full() && none.has_room(u64::MAX));
     let mut reservation = none.reserve(1 << 40).expect("there is no limit");
     reservation.settle(u64::MAX);
+}
+
+#[test]
+fn a_write_waits_only_until_its_deadline_and_if_a_release_was_recent() {
+    let budget = Budget::reading(1000, || 2000);
+    let test = async {
+        assert!(!budget.delay_write(time::now().plus(WAIT_MAX)).await, "there was no release");
+        let until = time::now().plus(WAIT_MAX);
+        drop(budget.relief());
+        assert!(budget.delay_write(until).await);
+        assert!(!budget.delay_write(time::now()).await, "its time is over");
+        let of_a_later_write = time::now().plus(2 * WAIT_MAX);
+        assert!(!budget.delay_write(of_a_later_write).await, "the release is long ago");
+    };
+    runtime::run_here(Driver::Epoll, test).unwrap();
+    assert_eq!(budget.rejected_writes(), 3);
 }
 
 #[test]
