@@ -49,16 +49,14 @@ pub fn with_deletions(
         }
         each.retain(|old| !(new.cover.includes(&old.cover()) && old.matchers == new.matchers));
         let DeletionScope { from_ns, to_ns, stamp_ms } = new.cover;
-        let (matchers, part, last_files) = (new.matchers.clone(), ShardRange::ALL, Vec::new());
-        let shards = None;
         each.push(Tombstone {
             number,
-            matchers,
-            part,
-            shards,
+            matchers: new.matchers.clone(),
+            part: ShardRange::ALL,
+            shards: None,
             from_ns,
             to_ns,
-            last_files,
+            last_files: Vec::new(),
             stamp_ms,
         });
     }
