@@ -126,9 +126,13 @@ pub(crate) fn at_path(op: &'static str, path: &Path, source: io::Error) -> io::E
     io::Error::new(source.kind(), PathError { op, path: path.to_owned(), source })
 }
 
+/// The error without the operation and the path, for a message that names them itself.
+pub fn without_path(error: &io::Error) -> &io::Error {
+    let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<PathError>());
+    inner.map_or(error, |inner| &inner.source)
+}
+
 /// The operating system's error number, even if a path was added to the error.
 pub fn os_code(error: &io::Error) -> Option<i32> {
-    error.raw_os_error().or_else(|| {
-        error.get_ref()?.downcast_ref::<PathError>().and_then(|inner| inner.source.raw_os_error())
-    })
+    without_path(error).raw_os_error()
 }

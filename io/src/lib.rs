@@ -50,7 +50,7 @@ pub mod time;
 mod uring;
 
 pub use epoch::{Drained, Epoch};
-pub use error::{Gone, IoError, PathError, os_code};
+pub use error::{Gone, IoError, PathError, os_code, without_path};
 pub use failpoint::failpoint;
 pub use local::{Gate, Notify, Pass, Permit, Semaphore};
 pub use oneshot::{PendingReply, ReplyTo, oneshot};

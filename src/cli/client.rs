@@ -20,6 +20,11 @@ const PEM_BYTES_MAX: u64 = 1 << 20;
 pub(super) enum ClientError {
     #[error(transparent)]
     Read(#[from] std::io::Error),
+    #[error(
+        "M3RING_URL is {0:?}, expected the address of a node's HTTP API with http:// or https://, \
+         as in http://db1:7201"
+    )]
+    BadUrl(String),
     #[error("M3RING_CERT_FILE needs M3RING_CA_FILE, too")]
     NoCa,
     #[error("set both M3RING_CERT_FILE and M3RING_KEY_FILE, or neither")]
@@ -67,9 +72,11 @@ pub(super) fn node(config: &Config) -> Result<Node, ClientError> {
     let rules = file.as_ref().map(WebFile::rules);
     let tls = tls_clients(rules.as_ref().and_then(|rules| rules.tls_options()))?;
     let scheme = if tls.is_empty() { "http" } else { "https" };
-    let url = variable("M3RING_URL");
-    let url =
-        url.unwrap_or_else(|| format!("{scheme}://{}", health::local_address(config.http_listen)));
+    let url = match variable("M3RING_URL") {
+        Some(url) if !Node::is_url(&url) => return Err(ClientError::BadUrl(url)),
+        Some(url) => url,
+        None => format!("{scheme}://{}", health::local_address(config.http_listen)),
+    };
     let login = match (variable("M3RING_TOKEN"), variable("M3RING_USER")) {
         (Some(token), _) => Login::Bearer(token),
         (None, Some(user)) => Login::Basic(user, variable("M3RING_PASSWORD").unwrap_or_default()),

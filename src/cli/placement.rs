@@ -365,8 +365,19 @@ pub(super) fn update(invocation: &Invocation) -> Outcome {
     }
     let mut session = Session::open(invocation)?;
     let old = session.instance(id)?;
-    let instance = json!({ "id": id, "weight": weight.unwrap_or(old.weight),
-        "isolationGroup": group.unwrap_or(&old.isolation_group),
-        "endpoint": endpoint.as_ref().unwrap_or(old).endpoint });
+    let new = Instance {
+        weight: weight.unwrap_or(old.weight),
+        isolation_group: group.unwrap_or(&old.isolation_group).to_owned(),
+        endpoint: endpoint.as_ref().unwrap_or(old).endpoint.clone(),
+        ..Instance::default()
+    };
+    let Placement { instances, replicas, .. } = &session.placement;
+    if group.is_some() {
+        check_groups(instances.values().filter(|one| one.id != *id).chain([&new]), *replicas)?;
+    }
+    let Instance { weight, isolation_group: group, endpoint, .. } = new;
+    print(&format!("new settings of {id}: group {group}, weight {weight}, endpoint {endpoint}\n"));
+    let instance =
+        json!({ "id": id, "weight": weight, "isolationGroup": group, "endpoint": endpoint });
     session.change("/update", json!({ "instances": [instance] }))
 }

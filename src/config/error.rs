@@ -1,5 +1,6 @@
 //! Configuration errors and their locations.
 
+use m3_io::without_path;
 use std::fmt;
 use std::io;
 use std::net::SocketAddr;
@@ -27,7 +28,7 @@ impl fmt::Display for Location {
 /// parser's message, so those are printed [`without_hashes`].
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
-    #[error("cannot read {}: {reason}", .file.display())]
+    #[error("cannot read {}: {}", .file.display(), without_path(.reason))]
     Read { file: PathBuf, reason: io::Error },
     #[error("{location}: not YAML: {}", without_hashes(.reason))]
     Yaml { location: Location, reason: String },

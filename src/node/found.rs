@@ -29,6 +29,8 @@ use std::path::Path;
 const NO_NAMESPACE: &str = "No namespace has been created, so samples are kept forever. \
     A cluster's node does not start with --retention.\nThe first unaggregated namespace that is created \
     gets the samples.\n";
+const ALREADY_FOUNDED: &str = "--shards, --group and --endpoint have no effect now. The number of \
+    shards is fixed;\nm3ring placement update changes the node's group and endpoint.\n";
 const NEXT_STEPS: &str = "Start it with this configuration. To grow to three replicas, start two \
     more nodes and run\n  m3ring placement add ID=HOST:PORT ID=HOST:PORT --replicas 3\n";
 
@@ -64,7 +66,9 @@ pub(crate) fn found_cluster(
     let founding = Founding { config, placement };
     if run(founding.is_member())? {
         let dir = dir.display();
-        return Ok(format!("{dir} already belongs to node {id} of a cluster: nothing to do\n"));
+        return Ok(format!(
+            "{dir} already belongs to node {id} of a cluster: nothing to do\n{ALREADY_FOUNDED}"
+        ));
     }
     let _lock = match StartupWait::new(HELD_WAIT_MAX).until_free(|| blocking::lock_dir(dir)) {
         Err(IoError::StillHeld { .. }) => return Err(FoundError::Running(dir.clone()).into()),

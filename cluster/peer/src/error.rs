@@ -64,7 +64,7 @@ pub(crate) enum HandshakeError {
         peer.node, peer.cluster, me.node, me.cluster
     )]
     OtherCluster { me: NodeIdentity, peer: NodeIdentity },
-    #[error("node {found} responds at the address of node {expected}")]
+    #[error("the node at that address has the id {found}, not {expected}")]
     OtherNode { found: Arc<str>, expected: Arc<str> },
     #[error("node {} has {} cores and no core {core}", me.node, me.cores)]
     NoSuchCore { me: NodeIdentity, core: u16 },

@@ -39,9 +39,9 @@ enum BadCandidate {
     #[error("instance {id} has the endpoint {endpoint:?}, expected host:port of its machine")]
     Endpoint { id: String, endpoint: String },
     #[error(
-        "instance {id} does not respond at {endpoint}: {why}. Start a storage node there, with \
-         that db.hostID and this cluster's etcd. The endpoint is its db.listenAddress, not the \
-         port of its API; a coordinator or a standalone node does not listen there"
+        "instance {id} does not respond at {endpoint}: {why}. The id must be the db.hostID of a \
+         running storage node with this cluster's etcd, and the endpoint its db.listenAddress, not \
+         the port of its API. A coordinator or a standalone node does not listen there"
     )]
     Unreachable { id: String, endpoint: String, why: String },
     #[error(

@@ -11,7 +11,7 @@ use m3_io::net::tls::client::Client;
 use serde_json::Value;
 use std::time::Duration;
 use ureq::http::request::Builder;
-use ureq::http::{Request, Response};
+use ureq::http::{Request, Response, Uri};
 use ureq::{Agent, AsSendBody, Body};
 
 const ROUTE: &str = "/api/v1/admin/tsdb/snapshot";
@@ -21,6 +21,11 @@ const SNAPSHOT_MAX: Duration = Duration::from_secs(600);
 const READ_MAX: Duration = Duration::from_secs(30);
 /// The response of a TLS server to plain HTTP; the text is Go's.
 const PLAIN_REJECTED: &str = "HTTP request to an HTTPS server";
+/// How a node's response to an unknown path begins.
+const NO_ENDPOINT: &str = "no such endpoint";
+/// The advice if the request may have gone to the wrong address.
+const CHECK_ADDRESS: &str = ". Check that the node runs, and that M3RING_URL, or else the \
+    configuration, has the address of its HTTP API, as in http://db1:7201";
 /// How often a request that the node's `rate_limit` rejects is repeated, and after which pause.
 const RETRIES_MAX: u32 = 60;
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -80,6 +85,12 @@ impl Node {
         Self { agent, url, login }
     }
 
+    /// Whether `url` can be the address of a node.
+    #[must_use]
+    pub fn is_url(url: &str) -> bool {
+        url.parse::<Uri>().is_ok_and(|url| matches!(url.scheme_str(), Some("http" | "https")))
+    }
+
     /// Creates a snapshot on the node and returns its name.
     pub fn snapshot(&self) -> Result<String, BackupError> {
         let response = self.call("POST", ROUTE, "request a snapshot from the node")?;
@@ -122,7 +133,8 @@ impl Node {
         }
         let document: Value = serde_json::from_str(&text).unwrap_or_default();
         let why = document["error"].as_str().unwrap_or(text.trim());
-        Err(self.failed(wanted, &format!("the node responds {status}: {why}")))
+        let advice = if why.starts_with(NO_ENDPOINT) { CHECK_ADDRESS } else { "" };
+        Err(self.failed(wanted, &format!("the node responds {status}: {why}{advice}")))
     }
 
     fn run(
@@ -190,7 +202,7 @@ impl Node {
     }
 }
 
-/// Formats a connection error, with advice about certificates.
+/// Formats a connection error, with advice about certificates or the address.
 fn explain(error: &ureq::Error) -> String {
     let advice = match tls_error(error) {
         Some(rustls::Error::InvalidCertificate(_)) => {
@@ -199,7 +211,9 @@ fn explain(error: &ureq::Error) -> String {
         Some(rustls::Error::AlertReceived(_)) => {
             ". If the node requires a client certificate, set M3RING_CERT_FILE and M3RING_KEY_FILE"
         }
-        _ => "",
+        Some(rustls::Error::InvalidMessage(_)) => ". If the node has no TLS, use http://",
+        Some(_) => "",
+        None => CHECK_ADDRESS,
     };
     format!("{error}{advice}")
 }

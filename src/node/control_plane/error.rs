@@ -3,6 +3,7 @@
 use crate::message::NotAdopted;
 use crate::node::complete_marker::MarkerError;
 use m3_io::net::tls::TlsError;
+use m3_io::without_path;
 use std::io;
 use std::path::PathBuf;
 
@@ -65,9 +66,9 @@ pub(in crate::node) enum ControlError {
 pub enum EtcdOptionsError {
     #[error(transparent)]
     Endpoints(#[from] m3_cluster::Error),
-    #[error("the login to etcd: cannot read {}: {reason}", path.display())]
+    #[error("the login to etcd: cannot read {}: {}", .path.display(), without_path(.reason))]
     Password { path: PathBuf, reason: io::Error },
-    #[error("TLS to etcd: cannot read {}: {reason}", path.display())]
+    #[error("TLS to etcd: cannot read {}: {}", .path.display(), without_path(.reason))]
     TlsFile { path: PathBuf, reason: io::Error },
     #[error("TLS to etcd: {0}")]
     Tls(TlsError),

@@ -53,6 +53,8 @@ fn a_backup_of_a_secured_node_needs_the_admin_permission() {
     assert!(other.contains("the permission admin"), "{other}");
     let stranger = output(backup().env_remove("M3RING_CA_FILE")).bad();
     assert!(stranger.contains("certificate"), "{stranger}");
+    let bare = output(backup().env("M3RING_URL", node.api.to_string())).bad();
+    assert!(bare.contains("with http:// or https://"), "{bare}");
     let plain = output(backup().env("M3RING_URL", format!("http://{}", node.api))).bad();
     assert!(plain.contains("accepts only HTTPS"), "{plain}");
     // The node's HTTPS port also stands for a storage with a private certificate.

@@ -26,7 +26,7 @@ fn only_a_node_of_this_cluster_with_the_given_id_can_be_added() {
     cluster.revive(3);
     let mut misnamed = new.clone();
     misnamed["id"] = json!("e");
-    assert_rejected(&cluster, &misnamed, "node d responds at the address of node e");
+    assert_rejected(&cluster, &misnamed, "the node at that address has the id d, not e");
 
     let mut wildcard = new.clone();
     wildcard["endpoint"] = json!(new["endpoint"].as_str().unwrap().replace("127.0.0.1", "0.0.0.0"));

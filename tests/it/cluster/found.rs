@@ -150,7 +150,7 @@ fn one_node_becomes_three_with_all_its_data() {
     sums.add(&mut client, open_ms + 500, 4.0);
     sums.wait(&mut client);
     let [a, b, c] = &three.specs;
-    succeeds(a, "cluster found", &["nothing to do"]);
+    succeeds(a, "cluster found --shards 16", &["nothing to do", "--shards", "no effect"]);
     let grow = format!("placement add {} {} --replicas 3", named(b), named(c));
     succeeds(a, &format!("{grow} --dry-run"), &["1023 shards would move", "then replication"]);
     succeeds(a, &grow, &["factor 2, adding b", "factor 3, adding c", "all moves have finished"]);

@@ -94,7 +94,7 @@ fn nodes_are_added_updated_replaced_and_removed() {
     succeeds(a, &format!("{add} --dry-run"), &["FROM  TO  SHARDS  SIZE", "48 shards would move"]);
     assert_eq!(cluster.placement(0), before);
     succeeds(a, &add, &["48 shards are moving", "Ctrl-C does not", "all moves have finished"]);
-    succeeds(a, "placement update d --weight 2", &["all moves have finished"]);
+    succeeds(a, "placement update d --weight 2", &["weight 2", "all moves have finished"]);
     let replace = format!("placement replace d {}", named(e));
     succeeds(a, &replace, &["d is no longer in the placement and can be stopped"]);
     let heir = cluster.placement(0).instances["e"].clone();

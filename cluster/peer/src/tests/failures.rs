@@ -113,7 +113,7 @@ fn nodes_that_are_not_the_ones_that_were_meant_are_named() {
         let wrong = TestNode::start("x", Options::default());
         let error =
             links_at(wrong.addr).call(To::node("b"), ECHO, |_| vec![], SOON).await.unwrap_err();
-        let text = "node x responds at the address of node b";
+        let text = "the node at that address has the id x, not b";
         assert!(error.to_string().ends_with(text), "{error}");
     });
 }

@@ -143,7 +143,7 @@ fn instances_must_respond_before_shards_move() {
     let before = cluster.placement();
     let down = || Err("connection refused".to_owned());
     for (id, found, text) in [
-        ("d", down(), "instance d does not respond at d:9000: connection refused. Start a"),
+        ("d", down(), "instance d does not respond at d:9000: connection refused. The id"),
         ("d", Ok(1), "instance d at d:9000 runs an older release"),
         ("c", Ok(1), "instance c at c:9000 runs an older release"),
         ("c", down(), "every instance that stays must be up"),
