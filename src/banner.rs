@@ -96,6 +96,9 @@ fn text(announcement: &Announcement) -> String {
         let etcd = settings.config.discovery.endpoints.join(", ");
         line(format!("  role       a coordinator without shards (etcd {etcd})"));
     }
+    if role.is_aggregator() {
+        line("  role       an aggregator".to_owned());
+    }
     line(format!("  data       {}", settings.config.data_dir.display()));
     if !settings.config.discovery.is_cluster() {
         line(format!("  retention  {}", retention(settings.config.retention)));
@@ -104,7 +107,7 @@ fn text(announcement: &Announcement) -> String {
     line(format!("  I/O        {}", driver.driver));
     line(format!("  commitlog  {ack}"));
     line(format!("  access     {}", access(settings, *api)));
-    if !role.coordinates() {
+    if !role.coordinates() || role.is_aggregator() {
         return out;
     }
     line("next: in prometheus.yml".to_owned());

@@ -8,6 +8,7 @@
 //! defaults. An unknown key or a value out of bounds is an error that names the file, the line and
 //! what is expected. Loading reads files and variables only through its arguments.
 
+mod aggregator;
 mod backup;
 mod discovery;
 mod document;
@@ -62,6 +63,8 @@ const EXEMPLARS_MAX: usize = 100_000;
 const SCRUB_EVERY: Duration = Duration::from_secs(7 * 24 * 3600);
 /// Default of [`Config::free_after`]: a day, which is time enough to notice a mistake.
 const FREE_AFTER: Duration = Duration::from_secs(24 * 3600);
+/// Default of [`Config::input_retention`]: a sender can deliver its backlog after a night's outage.
+const INPUT_RETENTION: Duration = Duration::from_secs(12 * 3600);
 /// Maximum size of one configuration file.
 pub const FILE_BYTES_MAX: usize = 1 << 20;
 
@@ -138,6 +141,8 @@ pub struct Config {
     /// Labels that distinguish this node's series from those of other nodes.
     pub external_labels: BTreeMap<String, String>,
     pub role: Role,
+    /// How long an aggregator keeps the samples that it aggregates.
+    pub input_retention: Duration,
     pub discovery: DiscoveryConfig,
     /// Consistency levels and timeouts of a cluster.
     pub client: ClientConfig,
@@ -260,6 +265,7 @@ impl Default for Config {
             host: HostId::default(),
             external_labels: BTreeMap::new(),
             role: Role::default(),
+            input_retention: INPUT_RETENTION,
             discovery: DiscoveryConfig::default(),
             client: ClientConfig::default(),
             repair: RepairConfig::default(),
@@ -382,8 +388,13 @@ impl Config {
             sections.add_flag(setting);
         }
         sections.find_cluster(&mut config)?;
+        let id_has_port = aggregator::apply(&sections, &mut config)?;
         if !sources.is_optional("db.hostID.value") {
             config.resolve_host(&env, &read_file)?;
+            if id_has_port {
+                let id = format!("{}:{}", config.host.id, config.node_listen.port());
+                config.host = HostId { id, ..HostId::default() };
+            }
         }
         if config.discovery.settle()? {
             config.unsupported_keys.push("db.discovery.config.seedNodes".to_owned());

@@ -25,6 +25,7 @@ mod recompute;
 mod signals;
 mod snapshot;
 mod start;
+mod tier;
 mod usage;
 mod windows;
 

@@ -4,8 +4,8 @@
 //! The owners of data are then the cores of all nodes. Every replica gets a write, and one replica
 //! of each shard evaluates a query ([`read`]). [`crate::replica`] serves the requests of peers.
 //!
-//! Suggested reading order: [`layout`], `quorum`, [`read`], `rounds`, [`delete`], `journal`,
-//! `peers`.
+//! Suggested reading order: [`layout`], `sides`, `quorum`, [`read`], `rounds`, [`delete`],
+//! `journal`, `peers`.
 
 pub(crate) mod delete;
 mod journal;
@@ -14,6 +14,7 @@ pub(crate) mod peers;
 mod quorum;
 pub(crate) mod read;
 mod rounds;
+mod sides;
 pub mod windows;
 
 use crate::CoordinatorError;
@@ -21,7 +22,7 @@ use crate::message::Message;
 use crate::rpc::RpcError;
 use crate::shared::Shared;
 use journal::Journal;
-use layout::{Layout, Member};
+use layout::{Layout, Member, Side};
 use m3_cluster::topology::{ReadLevel, Topology, WriteLevel};
 use m3_dbnode::DbNode;
 use m3_dbnode::catalog::Catalog;
@@ -36,6 +37,7 @@ pub use quorum::{Heartbeat, WrongClock};
 pub use read::hedge::HedgeCounts;
 use read::hedge::Hedges;
 use rounds::Rounds;
+pub(crate) use sides::NO_TIER;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -77,6 +79,7 @@ pub struct Membership {
     pub levels: Levels,
     /// Set while the node's address in the placement is known to lead to this process.
     pub owns_address: Arc<AtomicBool>,
+    pub is_aggregator: bool,
 }
 
 /// The cluster of a core, from the time that it joins one.
@@ -99,8 +102,13 @@ pub struct Cluster {
     pub(crate) node: Rc<DbNode>,
     pub(crate) port: Rc<Port<Message>>,
     pub(crate) shared: Arc<Shared>,
-    /// Built from the newest placement and the last contact with its nodes.
+    /// The side of this node; a coordinator has that of storage.
+    side: Side,
+    /// Built from the newest placement of that side and the last contact with its nodes.
     layout: RefCell<Option<Rc<Layout>>>,
+    other_layout: RefCell<Option<Rc<Layout>>>,
+    /// Whether the placement of the other side names this node.
+    has_wrong_role: Cell<bool>,
     /// Notified when the core gets another placement.
     pub(crate) changed: Notify,
     /// The last epoch in which the node gave a shard away. It may free that at any time since.
@@ -117,9 +125,9 @@ impl Cluster {
         (node, port): (Rc<DbNode>, Rc<Port<Message>>),
         shared: Arc<Shared>,
     ) -> Self {
-        let Membership { id, incarnation, links, levels, owns_address } = membership;
+        let Membership { id, incarnation, links, levels, owns_address, is_aggregator } = membership;
         let cores = shared.storage.shards.core_count;
-        let (layout, incomplete, rounds) = Default::default();
+        let (layout, other_layout, incomplete, rounds) = Default::default();
         Self {
             me: Member { id, incarnation, cores, is_local: true },
             journal: Journal::new(incarnation),
@@ -134,7 +142,10 @@ impl Cluster {
             node,
             port,
             shared,
+            side: if is_aggregator { Side::Tier } else { Side::Storage },
             layout,
+            other_layout,
+            has_wrong_role: Cell::new(false),
             changed: Notify::new(),
             released_at: Cell::new(0),
             incomplete,
@@ -151,8 +162,8 @@ impl Cluster {
         self.levels.set(levels);
     }
 
-    /// Uses another placement from now on; `None` if there is none any more.
-    pub fn set_topology(&self, topology: Option<Topology>) {
+    /// Uses another placement of its own side from now on; `None` if there is none any more.
+    fn set_topology(&self, topology: Option<Topology>) {
         if let Some(topology) = &topology {
             self.peers.adopt_gain(topology.last_gain(&self.me.id));
             let held = topology.held_by(&self.me.id);
@@ -161,7 +172,7 @@ impl Cluster {
                 self.released_at.set(topology.epoch());
             }
         }
-        let layout = topology.map(|topology| Rc::new(self.lay_out(topology)));
+        let layout = topology.map(|topology| Rc::new(self.lay_out(self.side, topology)));
         self.layout.replace(layout);
         self.placed_at.set(time::now());
         self.changed.notify_waiters();
@@ -170,7 +181,7 @@ impl Cluster {
     /// The epoch of this core's placement; 0 without one.
     #[must_use]
     pub fn epoch(&self) -> i64 {
-        self.layout.borrow().as_ref().map_or(0, |layout| layout.topology.epoch())
+        self.epoch_of(self.side)
     }
 
     /// Rejects a request that was planned in another epoch than this core's.
@@ -195,9 +206,10 @@ impl Cluster {
         RpcError::StalePlacement { node: Arc::clone(&self.me.id) }
     }
 
-    /// Whether a shard is frozen, so that another epoch is about to begin.
+    /// Whether a shard of either side is frozen, so that another epoch is about to begin.
     pub(crate) fn has_frozen(&self) -> bool {
-        self.layout.borrow().as_ref().is_some_and(|layout| layout.topology.has_frozen())
+        let has_frozen = |layout: &Rc<Layout>| layout.topology.has_frozen();
+        [&self.layout, &self.other_layout].iter().any(|of| of.borrow().iter().any(has_frozen))
     }
 
     /// Sets the nodes that lack samples which they had acknowledged. They get writes and count for
@@ -232,8 +244,10 @@ impl Cluster {
         *id == *self.me.id
     }
 
-    fn lay_out(&self, topology: Topology) -> Layout {
-        Layout::new(topology, self.shared.storage.shards, |id| self.member(id))
+    fn lay_out(&self, side: Side, topology: Topology) -> Layout {
+        let mut layout = Layout::new(topology, self.shared.storage.shards, |id| self.member(id));
+        layout.side = side;
+        layout
     }
 
     /// What is known of a node.
@@ -246,20 +260,14 @@ impl Cluster {
         Member { id: Arc::clone(id), incarnation, cores, is_local: false }
     }
 
-    /// The present layout; `None` as long as there is no placement.
+    /// The present layout of this node's side; `None` as long as that has no placement.
     pub(crate) fn layout(&self) -> Option<Rc<Layout>> {
-        let mut layout = self.layout.borrow_mut();
-        let present = layout.as_mut()?;
-        // A node that has started again may have other cores, and knows no ordinals.
-        if present.members.iter().any(|known| self.member(&known.id) != *known) {
-            *present = Rc::new(self.lay_out(present.topology.clone()));
-        }
-        Some(Rc::clone(present))
+        self.layout_of(self.side)
     }
 
     /// The present layout, for a request that needs one.
     pub(crate) fn placed_layout(&self) -> Result<Rc<Layout>, CoordinatorError> {
-        self.layout().ok_or_else(|| CoordinatorError::Unavailable(NO_PLACEMENT.to_owned()))
+        self.placed_layout_of(self.side)
     }
 
     /// Forgets what does not hold with a new catalog.

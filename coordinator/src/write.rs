@@ -3,16 +3,18 @@
 //! A standalone node and a cluster take the same path. The core that has the request validates its
 //! samples once for all replicas. The [`router`] splits them by the layout, which has one member on
 //! a standalone node. [`dispatch`] gives each core its share. With peers, [`quorum`] counts the
-//! replicas' responses, and [`resend`] sends the batch again if that is needed.
+//! replicas' responses, and [`resend`] sends the batch again if that is needed. With an aggregator
+//! tier, [`tier`] first divides the batch between it and storage.
 
 mod dispatch;
 mod exemplars;
 mod quorum;
 mod resend;
 mod router;
+mod tier;
 
-use crate::cluster::layout::Layout;
-use crate::cluster::{CLOCKS_DISAGREE, ClusterCell, NO_PLACEMENT};
+use crate::cluster::layout::{Layout, Side};
+use crate::cluster::{CLOCKS_DISAGREE, ClusterCell, NO_PLACEMENT, NO_TIER};
 use crate::error::CoordinatorError;
 use crate::fetch::namespace;
 use crate::message::{Message, StaleOrdinals};
@@ -31,6 +33,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
+use tier::{Naming, RuleCache, TierSplit};
 
 /// The error of a share whose core accepts no more messages.
 const STOPPING: &str = "the node is stopping";
@@ -46,12 +49,15 @@ pub struct Writer {
     /// The layout until the node joins a cluster: this node, with all shards.
     standalone: Rc<Layout>,
     cluster: ClusterCell,
-    routers: RefCell<BTreeMap<NamespaceId, Router>>,
+    routers: RefCell<BTreeMap<(NamespaceId, Side), Router>>,
+    /// Empty without a tier.
+    rules: RefCell<RuleCache>,
 }
 
 /// A batch that is split by core.
 pub struct Routed {
     split: Split,
+    tier: Option<Box<TierSplit>>,
     /// The labels and native histograms that the shares point to.
     buffer: Arc<Vec<u8>>,
 }
@@ -60,7 +66,15 @@ impl Routed {
     /// Whether samples of known series may overwrite each other.
     #[must_use]
     pub fn has_conflicts(&self) -> bool {
-        self.split.shares.iter().any(Share::has_conflicts)
+        self.splits().flat_map(|split| &split.shares).any(Share::has_conflicts)
+    }
+
+    fn splits(&self) -> impl Iterator<Item = &Split> {
+        std::iter::once(&self.split).chain(self.tier.as_ref().map(|tier| &tier.split))
+    }
+
+    fn needs_buffer(&self) -> bool {
+        self.splits().any(Split::needs_buffer)
     }
 }
 
@@ -73,8 +87,8 @@ impl Writer {
         cluster: ClusterCell,
     ) -> Self {
         let standalone = Rc::new(Layout::standalone(shared.storage.shards));
-        let routers = RefCell::default();
-        Self { node, port, shared, fingerprints, standalone, cluster, routers }
+        let (routers, rules) = Default::default();
+        Self { node, port, shared, fingerprints, standalone, cluster, routers, rules }
     }
 
     /// Admits a write as soon as there is memory for it. Returns the namespace that it goes to.
@@ -127,7 +141,7 @@ impl Writer {
     ) -> WriteResponse {
         // First: the heartbeats that make replicas usable also show whether this clock is right.
         let quorum = match self.cluster.get() {
-            Some(cluster) => Box::pin(cluster.wait_for_write_quorum()).await,
+            Some(cluster) => Box::pin(self.wait_for_quorum(cluster, to)).await,
             None => Ok(()),
         };
         let Some(now_ns) = self.time_of(to, &batch) else {
@@ -162,16 +176,22 @@ impl Writer {
         mut batch: WriteBatch,
         recycle: impl FnOnce(WriteBatch),
     ) -> WriteResponse {
-        let Some(split) = self.route(to.namespace, |router, usable| router.split(&batch, usable))
-        else {
-            return unavailable(batch, recycle, NO_PLACEMENT);
-        };
-        if !split.needs_buffer() {
+        let Some(routed) = self.route(to, &mut batch, Naming::Labels) else {
+            if self.cluster.get().and_then(|of| of.layout_of(Side::Storage)).is_none() {
+                return unavailable(batch, recycle, NO_PLACEMENT);
+            }
+            // A core learns of a new tier a moment before it gets the placement.
+            let mut response = WriteResponse::default();
+            response.counts.retryable.add(batch.samples.len() as u64, NO_TIER);
             recycle(batch);
-            return self.dispatch(to, Routed { split, buffer: Arc::default() }).await;
+            return response;
+        };
+        if !routed.needs_buffer() {
+            recycle(batch);
+            return self.dispatch(to, routed).await;
         }
         let buffer = Arc::new(std::mem::take(&mut batch.buffer));
-        let response = self.dispatch(to, Routed { split, buffer: Arc::clone(&buffer) }).await;
+        let response = self.dispatch(to, Routed { buffer: Arc::clone(&buffer), ..routed }).await;
         // A slow core of this node may still hold the buffer.
         batch.buffer = match (response.counts.retryable_count(), response.superseded_by) {
             (0, None) => Arc::try_unwrap(buffer).unwrap_or_default(),
@@ -193,33 +213,47 @@ impl Writer {
     /// it takes the batch's buffer, if that is needed.
     pub fn route_known(&self, to: Destination, batch: &mut WriteBatch) -> Option<Routed> {
         self.stamp(to, batch, self.time_of(to, batch)?);
-        let split =
-            self.route(to.namespace, |router, usable| router.split_known(batch, usable))??;
-        let buffer = split.needs_buffer().then(|| Arc::new(std::mem::take(&mut batch.buffer)));
-        Some(Routed { split, buffer: buffer.unwrap_or_default() })
+        let mut routed = self.route(to, batch, Naming::Known)?;
+        if routed.needs_buffer() {
+            routed.buffer = Arc::new(std::mem::take(&mut batch.buffer));
+        }
+        Some(routed)
     }
 
-    /// Calls `work` with the router of a namespace, and with which members are usable; `None` while
-    /// the cluster has no placement.
-    fn route<T>(
+    /// Routes a batch, which keeps its buffer; `None` as in [`Self::split`].
+    fn route(&self, to: Destination, batch: &mut WriteBatch, naming: Naming) -> Option<Routed> {
+        if let Some(routing) = self.tier_routing(to) {
+            return self.split_with_tier((to, routing), batch, naming);
+        }
+        let split = self.split((to.namespace, Side::Storage), batch, naming)?;
+        Some(Routed { split, tier: None, buffer: Arc::default() })
+    }
+
+    /// Splits a batch for one side. `None` while that has no placement, or if the batch has no
+    /// labels and a replica needs them.
+    fn split(
         &self,
-        namespace: NamespaceId,
-        work: impl FnOnce(&mut Router, Vec<bool>) -> T,
-    ) -> Option<T> {
+        (namespace, side): (NamespaceId, Side),
+        batch: &WriteBatch,
+        naming: Naming,
+    ) -> Option<Split> {
         let (layout, usable) = match self.cluster.get() {
             Some(cluster) => {
-                let layout = cluster.layout()?;
+                let layout = cluster.layout_of(side)?;
                 let usable = layout.members.iter().map(|one| cluster.is_usable(&one.id)).collect();
                 (layout, usable)
             }
             None => (Rc::clone(&self.standalone), vec![true]),
         };
         let mut routers = self.routers.borrow_mut();
-        let router = routers.entry(namespace).or_insert_with(|| {
+        let router = routers.entry((namespace, side)).or_insert_with(|| {
             Router::new(Rc::clone(&layout), self.shared.labels, Arc::clone(&self.fingerprints))
         });
         router.adopt(&layout);
-        Some(work(router, usable))
+        match naming {
+            Naming::Known => router.split_known(batch, usable),
+            Naming::Labels => Some(router.split(batch, usable)),
+        }
     }
 
     /// The time by which a batch is validated and stamped. If the clocks of a cluster are split
@@ -271,12 +305,20 @@ impl Writer {
     /// Frees the routers of deleted namespaces. Their numbers are never used again.
     pub(crate) fn adopt_catalog(&self, catalog: &Catalog) {
         let exists = |id: &NamespaceId| catalog.namespaces.iter().any(|one| one.id == *id);
-        self.routers.borrow_mut().retain(|id, _| exists(id));
+        let has_side = |side: &Side| *side == Side::Storage || catalog.tier.is_some();
+        let mut routers = self.routers.borrow_mut();
+        routers.retain(|(id, _), _| exists(id));
+        // Writes to a deleted tier may still hold ordinals, so its router stays.
+        routers.iter_mut().filter(|((_, side), _)| !has_side(side)).for_each(|(_, of)| of.clear());
+        if catalog.tier.is_none() {
+            self.rules.borrow_mut().clear();
+        }
     }
 
     /// Forgets all routes, because routing a request panicked and may have left them inconsistent.
     pub fn forget_routes(&self) {
         self.routers.borrow_mut().values_mut().for_each(Router::clear);
+        self.rules.borrow_mut().clear();
     }
 
     /// Forgets the ordinals of one core's series. When all that is returned has drained, no write
@@ -284,13 +326,17 @@ impl Writer {
     pub(crate) fn forget_ordinals(&self, request: &StaleOrdinals) -> Vec<Drained> {
         let StaleOrdinals { peer, core, namespace } = request;
         let mut routers = self.routers.borrow_mut();
-        let Some(router) = routers.get_mut(namespace) else { return Vec::new() };
-        let Some((node, round)) = peer else {
-            // Entries of series that ended are freed only here.
-            router.clear();
-            return router.forget(router.layout().local_slot(*core), None);
+        let forget = |(_, router): (_, &mut Router)| {
+            let Some((node, round)) = peer else {
+                // Entries of series that ended are freed only here.
+                router.clear();
+                self.rules.borrow_mut().clear();
+                return router.forget(router.layout().local_slot(*core), None);
+            };
+            router.forget(router.layout().slot(node, *core), Some(*round))
         };
-        router.forget(router.layout().slot(node, *core), Some(*round))
+        let sides = (*namespace, Side::Storage)..=(*namespace, Side::Tier);
+        routers.range_mut(sides).flat_map(forget).collect()
     }
 
     /// Has all cores of all nodes forget the ordinals of this core's series in a namespace.

@@ -25,9 +25,11 @@ use std::sync::Arc;
 
 mod choice;
 mod numbers;
+mod tier;
 
 pub use choice::Source;
 pub use numbers::{DeletionRecord, NUMBERS_KEY, NamespaceKind, NamespaceNumbers};
+pub use tier::{TierRouting, last_window_end};
 
 /// Retention of the implicit namespace: a hundred years, so that nothing expires until a retention
 /// is configured. A namespace that adopts it brings its own retention.
@@ -51,6 +53,10 @@ pub struct Catalog {
     /// All numbers below this have been assigned.
     pub numbers_below: u32,
     pub downsampling: Arc<Downsampling>,
+    /// `None` without an aggregator tier.
+    pub tier: Option<TierRouting>,
+    /// The configured retention of inputs; `None` unless the node is an aggregator.
+    pub input_retention: Option<Span>,
     /// The node-wide query limits from the KV store.
     pub query_limits: QueryLimits,
     /// In a cluster, a digest of the namespaces with their retentions.
@@ -163,8 +169,14 @@ impl Catalog {
         };
         let aggregated = self.namespaces.iter().filter(|n| n.resolution == Some(resolution));
         let longest = aggregated.map(|namespace| namespace.options.retention).max();
-        let own = self.unaggregated().options.retention.min(longest.unwrap_or_default());
-        (first_since(own), first_since(own.min(self.downsampling.input_options().retention)))
+        let inputs = self.input_options().retention;
+        // An aggregator has nothing but inputs.
+        let raw = match self.input_retention {
+            Some(_) => inputs,
+            None => self.unaggregated().options.retention,
+        };
+        let own = raw.min(longest.unwrap_or_default());
+        (first_since(own), first_since(own.min(inputs)))
     }
 
     /// The namespace for writes and queries that name none: the unaggregated one with the lowest
@@ -190,7 +202,7 @@ impl Catalog {
     /// The namespaces that each core's store is to have.
     #[must_use]
     pub fn storage(&self) -> Vec<(NamespaceId, StoreOptions)> {
-        let inputs = self.downsampling.inputs.map(|id| (id, self.downsampling.input_options()));
+        let inputs = self.downsampling.inputs.map(|id| (id, self.input_options()));
         let all = self.namespaces.iter().chain(&self.deleted);
         all.map(|n| (n.id, n.options)).chain(inputs).collect()
     }

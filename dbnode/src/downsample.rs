@@ -33,6 +33,7 @@ pub use clustered::{
     ChangedSeries, Lookback, RollupCombiner, RollupShare, StoredSums, WindowBuilder, WindowJob,
     WindowShares,
 };
+pub use intake::NOT_AGGREGATED;
 pub use late::{WINDOWS_AT_ONCE, WindowRun};
 pub use m3_aggregator::Cover;
 pub use recompute::{DirtyChanges, RecomputeBacklog, RecomputeJob, RecomputeState};

@@ -33,7 +33,7 @@ async fn run_meter(port: Rc<Port<NodeMessage>>, meter: Weak<RefCell<Meter>>) {
 
 impl CallHandler {
     pub(crate) fn set_others(&self, others: OtherNodes) {
-        let moves = others.view.topology.as_ref().map_or(&[][..], |topology| topology.moves());
+        let moves = others.view.own().map_or(&[][..], |topology| topology.moves());
         if self.port.core() != CoreId::FIRST || moves.iter().all(|one| one.to != others.me) {
             self.meter.take();
         } else if self.meter.borrow().is_none() {
@@ -49,7 +49,7 @@ impl CallHandler {
         let others = self.others().filter(|_| self.port.core() == CoreId::FIRST)?;
         Some(PlacementStats {
             me: Arc::clone(&others.me),
-            topology: others.view.topology.clone()?,
+            topology: others.view.own()?.clone(),
             progress: self.meter.borrow().as_ref().map(|meter| meter.borrow().progress()),
         })
     }
@@ -107,6 +107,9 @@ impl CallHandler {
             clock_ns: time::wall_ns(),
             series: namespaces().map(|of| of.series).sum(),
             disk_bytes: log_bytes + namespaces().map(|of| of.file_bytes).sum::<u64>(),
+            is_aggregator: self.shared.settings.config.role.is_aggregator(),
+            is_empty: namespaces().all(|of| of.series == 0 && of.first_ns.is_none()),
+            waiting_windows: cores.iter().map(|core| core.downsampled.waiting_windows).sum(),
             epoch: placement.map_or(0, |of| of.topology.epoch()),
             joining: placement.and_then(|of| of.progress.clone()),
             waits_for: self.membership_problem(),

@@ -20,9 +20,13 @@ pub(super) fn run(invocation: &Invocation) -> Outcome {
     m3_io::signal::exit_on_signal();
     log::start(&config);
     if config.role.is_by_clusters && node::was_standalone(&config.data_dir) {
+        let (key, role) = match config.role.is_aggregator() {
+            true => ("kvClient", "An aggregator"),
+            false => ("coordinator.clusters", "A coordinator"),
+        };
         tracing::warn!(
-            "coordinator.clusters has no effect, because the data directory is that of a \
-             standalone node. A coordinator of that cluster needs an empty one (--data-dir)"
+            "{key} has no effect, because the data directory is that of a standalone node. \
+             {role} of that cluster needs an empty one (--data-dir)"
         );
         config.make_standalone();
     }

@@ -101,6 +101,11 @@ pub struct Report {
     pub series: u64,
     /// Bytes of block files, and of the commit log that is not in them yet.
     pub disk_bytes: u64,
+    pub is_aggregator: bool,
+    /// Whether the node has no sample at all.
+    pub is_empty: bool,
+    /// Closed windows that wait to be recomputed.
+    pub waiting_windows: u64,
     /// The epoch of the node's placement.
     pub epoch: i64,
     /// `None` unless shards are moving to the node.

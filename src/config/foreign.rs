@@ -1,7 +1,8 @@
 //! Keys of M3's files that have no effect here, and keys that identify another program's file.
 //!
 //! The keys of a separate m3coordinator or m3query file are listed under `coordinator`, and the
-//! keys of an m3aggregator file under `m3aggregator`.
+//! keys of an m3aggregator file under `m3aggregator`. An aggregator uses some of those
+//! (`aggregator`).
 
 /// M3's keys that tune its own runtime. Anything nested in them is accepted.
 pub(super) const IGNORED: &[&str] = &[
@@ -117,6 +118,33 @@ pub(super) const IGNORED: &[&str] = &[
     "db.wide",
     "db.writeNewSeriesAsync",
     "db.writeNewSeriesBackoffDuration",
+    "m3aggregator.aggregator.bufferDurationAfterShardCutoff",
+    "m3aggregator.aggregator.bufferDurationBeforeShardCutover",
+    "m3aggregator.aggregator.bufferDurationForFutureTimedMetric",
+    "m3aggregator.aggregator.bufferDurationForPastTimedMetric",
+    "m3aggregator.aggregator.client",
+    "m3aggregator.aggregator.counterElemPool",
+    "m3aggregator.aggregator.electionManager",
+    "m3aggregator.aggregator.entryCheckBatchPercent",
+    "m3aggregator.aggregator.entryCheckInterval",
+    "m3aggregator.aggregator.entryPool",
+    "m3aggregator.aggregator.entryTTL",
+    "m3aggregator.aggregator.featureFlags",
+    "m3aggregator.aggregator.flushManager",
+    "m3aggregator.aggregator.flushTimesManager",
+    "m3aggregator.aggregator.forwarding",
+    "m3aggregator.aggregator.gaugeElemPool",
+    "m3aggregator.aggregator.hashType",
+    "m3aggregator.aggregator.maxNumCachedSourceSets",
+    "m3aggregator.aggregator.maxTimerBatchSizePerWrite",
+    "m3aggregator.aggregator.placementManager",
+    "m3aggregator.aggregator.resignTimeout",
+    "m3aggregator.aggregator.shutdownWaitTimeout",
+    "m3aggregator.aggregator.stream",
+    "m3aggregator.aggregator.timedMetricsFlushOffsetEnabled",
+    "m3aggregator.aggregator.timerElemPool",
+    "m3aggregator.aggregator.verboseErrors",
+    "m3aggregator.aggregator.writesIgnoreCutoffCutover",
     "m3aggregator.debug",
     "m3aggregator.logging.encoderConfig",
     "m3aggregator.logging.fields",
@@ -191,7 +219,18 @@ pub(super) const UNSUPPORTED: &[&str] = &[
     "db.replication",
     "db.tracing",
     "db.transforms",
-    "m3aggregator.aggregator",
+    "m3aggregator.aggregator.addToReset",
+    "m3aggregator.aggregator.aggregationTypes",
+    "m3aggregator.aggregator.counterPrefix",
+    "m3aggregator.aggregator.defaultStoragePolicies",
+    "m3aggregator.aggregator.discardNaNAggregatedValues",
+    "m3aggregator.aggregator.flush",
+    "m3aggregator.aggregator.gaugePrefix",
+    "m3aggregator.aggregator.hostID",
+    "m3aggregator.aggregator.instanceID",
+    "m3aggregator.aggregator.metricPrefix",
+    "m3aggregator.aggregator.passthrough",
+    "m3aggregator.aggregator.timerPrefix",
     "m3aggregator.http.readTimeout",
     "m3aggregator.http.writeTimeout",
     "m3aggregator.kvClient",

@@ -23,6 +23,11 @@ and `m3ring --check` validates them.
 - An unknown key is an error. M3's own files load as they are: see
   [the keys that have no effect](#keys-of-m3-that-have-no-effect).
 
+With M3's aggregator file and no other section, a node is an [aggregator](aggregators.md). It then
+takes its etcd from `kvClient.etcd`, its ID from `aggregator.hostID` and `aggregator.instanceID`,
+`db.listenAddress` from the listener of `m3msg` or `rawtcp`, and the address of its own metrics from
+`metrics`. It does not speak M3's protocols on that port.
+
 Users and TLS are in a separate file: see [security](security.md#web-configuration-file).
 ";
 

@@ -1,5 +1,6 @@
 //! A node's role in a cluster. As in M3, it follows from the sections of the configuration: `db`
-//! stores shards, and `coordinator` serves writes and queries.
+//! stores shards, and `coordinator` serves writes and queries. An aggregator has a file of its own
+//! kind (`aggregator`).
 //!
 //! Invariant: a standalone node does both, whatever sections its files have.
 
@@ -8,12 +9,13 @@ use super::yaml::{Node, Tree};
 use super::{Config, ConfigError, DiscoveryConfig, HostId, Setting, schema};
 use std::net::{Ipv4Addr, SocketAddr};
 
-const AUTO: &str = "auto";
+pub(super) const AUTO: &str = "auto";
 const ALL: &str = "all";
 const STORAGE: &str = "storage";
 const COORDINATOR: &str = "coordinator";
+pub(super) const AGGREGATOR: &str = "aggregator";
 /// The values of the setting `role`.
-pub(super) const WORDS: &[&str] = &[AUTO, ALL, STORAGE, COORDINATOR];
+pub(super) const WORDS: &[&str] = &[AUTO, ALL, STORAGE, COORDINATOR, AGGREGATOR];
 
 /// Where a coordinator without `db` finds its cluster.
 const CLUSTERS: &str = "coordinator.clusters";
@@ -29,7 +31,8 @@ const COORDINATOR_ID: &str = "(coordinator)";
 pub struct Role {
     /// One of [`WORDS`].
     pub(super) word: String,
-    /// Whether the node is in a cluster for no other reason than `coordinator.clusters`.
+    /// Whether the node is in a cluster for no other reason than `coordinator.clusters`, or an
+    /// aggregator's `kvClient`.
     pub is_by_clusters: bool,
 }
 
@@ -40,6 +43,12 @@ impl Default for Role {
 }
 
 impl Role {
+    /// Whether the node belongs to the aggregator tier, and has shards of its placement.
+    #[must_use]
+    pub fn is_aggregator(&self) -> bool {
+        self.word == AGGREGATOR
+    }
+
     /// Whether the node stores samples.
     #[must_use]
     pub fn has_shards(&self) -> bool {
@@ -54,7 +63,7 @@ impl Role {
 }
 
 impl Config {
-    /// Keeps a node standalone that `coordinator.clusters` would make a coordinator.
+    /// Keeps a node standalone that `coordinator.clusters` or `kvClient` would put in a cluster.
     pub fn make_standalone(&mut self) {
         self.role = Role::default();
         self.discovery = DiscoveryConfig::default();
@@ -66,6 +75,8 @@ impl Config {
 #[derive(Default)]
 pub(super) struct Sections {
     files: Vec<Tree>,
+    /// The preferred keys of the settings that flags give.
+    flags: Vec<&'static str>,
     has_coordinator: bool,
 }
 
@@ -78,11 +89,24 @@ impl Sections {
     /// A flag implies the section `coordinator` if its setting exists only there.
     pub(super) fn add_flag(&mut self, setting: &Setting) {
         self.has_coordinator |= setting.names.iter().all(|name| name.starts_with("coordinator."));
+        self.flags.push(setting.names[0]);
+    }
+
+    /// Whether a file has the section `coordinator`, or is a coordinator's.
+    pub(super) fn has_coordinator_file(&self) -> bool {
+        self.files.iter().any(schema::has_coordinator)
+    }
+
+    /// Whether a flag or a file gives the setting that has this key.
+    pub(super) fn has_setting(&self, key: &str) -> bool {
+        let names = Setting::of_key(key).map_or(&[][..], |setting| setting.names);
+        let is_given = |name: &&str| self.files.iter().any(|file| below(file, name).is_some());
+        names.iter().any(|name| self.flags.contains(name)) || names.iter().any(is_given)
     }
 
     /// The value of a key in the last file that has it.
-    fn find(&self, key: &str) -> Option<&Tree> {
-        let apart = key.strip_prefix("coordinator.");
+    pub(super) fn find(&self, key: &str) -> Option<&Tree> {
+        let apart = key.strip_prefix("coordinator.").or(key.strip_prefix("m3aggregator."));
         self.files.iter().rev().find_map(|file| below(file, key).or_else(|| below(file, apart?)))
     }
 
@@ -117,7 +141,7 @@ impl Sections {
         if !config.discovery.is_cluster() {
             if role.is_by_clusters {
                 config.make_standalone();
-            } else if !role.has_shards() || !role.coordinates() {
+            } else if ![AUTO, ALL].contains(&role.word.as_str()) {
                 return Err(ConfigError::RoleWithoutCluster(role.word.clone()));
             }
             return Ok(());
@@ -146,6 +170,6 @@ impl Sections {
 }
 
 /// The value at a dotted path.
-fn below<'a>(tree: &'a Tree, key: &str) -> Option<&'a Tree> {
+pub(super) fn below<'a>(tree: &'a Tree, key: &str) -> Option<&'a Tree> {
     key.split('.').try_fold(tree, |tree, name| tree.child(&[name]))
 }

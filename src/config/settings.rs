@@ -332,8 +332,13 @@ pub static SETTINGS: &[Setting] = settings! {
     "db.limits.maxRecentlyQueriedMetadata.lookback" =>
         Duration(query.recent.metadata.lookback, MILLISECOND, EVER);
     /// The node's role in a cluster: storage holds shards, coordinator serves writes and queries,
-    /// and all does both. auto derives it from the sections db and coordinator.
+    /// all does both, and aggregator downsamples for the others. auto derives it from the sections
+    /// db and coordinator, or from M3's aggregator file.
     "role", flag "role" => OneOf(role.word, role::WORDS);
+    /// How long an aggregator keeps its input samples, and at least three windows. Later samples
+    /// and deletions no longer change a window.
+    "aggregator.inputRetention" | "m3aggregator.aggregator.inputRetention" =>
+        Duration(input_retention, MINUTE, CENTURY);
     /// Listen address for the other nodes of a cluster. Without tls_cluster_config, anyone who
     /// reaches it can read and write. A standalone node does not listen on it, and only shows the
     /// port in its placement.

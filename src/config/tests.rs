@@ -535,7 +535,7 @@ fn the_files_of_query_services_and_aggregators_load() {
     expected.ignored_keys = vec!["m3aggregator.logging.encoderConfig".to_string()];
     expected.unsupported_keys = ["metrics", "http.readTimeout", "m3msg", "kvClient"]
         .into_iter()
-        .chain(["runtimeOptions", "aggregator"])
+        .chain(["runtimeOptions", "aggregator.hostID"])
         .map(|key| format!("m3aggregator.{key}"))
         .collect();
     expected.files = vec![PathBuf::from("c.yml")];

@@ -3,38 +3,63 @@
 //! The handshake of a link already checks the node id and the cluster. The links are separate from
 //! those that the node uses, since a candidate is in no placement yet.
 
+use crate::api::CallHandler;
+use crate::cluster::status::Report;
 use m3_cluster::admin::{NodeReport, Probe, Probed};
 use m3_cluster::placement::Instance;
-use m3_peer::{LinkError, Links};
-use std::rc::Rc;
+use m3_coordinator::rpc::{self, GetReport, RpcError};
+use m3_peer::{LinkError, Links, To};
+use std::rc::{Rc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// A bound on the wait for one instance; the timeout of the handshake is shorter.
 const RESPONDS_WITHIN: Duration = Duration::from_secs(5);
 
-/// Probes with the identity and the TLS settings of these links.
-pub(super) struct LinkProbe(pub(super) Rc<Links>);
+/// Probes with the identity and the TLS settings of `links`.
+pub(super) struct LinkProbe {
+    pub(super) links: Rc<Links>,
+    pub(super) me: Arc<str>,
+    /// Gives the report of this node.
+    pub(super) calls: Weak<CallHandler>,
+}
+
+impl LinkProbe {
+    async fn report_of(&self, links: &Links, id: &str) -> Result<NodeReport, String> {
+        let of = |version, report: Report| NodeReport {
+            version,
+            is_aggregator: report.is_aggregator,
+            has_samples: !report.is_empty,
+        };
+        if *id == *self.me {
+            let stopping = || RpcError::Stopping.to_string();
+            let report = self.calls.upgrade().ok_or_else(stopping)?.report().await;
+            return Ok(of(*m3_peer::frame::VERSIONS.end(), report.map_err(|_| stopping())?));
+        }
+        let peer = links.meet(id, RESPONDS_WITHIN).await.map_err(|error| match error {
+            LinkError::Down { why, .. } => why.to_string(),
+            error => error.to_string(),
+        })?;
+        let document = rpc::call(links, To::node(id), GetReport {}, RESPONDS_WITHIN).await;
+        let report = document.and_then(|document| Report::decode(id, &document.bytes));
+        Ok(of(peer.version, report.map_err(|error| error.to_string())?))
+    }
+}
 
 impl Probe for LinkProbe {
     fn probe<'a>(&'a self, instances: &'a [&'a Instance]) -> Probed<'a> {
         Box::pin(async move {
-            let links = self.0.separate();
-            let address = |one: &&Instance| (one.id.as_str().into(), one.endpoint.clone());
+            let links = self.links.separate();
+            let others = instances.iter().filter(|one| *one.id != *self.me);
             // This connects to all of them at once.
-            links.set_nodes(instances.iter().map(address).collect());
-            let mut versions = Vec::new();
+            links.set_nodes(
+                others.map(|one| (one.id.as_str().into(), one.endpoint.clone())).collect(),
+            );
+            let mut reports = Vec::new();
             for one in instances {
-                versions.push(match links.meet(&one.id, RESPONDS_WITHIN).await {
-                    Ok(peer) => Ok(NodeReport {
-                        version: peer.version,
-                        is_aggregator: false,
-                        has_samples: true,
-                    }),
-                    Err(LinkError::Down { why, .. }) => Err(why.to_string()),
-                    Err(error) => Err(error.to_string()),
-                });
+                reports.push(self.report_of(&links, &one.id).await);
             }
-            versions
+            reports
         })
     }
 }

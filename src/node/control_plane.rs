@@ -24,16 +24,17 @@ use crate::message::NodeMessage;
 use crate::shared::Shared;
 use cluster_store::{ClusterStore, decode_numbers, numbers_of};
 pub(super) use error::ControlError;
-use m3_cluster::admin::{Admin, AdminReply, AdminRequest, AdminRoute};
+use m3_cluster::admin::{Admin, AdminReply, AdminRequest, AdminRoute, TierSwitch};
 use m3_cluster::kv::file::FileKv;
 use m3_cluster::rules::{CompiledRules, CurrentRules};
-use m3_cluster::{Error, Kv, NamespaceMetadata, QueryLimits, Registry};
+use m3_cluster::{Error, Kv, NamespaceMetadata, QueryLimits, Registry, Scope};
 use m3_coordinator::usage::{Usage, Uses};
 use m3_dbnode::catalog::{Catalog, NUMBERS_KEY, NamespaceNumbers};
 use m3_dbnode::downsample::WindowProgress;
 use m3_dbnode::grace_period::GracePeriods;
 use m3_io::mesh::Port;
 use m3_io::{Permit, Semaphore, failpoint, file, panics, time};
+use m3_metric::murmur3::murmur3_32;
 use m3_metric::{NamespaceId, Span};
 use m3_shard::Extent;
 use m3_shard::volumes::{self, BLOCKS_DIR};
@@ -87,6 +88,10 @@ pub(super) struct ControlPlane {
     /// The rules in the KV.
     rules: RefCell<CurrentRules>,
     query_limits: Cell<QueryLimits>,
+    /// The last switch to or from an aggregator tier.
+    switch: RefCell<Option<TierSwitch>>,
+    /// Set on an aggregator.
+    input_retention: Option<Span>,
     /// The downsampling progress.
     written: RefCell<WindowProgress>,
     /// When the progress was last saved.
@@ -188,6 +193,11 @@ impl ControlPlane {
             retention: Retention::new(config),
             rules: RefCell::default(),
             query_limits: Cell::default(),
+            switch: RefCell::default(),
+            input_retention: config
+                .role
+                .is_aggregator()
+                .then_some(Span(config.input_retention.as_nanos() as i64)),
             is_behind: Cell::new(false),
             turn: Semaphore::new(1),
         };
@@ -213,7 +223,14 @@ impl ControlPlane {
         let catalog = catalog.with_rules(rules, &numbers, self.written.borrow().clone());
         let mut catalog = catalog.with_carbon(self.configured.carbon.in_force());
         if self.cluster_store.is_some() {
-            catalog = catalog.in_cluster(self.configured.digest(&self.rules.borrow()));
+            let (switch, mut digest) =
+                (self.switch.borrow(), self.configured.digest(&self.rules.borrow()));
+            if let Some(switch) = &*switch {
+                // A node that has missed a switch would send samples to the wrong side.
+                digest =
+                    murmur3_32(digest ^ u32::from(switch.to_tier), &switch.at_ns.to_le_bytes());
+            }
+            catalog = catalog.with_tier(switch.as_ref(), self.input_retention).in_cluster(digest);
         }
         let mut extents = self.extents.borrow_mut();
         let extent = |(id, _)| (id, extents.get(&id).cloned().unwrap_or_default());
@@ -293,6 +310,12 @@ impl ControlPlane {
         };
         if self.cluster_store.is_some() {
             self.configured.reload(&self.kv).await?;
+            let key = TierSwitch::key(&Scope::default());
+            let stored = self.kv.get(&key).await?;
+            // The view logs a document that cannot be read.
+            if let Ok(switch) = stored.map(|stored| TierSwitch::decode(&key, &stored)).transpose() {
+                self.switch.replace(switch);
+            }
         }
         *self.rules.borrow_mut() = CurrentRules::load(&self.kv).await?;
         let namespaces = Catalog::new(&registered, &numbers).namespaces;

@@ -298,6 +298,8 @@ impl Core {
             spawn(async move { core.run_moves(&plane).await });
             let (core, plane) = (Rc::clone(self), Rc::clone(control_plane));
             spawn(async move { core.run_freeing(&plane).await });
+            let (core, plane) = (Rc::clone(self), Rc::clone(control_plane));
+            spawn(async move { core.run_tier_retirement(&plane).await });
             let publishing = Rc::clone(control_plane);
             spawn(async move { publishing.run_publisher().await });
             let (core, plane) = (Rc::clone(self), Rc::clone(control_plane));

@@ -107,6 +107,9 @@ fn check_config(config: &Config) -> Result<(), FoundError> {
     if !config.discovery.is_cluster() {
         return Err(FoundError::NoEtcd);
     }
+    if config.role.is_aggregator() {
+        return Err(FoundError::Aggregator);
+    }
     config.role.has_shards().then_some(()).ok_or(FoundError::Coordinator)
 }
 

@@ -183,7 +183,7 @@ impl Core {
         let (id, mut failed) = (&self.shared.settings.config.host.id, 0_u32);
         loop {
             time::sleep(CHECK_EVERY).await;
-            let Some(topology) = control_plane.view().and_then(|view| view.topology.clone()) else {
+            let Some(topology) = control_plane.view().and_then(|view| view.own().cloned()) else {
                 continue;
             };
             let is_proven = self.coordinator.cluster().is_some_and(|of| of.owns_address());

@@ -89,8 +89,8 @@ impl Core {
             if let Some((others, member)) = self.calls.others().zip(self.member.get()) {
                 let nodes = &others.view.addresses;
                 member.heartbeats.0.borrow_mut().retain(|node, _| nodes.contains_key(node));
-                let is_moving =
-                    others.view.topology.as_ref().is_some_and(|of| !of.moves().is_empty());
+                let sides = [&others.view.topology, &others.view.tier];
+                let is_moving = sides.into_iter().flatten().any(|of| !of.moves().is_empty());
                 for node in nodes.keys().filter(|node| **node != others.me) {
                     let up = others.links.peer(node).filter(|link| link.is_up);
                     if member.heartbeats.change(node, |peer| {

@@ -112,7 +112,7 @@ impl Core {
             cluster.set_levels(levels);
             // First: nobody may read a node that lacks samples for a moment.
             cluster.set_incomplete(view.incomplete.clone());
-            cluster.set_topology(view.topology.clone());
+            cluster.set_topologies(view.topology.clone(), view.tier.clone());
         }
         let (me, links) = (config.host.id.as_str().into(), Rc::clone(&member.links));
         self.calls.set_others(OtherNodes { me, view: view.clone(), links });
@@ -135,7 +135,9 @@ impl Core {
         let options = Options::default();
         let links = Links::new(me.clone(), options);
         if let Some(control_plane) = &self.control_plane {
-            control_plane.admin.probe.get_or_init(|| Rc::new(LinkProbe(Rc::clone(&links))));
+            let (me, calls) = (Arc::clone(&node), Rc::downgrade(&self.calls));
+            let probe = LinkProbe { links: Rc::clone(&links), me, calls };
+            control_plane.admin.probe.get_or_init(|| Rc::new(probe));
         }
         let owns_address = || Arc::clone(&self.shared.owns_address);
         self.coordinator.join(Membership {
@@ -144,6 +146,7 @@ impl Core {
             links: Rc::clone(&links),
             levels,
             owns_address: owns_address(),
+            is_aggregator: view.is_aggregator,
         });
         if let Some(replica) = self.coordinator.replica().cloned() {
             spawn(replica.run_anti_entropy(self.shared.settings.config.repair.options()));
@@ -237,7 +240,7 @@ impl Core {
     }
 
     /// Waits until all nodes have adopted the documents of `revision`. Those that are down do so
-    /// before they serve; more than half must be up.
+    /// before they serve; more than half of the storage nodes must be up.
     async fn await_revision(&self, revision: u64) -> Result<(), NotReady> {
         let view = self.control_plane.as_ref().and_then(|control_plane| control_plane.view());
         let Some((member, view)) = self.member.get().zip(view) else { return Ok(()) };
@@ -250,10 +253,11 @@ impl Core {
                 Err(error @ RpcError::Link(LinkError::Rejected { .. })) => {
                     return Err(NotReady(vec![error]));
                 }
+                Err(_) if view.shard_sets.contains_key(node) => {}
                 Err(error) => down.push(error),
             }
         }
-        if down.len() * 2 >= view.addresses.len().max(1) {
+        if down.len() * 2 >= (view.addresses.len() - view.shard_sets.len()).max(1) {
             return Err(NotReady(down));
         }
         Ok(())

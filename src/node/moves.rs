@@ -60,7 +60,7 @@ impl Core {
 
     /// The adopted placement, once this process is known to be the instance that has its id.
     fn own_topology(&self, control_plane: &ControlPlane) -> Option<Topology> {
-        let topology = control_plane.view()?.topology.clone()?;
+        let topology = control_plane.view()?.own()?.clone();
         let id = &self.shared.settings.config.host.id;
         let is_named = topology.instances().any(|instance| **instance == **id);
         (!is_named || self.coordinator.cluster()?.owns_address()).then_some(topology)
@@ -83,7 +83,8 @@ impl Core {
                 continue;
             };
             let result = joining.step(&topology).await;
-            let is_current = control_plane.view().is_some_and(|now| now.epoch == topology.epoch());
+            let is_current =
+                control_plane.view().is_some_and(|now| now.own_epoch() == topology.epoch());
             let problem = result.as_ref().err().filter(|_| is_current).map(ToString::to_string);
             let is_lasting = pause == CHECK_EVERY;
             if let Some(why) = problem.as_ref().filter(|_| is_lasting && problem != logged) {

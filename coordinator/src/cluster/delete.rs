@@ -3,9 +3,12 @@
 //! The coordinator stamps a deletion with the time and sends it to all nodes that are up. It is
 //! acknowledged like a write to all shards. Nodes that missed it get it from the others
 //! ([`exchange`]); until then it comes with the samples of every replica that they merge with.
+//!
+//! An aggregator tier gets it second, so that it recomputes windows after their values are deleted.
 
 pub(crate) mod exchange;
 
+use super::layout::{Layout, Side};
 use super::quorum::Retries;
 use super::{CLOCKS_DISAGREE, Cluster};
 use crate::CoordinatorError;
@@ -98,12 +101,13 @@ impl Cluster {
         job: DeleteJob,
         settings: Option<u32>,
     ) -> Result<(), CoordinatorError> {
-        let layout = self.placed_layout()?;
-        let shards = ShardSet::all(layout.topology.shard_count());
-        let mut acks = Acks::new(&layout.topology, self.levels.get().write, shards);
-        self.fail_unusable(&mut acks);
-        if let Verdict::Failed(text) = acks.verdict() {
-            return Err(CoordinatorError::Unavailable(text));
+        let what = Arc::clone(&self.node.catalog().downsampling);
+        let mut inputs = job.namespaces.clone();
+        inputs.retain(|namespace| what.is_made_of(*namespace));
+        let mut sides = vec![(self.deletion_quorum(Side::Storage)?, job.namespaces.clone())];
+        if self.tier_routing().is_some() && !inputs.is_empty() {
+            let of_tier = |why| CoordinatorError::Unavailable(format!("aggregator tier: {why}"));
+            sides.push((self.deletion_quorum(Side::Tier).map_err(of_tier)?, inputs));
         }
         let now = self.node.cluster_time();
         if now.tie_ns().is_some() {
@@ -115,15 +119,30 @@ impl Cluster {
         for namespace in &job.namespaces {
             job.check_room(&self.node, *namespace, DELETIONS_MAX)?;
         }
-        let ids = layout.members.iter().map(|member| Arc::clone(&member.id));
-        let usable = ids.filter(|id| self.is_usable(id)).collect();
-        let sender = Sender { settings, epoch: layout.topology.epoch() };
-        if let Verdict::Failed(text) = self.delete_on_all(usable, &job, sender, acks).await {
-            return Err(CoordinatorError::Deletion(text));
+        for ((layout, acks), namespaces) in sides {
+            let ids = layout.members.iter().map(|member| Arc::clone(&member.id));
+            let usable = ids.filter(|id| self.is_usable(id)).collect();
+            let sender = Sender { settings, epoch: layout.topology.epoch() };
+            let job = DeleteJob { namespaces, ..job.clone() };
+            if let Verdict::Failed(text) = self.delete_on_all(usable, &job, sender, acks).await {
+                return Err(CoordinatorError::Deletion(text));
+            }
         }
         // What the client writes next gets a higher stamp.
         time::sleep(Duration::from_millis(1)).await;
         Ok(())
+    }
+
+    /// The layout of a side and the count of its responses, if enough of its nodes are usable.
+    fn deletion_quorum(&self, side: Side) -> Result<(Rc<Layout>, Acks), CoordinatorError> {
+        let layout = self.placed_layout_of(side)?;
+        let shards = ShardSet::all(layout.topology.shard_count());
+        let mut acks = Acks::new(&layout.topology, self.write_level(&layout), shards);
+        self.fail_unusable(&layout, &mut acks);
+        match acks.verdict() {
+            Verdict::Failed(text) => Err(CoordinatorError::Unavailable(text)),
+            Verdict::Met | Verdict::Waiting => Ok((layout, acks)),
+        }
     }
 
     async fn delete_on_all(
@@ -198,8 +217,10 @@ impl Cluster {
         self: &Rc<Self>,
         here: impl Future<Output = Result<(), CoordinatorError>>,
     ) -> Result<(), CoordinatorError> {
-        let layout = self.placed_layout()?;
-        let pending = layout.topology.storing().filter(|id| !self.is_me(id)).map(|id| {
+        self.placed_layout_of(Side::Storage)?;
+        let layouts: Vec<_> = self.layouts().collect();
+        let nodes = layouts.iter().flat_map(|layout| layout.topology.storing());
+        let pending = nodes.filter(|id| !self.is_me(id)).map(|id| {
             let (cluster, node) = (Rc::clone(self), Arc::clone(id));
             spawn_join(async move {
                 if !cluster.is_up(&node) {

@@ -14,6 +14,14 @@ use std::sync::Arc;
 /// reached.
 pub(crate) const NOBODY: u16 = u16::MAX;
 
+/// One of the two placements of a cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Side {
+    Storage,
+    /// The aggregators.
+    Tier,
+}
+
 /// A node, as of the last contact with it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Member {
@@ -37,6 +45,7 @@ pub(crate) struct Slot {
 /// The cores of all nodes in a placement.
 #[derive(Debug)]
 pub(crate) struct Layout {
+    pub side: Side,
     pub topology: Topology,
     /// A hash of who has which shard, whether they serve it yet or not.
     pub owners: u32,
@@ -57,7 +66,7 @@ pub(crate) struct Layout {
 }
 
 impl Layout {
-    /// The layout of a placement; `member` looks up a node.
+    /// The layout of the storage placement; `member` looks up a node.
     pub(crate) fn new(
         topology: Topology,
         shards: ShardMap,
@@ -90,6 +99,7 @@ impl Layout {
         });
         let is_standalone = false;
         Self {
+            side: Side::Storage,
             topology,
             owners,
             members,
@@ -113,6 +123,11 @@ impl Layout {
     /// Whether one core stores all series, for as long as the process runs.
     pub(crate) const fn is_single_core(&self) -> bool {
         self.is_standalone && self.slots.len() == 1
+    }
+
+    /// Whether this is a tier whose shard sets have two members, and so no majority to spare.
+    pub(crate) fn has_pairs(&self) -> bool {
+        self.side == Side::Tier && self.topology.owners(0) == 2
     }
 
     /// The hash of the id of the series with these canonical labels.

@@ -5,6 +5,7 @@
 //! counts only if its address in the placement leads to this process.
 
 use super::Cluster;
+use super::layout::{Layout, Side};
 use crate::CoordinatorError;
 use crate::rpc::STALE_PLACEMENT;
 use m3_cluster::topology::{Acks, Verdict, WriteLevel};
@@ -55,8 +56,8 @@ pub struct Heartbeat {
 pub(crate) struct Retries<'a> {
     cluster: &'a Cluster,
     timeout: Duration,
-    /// The epoch of the last attempt.
-    epoch: i64,
+    /// The epochs of the last attempt.
+    epoch: [i64; 2],
     /// The end of the retries in this epoch, and of all.
     until: Monotonic,
     last: Monotonic,
@@ -69,7 +70,7 @@ impl<'a> Retries<'a> {
     /// For a request that may take `timeout`. No retry begins after a quarter of it, or after three
     /// quarters if it waits for another epoch.
     pub(crate) fn new(cluster: &'a Cluster, timeout: Duration) -> Self {
-        let (now, epoch) = (time::now(), cluster.epoch());
+        let (now, epoch) = (time::now(), cluster.epochs());
         let (until, last) = (now.plus(timeout / 4), now.plus(timeout / 4 * 3));
         Self { cluster, timeout, epoch, until, last, done: 0, has_met_stale: false }
     }
@@ -81,7 +82,7 @@ impl<'a> Retries<'a> {
 
     /// Whether another epoch has begun since the last attempt.
     fn is_outdated(&self) -> bool {
-        self.epoch != self.cluster.epoch()
+        self.epoch != self.cluster.epochs()
     }
 
     /// Waits for the next retry. Returns whether there is one.
@@ -100,7 +101,7 @@ impl<'a> Retries<'a> {
         }
         let now = time::now();
         self.until = self.last.min(now.plus(self.timeout / 4));
-        (self.epoch, self.done) = (self.cluster.epoch(), 0);
+        (self.epoch, self.done) = (self.cluster.epochs(), 0);
         now < self.last
     }
 }
@@ -127,6 +128,9 @@ impl Cluster {
     /// Why a replica gets no writes and reads from this coordinator; `None` if it does.
     pub(crate) fn why_unusable(&self, node: &str) -> Option<&'static str> {
         if self.is_me(node) {
+            if self.has_wrong_role.get() {
+                return Some("it runs with another role than its placement needs");
+            }
             let elsewhere = "its address in the placement does not lead to this process";
             return (!self.owns_address()).then_some(elsewhere);
         }
@@ -149,7 +153,7 @@ impl Cluster {
     pub(crate) fn is_settling(&self) -> bool {
         let is_recent = |at: Monotonic| time::now().since(at) < SETTLES_WITHIN;
         let has_changed = |node: &str| self.links.peer(node).is_some_and(|of| is_recent(of.since));
-        self.layout().is_some_and(|layout| {
+        self.layouts().any(|layout| {
             layout.topology.has_frozen()
                 || is_recent(self.placed_at.get())
                 || layout.members.iter().any(|one| has_changed(&one.id))
@@ -157,41 +161,53 @@ impl Cluster {
     }
 
     /// Counts the replicas that cannot be used as failed.
-    pub(super) fn fail_unusable(&self, acks: &mut Acks) {
-        for member in self.layout().iter().flat_map(|layout| &layout.members) {
+    pub(super) fn fail_unusable(&self, layout: &Layout, acks: &mut Acks) {
+        for member in &layout.members {
             if let Some(why) = self.why_unusable(&member.id) {
                 acks.fail(&member.id, why);
             }
         }
     }
 
-    /// Whether enough replicas of every shard are usable for a write.
+    /// Whether enough replicas of every shard are usable for a write, on each side that
+    /// current samples go to.
     pub fn check_write_quorum(&self) -> Result<(), CoordinatorError> {
-        let layout = self.placed_layout()?;
+        self.check_quorum_of(Side::Storage)?;
+        if self.tier_routing().is_some_and(|tier| self.node.now_ns() < tier.tier_until_ns) {
+            let of_tier = |why| CoordinatorError::Consistency(format!("aggregator tier: {why}"));
+            self.check_quorum_of(Side::Tier).map_err(of_tier)?;
+        }
+        Ok(())
+    }
+
+    fn check_quorum_of(&self, side: Side) -> Result<(), CoordinatorError> {
+        let layout = self.placed_layout_of(side)?;
         let shards = ShardSet::all(layout.topology.shard_count());
-        let level = match self.levels.get().write {
+        let level = match self.write_level(&layout) {
             // A frozen shard may have no replica to send samples to.
             WriteLevel::None if layout.topology.has_frozen() => WriteLevel::One,
             level => level,
         };
         let mut acks = Acks::new(&layout.topology, level, shards);
-        self.fail_unusable(&mut acks);
+        self.fail_unusable(&layout, &mut acks);
         match acks.verdict() {
             Verdict::Failed(text) => Err(CoordinatorError::Consistency(text)),
             Verdict::Met | Verdict::Waiting => Ok(()),
         }
     }
 
-    /// As [`Self::check_write_quorum`], but waits while the nodes are finding each other, or a
-    /// freeze leaves too few replicas.
-    pub(crate) async fn wait_for_write_quorum(&self) -> Result<(), CoordinatorError> {
+    /// Whether enough replicas of every shard of a side are usable for a write. Waits while the
+    /// nodes are finding each other, or a freeze leaves too few replicas.
+    pub(crate) async fn wait_for_write_quorum(&self, side: Side) -> Result<(), CoordinatorError> {
         let are_all_usable = !self.has_frozen()
-            && self
-                .layout()
-                .is_some_and(|all| all.members.iter().all(|one| self.is_usable(&one.id)));
+            && self.layout_of(side).is_some_and(|all| {
+                // The members of a new tier are in its layout only once they serve.
+                (side == Side::Storage || all.members.len() == all.topology.instances().count())
+                    && all.members.iter().all(|one| self.is_usable(&one.id))
+            });
         let mut retries = Retries::new(self, self.levels.get().write_timeout);
         loop {
-            let quorum = if are_all_usable { Ok(()) } else { self.check_write_quorum() };
+            let quorum = if are_all_usable { Ok(()) } else { self.check_quorum_of(side) };
             if quorum.is_ok() || !self.is_settling() || !retries.next().await {
                 return quorum;
             }
@@ -200,7 +216,7 @@ impl Cluster {
 
     /// Whether enough replicas of every shard are usable for a read.
     pub fn check_read_quorum(&self) -> Result<(), CoordinatorError> {
-        let layout = self.placed_layout()?;
+        let layout = self.placed_layout_of(Side::Storage)?;
         self.plan(&layout, self.levels.get().read, &BTreeSet::new(), None).map(drop)
     }
 

@@ -5,6 +5,7 @@
 //! rejected, and it learns them again.
 
 use super::Cluster;
+use super::layout::Layout;
 use crate::rpc::{self, ForgetOrdinals};
 use m3_io::{Drained, Epoch, spawn_join};
 use m3_metric::NamespaceId;
@@ -76,8 +77,8 @@ impl Cluster {
         let round = self.rounds.borrow_mut().entry(namespace).or_default().begin();
         let core = self.port.core().0.into();
         let calls: Vec<_> = self
-            .others()
-            .into_iter()
+            .layouts()
+            .flat_map(|layout| self.others_in(&layout))
             .map(|node| {
                 let (cluster, request) =
                     (Rc::clone(self), ForgetOrdinals { core, namespace, round });
@@ -98,9 +99,12 @@ impl Cluster {
         }
     }
 
-    /// The other nodes that hold or copy shards, and are up.
+    /// The other nodes of this side that hold or copy shards, and are up.
     pub(super) fn others(&self) -> Vec<Arc<str>> {
-        let Some(layout) = self.layout() else { return Vec::new() };
+        self.layout().map(|layout| self.others_in(&layout)).unwrap_or_default()
+    }
+
+    fn others_in(&self, layout: &Layout) -> Vec<Arc<str>> {
         layout.topology.storing().filter(|id| !self.is_me(id) && self.is_up(id)).cloned().collect()
     }
 }

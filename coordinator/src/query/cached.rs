@@ -2,6 +2,7 @@
 
 use super::QueryEngine;
 use crate::CoordinatorError;
+use crate::cluster::layout::Side;
 use crate::request::{FetchOptions, Notes, QueryCost, QueryOutput, QueryRequest};
 use crate::result_cache::{CachedResult, Key, SETTLED_AFTER, joined};
 use crate::usage::names_of_stats;
@@ -19,7 +20,7 @@ impl QueryEngine {
         deadline: Monotonic,
     ) -> Result<QueryOutput, CoordinatorError> {
         let cache = &self.shared.results;
-        let epoch = self.fetcher.cluster.get().map_or(0, |cluster| cluster.epoch());
+        let epoch = self.fetcher.cluster.get().map_or(0, |cluster| cluster.epoch_of(Side::Storage));
         let Some((key, last_ms)) = cache.is_on().then(|| key(request, epoch)).flatten() else {
             return self.evaluate_uncached(request, deadline).await;
         };

@@ -3,6 +3,7 @@
 use super::{Reader, Sharded};
 use crate::CoordinatorError;
 use crate::cluster::Retries;
+use crate::cluster::layout::Side;
 use crate::cluster::read::hedge::{Hedged, Nodes, PartResults, nodes_of, part_per_node, read_all};
 use crate::fan_out::{NodeResults, RequestLimits, ToOwner};
 use crate::request::{FetchOptions, Limited, Notes};
@@ -36,11 +37,21 @@ impl Notes {
 }
 
 impl Reader {
-    /// Runs the read `work` with the owners of the data. The work restarts without a node that
-    /// fails. It also restarts if the namespaces change, so `work` chooses them itself. Also
-    /// returns whether fewer replicas were read than the consistency level requires.
-    pub(crate) async fn with_owners<T>(
+    /// As [`Self::with_owners_on`], with the storage nodes.
+    pub(crate) fn with_owners<T>(
         self,
+        fetch: &FetchOptions,
+        work: impl AsyncFnMut(&Owners) -> Result<T, CoordinatorError>,
+    ) -> impl Future<Output = Result<(T, Option<UnmetLevel>), CoordinatorError>> {
+        self.with_owners_on(Side::Storage, fetch, work)
+    }
+
+    /// Runs the read `work` with the owners of the data on one side. The work restarts without a
+    /// node that fails. It also restarts if the namespaces change, so `work` chooses them itself.
+    /// Also returns whether fewer replicas were read than the consistency level requires.
+    pub(crate) async fn with_owners_on<T>(
+        self,
+        side: Side,
         fetch: &FetchOptions,
         mut work: impl AsyncFnMut(&Owners) -> Result<T, CoordinatorError>,
     ) -> Result<(T, Option<UnmetLevel>), CoordinatorError> {
@@ -55,7 +66,7 @@ impl Reader {
         let level = fetch.read_level.unwrap_or(cluster.levels().read);
         let mut retries = Retries::new(cluster, fetch.timeout);
         loop {
-            let layout = cluster.placed_layout()?;
+            let layout = cluster.placed_layout_of(side)?;
             let plan = cluster.plan(&layout, level, &failed, None);
             // A replica that rejected the read may be about to adopt the same settings or epoch.
             if !plan.as_ref().is_ok_and(|plan| plan.not_met == 0)
@@ -73,7 +84,9 @@ impl Reader {
             let namespaces = cluster.node.catalog().namespaces_digest;
             match work(&Owners { reader, parts, level, failed: failed.clone() }).await {
                 // The nodes are not at fault, and the next plan may need all of them.
-                Err(CoordinatorError::NodeFailed { why, .. }) if epoch != cluster.epoch() => {
+                Err(CoordinatorError::NodeFailed { why, .. })
+                    if epoch != cluster.epoch_of(side) =>
+                {
                     if !retries.next().await {
                         return Err(CoordinatorError::Consistency(why));
                     }

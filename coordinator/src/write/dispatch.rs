@@ -51,7 +51,20 @@ fn add(total: &mut WriteResponse, response: WriteResponse) {
 impl Writer {
     /// Has every replica store its shares, and waits until enough of them have.
     pub async fn dispatch(self: &Rc<Self>, to: Destination, routed: Routed) -> WriteResponse {
-        let Routed { mut split, buffer } = routed;
+        let Routed { split, tier, buffer } = routed;
+        match tier {
+            Some(tier) => Box::pin(self.dispatch_with_tier(to, (split, *tier), buffer)).await,
+            None => self.dispatch_split(to, split, buffer).await,
+        }
+    }
+
+    /// Has the replicas of one side store their shares.
+    pub(super) async fn dispatch_split(
+        self: &Rc<Self>,
+        to: Destination,
+        mut split: Split,
+        buffer: Arc<Vec<u8>>,
+    ) -> WriteResponse {
         let mut total = WriteResponse::default();
         total.counts += std::mem::take(&mut split.rejected);
         if split.accepted == 0 {
@@ -77,7 +90,10 @@ impl Writer {
     ) -> WriteResponse {
         let (layout, levels) = (Rc::clone(&split.layout), cluster.levels());
         // Running sums continue from what a majority has, whatever level clients write at.
-        let level = if to.origin == Origin::Windows { WriteLevel::Majority } else { levels.write };
+        let level = match to.origin {
+            Origin::Windows => WriteLevel::Majority,
+            _ => cluster.write_level(&layout),
+        };
         let mut acks = Acks::new(&layout.topology, level, split.touched_shards());
         for (member, _) in layout.members.iter().zip(&split.usable).filter(|(_, is)| !**is) {
             acks.fail(&member.id, cluster.why_unusable(&member.id).unwrap_or("the node was down"));
@@ -97,7 +113,12 @@ impl Writer {
         let header = |batch| WriteHeader { round: 0, batch, owners, settings, epoch };
         let headers =
             cluster.batch_headers(&layout, &split.hashes).into_iter().map(header).collect();
-        let writes = layout.members.iter().zip(by_replica(to, split, headers, buffer));
+        let writes = by_replica(to, split, headers, buffer);
+        if layout.has_pairs() {
+            let count = writes.iter().filter(|write| !write.shares.is_empty()).count();
+            quorum.borrow_mut().await_all(count);
+        }
+        let writes = layout.members.iter().zip(writes);
         for (member, write) in writes.filter(|(_, write)| !write.shares.is_empty()) {
             let (writer, cluster) = (Rc::clone(self), Rc::clone(cluster));
             let (member, quorum) = (member.clone(), Rc::clone(&quorum));
@@ -195,7 +216,8 @@ impl Writer {
                     }
                     // The ordinals were stale, so the samples were not read.
                     Ok(WriteAck { round, result: None }) => {
-                        if let Some(router) = writer.routers.borrow_mut().get_mut(&to.namespace)
+                        let key = (to.namespace, layout.side);
+                        if let Some(router) = writer.routers.borrow_mut().get_mut(&key)
                             && Rc::ptr_eq(router.layout(), &layout)
                         {
                             drop(router.forget(Some(slot), Some(round)));
@@ -224,7 +246,7 @@ impl Writer {
         response: &WriteResponse,
     ) {
         if !unresolved.is_empty()
-            && let Some(router) = self.routers.borrow_mut().get_mut(&to.namespace)
+            && let Some(router) = self.routers.borrow_mut().get_mut(&(to.namespace, layout.side))
         {
             router.learn(layout, slot, unresolved, &response.learned);
         }

@@ -1,7 +1,7 @@
 //! Stores exemplars on the cores that own their series, on all replicas.
 
 use super::Writer;
-use crate::cluster::layout::NOBODY;
+use crate::cluster::layout::{NOBODY, Side};
 use crate::cluster::{Cluster, Retries};
 use crate::fan_out::send_each;
 use crate::rpc::RpcError;
@@ -34,7 +34,7 @@ impl Writer {
         let mut most = 0;
         loop {
             // Without a quorum the replicas that are up still get them.
-            let has_quorum = cluster.wait_for_write_quorum().await.is_ok();
+            let has_quorum = cluster.wait_for_write_quorum(Side::Storage).await.is_ok();
             let (stored, is_met) = self.replicate_exemplars(cluster, &request, deadline).await;
             most = stored.max(most);
             if is_met || !has_quorum || !cluster.is_settling() || !retries.next().await {
@@ -78,7 +78,7 @@ impl Writer {
         request: &StoreExemplars,
         deadline: Monotonic,
     ) -> (u64, bool) {
-        let Some(layout) = cluster.layout() else { return (0, false) };
+        let Some(layout) = cluster.layout_of(Side::Storage) else { return (0, false) };
         let (namespace, late, epoch) = (request.namespace, request.late, layout.topology.epoch());
         let shards = self.shared.storage.shards;
         let mut by_replicas: BTreeMap<Vec<u16>, Vec<_>> = BTreeMap::new();

@@ -3,7 +3,11 @@
 //! A replica fails as a whole if one of its cores cannot store its share, for example for lack of
 //! memory. If only the series limit prevents a quorum, the client gets what a standalone node at
 //! its limit would respond.
+//!
+//! A pair of aggregators needs one acknowledgment, but the write waits for both members that got
+//! it. So either can compute a window alone (decision 0043).
 
+use crate::rpc::STALE_PLACEMENT;
 use m3_cluster::topology::{Acks, Verdict};
 use m3_dbnode::request::WriteResponse;
 use m3_io::ReplyTo;
@@ -19,6 +23,8 @@ pub(super) struct Quorum {
     /// The most samples that one replica rejected at its series limit.
     over_limit: RejectedSamples,
     is_memory_short: bool,
+    /// The responses that are awaited even if the level is met.
+    awaited: usize,
     /// The client's response if the write succeeds.
     success: WriteResponse,
     /// Taken when the response is decided.
@@ -36,10 +42,16 @@ impl Quorum {
         let success = WriteResponse { counts, ..WriteResponse::default() };
         let (acks_with_full, over_limit, is_memory_short) = Default::default();
         let reply = Some(reply);
-        let mut quorum = Self { acks, acks_with_full, over_limit, is_memory_short, success, reply };
+        let mut quorum =
+            Self { acks, acks_with_full, over_limit, is_memory_short, awaited: 0, success, reply };
         // The level `none` needs no response.
         quorum.decide();
         quorum
+    }
+
+    /// Waits for the responses of all `count` members of pairs that get the write.
+    pub(super) const fn await_all(&mut self, count: usize) {
+        self.awaited = count;
     }
 
     /// Counts the response of the replica `node`.
@@ -49,9 +61,15 @@ impl Quorum {
         if panicked.is_some() {
             return self.respond(WriteResponse { panicked, ..WriteResponse::default() });
         }
+        let is_pair = self.awaited > 0;
+        self.awaited = self.awaited.saturating_sub(1);
         if counts.retryable_count() > 0 {
             self.is_memory_short |= counts.unavailable.count > 0;
             let why = counts.unavailable.last.or(counts.retryable.last).unwrap_or_default();
+            if is_pair && why.contains(STALE_PLACEMENT) {
+                // The other member may be about to leave, with the only copy.
+                return self.respond(self.failure(why, false));
+            }
             self.acks_with_full.iter_mut().for_each(|acks| drop(acks.fail(node, why.clone())));
             self.acks.fail(node, why);
         } else if counts.exhausted.count > 0 {
@@ -79,6 +97,7 @@ impl Quorum {
     fn decide(&mut self) {
         let with_full = self.acks_with_full.as_ref().map(Acks::verdict);
         let response = match (self.acks.verdict(), with_full) {
+            (Verdict::Met, _) if self.awaited > 0 => return,
             (Verdict::Met, _) => std::mem::take(&mut self.success),
             (Verdict::Waiting, _) | (_, Some(Verdict::Waiting)) => return,
             (_, Some(Verdict::Met)) => {

@@ -7,6 +7,8 @@
 //! every acknowledged write or deletion is noticed (decision 0031).
 
 use super::Writer;
+use crate::CoordinatorError;
+use crate::cluster::layout::Side;
 use crate::cluster::{Cluster, Retries};
 use m3_dbnode::request::{Destination, Origin, WriteResponse};
 use m3_io::time;
@@ -21,6 +23,20 @@ const RESTAMPS_MAX: usize = 2;
 const STAMP_WAIT_MAX_MS: i64 = 1000;
 
 impl Writer {
+    /// Waits for the replicas that a write may need. Fails only for storage, since the write may
+    /// have no samples for the tier.
+    pub(super) async fn wait_for_quorum(
+        &self,
+        cluster: &Cluster,
+        to: Destination,
+    ) -> Result<(), CoordinatorError> {
+        cluster.wait_for_write_quorum(Side::Storage).await?;
+        if self.tier_routing(to).is_some() {
+            let _ = cluster.wait_for_write_quorum(Side::Tier).await;
+        }
+        Ok(())
+    }
+
     /// Stores a batch on enough replicas, so that it replaces all that was acknowledged before
     /// `now_ns`.
     pub(super) async fn write_or_resend(
@@ -38,7 +54,7 @@ impl Writer {
             restamp(batch, higher_ms);
             stamp_ms = Some(higher_ms);
             // A shard may have been frozen meanwhile. The attempt reports it if there is no quorum.
-            let _ = cluster.wait_for_write_quorum().await;
+            let _ = self.wait_for_quorum(cluster, to).await;
             let resent = self.write_with_retries(cluster, to, batch).await;
             if resent.counts.retryable_count() > 0 || resent.panicked.is_some() {
                 return resent;
@@ -68,7 +84,7 @@ impl Writer {
                 return response;
             }
             // The next attempt reports it if there is none.
-            let _ = cluster.wait_for_write_quorum().await;
+            let _ = self.wait_for_quorum(cluster, to).await;
         }
     }
 

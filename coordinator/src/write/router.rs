@@ -11,7 +11,7 @@
 //! Always holds: an ordinal was reported by its slot for a sample with exactly these label bytes,
 //! in the slot's current round.
 
-mod known;
+pub(super) mod known;
 
 use crate::cluster::layout::{Layout, NOBODY, Slot};
 use known::{KnownSeries, NONE};

@@ -164,12 +164,18 @@ impl Nodes {
         let shared = Arc::new(shared());
         let key = Arc::new(FingerprintKey::random());
         let (id, owns_address) = (name.into(), Arc::new(true.into()));
-        let membership =
-            Membership { id, incarnation, links: Rc::clone(&links), levels: LEVELS, owns_address };
+        let membership = Membership {
+            id,
+            incarnation,
+            links: Rc::clone(&links),
+            levels: LEVELS,
+            owns_address,
+            is_aggregator: false,
+        };
         let coordinator = Coordinator::new(Rc::clone(&node.core.node), port, shared, key);
         coordinator.join(membership);
         let coordinator = Rc::new(coordinator);
-        coordinator.cluster().unwrap().set_topology(Some(self.topology.clone()));
+        coordinator.cluster().unwrap().set_topologies(Some(self.topology.clone()), None);
         spawn(Rc::clone(&coordinator).serve());
         let rpcs = coordinator.dispatcher();
         let peer_listener = PeerListener::new(

@@ -84,9 +84,9 @@ fn a_write_with_ordinals_that_were_given_up_is_sent_again() {
         let (nodes, now_ms) = (Nodes::start(1).await, now_ms());
         assert!(nodes.write("a", 0..50, (now_ms, 1.0)).await.is_whole());
         let replica = nodes.coordinator("b");
-        replica.cluster().unwrap().set_topology(None);
+        replica.cluster().unwrap().set_topologies(None, None);
         replica.writer.invalidate_ordinals(NamespaceId(0)).await.unwrap();
-        replica.cluster().unwrap().set_topology(Some(topology(PLACEMENT_SHARDS, 1)));
+        replica.cluster().unwrap().set_topologies(Some(topology(PLACEMENT_SHARDS, 1)), None);
         let counts = nodes.write("a", 0..50, (now_ms + 1, 2.0)).await;
         assert!(counts.is_whole(), "{counts:?}");
         let at = (now_ms + 1000, ReadLevel::All);
@@ -144,7 +144,7 @@ fn no_acknowledged_sample_is_lost_while_one_node_at_a_time_is_away() {
 fn a_coordinator_with_another_placement_is_rejected() {
     run(async {
         let (nodes, now) = (Nodes::start(2).await, now_ms());
-        nodes.coordinator("a").cluster().unwrap().set_topology(Some(topology(7, 2)));
+        nodes.coordinator("a").cluster().unwrap().set_topologies(Some(topology(7, 2)), None);
         let rejected = nodes.write("a", 0..50, (now, 1.0)).await;
         assert!(rejected.retryable.last.unwrap().contains("stale placement"));
         assert!(nodes.query("a", "count(up)", (now, ReadLevel::Majority)).await.is_err());

@@ -17,7 +17,7 @@ const INPUTS_FULL: &str = "rules keep more series out of the unaggregated namesp
     limits.seriesPerNamespaceMax allows";
 
 /// The error for a sample that is to be aggregated only.
-const NOT_AGGREGATED: &str = "M3-Write-Type: aggregate, and no rule or namespace aggregates the \
+pub const NOT_AGGREGATED: &str = "M3-Write-Type: aggregate, and no rule or namespace aggregates the \
     series; leave the header out to store its samples as they are";
 
 impl Downsampler {

@@ -124,12 +124,12 @@ impl Downsampling {
     }
 
     /// The store options of inputs, which are kept as long as a window or its transformations may
-    /// need them.
+    /// need them, and for the `configured` retention if there is one.
     #[must_use]
-    pub fn input_options(&self) -> StoreOptions {
+    pub fn input_options(&self, configured: Option<Span>) -> StoreOptions {
         let longest = self.resolutions().last().map_or(0, |resolution| resolution.0);
         let used = longest.saturating_mul(3).max(INPUTS_USED_MIN.0);
-        let kept = used.max(INPUTS_KEPT_MIN.0);
+        let kept = longest.saturating_mul(3).max(configured.unwrap_or(INPUTS_KEPT_MIN).0);
         // Windows that are overdue because the node was down still need their inputs.
         let behind =
             self.written.0.values().map(|end_ns| self.now_ns.saturating_sub(*end_ns)).max();

@@ -32,6 +32,8 @@ use std::time::Duration;
 
 /// The name of the document with the cluster's namespace numbers.
 pub(super) const NUMBERS: &str = "namespace-numbers";
+/// The services whose placements nodes follow.
+const PLACED: [Service; 2] = [Service::M3db, Service::M3aggregator];
 /// Attempts of a compare-and-set that conflicts with other nodes.
 const ATTEMPTS_MAX: usize = 16;
 /// The size limit of a file with a key or a certificate chain.
@@ -82,7 +84,8 @@ impl ClusterStore {
         is_new: bool,
     ) -> Result<Self, ControlError> {
         let config = &shared.settings.config;
-        let membership = Membership::enter(own, &config.host.id, is_new).await?;
+        let membership =
+            Membership::enter(own, (&config.host.id, config.role.is_aggregator()), is_new).await?;
         let discovery = &config.discovery;
         let mut options = options(discovery, membership.cluster).await?;
         options.writer = Some(membership.node.clone());
@@ -135,6 +138,11 @@ impl ClusterStore {
         self.checkpoints.is_some()
     }
 
+    /// The service in whose placement this node has its shards.
+    pub(super) fn service(&self) -> Service {
+        if self.membership.borrow().is_aggregator { Service::M3aggregator } else { Service::M3db }
+    }
+
     /// Whether this process is known to be the instance that has its id in the placement.
     pub(super) fn owns_address(&self) -> bool {
         self.owns_address.load(Ordering::Relaxed)
@@ -173,7 +181,7 @@ impl ClusterStore {
     fn concerns(&self, key: &str) -> bool {
         key.starts_with(&self.scope.setting_key(""))
             || key.starts_with(&self.scope.own_key(""))
-            || key == self.scope.placement_key(Service::M3db)
+            || PLACED.iter().any(|service| key == self.scope.placement_key(*service))
     }
 
     /// Applies an event of the watch. Returns whether anything concerns this node.
@@ -229,8 +237,9 @@ impl ClusterStore {
     async fn list(&self) -> Result<Vec<(String, Versioned)>, Error> {
         let mut all = self.etcd().list(&self.scope.setting_key("")).await?;
         all.extend(self.etcd().list(&self.scope.own_key("")).await?);
-        let placement = self.scope.placement_key(Service::M3db);
-        all.extend(self.etcd().get(&placement).await?.map(|found| (placement, found)));
+        for placement in PLACED.map(|service| self.scope.placement_key(service)) {
+            all.extend(self.etcd().get(&placement).await?.map(|found| (placement, found)));
+        }
         Ok(all)
     }
 

@@ -31,6 +31,16 @@ pub(in crate::node) enum ControlError {
     )]
     WasStandalone,
     #[error(
+        "the data directory is that of an aggregator: start with --role aggregator, or give an \
+         empty directory with --data-dir"
+    )]
+    WasAggregator,
+    #[error(
+        "the data directory is that of a storage node or a coordinator, and the role is \
+         aggregator: give an empty directory with --data-dir, or correct the role"
+    )]
+    WasNoAggregator,
+    #[error(
         "the data directory is that of node {node:?} of a cluster, and has only some of its \
          samples: start with db.discovery.type: m3db_cluster, or give another directory with \
          --data-dir"

@@ -9,7 +9,7 @@ use crate::message::{ADOPTED_WITHIN, NodeMessage, NotAdopted};
 use crate::telemetry::ClusterState;
 use m3_cluster::admin::{AdminReply, AdminRequest};
 use m3_cluster::kv::{Change, Kv};
-use m3_cluster::{Error, NamespaceMetadata, Registry, Scope};
+use m3_cluster::{Error, NamespaceMetadata, Registry, Scope, Service};
 use m3_dbnode::catalog::NamespaceNumbers;
 use m3_io::mesh::Port;
 use m3_io::{Either, race, time};
@@ -93,14 +93,15 @@ impl ControlPlane {
         let before = cluster_store.view.borrow().clone();
         let host = (&cluster_store.scope, cluster_store.host_id());
         let view = ClusterView::new(id, host, &watched, before.as_deref());
-        if view.epoch != before.map_or(0, |before| before.epoch) {
+        let epochs = |view: &ClusterView| (view.epoch, view.tier_epoch);
+        if epochs(&view) != before.as_deref().map_or((0, 0), epochs) {
             // A node that went back to an earlier epoch after a crash would acknowledge writes that
             // a joining replica has been promised it does not.
             cluster_store.store.save().await?;
         }
-        cluster_store
-            .set_view(ClusterView { needs_shards: cluster_store.has_shards(), ..view }, port)
-            .await?;
+        let needs_shards = cluster_store.has_shards();
+        let is_aggregator = cluster_store.service() == Service::M3aggregator;
+        cluster_store.set_view(ClusterView { needs_shards, is_aggregator, ..view }, port).await?;
         cluster_store.adopted.replace(watched);
         cluster_store.has_news.set(true);
         cluster_store.has_adopted.notify_waiters();

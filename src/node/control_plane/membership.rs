@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 
 /// The key of the document in the node's own store.
 const KEY: &str = "_m3ring/member";
+const AGGREGATOR: &str = "aggregator";
 
 /// The cluster and the node that a data directory belongs to.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,6 +22,8 @@ pub(super) struct Membership {
     pub(super) node: String,
     /// Whether the node has served shards with this directory.
     pub(super) has_served: bool,
+    /// Whether the directory has the inputs of an aggregator, rather than stored series.
+    pub(super) is_aggregator: bool,
 }
 
 impl Membership {
@@ -46,15 +49,19 @@ impl Membership {
             cluster,
             node: document["node"].as_str()?.to_owned(),
             has_served: document["hasServed"].as_bool()?,
+            is_aggregator: document["role"] == AGGREGATOR,
         })
     }
 
     pub(super) async fn save(&self, kv: &dyn Kv) -> Result<(), Error> {
-        let document = json!({
+        let mut document = json!({
             "cluster": self.cluster.map(|id| id.to_string()),
             "node": self.node,
             "hasServed": self.has_served,
         });
+        if self.is_aggregator {
+            document["role"] = AGGREGATOR.into();
+        }
         kv.set(KEY, document.to_string().into_bytes()).await.map(|_| ())
     }
 
@@ -62,10 +69,16 @@ impl Membership {
     /// stored anything there.
     pub(super) async fn enter(
         kv: &dyn Kv,
-        host_id: &str,
+        (host_id, is_aggregator): (&str, bool),
         is_new: bool,
     ) -> Result<Self, ControlError> {
         match Self::load(kv).await? {
+            Some(found) if found.is_aggregator && !is_aggregator => {
+                Err(ControlError::WasAggregator)
+            }
+            Some(found) if is_aggregator && !found.is_aggregator => {
+                Err(ControlError::WasNoAggregator)
+            }
             Some(found) if found.node == host_id => Ok(found),
             Some(found) => {
                 Err(ControlError::OtherNode { found: found.node, own: host_id.to_owned() })
@@ -73,7 +86,7 @@ impl Membership {
             None if !is_new => Err(ControlError::WasStandalone),
             None => {
                 let (node, cluster, has_served) = (host_id.to_owned(), None, false);
-                let entered = Self { cluster, node, has_served };
+                let entered = Self { cluster, node, has_served, is_aggregator };
                 entered.save(kv).await?;
                 Ok(entered)
             }

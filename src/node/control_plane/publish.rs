@@ -8,7 +8,7 @@ use super::ControlPlane;
 use super::cluster_store::ClusterStore;
 use crate::message::{ADOPTED_WITHIN, NodeMessage};
 use crate::node::checkpoints::Checkpoint;
-use m3_cluster::admin::{Owners, read_placement};
+use m3_cluster::admin::{Owners, TierSwitch, read_placement};
 use m3_cluster::kv::{Change, Compare, Kv};
 use m3_cluster::limits::CAS_ATTEMPTS_MAX;
 use m3_cluster::placement::{Placement, ShardState};
@@ -77,16 +77,14 @@ impl ControlPlane {
         step: impl Fn(&mut Placement) -> bool,
     ) -> Result<bool, ControlError> {
         let Some(cluster_store) = &self.cluster_store else { return Ok(false) };
-        let (etcd, key) = (cluster_store.etcd(), cluster_store.scope.placement_key(Service::M3db));
+        let (etcd, key) =
+            (cluster_store.etcd(), cluster_store.scope.placement_key(cluster_store.service()));
         let mut attempts = 0;
         loop {
             let Some(stored) = etcd.get(&key).await? else { return Ok(false) };
             let mut placement = read_placement(&key, &stored)?;
-            if cluster_store.is_rolled_back()
-                || self
-                    .view()
-                    .is_some_and(|view| view.epoch > placement.cutover_ns && view.epoch > 0)
-            {
+            let adopted = self.view().map_or(0, |view| view.own_epoch());
+            if cluster_store.is_rolled_back() || adopted > placement.cutover_ns.max(0) {
                 // A step from an outdated placement could undo one that nodes have adopted.
                 return Err(Error::RolledBack.into());
             }
@@ -102,10 +100,24 @@ impl ControlPlane {
                 };
             }
             let epoch = placement.cutover_ns;
-            let has_epoch = || self.view().is_some_and(|view| view.epoch >= epoch);
+            let has_epoch = || self.view().is_some_and(|view| view.own_epoch() >= epoch);
             cluster_store.wait_until(time::now().plus(ADOPTED_WITHIN), has_epoch).await?;
             return Ok(is_changed);
         }
+    }
+
+    /// Removes the placement of a deleted tier from the switch of `at_ns`. No node uses the tier
+    /// after that.
+    pub(in crate::node) async fn retire_tier(&self, at_ns: i64) -> Result<(), Error> {
+        let Some(cluster_store) = &self.cluster_store else { return Ok(()) };
+        let (etcd, key) = (cluster_store.etcd(), TierSwitch::key(&cluster_store.scope));
+        let Some(stored) = etcd.get(&key).await? else { return Ok(()) };
+        let mut switch = TierSwitch::decode(&key, &stored)?;
+        if switch.at_ns == at_ns && switch.former.take().is_some() {
+            etcd.compare_and_set(&key, stored.version, switch.encode()).await?;
+            tracing::info!("the deleted tier has no windows left; its aggregators can be stopped");
+        }
+        Ok(())
     }
 
     /// Waits until this node adopts other documents, for `pause` at most.
@@ -181,23 +193,28 @@ impl ClusterStore {
         Ok(stored.and_then(|stored| serde_json::from_slice(&stored.value).ok()))
     }
 
-    /// The adopted placement and its version.
+    /// The adopted placement of this node's side, and its version.
     fn placement(&self) -> Result<Option<(Placement, u64)>, Error> {
-        let (key, adopted) = (self.scope.placement_key(Service::M3db), self.adopted.borrow());
-        let Some(stored) = adopted.get(&key) else { return Ok(None) };
+        let (key, adopted) = (self.scope.placement_key(self.service()), self.adopted.borrow());
+        // A placement of m3aggregator may be none of a tier.
+        let is_used = self.view.borrow().as_ref().is_some_and(|view| view.own().is_some());
+        let is_used = is_used || self.service() == Service::M3db;
+        let Some(stored) = adopted.get(&key).filter(|_| is_used) else { return Ok(None) };
         Ok(Some((read_placement(&key, stored)?, stored.version)))
     }
 
     /// Marks this node's shards available that have no data yet, and records who owns shards.
     async fn publish_shards(&self, mut placement: Placement, version: u64) -> Result<(), Error> {
-        let (key, owners_key) = (self.scope.placement_key(Service::M3db), Owners::key(&self.scope));
+        let (key, owners_key) =
+            (self.scope.placement_key(self.service()), Owners::key(&self.scope));
         let mut then = Vec::new();
         if placement.is_initializing(self.host_id()) {
             placement.mark_available(self.host_id());
             then.push(Change::set(key.as_str(), placement.to_json().to_string()));
         }
         let recorded = self.adopted.borrow().get(&owners_key).cloned();
-        if let Some(owners) = Owners::of(&placement).map(|owners| owners.encode())
+        if self.service() == Service::M3db
+            && let Some(owners) = Owners::of(&placement).map(|owners| owners.encode())
             && recorded.as_ref().is_none_or(|recorded| *recorded.value != *owners)
         {
             then.push(Change::set(owners_key.as_str(), owners));

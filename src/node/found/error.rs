@@ -19,6 +19,8 @@ pub(super) enum FoundError {
     NoEtcd,
     #[error("the configuration is that of a coordinator, which stores nothing: add a section db")]
     Coordinator,
+    #[error("the configuration is that of an aggregator: a cluster is founded by a storage node")]
+    Aggregator,
     #[error(
         "other nodes cannot connect to {endpoint}: give the address at which they reach this \
          machine, as in --endpoint HOST:{port}"

@@ -10,7 +10,7 @@ use m3_metric::Fingerprint;
 /// more in the table, a tenth of what a core holds for a series.
 const ENTRIES_MAX: usize = 16 << 20;
 /// No entry.
-pub(super) const NONE: u32 = u32::MAX;
+pub(in crate::write) const NONE: u32 = u32::MAX;
 
 struct Entry<T> {
     fingerprint: Fingerprint,
@@ -31,7 +31,7 @@ impl<T> Entry<T> {
 }
 
 /// The series that clients have sent, with a `T` for each.
-pub(super) struct KnownSeries<T> {
+pub(in crate::write) struct KnownSeries<T> {
     entries: Vec<Entry<T>>,
     by_hash: HashTable<u32>,
 }
@@ -43,36 +43,41 @@ impl<T> Default for KnownSeries<T> {
 }
 
 impl<T> KnownSeries<T> {
-    pub(super) const fn len(&self) -> usize {
+    pub(in crate::write) const fn len(&self) -> usize {
         self.entries.len()
     }
 
     /// Whether the router has to start over before it adds more.
-    pub(super) const fn is_full(&self) -> bool {
+    pub(in crate::write) const fn is_full(&self) -> bool {
         self.entries.len() >= ENTRIES_MAX
     }
 
     /// The value of entry `at`; `None` if there is no such entry.
     #[inline(always)]
-    pub(super) fn get(&self, at: u32) -> Option<&T> {
+    pub(in crate::write) fn get(&self, at: u32) -> Option<&T> {
         self.entries.get(at as usize).map(|entry| &entry.value)
     }
 
     /// The value of entry `at`, if that entry still belongs to these label bytes.
-    pub(super) fn get_if(&self, at: u32, fingerprint: Fingerprint, labels_len: u32) -> Option<&T> {
+    pub(in crate::write) fn get_if(
+        &self,
+        at: u32,
+        fingerprint: Fingerprint,
+        labels_len: u32,
+    ) -> Option<&T> {
         let entry = self.entries.get(at as usize)?;
         entry.is_of(fingerprint, labels_len).then_some(&entry.value)
     }
 
     /// The value of entry `at`, which must exist.
     #[inline(always)]
-    pub(super) fn value_mut(&mut self, at: u32) -> &mut T {
+    pub(in crate::write) fn value_mut(&mut self, at: u32) -> &mut T {
         &mut self.entries[at as usize].value
     }
 
     /// The entry of the series that follows the one of entry `previous`, if it is known.
     #[inline(always)]
-    pub(super) fn follow(
+    pub(in crate::write) fn follow(
         &mut self,
         previous: u32,
         fingerprint: Fingerprint,
@@ -102,7 +107,7 @@ impl<T> KnownSeries<T> {
     }
 
     /// Adds an entry as the successor of entry `previous`.
-    pub(super) fn add(
+    pub(in crate::write) fn add(
         &mut self,
         previous: u32,
         fingerprint: Fingerprint,
