@@ -282,9 +282,12 @@ pub(super) static COMMANDS: &[Command] = &[
             "An existing placement is kept, and so are existing namespaces, so the command can \
              be repeated. The new namespace is named default and accepts samples of any age. \
              While the node or etcd is unavailable, the command retries for two minutes.",
+            "With --service m3aggregator it creates the aggregator tier instead, from running \
+             nodes with --role aggregator. They form shard sets of --replicas members.",
             INSTANCE,
             "examples:\n\
-             m3ring placement init a=db1:9000 b=db2:9000 c=db3:9000 --retention 90d",
+             m3ring placement init a=db1:9000 b=db2:9000 c=db3:9000 --retention 90d\n\
+             m3ring placement init g=agg1:9000 h=agg2:9000 --service m3aggregator",
             CLIENT,
         ],
         settings: Some(&[LISTEN, WEB]),
@@ -297,7 +300,7 @@ pub(super) static COMMANDS: &[Command] = &[
         details: &[
             "Start each node with an empty data directory first. With --replicas the factor is \
              raised in steps of one, each with one of the new nodes. If the command is \
-             interrupted between steps, repeat it.",
+             interrupted between steps, repeat it. Aggregators are added as whole shard sets.",
             INSTANCE,
             MOVES,
             "examples:\n\
@@ -329,7 +332,8 @@ pub(super) static COMMANDS: &[Command] = &[
         summary: "Move the shards of nodes to the remaining ones.",
         details: &[
             "Keep the nodes running until the command says that they can be stopped. Nodes that \
-             share a shard are removed one after the other.",
+             share a shard are removed one after the other. Aggregators are removed as whole \
+             shard sets.",
             MOVES,
             "examples:\n\
              m3ring placement remove d --dry-run",
@@ -366,6 +370,20 @@ pub(super) static COMMANDS: &[Command] = &[
         run: placement::update,
     },
     Command {
+        name: "placement delete",
+        args: "",
+        summary: "Delete the aggregator tier, so that the storage nodes downsample again.",
+        details: &[
+            "The aggregators still compute the windows that begin before the switch. Keep them \
+             running until the command says that they can be stopped.",
+            "examples:\n\
+             m3ring placement delete --service m3aggregator",
+            CLIENT,
+        ],
+        settings: Some(&[LISTEN, WEB]),
+        run: placement::delete,
+    },
+    Command {
         name: "kv restore",
         args: "",
         summary: "Restore the cluster's metadata to etcd from a node's copy.",
@@ -388,6 +406,22 @@ const CHANGES: &[&str] = &[
 ];
 
 pub(super) static FLAGS: &[Flag] = &[
+    Flag {
+        name: "service",
+        value: "NAME",
+        about: "m3db for the storage nodes, m3aggregator for the aggregator tier. [m3db]",
+        commands: &[
+            "placement show",
+            "placement",
+            "placement init",
+            "placement add",
+            "placement replace",
+            "placement remove",
+            "placement cancel",
+            "placement update",
+            "placement delete",
+        ],
+    },
     Flag {
         name: "ready",
         value: "",
@@ -451,7 +485,7 @@ pub(super) static FLAGS: &[Flag] = &[
     Flag {
         name: "replicas",
         value: "N",
-        about: "The replication factor. [3]",
+        about: "The replication factor. [3; 2 for aggregators]",
         commands: &["placement init"],
     },
     Flag {
@@ -489,5 +523,29 @@ pub(super) static FLAGS: &[Flag] = &[
         value: "",
         about: "Make the change although other shards are still moving.",
         commands: &["placement add", "placement replace", "placement remove", "placement update"],
+    },
+    Flag {
+        name: "switch-after",
+        value: "DURATION",
+        about: "When downsampling moves to or from the aggregators. [10m]",
+        commands: &["placement init", "placement delete"],
+    },
+    Flag {
+        name: "dry-run",
+        value: "",
+        about: "Check the change of the aggregator tier, and change nothing.",
+        commands: &["placement init", "placement delete"],
+    },
+    Flag {
+        name: "no-wait",
+        value: "",
+        about: "Exit before the aggregators have emitted their last windows.",
+        commands: &["placement delete"],
+    },
+    Flag {
+        name: "force",
+        value: "",
+        about: "Switch at once, and lose the windows that the aggregators have open.",
+        commands: &["placement delete"],
     },
 ];

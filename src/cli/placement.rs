@@ -8,9 +8,11 @@ mod api;
 mod init;
 mod moves;
 mod progress;
+mod tier;
 
 pub(super) use init::init;
 pub(super) use progress::Canceled;
+pub(super) use tier::delete;
 
 use super::args::{Invocation, UsageError};
 use super::client::ClientError;
@@ -24,8 +26,16 @@ use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::error::Error;
 
-const COLUMNS: [&str; 7] =
-    ["INSTANCE", "GROUP", "WEIGHT", "ENDPOINT", "AVAILABLE", "INITIALIZING", "LEAVING"];
+const COLUMNS: [&str; 8] = [
+    "INSTANCE",
+    "GROUP",
+    "WEIGHT",
+    "ENDPOINT",
+    "AVAILABLE",
+    "INITIALIZING",
+    "LEAVING",
+    "SHARD SET",
+];
 
 #[derive(Debug, thiserror::Error)]
 enum PlacementError {
@@ -39,10 +49,10 @@ enum PlacementError {
     )]
     TooFewGroups { replicas: u32, groups: usize },
     #[error(
-        "{reason}\n{shards} shards are still moving. Wait with m3ring placement show --watch, or \
-         stop them with m3ring placement cancel. --force makes the change anyway"
+        "{reason}\n{shards} shards are still moving. Wait with m3ring placement show \
+         --watch{flag}, or stop them with m3ring placement cancel{flag}. --force makes the change anyway"
     )]
-    DuringMoves { reason: ClientError, shards: usize },
+    DuringMoves { reason: ClientError, shards: usize, flag: &'static str },
 }
 
 /// The instance `id` at `endpoint`, in a group of its own and with the weight 1.
@@ -113,7 +123,7 @@ struct Session<'a> {
 
 impl<'a> Session<'a> {
     fn open(invocation: &'a Invocation) -> Result<Self, Box<dyn Error>> {
-        let api = Api::new(&invocation.config()?)?;
+        let api = Api::new(invocation)?;
         Ok(Self { invocation, status: api.status()?, placement: api.placement()?, api })
     }
 
@@ -175,7 +185,9 @@ impl<'a> Session<'a> {
         let shards = Moves::of(&self.placement).len();
         let after = match self.api.change(&change) {
             Err(reason) if shards > 0 && route != "/cancel" && !self.invocation.has("force") => {
-                return Err(PlacementError::DuringMoves { reason, shards }.into());
+                return Err(
+                    PlacementError::DuringMoves { reason, shards, flag: self.api.flag() }.into()
+                );
             }
             after => after?,
         };
@@ -183,12 +195,16 @@ impl<'a> Session<'a> {
         let started = Moves::of(&self.placement).without(&Moves::of(&before));
         let canceled = Moves::of(&before).canceled_in(&self.placement);
         let shard_bytes = moves::shard_bytes(&self.status, &before);
-        print(&moves::describe(&started, &canceled, shard_bytes, change.is_dry_run));
+        let queued = self.placement.copies_left() - self.placement.moving_count();
+        print(&moves::describe(&started, &canceled, queued, shard_bytes, change.is_dry_run));
         if change.is_dry_run {
             return Ok(true);
         }
         if !started.is_empty() && self.invocation.has("no-wait") {
-            print("m3ring placement show --watch shows the progress.\n");
+            print(&format!(
+                "m3ring placement show --watch{} shows the progress.\n",
+                self.api.flag()
+            ));
             return Ok(true);
         }
         self.follow(started, &before)
@@ -248,23 +264,32 @@ impl<'a> Session<'a> {
     }
 }
 
-pub(super) fn show(invocation: &Invocation) -> Outcome {
-    let mut session = Session::open(invocation)?;
-    let Placement { instances, shards, replicas, .. } = &session.placement;
+/// The instances of a placement, with their shards by state.
+fn describe(placement: &Placement) -> String {
+    let Placement { instances, shards, replicas, is_mirrored, .. } = placement;
+    let columns = &COLUMNS[..COLUMNS.len() - usize::from(!is_mirrored)];
     let cells = |one: &Instance| {
         let count = |state| one.shards.iter().filter(|shard| shard.state == state).count();
         let states = [ShardState::Available, ShardState::Initializing, ShardState::Leaving];
         let about = [&one.id, &one.isolation_group, &one.weight.to_string(), &one.endpoint];
-        about.into_iter().cloned().chain(states.map(|state| count(state).to_string())).collect()
+        let counts = states.map(|state| count(state).to_string());
+        let set = is_mirrored.then(|| one.shard_set.to_string());
+        about.into_iter().cloned().chain(counts).chain(set).collect()
     };
-    let rows = table(&COLUMNS, instances.values().map(cells));
-    print(&format!("{shards} shards, replication factor {replicas}\n\n{rows}\n"));
+    let rows = table(columns, instances.values().map(cells));
+    format!("{shards} shards, replication factor {replicas}\n\n{rows}\n")
+}
+
+pub(super) fn show(invocation: &Invocation) -> Outcome {
+    let mut session = Session::open(invocation)?;
+    print(&describe(&session.placement));
     if Moves::of(&session.placement).is_empty() {
         print("no shards are moving\n");
     } else if invocation.has("watch") {
         return session.follow_all();
     } else {
-        for report in &session.status.moves {
+        let reports = session.status.moves.iter();
+        for report in reports.filter(|report| session.instance(&report.instance).is_ok()) {
             print(&format!("{}\n", format::progress(report)));
             report.problem.iter().for_each(|problem| print(&format!("  {problem}\n")));
         }
@@ -280,6 +305,10 @@ pub(super) fn add(invocation: &Invocation) -> Outcome {
         return Err(UsageError::Combination("give ID=HOST:PORT, or --replicas, or both").into());
     }
     let mut session = Session::open(invocation)?;
+    if session.api.is_tier() && replicas.is_some() {
+        let why = "the size of shard sets is fixed: for other --replicas, create the tier again";
+        return Err(UsageError::Combination(why).into());
+    }
     let mut new: Vec<_> = parsed.into_iter().map(|one| session.complete(one, weight)).collect();
     if let Some(wanted) = replicas {
         let current = session.placement.replicas;
@@ -327,8 +356,11 @@ pub(super) fn remove(invocation: &Invocation) -> Outcome {
     let mut session = Session::open(invocation)?;
     session.check_ids()?;
     let (ids, Placement { instances, replicas, .. }) = (&invocation.args, &session.placement);
-    check_groups(instances.values().filter(|one| !ids.contains(&one.id)), *replicas)?;
     let together = json!({ "instanceIds": ids });
+    if session.api.is_tier() {
+        return session.change("/remove", together);
+    }
+    check_groups(instances.values().filter(|one| !ids.contains(&one.id)), *replicas)?;
     // One change moves at most one replica of a shard, so nodes that share one leave in turn.
     if ids.len() == 1
         || invocation.has("no-wait")

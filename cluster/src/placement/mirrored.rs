@@ -193,6 +193,15 @@ impl Placement {
         if self.moving_count() > 0 { Err(BadChange::SetsDuringMoves) } else { Ok(()) }
     }
 
+    /// Gives the weights in `changed` to all members of their sets.
+    pub(super) fn share_weights(&mut self, changed: &[Instance]) {
+        for given in changed.iter().filter(|given| given.weight != 0) {
+            let set = self.instances[&given.id].shard_set;
+            let members = self.instances.values_mut().filter(|one| one.shard_set == set);
+            members.for_each(|one| one.weight = given.weight);
+        }
+    }
+
     /// Adds `added` as new shard sets, whose ids follow the highest that was ever used.
     pub(super) fn add_sets(&mut self, added: &[Instance]) -> Result<(), BadChange> {
         self.check_not_moving()?;

@@ -158,6 +158,7 @@ impl Placement {
                 if self.update(changed) || changed.is_empty() {
                     available?;
                     self.check_not_moving()?;
+                    self.share_weights(changed);
                     self.plan_sets(Self::rebalance)?;
                 }
             }

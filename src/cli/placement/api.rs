@@ -1,32 +1,55 @@
 //! The requests of the placement commands.
 
+use crate::cli::args::{Invocation, UsageError};
 use crate::cli::client::{self, ClientError};
 use crate::cluster::status::Status;
-use crate::config::Config;
 use m3_backup::node::{Node, NodeRequest};
+use m3_cluster::Service;
 use m3_cluster::placement::Placement;
 use serde_json::Value;
-
-pub(super) const PLACEMENT: &str = "/api/v1/services/m3db/placement";
+use std::error::Error;
 
 /// A request that changes the placement.
 pub(super) struct Change {
-    /// The path below [`PLACEMENT`].
+    /// The path below [`Api::path`].
     pub(super) route: &'static str,
     pub(super) body: Value,
     pub(super) is_dry_run: bool,
 }
 
-/// The API of one node.
+/// The API of one node, for the placement of one service.
 pub(super) struct Api {
     pub(super) node: Node,
     /// The zone in the configuration.
     pub(super) zone: String,
+    service: Service,
 }
 
 impl Api {
-    pub(super) fn new(config: &Config) -> Result<Self, ClientError> {
-        Ok(Self { node: client::node(config)?, zone: config.discovery.zone.clone() })
+    pub(super) fn new(invocation: &Invocation) -> Result<Self, Box<dyn Error>> {
+        let given = invocation.flag("service").unwrap_or(Service::M3db.name());
+        let known =
+            [Service::M3db, Service::M3aggregator].into_iter().find(|one| one.name() == given);
+        let service = known.ok_or_else(|| UsageError::BadValue {
+            what: "--service".to_owned(),
+            given: given.to_owned(),
+            expected: "m3db or m3aggregator",
+        })?;
+        let config = invocation.config()?;
+        Ok(Self { node: client::node(&config)?, zone: config.discovery.zone, service })
+    }
+
+    pub(super) fn is_tier(&self) -> bool {
+        self.service == Service::M3aggregator
+    }
+
+    /// What a command that a message suggests needs to reach the same placement.
+    pub(super) fn flag(&self) -> &'static str {
+        if self.is_tier() { " --service m3aggregator" } else { "" }
+    }
+
+    pub(super) fn path(&self) -> String {
+        format!("/api/v1/services/{}/placement", self.service.name())
     }
 
     pub(super) fn status(&self) -> Result<Status, ClientError> {
@@ -34,20 +57,37 @@ impl Api {
     }
 
     pub(super) fn placement(&self) -> Result<Placement, ClientError> {
-        read_placement(&self.node.read(PLACEMENT, "get the placement")?)
+        read_placement(&parse(&self.node.read(&self.path(), "get the placement")?)?)
     }
 
     /// Returns the placement after the change.
     pub(super) fn change(&self, change: &Change) -> Result<Placement, ClientError> {
-        let (route, body) = (&format!("{PLACEMENT}{}", change.route), &change.body.to_string());
-        let (wanted, is_dry_run) = ("change the placement", change.is_dry_run);
-        let request = NodeRequest { method: "POST", route, body, is_dry_run, wanted };
-        read_placement(&self.node.accept(wanted, self.node.exchange(request)?)?)
+        let body = change.body.to_string();
+        read_placement(&self.send("POST", change.route, &body, change.is_dry_run)?)
+    }
+
+    /// Sends a change to `route` below [`Self::path`], and returns the response.
+    pub(super) fn send(
+        &self,
+        method: &'static str,
+        route: &str,
+        body: &str,
+        is_dry_run: bool,
+    ) -> Result<Value, ClientError> {
+        let (route, wanted) = (&format!("{}{route}", self.path()), "change the placement");
+        let request = NodeRequest { method, route, body, is_dry_run, wanted };
+        parse(&self.node.accept(wanted, self.node.exchange(request)?)?)
     }
 }
 
-fn read_placement(response: &str) -> Result<Placement, ClientError> {
-    let malformed = |reason| ClientError::Malformed { what: "a placement", reason };
-    let document: Value = serde_json::from_str(response).map_err(|e| malformed(e.to_string()))?;
-    Placement::from_json(&document["placement"]).map_err(|error| malformed(error.to_string()))
+fn malformed(reason: &impl ToString) -> ClientError {
+    ClientError::Malformed { what: "a placement", reason: reason.to_string() }
+}
+
+fn parse(response: &str) -> Result<Value, ClientError> {
+    serde_json::from_str(response).map_err(|error| malformed(&error))
+}
+
+pub(super) fn read_placement(response: &Value) -> Result<Placement, ClientError> {
+    Placement::from_json(&response["placement"]).map_err(|error| malformed(&error))
 }

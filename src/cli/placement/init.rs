@@ -2,8 +2,8 @@
 //!
 //! It is meant to run as a job beside starting nodes. So it retries, and keeps what exists.
 
-use super::api::{Api, PLACEMENT};
-use super::{documents, parse_instance};
+use super::api::Api;
+use super::{documents, parse_instance, tier};
 use crate::cli::args::{Invocation, UsageError};
 use crate::cli::client::ClientError;
 use crate::cli::{Outcome, print, show};
@@ -42,20 +42,31 @@ pub(in crate::cli) fn init(invocation: &Invocation) -> Outcome {
         given: retention.to_owned(),
         expected: "a duration, as in 30d",
     })?;
-    let api = Api::new(&invocation.config()?)?;
+    let api = Api::new(invocation)?;
+    if api.is_tier() && invocation.has("retention") {
+        let why = "aggregators have no --retention: set aggregator.inputRetention on them";
+        return Err(UsageError::Combination(why).into());
+    }
+    if !api.is_tier() && (invocation.has("dry-run") || invocation.has("switch-after")) {
+        let why = "init takes --dry-run and --switch-after only with --service m3aggregator";
+        return Err(UsageError::Combination(why).into());
+    }
     let in_zone = |one| Instance { zone: api.zone.clone(), ..one };
     let instances = invocation.args.iter().map(|one| parse_instance(one, None).map(in_zone));
     let instances: Vec<_> = instances.collect::<Result<_, _>>()?;
     let client = Retrying { api: &api, until: time::now().plus(RETRY_FOR) };
 
-    let existing = client.send(PLACEMENT, None, "get the placement")?;
+    let existing = client.send(&api.path(), None, "get the placement")?;
     // Rejects a standalone node, which would accept a placement and ignore it.
     if let Err(error @ ClientError::Standalone) = api.status() {
         return Err(error.into());
     }
+    if api.is_tier() {
+        return tier::create(invocation, &api, &instances, existing.as_ref());
+    }
     let body = json!({ "numShards": shards, "replicationFactor": replicas,
         "instances": documents(&instances) });
-    let route = format!("{PLACEMENT}/init");
+    let route = format!("{}/init", api.path());
     if existing.is_some() || client.send(&route, Some(body), "create the placement")?.is_none() {
         print("the cluster has a placement, which is kept\n");
     } else {

@@ -60,9 +60,17 @@ impl Moves {
         Self(self.0.iter().filter(|one| one.state_in(later).is_none()).cloned().collect())
     }
 
-    /// Keeps those that are still in progress in a `later` placement.
+    /// Keeps those that are still in progress in a `later` placement. In a mirrored one, the move
+    /// of a shard's next replica takes the place of a finished one.
     pub(super) fn keep_pending(&mut self, later: &Placement) {
+        let is_finished = |one: &&Move| one.state_in(later) == Some(ShardState::Available);
+        let finished: BTreeSet<u32> =
+            self.0.iter().filter(is_finished).map(|one| one.shard).collect();
         self.0.retain(|one| one.state_in(later) == Some(ShardState::Initializing));
+        if later.is_mirrored {
+            self.0
+                .extend(Self::of(later).0.into_iter().filter(|one| finished.contains(&one.shard)));
+        }
     }
 
     /// The number of shards by source and target.
@@ -86,10 +94,11 @@ pub(super) fn shard_bytes(status: &Status, placement: &Placement) -> f64 {
     bytes as f64 / shards.max(1) as f64
 }
 
-/// Says which moves a change has started and canceled, or would.
+/// Says which moves a change has started and canceled, or would. `queued` more moves follow these.
 pub(super) fn describe(
     started: &Moves,
     canceled: &Moves,
+    queued: usize,
     shard_bytes: f64,
     is_dry_run: bool,
 ) -> String {
@@ -109,6 +118,10 @@ pub(super) fn describe(
         let shards = started.len() as u64;
         text += &table(&["FROM", "TO", "SHARDS", "SIZE"], rows);
         text += &format!("{shards} shards {moving}, about {}\n", estimate(shards));
+        if queued > 0 {
+            let size = estimate(queued as u64);
+            text += &format!("then their other replicas: {queued} more moves, about {size}\n");
+        }
     } else if canceled.is_empty() {
         text += "no shard has to move\n";
     }

@@ -33,13 +33,18 @@ pub(in crate::cli) struct Canceled {
 }
 
 #[derive(Debug, thiserror::Error)]
-#[error("{0}. The moves continue: follow them at another node with m3ring placement show --watch")]
-pub(super) struct GaveUp(ClientError);
+#[error(
+    "{0}. The moves continue: follow them at another node with m3ring placement show --watch{1}"
+)]
+pub(super) struct GaveUp(ClientError, &'static str);
 
 /// Waits until all of `pending` have ended. Returns the placement then, and how many were canceled.
 pub(super) fn follow(api: &Api, mut pending: Moves) -> Result<(Placement, usize), GaveUp> {
-    print("Ctrl-C does not stop the moves; m3ring placement cancel does.\n");
-    let (begun, targets) = (time::now(), pending.targets());
+    print(&format!(
+        "Ctrl-C does not stop the moves; m3ring placement cancel{} does.\n",
+        api.flag()
+    ));
+    let (begun, mut targets) = (time::now(), pending.targets());
     let mut view = View::new();
     let (mut canceled, mut responded, mut pause) = (0, begun, POLL_EVERY[0]);
     loop {
@@ -48,6 +53,7 @@ pub(super) fn follow(api: &Api, mut pending: Moves) -> Result<(Placement, usize)
                 responded = time::now();
                 canceled += pending.canceled_in(&placement).len();
                 pending.keep_pending(&placement);
+                targets.extend(pending.targets());
                 status.moves.retain(|report| targets.contains(&report.instance));
                 // The status lists a move until the node has adopted its end.
                 if pending.is_empty() && status.moves.is_empty() {
@@ -61,7 +67,7 @@ pub(super) fn follow(api: &Api, mut pending: Moves) -> Result<(Placement, usize)
                 view.show(status.moves.iter().map(describe).collect());
             }
             Err(error) if time::now().since(responded) > UNAVAILABLE_MAX => {
-                return Err(GaveUp(error));
+                return Err(GaveUp(error, api.flag()));
             }
             Err(error) => view.show(vec![(String::new(), format!("retrying: {error}"))]),
         }

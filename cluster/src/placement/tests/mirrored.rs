@@ -64,7 +64,7 @@ fn sets_are_added_and_removed_whole_and_members_replaced() {
         (Operation::Remove(names("a1 a2")), 12, "b1b2:12"),
         (replace("a1", nodes("x2 c3")), 6, "a2c3:6 b1b2:6"),
         (replace("a1 b2", nodes("d2 c1")), 12, "a2c1:6 b1d2:6"),
-        (Operation::Update(vec![instance("a1", "", 3), instance("a2", "", 3)]), 6, "a1a2:9 b1b2:3"),
+        (Operation::Update(vec![instance("a1", "", 3)]), 6, "a1a2:9 b1b2:3"),
     ] {
         let moving = two.apply(&operation, "", false, 0).unwrap();
         assert_eq!(moving.copies_left(), copies);
@@ -85,7 +85,7 @@ fn what_would_break_a_set_is_rejected_in_the_words_of_m3() {
         (replace("a1", vec![instance("c", "1", 2)]), "could not find instances with weight 1"),
         (replace("a1 b1", nodes("c1")), "could not replace 2 instances with 1 instances"),
         (replace("a1 a2", nodes("c1 c2")), "one instance after the other"),
-        (Operation::Update(vec![instance("a1", "", 3)]), "have different weights"),
+        (Operation::Update(vec![instance("a1", "2", 0)]), "not enough isolation groups"),
         (Operation::Raise { replicas: 3, added: nodes("c3") }, "cannot be changed"),
     ] {
         let error = two.apply(&operation, "", true, 0).unwrap_err().to_string();
