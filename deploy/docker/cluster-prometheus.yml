@@ -9,6 +9,9 @@ scrape_configs:
   - job_name: m3ring
     static_configs:
       - targets: ["a:7203", "b:7203", "c:7203", "d:7203"]
+    # aggregators.yaml mounts such a file.
+    file_sd_configs:
+      - files: ["*-targets.yml"]
 remote_write:
   - url: http://a:7201/api/v1/prom/remote/write
   - url: http://b:7201/api/v1/prom/remote/write

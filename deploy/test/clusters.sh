@@ -83,6 +83,34 @@ compose_runs_a_cluster() {
   ok "the Compose cluster starts, and the commands in its header add and remove the fourth node"
 }
 
+has_windows_of_the_tier() {
+  write_series a
+  curl -sS "http://${address[b]}:7201/api/v1/status/cluster" | jq -e '.data.downsampling | ., .side == "tier" and (.leader | IN("g", "h"))' &&
+    curl -sS "http://${address[c]}:7201/api/v1/query" -H 'M3-Metrics-Type: aggregated' -H 'M3-Storage-Policy: 10s:48h' \
+      -d "query=count(timestamp(moved) > $1)" | jq -e "., .data.result[0].value[1] == \"$series\""
+}
+
+# Continues compose_runs_a_cluster.
+compose_runs_a_tier() {
+  local file=deploy/docker/aggregators.yaml name words command
+  yq .services $file >"$work/services.json"
+  for name in g h; do
+    grep -qF "\"$name:7203\"" deploy/docker/aggregators-targets.yml || fail "Prometheus does not scrape $name"
+    create_container $name $name <"deploy/docker/$(jq -r ".$name.volumes[1] | split(\":\")[0]" "$work/services.json")"
+    mapfile -t words < <(jq -r ".$name.command[]" "$work/services.json")
+    ID=$(jq -r ".$name.environment.ID" "$work/services.json") m3ring_in $name "${words[@]/0.0.0.0/${address[$name]}}" >"$work/$name.log" 2>&1 &
+  done
+  mapfile -t words < <(jq -r '.["create-tier"].command[]' "$work/services.json")
+  M3RING_URL=$(jq -r '.["create-tier"].environment.M3RING_URL' "$work/services.json") eventually "$program" "${words[@]}"
+  command=$(sed -n 's|^#   curl http://localhost|curl -sS --fail-with-body http://a|p; s|^#        ||p' $file)
+  sh -c "${command:?the header of $file creates no namespace}" >"$work/attempt" 2>&1 || fail "$command: $(cat "$work/attempt")"
+  # A window that ends this late has begun after the switch.
+  eventually has_windows_of_the_tier $(($(date +%s) + 20))
+  eventually m3ring_in a cluster status
+  eventually curl -fsS http://g:6001/status
+  ok "the Compose tier takes over, and its windows reach the storage nodes"
+}
+
 # An etcd that requires a client certificate and a password, and the secrets for it.
 start_secured_etcd() {
   local tls=$work/secrets/etcd-tls new=(req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 1) command
