@@ -50,7 +50,8 @@ enum PlacementError {
     TooFewGroups { replicas: u32, groups: usize },
     #[error(
         "{reason}\n{shards} shards are still moving. Wait with m3ring placement show \
-         --watch{flag}, or stop them with m3ring placement cancel{flag}. --force makes the change anyway"
+         --watch{flag}, or stop them with m3ring placement cancel{flag}. --force makes the \
+         change anyway"
     )]
     DuringMoves { reason: ClientError, shards: usize, flag: &'static str },
 }
