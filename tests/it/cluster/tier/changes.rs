@@ -10,7 +10,7 @@ use crate::harness::{now_ms, until, wait_until};
 use serde_json::json;
 use std::time::{Duration, Instant};
 
-/// The seconds between a request that creates or deletes a tier and the first window of the new side.
+/// The seconds from creating or deleting a tier to the first window of the new side.
 const SWITCH_AFTER: i64 = 8;
 
 fn computed(rig: &Rig, nodes: &[usize]) -> f64 {

@@ -1,4 +1,4 @@
-//! A standalone node, or storage nodes with or without a tier, behind proxies that can cut them off.
+//! A standalone node, or storage nodes with or without a tier, each behind proxies.
 
 use crate::cluster::faults::proxy::Proxy;
 use crate::cluster::machines::{IDS, NodeSpec, TestCluster, prepare_many};
@@ -76,7 +76,7 @@ pub struct Rig {
 }
 
 impl Rig {
-    /// Starts all nodes of a shape, with only the unaggregated namespace. `None` if there is no etcd.
+    /// Starts all nodes, with only the unaggregated namespace. `None` if there is no etcd.
     pub fn start(name: &str, shape: Shape) -> Option<Self> {
         Self::start_with(name, shape, "")
     }
