@@ -415,7 +415,7 @@ impl Config {
             // Replicas with different values would return different results.
             return Err(ConfigError::RetentionInCluster);
         }
-        self.rules.iter().try_for_each(rules::check_for_cluster)
+        Ok(())
     }
 
     /// Resolves the node's ID by `db.hostID.resolver`.

@@ -1,7 +1,7 @@
 //! Downsampling: aggregates samples into time windows, by mapping and rollup rules.
 //!
 //! Aggregating a series' samples as they arrive: [`kinds`] (the aggregations), [`summary`] (the
-//! running aggregate of a window), [`windows`] (the open windows of one resolution), [`transform`].
+//! running aggregate of a window), [`windows`] (the windows of one resolution), [`transform`].
 //!
 //! Rules: [`filter`] (which series a rule matches), [`rules`] (the rules and their configuration),
 //! [`rule_set`] (all rules, compiled), [`plan`] (what they store for one series).
@@ -10,7 +10,7 @@
 //!
 //! Always holds: no I/O, no clock. A window's value is a function of the samples that storage holds
 //! for it. A summary that was updated while samples arrived is only a cache of that value: if it is
-//! dirty, the caller reads the samples again and replaces it.
+//! in doubt, the caller reads the samples again.
 
 mod cover;
 pub mod distribution;
@@ -35,4 +35,4 @@ pub use rules::{MappingRule, RollupRule, RuleError};
 pub use summary::Summary;
 pub use transform::{Transform, TransformState};
 pub use untimed::Untimed;
-pub use windows::{ClosedWindow, Observed, Slot, Windows};
+pub use windows::{InDoubt, Observed, Slot, Windows};

@@ -14,6 +14,8 @@ use m3_metric::{Labels, StoragePolicy};
 pub const AGGREGATION_LABEL: &str = "agg";
 /// The label that every rolled up series has, with the value `true`.
 pub const ROLLUP_LABEL: &str = "__rollup__";
+/// The label of a hidden series with a running sum that is not the last step of its rule.
+pub const SUM_LABEL: &str = "__m3_sum__";
 
 /// What is stored and computed for one series.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -37,7 +39,7 @@ pub struct Output {
     /// The aggregated namespace; its resolution is the windows' length.
     pub policy: StoragePolicy,
     pub source: Source,
-    /// Transformations, each with its own state for this output of this series.
+    /// Transformations of the series' own values. None is a running sum.
     pub transforms: Vec<Transform>,
     pub target: Target,
 }
@@ -65,20 +67,16 @@ pub enum Reach {
     Next,
     /// All later windows: they have a running sum, which continues from the stored value.
     Later,
-    /// All later windows, and no stored value holds the sum so far: the sum is over single series,
-    /// or over a rollup that feeds another.
-    Unknown,
 }
 
 impl Reach {
-    fn of(transforms: &[Transform], is_stored: bool) -> Self {
+    pub(crate) fn of<'a>(transforms: impl IntoIterator<Item = &'a Transform>) -> Self {
         let of_one = |transform: &Transform| match transform {
             Transform::Absolute | Transform::Reset => Self::Window,
             Transform::PerSecond | Transform::Increase => Self::Next,
-            Transform::Add if is_stored => Self::Later,
-            Transform::Add => Self::Unknown,
+            Transform::Add => Self::Later,
         };
-        transforms.iter().map(of_one).max().unwrap_or_default()
+        transforms.into_iter().map(of_one).max().unwrap_or_default()
     }
 }
 
@@ -86,7 +84,7 @@ impl Output {
     /// Which windows are affected by the samples of one window.
     #[must_use]
     pub fn reach(&self) -> Reach {
-        let own = Reach::of(&self.transforms, false);
+        let own = Reach::of(&self.transforms);
         match &self.target {
             Target::Series(_) => own,
             Target::Rollup(rollup) => rollup.reach().max(own),
@@ -140,7 +138,7 @@ impl Rollup {
     /// Which windows are affected by the values of one window.
     #[must_use]
     pub fn reach(&self) -> Reach {
-        let own = Reach::of(&self.transforms, self.next.is_none());
+        let own = Reach::of(&self.transforms);
         self.next.as_ref().map_or(own, |next| next.reach().max(own))
     }
 

@@ -92,21 +92,17 @@ impl RuleSet {
     /// The widest [`Reach`] of any series.
     #[must_use]
     pub fn reach(&self) -> Reach {
-        let steps = self.rollup.iter().flat_map(|rule| &rule.steps);
-        let of_step = |step: &Step| match step {
-            Step::Transform(Transform::Add) => Reach::Later,
-            Step::Transform(Transform::PerSecond | Transform::Increase) => Reach::Next,
-            _ => Reach::Window,
-        };
-        steps.map(of_step).max().unwrap_or_default()
+        Reach::of(self.rollup.iter().flat_map(|rule| transforms_of(&rule.steps)))
     }
 
-    /// Whether a rule takes rates or increases of what a rollup has summed up.
+    /// Whether a [`Rollup`] takes rates or increases of what it has summed up.
     #[must_use]
     pub fn has_rates_of_rollups(&self) -> bool {
         self.rollup.iter().any(|rule| {
-            let mut behind = rule.steps.iter().skip_while(|step| !matches!(step, Step::Rollup(_)));
-            behind.any(|step| matches!(step, Step::Transform(transform) if transform.is_rate()))
+            let first = rule.steps.iter().position(|step| matches!(step, Step::Rollup(_)));
+            let (own, behind) = rule.steps.split_at(first.unwrap_or_default());
+            let steps = if has_sum(own) { &rule.steps[..] } else { behind };
+            transforms_of(steps).any(|transform| transform.is_rate())
         })
     }
 
@@ -122,11 +118,13 @@ impl RuleSet {
             .for_each(|(filter, _)| cover.add_filter(filter));
     }
 
-    /// Whether a rule keeps samples out of storage that a rollup may need.
+    /// Whether a rollup may need what only the inputs namespace has: samples that a rule keeps out
+    /// of storage, or a running sum that is not its rule's last step.
     #[must_use]
-    pub fn drops_inputs(&self) -> bool {
+    pub fn needs_inputs(&self) -> bool {
         let drops = self.mapping.iter().any(|rule| rule.drop != Drop::No);
-        self.has_rollups() && (drops || self.rollup.iter().any(|rule| !rule.keep_original))
+        let hides_sum = |steps: &[Step]| steps.split_last().is_some_and(|(_, rest)| has_sum(rest));
+        self.rollup.iter().any(|rule| drops || !rule.keep_original || hides_sum(&rule.steps))
     }
 
     /// Labels shared by all inputs of the rollup with these `labels`. Other series may have them
@@ -253,6 +251,17 @@ fn default_aggregation(labels: &Labels) -> Aggregation {
     kind.defaults()[0]
 }
 
+fn transforms_of(steps: &[Step]) -> impl Iterator<Item = &Transform> {
+    steps.iter().filter_map(|step| match step {
+        Step::Transform(transform) => Some(transform),
+        _ => None,
+    })
+}
+
+fn has_sum(steps: &[Step]) -> bool {
+    steps.contains(&Step::Transform(Transform::Add))
+}
+
 /// The steps of a rollup rule for one series: up to the first rollup, and from there.
 fn pipeline(rule: &RollupRule, series: &Labels) -> (Source, Vec<Transform>, Rollup) {
     let default = default_aggregation(series);
@@ -276,6 +285,12 @@ fn pipeline(rule: &RollupRule, series: &Labels) -> (Source, Vec<Transform>, Roll
                 rollups.push(Rollup { labels, aggregations, transforms: Vec::new(), next: None });
             }
         }
+    }
+    if transforms.contains(&Transform::Add) {
+        // Only rollups store running sums, so the series gets a rollup of its own.
+        let (labels, aggregations) = (series.clone(), vec![Aggregation::Sum]);
+        let transforms = std::mem::take(&mut transforms);
+        rollups.insert(0, Rollup { labels, aggregations, transforms, next: None });
     }
     let whole = rollups
         .into_iter()

@@ -115,15 +115,6 @@ impl RollupRule {
         self.check_all().map_err(|fault| fault.of(RuleKind::Rollup, &self.name))
     }
 
-    /// Checks that a cluster can evaluate the rule. No node of a cluster keeps a running sum in
-    /// memory, so the sum has to be the stored value.
-    pub fn check_for_cluster(&self) -> Result<(), RuleError> {
-        if self.steps.iter().rev().skip(1).any(|step| *step == Step::Transform(Transform::Add)) {
-            return Err(EntryProblem::from(Problem::AddNotLast).of(RuleKind::Rollup, &self.name));
-        }
-        Ok(())
-    }
-
     fn check_all(&self) -> Result<(), EntryProblem> {
         if self.steps.len() > STEPS_MAX {
             return Err(Problem::TooManySteps(self.steps.len()).at(STEPS_MAX));

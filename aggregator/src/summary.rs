@@ -103,6 +103,18 @@ impl Summary {
         self.count
     }
 
+    /// The time of the last sample.
+    #[must_use]
+    pub fn last_ns(&self) -> Option<i64> {
+        (self.count > 0).then_some(self.last_ns)
+    }
+
+    /// Whether it has no samples, and is sure of that.
+    #[must_use]
+    pub const fn is_unused(&self) -> bool {
+        self.count == 0 && self.flags == 0
+    }
+
     /// Whether the summary must be recomputed from storage before its value is used.
     #[must_use]
     pub const fn is_dirty(&self) -> bool {

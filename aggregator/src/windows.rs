@@ -1,33 +1,28 @@
-//! The open windows of one resolution on one core.
+//! The summaries of one resolution on one core: of the open windows, and of the last closed ones.
 //!
-//! A series that a rule matches has a [`Slot`], its index in every open window. So a known series
-//! finds its summary without hashing. Summaries are allocated in chunks of [`CHUNK_SLOTS`], only
-//! where a slot has samples: a client whose clock is ahead opens windows that take little memory,
-//! and closing a window is a sequential pass over memory.
+//! A series that a rule matches has a [`Slot`], its index in every window. So a known series finds
+//! its summary without hashing. Summaries are allocated in chunks of [`CHUNK_SLOTS`], only where a
+//! slot has samples: a client whose clock is ahead opens windows that take little memory.
 //!
 //! A window `[start, end)` is identified by its end, which is the timestamp of its value. Ends are
-//! multiples of the resolution since the epoch.
+//! multiples of the resolution since the epoch. A window is open, then closed, then retired. Of
+//! retired windows only the last summary of each slot remains, for rates.
 //!
-//! Always holds: a closed window is not reopened by samples. A summary that may lack samples is
-//! marked dirty when its window closes, never silently incomplete.
-
-mod closed;
-
-pub use closed::ClosedWindow;
+//! Always holds: a summary that may differ from the stored samples is reported as in doubt.
 
 use crate::summary::Summary;
 use m3_metric::Span;
 
 /// Slots per chunk of summaries.
 pub const CHUNK_SLOTS: usize = 16;
-/// Open windows of one resolution. If samples need more, the latest windows are not kept, and all
-/// windows up to them are dirty. A namespace limits how far in the future samples can be, so only a
-/// long `bufferFuture` with a short resolution reaches this.
-pub const WINDOWS_OPEN_MAX: usize = 1024;
+/// Windows of one resolution in memory. If samples need more, the latest are not kept, and all
+/// windows up to them are in doubt. A namespace limits how far in the future samples can be, so
+/// only a long `bufferFuture` with a short resolution reaches this.
+pub const WINDOWS_MAX: usize = 1024;
 
 type Chunk = Box<[Summary; CHUNK_SLOTS]>;
 
-/// The index of a series, or of a rollup, in every window of a [`Windows`].
+/// The index of a series in every window of a [`Windows`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Slot(pub u32);
 
@@ -36,11 +31,6 @@ impl Slot {
     const fn split(self) -> (usize, usize) {
         let index = self.0 as usize;
         (index / CHUNK_SLOTS, index % CHUNK_SLOTS)
-    }
-
-    const fn join(chunk: usize, within: usize) -> Self {
-        #[allow(clippy::cast_possible_truncation, reason = "both come from a slot")]
-        Self((chunk * CHUNK_SLOTS + within) as u32)
     }
 }
 
@@ -54,25 +44,42 @@ pub enum Observed {
     Later,
 }
 
-struct OpenWindow {
-    end_ns: i64,
+/// The samples have to be read from storage.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct InDoubt;
+
+/// One summary for each slot.
+#[derive(Default)]
+struct Summaries {
     /// By [`Slot::split`]; those beyond the end are empty, too.
     chunks: Vec<Option<Chunk>>,
 }
 
-impl OpenWindow {
+impl Summaries {
+    /// The slot's summary, unless it is empty and clean.
     #[inline]
-    fn summary(&mut self, slot: Slot, spare: &mut Vec<Chunk>) -> &mut Summary {
+    fn get(&self, slot: Slot) -> Option<&Summary> {
+        let (chunk, within) = slot.split();
+        Some(&self.chunks.get(chunk)?.as_ref()?[within]).filter(|summary| !summary.is_unused())
+    }
+
+    fn get_mut(&mut self, slot: Slot) -> Option<&mut Summary> {
+        let (chunk, within) = slot.split();
+        Some(&mut self.chunks.get_mut(chunk)?.as_mut()?[within]).filter(|one| !one.is_unused())
+    }
+
+    #[inline]
+    fn entry(&mut self, slot: Slot, spare: &mut Vec<Chunk>) -> &mut Summary {
         let (chunk, within) = slot.split();
         if self.chunks.get(chunk).is_none_or(Option::is_none) {
-            self.make(chunk, spare);
+            self.allocate(chunk, spare);
         }
-        let chunk = self.chunks[chunk].as_mut().expect("it was there or has been made");
+        let chunk = self.chunks[chunk].as_mut().expect("it was there or has been allocated");
         &mut chunk[within]
     }
 
     #[cold]
-    fn make(&mut self, chunk: usize, spare: &mut Vec<Chunk>) {
+    fn allocate(&mut self, chunk: usize, spare: &mut Vec<Chunk>) {
         if chunk >= self.chunks.len() {
             self.chunks.resize(chunk + 1, None);
         }
@@ -81,27 +88,27 @@ impl OpenWindow {
     }
 }
 
-/// All open windows of one resolution.
+/// The windows of one resolution.
 pub struct Windows {
     resolution_ns: i64,
     /// The end of the latest window that is closed.
     closed_ns: i64,
-    /// Windows that end at or before this time are dirty for all slots.
-    dirty_ns: i64,
+    /// The end of the latest window that is retired, or being retired.
+    retired_ns: i64,
+    /// Windows that end at or before this time are in doubt for all slots.
+    doubt_ns: i64,
     /// Sorted by end.
-    open: Vec<OpenWindow>,
-    /// The open window that the last sample fell in.
+    windows: Vec<(i64, Summaries)>,
+    /// The index of the open window that the last sample fell in.
     current: usize,
-    /// Whether each slot is allocated.
-    is_live: Vec<bool>,
-    free: Vec<Slot>,
-    /// Emptied chunks of closed windows, for reuse.
+    /// The last retired summary of each slot, if rates need it.
+    previous: Option<Summaries>,
+    /// Emptied chunks of retired windows, for reuse.
     spare: Vec<Chunk>,
 }
 
 impl Windows {
-    /// Windows that end at or before `closed_ns` count as closed: they were written already, or are
-    /// not needed.
+    /// Windows that end at or before `closed_ns` count as retired.
     ///
     /// # Panics
     /// If `resolution` is not positive; callers check policies first.
@@ -111,11 +118,11 @@ impl Windows {
         Self {
             resolution_ns: resolution.0,
             closed_ns,
-            dirty_ns: closed_ns,
-            open: Vec::new(),
+            retired_ns: closed_ns,
+            doubt_ns: i64::MIN,
+            windows: Vec::new(),
             current: 0,
-            is_live: Vec::new(),
-            free: Vec::new(),
+            previous: None,
             spare: Vec::new(),
         }
     }
@@ -126,76 +133,10 @@ impl Windows {
         Span(self.resolution_ns)
     }
 
-    /// Allocates a slot for a new series. Its earlier samples are in no summary, so if there may be
-    /// any, call [`Self::mark_dirty`] for the open windows.
-    ///
-    /// # Panics
-    /// If there are 2^32 slots.
-    pub fn add_slot(&mut self) -> Slot {
-        let slot = self.free.pop().unwrap_or_else(|| {
-            let index = u32::try_from(self.is_live.len()).expect("a core has fewer series");
-            self.is_live.push(false);
-            Slot(index)
-        });
-        self.is_live[slot.0 as usize] = true;
-        slot
-    }
-
-    /// Frees a slot and its summaries in open windows. Another series may reuse it.
-    pub fn remove_slot(&mut self, slot: Slot) {
-        let Some(is_live) = self.is_live.get_mut(slot.0 as usize).filter(|is_live| **is_live)
-        else {
-            return;
-        };
-        *is_live = false;
-        self.free.push(slot);
-        self.clear(slot);
-    }
-
-    /// Removes a slot's summaries from open windows. For callers that allocate slots themselves, to
-    /// share them among resolutions.
-    pub fn clear(&mut self, slot: Slot) {
-        let (chunk, within) = slot.split();
-        for plane in &mut self.open {
-            if let Some(Some(chunk)) = plane.chunks.get_mut(chunk) {
-                chunk[within] = Summary::default();
-            }
-        }
-    }
-
-    /// Whether an open window has samples of the slot.
+    /// The end of the latest window that is closed.
     #[must_use]
-    pub fn has(&self, slot: Slot) -> bool {
-        let (chunk, within) = slot.split();
-        let chunks = self.open.iter().filter_map(|plane| plane.chunks.get(chunk)?.as_ref());
-        chunks.into_iter().any(|chunk| chunk[within].count() > 0)
-    }
-
-    /// Marks the slot dirty in every open window in which it has samples.
-    pub fn mark_open_dirty(&mut self, slot: Slot) {
-        let (chunk, within) = slot.split();
-        let chunks = self.open.iter_mut().filter_map(|plane| plane.chunks.get_mut(chunk)?.as_mut());
-        for chunk in chunks {
-            if chunk[within].count() > 0 {
-                chunk[within].mark_dirty();
-            }
-        }
-    }
-
-    /// Reopens the windows that end after `until_ns`: the clock was ahead when they were closed.
-    pub fn reopen(&mut self, until_ns: i64) {
-        self.closed_ns = self.closed_ns.min(until_ns);
-    }
-
-    /// Closes all windows until `until_ns` for new samples; none of them may be [`Self::due`].
-    pub fn close_until(&mut self, until_ns: i64) {
-        self.closed_ns = self.closed_ns.max(until_ns);
-    }
-
-    /// The number of allocated slots.
-    #[must_use]
-    pub const fn slots(&self) -> usize {
-        self.is_live.len() - self.free.len()
+    pub const fn closed_ns(&self) -> i64 {
+        self.closed_ns
     }
 
     /// The end of the window that holds `ts_ns`, or the greatest time where 64 bits cannot hold it.
@@ -204,16 +145,21 @@ impl Windows {
         ts_ns.saturating_add(self.resolution_ns - ts_ns.rem_euclid(self.resolution_ns))
     }
 
+    /// Sets whether [`Self::before`] is needed. It knows only windows that are retired from now on.
+    pub fn keep_previous(&mut self, is_needed: bool) {
+        self.previous = is_needed.then(Summaries::default);
+    }
+
     /// Adds a sample that has just been stored.
     #[inline]
     pub fn observe(&mut self, slot: Slot, ts_ns: i64, value: f64) -> Observed {
         // A client's samples arrive in time order, so most fall in the same window as the previous
         // one.
-        if let Some(plane) = self.open.get_mut(self.current)
-            && ts_ns < plane.end_ns
-            && ts_ns >= plane.end_ns.saturating_sub(self.resolution_ns)
+        if let Some((end_ns, summaries)) = self.windows.get_mut(self.current)
+            && ts_ns < *end_ns
+            && ts_ns >= end_ns.saturating_sub(self.resolution_ns)
         {
-            plane.summary(slot, &mut self.spare).observe(ts_ns, value);
+            summaries.entry(slot, &mut self.spare).observe(ts_ns, value);
             return Observed::Counted;
         }
         self.observe_elsewhere(slot, ts_ns, value)
@@ -221,112 +167,169 @@ impl Windows {
 
     #[inline(never)]
     fn observe_elsewhere(&mut self, slot: Slot, ts_ns: i64, value: f64) -> Observed {
-        let Some(index) = self.open(self.end_of(ts_ns)) else { return Observed::Later };
-        if let Some(plane) = self.open.get_mut(index) {
-            self.current = index;
-            plane.summary(slot, &mut self.spare).observe(ts_ns, value);
-        }
-        Observed::Counted
-    }
-
-    /// Marks the slot dirty in the window that ends at `end_ns`, so that it is recomputed on close.
-    pub fn mark_dirty(&mut self, slot: Slot, end_ns: i64) -> Observed {
-        self.change(slot, end_ns, Summary::mark_dirty)
-    }
-
-    /// Replaces the slot's summary in the window that ends at `end_ns` with one recomputed from
-    /// storage. A window that is dirty for all slots ([`Self::mark_dirty_until`]) stays so until it
-    /// closes.
-    pub fn replace(&mut self, slot: Slot, end_ns: i64, summary: Summary) -> Observed {
-        self.change(slot, end_ns, |into| *into = summary)
-    }
-
-    fn change(&mut self, slot: Slot, end_ns: i64, change: impl FnOnce(&mut Summary)) -> Observed {
-        let Some(index) = self.open(end_ns) else { return Observed::Later };
-        if let Some(plane) = self.open.get_mut(index) {
-            change(plane.summary(slot, &mut self.spare));
-        }
-        Observed::Counted
-    }
-
-    /// Marks all slots dirty in every unclosed window that ends at or before `end_ns`: after a
-    /// start, or when samples may have been missed. These windows are [`Self::due`] even if no
-    /// sample arrives.
-    pub fn mark_dirty_until(&mut self, end_ns: i64) {
-        self.dirty_ns = self.dirty_ns.max(end_ns);
-    }
-
-    /// The end of the last window that is dirty for all slots. Callers that allocate slots
-    /// themselves must recompute these windows.
-    #[must_use]
-    pub const fn dirty_until(&self) -> i64 {
-        self.dirty_ns
-    }
-
-    /// The index of the window that ends at `end_ns`, which is opened if necessary. `None` if it is
-    /// closed. If it cannot be kept, it is marked dirty and the index is out of bounds.
-    fn open(&mut self, end_ns: i64) -> Option<usize> {
+        let end_ns = self.end_of(ts_ns);
         if end_ns <= self.closed_ns {
-            return None;
+            return self.mark_dirty(slot, ts_ns);
         }
-        let index = match self.open.binary_search_by_key(&end_ns, |plane| plane.end_ns) {
+        if let Some(index) = self.index_of(end_ns) {
+            self.current = index;
+            self.windows[index].1.entry(slot, &mut self.spare).observe(ts_ns, value);
+        }
+        Observed::Counted
+    }
+
+    /// Notes that the slot's sample at `ts_ns` has changed in an unknown way.
+    pub fn mark_dirty(&mut self, slot: Slot, ts_ns: i64) -> Observed {
+        let end_ns = self.end_of(ts_ns);
+        if end_ns > self.retired_ns || self.windows.iter().any(|(known, _)| *known == end_ns) {
+            if let Some(index) = self.index_of(end_ns) {
+                self.windows[index].1.entry(slot, &mut self.spare).mark_dirty();
+            }
+        } else if let Some(previous) = &mut self.previous {
+            let previous = previous.entry(slot, &mut self.spare);
+            if previous.last_ns().is_none_or(|last_ns| last_ns < end_ns) {
+                previous.mark_dirty();
+            }
+        }
+        if end_ns <= self.closed_ns { Observed::Later } else { Observed::Counted }
+    }
+
+    /// Notes that the slot may have lost any of its samples.
+    pub fn mark_slot_dirty(&mut self, slot: Slot) {
+        self.summaries_of(slot).for_each(Summary::mark_dirty);
+    }
+
+    /// Removes a slot's summaries, so that another series can use it.
+    pub fn clear(&mut self, slot: Slot) {
+        self.summaries_of(slot).for_each(|summary| *summary = Summary::default());
+    }
+
+    fn summaries_of(&mut self, slot: Slot) -> impl Iterator<Item = &mut Summary> {
+        let all = self.windows.iter_mut().map(|(_, summaries)| summaries);
+        all.chain(&mut self.previous).filter_map(move |summaries| summaries.get_mut(slot))
+    }
+
+    /// Notes that any series may have samples until `ts_ns` that were not observed.
+    pub fn doubt_until(&mut self, ts_ns: i64) {
+        self.doubt_ns = self.doubt_ns.max(self.end_of(ts_ns));
+    }
+
+    /// Whether a window that is not retired has samples of the slot.
+    #[must_use]
+    pub fn has(&self, slot: Slot) -> bool {
+        self.windows.iter().any(|(_, summaries)| summaries.get(slot).is_some())
+    }
+
+    /// The index of the window that ends at `end_ns`, which is created if necessary. `None` if it
+    /// cannot be kept.
+    fn index_of(&mut self, end_ns: i64) -> Option<usize> {
+        let index = match self.windows.binary_search_by_key(&end_ns, |(end_ns, _)| *end_ns) {
             Ok(index) => return Some(index),
             Err(index) => index,
         };
-        if index == WINDOWS_OPEN_MAX {
-            self.mark_dirty_until(end_ns);
-            return Some(WINDOWS_OPEN_MAX);
-        }
-        if self.open.len() == WINDOWS_OPEN_MAX
-            && let Some(latest) = self.open.pop()
+        self.current = usize::MAX;
+        self.windows.insert(index, (end_ns, Summaries::default()));
+        if self.windows.len() > WINDOWS_MAX
+            && let Some((latest_ns, _)) = self.windows.pop()
         {
-            self.mark_dirty_until(latest.end_ns);
+            self.doubt_ns = self.doubt_ns.max(latest_ns);
         }
-        let chunks = Vec::with_capacity(self.is_live.len().div_ceil(CHUNK_SLOTS));
-        self.open.insert(index, OpenWindow { end_ns, chunks });
-        Some(index)
+        (index < self.windows.len()).then_some(index)
     }
 
-    /// The end of the earliest window that has to be closed, if it ends at or before `until_ns`.
-    #[must_use]
-    pub fn due(&self, until_ns: i64) -> Option<i64> {
-        let open = self.open.first().map(|plane| plane.end_ns);
-        let next = self.end_of(self.closed_ns);
-        let dirty = (next <= self.dirty_ns && self.slots() > 0).then_some(next);
-        open.into_iter().chain(dirty).min().filter(|end_ns| *end_ns <= until_ns)
+    /// Closes the windows that end by `until_ns`: further samples of them are late.
+    pub fn close(&mut self, until_ns: i64) {
+        self.closed_ns = self.closed_ns.max(until_ns);
+        self.current = usize::MAX;
     }
 
-    /// Closes the window that ends at `end_ns`, and stops all earlier ones from accepting samples.
-    /// Earlier windows that are open stay [`Self::due`].
-    #[must_use]
-    pub fn close(&mut self, end_ns: i64) -> ClosedWindow {
-        self.closed_ns = self.closed_ns.max(end_ns);
-        let found = self.open.binary_search_by_key(&end_ns, |plane| plane.end_ns);
-        let mut plane = match found {
-            Ok(index) => self.open.remove(index),
-            Err(_) => OpenWindow { end_ns, chunks: Vec::new() },
-        };
-        if end_ns <= self.dirty_ns {
-            let live = self.is_live.iter().enumerate().filter(|(_, is_live)| **is_live);
-            for (index, _) in live {
-                let slot = Slot::join(index / CHUNK_SLOTS, index % CHUNK_SLOTS);
-                plane.summary(slot, &mut self.spare).mark_dirty();
-            }
+    /// Reopens the windows that end after `until_ns`: the clock was ahead when they were closed.
+    /// `newest_ns` is the last instant that they may have samples of.
+    pub fn reopen(&mut self, until_ns: i64, newest_ns: i64) {
+        self.doubt_until(newest_ns.max(until_ns - 1));
+        self.closed_ns = self.closed_ns.min(until_ns);
+        self.retired_ns = self.retired_ns.min(until_ns);
+    }
+
+    /// Retires at most `chunks` chunks of the closed windows that end by `until_ns`, and calls
+    /// `each` with every used slot and the end of its window. Returns whether more may be left.
+    pub fn retire(
+        &mut self,
+        until_ns: i64,
+        chunks: usize,
+        mut each: impl FnMut(Slot, i64),
+    ) -> bool {
+        let until_ns = until_ns.min(self.closed_ns);
+        if self.retired_ns < until_ns {
+            // What the last window left unused is not needed.
+            self.spare.clear();
+            self.retired_ns = until_ns;
         }
-        ClosedWindow::new(end_ns, plane.chunks)
-    }
-
-    /// Takes the memory of a closed window back, for the next one.
-    pub fn recycle(&mut self, window: ClosedWindow) {
-        // Keep as many chunks as one window needs.
-        let chunks: Vec<Chunk> = window.into_chunks().collect();
-        let spare_max = chunks.len();
-        for mut chunk in chunks {
-            if self.spare.len() >= spare_max {
-                break;
+        let first = self.windows.first_mut().filter(|(end_ns, _)| *end_ns <= until_ns);
+        let Some((end_ns, summaries)) = first else { return false };
+        for _ in 0..chunks.min(summaries.chunks.len()) {
+            let Some(mut chunk) = summaries.chunks.pop().flatten() else { continue };
+            let slots = (summaries.chunks.len() * CHUNK_SLOTS) as u32..;
+            for (slot, summary) in slots.zip(chunk.iter_mut()).filter(|(_, one)| !one.is_unused()) {
+                each(Slot(slot), *end_ns);
+                let summary = std::mem::take(summary);
+                if let Some(previous) = &mut self.previous {
+                    *previous.entry(Slot(slot), &mut self.spare) = summary;
+                }
             }
-            chunk.fill(Summary::default());
             self.spare.push(chunk);
+        }
+        if summaries.chunks.is_empty() {
+            self.windows.remove(0);
+            self.current = usize::MAX;
+        }
+        true
+    }
+
+    /// Whether the summaries of the windows that end from `first_ns` to `last_ns` are final and in
+    /// memory.
+    #[must_use]
+    pub const fn has_closed(&self, first_ns: i64, last_ns: i64) -> bool {
+        first_ns > self.retired_ns && first_ns > self.doubt_ns && last_ns <= self.closed_ns
+    }
+
+    /// Appends the ends and summaries of a slot's windows in a range of [`Self::has_closed`].
+    #[inline]
+    pub fn between(
+        &self,
+        slot: Slot,
+        (first_ns, last_ns): (i64, i64),
+        out: &mut Vec<(i64, Summary)>,
+    ) -> Result<(), InDoubt> {
+        let windows = self.windows.iter().skip_while(|(end_ns, _)| *end_ns < first_ns);
+        for (end_ns, summaries) in windows.take_while(|(end_ns, _)| *end_ns <= last_ns) {
+            match summaries.get(slot) {
+                Some(summary) if summary.is_dirty() => return Err(InDoubt),
+                summary => out.extend(summary.map(|summary| (*end_ns, *summary))),
+            }
+        }
+        Ok(())
+    }
+
+    /// The slot's last window with samples before the one that ends at `first_ns`, which is not
+    /// retired. Windows that end before `since_ns` may be left out.
+    #[inline]
+    pub fn before(
+        &self,
+        slot: Slot,
+        first_ns: i64,
+        since_ns: i64,
+    ) -> Result<Option<(i64, Summary)>, InDoubt> {
+        let earlier = self.windows.iter().take_while(|(end_ns, _)| *end_ns < first_ns);
+        let previous = self.previous.as_ref().ok_or(InDoubt)?;
+        let last = earlier.filter_map(|(_, summaries)| summaries.get(slot)).last();
+        let last = last.or_else(|| previous.get(slot));
+        let found = last.and_then(|last| Some((self.end_of(last.last_ns()?), *last)));
+        match found {
+            _ if last.is_some_and(Summary::is_dirty) => Err(InDoubt),
+            Some((end_ns, _)) if end_ns > self.doubt_ns && end_ns < first_ns => Ok(found),
+            _ if self.doubt_ns < since_ns => Ok(None),
+            _ => Err(InDoubt),
         }
     }
 }

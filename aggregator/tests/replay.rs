@@ -52,7 +52,8 @@ struct Member {
 /// What a node keeps for one resolution.
 struct Node {
     windows: Windows,
-    members: HashMap<Slot, Member>,
+    /// By slot.
+    members: Vec<Member>,
     /// By policy, rollup and aggregation.
     rollup_states: HashMap<(StoragePolicy, Rollup, Aggregation), Vec<TransformState>>,
     stored: Storage,
@@ -65,7 +66,7 @@ fn states(transforms: &[Transform]) -> Vec<TransformState> {
 impl Node {
     fn new(resolution: Span) -> Self {
         let windows = Windows::new(resolution, 0);
-        let (members, rollup_states) = (HashMap::new(), HashMap::new());
+        let (members, rollup_states) = (Vec::new(), HashMap::new());
         Self { windows, members, rollup_states, stored: Storage::new() }
     }
 
@@ -75,18 +76,18 @@ impl Node {
         let outputs: Vec<_> =
             outputs.map(|output| (output.clone(), states(&output.transforms))).collect();
         (!outputs.is_empty()).then(|| {
-            let slot = self.windows.add_slot();
-            self.members.insert(slot, Member { outputs });
-            slot
+            self.members.push(Member { outputs });
+            Slot(self.members.len() as u32 - 1)
         })
     }
 
     fn close(&mut self, end_ns: i64) {
-        let window = self.windows.close(end_ns);
+        self.windows.close(end_ns);
         let mut rollups: Vec<((StoragePolicy, Rollup), Summary)> = Vec::new();
-        for (slot, summary) in window.iter() {
-            assert!(!summary.is_dirty());
-            let member = self.members.get_mut(&slot).unwrap();
+        for (slot, member) in (0..).map(Slot).zip(&mut self.members) {
+            let mut found = Vec::new();
+            self.windows.between(slot, (end_ns, end_ns), &mut found).unwrap();
+            let Some((_, summary)) = found.first() else { continue };
             for (output, states) in &mut member.outputs {
                 let summary = match output.source {
                     Source::Samples => *summary,
@@ -108,7 +109,7 @@ impl Node {
                 }
             }
         }
-        self.windows.recycle(window);
+        while self.windows.retire(end_ns, 1, |_, _| {}) {}
         while !rollups.is_empty() {
             let mut next = Vec::new();
             for ((policy, rollup), summary) in rollups {
@@ -179,8 +180,8 @@ fn play(rules: &RuleSet, sent: &[Sent]) -> Storage {
     }
     samples.sort_by_key(|((s, _), _)| *s);
     let close = |node: &mut Node, until_s| {
-        while let Some(end_ns) = node.windows.due(until_s * NS_PER_S) {
-            node.close(end_ns);
+        while node.windows.end_of(node.windows.closed_ns()) <= until_s * NS_PER_S {
+            node.close(node.windows.end_of(node.windows.closed_ns()));
         }
     };
     for ((s, value), slots) in &samples {

@@ -34,7 +34,7 @@ pub(crate) fn run(criterion: &mut Criterion) {
     let count = size(SERIES);
     let mut group = criterion.benchmark_group("window");
     let mut windows = Windows::new(Span::from_s(10), 0);
-    let slots: Vec<_> = (0..count).map(|_| windows.add_slot()).collect();
+    let slots: Vec<_> = (0..count as u32).map(m3_aggregator::Slot).collect();
     let mut round = 0;
     case(&mut group, "observe", count, || {
         round += 1;
@@ -42,10 +42,8 @@ pub(crate) fn run(criterion: &mut Criterion) {
         for (index, slot) in slots.iter().enumerate() {
             let _ = windows.observe(*slot, ts_ns, index as f64);
         }
-        while let Some(end_ns) = windows.due(ts_ns) {
-            let window = windows.close(end_ns);
-            windows.recycle(window);
-        }
+        windows.close(windows.end_of(ts_ns) - 10 * NS_PER_S);
+        while windows.retire(ts_ns, usize::MAX, |_, _| {}) {}
     });
     // What the slots save: the same summaries, found by a hash of the series' number.
     let mut by_hash: HashMap<u64, Summary, RandomState> = HashMap::default();

@@ -89,9 +89,4 @@ impl CurrentRules {
         }
         Ok(Self { sets, policies: Policies::of(&registry) })
     }
-
-    /// Checks that a cluster can execute the rules too.
-    pub fn check_for_cluster(&self) -> Result<(), AdminError> {
-        self.sets.iter().try_for_each(convert::check_for_cluster)
-    }
 }

@@ -15,7 +15,6 @@ mod quorum;
 pub(crate) mod read;
 mod rounds;
 mod sides;
-pub mod windows;
 
 use crate::CoordinatorError;
 use crate::message::Message;
@@ -90,7 +89,6 @@ pub struct Cluster {
     pub(crate) me: Member,
     pub(crate) journal: Journal,
     pub(crate) peers: Peers,
-    windows: windows::Windows,
     pub(crate) links: Rc<Links>,
     levels: Cell<Levels>,
     owns_address: Arc<AtomicBool>,
@@ -132,7 +130,6 @@ impl Cluster {
             me: Member { id, incarnation, cores, is_local: true },
             journal: Journal::new(incarnation),
             peers: Peers::new(node.catalog().namespaces_digest),
-            windows: windows::Windows::default(),
             links,
             levels: Cell::new(levels),
             owns_address,

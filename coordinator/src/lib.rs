@@ -30,7 +30,7 @@ pub mod usage;
 mod write;
 
 pub use delete::Deleter;
-pub use downsample::WindowEvaluator;
+pub use downsample::{WindowEvaluator, WindowStatuses};
 pub use error::CoordinatorError;
 pub use query::QueryEngine;
 pub use write::{Routed, Writer};
@@ -63,7 +63,7 @@ pub struct Coordinator {
     pub searcher: Searcher,
     pub inventory: Inventory,
     pub deleter: Deleter,
-    pub windows: WindowEvaluator,
+    pub windows: Rc<WindowEvaluator>,
     node: Rc<DbNode>,
     port: Rc<Port<Message>>,
     shared: Arc<Shared>,
@@ -98,14 +98,7 @@ impl Coordinator {
             searcher: Searcher::new(fetcher.clone()),
             inventory: Inventory { node: node.clone(), port: port.clone(), shared: shared.clone() },
             deleter: Deleter::new(fetcher.clone()),
-            windows: WindowEvaluator {
-                node: node.clone(),
-                port: port.clone(),
-                cluster: cluster.clone(),
-                writer: writer.clone(),
-                fetcher,
-                engine: engine.clone(),
-            },
+            windows: Rc::new(WindowEvaluator::new(writer.clone(), fetcher)),
             queries: Queries::new(port.core(), shared.query.logged_after),
             replica: OnceCell::new(),
             writer,
@@ -126,8 +119,8 @@ impl Coordinator {
         let own = (Rc::clone(&self.node), Rc::clone(&self.port));
         let new = || Rc::new(Cluster::new(membership, own, Arc::clone(&self.shared)));
         let cluster = self.cluster.get_or_init(new);
-        self.replica
-            .get_or_init(|| Rc::new(Replica::new(Rc::clone(cluster), Rc::clone(&self.writer))));
+        let (writer, windows) = (Rc::clone(&self.writer), Rc::clone(&self.windows));
+        self.replica.get_or_init(|| Rc::new(Replica::new(Rc::clone(cluster), writer, windows)));
     }
 
     /// Counts a write that took `span`.

@@ -11,11 +11,10 @@ use crate::CoordinatorError;
 use crate::queries::TrackerRequest;
 use crate::rpc::WriteHeader;
 use crate::usage::Uses;
-use m3_dbnode::downsample::SentParts;
 use m3_dbnode::error::DeleteError;
 use m3_dbnode::request::{
-    CloseJob, CloseResponse, CoreRequest, EraseJob, EvaluateFragment, FindExemplars, LateRequest,
-    LateResponse, ReadRaw, ReadSeries, SearchLabels, StoreExemplars, WriteJob,
+    CoreRequest, EraseJob, EvaluateFragment, FindExemplars, LateRequest, LateResponse, ReadRaw,
+    ReadSeries, SearchLabels, StoreExemplars, WriteJob,
 };
 use m3_dbnode::storage::inventory::InventoryJob;
 use m3_dbnode::storage::{PurgeResult, RewrittenFile};
@@ -64,13 +63,9 @@ pub enum Message {
     /// Forget ordinals that are about to become invalid, and respond when no write in progress has
     /// any.
     ForgetOrdinals(StaleOrdinals, ReplyTo<()>),
-    /// Compute the values of windows that have ended. From core 0 to all.
-    CloseWindows(CloseJob, ReplyTo<Result<CloseResponse, CoordinatorError>>),
-    /// Accept the sender's parts of rollups that the receiving core combines.
-    RollupParts(Box<SentParts>, ReplyTo<()>),
     /// Report or update the backlog of closed windows to recompute. From core 0 to all.
     LateWindows(LateRequest, ReplyTo<LateResponse>),
-    /// Do a part of downsampling in a cluster.
+    /// Do a part of downsampling.
     Windows(Box<WindowsMessage>),
     /// Report what the storage holds.
     Inventory(InventoryJob),

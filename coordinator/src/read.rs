@@ -30,8 +30,11 @@ use std::sync::Arc;
 
 /// A request about series, which can be restricted to some shards.
 pub(crate) trait Sharded: ToOwner + ReadRpc {
-    /// Whether the samples of second replicas are merged, whatever their journals say.
-    const NEEDS_SAMPLES: bool = false;
+    /// The periods that a digest read has to cover; `None` if the samples of second replicas are
+    /// merged whatever their journals say.
+    fn digest_periods(&self) -> Option<Vec<Period>> {
+        Some(self.to_raw().periods())
+    }
 
     /// Restricts the request to these shards.
     fn set_shards(&mut self, shards: Arc<ShardSet>);
@@ -184,10 +187,10 @@ impl Reader {
     ) -> Result<SecondReplica, ReadError> {
         let (raw, mut series, mut to_merge) = (request.to_raw(), Vec::new(), BTreeSet::new());
         for node in second {
-            if !R::NEEDS_SAMPLES
+            if let Some(periods) = request.digest_periods()
                 && !cluster.levels().always_merges
                 && let Some(digest) =
-                    cluster.has_all_of((layout, &node), &raw.periods(), deadline).await?
+                    cluster.has_all_of((layout, &node), &periods, deadline).await?
             {
                 changes.extend(digest.changes);
                 series.push(RawSeries { deletions: digest.deletions, ..RawSeries::default() });

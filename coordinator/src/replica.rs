@@ -28,6 +28,7 @@ pub use repair::RepairOptions;
 
 use crate::cluster::Cluster;
 use crate::cluster::peers::SavedPosition;
+use crate::downsample::WindowEvaluator;
 use crate::read::Reader;
 use crate::write::Writer;
 use m3_dbnode::DbNode;
@@ -79,6 +80,7 @@ pub struct Replica {
     cluster: Rc<Cluster>,
     reader: Reader,
     writer: Rc<Writer>,
+    windows: Rc<WindowEvaluator>,
     node: Rc<DbNode>,
     joiner: join::Joiner,
     fetches: files::Fetches,
@@ -96,7 +98,7 @@ pub struct Replica {
 }
 
 impl Replica {
-    pub(crate) fn new(cluster: Rc<Cluster>, writer: Rc<Writer>) -> Self {
+    pub(crate) fn new(cluster: Rc<Cluster>, writer: Rc<Writer>, windows: Rc<WindowEvaluator>) -> Self {
         let (joiner, fetches, rate_max, beyond_repair, stats) = Default::default();
         let (comparison, transfer) = (Semaphore::new(1), Semaphore::new(1));
         let (reader, node) = (Reader::of(&cluster, None), Rc::clone(&cluster.node));
@@ -104,6 +106,7 @@ impl Replica {
             cluster,
             reader,
             writer,
+            windows,
             node,
             joiner,
             fetches,

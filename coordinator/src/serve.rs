@@ -76,15 +76,8 @@ impl Coordinator {
             Message::Read(job) => spawn(async move { node.reads.series(job).await }),
             Message::Raw(job) => spawn(async move { node.reads.raw(job).await }),
             Message::Metadata(job) => spawn(async move { node.reads.metadata(job).await }),
-            Message::CloseWindows(job, back) => spawn(async move {
-                back.send(coordinator.windows.close_windows(&job).await);
-            }),
             Message::Windows(request) => {
                 spawn(async move { coordinator.windows.handle_windows(*request).await })
-            }
-            Message::RollupParts(sent, back) => {
-                node.windows.with_downsampler(|downsampler| downsampler.receive(*sent));
-                back.send(());
             }
             Message::LateWindows(request, back) => {
                 spawn(async move { back.send(node.windows.handle_late(request).await) });

@@ -137,9 +137,9 @@ impl Catalog {
         self
     }
 
-    /// Computes the digests that a cluster node needs; `rules` is the digest of its rules.
+    /// Computes the digests; `rules` is the digest of the rules.
     #[must_use]
-    pub fn in_cluster(mut self, rules: u32) -> Self {
+    pub fn with_digests(mut self, rules: u32) -> Self {
         let config = Arc::get_mut(&mut self.downsampling).expect("nobody else has it yet");
         let mut bytes = Vec::new();
         (config.source, config.inputs).write(&mut bytes);
@@ -147,7 +147,7 @@ impl Catalog {
             (*policy, (*id, *holds_all)).write(&mut bytes);
         }
         let windows = murmur3_32(rules, &bytes);
-        config.in_cluster = Some(windows);
+        config.digest = windows;
         // Releases compare these bytes with each other, so they must stay as they are.
         bytes.clear();
         for namespace in &self.namespaces {

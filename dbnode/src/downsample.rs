@@ -1,15 +1,13 @@
-//! One core's downsampler, which computes the values of aggregated namespaces as samples arrive.
+//! One core's downsampler, which computes the values of aggregated namespaces.
 //!
-//! Storage passes it the samples of series that match a rule ([`intake`]), and it summarizes them
-//! in the open windows of each resolution. When a window closes, [`values`] computes its values and
-//! rollup parts, and [`rollups`] combines the parts of all cores. Core 0 decides when windows close
-//! (`src/node/windows.rs`); the coordinator moves parts and stores values.
+//! A [`WindowJob`] names windows ([`job`]). Every core that serves some of their series runs it
+//! with a [`WindowBuilder`] ([`builder`]), which yields the values of single series and shares of
+//! rollups, and [`rollups`] combines the shares. The coordinator decides who runs which job.
 //!
-//! Samples of closed windows may still arrive, change or be deleted. [`late`] tracks these dirty
-//! windows, and [`recompute`] recomputes their values.
-//!
-//! In a cluster a core may lack samples, so its windows only serve to detect late samples, and
-//! [`clustered`] computes the values from merged reads.
+//! The builder reads samples from storage only where it has to. Storage passes on the samples of
+//! series that match a rule ([`intake`]), and their summaries are a cache of the last windows
+//! ([`cache`]). Samples of closed windows may still arrive, change or be deleted: [`late`] tracks
+//! these dirty windows until they are recomputed ([`recompute`]).
 //!
 //! Invariant: a window's value is a function of the samples stored for it, so a crash, a late
 //! sample or a repeated request leads to the same value. Samples that a rule drops from the
@@ -17,8 +15,10 @@
 //! need them.
 
 mod aggregated;
-mod clustered;
+mod builder;
+mod cache;
 mod intake;
+mod job;
 mod late;
 mod ordinals;
 mod recompute;
@@ -29,27 +29,25 @@ mod spans;
 mod targets;
 mod values;
 
-pub use clustered::{
-    ChangedSeries, Lookback, RollupCombiner, RollupShare, StoredSums, WindowBuilder, WindowJob,
-    WindowShares,
-};
+pub use builder::WindowBuilder;
+pub use job::{ChangedSeries, Lookback, RollupShare, WindowJob, WindowShares};
 pub use intake::NOT_AGGREGATED;
 pub use late::{WINDOWS_AT_ONCE, WindowRun};
 pub use m3_aggregator::Cover;
-pub use recompute::{DirtyChanges, RecomputeBacklog, RecomputeJob, RecomputeState};
+pub use recompute::{DirtyChanges, RecomputeBacklog};
 pub use record::DirtyRecord;
-pub use rollups::{Pass, RollupKey, RollupPart, SentParts};
+pub use rollups::{RollupCombiner, StoredSums};
 pub use rules::{CarbonRules, Downsampling, Progress, WindowProgress};
-pub use values::{ClosingWindow, WindowValues};
+pub use values::WindowValues;
 
 use aggregated::AggregatedSeries;
+use cache::PastShares;
 use foldhash::quality::RandomState;
 use late::DirtyWindows;
-use m3_aggregator::{Slot, Windows};
+use m3_aggregator::{Reach, Windows};
 use m3_metric::Span;
-use m3_shard::{ReadBuffer, ShardMap};
+use m3_shard::ShardMap;
 use ordinals::OrdinalMap;
-use rollups::Rollups;
 use std::collections::HashMap;
 use std::hash::BuildHasher;
 use std::sync::Arc;
@@ -65,7 +63,7 @@ pub struct Downsampler {
     shards: ShardMap,
     config: Arc<Downsampling>,
     /// The windows of each resolution.
-    levels: Vec<Level>,
+    levels: Vec<Windows>,
     /// The series that match a rule, by slot.
     aggregated: Vec<Option<AggregatedSeries>>,
     free: Vec<u32>,
@@ -75,30 +73,19 @@ pub struct Downsampler {
     hashers: [RandomState; 2],
     /// The rollups to which series of this core contribute.
     targets: Targets,
-    /// The number of windows that are being turned into values.
-    closing: u32,
-    /// A logical clock of changes to series, by which a closing window recognizes series that are
-    /// newer than itself.
-    moment: u64,
-    /// The value of `moment` at the last reset.
-    began: u64,
-    /// The rollups that this core combines.
-    rollups: Rollups,
-    /// The rollups of closed windows that are being recomputed.
-    recomputed_rollups: Rollups,
+    /// Grows with every change of the rules or namespaces.
+    version: u32,
+    /// Whether every series follows the rules of `version`. Until then no summary is used.
+    is_reviewed: bool,
+    /// Grows whenever samples of closed windows change.
+    changes: u64,
+    /// What the last jobs contributed to rollups with rates.
+    past_shares: Vec<PastShares>,
     /// Closed windows whose samples have changed.
     late: DirtyWindows,
     /// The next slot to check for an idle series.
     next_idle: u32,
-    buffer: ReadBuffer,
     stats: DownsampleStats,
-}
-
-/// The open windows of one resolution.
-struct Level {
-    windows: Windows,
-    /// The end of the last window that was closed.
-    closed_ns: i64,
 }
 
 /// Downsampling counters since startup.
@@ -120,6 +107,10 @@ pub struct DownsampleStats {
     pub dropped: u64,
     /// Values computed.
     pub values: u64,
+    /// How often a job took the windows of a series from memory.
+    pub cached_series: u64,
+    /// How often a job read the samples of a series from storage.
+    pub read_series: u64,
 }
 
 impl Downsampler {
@@ -135,14 +126,12 @@ impl Downsampler {
             by_labels: HashMap::new(),
             hashers: Default::default(),
             targets: Targets::default(),
-            closing: 0,
-            moment: 0,
-            began: 0,
-            rollups: Rollups::default(),
-            recomputed_rollups: Rollups::default(),
+            version: 0,
+            is_reviewed: false,
+            changes: 0,
+            past_shares: Vec::new(),
             late: DirtyWindows::default(),
             next_idle: 0,
-            buffer: ReadBuffer::default(),
             stats: DownsampleStats::default(),
         }
     }
@@ -162,37 +151,39 @@ impl Downsampler {
         DownsampleStats { series, waiting_windows: waiting.windows, waiting_s, ..self.stats }
     }
 
-    /// Applies the initial configuration, and resumes after the last window written before startup.
-    pub fn start(&mut self, config: Arc<Downsampling>, now_ns: i64) {
-        // A cluster may already have computed every window that has ended.
-        let is_standalone = config.in_cluster.is_none();
-        let written =
-            if is_standalone { config.written.clone() } else { WindowProgress::default() };
-        self.set_levels(config, |resolution| written.until(resolution), now_ns);
-    }
-
-    /// Applies a new configuration. Series are matched against it when they are next written.
+    /// Applies a configuration. If it has other rules, series are matched against them when they
+    /// are next written, and [`Self::end_review`] has to follow.
     pub fn set(&mut self, config: Arc<Downsampling>, now_ns: i64) {
         if self.config.source.is_some() && self.config.source != config.source {
             // The namespace was deleted, and its series with it.
-            let moment = self.moment + 1;
-            *self = Self { moment, began: moment, ..Self::new(self.shards) };
+            *self = Self { version: self.version, ..Self::new(self.shards) };
         }
-        self.set_levels(config, |_| None, now_ns);
-    }
-
-    fn set_levels(
-        &mut self,
-        config: Arc<Downsampling>,
-        written: impl Fn(Span) -> Option<i64>,
-        now_ns: i64,
-    ) {
         for resolution in config.resolutions() {
             if self.level_of(resolution).is_none() && self.levels.len() < LEVELS_MAX {
-                self.levels.push(Level::new(resolution, written(resolution), now_ns));
+                // Every window that has ended may have been computed already.
+                self.levels
+                    .push(Windows::new(resolution, now_ns - now_ns.rem_euclid(resolution.0)));
             }
         }
+        let key = |config: &Downsampling| (config.source, config.digest, config.is_used());
+        if key(&self.config) != key(&config) {
+            (self.version, self.is_reviewed) = (self.version + 1, false);
+            self.past_shares.clear();
+            let has_rates = config.rules.reach() > Reach::Window;
+            self.levels.iter_mut().for_each(|windows| windows.keep_previous(has_rates));
+        }
         self.config = config;
+    }
+
+    /// Counts values that this core has stored.
+    pub const fn count_values(&mut self, count: u64) {
+        self.stats.values += count;
+    }
+
+    /// Approximately how many rollups this core's series contribute to.
+    #[must_use]
+    pub const fn rollup_count(&self) -> usize {
+        self.targets.len()
     }
 
     fn identity(&self, labels: &[u8]) -> Identity {
@@ -200,26 +191,7 @@ impl Downsampler {
     }
 
     fn level_of(&self, resolution: Span) -> Option<usize> {
-        self.levels.iter().position(|level| level.windows.resolution() == resolution)
-    }
-}
-
-impl Level {
-    /// Treats the windows that end by `written_ns` as done; without it, all that have ended.
-    fn new(resolution: Span, written_ns: Option<i64>, now_ns: i64) -> Self {
-        let now_ns = now_ns - now_ns.rem_euclid(resolution.0);
-        // A clock that was ahead may have written windows that are yet to come.
-        let closed_ns = written_ns.unwrap_or(now_ns).min(now_ns);
-        Self { windows: Windows::new(resolution, closed_ns), closed_ns }
-    }
-
-    /// Marks a series' summaries in all started windows to be reread from storage when they close.
-    fn doubt(&mut self, slot: u32, now_ns: i64) {
-        let (last_ns, mut end_ns) = (self.windows.end_of(now_ns), self.closed_ns);
-        while end_ns < last_ns {
-            end_ns = end_ns.saturating_add(self.windows.resolution().0);
-            let _ = self.windows.mark_dirty(Slot(slot), end_ns);
-        }
+        self.levels.iter().position(|windows| windows.resolution() == resolution)
     }
 }
 

@@ -83,12 +83,3 @@ pub enum SaveError {
     #[error(transparent)]
     Replace(#[from] ReplaceError),
 }
-
-/// Why windows were not recomputed; `E` is the caller's error for storing their values.
-#[derive(Debug, thiserror::Error)]
-pub enum RecomputeError<E> {
-    #[error(transparent)]
-    Read(#[from] FetchError),
-    #[error("{0}")]
-    Store(E),
-}

@@ -84,6 +84,11 @@ impl SecondReplica {
         (packed + self.series.len() * size_of::<SeriesLocation>()) as u64
     }
 
+    /// Whether a replica has sent its samples, rather than only a digest.
+    pub(crate) fn has_samples(&self) -> bool {
+        self.responses.iter().any(|response| !response.sources.is_empty())
+    }
+
     /// The other replicas' warnings about corrupt block files.
     pub fn warnings(&self) -> impl Iterator<Item = &String> {
         self.responses.iter().flat_map(|response| &response.warnings)

@@ -5,9 +5,7 @@
 //! gone (the client closed its connection) has no effect.
 
 use crate::catalog::Source;
-use crate::downsample::{
-    DirtyChanges, Lookback, Pass, RecomputeBacklog, RecomputeJob, WindowJob, WindowShares,
-};
+use crate::downsample::{DirtyChanges, Lookback, RecomputeBacklog, WindowJob, WindowShares};
 use crate::error::{DeleteError, FetchError};
 use crate::query_memory::QueryMemory;
 use crate::read_range::{ReadRange, range_ns};
@@ -105,30 +103,7 @@ pub struct WriteResponse {
     pub superseded_by: Option<i64>,
 }
 
-#[derive(Clone, Debug)]
-pub struct CloseJob {
-    /// The length of the windows.
-    pub resolution: Span,
-    /// The end of the last window, in nanoseconds since the epoch.
-    pub until_ns: i64,
-    /// In stage 0 a core processes its series, in later stages the rollups that it combines.
-    pub stage: u32,
-    /// Set if the windows are already closed and are being recomputed.
-    pub recompute: Option<Arc<RecomputeJob>>,
-}
-
-impl CloseJob {
-    /// Whether rollups are combined for the first time or recomputed.
-    #[must_use]
-    pub fn pass(&self) -> Pass {
-        self.recompute.as_ref().map_or(Pass::Closing, |recompute| Pass::Recompute {
-            first_ns: recompute.first_ns,
-            closed_ns: recompute.closed_ns,
-        })
-    }
-}
-
-/// Compute windows in a cluster: store the values of single series, and return the rollup shares.
+/// Compute windows: store the values of single series, and return the rollup shares.
 #[derive(Clone, Debug)]
 pub struct SumWindows {
     pub window_job: Arc<WindowJob>,
@@ -150,9 +125,8 @@ impl Request for SumWindows {
 pub enum LateRequest {
     /// Only report the backlog.
     Look,
-    /// Take the dirty range with this start and resolution. The last field is the end of the last
-    /// closed window.
-    Take((i64, Span), i64),
+    /// Take the dirty range with this start and resolution.
+    Take(i64, Span),
     /// Finish the taken range. `Some((until_ns, closed_ns))` if it was recomputed up to the window
     /// that ends at `until_ns`; `None` if it failed and stays dirty.
     End(Span, Option<(i64, i64)>),
@@ -166,22 +140,6 @@ pub struct LateResponse {
     pub waiting: RecomputeBacklog,
     /// The range that was taken; `None` while samples are being deleted.
     pub taken: Option<DirtyChanges>,
-}
-
-/// The result of closing windows.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct CloseResponse {
-    pub has_values: bool,
-    /// Whether rollups got parts, for which the next stage is needed.
-    pub has_parts: bool,
-}
-
-impl CloseResponse {
-    /// Adds the result of another part of the work.
-    pub const fn add(&mut self, part: Self) {
-        self.has_values |= part.has_values;
-        self.has_parts |= part.has_parts;
-    }
 }
 
 #[derive(Clone, Debug)]

@@ -5,18 +5,17 @@
 //! 1. `CoreState`: the store, the commit log, the catalog and the clock. All components use it.
 //! 2. [`BlockFiles`]: registers, quarantines and removes files. [`Scrubber`] and [`Retention`] need
 //!    nothing else.
-//! 3. [`FlushManager`]: flushes and eviction. [`Compactor`] merges the files that it writes, and
-//!    [`Transfers`] exchanges them with other nodes.
+//! 3. [`FlushManager`]: flushes and eviction. [`Compactor`] merges the files that it writes.
 //! 4. `Scanner`: finds and reads series in turns, for [`Reads`], [`Exemplars`] and [`Digests`].
-//! 5. [`WindowManager`]: the downsampler, and the reads that restore and recompute its windows.
-//! 6. [`Deleter`] and [`Snapshotter`], which hold back several of the others while they work.
+//! 5. [`WindowManager`]: the downsampler, and the reads for its windows.
+//! 6. [`Deleter`] and [`Snapshotter`], which hold back several of the others while they work, and
+//!    [`Transfers`], which exchanges files with other nodes.
 //!
 //! A write is appended to memory and to the commit log's pending payload, a few thousand samples
 //! between yields, and returns once the log has acknowledged it. A read goes series by series and
 //! yields often. The store may change meanwhile, but ordinals stay valid.
 
 mod clock;
-mod clustered;
 mod compact;
 mod compare;
 mod delete;
@@ -28,16 +27,17 @@ mod find;
 mod flush;
 mod free;
 pub mod inventory;
+mod late_windows;
 mod merge;
 mod peer_series;
 mod read;
 mod reader;
-mod recompute;
 mod retention;
 mod scrub;
 mod snapshot;
 mod state;
 mod transfer;
+mod window_job;
 mod windows;
 
 pub use compact::Compactor;
@@ -131,7 +131,7 @@ impl DbNode {
         let compactor =
             Rc::new(Compactor::new(state.clone(), files.clone(), flusher.clone(), helper));
         let scanner = Rc::new(Scanner::new(state.clone(), files.clone(), flusher.clone()));
-        let windows = Rc::new(WindowManager::new(state.clone(), files.clone(), scanner.clone()));
+        let windows = Rc::new(WindowManager::new(state.clone(), scanner.clone()));
         Self {
             reads: Reads::new(state.clone(), scanner.clone()),
             exemplars: Exemplars::new(state.clone(), scanner.clone()),
@@ -151,6 +151,7 @@ impl DbNode {
                 files.clone(),
                 flusher.clone(),
                 compactor.clone(),
+                windows.clone(),
             ),
             state,
             scanner,

@@ -47,9 +47,6 @@ pub enum ConfigError {
     /// An invalid rule, mapping or entry of the web configuration. `rule` names it.
     #[error("{location}: {}: {}", without_hashes(.rule), without_hashes(.words))]
     Rule { location: Location, rule: String, words: String },
-    /// A downsampling rule that a cluster cannot evaluate.
-    #[error(transparent)]
-    RuleInCluster(Box<dyn std::error::Error + Send + Sync>),
     #[error(
         "the API and /metrics cannot both listen on {0}: give one of coordinator.listenAddress \
          (--http.listen) and coordinator.metrics.prometheus.listenAddress (--metrics.listen) \

@@ -36,13 +36,6 @@ pub(super) fn read(key: &str, tree: &Tree) -> Result<RulesDocument, ConfigError>
     Ok(document)
 }
 
-/// Rejects rules that a cluster cannot evaluate.
-pub(super) fn check_for_cluster(document: &RulesDocument) -> Result<(), ConfigError> {
-    let rules = document.read().expect("each of its rules was checked");
-    let checked = rules.rollup.iter().try_for_each(m3_aggregator::RollupRule::check_for_cluster);
-    checked.map_err(|error| ConfigError::RuleInCluster(error.into()))
-}
-
 /// Reads rules that were copied out of a configuration: a list or a single rule, with or without
 /// the enclosing keys.
 pub fn read_pasted(text: &str) -> Result<Rules, ConfigError> {

@@ -62,8 +62,6 @@ const GRACE_SAVES: u64 = 288;
 const GRACE_SAVED_EVERY_MIN_MS: u64 = 10_000;
 /// How long the startup waits for etcd. After that the node starts with its local copy.
 const ETCD_STARTUP_WAIT: Duration = Duration::from_secs(1);
-/// How often [`WRITTEN_KEY`] is recorded if windows have no values.
-const RECORD_EVERY_NS: i64 = 60 * 1_000_000_000;
 
 /// A node's KV store and the state derived from it.
 pub(super) struct ControlPlane {
@@ -94,8 +92,6 @@ pub(super) struct ControlPlane {
     input_retention: Option<Span>,
     /// The downsampling progress.
     written: RefCell<WindowProgress>,
-    /// When the progress was last saved.
-    recorded_ns: Cell<i64>,
     /// Metric metadata.
     pub(super) families: RefCell<Families>,
     /// Whether a write of the metadata to the KV is scheduled.
@@ -172,7 +168,6 @@ impl ControlPlane {
             are_families_saved: Cell::new(false),
             configured: Box::new(Configured::new(config)),
             written: RefCell::new(written),
-            recorded_ns: Cell::new(0),
             kv,
             admin: Admin {
                 host_id: config.host.id.clone(),
@@ -221,37 +216,20 @@ impl ControlPlane {
         let mut catalog = self.retention.apply(Catalog::new(&self.registered.borrow(), &numbers));
         catalog.query_limits = self.query_limits.get();
         let catalog = catalog.with_rules(rules, &numbers, self.written.borrow().clone());
-        let mut catalog = catalog.with_carbon(self.configured.carbon.in_force());
-        if self.cluster_store.is_some() {
-            let (switch, mut digest) =
-                (self.switch.borrow(), self.configured.digest(&self.rules.borrow()));
-            if let Some(switch) = &*switch {
-                // A node that has missed a switch would send samples to the wrong side.
-                digest =
-                    murmur3_32(digest ^ u32::from(switch.to_tier), &switch.at_ns.to_le_bytes());
-            }
-            catalog = catalog.with_tier(switch.as_ref(), self.input_retention).in_cluster(digest);
+        let catalog = catalog.with_carbon(self.configured.carbon.in_force());
+        let (switch, mut digest) =
+            (self.switch.borrow(), self.configured.digest(&self.rules.borrow()));
+        if let Some(switch) = &*switch {
+            // A node that has missed a switch would send samples to the wrong side.
+            digest = murmur3_32(digest ^ u32::from(switch.to_tier), &switch.at_ns.to_le_bytes());
         }
+        let catalog = catalog.with_tier(switch.as_ref(), self.input_retention);
+        let mut catalog = catalog.with_digests(digest);
         let mut extents = self.extents.borrow_mut();
         let extent = |(id, _)| (id, extents.get(&id).cloned().unwrap_or_default());
         *extents = catalog.storage().into_iter().map(extent).collect();
         catalog.extents.clone_from(&extents);
         catalog
-    }
-
-    /// Records that the values of all windows of `resolution` until `end_ns` are stored. If there
-    /// were none, that need not be on disk at once.
-    pub(super) async fn record_written(&self, resolution: Span, end_ns: i64, has_values: bool) {
-        self.written.borrow_mut().set(resolution, end_ns);
-        let now_ns = time::wall_ns();
-        if !has_values && now_ns.saturating_sub(self.recorded_ns.get()) < RECORD_EVERY_NS {
-            return;
-        }
-        self.recorded_ns.set(now_ns);
-        let document = self.written.borrow().encode();
-        if let Err(error) = self.kv.set(WRITTEN_KEY, document).await {
-            tracing::warn!(%error, "after a restart, values of windows are written again");
-        }
     }
 
     /// Adds metric metadata. Returns whether the caller must schedule [`Self::save_families`].
@@ -342,10 +320,7 @@ impl ControlPlane {
     /// a node that soon ends would begin later after its next start, and a window would be missing.
     async fn begin_windows(&self, resolutions: impl Iterator<Item = Span>) -> Result<(), Error> {
         let mut written = self.written.borrow().clone();
-        match self.cluster_store {
-            Some(_) => written.join(&resolutions.collect(), time::wall_ns()),
-            None => written.begin(&resolutions.collect(), time::wall_ns()),
-        }
+        written.begin(&resolutions.collect(), time::wall_ns());
         if written != *self.written.borrow() {
             self.kv.set(WRITTEN_KEY, written.encode()).await?;
             *self.written.borrow_mut() = written;

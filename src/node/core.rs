@@ -247,6 +247,8 @@ impl Core {
         spawn(async move { core.flush().await });
         let node = Rc::clone(&self.node);
         spawn(async move { node.compactor.run().await });
+        let node = Rc::clone(&self.node);
+        spawn(async move { node.windows.review_series().await });
         let (node, every) = (Rc::clone(&self.node), self.scrub_every);
         spawn(async move { node.scrubber.run(every).await });
         if let Some(control_plane) = &self.control_plane {
@@ -319,11 +321,7 @@ impl Core {
     fn lead(self: &Rc<Self>, control_plane: &Rc<ControlPlane>) {
         let coordinator = Rc::clone(&self.coordinator);
         spawn(async move { coordinator.deleter.clean_always().await });
-        if self.shared.settings.config.discovery.is_cluster() {
-            return self.downsample_in_cluster(control_plane);
-        }
-        let (core, of_windows) = (Rc::clone(self), Rc::clone(control_plane));
-        spawn(async move { core.close_windows(of_windows).await });
+        self.downsample(control_plane);
     }
 
     /// Writes samples to block files as long as the node runs.
@@ -511,7 +509,7 @@ impl Core {
         stats.replay = self.replay.clone();
         stats.missing = self.missing;
         stats.to_free = (self.freeing.waiting().into(), self.node.deleter.bytes_to_rewrite());
-        stats.windows_behind = self.coordinator.cluster().map(|all| all.windows().behind());
+        stats.windows_behind = Some(self.coordinator.windows.statuses.behind());
         stats.api = self.api_stats.snapshot();
         stats.metrics = self.metrics_stats.snapshot();
         stats.lines = self.lines.stats();

@@ -52,8 +52,6 @@ pub(super) enum StartError {
     Replay(CoreId, io::Error),
     #[error("core {0} cannot release old segments: {1}")]
     Recycle(CoreId, io::Error),
-    #[error("core {0} cannot read the samples of open windows: {1:?}")]
-    RestoreWindows(CoreId, FetchError),
     #[error(transparent)]
     Control(#[from] ControlError),
     #[error(transparent)]

@@ -184,8 +184,7 @@ impl Joining<'_> {
             control_plane.set_complete().await?;
         }
         for resolution in node.catalog().downsampling.resolutions() {
-            let cluster = self.core.coordinator.cluster();
-            if let Some(progress) = cluster.and_then(|of| of.windows().progress(resolution)) {
+            if let Some(progress) = self.core.coordinator.windows.statuses.progress(resolution) {
                 control_plane.record_progress(resolution, progress).await;
             }
         }

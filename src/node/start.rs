@@ -289,8 +289,9 @@ async fn open(
         pending_bytes_max: writer::PENDING_BYTES_MAX,
     });
     let node = DbNode::new(store, log, catalog, Arc::clone(&plan.shared.storage), flushing);
-    let restored = node.windows.restore_windows().await;
-    restored.map_err(|error| StartError::RestoreWindows(id, error))?;
+    if node.catalog().downsampling.is_used() {
+        node.windows.restore_late().await;
+    }
     Ok((node, stats))
 }
 

@@ -1,48 +1,56 @@
-//! Core 0 has all cores close their downsampling windows, and records the progress.
+//! Core 0's three independent downsampling tasks: it closes windows by its clock, computes them if
+//! it is the downsampling leader, and has those recomputed whose samples changed.
 //!
-//! All cores close windows up to the same end, in stages: first each computes the values of its own
-//! series and sends rollup parts to their owners, then the owners combine them, once per level of
-//! nested rollups. Progress is recorded when everything is durable. After a crash, windows are
-//! closed again from there, with the same values, since storage has their samples.
-
-mod cluster;
+//! Progress is recorded when the values are durable. After a crash, windows are computed again from
+//! there, with the same values, since storage has their samples.
 
 use super::control_plane::ControlPlane;
 use super::core::Core;
 use super::recompute::Backlog;
-use m3_coordinator::CoordinatorError;
-use m3_coordinator::message::Message;
 use m3_coordinator::message::windows::WindowsError;
-use m3_dbnode::request::CloseJob;
-use m3_io::{failpoint, time};
+use m3_io::time::{self, Monotonic};
+use m3_io::{Notify, failpoint, race, spawn};
 use m3_metric::Span;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// How often core 0 checks whether windows have ended.
+/// How often core 0 checks whether there is work.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
-/// A clock that goes back by more than this was ahead before.
-const CLOCK_STEP_NS: i64 = 60 * 1_000_000_000;
-/// The deepest nesting of rollups.
-const STAGES_MAX: u32 = 32;
+/// This long after this node has closed a window, the others have closed it too.
+const CLOSED_WITHIN: Span = Span::from_s(1);
+/// How long a failure lasts before it is logged as a warning, and the pause between warnings.
+const WARN_AFTER: Duration = Duration::from_secs(30);
 
-/// Why windows were not closed or recomputed.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum CloseError {
-    #[error("a core has stopped")]
-    CoreStopped,
-    #[error("rollups go into each other more than {STAGES_MAX} times")]
-    TooManyStages,
-    #[error(transparent)]
-    Core(#[from] CoordinatorError),
-    #[error(transparent)]
-    Cluster(#[from] WindowsError),
+/// Since when a task has been failing without a warning in the log.
+#[derive(Default)]
+struct FailureLog(Option<Monotonic>);
+
+impl FailureLog {
+    /// Logs a failure, and returns whether work was done.
+    fn note(&mut self, done: Result<bool, WindowsError>, what: &str) -> bool {
+        match &done {
+            Ok(true) => self.0 = None,
+            Ok(false) => {}
+            Err(why) if time::now().since(*self.0.get_or_insert_with(time::now)) < WARN_AFTER => {
+                tracing::debug!(%why, "{what}");
+            }
+            Err(why) => {
+                self.0 = None;
+                tracing::warn!(%why, "{what}");
+            }
+        }
+        matches!(done, Ok(true))
+    }
+}
+
+/// The end of the last window that has ended at `at_ns`.
+const fn last_end(resolution: Span, at_ns: i64) -> i64 {
+    at_ns - at_ns.rem_euclid(resolution.0)
 }
 
 /// How long a window waits for samples after its end, as in M3 (`bufferPastLimits`).
-#[must_use]
-pub(super) const fn lateness(resolution: Span) -> Span {
+const fn lateness(resolution: Span) -> Span {
     match resolution.0 / 1_000_000_000 {
         ..30 => Span::from_s(15),
         30..60 => Span::from_s(30),
@@ -52,58 +60,76 @@ pub(super) const fn lateness(resolution: Span) -> Span {
 }
 
 impl Core {
-    /// Closes windows as long as the node runs.
-    pub(super) async fn close_windows(&self, control_plane: Rc<ControlPlane>) {
-        let mut closed: BTreeMap<Span, i64> = BTreeMap::new();
-        let mut backlog = Backlog::default();
-        loop {
-            // Recomputing old windows alternates with closing new ones.
-            if !self.recompute_if_due(&closed, &mut backlog).await {
-                time::sleep(CHECK_EVERY).await;
-            }
-            let what = self.coordinator.catalog().downsampling.clone();
-            for resolution in what.resolutions() {
-                let late_ns = time::wall_ns().saturating_sub(lateness(resolution).0);
-                let until_ns = late_ns - late_ns.rem_euclid(resolution.0);
-                let last = closed.entry(resolution).or_insert(i64::MIN);
-                // If the clock went back, it was ahead before.
-                if until_ns <= *last && until_ns > last.saturating_sub(CLOCK_STEP_NS) {
-                    continue;
-                }
-                failpoint("close-windows", b"");
-                let job = CloseJob { resolution, until_ns, stage: 0, recompute: None };
-                match self.close(job).await {
-                    Ok(has_values) => {
-                        *last = until_ns;
-                        control_plane.record_written(resolution, until_ns, has_values).await;
+    /// Spawns the three tasks.
+    pub(super) fn downsample(self: &Rc<Self>, control_plane: &Rc<ControlPlane>) {
+        let plane = Rc::clone(control_plane);
+        spawn(async move { plane.share_configured().await });
+        let closed = Rc::new(Notify::new());
+        let (core, plane, notify) = (Rc::clone(self), Rc::clone(control_plane), Rc::clone(&closed));
+        spawn(async move { core.close_by_clock(&plane, &notify).await });
+        let (core, plane) = (Rc::clone(self), Rc::clone(control_plane));
+        spawn(async move { core.compute_ended(&plane, &closed).await });
+        let core = Rc::clone(self);
+        spawn(async move { core.recompute_changed().await });
+    }
+
+    /// Whether the node has a part in computing windows.
+    pub(super) fn has_windows(&self) -> bool {
+        let is_standalone = !self.shared.settings.config.discovery.is_cluster();
+        self.coordinator.cluster().map_or(is_standalone, |cluster| cluster.has_windows())
+    }
+
+    async fn close_by_clock(&self, control_plane: &ControlPlane, has_closed: &Notify) {
+        let (windows, mut closed) = (&self.coordinator.windows, BTreeMap::new());
+        while !self.stop.is_closed() {
+            time::sleep(CHECK_EVERY).await;
+            let mut resolutions = self.coordinator.catalog().downsampling.resolutions();
+            resolutions.retain(|_| self.has_windows());
+            windows.statuses.keep(&resolutions);
+            closed.retain(|resolution, _| resolutions.contains(resolution));
+            for resolution in resolutions {
+                let late_ns = self.node.now_ns().saturating_sub(lateness(resolution).0);
+                let until_ns = last_end(resolution, late_ns);
+                if closed.insert(resolution, until_ns) != Some(until_ns) {
+                    failpoint("close-windows", b"");
+                    if windows.close(resolution, until_ns).await.is_err() {
+                        return;
                     }
-                    // They are closed after the next start.
-                    Err(_) if self.stop.is_closed() => return,
-                    Err(why) => tracing::warn!(%why, "windows are closed later"),
                 }
+                let Some(recorded) = control_plane.progress(resolution) else { continue };
+                let others_ns = self.coordinator.cluster().map_or(0, |_| CLOSED_WITHIN.0);
+                let due_ns = last_end(resolution, late_ns - others_ns);
+                windows.statuses.set_closed(resolution, until_ns, due_ns, recorded);
+                has_closed.notify_waiters();
             }
         }
     }
 
-    /// Has all cores close or recompute windows. Returns whether there were any values.
-    pub(super) async fn close(&self, job: CloseJob) -> Result<bool, CloseError> {
-        let mut has_values = false;
-        for stage in 0..STAGES_MAX {
-            let job = CloseJob { stage, ..job.clone() };
-            let message = |back| Message::CloseWindows(job.clone(), back);
-            let responses = self.coordinator.call_all(message).await;
-            let responses = responses.map_err(|_| CloseError::CoreStopped)?;
-            // The second stage is for what an earlier attempt may have left.
-            let mut has_more = stage == 0;
-            for response in responses {
-                let response = response?;
-                has_more |= response.has_parts;
-                has_values |= response.has_values;
+    async fn compute_ended(&self, control_plane: &ControlPlane, has_closed: &Notify) {
+        let (windows, mut failures) = (&self.coordinator.windows, FailureLog::default());
+        while !self.stop.is_closed() {
+            let mut has_worked = false;
+            for resolution in self.coordinator.catalog().downsampling.resolutions() {
+                let computed = Box::pin(windows.compute_windows(resolution)).await;
+                has_worked |=
+                    failures.note(computed, "computing windows failed and will be retried");
+                if let Some(progress) = windows.statuses.progress(resolution) {
+                    control_plane.record_progress(resolution, progress).await;
+                }
             }
-            if !has_more {
-                return Ok(has_values);
+            if !has_worked {
+                race(has_closed.notified(), time::sleep(2 * CHECK_EVERY)).await;
             }
         }
-        Err(CloseError::TooManyStages)
+    }
+
+    async fn recompute_changed(&self) {
+        let (mut backlog, mut failures) = (Backlog::default(), FailureLog::default());
+        while !self.stop.is_closed() {
+            let computed = Box::pin(self.recompute_earliest(&mut backlog)).await;
+            if !failures.note(computed, "closed windows are recomputed later") {
+                time::sleep(CHECK_EVERY).await;
+            }
+        }
     }
 }

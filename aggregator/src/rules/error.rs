@@ -79,11 +79,6 @@ pub enum Problem {
         "rollup: metricName {0:?}: the only template is {NAME_TEMPLATE}, and it may appear once"
     )]
     Template(String),
-    #[error(
-        "in a cluster Add can only be the last step, because a running sum continues from its \
-         stored value; move it after the last rollup"
-    )]
-    AddNotLast,
 }
 
 fn list_policies(policies: &[StoragePolicy]) -> String {

@@ -1,41 +1,44 @@
-//! Slots, windows in and out of order, dirty windows and limits.
+//! Windows in and out of order, what is in doubt, and limits.
 
 use super::*;
-use crate::kinds::Aggregation::{Last, Sum};
+use crate::kinds::Aggregation::Sum;
 use m3_testing::Random;
 use std::collections::BTreeMap;
 
 const S: i64 = m3_metric::time::NS_PER_S;
+const SLOT: Slot = Slot(39);
 
 fn windows() -> Windows {
-    Windows::new(Span(10 * S), 0)
+    let mut windows = Windows::new(Span(10 * S), 0);
+    windows.keep_previous(true);
+    windows
 }
 
-/// Slot, sum (0 without samples) and whether it is dirty.
-fn contents(window: &ClosedWindow) -> Vec<(u32, f64, bool)> {
-    let row = |(slot, summary): (Slot, &Summary)| {
-        (slot.0, summary.value(Sum).unwrap_or(0.0), summary.is_dirty())
-    };
-    window.iter().map(row).collect()
+/// The ends in seconds and the sums of the closed windows from the one that ends at `first_s`.
+fn sums(windows: &Windows, first_s: i64) -> Result<Vec<(i64, f64)>, InDoubt> {
+    let (mut found, range) = (Vec::new(), (first_s * S, windows.closed_ns()));
+    windows.has_closed(range.0, range.1).then_some(()).ok_or(InDoubt)?;
+    windows.between(SLOT, range, &mut found)?;
+    Ok(found.iter().map(|(end_ns, one)| (end_ns / S, one.value(Sum).unwrap())).collect())
+}
+
+fn retire(windows: &mut Windows, until_s: i64) {
+    while windows.retire(until_s * S, 1, |_, _| {}) {}
 }
 
 #[test]
 fn a_window_has_its_start_and_not_its_end() {
     let mut windows = windows();
-    let slot = windows.add_slot();
-    for (s, value) in [(9, 1.0), (10, 2.0), (19, 4.0), (20, 8.0)] {
-        assert_eq!(windows.observe(slot, s * S, value), Observed::Counted);
+    for (s, value) in [(9, 1.0), (10, 2.0), (20, 8.0), (19, 4.0)] {
+        assert_eq!(windows.observe(SLOT, s * S, value), Observed::Counted);
     }
-    let mut closed = Vec::new();
-    while let Some(end_ns) = windows.due(25 * S) {
-        let window = windows.close(end_ns);
-        closed.push((window.end_ns() / S, window.summary(slot).value(Sum)));
-        windows.recycle(window);
-    }
-    assert_eq!(closed, [(10, Some(1.0)), (20, Some(6.0))]);
-    assert_eq!(windows.observe(slot, 19 * S, 1.0), Observed::Later);
-    assert_eq!(windows.observe(slot, 21 * S, 1.0), Observed::Counted);
-    assert_eq!(contents(&windows.close(30 * S)), [(0, 9.0, false)]);
+    windows.close(20 * S);
+    assert_eq!(sums(&windows, 10), Ok(vec![(10, 1.0), (20, 6.0)]));
+    assert_eq!(windows.observe(SLOT, 19 * S + 1, 1.0), Observed::Later);
+    assert_eq!(sums(&windows, 10), Err(InDoubt));
+    assert_eq!(windows.observe(SLOT, 21 * S, 1.0), Observed::Counted);
+    windows.close(30 * S);
+    assert_eq!(sums(&windows, 30), Ok(vec![(30, 9.0)]));
 }
 
 #[test]
@@ -48,96 +51,83 @@ fn ends_are_floored_and_held() {
 }
 
 #[test]
-fn a_slot_is_reused_without_its_samples() {
+fn slots_and_memory_are_reused_without_their_samples() {
     let mut windows = windows();
-    let (first, second) = (windows.add_slot(), windows.add_slot());
-    let _ = windows.observe(first, S, 1.0);
-    let _ = windows.observe(second, S, 2.0);
-    windows.remove_slot(first);
-    windows.remove_slot(first);
-    assert_eq!((windows.add_slot(), windows.slots()), (first, 2));
-    assert_eq!(contents(&windows.close(10 * S)), [(1, 2.0, false)]);
-}
-
-#[test]
-fn memory_of_a_closed_window_comes_back_empty() {
-    let mut windows = windows();
-    let slots: Vec<_> = (0..40).map(|_| windows.add_slot()).collect();
-    for slot in &slots {
-        let _ = windows.observe(*slot, S, 1.0);
+    for s in [1, 11] {
+        let _ = windows.observe(SLOT, s * S, 1.0);
     }
-    let window = windows.close(10 * S);
-    assert_eq!(window.iter().count(), 40);
-    windows.recycle(window);
-    let _ = windows.observe(slots[39], 11 * S, 3.0);
-    assert_eq!(contents(&windows.close(20 * S)), [(39, 3.0, false)]);
+    windows.close(10 * S);
+    retire(&mut windows, 10);
+    windows.clear(SLOT);
+    let _ = windows.observe(SLOT, 21 * S, 3.0);
+    windows.close(30 * S);
+    assert_eq!(sums(&windows, 20), Ok(vec![(30, 3.0)]));
+    assert_eq!(windows.before(SLOT, 30 * S, 0), Ok(None));
+    assert_eq!(sums(&windows, 10), Err(InDoubt), "it is retired");
 }
 
 #[test]
-fn what_may_be_missing_is_dirty() {
+fn what_may_be_missing_is_in_doubt() {
     let mut windows = windows();
-    let slots = [windows.add_slot(), windows.add_slot()];
-    let _ = windows.mark_dirty(slots[1], 20 * S);
-    assert_eq!(contents(&windows.close(20 * S)), [(1, 0.0, true)]);
     // After a start, the earlier samples of the open windows are unknown.
-    windows.mark_dirty_until(40 * S);
-    let _ = windows.observe(slots[0], 35 * S, 5.0);
-    assert_eq!(windows.due(29 * S), None);
-    assert_eq!(windows.due(60 * S), Some(30 * S));
-    assert_eq!(contents(&windows.close(30 * S)), [(0, 0.0, true), (1, 0.0, true)]);
-    assert_eq!(contents(&windows.close(40 * S)), [(0, 5.0, true), (1, 0.0, true)]);
-    assert_eq!(windows.due(60 * S), None);
-    let _ = windows.observe(slots[0], 45 * S, 5.0);
-    let _ = windows.replace(slots[0], 50 * S, Summary::of([(41, 1.0), (45, 5.0)]));
-    assert_eq!(contents(&windows.close(50 * S)), [(0, 6.0, false)]);
+    windows.doubt_until(35 * S);
+    for s in [36, 45] {
+        let _ = windows.observe(SLOT, s * S, 5.0);
+    }
+    windows.close(50 * S);
+    assert_eq!((sums(&windows, 40), sums(&windows, 50)), (Err(InDoubt), Ok(vec![(50, 5.0)])));
+    assert_eq!(windows.before(SLOT, 50 * S, 40 * S), Err(InDoubt));
+    assert_eq!(windows.before(SLOT, 50 * S, 41 * S), Ok(None));
+    windows.mark_slot_dirty(SLOT);
+    assert_eq!(sums(&windows, 50), Err(InDoubt));
 }
 
 #[test]
-fn too_many_windows_are_dirty_and_not_lost() {
+fn too_many_windows_are_in_doubt_and_not_lost() {
     let mut windows = windows();
-    let slot = windows.add_slot();
-    let max = WINDOWS_OPEN_MAX as i64;
-    for window in (1..=max + 1).rev() {
-        assert_eq!(windows.observe(slot, window * 10 * S, 1.0), Observed::Counted);
+    let max = WINDOWS_MAX as i64;
+    for window in (1..=max + 1).rev().chain([max + 5]) {
+        assert_eq!(windows.observe(SLOT, window * 10 * S, 1.0), Observed::Counted);
     }
-    assert_eq!(windows.observe(slot, (max + 5) * 10 * S, 1.0), Observed::Counted);
-    let mut ends = Vec::new();
-    while let Some(end_ns) = windows.due(i64::MAX) {
-        let window = windows.close(end_ns);
-        assert!(window.summary(slot).is_dirty());
-        ends.push(end_ns / S / 10);
-    }
-    assert!(ends.into_iter().eq(1..=max + 6));
+    windows.close((max + 7) * 10 * S);
+    assert!((1..=max + 6).all(|window| sums(&windows, window * 10).is_err()));
+    assert_eq!(sums(&windows, (max + 7) * 10), Ok(Vec::new()));
 }
 
-/// Any samples in any order: a summary that is not dirty has what storage has.
+/// Any samples in any order, also while a window is half retired.
 #[test]
-fn a_summary_is_correct_or_dirty() {
-    let mut random = Random::new("a_summary_is_right_or_doubtful");
-    let mut windows = windows();
-    let slots: Vec<_> = (0..5).map(|_| windows.add_slot()).collect();
-    let mut stored = BTreeMap::new();
-    let mut trusted = 0;
-    for round in 1..2_000 {
+fn a_summary_is_correct_or_in_doubt() {
+    let mut random = Random::new("a_summary_is_correct_or_in_doubt");
+    let (mut windows, mut stored, mut trusted) = (windows(), BTreeMap::new(), 0);
+    let slots = [0, 1, 17, 39, 70].map(Slot);
+    for round in 20..4_000 {
         let now = round * 3 * S;
-        for slot in &slots {
-            let late = if random.below(8) == 0 { random.below(12) * S } else { 0 };
-            let (ts, value) = (now - late, random.of(&[1.0, 2.0, f64::NAN]));
-            if windows.observe(*slot, ts, value) == Observed::Counted {
-                stored.insert((*slot, ts), value);
+        for slot in slots {
+            let late = if random.below(12) == 0 { random.below(60) * S } else { 0 };
+            if random.below(3) == 0 {
+                let (ts, value) = (now - late, random.of(&[1.0, 2.0, f64::NAN]));
+                let _ = windows.observe(slot, ts, value);
+                stored.insert((slot, ts), value);
             }
         }
-        while let Some(end) = windows.due(now - 5 * S) {
-            let window = windows.close(end);
-            for slot in &slots {
-                let range = (*slot, end - 10 * S)..(*slot, end);
-                let want = Summary::of(stored.range(range).map(|((_, ts), value)| (*ts, *value)));
-                let summary = window.summary(*slot);
-                assert!(summary.is_dirty() || summary == want, "{summary:?} {want:?}");
-                trusted += usize::from(summary.value(Last).is_some() && !summary.is_dirty());
+        let end = windows.end_of(now - 15 * S);
+        windows.close(end);
+        windows.retire(end - 20 * S, random.below(5), |_, _| {});
+        for slot in slots {
+            let of = |end: i64| {
+                let samples = stored.range((slot, end - 10 * S)..(slot, end));
+                let summary = Summary::of(samples.map(|((_, ts), value)| (*ts, *value)));
+                (summary.count() > 0).then_some((end, summary))
+            };
+            let mut found = Vec::new();
+            if windows.between(slot, (end, end), &mut found).is_ok() {
+                assert_eq!(found.pop(), of(end));
             }
-            windows.recycle(window);
+            if let Ok(before) = windows.before(slot, end, 0) {
+                assert_eq!(before, (1..end / S / 10).rev().find_map(|at| of(at * 10 * S)));
+                trusted += usize::from(before.is_some());
+            }
         }
     }
-    assert!(trusted > 500, "{trusted}");
+    assert!(trusted > 5_000, "{trusted}");
 }

@@ -46,18 +46,12 @@ pub enum RulesRoute {
 }
 
 /// Handles a request to an R2 endpoint.
-pub(super) async fn respond(
-    call: Call<'_>,
-    route: RulesRoute,
-    is_cluster: bool,
-    now_ns: i64,
-) -> AdminResult {
+pub(super) async fn respond(call: Call<'_>, route: RulesRoute, now_ns: i64) -> AdminResult {
     let rules = RulesRequest {
         store: RuleStore { kv: call.kv, scope: call.scope },
         namespace: call.request.id.as_deref().unwrap_or_default(),
         rule: call.request.rule.as_deref().unwrap_or_default(),
         body: &call.request.body,
-        is_cluster,
         now_ms: now_ns.div_euclid(1_000_000),
     };
     match route {
@@ -86,7 +80,6 @@ struct RulesRequest<'a> {
     namespace: &'a str,
     rule: &'a str,
     body: &'a [u8],
-    is_cluster: bool,
     now_ms: i64,
 }
 
@@ -128,11 +121,6 @@ impl RulesRequest<'_> {
         Ok(message_reply(format!("Deleted namespace {}", self.namespace)).changed(true))
     }
 
-    fn check(&self, rules: &RuleSet) -> Result<(), AdminError> {
-        convert::check(rules)?;
-        if self.is_cluster { convert::check_for_cluster(rules) } else { Ok(()) }
-    }
-
     fn validate(&self) -> AdminResult {
         let rules: RuleSet = view::parse(self.body)?;
         if rules.namespace != self.namespace {
@@ -141,7 +129,7 @@ impl RulesRequest<'_> {
                 self.namespace, rules.namespace
             )));
         }
-        self.check(&rules)?;
+        convert::check(&rules)?;
         Ok(message_reply("Ruleset is valid".to_string()))
     }
 
@@ -180,7 +168,7 @@ impl RulesRequest<'_> {
                 document.namespace
             )));
         }
-        self.check(&document.view(version))?;
+        convert::check(&document.view(version))?;
         self.store.save(document, version).await
     }
 

@@ -114,10 +114,10 @@ impl CompiledRules {
             .for_each(|set| set.cover(resolution, cover));
     }
 
-    /// Whether a rule keeps samples out of storage that a rollup may need.
+    /// Whether a rollup may need what only the inputs namespace has.
     #[must_use]
-    pub fn drops_inputs(&self) -> bool {
-        self.sets.values().any(RuleSet::drops_inputs)
+    pub fn needs_inputs(&self) -> bool {
+        self.sets.values().any(RuleSet::needs_inputs)
     }
 
     /// The labels shared by all series that feed the rollup with these `labels`, under any rule

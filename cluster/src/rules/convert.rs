@@ -28,17 +28,6 @@ pub(crate) fn check(rules: &RuleSet) -> Result<(), AdminError> {
     check_results(&rules.rollup_rules)
 }
 
-/// Checks that a cluster can execute the rules too.
-pub(crate) fn check_for_cluster(rules: &RuleSet) -> Result<(), AdminError> {
-    for rule in &rules.rollup_rules {
-        rollup(rule)?
-            .iter()
-            .try_for_each(RollupRule::check_for_cluster)
-            .map_err(AdminError::bad_request)?;
-    }
-    Ok(())
-}
-
 fn check_names<R: Rule>(rules: &[R]) -> Result<(), AdminError> {
     let mut names: Vec<&str> = rules.iter().map(|rule| &*rule.head().name).collect();
     names.sort_unstable();

@@ -13,7 +13,7 @@ use m3_cluster::topology::journal::{CatchUp, JournalExtent, JournalPosition};
 use m3_dbnode::replica::Period;
 use m3_dbnode::request::{WriteJob, WriteResponse};
 use m3_io::time::{self, Monotonic};
-use m3_io::{CoreId, Notify, oneshot, spawn};
+use m3_io::{CoreId, Epoch, Notify, oneshot, spawn};
 use m3_metric::murmur3::murmur3_32;
 use std::cell::{Cell, RefCell};
 use std::collections::{HashSet, VecDeque, vec_deque};
@@ -69,6 +69,8 @@ pub(crate) struct Journal {
     pub(crate) has_rejected: Cell<bool>,
     /// The number of the last batch that this core sent.
     last_sent: Cell<u64>,
+    /// Held by the shares that are being stored, until they are in the journal.
+    storing: RefCell<Epoch>,
 }
 
 impl Journal {
@@ -87,6 +89,12 @@ impl Journal {
         batches.extend(entry.batch);
         records.push_back(Record { entry, others, at });
         self.added.notify_waiters();
+    }
+
+    /// Waits until the shares that are being stored have their entries. One caller at a time.
+    pub(crate) async fn wait_for_stored(&self) {
+        let stored = self.storing.borrow_mut().end();
+        stored.await;
     }
 
     /// Whether the core has its own share of what a peer has stored.
@@ -222,6 +230,7 @@ impl Cluster {
         let (reply, result) = oneshot();
         let reply = std::mem::replace(&mut job.reply, reply);
         let (node, cluster) = (Rc::clone(&self.node), Rc::clone(self));
+        let storing = self.journal.storing.borrow().clone();
         // A task of its own, since after a panic it continues past its reply.
         spawn(async move { node.run_write_job(job).await });
         spawn(async move {
@@ -239,6 +248,7 @@ impl Cluster {
                 .journal
                 .has_rejected
                 .update(|before| before || result.counts.exhausted.count > 0);
+            drop(storing);
             reply.send(result);
         });
     }

@@ -100,7 +100,7 @@ impl Cluster {
     }
 
     /// The other nodes of this side that hold or copy shards, and are up.
-    pub(super) fn others(&self) -> Vec<Arc<str>> {
+    pub(crate) fn others(&self) -> Vec<Arc<str>> {
         self.layout().map(|layout| self.others_in(&layout)).unwrap_or_default()
     }
 

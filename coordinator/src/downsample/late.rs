@@ -3,15 +3,13 @@
 
 use super::WindowEvaluator;
 use super::leader::Leader;
-use crate::cluster::Cluster;
 use crate::message::Message;
-use crate::message::windows::{WindowsError, WindowsMessage};
+use crate::message::windows::WindowsError;
 use crate::rpc::{self, Recompute, Recomputed};
 use m3_dbnode::downsample::{ChangedSeries, DirtyChanges, WINDOWS_AT_ONCE, WindowJob};
 use m3_dbnode::request::LateRequest;
 use m3_metric::Span;
 use m3_peer::To;
-use std::rc::Rc;
 use std::time::Duration;
 
 /// The most series in one request.
@@ -29,12 +27,12 @@ impl WindowEvaluator {
     ) -> Result<bool, WindowsError> {
         let send_all =
             async |send_all| self.port.call_all(|back| Message::LateWindows(send_all, back)).await;
-        let taken = send_all(LateRequest::Take((start_ns, resolution), self.node.now_ns())).await?;
+        let taken = send_all(LateRequest::Take(start_ns, resolution)).await?;
         let taken: Option<Vec<DirtyChanges>> =
             taken.into_iter().map(|response| response.taken).collect();
         let end_ns = start_ns.saturating_add(resolution.0 * WINDOWS_AT_ONCE);
         let computed = match taken {
-            Some(taken) => self.recompute_taken(&taken, resolution, end_ns).await.map(Some),
+            Some(taken) => self.recompute_taken(taken, resolution, end_ns).await.map(Some),
             None => Ok(None),
         };
         let done = computed.as_ref().ok().copied().flatten();
@@ -47,20 +45,18 @@ impl WindowEvaluator {
     /// was ever computed.
     async fn recompute_taken(
         &self,
-        taken: &[DirtyChanges],
+        taken: Vec<DirtyChanges>,
         resolution: Span,
         end_ns: i64,
     ) -> Result<i64, WindowsError> {
         let is_used = self.node.catalog().downsampling.resolutions().contains(&resolution);
         let mut extents = taken.iter().filter_map(|core| core.whole).filter(|_| is_used);
-        let Some((cluster, mut whole)) = self.cluster.get().zip(extents.next()) else {
-            return Ok(i64::MIN);
-        };
+        let Some(mut whole) = extents.next() else { return Ok(i64::MIN) };
         extents.for_each(|extent| whole.merge(&extent));
-        let changed = self.port.call_all(|back| WindowsMessage::Changed(back).into()).await?;
-        let mut changed: Vec<ChangedSeries> = changed.into_iter().flatten().collect();
+        let is_every = taken.iter().any(|core| core.is_every);
+        let mut changed: Vec<_> = taken.into_iter().flat_map(|core| core.changed).collect();
         let late = changed.iter().filter(|one| !one.has_losses).count();
-        let is_every = late > SERIES_AT_ONCE || taken.iter().any(|core| core.is_every);
+        let is_every = is_every || late > SERIES_AT_ONCE;
         // Storage may know nothing of a series that lost samples, so these are always listed.
         changed.retain(|one| one.has_losses || !is_every);
         let window_job = |changed: &[ChangedSeries]| WindowJob {
@@ -76,25 +72,24 @@ impl WindowEvaluator {
         };
         let mut computed_ns = i64::MIN;
         for some in changed.chunks(SERIES_AT_ONCE).chain(is_every.then_some(&[][..])) {
-            computed_ns = computed_ns.max(self.call_leader(cluster, window_job(some)).await?);
+            computed_ns = computed_ns.max(self.call_leader(window_job(some)).await?);
         }
         Ok(computed_ns)
     }
 
     /// Calls the leader until it has recomputed all windows. In between it computes new ones.
-    async fn call_leader(
-        &self,
-        cluster: &Rc<Cluster>,
-        mut window_job: WindowJob,
-    ) -> Result<i64, WindowsError> {
+    async fn call_leader(&self, mut window_job: WindowJob) -> Result<i64, WindowsError> {
         loop {
-            let leader = cluster.poll(window_job.resolution).await?.leader();
-            let Recomputed { until_ns, computed_ns } = if cluster.is_me(&leader) {
-                self.recompute_as_leader(cluster, window_job.clone()).await?
-            } else {
-                let request = Recompute { job: window_job.clone() };
-                rpc::call(&cluster.links, To::node(&leader), request, RECOMPUTE_WITHIN).await?
-            };
+            let leader = self.poll(window_job.resolution).await?.leader();
+            let job = window_job.clone();
+            let Recomputed { until_ns, computed_ns } =
+                match self.cluster.get().filter(|cluster| !cluster.is_me(&leader)) {
+                    Some(cluster) => {
+                        let (to, request) = (To::node(&leader), Recompute { job });
+                        rpc::call(&cluster.links, to, request, RECOMPUTE_WITHIN).await?
+                    }
+                    None => self.recompute_as_leader(job).await?,
+                };
             if until_ns >= window_job.reach_ns.min(computed_ns) {
                 return Ok(computed_ns);
             }
@@ -105,10 +100,9 @@ impl WindowEvaluator {
     /// As the leader, recomputes the first windows of a job.
     pub(super) async fn recompute_as_leader(
         &self,
-        cluster: &Rc<Cluster>,
         mut window_job: WindowJob,
     ) -> Result<Recomputed, WindowsError> {
-        let leader = Leader::claim(self, cluster, window_job.resolution).await?;
+        let leader = Leader::claim(self, window_job.resolution).await?;
         let mut leader = leader.ok_or(WindowsError::NotLeader)?;
         // A leader that died may have got further than anybody knows, and report it on return.
         leader.compute_next().await?;

@@ -1,26 +1,28 @@
-//! The downsampling leader's work: it has every shard summed up by one replica, which merges the
-//! samples of a majority as for a query, and it puts the rollups together.
+//! The downsampling leader's work: it has every shard summed up by one replica, which has or
+//! merges the samples of a majority as for a query, and its cores put the rollups together.
 //!
 //! All values of a job are stamped with the time at which the job began. So a node that hung, and
 //! stores its values long after it read their samples, replaces nothing newer.
 
-use super::WindowEvaluator;
+use super::poll::Poll;
+use super::{WindowEvaluator, WindowStatuses};
 use crate::CoordinatorError;
-use crate::cluster::Cluster;
 use crate::cluster::layout::Layout;
-use crate::cluster::windows::poll::Poll;
 use crate::fan_out::ToOwner;
 use crate::message::Message;
 use crate::message::windows::{WindowsError, WindowsMessage};
 use crate::read::{Reader, Sharded};
+use crate::request::FetchOptions;
 use crate::rpc::ReadError;
-use m3_cluster::topology::{ReadLevel, ReadPlan, read_plan_for};
+use m3_cluster::topology::{ReadLevel, ReadPart, read_plan_for};
 use m3_dbnode::catalog::{Catalog, Source};
 use m3_dbnode::downsample::{
     Cover, Lookback, Progress, RollupShare, WINDOWS_AT_ONCE, WindowJob, WindowShares,
 };
+use m3_dbnode::replica::Period;
 use m3_dbnode::request::{CoreRequest, ReadRaw, SumWindows};
-use m3_io::{Permit, spawn_join, time};
+use m3_io::{Permit, oneshot, spawn_join, time};
+use m3_metric::murmur3::murmur3_32;
 use m3_metric::{Matcher, ShardSet, Span, Timestamp};
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -42,8 +44,13 @@ const MINUTE_BYTES: u64 = 16;
 const BACKOFF_PER_FAILURE: u32 = 32;
 const BACKOFF_MAX: u32 = 6 * BACKOFF_PER_FAILURE;
 
-/// A plan, and the layout that it is for.
-type Plan = (Rc<Layout>, ReadPlan);
+/// The first protocol version with [`Lookback::Both`].
+const BOTH_VERSION_MIN: u8 = 2;
+
+/// The parts of a read, and in a cluster the layout that they are for.
+type Plan = (Option<Rc<Layout>>, Vec<ReadPart>);
+/// The results of a primary's cores, with the shards that they are of.
+type Summed = (Arc<ShardSet>, Vec<WindowShares>);
 
 impl ToOwner for SumWindows {
     fn into_message(request: CoreRequest<Self>) -> Message {
@@ -52,8 +59,11 @@ impl ToOwner for SumWindows {
 }
 
 impl Sharded for SumWindows {
-    /// A second replica may have a sample that it took for on time and has not synced yet.
-    const NEEDS_SAMPLES: bool = true;
+    fn digest_periods(&self) -> Option<Vec<Period>> {
+        let first_ns = self.window_job.earliest_ns();
+        let periods = self.read.periods().into_iter().map(|period| Period { first_ns, ..period });
+        (self.look == Lookback::Both).then(|| periods.collect())
+    }
 
     fn set_shards(&mut self, shards: Arc<ShardSet>) {
         self.read.shards = Some(shards);
@@ -71,42 +81,17 @@ impl WindowEvaluator {
     /// Has the next windows of a resolution computed, if some are due and this node leads.
     /// Returns whether it did. On core 0.
     pub async fn compute_windows(&self, resolution: Span) -> Result<bool, WindowsError> {
-        let Some(cluster) = self.cluster.get() else { return Ok(false) };
-        let Some(own) = cluster.window_status(resolution) else { return Ok(false) };
+        let Some(own) = self.status(resolution) else { return Ok(false) };
         if own.is_settled(self.node.now_ns()) {
             return Ok(false);
         }
-        let poll = cluster.poll(resolution).await?;
-        if poll.progress().until_ns >= own.due_ns || !cluster.is_me(&poll.leader()) {
+        let poll = self.poll(resolution).await?;
+        if poll.progress().until_ns >= own.due_ns || poll.leader() != *poll.me {
             return Ok(false);
         }
-        match Leader::claim(self, cluster, resolution).await? {
+        match Leader::claim(self, resolution).await? {
             Some(mut leader) => leader.compute_next().await.map(|()| true),
             None => Ok(false),
-        }
-    }
-
-    /// Handles a message of another core.
-    pub(crate) async fn handle_windows(&self, message: WindowsMessage) {
-        let Some(cluster) = self.cluster.get() else { return };
-        match message {
-            WindowsMessage::Sum(sum) => {
-                let (window_job, stamp_ms) =
-                    (Arc::clone(&sum.request.window_job), sum.request.stamp_ms);
-                let deliver =
-                    async |values| self.store_on_replicas(values, &window_job, stamp_ms).await;
-                Box::pin(self.node.windows.sum_windows(sum, deliver)).await;
-            }
-            WindowsMessage::Changed(back) => {
-                back.send(self.node.windows.downsampler().taken_series(&self.node.store()))
-            }
-            WindowsMessage::Late(back) => back.send(self.node.windows.export_late()),
-            WindowsMessage::Status(resolution, back) => {
-                back.send(cluster.window_status(resolution))
-            }
-            WindowsMessage::Recompute(window_job, back) => {
-                back.send(self.recompute_as_leader(cluster, window_job).await)
-            }
         }
     }
 }
@@ -114,7 +99,6 @@ impl WindowEvaluator {
 /// This node while it leads the downsampling of one resolution.
 pub(super) struct Leader<'a> {
     evaluator: &'a WindowEvaluator,
-    cluster: &'a Rc<Cluster>,
     catalog: Arc<Catalog>,
     poll: Poll,
     /// The end of the last window that is computed.
@@ -126,14 +110,14 @@ pub(super) struct Leader<'a> {
 
 /// Marks this node as busy for the others, until it is dropped.
 struct Turn<'a> {
-    cluster: &'a Cluster,
+    statuses: &'a WindowStatuses,
     resolution: Span,
     _permit: Permit,
 }
 
 impl Drop for Turn<'_> {
     fn drop(&mut self) {
-        self.cluster.windows().change(self.resolution, |own| own.is_busy = false);
+        self.statuses.change(self.resolution, |own| own.is_busy = false);
     }
 }
 
@@ -141,16 +125,16 @@ impl<'a> Leader<'a> {
     /// `None` if it is another node's turn.
     pub(super) async fn claim(
         evaluator: &'a WindowEvaluator,
-        cluster: &'a Rc<Cluster>,
         resolution: Span,
     ) -> Result<Option<Self>, WindowsError> {
-        let turn = Turn { cluster, resolution, _permit: cluster.windows().turn.acquire(1).await };
+        let statuses = &evaluator.statuses;
+        let turn = Turn { statuses, resolution, _permit: statuses.turn.acquire(1).await };
         // Before the poll: of two that claim at once, at least one sees the other.
-        cluster.windows().change(resolution, |own| own.is_busy = true);
-        let poll = cluster.poll(resolution).await?;
+        statuses.change(resolution, |own| own.is_busy = true);
+        let poll = evaluator.poll(resolution).await?;
         let (catalog, computed_ns) = (evaluator.node.catalog(), poll.progress().until_ns);
         let failed = BTreeSet::new();
-        let leader = Self { evaluator, cluster, catalog, poll, computed_ns, failed, _turn: turn };
+        let leader = Self { evaluator, catalog, poll, computed_ns, failed, _turn: turn };
         Ok(leader.poll.may_lead().then_some(leader))
     }
 
@@ -177,7 +161,7 @@ impl<'a> Leader<'a> {
             changed: Vec::new(),
         });
         let computed = computed.await;
-        self.cluster.windows().change(resolution, |own| match computed {
+        self.evaluator.statuses.change(resolution, |own| match computed {
             Ok(until_ns) => {
                 (own.progress, own.failures) = (Progress { until_ns, is_made: true }, 0)
             }
@@ -199,18 +183,30 @@ impl<'a> Leader<'a> {
             self.catalog.kept_windows(resolution, now_ns),
             now_ns,
         );
-        let is_cut = !window_job.is_recompute && wanted_ns < window_job.rollups_first_ns;
+        let starts = &self.catalog.downsampling.window_starts;
+        let is_cut = !window_job.is_recompute
+            && wanted_ns < window_job.rollups_first_ns
+            && starts.contains(&(wanted_ns - resolution.0));
+        // The last window that this side of a switch computes. A standalone node also knows where
+        // its samples end, which spares it the empty windows of a long downtime.
+        let mut before_ns = starts.end;
+        if self.evaluator.cluster.get().is_none() && !window_job.is_recompute {
+            before_ns = self.evaluator.node.windows.stored_until_ns().saturating_add(1);
+        }
+        let own_last_ns = before_ns.saturating_add(resolution.0 - 1);
+        let own_last_ns = own_last_ns.saturating_sub(own_last_ns.rem_euclid(resolution.0));
         let end_ns =
             window_job.first_ns.saturating_add(resolution.0 * (self.windows_at_once() - 1));
-        window_job.reach_ns = window_job.reach_ns.min(end_ns);
+        let until_ns =
+            window_job.reach_ns.min(if end_ns < own_last_ns { end_ns } else { i64::MAX });
+        window_job.reach_ns = until_ns.min(own_last_ns);
         window_job.last_ns = window_job.last_ns.min(window_job.reach_ns);
-        let until_ns = window_job.reach_ns;
         // Also where nothing is read: a node that is cut off, or whose clock is ahead, gets no
         // further.
         self.plan(&ShardSet::all(self.shard_count()?), until_ns)?;
-        if window_job.first_ns <= until_ns {
+        if window_job.first_ns <= window_job.reach_ns {
             let (computed, backoff) =
-                (self.compute(Arc::new(window_job)).await, &self.cluster.windows().backoff);
+                (self.compute(Arc::new(window_job)).await, &self.evaluator.statuses.backoff);
             backoff.set(match computed {
                 Ok(()) => backoff.get().saturating_sub(1),
                 Err(_) => BACKOFF_MAX.min(backoff.get() + BACKOFF_PER_FAILURE),
@@ -227,23 +223,66 @@ impl<'a> Leader<'a> {
         let stamp_ms = Timestamp(self.evaluator.node.now_ns()).to_ms();
         let what = Arc::clone(&self.catalog.downsampling);
         let mut shares: Vec<RollupShare> = Vec::new();
-        let mut selector = window_job.selector(&what);
-        for look in [Lookback::Near, Lookback::Far] {
-            let Some(matchers) = selector else { break };
+        let rules = self.poll.own().rules;
+        let mut next = window_job.selector(&what).zip(Some(ShardSet::all(self.shard_count()?)));
+        for look in [self.first_look(), Lookback::Far] {
+            let Some((matchers, shards)) = next else { break };
             let range_ns = window_job.range_ns(&what, look);
-            let (read, rules) = (self.read(matchers, range_ns), self.poll.own().rules);
+            let read = self.read(matchers, range_ns);
             let request =
                 SumWindows { window_job: Arc::clone(&window_job), look, read, rules, stamp_ms };
-            let mut far = Cover::default();
-            for shards in self.slices(range_ns)? {
-                for summed in self.sum(&request, &shards).await? {
-                    shares.extend(summed.shares);
-                    summed.far.iter().for_each(|selector| far.add_selector(selector));
+            // Primaries that have made both passes must not be asked again.
+            let (mut far, mut far_shards) = (Cover::default(), ShardSet::new(shards.of()));
+            for slice in self.slices(&shards, range_ns) {
+                for (of_part, cores) in self.sum(&request, &slice).await? {
+                    for summed in cores {
+                        shares.extend(summed.shares);
+                        let Some(selector) = summed.far else { continue };
+                        far.add_selector(&selector);
+                        of_part.iter().for_each(|shard| far_shards.insert(shard));
+                    }
                 }
             }
-            selector = far.selector();
+            next = far.selector().zip(Some(far_shards));
         }
-        self.evaluator.store_rollups(&what, shares, &window_job, stamp_ms).await
+        self.combine(shares, &window_job, stamp_ms).await
+    }
+
+    /// Nodes of the first release know only `Near`, and do not wait for their journals.
+    fn first_look(&self) -> Lookback {
+        let knows_both = |node: &Arc<str>| {
+            let peer = self.evaluator.cluster.get().and_then(|cluster| cluster.links.peer(node));
+            *node == self.poll.me || peer.is_some_and(|peer| peer.version >= BOTH_VERSION_MIN)
+        };
+        if self.poll.nodes.keys().all(knows_both) { Lookback::Both } else { Lookback::Near }
+    }
+
+    /// Has each core combine and store some of the rollups.
+    async fn combine(
+        &self,
+        shares: Vec<RollupShare>,
+        window_job: &Arc<WindowJob>,
+        stamp_ms: i64,
+    ) -> Result<(), WindowsError> {
+        let port = &self.evaluator.port;
+        let mut by_core: Vec<Vec<_>> = port.peers().map(|_| Vec::new()).collect();
+        for share in shares {
+            let hash = murmur3_32(0, share.rollup.last().labels.as_bytes());
+            by_core[hash as usize % port.peers().len()].push(share);
+        }
+        let mut pending = Vec::new();
+        for (core, shares) in port.peers().zip(by_core) {
+            let (back, stored) = oneshot();
+            let message = WindowsMessage::Combine(shares, Arc::clone(window_job), stamp_ms, back);
+            port.send(core, message.into()).await?;
+            pending.push(stored);
+        }
+        // All end before a failure counts, or they would run beside the next attempt.
+        let mut result = Ok(());
+        for stored in pending {
+            result = result.and(stored.await?);
+        }
+        result
     }
 
     fn read(&self, matchers: Vec<Matcher>, range_ns: (i64, i64)) -> ReadRaw {
@@ -259,17 +298,18 @@ impl<'a> Leader<'a> {
         &mut self,
         request: &SumWindows,
         shards: &ShardSet,
-    ) -> Result<Vec<WindowShares>, WindowsError> {
+    ) -> Result<Vec<Summed>, WindowsError> {
         let mut plan = self.plan(shards, request.window_job.reach_ns)?;
+        let epoch = || self.evaluator.cluster.get().map(|cluster| cluster.epoch());
         loop {
-            let epoch = plan.0.topology.epoch();
+            let planned_in = plan.0.as_ref().map(|layout| layout.topology.epoch());
             let (node, why) = match self.read_parts(plan, request).await {
                 Ok(summed) => return Ok(summed),
                 Err(ReadError::Fetch(error)) => return Err(CoordinatorError::from(error).into()),
                 Err(ReadError::Node { node, why }) => (node, why),
             };
             let error = WindowsError::NodeFailed { node: Arc::clone(&node), why };
-            if epoch == self.cluster.epoch() && !self.failed.insert(node) {
+            if planned_in == epoch() && !self.failed.insert(node) {
                 return Err(error);
             }
             plan = self.plan(shards, request.window_job.reach_ns).map_err(|_| error)?;
@@ -279,77 +319,89 @@ impl<'a> Leader<'a> {
     /// Unlike a query's, no part is hedged: another replica may not have closed the windows.
     async fn read_parts(
         &self,
-        (layout, plan): Plan,
+        (layout, parts): Plan,
         request: &SumWindows,
-    ) -> Result<Vec<WindowShares>, ReadError> {
+    ) -> Result<Vec<Summed>, ReadError> {
         let deadline = time::now().plus(SUM_WITHIN);
-        let start = |part| {
-            let reader = Reader::of(self.cluster, Some(Rc::clone(&layout)));
-            let (request, limits) = (request.clone(), deadline.into());
-            spawn_join(async move { reader.read_part(part, request, Vec::new(), &limits).await })
+        let reader = Reader { layout, ..self.evaluator.fetcher.reader(&FetchOptions::default()) };
+        let start = |part: ReadPart| {
+            let (reader, request, limits) = (reader.clone(), request.clone(), deadline.into());
+            let shards = Arc::clone(&part.shards);
+            let read = async move { reader.read_part(part, request, Vec::new(), &limits).await };
+            (shards, spawn_join(read))
         };
         // All end before a failure counts, or they would run beside the next attempt.
         let (mut responses, mut all) = (Vec::new(), Vec::new());
-        for pending in plan.parts.into_iter().map(start).collect::<Vec<_>>() {
-            responses.push(pending.await);
+        for (shards, pending) in parts.into_iter().map(start).collect::<Vec<_>>() {
+            responses.push((shards, pending.await));
         }
-        for of_node in responses {
+        for (shards, of_node) in responses {
             let of_node = of_node?;
             let node = of_node.node.as_ref().unwrap_or(&self.poll.me);
-            for of_core in of_node.responses {
-                let failed = |error| ReadError::node(node, CoordinatorError::from(error));
-                all.push(of_core.map_err(failed)?);
-            }
+            let cores: Result<_, _> = of_node.responses.into_iter().collect();
+            let failed = |error| match reader.cluster {
+                Some(_) => ReadError::node(node, CoordinatorError::from(error)),
+                None => ReadError::Fetch(error),
+            };
+            all.push((shards, cores.map_err(failed)?));
         }
         Ok(all)
     }
 
     /// Plans the reads, always of a majority, whatever level queries have: a value stays for years.
     fn plan(&self, shards: &ShardSet, until_ns: i64) -> Result<Plan, WindowsError> {
-        let layout = self.cluster.placed_layout()?;
+        let Some(cluster) = self.evaluator.cluster.get() else {
+            let (primary, shards) = (Arc::clone(&self.poll.me), Arc::new(shards.clone()));
+            return Ok((None, vec![ReadPart { primary, second: Vec::new(), shards }]));
+        };
+        let layout = cluster.placed_layout()?;
         let is_fit = |node: &str| {
-            let is_well = !self.failed.contains(node) && self.cluster.is_complete(node);
+            let is_well = !self.failed.contains(node) && cluster.is_complete(node);
             is_well && self.poll.may_read(node, until_ns)
         };
         let plan =
             read_plan_for(&layout.topology, ReadLevel::Majority, &self.poll.me, &is_fit, shards);
-        plan.map(|plan| (layout, plan)).map_err(|not_met| WindowsError::NoMajority {
+        plan.map(|plan| (Some(layout), plan.parts)).map_err(|not_met| WindowsError::NoMajority {
             shards: not_met.shards,
             unusable: not_met.unreachable.join(", "),
         })
     }
 
+    /// A standalone node reads all its series as one shard.
     fn shard_count(&self) -> Result<u32, WindowsError> {
-        Ok(self.cluster.placed_layout()?.topology.shard_count())
+        let layout = self.evaluator.cluster.get().map(|cluster| cluster.placed_layout());
+        Ok(layout.transpose()?.map_or(1, |layout| layout.topology.shard_count()))
     }
 
     fn halvings(&self) -> u32 {
-        self.cluster.windows().backoff.get().div_ceil(BACKOFF_PER_FAILURE)
+        self.evaluator.statuses.backoff.get().div_ceil(BACKOFF_PER_FAILURE)
     }
 
     fn windows_at_once(&self) -> i64 {
-        let cores = self.cluster.layout().map_or(1, |layout| layout.slots.len());
-        let parts = self.cluster.node.windows.downsampler().rollup_count() * cores;
+        let layout = self.evaluator.cluster.get().and_then(|cluster| cluster.layout());
+        let cores = layout.map_or(self.evaluator.port.peers().len(), |layout| layout.slots.len());
+        let parts = self.evaluator.node.windows.downsampler().rollup_count() * cores;
         let by_parts = (PARTS_AT_ONCE / parts.max(1)) as i64;
         let most = WINDOWS_AT_ONCE.min(by_parts).min(SPAN_AT_ONCE.0 / self.poll.resolution.0);
         (most >> self.halvings()).max(1)
     }
 
-    /// All shards, in the sets that are read one after the other. Other cores and nodes are taken
-    /// to have as many series as this one.
-    fn slices(&self, (from_ns, to_ns): (i64, i64)) -> Result<Vec<ShardSet>, WindowsError> {
-        let (of, store) = (self.shard_count()?, self.cluster.node.store());
+    /// `shards`, in the sets that are read one after the other. Other cores and nodes are taken to
+    /// have as many series as this one.
+    fn slices(&self, shards: &ShardSet, (from_ns, to_ns): (i64, i64)) -> Vec<ShardSet> {
+        let (of, store) = (shards.of(), self.evaluator.node.store());
         let series =
             store.namespace(self.catalog.unaggregated().id).map_or(0, |n| n.series_count());
         let minutes = to_ns.abs_diff(from_ns) / 60_000_000_000;
-        let series = u64::from(series) * u64::from(self.cluster.me.cores);
+        let series = u64::from(series) * self.evaluator.port.peers().len() as u64;
         let bytes = series * (LABEL_BYTES + minutes * MINUTE_BYTES);
         let count = ((1 + bytes / BYTES_AT_ONCE) << self.halvings()).min(of.into());
         let mut slices = vec![ShardSet::new(of); count as usize];
-        for shard in 0..of {
+        for shard in shards.iter() {
             // Neighbors stay together, since they have different primaries.
             slices[(u64::from(shard) * count / u64::from(of)) as usize].insert(shard);
         }
-        Ok(slices)
+        slices.retain(|slice| !slice.is_empty());
+        slices
     }
 }

@@ -8,14 +8,14 @@ use crate::request::FetchOptions;
 use m3_cluster::topology::ReadLevel;
 use m3_dbnode::catalog::Source;
 use m3_dbnode::downsample::{
-    Cover, Downsampling, RollupCombiner, RollupShare, StoredSums, WindowJob, WindowValues,
+    Cover, RollupCombiner, RollupShare, StoredSums, WindowJob, WindowValues,
 };
 use m3_dbnode::request::{Destination, Origin, ReadSeries};
 use m3_io::time;
 use m3_metric::value::Series;
 use m3_metric::{Labels, NamespaceId, STALE_NAN_BITS, Span, Timestamp, is_stale};
+use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 /// Windows of shares that are put together at once, unless one rollup has more.
@@ -29,61 +29,77 @@ const SUMS_WITHIN: Span = Span::from_s(24 * 3600);
 const FAR_SERIES_AT_ONCE: usize = 32;
 const READ_WITHIN: Duration = Duration::from_secs(60);
 
+/// How long a standalone node remembers the sum of a rollup without values.
+const SUMS_KEPT: Span = Span::from_s(3600);
+
+/// The running sums that a core of a standalone node has stored last, by resolution, with the
+/// digest of the rules and the last window. In a cluster another leader may have changed them.
+pub(super) type LastSums = RefCell<BTreeMap<Span, ((u32, i64), StoredSums)>>;
+
 impl WindowEvaluator {
     /// Puts rollups together from the shares of all shards, and stores their values.
     pub(super) async fn store_rollups(
         &self,
-        what: &Arc<Downsampling>,
         mut shares: Vec<RollupShare>,
-        window_job: &WindowJob,
+        job: &WindowJob,
         stamp_ms: i64,
     ) -> Result<(), WindowsError> {
+        let what = self.node.catalog().downsampling.clone();
+        let is_kept = !job.is_recompute && self.cluster.get().is_none();
+        let before = (what.digest, job.rollups_first_ns - job.resolution.0);
+        let last = self.last_sums.borrow_mut().remove(&job.resolution);
+        let last = last.filter(|(of, _)| is_kept && *of == before);
+        let mut sums = last.map(|(_, sums)| sums).unwrap_or_default();
         shares.sort_by(|a, b| stored_as(a).cmp(stored_as(b)));
         let mut rest = shares.as_slice();
         while !rest.is_empty() {
             let (some, later) = rest.split_at(at_once(rest));
-            let mut sums =
-                RollupCombiner::new(what, window_job, self.fetcher.shared.storage.shards, some);
-            let mut values = WindowValues::default();
-            loop {
-                let stored = self.last_sums(what, &mut sums, window_job).await?;
-                if !sums.next_stage(&stored, &mut values) {
-                    break;
-                }
-            }
-            self.store_on_replicas(values, window_job, stamp_ms).await?;
+            let (combiner, mut values) =
+                (RollupCombiner::new(&what, job, some), Default::default());
+            self.read_sums(combiner.wanted(&sums), job, &mut sums).await?;
+            combiner.finish(&mut sums, &mut values);
+            self.store_values(values, job, stamp_ms).await?;
             rest = later;
+        }
+        if is_kept {
+            sums.retain(|_, (end_ns, _)| *end_ns >= before.1 - SUMS_KEPT.0);
+            self.last_sums.borrow_mut().insert(job.resolution, ((what.digest, job.reach_ns), sums));
         }
         Ok(())
     }
 
-    /// The values from which running sums continue.
-    async fn last_sums(
+    /// Adds the last values before a job of the `wanted` series to `sums`.
+    async fn read_sums(
         &self,
-        what: &Downsampling,
-        sums: &mut RollupCombiner,
-        window_job: &WindowJob,
-    ) -> Result<StoredSums, WindowsError> {
-        let (mut stored, first_ns) = (StoredSums::new(), window_job.rollups_first_ns);
-        for (policy, mut missing) in sums.wanted() {
-            let Some(namespace) = what.namespace(policy) else { continue };
+        wanted: BTreeMap<NamespaceId, Vec<Labels>>,
+        job: &WindowJob,
+        sums: &mut StoredSums,
+    ) -> Result<(), WindowsError> {
+        let first_ns = job.rollups_first_ns;
+        // `Reset` stores zeros between the windows.
+        let is_sum =
+            |(end_ns, value): &(i64, f64)| !is_stale(*value) && end_ns % job.resolution.0 == 0;
+        for (namespace, mut missing) in wanted {
             for (back, count) in [(SUMS_NEAR, SERIES_AT_ONCE), (SUMS_WITHIN, FAR_SERIES_AT_ONCE)] {
-                let range_ns = (first_ns - back.max(window_job.resolution).0, first_ns - 1);
+                let range_ns = (first_ns - back.max(job.resolution).0, first_ns - 1);
                 for some in missing.chunks(count) {
                     for series in self.read_values(namespace, some, range_ns).await? {
-                        let last = series.points.iter().rfind(|(_, value)| !is_stale(*value));
-                        let Some((ms, value)) = last else { continue };
-                        stored.insert((policy, series.labels), (Span::from_ms(*ms).0, *value));
+                        // Another core may combine a series that is not wanted, and change its sum.
+                        let is_wanted = some.binary_search(&series.labels).is_ok();
+                        let points = series.points.iter().filter(|_| is_wanted);
+                        let last =
+                            points.map(|(ms, sum)| (Span::from_ms(*ms).0, *sum)).rfind(is_sum);
+                        sums.extend(last.map(|last| ((namespace, series.labels), last)));
                     }
                 }
-                missing.retain(|labels| !stored.contains_key(&(policy, labels.clone())));
+                missing.retain(|labels| !sums.contains_key(&(namespace, labels.clone())));
             }
         }
-        Ok(stored)
+        Ok(())
     }
 
-    /// Stores values on a majority of their replicas.
-    pub(super) async fn store_on_replicas(
+    /// Stores values, in a cluster on a majority of their replicas.
+    pub(super) async fn store_values(
         &self,
         mut values: WindowValues,
         window_job: &WindowJob,
@@ -93,7 +109,9 @@ impl WindowEvaluator {
             self.mark_lost(&mut values, window_job).await?;
         }
         for (namespace, mut batch) in values.stored {
-            batch.samples.stamp(Timestamp(i64::MAX), stamp_ms);
+            if self.cluster.get().is_some() {
+                batch.samples.stamp(Timestamp(i64::MAX), stamp_ms);
+            }
             let response = self
                 .writer
                 .write(Destination { namespace, origin: Origin::Windows }, batch, drop)

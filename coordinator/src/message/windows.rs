@@ -1,19 +1,21 @@
-//! What cores send each other for downsampling in a cluster.
+//! What cores send each other for downsampling.
 
 use super::Message;
 use crate::CoordinatorError;
 use crate::rpc::{Recomputed, RpcError, WindowStatus};
-use m3_dbnode::downsample::{ChangedSeries, WindowJob};
+use m3_dbnode::downsample::{RollupShare, WindowJob};
 use m3_dbnode::request::{CoreRequest, SumWindows};
 use m3_io::{Gone, ReplyTo};
 use m3_metric::Span;
 use std::sync::Arc;
 
-/// A message between cores about the windows of a cluster.
+/// A message between cores about windows.
 pub enum WindowsMessage {
+    /// Close the windows that end by this time. From core 0 to all.
+    Close(Span, i64, ReplyTo<()>),
     Sum(CoreRequest<SumWindows>),
-    /// List the changed series of the range that was taken out. From core 0 to all.
-    Changed(ReplyTo<Vec<ChangedSeries>>),
+    /// Combine these shares of a job, and store their values with this stamp. From core 0 to all.
+    Combine(Vec<RollupShare>, Arc<WindowJob>, i64, ReplyTo<Result<(), WindowsError>>),
     /// Return the core's late-windows file.
     Late(ReplyTo<Vec<u8>>),
     /// To core 0.

@@ -1,12 +1,12 @@
 //! The downsampler's state for one series, and the outputs computed from it.
 
 use super::ordinals::SlotEntry;
-use super::rollups::RollupKey;
-use super::{Downsampler, Identity, Level};
-use m3_aggregator::{
-    Output, Plan, Reach, Source, Summary, Target, Transform, TransformState, transform,
-};
-use m3_metric::{Labels, NamespaceId, Span};
+use super::targets::RollupKey;
+use super::{Downsampler, Identity};
+use m3_aggregator::{Output, Plan, Reach, Source, Target, Transform};
+use m3_metric::{Labels, NamespaceId, SeriesOrdinal, Span};
+use m3_shard::CoreStore;
+use std::borrow::Cow;
 
 /// A series that matches a rule.
 pub(super) struct AggregatedSeries {
@@ -22,8 +22,10 @@ pub(super) struct AggregatedSeries {
     pub(super) is_dropped: bool,
     /// The end of the last window with samples.
     pub(super) seen_ns: i64,
-    /// When tracking started ([`Downsampler::moment`]).
-    pub(super) since: u64,
+    /// The hash of the series' id, which gives its shard.
+    pub(super) hash: u32,
+    /// The [`Downsampler::version`] that the outputs are of.
+    pub(super) version: u32,
 }
 
 /// One output that is computed from a series.
@@ -34,15 +36,7 @@ pub(super) struct WatchedOutput {
     pub(super) namespace: NamespaceId,
     pub(super) source: Source,
     pub(super) to: Destination,
-    /// Most outputs have no transformations.
-    pub(super) stage: Option<Box<Stage>>,
-}
-
-/// Transformations and their state.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Stage {
-    pub(super) transforms: Vec<Transform>,
-    pub(super) states: Vec<TransformState>,
+    pub(super) transforms: Box<[Transform]>,
 }
 
 /// Where an output goes.
@@ -56,58 +50,10 @@ pub(super) enum Destination {
     Rollup(u32),
 }
 
-impl Stage {
-    pub(super) fn new(transforms: &[Transform]) -> Option<Box<Self>> {
-        let states = vec![TransformState::default(); transforms.len()];
-        let stage = || Box::new(Self { transforms: transforms.to_vec(), states });
-        (!transforms.is_empty()).then(stage)
-    }
-
-    /// Whether the state includes an earlier window.
-    pub(super) fn remembers(&self) -> bool {
-        self.states.iter().any(|state| state.previous().is_some())
-    }
-
-    pub(super) fn run(&mut self, end_ns: i64, value: f64) -> Option<f64> {
-        transform::run(&self.transforms, &mut self.states, end_ns, value)
-    }
-}
-
 impl WatchedOutput {
-    /// Whether this is the same output as `other`, and so can continue from its state.
-    fn continues(&self, other: &Self) -> bool {
-        let transforms =
-            |output: &Self| output.stage.as_ref().map(|stage| stage.transforms.clone());
-        (self.level, self.namespace, self.source, &self.to)
-            == (other.level, other.namespace, other.source, &other.to)
-            && transforms(self) == transforms(other)
-    }
-
-    /// Rebuilds the transformation state from the closed windows, whose values are already written.
-    fn remember(&mut self, samples: (&[i64], &[f64]), level: &Level) {
-        let (Some(stage), Source::Value(aggregation)) = (&mut self.stage, self.source) else {
-            return;
-        };
-        if stage.remembers() {
-            return;
-        }
-        let mut window = (i64::MIN, Summary::default());
-        let mut end = |(end_ns, summary): (i64, Summary)| {
-            if let Some(value) = summary.value(aggregation) {
-                stage.run(end_ns, value);
-            }
-        };
-        for (ts_ns, value) in samples.0.iter().zip(samples.1) {
-            let end_ns = level.windows.end_of(*ts_ns);
-            if end_ns > level.closed_ns {
-                break;
-            }
-            if end_ns != window.0 {
-                end(std::mem::replace(&mut window, (end_ns, Summary::default())));
-            }
-            window.1.add(*ts_ns, *value);
-        }
-        end(window);
+    /// How many of the transformations need the window before.
+    pub(super) fn rates(&self) -> usize {
+        self.transforms.iter().filter(|transform| transform.is_rate()).count()
     }
 }
 
@@ -131,46 +77,38 @@ impl Downsampler {
             Target::Series(labels) if labels.as_bytes() == own => Destination::Itself,
             Target::Series(labels) => Destination::Series(labels.clone()),
             Target::Rollup(rollup) => {
-                let key = RollupKey::new(output.policy, rollup.clone(), self.shards);
+                let key = RollupKey { policy: output.policy, rollup: rollup.clone() };
                 Destination::Rollup(self.targets.claim(key))
             }
         };
-        let stage = Stage::new(&output.transforms);
+        let transforms = output.transforms.as_slice().into();
         let level = u8::try_from(level).expect("there are few levels");
         let (reach, source) = (output.reach(), output.source);
-        Some(WatchedOutput { level, reach, namespace, source, to, stage })
+        Some(WatchedOutput { level, reach, namespace, source, to, transforms })
     }
 
     /// Starts tracking the series with the canonical labels `own`, or updates its outputs. Returns
-    /// its slot and a bitmap of the resolutions that are new for it.
-    pub(super) fn watch(&mut self, own: &[u8], identity: Identity, plan: &Plan) -> (u32, u32) {
-        let mut outputs = self.outputs(own, plan);
+    /// its slot.
+    pub(super) fn watch(&mut self, own: &[u8], identity: Identity, plan: &Plan) -> u32 {
+        let outputs = self.outputs(own, plan);
         let slot = match self.by_labels.get(&identity) {
             Some(slot) => *slot,
-            None => self.add(identity),
+            None => self.add_slot(identity, self.shards.hash_of(own)),
         };
         let aggregated =
             self.aggregated[slot as usize].as_mut().expect("the slot has just been found");
-        let before = aggregated.levels();
-        aggregated.is_dropped = !plan.keep_raw;
-        for output in &mut outputs {
-            if let Some(old) = aggregated.outputs.iter_mut().find(|old| output.continues(old)) {
-                output.stage = old.stage.take();
-            }
-        }
+        (aggregated.is_dropped, aggregated.version) = (!plan.keep_raw, self.version);
         let old = std::mem::replace(&mut aggregated.outputs, outputs.into());
-        let fresh = aggregated.levels() & !before;
         self.release(&old);
-        (slot, fresh)
+        slot
     }
 
-    fn add(&mut self, identity: Identity) -> u32 {
+    fn add_slot(&mut self, identity: Identity, hash: u32) -> u32 {
         let slot = self.free.pop().unwrap_or_else(|| {
             self.aggregated.push(None);
             u32::try_from(self.aggregated.len() - 1).expect("a core has fewer series")
         });
         self.by_labels.insert(identity, slot);
-        self.moment += 1;
         self.aggregated[slot as usize] = Some(AggregatedSeries {
             identity,
             ordinal: None,
@@ -179,31 +117,29 @@ impl Downsampler {
             outputs: Box::default(),
             is_dropped: false,
             seen_ns: i64::MIN,
-            since: self.moment,
+            hash,
+            version: self.version,
         });
         slot
     }
 
-    /// Adds the stored samples of a series (sorted timestamps in ns, and values) to the open
-    /// windows of `levels`, and rebuilds its transformation state from the earlier ones.
-    pub(super) fn catch_up(&mut self, slot: u32, levels: u32, samples: (&[i64], &[f64])) {
-        let Some(aggregated) = self.aggregated.get_mut(slot as usize).and_then(Option::as_mut)
-        else {
-            return;
+    /// The canonical labels of an aggregated series, wherever they are.
+    pub(super) fn labels_of<'a>(
+        &self,
+        aggregated: &'a AggregatedSeries,
+        store: &'a CoreStore,
+    ) -> Option<Cow<'a, [u8]>> {
+        let within = |namespace: Option<NamespaceId>, ordinal: Option<u32>| {
+            Some(store.namespace(namespace?)?.labels(SeriesOrdinal(ordinal?)))
         };
-        for output in &mut aggregated.outputs {
-            output.remember(samples, &self.levels[usize::from(output.level)]);
-        }
-        for (number, level) in self.levels.iter_mut().enumerate() {
-            if levels & 1 << number == 0 {
-                continue;
-            }
-            for (ts_ns, value) in samples.0.iter().zip(samples.1) {
-                if level.windows.end_of(*ts_ns) > level.closed_ns {
-                    let _ = level.windows.observe(m3_aggregator::Slot(slot), *ts_ns, *value);
-                }
-            }
-        }
+        within(self.config.source, aggregated.ordinal)
+            .or_else(|| within(self.config.inputs, aggregated.input))
+            .or_else(|| aggregated.labels.as_deref().map(Cow::Borrowed))
+    }
+
+    /// The canonical labels of the series in `slot`.
+    pub(super) fn series_labels(&self, slot: u32, store: &CoreStore) -> Option<Vec<u8>> {
+        Some(self.labels_of(self.aggregated(slot)?, store)?.into_owned())
     }
 
     pub(super) fn release(&mut self, outputs: &[WatchedOutput]) {
@@ -222,7 +158,7 @@ impl Downsampler {
         if let Some(ordinal) = aggregated.ordinal {
             self.by_ordinal.set(ordinal, None);
         }
-        self.levels.iter_mut().for_each(|level| level.windows.clear(m3_aggregator::Slot(slot)));
+        self.levels.iter_mut().for_each(|windows| windows.clear(m3_aggregator::Slot(slot)));
         self.free.push(slot);
         Some(aggregated)
     }

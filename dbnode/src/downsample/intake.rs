@@ -1,12 +1,11 @@
-//! Feeds written samples into the open windows.
+//! Feeds written samples into the summaries of their windows.
 //!
 //! Storage reports the samples that it stored of tracked series, and hands back those that it did
 //! not store: of series not yet matched against the rules, and of series that a rule drops from the
 //! unaggregated namespace. Each series is matched once.
 
 use super::Downsampler;
-use super::recompute::remembered_ns;
-use m3_aggregator::{Observed, Reach, Slot};
+use m3_aggregator::{Observed, Slot};
 use m3_metric::{Details, Labels, NamespaceId, Sample, Samples, SeriesOrdinal, SeriesRef};
 use m3_shard::commitlog::Payload;
 use m3_shard::series::SampleRoute;
@@ -38,7 +37,9 @@ impl Downsampler {
             self.place(store, to, &handed_back, written, now_ns, payload);
         }
         let aggregated = std::mem::take(&mut written.watched);
-        self.observe(store, namespace, &aggregated, now_ns);
+        // A sample that lost to an earlier write or a deletion is not what storage has.
+        let are_stored = written.superseded_by.is_none();
+        self.observe(store, namespace, (&aggregated, are_stored), now_ns);
     }
 
     fn place(
@@ -111,72 +112,14 @@ impl Downsampler {
             }
             SampleRoute::Stored
         } else {
-            let (slot, fresh) = self.watch(labels.as_bytes(), identity, &plan);
+            let slot = self.watch(labels.as_bytes(), identity, &plan);
             self.name(slot, series);
-            self.catch_up_from_memory(store, namespace, slot, fresh);
             if plan.keep_raw { SampleRoute::Watched } else { SampleRoute::HandedBack }
         };
         if let Some(own) = store.namespace_mut(namespace) {
             own.set_route(series, route);
         }
         route
-    }
-
-    /// Adds the in-memory samples of a series that was written before it was tracked.
-    fn catch_up_from_memory(
-        &mut self,
-        store: &CoreStore,
-        namespace: NamespaceId,
-        slot: u32,
-        levels: u32,
-    ) {
-        if levels == 0 {
-            return;
-        }
-        let Some(ordinal) = self.aggregated(slot).and_then(|aggregated| aggregated.ordinal) else {
-            return;
-        };
-        let Some(own) = store.namespace(namespace) else { return };
-        let from_ns = self.needed_from();
-        let mut buffer = std::mem::take(&mut self.buffer);
-        let read = own.read(SeriesOrdinal(ordinal), from_ns, i64::MAX, &mut buffer);
-        if read.is_ok() && !buffer.values.is_empty() {
-            self.catch_up(slot, levels, (buffer.runs.times(), buffer.runs.values()));
-        }
-        self.buffer = buffer;
-    }
-
-    /// The oldest instant whose samples windows or transformations may need.
-    #[must_use]
-    pub fn needed_from(&self) -> i64 {
-        let remembers = self.config.rules.reach() > Reach::Window;
-        let from = |level: &super::Level| {
-            let resolution_ns = level.windows.resolution().0;
-            let before_ns = if remembers { remembered_ns(resolution_ns) } else { 0 };
-            level.closed_ns.saturating_sub(before_ns)
-        };
-        self.levels.iter().map(from).min().unwrap_or(i64::MAX)
-    }
-
-    /// Restores a series' open windows from its stored samples at startup.
-    pub fn restore(&mut self, store: &CoreStore, labels: &[u8], samples: (&[i64], &[f64])) {
-        let plan = self.config.plan(&Labels::from_canonical(labels));
-        if plan.is_plain() {
-            return;
-        }
-        let (slot, _) = self.watch(labels, self.identity(labels), &plan);
-        // The series may have samples in both namespaces. An overlap puts the summary in doubt.
-        self.catch_up(slot, u32::MAX, samples);
-        let own = self.config.source.and_then(|namespace| store.namespace(namespace));
-        match own.and_then(|own| own.find(labels)) {
-            // The series has no cached route yet, so its next sample is matched again.
-            Some(ordinal) => self.name(slot, ordinal),
-            None => {
-                if let Some(aggregated) = self.aggregated_mut(slot) {
-                    aggregated.labels = Some(labels.into());
-                }
-            }
-        }
     }
 
     /// Where the samples of a series go that a rule drops from the unaggregated namespace.
@@ -206,7 +149,7 @@ impl Downsampler {
         &mut self,
         store: &CoreStore,
         namespace: NamespaceId,
-        samples: &[SeriesSample],
+        (samples, are_stored): (&[SeriesSample], bool),
         now_ns: i64,
     ) {
         for sample in samples {
@@ -219,20 +162,28 @@ impl Downsampler {
             while levels != 0 {
                 let number = levels.trailing_zeros();
                 levels &= levels - 1;
-                let windows = &mut self.levels[number as usize].windows;
-                let value = f64::from_bits(sample.bits);
-                if windows.observe(Slot(entry.slot), sample.ts_ns, value) == Observed::Later {
-                    self.note_late(number as u8, entry.slot, sample, now_ns);
+                let (windows, slot) = (&mut self.levels[number as usize], Slot(entry.slot));
+                let observed = match are_stored {
+                    true => windows.observe(slot, sample.ts_ns, f64::from_bits(sample.bits)),
+                    false => windows.mark_dirty(slot, sample.ts_ns),
+                };
+                if observed == Observed::Later {
+                    self.stats.late += 1;
+                    self.note_late(
+                        (number as u8, entry.slot),
+                        (sample.ts_ns, sample.ts_ns),
+                        now_ns,
+                    );
                 }
                 self.stats.samples += 1;
             }
         }
     }
 
-    /// Marks the open windows of a series to be reread, because some of its samples are deleted.
+    /// Marks the windows of a series to be reread, because some of its samples are deleted.
     pub fn samples_are_deleted(&mut self, labels: &[u8]) {
         let Some(slot) = self.by_labels.get(&self.identity(labels)) else { return };
-        self.levels.iter_mut().for_each(|level| level.windows.mark_open_dirty(Slot(*slot)));
+        self.levels.iter_mut().for_each(|windows| windows.mark_slot_dirty(Slot(*slot)));
     }
 
     /// Finds a tracked series whose ordinal an eviction has changed.
@@ -249,13 +200,22 @@ impl Downsampler {
         self.by_ordinal.get(series)
     }
 
+    /// Marks the windows between two instants dirty, which are closed.
     #[cold]
-    fn note_late(&mut self, level: u8, slot: u32, sample: &SeriesSample, now_ns: i64) {
-        self.stats.late += 1;
-        let windows = &self.levels[usize::from(level)].windows;
-        let (resolution_ns, end_ns) = (windows.resolution().0, windows.end_of(sample.ts_ns));
-        let extent = self.extent((level, slot), (end_ns, end_ns), false);
-        self.late.note((level, resolution_ns), slot, extent, now_ns);
+    pub(super) fn note_late(
+        &mut self,
+        (level, slot): (u8, u32),
+        range_ns: (i64, i64),
+        now_ns: i64,
+    ) {
+        let windows = &self.levels[usize::from(level)];
+        let ends_ns = (windows.end_of(range_ns.0), windows.end_of(range_ns.1));
+        let extent = self.extent((level, slot), ends_ns, false);
+        self.late.note((level, windows.resolution().0), slot, extent, now_ns);
+        self.changes += 1;
+        if let Some(series) = self.aggregated_mut(slot).filter(|one| one.seen_ns != i64::MIN) {
+            series.seen_ns = series.seen_ns.max(ends_ns.1);
+        }
     }
 
     /// Adopts the new ordinals of a namespace after an eviction. The old ordinals must still be

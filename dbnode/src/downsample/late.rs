@@ -6,10 +6,8 @@
 //! Invariant: memory is bounded for any input. Where detail is dropped, more is recomputed than has
 //! changed, never less.
 
-use super::RollupKey;
 use super::spans::Spans;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 /// Windows that are recomputed together.
 pub const WINDOWS_AT_ONCE: i64 = 64;
@@ -77,8 +75,6 @@ pub(super) struct DirtyRange {
     pub(super) series: BTreeMap<u32, WindowRun>,
     /// Windows that are dirty for all series.
     pub(super) every: Option<WindowRun>,
-    /// Rollups that are recomputed whether their series have changed or not.
-    pub(super) rollups: Vec<Arc<RollupKey>>,
     /// The union of all the above.
     pub(super) whole: WindowRun,
     /// When the first and the last change arrived.
@@ -146,20 +142,6 @@ impl DirtyWindows {
         }
     }
 
-    /// Records that a rollup has to be recomputed.
-    pub(super) fn note_rollup(
-        &mut self,
-        (level, resolution_ns): (u8, i64),
-        rollup: Arc<RollupKey>,
-        extent: WindowRun,
-    ) {
-        self.record(resolution_ns, &extent);
-        let key = range_key(level, resolution_ns, extent.first_ns);
-        if let Some(range) = self.range(key, extent, extent.first_ns) {
-            range.rollups.push(rollup);
-        }
-    }
-
     /// Records that samples of any series may have changed.
     pub(super) fn mark_all_dirty(&mut self, level: u8, resolution_ns: i64, extent: WindowRun) {
         self.record(resolution_ns, &extent);
@@ -188,7 +170,6 @@ impl DirtyWindows {
         let new = || DirtyRange {
             series: BTreeMap::new(),
             every: None,
-            rollups: Vec::new(),
             whole: extent,
             noted_ns: (now_ns, now_ns),
         };
@@ -231,7 +212,6 @@ impl DirtyWindows {
             let range = taken.get_or_insert_with(|| DirtyRange {
                 series: BTreeMap::new(),
                 every: None,
-                rollups: Vec::new(),
                 whole: new,
                 noted_ns: (0, 0),
             });
@@ -276,7 +256,6 @@ impl DirtyWindows {
         let Some((key, range)) = self.taken.take() else { return };
         let now_ns = range.noted_ns.1;
         let Some(known) = self.range(key, range.whole, now_ns) else { return };
-        known.rollups.extend(range.rollups);
         let before = known.series.len();
         if let Some(every) = range.every {
             known.every.get_or_insert(every).merge(&every);

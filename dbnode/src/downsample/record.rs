@@ -10,6 +10,7 @@
 //! ```
 
 use super::{Downsampler, late::WindowRun};
+use m3_aggregator::{Observed, Slot};
 use m3_metric::{Labels, Sample};
 use m3_shard::CoreStore;
 use std::fmt::Write as _;
@@ -66,7 +67,7 @@ impl Downsampler {
     #[must_use]
     pub fn closed_until(&self) -> i64 {
         let is_used = self.config.is_used();
-        let closed = self.levels.iter().filter(|_| is_used).map(|level| level.closed_ns);
+        let closed = self.levels.iter().filter(|_| is_used).map(m3_aggregator::Windows::closed_ns);
         closed.max().unwrap_or(i64::MIN)
     }
 
@@ -112,10 +113,12 @@ impl Downsampler {
 
     /// Records that a series loses samples between two instants, both included.
     pub fn note_loss(&mut self, labels: &[u8], (from_ns, to_ns): (i64, i64), now_ns: i64) {
-        let Some(slot) = self.slot_for(labels, now_ns) else { return };
+        let Some(slot) = self.slot_for(labels) else { return };
+        self.samples_are_deleted(labels);
+        self.changes += 1;
         let levels = self.aggregated(slot).map_or(0, super::AggregatedSeries::levels);
         for level in (0..self.levels.len()).filter(|level| levels & 1 << level != 0) {
-            let (windows, level) = (&self.levels[level].windows, level as u8);
+            let (windows, level) = (&self.levels[level], level as u8);
             let resolution_ns = windows.resolution().0;
             // Include the previous window, whose value is deleted too if it is at `from_ns`.
             let first_ns = windows.end_of(from_ns.saturating_sub(1));
@@ -127,24 +130,20 @@ impl Downsampler {
         }
     }
 
-    /// Marks the closed windows of samples from another replica dirty. Their labels are in
-    /// `buffer`.
+    /// Marks the windows of samples from another replica dirty. Their labels are in `buffer`.
     pub fn note_pulled(&mut self, samples: &[Sample], buffer: &[u8], now_ns: i64) {
-        let closed_ns = self.closed_until();
         for same in samples.chunk_by(|a, b| a.series == b.series) {
-            let late = || same.iter().map(|one| one.timestamp.0).filter(|ns| *ns < closed_ns);
-            let Some((from_ns, to_ns)) = late().min().zip(late().max()) else { continue };
-            let Some(slot) = self.slot_for(same[0].series.labels_in(buffer), now_ns) else {
-                continue;
-            };
+            let Some(slot) = self.slot_for(same[0].series.labels_in(buffer)) else { continue };
             let levels = self.aggregated(slot).map_or(0, super::AggregatedSeries::levels);
             for level in (0..self.levels.len()).filter(|level| levels & 1 << level != 0) {
-                let (super::Level { windows, closed_ns }, level) =
-                    (&self.levels[level], level as u8);
-                let span = (windows.end_of(from_ns), windows.end_of(to_ns).min(*closed_ns));
-                if span.0 <= span.1 {
-                    let extent = self.extent((level, slot), span, false);
-                    self.late.note((level, windows.resolution().0), slot, extent, now_ns);
+                let (mut from_ns, mut to_ns) = (i64::MAX, i64::MIN);
+                for ts_ns in same.iter().map(|sample| sample.timestamp.0) {
+                    if self.levels[level].mark_dirty(Slot(slot), ts_ns) == Observed::Later {
+                        (from_ns, to_ns) = (from_ns.min(ts_ns), to_ns.max(ts_ns));
+                    }
+                }
+                if from_ns <= to_ns {
+                    self.note_late((level as u8, slot), (from_ns, to_ns), now_ns);
                 }
             }
         }
@@ -152,21 +151,18 @@ impl Downsampler {
 
     /// The slot of a series that may not have been written recently; `None` if no rule applies to
     /// it.
-    fn slot_for(&mut self, labels: &[u8], now_ns: i64) -> Option<u32> {
+    fn slot_for(&mut self, labels: &[u8]) -> Option<u32> {
         let identity = self.identity(labels);
-        if let Some(slot) = self.by_labels.get(&identity) {
-            return Some(*slot);
+        let known = self.by_labels.get(&identity).copied();
+        if known.and_then(|slot| self.aggregated(slot)).is_some_and(|s| s.version == self.version) {
+            return known;
         }
         let plan = self.config.plan(&Labels::from_canonical(labels));
         if plan.outputs.is_empty() {
             return None;
         }
-        let (slot, _) = self.watch(labels, identity, &plan);
+        let slot = self.watch(labels, identity, &plan);
         self.aggregated_mut(slot)?.labels = Some(labels.into());
-        // Open windows may have samples from before the series was tracked.
-        for level in &mut self.levels {
-            level.doubt(slot, now_ns);
-        }
         Some(slot)
     }
 

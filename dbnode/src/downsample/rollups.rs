@@ -1,310 +1,203 @@
-//! Rollups: every core computes a part, and the core that owns the output series combines them.
+//! Combines the shares of all cores and nodes into the values of rollups.
+//!
+//! A running sum continues from storage. As the last step of its rule it is the stored value
+//! itself. Any other is stored as a hidden series among the inputs.
 
-use super::aggregated::Stage;
-use super::{Downsampler, WindowRun, WindowValues};
+use super::job::merge_window;
+use super::{Downsampling, RollupShare, WindowJob, WindowValues};
+use foldhash::quality::RandomState;
+use m3_aggregator::plan::SUM_LABEL;
 use m3_aggregator::{Aggregation, Rollup, Summary, Transform, TransformState, transform};
-use m3_io::CoreId;
-use m3_metric::{Labels, NamespaceId, Span, StoragePolicy};
-use m3_shard::ShardMap;
+use m3_metric::murmur3::murmur3_32;
+use m3_metric::wire::Wire;
+use m3_metric::{Labels, NamespaceId, StoragePolicy};
 use std::collections::{BTreeMap, HashMap};
-use std::sync::Arc;
 
-/// Windows without a part after which a rollup is forgotten, if that is longer than an hour.
-const IDLE_WINDOWS: i64 = 10;
-const IDLE_NS: i64 = 3600 * 1_000_000_000;
+/// A series that a rollup stores.
+type StoredSeries = (NamespaceId, Labels);
 
-/// A rollup for one policy.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct RollupKey {
-    /// Where the values are stored.
-    pub policy: StoragePolicy,
-    pub rollup: Rollup,
-    /// The core that combines the parts.
-    pub owner: CoreId,
+/// The last stored value of some series, with its time.
+pub type StoredSums = HashMap<StoredSeries, (i64, f64), RandomState>;
+
+/// Combines rollup shares.
+pub struct RollupCombiner<'a> {
+    job: &'a WindowJob,
+    /// A rollup comes after the one that it feeds.
+    rollups: Vec<Combined<'a>>,
 }
 
-/// One core's contribution to a rollup in one window.
-#[derive(Clone, Debug)]
-pub struct RollupPart {
-    pub key: Arc<RollupKey>,
-    pub end_ns: i64,
-    pub summary: Summary,
+struct Combined<'a> {
+    rollup: &'a Rollup,
+    /// The index of the rollup that it feeds.
+    next: Option<usize>,
+    /// Summaries by window end, ascending.
+    windows: Vec<(i64, Summary)>,
+    outputs: Vec<RollupOutput>,
 }
 
-/// Whether rollups are combined for the first time or recomputed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Pass {
-    /// The windows have just ended.
-    Closing,
-    /// Samples of closed windows have changed.
-    Recompute {
-        /// The end of the first window whose value is stored. Earlier windows only rebuild the
-        /// state of transformations.
-        first_ns: i64,
-        /// The end of the last closed window.
-        closed_ns: i64,
-    },
+/// One aggregation of a rollup.
+struct RollupOutput {
+    aggregation: Aggregation,
+    /// Where the values go, unless they feed another rollup.
+    stored: Option<StoredSeries>,
+    /// The running sums that are not the stored value, by their position among the transformations.
+    hidden_sums: Vec<(usize, StoredSeries)>,
 }
 
-/// Rollup parts on their way to the core that combines them.
-#[derive(Debug)]
-pub struct SentParts {
-    pub from: CoreId,
-    /// The stage that combines the parts. All cores have sent theirs in the previous stage.
-    pub stage: u32,
-    pub pass: Pass,
-    pub parts: Vec<RollupPart>,
-}
+type Indexes<'a> = HashMap<(StoragePolicy, &'a Rollup), usize, RandomState>;
 
-/// The rollups that this core combines in one kind of pass.
-#[derive(Default)]
-pub(super) struct Rollups(HashMap<Arc<RollupKey>, OwnedRollup>);
-
-struct OwnedRollup {
-    /// Each aggregation of the combined summary, with its output series.
-    outputs: Vec<(Aggregation, Labels, Option<Box<Stage>>)>,
-    next: Option<Arc<RollupKey>>,
-    /// Parts by window end, sorted by sending core so that arrival order does not affect the
-    /// result.
-    parts: BTreeMap<i64, Vec<(CoreId, Summary)>>,
-    /// The stage in which the last parts arrive.
-    stage: u32,
-    seen_ns: i64,
-    /// Whether the rollup depends on earlier windows whose stored values have not been read yet.
-    is_to_continue: bool,
-    /// The stored values that were read.
-    stored: Vec<Option<(i64, f64)>>,
-}
-
-impl RollupKey {
-    /// The key of a rollup on a node with these shards.
+impl<'a> RollupCombiner<'a> {
+    /// `shares` must include everything that feeds their stored rollups.
     #[must_use]
-    pub fn new(policy: StoragePolicy, rollup: Rollup, shards: ShardMap) -> Self {
-        let owner = shards.core_of(shards.shard_of(rollup.labels.as_bytes()));
-        Self { policy, rollup, owner }
-    }
-}
-
-impl Pass {
-    /// The end of the first window whose value is stored.
-    const fn first_ns(self) -> i64 {
-        match self {
-            Self::Closing => i64::MIN,
-            Self::Recompute { first_ns, .. } => first_ns,
-        }
-    }
-}
-
-impl OwnedRollup {
-    fn new(key: &RollupKey, shards: ShardMap) -> Self {
-        let stage =
-            |(aggregation, labels)| (aggregation, labels, Stage::new(&key.rollup.transforms));
-        let next = key.rollup.next.as_ref();
-        let next = next.map(|next| RollupKey::new(key.policy, (**next).clone(), shards));
-        Self {
-            outputs: key.rollup.series().into_iter().map(stage).collect(),
-            next: next.map(Arc::new),
-            parts: BTreeMap::new(),
-            stage: 0,
-            seen_ns: i64::MIN,
-            is_to_continue: key
-                .rollup
-                .transforms
-                .iter()
-                .any(|transform| matches!(transform, Transform::Add | Transform::Increase)),
-            stored: Vec::new(),
-        }
-    }
-}
-
-impl Downsampler {
-    fn rollups_of(&mut self, pass: Pass) -> &mut Rollups {
-        if pass == Pass::Closing { &mut self.rollups } else { &mut self.recomputed_rollups }
-    }
-
-    /// Accepts another core's parts of the rollups that this core combines.
-    pub fn receive(&mut self, sent: SentParts) {
-        let (shards, SentParts { from, stage, pass, parts }) = (self.shards, sent);
-        let rollups = self.rollups_of(pass);
-        let mut fresh = Vec::new();
-        for RollupPart { key, end_ns, summary } in parts {
-            let new = || {
-                fresh.push((Arc::clone(&key), end_ns));
-                OwnedRollup::new(&key, shards)
-            };
-            let owned = rollups.0.entry(Arc::clone(&key)).or_insert_with(new);
-            owned.seen_ns = owned.seen_ns.max(end_ns);
-            owned.stage = owned.stage.max(stage);
-            let parts = owned.parts.entry(end_ns).or_default();
-            match parts.binary_search_by_key(&from, |(core, _)| *core) {
-                Ok(at) => parts[at].1.merge(&summary),
-                Err(at) => parts.insert(at, (from, summary)),
+    pub fn new(config: &Downsampling, job: &'a WindowJob, shares: &'a [RollupShare]) -> Self {
+        let (mut combiner, mut indexes) = (Self { job, rollups: Vec::new() }, Indexes::default());
+        for RollupShare { policy, rollup, windows } in shares {
+            let at = combiner.index_of(config, (*policy, rollup), &mut indexes);
+            for (end_ns, part) in windows {
+                merge_window(&mut combiner.rollups[at].windows, *end_ns, part);
             }
         }
-        if pass == Pass::Closing {
-            fresh.into_iter().for_each(|(key, end_ns)| self.recall(key, end_ns));
-        }
+        combiner
     }
 
-    /// Marks the first window of a rollup dirty if it has a rate or an increase, since a restart
-    /// may have lost the state of the previous window.
-    fn recall(&mut self, key: Arc<RollupKey>, end_ns: i64) {
-        let resolution_ns = key.policy.resolution_ns;
-        let Some(level) = self.level_of(Span(resolution_ns)) else { return };
-        if key.rollup.has_rates() {
-            let reach_ns = end_ns.saturating_add(resolution_ns);
-            let extent =
-                WindowRun { first_ns: end_ns, last_ns: end_ns, reach_ns, has_losses: false };
-            self.late.note_rollup((level as u8, resolution_ns), key, extent);
+    fn index_of(
+        &mut self,
+        config: &Downsampling,
+        (policy, rollup): (StoragePolicy, &'a Rollup),
+        indexes: &mut Indexes<'a>,
+    ) -> usize {
+        if let Some(at) = indexes.get(&(policy, rollup)) {
+            return *at;
         }
+        let next =
+            rollup.next.as_deref().map(|next| self.index_of(config, (policy, next), indexes));
+        let output = |(aggregation, labels): (Aggregation, Labels)| {
+            let hidden = rollup.transforms.len().saturating_sub(usize::from(next.is_none()));
+            let sums = (0..hidden).filter(|at| rollup.transforms[*at] == Transform::Add);
+            let series = |at| Some((at, (config.inputs?, sum_labels(&labels, policy, rollup, at))));
+            let hidden_sums = sums.filter_map(series).collect();
+            let namespace = config.namespace(policy).filter(|_| next.is_none());
+            RollupOutput { aggregation, stored: namespace.zip(Some(labels)), hidden_sums }
+        };
+        let outputs = rollup.series().into_iter().map(output).collect();
+        self.rollups.push(Combined { rollup, next, windows: Vec::new(), outputs });
+        indexes.insert((policy, rollup), self.rollups.len() - 1);
+        self.rollups.len() - 1
     }
 
-    /// The running sums that must continue from a stored value: each rollup with the end of its
-    /// first window here and its output series.
+    /// The series whose last values before the job are needed, and are not among `known`.
     #[must_use]
-    pub fn sums_to_continue(
-        &mut self,
-        resolution: Span,
-        pass: Pass,
-    ) -> Vec<(Arc<RollupKey>, i64, Vec<Labels>)> {
-        let is_meant = |(key, owned): &(&Arc<RollupKey>, &OwnedRollup)| {
-            owned.is_to_continue && key.policy.resolution_ns == resolution.0
-        };
-        let series = |(key, owned): (&Arc<RollupKey>, &OwnedRollup)| {
-            let (first_ns, _) = owned.parts.first_key_value()?;
-            let labels = owned.outputs.iter().map(|(_, labels, _)| labels.clone());
-            Some((Arc::clone(key), pass.first_ns().max(*first_ns), labels.collect()))
-        };
-        self.rollups_of(pass).0.iter().filter(is_meant).filter_map(series).collect()
-    }
-
-    /// Continues running sums from the `stored` values (timestamp in ns and sum), one per series.
-    pub fn continue_sums(
-        &mut self,
-        key: &Arc<RollupKey>,
-        stored: Vec<Option<(i64, f64)>>,
-        pass: Pass,
-    ) {
-        let Some(owned) = self.rollups_of(pass).0.get_mut(key) else { return };
-        owned.is_to_continue = false;
-        owned.stored = stored;
-    }
-
-    /// Computes values, and parts of further rollups, for all windows of `resolution` that end by
-    /// `until_ns` and are complete in this `stage`.
-    pub fn roll_up(
-        &mut self,
-        resolution: Span,
-        until_ns: i64,
-        (stage, pass): (u32, Pass),
-        out: &mut WindowValues,
-    ) {
-        let config = Arc::clone(&self.config);
-        let mut made = 0;
-        for (key, owned) in &mut self.rollups_of(pass).0 {
-            if key.policy.resolution_ns != resolution.0 || owned.stage > stage {
-                continue;
-            }
-            owned.stage = 0;
-            let namespace = config.namespace(key.policy);
-            while let Some(entry) = owned.parts.first_entry().filter(|e| *e.key() <= until_ns) {
-                let (end_ns, parts) = entry.remove_entry();
-                let mut sum = Summary::default();
-                parts.iter().for_each(|(_, part)| sum.merge(part));
-                if end_ns >= pass.first_ns() {
-                    owned.continue_from_stored();
-                }
-                made += owned.values((resolution, end_ns, pass), &sum, namespace, out);
+    pub fn wanted(&self, known: &StoredSums) -> BTreeMap<NamespaceId, Vec<Labels>> {
+        let mut wanted: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for Combined { rollup, outputs, .. } in &self.rollups {
+            let all = outputs.iter().flat_map(|output| output.continued(rollup));
+            for (namespace, labels) in all.filter(|series| !known.contains_key(*series)) {
+                wanted.entry(*namespace).or_default().push(labels.clone());
             }
         }
-        self.stats.values += made;
-        match pass {
-            Pass::Closing => self.forget_idle_rollups(resolution, until_ns),
-            Pass::Recompute { closed_ns, .. } => self.end_recompute(stage, until_ns >= closed_ns),
-        }
+        wanted.values_mut().for_each(|series| series.sort());
+        wanted
     }
 
-    fn forget_idle_rollups(&mut self, resolution: Span, until_ns: i64) {
-        let idle_ns = IDLE_NS.max(resolution.0.saturating_mul(IDLE_WINDOWS));
-        let is_used = |owned: &OwnedRollup| owned.seen_ns.saturating_add(idle_ns) > until_ns;
-        let is_meant = |key: &RollupKey| key.policy.resolution_ns == resolution.0;
-        self.rollups.0.retain(|key, owned| !is_meant(key) || is_used(owned));
-    }
-
-    /// Finishes the recomputed rollups. If they reached the last closed window, the next window
-    /// continues from their state.
-    fn end_recompute(&mut self, stage: u32, is_up_to_now: bool) {
-        let is_done = |_: &Arc<RollupKey>, again: &mut OwnedRollup| again.stage <= stage;
-        for (key, again) in self.recomputed_rollups.0.extract_if(is_done) {
-            let Some(owned) = self.rollups.0.get_mut(&key).filter(|_| is_up_to_now) else {
-                continue;
-            };
-            for ((_, _, stage), (_, _, again)) in owned.outputs.iter_mut().zip(again.outputs) {
-                if again.as_ref().is_some_and(|again| again.remembers()) {
-                    *stage = again;
-                    owned.is_to_continue = false;
-                    owned.stored.clear();
-                }
-            }
-        }
-    }
-}
-
-impl OwnedRollup {
-    /// Continues the transformations from the stored values, if any were read.
-    fn continue_from_stored(&mut self) {
-        for ((_, _, stage), stored) in self.outputs.iter_mut().zip(self.stored.drain(..)) {
-            let Some(stage) = stage else { continue };
-            for (transform, state) in stage.transforms.iter().zip(&mut stage.states) {
-                let sum = stored.map(|(end_ns, sum)| TransformState::after(end_ns, sum));
-                *state = match transform {
-                    Transform::Add => sum.unwrap_or_default(),
-                    // The earlier value is unknown, so the first window has no increase.
-                    Transform::Increase if state.previous().is_none() => {
-                        let unknown = |(end_ns, _)| TransformState::after(end_ns, f64::INFINITY);
-                        stored.map(unknown).unwrap_or_default()
+    /// Computes all values, continuing from `sums`. Those are the ones after the job then.
+    pub fn finish(mut self, sums: &mut StoredSums, out: &mut WindowValues) {
+        while let Some(Combined { rollup, next, windows, outputs }) = self.rollups.pop() {
+            for output in &outputs {
+                let mut states = vec![TransformState::default(); rollup.transforms.len()];
+                let mut has_continued = false;
+                for (end_ns, summary) in &windows {
+                    // Earlier windows only serve rates.
+                    let is_stored = *end_ns >= self.job.rollups_first_ns;
+                    if is_stored && !std::mem::replace(&mut has_continued, true) {
+                        output.resume(rollup, sums, &mut states);
                     }
-                    _ => *state,
-                };
+                    let input = summary.value(output.aggregation);
+                    let value = input.and_then(|one| {
+                        transform::run(&rollup.transforms, &mut states, *end_ns, one)
+                    });
+                    if let Some(next) = next {
+                        // A window that lost all its samples is empty in the next rollup as well.
+                        let part = Summary::of(value.map(|value| (*end_ns, value)));
+                        merge_window(&mut self.rollups[next].windows, *end_ns, &part);
+                    }
+                    if !is_stored {
+                        continue;
+                    }
+                    for (at, series) in &output.hidden_sums {
+                        let sum = input.and(states[*at].previous()).map(|(_, sum)| sum);
+                        store(series, *end_ns, sum, Some(&mut *sums), out);
+                    }
+                    let Some(series) = &output.stored else { continue };
+                    store(series, *end_ns, value, continues(rollup).then_some(&mut *sums), out);
+                    let zero_after = transform::zero_after(&rollup.transforms, self.job.resolution);
+                    if let Some(after) = zero_after.filter(|_| value.is_some()) {
+                        store(series, end_ns.saturating_add(after.0), Some(0.0), None, out);
+                    }
+                }
             }
         }
+    }
+}
+
+impl RollupOutput {
+    /// The series whose last values the transformations continue from.
+    fn continued(&self, rollup: &Rollup) -> impl Iterator<Item = &StoredSeries> {
+        let stored = self.stored.as_ref().filter(|_| continues(rollup));
+        stored.into_iter().chain(self.hidden_sums.iter().map(|(_, series)| series))
     }
 
-    fn values(
-        &mut self,
-        (resolution, end_ns, pass): (Span, i64, Pass),
-        sum: &Summary,
-        namespace: Option<NamespaceId>,
-        out: &mut WindowValues,
-    ) -> u64 {
-        let mut made = 0;
-        for (aggregation, labels, stage) in &mut self.outputs {
-            let value = sum.value(*aggregation).and_then(|value| match stage {
-                Some(stage) => stage.run(end_ns, value),
-                None => Some(value),
-            });
-            if let Some(next) = &self.next {
-                // A window that lost all its samples is empty in the next rollup as well.
-                if value.is_some() || pass != Pass::Closing {
-                    let summary = Summary::of(value.map(|value| (end_ns, value)));
-                    out.parts.push(RollupPart { key: Arc::clone(next), end_ns, summary });
+    /// Sets the states for the first window that is stored.
+    fn resume(&self, rollup: &Rollup, sums: &StoredSums, states: &mut [TransformState]) {
+        for (at, (transform, state)) in rollup.transforms.iter().zip(states).enumerate() {
+            let last = match transform {
+                Transform::Add => {
+                    let hidden = self.hidden_sums.iter().find(|(position, _)| *position == at);
+                    let series = hidden.map(|(_, series)| series).or(self.stored.as_ref());
+                    series.and_then(|series| sums.get(series)).copied()
                 }
-                continue;
-            }
-            let Some(namespace) = namespace.filter(|_| end_ns >= pass.first_ns()) else { continue };
-            let Some(value) = value else {
-                if pass != Pass::Closing {
-                    out.lose(namespace, labels.as_bytes(), end_ns);
+                // If there was an earlier value, it is unknown: the first window has no increase.
+                Transform::Increase if state.previous().is_none() => {
+                    let stored = self.continued(rollup).find_map(|series| sums.get(series));
+                    stored.map(|(end_ns, _)| (*end_ns, f64::INFINITY))
                 }
-                continue;
+                _ => continue,
             };
-            out.store(namespace, labels.as_bytes(), end_ns, value);
-            made += 1;
-            let transforms = stage.as_ref().map_or(&[][..], |stage| &stage.transforms);
-            if let Some(after) = transform::zero_after(transforms, resolution) {
-                out.store(namespace, labels.as_bytes(), end_ns.saturating_add(after.0), 0.0);
-            }
+            *state = last.map(|(ns, value)| TransformState::after(ns, value)).unwrap_or_default();
         }
-        made
     }
+}
+
+/// Whether the values of a rollup depend on its last stored one.
+fn continues(rollup: &Rollup) -> bool {
+    rollup.transforms.last() == Some(&Transform::Add)
+        || rollup.transforms.contains(&Transform::Increase)
+}
+
+/// Stores a window's value, also in `sums`, or removes it.
+fn store(
+    series: &StoredSeries,
+    end_ns: i64,
+    value: Option<f64>,
+    sums: Option<&mut StoredSums>,
+    out: &mut WindowValues,
+) {
+    let Some(value) = value else { return out.lose(series.0, series.1.as_bytes(), end_ns) };
+    out.store(series.0, series.1.as_bytes(), end_ns, value);
+    if let Some(sums) = sums {
+        match sums.get_mut(series) {
+            Some(last) => *last = (end_ns, value),
+            None => drop(sums.insert(series.clone(), (end_ns, value))),
+        }
+    }
+}
+
+/// The labels of the hidden series for the running sum at position `at` of a rollup. They are
+/// stored, so they must stay the same in later releases.
+fn sum_labels(labels: &Labels, policy: StoragePolicy, rollup: &Rollup, at: usize) -> Labels {
+    let mut bytes = Vec::new();
+    policy.write(&mut bytes);
+    rollup.write(&mut bytes);
+    let mut builder = labels.to_builder();
+    builder.set(SUM_LABEL, &format!("{:08x}-{at}", murmur3_32(0, &bytes)));
+    builder.finish()
 }

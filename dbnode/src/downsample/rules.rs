@@ -3,11 +3,13 @@
 
 use crate::namespace::Namespace;
 use m3_aggregator::Plan;
+use m3_aggregator::plan::SUM_LABEL;
 use m3_cluster::rules::{CompiledRules, Policies};
 use m3_io::time;
 use m3_metric::{Labels, NamespaceId, Span, StoragePolicy};
 use m3_shard::StoreOptions;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 
 /// Minimum retention of inputs. A sender can deliver its backlog this long after an outage and
@@ -46,11 +48,13 @@ pub struct Downsampling {
     pub written: WindowProgress,
     /// When this configuration was built, in nanoseconds since the epoch.
     pub now_ns: i64,
-    /// In a cluster, a digest of the rules and namespaces. Only nodes with equal digests cooperate.
-    pub in_cluster: Option<u32>,
+    /// A digest of the rules and namespaces. Only nodes with equal digests cooperate.
+    pub digest: u32,
+    /// This node's side of the cluster computes only the windows that start in this range.
+    pub window_starts: Range<i64>,
 }
 
-/// How far a cluster has computed the windows of a resolution.
+/// How far the windows of a resolution are computed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Progress {
     /// Where the next window begins.
@@ -85,13 +89,17 @@ impl Downsampling {
             inputs,
             written,
             now_ns: time::wall_ns(),
-            in_cluster: None,
+            digest: 0,
+            window_starts: i64::MIN..i64::MAX,
         }
     }
 
     /// What to compute and store for a series.
     #[must_use]
     pub fn plan(&self, labels: &Labels) -> Plan {
+        if labels.get(SUM_LABEL).is_some() {
+            return Plan { keep_raw: true, outputs: Vec::new() };
+        }
         self.carbon_plan(labels).unwrap_or_else(|| self.rules.of(labels).plan(labels))
     }
 
@@ -161,15 +169,7 @@ impl WindowProgress {
         self.0.get(&resolution.0).copied()
     }
 
-    /// Sets the resolutions in use. A new one starts with the window that is open at `now_ns`.
-    pub fn begin(&mut self, resolutions: &BTreeSet<Span>, now_ns: i64) {
-        self.0.retain(|resolution, _| resolutions.contains(&Span(*resolution)));
-        for resolution in resolutions {
-            self.0.entry(resolution.0).or_insert(now_ns - now_ns.rem_euclid(resolution.0));
-        }
-    }
-
-    /// How far a cluster has made the windows of `resolution`.
+    /// How far the windows of `resolution` are computed.
     #[must_use]
     pub fn progress(&self, resolution: Span) -> Option<Progress> {
         let at_ns = self.until(resolution)?;
@@ -177,14 +177,15 @@ impl WindowProgress {
         Some(Progress { until_ns: at_ns - into_ns, is_made: into_ns == 0 })
     }
 
-    /// Records a cluster's progress. Until a window is computed, it is stored as an instant inside
+    /// Records the progress. Until a window is computed, it is stored as an instant inside
     /// the first window.
     pub fn set_progress(&mut self, resolution: Span, progress: Progress) {
         self.0.insert(resolution.0, progress.until_ns + i64::from(!progress.is_made));
     }
 
-    /// Sets the resolutions in use on a cluster node, where other nodes may have started earlier.
-    pub fn join(&mut self, resolutions: &BTreeSet<Span>, now_ns: i64) {
+    /// Sets the resolutions in use. A new one starts with the window that is open at `now_ns`,
+    /// unless another node has started earlier.
+    pub fn begin(&mut self, resolutions: &BTreeSet<Span>, now_ns: i64) {
         self.0.retain(|resolution, _| resolutions.contains(&Span(*resolution)));
         for resolution in resolutions {
             if self.until(*resolution).is_none() {
@@ -192,12 +193,6 @@ impl WindowProgress {
                 self.set_progress(*resolution, Progress { until_ns, is_made: false });
             }
         }
-    }
-
-    /// Records that the values of all windows until `end_ns` are stored.
-    pub fn set(&mut self, resolution: Span, end_ns: i64) {
-        let known = self.0.entry(resolution.0).or_insert(end_ns);
-        *known = end_ns.max(*known);
     }
 
     /// Encodes the progress for the KV store, one line per resolution.

@@ -1,87 +1,82 @@
-//! Numbers the rollups that this core's series contribute to, so that a closing window can add to
-//! them without hashing.
+//! Numbers the rollups that this core's series contribute to, so that a job can add to them without
+//! hashing.
 
-use super::RollupKey;
+use m3_aggregator::Rollup;
+use m3_metric::StoragePolicy;
 use std::collections::HashMap;
-use std::hash::{DefaultHasher, Hash, Hasher};
-use std::sync::Arc;
+use std::rc::Rc;
 
-/// Rollups with the number of series that contribute to each.
-#[derive(Default)]
-pub(super) struct Targets {
-    keys: Vec<Option<(Arc<RollupKey>, u32)>>,
-    /// For each number, what the rollup finally goes into ([`final_of`]).
-    finals: Vec<u64>,
-    number_of: HashMap<Arc<RollupKey>, u32>,
-    free: Vec<u32>,
-    /// Released numbers that a closing window may still refer to.
-    unused: Vec<u32>,
+/// A rollup for one policy.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct RollupKey {
+    pub(super) policy: StoragePolicy,
+    pub(super) rollup: Rollup,
 }
 
-/// A hash of the stored rollup that `key` ends in, which may be `key` itself. Rollups with equal
-/// hashes need the values of each other's series.
-pub(super) fn final_of(key: &RollupKey) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    (key.policy, key.rollup.last()).hash(&mut hasher);
-    hasher.finish()
+/// A numbered rollup.
+pub(super) struct NumberedRollup {
+    pub(super) key: Rc<RollupKey>,
+    /// [`Rollup::has_rates`].
+    pub(super) has_rates: bool,
+    /// How many series contribute to it.
+    users: u32,
+}
+
+/// Rollups by their numbers.
+#[derive(Default)]
+pub(super) struct Targets {
+    all: Vec<Option<NumberedRollup>>,
+    number_of: HashMap<Rc<RollupKey>, u32>,
+    free: Vec<u32>,
+    has_unused: bool,
+    /// Shared with the running jobs, which may refer to any number.
+    pins: Rc<()>,
 }
 
 impl Targets {
     /// The number of a rollup, counting one more series as its user.
     pub(super) fn claim(&mut self, key: RollupKey) -> u32 {
         if let Some(number) = self.number_of.get(&key) {
-            if let Some((_, users)) = &mut self.keys[*number as usize] {
-                *users += 1;
-            }
+            self.all[*number as usize].iter_mut().for_each(|known| known.users += 1);
             return *number;
         }
-        let final_rollup = final_of(&key);
-        let key = Arc::new(key);
+        let (has_rates, key) = (key.rollup.has_rates(), Rc::new(key));
         let number = self.free.pop().unwrap_or_else(|| {
-            self.keys.push(None);
-            self.finals.push(0);
-            u32::try_from(self.keys.len() - 1).expect("there are fewer than series")
+            self.all.push(None);
+            u32::try_from(self.all.len() - 1).expect("there are fewer than series")
         });
-        self.keys[number as usize] = Some((Arc::clone(&key), 1));
-        self.finals[number as usize] = final_rollup;
-        self.number_of.insert(key, number);
+        self.number_of.insert(Rc::clone(&key), number);
+        self.all[number as usize] = Some(NumberedRollup { key, has_rates, users: 1 });
         number
     }
 
     /// Counts one series less as a user of a rollup.
     pub(super) fn release(&mut self, number: u32) {
-        let Some(Some((key, users))) = self.keys.get_mut(number as usize) else { return };
-        *users -= 1;
-        if *users == 0 {
-            self.number_of.remove(key);
-            self.unused.push(number);
-        }
+        let Some(Some(known)) = self.all.get_mut(number as usize) else { return };
+        known.users -= 1;
+        self.has_unused |= known.users == 0;
     }
 
-    /// Makes released numbers available again. No window may be closing.
-    pub(super) fn reuse(&mut self) {
-        for number in self.unused.drain(..) {
-            self.keys[number as usize] = None;
-            self.free.push(number);
+    /// Keeps all numbers valid until the result is dropped. First frees those without users, unless
+    /// they are pinned already.
+    pub(super) fn pin(&mut self) -> Rc<()> {
+        if Rc::strong_count(&self.pins) == 1 && std::mem::take(&mut self.has_unused) {
+            for (number, entry) in (0..).zip(&mut self.all) {
+                if let Some(unused) = entry.take_if(|known| known.users == 0) {
+                    self.number_of.remove(&unused.key);
+                    self.free.push(number);
+                }
+            }
         }
+        Rc::clone(&self.pins)
     }
 
     /// How many numbers there are, used or not.
     pub(super) const fn len(&self) -> usize {
-        self.keys.len()
+        self.all.len()
     }
 
-    /// What the rollup with this number finally goes into ([`final_of`]).
-    pub(super) fn final_of(&self, number: u32) -> Option<u64> {
-        self.finals.get(number as usize).copied()
-    }
-
-    pub(super) fn key(&self, number: u32) -> Option<&Arc<RollupKey>> {
-        self.keys.get(number as usize)?.as_ref().map(|(key, _)| key)
-    }
-
-    /// The rollups in the order of their numbers.
-    pub(super) fn keys(&self) -> impl Iterator<Item = Option<&Arc<RollupKey>>> {
-        self.keys.iter().map(|entry| entry.as_ref().map(|(key, _)| key))
+    pub(super) fn get(&self, number: u32) -> Option<&NumberedRollup> {
+        self.all.get(number as usize)?.as_ref()
     }
 }

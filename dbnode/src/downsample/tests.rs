@@ -1,6 +1,6 @@
 //! The downsampler with a store, without a node around them.
 
-mod clustered;
+mod jobs;
 
 use super::*;
 use crate::namespace::Namespace;
@@ -8,10 +8,12 @@ use m3_aggregator::{Rollup, Rules, RulesDocument};
 use m3_cluster::rules::{CompiledRules, Policies};
 use m3_io::CoreId;
 use m3_metric::labels::iter_canonical;
-use m3_metric::{Labels, NamespaceId, SeriesOrdinal, StoragePolicy, Timestamp, WriteBatch};
+use m3_metric::{
+    Labels, Matcher, NamespaceId, SeriesOrdinal, StoragePolicy, Timestamp, WriteBatch,
+};
 use m3_shard::commitlog::Payload;
 use m3_shard::series::AggregateMode;
-use m3_shard::{CoreStore, StoreOptions, StoreOutcome};
+use m3_shard::{CoreStore, ReadBuffer, StoreOptions, StoreOutcome};
 use std::collections::BTreeMap;
 
 const SOURCE: NamespaceId = NamespaceId(0);
@@ -41,8 +43,53 @@ struct Node {
     store: CoreStore,
     downsampler: Downsampler,
     payload: Payload,
-    /// The values that were stored, by names and ends.
-    sums: BTreeMap<String, BTreeMap<i64, f64>>,
+    values: Values,
+    /// The last window that was computed.
+    computed: i64,
+    /// The time of the newest sample.
+    newest_ns: Option<i64>,
+}
+
+/// The values that were stored, by series and ends.
+type Values = BTreeMap<(NamespaceId, Labels), BTreeMap<i64, f64>>;
+
+/// The job for the windows that end so many minutes after the beginning.
+fn job(first: i64, last: i64) -> WindowJob {
+    WindowJob {
+        resolution: Span(MINUTE),
+        first_ns: BEGIN + first * MINUTE,
+        last_ns: BEGIN + last * MINUTE,
+        reach_ns: BEGIN + last * MINUTE,
+        inputs_first_ns: i64::MIN,
+        rollups_first_ns: BEGIN + first * MINUTE,
+        is_recompute: false,
+        is_every: true,
+        changed: Vec::new(),
+    }
+}
+
+/// Adds the rollups of `shares` to `out`, and all of `out` to `values`.
+fn combine(
+    (config, job): (&Downsampling, &WindowJob),
+    shares: &[RollupShare],
+    out: &mut WindowValues,
+    values: &mut Values,
+) {
+    let (combiner, mut sums) = (RollupCombiner::new(config, job, shares), StoredSums::default());
+    for (namespace, all) in combiner.wanted(&sums) {
+        for series in all.into_iter().map(|labels| (namespace, labels)) {
+            let last = values.get(&series).and_then(|all| all.range(..job.first_ns).last());
+            sums.extend(last.map(|(end_ns, sum)| (series, (*end_ns, *sum))));
+        }
+    }
+    combiner.finish(&mut sums, out);
+    for (namespace, batch) in &out.stored {
+        for sample in batch.samples.as_slice() {
+            let series = (*namespace, Labels::from_canonical(batch.labels_of(sample)));
+            let value = f64::from_bits(sample.value_bits);
+            values.entry(series).or_default().insert(sample.timestamp.0, value);
+        }
+    }
 }
 
 impl Node {
@@ -52,7 +99,14 @@ impl Node {
         let options = namespace(SOURCE, None).options;
         store.set_namespaces(&[(SOURCE, options), (AGGREGATED, options), (INPUTS, options)]);
         let (downsampler, payload) = (Downsampler::new(SHARDS), Payload::default());
-        let mut node = Self { store, downsampler, payload, sums: BTreeMap::new() };
+        let mut node = Self {
+            store,
+            downsampler,
+            payload,
+            values: Values::new(),
+            computed: 0,
+            newest_ns: None,
+        };
         node.set_rules(rules);
         node
     }
@@ -66,10 +120,12 @@ impl Node {
         let config =
             Downsampling::new(rules, &all, (SOURCE, Some(INPUTS)), WindowProgress::default());
         assert_eq!(config.policies(), policies);
-        self.downsampler.set(Arc::new(config), BEGIN);
+        let digest = self.downsampler.config.digest + 1;
+        self.downsampler.set(Arc::new(Downsampling { digest, ..config }), BEGIN);
         let source = self.store.namespace_mut(SOURCE).unwrap();
         source.set_aggregate_mode(AggregateMode::ByRoute);
         source.forget_routes(source.ordinals());
+        self.downsampler.end_review(self.downsampler.pending_review().unwrap(), self.newest_ns);
     }
 
     /// Writes a sample of the series `name`, so many seconds after the beginning.
@@ -79,6 +135,7 @@ impl Node {
         let series = batch.series(&labels).unwrap();
         let ts_ns = BEGIN + second * 1_000_000_000;
         batch.append(series, Timestamp(ts_ns), value);
+        self.newest_ns = self.newest_ns.max(Some(ts_ns));
         let source = self.store.namespace_mut(SOURCE).unwrap();
         let mut written = source.write(batch.samples.whole(), &batch.buffer, &mut self.payload);
         let Self { store, downsampler, payload, .. } = self;
@@ -88,104 +145,90 @@ impl Node {
 
     /// The values of the windows that end until so many minutes after the beginning.
     fn close(&mut self, minutes: i64) -> Vec<Row> {
-        let mut out = WindowValues::default();
-        let until_ns = BEGIN + minutes * MINUTE;
-        while let Some(mut closing) = self.downsampler.close(Span(MINUTE), until_ns) {
-            assert_eq!(closing.doubtful(), Vec::<u32>::new());
-            while self.downsampler.values(&mut closing, &self.store, 2, &mut out) {}
-            let parts = self.downsampler.end(closing);
-            self.send(parts, (1, Pass::Closing));
-        }
-        self.roll_up(until_ns, Pass::Closing, &mut out);
-        for (name, minute, value) in written(&out) {
-            self.sums.entry(name).or_default().insert(BEGIN + minute * MINUTE, value);
-        }
+        let newest_ns = self.newest_ns.unwrap_or(i64::MIN);
+        self.downsampler.close(Span(MINUTE), BEGIN + minutes * MINUTE, newest_ns);
+        let first = std::mem::replace(&mut self.computed, minutes) + 1;
+        let out =
+            if first <= minutes { self.run(&job(first, minutes)) } else { Default::default() };
+        while self.downsampler.retire(Span(MINUTE)) {}
         written(&out)
     }
 
-    fn roll_up(&mut self, until_ns: i64, pass: Pass, out: &mut WindowValues) {
-        for stage in 1.. {
-            self.downsampler.roll_up(Span(MINUTE), until_ns, (stage, pass), out);
-            let parts = std::mem::take(&mut out.parts);
-            if parts.is_empty() {
-                return;
+    /// Runs a job as a standalone node does.
+    fn run(&mut self, job: &WindowJob) -> WindowValues {
+        let (mut out, config) = (WindowValues::default(), Arc::clone(self.downsampler.config()));
+        let mut builder = self.downsampler.begin_job(job).unwrap();
+        let (past, mut selector) =
+            (self.downsampler.use_cache(&mut builder, None), job.selector(&config));
+        if past.is_some() {
+            while self.downsampler.add_cached(&mut builder, (&self.store, None), &mut out).unwrap()
+            {
             }
-            self.send(parts, (stage + 1, pass));
+            selector = builder.next_pass();
         }
+        for look in [Lookback::Near, Lookback::Far] {
+            let Some(matchers) = selector else { break };
+            builder.look = look;
+            self.read(&mut builder, &matchers, |_| true, &mut out);
+            selector = builder.next_pass();
+        }
+        let shares = self.downsampler.shares(&mut builder).unwrap();
+        let shares = RollupShare::join(past.unwrap_or_default(), shares);
+        self.downsampler.keep_shares(&builder, None, &shares);
+        combine((&config, job), &shares, &mut out, &mut self.values);
+        out
     }
 
-    fn send(&mut self, parts: Vec<RollupPart>, (stage, pass): (u32, Pass)) {
-        self.downsampler.receive(SentParts { from: CoreId(0), stage, pass, parts });
+    /// Makes a pass over the stored series whose ordinals it `serves`.
+    fn read(
+        &mut self,
+        builder: &mut WindowBuilder<'_>,
+        matchers: &[Matcher],
+        serves: impl Fn(u32) -> bool,
+        out: &mut WindowValues,
+    ) {
+        let (from_ns, to_ns) = builder.job.range_ns(self.downsampler.config(), builder.look);
+        let matchers = m3_index::Matchers::compile(matchers).unwrap();
+        for store in [SOURCE, INPUTS].map(|namespace| self.store.namespace(namespace).unwrap()) {
+            for series in store.search(&matchers, from_ns, to_ns).iter().filter(|one| serves(one.0))
+            {
+                let (mut buffer, labels) = (ReadBuffer::default(), store.labels(series));
+                store.read(series, from_ns, to_ns, &mut buffer).unwrap();
+                let samples = buffer.runs.times().iter().zip(buffer.runs.values());
+                let samples: Vec<_> = samples.map(|(ts_ns, value)| (*ts_ns, *value)).collect();
+                if !samples.is_empty() && self.downsampler.is_needed(builder, &labels) {
+                    self.downsampler.add_stored(builder, &labels, &samples, out);
+                }
+            }
+        }
+        if builder.look == Lookback::Near {
+            self.downsampler.add_emptied(builder, |_| true, out);
+        }
     }
 
     /// The values of windows whose samples have changed, of those that end until so many minutes
     /// after the beginning; and the windows that have none any more.
     fn recompute(&mut self, minutes: i64) -> (Vec<Row>, Vec<(String, i64)>) {
-        let (closed_ns, resolution) = (BEGIN + minutes * MINUTE, Span(MINUTE));
+        let closed_ns = BEGIN + minutes * MINUTE;
         let now_ns = closed_ns + 3600 * MINUTE;
         let (mut made, mut lost) = (Vec::new(), Vec::new());
-        while let Some(place) = self.downsampler.waiting(now_ns).due {
-            let taken = self.downsampler.take_late(place, closed_ns, now_ns).unwrap();
-            let until_ns = closed_ns.min(place.0 + WINDOWS_AT_ONCE * MINUTE);
-            let whole = taken.whole.unwrap();
-            let again = Arc::new(RecomputeJob {
-                resolution,
-                first_ns: whole.first_ns,
-                last_ns: whole.last_ns.min(until_ns),
-                reach_ns: whole.reach_ns.min(until_ns),
-                remembers: whole.reach_ns > whole.last_ns,
-                closed_ns,
-                inputs_first_ns: i64::MIN,
-                rollups_first_ns: i64::MIN,
-                is_every: taken.is_every,
-                has_losses: whole.has_losses,
-                rollups: taken.rollups,
-            });
-            let out = self.make_part(&again);
+        while let Some(range) = self.downsampler.waiting(now_ns).due {
+            let DirtyChanges { whole, is_every, changed } =
+                self.downsampler.take_late(range, &self.store, now_ns).unwrap();
+            let (whole, until_ns) =
+                (whole.unwrap(), closed_ns.min(range.0 + WINDOWS_AT_ONCE * MINUTE));
+            let minute = |end_ns: i64| (end_ns.min(until_ns) - BEGIN) / MINUTE;
+            let windows = job((whole.first_ns - BEGIN) / MINUTE, minute(whole.last_ns));
+            let reach_ns = whole.reach_ns.min(until_ns);
+            let out =
+                self.run(&WindowJob { reach_ns, is_recompute: true, is_every, changed, ..windows });
             made.extend(written(&out));
-            let row = |((_, labels), ends): (&(NamespaceId, Vec<u8>), &Vec<i64>)| {
-                let minutes = ends.iter().map(|end_ns| (end_ns - BEGIN) / MINUTE);
-                minutes.map(|minute| (name_of(labels), minute)).collect::<Vec<_>>()
-            };
-            lost.extend(out.lost.iter().flat_map(row));
-            self.downsampler.end_late(resolution, Some((until_ns, closed_ns)));
+            for ((_, labels), ends) in out.lost.iter().filter(|((to, _), _)| *to == AGGREGATED) {
+                lost.extend(ends.iter().map(|end_ns| (name_of(labels), minute(*end_ns))));
+            }
+            self.downsampler.end_late(Span(MINUTE), Some((until_ns, closed_ns)));
         }
         (made, lost)
-    }
-
-    fn make_part(&mut self, again: &Arc<RecomputeJob>) -> WindowValues {
-        let mut out = WindowValues::default();
-        let mut piece = self.downsampler.begin_recompute(again).unwrap();
-        let (from_ns, to_ns) = again.range_ns();
-        for namespace in [SOURCE, INPUTS] {
-            let store = self.store.namespace(namespace).unwrap();
-            for series in store.ordinals() {
-                let mut buffer = ReadBuffer::default();
-                store.read(SeriesOrdinal(series), from_ns, to_ns, &mut buffer).unwrap();
-                let labels = store.labels(SeriesOrdinal(series));
-                let samples = buffer.runs.times().iter().zip(buffer.runs.values());
-                let samples: Vec<_> = samples.map(|(ts_ns, value)| (*ts_ns, *value)).collect();
-                if !samples.is_empty() && self.downsampler.is_needed(&piece, &labels) {
-                    self.downsampler.recompute_series(&mut piece, &labels, &samples, &mut out);
-                }
-            }
-        }
-        let parts = self.downsampler.finish_recompute(piece, &self.store, &mut out);
-        let pass = Pass::Recompute { first_ns: again.first_ns, closed_ns: again.closed_ns };
-        self.send(parts, (1, pass));
-        for (key, first_ns, series) in self.downsampler.sums_to_continue(again.resolution, pass) {
-            let before = |labels: &Labels| {
-                let ends = self.sums.get(&name_of(labels.as_bytes()))?.range(..first_ns);
-                ends.last().map(|(end_ns, sum)| (*end_ns, *sum))
-            };
-            let stored = series.iter().map(before).collect();
-            self.downsampler.continue_sums(&key, stored, pass);
-        }
-        self.roll_up(again.until_ns(), pass, &mut out);
-        for (name, minute, value) in written(&out) {
-            self.sums.entry(name).or_default().insert(BEGIN + minute * MINUTE, value);
-        }
-        out
     }
 
     fn series_in(&self, namespace: NamespaceId) -> Vec<String> {
@@ -219,6 +262,7 @@ fn a_window_has_its_value_at_its_end() {
     assert_eq!(node.close(2), [("up".to_owned(), 1, 59.0), ("up".to_owned(), 2, 119.0)]);
     assert_eq!(node.close(2), []);
     assert_eq!(node.close(9), [("up".to_owned(), 3, 149.0)]);
+    assert_eq!(node.downsampler.stats(BEGIN).read_series, 0, "no window was in doubt");
 }
 
 #[test]
@@ -333,6 +377,32 @@ fn running_sums_are_right_from_a_late_sample_to_the_next_window() {
 }
 
 #[test]
+fn running_sums_of_single_series_continue_after_a_restart_and_a_late_sample() {
+    let sums = rules(
+        r#"{"rollupRules":[{"name":"most","filter":"__name__:count*","transforms":[
+            {"transform":{"type":"Increase"}},{"transform":{"type":"Add"}},
+            {"rollup":{"metricName":"most","groupBy":["a"],"aggregations":["Max"]}}],
+            "storagePolicies":[{"resolution":"1m","retention":"6h"}]}]}"#,
+    );
+    let mut node = Node::new(&sums);
+    let most =
+        |rows: Vec<Row>| Vec::from_iter(rows.iter().filter(|row| row.0 == "most").map(|row| row.2));
+    for (name, second, value) in [("count_1", 10, 5.0), ("count_2", 10, 7.0), ("count_1", 70, 9.0)]
+    {
+        node.write(name, second, value);
+    }
+    assert_eq!(most(node.close(2)), [7.0, 9.0]);
+    node.downsampler = Downsampler::new(SHARDS);
+    node.set_rules(&sums);
+    // The counter is reset, and counts on.
+    node.write("count_1", 130, 1.0);
+    node.write("count_1", 190, 3.0);
+    assert_eq!(most(node.close(4)), [9.0, 11.0]);
+    node.write("count_1", 80, 20.0);
+    assert_eq!(most(node.recompute(4).0), [20.0, 20.0, 22.0]);
+}
+
+#[test]
 fn windows_that_lost_their_samples_lose_their_values() {
     let mut node = Node::new(&rules(
         r#"{"rollupRules":[{"name":"most","filter":"__name__:pod*",
@@ -380,7 +450,7 @@ fn no_dirty_window_is_lost_at_the_memory_bound() {
         node.downsampler.late.note(level, slot, extent, now_ns);
     }
     let place = node.downsampler.waiting(now_ns + 100 * MINUTE).due.unwrap();
-    let taken = node.downsampler.take_late(place, BEGIN + MINUTE, now_ns + 100 * MINUTE).unwrap();
+    let taken = node.downsampler.take_late(place, &node.store, now_ns + 100 * MINUTE).unwrap();
     assert!(taken.is_every);
     assert_eq!(taken.whole.unwrap().first_ns, BEGIN - 200 * MINUTE);
 }
@@ -461,6 +531,7 @@ fn a_series_with_samples_in_an_open_window_is_not_idle() {
     let now_ns = BEGIN + (hour + 61) * 1_000_000_000;
     assert_eq!(node.downsampler.forget_idle(now_ns), Vec::<u32>::new());
     assert_eq!(node.close(61), [("hourly".to_owned(), 61, 2.0)]);
+    node.close(62);
     let ordinals = node.downsampler.forget_idle(now_ns + 2 * hour * 1_000_000_000);
     assert_eq!((ordinals, node.downsampler.stats(BEGIN).series), (vec![0], 0));
 }
@@ -471,8 +542,9 @@ fn deleted_samples_leave_open_windows() {
     node.write("up", 10, 1.0);
     let labels = node.store.namespace(SOURCE).unwrap().labels(SeriesOrdinal(0)).to_vec();
     node.downsampler.samples_are_deleted(&labels);
-    let closing = node.downsampler.close(Span(MINUTE), BEGIN + MINUTE).unwrap();
-    assert_eq!(closing.doubtful(), [0]);
+    let source = node.store.namespace_mut(SOURCE).unwrap();
+    source.delete(&[0], (BEGIN, BEGIN + MINUTE), &mut node.payload).unwrap();
+    assert_eq!(node.close(1), []);
 }
 
 #[test]
@@ -486,10 +558,7 @@ fn windows_reopen_after_the_clock_was_ahead() {
     // Its window is closed, and then open again.
     node.write("up", 130, 2.0);
     assert_eq!(node.close(2), []);
-    // Samples may have come for this one while the clock was ahead.
-    assert_eq!(node.recompute(2), (vec![row("up", 2, 1.0)], vec![]));
-    assert_eq!(node.close(3), []);
-    assert_eq!(node.recompute(3), (vec![row("up", 3, 2.0)], vec![]));
+    assert_eq!(node.close(3), [row("up", 3, 2.0)]);
 }
 
 #[test]
@@ -499,24 +568,25 @@ fn rollups_that_nobody_contributes_to_give_their_numbers_back() {
         let labels = Labels::from_pairs([("__name__", name)]).unwrap();
         let (aggregations, transforms, next) = Default::default();
         let policy = StoragePolicy { resolution_ns: MINUTE, retention_ns: MINUTE };
-        RollupKey::new(policy, Rollup { labels, aggregations, transforms, next }, SHARDS)
+        targets::RollupKey { policy, rollup: Rollup { labels, aggregations, transforms, next } }
     };
     assert_eq!([targets.claim(key("a")), targets.claim(key("b"))], [0, 1]);
     assert_eq!(targets.claim(key("a")), 0);
     targets.release(0);
-    targets.reuse();
+    let pin = targets.pin();
     assert_eq!(targets.claim(key("c")), 2);
     targets.release(0);
-    assert_eq!(targets.claim(key("d")), 3, "a window that is closing may mean the number");
-    targets.reuse();
+    drop(targets.pin());
+    assert_eq!(targets.claim(key("d")), 3, "a running job may mean the number");
+    drop(pin);
+    drop(targets.pin());
     assert_eq!((targets.claim(key("e")), targets.len()), (0, 4));
 }
 
 #[test]
 fn window_progress_round_trips() {
     let mut written = WindowProgress::default();
-    written.set(Span(MINUTE), BEGIN);
-    written.set(Span(MINUTE), BEGIN - MINUTE);
+    written.set_progress(Span(MINUTE), Progress { until_ns: BEGIN, is_made: true });
     assert_eq!(written.until(Span(MINUTE)), Some(BEGIN));
     assert_eq!(WindowProgress::decode(&written.encode()), Some(written));
     assert_eq!(WindowProgress::decode(b"1 x"), None);

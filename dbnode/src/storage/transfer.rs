@@ -12,6 +12,7 @@ use super::compact::Compactor;
 use super::files::BlockFiles;
 use super::flush::FlushManager;
 use super::state::CoreState;
+use super::windows::WindowManager;
 use crate::replica::Period;
 use crate::replica::cache::DigestKey;
 use m3_metric::ShardSet;
@@ -54,6 +55,7 @@ pub struct Transfers {
     files: Rc<BlockFiles>,
     flusher: Rc<FlushManager>,
     compactor: Rc<Compactor>,
+    windows: Rc<WindowManager>,
     offers: Rc<RefCell<BTreeMap<u64, Rc<send::OpenOffer>>>>,
     last_offer: Cell<u64>,
     /// Received files have samples up to this time, which memory never had.
@@ -66,10 +68,11 @@ impl Transfers {
         files: Rc<BlockFiles>,
         flusher: Rc<FlushManager>,
         compactor: Rc<Compactor>,
+        windows: Rc<WindowManager>,
     ) -> Self {
         let (offers, last_offer) = Default::default();
         let received_until_ns = Cell::new(i64::MIN);
-        Self { state, files, flusher, compactor, offers, last_offer, received_until_ns }
+        Self { state, files, flusher, compactor, windows, offers, last_offer, received_until_ns }
     }
 
     fn own_part(&self) -> ShardRange {

@@ -14,8 +14,7 @@ use m3_cluster::kv::etcd::EtcdKv;
 use m3_cluster::kv::file::FileKv;
 use m3_cluster::kv::{Change, ClusterId, Compare, identity};
 use m3_cluster::placement::Placement;
-use m3_cluster::rules::CurrentRules;
-use m3_cluster::{AdminError, Error, Kv, Scope, Service};
+use m3_cluster::{Error, Kv, Scope, Service};
 use m3_dbnode::catalog::NUMBERS_KEY;
 use m3_shard::commitlog::Ack;
 
@@ -30,11 +29,6 @@ pub(in crate::node) enum FoundingError {
          environment (db.discovery.m3dbCluster.env) or an empty etcd, for all nodes"
     )]
     EtcdInUse { etcd: String, environment: String, what: String },
-    #[error(
-        "a cluster cannot evaluate a rule of this node: {0}. Start the node standalone, and change \
-         or delete the rule"
-    )]
-    Rule(AdminError),
     #[error("etcd was changed while the command wrote to it: run the command again")]
     Conflict,
     #[error("{0}. The node is still standalone, and the command can be repeated")]
@@ -75,7 +69,6 @@ impl Founding<'_> {
     pub(in crate::node) async fn check(&self) -> Result<ClusterId, FoundingError> {
         let own = self.open_own().await?;
         Membership::check_standalone(&own).await?;
-        CurrentRules::load(&own).await?.check_for_cluster().map_err(FoundingError::Rule)?;
         let etcd = self.connect(None).await?;
         self.check_unused(&own, &etcd).await?;
         Ok(etcd.identity().await?)

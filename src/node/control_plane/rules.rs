@@ -166,12 +166,12 @@ impl ControlPlane {
         }
     }
 
-    /// How far the cluster has computed windows, as far as this node has recorded it.
+    /// How far windows are computed, as far as this node has recorded it.
     pub(in crate::node) fn progress(&self, resolution: Span) -> Option<Progress> {
         self.written.borrow().progress(resolution)
     }
 
-    /// Records how far the cluster has computed windows.
+    /// Records how far windows are computed.
     pub(in crate::node) async fn record_progress(&self, resolution: Span, progress: Progress) {
         if self.progress(resolution).is_none_or(|recorded| recorded == progress) {
             return;

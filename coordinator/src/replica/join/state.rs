@@ -73,7 +73,7 @@ impl Replica {
     ) -> Result<(), ReplicaError> {
         let resolutions = self.node.catalog().downsampling.resolutions();
         for resolution in &resolutions {
-            let poll = self.cluster.poll(*resolution).await.map_err(ReplicaError::storage)?;
+            let poll = self.windows.poll(*resolution).await.map_err(ReplicaError::storage)?;
             if let Some(node) = leaving.iter().find(|node| !poll.nodes.contains_key(**node)) {
                 return Err(ReplicaError::OwnerDown { node: Arc::clone(node) });
             }

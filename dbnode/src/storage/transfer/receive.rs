@@ -147,6 +147,9 @@ impl Transfers {
             store.volumes_mut().found(stored.files.clone());
             is_freed
         };
+        if self.state.catalog().downsampling.is_made_of(block.namespace) {
+            self.windows.with_downsampler(|downsampler| downsampler.doubt_until(stored.last_ns));
+        }
         let last_ns = stored.last_ns.min(self.state.now_ns());
         self.received_until_ns.update(|until_ns| until_ns.max(last_ns));
         self.state.note_change();

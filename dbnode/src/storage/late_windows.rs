@@ -1,69 +1,34 @@
-//! Recomputes closed windows from stored samples, and persists which windows are dirty before a
-//! late sample is acknowledged.
+//! Persists which windows are dirty, before a late sample or a deletion is acknowledged.
 
 use super::find::{FileRows, Purpose};
-use super::peer_series::Scope;
 use super::windows::WindowManager;
-use crate::catalog::Source;
-use crate::downsample::{DirtyRecord, RecomputeJob, RecomputeState, RollupPart, WindowValues};
-use crate::error::{FetchError, RecomputeError};
+use crate::downsample::DirtyRecord;
+use crate::error::FetchError;
 use crate::request::{Destination, LateRequest, LateResponse, Origin};
 use m3_io::{file, time};
 use m3_metric::{Matcher, NamespaceId, Samples, SeriesOrdinal};
 use m3_shard::ReadBuffer;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::Duration;
 
 /// The directory with one dirty-window file per core, in the data directory.
 const DIR: &str = "late-windows";
 /// Larger files are not read.
 const FILE_BYTES_MAX: u64 = 1 << 30;
-const VALUES_AT_ONCE: usize = 4096;
-/// Timeout for reading the series of one recomputation.
+/// Timeout for finding the series that a deletion affects.
 const READ_MAX: Duration = Duration::from_secs(3600);
 
 impl WindowManager {
-    /// Runs this core's part of a recomputation: passes values to `deliver` for storing, and
-    /// returns the core's rollup parts. Can be retried after an error.
-    pub async fn recompute<E>(
-        &self,
-        job: &Arc<RecomputeJob>,
-        mut deliver: impl AsyncFnMut(WindowValues) -> Result<(), E>,
-    ) -> Result<Vec<RollupPart>, RecomputeError<E>> {
-        loop {
-            let job_state = self.downsampler.borrow_mut().begin_recompute(job);
-            let Some(mut job_state) = job_state else { return Ok(Vec::new()) };
-            let Err(error) = self.read_for_recompute(&mut job_state, &mut deliver).await else {
-                let mut values = WindowValues::default();
-                let parts = self.with_downsampler(|downsampler| {
-                    downsampler.finish_recompute(job_state, &self.state.store.borrow(), &mut values)
-                });
-                deliver(values).await.map_err(RecomputeError::Store)?;
-                return Ok(parts);
-            };
-            self.with_downsampler(|downsampler| downsampler.abort_recompute(&job_state));
-            // Quarantine corrupt files and read the rest again.
-            let mut is_corrupt = false;
-            for namespace in self.inputs_of_windows() {
-                let is_block = matches!(error, RecomputeError::Read(FetchError::Block(_)));
-                is_corrupt |= is_block && self.files.quarantine(namespace).await;
-            }
-            if !is_corrupt {
-                return Err(error);
-            }
-        }
-    }
-
     /// Handles a request of core 0 about dirty windows.
     pub async fn handle_late(&self, request: LateRequest) -> LateResponse {
         let now_ns = self.state.now_ns();
         let mut taken = None;
         match request {
             LateRequest::Look => {}
-            LateRequest::Take(place, closed_ns) => {
-                taken = self.downsampler.borrow_mut().take_late(place, closed_ns, now_ns);
+            LateRequest::Take(start_ns, resolution) => {
+                let (range, store) = ((start_ns, resolution), self.state.store.borrow());
+                taken = self.downsampler.borrow_mut().take_late(range, &store, now_ns);
             }
             LateRequest::End(resolution, made) => {
                 self.downsampler.borrow_mut().end_late(resolution, made);
@@ -77,59 +42,9 @@ impl WindowManager {
     }
 
     /// The namespaces whose samples feed windows.
-    fn inputs_of_windows(&self) -> Vec<NamespaceId> {
+    pub(super) fn inputs_of_windows(&self) -> Vec<NamespaceId> {
         let config = &self.state.catalog.borrow().downsampling;
         [config.source, config.inputs].into_iter().flatten().collect()
-    }
-
-    async fn read_for_recompute<E>(
-        &self,
-        job_state: &mut RecomputeState,
-        deliver: &mut impl AsyncFnMut(WindowValues) -> Result<(), E>,
-    ) -> Result<(), RecomputeError<E>> {
-        let selectors =
-            self.downsampler.borrow().needed_series(job_state, &self.state.store.borrow());
-        if selectors.is_empty() {
-            return Ok(());
-        }
-        let selectors: Vec<&[Matcher]> = selectors.iter().map(Vec::as_slice).collect();
-        let source =
-            |namespace| Source { namespace, resolution_ms: 0, holds_all: false, from_ms: i64::MIN };
-        let sources: Vec<_> = self.inputs_of_windows().into_iter().map(source).collect();
-        let mut budget = self.scanner.read_budget(time::now().plus(READ_MAX)).await;
-        // Otherwise a node at its memory limit would never catch up.
-        budget.ignore_memory_limit();
-        let range_ns = job_state.job().range_ns();
-        let series =
-            self.scanner.series(&sources, &selectors, range_ns.into(), Scope::default(), budget);
-        let mut series = series.await?;
-        let (mut samples, mut values) = (Vec::new(), WindowValues::default());
-        for at in 0..series.len() {
-            let is_needed = {
-                let store = self.state.store.borrow();
-                let labels = series.next_labels(&store, at);
-                labels.is_some_and(|labels| self.downsampler.borrow().is_needed(job_state, &labels))
-            };
-            if !is_needed {
-                series.skip(at).await?;
-                continue;
-            }
-            if !series.read(at).await? {
-                break;
-            }
-            samples.clear();
-            series.copy_samples(&mut samples);
-            if let Some(labels) = series.labels(&self.state.store.borrow()) {
-                let mut downsampler = self.downsampler.borrow_mut();
-                downsampler.recompute_series(job_state, &labels, &samples, &mut values);
-            }
-            if values.len() >= VALUES_AT_ONCE {
-                let stored = series.wait(deliver(std::mem::take(&mut values))).await?;
-                stored.map_err(RecomputeError::Store)?;
-            }
-        }
-        drop(series);
-        deliver(values).await.map_err(RecomputeError::Store)
     }
 
     /// Durably marks the windows dirty that a deletion is about to affect, and pauses recomputation
@@ -301,7 +216,7 @@ impl WindowManager {
     }
 
     /// Loads the dirty windows of an earlier run.
-    pub(super) async fn restore_late(&self) {
+    pub async fn restore_late(&self) {
         for other in self.own_late_files().await.unwrap_or_default() {
             let path = self.late_file(other);
             let record = match file::read_file(&path, FILE_BYTES_MAX).await {

@@ -1,0 +1,269 @@
+//! One core's part of a job: turns the windows of its series into values and rollup shares,
+//! whether their summaries come from memory or from stored samples.
+
+use super::aggregated::{Destination, WatchedOutput};
+use super::job::{NEAR_NS, merge_window, remembered_ns};
+use super::targets::{NumberedRollup, Targets};
+use super::{ChangedSeries, Downsampler, Lookback, RollupShare, WindowJob, WindowValues};
+use m3_aggregator::{Cover, Rollup, Source, Summary, TransformState, transform};
+use m3_metric::labels::iter_canonical;
+use m3_metric::{Labels, Matcher};
+use std::collections::{BTreeMap, HashSet};
+use std::rc::Rc;
+
+/// One core's state while it runs a [`WindowJob`].
+pub struct WindowBuilder<'a> {
+    pub(super) job: &'a WindowJob,
+    pub(super) level: u8,
+    /// The pass over stored samples.
+    pub look: Lookback,
+    /// [`Downsampler::version`] and [`Downsampler::changes`] at the start.
+    pub(super) version: u32,
+    pub(super) changes: u64,
+    /// The changed series that were not seen yet.
+    changed: BTreeMap<&'a [u8], &'a ChangedSeries>,
+    changed_rollups: HashSet<Rollup>,
+    /// If summaries in memory are used: the slots that have to be read instead.
+    pub(super) doubtful: Option<HashSet<u32>>,
+    /// The next slot to take from memory.
+    pub(super) next_slot: u32,
+    /// The windows of the current series.
+    pub(super) windows: Vec<(i64, Summary)>,
+    states: Vec<TransformState>,
+    /// The windows of each rollup, by its number.
+    shares: Vec<Vec<(i64, Summary)>>,
+    /// The series for the next pass.
+    pub(super) next_pass: Cover,
+    _pin: Rc<()>,
+}
+
+/// The series whose windows a builder has.
+#[derive(Clone, Copy)]
+pub(super) struct Current<'s> {
+    /// The canonical labels. From memory, only if an output is stored under them.
+    pub(super) labels: &'s [u8],
+    pub(super) outputs: &'s [WatchedOutput],
+    pub(super) is_dropped: bool,
+    /// Whether its windows are all that its rates need, however far back the last one is.
+    pub(super) is_complete: bool,
+}
+
+impl Downsampler {
+    /// Starts this core's part of a job. `None` if the resolution is unknown.
+    pub fn begin_job<'a>(&mut self, job: &'a WindowJob) -> Option<WindowBuilder<'a>> {
+        Some(WindowBuilder {
+            job,
+            level: self.level_of(job.resolution)? as u8,
+            look: Lookback::Near,
+            version: self.version,
+            changes: self.changes,
+            changed: job.changed.iter().map(|one| (one.labels.as_bytes(), one)).collect(),
+            changed_rollups: job.changed_rollups(&self.config),
+            doubtful: None,
+            next_slot: 0,
+            windows: Vec::new(),
+            states: Vec::new(),
+            shares: Vec::new(),
+            next_pass: Cover::default(),
+            _pin: self.targets.pin(),
+        })
+    }
+
+    /// Whether the job needs the stored samples of a series.
+    #[must_use]
+    pub fn is_needed(&self, builder: &WindowBuilder<'_>, labels: &[u8]) -> bool {
+        let slot = || self.by_labels.get(&self.identity(labels));
+        if let Some(doubtful) = &builder.doubtful {
+            return slot().is_some_and(|slot| doubtful.contains(slot));
+        }
+        if builder.job.is_every || builder.changed.contains_key(labels) {
+            return true;
+        }
+        let feeds_changed = |output: &WatchedOutput| match output.to {
+            Destination::Rollup(number) => {
+                self.targets.get(number).is_some_and(|target| builder.covers(target))
+            }
+            _ => false,
+        };
+        let known = slot().and_then(|slot| self.aggregated(*slot));
+        match known.filter(|known| known.version == self.version) {
+            Some(known) => known.outputs.iter().any(feeds_changed),
+            None => !builder.changed_rollups.is_empty(),
+        }
+    }
+
+    /// Adds a series with its stored `samples` (times in ns, in order).
+    pub fn add_stored(
+        &mut self,
+        builder: &mut WindowBuilder<'_>,
+        labels: &[u8],
+        samples: &[(i64, f64)],
+        out: &mut WindowValues,
+    ) {
+        let job = builder.job;
+        let start_of = |sample: &(i64, f64)| job.before(sample.0, 0);
+        let window = |samples: &[(i64, f64)]| {
+            (start_of(&samples[0]) + job.resolution.0, Summary::of(samples.iter().copied()))
+        };
+        builder.windows.clear();
+        builder.windows.extend(samples.chunk_by(|a, b| start_of(a) == start_of(b)).map(window));
+        self.stats.read_series += 1;
+        let known = self.by_labels.get(&self.identity(labels));
+        let known = known.and_then(|slot| self.aggregated(*slot));
+        if let Some(known) = known.filter(|known| known.version == self.version) {
+            let (outputs, is_dropped) = (&known.outputs[..], known.is_dropped);
+            let series = Current { labels, outputs, is_dropped, is_complete: false };
+            return builder.add(series, &self.targets, out);
+        }
+        let plan = self.config.plan(&Labels::from_canonical(labels));
+        let outputs = self.outputs(labels, &plan);
+        let is_dropped = !plan.keep_raw;
+        let series = Current { labels, outputs: &outputs, is_dropped, is_complete: false };
+        builder.add(series, &self.targets, out);
+        self.release(&outputs);
+    }
+
+    /// Ends the pass with [`Lookback::Near`]: series that this core `serves` and that have no
+    /// samples left lose their values.
+    pub fn add_emptied(
+        &mut self,
+        builder: &mut WindowBuilder<'_>,
+        serves: impl Fn(&[u8]) -> bool,
+        out: &mut WindowValues,
+    ) {
+        let unseen: Vec<&ChangedSeries> = builder.changed.values().copied().collect();
+        for gone in unseen.iter().filter(|one| one.has_losses && serves(one.labels.as_bytes())) {
+            self.add_stored(builder, gone.labels.as_bytes(), &[], out);
+        }
+    }
+
+    /// The rollup shares of a job; `None` if the rules have changed since it began.
+    #[must_use]
+    pub fn shares(&self, builder: &mut WindowBuilder<'_>) -> Option<Vec<RollupShare>> {
+        let share = |(number, windows): (u32, Vec<_>)| {
+            let key = &self.targets.get(number).filter(|_| !windows.is_empty())?.key;
+            Some(RollupShare { policy: key.policy, rollup: key.rollup.clone(), windows })
+        };
+        let shares = (0..).zip(std::mem::take(&mut builder.shares));
+        (builder.version == self.version).then(|| shares.filter_map(share).collect())
+    }
+}
+
+impl WindowBuilder<'_> {
+    /// A selector of the series that need another pass; `None` if there are none.
+    pub fn next_pass(&mut self) -> Option<Vec<Matcher>> {
+        std::mem::take(&mut self.next_pass).selector()
+    }
+
+    fn covers(&self, target: &NumberedRollup) -> bool {
+        self.job.is_every || self.changed_rollups.contains(target.key.rollup.last())
+    }
+
+    /// Computes all outputs of a series from [`Self::windows`].
+    pub(super) fn add(&mut self, series: Current<'_>, targets: &Targets, out: &mut WindowValues) {
+        let (changed, level) = (self.changed.remove(series.labels), self.level);
+        let kept_ns = if series.is_dropped { self.job.inputs_first_ns } else { i64::MIN };
+        for output in series.outputs.iter().filter(|output| output.level == level) {
+            match &output.to {
+                Destination::Itself => self.store(output, series.labels, changed, kept_ns, out),
+                Destination::Series(to) => self.store(output, to.as_bytes(), changed, kept_ns, out),
+                Destination::Rollup(number) => {
+                    if let Some(target) = targets.get(*number).filter(|one| self.covers(one)) {
+                        let has_losses = changed.is_some_and(|changed| changed.has_losses);
+                        self.share(output, (*number as usize, target), series, has_losses);
+                    }
+                }
+            }
+        }
+    }
+
+    /// Computes the values of the current series for windows from `kept_ns` on.
+    fn store(
+        &self,
+        output: &WatchedOutput,
+        labels: &[u8],
+        changed: Option<&ChangedSeries>,
+        kept_ns: i64,
+        out: &mut WindowValues,
+    ) {
+        let (job, namespace) = (self.job, output.namespace);
+        let (Lookback::Near, Source::Value(aggregation)) = (self.look, output.source) else {
+            return;
+        };
+        let (first_ns, last_ns) = match changed {
+            _ if job.is_every => (job.first_ns, job.last_ns),
+            Some(own) => (own.first_ns.max(job.first_ns), own.last_ns.min(job.last_ns)),
+            None => return,
+        };
+        let has_losses = changed.is_some_and(|changed| changed.has_losses);
+        for end_ns in job.ends(first_ns.max(kept_ns), last_ns) {
+            let at = self.windows.binary_search_by_key(&end_ns, |window| window.0).ok();
+            match at.and_then(|at| self.windows[at].1.value(aggregation)) {
+                Some(value) => out.store(namespace, labels, end_ns, value),
+                // A stale marker may have replaced the window's only sample.
+                None if has_losses || at.is_some() => out.lose(namespace, labels, end_ns),
+                None => {}
+            }
+        }
+    }
+
+    /// Adds the current series' contribution to a rollup.
+    fn share(
+        &mut self,
+        output: &WatchedOutput,
+        (number, target): (usize, &NumberedRollup),
+        series: Current<'_>,
+        has_losses: bool,
+    ) {
+        let job = self.job;
+        // All series of a rollup cover the same windows, whatever their own transformations. With
+        // summaries from memory, the earlier ones are among the past shares.
+        let needs_earlier = target.has_rates && self.doubtful.is_none();
+        let first_ns = job.shares_first_ns(job.rollups_first_ns, needs_earlier);
+        if self.shares.len() <= number {
+            self.shares.resize_with(number + 1, Vec::new);
+        }
+        if has_losses {
+            // The node that combines the shares must also learn of empty windows.
+            for end_ns in job.ends(job.rollups_first_ns, job.reach_ns) {
+                merge_window(&mut self.shares[number], end_ns, &Summary::default());
+            }
+        }
+        if !series.is_complete && self.look_for(output, first_ns) != self.look {
+            let has_window = self.windows.last().is_some_and(|(end_ns, _)| *end_ns >= first_ns);
+            if has_window && self.look == Lookback::Near {
+                self.next_pass.add(iter_canonical(series.labels));
+            }
+            return;
+        }
+        let (remembered_ns, mut seen_ns) = (remembered_ns(job.resolution.0), i64::MIN);
+        for &(end_ns, mut part) in &self.windows {
+            if let Source::Value(aggregation) = output.source {
+                let value = part.value(aggregation).and_then(|value| {
+                    // So the value does not depend on how many windows are computed together.
+                    if end_ns.saturating_sub(seen_ns) > remembered_ns {
+                        self.states.clear();
+                        self.states.resize(output.transforms.len(), TransformState::default());
+                    }
+                    seen_ns = end_ns;
+                    transform::run(&output.transforms, &mut self.states, end_ns, value)
+                });
+                part = Summary::of(value.map(|value| (end_ns, value)));
+            }
+            if end_ns >= first_ns {
+                merge_window(&mut self.shares[number], end_ns, &part);
+            }
+        }
+    }
+
+    /// How far back the current series has to be read for the windows from `first_ns` on.
+    fn look_for(&self, output: &WatchedOutput, first_ns: i64) -> Lookback {
+        let near = self.job.before(first_ns, NEAR_NS)..first_ns;
+        let is_near = |(end_ns, sum): &(i64, Summary)| near.contains(end_ns) && sum.count() > 0;
+        match output.rates() {
+            0 => Lookback::Near,
+            1 if self.windows.iter().any(is_near) => Lookback::Near,
+            _ => Lookback::Far,
+        }
+    }
+}

@@ -1,0 +1,222 @@
+//! The summaries in memory as a cache for jobs: when they can be used, and when they are dropped.
+//!
+//! Invariant: a job gets the same result from them as from this core's stored samples. Whatever
+//! changes storage without passing the samples on puts the windows in doubt.
+
+use super::aggregated::{Destination, WatchedOutput};
+use super::builder::Current;
+use super::job::remembered_ns;
+use super::{Downsampler, RollupShare, WindowBuilder, WindowValues};
+use m3_aggregator::windows::CHUNK_SLOTS;
+use m3_aggregator::{InDoubt, Slot};
+use m3_metric::labels::iter_canonical;
+use m3_metric::{ShardSet, Span};
+use m3_shard::CoreStore;
+use std::collections::HashSet;
+use std::sync::Arc;
+
+/// How long a closed window stays in memory: long enough for another leader to take over.
+const CLOSED_KEPT: Span = Span::from_s(20);
+/// Series that are processed between two yields.
+const SLOTS_AT_ONCE: u32 = 1024;
+/// Beyond this many series in doubt, all series of the job are searched for them.
+const SELECTED_MAX: usize = 4096;
+/// A series is tracked this much longer than its rates remember it, and for ten windows at least.
+const IDLE_MARGIN: Span = Span::from_s(600);
+/// Series that each idle check looks at.
+const LOOKED_AT: u32 = 16_384;
+/// A clock that goes back by more than this and a window was ahead before.
+const CLOCK_STEP: Span = Span::from_s(60);
+
+/// What a job contributed to rollups with rates. The next job of the same shards needs it again.
+pub(super) struct PastShares {
+    level: u8,
+    shards: Option<Arc<ShardSet>>,
+    /// The job's last window, and [`Downsampler::changes`] when it began.
+    last_ns: i64,
+    changes: u64,
+    shares: Vec<RollupShare>,
+}
+
+impl Downsampler {
+    /// The version of the rules, unless all series follow them.
+    #[must_use]
+    pub fn pending_review(&self) -> Option<u32> {
+        (!self.is_reviewed).then_some(self.version)
+    }
+
+    /// Notes that all further samples follow the rules of `version`. Earlier ones were not after
+    /// `newest_ns`.
+    pub fn end_review(&mut self, version: u32, newest_ns: Option<i64>) {
+        newest_ns.into_iter().for_each(|newest_ns| self.doubt_until(newest_ns));
+        self.is_reviewed |= version == self.version;
+    }
+
+    /// Notes that storage has got samples until `newest_ns` that are in no summary.
+    pub fn doubt_until(&mut self, newest_ns: i64) {
+        self.changes += 1;
+        self.levels.iter_mut().for_each(|windows| windows.doubt_until(newest_ns));
+    }
+
+    /// Closes the windows of `resolution` that end by `until_ns`: further samples of them are late.
+    /// No sample is stored after `newest_ns`.
+    pub fn close(&mut self, resolution: Span, until_ns: i64, newest_ns: i64) {
+        let Some(level) = self.level_of(resolution) else { return };
+        let windows = &mut self.levels[level];
+        let closed_ns = windows.closed_ns();
+        if until_ns < closed_ns.saturating_sub(CLOCK_STEP.0 + resolution.0) {
+            windows.reopen(until_ns, newest_ns.min(closed_ns - 1));
+            self.changes += 1;
+        }
+        windows.close(until_ns);
+    }
+
+    /// Frees some summaries of windows that were closed a while ago. Returns whether more may be
+    /// left.
+    pub fn retire(&mut self, resolution: Span) -> bool {
+        let Some(level) = self.level_of(resolution) else { return false };
+        let (windows, aggregated) = (&mut self.levels[level], &mut self.aggregated);
+        let until_ns = windows.closed_ns().saturating_sub(CLOSED_KEPT.0);
+        self.past_shares.retain(|past| {
+            usize::from(past.level) != level || past.last_ns + resolution.0 > until_ns
+        });
+        windows.retire(until_ns, SLOTS_AT_ONCE as usize / CHUNK_SLOTS, |Slot(slot), end_ns| {
+            if let Some(Some(series)) = aggregated.get_mut(slot as usize) {
+                series.seen_ns = series.seen_ns.max(end_ns);
+            }
+        })
+    }
+
+    fn has_summaries(&self, builder: &WindowBuilder<'_>) -> bool {
+        let job = builder.job;
+        self.is_reviewed
+            && builder.version == self.version
+            && self.levels[usize::from(builder.level)].has_closed(job.first_ns, job.reach_ns)
+    }
+
+    /// Has a job use the summaries in memory, if it can. Returns the shares of earlier windows that
+    /// belong to its result then.
+    pub fn use_cache(
+        &mut self,
+        builder: &mut WindowBuilder<'_>,
+        shards: Option<&Arc<ShardSet>>,
+    ) -> Option<Vec<RollupShare>> {
+        let job = builder.job;
+        if job.is_recompute || !job.is_every || !self.has_summaries(builder) {
+            return None;
+        }
+        let mut shares = Vec::new();
+        if self.config.rules.has_rates_of_rollups() {
+            let last_ns = job.rollups_first_ns - job.resolution.0;
+            let wanted = (builder.level, shards, last_ns, self.changes);
+            let is_wanted = |past: &PastShares| {
+                (past.level, past.shards.as_ref(), past.last_ns, past.changes) == wanted
+            };
+            let at = self.past_shares.iter().position(is_wanted)?;
+            shares = self.past_shares.swap_remove(at).shares;
+            let first_ns = job.shares_first_ns(job.rollups_first_ns, true);
+            shares.retain_mut(|share| {
+                share.windows.retain(|(end_ns, _)| *end_ns >= first_ns);
+                !share.windows.is_empty()
+            });
+        }
+        builder.doubtful = Some(HashSet::new());
+        Some(shares)
+    }
+
+    /// Remembers the whole result of a job for the next one.
+    pub fn keep_shares(
+        &mut self,
+        builder: &WindowBuilder<'_>,
+        shards: Option<&Arc<ShardSet>>,
+        shares: &[RollupShare],
+    ) {
+        let (job, level, changes) = (builder.job, builder.level, builder.changes);
+        if !job.is_recompute && job.is_every && self.config.rules.has_rates_of_rollups() {
+            let shares = shares.iter().filter(|share| share.rollup.has_rates()).cloned().collect();
+            self.past_shares.retain(|past| past.level != level || past.shards.as_ref() != shards);
+            let (shards, last_ns) = (shards.cloned(), job.reach_ns);
+            self.past_shares.push(PastShares { level, shards, last_ns, changes, shares });
+        }
+    }
+
+    /// Adds the next series of `shards` from their summaries, and leaves those in doubt for the
+    /// next pass. Returns whether more are left, and fails if the summaries have become unusable.
+    pub fn add_cached(
+        &mut self,
+        builder: &mut WindowBuilder<'_>,
+        (store, shards): (&CoreStore, Option<&ShardSet>),
+        out: &mut WindowValues,
+    ) -> Result<bool, InDoubt> {
+        self.has_summaries(builder).then_some(()).ok_or(InDoubt)?;
+        let (job, level) = (builder.job, builder.level);
+        let windows = &self.levels[usize::from(level)];
+        let shards = shards.filter(|shards| !shards.is_all());
+        let since_ns = job.first_ns - remembered_ns(job.resolution.0);
+        let (slots, mut count) = (self.aggregated.len() as u32, 0);
+        let some = builder.next_slot..slots.min(builder.next_slot + SLOTS_AT_ONCE);
+        builder.next_slot = some.end;
+        for slot in some {
+            let Some(series) = &self.aggregated[slot as usize] else { continue };
+            if shards.is_some_and(|shards| !shards.contains_hash(series.hash)) {
+                continue;
+            }
+            builder.windows.clear();
+            let range_ns = (job.first_ns, job.reach_ns);
+            let mut found = windows.between(Slot(slot), range_ns, &mut builder.windows);
+            if found.is_ok() && builder.windows.is_empty() {
+                continue;
+            }
+            let outputs = || series.outputs.iter().filter(|output| output.level == level);
+            found = found.and_then(|()| match outputs().map(WatchedOutput::rates).max() {
+                None | Some(0) => Ok(()),
+                Some(1) => windows.before(Slot(slot), job.first_ns, since_ns).map(|before| {
+                    before.into_iter().for_each(|before| builder.windows.insert(0, before));
+                }),
+                // A rate of rates needs more than one earlier window.
+                Some(_) => Err(InDoubt),
+            });
+            let needs_labels = found.is_err() || outputs().any(|one| one.to == Destination::Itself);
+            let labels = needs_labels.then(|| self.labels_of(series, store));
+            let Some(labels) = labels.unwrap_or_else(|| Some(Default::default())) else { continue };
+            if found.is_ok() {
+                let (outputs, is_dropped) = (&series.outputs[..], series.is_dropped);
+                let current = Current { labels: &labels, outputs, is_dropped, is_complete: true };
+                builder.add(current, &self.targets, out);
+                count += 1;
+            } else if let Some(doubtful) = &mut builder.doubtful {
+                doubtful.insert(slot);
+                match doubtful.len() {
+                    ..SELECTED_MAX => builder.next_pass.add(iter_canonical(&labels)),
+                    _ => builder.next_pass.add_all(),
+                }
+            }
+        }
+        self.stats.cached_series += count;
+        Ok(builder.next_slot < slots)
+    }
+
+    /// Checks some series, and stops tracking those that have been idle for long. Returns their
+    /// ordinals in the unaggregated namespace, whose cached routes the caller must clear.
+    pub fn forget_idle(&mut self, now_ns: i64) -> Vec<u32> {
+        let longest = self.levels.iter().map(|windows| windows.resolution().0).max().unwrap_or(0);
+        let idle_ns = longest.saturating_mul(10).max(remembered_ns(longest) + IDLE_MARGIN.0);
+        let mut forgotten = Vec::new();
+        let slots = self.aggregated.len() as u32;
+        let begin = if self.next_idle >= slots { 0 } else { self.next_idle };
+        self.next_idle = slots.min(begin + LOOKED_AT);
+        for slot in begin..self.next_idle {
+            let Some(aggregated) = self.aggregated_mut(slot) else { continue };
+            if aggregated.seen_ns == i64::MIN {
+                // It is new, and its first window is still open.
+                aggregated.seen_ns = now_ns;
+            } else if aggregated.seen_ns < now_ns.saturating_sub(idle_ns)
+                && !self.levels.iter().any(|windows| windows.has(Slot(slot)))
+            {
+                forgotten
+                    .extend(self.drop_aggregated(slot).and_then(|aggregated| aggregated.ordinal));
+            }
+        }
+        forgotten
+    }
+}

@@ -1,0 +1,225 @@
+//! A job: some windows to compute, and the samples that this takes. A job depends on no earlier
+//! one, so any node can compute any window at any time (decision 0032).
+//!
+//! A rate needs the last window with a value, up to an hour earlier. That is almost always the
+//! previous window, so series are first read with a short lookback, and only those with no sample
+//! there are reread for the whole hour ([`Lookback`]).
+
+use super::Downsampling;
+use m3_aggregator::{Cover, Output, Reach, Rollup, Summary, Target};
+use m3_metric::wire::{numbers, record};
+use m3_metric::{Labels, Matcher, Span, StoragePolicy};
+use std::collections::{HashMap, HashSet};
+
+/// The short lookback, unless a window is longer.
+pub(super) const NEAR_NS: i64 = 120 * 1_000_000_000;
+/// How long a series' rate remembers the last window with a value, unless two windows are longer.
+const REMEMBERED_NS: i64 = 3600 * 1_000_000_000;
+/// The same for the rate of a rollup.
+const ROLLUPS_REMEMBER_NS: i64 = 5 * 60 * 1_000_000_000;
+
+/// How long a series' rate remembers the last window with a value.
+pub(super) fn remembered_ns(resolution_ns: i64) -> i64 {
+    REMEMBERED_NS.max(resolution_ns.saturating_mul(2))
+}
+
+/// The windows that are computed together, identified by their end times.
+#[derive(Clone, Debug)]
+pub struct WindowJob {
+    /// The length of the windows.
+    pub resolution: Span,
+    pub first_ns: i64,
+    pub last_ns: i64,
+    /// The last window for outputs that depend on earlier windows; not before `last_ns`.
+    pub reach_ns: i64,
+    /// The first window for which the samples of dropped series are still retained.
+    pub inputs_first_ns: i64,
+    /// The first window of rollups.
+    pub rollups_first_ns: i64,
+    /// Whether the windows were computed before, so that a stored value may have to be removed.
+    pub is_recompute: bool,
+    /// Whether the job covers all series, rather than only `changed` and their rollups.
+    pub is_every: bool,
+    pub changed: Vec<ChangedSeries>,
+}
+
+record!(WindowJob {
+    resolution,
+    first_ns,
+    last_ns,
+    reach_ns,
+    inputs_first_ns,
+    rollups_first_ns,
+    is_recompute,
+    is_every,
+    changed,
+});
+
+/// A series whose samples have changed in closed windows.
+#[derive(Clone, Debug)]
+pub struct ChangedSeries {
+    pub labels: Labels,
+    /// The end of the first changed window.
+    pub first_ns: i64,
+    /// The end of the last changed window.
+    pub last_ns: i64,
+    /// Whether samples were deleted.
+    pub has_losses: bool,
+}
+
+record!(ChangedSeries { labels, first_ns, last_ns, has_losses });
+
+/// How far back series are read. Each output of a series is computed in exactly one of the two
+/// passes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Lookback {
+    Near,
+    Far,
+    /// `Near`, unless the replica lacks no sample of a second one. Then it makes both passes
+    /// itself, and takes what it can from its summaries.
+    Both,
+}
+
+numbers!(Lookback { Near = 0, Far = 1, Both = 2 });
+
+/// One core's contribution to a rollup.
+#[derive(Clone, Debug)]
+pub struct RollupShare {
+    pub policy: StoragePolicy,
+    pub rollup: Rollup,
+    /// Summaries by window end, ascending.
+    pub windows: Vec<(i64, Summary)>,
+}
+
+record!(RollupShare { policy, rollup, windows });
+
+impl RollupShare {
+    /// One share for each rollup, with its `earlier` windows and the `later` ones.
+    #[must_use]
+    pub fn join(earlier: Vec<Self>, mut later: Vec<Self>) -> Vec<Self> {
+        if earlier.is_empty() {
+            return later;
+        }
+        let indexes: HashMap<_, _> =
+            later.iter().enumerate().map(|(at, one)| ((one.policy, &one.rollup), at)).collect();
+        let places: Vec<_> =
+            earlier.iter().map(|one| indexes.get(&(one.policy, &one.rollup)).copied()).collect();
+        for (share, at) in earlier.into_iter().zip(places) {
+            match at {
+                Some(at) => drop(later[at].windows.splice(..0, share.windows)),
+                None => later.push(share),
+            }
+        }
+        later
+    }
+}
+
+/// The work that remains after a core has stored the values of single series.
+#[derive(Debug, Default)]
+pub struct WindowShares {
+    pub shares: Vec<RollupShare>,
+    /// The series that need [`Lookback::Far`], if there are any.
+    pub far: Option<Vec<Matcher>>,
+}
+
+record!(WindowShares { shares, far });
+
+impl WindowJob {
+    /// A selector of all series that are needed; `None` if none is.
+    #[must_use]
+    pub fn selector(&self, config: &Downsampling) -> Option<Vec<Matcher>> {
+        let mut cover = Cover::default();
+        if self.is_every {
+            config.rules.cover(self.resolution, &mut cover);
+            config.carbon.iter().for_each(|_| cover.add_all());
+        }
+        self.changed.iter().for_each(|changed| cover.add(changed.labels.iter()));
+        for rollup in self.changed_rollups(config) {
+            cover.add(config.rules.common_labels(&rollup.labels));
+        }
+        cover.selector()
+    }
+
+    /// The stored rollups that changed series go into.
+    pub(super) fn changed_rollups(&self, config: &Downsampling) -> HashSet<Rollup> {
+        let outputs = self.changed.iter().flat_map(|changed| config.plan(&changed.labels).outputs);
+        let stored = |output: Output| match output.target {
+            Target::Rollup(rollup) => Some(rollup.last().clone()),
+            Target::Series(_) => None,
+        };
+        outputs.filter(|output| self.concerns(output)).filter_map(stored).collect()
+    }
+
+    const fn concerns(&self, output: &Output) -> bool {
+        output.policy.resolution_ns == self.resolution.0
+    }
+
+    /// The time range of the samples needed, inclusive.
+    #[must_use]
+    pub fn range_ns(&self, config: &Downsampling, look: Lookback) -> (i64, i64) {
+        let back_ns = match look {
+            _ if config.rules.reach() == Reach::Window => 0,
+            Lookback::Near | Lookback::Both => NEAR_NS,
+            Lookback::Far => remembered_ns(self.resolution.0),
+        };
+        let first_ns = self.shares_first_ns(self.first_ns, config.rules.has_rates_of_rollups());
+        (self.before(first_ns, back_ns + self.resolution.0), self.reach_ns - 1)
+    }
+
+    /// The earliest instant that any rules may need.
+    #[must_use]
+    pub fn earliest_ns(&self) -> i64 {
+        let back_ns = remembered_ns(self.resolution.0) + self.resolution.0;
+        self.before(self.shares_first_ns(self.first_ns, true), back_ns)
+    }
+
+    /// Skips the first windows if they belong to the other side of a switch, or if their samples
+    /// have expired. `kept_ns` is the first complete window in the
+    /// unaggregated namespace, `inputs_ns` the first among the samples that rules drop.
+    pub fn keep_to(
+        &mut self,
+        config: &Downsampling,
+        (kept_ns, inputs_ns): (i64, i64),
+        now_ns: i64,
+    ) {
+        // A window that is longer than the retention still gets a value, from its summaries.
+        let most_ns = if self.is_recompute { i64::MAX } else { self.last_ns };
+        let (kept_ns, inputs_ns) = (kept_ns.min(most_ns), inputs_ns.min(most_ns));
+        let mut rollups_ns = if config.rules.needs_inputs() { inputs_ns } else { kept_ns };
+        if self.is_recompute && config.rules.reach() > Reach::Window {
+            // A counter whose earlier samples have expired would look new, and count in full.
+            let half_ns = (now_ns - rollups_ns).max(0) / 2;
+            rollups_ns = self.before(rollups_ns + half_ns.min(remembered_ns(self.resolution.0)), 0);
+        }
+        let starts = &config.window_starts;
+        let end_after = |ns: i64| self.before(ns, 1).saturating_add(self.resolution.0);
+        let own_first_ns = end_after(starts.start).saturating_add(self.resolution.0);
+        self.first_ns = self.first_ns.max(kept_ns).max(own_first_ns);
+        (self.inputs_first_ns, self.rollups_first_ns) = (inputs_ns, rollups_ns.max(self.first_ns));
+    }
+
+    /// The first window to summarize for a rollup, whose own rates need some earlier ones.
+    pub(super) fn shares_first_ns(&self, first_ns: i64, has_rates: bool) -> i64 {
+        let back_ns = ROLLUPS_REMEMBER_NS.max(2 * self.resolution.0);
+        if has_rates { self.before(first_ns, back_ns) } else { first_ns }
+    }
+
+    /// The last end of a window that is at least `span_ns` before `end_ns`.
+    pub(super) const fn before(&self, end_ns: i64, span_ns: i64) -> i64 {
+        let at_ns = end_ns.saturating_sub(span_ns);
+        at_ns.saturating_sub(at_ns.rem_euclid(self.resolution.0))
+    }
+
+    pub(super) fn ends(&self, first_ns: i64, last_ns: i64) -> impl Iterator<Item = i64> + use<> {
+        (first_ns..=last_ns).step_by(self.resolution.0 as usize)
+    }
+}
+
+/// Adds a part to `windows`, which are sorted by their ends.
+#[inline]
+pub(super) fn merge_window(windows: &mut Vec<(i64, Summary)>, end_ns: i64, part: &Summary) {
+    match windows.binary_search_by_key(&end_ns, |window| window.0) {
+        Ok(at) => windows[at].1.merge(part),
+        Err(at) => windows.insert(at, (end_ns, *part)),
+    }
+}

@@ -1,0 +1,186 @@
+//! Runs a core's part of a downsampling job: from the summaries in memory where it can, and from
+//! stored samples otherwise, merged with those of other replicas if they differ.
+
+use super::find::ReadBudget;
+use super::peer_series::Scope;
+use super::windows::WindowManager;
+use crate::downsample::{Lookback, RollupShare, WindowBuilder, WindowShares, WindowValues};
+use crate::error::FetchError;
+use crate::replica_merge::SecondReplica;
+use crate::request::{CoreRequest, SumWindows};
+use m3_metric::Matcher;
+use std::fmt::Display;
+
+const VALUES_AT_ONCE: usize = 8192;
+
+fn other_rules() -> FetchError {
+    FetchError::Limit("the node has other rules or namespaces".to_owned())
+}
+
+fn not_stored(error: impl Display) -> FetchError {
+    FetchError::Limit(error.to_string())
+}
+
+impl WindowManager {
+    /// Passes the values of single series to `deliver`, and replies with the rollup shares.
+    pub async fn sum_windows<E: Display>(
+        &self,
+        pending: CoreRequest<SumWindows>,
+        mut deliver: impl AsyncFnMut(WindowValues) -> Result<(), E>,
+    ) {
+        let namespaces = pending.request.read.sources.iter().map(|source| source.namespace);
+        loop {
+            let Some(summed) = self.sum_once(&pending, &mut deliver).await.transpose() else {
+                continue;
+            };
+            if !self.scanner.should_retry(namespaces.clone(), &summed).await {
+                return pending.reply.send(summed);
+            }
+        }
+    }
+
+    /// `None` if the summaries in memory became unusable meanwhile.
+    async fn sum_once<E: Display>(
+        &self,
+        pending: &CoreRequest<SumWindows>,
+        deliver: &mut impl AsyncFnMut(WindowValues) -> Result<(), E>,
+    ) -> Result<Option<WindowShares>, FetchError> {
+        let SumWindows { window_job, look, read, rules, .. } = &pending.request;
+        let catalog = self.state.catalog();
+        let config = &catalog.downsampling;
+        let builder = self.downsampler.borrow_mut().begin_job(window_job);
+        let mut builder = builder.filter(|_| config.digest == *rules).ok_or_else(other_rules)?;
+        let (shards, second) = (read.shards.as_ref(), pending.second.as_deref());
+        let is_alone = *look == Lookback::Both && !second.is_some_and(SecondReplica::has_samples);
+        let mut past = None;
+        if is_alone && !second.is_some_and(|second| self.lacks_deletions_of(second)) {
+            past = self.downsampler.borrow_mut().use_cache(&mut builder, shards);
+        }
+        let mut selector = Some(read.matchers.clone());
+        if past.is_some() {
+            if !self.add_cached(pending, &mut builder, deliver).await? {
+                return Ok(None);
+            }
+            // Both selectors cover the series in doubt.
+            selector = builder.next_pass().map(|own| [own, read.matchers.clone()].concat());
+        }
+        let passes = match look {
+            Lookback::Far => &[Lookback::Far][..],
+            _ if is_alone => &[Lookback::Near, Lookback::Far],
+            _ => &[Lookback::Near],
+        };
+        for pass in passes {
+            let Some(matchers) = selector else { break };
+            builder.look = *pass;
+            let range_ns = window_job.range_ns(config, *pass);
+            self.add_stored(pending, (&matchers, range_ns), &mut builder, deliver).await?;
+            selector = builder.next_pass();
+        }
+        let mut downsampler = self.downsampler.borrow_mut();
+        let shares = downsampler.shares(&mut builder).ok_or_else(other_rules)?;
+        let shares = RollupShare::join(past.unwrap_or_default(), shares);
+        if is_alone {
+            downsampler.keep_shares(&builder, shards, &shares);
+        }
+        Ok(Some(WindowShares { shares, far: selector }))
+    }
+
+    /// Whether another replica knows a deletion that this one has not applied yet.
+    fn lacks_deletions_of(&self, second: &SecondReplica) -> bool {
+        let store = self.state.store.borrow();
+        self.inputs_of_windows().into_iter().any(|namespace| {
+            let own = store.namespace(namespace).map(|store| store.volumes().tombstones().each());
+            second.deletions(namespace).any(|one| !own.is_some_and(|own| one.is_among(own)))
+        })
+    }
+
+    async fn budget_for<'a>(
+        &'a self,
+        pending: &CoreRequest<SumWindows>,
+        is_canceled: &'a dyn Fn() -> bool,
+    ) -> ReadBudget<'a> {
+        let mut budget = self.scanner.read_budget(pending.deadline()).await;
+        budget.cancel_if(is_canceled);
+        // Otherwise a node at its memory limit would never catch up.
+        budget.ignore_memory_limit();
+        budget
+    }
+
+    /// Adds the series whose summaries are in memory. Returns whether those stayed usable.
+    async fn add_cached<E: Display>(
+        &self,
+        pending: &CoreRequest<SumWindows>,
+        builder: &mut WindowBuilder<'_>,
+        deliver: &mut impl AsyncFnMut(WindowValues) -> Result<(), E>,
+    ) -> Result<bool, FetchError> {
+        let is_canceled = || pending.reply.is_abandoned();
+        let mut budget = self.budget_for(pending, &is_canceled).await;
+        let (shards, mut values) =
+            (pending.request.read.shards.as_deref(), WindowValues::default());
+        loop {
+            let added = self.with_downsampler(|downsampler| {
+                downsampler.add_cached(builder, (&self.state.store.borrow(), shards), &mut values)
+            });
+            let Ok(has_more) = added else { return Ok(false) };
+            if !has_more || values.count >= VALUES_AT_ONCE {
+                budget.wait(deliver(std::mem::take(&mut values))).await?.map_err(not_stored)?;
+            }
+            if !has_more {
+                return Ok(true);
+            }
+            budget.look().await?;
+        }
+    }
+
+    /// Adds the needed series of a selector from their samples in a range.
+    async fn add_stored<E: Display>(
+        &self,
+        pending: &CoreRequest<SumWindows>,
+        (matchers, range_ns): (&[Matcher], (i64, i64)),
+        builder: &mut WindowBuilder<'_>,
+        deliver: &mut impl AsyncFnMut(WindowValues) -> Result<(), E>,
+    ) -> Result<(), FetchError> {
+        let (read, is_canceled) = (&pending.request.read, || pending.reply.is_abandoned());
+        let budget = self.budget_for(pending, &is_canceled).await;
+        let scope = Scope { shards: read.shards.as_deref(), second: pending.second.as_deref() };
+        let selectors = [matchers];
+        let mut series =
+            self.scanner.series(&read.sources, &selectors, range_ns.into(), scope, budget).await?;
+        let (mut samples, mut values) = (Vec::new(), WindowValues::default());
+        for at in 0..series.len() {
+            let is_needed = {
+                let store = self.state.store.borrow();
+                let labels = series.next_labels(&store, at);
+                labels.is_some_and(|labels| self.downsampler.borrow().is_needed(builder, &labels))
+            };
+            if !is_needed {
+                series.skip(at).await?;
+                continue;
+            }
+            if !series.read(at).await? {
+                break;
+            }
+            samples.clear();
+            series.copy_samples(&mut samples);
+            if let Some(labels) =
+                series.labels(&self.state.store.borrow()).filter(|_| !samples.is_empty())
+            {
+                self.downsampler.borrow_mut().add_stored(builder, &labels, &samples, &mut values);
+            }
+            if values.count >= VALUES_AT_ONCE {
+                series.wait(deliver(std::mem::take(&mut values))).await?.map_err(not_stored)?;
+            }
+        }
+        drop(series);
+        let map = self.state.shared.shards;
+        let serves = |labels: &[u8]| {
+            let hash = map.hash_of(labels);
+            map.core_of(map.shard_of_hash(hash)) == self.state.core
+                && scope.shards.is_none_or(|shards| shards.contains_hash(hash))
+        };
+        if builder.look == Lookback::Near {
+            self.downsampler.borrow_mut().add_emptied(builder, serves, &mut values);
+        }
+        deliver(values).await.map_err(not_stored)
+    }
+}
