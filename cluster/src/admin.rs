@@ -358,7 +358,7 @@ impl Admin {
             AdminRoute::InfluxCreate => databases::create(call.kv, call.request).await,
             AdminRoute::InfluxShow => databases::show(call.kv).await,
             AdminRoute::Rules(route) => {
-                rules::respond(call, route, self.is_cluster, call.now_ns).await
+                rules::respond(call, route, call.now_ns).await
             }
         }
     }

@@ -107,7 +107,7 @@ impl Problem {
             Self::Transform(_) => vec!["transforms", "transform", "type"],
             Self::Duration(key, _) | Self::NotPositive(key) => vec!["storagePolicies", key],
             Self::NoPolicy | Self::UnknownPolicy { .. } => vec!["storagePolicies"],
-            Self::StepKind | Self::NoRollup | Self::TooManySteps(_) | Self::AddNotLast => {
+            Self::StepKind | Self::NoRollup | Self::TooManySteps(_) => {
                 vec!["transforms"]
             }
             Self::LateAggregate => vec!["transforms", "aggregate"],
