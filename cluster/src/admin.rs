@@ -357,9 +357,7 @@ impl Admin {
             AdminRoute::KvStore => self.write_setting(call).await,
             AdminRoute::InfluxCreate => databases::create(call.kv, call.request).await,
             AdminRoute::InfluxShow => databases::show(call.kv).await,
-            AdminRoute::Rules(route) => {
-                rules::respond(call, route, call.now_ns).await
-            }
+            AdminRoute::Rules(route) => rules::respond(call, route, call.now_ns).await,
         }
     }
 }

@@ -98,7 +98,11 @@ pub struct Replica {
 }
 
 impl Replica {
-    pub(crate) fn new(cluster: Rc<Cluster>, writer: Rc<Writer>, windows: Rc<WindowEvaluator>) -> Self {
+    pub(crate) fn new(
+        cluster: Rc<Cluster>,
+        writer: Rc<Writer>,
+        windows: Rc<WindowEvaluator>,
+    ) -> Self {
         let (joiner, fetches, rate_max, beyond_repair, stats) = Default::default();
         let (comparison, transfer) = (Semaphore::new(1), Semaphore::new(1));
         let (reader, node) = (Reader::of(&cluster, None), Rc::clone(&cluster.node));

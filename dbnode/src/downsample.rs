@@ -30,8 +30,8 @@ mod targets;
 mod values;
 
 pub use builder::WindowBuilder;
-pub use job::{ChangedSeries, Lookback, RollupShare, WindowJob, WindowShares};
 pub use intake::NOT_AGGREGATED;
+pub use job::{ChangedSeries, Lookback, RollupShare, WindowJob, WindowShares};
 pub use late::{WINDOWS_AT_ONCE, WindowRun};
 pub use m3_aggregator::Cover;
 pub use recompute::{DirtyChanges, RecomputeBacklog};

@@ -5,7 +5,6 @@ use super::control_plane::ControlError;
 use super::member::JoinError;
 use crate::data_dir::DataDirError;
 use crate::lines::ListenError;
-use m3_dbnode::error::FetchError;
 use m3_io::{CoreId, IoError};
 use std::io;
 use std::path::PathBuf;

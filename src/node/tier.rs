@@ -43,7 +43,7 @@ impl Core {
     /// recompute or samples to pull.
     async fn has_emitted(&self, cluster: &Cluster, others: &OtherNodes, at_ns: i64) -> bool {
         let is_emitted = |resolution: Span| {
-            let progress = cluster.windows().progress(resolution);
+            let progress = self.coordinator.windows.statuses.progress(resolution);
             progress.is_some_and(|done| done.until_ns >= last_window_end(resolution, at_ns))
         };
         if !self.node.catalog().downsampling.resolutions().into_iter().all(is_emitted) {
