@@ -41,7 +41,7 @@ const BYTES_AT_ONCE: u64 = 32 << 20;
 const LABEL_BYTES: u64 = 200;
 const MINUTE_BYTES: u64 = 16;
 /// A failure halves what is read at once. So many successful jobs double it again.
-const BACKOFF_PER_FAILURE: u32 = 32;
+const BACKOFF_PER_FAILURE: u32 = 8;
 const BACKOFF_MAX: u32 = 6 * BACKOFF_PER_FAILURE;
 
 /// The first protocol version with [`Lookback::Both`].
@@ -209,6 +209,7 @@ impl<'a> Leader<'a> {
                 (self.compute(Arc::new(window_job)).await, &self.evaluator.statuses.backoff);
             backoff.set(match computed {
                 Ok(()) => backoff.get().saturating_sub(1),
+                Err(WindowsError::NoMajority { .. }) => backoff.get(),
                 Err(_) => BACKOFF_MAX.min(backoff.get() + BACKOFF_PER_FAILURE),
             });
             computed?;

@@ -121,6 +121,10 @@ impl WindowEvaluator {
             if let Some(why) = panicked.or(counts.unavailable.last).or(counts.retryable.last) {
                 return Err(WindowsError::NotStored(why));
             }
+            // An earlier leader's clock may be ahead. The next attempt has a higher stamp.
+            if window_job.is_recompute && response.superseded_by >= Some(stamp_ms) {
+                return Err(WindowsError::Superseded);
+            }
             let count = counts.bad.count + counts.exhausted.count;
             if let Some(why) = counts.bad.last.or(counts.exhausted.last) {
                 let namespace = namespace.0;

@@ -44,6 +44,8 @@ pub enum WindowsError {
          with their clocks or have other rules: {unusable}"
     )]
     NoMajority { shards: u32, unusable: String },
+    #[error("replicas have values with a later stamp; see that the clocks are synchronized")]
+    Superseded,
     /// Too few replicas stored the values; the text has their reasons.
     #[error("{0}")]
     NotStored(String),
