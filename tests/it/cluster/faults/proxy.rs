@@ -163,7 +163,10 @@ impl Shared {
     fn serve(&self, mut caller: TcpStream, to: usize, peer_addr: SocketAddr) -> io::Result<()> {
         let mut ticket = [0; TICKET_BYTES];
         caller.read_exact(&mut ticket)?;
-        let greeting = Frame::read(&caller)?.bytes;
+        let Ok(Frame { bytes: greeting, .. }) = Frame::read(&caller) else {
+            // A node checks with only a ticket that its address leads to itself.
+            return TcpStream::connect(peer_addr)?.write_all(&ticket);
+        };
         let hello = Hello::decode(&greeting[HEAD_BYTES..]).map_err(io::Error::other)?;
         let from = IDS.iter().position(|id| **id == *hello.me.node).expect("one of the nodes");
         let mut state = self.passable(from, to);
