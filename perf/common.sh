@@ -52,8 +52,9 @@ start_etcd() {
 
 # require_ports COUNT: whoever listens there would be taken for one of ours, and be written to.
 require_ports() {
-  local number
+  local number sockets
+  sockets=$(cat /proc/net/tcp{,6} 2>/dev/null || true)
   for number in $(seq "$port" "$((port + $1 - 1))"); do
-    ! grep -qs "$(printf ':%04X 0*:0000 0A' "$number")" /proc/net/tcp{,6} || fail "port $number is in use: set PERF_PORT"
+    ! grep -q "$(printf ':%04X 0*:0000 0A' "$number")" <<<"$sockets" || fail "port $number is in use: set PERF_PORT"
   done
 }
