@@ -4,8 +4,9 @@ use crate::harness::{DAY_MS, Node, PATIENCE, assert_contains, now_ms, wait_until
 use crate::limits::start_with;
 use crate::lines::listener_addr;
 use crate::resolutions::add_namespace_of;
-use m3_formats::m3msg::MessageId;
+use m3_formats::m3msg::{MessageId, Messages};
 use m3_fuzz::m3msg::{Message, metric_id, read_ack};
+use m3_metric::Labels;
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
@@ -95,6 +96,26 @@ fn acknowledged_messages_survive_a_kill() {
     node.kill();
     node.restart(&["--cores", "0,1"]);
     assert_eq!(stored(&node, "10s:2d", "sum(numbered)", now)[0]["value"][1], "12497500");
+}
+
+#[test]
+fn frames_that_an_m3aggregator_sent_are_decoded() {
+    let mut frames = include_bytes!("../fuzz/corpus/m3msg/from_m3aggregator").as_slice();
+    let Messages { batches, invalid_ids, .. } = Messages::read(&mut frames);
+    let [one] = &batches[..] else { panic!("{batches:?}") };
+    assert_eq!(one.policy.to_string(), "10s:2d");
+    let ids: Vec<_> = one.ids.iter().chain(&invalid_ids).map(|id| (id.shard, id.id)).collect();
+    assert_eq!(ids, [(52, 2), (63, 1), (46, 1), (57, 1)]);
+    let wanted = [
+        (r#"{__name__="timer",agg="p99"}"#, 10.0_f64),
+        (r#"{__g0__="a",__g1__="b"}"#, 42.0),
+        (r#"{__name__="zero"}"#, 0.0),
+    ];
+    for (sample, (labels, value)) in one.batch.samples.as_slice().iter().zip(wanted) {
+        assert_eq!(Labels::from_canonical(one.batch.labels_of(sample)).quoted_id(), labels);
+        assert_eq!(sample.timestamp.0, 1_798_330_420_000_000_000);
+        assert_eq!(sample.value_bits, value.to_bits());
+    }
 }
 
 #[test]
