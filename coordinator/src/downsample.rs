@@ -14,6 +14,7 @@ mod leader;
 mod poll;
 mod status;
 mod stored;
+mod switch;
 
 pub use status::WindowStatuses;
 

@@ -55,8 +55,6 @@ pub struct Catalog {
     pub downsampling: Arc<Downsampling>,
     /// `None` without an aggregator tier.
     pub tier: Option<TierRouting>,
-    /// The configured retention of inputs; `None` unless the node is an aggregator.
-    pub input_retention: Option<Span>,
     /// The node-wide query limits from the KV store.
     pub query_limits: QueryLimits,
     /// In a cluster, a digest of the namespaces with their retentions.
@@ -169,9 +167,9 @@ impl Catalog {
         };
         let aggregated = self.namespaces.iter().filter(|n| n.resolution == Some(resolution));
         let longest = aggregated.map(|namespace| namespace.options.retention).max();
-        let inputs = self.input_options().retention;
+        let inputs = self.downsampling.input_options().retention;
         // An aggregator has nothing but inputs.
-        let raw = match self.input_retention {
+        let raw = match self.downsampling.aggregator_retention {
             Some(_) => inputs,
             None => self.unaggregated().options.retention,
         };
@@ -202,9 +200,11 @@ impl Catalog {
     /// The namespaces that each core's store is to have.
     #[must_use]
     pub fn storage(&self) -> Vec<(NamespaceId, StoreOptions)> {
-        let inputs = self.downsampling.inputs.map(|id| (id, self.input_options()));
+        let (config, of_inputs) = (&self.downsampling, self.downsampling.input_options());
+        let options =
+            |n: &Namespace| if config.has_only_inputs(n.id) { of_inputs } else { n.options };
         let all = self.namespaces.iter().chain(&self.deleted);
-        all.map(|n| (n.id, n.options)).chain(inputs).collect()
+        all.map(|n| (n.id, options(n))).chain(config.inputs.map(|id| (id, of_inputs))).collect()
     }
 
     /// Whether a namespace was deleted, though its data is on disk.

@@ -402,7 +402,10 @@ impl DbNode {
             let mut downsampler = self.windows.downsampler.borrow_mut();
             let to = (namespace, keeps_raw);
             downsampler.take(&mut stores, to, &mut written, now_ns, &mut payload);
-        } else if origin == Origin::Replica && config.is_made_of(namespace) {
+        } else if origin == Origin::Replica
+            && config.is_made_of(namespace)
+            && catalog.may_aggregate(part.as_slice())
+        {
             self.windows.downsampler.borrow_mut().note_pulled(part.as_slice(), buffer, now_ns);
         }
         Some(written)

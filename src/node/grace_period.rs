@@ -37,7 +37,7 @@ impl Core {
             }
             let catalog = self.coordinator.catalog();
             for store in self.node.store().namespaces() {
-                let is_for_inputs = catalog.downsampling.inputs == Some(store.id());
+                let is_for_inputs = catalog.downsampling.has_only_inputs(store.id());
                 // Inputs are of no use to people, only to the recomputation of windows.
                 let most = if is_for_inputs { store.options().retention.0 } else { i64::MAX };
                 let limit_ns = store.kept_from(time::wall_ns());

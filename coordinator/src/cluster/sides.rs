@@ -13,6 +13,7 @@ use m3_io::time;
 use m3_metric::ShardSet;
 use std::cell::RefCell;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The error for a request that needs the tier while its placement is missing.
@@ -67,6 +68,11 @@ impl Cluster {
     /// The layouts of both sides, as far as they exist.
     pub(crate) fn layouts(&self) -> impl Iterator<Item = Rc<Layout>> {
         [Side::Storage, Side::Tier].into_iter().filter_map(|side| self.layout_of(side))
+    }
+
+    /// The nodes of the other side that hold or copy shards, and are up.
+    pub(crate) fn other_side(&self) -> Vec<Arc<str>> {
+        self.other_layout.borrow().iter().flat_map(|layout| self.others_in(layout)).collect()
     }
 
     /// The epoch of a side's placement; 0 without one.

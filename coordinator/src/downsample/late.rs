@@ -72,15 +72,28 @@ impl WindowEvaluator {
         };
         let mut computed_ns = i64::MIN;
         for some in changed.chunks(SERIES_AT_ONCE).chain(is_every.then_some(&[][..])) {
-            computed_ns = computed_ns.max(self.call_leader(window_job(some)).await?);
+            let job = window_job(some);
+            let continuation = self.continuation(&job);
+            computed_ns = computed_ns.max(self.call_leader(job, true).await?);
+            if let Some(job) = continuation {
+                self.call_leader(job, false).await?;
+            }
         }
         Ok(computed_ns)
     }
 
-    /// Calls the leader until it has recomputed all windows. In between it computes new ones.
-    async fn call_leader(&self, mut window_job: WindowJob) -> Result<i64, WindowsError> {
+    /// Calls the leader of this side or of the other until it has recomputed all windows. In
+    /// between it computes new ones.
+    async fn call_leader(
+        &self,
+        mut window_job: WindowJob,
+        is_own_side: bool,
+    ) -> Result<i64, WindowsError> {
         loop {
-            let leader = self.poll(window_job.resolution).await?.leader();
+            let leader = match is_own_side {
+                true => self.poll(window_job.resolution).await?.leader(),
+                false => self.other_leader(window_job.resolution).await?,
+            };
             let job = window_job.clone();
             let Recomputed { until_ns, computed_ns } =
                 match self.cluster.get().filter(|cluster| !cluster.is_me(&leader)) {

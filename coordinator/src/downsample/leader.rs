@@ -149,6 +149,7 @@ impl<'a> Leader<'a> {
             return Ok(());
         }
         let (resolution, due_ns) = (self.poll.resolution, self.poll.own().due_ns);
+        self.evaluator.check_former_side(resolution, (self.computed_ns, due_ns)).await?;
         let computed = self.compute_some(WindowJob {
             resolution,
             first_ns: self.computed_ns + resolution.0,
@@ -360,8 +361,10 @@ impl<'a> Leader<'a> {
             let is_well = !self.failed.contains(node) && cluster.is_complete(node);
             is_well && self.poll.may_read(node, until_ns)
         };
-        let plan =
-            read_plan_for(&layout.topology, ReadLevel::Majority, &self.poll.me, &is_fit, shards);
+        // A member of a pair that lacks samples pulls them later, and has their windows recomputed.
+        let level =
+            if layout.has_pairs() { ReadLevel::UnstrictMajority } else { ReadLevel::Majority };
+        let plan = read_plan_for(&layout.topology, level, &self.poll.me, &is_fit, shards);
         plan.map(|plan| (Some(layout), plan.parts)).map_err(|not_met| WindowsError::NoMajority {
             shards: not_met.shards,
             unusable: not_met.unreachable.join(", "),

@@ -37,6 +37,8 @@ pub enum WindowsError {
     NotLeader,
     #[error("windows that were never computed come first")]
     Behind,
+    #[error("running sums wait for the other side of the switch to or from the aggregator tier")]
+    OtherSide,
     #[error("{node}: {why}")]
     NodeFailed { node: Arc<str>, why: String },
     #[error(

@@ -222,7 +222,7 @@ impl Writer {
     ) -> WriteResponse {
         let TierSplit { split, storage_origin, others } = tier;
         let (writer, for_tier) = (Rc::clone(self), Arc::clone(&buffer));
-        let to_tier = Destination { namespace, origin: Origin::AggregateOnly };
+        let to_tier = Destination { namespace, origin: Origin::Client };
         let pending =
             spawn_join(async move { writer.dispatch_split(to_tier, split, for_tier).await });
         let to_storage = Destination { namespace, origin: storage_origin };

@@ -7,8 +7,8 @@
 
 use super::Catalog;
 use m3_cluster::admin::TierSwitch;
-use m3_metric::Span;
-use m3_shard::StoreOptions;
+use m3_metric::{Sample, Span};
+use std::sync::Arc;
 
 /// Which samples each side needs for its windows, while there is a tier.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,8 +37,19 @@ impl Catalog {
     /// Gives this node its side of a switch. `input_retention` is set on an aggregator.
     #[must_use]
     pub fn with_tier(mut self, switch: Option<&TierSwitch>, input_retention: Option<Span>) -> Self {
-        self.input_retention = input_retention;
-        let (Some(switch), config) = (switch, &self.downsampling) else { return self };
+        let config = Arc::get_mut(&mut self.downsampling).expect("nobody else has it yet");
+        config.aggregator_retention = input_retention;
+        let is_aggregator = input_retention.is_some();
+        let Some(switch) = switch else {
+            if is_aggregator {
+                config.window_starts = i64::MIN..i64::MIN;
+            }
+            return self;
+        };
+        config.window_starts = match is_aggregator == switch.to_tier {
+            true => switch.at_ns..i64::MAX,
+            false => switch.since_ns..switch.at_ns,
+        };
         let ends = config.resolutions().into_iter().map(|one| last_window_end(one, switch.at_ns));
         let until_ns = ends.max().unwrap_or(switch.at_ns).min(i64::MAX - 1);
         self.tier = if switch.to_tier {
@@ -50,8 +61,11 @@ impl Catalog {
         self
     }
 
-    /// The store options of the inputs namespace.
-    pub(super) fn input_options(&self) -> StoreOptions {
-        self.downsampling.input_options(self.input_retention)
+    /// Whether this node may have windows for some of `samples`. Storage nodes have none after the
+    /// tier has taken over.
+    #[must_use]
+    pub fn may_aggregate(&self, samples: &[Sample]) -> bool {
+        let tier = self.tier.filter(|_| self.downsampling.aggregator_retention.is_none());
+        tier.is_none_or(|tier| samples.iter().any(|one| one.timestamp.0 < tier.storage_until_ns))
     }
 }

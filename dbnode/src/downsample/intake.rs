@@ -114,7 +114,8 @@ impl Downsampler {
         } else {
             let slot = self.watch(labels.as_bytes(), identity, &plan);
             self.name(slot, series);
-            if plan.keep_raw { SampleRoute::Watched } else { SampleRoute::HandedBack }
+            let is_stored = plan.keep_raw || self.config.aggregator_retention.is_some();
+            if is_stored { SampleRoute::Watched } else { SampleRoute::HandedBack }
         };
         if let Some(own) = store.namespace_mut(namespace) {
             own.set_route(series, route);
@@ -169,6 +170,7 @@ impl Downsampler {
                 };
                 if observed == Observed::Later {
                     self.stats.late += 1;
+                    self.stats.too_late += u64::from(sample.ts_ns < self.kept_from(store, now_ns));
                     self.note_late(
                         (number as u8, entry.slot),
                         (sample.ts_ns, sample.ts_ns),
@@ -178,6 +180,14 @@ impl Downsampler {
                 self.stats.samples += 1;
             }
         }
+    }
+
+    /// The time before which an aggregator has no inputs any more.
+    #[cold]
+    fn kept_from(&self, store: &CoreStore, now_ns: i64) -> i64 {
+        let source = self.config.source.filter(|source| self.config.has_only_inputs(*source));
+        let source = source.and_then(|source| store.namespace(source));
+        source.map_or(i64::MIN, |source| now_ns.saturating_sub(source.options().retention.0))
     }
 
     /// Marks the windows of a series to be reread, because some of its samples are deleted.

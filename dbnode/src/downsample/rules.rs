@@ -2,8 +2,8 @@
 //! results, and how far those are written.
 
 use crate::namespace::Namespace;
-use m3_aggregator::Plan;
 use m3_aggregator::plan::SUM_LABEL;
+use m3_aggregator::{Plan, Reach};
 use m3_cluster::rules::{CompiledRules, Policies};
 use m3_io::time;
 use m3_metric::{Labels, NamespaceId, Span, StoragePolicy};
@@ -52,6 +52,9 @@ pub struct Downsampling {
     pub digest: u32,
     /// This node's side of the cluster computes only the windows that start in this range.
     pub window_starts: Range<i64>,
+    /// Set on an aggregator: how long it keeps inputs. It stores all of them in `source`, since it
+    /// has no raw samples to keep them apart from.
+    pub aggregator_retention: Option<Span>,
 }
 
 /// How far the windows of a resolution are computed.
@@ -91,6 +94,7 @@ impl Downsampling {
             now_ns: time::wall_ns(),
             digest: 0,
             window_starts: i64::MIN..i64::MAX,
+            aggregator_retention: None,
         }
     }
 
@@ -125,6 +129,19 @@ impl Downsampling {
         !self.rules.is_empty() || self.carbon.is_some() && !self.namespaces.is_empty()
     }
 
+    /// Whether a rule has a running sum.
+    #[must_use]
+    pub fn has_running_sums(&self) -> bool {
+        self.rules.reach() > Reach::Next
+    }
+
+    /// Whether a namespace holds nothing but inputs on this node.
+    #[must_use]
+    pub fn has_only_inputs(&self, namespace: NamespaceId) -> bool {
+        self.inputs == Some(namespace)
+            || self.aggregator_retention.is_some() && self.source == Some(namespace)
+    }
+
     /// Whether a namespace's samples feed windows.
     #[must_use]
     pub fn is_made_of(&self, namespace: NamespaceId) -> bool {
@@ -132,12 +149,13 @@ impl Downsampling {
     }
 
     /// The store options of inputs, which are kept as long as a window or its transformations may
-    /// need them, and for the `configured` retention if there is one.
+    /// need them.
     #[must_use]
-    pub fn input_options(&self, configured: Option<Span>) -> StoreOptions {
+    pub fn input_options(&self) -> StoreOptions {
         let longest = self.resolutions().last().map_or(0, |resolution| resolution.0);
         let used = longest.saturating_mul(3).max(INPUTS_USED_MIN.0);
-        let kept = longest.saturating_mul(3).max(configured.unwrap_or(INPUTS_KEPT_MIN).0);
+        let kept =
+            longest.saturating_mul(3).max(self.aggregator_retention.unwrap_or(INPUTS_KEPT_MIN).0);
         // Windows that are overdue because the node was down still need their inputs.
         let behind =
             self.written.0.values().map(|end_ns| self.now_ns.saturating_sub(*end_ns)).max();
