@@ -8,6 +8,7 @@
 
 use std::collections::BTreeSet;
 
+use m3_metric::time::NS_PER_S;
 use m3_metric::{Span, Timestamp, go_duration};
 use serde_json::{Value, json};
 
@@ -301,10 +302,11 @@ pub(super) async fn delete_tier(
     Ok(is_done.then(|| with_switch(call, AdminReply::deleted(), &switch)))
 }
 
-/// Adds `switchAt` to a response: when the other side takes over, or null if at once.
+/// Adds `switchAt` to a response: the second in which the other side takes over; null if at once.
 fn with_switch(call: Call<'_>, reply: AdminReply, switch: &TierSwitch) -> AdminReply {
     let mut document: Value = serde_json::from_str(&reply.body).expect("a response is JSON");
-    let at = (switch.at_ns > call.now_ns).then(|| Timestamp(switch.at_ns).to_string());
+    let second_ns = switch.at_ns / NS_PER_S * NS_PER_S;
+    let at = (switch.at_ns > call.now_ns).then(|| Timestamp(second_ns).to_string());
     document["switchAt"] = json!(at);
     AdminReply { body: format!("{document}\n"), ..reply }
 }

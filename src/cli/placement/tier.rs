@@ -25,6 +25,10 @@ enum TierError {
          Remove it first with m3ring placement delete --service m3aggregator"
     )]
     OtherPlacement,
+    #[error(
+        "a shard set has {members} members (--replicas), so name a multiple of that, not {named}"
+    )]
+    PartialSet { named: usize, members: u32 },
     #[error("the shards of {} are not available yet: see m3ring cluster status", ids.join(", "))]
     NotReady { ids: Vec<String> },
 }
@@ -56,10 +60,14 @@ pub(super) fn create(
     instances: &[Instance],
     existing: Option<&Value>,
 ) -> Outcome {
+    let members = invocation.count("replicas")?.unwrap_or(MEMBERS_DEFAULT);
+    if !instances.len().is_multiple_of(members as usize) {
+        return Err(TierError::PartialSet { named: instances.len(), members }.into());
+    }
     // With `switchAfter` the node rejects instances that do not respond, instead of taking them for
     // M3's aggregators.
     let body = json!({ "numShards": invocation.count("shards")?.unwrap_or(SHARDS_DEFAULT),
-        "replicationFactor": invocation.count("replicas")?.unwrap_or(MEMBERS_DEFAULT),
+        "replicationFactor": members,
         "instances": documents(instances), "switchAfter": switch_after(invocation)? });
     if let Some(existing) = existing {
         // A tier has an epoch from the start.
