@@ -1,7 +1,8 @@
 //! StatsD lines: together or one after another they give the same calls, all of finite numbers.
+//! So do their encoded values, whose decoder also takes any bytes.
 
 use m3_formats::statsd::mapping::{MappingDocument, Mappings, MappingsDocument};
-use m3_formats::statsd::{Counts, Sink, Statsd};
+use m3_formats::statsd::{Counts, Sink, Statsd, Values};
 use m3_metric::{Timestamp, labels};
 
 /// Writes down every call.
@@ -70,6 +71,14 @@ pub fn run(data: &[u8]) {
         statsd.read_lines(line, &mut apart, &mut sum);
     }
     assert_eq!((&together, &counts), (&apart, &sum));
+    let (mut values, mut replayed) = (Values::default(), Calls::default());
+    statsd.read_lines(data, &mut values, &mut Counts::default());
+    let mut encoded = values.into_bytes();
+    Values::give_encoded(&encoded, &mut replayed).expect("they were encoded here");
+    assert_eq!(together, replayed);
+    // Behind valid labels the input reaches the operands.
+    encoded.extend_from_slice(data);
+    let _ = Values::give_encoded(&encoded, &mut Values::default());
     assert!(together.0.len() as u64 <= counts.values);
     let all = counts.values + counts.dropped + counts.events + counts.skipped.count;
     assert!(all <= data.len() as u64);
