@@ -14,10 +14,12 @@
 #![warn(clippy::arithmetic_side_effects)]
 
 mod cardinality;
+mod replicated;
 mod timer;
 mod timestamped;
 
 pub use cardinality::MEMBERS_EXACT_MAX;
+pub use replicated::MetricSamples;
 
 use cardinality::Cardinality;
 use foldhash::quality::RandomState;
@@ -124,7 +126,8 @@ enum State {
     /// The count, and whether a sample has reported it.
     Counter(f64, bool),
     TimestampedCounter(Box<Timestamped>),
-    Gauge(f64),
+    /// The value, and whether it was ever set rather than changed.
+    Gauge(f64, bool),
     TimestampedGauge(Box<Timestamped>),
     Timer(Box<Timer>),
     Set(Box<Cardinality>),
@@ -162,7 +165,7 @@ impl State {
         match self {
             Self::Counter(..) => Kind::Counter,
             Self::TimestampedCounter(_) => Kind::TimestampedCounter,
-            Self::Gauge(_) => Kind::Gauge,
+            Self::Gauge(..) => Kind::Gauge,
             Self::TimestampedGauge(_) => Kind::TimestampedGauge,
             Self::Timer(_) => Kind::Timer,
             Self::Set(_) => Kind::Set,
@@ -239,8 +242,10 @@ impl Untimed {
 
     /// Sets a gauge, or changes it by `value`.
     pub fn gauge(&mut self, id: &[u8], value: f64, is_delta: bool) -> Result<(), ValueError> {
-        if let State::Gauge(last) = self.state(id, Kind::Gauge, value, |_| State::Gauge(0.0))? {
+        let new = |_: &Labels| State::Gauge(0.0, false);
+        if let State::Gauge(last, is_set) = self.state(id, Kind::Gauge, value, new)? {
             *last = if is_delta { *last + value } else { value };
+            *is_set |= !is_delta;
         }
         Ok(())
     }
@@ -413,20 +418,13 @@ impl Untimed {
     ) -> Option<usize> {
         let (begin_ns, end_ns) = (interval.start, interval.end);
         let to = from.saturating_add(count).min(self.metrics.len());
-        let has_room = self.places.len() < self.limits.ids / 2;
+        let has_room = self.has_room();
         for place in from..to {
+            self.expire(place, end_ns, has_room);
             let Some(metric) = &mut self.metrics[place] else { continue };
-            let is_patient = has_room && metric.state.kind() == Kind::TimestampedCounter;
-            let idle = if is_patient { TIMESTAMPED_IDLE } else { self.limits.idle };
-            if metric.is_fresh {
-                metric.seen_ns = end_ns;
-            } else if end_ns.saturating_sub(metric.seen_ns) >= idle.0 {
-                self.remove(place);
-                continue;
-            }
             let labels = metric.series.as_ref().unwrap_or(&metric.id);
             match &mut metric.state {
-                State::Gauge(value) => each(labels, end_ns, *value),
+                State::Gauge(value, _) => each(labels, end_ns, *value),
                 State::Counter(total, is_known) if self.counters == Counters::Total => {
                     if !std::mem::replace(is_known, true) {
                         each(labels, begin_ns, 0.0);
@@ -454,9 +452,7 @@ impl Untimed {
         mut each: impl FnMut(&Labels, i64, f64),
     ) -> bool {
         let mut given = 0_usize;
-        let ids = self.places.len().max(1);
-        let keep =
-            (self.limits.timestamped / 2).checked_div(ids).unwrap_or(0).min(TIMESTAMPED_KEPT_MAX);
+        let keep = self.timestamped_kept();
         while given < count
             && let Some(place) = self.unflushed_metrics.pop()
         {
@@ -482,6 +478,29 @@ impl Untimed {
             self.unflushed = 0;
         }
         has_more
+    }
+
+    fn has_room(&self) -> bool {
+        self.places.len() < self.limits.ids / 2
+    }
+
+    /// How many timestamped values each counter keeps after they were flushed.
+    fn timestamped_kept(&self) -> usize {
+        let ids = self.places.len().max(1);
+        (self.limits.timestamped / 2).checked_div(ids).unwrap_or(0).min(TIMESTAMPED_KEPT_MAX)
+    }
+
+    /// Removes a metric that has been idle for too long at the end of an interval.
+    #[inline]
+    fn expire(&mut self, place: usize, end_ns: i64, has_room: bool) {
+        let Some(metric) = &mut self.metrics[place] else { return };
+        let is_patient = has_room && metric.state.kind() == Kind::TimestampedCounter;
+        let idle = if is_patient { TIMESTAMPED_IDLE } else { self.limits.idle };
+        if metric.is_fresh {
+            metric.seen_ns = end_ns;
+        } else if end_ns.saturating_sub(metric.seen_ns) >= idle.0 {
+            self.remove(place);
+        }
     }
 
     fn remove(&mut self, place: usize) {

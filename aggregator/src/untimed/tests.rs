@@ -273,3 +273,70 @@ fn long_names_are_limited_together() {
     assert!(untimed.is_empty());
     untimed.counter(long("d").as_bytes(), 1.0).unwrap();
 }
+
+/// The samples of `interval` when `kept` closes it at `s`, after `rebase` has seen them.
+fn close(
+    kept: &mut Untimed,
+    (mut interval, s): (Untimed, i64),
+    rebase: impl Fn(&mut Untimed, &mut MetricSamples),
+) -> Vec<(String, f64)> {
+    let (end, everything, mut all) = (Span::from_s(s), (0, usize::MAX), Vec::new());
+    let reject = |why: ValueError| panic!("{why}");
+    kept.adopt(&interval, everything, reject);
+    kept.close((&mut interval, end.0), everything, reject, |_, of| all.push(of));
+    interval.close_timers(end.0, everything, |_, of| all.push(of));
+    let mut samples = Vec::new();
+    for mut of in all {
+        rebase(kept, &mut of);
+        let named = |(time_ns, value)| (name(&of.labels, time_ns, s), value);
+        samples.extend(of.samples((end - Span::from_s(10)).0).map(named));
+    }
+    samples.sort_by(|a, b| a.0.cmp(&b.0));
+    samples
+}
+
+fn add_every_kind(untimed: &mut Untimed, s: i64) {
+    let (shared, time_ns) = (id("shared"), Span::from_s(s).0);
+    let shared = shared.as_bytes();
+    untimed.set(shared, &s.to_le_bytes()).unwrap();
+    untimed.gauge(shared, 2.0, s != 20).unwrap();
+    untimed.counter(shared, 3.0).unwrap();
+    untimed.timer(shared, &[1.0, 5.0], 2).unwrap();
+    untimed.counter_at(id("dated").as_bytes(), time_ns.saturating_sub(3_000_000_000), 4.0).unwrap();
+    untimed.gauge_at(id("level").as_bytes(), time_ns, 6.0).unwrap();
+}
+
+#[test]
+fn separate_intervals_give_the_samples_of_one_aggregator() {
+    for counters in [Counters::Total, Counters::Sum] {
+        let new = || Untimed::new(Limits { idle: Span::from_s(30), ..Limits::default() }, counters);
+        let (mut alone, mut kept) = (new(), new());
+        for s in (10..120).step_by(10) {
+            let mut interval = new();
+            if [10, 20, 30, 50, 110].contains(&s) {
+                add_every_kind(&mut alone, s);
+                add_every_kind(&mut interval, s);
+            }
+            let mut expected = Vec::new();
+            alone.flush_timestamped(usize::MAX, |labels, time_ns, value| {
+                expected.push((name(labels, time_ns, s), value));
+            });
+            expected.extend(flush(&mut alone, s));
+            expected.sort_by(|a, b| a.0.cmp(&b.0));
+            assert_eq!(close(&mut kept, (interval, s), |_, _| {}), expected, "{counters:?} at {s}");
+        }
+    }
+}
+
+#[test]
+fn rebased_totals_and_gauges_continue_without_a_zero() {
+    let (mut kept, mut interval) = (Untimed::default(), Untimed::default());
+    interval.counter(id("hits").as_bytes(), 3.0).unwrap();
+    interval.counter_at(id("dated").as_bytes(), Span::from_s(10).0, 4.0).unwrap();
+    interval.gauge(id("changed").as_bytes(), -1.0, true).unwrap();
+    interval.gauge(id("set").as_bytes(), 7.0, false).unwrap();
+    let first = close(&mut kept, (interval, 10), |kept, of| kept.rebase(of, 100.0));
+    assert_eq!(first, rows(&[("changed", 99.0), ("dated", 104.0), ("hits", 103.0), ("set", 7.0)]));
+    let repeated = close(&mut kept, (Untimed::default(), 20), |_, _| {});
+    assert_eq!(repeated, rows(&[("changed", 99.0), ("hits", 103.0), ("set", 7.0)]));
+}

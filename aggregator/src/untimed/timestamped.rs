@@ -1,7 +1,7 @@
 //! Timestamped values of a counter or gauge, which may arrive in any order.
 #![warn(clippy::arithmetic_side_effects)]
 
-use super::Counters;
+use super::{Counters, ValueError};
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
@@ -44,6 +44,19 @@ impl Timestamped {
     pub(super) fn set(&mut self, time_ns: i64, value: f64) {
         self.values.insert(time_ns, value);
         self.note(time_ns);
+    }
+
+    /// Adds the increments of `other`. Returns the total before the first of them.
+    pub(super) fn absorb(&mut self, other: &Self, mut reject: impl FnMut(ValueError)) -> f64 {
+        for (time_ns, value) in &other.values {
+            if self.is_past(*time_ns) {
+                reject(ValueError::Late);
+            } else {
+                self.add(*time_ns, *value);
+            }
+        }
+        let unchanged = self.values.range(..self.changed_ns.unwrap_or(i64::MAX));
+        unchanged.fold(self.before.map_or(0.0, |(_, total)| total), |sum, (_, value)| sum + value)
     }
 
     fn note(&mut self, time_ns: i64) {

@@ -1,0 +1,204 @@
+//! Untimed metrics that several nodes aggregate, of which one stores each interval.
+//!
+//! Intervals overlap there, since values take time to arrive. So each has an [`Untimed`] of its
+//! own, and a further one keeps what outlasts an interval: totals, gauges and the labels that tell
+//! kinds apart. A node may have missed earlier intervals, so a [`MetricSamples`] says what it has
+//! assumed, and can be rebased on the value in storage.
+
+use super::{Counters, Kind, State, Untimed, ValueError};
+use m3_metric::{Labels, Span};
+use std::hash::BuildHasher;
+
+/// The samples of one series for an interval.
+#[derive(Clone, Debug, PartialEq)]
+pub struct MetricSamples {
+    pub labels: Labels,
+    /// Time in nanoseconds and value, which is relative to `base`. Times ascend; never empty.
+    samples: Vec<(i64, f64)>,
+    /// The earlier value that the samples continue from; `None` if they do not depend on one.
+    base: Option<f64>,
+    /// Whether nothing is known of earlier values.
+    is_new: bool,
+    kind: Kind,
+    place: usize,
+}
+
+impl MetricSamples {
+    /// Whether the values came with their own timestamps.
+    #[must_use]
+    pub const fn is_timestamped(&self) -> bool {
+        matches!(self.kind, Kind::TimestampedCounter | Kind::TimestampedGauge)
+    }
+
+    /// Whether the samples continue from an earlier value.
+    #[must_use]
+    pub const fn has_base(&self) -> bool {
+        self.base.is_some()
+    }
+
+    /// Whether even a node that stored the previous interval has to look the base up.
+    #[must_use]
+    pub const fn lacks_base(&self) -> bool {
+        self.has_base() && (self.is_new || self.is_timestamped())
+    }
+
+    /// The time of the first sample.
+    #[must_use]
+    pub fn first_ns(&self) -> i64 {
+        self.samples.first().map_or(i64::MAX, |(time_ns, _)| *time_ns)
+    }
+
+    /// The samples to store. A new total starts with a zero at `begin_ns`.
+    pub fn samples(&self, begin_ns: i64) -> impl Iterator<Item = (i64, f64)> {
+        let is_start = self.is_new && self.has_base() && self.kind == Kind::Counter;
+        let absolute = |(time_ns, value): &(i64, f64)| {
+            (*time_ns, self.base.map_or(*value, |base| base + value))
+        };
+        is_start.then_some((begin_ns, 0.0)).into_iter().chain(self.samples.iter().map(absolute))
+    }
+}
+
+impl Untimed {
+    /// Sets how long an id without new values is kept.
+    pub const fn set_idle(&mut self, idle: Span) {
+        self.limits.idle = idle;
+    }
+
+    /// The first step of closing `interval`: adds its metrics to those that are kept here. Like
+    /// [`Self::flush`], it handles `count` metrics from index `from`, and returns where to go on.
+    pub fn adopt(
+        &mut self,
+        interval: &Self,
+        (from, count): (usize, usize),
+        mut reject: impl FnMut(ValueError),
+    ) -> Option<usize> {
+        let to = from.saturating_add(count).min(interval.metrics.len());
+        for metric in interval.metrics[from.min(to)..to].iter().flatten() {
+            let empty = match metric.state {
+                State::Counter(..) => State::Counter(0.0, false),
+                State::TimestampedCounter(_) => State::TimestampedCounter(Box::default()),
+                State::Gauge(..) => State::Gauge(0.0, false),
+                State::TimestampedGauge(_) => State::TimestampedGauge(Box::default()),
+                State::Set(_) => State::Set(Box::default()),
+                // A timer keeps nothing, and shares no labels with other kinds.
+                State::Timer(_) => continue,
+            };
+            if let Err(why) = self.place(metric.id.as_bytes(), empty.kind(), 0.0, |_| empty) {
+                reject(why);
+            }
+        }
+        (to < interval.metrics.len()).then_some(to)
+    }
+
+    /// The second step: passes the id and the samples of each kept metric to `each`. They are those
+    /// of [`Self::flush`] and [`Self::flush_timestamped`], without timers.
+    pub fn close(
+        &mut self,
+        (interval, end_ns): (&mut Self, i64),
+        (from, count): (usize, usize),
+        mut reject: impl FnMut(ValueError),
+        mut each: impl FnMut(&Labels, MetricSamples),
+    ) -> Option<usize> {
+        let to = from.saturating_add(count).min(self.metrics.len());
+        let (has_room, keep) = (self.has_room(), self.timestamped_kept());
+        let is_total = self.counters == Counters::Total;
+        for place in from..to {
+            let is_new = self.metrics[place].as_ref().is_some_and(|it| it.seen_ns == i64::MIN);
+            self.expire(place, end_ns, has_room);
+            let Some(metric) = &mut self.metrics[place] else { continue };
+            metric.is_fresh = false;
+            let kind = metric.state.kind();
+            let mut samples = Vec::new();
+            let base = match (&mut metric.state, interval.state_of(&metric.id, kind)) {
+                (State::Counter(total, _), new) if is_total => {
+                    let sum = if let Some(State::Counter(sum, _)) = new { *sum } else { 0.0 };
+                    Some(advance(total, (end_ns, sum), &mut samples))
+                }
+                (State::Gauge(last, _), Some(State::Gauge(value, true))) => {
+                    *last = *value;
+                    samples.push((end_ns, *value));
+                    None
+                }
+                (State::Gauge(last, _), new) => {
+                    let change = if let Some(State::Gauge(by, _)) = new { *by } else { 0.0 };
+                    Some(advance(last, (end_ns, change), &mut samples))
+                }
+                (_, Some(State::Counter(sum, _))) => {
+                    samples.push((end_ns, *sum));
+                    None
+                }
+                (_, Some(State::Set(members))) => {
+                    samples.push((end_ns, members.take()));
+                    None
+                }
+                (State::TimestampedCounter(kept), Some(State::TimestampedCounter(new))) => {
+                    let before = kept.len();
+                    let base = Some(kept.absorb(new, &mut reject)).filter(|_| is_total);
+                    let after = kept.flush(self.counters, keep, |time_ns, value| {
+                        samples.push((time_ns, value - base.unwrap_or(0.0)));
+                    });
+                    self.timestamped =
+                        self.timestamped.saturating_sub(before).saturating_add(after);
+                    base
+                }
+                (_, Some(State::TimestampedGauge(new))) => {
+                    new.flush(Counters::Sum, 0, |time_ns, value| samples.push((time_ns, value)));
+                    None
+                }
+                _ => None,
+            };
+            if !samples.is_empty() {
+                let labels = metric.series.as_ref().unwrap_or(&metric.id).clone();
+                each(&metric.id, MetricSamples { labels, samples, base, is_new, kind, place });
+            }
+        }
+        (to < self.metrics.len()).then_some(to)
+    }
+
+    /// The last step, on the interval itself: passes the samples of its timers to `each`.
+    pub fn close_timers(
+        &mut self,
+        end_ns: i64,
+        (from, count): (usize, usize),
+        mut each: impl FnMut(&Labels, MetricSamples),
+    ) -> Option<usize> {
+        let to = from.saturating_add(count).min(self.metrics.len());
+        for place in from..to {
+            let Some(metric) = &mut self.metrics[place] else { continue };
+            let State::Timer(timer) = &mut metric.state else { continue };
+            timer.flush(&mut |labels: &Labels, value| {
+                let (labels, samples, kind) = (labels.clone(), vec![(end_ns, value)], Kind::Timer);
+                let of = MetricSamples { labels, samples, base: None, is_new: true, kind, place };
+                each(&metric.id, of);
+            });
+        }
+        (to < self.metrics.len()).then_some(to)
+    }
+
+    /// Has samples of the last [`Self::close`], and later ones of their metric, continue from the
+    /// value `stored`.
+    pub fn rebase(&mut self, of: &mut MetricSamples, stored: f64) {
+        if !of.has_base() || !stored.is_finite() {
+            return;
+        }
+        (of.base, of.is_new) = (Some(stored), false);
+        let state = self.metrics.get_mut(of.place).and_then(Option::as_mut).map(|it| &mut it.state);
+        if let (Some(State::Counter(value, _) | State::Gauge(value, _)), [(_, change)]) =
+            (state, of.samples.as_slice())
+        {
+            *value = stored + change;
+        }
+    }
+
+    fn state_of(&mut self, id: &Labels, kind: Kind) -> Option<&mut State> {
+        let place = self.find(self.hasher.hash_one(id.as_bytes()), id.as_bytes(), kind)?;
+        self.metrics[place].as_mut().map(|metric| &mut metric.state)
+    }
+}
+
+/// Changes a running value and records the change as a sample. Returns the value before.
+fn advance(value: &mut f64, (time_ns, change): (i64, f64), samples: &mut Vec<(i64, f64)>) -> f64 {
+    let change = if (*value + change).is_finite() { change } else { 0.0 };
+    samples.push((time_ns, change));
+    std::mem::replace(value, *value + change)
+}
