@@ -16,14 +16,13 @@ use crate::telemetry::LinesStats;
 use m3_coordinator::{Coordinator, CoordinatorError};
 use m3_dbnode::request::{Destination, Origin};
 use m3_formats::Skipped;
-use m3_formats::statsd::Values;
 use m3_io::mesh::Port;
 use m3_io::net::{Options, TcpListener, UdpSocket, datagrams_dropped};
 use m3_io::time::{self, Monotonic};
 use m3_io::{CoreId, Gate, Pass, panics, spawn};
 use m3_lines::server::{self, Framing, Handler, LineLimits, LineStats, Responder};
 use m3_metric::fetch::StorageRestriction;
-use m3_metric::{NamespaceId, WriteBatch, WriteOutcome};
+use m3_metric::{NamespaceId, RejectedSamples, WriteBatch, WriteOutcome};
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -66,7 +65,7 @@ pub struct LineAddresses {
 pub(crate) struct Lines {
     store: Rc<LineStore>,
     carbon: Option<Rc<CarbonHandler>>,
-    statsd: Rc<StatsdHandler>,
+    pub(crate) statsd: Rc<StatsdHandler>,
     m3msg: Rc<M3msgHandler>,
     stats: Rc<LineStats>,
     /// On core 0: the UDP ports of the node.
@@ -133,11 +132,6 @@ impl Lines {
             });
         }
         Ok(())
-    }
-
-    /// Aggregates StatsD values that another core has received.
-    pub(crate) fn take_values(&self, values: &Values) {
-        self.statsd.take_values(values);
     }
 
     /// Stores the remaining StatsD values at shutdown.
@@ -238,12 +232,21 @@ impl LineStore {
     /// Like [`Self::write`], and counts the samples that are not stored as lost.
     async fn append(&self, storage: Option<&StorageRestriction>, batch: &mut WriteBatch) {
         let count = batch.samples.len() as u64;
-        let counts = match self.write(storage, batch).await {
-            Ok(counts) => counts,
-            Err(why) => return self.lose(count, &why.to_string()),
-        };
-        let rejected = [&counts.bad, &counts.retryable, &counts.unavailable, &counts.exhausted];
-        for rejected in rejected.into_iter().filter(|rejected| rejected.count > 0) {
+        self.lose_unwritten(count, self.write(storage, batch).await);
+    }
+
+    /// Counts the samples that a write of `count` samples has not stored as lost.
+    fn lose_unwritten(&self, count: u64, outcome: Result<WriteOutcome, CoordinatorError>) {
+        match outcome {
+            Ok(counts) => [counts.bad, counts.retryable, counts.unavailable, counts.exhausted]
+                .iter()
+                .for_each(|rejected| self.lose_rejected(rejected)),
+            Err(why) => self.lose(count, &why.to_string()),
+        }
+    }
+
+    fn lose_rejected(&self, rejected: &RejectedSamples) {
+        if rejected.count > 0 {
             self.lose(rejected.count, rejected.last.as_deref().unwrap_or_default());
         }
     }

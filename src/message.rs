@@ -6,6 +6,7 @@ use crate::cluster::ClusterView;
 use crate::telemetry::CoreStats;
 use m3_cluster::admin::{AdminReply, AdminRequest};
 use m3_coordinator::cluster::Heartbeat;
+use m3_coordinator::rpc::{AggregateStatsd, RpcError, StatsdRejections};
 use m3_coordinator::usage::Usage;
 use m3_dbnode::catalog::Catalog;
 use m3_dbnode::error::SnapshotError;
@@ -44,7 +45,7 @@ pub enum NodeMessage {
     /// Return metric metadata, as JSON. To core 0.
     FindFamilies(FamilyFilter, ReplyTo<String>),
     /// Aggregate values of StatsD metrics that the receiving core owns.
-    Values(Box<Values>),
+    Statsd(Box<StatsdRequest>),
     /// No more lines will arrive: store what is buffered. From core 0 to all, once all have
     /// drained.
     FinishLines(ReplyTo<()>),
@@ -88,6 +89,14 @@ pub enum NodeMessage {
     Close,
 }
 
+/// StatsD values that another core of this node has received.
+pub enum StatsdRequest {
+    /// For the present interval of a node that aggregates by itself.
+    Values(Values),
+    /// For an owner in a cluster.
+    Aggregate(AggregateStatsd, ReplyTo<Result<StatsdRejections, RpcError>>),
+}
+
 /// The wait for this node to adopt a change in etcd has timed out.
 #[derive(Debug, thiserror::Error)]
 #[error(
@@ -121,7 +130,7 @@ impl NodeMessage {
             Self::Catalog(..) => "catalog",
             Self::Families(_) => "families",
             Self::FindFamilies(..) => "find families",
-            Self::Values(_) => "values",
+            Self::Statsd(_) => "statsd",
             Self::FinishLines(_) => "finish lines",
             Self::Deleted(_) => "deleted",
             Self::Usage(_) => "usage",

@@ -15,6 +15,7 @@ mod poll;
 mod status;
 mod stored;
 mod switch;
+mod written_values;
 
 pub use status::WindowStatuses;
 

@@ -7,8 +7,10 @@
 
 mod legacy;
 mod messages;
+mod statsd;
 
 pub use messages::*;
+pub use statsd::*;
 
 use legacy::V1;
 use m3_dbnode::replica::BlockList;
@@ -112,6 +114,9 @@ table! {
     91: GetWindowStatus => Option<WindowStatus>;
     92: Recompute => Recomputed;
     93: GetLateWindows => LateWindows;
+    // StatsD.
+    102: AggregateStatsd => StatsdRejections;
+    103: GetStatsdStatus => StatsdStatus;
     // The node itself.
     200: AwaitRevision => Empty;
     201: GetReport => Document;

@@ -1,36 +1,54 @@
 //! StatsD: values are aggregated until the interval ends, each metric on one core.
 //!
 //! The senders of one metric may reach different cores, so the core that receives a value forwards
-//! it to the core that owns the metric.
+//! it to the core that owns the metric. In a cluster they may also reach different nodes, so it
+//! goes to that core on every owner, and one of them stores the interval (decision 0025).
+//!
+//! Suggested reading order: [`StatsdHandler`]; for clusters `owners`, `forward`, `intervals`,
+//! `owner`, `choice`, `settle`.
+
+mod choice;
+mod forward;
+mod intervals;
+mod owner;
+mod owners;
+mod settle;
+mod sinks;
 
 use super::LineStore;
+use crate::cluster::ClusterView;
 use crate::config::StatsdConfig;
-use crate::message::NodeMessage;
-use m3_aggregator::untimed::{self, Counters, Limits, Untimed};
+use crate::message::{NodeMessage, StatsdRequest};
+use forward::Forwarder;
+use intervals::end_of;
+use m3_aggregator::untimed::Untimed;
+use m3_coordinator::rpc::{AggregateStatsd, Dispatcher, GetStatsdStatus, RpcError, StatsdStream};
 use m3_formats::statsd::{Counts, Sink, Statsd, Values};
 use m3_io::mesh::Port;
 use m3_io::{CoreId, Either, Gate, Notify, race, time, yield_now};
 use m3_lines::server::Handler;
 use m3_metric::fetch::StorageRestriction;
 use m3_metric::murmur3::murmur3_32;
-use m3_metric::{Labels, RejectedSamples, SeriesRef, Span, Timestamp, WriteBatch};
-use std::cell::RefCell;
+use m3_metric::{Span, WriteBatch};
+use m3_peer::Links;
+use owner::Owner;
+use owners::Owners;
+use sinks::{LocalSink, METRICS_PER_BATCH, Route, RoutingSink, Settings, add};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The minimum number of intervals for which an idle gauge repeats its value.
 const IDLE_INTERVALS_MIN: i64 = 3;
-/// A flush yields after this many metrics. A timer has 12 samples.
-const METRICS_PER_BATCH: usize = 1000;
 /// A flush yields after about this many samples that have their own timestamps.
 const TIMESTAMPED_PER_BATCH: usize = 10_000;
 
 /// Receives and aggregates StatsD metrics.
-pub(super) struct StatsdHandler {
+pub(crate) struct StatsdHandler {
     reader: RefCell<Statsd>,
     untimed: RefCell<Untimed>,
-    /// The length of an interval.
-    every_ns: i64,
+    settings: Settings,
     /// When the handler was created. Earlier samples belong to a previous run of the node.
     opened_ns: i64,
     /// Signals that many values with their own timestamps are pending.
@@ -39,99 +57,32 @@ pub(super) struct StatsdHandler {
     store: Rc<LineStore>,
     /// Reaches the handlers of other cores.
     port: Rc<Port<NodeMessage>>,
+    member: OnceCell<Member>,
+    /// Whether this node aggregates what it receives, as it does without owners. It stops only at
+    /// the end of an interval, whose totals the owners then continue.
+    is_local: Cell<bool>,
 }
 
-/// A sink into this core's metrics, which counts rejected values.
-struct LocalSink<'a> {
-    untimed: &'a mut Untimed,
-    rejected: RejectedSamples,
+/// One core's part in a cluster.
+struct Member {
+    owners: Rc<Owners>,
+    forwarder: Rc<Forwarder>,
+    owner: Rc<Owner>,
 }
 
-impl<'a> LocalSink<'a> {
-    fn new(untimed: &'a mut Untimed) -> Self {
-        Self { untimed, rejected: RejectedSamples::default() }
-    }
-
-    fn note(&mut self, taken: Result<(), untimed::ValueError>) {
-        if let Err(why) = taken {
-            self.rejected.add(1, why.to_string());
-        }
-    }
-}
-
-impl Sink for LocalSink<'_> {
-    fn counter(&mut self, id: &[u8], value: f64) {
-        let taken = self.untimed.counter(id, value);
-        self.note(taken);
-    }
-
-    fn counter_at(&mut self, id: &[u8], time: Timestamp, value: f64) {
-        let taken = self.untimed.counter_at(id, time.0, value);
-        self.note(taken);
-    }
-
-    fn gauge_at(&mut self, id: &[u8], time: Timestamp, value: f64) {
-        let taken = self.untimed.gauge_at(id, time.0, value);
-        self.note(taken);
-    }
-
-    fn gauge(&mut self, id: &[u8], value: f64, is_delta: bool) {
-        let taken = self.untimed.gauge(id, value, is_delta);
-        self.note(taken);
-    }
-
-    fn timer(&mut self, id: &[u8], values: &[f64], weight: f64) {
-        // A float that is too large becomes the largest integer.
-        let taken = self.untimed.timer(id, values, weight.round() as u32);
-        self.note(taken);
-    }
-
-    fn set(&mut self, id: &[u8], member: &[u8]) {
-        let taken = self.untimed.set(id, member);
-        self.note(taken);
-    }
-}
-
-/// A sink that routes each value to the core that owns its metric.
-struct RoutingSink<'a> {
+/// Routes each value to the core of this node that owns its metric.
+struct ByCore<'a> {
     own: LocalSink<'a>,
     core: usize,
     /// One buffer per core; this core's stays empty.
     others: &'a mut [Values],
 }
 
-impl RoutingSink<'_> {
-    /// The sink for the values of a metric.
-    fn owner(&mut self, id: &[u8]) -> &mut dyn Sink {
+impl Route for ByCore<'_> {
+    fn sink(&mut self, id: &[u8]) -> &mut dyn Sink {
         let cores = self.others.len();
         let owner = if cores == 1 { self.core } else { murmur3_32(0, id) as usize % cores };
         if owner == self.core { &mut self.own } else { &mut self.others[owner] }
-    }
-}
-
-impl Sink for RoutingSink<'_> {
-    fn counter(&mut self, id: &[u8], value: f64) {
-        self.owner(id).counter(id, value);
-    }
-
-    fn counter_at(&mut self, id: &[u8], time: Timestamp, value: f64) {
-        self.owner(id).counter_at(id, time, value);
-    }
-
-    fn gauge_at(&mut self, id: &[u8], time: Timestamp, value: f64) {
-        self.owner(id).gauge_at(id, time, value);
-    }
-
-    fn gauge(&mut self, id: &[u8], value: f64, is_delta: bool) {
-        self.owner(id).gauge(id, value, is_delta);
-    }
-
-    fn timer(&mut self, id: &[u8], values: &[f64], weight: f64) {
-        self.owner(id).timer(id, values, weight);
-    }
-
-    fn set(&mut self, id: &[u8], member: &[u8]) {
-        self.owner(id).set(id, member);
     }
 }
 
@@ -144,27 +95,89 @@ impl StatsdHandler {
         let nanoseconds = |time: Duration| i64::try_from(time.as_nanos()).unwrap_or(i64::MAX);
         let idle_min = nanoseconds(config.flush_every).saturating_mul(IDLE_INTERVALS_MIN);
         let idle = Span(nanoseconds(config.expire_after).max(idle_min));
-        let counters = if config.cumulative_counters { Counters::Total } else { Counters::Sum };
-        let untimed = Untimed::new(Limits { idle, ..Limits::default() }, counters);
+        let stream =
+            StatsdStream { policy: config.policy, is_cumulative: config.cumulative_counters };
+        let interval = Span(nanoseconds(config.flush_every).max(1));
+        let settings = Settings { stream, interval, idle };
         Self {
             reader: RefCell::new(Statsd::new(config.read_mappings())),
-            untimed: RefCell::new(untimed),
-            every_ns: nanoseconds(config.flush_every).max(1),
+            untimed: RefCell::new(settings.untimed()),
+            settings,
             opened_ns: time::wall_ns(),
             has_many_timestamped: Notify::new(),
             storage: config.policy.map(StorageRestriction::Aggregated),
             store,
             port,
+            member: OnceCell::new(),
+            is_local: Cell::new(false),
         }
     }
 
+    /// Joins a cluster as the node `id`, and serves the requests of its other nodes.
+    pub(crate) fn join(
+        &self,
+        (id, incarnation): (Arc<str>, u64),
+        links: &Rc<Links>,
+        rpcs: &mut Dispatcher,
+    ) {
+        let cores = self.store.coordinator.cores().last().map_or(1, |last| last.0 + 1);
+        let owners = Rc::new(Owners::new(id, cores, Rc::clone(links)));
+        let (store, port) = (Rc::clone(&self.store), Rc::clone(&self.port));
+        let forwarder =
+            Rc::new(Forwarder::new(Rc::clone(&owners), (self.settings, incarnation), store, port));
+        let owner = Rc::new(Owner::new(Rc::clone(&owners), Rc::clone(&self.store)));
+        let Member { owner, .. } = self.member.get_or_init(|| Member { owners, forwarder, owner });
+        rpcs.on(owner, async |owner, request: AggregateStatsd, _| owner.aggregate(&request));
+        rpcs.on(owner, async |owner, request: GetStatsdStatus, _| Ok(owner.status(&request)));
+    }
+
+    /// Sends values to the owners of `view` from now on.
+    pub(crate) fn adopt_view(&self, view: &ClusterView) {
+        let now_ns = self.store.coordinator.now_ns();
+        self.member.get().inspect(|member| member.owners.adopt(view, now_ns));
+    }
+
+    /// Handles a request of another core.
+    pub(crate) fn serve(&self, request: StatsdRequest) {
+        match (request, self.member.get()) {
+            (StatsdRequest::Values(values), _) => self.take_values(&values),
+            (StatsdRequest::Aggregate(request, reply), Some(member)) => {
+                reply.send(member.owner.aggregate(&request));
+            }
+            // The sender repeats it, and this core joins in a moment.
+            (StatsdRequest::Aggregate(_, reply), None) => reply.send(Err(RpcError::Canceled)),
+        }
+    }
+
+    /// Where received values go, with the end of the present interval and the edition of the
+    /// owners; `None` if this node aggregates them.
+    fn forwarder(&self) -> Option<(&Rc<Forwarder>, (i64, u64))> {
+        let found = self.member.get().filter(|_| !self.is_local.get()).and_then(|member| {
+            let end_ns = end_of(self.store.coordinator.now_ns(), self.settings.interval);
+            Some((&member.forwarder, (end_ns, member.owners.edition()?)))
+        });
+        self.is_local.set(found.is_none());
+        found
+    }
+
     /// Aggregates values that another core has received.
-    pub(super) fn take_values(&self, values: &Values) {
+    fn take_values(&self, values: &Values) {
+        if let Some((forwarder, interval)) = self.forwarder() {
+            return drop(forwarder.forward(interval, |sink| values.give(sink)));
+        }
         let mut untimed = self.untimed.borrow_mut();
         let mut own = LocalSink::new(&mut untimed);
         values.give(&mut own);
-        self.note(&own.rejected);
+        self.store.lose_rejected(&own.rejected);
         self.signal_timestamped(&untimed);
+    }
+
+    fn count(&self, counts: Counts) {
+        self.store.count(|all| {
+            all.taken += counts.values;
+            all.unwanted += counts.dropped + counts.events;
+        });
+        self.store.skip("statsd", counts.skipped);
     }
 
     fn signal_timestamped(&self, untimed: &Untimed) {
@@ -173,26 +186,25 @@ impl StatsdHandler {
         }
     }
 
-    fn note(&self, rejected: &RejectedSamples) {
-        if rejected.count > 0 {
-            self.store.lose(rejected.count, rejected.last.as_deref().unwrap_or_default());
-        }
-    }
-
     /// Stores the values of every interval at its end, until `stop` closes. Values with their own
     /// timestamps are stored earlier if many are pending.
     pub(super) async fn flush_always(&self, stop: &Gate) {
-        let every = self.every_ns;
+        let every = self.settings.interval.0;
         loop {
             let now = self.store.coordinator.now_ns();
-            let end = now.saturating_sub(now.rem_euclid(every)).saturating_add(every);
+            let end = end_of(now, self.settings.interval);
             let left = Duration::from_nanos(end.saturating_sub(now).unsigned_abs());
             if let Either::Left(()) = race(stop.closed(), self.store_timestamped_for(left)).await {
                 return;
             }
             // A clock that was set back must not end an interval twice.
             if self.store.coordinator.now_ns() >= end {
+                let has_owners = self.member.get().is_some_and(|of| of.owners.edition().is_some());
+                let hands_over = has_owners && self.is_local.replace(false);
                 self.flush(end.saturating_sub(every), end).await;
+                if hands_over {
+                    self.untimed.replace(self.settings.untimed());
+                }
             }
         }
     }
@@ -212,11 +224,21 @@ impl StatsdHandler {
         }
     }
 
+    /// Waits a moment until the owners have the values that this core has received, at shutdown.
+    pub(crate) async fn drain(&self) {
+        if let Some(member) = self.member.get() {
+            member.forwarder.drain().await;
+        }
+    }
+
     /// Stores the partial last interval. It gets the current time, because the node may continue
     /// the interval after a restart.
     pub(super) async fn finish(&self) {
         let now = self.store.coordinator.now_ns();
-        self.flush(now.saturating_sub(now.rem_euclid(self.every_ns)), now).await;
+        self.flush(now.saturating_sub(now.rem_euclid(self.settings.interval.0)), now).await;
+        if let Some(member) = self.member.get() {
+            member.owner.finish().await;
+        }
     }
 
     async fn flush(&self, begin_ns: i64, end_ns: i64) {
@@ -254,43 +276,33 @@ impl StatsdHandler {
     }
 }
 
-/// Adds samples to `batch`. Consecutive samples of one series share its labels.
-fn add(batch: &mut WriteBatch) -> impl FnMut(&Labels, i64, f64) {
-    let mut last = None;
-    move |labels, time_ns, value| {
-        let known =
-            last.filter(|series: &SeriesRef| series.labels_in(&batch.buffer) == labels.as_bytes());
-        last = known.or_else(|| batch.series(labels));
-        if let Some(series) = last {
-            batch.append(series, Timestamp(time_ns), value);
-        }
-    }
-}
-
 impl Handler for StatsdHandler {
     async fn handle(&self, part: &[u8]) {
-        let coordinator = &self.store.coordinator;
-        let cores = coordinator.cores().len();
-        let mut others: Vec<Values> = Vec::new();
-        others.resize_with(cores, Values::default);
         let mut counts = Counts::default();
+        if let Some((forwarder, interval)) = self.forwarder() {
+            let busy = forwarder.forward(interval, |sink| {
+                self.reader.borrow_mut().read_lines(part, sink, &mut counts);
+            });
+            self.count(counts);
+            return forwarder.wait_for(&busy).await;
+        }
+        let coordinator = &self.store.coordinator;
+        let mut others: Vec<Values> = Vec::new();
+        others.resize_with(coordinator.cores().len(), Values::default);
         {
             let mut untimed = self.untimed.borrow_mut();
             let (own, core) = (LocalSink::new(&mut untimed), coordinator.core().index());
-            let mut sink = RoutingSink { own, core, others: &mut others };
+            let mut sink = RoutingSink(ByCore { own, core, others: &mut others });
             self.reader.borrow_mut().read_lines(part, &mut sink, &mut counts);
-            self.note(&sink.own.rejected);
+            self.store.lose_rejected(&sink.0.own.rejected);
             self.signal_timestamped(&untimed);
         }
-        self.store.count(|all| {
-            all.taken += counts.values;
-            all.unwanted += counts.dropped + counts.events;
-        });
-        self.store.skip("statsd", counts.skipped);
+        self.count(counts);
         for (core, values) in (0..).map(CoreId).zip(others) {
             if !values.is_empty() {
                 let count = values.len() as u64;
-                if self.port.send(core, NodeMessage::Values(Box::new(values))).await.is_err() {
+                let message = NodeMessage::Statsd(Box::new(StatsdRequest::Values(values)));
+                if self.port.send(core, message).await.is_err() {
                     self.store.lose(count, "the node is stopping");
                 }
             }

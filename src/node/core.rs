@@ -167,7 +167,7 @@ pub(super) struct Core {
     pub(super) access: Option<Rc<Access>>,
     /// The TLS settings of all HTTP listeners.
     tls: CurrentTls,
-    lines: Rc<Lines>,
+    pub(super) lines: Rc<Lines>,
     pub(super) shared: Arc<Shared>,
     /// Where the other nodes of a cluster reach this one.
     pub(super) node_addr: Option<SocketAddr>,
@@ -414,7 +414,7 @@ impl Core {
                     .map(|control_plane| control_plane.families.borrow().find(&call));
                 back.send(found.unwrap_or_default());
             }
-            NodeMessage::Values(values) => self.lines.take_values(&values),
+            NodeMessage::Statsd(request) => self.lines.statsd.serve(*request),
             NodeMessage::FinishLines(back) => {
                 let lines = Rc::clone(&self.lines);
                 spawn(async move {
@@ -475,9 +475,10 @@ impl Core {
         self.calls.set_stopping();
         self.stop.close();
         self.served.close();
-        let served = self.served.clone();
+        let (served, lines) = (self.served.clone(), Rc::clone(&self.lines));
         spawn(async move {
             served.drained().await;
+            lines.statsd.drain().await;
             back.send(());
         });
     }

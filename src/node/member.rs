@@ -108,6 +108,7 @@ impl Core {
             member.address.check(&member.listener, (&config.host.id, &own), others.is_empty());
         }
         member.links.set_nodes(others);
+        self.lines.statsd.adopt_view(view);
         if let Some(cluster) = self.coordinator.cluster() {
             cluster.set_levels(levels);
             // First: nobody may read a node that lacks samples for a moment.
@@ -153,6 +154,7 @@ impl Core {
         }
         let mut rpcs = self.coordinator.dispatcher();
         self.serve_node_rpcs(&mut rpcs);
+        self.lines.statsd.join((Arc::clone(&me.node), me.incarnation), &links, &mut rpcs);
         let port = Rc::clone(&self.port);
         let hand_over = move |core, handed| {
             // The other node connects again if the inbox is full.

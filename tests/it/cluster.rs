@@ -20,6 +20,7 @@ mod roles;
 mod scaling_page;
 mod security;
 mod stalls;
+mod statsd;
 mod status;
 mod tier;
 mod windows;

@@ -2,6 +2,7 @@
 //! and existing values are read from a majority of them.
 
 use super::WindowEvaluator;
+use crate::cluster::layout::Side;
 use crate::fan_out::RequestLimits;
 use crate::message::windows::WindowsError;
 use crate::request::FetchOptions;
@@ -170,6 +171,16 @@ impl WindowEvaluator {
         &self,
         namespace: NamespaceId,
         series: &[Labels],
+        range_ns: (i64, i64),
+    ) -> Result<Vec<Series>, WindowsError> {
+        self.read_values_on((Side::Storage, ReadLevel::Majority), namespace, series, range_ns).await
+    }
+
+    pub(super) async fn read_values_on(
+        &self,
+        (side, level): (Side, ReadLevel),
+        namespace: NamespaceId,
+        series: &[Labels],
         (from_ns, to_ns): (i64, i64),
     ) -> Result<Vec<Series>, WindowsError> {
         let mut cover = Cover::default();
@@ -191,10 +202,9 @@ impl WindowEvaluator {
             is_counted: false,
             shards: None,
         };
-        let fetch =
-            FetchOptions { read_level: Some(ReadLevel::Majority), ..FetchOptions::default() };
+        let fetch = FetchOptions { read_level: Some(level), ..FetchOptions::default() };
         let limits = RequestLimits::from(time::now().plus(READ_WITHIN));
-        let read = self.fetcher.reader(&fetch).with_owners(&fetch, async |owners| {
+        let read = self.fetcher.reader(&fetch).with_owners_on(side, &fetch, async |owners| {
             let mut all = Vec::new();
             for of_core in owners.read_shards(request.clone(), None, limits.clone()).all().await? {
                 all.append(&mut of_core?.series);

@@ -8,6 +8,7 @@
 
 use super::RpcError;
 use super::messages::*;
+use super::statsd::*;
 use m3_dbnode::replica::BlockList;
 use m3_dbnode::replica::files::FileOffer;
 use m3_dbnode::request::{
@@ -137,6 +138,10 @@ fields! { write_plain, read_plain:
     OfferFiles { block, part, shards }
     FileOffer { id, files, signature, digests }
     ReadPiece { offer, file, offset, len }
+    AggregateStatsd { sender, stream, interval, idle, chunks }
+    StatsdRejections { by_chunk }
+    GetStatsdStatus { stream, end_ns, partitions }
+    StatsdStatus { is_behind, partitions }
 }
 v1!(FilePiece, |piece, out| piece.write(out), |from| Self::read(from)?);
 

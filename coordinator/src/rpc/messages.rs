@@ -36,6 +36,7 @@ macro_rules! messages {
         message!($name { $($field = $tag),* });
     )+};
 }
+pub(super) use messages;
 
 // Reads and writes.
 messages! {
