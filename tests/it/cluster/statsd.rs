@@ -38,8 +38,10 @@ impl Sender {
             self.sent += 1;
             let user = self.sent;
             let lines = (0..METRICS).map(|n| {
-                let parts = ["jobs:1|c", "queue:+1|g", "took:1|ms", &format!("users:{user}|s")];
-                parts.map(|part| format!("{part}|#n:{n}\n")).concat()
+                let user = format!("{user}|s");
+                let parts =
+                    [("jobs", "1|c"), ("queue", "+1|g"), ("took", "1|ms"), ("users", &user)];
+                parts.map(|(name, value)| format!("{name},n={n}:{value}\n")).concat()
             });
             let taken = || cluster.node(*at).metric("m3ring_lines_taken_total");
             let expected = taken() + 4.0 * METRICS as f64;
