@@ -175,6 +175,11 @@ impl Downsampler {
         self.config = config;
     }
 
+    /// Counts samples that this core has kept from the storage nodes as their coordinator.
+    pub const fn count_dropped(&mut self, count: u64) {
+        self.stats.dropped += count;
+    }
+
     /// Counts values that this core has stored.
     pub const fn count_values(&mut self, count: u64) {
         self.stats.values += count;

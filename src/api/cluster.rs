@@ -148,6 +148,7 @@ impl CallHandler {
         if reads {
             cluster.check_read_quorum().map_err(|why| not_ready(why.to_string()))?;
         }
+        cluster.check_caught_up().map_err(|why| not_ready(why.to_string()))?;
         cluster.check_clock().map_err(|why| not_ready(why.to_string()))
     }
 

@@ -338,7 +338,7 @@ pub static SETTINGS: &[Setting] = settings! {
     /// How long an aggregator keeps its input samples, and at least three windows. Later samples
     /// and deletions no longer change a window.
     "aggregator.inputRetention" | "m3aggregator.aggregator.inputRetention" =>
-        Duration(input_retention, MINUTE, CENTURY);
+        Duration(input_retention, MINUTE, EVER);
     /// Listen address for the other nodes of a cluster. Without tls_cluster_config, anyone who
     /// reaches it can read and write. A standalone node does not listen on it, and only shows the
     /// port in its placement.

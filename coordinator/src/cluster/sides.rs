@@ -112,6 +112,18 @@ impl Cluster {
         matches!(acks.verdict(), Verdict::Failed(_))
     }
 
+    /// Fails on a member of a pair that has yet to get from the other what it missed before its
+    /// start. If that one stopped now, windows would lack samples until it is back.
+    pub fn check_caught_up(&self) -> Result<(), CoordinatorError> {
+        let pair = self.layout().filter(|own| own.has_pairs() && !self.peers.has_caught_up.get());
+        let others = pair.map(|layout| self.co_owners(&layout)).unwrap_or_default();
+        if others.is_empty() || others.iter().any(|(node, _)| !self.is_up(&node.id)) {
+            return Ok(());
+        }
+        let why = "the aggregator is catching up with the other member of its shard set";
+        Err(CoordinatorError::Unavailable(why.to_owned()))
+    }
+
     /// How many replicas of a layout must have what a client writes or deletes. The tier ignores
     /// the configured level, since its windows are computed once and kept for years.
     pub(crate) fn write_level(&self, layout: &Layout) -> WriteLevel {

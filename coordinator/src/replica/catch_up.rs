@@ -88,6 +88,10 @@ impl Replica {
             }
             peer.position.set(seen);
             peer.behind_since.set((!backlog.is_empty()).then_some(begun));
+            let peers = &self.cluster.peers;
+            if peers.all().iter().all(|peer| peer.behind_since.get().is_none()) {
+                peers.has_caught_up.set(true);
+            }
         }
     }
 }

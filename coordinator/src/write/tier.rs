@@ -231,6 +231,7 @@ impl Writer {
             return total;
         }
         let WriteResponse { mut counts, panicked, superseded_by, .. } = pending.await;
+        self.node.windows.with_downsampler(|of| of.count_dropped(others.accepted));
         total.counts += others;
         // Every sample of the tier is counted already, so only its failures are added.
         let failed = counts.retryable_count() + counts.exhausted.count;
