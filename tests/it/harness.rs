@@ -408,6 +408,23 @@ impl Client {
         self.send("POST", path, &[("Content-Type", "application/json")], body.as_bytes())
     }
 
+    /// Posts a change of the configuration that must succeed. On a busy machine a node may
+    /// respond before it has adopted the change, or before a namespace is ready.
+    #[track_caller]
+    pub fn post_change(&mut self, path: &str, body: &str) {
+        wait_until(path, || {
+            let response = self.post_json(path, body);
+            let is_pending = |words| response.status >= 400 && response.text().contains(words);
+            if is_pending("not yet ready") {
+                return false;
+            }
+            if !is_pending("the change is stored in etcd") {
+                response.expect(200);
+            }
+            true
+        });
+    }
+
     /// Remote write of a compressed body, as [`write_body`] makes it.
     #[track_caller]
     pub fn remote_write(&mut self, body: &[u8]) -> Response {

@@ -45,7 +45,7 @@ pub fn add_namespace_of(
         "aggregationOptions": { "aggregations": [aggregation] },
     });
     let body = json!({ "name": name, "options": options }).to_string();
-    client.post_json("/api/v1/services/m3db/namespace", &body).expect(200);
+    client.post_change("/api/v1/services/m3db/namespace", &body);
 }
 
 /// Writes samples from `from` to `to`, at each multiple of `every`.

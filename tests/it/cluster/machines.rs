@@ -245,7 +245,7 @@ impl<const N: usize> TestCluster<N> {
             ("namespace/ready", json!({ "name": "default" })),
         ] {
             let path = format!("/api/v1/services/m3db/{path}");
-            self.client(0).post_json(&path, &body.to_string()).expect(200);
+            self.client(0).post_change(&path, &body.to_string());
         }
         self.wait_until_linked_at(&(0..members).collect::<Vec<_>>());
     }

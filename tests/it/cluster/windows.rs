@@ -191,7 +191,7 @@ pub fn create_aggregated<const N: usize>(
         "aggregationOptions": { "aggregations": [{ "aggregated": true, "attributes": {
             "resolutionDuration": "1s", "downsampleOptions": { "all": holds_all } } }] } } });
     let path = "/api/v1/services/m3db/namespace";
-    cluster.client(0).post_json(path, &namespace.to_string()).expect(200);
+    cluster.client(0).post_change(path, &namespace.to_string());
     wait_for_outputs(cluster, outputs);
 }
 
@@ -242,7 +242,7 @@ pub fn add_mapping(client: &mut Client) -> String {
 pub fn add_drop(client: &mut Client, filter: &str) -> String {
     let drop = json!({ "name": "drop", "filter": filter, "dropPolicy": 2 });
     let path = add_rule(client, "mapping", &drop);
-    client.post_json("/api/v1/services/m3db/namespace/ready", r#"{"name":"seconds"}"#).expect(200);
+    client.post_change("/api/v1/services/m3db/namespace/ready", r#"{"name":"seconds"}"#);
     path
 }
 

@@ -168,7 +168,9 @@ impl Shared {
             return TcpStream::connect(peer_addr)?.write_all(&ticket);
         };
         let hello = Hello::decode(&greeting[HEAD_BYTES..]).map_err(io::Error::other)?;
-        let from = IDS.iter().position(|id| **id == *hello.me.node).expect("one of the nodes");
+        // A coordinator does not give its id. It counts as the last node.
+        let known = IDS.iter().position(|id| **id == *hello.me.node);
+        let from = known.unwrap_or_else(|| self.lock().ways.len() - 1);
         let mut state = self.passable(from, to);
         if state.ways[from][to] == Route::Refused {
             return Ok(());

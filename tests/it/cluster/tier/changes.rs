@@ -4,6 +4,7 @@ use super::rig::{Rig, Shape, concurrently};
 use super::traffic::{HEAD_START, Traffic};
 use crate::cluster::faults::load::assert_all_acked;
 use crate::cluster::machines::{IDS, MOVE_PATIENCE};
+use crate::cluster::mistakes::until_unready;
 use crate::cluster::value;
 use crate::cluster::windows::{Hits, ROLLUPS};
 use crate::harness::{now_ms, until, wait_until};
@@ -32,7 +33,7 @@ fn wait_for_members(rig: &Rig, members: &[usize]) {
 #[test]
 fn a_new_tier_takes_over_at_once_and_keeps_dropped_samples_from_storage_nodes() {
     let Some(mut rig) = Rig::start("tier_new", Shape::PAIR) else { return };
-    let coordinator = 3;
+    let coordinator = IDS.len() - 1;
     rig.cluster.specs[coordinator].role = Some("coordinator");
     rig.cluster.revive(coordinator);
     rig.add_rules(&ROLLUPS[..1], "__name__:hits");
@@ -121,9 +122,10 @@ fn a_tier_is_created_and_deleted_on_a_running_cluster() {
         rig.cluster.change_tier("DELETE", &format!("?switchAfter={after}"), &json!({}));
         wait_for_switch();
         assert_eq!(rig.downsampling()["side"], "storage");
-        let first = traffic.current_window();
+        for at in pair {
+            until_unready(&rig.cluster.specs[at], "has no aggregator tier");
+        }
         pair.into_iter().for_each(|at| rig.cluster.kill(at));
         traffic.load.wait_for_acks(&storage, 1);
-        println!("writes went on {} s after the tier's end", traffic.current_window() - first);
     });
 }

@@ -135,7 +135,7 @@ fn create_namespaces(rig: &Rig, speed: i64) {
         let (name, resolution) = (format!("every_{seconds}"), format!("{}s", seconds / speed));
         add_namespace_of(client, &name, (hours, "1h"), Some((&resolution, holds_all)));
         let ready = json!({ "name": name }).to_string();
-        client.post_json("/api/v1/services/m3db/namespace/ready", &ready).expect(200);
+        client.post_change("/api/v1/services/m3db/namespace/ready", &ready);
     }
     let series = json!({ "labels": { "__name__": "edge_conns", "app": "nginx" } }).to_string();
     for at in rig.shape.coordinators() {

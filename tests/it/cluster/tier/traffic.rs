@@ -110,7 +110,7 @@ impl Traffic {
     fn read(&self, client: &mut Client, is_checked: &AtomicBool) {
         let _running = self.load.running();
         while !is_checked.load(SeqCst) {
-            sleep(Duration::from_millis(400));
+            sleep(Duration::from_millis(600));
             // Far enough back to see a window change after the next round of faults.
             let seconds = self.current_window() - self.newest.load(SeqCst) + 20;
             let values = read_windows(client, &format!("{ALL}[{seconds}s]"), self.begin_ms);
