@@ -148,8 +148,9 @@ impl Owner {
             };
             let (pause, begun) = (Duration::from_nanos(left_ns.unsigned_abs()), time::now());
             race(self.running.closed(), time::sleep(pause.min(CHECK_EVERY))).await;
-            // After a stall of the process, the values of that time are still on their way.
-            if time::now().since(begun) > 3 * CHECK_EVERY {
+            // After a stall of the process, the values of that time are still on their way. A
+            // second stall does not extend that wait, or an overloaded node would close nothing.
+            if time::now().since(begun) > 3 * CHECK_EVERY && closes_from_ns < now_ns {
                 closes_from_ns = self.store.coordinator.now_ns() + GRACE.0;
             }
         }
