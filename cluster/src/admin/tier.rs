@@ -160,13 +160,16 @@ fn switch_time(call: Call<'_>, given: &str) -> Result<i64, BadTier> {
     Ok(call.now_ns.saturating_add(after_ns))
 }
 
-/// Rejects the deletion of a tier while the storage nodes may have windows left from before it. The
-/// last one ends within the longest resolution, and gets as long again to be emitted.
+/// Rejects the deletion of a tier while the storage nodes may have windows left from before it.
 async fn check_settled(call: Call<'_>, last: &TierSwitch) -> Result<(), AdminError> {
     let namespaces = Registry::load_in(call.kv, call.scope).await?;
     let resolutions = namespaces.iter().filter_map(|one| one.options.aggregated());
-    let longest_ns = resolutions.map(|(resolution_ns, _)| resolution_ns).max().unwrap_or(0);
-    let until_ns = last.at_ns.saturating_add(longest_ns.saturating_mul(2));
+    // The last window ends within its resolution, and then waits for late samples.
+    let emitted_ns = |(resolution_ns, _): (i64, bool)| {
+        let wait_ns = resolution_ns.saturating_mul(2).clamp(15 * NS_PER_S, 300 * NS_PER_S);
+        resolution_ns.saturating_add(wait_ns)
+    };
+    let until_ns = last.at_ns.saturating_add(resolutions.map(emitted_ns).max().unwrap_or(0));
     if call.now_ns < until_ns {
         let (at, until) = (Timestamp(last.at_ns), Timestamp(until_ns));
         return Err(BadTier::TakingOver { at, until }.into());
