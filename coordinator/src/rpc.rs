@@ -124,6 +124,7 @@ table! {
     203: CancelQuery => QueryCanceled;
     204: HeartbeatRequest => HeartbeatResponse;
     205: GetEtcdCopy => Document;
+    218: PutEtcdCopy => Empty;
 }
 
 /// Why an RPC failed. A server sends the text of its error, which reaches the client inside

@@ -3,7 +3,8 @@
 //!
 //! A heartbeat reads the other's clock, has both data directories checked for a rollback
 //! ([`super::checkpoints`]), and compares namespaces and rules. A node with older documents takes
-//! the newer ones, so nodes agree also without etcd.
+//! the newer ones, so nodes agree also without etcd. A node outside the placement gets no
+//! heartbeats, so it sends its documents if they are the newer ones.
 //!
 //! Metric metadata travel in a second request, whole, but only after a change. A
 //! coordinator gets no requests, so it sends its own metadata along.
@@ -17,7 +18,7 @@ use crate::message::NodeMessage;
 use crate::telemetry::HeartbeatStats;
 use m3_coordinator::cluster::Heartbeat;
 use m3_coordinator::rpc::{
-    GetEtcdCopy, HeartbeatRequest, HeartbeatResponse, MetadataVersion, RpcError,
+    GetEtcdCopy, HeartbeatRequest, HeartbeatResponse, MetadataVersion, PutEtcdCopy, RpcError,
 };
 use m3_io::time::{self, Monotonic};
 use m3_io::{Either, race, spawn};
@@ -79,6 +80,27 @@ impl Heartbeats {
 
     fn change<T>(&self, node: &Arc<str>, change: impl FnOnce(&mut PeerHeartbeats) -> T) -> T {
         change(self.0.borrow_mut().entry(Arc::clone(node)).or_default())
+    }
+}
+
+/// Brings the newer copy of etcd to the node that is behind. That of `node` includes `theirs`
+/// changes. After a failure the next heartbeat tries again.
+async fn exchange_documents(
+    control_plane: &ControlPlane,
+    others: &OtherNodes,
+    node: &Arc<str>,
+    theirs: u64,
+) {
+    let Some(own) = control_plane.change_count() else { return };
+    if theirs > own {
+        if let Ok(copy) = others.call(node, GetEtcdCopy {}).await.result {
+            control_plane.import(&copy.bytes, node);
+        }
+    } else if theirs < own
+        && !others.view.addresses.contains_key(&others.me)
+        && let Some(bytes) = control_plane.export()
+    {
+        others.call(node, PutEtcdCopy { bytes }).await;
     }
 }
 
@@ -173,10 +195,8 @@ impl Core {
             // Only a core that has stopped takes no messages.
             let _ = self.port.send(core, NodeMessage::Heartbeat(Arc::clone(node), heartbeat)).await;
         }
-        if response.change_count > control_plane.change_count()
-            && let Ok(copy) = others.call(node, GetEtcdCopy {}).await.result
-        {
-            control_plane.import(&copy.bytes, node);
+        if let Some(theirs) = response.change_count {
+            exchange_documents(control_plane, others, node, theirs).await;
         }
         Ok(response.version)
     }

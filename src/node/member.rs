@@ -17,7 +17,7 @@ use m3_cluster::admin::{AdminReply, AdminRequest};
 use m3_coordinator::cluster::{Levels, Membership};
 use m3_coordinator::rpc::{
     self, AwaitRevision, CancelQuery, Dispatcher, Document, Empty, GetEtcdCopy, GetReport,
-    HeartbeatRequest, ListQueries, QueryCanceled, QueryList, RpcError,
+    HeartbeatRequest, ListQueries, PutEtcdCopy, QueryCanceled, QueryList, RpcError,
 };
 use m3_io::net::tls::CurrentTls;
 use m3_io::net::{Options as SocketOptions, TcpListener};
@@ -292,6 +292,11 @@ impl Core {
         rpcs.on(self, async |core, GetEtcdCopy {}, _| {
             let copy = core.control_plane.as_ref().and_then(|plane| plane.export());
             Ok(Document { bytes: copy.ok_or(RpcError::NoEtcdCopy)? })
+        });
+        rpcs.on(self, async |core, PutEtcdCopy { bytes }, incoming| {
+            let control_plane = core.control_plane.as_ref().ok_or(RpcError::NoEtcdCopy)?;
+            control_plane.import(&bytes, &incoming.from);
+            Ok(Empty {})
         });
     }
 }

@@ -143,6 +143,7 @@ fields! { write_plain, read_plain:
     GetStatsdStatus { stream, end_ns, partitions }
     StatsdStatus { is_behind, partitions }
 }
+v1!(PutEtcdCopy, |Self { bytes }, out| out.extend(bytes), |from| Self { bytes: read_rest(from) });
 v1!(FilePiece, |piece, out| piece.write(out), |from| Self::read(from)?);
 
 impl<A: V1, B: V1> V1 for (A, B) {

@@ -248,6 +248,9 @@ messages! {
     /// Return the node's copy of etcd, as its file has it.
     GetEtcdCopy {}
 
+    /// Adopt this copy of etcd if it is newer than the node's.
+    PutEtcdCopy { bytes: Vec<u8> = 1 }
+
     /// A document that has a format of its own.
     Document { bytes: Vec<u8> = 1 }
 

@@ -2,6 +2,7 @@
 //!
 //! `M3RING_ETCD_AWAY_SECONDS` makes the time that it is down so much longer.
 
+use super::etcd_proxy::Hold;
 use super::rig::{COORDINATOR, Rig, Shape, Step};
 use crate::cluster::faults::rounds;
 use crate::cluster::security::command;
@@ -19,13 +20,17 @@ fn moves_outlive_the_faults_of_etcd(shape: Shape) {
     }
 }
 
-/// Until then etcd is slow, so the coordinator hears of each step before the storage nodes do.
+/// Only the coordinator hears of the change from etcd. Then etcd is slow until it dies, so the
+/// coordinator hears of each step before the storage nodes do.
 fn die_during_a_freeze(rig: &mut Rig) {
     let change = rig.replace_any();
     let has_majority = rig.shape.replicas >= 3;
     let outcome = rig.round(change.leaver, |rig, load| {
+        rig.proxy.hold(Hold::Everything);
+        rig.submit(&change);
+        load.wait_for_acks(&[0, 1], 2);
         rig.proxy.delay_responses(Duration::from_millis(100));
-        rig.begin(&change);
+        rig.proxy.hold(Hold::Steps);
         rig.advance_to(Step::Frozen, load);
         rig.proxy.delay_responses(Duration::ZERO);
         rig.cluster.etcd.kill(0);
