@@ -179,6 +179,8 @@ impl CallHandler {
                 self.admit_ready(true, true)?;
                 Ok(Reply::Text("m3ring is Ready.\n".to_owned()))
             }
+            Call::ElectionStatus => Box::pin(self.election_status()).await,
+            Call::Resign => Box::pin(self.resign()).await,
             Call::Metrics => Box::pin(self.metrics()).await,
             Call::LogLevel(wanted) => log_level(wanted.as_deref()),
             Call::WebUi(call) => Box::pin(web_ui::find(&call)).await.map(Reply::WebUi),

@@ -75,6 +75,10 @@ pub enum NodeMessage {
     Cluster(Arc<ClusterView>, ReplyTo<()>),
     /// Respond when the documents of this etcd revision are adopted. To core 0.
     CatchUp(u64, ReplyTo<Result<(), NotAdopted>>),
+    /// Finish the running downsampling job and hand the leadership to another node. To core 0.
+    Resign(ReplyTo<()>),
+    /// The node is about to stop: resign, and do not campaign again. To core 0.
+    Withdraw(ReplyTo<()>),
     /// Another node has responded to a heartbeat. From core 0 to all.
     Heartbeat(Arc<str>, Heartbeat),
     /// Take over a connection of another node, which the sender has accepted.
@@ -144,6 +148,8 @@ impl NodeMessage {
             Self::Access(_) => "access",
             Self::Cluster(..) => "cluster",
             Self::CatchUp(..) => "catch up",
+            Self::Resign(_) => "resign",
+            Self::Withdraw(_) => "withdraw",
             Self::Heartbeat(..) => "heartbeat",
             Self::Adopt(_) => "adopt",
             Self::Serve(_) => "serve",

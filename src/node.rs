@@ -14,6 +14,7 @@ mod checkpoints;
 mod complete_marker;
 mod control_plane;
 mod core;
+mod election;
 mod error;
 mod found;
 mod freeing;

@@ -16,6 +16,7 @@ use crate::cluster::progress::Progress;
 use crate::rejections::RejectionsByCause;
 use m3_cluster::topology::Topology;
 use m3_coordinator::cluster::HedgeCounts;
+use m3_coordinator::downsample::WindowStats;
 use m3_coordinator::queries::QueryCounts;
 use m3_coordinator::replica::AntiEntropyStats;
 use m3_coordinator::stats::CallStats;
@@ -90,8 +91,9 @@ pub struct M3msgStats {
 /// All counters of one core.
 #[derive(Clone, Debug, Default)]
 pub struct CoreStats {
-    /// In a cluster: the total duration of the windows that are due but not computed yet.
-    pub windows_behind: Option<m3_metric::Span>,
+    /// How far windows are computed, and by whom; core 0 has it.
+    pub windows: WindowStats,
+    pub election: ElectionStats,
     pub namespaces: Vec<NamespaceStats>,
     pub log: LogStats,
     pub replay: ReplayStats,
@@ -154,6 +156,18 @@ pub struct PlacementStats {
     pub topology: Topology,
     /// `None` unless shards are moving to the node.
     pub progress: Option<Progress>,
+}
+
+/// A node's state in its leader election.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ElectionStats {
+    /// `None` unless the node should be a candidate.
+    pub shard_set: Option<Option<u32>>,
+    pub is_leader: bool,
+    /// How often the node was elected.
+    pub terms: u64,
+    /// The latest flush time of its election in etcd.
+    pub flushed_ns: Option<i64>,
 }
 
 /// The result of the last heartbeat to a peer.

@@ -9,6 +9,8 @@ use serde_json::Value;
 pub(crate) const NAMESPACES_SETTING: &str = "m3db.node.namespaces";
 /// The key of the node-wide query limits.
 pub(crate) const QUERY_LIMITS_SETTING: &str = "m3db.query.limits";
+/// The first part of the keys of elections and flush times.
+pub(crate) const ELECTION_KIND: &str = "_election";
 
 /// A service that has a placement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -95,6 +97,25 @@ impl Scope {
     #[must_use]
     pub fn checkpoint_key(&self, node: &str) -> String {
         self.key("_checkpoint", node)
+    }
+
+    /// The name of the election of a shard set, or with `None` of the storage nodes.
+    #[must_use]
+    pub fn election_name(&self, shard_set: Option<u32>) -> String {
+        self.election_key(shard_set, "lock")
+    }
+
+    /// The key under which the leader of that election records how far windows are computed.
+    #[must_use]
+    pub fn flush_times_key(&self, shard_set: Option<u32>) -> String {
+        self.election_key(shard_set, "flush")
+    }
+
+    fn election_key(&self, shard_set: Option<u32>, name: &str) -> String {
+        match shard_set {
+            Some(id) => self.key(ELECTION_KIND, &format!("shardset/{id}/{name}")),
+            None => self.key(ELECTION_KIND, &format!("storage/{name}")),
+        }
     }
 
     /// The key of a topic; with an empty name, the prefix of all topics.

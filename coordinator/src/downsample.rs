@@ -17,7 +17,7 @@ mod stored;
 mod switch;
 mod written_values;
 
-pub use status::WindowStatuses;
+pub use status::{ResolutionStats, Standing, WindowStats, WindowStatuses};
 
 use crate::cluster::ClusterCell;
 use crate::fetch::Fetcher;

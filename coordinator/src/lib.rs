@@ -9,7 +9,7 @@
 
 pub mod cluster;
 mod delete;
-mod downsample;
+pub mod downsample;
 pub mod error;
 mod fan_out;
 mod fetch;

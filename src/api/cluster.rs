@@ -1,19 +1,22 @@
-//! `/api/v1/status/cluster`, readiness in a cluster, and the report that a node gives its peers.
+//! `/api/v1/status/cluster`, readiness in a cluster, the report that a node gives its peers, and
+//! the `/status` and `/resign` of M3's aggregator.
 
 use super::{CallHandler, check_sees_all, not_ready};
 use crate::cluster::address_problem;
 use crate::cluster::others::{NodeResponse, OtherNodes};
 use crate::cluster::progress::{Meter, READ_EVERY, Reading};
-use crate::cluster::status::{NodeStatus, Repair, Report, Status};
+use crate::cluster::status::{DownsamplingReport, NodeStatus, Repair, Report, Status};
 use crate::message::NodeMessage;
 use crate::telemetry::PlacementStats;
 use m3_coordinator::cluster::Cluster;
 use m3_coordinator::rpc::GetReport;
-use m3_http::api::ApiError;
+use m3_http::api::{ApiError, Reply};
+use m3_http::reply::JSON;
 use m3_http::reply::json::Object;
 use m3_io::mesh::Port;
 use m3_io::{CoreId, spawn, time};
 use m3_metric::Caller;
+use serde_json::{Value, json};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
@@ -29,6 +32,10 @@ async fn run_meter(port: Rc<Port<NodeMessage>>, meter: Weak<RefCell<Meter>>) {
         }
         time::sleep(READ_EVERY).await;
     }
+}
+
+fn json_reply(body: &Value) -> Reply {
+    Reply::Admin { status: 200, content_type: JSON, body: body.to_string().into_bytes() }
 }
 
 impl CallHandler {
@@ -74,7 +81,12 @@ impl CallHandler {
             return Err(self.unready());
         }
         let Some(others) = self.others() else { return Ok("null".to_owned()) };
-        let OtherNodes { me, view, .. } = &*others;
+        let status = self.gather_status(&others).await?;
+        Ok(serde_json::to_string(&status).expect("texts and numbers are JSON"))
+    }
+
+    async fn gather_status(&self, others: &OtherNodes) -> Result<Status, ApiError> {
+        let OtherNodes { me, view, .. } = others;
         let mut nodes = Vec::new();
         for NodeResponse { node, result, trip } in others.call_all(|| GetReport {}).await {
             let report = result.and_then(|document| Report::decode(&node, &document.bytes));
@@ -84,8 +96,30 @@ impl CallHandler {
         if view.addresses.contains_key(me) {
             nodes.push(NodeStatus::new(view, me, Ok(self.report().await?), Some(0.0)));
         }
-        Ok(serde_json::to_string(&Status::new(view, me, nodes, time::wall_ns()))
-            .expect("texts and numbers are JSON"))
+        Ok(Status::new(view, me, nodes, time::wall_ns()))
+    }
+
+    /// Whether the node leads its shard set, or the storage nodes, and whether it has all samples
+    /// to do so. The other nodes are asked, so that the response also holds while etcd is down.
+    pub(super) async fn election_status(&self) -> Result<Reply, ApiError> {
+        let (is_leader, can_lead) = match self.others().zip(self.coordinator.cluster()) {
+            Some((others, cluster)) => {
+                let OtherNodes { me, view, .. } = &*others;
+                let status = self.gather_status(&others).await?;
+                let is_holder = view.own().is_some_and(|own| own.is_holder(me));
+                let is_complete = is_holder && self.membership_problem().is_none();
+                (status.leads(view, me), is_complete && !cluster.is_behind(me))
+            }
+            None => (!self.is_joining.get(), !self.is_joining.get()),
+        };
+        let state = if is_leader { "leader" } else { "follower" };
+        let flush = json!({ "electionState": state, "canLead": can_lead });
+        Ok(json_reply(&json!({ "status": { "flushStatus": flush } })))
+    }
+
+    pub(super) async fn resign(&self) -> Result<Reply, ApiError> {
+        self.call_first_core(NodeMessage::Resign).await?;
+        Ok(json_reply(&json!({ "state": "OK" })))
     }
 
     /// This node's report on itself.
@@ -100,6 +134,7 @@ impl CallHandler {
         let stale_for = cores.iter().find_map(|core| core.cluster?.stale_for);
         let placement = cores.iter().find_map(|core| core.placement.as_ref());
         let namespaces = || cores.iter().flat_map(|core| &core.namespaces);
+        let first = &cores[CoreId::FIRST.index()];
         let log_bytes: u64 = cores.iter().map(|core| core.unflushed_bytes).sum();
         Ok(Report {
             version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -125,6 +160,7 @@ impl CallHandler {
                 differing_blocks: repairs().map(|core| core.differing_blocks).sum(),
                 samples: repairs().map(|core| core.pulled_samples).sum(),
             },
+            downsampling: DownsamplingReport::new(&first.windows, first.election.flushed_ns),
         })
     }
 

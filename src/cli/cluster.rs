@@ -5,17 +5,21 @@ use super::args::Invocation;
 use super::format::{age, progress, size, table};
 use super::placement::instance_at;
 use super::{Outcome, client, print, show};
-use crate::cluster::status::{Coverage, NodeStatus, ShardCounts, State, Status};
+use crate::cluster::status::{
+    Coverage, Downsampling, NodeStatus, ShardCounts, Side, State, Status,
+};
 use crate::config::LogLevel;
 use crate::log;
 use crate::node::{FoundStep, found_cluster};
 use crate::settings::Settings;
 use m3_cluster::placement::SHARDS_DEFAULT;
+use m3_metric::Timestamp;
+use m3_metric::time::NS_PER_S;
 use std::fmt::Write as _;
 
-const COLUMNS: [&str; 11] = [
-    "NODE", "ADDRESS", "STATE", "SHARDS", "SERIES", "BEHIND", "SWEEPS", "REPAIRED", "CLOCK", "UP",
-    "VERSION",
+const COLUMNS: [&str; 12] = [
+    "NODE", "ADDRESS", "STATE", "ROLE", "SHARDS", "SERIES", "BEHIND", "SWEEPS", "REPAIRED",
+    "CLOCK", "UP", "VERSION",
 ];
 
 pub(super) fn status(invocation: &Invocation) -> Outcome {
@@ -75,6 +79,7 @@ fn text(status: &Status) -> String {
         status.id, status.seen_by
     );
     text.push_str(&table(&COLUMNS, status.nodes.iter().map(|node| cells(status, node))));
+    text.push_str(&downsampling(&status.downsampling));
     if !status.moves.is_empty() {
         text.push_str("\nmoves:\n");
     }
@@ -89,14 +94,43 @@ fn text(status: &Status) -> String {
     text
 }
 
+/// The leader, and tables of the resolutions and shard sets; nothing if there are none.
+fn downsampling(Downsampling { side, leader, resolutions, shard_sets }: &Downsampling) -> String {
+    if resolutions.is_empty() && shard_sets.is_empty() {
+        return String::new();
+    }
+    let name = |node: &Option<String>| node.as_deref().unwrap_or("none").to_owned();
+    let time = |seconds: Option<f64>| {
+        seconds.map_or("-".to_owned(), |s| Timestamp(s as i64 * NS_PER_S).to_string())
+    };
+    let side = if *side == Side::Tier { "aggregators" } else { "storage nodes" };
+    let mut text = format!("\ndownsampling on the {side}, leader: {}\n", name(leader));
+    if !resolutions.is_empty() {
+        let rows = resolutions.iter().map(|one| {
+            vec![one.resolution.clone(), time(one.flushed_until), age(one.behind_seconds as u64)]
+        });
+        text.push_str(&table(&["RESOLUTION", "FLUSHED UNTIL", "BEHIND"], rows));
+    }
+    if !shard_sets.is_empty() {
+        let rows = shard_sets.iter().map(|set| {
+            let members = set.members.join(" ");
+            vec![set.id.to_string(), members, name(&set.leader), time(set.flushed_until)]
+        });
+        text.push('\n');
+        text.push_str(&table(&["SHARD SET", "MEMBERS", "LEADER", "FLUSH TIME IN ETCD"], rows));
+    }
+    text
+}
+
 fn cells(status: &Status, node: &NodeStatus) -> Vec<String> {
     let state = match node.state {
         State::Up => "up",
         State::Waiting => "waiting",
         State::Down => "down",
     };
-    let mut cells =
-        vec![node.id.clone(), node.address.clone(), state.to_owned(), shards(node.shards)];
+    let role = if node.shard_set.is_some() { "aggregator" } else { "storage" };
+    let mut cells = Vec::from([&*node.id, &node.address, state, role].map(str::to_owned));
+    cells.push(shards(node.shards));
     if let Some(report) = &node.report {
         let behind = status.furthest_behind(report);
         cells.extend([

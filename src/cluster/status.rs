@@ -1,12 +1,15 @@
 //! The status of a cluster: the response of `/api/v1/status/cluster`, and the problems in it.
 
+mod downsampling;
 mod moves;
 
 pub use super::progress::Phase;
+pub use downsampling::{Downsampling, DownsamplingReport, ResolutionStatus, Side};
 pub use moves::MoveReport;
 
 use super::ClusterView;
 use super::progress::Progress;
+use m3_cluster::Service;
 use m3_cluster::placement::ShardState;
 use m3_cluster::topology::Topology;
 use m3_coordinator::rpc::RpcError;
@@ -29,11 +32,13 @@ pub struct Status {
     #[serde(default)]
     pub placement: PlacementStatus,
     pub shards: Coverage,
-    /// The nodes of the placement, in the order of their ids.
+    /// The storage nodes and the aggregators, in the order of their ids.
     pub nodes: Vec<NodeStatus>,
     /// The instances that receive shards, in the order of their ids.
     #[serde(default)]
     pub moves: Vec<MoveReport>,
+    #[serde(default)]
+    pub downsampling: Downsampling,
     /// What needs attention, the worst first.
     pub problems: Vec<String>,
 }
@@ -54,13 +59,17 @@ pub struct Coverage {
     pub none: u32,
 }
 
-/// One node of the placement.
+/// One node of a placement.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct NodeStatus {
     pub id: String,
     /// Where the other nodes reach it.
     pub address: String,
+    #[serde(default)]
+    pub role: Role,
+    /// `None` for a storage node.
+    pub shard_set: Option<u32>,
     pub state: State,
     /// Why the node is not up.
     pub reason: Option<String>,
@@ -69,6 +78,15 @@ pub struct NodeStatus {
     pub clock_offset_seconds: Option<f64>,
     /// `None` if the node is down.
     pub report: Option<Report>,
+}
+
+/// Which placement names a node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Role {
+    #[default]
+    Storage,
+    Aggregator,
 }
 
 /// Whether a node does its part.
@@ -123,6 +141,7 @@ pub struct Report {
     /// For how long the node may have lacked samples, by the peer that has them.
     pub behind_seconds: BTreeMap<String, f64>,
     pub repair: Repair,
+    pub downsampling: DownsamplingReport,
 }
 
 impl Report {
@@ -148,6 +167,11 @@ pub struct Repair {
     pub samples: u64,
 }
 
+/// The topology of the placement that node `id` belongs to.
+fn topology_of<'a>(view: &'a ClusterView, id: &str) -> Option<&'a Topology> {
+    if view.shard_sets.contains_key(id) { view.tier.as_ref() } else { view.topology.as_ref() }
+}
+
 impl NodeStatus {
     /// The status of node `id`, from its report or the error in its place.
     #[must_use]
@@ -162,10 +186,13 @@ impl NodeStatus {
             Ok(Report { waits_for: Some(what), .. }) => (State::Waiting, Some(what.clone())),
             Ok(_) => (State::Up, None),
         };
-        let shards = view.topology.as_ref().map(|topology| ShardCounts::of(topology, id));
+        let shard_set = view.shard_sets.get(id).copied();
+        let shards = topology_of(view, id).map(|topology| ShardCounts::of(topology, id));
         Self {
             id: id.to_owned(),
             address: view.addresses.get(id).cloned().unwrap_or_default(),
+            role: if shard_set.is_some() { Role::Aggregator } else { Role::Storage },
+            shard_set,
             state,
             reason,
             shards: shards.unwrap_or_default(),
@@ -204,6 +231,7 @@ impl Status {
             shards: Coverage::default(),
             nodes,
             moves: Vec::new(),
+            downsampling: Downsampling::default(),
             problems: Vec::new(),
         };
         match &view.topology {
@@ -213,9 +241,15 @@ impl Status {
             }
             Some(topology) => {
                 status.shards = status.coverage(topology);
-                status.moves = status.find_moves(topology, now_ns);
-                status.problems = status.find_problems();
-                status.problems.extend(status.epoch_problems(view.epoch, now_ns));
+                status.moves = status.find_moves(Service::M3db, topology, now_ns);
+                if let Some(tier) = &view.tier {
+                    status.moves.extend(status.find_moves(Service::M3aggregator, tier, now_ns));
+                }
+                status.downsampling = status.find_downsampling(view, now_ns);
+                status.problems = status.find_problems(view.tier.as_ref());
+                status.problems.extend(status.epoch_problems(Role::Storage, view.epoch, now_ns));
+                let tier_epoch = view.tier.as_ref().map_or(0, Topology::epoch);
+                status.problems.extend(status.epoch_problems(Role::Aggregator, tier_epoch, now_ns));
                 status
                     .problems
                     .extend(view.waits_for.clone().filter(|_| view.is_left_out(seen_by)));
@@ -260,7 +294,7 @@ impl Status {
         shards
     }
 
-    fn find_problems(&self) -> Vec<String> {
+    fn find_problems(&self, tier: Option<&Topology>) -> Vec<String> {
         let Coverage { none, minority, .. } = self.shards;
         let lacking = [(none, "no replica"), (minority, "no majority of replicas")];
         let lacking = lacking.into_iter().filter(|(count, _)| *count > 0);
@@ -268,7 +302,9 @@ impl Status {
             lacking.map(|(count, what)| format!("{count} shards have {what} that can be read"));
         let down = self.nodes.iter().filter_map(|node| node.reason.clone());
         shards
+            .chain(tier.and_then(|tier| self.tier_problem(tier)))
             .chain(down)
+            .chain(self.downsampling.problems())
             .chain(self.moves.iter().filter_map(|one| one.problem.clone()))
             .chain(self.nodes.iter().flat_map(|node| self.problems_of(node)))
             .collect()
@@ -290,7 +326,8 @@ impl Status {
         }));
         if report.etcd_rolled_back {
             problems.push(format!(
-                "etcd lacks changes that node {id} has: run m3ring kv restore with its data directory"
+                "etcd lacks changes that node {id} has: run m3ring kv restore with its data \
+                 directory"
             ));
         } else if let Some(seconds) = report.etcd_stale_seconds {
             problems.push(format!("node {id} could not follow etcd for {seconds:.0} s"));

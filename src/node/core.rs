@@ -2,6 +2,7 @@
 
 use super::CorePlan;
 use super::control_plane::ControlPlane;
+use super::election::Election;
 use super::error::StartError;
 use super::freeing::Freeing;
 use super::member::Member;
@@ -77,6 +78,7 @@ pub(super) async fn run(id: CoreId, plan: CorePlan) -> Result<(), StartError> {
     let lines = Rc::new(Lines::new(&coordinator, Rc::clone(&port), &plan.shared.settings.config));
     let core = Rc::new(Core {
         freeing: Freeing::new(&node),
+        election: Election::default(),
         port,
         node,
         coordinator,
@@ -176,6 +178,8 @@ pub(super) struct Core {
     pub(super) control_plane: Option<Rc<ControlPlane>>,
     /// On core 0: the shards that are to be freed.
     pub(super) freeing: Freeing,
+    /// On core 0: the node's state in its leader election.
+    pub(super) election: Election,
     replay: ReplayStats,
     /// Files that were missing at the start, on core 0.
     missing: u64,
@@ -302,6 +306,8 @@ impl Core {
             spawn(async move { core.run_freeing(&plane).await });
             let (core, plane) = (Rc::clone(self), Rc::clone(control_plane));
             spawn(async move { core.run_tier_retirement(&plane).await });
+            let (core, plane) = (Rc::clone(self), Rc::clone(control_plane));
+            spawn(async move { core.run_election(&plane).await });
             let publishing = Rc::clone(control_plane);
             spawn(async move { publishing.run_publisher().await });
             let (core, plane) = (Rc::clone(self), Rc::clone(control_plane));
@@ -443,6 +449,8 @@ impl Core {
             NodeMessage::Admin(request, back) => self.administer(request, back),
             NodeMessage::ShortenLog(back) => self.shorten_log(back),
             NodeMessage::Drain(back) => self.drain(back),
+            NodeMessage::Resign(back) => self.resign(false, back),
+            NodeMessage::Withdraw(back) => self.resign(true, back),
             NodeMessage::Cluster(view, back) => {
                 if let Err(why) = self.adopt_view(&view) {
                     panic!("the node cannot take its place in the cluster: {why}");
@@ -510,7 +518,8 @@ impl Core {
         stats.replay = self.replay.clone();
         stats.missing = self.missing;
         stats.to_free = (self.freeing.waiting().into(), self.node.deleter.bytes_to_rewrite());
-        stats.windows_behind = Some(self.coordinator.windows.statuses.behind());
+        (stats.windows, stats.election) =
+            (self.coordinator.windows.stats(), self.election.stats.get());
         stats.api = self.api_stats.snapshot();
         stats.metrics = self.metrics_stats.snapshot();
         stats.lines = self.lines.stats();

@@ -2,18 +2,20 @@
 
 use crate::message::NodeMessage;
 use m3_io::mesh::Port;
-use m3_io::spawn;
+use m3_io::{CoreId, spawn};
 use std::rc::Rc;
 
-/// On SIGTERM or SIGINT, has long logs flushed and then stops all cores: first their servers, then
-/// what lines have left to be stored, and the logs after all are done, because a write may involve
-/// two cores.
+/// On SIGTERM or SIGINT, hands downsampling over, has long logs flushed and then stops all cores:
+/// first their servers, then what lines have left to be stored, and the logs after all are done,
+/// because a write may involve two cores.
 pub(super) fn stop_all(port: Rc<Port<NodeMessage>>) {
     spawn(async move {
         match m3_io::signal::terminate().await {
             Ok(signal) => tracing::info!(?signal, "stopping"),
             Err(error) => tracing::error!(%error, "cannot wait for signals: stopping"),
         }
+        // Core 0 responds unless it has stopped.
+        let _ = port.call(CoreId::FIRST, NodeMessage::Withdraw).await;
         for step in [NodeMessage::ShortenLog, NodeMessage::Drain, NodeMessage::FinishLines] {
             // A core that has stopped has nothing left to do.
             let _ = port.call_all(step).await;

@@ -1,8 +1,8 @@
 //! The metric families that only the nodes of a cluster have.
 
-use super::PlacementStats;
 use super::exposition::{COUNTER, Exposition, GAUGE};
 use super::families::Scrape;
+use super::{ElectionStats, PlacementStats};
 use crate::cluster::status::ShardCounts;
 use m3_coordinator::replica::AntiEntropyStats;
 use m3_peer::{EndCounts, LinkCounts, ListenerCounts};
@@ -21,6 +21,17 @@ pub(super) fn membership(text: &mut Exposition, s: &Scrape<'_>) {
     text.gauge("m3ring_shards_to_free", help, s.sum(|c| c.to_free.0) as f64);
     let help = "Size of the block files that are yet to be rewritten without freed shards.";
     text.gauge("m3ring_files_to_rewrite_bytes", help, s.sum(|c| c.to_free.1) as f64);
+}
+
+pub(super) fn election(text: &mut Exposition, s: &Scrape<'_>) {
+    let Some(core) = s.cores.iter().find(|core| core.cluster.is_some()) else { return };
+    let ElectionStats { shard_set, is_leader, terms, .. } = core.election;
+    let name = shard_set.map(|id| id.map_or("storage".to_owned(), |id| id.to_string()));
+    let help = "Whether the node is the elected leader of its shard set, or of the storage nodes. \
+                Only candidates have it.";
+    let own = name.map(|name| ([name], f64::from(is_leader)));
+    text.family(GAUGE, "m3ring_election_is_leader", ["shard_set"], help, own);
+    text.counter("m3ring_election_terms_total", "How often the node was elected leader.", terms);
 }
 
 pub(super) fn moves(text: &mut Exposition, s: &Scrape<'_>) {

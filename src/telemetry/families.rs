@@ -53,7 +53,7 @@ impl Scrape<'_> {
 /// A group of families, with its heading in the reference page.
 type Section = (&'static str, fn(&mut Exposition, &Scrape<'_>));
 
-pub(super) const SECTIONS: [Section; 16] = [
+pub(super) const SECTIONS: [Section; 17] = [
     ("Process", process),
     ("Writes", writes),
     ("Queries", queries),
@@ -67,6 +67,7 @@ pub(super) const SECTIONS: [Section; 16] = [
     ("Memory, disk and backups", resources),
     ("Downsampling", downsampling),
     ("Cluster membership", cluster::membership),
+    ("Cluster leader election", cluster::election),
     ("Cluster placement and shard moves", cluster::moves),
     ("Cluster connections", cluster::links),
     ("Cluster repair", cluster::repair),
@@ -436,13 +437,29 @@ fn downsampling(text: &mut Exposition, s: &Scrape<'_>) {
     let waiting = s.cores.iter().map(|core| core.downsampled.waiting_s).max().unwrap_or_default();
     let help = "The longest that a downsampling window has been waiting to be recomputed.";
     text.gauge("m3ring_downsample_waiting_seconds", help, waiting as f64);
-    if let Some(behind) = s.cores.iter().filter_map(|core| core.windows_behind).max() {
-        let help = "Downsampling lag of a cluster: seconds of windows that are due but not computed \
-                yet.";
-        text.gauge("m3ring_downsample_behind_seconds", help, behind.to_ms() as f64 / 1e3);
-    }
+    let resolutions = || s.cores.iter().flat_map(|core| &core.windows.resolutions);
+    let behind = resolutions().map(|one| one.behind.to_ms()).max().unwrap_or_default();
+    let help = "Downsampling lag: seconds of windows that are due but not computed yet.";
+    text.gauge("m3ring_downsample_behind_seconds", help, behind as f64 / 1e3);
+    let flushed = resolutions()
+        .filter_map(|one| Some(([one.resolution.to_string()], one.flushed_ns? as f64 / 1e9)));
+    let help = "The Unix time at which the last stored window of a resolution ends.";
+    text.family(
+        GAUGE,
+        "m3ring_downsample_flushed_timestamp_seconds",
+        ["resolution"],
+        help,
+        flushed,
+    );
+    let is_leader = s.cores.iter().any(|core| core.windows.is_leader);
+    let help = "Whether the node was the downsampling leader when windows were last due.";
+    text.gauge("m3ring_downsample_is_leader", help, f64::from(is_leader));
     let help = "Samples that a drop rule kept out of the unaggregated namespace.";
     text.counter("m3ring_downsample_dropped_samples_total", help, sum(|d| d.dropped));
+    let sources = [("memory", sum(|d| d.cached_series)), ("storage", sum(|d| d.read_series))];
+    let help = "Series whose windows the node computed, by source: memory, or storage if samples \
+                had to be read again.";
+    text.by(COUNTER, "m3ring_downsample_computed_series_total", "source", help, &sources);
     let help = "Downsampled values written to aggregated namespaces.";
     text.counter("m3ring_downsample_values_total", help, sum(|d| d.values));
 }

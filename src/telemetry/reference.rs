@@ -20,7 +20,6 @@ See [monitoring](monitoring.md) for alerts and dashboards.
 fn the_metrics_reference_is_up_to_date() {
     // Every optional value is present, so that every family is written.
     let core = CoreStats {
-        windows_behind: Some(m3_metric::Span(0)),
         anti_entropy: Some(Default::default()),
         peers: Some(Default::default()),
         cluster: Some(Default::default()),

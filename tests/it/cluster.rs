@@ -6,6 +6,7 @@
 mod anti_entropy;
 mod candidates;
 mod conflicts;
+mod election;
 mod faults;
 mod found;
 mod freeing;

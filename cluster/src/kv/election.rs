@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Change, Compare, Kv, Lease, Versioned};
+use super::{Change, Compare, Kv, Lease};
 use crate::Error;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,9 +30,9 @@ impl Leader {
         self.created
     }
 
-    /// Resigns the leadership and keeps the lease.
-    pub async fn resign(self, kv: &dyn Kv) -> Result<(), Error> {
-        kv.txn(vec![self.guard()], vec![Change::delete(self.key.as_str())]).await.map(|_| ())
+    /// Waits until the leader's key is gone, for example because an operator has deleted it.
+    pub async fn deposed(&self, kv: &dyn Kv) -> Result<(), Error> {
+        kv.changed(&self.key, Some(self.created)).await.map(drop)
     }
 }
 
@@ -75,10 +75,4 @@ pub async fn campaign(
         }
         has_stood = stands;
     }
-}
-
-/// The key and value of the current leader of the election `name`.
-pub async fn leader(kv: &dyn Kv, name: &str) -> Result<Option<(String, Versioned)>, Error> {
-    let candidates = kv.list(&format!("{name}/")).await?;
-    Ok(candidates.into_iter().min_by_key(|(_, candidate)| candidate.created))
 }

@@ -14,6 +14,7 @@ use super::identity::{self, ClusterId};
 use super::table::Table;
 use super::{Change, Kv, Versioned, image};
 use crate::Error;
+use crate::documents::ELECTION_KIND;
 use crate::limits::STORE_BYTES_MAX;
 
 #[derive(Debug)]
@@ -52,7 +53,7 @@ pub async fn restore(source: RestoreSource, options: Options) -> Result<usize, E
     let etcd = EtcdKv::unwatched(options);
     let there = etcd.table("").await?;
     let is_ours = |key: &str| {
-        let other = environment_of(key).filter(|other| *other != environment).map(identity::key_of);
+        let other = key_part(key, 1).filter(|other| *other != environment).map(identity::key_of);
         other.is_none_or(|other| copy.get(&other).is_none() && there.get(&other).is_none())
     };
     let found = there.get(&identity_key).and_then(|one| identity::parse(&identity_key, one).ok());
@@ -76,8 +77,10 @@ pub async fn restore(source: RestoreSource, options: Options) -> Result<usize, E
         }
     }
     let mut count = 1;
-    for (key, document) in copy.below("").filter(|(key, _)| is_ours(key) && ***key != identity_key)
-    {
+    // The next leader writes flush times again, and their versions are too high to count up to.
+    let is_restored =
+        |key: &str| is_ours(key) && key != identity_key && key_part(key, 0) != Some(ELECTION_KIND);
+    for (key, document) in copy.below("").filter(|(key, _)| is_restored(key)) {
         write(&etcd, key, document, there.get(key)).await?;
         count += usize::from(!key.starts_with(&counters));
     }
@@ -105,7 +108,8 @@ async fn write(
     etcd.compare_and_set(key, version, document.value.to_vec()).await.map(drop)
 }
 
-/// The environment that a key names. Several clusters may share an etcd.
-fn environment_of(key: &str) -> Option<&str> {
-    key.split('/').nth(if key.starts_with("_zone/") { 3 } else { 1 })
+/// A part of a key behind its zone: 0 is the kind of document, and 1 the environment. Several
+/// clusters may share an etcd.
+fn key_part(key: &str, at: usize) -> Option<&str> {
+    key.split('/').nth(if key.starts_with("_zone/") { at + 2 } else { at })
 }

@@ -295,7 +295,8 @@ impl Cluster {
     }
 
     /// Whether a node is catching up, as far as this core knows.
-    pub(super) fn is_behind(&self, node: &str) -> bool {
+    #[must_use]
+    pub fn is_behind(&self, node: &str) -> bool {
         let peers = self.peers.all();
         if self.is_me(node) {
             return !peers.is_empty() && self.is_catching_up();

@@ -17,11 +17,11 @@ use crate::rpc::ReadError;
 use m3_cluster::topology::{ReadLevel, ReadPart, read_plan_for};
 use m3_dbnode::catalog::{Catalog, Source};
 use m3_dbnode::downsample::{
-    Cover, Lookback, Progress, RollupShare, WINDOWS_AT_ONCE, WindowJob, WindowShares,
+    Cover, Lookback, RollupShare, WINDOWS_AT_ONCE, WindowJob, WindowShares,
 };
 use m3_dbnode::replica::Period;
 use m3_dbnode::request::{CoreRequest, ReadRaw, SumWindows};
-use m3_io::{Permit, oneshot, spawn_join, time};
+use m3_io::{Either, Permit, oneshot, race, spawn_join, time};
 use m3_metric::murmur3::murmur3_32;
 use m3_metric::{Matcher, ShardSet, Span, Timestamp};
 use std::collections::BTreeSet;
@@ -162,12 +162,7 @@ impl<'a> Leader<'a> {
             changed: Vec::new(),
         });
         let computed = computed.await;
-        self.evaluator.statuses.change(resolution, |own| match computed {
-            Ok(until_ns) => {
-                (own.progress, own.failures) = (Progress { until_ns, is_made: true }, 0)
-            }
-            Err(_) => own.failures = own.failures.saturating_add(1),
-        });
+        self.evaluator.statuses.note_job(resolution, computed.as_ref().ok().copied());
         self.computed_ns = computed?;
         Ok(())
     }
@@ -305,10 +300,18 @@ impl<'a> Leader<'a> {
         let epoch = || self.evaluator.cluster.get().map(|cluster| cluster.epoch());
         loop {
             let planned_in = plan.0.as_ref().map(|layout| layout.topology.epoch());
-            let (node, why) = match self.read_parts(plan, request).await {
-                Ok(summed) => return Ok(summed),
-                Err(ReadError::Fetch(error)) => return Err(CoordinatorError::from(error).into()),
-                Err(ReadError::Node { node, why }) => (node, why),
+            // Without another replica there is nothing better than to wait.
+            let is_replicated = plan.0.as_ref().is_some_and(|all| all.topology.is_replicated());
+            let nodes = plan.1.iter().flat_map(|part| part.second.iter().chain([&part.primary]));
+            let nodes = nodes.filter(|_| is_replicated).cloned().collect();
+            let hung = self.evaluator.find_hung(self.poll.resolution, nodes);
+            let (node, why) = match race(self.read_parts(plan, request), hung).await {
+                Either::Left(Ok(summed)) => return Ok(summed),
+                Either::Left(Err(ReadError::Fetch(error))) => {
+                    return Err(CoordinatorError::from(error).into());
+                }
+                Either::Left(Err(ReadError::Node { node, why })) => (node, why),
+                Either::Right(node) => (node, "its disk or one of its cores hangs".to_owned()),
             };
             let error = WindowsError::NodeFailed { node: Arc::clone(&node), why };
             if planned_in == epoch() && !self.failed.insert(node) {
@@ -365,10 +368,16 @@ impl<'a> Leader<'a> {
         let level =
             if layout.has_pairs() { ReadLevel::UnstrictMajority } else { ReadLevel::Majority };
         let plan = read_plan_for(&layout.topology, level, &self.poll.me, &is_fit, shards);
-        plan.map(|plan| (Some(layout), plan.parts)).map_err(|not_met| WindowsError::NoMajority {
+        let plan = plan.map_err(|not_met| WindowsError::NoMajority {
             shards: not_met.shards,
             unusable: not_met.unreachable.join(", "),
-        })
+        })?;
+        // The storage nodes have one leader, which cannot do the work of all.
+        let parts = match cluster.is_aggregator() {
+            true => self.poll.prefer_leaders(&layout.topology, &plan.parts, is_fit),
+            false => plan.parts,
+        };
+        Ok((Some(layout), parts))
     }
 
     /// A standalone node reads all its series as one shard.

@@ -1,12 +1,14 @@
 //! The status of all nodes for one resolution, and what follows from it: which node leads, from
 //! which window on, and which nodes may be read.
 //!
-//! This is not an election, and needs no etcd. If two nodes compute the same window, it gets the
-//! value of the one that began later.
+//! Every node reports its own rank, and the lowest leads. The election in etcd is only a part of
+//! the rank, so nodes that disagree about it, or hold none, still choose the same leader. If two
+//! nodes compute the same window, it gets the value of the one that began later.
 
 use crate::rpc::{Candidate, WindowStatus};
+use m3_cluster::topology::{ReadPart, Topology};
 use m3_dbnode::downsample::Progress;
-use m3_metric::Span;
+use m3_metric::{ShardSet, Span};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -16,7 +18,7 @@ const SLOW_NS: i64 = 60 * 1_000_000_000;
 impl WindowStatus {
     pub(crate) const fn new(progress: Progress) -> Self {
         let (closed_ns, due_ns) = (i64::MIN, i64::MIN);
-        Self { closed_ns, due_ns, progress, rules: 0, failures: 0, is_busy: false, best: None }
+        Self { closed_ns, due_ns, progress, rules: 0, rank: 0, is_busy: false, best: None }
     }
 
     /// Whether the node knows without a poll that no window is due.
@@ -55,8 +57,7 @@ impl Poll {
     pub(crate) fn best(&self) -> Candidate {
         let closed_ns = self.own().closed_ns.saturating_sub(self.resolution.0 + SLOW_NS);
         let on_time = self.nodes.iter().filter(|(_, node)| node.closed_ns >= closed_ns);
-        let all =
-            on_time.map(|(id, one)| Candidate { failures: one.failures, node: id.to_string() });
+        let all = on_time.map(|(id, one)| Candidate { rank: one.rank, node: id.to_string() });
         all.min().expect("this node is among them")
     }
 
@@ -77,6 +78,34 @@ impl Poll {
         let is_fit =
             |node: &WindowStatus| node.closed_ns >= until_ns && node.rules == self.own().rules;
         self.nodes.get(node).is_some_and(is_fit)
+    }
+
+    /// Replans `parts` so that the leader of each shard's replicas is its primary. `is_fit` is as
+    /// in their plan, and false for nodes that have not responded.
+    pub(crate) fn prefer_leaders(
+        &self,
+        topology: &Topology,
+        parts: &[ReadPart],
+        is_fit: impl Fn(&str) -> bool,
+    ) -> Vec<ReadPart> {
+        let mut by_replicas = BTreeMap::<Vec<Arc<str>>, ShardSet>::new();
+        for part in parts {
+            for shard in part.shards.iter() {
+                let serving = topology.serving(shard).map(|one| Arc::clone(&one.instance));
+                let mut replicas: Vec<_> = serving.filter(|id| is_fit(id)).collect();
+                replicas.sort_by_key(|id| self.nodes[id].rank);
+                replicas.truncate(1 + part.second.len());
+                replicas[1..].sort();
+                let none = || ShardSet::new(part.shards.of());
+                by_replicas.entry(replicas).or_insert_with(none).insert(shard);
+            }
+        }
+        let part = |(mut second, shards): (Vec<_>, _)| ReadPart {
+            primary: second.remove(0),
+            second,
+            shards: Arc::new(shards),
+        };
+        by_replicas.into_iter().map(part).collect()
     }
 
     fn others(&self) -> impl Iterator<Item = &WindowStatus> {
@@ -122,12 +151,49 @@ mod tests {
         let takes_over = |a| poll(a, well(), well()).may_lead();
         assert!(!takes_over(Some(well())));
         assert!(takes_over(None));
-        assert!(takes_over(Some(WindowStatus { failures: 1, ..well() })));
+        assert!(takes_over(Some(WindowStatus { rank: 1, ..well() })));
         assert!(takes_over(Some(WindowStatus { closed_ns: 0, ..well() })));
-        assert!(!takes_over(Some(WindowStatus { failures: 1, is_busy: true, ..well() })));
+        assert!(!takes_over(Some(WindowStatus { rank: 1, is_busy: true, ..well() })));
         // Only the link between a and b is cut.
-        let best = Some(Candidate { failures: 0, node: "a".to_owned() });
+        let best = Some(Candidate { rank: 0, node: "a".to_owned() });
         assert_eq!(poll(None, well(), WindowStatus { best, ..well() }).leader(), "a");
+    }
+
+    #[test]
+    fn the_leader_of_the_replicas_is_the_primary_of_all_their_shards() {
+        use m3_cluster::placement::{Instance, Placement, Shard, ShardState};
+        use m3_cluster::topology::{ReadLevel, read_plan};
+        let instance = |id: &str| {
+            let (state, source) = (ShardState::Available, String::new);
+            let shard = |id| Shard {
+                id,
+                state,
+                source: source(),
+                cutover_ns: 0,
+                cutoff_ns: 0,
+                redirect: None,
+            };
+            let (shards, isolation_group) = ((0..6).map(shard).collect(), id.to_owned());
+            (id.to_owned(), Instance { shards, isolation_group, ..Instance::local(id, 9000) })
+        };
+        let instances = ["a", "b", "c"].map(instance).into();
+        let placement = Placement {
+            instances,
+            replicas: 3,
+            shards: 6,
+            is_sharded: true,
+            ..Placement::default()
+        };
+        let topology = Topology::new(&placement).unwrap();
+        let ranked = |rank| WindowStatus { rank, ..well() };
+        let poll = poll(Some(ranked(3)), ranked(2), ranked(0));
+        for (unfit, expected) in [("", ["c", "b"]), ("c", ["b", "a"])] {
+            let is_fit = |id: &str| id != unfit;
+            let plan = read_plan(&topology, ReadLevel::Majority, "b", &is_fit).unwrap();
+            let [part] = &poll.prefer_leaders(&topology, &plan.parts, is_fit)[..] else { panic!() };
+            assert_eq!([&*part.primary, &part.second.concat()], expected);
+            assert_eq!(part.shards.iter().count(), 6);
+        }
     }
 
     #[test]

@@ -7,6 +7,7 @@ use crate::cluster::Cluster;
 use crate::message::windows::WindowsError;
 use crate::rpc::{self, GetWindowStatus, WindowStatus};
 use m3_dbnode::downsample::Progress;
+use m3_io::time::{self, Monotonic};
 use m3_io::{Semaphore, spawn_join};
 use m3_metric::Span;
 use m3_peer::To;
@@ -19,9 +20,63 @@ use std::time::Duration;
 /// A node that takes longer to report its status counts as down.
 const POLL_WITHIN: Duration = Duration::from_secs(3);
 
+/// A node that takes longer to close windows has a disk or a core that hangs. Its links stay up, so
+/// it tells the others by its rank.
+const CLOSE_WITHIN: Duration = Duration::from_secs(6);
+const HUNG_RANK: u32 = u32::MAX - 1;
+/// How often a leader that waits for other nodes checks whether they hang.
+const HUNG_CHECKED_EVERY: Duration = Duration::from_secs(2);
+/// What a failed job adds to a rank: more than any standing does, so a failing leader hands over.
+const RANK_PER_FAILURE: u32 = 4;
+
+/// A node's place in the leader election, and with that its rank while no job has failed. Nodes of
+/// release 07baa8a hold no election, and have the rank of the leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[repr(u32)]
+pub enum Standing {
+    /// Elected by the storage nodes, or by the first shard set of aggregators.
+    Leader = 0,
+    /// Elected by another shard set.
+    SetLeader = 1,
+    Follower = 2,
+    /// It has resigned, and not been elected since.
+    Resigned = 3,
+    Stopping = u32::MAX,
+}
+
+/// What a node knows of windows, for operators.
+#[derive(Clone, Debug, Default)]
+pub struct WindowStats {
+    /// The node's rank at the finest resolution.
+    pub rank: u32,
+    /// Whether the last poll has chosen this node.
+    pub is_leader: bool,
+    /// Whether the node's last job of some resolution has failed.
+    pub is_failing: bool,
+    /// The finest first.
+    pub resolutions: Vec<ResolutionStats>,
+}
+
+/// How far the windows of one resolution are computed.
+#[derive(Clone, Copy, Debug)]
+pub struct ResolutionStats {
+    pub resolution: Span,
+    /// The end of the last window that is stored; `None` before the first.
+    pub flushed_ns: Option<i64>,
+    /// The time span of the windows that are due and not computed.
+    pub behind: Span,
+}
+
 /// This node's status for each resolution.
 pub struct WindowStatuses {
+    /// The ranks in these count only failures.
     levels: RefCell<BTreeMap<Span, WindowStatus>>,
+    /// When the node last found all its windows closed in time.
+    closed_at: Cell<Option<Monotonic>>,
+    /// The ends of the last windows that etcd knows of.
+    flush_times: RefCell<BTreeMap<Span, i64>>,
+    standing: Cell<Standing>,
+    is_leader: Cell<bool>,
     /// Admits one job at a time: a running sum continues from what the last one has stored.
     pub(crate) turn: Semaphore,
     /// Backoff level: each failed job halves what is read at once, and successes slowly undo it.
@@ -30,17 +85,20 @@ pub struct WindowStatuses {
 
 impl Default for WindowStatuses {
     fn default() -> Self {
-        Self { levels: RefCell::default(), turn: Semaphore::new(1), backoff: Cell::new(0) }
+        let (levels, closed_at, flush_times, is_leader, backoff) = Default::default();
+        let (standing, turn) = (Cell::new(Standing::Follower), Semaphore::new(1));
+        Self { levels, closed_at, flush_times, standing, is_leader, turn, backoff }
     }
 }
 
 impl WindowStatuses {
     /// Notes that all cores have closed windows until `closed_ns`, and that those until `due_ns`
-    /// are due. `recorded` is the progress that the disk has.
+    /// are due. `recorded` is the progress that the disk has. Called at least every second.
     pub fn set_closed(&self, resolution: Span, closed_ns: i64, due_ns: i64, recorded: Progress) {
         let mut levels = self.levels.borrow_mut();
         let own = levels.entry(resolution).or_insert_with(|| WindowStatus::new(recorded));
         (own.closed_ns, own.due_ns) = (closed_ns, due_ns);
+        self.closed_at.set(Some(time::now()));
     }
 
     /// Forgets all resolutions but these.
@@ -54,11 +112,39 @@ impl WindowStatuses {
         self.levels.borrow().get(&resolution).map(|own| own.progress)
     }
 
-    /// The time span of the windows that are due and not computed, at the worst resolution.
+    /// Sets the flush times from etcd, which count like the progress of one more node.
+    pub fn set_flush_times(&self, times: BTreeMap<Span, i64>) {
+        self.flush_times.replace(times);
+    }
+
     #[must_use]
-    pub fn behind(&self) -> Span {
-        let behind = |own: &WindowStatus| own.due_ns.saturating_sub(own.progress.until_ns);
-        Span(self.levels.borrow().values().map(behind).fold(0, i64::max))
+    pub const fn standing(&self) -> Standing {
+        self.standing.get()
+    }
+
+    /// Has no effect once the node is stopping.
+    pub fn set_standing(&self, standing: Standing) {
+        if self.standing() != Standing::Stopping {
+            self.standing.set(standing);
+        }
+    }
+
+    /// Gives a new leader another try. Otherwise only a job that succeeds clears its failures.
+    pub fn clear_failures(&self) {
+        self.levels.borrow_mut().values_mut().for_each(|own| own.rank = 0);
+    }
+
+    /// Waits for the job that this node is running.
+    pub async fn finish_job(&self) {
+        drop(self.turn.acquire(1).await);
+    }
+
+    /// Notes that a job has computed new windows until `until_ns`, or has failed.
+    pub(crate) fn note_job(&self, resolution: Span, until_ns: Option<i64>) {
+        self.change(resolution, |own| match until_ns {
+            Some(until_ns) => (own.progress, own.rank) = (Progress { until_ns, is_made: true }, 0),
+            None => own.rank = own.rank.saturating_add(RANK_PER_FAILURE),
+        });
     }
 
     pub(crate) fn change(&self, resolution: Span, change: impl FnOnce(&mut WindowStatus)) {
@@ -83,8 +169,48 @@ impl WindowEvaluator {
     pub(super) fn status(&self, resolution: Span) -> Option<WindowStatus> {
         let mut own = self.statuses.levels.borrow().get(&resolution)?.clone();
         own.rules = self.node.catalog().downsampling.digest;
+        own.rank = own.rank.saturating_add(self.statuses.standing() as u32);
+        if self.statuses.closed_at.get().is_some_and(|at| time::now().since(at) > CLOSE_WITHIN) {
+            (own.rank, own.is_busy) = (HUNG_RANK, false);
+        }
+        if let Some(&until_ns) = self.statuses.flush_times.borrow().get(&resolution)
+            && until_ns <= self.node.now_ns()
+            && (until_ns > own.progress.until_ns || !own.progress.is_made)
+        {
+            own.progress = Progress { until_ns, is_made: true };
+        }
         own.best.take_if(|best| self.cluster.get().is_some_and(|all| !all.is_up(&best.node)));
         Some(own)
+    }
+
+    /// What this core knows of windows, which is nothing unless it is core 0.
+    #[must_use]
+    pub fn stats(&self) -> WindowStats {
+        let levels = self.statuses.levels.borrow();
+        let all = || levels.keys().filter_map(|of| Some((*of, self.status(*of)?)));
+        let stats = |(resolution, own): (Span, WindowStatus)| ResolutionStats {
+            resolution,
+            flushed_ns: own.progress.is_made.then_some(own.progress.until_ns),
+            behind: Span(own.due_ns.saturating_sub(own.progress.until_ns).max(0)),
+        };
+        WindowStats {
+            rank: all().next().map_or(self.statuses.standing() as u32, |(_, own)| own.rank),
+            is_leader: self.statuses.is_leader.get() && !levels.is_empty(),
+            is_failing: levels.values().any(|own| own.rank > 0),
+            resolutions: all().map(stats).collect(),
+        }
+    }
+
+    /// Waits until one of the `nodes` reports that it hangs, and returns it.
+    pub(super) async fn find_hung(&self, resolution: Span, nodes: BTreeSet<Arc<str>>) -> Arc<str> {
+        loop {
+            time::sleep(HUNG_CHECKED_EVERY).await;
+            let polled = self.poll(resolution).await.into_iter().flat_map(|poll| poll.nodes);
+            let mut hung = polled.filter(|(_, node)| node.rank == HUNG_RANK).map(|(id, _)| id);
+            if let Some(id) = hung.find(|id| nodes.contains(id)) {
+                return id;
+            }
+        }
     }
 
     /// Gets the status of all nodes, and adopts their progress.
@@ -106,6 +232,7 @@ impl WindowEvaluator {
         }
         nodes.insert(Arc::clone(&me), self.status(resolution).ok_or(WindowsError::NothingClosed)?);
         let poll = Poll { me, resolution, now_ns: self.node.now_ns(), nodes };
+        self.statuses.is_leader.set(poll.leader() == *poll.me);
         self.statuses.change(resolution, |own| {
             (own.progress, own.best) = (poll.progress(), Some(poll.best()));
         });

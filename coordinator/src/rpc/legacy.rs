@@ -113,7 +113,7 @@ fields! { write_plain, read_plain:
     Checksums { by_shard }
     PullSeries { range, digests }
     JournalDigest { batches, changes, deletions }
-    WindowStatus { closed_ns, due_ns, progress, rules, failures, is_busy, best }
+    WindowStatus { closed_ns, due_ns, progress, rules, rank, is_busy, best }
     Empty {} GetChanges {} CleanTombstones {} ListBlocks {} GetEtcdCopy {}
     GetLateWindows {} LateWindows { records }
 }

@@ -211,8 +211,9 @@ messages! {
         progress: Progress = 3,
         /// The digest of the node's rules and namespaces.
         rules: u32 = 4,
-        /// How many of the node's jobs have failed in a row.
-        failures: u32 = 5,
+        /// The node with the lowest rank leads. It rises with each job that fails in a row, and is
+        /// lowest for the elected leader.
+        rank: u32 = 5,
         /// Whether the node is running a job, or about to.
         is_busy: bool = 6,
         /// The best leader among the nodes that it reaches.
@@ -388,11 +389,11 @@ record!(JournalCursor { part, position, reader });
 /// A node that could lead downsampling. The least one does, so a failing leader hands over.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Candidate {
-    pub failures: u32,
+    pub rank: u32,
     pub node: String,
 }
 
-record!(Candidate { failures, node });
+record!(Candidate { rank, node });
 
 /// Identifies the state of a node's metric metadata.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -88,6 +88,10 @@ pub enum Call {
     },
     /// Prometheus' `/-/ready`. Returns [`Reply::Text`], or rejected as unavailable.
     ReadyText,
+    /// The node's part in the election of its shard set. Returns [`Reply::Admin`] in M3's format.
+    ElectionStatus,
+    /// Hand the leadership to another node. Returns [`Reply::Admin`] in M3's format.
+    Resign,
     /// The node's own metrics. Returns [`Reply::Metrics`].
     Metrics,
     /// Reads the log level, after setting it if one is given. Returns [`Reply::Data`].

@@ -200,7 +200,7 @@ impl Api {
             Kind::WebUi => Ok(Call::WebUi(web_ui_call(target, request))),
             Kind::Ready => calls::ready(request),
             Kind::Metadata => calls::families(request, self.caller(request)),
-            Kind::Aggregator(endpoint) => Ok(aggregator::respond(endpoint, request.method)),
+            Kind::Aggregator(endpoint) => Ok(aggregator::call(endpoint, request.method)),
             _ => Ok(self.plain(kind)),
         }
     }

@@ -3,8 +3,9 @@
 //! The placement says what moves, and the receiving node how far it is. An epoch is also the time
 //! of its change, which tells a freeze or a disagreement that lasts from one that is passing.
 
-use super::{State, Status};
+use super::{Role, State, Status};
 use crate::cluster::progress::{Phase, Progress};
+use m3_cluster::Service;
 use m3_cluster::topology::{Move, Topology};
 use m3_metric::time::NS_PER_S;
 use serde::{Deserialize, Serialize};
@@ -23,6 +24,8 @@ const STALLED_S_MAX: u64 = 600;
 #[serde(default, rename_all = "camelCase")]
 pub struct MoveReport {
     pub instance: String,
+    /// The placement that the shards belong to: `m3db` or `m3aggregator`.
+    pub service: String,
     /// The instances from which it takes shards, ascending.
     pub sources: Vec<String>,
     /// The shards that it has not finished yet.
@@ -42,7 +45,12 @@ fn count(moves: usize) -> u32 {
 }
 
 impl Status {
-    pub(super) fn find_moves(&self, topology: &Topology, now_ns: i64) -> Vec<MoveReport> {
+    pub(super) fn find_moves(
+        &self,
+        service: Service,
+        topology: &Topology,
+        now_ns: i64,
+    ) -> Vec<MoveReport> {
         let mut by_instance = BTreeMap::<&str, Vec<&Move>>::new();
         for one in topology.moves() {
             by_instance.entry(&one.to).or_default().push(one);
@@ -53,9 +61,10 @@ impl Status {
                 None => Progress { phase: Phase::Unreachable, ..Progress::default() },
             };
             let sources: BTreeSet<&str> = moves.iter().map(|one| &*one.source).collect();
-            let cause = self.why_stuck(topology, (instance, &moves), &progress, now_ns);
+            let cause = self.why_stuck((service, topology), (instance, &moves), &progress, now_ns);
             MoveReport {
                 instance: instance.to_owned(),
+                service: service.name().to_owned(),
                 sources: sources.into_iter().map(str::to_owned).collect(),
                 shards: count(moves.len()),
                 frozen_shards: count(moves.iter().filter_map(|one| one.frozen_at).count()),
@@ -74,12 +83,13 @@ impl Status {
     /// The first cause that keeps the `moves` to node `to` from finishing, and what to do about it.
     fn why_stuck(
         &self,
-        topology: &Topology,
+        (service, topology): (Service, &Topology),
         (to, moves): (&str, &[&Move]),
         progress: &Progress,
         now_ns: i64,
     ) -> Option<String> {
-        let cancel = format!("run m3ring placement cancel {to}");
+        let flag = if service == Service::M3db { "" } else { " --service m3aggregator" };
+        let cancel = format!("run m3ring placement cancel {to}{flag}");
         if progress.phase == Phase::Unreachable {
             return Some(format!("that node is down. Start it, or {cancel}"));
         }
@@ -119,10 +129,11 @@ impl Status {
         holders.filter(is_needed).find(|id| !self.is_up(id))
     }
 
-    /// The nodes that respond and have had an older epoch than another for too long.
-    pub(super) fn epoch_problems(&self, own_epoch: i64, now_ns: i64) -> Vec<String> {
+    /// The nodes of one role that respond and have had an older epoch than another for too long.
+    pub(super) fn epoch_problems(&self, role: Role, own_epoch: i64, now_ns: i64) -> Vec<String> {
         let mut epochs: BTreeMap<&str, i64> = BTreeMap::from([(&*self.seen_by, own_epoch)]);
-        let reports = self.nodes.iter().filter_map(|node| Some((&*node.id, node.report.as_ref()?)));
+        let nodes = self.nodes.iter().filter(|node| node.role == role);
+        let reports = nodes.filter_map(|node| Some((&*node.id, node.report.as_ref()?)));
         epochs.extend(reports.map(|(id, report)| (id, report.epoch)));
         let newest = epochs.values().copied().max().unwrap_or_default();
         let is_overdue = now_ns.saturating_sub(newest) / NS_PER_S > EPOCH_LAG_S_MAX;

@@ -9,10 +9,11 @@ use super::cluster_store::ClusterStore;
 use crate::message::{ADOPTED_WITHIN, NodeMessage};
 use crate::node::checkpoints::Checkpoint;
 use m3_cluster::admin::{Owners, TierSwitch, read_placement};
+use m3_cluster::kv::cache::CachedKv;
 use m3_cluster::kv::{Change, Compare, Kv};
 use m3_cluster::limits::CAS_ATTEMPTS_MAX;
 use m3_cluster::placement::{Placement, ShardState};
-use m3_cluster::{Error, Service};
+use m3_cluster::{Error, Scope, Service};
 use m3_io::mesh::Port;
 use m3_io::race;
 use m3_io::time::{self, Monotonic};
@@ -118,6 +119,11 @@ impl ControlPlane {
             tracing::info!("the deleted tier has no windows left; its aggregators can be stopped");
         }
         Ok(())
+    }
+
+    /// etcd with the node's copy of it, and the scope of the cluster's keys.
+    pub(in crate::node) fn shared_store(&self) -> Option<(&CachedKv, &Scope)> {
+        self.cluster_store.as_ref().map(|shared| (&shared.store, &shared.scope))
     }
 
     /// Waits until this node adopts other documents, for `pause` at most.

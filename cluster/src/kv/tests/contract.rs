@@ -165,8 +165,9 @@ async fn check_election(kv: &dyn Kv) {
     let waits = election::campaign(kv, "e", b"second", &second);
     let waits = timeout(Duration::from_millis(100), waits).await;
     assert!(waits.is_err(), "two lead at the same time");
-    let (_, leader) = election::leader(kv, "e").await.unwrap().unwrap();
-    assert_eq!(&*leader.value, b"first");
+    let oldest = kv.list("e/").await.unwrap().into_iter().min_by_key(|(_, one)| one.created);
+    assert_eq!(&*oldest.unwrap().1.value, b"first");
+    assert!(timeout(Duration::from_millis(10), leads.deposed(kv)).await.is_err());
     let guarded = || vec![Change::set("flushed", "1")];
     assert!(kv.txn(vec![leads.guard()], guarded()).await.unwrap().is_done);
 
@@ -176,6 +177,7 @@ async fn check_election(kv: &dyn Kv) {
     assert!(next.term() > leads.term());
     let late = kv.txn(vec![leads.guard()], guarded()).await.unwrap();
     assert!(!late.is_done, "who led before changes nothing any more");
-    next.resign(kv).await.unwrap();
-    assert_eq!(election::leader(kv, "e").await.unwrap(), None);
+    second.end().await;
+    soon("the end of the term", next.deposed(kv)).await.unwrap();
+    assert_eq!(kv.list("e/").await.unwrap(), []);
 }

@@ -1,7 +1,4 @@
 //! What M3's aggregator serves to operators on port 6001.
-//!
-//! This node aggregates in every core and has no other node to hand over to: it is always the
-//! leader, and stays the leader when it resigns.
 
 use crate::api::{Call, Reply};
 use crate::message::Method;
@@ -19,18 +16,17 @@ pub(super) enum AggregatorEndpoint {
 }
 
 /// As in M3, a request with the wrong method gets a 400; M3 omits the reason.
-pub(super) fn respond(endpoint: AggregatorEndpoint, method: Method) -> Call {
-    let (wanted, body) = match endpoint {
-        AggregatorEndpoint::Health => (Method::Get, r#"{"state":"OK"}"#),
-        AggregatorEndpoint::Resign => (Method::Post, r#"{"state":"OK"}"#),
-        AggregatorEndpoint::Status => {
-            (Method::Get, r#"{"status":{"flushStatus":{"electionState":"leader","canLead":true}}}"#)
-        }
+pub(super) fn call(endpoint: AggregatorEndpoint, method: Method) -> Call {
+    let immediate = |status, body: String| {
+        Call::Immediate(Reply::Admin { status, content_type: JSON, body: body.into_bytes() })
     };
-    let (status, body) = if method == wanted {
-        (200, body.to_owned())
-    } else {
-        (400, format!(r#"{{"state":"Error","error":"request must be {}"}}"#, wanted.name()))
+    let (wanted, call) = match endpoint {
+        AggregatorEndpoint::Health => (Method::Get, immediate(200, r#"{"state":"OK"}"#.to_owned())),
+        AggregatorEndpoint::Status => (Method::Get, Call::ElectionStatus),
+        AggregatorEndpoint::Resign => (Method::Post, Call::Resign),
     };
-    Call::Immediate(Reply::Admin { status, content_type: JSON, body: body.into_bytes() })
+    if method == wanted {
+        return call;
+    }
+    immediate(400, format!(r#"{{"state":"Error","error":"request must be {}"}}"#, wanted.name()))
 }

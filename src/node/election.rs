@@ -1,0 +1,304 @@
+//! Leader election in etcd, on core 0: one for each shard set of aggregators, and one for the
+//! storage nodes. Its leader records in etcd how far windows are computed, the *flush times*.
+//!
+//! Nothing waits for etcd. An election only sets the node's [`Standing`], which the other nodes
+//! learn from their polls. So they agree on a leader whichever of them reach etcd, and take over
+//! from one that is down before its lease has expired.
+//!
+//! Invariant: flush times are written only in the term of their writer, and name only windows that
+//! are stored. They are no changes of the cluster's documents, so no node adopts them.
+
+use super::control_plane::ControlPlane;
+use super::core::Core;
+use crate::telemetry::ElectionStats;
+use m3_cluster::kv::cache::CachedKv;
+use m3_cluster::kv::election::{Leader, campaign};
+use m3_cluster::kv::{Change, Kv, Versioned};
+use m3_cluster::{Error, Scope};
+use m3_coordinator::downsample::Standing;
+use m3_io::time::{self, Monotonic};
+use m3_io::{Either, Gate, ReplyTo, race, spawn};
+use m3_metric::Span;
+use serde::{Deserialize, Serialize};
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::time::Duration;
+
+/// How long a candidacy outlasts its node, as in M3.
+const TTL: Duration = Duration::from_secs(10);
+const CHECK_EVERY: Duration = Duration::from_millis(500);
+/// The pause after etcd has failed a candidate.
+const RETRY_AFTER: Duration = Duration::from_secs(2);
+/// How long `/resign` waits for the running job, as in M3, and how long a stop does.
+const RESIGN_WITHIN: Duration = Duration::from_secs(60);
+const WITHDRAW_WITHIN: Duration = Duration::from_secs(5);
+/// How long a node that resigns or stops waits for etcd.
+const ETCD_WITHIN: Duration = Duration::from_millis(500);
+/// A leader resigns this long after a job has failed, since another node has taken over by then.
+/// The time doubles with each such term, because the jobs of all nodes may fail for hours.
+const FAILING_FOR: Duration = Duration::from_secs(5);
+const FAILING_DOUBLINGS_MAX: u32 = 7;
+/// etcd keeps every write unless it is compacted. So the pause between two writes of flush times
+/// grows by this with each one, until all shard sets together write once in the longest pause.
+const PAUSE_STEP: Duration = Duration::from_millis(100);
+const PAUSE_MAX: Duration = Duration::from_secs(60);
+
+/// The node's state in its election.
+#[derive(Default)]
+pub(super) struct Election {
+    /// Closed to end the present candidacy, and drained when it has ended.
+    candidacy: RefCell<Gate>,
+    /// How many terms have ended because jobs failed.
+    failed_terms: Cell<u32>,
+    /// The pause after the next write of flush times.
+    pause: Cell<Duration>,
+    pub(super) stats: Cell<ElectionStats>,
+}
+
+impl Election {
+    fn update(&self, change: impl FnOnce(&mut ElectionStats)) {
+        let mut stats = self.stats.get();
+        change(&mut stats);
+        self.stats.set(stats);
+    }
+}
+
+/// The document with the flush times.
+#[derive(Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct FlushTimes {
+    /// The digest of the rules and namespaces. A resolution that was removed and is back must not
+    /// continue from its old time.
+    rules: u32,
+    /// The end of the last stored window, by the resolution in nanoseconds.
+    until_ns: BTreeMap<i64, i64>,
+}
+
+/// The election that a node belongs to. `None` in place of a shard set means the storage nodes.
+struct Electorate {
+    shard_set: Option<u32>,
+    /// All that compute windows together with it. The leader of the first one leads them all.
+    all: BTreeSet<Option<u32>>,
+    /// Whether the node has shards and has lost none of their samples.
+    is_complete: bool,
+}
+
+impl Core {
+    /// Takes part in the node's election until the node stops.
+    pub(super) async fn run_election(&self, control_plane: &ControlPlane) {
+        let Some((store, scope)) = control_plane.shared_store() else { return };
+        let stand = async {
+            while self.coordinator.windows.statuses.standing() != Standing::Stopping {
+                match self.eligible_in().filter(|_| store.sync_error().is_none()) {
+                    None => control_plane.wait_for_change(CHECK_EVERY).await,
+                    Some(shard_set) => {
+                        if let Err(why) = Box::pin(self.stand(store, scope, shard_set)).await {
+                            tracing::debug!(%why, "the node is no candidate for the leadership");
+                            time::sleep(RETRY_AFTER).await;
+                        }
+                    }
+                }
+            }
+        };
+        race(self.follow_flush_times(store, scope), stand).await;
+    }
+
+    /// Finishes the running job and lets another node lead; for good if the node `is_stopping`.
+    /// A node that is alone goes on leading.
+    pub(super) fn resign(self: &Rc<Self>, is_stopping: bool, back: ReplyTo<()>) {
+        let core = Rc::clone(self);
+        spawn(async move {
+            let (standing, within) = match is_stopping {
+                true => (Standing::Stopping, WITHDRAW_WITHIN),
+                false => (Standing::Resigned, RESIGN_WITHIN),
+            };
+            if core.coordinator.cluster().is_some() {
+                core.coordinator.windows.statuses.set_standing(standing);
+                // Other nodes repeat a job that is cut off, and etcd expires a lease that is left.
+                let _ = time::timeout(within, core.coordinator.windows.statuses.finish_job()).await;
+                let candidacy = core.election.candidacy.borrow().clone();
+                candidacy.close();
+                let _ = time::timeout(ETCD_WITHIN, candidacy.drained()).await;
+            }
+            back.send(());
+        });
+    }
+
+    /// `None` while the node is in no placement.
+    fn electorate(&self) -> Option<Electorate> {
+        let (others, cluster) = self.calls.others().zip(self.coordinator.cluster())?;
+        let (view, me) = (&others.view, &*others.me);
+        let shard_set = view.shard_sets.get(me).copied();
+        let all = view.shard_sets.values().map(|id| shard_set.and(Some(*id)));
+        let is_complete = view.own()?.is_holder(me) && !view.incomplete.contains(me);
+        (view.addresses.contains_key(me) && cluster.owns_address()).then(|| Electorate {
+            shard_set,
+            all: all.chain([shard_set]).collect(),
+            is_complete,
+        })
+    }
+
+    /// The shard set of the election in which the node may be a candidate. Storage nodes hold none
+    /// while there is nothing to downsample.
+    fn eligible_in(&self) -> Option<Option<u32>> {
+        let Electorate { shard_set, is_complete, .. } = self.electorate()?;
+        let has_windows = || !self.coordinator.catalog().downsampling.resolutions().is_empty();
+        (is_complete && (shard_set.is_some() || has_windows())).then_some(shard_set)
+    }
+
+    /// Is a candidate, and then the leader, until the node resigns or its lease is lost.
+    async fn stand(
+        &self,
+        store: &CachedKv,
+        scope: &Scope,
+        shard_set: Option<u32>,
+    ) -> Result<(), Error> {
+        let (kv, candidacy) = (store.etcd().uncounted(), Gate::new());
+        let _pass = candidacy.enter();
+        self.election.candidacy.replace(candidacy.clone());
+        let lease = kv.lease(TTL).await?;
+        let ended = || async {
+            let is_ineligible = async {
+                while self.eligible_in() == Some(shard_set) {
+                    time::sleep(CHECK_EVERY).await;
+                }
+            };
+            race(race(candidacy.closed(), lease.lost().closed()), is_ineligible).await;
+        };
+        let (name, id) = (scope.election_name(shard_set), &self.shared.settings.config.host.id);
+        if let Either::Right(won) = race(ended(), campaign(&kv, &name, id.as_bytes(), &lease)).await
+        {
+            let term = Term { kv: &kv, leader: won?, key: scope.flush_times_key(shard_set) };
+            tracing::info!(shard_set, term = term.leader.term(), "elected downsampling leader");
+            self.election.update(|stats| (stats.is_leader, stats.terms) = (true, stats.terms + 1));
+            let windows = &self.coordinator.windows;
+            windows.statuses.set_standing(self.leader_standing());
+            windows.statuses.clear_failures();
+            let lead = race(self.watch_term(), self.write_flush_times(&term));
+            race(race(ended(), term.leader.deposed(&kv)), lead).await;
+            self.election.update(|stats| stats.is_leader = false);
+            windows.statuses.set_standing(windows.statuses.standing().max(Standing::Follower));
+            tracing::info!(shard_set, "no longer the downsampling leader");
+            if !lease.lost().is_closed() {
+                // Without this write the successor may compute some windows again.
+                let _ = time::timeout(ETCD_WITHIN, term.write(&self.own_flush_times())).await;
+            }
+        }
+        lease.end().await;
+        Ok(())
+    }
+
+    fn leader_standing(&self) -> Standing {
+        match self.electorate() {
+            Some(of) if of.all.first() == Some(&of.shard_set) => Standing::Leader,
+            _ => Standing::SetLeader,
+        }
+    }
+
+    /// Keeps the leader's standing up to date. Returns when its jobs have failed for too long.
+    async fn watch_term(&self) {
+        let (windows, failed_terms) = (&self.coordinator.windows, &self.election.failed_terms);
+        let patience = FAILING_FOR * (1 << failed_terms.get().min(FAILING_DOUBLINGS_MAX));
+        let mut well_at = time::now();
+        while time::now().since(well_at) < patience {
+            time::sleep(CHECK_EVERY).await;
+            if windows.statuses.standing() < Standing::Follower {
+                windows.statuses.set_standing(self.leader_standing());
+            }
+            if !windows.stats().is_failing {
+                well_at = time::now();
+            }
+        }
+        failed_terms.set(failed_terms.get().saturating_add(1));
+    }
+
+    fn own_flush_times(&self) -> FlushTimes {
+        let all = self.coordinator.windows.stats().resolutions.into_iter();
+        FlushTimes {
+            rules: self.coordinator.catalog().downsampling.digest,
+            until_ns: all.filter_map(|one| Some((one.resolution.0, one.flushed_ns?))).collect(),
+        }
+    }
+
+    /// Writes the flush times when they have changed, with pauses. Never returns.
+    async fn write_flush_times(&self, term: &Term<'_>) {
+        let (mut written, mut next) = (FlushTimes::default(), None::<Monotonic>);
+        loop {
+            time::sleep(CHECK_EVERY).await;
+            let times = self.own_flush_times();
+            let is_due = next.is_none_or(|at| time::now() >= at) || times.rules != written.rules;
+            if !is_due || times == written {
+                continue;
+            }
+            match term.write(&times).await {
+                Ok(()) => written = times,
+                Err(why) => {
+                    tracing::debug!(%why, "the flush times are not in etcd");
+                    time::sleep(RETRY_AFTER).await;
+                    continue;
+                }
+            }
+            let writers = self.electorate().map_or(1, |of| of.all.len() as u32);
+            let pause = (self.election.pause.get() + PAUSE_STEP * writers).min(PAUSE_MAX * writers);
+            self.election.pause.set(pause);
+            next = Some(time::now().plus(pause));
+        }
+    }
+
+    /// Gives the flush times in the node's copy of etcd to its polls. Never returns.
+    async fn follow_flush_times(&self, store: &CachedKv, scope: &Scope) {
+        // A cluster that is restored from backups lacks the windows that etcd knows of.
+        let mut void = BTreeMap::<Option<u32>, Versioned>::new();
+        loop {
+            let (electorate, catalog) = (self.electorate(), self.coordinator.catalog());
+            let (mut latest, mut flushed_ns) = (BTreeMap::<Span, i64>::new(), None);
+            for (of, id) in electorate.iter().flat_map(|of| of.all.iter().map(move |id| (of, id))) {
+                let Ok(Some(stored)) = store.get(&scope.flush_times_key(*id)).await else {
+                    continue;
+                };
+                let times: FlushTimes = serde_json::from_slice(&stored.value).unwrap_or_default();
+                if *id == of.shard_set {
+                    flushed_ns = times.until_ns.values().max().copied();
+                }
+                if self.has_lost_samples() {
+                    void.insert(*id, stored);
+                } else if void.get(id) != Some(&stored)
+                    && catalog.downsampling.digest == times.rules
+                {
+                    for (resolution_ns, until_ns) in times.until_ns {
+                        let known = latest.entry(Span(resolution_ns)).or_insert(until_ns);
+                        *known = until_ns.max(*known);
+                    }
+                }
+            }
+            self.coordinator.windows.statuses.set_flush_times(latest);
+            let shard_set = self.eligible_in();
+            self.election.update(|of| (of.shard_set, of.flushed_ns) = (shard_set, flushed_ns));
+            time::sleep(CHECK_EVERY).await;
+        }
+    }
+
+    fn has_lost_samples(&self) -> bool {
+        self.calls.others().is_some_and(|others| others.view.incomplete.contains(&others.me))
+    }
+}
+
+/// What a leader needs to write its flush times.
+struct Term<'a> {
+    kv: &'a dyn Kv,
+    leader: Leader,
+    key: String,
+}
+
+impl Term<'_> {
+    /// Changes nothing if the term has ended, or if the node knows of no window yet.
+    async fn write(&self, times: &FlushTimes) -> Result<(), Error> {
+        if times.until_ns.is_empty() {
+            return Ok(());
+        }
+        let document = serde_json::to_vec(times).expect("numbers are JSON");
+        let change = Change::set(self.key.as_str(), document);
+        self.kv.txn(vec![self.leader.guard()], vec![change]).await.map(drop)
+    }
+}
