@@ -11,6 +11,21 @@ import type { Session } from './browser'
 import type { Check } from './main'
 import { end, type Node, start } from './server'
 
+const AGGREGATED = {
+  name: 'aggregated',
+  options: {
+    retentionOptions: {
+      retentionPeriodDuration: '72h',
+      blockSizeDuration: '2h',
+      bufferPastDuration: '10m',
+      bufferFutureDuration: '2m',
+    },
+    aggregationOptions: {
+      aggregations: [{ aggregated: true, attributes: { resolutionDuration: '10s', downsampleOptions: { all: true } } }],
+    },
+  },
+}
+
 async function freePort(): Promise<number> {
   const server = createServer().listen(0, '127.0.0.1')
   await once(server, 'listening')
@@ -102,6 +117,9 @@ export const cluster = (binary: string): Check[] => [
         await open('?view=cluster')
         await hasText(main, /No problems.*64 with all replicas/)
         await hasText(page.getByRole('row'), /^b\s*up.*64 available.*s \([ac]\)\s*in sync/)
+        await post(a, 'services/m3db/namespace', AGGREGATED)
+        await hasText(main, /computed by the storage nodes. Leader: [abc]/)
+        await hasText(page.getByRole('row'), /^10s/)
         await open('?view=explore&part=unread')
         await hasText(main, 'Only queries to a are counted')
         await open('?view=cluster')

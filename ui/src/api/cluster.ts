@@ -15,6 +15,8 @@ export interface Report {
 export interface Member {
   id: string
   address: string
+  /** `null` for a storage node. */
+  shardSet: number | null
   state: 'up' | 'waiting' | 'down'
   shards: Record<'available' | 'initializing' | 'leaving', number>
   clockOffsetSeconds: number | null
@@ -36,6 +38,29 @@ export interface Move {
   problem: string | null
 }
 
+/** How far the windows of one resolution are computed. Times are Unix seconds. */
+export interface Resolution {
+  resolution: string
+  flushedUntil: number | null
+  behindSeconds: number
+}
+
+/** Aggregators that have the same shards. */
+export interface ShardSet {
+  id: number
+  members: string[]
+  leader: string | null
+  /** The latest flush time in etcd. */
+  flushedUntil: number | null
+}
+
+export interface DownsamplingStatus {
+  side: 'storage' | 'tier'
+  leader: string | null
+  resolutions: Resolution[]
+  shardSets: ShardSet[]
+}
+
 export interface ClusterStatus {
   id: string
   seenBy: string
@@ -43,6 +68,7 @@ export interface ClusterStatus {
   shards: Record<'all' | 'majority' | 'minority' | 'none', number>
   nodes: Member[]
   moves: Move[]
+  downsampling: DownsamplingStatus
   problems: string[]
 }
 

@@ -1,4 +1,4 @@
-// The table of the placement's nodes.
+// The table of the storage nodes and aggregators.
 import type { Member, Report } from '../api/cluster'
 import { type Column, Table } from '../ui/table'
 import { bytes, count, span } from '../ui/units'
@@ -12,6 +12,10 @@ function shardsOf({ shards, state: nodeState }: Member): string {
   const held = Object.entries(shards).filter(([, number]) => number > 0)
   const nameOf = (state: string) => (state === 'available' ? AVAILABLE[nodeState] : state)
   return held.map(([state, number]) => `${count(number)} ${nameOf(state)}`).join(', ') || 'none'
+}
+
+function roleOf({ shardSet }: Member): string {
+  return shardSet === null ? 'storage' : `aggregator, set ${shardSet}`
 }
 
 function clockOf({ clockOffsetSeconds: seconds }: Member): string {
@@ -41,6 +45,7 @@ export function Nodes({ nodes }: { nodes: readonly Member[] }) {
   const columns: Column<Member>[] = [
     { name: 'Node', by: ({ id }) => id, cell: ({ id }) => <b>{id}</b> },
     { name: 'State', by: ({ state }) => state, cell: ({ state }) => <span class={TONES[state]}>{state}</span> },
+    { name: 'Role', by: roleOf, cell: roleOf },
     { name: 'Address', cell: ({ address }) => <code>{address}</code> },
     { name: 'Shards', cell: shardsOf },
     { name: 'Lag', hint: 'Replication lag behind the named peer', cell: (node) => behindOf(node, up) },

@@ -1,9 +1,10 @@
-// The Cluster view: problems, shard availability, shard moves, and the state of each node.
+// The Cluster view: problems, shard availability, shard moves, downsampling, and the state of each node.
 import { type ClusterStatus, clusterStatus } from '../api/cluster'
 import { usePolled } from '../node/polled'
 import { ErrorBox, Notice } from '../ui/notice'
 import { count } from '../ui/units'
 import './cluster.css'
+import { Downsampling } from './downsampling'
 import { Moves } from './moves'
 import { Nodes } from './nodes'
 
@@ -28,7 +29,8 @@ export function ClusterView() {
   )
 }
 
-function Cluster({ status: { id, seenBy, shards, nodes, moves, problems } }: { status: ClusterStatus }) {
+function Cluster({ status }: { status: ClusterStatus }) {
+  const { id, seenBy, shards, nodes, moves, downsampling, problems } = status
   return (
     <>
       <p class="summary">
@@ -56,6 +58,7 @@ function Cluster({ status: { id, seenBy, shards, nodes, moves, problems } }: { s
       </section>
       {moves.length > 0 && <Moves moves={moves} />}
       <Nodes nodes={nodes} />
+      <Downsampling status={downsampling} />
     </>
   )
 }
