@@ -25,6 +25,8 @@ tests:
       - {series: 'process_resident_memory_bytes{instance="well"}', values: '880x2880'}
       - {series: 'm3ring_memory_limit_bytes{instance="well"}', values: '1000x2880'}
       - {series: 'm3ring_downsample_waiting_seconds{instance="well"}', values: '30x2880'}
+      # An hourly window is due for a moment.
+      - {series: 'm3ring_downsample_behind_seconds{instance="well"}', values: '0x59 3600x5 0x2815'}
       - {series: 'm3ring_disk_full_refused_total{instance="well"}', values: '2x2880'}
       - {series: 'm3ring_memory_refused_total{instance="well",what="write"}', values: '2x2880'}
       - {series: 'm3ring_memory_refused_total{instance="well",what="query"}', values: '2x2880'}
@@ -62,6 +64,7 @@ tests:
       - {series: 'process_resident_memory_bytes{instance="ill"}', values: '950x2400'}
       - {series: 'm3ring_memory_limit_bytes{instance="ill"}', values: '1000x2400'}
       - {series: 'm3ring_downsample_waiting_seconds{instance="ill"}', values: '0+60x2400'}
+      - {series: 'm3ring_downsample_behind_seconds{instance="ill"}', values: '0+60x2400'}
       - {series: 'm3ring_disk_full_refused_total{instance="ill"}', values: '0+1x2400'}
       - {series: 'm3ring_memory_refused_total{instance="ill",what="write"}', values: '0+1x2400'}
       - {series: 'm3ring_memory_refused_total{instance="ill",what="query"}', values: '0+1x2400'}
@@ -102,6 +105,7 @@ tests:
           - {labels: '{alertname="M3ringWebConfigBad"}', value: 1}
           - {labels: '{alertname="M3ringMemoryFull"}', value: 1}
           - {labels: '{alertname="M3ringDownsamplingBehind"}', value: 1}
+          - {labels: '{alertname="M3ringDownsamplingStalled"}', value: 1}
           - {labels: '{alertname="M3ringDiskFull"}', value: 1}
           - {labels: '{alertname="M3ringWritesWithoutMemory"}', value: 1}
           - {labels: '{alertname="M3ringSamplesOutsideWindow"}', value: 1}
@@ -165,3 +169,25 @@ tests:
           - {labels: '{alertname="M3ringReplicaSlow",instance="ill"}', value: 1}
           - {labels: '{alertname="M3ringMoveStuck",instance="ill"}', value: 1}
           - {labels: '{alertname="M3ringMoveTargetDown",instance="ill"}', value: 1}
+
+  - name: the elections of shard sets
+    interval: 1m
+    input_series:
+      # A pair that hands over in a rolling restart.
+      - {series: 'm3ring_election_is_leader{instance="a",shard_set="1"}', values: '1x10 0x50'}
+      - {series: 'm3ring_election_is_leader{instance="b",shard_set="1"}', values: '0x11 1x49'}
+      - {series: 'm3ring_etcd_stale_seconds{instance="a"}', values: '0x60'}
+      - {series: 'm3ring_etcd_stale_seconds{instance="b"}', values: '0x60'}
+      - {series: 'm3ring_election_terms_total{instance="b"}', values: '0x11 1x49'}
+      # An outage of etcd does not fire a second alert.
+      - {series: 'm3ring_election_is_leader{instance="c",shard_set="2"}', values: '0x60'}
+      - {series: 'm3ring_etcd_stale_seconds{instance="c"}', values: '1+1x60'}
+      - {series: 'm3ring_election_is_leader{instance="ill",shard_set="3"}', values: '0x60'}
+      - {series: 'm3ring_etcd_stale_seconds{instance="ill"}', values: '0x60'}
+      - {series: 'm3ring_election_terms_total{instance="ill"}', values: '0+1x60'}
+    promql_expr_test:
+      - expr: group by (alertname, instance, shard_set) (count_over_time(ALERTS{alertstate="firing"}[1h]))
+        eval_time: 1h
+        exp_samples:
+          - {labels: '{alertname="M3ringNoElectedLeader",shard_set="3"}', value: 1}
+          - {labels: '{alertname="M3ringLeaderFlapping",instance="ill"}', value: 1}

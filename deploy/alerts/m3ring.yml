@@ -124,6 +124,14 @@ groups:
           summary: "Downsampling on {{ $labels.instance }} is {{ $value | humanizeDuration }} behind."
           description: "Nothing is lost: it catches up when there is CPU time. If it stays behind, the node has too few CPUs for its rules, or very late samples keep arriving."
           runbook: docs/downsampling.md
+      - alert: M3ringDownsamplingStalled
+        expr: m3ring_downsample_behind_seconds > 300
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has {{ $value | humanizeDuration }} of downsampling windows that are due and not computed."
+          description: "Windows wait while a shard has too few replicas, and are lost once their samples expire. m3ring cluster status names the leader, whose server log has the cause."
+          runbook: docs/downsampling.md
 
   - name: m3ring-writes
     rules:
@@ -204,6 +212,24 @@ groups:
           summary: "A backup of {{ $labels.instance }} has failed."
           description: "The server log has the error. Earlier backups are intact."
           runbook: docs/backup.md#scheduled-backups
+
+  - name: m3ring-election
+    rules:
+      - alert: M3ringNoElectedLeader
+        expr: max by (cluster, namespace, job, shard_set) (m3ring_election_is_leader and ignoring (shard_set) m3ring_etcd_stale_seconds == 0) == 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Shard set {{ $labels.shard_set }} has no elected leader, although its nodes reach etcd."
+          description: "Windows are still computed, but flush times are not recorded. Check that etcd has free space and accepts writes and leases, and that the leader is scraped."
+          runbook: docs/aggregators.md#leader-election
+      - alert: M3ringLeaderFlapping
+        expr: increase(m3ring_election_terms_total[1h]) > 5
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} was elected leader {{ $value | humanize }} times in an hour."
+          description: "A leader loses its term when it cannot renew its lease in etcd or its jobs fail. Check the server log, and the latency of etcd."
+          runbook: docs/aggregators.md#leader-election
 
   - name: m3ring-cluster
     rules:
