@@ -136,6 +136,11 @@ impl Replica {
         let node = Rc::clone(&self.node);
         spawn(async move { node.run_write_job(job).await });
         let response = pending.await.ok().filter(|response| response.panicked.is_none());
+        if origin == Origin::Direct && self.node.catalog().downsampling.is_made_of(namespace) {
+            // These samples are in no summary, and their windows may still be open.
+            let windows = &self.node.windows;
+            windows.with_downsampler(|downsampler| downsampler.doubt_until(period.last_ns));
+        }
         let counts = response.ok_or(CoordinatorError::Stopping)?.counts;
         if counts.accepted > 0 {
             self.stats.borrow_mut().pulled_samples += counts.accepted;
