@@ -408,21 +408,23 @@ impl Client {
         self.send("POST", path, &[("Content-Type", "application/json")], body.as_bytes())
     }
 
-    /// Posts a change of the configuration that must succeed. On a busy machine a node may
-    /// respond before it has adopted the change, or before a namespace is ready.
+    /// Posts a [`Self::change`].
     #[track_caller]
     pub fn post_change(&mut self, path: &str, body: &str) {
-        wait_until(path, || {
-            let response = self.post_json(path, body);
-            let is_pending = |words| response.status >= 400 && response.text().contains(words);
-            if is_pending("not yet ready") {
-                return false;
-            }
-            if !is_pending("the change is stored in etcd") {
-                response.expect(200);
-            }
-            true
+        self.change("POST", path, body);
+    }
+
+    /// Sends a change of namespaces, rules or a placement that must succeed. On a busy machine a
+    /// node may respond before it has adopted the change, or before a namespace is ready.
+    #[track_caller]
+    pub fn change(&mut self, method: &str, path: &str, body: &str) {
+        let json = [("Content-Type", "application/json")];
+        let response = until(path, PATIENCE, || {
+            let response = self.send(method, path, &json, body.as_bytes());
+            (!response.text().contains("not yet ready")).then_some(response)
         });
+        let is_stored = response.status < 300 || response.text().contains("is stored in etcd");
+        assert!(is_stored, "{method} {path}: {} {}", response.status, response.text());
     }
 
     /// Remote write of a compressed body, as [`write_body`] makes it.

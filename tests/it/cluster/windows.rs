@@ -226,13 +226,17 @@ fn configured_rules(steps: Steps) -> Json {
 /// Creates a rule by R2's routes, and returns its path. `kind` is `mapping` or `rollup`.
 pub fn add_rule(client: &mut Client, kind: &str, rule: &Json) -> String {
     let path = format!("{RULES}/{kind}-rules");
-    let created = client.post_json(&path, &rule.to_string()).expect(201).json();
+    client.post_change(&path, &rule.to_string());
+    let created = until("the rule is listed", PATIENCE, || {
+        let all = client.get(RULES).json()[format!("{kind}Rules")].take();
+        all.as_array()?.iter().find(|one| one["name"] == rule["name"]).cloned()
+    });
     format!("{path}/{}", created["id"].as_str().unwrap())
 }
 
 /// Creates the set of rules, and has each series of `hits` summed up. Returns that rule's path.
 pub fn add_mapping(client: &mut Client) -> String {
-    client.post_json("/r2/v1/namespaces", r#"{"id":"default"}"#).expect(201);
+    client.post_change("/r2/v1/namespaces", r#"{"id":"default"}"#);
     let sums = json!({ "name": "sums", "filter": "__name__:hits", "aggregation": ["Sum"],
         "storagePolicies": ["1s:72h"], "tags": [{ "name": "of", "value": "second" }] });
     add_rule(client, "mapping", &sums)

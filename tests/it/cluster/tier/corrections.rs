@@ -68,8 +68,7 @@ fn delete(client: &mut Client, hits: &mut Hits) {
 fn change_rules(rig: &Rig, hits: &mut Hits, rules: &Rules) {
     let client = &mut rig.client();
     let first = hits.current_window() - AGE + 4;
-    let windows = first..first + 3;
-    hits.write_into(client, 100, windows.clone());
+    hits.write_into(client, 100, first..first + 3);
     let miss = |client: &mut Client, time_ms: i64| {
         wait_until("the write is accepted", || {
             client.write("misses", &[(time_ms, 2.0)]).status < 300
@@ -80,9 +79,9 @@ fn change_rules(rig: &Rig, hits: &mut Hits, rules: &Rules) {
 
     let mut maxima = client.get(&rules.sums).expect(200).json();
     maxima["aggregation"] = json!(["Max"]);
-    client.send("PUT", &rules.sums, &[], maxima.to_string().as_bytes()).expect(200);
+    client.change("PUT", &rules.sums, &maxima.to_string());
     for rule in [&rules.rollups[0], &rules.drop] {
-        client.send("DELETE", rule, &[], b"").expect(200);
+        client.change("DELETE", rule, "");
     }
     let misses = json!({ "name": "misses", "filter": "__name__:misses", "aggregation": ["Sum"],
         "storagePolicies": ["1s:72h"] });
@@ -92,22 +91,23 @@ fn change_rules(rig: &Rig, hits: &mut Hits, rules: &Rules) {
     }
     wait_for_outputs(&rig.cluster, 4);
     // On a slow machine the first windows may have closed under the former rules.
-    let changed = (hits.current_window() - OPEN_WINDOWS + 2).max(first)..windows.end;
+    let from = (hits.current_window() - OPEN_WINDOWS + 2).max(first);
+    let changed = from..from + 3;
 
-    hits.write_into(client, 500, windows.clone());
-    miss(client, hits.begin_ms + first * 1000);
+    hits.write_into(client, 500, changed.clone());
+    miss(client, hits.begin_ms + from * 1000);
     hits.rollups.retain(|(name, _)| *name != "hits_by_app");
     hits.rollups.extend(["hits_now", "hits_too"].map(|name| (name, ADD_FIRST)));
     hits.wait_for(client, &with_maxima(hits), |window| changed.contains(&window));
     wait_until("the new rule applies to a series that had none", || {
         let values = hits.read(client, "misses").unwrap_or_default();
-        values.get(&("misses".to_owned(), first)) == Some(&2.0)
+        values.get(&("misses".to_owned(), from)) == Some(&2.0)
     });
-    let stored = client.number("count(hits)", hits.begin_ms + windows.end * 1000);
+    let stored = client.number("count(hits)", hits.begin_ms + changed.end * 1000);
     assert_eq!(stored, PODS as f64, "no series is dropped any more");
 
     // A late sample has its window recomputed with the new rules.
-    hits.write_into(client, 700, first..first + 1);
+    hits.write_into(client, 700, from..from + 1);
     let expected = with_maxima(hits);
     hits.wait_for(client, &expected, |window| changed.contains(&window));
 }
