@@ -158,11 +158,17 @@ fn the_commands_of_the_manual_run_a_tier_that_loses_no_window() {
         assert!(output.contains(line), "{line}");
     }
     let headers = [("M3-Metrics-Type", "aggregated"), ("M3-Storage-Policy", "1s:48h")];
+    let mut shown = BTreeSet::new();
     until("every second has its window", PATIENCE, || {
         let response = client.send("GET", "/api/v1/query?query=tick%5B1h%5D", &headers, &[]).json();
         let values = response["data"]["result"][0]["values"].as_array()?;
         // A window's value has the time of its end.
         let stored = values.iter().map(|sample| sample[0].as_f64().unwrap() as i64 - 1);
-        (stored.collect::<BTreeSet<_>>() == seconds).then_some(())
+        let wrong = &stored.collect::<BTreeSet<_>>() ^ &seconds;
+        if wrong != shown {
+            println!("missing or extra windows: {wrong:?}");
+            shown = wrong;
+        }
+        shown.is_empty().then_some(())
     });
 }
