@@ -113,7 +113,8 @@ impl Core {
         };
         let (before, uptime_ms) = (self.freeing.waiting(), control_plane.uptime_ms());
         let lost = self.freeing.with(|record| record.observe(topology.epoch(), uptime_ms, placed));
-        if lost > 0 {
+        // A tier that is created again needs none of the inputs of the one before.
+        if lost > 0 && !config.role.is_aggregator() {
             tracing::warn!(
                 shards = lost,
                 "the placement no longer gives some shards to this node, but no move has copied \
