@@ -11,10 +11,10 @@ use m3_dbnode::catalog::Source;
 use m3_dbnode::downsample::{
     Cover, RollupCombiner, RollupShare, StoredSums, WindowJob, WindowValues,
 };
-use m3_dbnode::request::{Destination, Origin, ReadSeries};
+use m3_dbnode::request::{Destination, Origin, ReadSeries, WriteResponse};
 use m3_io::time;
 use m3_metric::value::Series;
-use m3_metric::{Labels, NamespaceId, STALE_NAN_BITS, Span, Timestamp, is_stale};
+use m3_metric::{Labels, NamespaceId, STALE_NAN_BITS, Span, Timestamp, WriteBatch, is_stale};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -29,6 +29,8 @@ const SUMS_NEAR: Span = Span::from_s(120);
 const SUMS_WITHIN: Span = Span::from_s(24 * 3600);
 const FAR_SERIES_AT_ONCE: usize = 32;
 const READ_WITHIN: Duration = Duration::from_secs(60);
+/// A stamp that is further ahead than this is not that of a concurrent leader.
+const CLOCK_SKEW_MAX: Span = Span::from_s(5);
 
 /// How long a standalone node remembers the sum of a rollup without values.
 const SUMS_KEPT: Span = Span::from_s(3600);
@@ -109,20 +111,14 @@ impl WindowEvaluator {
         if window_job.is_recompute {
             self.mark_lost(&mut values, window_job).await?;
         }
-        for (namespace, mut batch) in values.stored {
-            if self.cluster.get().is_some() {
-                batch.samples.stamp(Timestamp(i64::MAX), stamp_ms);
-            }
-            let response = self
-                .writer
-                .write(Destination { namespace, origin: Origin::Windows }, batch, drop)
-                .await;
+        for (namespace, batch) in values.stored {
+            let response = self.write_stamped(namespace, batch, stamp_ms).await;
             let counts = response.counts;
             let panicked = response.panicked.map(|panicked| panicked.to_string());
             if let Some(why) = panicked.or(counts.unavailable.last).or(counts.retryable.last) {
                 return Err(WindowsError::NotStored(why));
             }
-            // An earlier leader's clock may be ahead. The next attempt has a higher stamp.
+            // An earlier leader's clock may be a little ahead. The next attempt has a higher stamp.
             if window_job.is_recompute && response.superseded_by >= Some(stamp_ms) {
                 return Err(WindowsError::Superseded);
             }
@@ -136,6 +132,30 @@ impl WindowEvaluator {
                 .with_downsampler(|downsampler| downsampler.count_values(counts.accepted));
         }
         Ok(())
+    }
+
+    /// Writes values, in a cluster with a stamp. They also replace values with a stamp from the
+    /// future, which were computed while the clocks were ahead.
+    async fn write_stamped(
+        &self,
+        namespace: NamespaceId,
+        mut batch: WriteBatch,
+        stamp_ms: i64,
+    ) -> WriteResponse {
+        let to = Destination { namespace, origin: Origin::Windows };
+        if self.cluster.get().is_none() {
+            return self.writer.write(to, batch, drop).await;
+        }
+        let mut again = WriteBatch { samples: batch.samples.clone(), ..WriteBatch::default() };
+        batch.samples.stamp(Timestamp(i64::MAX), stamp_ms);
+        let response = self.writer.write(to, batch, |sent| again.buffer = sent.buffer).await;
+        let future_ms = Timestamp(self.node.now_ns() + CLOCK_SKEW_MAX.0).to_ms();
+        let winner_ms = response.superseded_by.filter(|winner_ms| *winner_ms > future_ms);
+        let Some(winner_ms) = winner_ms.filter(|_| response.counts.retryable_count() == 0) else {
+            return response;
+        };
+        again.samples.stamp(Timestamp(i64::MAX), winner_ms.saturating_add(1));
+        self.writer.write(to, again, drop).await
     }
 
     /// Adds a marker for every stored value whose window has none any more.
