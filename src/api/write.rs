@@ -69,7 +69,7 @@ impl CallHandler {
                 return Ok(response);
             }
         }
-        let mut read = self.read(call, body).await?;
+        let mut read = self.decode(|| self.reader.read(call, body)).await?;
         drop(turn.permit);
         self.forward_families(&read.families, call.user.as_deref()).await;
         let exemplars_sent = read.outcome.exemplars_rejected;
@@ -79,7 +79,7 @@ impl CallHandler {
         if labels_unchecked && response.counts.malformed > 0 && response.panicked.is_none() {
             // Samples that were stored already are stored again, which changes nothing. Exemplars
             // have checked labels.
-            let read = self.reader.read_strictly(call, body)?;
+            let read = self.decode(|| self.reader.read_strictly(call, body)).await?;
             response = self.write_body(to, call.format, read).await;
         }
         response.counts.note_exemplars(exemplars_sent, exemplars.count().await);
@@ -125,16 +125,16 @@ impl CallHandler {
     }
 
     /// Decodes a body, as soon as there is memory for its content.
-    async fn read(&self, call: &WriteCall, body: &[u8]) -> Result<Body, ApiError> {
+    async fn decode(&self, read: impl Fn() -> Result<Body, ApiError>) -> Result<Body, ApiError> {
         let until = time::now().plus(WAIT_MAX);
         loop {
-            match self.reader.read(call, body) {
+            match read() {
                 Err(error) if error.kind == ErrorKind::Unavailable => {
                     if !self.coordinator.writer.wait_for_memory(until).await {
                         return Err(error);
                     }
                 }
-                read => return read,
+                decoded => return decoded,
             }
         }
     }
