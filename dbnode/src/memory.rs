@@ -24,8 +24,6 @@ pub fn share_of(available: u64) -> u64 {
 /// Bytes above the limit that the node may hold for a moment.
 const ROOM_MIN: u64 = 96 << 20;
 
-/// How often a core checks whether memory is scarce.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// The minimum interval at which a core returns memory to the OS, unless usage has grown by
 /// 1/[`COLLECT_GROWTH_PART`] of the limit since.
 const COLLECT_EVERY: Duration = Duration::from_secs(2);
@@ -42,17 +40,6 @@ const HUGE_PAGES_FROM: u64 = 1 << 30;
 /// After writes were rejected, they are admitted again once 1/N of the limit is free. Otherwise a
 /// node at its limit would accept a few requests out of many whenever a little memory is freed.
 const FREE_AGAIN_PART: u64 = 32;
-
-/// Returns this core's free memory to the OS while memory is scarce. The allocator only releases
-/// what a large query has freed while it is in use, so an idle core would keep it.
-pub async fn release_when_scarce(memory: &Memory) {
-    loop {
-        time::sleep(LOOK_EVERY).await;
-        if memory.is_scarce() {
-            memory.collect();
-        }
-    }
-}
 
 thread_local! {
     /// When this core last returned memory to the OS, and how much was in use afterwards.

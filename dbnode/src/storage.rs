@@ -32,6 +32,7 @@ mod merge;
 mod peer_series;
 mod read;
 mod reader;
+mod release;
 mod retention;
 mod scrub;
 mod snapshot;

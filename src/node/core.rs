@@ -114,8 +114,8 @@ pub(super) async fn run(id: CoreId, plan: CorePlan) -> Result<(), StartError> {
     core.listen(plan.api_addr, limits, &api, Listener::Api, budget)?;
     core.lines.listen(plan.lines_addr, &core.stop, &core.served)?;
     plan.packets.iter().for_each(UdpReservation::release);
-    let shared = Arc::clone(&plan.shared);
-    spawn(async move { m3_dbnode::memory::release_when_scarce(&shared.storage.memory).await });
+    let node = Rc::clone(&core.node);
+    spawn(async move { node.release_when_scarce().await });
     if id == CoreId::FIRST {
         core.listen(plan.metrics_addr, limits, &api, Listener::Metrics, budget)?;
         if let Some(addr) = plan.aggregator_addr {

@@ -202,7 +202,7 @@ impl Retention {
 
     /// Closes block files that were not used recently if open files use too much memory, and all of
     /// them while memory is scarce.
-    fn free_caches(&self) {
+    pub(super) fn free_caches(&self) {
         let memory = &self.state.shared.memory;
         let bytes_max = if memory.is_scarce() {
             0

@@ -1,0 +1,39 @@
+//! Returns a core's unused memory to the OS while memory is scarce.
+//!
+//! The allocator releases what a thread has freed only while that thread is in use. So an idle node
+//! would stay at its limit after a large query or a compaction, and reject all requests.
+
+use super::DbNode;
+use crate::memory::release_all;
+use m3_io::{spawn, time};
+use std::time::Duration;
+
+/// How often a core checks whether memory is scarce.
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// The minimum interval at which it closes its block files, which queries have to open again.
+const CLOSE_EVERY: Duration = Duration::from_secs(1);
+
+impl DbNode {
+    /// Releases open block files and the free memory of the core's threads; never returns.
+    pub async fn release_when_scarce(&self) {
+        let (memory, mut closed_at) = (&self.state.shared.memory, time::now());
+        loop {
+            time::sleep(LOOK_EVERY).await;
+            if !memory.is_scarce() {
+                continue;
+            }
+            if time::now().since(closed_at) >= CLOSE_EVERY {
+                closed_at = time::now();
+                self.retention.free_caches();
+                release_all();
+                // Not awaited: this thread runs only while its CPU is idle.
+                let helper = &self.compactor.helper;
+                if helper.backlog() == 0 {
+                    let released = helper.run(release_all);
+                    spawn(async move { released.await.unwrap_or_default() });
+                }
+            }
+            memory.collect();
+        }
+    }
+}
