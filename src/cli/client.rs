@@ -40,6 +40,11 @@ pub(super) enum ClientError {
          first member of one"
     )]
     Standalone,
+    #[error(
+        "the cluster has no aggregator tier: create one with m3ring placement init --service \
+         m3aggregator"
+    )]
+    NoTier,
 }
 
 #[derive(Deserialize)]

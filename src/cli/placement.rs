@@ -18,7 +18,7 @@ use super::args::{Invocation, UsageError};
 use super::client::ClientError;
 use super::format::{self, table};
 use super::{Outcome, print};
-use crate::cluster::status::Status;
+use crate::cluster::status::{Role, Status};
 use api::{Api, Change};
 use m3_cluster::placement::{Instance, Placement, ShardState};
 use moves::Moves;
@@ -41,6 +41,14 @@ const COLUMNS: [&str; 8] = [
 enum PlacementError {
     #[error("the placement has no instance {id}; it has {}", known.join(", "))]
     UnknownInstance { id: String, known: Vec<String> },
+    #[error("{id} is an aggregator: add --service m3aggregator to the command")]
+    IsAggregator { id: String },
+    #[error(
+        "all members of the shard set of {id} are down, so the new one has none to copy from. \
+         Start one first, or if they are lost, run m3ring placement delete --force --service \
+         m3aggregator"
+    )]
+    SetIsDown { id: String },
     #[error("the replication factor is {current}, and it cannot be lowered to {wanted}")]
     FewerReplicas { current: u32, wanted: u32 },
     #[error(
@@ -114,6 +122,11 @@ fn check_groups<'a>(
     Ok(())
 }
 
+/// Whether the node `id` is in the aggregator tier.
+fn is_aggregator(status: &Status, id: &str) -> bool {
+    status.nodes.iter().any(|node| node.id == id && node.role == Role::Aggregator)
+}
+
 /// A command's view of the cluster.
 struct Session<'a> {
     invocation: &'a Invocation,
@@ -130,6 +143,9 @@ impl<'a> Session<'a> {
 
     fn instance(&self, id: &str) -> Result<&Instance, PlacementError> {
         let all = &self.placement.instances;
+        if !self.api.is_tier() && !all.contains_key(id) && is_aggregator(&self.status, id) {
+            return Err(PlacementError::IsAggregator { id: id.into() });
+        }
         let known = || all.keys().cloned().collect();
         all.get(id).ok_or_else(|| PlacementError::UnknownInstance { id: id.into(), known: known() })
     }
@@ -347,6 +363,12 @@ pub(super) fn replace(invocation: &Invocation) -> Outcome {
     parse_instance(new, None)?;
     let mut session = Session::open(invocation)?;
     let leaving = session.instance(old)?;
+    let nodes = &session.status.nodes;
+    let set: Vec<_> = nodes.iter().filter(|one| one.shard_set == Some(leaving.shard_set)).collect();
+    let is_set_down = !set.is_empty() && set.iter().all(|one| one.report.is_none());
+    if session.api.is_tier() && is_set_down && !invocation.has("force") {
+        return Err(PlacementError::SetIsDown { id: leaving.id.clone() }.into());
+    }
     let new = parse_instance(new, invocation.flag("group").or(Some(&leaving.isolation_group)))?;
     let new = session.complete(new, weight.or(Some(leaving.weight)));
     let body = json!({ "leavingInstanceIDs": [old], "candidates": documents(&[new]) });

@@ -53,7 +53,7 @@ enum BadCandidate {
     IsStorage { id: String, endpoint: String },
     #[error(
         "instance {id} at {endpoint} is an aggregator: start it without --role aggregator, or add \
-         it to the placement of m3aggregator"
+         it to the placement of m3aggregator (--service m3aggregator)"
     )]
     IsAggregator { id: String, endpoint: String },
     #[error(

@@ -56,7 +56,10 @@ pub enum BadChange {
         members.len(), members.join(", ")
     )]
     PartOfSet { set: u32, named: usize, members: Vec<String> },
-    #[error("no shard set would be left: delete the placement instead")]
+    #[error(
+        "no shard set would be left: delete the placement instead, with m3ring placement delete \
+         --service m3aggregator"
+    )]
     LastSet,
     #[error(
         "the shard set of instance {id} would get none of the {shards} shards: use more shards, \

@@ -57,7 +57,7 @@ impl Api {
     }
 
     pub(super) fn placement(&self) -> Result<Placement, ClientError> {
-        read_placement(&parse(&self.node.read(&self.path(), "get the placement")?)?)
+        read_placement(&self.send("GET", "", "", false)?)
     }
 
     /// Returns the placement after the change.
@@ -66,7 +66,7 @@ impl Api {
         read_placement(&self.send("POST", change.route, &body, change.is_dry_run)?)
     }
 
-    /// Sends a change to `route` below [`Self::path`], and returns the response.
+    /// Sends a request to `route` below [`Self::path`], and returns the response.
     pub(super) fn send(
         &self,
         method: &'static str,
@@ -74,9 +74,18 @@ impl Api {
         body: &str,
         is_dry_run: bool,
     ) -> Result<Value, ClientError> {
-        let (route, wanted) = (&format!("{}{route}", self.path()), "change the placement");
+        let route = &format!("{}{route}", self.path());
+        let wanted = if method == "GET" { "get the placement" } else { "change the placement" };
         let request = NodeRequest { method, route, body, is_dry_run, wanted };
-        parse(&self.node.accept(wanted, self.node.exchange(request)?)?)
+        let (status, text) = self.node.exchange(request)?;
+        // Another server, or a wrong path in the URL, gives 404 too.
+        let is_absent = |why: &&str| status == 404 && text.contains(*why);
+        if self.is_tier() && ["placement does not exist", "key not found"].iter().any(is_absent) {
+            return Err(ClientError::NoTier);
+        }
+        // The node's errors name the parameter of the API.
+        let text = if status < 400 { text } else { text.replace("?force=true", "--force") };
+        parse(&self.node.accept(wanted, (status, text))?)
     }
 }
 

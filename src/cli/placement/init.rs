@@ -3,7 +3,7 @@
 //! It is meant to run as a job beside starting nodes. So it retries, and keeps what exists.
 
 use super::api::Api;
-use super::{documents, parse_instance, tier};
+use super::{PlacementError, documents, is_aggregator, parse_instance, tier};
 use crate::cli::args::{Invocation, UsageError};
 use crate::cli::client::ClientError;
 use crate::cli::{Outcome, print, show};
@@ -64,6 +64,9 @@ pub(in crate::cli) fn init(invocation: &Invocation) -> Outcome {
     if api.is_tier() {
         return tier::create(invocation, &api, &instances, existing.as_ref());
     }
+    if let Some(existing) = &existing {
+        check_named(&api, &instances, existing)?;
+    }
     let body = json!({ "numShards": shards, "replicationFactor": replicas,
         "instances": documents(&instances) });
     let route = format!("{}/init", api.path());
@@ -97,6 +100,29 @@ pub(in crate::cli) fn init(invocation: &Invocation) -> Outcome {
     let route = format!("{NAMESPACES}/ready");
     client.send(&route, Some(json!({ "name": NAME })), "wait for the nodes")?;
     show("the cluster is ready\n")
+}
+
+/// Rejects aggregators among the `instances` that the `existing` placement lacks. Others get only a
+/// warning, since a deployment's job repeats its command after nodes were added or replaced.
+fn check_named(api: &Api, instances: &[Instance], existing: &Value) -> Result<(), PlacementError> {
+    let is_missing = |one: &&Instance| existing["placement"]["instances"].get(&one.id).is_none();
+    let missing: Vec<&Instance> = instances.iter().filter(is_missing).collect();
+    let Some(first) = missing.first() else { return Ok(()) };
+    // The status lists only aggregators that are in a tier. A dry run asks the node itself.
+    let body = json!({ "instances": documents(&[Instance::clone(first)]) }).to_string();
+    let why = api.send("POST", "", &body, true).err().map(|error| error.to_string());
+    if why.is_some_and(|why| why.contains("is an aggregator"))
+        || api.status().is_ok_and(|status| is_aggregator(&status, &first.id))
+    {
+        return Err(PlacementError::IsAggregator { id: first.id.clone() });
+    }
+    let ids: Vec<&str> = missing.iter().map(|one| one.id.as_str()).collect();
+    print(&format!(
+        "warning: the placement does not have {}. Storage nodes join with m3ring placement add, \
+         and aggregators need --service m3aggregator\n",
+        ids.join(", ")
+    ));
+    Ok(())
 }
 
 struct Retrying<'a> {

@@ -31,6 +31,17 @@ enum TierError {
     PartialSet { named: usize, members: u32 },
     #[error("the shards of {} are not available yet: see m3ring cluster status", ids.join(", "))]
     NotReady { ids: Vec<String> },
+    #[error(
+        "the cluster has an aggregator tier already, without {}: add a shard set with m3ring \
+         placement add --service m3aggregator",
+        ids.join(", ")
+    )]
+    NotInTier { ids: Vec<String> },
+    #[error(
+        "too many aggregators are in the isolation group {group}. The members of a shard set \
+         must be in different groups: name them as ID=HOST:PORT@GROUP"
+    )]
+    SameGroup { group: String },
 }
 
 /// The value of `--switch-after`, in a form that needs no escaping in a URL.
@@ -70,11 +81,13 @@ pub(super) fn create(
         "replicationFactor": members,
         "instances": documents(instances), "switchAfter": switch_after(invocation)? });
     if let Some(existing) = existing {
-        // A tier has an epoch from the start.
-        if read_placement(existing)?.cutover_ns == 0 {
-            return Err(TierError::OtherPlacement.into());
-        }
-        return show("the cluster has an aggregator tier, which is kept\n");
+        return keep(&read_placement(existing)?, instances);
+    }
+    let sets = instances.len() / members as usize;
+    let groups = || instances.iter().map(|one| &one.isolation_group);
+    let is_crowded = |group: &&String| groups().filter(|other| other == group).count() > sets;
+    if let Some(group) = groups().find(is_crowded) {
+        return Err(TierError::SameGroup { group: group.clone() }.into());
     }
     let response = api.send("POST", "/init", &body.to_string(), invocation.has("dry-run"))?;
     let mut placement = read_placement(&response)?;
@@ -84,6 +97,25 @@ pub(super) fn create(
     print(&describe(&placement));
     report(invocation, "aggregators", &response);
     show(if invocation.has("dry-run") { "dry run: nothing was changed\n" } else { "" })
+}
+
+/// Succeeds if `named` may be the instances with which `tier` was created.
+fn keep(tier: &Placement, named: &[Instance]) -> Outcome {
+    // A tier has an epoch from the start.
+    if tier.cutover_ns == 0 {
+        return Err(TierError::OtherPlacement.into());
+    }
+    let missing = named.iter().filter(|one| !tier.instances.contains_key(&one.id));
+    let ids: Vec<String> = missing.map(|one| one.id.clone()).collect();
+    if !ids.is_empty() {
+        // A deployment's job repeats its command after a member was replaced.
+        let kept = named.len() - ids.len();
+        if kept == 0 || kept == tier.instances.len() {
+            return Err(TierError::NotInTier { ids }.into());
+        }
+        print(&format!("warning: the tier does not have {}\n", ids.join(", ")));
+    }
+    show("the cluster has an aggregator tier, which is kept\n")
 }
 
 fn wait_until_available(api: &Api) -> Result<Placement, Box<dyn std::error::Error>> {
@@ -116,6 +148,12 @@ pub(in crate::cli) fn delete(invocation: &Invocation) -> Outcome {
         return show(&format!("{verb} a placement that was no aggregator tier\n"));
     }
     report(invocation, "storage nodes", &response);
+    if invocation.has("force") {
+        print(
+            "with --force, all windows from the tier's last flush time to the switch stay \
+             missing, and running sums lack them\n",
+        );
+    }
     if invocation.has("dry-run") {
         return show("dry run: nothing was changed\n");
     }

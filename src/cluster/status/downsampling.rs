@@ -173,6 +173,12 @@ impl Status {
             up == 0 || (owners > 2 && up <= owners / 2)
         };
         let count = (0..tier.shard_count()).filter(is_unavailable).count();
-        (count > 0).then(|| format!("{count} shards of the aggregator tier have too few replicas"))
+        (count > 0).then(|| {
+            format!(
+                "{count} shards of the aggregator tier have too few replicas, so writes that are \
+                 aggregated fail and all windows wait: start a member of their shard set, or if \
+                 they are lost, run m3ring placement delete --force --service m3aggregator"
+            )
+        })
     }
 }
