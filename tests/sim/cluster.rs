@@ -6,9 +6,10 @@ use m3_sim::cluster::run;
 #[test]
 fn a_seed_of_a_cluster_is_the_same_run_each_time() {
     let held = |seed| run(seed).unwrap_or_else(|failure| panic!("{failure}"));
-    // Without moves, with random ones, and with a script of faults around one.
-    let first = [0, 1, 3].map(held);
-    assert_eq!(first, [0, 1, 3].map(held));
+    // Without moves, with random ones, with a script of faults around one, and with downsampling.
+    let first = [0, 1, 3, 22].map(held);
+    assert_eq!(first, [0, 1, 3, 22].map(held));
+    assert!(first[3].count(Event::WindowCompared) > 100, "{:?}", first[3]);
     assert!(first[2].count(Event::Finish) > 0, "{:?}", first[2]);
     // A cluster that rejects everything would lose nothing.
     for report in first {

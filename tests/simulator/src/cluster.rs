@@ -4,12 +4,13 @@
 //! machines, network and etcd fail: a request may be rejected, but no response may be wrong. In the
 //! second nothing fails, and within a minute all replicas must be equal and every node must serve.
 //! In a quarter of the seeds shards move during the first phase. In another quarter it is a script
-//! of faults around one move.
+//! of faults around one move. An eighth of the seeds downsample, some with an aggregator tier.
 //!
 //! Suggested reading order: `plan` (what a seed chooses), `ledger` (what must hold), `writers` and
 //! `readers`, `network` and `outages` (the faults), `changes` and `markers` (namespaces, rules and
 //! restores of etcd), `moves` and `steps` (shard moves), `scenarios` and `stage` (the scripts),
-//! `settle` (the second phase), `machine`, `admin`, `etcd`.
+//! `windows`, `tier` and `statsd` (downsampling), `settle` (the second phase), `machine`, `admin`,
+//! `etcd`.
 //!
 //! Always holds: a seed gives the same run each time. No address here is reached by a real socket.
 
@@ -27,7 +28,10 @@ mod readers;
 mod scenarios;
 mod settle;
 mod stage;
+mod statsd;
 mod steps;
+mod tier;
+mod windows;
 mod writers;
 
 use crate::{Event, Failure, Report, catch_failure, now_ms, seconds};
@@ -71,8 +75,12 @@ struct Simulation {
     world: Rc<World>,
     plan: Plan,
     etcd: Rc<Etcd>,
+    /// The nodes that store and coordinate.
     machines: Vec<Rc<Machine>>,
+    aggregators: Vec<Rc<Machine>>,
     ledger: RefCell<Ledger>,
+    inputs: windows::Inputs,
+    statsd_sent: RefCell<statsd::Totals>,
     rng: RefCell<Rng>,
     report: RefCell<Report>,
     /// Notified when a write is acknowledged: the worst moment for a power cut.
@@ -88,13 +96,17 @@ impl Simulation {
         tracing::info!("{plan:?}");
         let etcd = Etcd::start(world, plan.etcd_hosts(), Rng::new(rng.next_u64()));
         let machine = |host| Machine::new(world, host, plan.settings(host, &mut rng));
-        let machines = plan.node_hosts().map(machine).collect();
+        let (aggregators, machines) =
+            plan.node_hosts().map(machine).partition(|node| plan.is_aggregator(node.id));
         Self {
             world: Rc::clone(world),
             ledger: RefCell::new(Ledger::new(plan.time_error_ms())),
+            inputs: windows::Inputs::new(plan.time_error_ms()),
+            statsd_sent: RefCell::default(),
             plan,
             etcd,
             machines,
+            aggregators,
             rng: RefCell::new(rng),
             report: RefCell::default(),
             acked: Notify::new(),
@@ -107,8 +119,10 @@ impl Simulation {
         network::set_up(&self);
         self.start_all();
         admin::create(&self).await;
+        Box::pin(tier::create(&self, false)).await;
         changes::prepare(&self).await;
         writers::write_history(&self).await;
+        Box::pin(windows::prepare(&self)).await;
         match self.plan.moves {
             Moves::Scripted(scenario) => {
                 self.log_fault(Event::Scenario, scenario);
@@ -128,6 +142,11 @@ impl Simulation {
             spawn_join(writers::delete(Rc::clone(&self))),
             spawn_join(network::disturb(Rc::clone(&self))),
             spawn_join(network::disturb_etcd(Rc::clone(&self))),
+            spawn_join(windows::write(Rc::clone(&self))),
+            spawn_join(windows::change_closed(Rc::clone(&self))),
+            spawn_join(windows::delete(Rc::clone(&self))),
+            spawn_join(windows::read(Rc::clone(&self))),
+            spawn_join(statsd::send(Rc::clone(&self))),
         ];
         for node in &self.machines {
             tasks.push(spawn_join(writers::write(Rc::clone(&self), Rc::clone(node))));
@@ -142,7 +161,7 @@ impl Simulation {
 
     /// Starts the nodes that do not run, perhaps on other cores than before.
     fn start_all(&self) {
-        self.machines.iter().for_each(|node| self.start(node));
+        self.all_nodes().iter().for_each(|node| self.start(node));
     }
 
     /// A destroyed node gets a new machine only after it has left the placement.
@@ -163,6 +182,10 @@ impl Simulation {
         self.log_fault(event, node);
         node.begin_end(crash);
         node.ended().await;
+    }
+
+    async fn end_somehow(&self, node: &Machine) {
+        self.end(node, *self.one_of(&[Some(Crash::Process), Some(Crash::Power), None])).await;
     }
 
     fn lose_disk(&self, node: &Machine) {
@@ -196,9 +219,17 @@ impl Simulation {
         self.one_of(&self.machines)
     }
 
-    /// All nodes in a random order.
+    /// The nodes that store, and the aggregators.
+    fn all_nodes(&self) -> Vec<Rc<Machine>> {
+        [&self.machines[..], &self.aggregators].concat()
+    }
+
+    /// The nodes that store, in a random order.
     fn shuffled(&self) -> Vec<Rc<Machine>> {
-        let mut nodes = self.machines.clone();
+        self.shuffle(self.machines.clone())
+    }
+
+    fn shuffle(&self, mut nodes: Vec<Rc<Machine>>) -> Vec<Rc<Machine>> {
         nodes.sort_by_cached_key(|_| self.below(u64::MAX));
         nodes
     }
@@ -219,14 +250,22 @@ impl Simulation {
 }
 
 /// Repeats `attempt` until it succeeds; panics with its last reason after [`TIMEOUT`].
-async fn until<T>(what: &str, mut attempt: impl AsyncFnMut() -> Result<T, String>) -> T {
+async fn until<T>(what: &str, attempt: impl AsyncFnMut() -> Result<T, String>) -> T {
+    within(TIMEOUT, what, attempt).await
+}
+
+async fn within<T>(
+    most: Duration,
+    what: &str,
+    mut attempt: impl AsyncFnMut() -> Result<T, String>,
+) -> T {
     let begun = time::now();
     loop {
         let why = match attempt().await {
             Ok(done) => return done,
             Err(why) => why,
         };
-        assert!(time::now().since(begun) < TIMEOUT, "{what} after {TIMEOUT:?}: {why}");
+        assert!(time::now().since(begun) < most, "{what} after {most:?}: {why}");
         time::sleep(POLL_EVERY).await;
     }
 }

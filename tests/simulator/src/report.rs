@@ -8,6 +8,7 @@ pub enum Event {
     SampleInDoubt,
     SampleCompared,
     Correction,
+    LateSample,
     Deletion,
     ReadValidated,
     ReadRejected,
@@ -19,6 +20,7 @@ pub enum Event {
     Finish,
     Thaw,
     Cancel,
+    AggregatorReplaced,
     Scenario,
     SettingChange,
     MarkerFound,
@@ -26,6 +28,10 @@ pub enum Event {
     NamespaceDeleted,
     SnapshotCompared,
     WindowCompared,
+    /// A value of a window that was read before the run had settled.
+    WindowValidated,
+    /// A stored total of a StatsD counter.
+    TotalCompared,
     BlockFile,
     Start,
     Kill,

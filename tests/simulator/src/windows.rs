@@ -203,7 +203,9 @@ impl Scenario {
         let mut compared = 0;
         for namespace in &self.namespaces {
             let Some(found) = namespace.read_all(&mut client, begin_s).await else { return };
-            compare(&found, &namespace.expected, &format!("{what}, {}", namespace.name()));
+            if let Err(wrong) = compare(&found, &namespace.expected) {
+                panic!("{what}, {}: {wrong}", namespace.name());
+            }
             compared += found.values().map(|samples| samples.len() as u64).sum::<u64>();
         }
         state.compared.set(compared);
@@ -253,17 +255,19 @@ async fn wait_until(unix_s: i64) {
 }
 
 /// Compares two namespaces: series, times, and values but for rounding.
-fn compare(found: &SeriesMap, expected: &SeriesMap, what: &str) {
+pub(crate) fn compare(found: &SeriesMap, expected: &SeriesMap) -> Result<(), String> {
     for (labels, wanted) in expected {
         let nothing = Samples::new();
         let found = found.get(labels).unwrap_or(&nothing);
         let is_same = |((at, a), (to, b)): (&(i64, f64), &(i64, f64))| {
-            at == to && (a - b).abs() <= 1e-9 * a.abs().max(b.abs())
+            at == to && (a - b).abs() <= 1e-13 * a.abs().max(b.abs())
         };
-        let is_same = found.len() == wanted.len() && found.iter().zip(wanted).all(is_same);
-        assert!(is_same, "{what}: {labels:?}\n found {found:?}\nwanted {wanted:?}");
+        if found.len() != wanted.len() || !found.iter().zip(wanted).all(is_same) {
+            return Err(format!("{labels:?}\n found {found:?}\nwanted {wanted:?}"));
+        }
     }
-    let unexpected: Vec<_> =
-        found.keys().filter(|labels| !expected.contains_key(*labels)).collect();
-    assert!(unexpected.is_empty(), "{what}: unexpected series {unexpected:?}");
+    match found.iter().find(|(labels, _)| !expected.contains_key(*labels)) {
+        Some(unexpected) => Err(format!("unexpected series {unexpected:?}")),
+        None => Ok(()),
+    }
 }

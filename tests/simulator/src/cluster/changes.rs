@@ -26,9 +26,11 @@ const RULES: &str = "/r2/v1/namespaces/default";
 /// Creates the second namespace and an empty set of rules, before the faults begin.
 pub(super) async fn prepare(sim: &Simulation) {
     if sim.plan.has_changes {
-        let rules = json!({ "id": "default" });
-        let create = async || sim.any_node().post("/r2/v1/namespaces", &rules).await;
-        until("there are no rules", create).await;
+        if !sim.plan.has_windows {
+            let rules = json!({ "id": "default" });
+            let create = async || sim.any_node().post("/r2/v1/namespaces", &rules).await;
+            until("there are no rules", create).await;
+        }
         change(sim, None, add_second).await;
         until("the second namespace is not known", async || admin::all_ready(sim).await).await;
     }
@@ -40,11 +42,13 @@ pub(super) async fn make(sim: Rc<Simulation>) {
         return;
     }
     let (sim, _turn) = (&*sim, sim.operator.acquire(1).await);
-    let target = *sim.one_of(match sim.plan.moves {
+    let targets = match sim.plan.moves {
         Moves::None => &[Target::Dropped, Target::Second, Target::Lengthened][..],
         // The hidden samples of a deleted namespace do not move with their shard.
         _ => &[Target::Dropped, Target::Lengthened],
-    });
+    };
+    // Rules in the configuration cannot be changed.
+    let target = *sim.one_of(&targets[usize::from(sim.plan.has_windows)..]);
     let (mut markers, unaware) = (Markers::new(target), sim.any_node());
     sim.log_fault(Event::SettingChange, (target, unaware));
     match target {
@@ -68,6 +72,7 @@ pub(super) async fn make(sim: Rc<Simulation>) {
     // disk trusts the placement in etcd, so that must not lose the steps of a move.
     if let Some(snapshot) = snapshot
         && sim.plan.moves == Moves::None
+        && sim.plan.tier.is_none()
         && admin::all_ready(sim).await.is_ok()
     {
         roll_back(sim, snapshot).await;

@@ -79,14 +79,22 @@ pub(super) struct Etcd {
     held: RefCell<BTreeMap<Step, bool>>,
 }
 
+fn placement_key(service: Service) -> String {
+    format!("{ROOT}{}", Scope::default().placement_key(service))
+}
+
+fn parse_placement(value: &[u8]) -> Placement {
+    let document = serde_json::from_slice(value).expect("a placement is JSON");
+    Placement::from_json(&document).expect("nodes store placements")
+}
+
 /// The placement that a transaction stores, if any.
 fn placement_of(txn: &TxnRequest) -> Option<Placement> {
-    let key = format!("{ROOT}{}", Scope::default().placement_key(Service::M3db));
+    let key = placement_key(Service::M3db);
     txn.success.iter().find_map(|op| match &op.request {
         // `m3ring kv restore` stores empty values to raise the version of a key.
         Some(Request::Put(put)) if put.key == key.as_bytes() && !put.value.is_empty() => {
-            let document = serde_json::from_slice(&put.value).expect("a placement is JSON");
-            Some(Placement::from_json(&document).expect("nodes store placements"))
+            Some(parse_placement(&put.value))
         }
         _ => None,
     })
@@ -170,6 +178,13 @@ impl Etcd {
     pub(super) fn placement(&self) -> Rc<Placement> {
         let empty = || Rc::new(Placement::from_canonical(&serde_json::Map::new()));
         self.placement.borrow().clone().unwrap_or_else(empty)
+    }
+
+    /// The placement of the aggregator tier; an empty one if there is none.
+    pub(super) fn tier(&self) -> Placement {
+        let stored = self.store.borrow().find(placement_key(Service::M3aggregator).as_bytes());
+        let stored = stored.filter(|stored| !stored.value.is_empty());
+        stored.map(|stored| parse_placement(&stored.value)).unwrap_or_default()
     }
 
     /// How many stored placements have taken `step`.

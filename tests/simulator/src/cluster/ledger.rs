@@ -36,6 +36,16 @@ pub(super) struct SampleRange {
     pub times_ms: RangeInclusive<i64>,
 }
 
+impl SampleRange {
+    pub(super) const fn all_of(series: RangeInclusive<u32>) -> Self {
+        Self { series, times_ms: i64::MIN..=i64::MAX }
+    }
+
+    pub(super) fn contains(&self, (series, ms): SampleKey) -> bool {
+        self.series.contains(&series) && self.times_ms.contains(&ms)
+    }
+}
+
 /// The least and the most that a clock or a stamp can be.
 #[derive(Clone, Copy, Debug)]
 struct Bounds {
@@ -80,6 +90,12 @@ impl Ledger {
         self.now
     }
 
+    /// What was acknowledged before the clock of any node showed `ms`.
+    pub(super) fn acked_by(&self, ms: i64) -> AckCount {
+        let before = self.requests.iter().filter(|request| request.clock.most_ms <= ms);
+        before.filter_map(|request| request.acked).max().unwrap_or_default()
+    }
+
     pub(super) fn write(&mut self, samples: &BTreeMap<SampleKey, u64>, now_ms: i64) -> RequestId {
         let id = self.begin(now_ms);
         for (key, value) in samples {
@@ -112,7 +128,7 @@ impl Ledger {
     }
 
     fn effects(&self, key: SampleKey, begun: AckCount) -> Vec<Effect> {
-        let (series, ms) = key;
+        let (_, ms) = key;
         let effect = |id: &RequestId, value: Option<u64>| {
             let request @ Request { clock, acked, .. } = self.requests[id.0];
             let is_punctual = value.is_some() && clock.least_ms < ms + LATE_AFTER_MS;
@@ -126,9 +142,7 @@ impl Ledger {
             }
         };
         let writes = self.writes.get(&key).into_iter().flatten();
-        let covers =
-            |range: &SampleRange| range.series.contains(&series) && range.times_ms.contains(&ms);
-        let deletions = self.deletions.iter().filter(|(_, range)| covers(range));
+        let deletions = self.deletions.iter().filter(|(_, range)| range.contains(key));
         let deletions = deletions.map(|(id, _)| effect(id, None));
         writes.map(|(id, value)| effect(id, Some(*value))).chain(deletions).collect()
     }
@@ -148,14 +162,14 @@ impl Ledger {
         unbeaten.map(|effect| effect.value).chain(untouched).collect()
     }
 
-    /// Validates the samples that a read of `series` has found.
+    /// Validates the samples that a read of `range` has found.
     pub(super) fn validate(
         &self,
         begun: AckCount,
-        series: &RangeInclusive<u32>,
+        range: &SampleRange,
         found: &BTreeMap<SampleKey, u64>,
     ) -> Result<(), String> {
-        let is_missing = |key: &SampleKey| series.contains(&key.0) && !found.contains_key(key);
+        let is_missing = |key: &SampleKey| range.contains(*key) && !found.contains_key(key);
         for key in self.keys().filter(is_missing).chain(found.keys().copied()) {
             let value = found.get(&key).copied();
             if !self.allowed(key, begun).contains(&value) {

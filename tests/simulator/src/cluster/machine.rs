@@ -167,9 +167,9 @@ impl Machine {
         self.send("DELETE", path, &[], b"").await.map(drop)
     }
 
-    /// The digests of the shards of which the node has samples, by their numbers.
-    pub(super) async fn digests(&self) -> Result<Map<String, Value>, String> {
-        Ok(self.get("/debug/digests").await?[NAMESPACE].as_object().cloned().unwrap_or_default())
+    /// The digests of the shards of which the node has samples in a namespace, by their numbers.
+    pub(super) async fn digests(&self, namespace: &str) -> Result<Map<String, Value>, String> {
+        Ok(self.get("/debug/digests").await?[namespace].as_object().cloned().unwrap_or_default())
     }
 
     pub(super) async fn ready(&self) -> Result<(), String> {

@@ -53,23 +53,25 @@ impl Cuts {
 
 /// Gives clocks their drift, and puts some nodes far from each other.
 pub(super) fn set_up(sim: &Simulation) {
-    for node in &sim.machines {
+    let nodes = sim.all_nodes();
+    for node in &nodes {
         if sim.plan.skew_ms > 0 {
             node.host().set_drift(sim.below(2 * DRIFT_MAX) as i32 - DRIFT_MAX as i32);
         }
         if !matches!(sim.plan.moves, Moves::Scripted(_)) && sim.chance(400) {
             let least = Duration::from_millis(1 + sim.below(40));
-            sim.world.set_latency(node.id, sim.any_node().id, least, 2 * least);
+            sim.world.set_latency(node.id, sim.one_of(&nodes).id, least, 2 * least);
         }
     }
 }
 
 /// Breaks the network and sets clocks until the faults end.
 pub(super) async fn disturb(sim: Rc<Simulation>) {
+    let nodes = sim.all_nodes();
     while !sim.is_calm.get() {
         sim.pause(100, 2500).await;
         if sim.plan.skew_ms > 0 {
-            jump(&sim, sim.any_node(), sim.plan.skew_ms / 2);
+            jump(&sim, sim.one_of(&nodes).as_ref(), sim.plan.skew_ms / 2);
         }
         match sim.plan.has_bad_network {
             true if sim.chance(300) => break_connections(&sim).await,
@@ -78,14 +80,14 @@ pub(super) async fn disturb(sim: Rc<Simulation>) {
         }
     }
     // A node whose clock is a minute from the median is not ready.
-    for node in sim.machines.iter().filter(|_| sim.plan.skew_ms > 0) {
+    for node in nodes.iter().filter(|_| sim.plan.skew_ms > 0) {
         jump(&sim, node, sim.plan.skew_ms / 4);
     }
 }
 
 /// Sets the clock of one node wrong by hours, and right again, until the faults end.
 pub(super) async fn misset_clock(sim: Rc<Simulation>) {
-    let node = sim.any_node();
+    let node = &Rc::clone(sim.one_of(&sim.all_nodes()));
     while sim.plan.has_wrong_clock && !sim.is_calm.get() {
         sim.pause(0, 2000).await;
         let (offset, is_ahead) = (Duration::from_secs(1200 + sim.below(9000)), sim.chance(500));
@@ -121,7 +123,7 @@ async fn break_connections(sim: &Simulation) {
 }
 
 async fn partition(sim: &Simulation) {
-    let nodes: Vec<_> = sim.shuffled().iter().map(|node| node.id).collect();
+    let nodes: Vec<_> = sim.shuffle(sim.all_nodes()).iter().map(|node| node.id).collect();
     let (few, many) = nodes.split_at(1 + sim.below(nodes.len() as u64 / 2) as usize);
     let cuts = match sim.below(4) {
         0 => Cuts::between(&sim.world, few, many),
@@ -144,7 +146,7 @@ pub(super) async fn disturb_etcd(sim: Rc<Simulation>) {
         let member = *sim.one_of(&members);
         match sim.below(5) {
             0 => {
-                let cuts = Cuts::from_etcd(&sim, sim.any_node().id);
+                let cuts = Cuts::from_etcd(&sim, sim.one_of(&sim.all_nodes()).id);
                 sim.pause(2000, 8000).await;
                 cuts.heal(&sim.world);
             }

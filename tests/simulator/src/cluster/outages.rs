@@ -14,7 +14,7 @@ use super::network::Cuts;
 use super::plan::Moves;
 use super::readers::{self, Level};
 use super::steps::{self, Step};
-use super::{Event, Simulation, moves};
+use super::{Event, Simulation, moves, tier};
 use m3_io::sim::Crash;
 use m3_io::{blocking, spawn, time};
 use std::path::{Path, PathBuf};
@@ -41,6 +41,7 @@ pub(super) async fn inject(sim: &Rc<Simulation>) {
     while time::now().since(begun) < OUTAGES_FOR {
         let is_moving = sim.plan.moves == Moves::Random && move_shards(sim).await;
         match sim.below(10) {
+            _ if sim.plan.tier.is_some() && sim.chance(650) => tier::disturb(sim).await,
             _ if is_moving && sim.chance(600) => outages.disturb_move().await,
             0..4 if sim.plan.is_steady => outages.interrupt_catching_up().await,
             _ if sim.plan.is_steady => outages.isolate(sim.any_node()).await,
@@ -95,12 +96,6 @@ struct Outages<'a> {
 }
 
 impl Outages<'_> {
-    async fn end_somehow(&self, node: &Machine) {
-        self.sim
-            .end(node, *self.sim.one_of(&[Some(Crash::Process), Some(Crash::Power), None]))
-            .await;
-    }
-
     /// A fault of the joiner, the leaver or another owner of a shard that moves.
     async fn disturb_move(&mut self) {
         let (sim, placement) = (self.sim, self.sim.etcd.placement());
@@ -117,7 +112,7 @@ impl Outages<'_> {
                 cuts.into_iter().for_each(|cuts| cuts.heal(&sim.world));
             }
             1 if may_end => {
-                self.end_somehow(node).await;
+                self.sim.end_somehow(node).await;
                 sim.pause(0, 4000).await;
             }
             2 | 3 if may_end && self.may_harm() => {
@@ -167,11 +162,11 @@ impl Outages<'_> {
     /// missed.
     async fn restart_some(&self) {
         let nodes = self.sim.shuffled();
-        self.end_somehow(&nodes[0]).await;
+        self.sim.end_somehow(&nodes[0]).await;
         self.sim.pause(0, 4000).await;
         for other in &nodes[1..] {
             if self.sim.chance(300) {
-                self.end_somehow(other).await;
+                self.sim.end_somehow(other).await;
             }
         }
     }
@@ -238,7 +233,7 @@ impl Outages<'_> {
         sim.start_all();
         if sim.chance(400) {
             sim.pause(0, 1500).await;
-            self.end_somehow(&victim).await;
+            self.sim.end_somehow(&victim).await;
         }
         self.start_without(holder, sim.plan.write_timeout_ms + 2000).await;
         unaware.into_iter().chain([apart]).for_each(|cuts| cuts.heal(&sim.world));
@@ -267,7 +262,7 @@ impl Outages<'_> {
         let without_etcd =
             (!only_etcd_knows && sim.chance(500)).then(|| Cuts::from_etcd(sim, victim.id));
         let apart = Cuts::from_nodes(sim, holder.id);
-        self.end_somehow(&victim).await;
+        self.sim.end_somehow(&victim).await;
         // Otherwise the disk would forget a freeze. With a node that has missed it, that makes a
         // majority in the old epoch, which the protocol does not survive.
         if epoch == sim.etcd.placement().cutover_ns {
@@ -317,7 +312,7 @@ impl Outages<'_> {
     async fn harm(&mut self, node: &Rc<Machine>) {
         self.harmed = Some(Rc::clone(node));
         if !self.sim.plan.has_corruption {
-            self.end_somehow(node).await;
+            self.sim.end_somehow(node).await;
             return self.sim.lose_disk(node);
         }
         self.may_be_unaware = true;
@@ -330,7 +325,7 @@ impl Outages<'_> {
             self.corrupt(node, Path::new("/data/commitlog"));
         } else if self.sim.chance(500) {
             // Otherwise the newest samples are still read from memory.
-            self.end_somehow(node).await;
+            self.sim.end_somehow(node).await;
         }
         self.corrupt(node, Path::new("/data/blocks"));
     }

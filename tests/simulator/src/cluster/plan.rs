@@ -3,8 +3,8 @@
 //! Each seed leaves some kinds out. With all of them at once few requests would succeed, and the
 //! recovery from one fault would hide that another is never repaired.
 
-use super::etcd;
 use super::machine::{API_PORT, NODE_PORT, name_of};
+use super::{etcd, statsd, windows};
 use m3_io::descriptors::DescriptorShares;
 use m3_io::sim::{HostId, Rng};
 use m3ring::settings::Settings;
@@ -44,6 +44,10 @@ pub(super) enum Scenario {
     JoinerLosesPower,
     JoinerAtLimit,
     FilesBesideFiles,
+    PrimaryMissesSamples,
+    SyncAfterClosing,
+    FilesOfOpenWindows,
+    StatsdTakeovers,
 }
 
 /// Each scenario with the replication factors that it may begin with. Seeds take them in turn.
@@ -70,6 +74,24 @@ const SCENARIOS: &[(Scenario, &[u8])] = &[
     (Scenario::JoinerAtLimit, &[1]),
     (Scenario::FilesBesideFiles, &[3]),
 ];
+
+/// The scripts of the seeds that downsample.
+const WINDOW_SCENARIOS: &[Scenario] = &[
+    Scenario::PrimaryMissesSamples,
+    Scenario::SyncAfterClosing,
+    Scenario::FilesOfOpenWindows,
+    Scenario::StatsdTakeovers,
+];
+
+/// The shard sets of an aggregator tier.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Tier {
+    pub sets: u8,
+    /// The members of each set.
+    pub members: u8,
+    /// Whether it takes over from storage nodes that have windows already.
+    pub is_late: bool,
+}
 
 #[derive(Debug)]
 pub(super) struct Plan {
@@ -103,6 +125,13 @@ pub(super) struct Plan {
     pub has_changes: bool,
     /// How long nodes keep shards that they gave away; `None` is longer than any run.
     pub free_after: Option<Duration>,
+    /// Whether there are aggregated namespaces and rules.
+    pub has_windows: bool,
+    /// Whether a rule takes the rate of a rollup. Nodes then use their summaries less often.
+    pub has_rollup_rates: bool,
+    /// Whether counters are sent by StatsD, whose intervals need synchronized clocks.
+    pub has_statsd: bool,
+    pub tier: Option<Tier>,
 }
 
 impl Plan {
@@ -110,8 +139,37 @@ impl Plan {
         match seed % 4 {
             1 => Self::with_moves(rng),
             3 => Self::scripted(SCENARIOS[(seed / 4) as usize % SCENARIOS.len()], rng),
+            _ if seed % 8 == 6 => Self::for_windows(seed / 8, rng),
             _ => Self::without_moves(rng),
         }
+    }
+
+    /// The plan of the seed that is number `turn` among those that downsample.
+    fn for_windows(turn: u64, rng: &mut Rng) -> Self {
+        let plan = match turn % 4 {
+            0 => {
+                let scenario = WINDOW_SCENARIOS[(turn / 4) as usize % WINDOW_SCENARIOS.len()];
+                Self { write_timeout_ms: 4000, ..Self::scripted((scenario, &[3]), rng) }
+            }
+            1 => Self::with_moves(rng),
+            2 => Self::without_moves(rng),
+            _ => Self::with_tier(rng),
+        };
+        // Windows that most nodes close too early get stamps that their right values do not beat.
+        let plan = Self { skew_ms: plan.skew_ms.min(300), ..plan };
+        let has_rollup_rates = !matches!(plan.moves, Moves::Scripted(_)) && rng.chance(600);
+        let has_statsd = match plan.moves {
+            Moves::Scripted(scenario) => scenario == Scenario::StatsdTakeovers,
+            _ => plan.time_error_ms() < 1000 && rng.chance(400),
+        };
+        Self { has_windows: true, has_rollup_rates, has_statsd, ..plan }
+    }
+
+    fn with_tier(rng: &mut Rng) -> Self {
+        let (sets, members) = [(1, 2), (2, 2), (1, 3), (1, 3)][rng.index(4)];
+        let storage =
+            if rng.chance(250) { Self::with_moves(rng) } else { Self::without_moves(rng) };
+        Self { tier: Some(Tier { sets, members, is_late: rng.chance(300) }), ..storage }
     }
 
     fn with_moves(rng: &mut Rng) -> Self {
@@ -158,6 +216,10 @@ impl Plan {
             has_wrong_clock: false,
             has_changes: false,
             free_after: Some(Duration::from_secs(if frees_at_once { 0 } else { 2 })),
+            has_windows: false,
+            has_rollup_rates: false,
+            has_statsd: false,
+            tier: None,
         }
     }
 
@@ -184,6 +246,10 @@ impl Plan {
             has_wrong_clock: skew_ms == 0 && rng.chance(300),
             has_changes: rng.chance(300),
             free_after: None,
+            has_windows: false,
+            has_rollup_rates: false,
+            has_statsd: false,
+            tier: None,
         }
     }
 
@@ -191,6 +257,18 @@ impl Plan {
     /// write or a pull that was under way may store some after their shard was freed.
     pub(super) fn frees_all(&self) -> bool {
         self.moves == Moves::None || self.free_after.is_some_and(|after| !after.is_zero())
+    }
+
+    /// Whether a window includes all acknowledged samples in its first value. A member of a pair
+    /// works alone while it does not reach the other.
+    pub(super) fn has_exact_windows(&self) -> bool {
+        self.tier.is_none_or(|tier| tier.members > 2)
+    }
+
+    /// Whether storage nodes and the tier both compute windows. Each has inputs of its own, which
+    /// a failed request, or two for one timestamp, could leave different.
+    pub(super) fn has_switch(&self) -> bool {
+        self.tier.is_some_and(|tier| tier.is_late)
     }
 
     /// With three cores, a core's series are on two cores of a peer that has two.
@@ -206,15 +284,24 @@ impl Plan {
 
     /// The machine of the clients, then those of the nodes, then those of etcd.
     pub(super) fn hosts(&self) -> u8 {
-        1 + self.nodes + self.etcd_members
+        1 + self.nodes + self.aggregators() + self.etcd_members
+    }
+
+    /// The members of the tier, and a candidate.
+    fn aggregators(&self) -> u8 {
+        self.tier.map_or(0, |tier| tier.sets * tier.members + 1)
+    }
+
+    pub(super) const fn is_aggregator(&self, node: HostId) -> bool {
+        node.0 > self.nodes
     }
 
     pub(super) fn node_hosts(&self) -> impl Iterator<Item = HostId> + use<> {
-        (1..=self.nodes).map(HostId)
+        (1..=self.nodes + self.aggregators()).map(HostId)
     }
 
     pub(super) fn etcd_hosts(&self) -> impl Iterator<Item = HostId> + use<> {
-        (1 + self.nodes..self.hosts()).map(HostId)
+        (self.hosts() - self.etcd_members..self.hosts()).map(HostId)
     }
 
     /// The settings of a node: its file, and sizes so small that it flushes and compacts often.
@@ -234,7 +321,10 @@ impl Plan {
         settings.flush.unused_series_min = rng.between(1, 10) as u32;
         settings.tick_every = Duration::from_millis(rng.between(500, 3000));
         settings.config.free_after = self.free_after.unwrap_or(settings.config.free_after);
-        if self.moves == Moves::Scripted(Scenario::FilesBesideFiles) {
+        if matches!(
+            self.moves,
+            Moves::Scripted(Scenario::FilesBesideFiles | Scenario::FilesOfOpenWindows)
+        ) {
             settings.flush.log_bytes_max = 64;
         }
         if self.has_corruption {
@@ -248,7 +338,7 @@ impl Plan {
     fn file(&self, host: HostId) -> String {
         let at = |host: HostId, port: u16| format!("{}:{port}", host.ip());
         let endpoints: Vec<_> = self.etcd_hosts().map(|host| at(host, etcd::PORT)).collect();
-        let file = json!({
+        let mut file = json!({
             "db": {
                 "hostID": { "resolver": "config", "value": name_of(host) },
                 "listenAddress": at(host, NODE_PORT),
@@ -258,6 +348,15 @@ impl Plan {
             },
             "coordinator": { "listenAddress": at(host, API_PORT) },
         });
+        if self.has_windows {
+            file["coordinator"]["downsample"] =
+                json!({ "rules": windows::model::rules(self.has_rollup_rates) });
+        }
+        if self.is_aggregator(host) {
+            file["role"] = json!("aggregator");
+        } else if self.has_statsd {
+            file["coordinator"]["statsd"] = statsd::settings(host);
+        }
         format!("{file:#}")
     }
 }

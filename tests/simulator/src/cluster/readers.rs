@@ -83,8 +83,8 @@ pub(super) async fn samples(
         assert!(value.fract() == 0.0, "{node:?} has {value}, which nobody sent");
         *bits = value as u64;
     }
-    let series = writer.map_or(0..=u32::MAX, series_of);
-    if let Err(wrong) = sim.ledger.borrow().validate(begun, &series, &found) {
+    let range = SampleRange::all_of(writer.map_or(0..=u32::MAX, series_of));
+    if let Err(wrong) = sim.ledger.borrow().validate(begun, &range, &found) {
         panic!("a read at {node:?}, level {level:?}: {wrong}");
     }
     sim.count(Event::SampleCompared, found.len() as u64);

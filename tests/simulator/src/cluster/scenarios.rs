@@ -11,7 +11,7 @@ use super::plan::Scenario;
 use super::readers::list;
 use super::stage::{Node, Stage};
 use super::steps::Step;
-use super::{Simulation, TIMEOUT, until, writers};
+use super::{Simulation, TIMEOUT, statsd, until, windows, writers};
 use m3_io::sim::Crash;
 use m3_io::{race, spawn_join};
 use std::rc::Rc;
@@ -51,6 +51,10 @@ pub(super) async fn play(sim: &Rc<Simulation>, scenario: Scenario) {
         Scenario::JoinerLosesPower => joiner_loses_power(stage).await,
         Scenario::JoinerAtLimit => joiner_at_limit(stage).await,
         Scenario::FilesBesideFiles => files_beside_files(stage).await,
+        Scenario::PrimaryMissesSamples => windows::scenarios::primary_misses_samples(stage).await,
+        Scenario::SyncAfterClosing => windows::scenarios::sync_after_closing(stage).await,
+        Scenario::FilesOfOpenWindows => windows::scenarios::files_of_open_windows(stage).await,
+        Scenario::StatsdTakeovers => statsd::takeovers(stage).await,
     }
     sim.world.heal_all();
     sim.etcd.set_all(Behavior::Healthy);

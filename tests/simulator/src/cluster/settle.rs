@@ -3,11 +3,11 @@
 //! Replicas are compared before anything new is written, since catching up with a new write could
 //! bring along what was overlooked before.
 
-use super::machine::name_of;
+use super::machine::{NAMESPACE, name_of};
 use super::markers::{self, Target};
 use super::readers::{self, Level};
 use super::steps::{self, Step};
-use super::{Event, Simulation, admin, until, writers};
+use super::{Event, Simulation, admin, statsd, tier, until, windows, writers};
 use std::collections::BTreeMap;
 
 /// Fails the run unless all moves end, all replicas become equal, and all nodes serve and stop.
@@ -20,13 +20,20 @@ pub(super) async fn check(sim: &Simulation) {
         for node in sim.members() {
             node.ready().await?;
         }
-        let stored = compare_digests(sim).await?;
+        tier::is_settled(sim).await?;
+        let stored = compare_digests(sim, NAMESPACE).await?;
         compare_samples(sim, stored).await
     })
     .await;
+    Box::pin(windows::check_final(sim, sim.any_node())).await;
+    until("the StatsD totals are not read", async || statsd::totals(sim).await).await;
+    for namespace in windows::namespaces(sim) {
+        until("the windows have not converged", async || compare_digests(sim, &namespace).await)
+            .await;
+    }
     until("the cluster does not serve", async || serve(sim).await).await;
-    sim.machines.iter().for_each(|node| node.begin_end(None));
-    for node in &sim.machines {
+    sim.all_nodes().iter().for_each(|node| node.begin_end(None));
+    for node in sim.all_nodes() {
         node.ended().await;
     }
     let has_repair = sim.plan.has_repair;
@@ -65,10 +72,10 @@ fn end_moves(sim: &Simulation) -> Result<(), String> {
 
 /// The number of samples, if the replicas of each shard have the same digest and others have freed
 /// it.
-async fn compare_digests(sim: &Simulation) -> Result<u64, String> {
+async fn compare_digests(sim: &Simulation, namespace: &str) -> Result<u64, String> {
     let (mut first, placement) = (BTreeMap::new(), sim.etcd.placement());
     for node in &sim.machines {
-        let mut digests = node.digests().await?;
+        let mut digests = node.digests(namespace).await?;
         let instance = placement.instances.get(&name_of(node.id));
         for shard in instance.iter().flat_map(|one| &one.shards).map(|shard| shard.id) {
             let own = digests.remove(&shard.to_string()).unwrap_or_default();
@@ -94,8 +101,9 @@ async fn compare_digests(sim: &Simulation) -> Result<u64, String> {
 async fn compare_samples(sim: &Simulation, stored: u64) -> Result<(), String> {
     let all = readers::samples(sim, sim.any_node(), Level::All, None).await?;
     let markers = markers::find(sim.any_node(), Target::Dropped, Level::All).await?.0.len();
-    if (all.len() + markers) as u64 != stored {
-        return Err(format!("the digests are of {stored} samples, and {} are read", all.len()));
+    let read = all.len() + markers + windows::raw(sim, sim.any_node(), Level::All).await?.len();
+    if read as u64 != stored {
+        return Err(format!("the digests are of {stored} samples, and {read} are read"));
     }
     for node in &sim.machines {
         let own = readers::samples(sim, node, Level::One, None).await?;

@@ -3,7 +3,7 @@
 //! Nothing here reaches into a node. A node keeps an old placement because it is cut off, or
 //! because its disk does not sync its copy of etcd. A move waits because etcd holds a transaction.
 
-use super::machine::Machine;
+use super::machine::{Machine, NAMESPACE};
 use super::moves::Operation;
 use super::readers::{self, Level};
 use super::steps::Step;
@@ -83,7 +83,8 @@ impl Stage {
 
     /// Waits up to `ms` until the leaver has no samples.
     pub(super) async fn wait_until_freed(&self, ms: u64) {
-        let has_samples = async || !self.leaver.digests().await.is_ok_and(|all| all.is_empty());
+        let has_samples =
+            async || !self.leaver.digests(NAMESPACE).await.is_ok_and(|all| all.is_empty());
         let freed = async {
             while has_samples().await {
                 self.wait(50).await;

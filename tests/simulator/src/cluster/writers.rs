@@ -1,6 +1,6 @@
 //! The clients that change samples: a writer at each node, and one that deletes at any.
 
-use super::ledger::SampleRange;
+use super::ledger::{Ledger, SampleRange};
 use super::machine::Machine;
 use super::plan::Moves;
 use super::readers::{self, Level};
@@ -9,6 +9,7 @@ use crate::client::{Client, Response};
 use crate::clients::push_sample;
 use crate::ledger::SampleKey;
 use m3_formats::remote_write::WriteRequestWriter;
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::rc::Rc;
@@ -57,9 +58,10 @@ pub(super) async fn write(sim: Rc<Simulation>, node: Rc<Machine>) {
     }
 }
 
-/// Fills blocks that have ended, which move as files.
+/// Fills blocks that have ended, which move as files. With windows of seconds, a joiner would
+/// recompute those of all the hours since.
 pub(super) async fn write_history(sim: &Simulation) {
-    if sim.plan.moves != Moves::None {
+    if sim.plan.moves != Moves::None && !sim.plan.has_windows {
         for ms in [OLDEST_MS, OLD_MS] {
             let write = async || write_all_series(sim, sim.any_node(), ms).await;
             until("a new cluster takes no old samples", write).await;
@@ -119,15 +121,27 @@ pub(super) async fn send(
         let labels = [("__name__", "simulated"), ("number", &number), ("writer", &writer)];
         push_sample(&mut body, &labels, *ms, *value as f64);
     }
-    let id = sim.ledger.borrow_mut().write(samples, now_ms());
-    let response = client.write(&[], &body.body()).await;
+    send_body(sim, &sim.ledger, node, client, samples, &body.body()).await
+}
+
+/// Sends the remote write `body` that has `samples`, and records the outcome in `ledger`.
+pub(super) async fn send_body(
+    sim: &Simulation,
+    ledger: &RefCell<Ledger>,
+    node: &Machine,
+    client: &mut Client,
+    samples: &Samples,
+    body: &[u8],
+) -> Result<(), String> {
+    let id = ledger.borrow_mut().write(samples, now_ms());
+    let response = client.write(&[], body).await;
     let is_blamed = matches!(response, Ok(Response { status: 400..500, .. }));
     let done = node.success(response).map(drop);
     tracing::debug!("write at {node:?} of {samples:?}: {done:?}");
     // A sender drops samples that get this status.
     assert!(!is_blamed, "a valid write is rejected permanently: {done:?}");
     if done.is_ok() {
-        sim.ledger.borrow_mut().ack(id, now_ms());
+        ledger.borrow_mut().ack(id, now_ms());
         sim.acked.notify_waiters();
     }
     let event = if done.is_ok() { Event::SampleAcked } else { Event::SampleInDoubt };
@@ -150,7 +164,7 @@ pub(super) async fn delete(sim: Rc<Simulation>) {
 
 async fn delete_some(sim: &Simulation, node: &Machine) {
     let writer = sim.any_node();
-    let mut range = SampleRange { series: series_of(writer), times_ms: i64::MIN..=i64::MAX };
+    let mut range = SampleRange::all_of(series_of(writer));
     let mut selector = format!("writer=\"{}\"", writer.id.0);
     if sim.chance(700) {
         let number = sim.below(SERIES_AT_ONCE) as u32;
@@ -158,29 +172,36 @@ async fn delete_some(sim: &Simulation, node: &Machine) {
         range.series = series..=series;
         selector.push_str(&format!(",number=\"{number}\""));
     }
-    let mut path = format!("{DELETE_SERIES}?match[]=simulated{{{selector}}}");
+    let mut query = format!("match[]=simulated{{{selector}}}");
     if sim.chance(600) {
         let start = if sim.chance(300) { LATE_MS } else { now_ms() - sim.below(8000) as i64 };
         let end = start + sim.below(5000) as i64;
         range.times_ms = start..=end;
-        path.push_str(&format!("&start={}&end={}", seconds(start), seconds(end)));
+        query.push_str(&format!("&start={}&end={}", seconds(start), seconds(end)));
     }
-    send_deletion(sim, node, &path, range).await;
+    send_deletion(sim, &sim.ledger, node, &query, range).await;
 }
 
 /// Deletes all samples of one writer through `node`.
 pub(super) async fn delete_all_series(sim: &Simulation, node: &Machine, writer: &Machine) {
-    let range = SampleRange { series: series_of(writer), times_ms: i64::MIN..=i64::MAX };
-    let path = format!("{DELETE_SERIES}?match[]=simulated{{writer=\"{}\"}}", writer.id.0);
-    send_deletion(sim, node, &path, range).await;
+    let range = SampleRange::all_of(series_of(writer));
+    let query = format!("match[]=simulated{{writer=\"{}\"}}", writer.id.0);
+    send_deletion(sim, &sim.ledger, node, &query, range).await;
 }
 
-async fn send_deletion(sim: &Simulation, node: &Machine, path: &str, range: SampleRange) {
-    let id = sim.ledger.borrow_mut().delete(range.clone(), now_ms());
-    let done = node.success(node.client().post(path, b"").await).map(drop);
+pub(super) async fn send_deletion(
+    sim: &Simulation,
+    ledger: &RefCell<Ledger>,
+    node: &Machine,
+    query: &str,
+    range: SampleRange,
+) {
+    let path = format!("{DELETE_SERIES}?{query}");
+    let id = ledger.borrow_mut().delete(range.clone(), now_ms());
+    let done = node.success(node.client().post(&path, b"").await).map(drop);
     tracing::debug!("deletion at {node:?} of {range:?}: {done:?}");
     if done.is_ok() {
-        sim.ledger.borrow_mut().ack(id, now_ms());
+        ledger.borrow_mut().ack(id, now_ms());
         sim.count(Event::Deletion, 1);
         sim.acked.notify_waiters();
     }

@@ -120,13 +120,13 @@ pub fn windows(samples: &Samples, length: i64, value: impl Fn(&[f64]) -> f64) ->
     windows.iter().map(|(end, values)| (*end, value(values))).collect()
 }
 
-fn last(samples: &Samples, length: i64) -> Samples {
+pub(crate) fn last(samples: &Samples, length: i64) -> Samples {
     windows(samples, length, |values| values[values.len() - 1])
 }
 
 /// The increase of each value over the one before. The first counts in full; a decrease is left
 /// out.
-fn increases(values: &Samples) -> Samples {
+pub(crate) fn increases(values: &Samples) -> Samples {
     let mut before = 0.0;
     let mut increases = Samples::new();
     for (end, value) in values {
@@ -139,13 +139,13 @@ fn increases(values: &Samples) -> Samples {
 }
 
 /// The increase of each value over the one before, divided by the seconds between them.
-fn rates(values: &Samples) -> Samples {
+pub(crate) fn rates(values: &Samples) -> Samples {
     let pairs = values.iter().zip(&values[1..]);
     let rates = pairs.map(|((from, a), (to, b))| (*to, (b - a) / (to - from) as f64));
     rates.filter(|(_, rate)| *rate >= 0.0).collect()
 }
 
-fn running_sum(values: &Samples) -> Samples {
+pub(crate) fn running_sum(values: &Samples) -> Samples {
     let mut sum = 0.0;
     let mut sums = Samples::new();
     for (end, value) in values {
@@ -156,7 +156,11 @@ fn running_sum(values: &Samples) -> Samples {
 }
 
 /// The sums over each group of what `value` makes of the series.
-fn rolled_up(series: &SeriesMap, name: &str, value: impl Fn(&Samples) -> Samples) -> SeriesMap {
+pub(crate) fn rolled_up(
+    series: &SeriesMap,
+    name: &str,
+    value: impl Fn(&Samples) -> Samples,
+) -> SeriesMap {
     let groups: BTreeSet<&String> = series.keys().map(|labels| &labels["group"]).collect();
     let rolled_up = |group: &String| {
         let mut sums: BTreeMap<i64, f64> = BTreeMap::new();

@@ -136,7 +136,7 @@ impl Store {
         WatchResponse { events, ..WatchResponse::default() }
     }
 
-    fn find(&self, key: &[u8]) -> Option<KeyValue> {
+    pub(super) fn find(&self, key: &[u8]) -> Option<KeyValue> {
         self.changes.iter().rfind(|change| change.key == key).filter(|kv| kv.version > 0).cloned()
     }
 

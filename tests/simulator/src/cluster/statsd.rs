@@ -1,0 +1,106 @@
+//! Counters that are sent to all nodes by StatsD, which acknowledges nothing.
+//!
+//! A stored total never falls, and never exceeds what was sent. It is exact as long as one owner is
+//! up for the whole of each interval, which only the script makes sure of.
+
+use super::machine::Machine;
+use super::readers::{Level, list};
+use super::stage::Stage;
+use super::windows::model::{LONG_S, RETENTION};
+use super::{Event, Simulation, now_ms, until, windows};
+use crate::windows::{pairs, samples};
+use m3_io::net::TcpStream;
+use m3_io::sim::{Crash, HostId};
+use serde_json::{Value, json};
+use std::net::SocketAddr;
+use std::rc::Rc;
+
+const PORT: u16 = 8125;
+const COUNTERS: usize = 8;
+
+/// A number for each counter.
+pub(super) type Totals = [u64; COUNTERS];
+
+/// `coordinator.statsd`
+pub(super) fn settings(host: HostId) -> Value {
+    json!({ "listenAddress": format!("{}:{PORT}", host.ip()), "flushInterval": "2s",
+        "policy": format!("{LONG_S}s:{RETENTION}") })
+}
+
+/// Increments some counters through `node`, if that is ready.
+async fn increment(sim: &Simulation, node: &Machine) {
+    if node.ready().await.is_err() {
+        return;
+    }
+    let Ok(stream) = TcpStream::connect(SocketAddr::new(node.id.ip(), PORT)).await else { return };
+    let mut lines = String::new();
+    for counter in (0..COUNTERS).filter(|_| sim.chance(500)) {
+        let by = 1 + sim.below(9);
+        sim.statsd_sent.borrow_mut()[counter] += by;
+        lines.push_str(&format!("jobs:{by}|c|#counter:{counter}\n"));
+    }
+    let _ = stream.write_all(lines.into_bytes()).await;
+    let _ = stream.shutdown();
+}
+
+/// Sends increments until the faults end.
+pub(super) async fn send(sim: Rc<Simulation>) {
+    while sim.plan.has_statsd && !sim.is_calm.get() {
+        increment(&sim, sim.any_node()).await;
+        sim.pause(100, 1000).await;
+    }
+}
+
+/// Validates all stored totals, and returns the last ones.
+pub(super) async fn totals(sim: &Simulation) -> Result<Totals, String> {
+    let mut last = Totals::default();
+    if !sim.plan.has_statsd {
+        return Ok(last);
+    }
+    let result = windows::query(sim.any_node(), Some(LONG_S), Level::Majority, "jobs").await?;
+    for series in list(&result) {
+        let counter: usize = pairs(&series["metric"])["counter"].parse().expect("a number");
+        let totals = Vec::from_iter(samples(series, 0).iter().map(|(_, total)| *total as u64));
+        last[counter] = totals.last().copied().unwrap_or_default();
+        let sent = sim.statsd_sent.borrow()[counter];
+        assert!(totals.is_sorted(), "a StatsD total falls: {series}");
+        assert!(last[counter] <= sent, "a StatsD total exceeds the {sent} sent: {series}");
+        sim.count(Event::TotalCompared, totals.len() as u64);
+    }
+    Ok(last)
+}
+
+/// Each owner ends in turn while increments go to all nodes. Then all end between two increments,
+/// and only storage has the totals.
+pub(super) async fn takeovers(stage: &Stage) {
+    let ([a, b, l, _], sim) = (stage.nodes(), &stage.sim);
+    let send_for = async |ms: i64| {
+        let end_ms = now_ms() + ms;
+        while now_ms() < end_ms {
+            increment(sim, sim.any_node()).await;
+            stage.wait(300).await;
+        }
+    };
+    let wait_until_exact = async || {
+        until("the StatsD totals are wrong", async || {
+            let (stored, sent) = (totals(sim).await?, *sim.statsd_sent.borrow());
+            if stored == sent { Ok(()) } else { Err(format!("{stored:?} of {sent:?}")) }
+        })
+        .await;
+    };
+    send_for(3000).await;
+    for owner in [a, b, l] {
+        sim.end_somehow(owner).await;
+        send_for(1000 + sim.below(3000).cast_signed()).await;
+        sim.start_all();
+        send_for(7000).await;
+    }
+    wait_until_exact().await;
+    for owner in [a, b, l] {
+        stage.crash(owner, Crash::Process).await;
+    }
+    sim.start_all();
+    stage.wait(5000).await;
+    send_for(2000).await;
+    wait_until_exact().await;
+}

@@ -1,0 +1,65 @@
+//! Scripted faults around the moment at which a window closes.
+//!
+//! `a`, `b` and `l` own all shards, and each is the primary of some. `n` only coordinates.
+
+use super::super::Simulation;
+use super::super::stage::Stage;
+use super::inputs::Values;
+use super::model::SHORT_S;
+use super::{CLOSED_AFTER_MS, SERIES, check_closed, check_final, now_ms, send, values};
+use m3_io::sim::Crash;
+use m3_io::spawn_join;
+use std::rc::Rc;
+
+/// Waits until a window is about to close, and returns a new sample of every series in it.
+async fn last_samples(sim: &Simulation) -> Values {
+    let length_ms = SHORT_S * 1000;
+    let open_ms = (now_ms() + 100 - CLOSED_AFTER_MS).max(sim.inputs.begin_ms.get());
+    let end_ms = (open_ms / length_ms + 1) * length_ms;
+    let left_ms = (end_ms + CLOSED_AFTER_MS - 50 - now_ms()).unsigned_abs();
+    sim.pause(left_ms, left_ms).await;
+    values(sim, (0..SERIES).map(|series| (series, end_ms - 1)))
+}
+
+/// A primary misses the last samples of a window, which the two other replicas acknowledge. Its
+/// own summaries of that window must not be used.
+pub(in crate::cluster) async fn primary_misses_samples(stage: &Stage) {
+    let ([a, b, _, n], sim) = (stage.nodes(), &stage.sim);
+    for _ in 0..3 {
+        let samples = last_samples(sim).await;
+        stage.cut(&[n], &[a]);
+        let _ = send(sim, n, &samples).await;
+    }
+    stage.wait(2000).await;
+    let _ = check_closed(sim, b, SHORT_S).await;
+}
+
+/// Two replicas store the last samples of a window in time, and sync them only after it is due.
+/// The primary that has missed them ends before it can report them as late.
+pub(in crate::cluster) async fn sync_after_closing(stage: &Stage) {
+    let ([a, b, l, n], sim) = (stage.nodes(), &stage.sim);
+    let samples = last_samples(sim).await;
+    stage.cut(&[n], &[a]);
+    b.stall_log();
+    l.stall_log();
+    let (own, through) = (Rc::clone(sim), Rc::clone(n));
+    let write = spawn_join(async move { send(&own, &through, &samples).await });
+    stage.wait(2200).await;
+    b.resume_disk();
+    l.resume_disk();
+    let _ = write.await;
+    stage.wait(1000).await;
+    stage.crash(a, Crash::Process).await;
+    check_final(sim, b).await;
+}
+
+/// `n` replaces `l`, and gets the samples of open windows as files, which its summaries lack.
+pub(in crate::cluster) async fn files_of_open_windows(stage: &Stage) {
+    let sim = &stage.sim;
+    let samples = values(sim, (0..SERIES).map(|series| (series, now_ms() - 1)));
+    let _ = send(sim, &stage.a, &samples).await;
+    // Nodes look at least once a second whether to flush.
+    stage.wait(1500).await;
+    stage.send(stage.replacement()).await;
+    stage.finish().await;
+}
