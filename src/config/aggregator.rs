@@ -128,7 +128,10 @@ aggregator:
     fn mistakes_of_an_aggregator_are_named() {
         let wrong = |from, to| load(&FILE.replace(from, to), &[]).unwrap_err();
         assert!(wrong("type: host_id", "type: host").contains("host_id or host_id_port"));
-        assert!(wrong("inputRetention", "inputRetension").contains("did you mean"));
+        let unknown = load(&FILE.replace("inputRetention", "inputRetension"), &[]).unwrap();
+        assert!(
+            unknown.unsupported_keys.contains(&"m3aggregator.aggregator.inputRetension".into())
+        );
         let error = load("", &["--role", "aggregator"]).unwrap_err();
         assert!(error.contains("the role is aggregator, but the node belongs to no"), "{error}");
     }

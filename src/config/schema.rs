@@ -31,6 +31,10 @@ pub(super) const FIXED: [(&str, &str); 3] = [
     ("db.discovery.config.service.service", "m3db"),
 ];
 
+/// Sections in which an unknown key causes a warning instead of an error, because existing files
+/// may have any.
+const OPEN: [&str; 2] = ["coordinator.ingest.", "m3aggregator.aggregator."];
+
 fn keys() -> impl Iterator<Item = &'static str> {
     let settings = SETTINGS.iter().flat_map(|setting| setting.names.iter());
     let fixed = FIXED.iter().map(|(key, _)| *key);
@@ -126,7 +130,12 @@ impl Section {
         let written = format!("{}{}", self.prefix, entry.key);
         let prefixed = format!("{}{written}", self.default_prefix);
         let Some(key) = [&written, &prefixed].into_iter().find(|key| is_known(key)) else {
-            return Err(self.unknown(entry, written));
+            let is_open = |key: &&String| OPEN.iter().any(|section| key.starts_with(section));
+            let Some(key) = [&written, &prefixed].into_iter().find(is_open) else {
+                return Err(self.unknown(entry, written));
+            };
+            push_once(&mut config.unsupported_keys, key);
+            return Ok(());
         };
         if let Some(setting) = Setting::of_key(key) {
             return apply_setting(config, setting, &written, &entry.value);
