@@ -399,6 +399,9 @@ impl Config {
         if config.discovery.settle()? {
             config.unsupported_keys.push("db.discovery.config.seedNodes".to_owned());
         }
+        if config.m3msg.tls_mode == "enforced" && config.m3msg.listen.take().is_some() {
+            config.unsupported_keys.push("coordinator.ingest.m3msg.server.tls.mode".to_owned());
+        }
         sections.settle(&mut config)?;
         if config.discovery.is_cluster() {
             config.check_for_cluster()?;

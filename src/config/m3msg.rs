@@ -7,8 +7,8 @@ use super::yaml::Tree;
 use m3_metric::StoragePolicy;
 use std::net::SocketAddr;
 
-/// M3's TLS modes that admit plaintext. The listener has no TLS, so `enforced` is an error.
-pub(super) const TLS_MODES: &[&str] = &["disabled", "permissive"];
+/// M3's TLS modes. The listener has no TLS, so it stays closed with `enforced`.
+pub(super) const TLS_MODES: &[&str] = &["disabled", "permissive", "enforced"];
 pub(super) const POLICIES: &str = "a list of resolution:retention, as in [10s:2d]";
 
 #[derive(Clone, Debug, PartialEq, Eq)]

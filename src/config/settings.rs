@@ -254,7 +254,7 @@ pub static SETTINGS: &[Setting] = settings! {
     /// TCP listen address for m3msg, in which M3's aggregators send their output. The usual port is
     /// 7507.
     "coordinator.ingest.m3msg.server.listenAddress" => Listener(m3msg.listen);
-    /// M3's TLS mode for the m3msg listener. Both values mean plaintext; enforced is rejected.
+    /// M3's TLS mode for the m3msg listener. It has no TLS, so it stays closed with enforced.
     "coordinator.ingest.m3msg.server.tls.mode" => OneOf(m3msg.tls_mode, super::m3msg::TLS_MODES);
     /// Timeout of a query that does not set its own.
     "coordinator.query.timeout" => Duration(query.timeout, MILLISECOND, DAY);

@@ -200,7 +200,7 @@ fn messages_are_not_acknowledged_until_their_namespace_exists() {
 #[test]
 fn settings_that_cannot_be_honored_are_rejected() {
     for (section, words) in [
-        ("server: {tls: {mode: enforced, certFile: a}}", "one of disabled, permissive"),
+        ("server: {tls: {mode: strict, certFile: a}}", "one of disabled, permissive"),
         ("handler: {blackholePolicies: [10s]}", "resolution:retention"),
     ] {
         let dir = std::sync::Arc::new(crate::harness::TempDir::new("m3msg"));
