@@ -2,6 +2,7 @@
 
 use crate::Error;
 use crate::kv::Versioned;
+use crate::kv::election::ELECTION_KIND;
 use crate::placement::PlacementKind;
 use serde_json::Value;
 
@@ -9,8 +10,6 @@ use serde_json::Value;
 pub(crate) const NAMESPACES_SETTING: &str = "m3db.node.namespaces";
 /// The key of the node-wide query limits.
 pub(crate) const QUERY_LIMITS_SETTING: &str = "m3db.query.limits";
-/// The first part of the keys of elections and flush times.
-pub(crate) const ELECTION_KIND: &str = "_election";
 
 /// A service that has a placement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

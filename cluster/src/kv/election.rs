@@ -11,6 +11,9 @@ use std::collections::BTreeMap;
 use super::{Change, Compare, Kv, Lease};
 use crate::Error;
 
+/// The first part of the keys of elections and flush times.
+pub(crate) const ELECTION_KIND: &str = "_election";
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Leader {
     key: String,

@@ -8,13 +8,13 @@ use std::path::Path;
 use m3_io::file::read_file;
 use serde_json::json;
 
+use super::election::ELECTION_KIND;
 use super::etcd::{EtcdKv, Options};
 use super::history::{self, History};
 use super::identity::{self, ClusterId};
 use super::table::Table;
 use super::{Change, Kv, Versioned, image};
 use crate::Error;
-use crate::documents::ELECTION_KIND;
 use crate::limits::STORE_BYTES_MAX;
 
 #[derive(Debug)]
