@@ -85,6 +85,12 @@ impl World {
         }
     }
 
+    /// Whether nothing gets from `from` to `to`.
+    #[must_use]
+    pub fn is_cut(&self, from: HostId, to: HostId) -> bool {
+        self.net().borrow().links.is_cut(from, to)
+    }
+
     /// Ends a cut: what waited arrives.
     pub fn heal(&self, from: HostId, to: HostId) {
         if self.net().borrow_mut().links.cut.remove(&(from, to)) {

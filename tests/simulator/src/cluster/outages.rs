@@ -254,7 +254,11 @@ impl Outages<'_> {
         let snapshot = victim.host().snapshot_disk();
         time::sleep(ROLLBACK_NOTICED_AFTER / 2).await;
         let epoch = sim.etcd.placement().cutover_ns;
+        // A change of the settings cuts a node off. If that keeps it from seeing a later state, no
+        // reachable node can detect the rollback.
+        let mut is_unseen = sim.world.is_cut(victim.id, behind.id);
         time::sleep(ROLLBACK_NOTICED_AFTER / 2).await;
+        is_unseen |= sim.world.is_cut(victim.id, behind.id);
         if !only_etcd_knows {
             self.sim.end(behind, Some(Crash::Process)).await;
             sim.pause(800, 2500).await;
@@ -265,7 +269,7 @@ impl Outages<'_> {
         self.sim.end_somehow(&victim).await;
         // Otherwise the disk would forget a freeze. With a node that has missed it, that makes a
         // majority in the old epoch, which the protocol does not survive.
-        if epoch == sim.etcd.placement().cutover_ns {
+        if epoch == sim.etcd.placement().cutover_ns && !is_unseen {
             sim.log_fault(Event::DiskRollback, &victim);
             victim.host().restore_disk(snapshot);
             victim.disks_lost.update(|count| count + 1);
