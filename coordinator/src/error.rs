@@ -53,6 +53,32 @@ pub enum CoordinatorError {
     /// Series could not be deleted; the text says why. Some samples may be deleted.
     #[error("the deletion is not complete: {0}; it can be repeated")]
     Deletion(String),
+    /// Another site failed, and its `errorBehavior` is `fail`.
+    #[error("remote site {name}: {error}")]
+    Remote { name: String, error: RemoteError },
+}
+
+/// Why another site has no result for a request. The texts contain no credentials.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum RemoteError {
+    /// No connection could be made, or it broke before the response was complete.
+    #[error("{0}")]
+    Unreachable(String),
+    /// The response was not complete in time.
+    #[error("no complete response in time")]
+    Timeout,
+    /// The site responded with an error.
+    #[error("status {status}: {message}")]
+    Status { status: u16, message: String },
+    /// The response does not decode; the text says why.
+    #[error("invalid response: {0}")]
+    Malformed(String),
+    /// The response exceeds a limit; the text names it.
+    #[error("the response is too large: {0}")]
+    TooLarge(String),
+    /// The site does not evaluate fragments.
+    #[error("the site does not evaluate fragments")]
+    Unsupported,
 }
 
 /// A core that does not respond has closed.

@@ -4,6 +4,7 @@ use crate::CoordinatorError;
 use crate::cluster::ClusterCell;
 use crate::message::Message;
 use crate::read::Reader;
+use crate::remote::Remotes;
 use crate::request::{FetchOptions, Notes};
 use crate::shared::{Dialect, Shared};
 use m3_dbnode::DbNode;
@@ -12,6 +13,7 @@ use m3_dbnode::namespace::Namespace;
 use m3_io::mesh::Port;
 use m3_metric::fetch::StorageRestriction;
 use m3_metric::{Span, Timestamp};
+use std::cell::OnceCell;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -28,6 +30,7 @@ pub(crate) struct Fetcher {
     pub port: Rc<Port<Message>>,
     pub shared: Arc<Shared>,
     pub cluster: ClusterCell,
+    pub remotes: OnceCell<Remotes>,
 }
 
 /// The namespace that a restriction names; the unaggregated one without a restriction.

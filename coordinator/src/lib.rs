@@ -18,6 +18,7 @@ pub mod message;
 pub mod queries;
 mod query;
 mod read;
+pub mod remote;
 pub mod replica;
 pub mod request;
 pub mod result_cache;
@@ -47,6 +48,7 @@ use m3_io::{CoreId, ReplyTo};
 use m3_metric::{FingerprintKey, WriteOutcome};
 use message::Message;
 use queries::Queries;
+use remote::{RemoteStats, Remotes};
 use replica::Replica;
 use search::Searcher;
 use shared::Shared;
@@ -64,6 +66,7 @@ pub struct Coordinator {
     pub inventory: Inventory,
     pub deleter: Deleter,
     pub windows: Rc<WindowEvaluator>,
+    fetcher: Rc<Fetcher>,
     node: Rc<DbNode>,
     port: Rc<Port<Message>>,
     shared: Arc<Shared>,
@@ -89,6 +92,7 @@ impl Coordinator {
             port: port.clone(),
             shared: shared.clone(),
             cluster: cluster.clone(),
+            remotes: OnceCell::new(),
         });
         let writer =
             Writer::new(node.clone(), port.clone(), shared.clone(), fingerprints, cluster.clone());
@@ -98,11 +102,12 @@ impl Coordinator {
             searcher: Searcher::new(fetcher.clone()),
             inventory: Inventory { node: node.clone(), port: port.clone(), shared: shared.clone() },
             deleter: Deleter::new(fetcher.clone()),
-            windows: Rc::new(WindowEvaluator::new(writer.clone(), fetcher)),
+            windows: Rc::new(WindowEvaluator::new(writer.clone(), fetcher.clone())),
             queries: Queries::new(port.core(), shared.query.logged_after),
             replica: OnceCell::new(),
             writer,
             engine,
+            fetcher,
             node,
             port,
             shared,
@@ -121,6 +126,17 @@ impl Coordinator {
         let cluster = self.cluster.get_or_init(new);
         let (writer, windows) = (Rc::clone(&self.writer), Rc::clone(&self.windows));
         self.replica.get_or_init(|| Rc::new(Replica::new(Rc::clone(cluster), writer, windows)));
+    }
+
+    /// Sets the other sites that reads fan out to. Only the first call has an effect.
+    pub fn set_remotes(&self, remotes: Remotes) {
+        self.fetcher.remotes.get_or_init(|| remotes);
+    }
+
+    /// This core's counters for each remote, in the order of the configuration.
+    #[must_use]
+    pub fn remote_stats(&self) -> Vec<RemoteStats> {
+        self.fetcher.remotes.get().map(Remotes::stats).unwrap_or_default()
     }
 
     /// Counts a write that took `span`.

@@ -103,6 +103,15 @@ impl QueryEngine {
         result
     }
 
+    /// Evaluates the fragments of another site's query over this site's series.
+    pub async fn evaluate_fragments(
+        &self,
+        _request: &[u8],
+        _fetch: &FetchOptions,
+    ) -> Result<(Vec<u8>, Notes), CoordinatorError> {
+        Err(CoordinatorError::Unavailable("fragments are not evaluated".to_owned()))
+    }
+
     fn params(&self, request: &QueryRequest, is_for_m3: bool) -> QueryParams {
         let settings = &self.shared.query;
         QueryParams {

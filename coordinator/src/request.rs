@@ -59,6 +59,8 @@ pub struct FetchOptions {
     pub read_level: Option<ReadLevel>,
     /// Whether the node reads its own data for itself. The global query limits do not apply then.
     pub is_own: bool,
+    /// Whether other sites are asked too. A request from another site never fans out.
+    pub fans_out: bool,
 }
 
 impl FetchOptions {

@@ -1,6 +1,7 @@
 //! The coordinator's errors as M3's and Prometheus' texts and status codes.
 
 use m3_coordinator::CoordinatorError;
+use m3_coordinator::error::RemoteError;
 use m3_http::api::{ApiError, NO_MEMORY_RETRY_S};
 use m3_query::QueryError;
 
@@ -19,6 +20,14 @@ pub(super) fn reject(error: CoordinatorError) -> ApiError {
         CoordinatorError::Stopping | CoordinatorError::Unavailable(_) => {
             ApiError::unavailable(error.to_string(), STOPPING_RETRY_S)
         }
+        CoordinatorError::Remote { error: ref cause, .. } => match cause {
+            RemoteError::Timeout => ApiError::timeout(error.to_string()),
+            // The same request would be rejected again.
+            RemoteError::Status { status: 400 | 422, .. } | RemoteError::TooLarge(_) => {
+                ApiError::execution(error.to_string())
+            }
+            _ => ApiError::unavailable(error.to_string(), STOPPING_RETRY_S),
+        },
         CoordinatorError::Panicked(_)
         | CoordinatorError::BrokenStream
         | CoordinatorError::Block(_)

@@ -204,6 +204,7 @@ pub(super) fn fetch_of(options: QueryOptions) -> FetchOptions {
         require_exhaustive: limits.require_exhaustive,
         require_no_wait: limits.require_no_wait,
         is_own: false,
+        fans_out: true,
     }
 }
 

@@ -4,7 +4,7 @@ use super::CallHandler;
 use super::error::reject;
 use super::read::fetch_of;
 use crate::message::NodeMessage;
-use m3_coordinator::request::{SearchRequest, Selectors};
+use m3_coordinator::request::{FetchOptions, SearchRequest, Selectors};
 use m3_coordinator::usage::{Usage, Use};
 use m3_http::api::{ApiError, QueryOptions, Reply, UsageCall};
 use m3_http::reply::admin_json;
@@ -34,7 +34,7 @@ impl CallHandler {
             selectors: Selectors::Matchers(pattern.map(part).into_iter().collect()),
             start_ms: now_ms.saturating_sub(WRITTEN_MS),
             end_ms: now_ms,
-            fetch: fetch_of(options),
+            fetch: FetchOptions { fans_out: false, ..fetch_of(options) },
         };
         let found = self.coordinator.searcher.label_values(METRIC_NAME.to_owned(), request).await;
         let found = found.map_err(reject)?;
