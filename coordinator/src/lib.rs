@@ -13,6 +13,7 @@ pub mod downsample;
 pub mod error;
 mod fan_out;
 mod fetch;
+pub mod forward;
 pub mod inventory;
 pub mod message;
 pub mod queries;
