@@ -14,7 +14,7 @@ use h2::{Reason, RecvStream, SendStream};
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue, Request};
 use m3_io::net::{PolledStream, TcpStream};
-use m3_io::{Gate, race, spawn};
+use m3_io::{Gate, Semaphore, race, spawn};
 use prost::Message;
 
 use crate::limits::STORE_BYTES_MAX;
@@ -64,8 +64,11 @@ pub(super) struct Channel {
     /// The scheme and authority that precede a method's path.
     origin: String,
     pub(super) token: Option<HeaderValue>,
-    /// Closes when the connection is over; closing it ends the connection.
+    /// Closes when the connection is over. Closing it ends the connection after the unary calls in
+    /// flight, whose outcome would be unknown otherwise.
     pub(super) ended: Gate,
+    /// Each unary call holds a permit.
+    calls: Semaphore,
 }
 
 impl Channel {
@@ -75,13 +78,17 @@ impl Channel {
         builder.initial_window_size(WINDOW_BYTES).initial_connection_window_size(WINDOW_BYTES);
         let shaken = builder.enable_push(false).handshake(PolledStream::new(stream)).await;
         let (requests, connection) = shaken.map_err(not_sent)?;
-        let ended = Gate::new();
-        let end = ended.clone();
+        let (ended, calls) = (Gate::new(), Semaphore::new(usize::MAX));
+        let (end, in_flight) = (ended.clone(), calls.clone());
         spawn(async move {
-            race(connection, end.closed()).await;
+            let drained = async {
+                end.closed().await;
+                in_flight.acquire(usize::MAX).await
+            };
+            race(connection, drained).await;
             end.close();
         });
-        Ok(Self { requests, origin: format!("http://{authority}"), token: None, ended })
+        Ok(Self { requests, origin: format!("http://{authority}"), token: None, ended, calls })
     }
 
     /// Makes a unary call.
@@ -90,6 +97,7 @@ impl Channel {
         method: &str,
         message: Bytes,
     ) -> Result<A, CallError> {
+        let _permit = self.calls.acquire(1).await;
         let (mut outgoing, mut responses) = self.begin(method).await?;
         outgoing.send_data(message, true).map_err(lost)?;
         let response = responses.next().await?;

@@ -335,3 +335,25 @@ fn a_hung_member_causes_failover() {
         assert_eq!(kv.get("n").await.unwrap().unwrap().version, 4, "each was made once");
     });
 }
+
+#[test]
+fn a_change_in_flight_survives_the_failure_of_a_watch() {
+    let Some(etcd) = Etcd::start("etcd-in-flight") else { return };
+    run(async {
+        let kv = EtcdKv::connect(options(&etcd));
+        kv.set("a", b"1".to_vec()).await.unwrap();
+        let channel = kv.client.link.connected().await;
+        etcd.hang(0, true);
+        let failure = async {
+            sleep(Duration::from_millis(100)).await;
+            kv.client.link.leave(&channel, "the watch has ended".to_owned());
+            sleep(Duration::from_millis(100)).await;
+            etcd.hang(0, false);
+            std::future::pending::<()>().await;
+        };
+        match m3_io::race(kv.set("a", b"2".to_vec()), failure).await {
+            m3_io::Either::Left(result) => assert!(result.is_ok(), "{result:?}"),
+            m3_io::Either::Right(()) => unreachable!("it never ends"),
+        }
+    });
+}
