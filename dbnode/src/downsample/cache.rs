@@ -16,7 +16,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 /// How long a closed window stays in memory: long enough for another leader to take over.
-const CLOSED_KEPT: Span = Span::from_s(20);
+const CLOSED_KEPT: Span = Span::from_s(10);
 /// Series that are processed between two yields.
 const SLOTS_AT_ONCE: u32 = 1024;
 /// Beyond this many series in doubt, all series of the job are searched for them.
