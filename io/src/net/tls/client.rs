@@ -37,11 +37,8 @@ impl Client {
     /// For health probes, which send nothing secret: accepts any server. Presents the certificate
     /// of `node`, if there is one that matches its key.
     pub fn for_probe(node: Option<&Options>) -> Result<Self, TlsError> {
-        let presenting = |shown| {
-            let provider = Arc::new(cryptography());
-            let any = ServerVerifier { known: Vec::new(), signed: None, provider };
-            config(any, shown, vec![HTTP_1_1.to_vec()]).map(Self)
-        };
+        let presenting =
+            |shown| config(ServerVerifier::any(), shown, vec![HTTP_1_1.to_vec()]).map(Self);
         let own = node.and_then(|node| {
             Some((certificates_of("cert", &node.certificates).ok()?, &node.key[..]))
         });
@@ -152,6 +149,11 @@ pub(super) struct ServerVerifier {
 }
 
 impl ServerVerifier {
+    /// Trusts every certificate.
+    pub(super) fn any() -> Self {
+        Self { known: Vec::new(), signed: None, provider: Arc::new(cryptography()) }
+    }
+
     /// Trusts certificates that are in this PEM text or signed by one that is.
     pub(super) fn signed_by(signers: &[u8]) -> Result<Self, TlsError> {
         let provider = Arc::new(cryptography());

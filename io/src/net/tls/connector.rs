@@ -15,7 +15,11 @@ use crate::pool;
 
 /// Connects to servers with TLS. Clones share it, and the tickets that servers have given.
 #[derive(Clone, Debug)]
-pub struct Connector(Arc<ClientConfig>);
+pub struct Connector {
+    config: Arc<ClientConfig>,
+    /// The name that servers must have, instead of the host that is connected to.
+    server_name: Option<Arc<str>>,
+}
 
 impl Connector {
     /// Accepts servers whose certificate matches their host name and is signed by one of `signers`.
@@ -26,21 +30,40 @@ impl Connector {
         shown: Option<(&[u8], &[u8])>,
         protocols: &[&str],
     ) -> Result<Self, TlsError> {
+        Self::verifying(ServerVerifier::signed_by(signers)?, shown, protocols)
+    }
+
+    /// Like [`Self::new`], but accepts any server.
+    pub fn unverified(shown: Option<(&[u8], &[u8])>, protocols: &[&str]) -> Result<Self, TlsError> {
+        Self::verifying(ServerVerifier::any(), shown, protocols)
+    }
+
+    /// Asks servers for `name`, and verifies their certificates against it.
+    #[must_use]
+    pub fn with_server_name(self, name: Option<&str>) -> Self {
+        Self { server_name: name.map(Arc::from), ..self }
+    }
+
+    fn verifying(
+        servers: ServerVerifier,
+        shown: Option<(&[u8], &[u8])>,
+        protocols: &[&str],
+    ) -> Result<Self, TlsError> {
         let shown = match shown {
             Some((certificates, key)) => Some((certificates_of("cert", certificates)?, key)),
             None => None,
         };
         let protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
-        config(ServerVerifier::signed_by(signers)?, shown, protocols).map(Self)
+        Ok(Self { config: config(servers, shown, protocols)?, server_name: None })
     }
 
     /// Performs the client handshake on `stream`, which is encrypted afterwards.
     pub(in crate::net) async fn handshake(&self, stream: &TcpStream, host: &str) -> io::Result<()> {
         // An IPv6 address stands in brackets before its port.
         let host = host.trim_start_matches('[').trim_end_matches(']');
-        let name = ServerName::try_from(host.to_owned())
+        let name = ServerName::try_from(self.server_name.as_deref().unwrap_or(host).to_owned())
             .map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
-        let session = Session::to_server(&self.0, name).map_err(io::Error::other)?;
+        let session = Session::to_server(&self.config, name).map_err(io::Error::other)?;
         let mut session = Box::new(session);
         loop {
             // Signatures are too slow to run on a core.
