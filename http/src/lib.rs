@@ -1,6 +1,7 @@
 //! The HTTP layer: HTTP/1.1, the endpoints of M3 and Prometheus, and their responses.
 //!
-//! Suggested reading order: [`message`], [`wire`], [`server`], [`api`], [`ingest`], [`reply`].
+//! Suggested reading order: [`message`], [`wire`], [`server`], [`api`], [`ingest`], [`reply`];
+//! [`client`], for requests to other sites.
 //!
 //! ```text
 //! socket -> server (wire: head, body) -> Request -> api::Api::route -> Call -> the coordinator
@@ -11,6 +12,7 @@
 //! [`server::ServerLimits`]; a connection's responses are sent in the order of its requests.
 
 pub mod api;
+pub mod client;
 pub mod ingest;
 pub mod message;
 pub mod reply;

@@ -1,6 +1,7 @@
 //! The HTTP/1.1 wire format: heads, targets, bodies. No I/O.
 //!
-//! Suggested reading order: [`head`], [`target`], [`body`], [`multipart`].
+//! Suggested reading order: [`head`], [`target`], [`body`], [`multipart`]; [`response`], for the
+//! client.
 //!
 //! Always holds: a request whose end is ambiguous is rejected and its connection closed, so that a
 //! proxy and this server cannot disagree about where the next request begins.
@@ -10,6 +11,7 @@
 pub mod body;
 pub mod head;
 pub mod multipart;
+pub mod response;
 pub mod target;
 
 /// Why an HTTP request cannot be parsed.

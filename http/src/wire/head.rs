@@ -218,12 +218,12 @@ impl FramingHeaders {
     }
 }
 
-fn tokens(value: &[u8]) -> impl Iterator<Item = &[u8]> {
+pub(super) fn tokens(value: &[u8]) -> impl Iterator<Item = &[u8]> {
     value.split(|&byte| byte == b',').map(<[u8]>::trim_ascii)
 }
 
 /// Digits only: no sign, no list, no space within.
-fn read_length(value: &[u8]) -> Result<u64, WireError> {
+pub(super) fn read_length(value: &[u8]) -> Result<u64, WireError> {
     let bad = WireError::BadRequest("Content-Length is not a number of bytes");
     if value.is_empty() || value.len() > 19 || !value.iter().all(u8::is_ascii_digit) {
         return Err(bad);

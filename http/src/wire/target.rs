@@ -80,7 +80,7 @@ pub fn read_params(text: &[u8], params: &mut Params) -> Result<(), WireError> {
     Ok(())
 }
 
-fn decode(text: &[u8], plus_is_space: bool) -> Result<String, WireError> {
+pub(crate) fn decode(text: &[u8], plus_is_space: bool) -> Result<String, WireError> {
     let mut out = Vec::with_capacity(text.len());
     let mut at = 0;
     while let Some(&byte) = text.get(at) {
