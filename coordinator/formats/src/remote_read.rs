@@ -1,5 +1,5 @@
-//! Remote read, version 1 with samples: decodes requests and encodes responses. The other direction
-//! exists for clients and tests.
+//! Remote read, version 1 with samples: requests and responses in both directions. [`response`]
+//! decodes the responses of other servers.
 //!
 //! Format: `prometheus.ReadRequest` (1 queries, 2 accepted_response_types: 0 samples, 1 chunks,
 //! which [`streamed`] writes), `Query` (1 start, 2 end in milliseconds, 3 matchers),
@@ -7,6 +7,7 @@
 //! results), `QueryResult` (1 timeseries), `TimeSeries` (1 labels, 2 samples, 4 histograms).
 
 pub mod chunks;
+pub mod response;
 pub mod streamed;
 
 use crate::proto::{Reader, Value, put_bytes, put_fixed64, put_varint};
@@ -14,7 +15,8 @@ use crate::{FormatError, histogram, snappy};
 use m3_metric::labels::{read_varint, varint_len, write_varint};
 use m3_metric::time::{TIME_MS_MAX, TIME_MS_MIN};
 use m3_metric::value::Series;
-use m3_metric::{Labels, MatchOp, Matcher};
+use m3_metric::{MatchOp, Matcher};
+use response::{ResponseError, Unlimited, messages, sampled_series};
 use std::borrow::Cow;
 
 /// Queries of one request.
@@ -101,7 +103,8 @@ impl AcceptedTypes {
     }
 }
 
-fn decompress(body: &[u8], limit: usize) -> Result<Vec<u8>, FormatError> {
+/// Decompresses a message of at most `limit` bytes.
+pub fn decompress(body: &[u8], limit: usize) -> Result<Vec<u8>, FormatError> {
     let mut out = vec![0; snappy::declared_len(body, limit)?];
     match snap::raw::Decoder::new().decompress(body, &mut out) {
         Ok(written) if written == out.len() => Ok(out),
@@ -245,58 +248,17 @@ fn sample_len(ms: i64) -> usize {
     10 + usize::try_from(ms).map_or(10, varint_len)
 }
 
-/// Decodes a compressed response: one list of series for each query.
+/// Decodes a compressed response at once: one list of series for each query.
 pub fn decode_response(body: &[u8], limit: usize) -> Result<Vec<Vec<Series>>, FormatError> {
     let body = decompress(body, limit)?;
-    let mut results = Vec::new();
-    let mut reader = Reader::new(&body);
-    while let Some(field) = reader.next().map_err(malformed)? {
-        let (1, Value::Bytes(result)) = (field.number, field.value) else { continue };
-        let mut list = Vec::new();
-        let mut inner = Reader::new(result);
-        while let Some(field) = inner.next().map_err(malformed)? {
-            if let (1, Value::Bytes(series)) = (field.number, field.value) {
-                list.push(decode_series(series)?);
-            }
-        }
-        results.push(list);
-    }
-    Ok(results)
-}
-
-fn decode_series(bytes: &[u8]) -> Result<Series, FormatError> {
-    let mut labels = Vec::new();
-    let (mut points, mut histograms) = (Vec::new(), Vec::new());
-    let mut reader = Reader::new(bytes);
-    while let Some(field) = reader.next().map_err(malformed)? {
-        match (field.number, field.value) {
-            (1, Value::Bytes(label)) => put_bytes(&mut labels, 1, label),
-            (2, Value::Bytes(sample)) => {
-                let (mut ms, mut value) = (0, 0.0);
-                let mut inner = Reader::new(sample);
-                while let Some(field) = inner.next().map_err(malformed)? {
-                    match (field.number, field.value) {
-                        (1, Value::Fixed64(bits)) => value = f64::from_bits(bits),
-                        (2, Value::Varint(varint)) => ms = varint.cast_signed(),
-                        _ => {}
-                    }
-                }
-                points.push((ms, value));
-            }
-            (4, Value::Bytes(message)) => {
-                let sent = histogram::decode(message).map_err(malformed)?;
-                let histogram = sent.histogram.map_err(|_| malformed("a histogram"))?;
-                histograms.extend(histogram.map(|histogram| (sent.ms, histogram)));
-            }
-            _ => {}
-        }
-    }
-    let labels = if labels.is_empty() {
-        Labels::default()
-    } else {
-        Labels::parse(&labels).map_err(|_| malformed("labels"))?
+    let series_of = |result| -> Result<Vec<Series>, ResponseError> {
+        messages(result, 1).map(|series| sampled_series(series?, &mut Unlimited)).collect()
     };
-    Ok(Series { labels, points, histograms })
+    let results: Result<_, _> = messages(&body, 1).map(|result| series_of(result?)).collect();
+    results.map_err(|error: ResponseError| {
+        let (message, why) = ("remote read response", error.to_string().into());
+        FormatError::Message { message, why, at: None }
+    })
 }
 
 const fn malformed(why: &'static str) -> FormatError {

@@ -11,6 +11,8 @@
 //! about a reset before the first; the bits, highest first. `tsdb/docs/format/chunks.md` of
 //! Prometheus has it in pictures.
 
+pub(super) mod decode;
+
 use crate::histogram::integer;
 use m3_metric::histogram::{Buckets, SCHEMA_CUSTOM};
 use m3_metric::labels::write_varint;

@@ -1,7 +1,7 @@
 //! Requests and responses round-trip, and invalid bytes are rejected.
 
 use super::*;
-use m3_metric::Histogram;
+use m3_metric::{Histogram, Labels};
 
 fn queries() -> Vec<Query> {
     let matchers = vec![
