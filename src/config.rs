@@ -22,6 +22,7 @@ mod role;
 mod rules;
 mod schema;
 mod settings;
+mod sites;
 mod structured;
 mod values;
 pub mod web;
@@ -37,6 +38,10 @@ pub use repair::RepairConfig;
 pub use role::Role;
 pub use rules::read_pasted as read_rules;
 pub use settings::{SETTINGS, Setting};
+pub use sites::{
+    ClientTls, Connection, ForwardingConfig, Login, RemoteConfig, Secret, ShadowConfig,
+    SitesConfig, TargetConfig,
+};
 pub use values::{LogFormat, LogLevel};
 
 use std::collections::BTreeMap;
@@ -137,6 +142,7 @@ pub struct Config {
     pub carbon: CarbonConfig,
     pub statsd: StatsdConfig,
     pub m3msg: M3msgConfig,
+    pub sites: SitesConfig,
     pub host: HostId,
     /// Labels that distinguish this node's series from those of other nodes.
     pub external_labels: BTreeMap<String, String>,
@@ -261,6 +267,7 @@ impl Default for Config {
             rules: None,
             carbon: CarbonConfig::default(),
             m3msg: M3msgConfig::default(),
+            sites: SitesConfig::default(),
             statsd: StatsdConfig::default(),
             host: HostId::default(),
             external_labels: BTreeMap::new(),
@@ -403,6 +410,9 @@ impl Config {
             config.unsupported_keys.push("coordinator.ingest.m3msg.server.tls.mode".to_owned());
         }
         sections.settle(&mut config)?;
+        config.sites.settle();
+        // The API has all routes of that listener.
+        config.sites.listen.take_if(|addr| addr.port() != 0 && *addr == config.http_listen);
         if config.discovery.is_cluster() {
             config.check_for_cluster()?;
         }

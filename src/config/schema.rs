@@ -33,7 +33,23 @@ pub(super) const FIXED: [(&str, &str); 3] = [
 
 /// Sections in which an unknown key causes a warning instead of an error, because existing files
 /// may have any.
-const OPEN: [&str; 2] = ["coordinator.ingest.", "m3aggregator.aggregator."];
+const OPEN: [&str; 5] = [
+    "coordinator.filter.",
+    "coordinator.ingest.",
+    "coordinator.rpc.",
+    "coordinator.writeForwarding.",
+    "m3aggregator.aggregator.",
+];
+
+/// Prefixes of the settings whose invalid values cause a warning instead of an error, because M3
+/// accepts more values than can work here.
+const LENIENT: [&str; 5] = [
+    "coordinator.filter.",
+    "coordinator.rpc.listenAddress",
+    "coordinator.writeForwarding.promRemoteWrite.maxConcurrency",
+    "coordinator.writeForwarding.promRemoteWrite.retry.",
+    "coordinator.writeForwarding.promRemoteWrite.timeout",
+];
 
 fn keys() -> impl Iterator<Item = &'static str> {
     let settings = SETTINGS.iter().flat_map(|setting| setting.names.iter());
@@ -138,7 +154,13 @@ impl Section {
             return Ok(());
         };
         if let Some(setting) = Setting::of_key(key) {
-            return apply_setting(config, setting, &written, &entry.value);
+            return match apply_setting(config, setting, &written, &entry.value) {
+                Err(error) if setting.is_under(&LENIENT) => {
+                    warn_of(&mut config.unsupported_keys, key, &error);
+                    Ok(())
+                }
+                applied => applied,
+            };
         }
         if let Some(structured) = STRUCTURED.iter().find(|one| one.key == key) {
             return (structured.read)(config, &written, &entry.value);
@@ -212,6 +234,11 @@ pub(super) fn push_once(keys: &mut Vec<String>, key: &str) {
     if !keys.iter().any(|known| known == key) {
         keys.push(key.to_owned());
     }
+}
+
+/// Notes that `key` is left out because of `error`.
+pub(super) fn warn_of(keys: &mut Vec<String>, key: &str, error: &ConfigError) {
+    push_once(keys, &format!("{key} (ignored: {error})"));
 }
 
 fn apply_setting(

@@ -9,12 +9,13 @@ use std::time::Duration;
 
 use m3_metric::limits::{BODY_DECODED_BYTES_MAX, LABEL_LITERAL_BYTES_MAX, LABELS_PER_SERIES_MAX};
 
-use super::{Config, ConfigError, Location, discovery, repair, role};
+use super::{Config, ConfigError, Location, discovery, repair, role, sites};
 use target::Target;
 
 const SECOND: Duration = Duration::from_secs(1);
 const MILLISECOND: Duration = Duration::from_millis(1);
 const MINUTE: Duration = Duration::from_secs(60);
+const TEN_MINUTES: Duration = Duration::from_secs(600);
 const DAY: Duration = Duration::from_secs(86_400);
 /// The longest retention, which is that of a node without one.
 const CENTURY: Duration = Duration::from_secs(100 * 365 * 86_400);
@@ -68,7 +69,7 @@ impl Setting {
             Target::Flag(_) => "true|false",
             Target::Duration(..) => "DURATION",
             Target::Size(..) | Target::Rate(..) | Target::Bytes(_) => "BYTES",
-            Target::Count(..) | Target::Number(..) => "NUMBER",
+            Target::Count(..) | Target::Number(..) | Target::Factor(..) => "NUMBER",
             Target::Hosts(_) => "HOST:PORT,...",
             Target::Text(_) | Target::OneOf(..) | Target::Only(_) => "TEXT",
         }
@@ -256,6 +257,39 @@ pub static SETTINGS: &[Setting] = settings! {
     "coordinator.ingest.m3msg.server.listenAddress" => Listener(m3msg.listen);
     /// M3's TLS mode for the m3msg listener. It has no TLS, so it stays closed with enforced.
     "coordinator.ingest.m3msg.server.tls.mode" => OneOf(m3msg.tls_mode, super::m3msg::TLS_MODES);
+    /// Whether the listener and the remotes of coordinator.rpc are used.
+    "coordinator.rpc.enabled" => Flag(sites.is_enabled);
+    /// Listen address for the reads of other sites, with the TLS and users of the HTTP API. It
+    /// serves only this site's data. M3 uses port 7202.
+    "coordinator.rpc.listenAddress" => Listener(sites.listen);
+    /// Whether a read fails or warns if a remote without its own errorBehavior fails. With auto it
+    /// fails for a remote that has a url, and warns for one in M3's form.
+    "coordinator.rpc.errorBehavior" => OneOf(sites.error_behavior, sites::BEHAVIORS);
+    /// Which sites are asked by queries, remote read, federation and series searches.
+    "coordinator.filter.read" => OneOf(sites.read_filter, sites::FILTERS);
+    /// Which sites are asked for label names and values.
+    "coordinator.filter.completeTags" => OneOf(sites.tags_filter, sites::FILTERS);
+    /// With remote_only or allow_none the HTTP API rejects writes. Writes never go to remotes.
+    "coordinator.filter.write" => OneOf(sites.write_filter, sites::FILTERS);
+    /// How often samples are forwarded to the targets, and how long they wait before that.
+    "coordinator.writeForwarding.promRemoteWrite.interval"
+        => Duration(sites.forwarding.interval, MILLISECOND.saturating_mul(100), TEN_MINUTES);
+    /// Timeout of one request to a forwarding target.
+    "coordinator.writeForwarding.promRemoteWrite.timeout"
+        => Duration(sites.forwarding.timeout, Duration::ZERO, DAY);
+    /// Maximum number of concurrent requests of a node to one forwarding target; with 0 the node
+    /// chooses.
+    "coordinator.writeForwarding.promRemoteWrite.maxConcurrency"
+        => Count(sites.forwarding.concurrency_max, 0, 1_000_000);
+    /// The pause before a failed request to a forwarding target is first repeated.
+    "coordinator.writeForwarding.promRemoteWrite.retry.initialBackoff"
+        => Duration(sites.forwarding.backoff_initial, Duration::ZERO, DAY);
+    /// The factor by which the pause grows with each further failure of a forwarding target.
+    "coordinator.writeForwarding.promRemoteWrite.retry.backoffFactor"
+        => Factor(sites.forwarding.backoff_factor, 1.0, 100.0);
+    /// The longest pause between two attempts to reach a forwarding target.
+    "coordinator.writeForwarding.promRemoteWrite.retry.maxBackoff"
+        => Duration(sites.forwarding.backoff_max, Duration::ZERO, DAY);
     /// Timeout of a query that does not set its own.
     "coordinator.query.timeout" => Duration(query.timeout, MILLISECOND, DAY);
     /// Queries that take longer than this are logged as slow; 0s means 1s.

@@ -4,7 +4,9 @@ use super::dump::{json, quoted_always};
 use super::role::STORAGE_LISTEN;
 use super::schema::{bad_value, push_once, unknown_in};
 use super::yaml::{Entry, Node, Tree};
-use super::{Config, ConfigError, RestrictMatcher, RestrictTags, document, lines, m3msg, rules};
+use super::{
+    Config, ConfigError, RestrictMatcher, RestrictTags, document, lines, m3msg, rules, sites,
+};
 use std::collections::BTreeMap;
 
 pub(super) const DEFAULTS: &str = "coordinator.statsd.defaults";
@@ -78,6 +80,30 @@ pub(super) static STRUCTURED: &[Structured] = &[
             let all: Vec<_> = m3msg.blackhole_policies.iter().map(ToString::to_string).collect();
             (!all.is_empty()).then(|| json(&all))
         },
+    },
+    Structured {
+        key: "coordinator.rpc.remotes",
+        about: "Other sites that reads fan out to: m3ring, M3, or any server with Prometheus' \
+                remote read.",
+        expected: "a list of {name, url, remoteListenAddresses, remoteReadUrl, errorBehavior, \
+                   owns, timeout, headers, basicAuth, bearerToken, bearerTokenFile, tls}",
+        read: sites::read_remotes,
+        print: sites::print_remotes,
+    },
+    Structured {
+        key: "coordinator.rpc.remoteListenAddresses",
+        about: "M3's older form of one remote, which gets the name default.",
+        expected: "a list of hosts and ports, as in [eu:7202]",
+        read: sites::read_unnamed,
+        print: |_| None,
+    },
+    Structured {
+        key: "coordinator.writeForwarding.promRemoteWrite.targets",
+        about: "Remote write endpoints that stored samples are forwarded to.",
+        expected: "a list of {url, name, selector, method, noRetry, shadow, headers, basicAuth, \
+                   bearerToken, bearerTokenFile, tls}",
+        read: sites::read_targets,
+        print: sites::print_targets,
     },
     Structured {
         key: EXTERNAL_LABELS,

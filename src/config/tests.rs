@@ -475,6 +475,8 @@ downsample:
 /// A query service before remote clusters.
 const QUERY: &str = r"
 listenAddress: 0.0.0.0:7221
+backend: grpc
+tracing: {backend: jaeger}
 filter: {read: allow_all, write: allow_none}
 rpc:
   remotes:
@@ -527,7 +529,8 @@ fn a_separate_coordinators_file_needs_no_section() {
 fn the_files_of_query_services_and_aggregators_load() {
     let query = file(QUERY).unwrap();
     assert_eq!(query.http_listen.to_string(), "0.0.0.0:7221");
-    assert_eq!(query.unsupported_keys, ["coordinator.filter", "coordinator.rpc"]);
+    assert_eq!(query.unsupported_keys, ["coordinator.backend", "coordinator.tracing"]);
+    assert!(query.sites.remotes[0].name == "far" && !query.sites.accepts_writes());
     let aggregator = file(AGGREGATOR).unwrap();
     assert_eq!(aggregator.log_level, LogLevel::Error);
     let mut expected = Config { log_level: LogLevel::Error, ..Config::default() };
@@ -570,7 +573,7 @@ fn files_of_all_kinds_go_together_and_later_ones_win() {
     assert_eq!(load(&["n.yml", "c.yml"]).query.lookback, Duration::from_secs(120));
     assert_eq!(load(&["c.yml", "n.yml"]).query.lookback, Duration::from_secs(60));
     let once = load(&["q.yml", "q.yml"]);
-    assert_eq!(once.unsupported_keys, ["coordinator.filter", "coordinator.rpc"], "named once");
+    assert_eq!(once.unsupported_keys, ["coordinator.backend", "coordinator.tracing"], "named once");
 }
 
 #[test]

@@ -41,6 +41,7 @@ pub(super) enum Target {
     Count(Field<usize>, usize, usize),
     Number(Field<u64>, u64, u64),
     Rate(Field<u64>, u64, u64),
+    Factor(Field<f64>, f64, f64),
     /// A size without an upper bound. It is printed without a unit, as M3 and earlier versions
     /// expect it.
     Bytes(Field<u64>),
@@ -92,6 +93,7 @@ impl Target {
             Self::Rate(_, min, max) => {
                 format!("bytes per second from {min} to {}", print_size(*max))
             }
+            Self::Factor(_, min, max) => format!("a number from {min} to {max}"),
             Self::Text(_) => "a string".to_string(),
             Self::Hosts(_) => "hosts and ports, as in etcd0:2379,etcd1:2379".to_string(),
             Self::OneOf(_, words) => format!("one of {}", words.join(", ")),
@@ -129,6 +131,7 @@ impl Target {
             Self::Rate(field, min, max) => *field(config) = within(read_size(text)?, min, max)?,
             Self::Count(field, min, max) => *field(config) = within(text.parse().ok()?, min, max)?,
             Self::Number(field, min, max) => *field(config) = within(text.parse().ok()?, min, max)?,
+            Self::Factor(field, min, max) => *field(config) = within(text.parse().ok()?, min, max)?,
             Self::Bytes(field) => *field(config) = read_size(text)?,
             Self::Text(field) => *field(config) = text.to_string(),
             Self::Hosts(field) => *field(config) = read_hosts(text)?,
@@ -163,6 +166,7 @@ impl Target {
             Self::Size(field, ..) => print_size(*field(config) as u64),
             Self::Count(field, ..) => field(config).to_string(),
             Self::Number(field, ..) => field(config).to_string(),
+            Self::Factor(field, ..) => field(config).to_string(),
             Self::Bytes(field) => field(config).to_string(),
             Self::Rate(field, ..) => print_size(*field(config)),
             Self::Text(field) | Self::OneOf(field, _) => field(config).clone(),

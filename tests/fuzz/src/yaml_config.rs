@@ -17,7 +17,10 @@ pub fn run(data: &[u8]) {
     let again = load(&printed)
         .unwrap_or_else(|error| panic!("what is printed can be read: {error}\n{printed}"));
     // Keys without a meaning here appear only in a comment.
-    let wanted = Config { ignored_keys: Vec::new(), unsupported_keys: Vec::new(), ..config };
+    let mut wanted = Config { ignored_keys: Vec::new(), unsupported_keys: Vec::new(), ..config };
+    // The secrets of other sites are not printed, and `Debug` hides them too.
+    assert_eq!(format!("{:?}", again.sites), format!("{:?}", wanted.sites), "{printed}");
+    wanted.sites = again.sites.clone();
     assert_eq!(again, wanted, "{printed}");
 }
 
