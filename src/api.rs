@@ -64,6 +64,7 @@ pub struct CallHandler {
     forwarded: ForwardedMetadata,
     rejections: Rejections,
     stopping: Cell<bool>,
+    accepts_writes: bool,
     /// The panic of the last call, if it left a write partly stored. The node must then exit.
     half_stored: Cell<Option<HalfStored>>,
     /// Whether the node is configured for a cluster but has not joined one yet.
@@ -102,6 +103,7 @@ impl CallHandler {
         });
         Self {
             is_joining,
+            accepts_writes: shared.settings.config.sites.accepts_writes(),
             waits_for: RefCell::new(waits_for),
             others: RefCell::default(),
             meter: RefCell::default(),
@@ -117,8 +119,8 @@ impl CallHandler {
         }
     }
 
-    /// Handles a call; only writes read the request's `body`. The futures of all other calls are
-    /// boxed, because a connection reserves room for its largest future even while it is idle.
+    /// Handles a call; only writes and fragments read its `body`. The futures of all other calls
+    /// are boxed, because a connection reserves room for its largest future even while it is idle.
     pub async fn handle(&self, call: Call, body: &[u8]) -> Result<Reply, ApiError> {
         if self.is_joining.get() && is_on_data(&call) {
             return Err(self.unready());
@@ -167,6 +169,7 @@ impl CallHandler {
             Call::Search(call) => Box::pin(self.tag_search(call)).await,
             Call::Find(call) => Box::pin(self.find(call)).await,
             Call::RemoteRead(call) => Box::pin(self.remote_read(call)).await,
+            Call::Fragments(options) => Box::pin(self.fragments(options, body)).await,
             Call::Health => Ok(Reply::Health {
                 uptime: time::now().since(self.shared.started),
                 now: Timestamp(time::wall_ns()),
@@ -284,6 +287,7 @@ const fn is_on_data(call: &Call) -> bool {
             | Call::Search(_)
             | Call::Find(_)
             | Call::RemoteRead(_)
+            | Call::Fragments(_)
     )
 }
 

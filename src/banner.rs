@@ -49,8 +49,9 @@ fn retention(configured: Duration) -> String {
 }
 
 fn text(announcement: &Announcement) -> String {
-    let Announcement { settings, driver, is_in_memory, api, metrics, aggregator, nodes, lines } =
-        announcement;
+    let Announcement {
+        settings, driver, is_in_memory, api, metrics, aggregator, nodes, lines, ..
+    } = announcement;
     let url = reachable(*api);
     let ack = match settings.config.ack {
         _ if *is_in_memory => "not durable: the data directory is in memory (tmpfs)",
@@ -72,6 +73,9 @@ fn text(announcement: &Announcement) -> String {
     line(format!("  metrics    {http}://{metrics}/metrics"));
     if let Some(addr) = aggregator {
         line(format!("  aggregator {http}://{addr}/status"));
+    }
+    if let Some(addr) = announcement.sites {
+        line(format!("  sites      {http}://{addr}   (reads of other sites)"));
     }
     let listeners = [
         ("carbon", lines.carbon),

@@ -3,7 +3,7 @@
 //! Suggested reading order: [`cli`] (the commands), [`config`], [`settings`] and [`shared`] (used
 //! by everything else), [`message`] (node-level messages between cores), [`node`] (start and
 //! shutdown), [`api`] (HTTP requests), [`lines`] (carbon and StatsD), [`access`] (authentication),
-//! [`telemetry`] (the node's own metrics).
+//! [`remotes`] (other sites), [`telemetry`] (the node's own metrics).
 
 pub mod access;
 pub mod api;
@@ -23,6 +23,7 @@ pub mod missing;
 pub mod node;
 pub mod quarantine;
 pub mod rejections;
+pub mod remotes;
 pub mod settings;
 pub mod shared;
 pub mod start_warnings;

@@ -77,6 +77,7 @@ struct CorePlan {
     /// Reservations of the UDP addresses, held until a core has bound them.
     packets: Arc<Vec<UdpReservation>>,
     aggregator_addr: Option<SocketAddr>,
+    sites_addr: Option<SocketAddr>,
     /// Where the other nodes of a cluster reach this one.
     node_addr: Option<SocketAddr>,
     /// Carries messages about the node itself.
@@ -103,6 +104,8 @@ pub struct Announcement<'a> {
     pub lines: LineAddresses,
     /// Where the aggregator's admin routes are served, if anywhere.
     pub aggregator: Option<SocketAddr>,
+    /// Where the reads of other sites are served, if they have a listener of their own.
+    pub sites: Option<SocketAddr>,
     /// Where the other nodes of a cluster reach this one.
     pub nodes: Option<SocketAddr>,
 }
@@ -149,22 +152,24 @@ pub fn start(settings: &Settings, announce: impl FnOnce(&Announcement)) -> Resul
     let report = driver::probe(settings.config.io_driver, cores, runtime::RING_ENTRIES_DEFAULT)?;
     let api = patience.until_free(|| Reservation::take(settings.config.http_listen))?;
     let metrics = patience.until_free(|| Reservation::take(settings.config.metrics_listen))?;
-    let aggregator = settings.config.aggregator_listen;
-    let aggregator =
-        aggregator.map(|addr| patience.until_free(|| Reservation::take(addr))).transpose()?;
+    let mut reserve = |addr: Option<SocketAddr>| {
+        addr.map(|addr| patience.until_free(|| Reservation::take(addr))).transpose()
+    };
+    let aggregator = reserve(settings.config.aggregator_listen)?;
+    let sites = reserve(settings.config.sites.listen)?;
     let is_cluster = settings.config.discovery.is_cluster();
     let nodes =
         (is_cluster && settings.config.role.has_shards()).then_some(settings.config.node_listen);
-    let nodes = nodes.map(|addr| patience.until_free(|| Reservation::take(addr))).transpose()?;
+    let nodes = reserve(nodes)?;
     let core_count = u16::try_from(cores).map_err(|_| NodeError::TooManyCores(cores))?;
     // A standalone node has no peers that need an incarnation.
     let incarnation = if is_cluster { new_incarnation()? } else { 0 };
     let shared = Arc::new(shared(settings, (core_count, incarnation), report.clone()));
     let (driver, api_addr, metrics_addr) = (&report, api.addr(), metrics.addr());
     let (mut reserved, packets, lines_addr) = reserve_lines(&settings.config, &mut patience)?;
-    let aggregator_addr = aggregator.as_ref().map(Reservation::addr);
-    let node_addr = nodes.as_ref().map(Reservation::addr);
-    reserved.extend([api, metrics].into_iter().chain(aggregator).chain(nodes));
+    let [aggregator_addr, sites_addr, node_addr] =
+        [&aggregator, &sites, &nodes].map(|reserved| reserved.as_ref().map(Reservation::addr));
+    reserved.extend([api, metrics].into_iter().chain(aggregator).chain(sites).chain(nodes));
     announce(&Announcement {
         settings,
         driver,
@@ -172,6 +177,7 @@ pub fn start(settings: &Settings, announce: impl FnOnce(&Announcement)) -> Resul
         api: api_addr,
         metrics: metrics_addr,
         aggregator: aggregator_addr,
+        sites: sites_addr,
         nodes: node_addr,
         lines: lines_addr,
     });
@@ -188,6 +194,7 @@ pub fn start(settings: &Settings, announce: impl FnOnce(&Announcement)) -> Resul
         lines_addr,
         packets: Arc::clone(&packets),
         aggregator_addr,
+        sites_addr,
         node_addr,
         port,
         data,

@@ -2,6 +2,7 @@
 
 use crate::access::{WebError, WebFile};
 use crate::config::{Config, RestrictTags};
+use crate::remotes::{self, SiteError};
 use m3_dbnode::storage::FlushOptions;
 use m3_io::cgroup::cpu_quota;
 use m3_io::descriptors::DescriptorShares;
@@ -24,6 +25,8 @@ pub enum SettingsError {
     NoCpu,
     #[error(transparent)]
     Web(#[from] WebError),
+    #[error(transparent)]
+    Site(#[from] SiteError),
 }
 
 /// The validated settings of a node.
@@ -68,6 +71,7 @@ impl Settings {
         if !config.backup.to.is_empty() {
             m3_backup::check_destination(&config.data_dir, &config.backup.to)?;
         }
+        remotes::check_files(&config.sites)?;
         let seed = RandomState::new().hash_one(());
         let within_quota = || runtime::within_quota(&runtime::affinity(), cpu_quota(), seed);
         let cpus = config.cores.clone().unwrap_or_else(within_quota);

@@ -37,6 +37,13 @@ pub const TEXT: &str = "text/plain; charset=utf-8";
 /// The content type of the text exposition.
 pub const EXPOSITION: &str = "text/plain; version=0.0.4; charset=utf-8";
 
+/// The content type of the requests and responses of `/api/v1/fragment`.
+pub const FRAGMENTS: &str = "application/vnd.m3ring.fragments";
+
+/// Warnings of a remote read that are sent to another site, each in a header.
+const WARNING_HEADERS_MAX: usize = 16;
+/// Bytes of such a warning.
+const WARNING_BYTES_MAX: usize = 1 << 10;
 /// Bytes of an error's text. An error quotes the invalid input, which may be a megabyte.
 const ERROR_BYTES_MAX: usize = 8 << 10;
 
@@ -88,6 +95,8 @@ pub struct ReplyFormat {
     timeout: Option<Duration>,
     limits: FetchLimits,
     truncate: Option<u64>,
+    /// Whether the request may come from another site.
+    is_local: bool,
     json: bool,
     exposition: Exposition,
 }
@@ -120,6 +129,7 @@ impl ReplyFormat {
         self.timeout = Some(options.timeout);
         self.limits = options.limits.clone();
         self.truncate = options.truncate;
+        self.is_local = options.is_local;
     }
 
     #[must_use]
@@ -174,7 +184,16 @@ impl ReplyFormat {
             Reply::Exemplars { series, notes } => {
                 self.ok(value::exemplars(&series, &notes), &notes)
             }
-            Reply::RemoteRead { results, notes } => self.remote_read(results, &notes),
+            Reply::RemoteRead { results, notes } => {
+                let mut response = self.remote_read(results, &notes);
+                self.push_warnings(&mut response, &notes);
+                response
+            }
+            Reply::Partials { bytes, notes } => {
+                let mut response = Response::with_body(200, FRAGMENTS, bytes);
+                self.push_cost(&mut response, &notes);
+                response
+            }
             Reply::Exposition { samples, notes } => {
                 let page = self.exposition.page(&samples);
                 let mut response = Response::with_body(200, self.exposition.content_type(), page);
@@ -320,6 +339,14 @@ impl ReplyFormat {
         response.push_header("Content-Encoding", "snappy");
         self.push_cost(&mut response, notes);
         response
+    }
+
+    /// Sends another site the warnings of a remote read, whose body has no place for them.
+    fn push_warnings(&self, response: &mut Response, notes: &Notes) {
+        for text in notes.warnings.iter().filter(|_| self.is_local).take(WARNING_HEADERS_MAX) {
+            let kept = &text[..text.floor_char_boundary(WARNING_BYTES_MAX)];
+            response.push_header("M3-Warnings", kept.to_owned());
+        }
     }
 
     fn ok(&self, body: String, notes: &Notes) -> Response {

@@ -80,8 +80,10 @@ impl HttpHandler {
     }
 
     async fn run_call(&self, call: Call, request: &Request) -> Result<Reply, ApiError> {
-        let is_cancelable =
-            matches!(call, Call::Query(_) | Call::QueryRange(_) | Call::RemoteRead(_));
+        let is_cancelable = matches!(
+            call,
+            Call::Query(_) | Call::QueryRange(_) | Call::RemoteRead(_) | Call::Fragments(_)
+        );
         let is_write = matches!(call, Call::Write(_));
         let handled = pin!(self.calls.handle(call, &request.body));
         let handled = panics::catch_future(handled);

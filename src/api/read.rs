@@ -165,6 +165,16 @@ impl CallHandler {
         });
         Ok(Reply::RemoteRead { results: results.collect(), notes: notes_of(notes) })
     }
+
+    pub(super) async fn fragments(
+        &self,
+        options: QueryOptions,
+        body: &[u8],
+    ) -> Result<Reply, ApiError> {
+        let evaluated = self.coordinator.engine.evaluate_fragments(body, &fetch_of(options)).await;
+        let (bytes, notes) = evaluated.map_err(reject)?;
+        Ok(Reply::Partials { bytes, notes: notes_of(notes) })
+    }
 }
 
 fn stats_of(cost: &QueryCost) -> QueryStats {
@@ -204,7 +214,7 @@ pub(super) fn fetch_of(options: QueryOptions) -> FetchOptions {
         require_exhaustive: limits.require_exhaustive,
         require_no_wait: limits.require_no_wait,
         is_own: false,
-        fans_out: true,
+        fans_out: !options.is_local,
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::error::reject_write;
 use super::exemplars::StoredExemplars;
-use super::{CallHandler, HalfStored};
+use super::{CallHandler, HalfStored, not_ready};
 use crate::message::NodeMessage;
 use m3_coordinator::Routed;
 use m3_dbnode::request::{Destination, Origin, WriteResponse};
@@ -22,6 +22,13 @@ const LARGE_BODIES_MANY: usize = 8;
 impl CallHandler {
     /// Stores the samples of `body`.
     pub(super) async fn write(&self, call: &WriteCall, body: &[u8]) -> Result<Reply, ApiError> {
+        if !self.accepts_writes {
+            // With this status a sender keeps its samples until its URL is corrected.
+            return Err(not_ready(
+                "coordinator.filter.write rejects writes on this node: send them to another one, \
+                 or set it to local_only",
+            ));
+        }
         let begun = time::now();
         let admitted = self.coordinator.writer.admit_write(call.options.storage.as_ref()).await;
         let namespace = admitted.map_err(reject_write)?;

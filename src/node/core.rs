@@ -12,9 +12,11 @@ use crate::access::{Access, Rules};
 use crate::api::CallHandler;
 use crate::api::handler::HttpHandler;
 use crate::backup::BackupStats;
+use crate::config::SitesConfig;
 use crate::families::Families;
 use crate::lines::Lines;
 use crate::message::NodeMessage;
+use crate::remotes;
 use crate::settings::Settings;
 use crate::shared::Shared;
 use crate::telemetry::CoreStats;
@@ -71,6 +73,7 @@ pub(super) async fn run(id: CoreId, plan: CorePlan) -> Result<(), StartError> {
     let data = Rc::new(plan.data);
     let queries = Arc::clone(&shared.queries);
     let coordinator = Rc::new(Coordinator::new(Rc::clone(&node), data, queries, fingerprints));
+    connect_sites(&coordinator, &shared.settings.config.sites);
     let (access, tls) = access_of(&plan.shared.settings, id);
     let of_calls = Arc::clone(&shared);
     let calls =
@@ -112,6 +115,9 @@ pub(super) async fn run(id: CoreId, plan: CorePlan) -> Result<(), StartError> {
     let limits = ServerLimits { drain_timeout: DRAIN, connections, ..http };
     let budget = plan.shared.storage.memory.budget();
     core.listen(plan.api_addr, limits, &api, Listener::Api, budget)?;
+    if let Some(addr) = plan.sites_addr {
+        core.listen(addr, limits, &api, Listener::Sites, budget)?;
+    }
     core.lines.listen(plan.lines_addr, &core.stop, &core.served)?;
     plan.packets.iter().for_each(UdpReservation::release);
     let node = Rc::clone(&core.node);
@@ -129,6 +135,13 @@ pub(super) async fn run(id: CoreId, plan: CorePlan) -> Result<(), StartError> {
     }
     core.serve(begun.early).await;
     Ok(())
+}
+
+/// Gives a core's coordinator its clients of other sites.
+fn connect_sites(coordinator: &Rc<Coordinator>, sites: &SitesConfig) {
+    if let Some(remotes) = remotes::remotes(sites) {
+        coordinator.set_remotes(remotes);
+    }
 }
 
 /// The settings of a core's HTTP routes.
@@ -214,7 +227,7 @@ impl Core {
         let socket = TcpListener::bind(addr, options)?;
         let socket = socket.with_tls(self.tls.clone());
         let stats = match listener {
-            Listener::Api => Rc::clone(&self.api_stats),
+            Listener::Api | Listener::Sites => Rc::clone(&self.api_stats),
             Listener::Metrics | Listener::Aggregator => Rc::clone(&self.metrics_stats),
         };
         let (api, calls) = (Rc::clone(api), Rc::clone(&self.calls));

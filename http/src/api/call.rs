@@ -77,6 +77,9 @@ pub enum Call {
     Find(FindCall),
     /// Remote read. Returns [`Reply::RemoteRead`].
     RemoteRead(RemoteReadCall),
+    /// The fragments of another site's query, which are in the request's body. Returns
+    /// [`Reply::Partials`].
+    Fragments(QueryOptions),
     /// Whether the process is alive. Returns [`Reply::Health`].
     Health,
     /// Which namespaces are ready. Returns [`Reply::Ready`].
@@ -261,6 +264,8 @@ pub struct WriteOptions {
     pub storage: Option<StorageRestriction>,
     /// `M3-Write-Type: aggregate`: skip the unaggregated write.
     pub aggregate_only: bool,
+    /// `M3-Forwarded: true`: another site forwards the samples.
+    pub is_forwarded: bool,
 }
 
 /// An instant query.
@@ -456,6 +461,8 @@ pub struct QueryOptions {
     pub trace: bool,
     /// Whether to bypass the query cache (`nocache=1`, as in VictoriaMetrics).
     pub nocache: bool,
+    /// `M3-Fanout: none`: no other site is asked.
+    pub is_local: bool,
     /// The query's origin, for query lists and the slow query log.
     pub source: QuerySource,
 }

@@ -73,7 +73,21 @@ pub fn query_options(
         },
         trace: is_set(request, "trace")? || is_set(request, "explain")?,
         nocache: is_set(request, "nocache")?,
+        is_local: is_local(request)?,
         source: source_of(request),
+    })
+}
+
+/// Whether any `M3-Fanout` header forbids asking other sites.
+fn is_local(request: &Request) -> Result<bool, ApiError> {
+    let given = request.headers.iter().filter(|(name, _)| name.eq_ignore_ascii_case("m3-fanout"));
+    given.map(|(_, value)| value).try_fold(false, |is_local, value| match value {
+        "" => Ok(is_local),
+        "none" => Ok(true),
+        other => Err(ApiError::bad_data(format!(
+            "unknown M3-Fanout {}: send none for this site's data alone, or leave the header out",
+            quote(other)
+        ))),
     })
 }
 
@@ -156,7 +170,8 @@ pub fn write_options(request: &Request) -> Result<WriteOptions, ApiError> {
             return Err(ApiError::bad_data(format!("unrecognized write type: {other}")));
         }
     };
-    Ok(WriteOptions { storage: write_storage(request)?, aggregate_only })
+    let is_forwarded = request.headers.get("m3-forwarded") == Some("true");
+    Ok(WriteOptions { storage: write_storage(request)?, aggregate_only, is_forwarded })
 }
 
 /// Which namespace a write goes to. M3 names the types differently here than for queries, and

@@ -50,6 +50,11 @@ pub enum Reply {
         results: Vec<ReadResult>,
         notes: Notes,
     },
+    /// The encoded results of another site's fragments.
+    Partials {
+        bytes: Vec<u8>,
+        notes: Notes,
+    },
     /// Samples in an exposition format, for Prometheus to scrape.
     Exposition {
         /// The samples, sorted by metric name.

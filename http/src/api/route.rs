@@ -42,6 +42,8 @@ pub enum Listener {
     Metrics,
     /// Port 6001: what M3's aggregator serves to operators.
     Aggregator,
+    /// Port 7202: reads of this site's data alone, for other sites.
+    Sites,
 }
 
 /// The router of one core.
@@ -67,6 +69,9 @@ impl Api {
     /// Finds the route of `request` and parses its parameters. A write's body stays in the request;
     /// an admin call takes it.
     pub fn route(&self, listener: Listener, request: &mut Request, now: Timestamp) -> Routed {
+        if listener == Listener::Sites {
+            request.headers.push("m3-fanout", b"none");
+        }
         let path = std::mem::take(&mut request.path);
         let routed = match table::find(listener, &path, request.method) {
             Ok((kind, target)) => {
@@ -171,16 +176,7 @@ impl Api {
                 Ok(Call::Search(call))
             }
             Kind::Find(sought) => self.find(sought, request, now),
-            Kind::RemoteRead => {
-                // The body is protobuf whatever the content type: curl declares it as a form.
-                let limit = READ_REQUEST_BYTES_MAX.min(self.settings.body_decoded_bytes_max);
-                self.inflate(request, limit)?;
-                let options = self.fetch_options(request, None, LimitParam::Fetch)?;
-                shape.follow(&options);
-                let call = calls::remote_read(request, now, options, limit)?;
-                shape.is_streamed = call.is_streamed;
-                Ok(Call::RemoteRead(call))
-            }
+            Kind::RemoteRead | Kind::Fragments => self.binary_read(kind, request, now, shape),
             Kind::Status(endpoint) => self.status(endpoint, request, now),
             Kind::Federate => {
                 let options = self.query_options(request, None, LimitParam::Fetch)?;
@@ -203,6 +199,27 @@ impl Api {
             Kind::Aggregator(endpoint) => Ok(aggregator::call(endpoint, request.method)),
             _ => Ok(self.plain(kind)),
         }
+    }
+
+    /// Parses a remote read, or another site's fragments. The body is never a form, although curl
+    /// declares it as one.
+    fn binary_read(
+        &self,
+        kind: Kind,
+        request: &mut Request,
+        now: Timestamp,
+        shape: &mut ReplyFormat,
+    ) -> Result<Call, ApiError> {
+        let limit = READ_REQUEST_BYTES_MAX.min(self.settings.body_decoded_bytes_max);
+        self.inflate(request, limit)?;
+        let options = self.fetch_options(request, None, LimitParam::Fetch)?;
+        shape.follow(&options);
+        if kind == Kind::Fragments {
+            return Ok(Call::Fragments(QueryOptions { is_local: true, ..options }));
+        }
+        let call = calls::remote_read(request, now, options, limit)?;
+        shape.is_streamed = call.is_streamed;
+        Ok(Call::RemoteRead(call))
     }
 
     fn admin(

@@ -58,6 +58,7 @@ pub(super) fn flush_logs(settings: &Settings) -> Result<Flushed, FoundError> {
         lines_addr: LineAddresses::default(),
         packets: Arc::default(),
         aggregator_addr: None,
+        sites_addr: None,
         node_addr: None,
         port,
         data,

@@ -31,6 +31,7 @@ pub(super) enum Kind {
     Search,
     Find(FindKind),
     RemoteRead,
+    Fragments,
     Exemplars,
     Health,
     Ready,
@@ -83,6 +84,25 @@ impl Kind {
         )
     }
 
+    /// Whether the listener for other sites has the route: it reads series, or is a probe.
+    const fn is_for_sites(self) -> bool {
+        matches!(
+            self,
+            Self::Query
+                | Self::QueryRange
+                | Self::Labels
+                | Self::LabelValues
+                | Self::Series
+                | Self::Search
+                | Self::RemoteRead
+                | Self::Fragments
+                | Self::Health
+                | Self::Ready
+                | Self::Alive
+                | Self::ReadyText
+        )
+    }
+
     /// Whether a user with a tenant restriction may call this: the response is limited to the
     /// tenant, or reveals nothing about any.
     pub(super) const fn allows_tenants(self) -> bool {
@@ -104,6 +124,7 @@ impl Kind {
             | Self::Search
             | Self::Find(_)
             | Self::RemoteRead
+            | Self::Fragments
             | Self::Exemplars
             | Self::Federate
             | Self::Metadata => true,
@@ -238,6 +259,7 @@ static TABLE: &[Entry] = &[
     prefixed("/api/v1/search/label_values", GET_POST, READ, Kind::Find(FindKind::LabelValues)),
     entry("/api/v1/prom/remote/read", GET_POST, READ, Kind::RemoteRead),
     prefixed("/api/v1/read", GET_POST, READ, Kind::RemoteRead),
+    prefixed("/api/v1/fragment", POST, READ, Kind::Fragments),
     prefixed("/api/v1/query_exemplars", GET_POST, READ, Kind::Exemplars),
     prefixed("/api/v1/format_query", GET_POST, READ, Kind::Syntax(SyntaxView::Text)),
     prefixed("/api/v1/parse_query", GET_POST, READ, Kind::Syntax(SyntaxView::Tree)),
@@ -447,13 +469,16 @@ pub(super) fn find(
     method: Method,
 ) -> Result<(Kind, Target<'_>), ApiError> {
     let table = match listener {
-        Listener::Api => TABLE,
+        Listener::Api | Listener::Sites => TABLE,
         Listener::Metrics => METRICS_TABLE,
         Listener::Aggregator => AGGREGATOR_TABLE,
     };
     let (engine, rest) = split_prefix(path);
     for entry in table.iter().filter(|entry| engine.is_none() || entry.prefixed) {
         let Some(id) = match_path(entry.path, rest) else { continue };
+        if listener == Listener::Sites && !entry.kind.is_for_sites() {
+            break;
+        }
         check_method(entry.methods, method, path)?;
         return Ok((
             entry.kind,
@@ -470,6 +495,12 @@ pub(super) fn find(
             }
             None => find_placement(path, method),
         };
+    }
+    if listener == Listener::Sites {
+        return Err(ApiError::not_found(
+            "no such endpoint on coordinator.rpc.listenAddress, which only serves reads: use the \
+             port of the HTTP API",
+        ));
     }
     Err(no_route(path))
 }
