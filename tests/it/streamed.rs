@@ -218,7 +218,7 @@ fn next_sum(sum: &mut Xor, is_first: bool, bits: &mut Bits<'_>) -> f64 {
 }
 
 /// CRC-32C, bit by bit.
-fn checksum(bytes: &[u8]) -> u32 {
+pub(crate) fn checksum(bytes: &[u8]) -> u32 {
     !bytes.iter().fold(!0, |sum, byte| {
         (0..8).fold(sum ^ u32::from(*byte), |sum, _| (sum >> 1) ^ ((sum & 1) * 0x82f6_3b78))
     })
@@ -230,8 +230,19 @@ fn fields(message: &[u8]) -> Vec<(u64, Value<'_>)> {
     std::iter::from_fn(next).collect()
 }
 
-/// The series of each query, put together from the frames of a stream.
-fn decode(mut stream: &[u8], queries: usize) -> Vec<Vec<Series>> {
+/// The series of each query, put together from the frames of a stream. The decoder with which the
+/// node reads other sites must find the same.
+fn decode(stream: &[u8], queries: usize) -> Vec<Vec<Series>> {
+    let mut of_node = vec![Vec::new(); queries];
+    for (query, series) in m3_fuzz::remote_chunks::decode(stream, usize::MAX).unwrap() {
+        of_node[query as usize].push(series);
+    }
+    let results = decode_independently(stream, queries);
+    assert_same(&of_node, &results, "both decoders");
+    results
+}
+
+fn decode_independently(mut stream: &[u8], queries: usize) -> Vec<Vec<Series>> {
     let mut results = vec![Vec::<Series>::new(); queries];
     while !stream.is_empty() {
         let len = m3_metric::labels::read_varint(&mut stream).unwrap() as usize;

@@ -14,7 +14,7 @@ const NOW: Timestamp = Timestamp(1_800_000_000_000_000_000);
 /// Reads `data` as a request to both listeners.
 pub fn run(data: &[u8]) {
     let Ok(Some(len)) = Scanner::default().scan(data, limits::HEAD_BYTES_MAX) else { return };
-    for listener in [Listener::Api, Listener::Metrics, Listener::Aggregator] {
+    for listener in [Listener::Api, Listener::Metrics, Listener::Aggregator, Listener::Sites] {
         let mut request = Request::default();
         if parse(&data[..len], BODY_MAX, &mut request).is_err() {
             return;

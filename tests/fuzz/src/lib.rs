@@ -20,6 +20,7 @@ pub mod cut;
 mod decoded;
 pub mod fragment;
 pub mod http_head;
+pub mod http_response;
 pub mod influx;
 pub mod json_write;
 pub mod m3msg;
@@ -33,6 +34,7 @@ pub mod prometheus_text;
 pub mod promql;
 pub mod promql_eval;
 pub mod regex;
+pub mod remote_chunks;
 pub mod remote_read;
 pub mod remote_write;
 pub mod remote_write2;
@@ -55,6 +57,7 @@ pub const TARGETS: &[Target] = &[
     ("commitlog", commitlog::run),
     ("fragment", fragment::run),
     ("http_head", http_head::run),
+    ("http_response", http_response::run),
     ("influx", influx::run),
     ("json_write", json_write::run),
     ("m3msg", m3msg::run),
@@ -68,6 +71,7 @@ pub const TARGETS: &[Target] = &[
     ("promql", promql::run),
     ("promql_eval", promql_eval::run),
     ("regex", regex::run),
+    ("remote_chunks", remote_chunks::run),
     ("remote_read", remote_read::run),
     ("remote_write", remote_write::run),
     ("remote_write2", remote_write2::run),
