@@ -262,7 +262,7 @@ impl LineStore {
         let namespace = self.admit(storage).await.inspect_err(|_| batch.clear())?;
         let origin = if storage.is_some() { Origin::Direct } else { Origin::Client };
         let spare = Cell::new(None);
-        let to = Destination { namespace, origin };
+        let to = Destination::new(namespace, origin);
         let recycle = |batch| spare.set(Some(batch));
         let outcome = self.coordinator.writer.write(to, std::mem::take(batch), recycle).await;
         *batch = spare.take().unwrap_or_default();

@@ -16,6 +16,7 @@ mod control_plane;
 mod core;
 mod election;
 mod error;
+mod forward;
 mod found;
 mod freeing;
 mod grace_period;

@@ -39,7 +39,7 @@ fn store(criterion: &mut Criterion) {
         begun.push(*sample);
         begun.note_details(Details::begun(NOW_MS - 1_000_000));
     }
-    let to = Destination { namespace: NamespaceId(0), origin: Origin::Client };
+    let to = Destination::new(NamespaceId(0), Origin::Client);
     let mut group = criterion.benchmark_group("store samples");
     for (name, samples) in [("by ordinal", samples), ("with start timestamps", begun)] {
         let request = StoreSamples { to, samples, buffer: Arc::default() };

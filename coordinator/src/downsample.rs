@@ -15,9 +15,12 @@ mod poll;
 mod status;
 mod stored;
 mod switch;
+mod turn;
 mod written_values;
 
+pub(crate) use status::Schedule;
 pub use status::{ResolutionStats, Standing, WindowStats, WindowStatuses};
+pub(crate) use turn::Turn;
 
 use crate::cluster::ClusterCell;
 use crate::fetch::Fetcher;

@@ -1,8 +1,226 @@
 //! Write forwarding, with storage as its queue (decision 0045).
+//!
+//! A target has windows as a resolution of [`crate::downsample`] has, with a leader, a turn and a
+//! progress of its own. The [`leader`] has the late samples sent that replicas have noted, and then
+//! the next windows. The cores that read them encode them as a [`batch`] of requests, and [`send`]
+//! these to the [`target`].
+//!
+//! Invariant: progress moves, and notes are dropped, only when the target has responded to every
+//! request for their samples.
 
+mod batch;
+mod leader;
+mod send;
+mod shadow;
 mod target;
 
+pub use batch::Encoding;
 pub use target::{
     Backoff, ForwardSettings, ForwardTarget, SendError, Sending, Shadow, ShadowHash,
     TargetSettings, TargetStats,
 };
+
+use crate::downsample::{Schedule, WindowEvaluator, WindowStatuses};
+use crate::fetch::Fetcher;
+use crate::message::forward::ForwardMessage;
+use crate::rpc::WindowStatus;
+use batch::Batch;
+use m3_dbnode::downsample::Progress;
+use m3_dbnode::error::FetchError;
+use m3_dbnode::forward::{TargetId, target_id};
+use m3_dbnode::request::{CoreRequest, ForwardSamples};
+use m3_io::{Gone, time};
+use m3_metric::Span;
+use send::Sender;
+use std::cell::{Cell, OnceCell};
+use std::rc::Rc;
+use std::time::Duration;
+
+/// The requests of one core to one target at once, unless the settings have a limit.
+const REQUESTS_AT_ONCE: usize = 8;
+/// A range whose requests take too much memory is read in so many parts.
+const PARTS_OF_A_RANGE: i64 = 4;
+
+/// One core's part in write forwarding.
+pub struct Forwarder {
+    fetcher: Rc<Fetcher>,
+    windows: Rc<WindowEvaluator>,
+    targets: OnceCell<Vec<Rc<Target>>>,
+    interval: Cell<Span>,
+}
+
+/// A target, on one core.
+pub struct Target {
+    pub id: TargetId,
+    sender: Rc<Sender>,
+    /// On core 0: the status of the target's windows, under their length.
+    statuses: WindowStatuses,
+    /// On core 0: how many windows the next job may have.
+    windows_at_once: Cell<i64>,
+}
+
+impl Target {
+    #[must_use]
+    pub fn name(&self) -> &str {
+        &self.sender.settings.name
+    }
+}
+
+impl Forwarder {
+    pub(crate) const fn new(fetcher: Rc<Fetcher>, windows: Rc<WindowEvaluator>) -> Self {
+        Self { fetcher, windows, targets: OnceCell::new(), interval: Cell::new(Span(1)) }
+    }
+
+    /// Sets the targets, once and before the first write. `clients` has one for each of them.
+    pub async fn set_targets(
+        &self,
+        settings: &ForwardSettings,
+        clients: Vec<Rc<dyn ForwardTarget>>,
+        encoding: Encoding,
+    ) {
+        self.interval.set(Span::from_ms((settings.interval.as_millis() as i64).max(1)));
+        let concurrency = match settings.concurrency_max {
+            0 => REQUESTS_AT_ONCE,
+            most => (most / self.fetcher.port.peers().len()).max(1),
+        };
+        let target = |(own, client): (&TargetSettings, _)| {
+            let sender = Sender::new(own.clone(), client, encoding, settings.backoff, concurrency);
+            Rc::new(Target {
+                id: target_id(&own.name),
+                sender: Rc::new(sender),
+                statuses: self.windows.statuses.with_same_standing(),
+                windows_at_once: Cell::new(1),
+            })
+        };
+        let all = || settings.targets.iter().zip(clients).map(target).collect();
+        let ids: Vec<_> = self.targets.get_or_init(all).iter().map(|target| target.id).collect();
+        self.fetcher.node.windows.set_targets(&ids, self.interval()).await;
+    }
+
+    /// The targets, in the order of the configuration.
+    #[must_use]
+    pub fn targets(&self) -> &[Rc<Target>] {
+        self.targets.get().map(Vec::as_slice).unwrap_or_default()
+    }
+
+    /// The length of a window, and how long it waits for samples after its end.
+    #[must_use]
+    pub const fn interval(&self) -> Span {
+        self.interval.get()
+    }
+
+    /// What this core knows of each target.
+    #[must_use]
+    pub fn stats(&self) -> Vec<TargetStats> {
+        let stats = |target: &Rc<Target>| TargetStats {
+            forwarded_until_ns: self.progress(target).map(|progress| progress.until_ns),
+            ..target.sender.stats()
+        };
+        self.targets().iter().map(stats).collect()
+    }
+
+    /// How far a target's windows are sent, as far as core 0 has heard.
+    #[must_use]
+    pub fn progress(&self, target: &Target) -> Option<Progress> {
+        target.statuses.progress(self.interval())
+    }
+
+    /// Starts from the progress that the disk has. On core 0.
+    pub fn set_recorded(&self, target: &Target, recorded: Progress) {
+        target.statuses.set_closed(self.interval(), i64::MIN, i64::MIN, recorded);
+    }
+
+    /// Has all cores close the windows that end by `until_ns`.
+    pub async fn close(&self, until_ns: i64) -> Result<(), Gone> {
+        let message = |back| ForwardMessage::Close(until_ns, back).into();
+        self.fetcher.port.call_all(message).await.map(drop)
+    }
+
+    /// As [`WindowStatuses::set_closed`], for all targets.
+    pub fn set_closed(&self, closed_ns: i64, due_ns: i64) {
+        for target in self.targets() {
+            if let Some(progress) = self.progress(target) {
+                target.statuses.set_closed(self.interval(), closed_ns, due_ns, progress);
+            }
+        }
+    }
+
+    /// Adopts the progress of the other nodes. On core 0.
+    pub(crate) async fn poll_all(&self) {
+        for target in self.targets() {
+            let _ = self.schedule(target).poll().await;
+        }
+    }
+
+    fn schedule<'a>(&'a self, target: &'a Target) -> Schedule<'a> {
+        let (fetcher, statuses) = (&*self.fetcher, &target.statuses);
+        Schedule { fetcher, statuses, resolution: self.interval(), target: Some(target.id) }
+    }
+
+    fn target(&self, id: TargetId) -> Option<&Target> {
+        self.targets().iter().map(Rc::as_ref).find(|target| target.id == id)
+    }
+
+    fn status(&self, id: TargetId) -> Option<WindowStatus> {
+        self.schedule(self.target(id)?).status()
+    }
+
+    /// Handles a message of another core.
+    pub(crate) async fn handle(&self, message: ForwardMessage) {
+        let windows = &self.fetcher.node.windows;
+        match message {
+            ForwardMessage::Close(until_ns, back) => {
+                windows.close_for_targets(until_ns);
+                self.wait_for_journal().await;
+                back.send(());
+            }
+            ForwardMessage::Send(pending) => {
+                let sent = Box::pin(self.send_samples(&pending)).await;
+                pending.reply.send(sent);
+            }
+            ForwardMessage::Late(request, back) => {
+                let sets = windows.handle_late_samples(request).await;
+                self.wait_for_journal().await;
+                back.send(sets);
+            }
+            ForwardMessage::Status(id, back) => back.send(self.status(id)),
+        }
+    }
+
+    /// A digest read shows only the journal, and has to show every sample that was stored before
+    /// its window was closed or its note was taken.
+    async fn wait_for_journal(&self) {
+        if let Some(cluster) = self.fetcher.cluster.get() {
+            cluster.journal.wait_for_stored().await;
+        }
+    }
+
+    /// Sends this core's samples of a request, the earliest first. Returns how many there were.
+    async fn send_samples(&self, pending: &CoreRequest<ForwardSamples>) -> Result<u64, FetchError> {
+        let (request, node, interval_ns) =
+            (&pending.request, &self.fetcher.node, self.interval().0);
+        let unknown = || FetchError::Limit("the node has no such forwarding target".to_owned());
+        let sender = &self.target(request.target).ok_or_else(unknown)?.sender;
+        let (mut from_ns, last_ns) = request.read.reach.range_ns;
+        let (mut span_ns, mut count) = (last_ns.saturating_sub(from_ns).saturating_add(1), 0);
+        while from_ns <= last_ns && from_ns < i64::MAX {
+            let range_ns = (from_ns, last_ns.min(from_ns.saturating_add(span_ns - 1)));
+            let new = || Batch::new(sender.encoding, sender.settings.shadow);
+            let read =
+                node.windows.read_for_target(pending, (range_ns, span_ns > interval_ns), new);
+            let Some(batch) = read.await? else {
+                span_ns = (span_ns / PARTS_OF_A_RANGE / interval_ns).max(1) * interval_ns;
+                continue;
+            };
+            let chains = batch.finish();
+            count += chains.iter().flatten().map(|request| request.samples).sum::<u64>();
+            let early_ns = request.not_before_ns.saturating_sub(node.now_ns()).min(interval_ns);
+            if early_ns > 0 && !chains.is_empty() {
+                time::sleep(Duration::from_nanos(early_ns.unsigned_abs())).await;
+            }
+            sender.send_all(chains, || pending.reply.is_abandoned()).await?;
+            from_ns = range_ns.1.saturating_add(1);
+        }
+        Ok(count)
+    }
+}

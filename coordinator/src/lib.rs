@@ -39,6 +39,7 @@ pub use write::{Routed, Writer};
 
 use cluster::{Cluster, ClusterCell, Membership};
 use fetch::Fetcher;
+use forward::Forwarder;
 use inventory::Inventory;
 use m3_dbnode::DbNode;
 use m3_dbnode::catalog::Catalog;
@@ -68,6 +69,7 @@ pub struct Coordinator {
     pub deleter: Deleter,
     pub windows: Rc<WindowEvaluator>,
     fetcher: Rc<Fetcher>,
+    pub forwarder: Rc<Forwarder>,
     node: Rc<DbNode>,
     port: Rc<Port<Message>>,
     shared: Arc<Shared>,
@@ -99,11 +101,13 @@ impl Coordinator {
             Writer::new(node.clone(), port.clone(), shared.clone(), fingerprints, cluster.clone());
         let writer = Rc::new(writer);
         let engine = Rc::new(QueryEngine::new(fetcher.clone(), Rc::clone(&stats)));
+        let windows = Rc::new(WindowEvaluator::new(writer.clone(), fetcher.clone()));
         Self {
             searcher: Searcher::new(fetcher.clone()),
             inventory: Inventory { node: node.clone(), port: port.clone(), shared: shared.clone() },
             deleter: Deleter::new(fetcher.clone()),
-            windows: Rc::new(WindowEvaluator::new(writer.clone(), fetcher.clone())),
+            forwarder: Rc::new(Forwarder::new(fetcher.clone(), windows.clone())),
+            windows,
             queries: Queries::new(port.core(), shared.query.logged_after),
             replica: OnceCell::new(),
             writer,
@@ -126,7 +130,8 @@ impl Coordinator {
         let new = || Rc::new(Cluster::new(membership, own, Arc::clone(&self.shared)));
         let cluster = self.cluster.get_or_init(new);
         let (writer, windows) = (Rc::clone(&self.writer), Rc::clone(&self.windows));
-        self.replica.get_or_init(|| Rc::new(Replica::new(Rc::clone(cluster), writer, windows)));
+        let new = || Replica::new(Rc::clone(cluster), writer, windows, Rc::clone(&self.forwarder));
+        self.replica.get_or_init(|| Rc::new(new()));
     }
 
     /// Sets the other sites that reads fan out to. Only the first call has an effect.

@@ -4,6 +4,7 @@
 //! If an inbox is full, the sender waits, so back-pressure reaches the client's socket; no message
 //! is dropped. Every message carries its reply channel.
 
+pub mod forward;
 pub mod replica;
 pub mod windows;
 
@@ -11,6 +12,7 @@ use crate::CoordinatorError;
 use crate::queries::TrackerRequest;
 use crate::rpc::WriteHeader;
 use crate::usage::Uses;
+use forward::ForwardMessage;
 use m3_dbnode::error::DeleteError;
 use m3_dbnode::request::{
     CoreRequest, EraseJob, EvaluateFragment, FindExemplars, LateRequest, LateResponse, ReadRaw,
@@ -30,6 +32,8 @@ use windows::WindowsMessage;
 pub enum Message {
     /// Store a share of a batch. With a header, the core also enters it in its journal for peers.
     Write(WriteJob, Option<WriteHeader>),
+    /// Do a part of write forwarding.
+    Forward(Box<ForwardMessage>),
     /// Do a part of anti-entropy, of a bootstrap or of a digest read.
     Replica(ReplicaMessage),
     /// Store exemplars of series that the receiving core owns. The response is how many of them are

@@ -29,6 +29,7 @@ pub use repair::RepairOptions;
 use crate::cluster::Cluster;
 use crate::cluster::peers::SavedPosition;
 use crate::downsample::WindowEvaluator;
+use crate::forward::Forwarder;
 use crate::read::Reader;
 use crate::write::Writer;
 use m3_dbnode::DbNode;
@@ -81,6 +82,7 @@ pub struct Replica {
     reader: Reader,
     writer: Rc<Writer>,
     windows: Rc<WindowEvaluator>,
+    forwarder: Rc<Forwarder>,
     node: Rc<DbNode>,
     joiner: join::Joiner,
     fetches: files::Fetches,
@@ -102,6 +104,7 @@ impl Replica {
         cluster: Rc<Cluster>,
         writer: Rc<Writer>,
         windows: Rc<WindowEvaluator>,
+        forwarder: Rc<Forwarder>,
     ) -> Self {
         let (joiner, fetches, rate_max, beyond_repair, stats) = Default::default();
         let (comparison, transfer) = (Semaphore::new(1), Semaphore::new(1));
@@ -111,6 +114,7 @@ impl Replica {
             reader,
             writer,
             windows,
+            forwarder,
             node,
             joiner,
             fetches,

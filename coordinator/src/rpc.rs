@@ -16,7 +16,8 @@ use legacy::V1;
 use m3_dbnode::replica::BlockList;
 use m3_dbnode::replica::files::FileOffer;
 use m3_dbnode::request::{
-    EvaluateFragment, FindExemplars, ReadRaw, ReadSeries, SearchLabels, StoreExemplars, SumWindows,
+    EvaluateFragment, FindExemplars, ForwardSamples, LateSamplesRequest, ReadRaw, ReadSeries,
+    SearchLabels, StoreExemplars, SumWindows,
 };
 use m3_dbnode::wire::{DataRequest, StoreSamples, read_results, write_results};
 use m3_io::{Gone, spawn};
@@ -88,6 +89,7 @@ table! {
         19: FindExemplars;
         22: ReadRaw;
         90: SumWindows;
+        94: ForwardSamples;
     }
     // Writes and deletions.
     20: StoreExemplars => ExemplarsStored;
@@ -114,6 +116,9 @@ table! {
     91: GetWindowStatus => Option<WindowStatus>;
     92: Recompute => Recomputed;
     93: GetLateWindows => LateWindows;
+    // Write forwarding.
+    95: GetTargetStatus => Option<WindowStatus>;
+    96: LateSamplesRequest => LateSampleSets;
     // StatsD.
     102: AggregateStatsd => StatsdRejections;
     103: GetStatsdStatus => StatsdStatus;

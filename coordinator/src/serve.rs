@@ -79,6 +79,9 @@ impl Coordinator {
             Message::Windows(request) => {
                 spawn(async move { coordinator.windows.handle_windows(*request).await })
             }
+            Message::Forward(message) => {
+                spawn(async move { coordinator.forwarder.handle(*message).await })
+            }
             Message::LateWindows(request, back) => {
                 spawn(async move { back.send(node.windows.handle_late(request).await) });
             }

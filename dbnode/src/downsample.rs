@@ -38,6 +38,7 @@ pub use recompute::{DirtyChanges, RecomputeBacklog};
 pub use record::DirtyRecord;
 pub use rollups::{RollupCombiner, StoredSums};
 pub use rules::{CarbonRules, Downsampling, Progress, WindowProgress};
+pub(crate) use spans::Spans;
 pub use values::WindowValues;
 
 use aggregated::AggregatedSeries;

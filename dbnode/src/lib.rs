@@ -9,6 +9,7 @@ pub mod catalog;
 pub mod cluster_time;
 pub mod downsample;
 pub mod error;
+pub mod forward;
 pub mod given_away;
 pub mod grace_period;
 pub mod memory;

@@ -7,6 +7,7 @@
 use crate::catalog::Source;
 use crate::downsample::{DirtyChanges, Lookback, RecomputeBacklog, WindowJob, WindowShares};
 use crate::error::{DeleteError, FetchError};
+use crate::forward::{SampleSet, TargetId};
 use crate::query_memory::QueryMemory;
 use crate::read_range::{ReadRange, range_ns};
 use crate::replica_merge::{RawSeries, SecondReplica};
@@ -73,6 +74,16 @@ pub enum Origin {
 pub struct Destination {
     pub namespace: NamespaceId,
     pub origin: Origin,
+    /// Whether the samples have been forwarded already, by another site or by other replicas. They
+    /// are not noted for forwarding if they are late, so that they do not go back and forth.
+    pub is_forwarded: bool,
+}
+
+impl Destination {
+    #[must_use]
+    pub const fn new(namespace: NamespaceId, origin: Origin) -> Self {
+        Self { namespace, origin, is_forwarded: false }
+    }
 }
 
 pub struct WriteJob {
@@ -118,6 +129,32 @@ pub struct SumWindows {
 
 impl Request for SumWindows {
     type Response = Result<WindowShares, FetchError>;
+}
+
+/// Send samples to a forwarding target. The response is their number.
+#[derive(Clone, Debug)]
+pub struct ForwardSamples {
+    pub target: TargetId,
+    /// The series and the range to read. Other replicas get the same request.
+    pub read: ReadRaw,
+    /// Which of those samples are sent.
+    pub samples: Arc<SampleSet>,
+    /// They are read at once, but not sent before this time.
+    pub not_before_ns: i64,
+}
+
+impl Request for ForwardSamples {
+    type Response = Result<u64, FetchError>;
+}
+
+/// Give a job the notes of a target's late samples and return those before `end_ns`, or drop them.
+#[derive(Clone, Copy, Debug)]
+pub struct LateSamplesRequest {
+    pub target: TargetId,
+    pub job: i64,
+    pub end_ns: i64,
+    /// Whether the job has sent the samples, so that the notes that it has taken are dropped.
+    pub are_sent: bool,
 }
 
 /// A request of core 0 about dirty windows: closed windows whose samples have changed.

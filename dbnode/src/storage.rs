@@ -25,6 +25,7 @@ mod exemplars;
 mod files;
 mod find;
 mod flush;
+mod forward_windows;
 mod free;
 pub mod inventory;
 mod late_windows;
@@ -48,6 +49,7 @@ pub use digests::Digests;
 pub use exemplars::Exemplars;
 pub use files::{BlockFiles, CorruptFile};
 pub use flush::{FlushManager, FlushOptions, FlushSetup, FlushStats};
+pub use forward_windows::SeriesSink;
 pub use read::Reads;
 pub use retention::{Retention, lacking_bytes, until};
 pub use scrub::Scrubber;
@@ -373,7 +375,7 @@ impl DbNode {
         part: SampleRange<'_>,
         buffer: &[u8],
     ) -> Option<StoreOutcome> {
-        let Destination { namespace, origin } = to;
+        let Destination { namespace, origin, .. } = to;
         let now_ns = self.state.now_ns();
         let mut stores = self.state.store.borrow_mut();
         let catalog = self.state.catalog.borrow();
@@ -393,6 +395,7 @@ impl DbNode {
         store.set_aggregate_mode(mode);
         let mut payload = self.state.log.pending();
         let mut written = store.write(part, buffer, &mut payload);
+        self.windows.note_for_targets((to, store), part.as_slice(), &written.learned);
         if store.volumes().is_replica() && self.may_lose_to_files(part, now_ns) {
             written.superseded_by = written.superseded_by.max(Some(0));
         }

@@ -12,8 +12,9 @@ use crate::memory::NoMemory;
 use crate::read_range::ReadRange;
 use crate::replica_merge::{RawSeries, RawSource};
 use crate::request::{
-    EvaluateFragment, FindExemplars, FragmentResponse, MetadataQuery, MetadataResponse, ReadRaw,
-    ReadSeries, Request, SearchLabels, SeriesRead, StoreExemplars, SumWindows,
+    EvaluateFragment, FindExemplars, ForwardSamples, FragmentResponse, LateSamplesRequest,
+    MetadataQuery, MetadataResponse, ReadRaw, ReadSeries, Request, SearchLabels, SeriesRead,
+    StoreExemplars, SumWindows,
 };
 use crate::trace::FragmentSteps;
 use m3_io::panics::Panicked;
@@ -79,7 +80,7 @@ macro_rules! self_contained {
 }
 
 self_contained!(SearchLabels, FindExemplars, StoreExemplars, StoreSamples);
-self_contained!(ReadSeries, ReadRaw, SumWindows);
+self_contained!(ReadSeries, ReadRaw, SumWindows, ForwardSamples);
 
 message!(EvaluateFragment {
     sources = 1, fragment = 2, series_max = 3, cut = 4, is_traced = 5, shards = 6,
@@ -93,6 +94,8 @@ message!(SearchLabels { namespace = 1, selectors = 2, start_ms = 3, end_ms = 4, 
 message!(FindExemplars { namespace = 1, selectors = 2, start_ms = 3, end_ms = 4 });
 message!(StoreExemplars { namespace = 1, late = 2, exemplars = 3, epoch = 4 });
 message!(SumWindows { window_job = 1, look = 2, read = 3, rules = 4, stamp_ms = 5 });
+message!(ForwardSamples { target = 1, read = 2, samples = 3, not_before_ns = 4 });
+message!(LateSamplesRequest { target = 1, job = 2, end_ns = 3, are_sent = 4 });
 
 record!(ReadRange { range_ns, resolutions_before, resolutions_after });
 record!(RawSeries { sources, warnings, deletions });

@@ -44,7 +44,7 @@ impl CallHandler {
             None if call.options.aggregate_only => Origin::AggregateOnly,
             None => Origin::Client,
         };
-        let response = self.read_and_write(Destination { namespace, origin }, call, body).await?;
+        let response = self.read_and_write(Destination::new(namespace, origin), call, body).await?;
         if let Some(panicked) = response.panicked {
             // The HTTP layer exits the node after this.
             let error = ApiError::internal(panicked.to_string());

@@ -9,6 +9,7 @@ mod deleted;
 mod documents;
 mod error;
 mod follow;
+mod forwarded;
 pub(super) mod founding;
 mod loss;
 mod membership;

@@ -16,19 +16,19 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// How often core 0 checks whether there is work.
-const CHECK_EVERY: Duration = Duration::from_millis(500);
+pub(super) const CHECK_EVERY: Duration = Duration::from_millis(500);
 /// This long after this node has closed a window, the others have closed it too.
-const CLOSED_WITHIN: Span = Span::from_s(1);
+pub(super) const CLOSED_WITHIN: Span = Span::from_s(1);
 /// How long a failure lasts before it is logged as a warning, and the pause between warnings.
 const WARN_AFTER: Duration = Duration::from_secs(30);
 
 /// Since when a task has been failing without a warning in the log.
 #[derive(Default)]
-struct FailureLog(Option<Monotonic>);
+pub(super) struct FailureLog(Option<Monotonic>);
 
 impl FailureLog {
     /// Logs a failure, and returns whether work was done.
-    fn note(&mut self, done: Result<bool, WindowsError>, what: &str) -> bool {
+    pub(super) fn note(&mut self, done: Result<bool, WindowsError>, what: &str) -> bool {
         match &done {
             Ok(true) => self.0 = None,
             Ok(false) => {}
@@ -45,7 +45,7 @@ impl FailureLog {
 }
 
 /// The end of the last window that has ended at `at_ns`.
-const fn last_end(resolution: Span, at_ns: i64) -> i64 {
+pub(super) const fn last_end(resolution: Span, at_ns: i64) -> i64 {
     at_ns - at_ns.rem_euclid(resolution.0)
 }
 

@@ -33,6 +33,7 @@ use m3_metric::{FingerprintKey, SeriesRef, Timestamp, WriteBatch};
 use std::borrow::Cow;
 pub use writer::WriteRequestWriter;
 
+pub mod forward;
 mod packed;
 mod strict;
 mod window;

@@ -71,6 +71,8 @@ pub(crate) struct Journal {
     last_sent: Cell<u64>,
     /// Held by the shares that are being stored, until they are in the journal.
     storing: RefCell<Epoch>,
+    /// Whether a task waits for the shares of an earlier epoch, and the end of that.
+    awaited: (Cell<bool>, Notify),
 }
 
 impl Journal {
@@ -91,10 +93,16 @@ impl Journal {
         self.added.notify_waiters();
     }
 
-    /// Waits until the shares that are being stored have their entries. One caller at a time.
+    /// Waits until the shares that are being stored have their entries. Must not be canceled.
     pub(crate) async fn wait_for_stored(&self) {
+        let (is_awaited, has_ended) = &self.awaited;
+        while is_awaited.replace(true) {
+            has_ended.notified().await;
+        }
         let stored = self.storing.borrow_mut().end();
         stored.await;
+        is_awaited.set(false);
+        has_ended.notify_waiters();
     }
 
     /// Whether the core has its own share of what a peer has stored.

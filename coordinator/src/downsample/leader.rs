@@ -1,31 +1,22 @@
-//! The downsampling leader's work: it has every shard summed up by one replica, which has or
-//! merges the samples of a majority as for a query, and its cores put the rollups together.
+//! The downsampling leader's work: in its [`Turn`] it has every shard summed up by one replica, and
+//! its cores put the rollups together.
 //!
 //! All values of a job are stamped with the time at which the job began. So a node that hung, and
 //! stores its values long after it read their samples, replaces nothing newer.
 
-use super::poll::Poll;
-use super::{WindowEvaluator, WindowStatuses};
-use crate::CoordinatorError;
-use crate::cluster::layout::Layout;
+use super::WindowEvaluator;
+use super::turn::Turn;
 use crate::fan_out::ToOwner;
 use crate::message::Message;
 use crate::message::windows::{WindowsError, WindowsMessage};
-use crate::read::{Reader, Sharded};
-use crate::request::FetchOptions;
-use crate::rpc::ReadError;
-use m3_cluster::topology::{ReadLevel, ReadPart, read_plan_for};
+use crate::read::Sharded;
 use m3_dbnode::catalog::{Catalog, Source};
-use m3_dbnode::downsample::{
-    Cover, Lookback, RollupShare, WINDOWS_AT_ONCE, WindowJob, WindowShares,
-};
+use m3_dbnode::downsample::{Cover, Lookback, RollupShare, WINDOWS_AT_ONCE, WindowJob};
 use m3_dbnode::replica::Period;
 use m3_dbnode::request::{CoreRequest, ReadRaw, SumWindows};
-use m3_io::{Either, Permit, oneshot, race, spawn_join, time};
+use m3_io::oneshot;
 use m3_metric::murmur3::murmur3_32;
 use m3_metric::{Matcher, ShardSet, Span, Timestamp};
-use std::collections::BTreeSet;
-use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -35,22 +26,12 @@ const SUM_WITHIN: Duration = Duration::from_secs(300);
 const SPAN_AT_ONCE: Span = Span::from_s(3600);
 /// The most windows of rollups in one job, unless one window has more.
 const PARTS_AT_ONCE: usize = 1 << 17;
-/// Bytes of series that a replica is to send another at once.
-const BYTES_AT_ONCE: u64 = 32 << 20;
-/// The estimated size of a series: of its labels, and of a minute of samples.
-const LABEL_BYTES: u64 = 200;
-const MINUTE_BYTES: u64 = 16;
 /// A failure halves what is read at once. So many successful jobs double it again.
 const BACKOFF_PER_FAILURE: u32 = 8;
 const BACKOFF_MAX: u32 = 6 * BACKOFF_PER_FAILURE;
 
 /// The first protocol version with [`Lookback::Both`].
 const BOTH_VERSION_MIN: u8 = 2;
-
-/// The parts of a read, and in a cluster the layout that they are for.
-type Plan = (Option<Rc<Layout>>, Vec<ReadPart>);
-/// The results of a primary's cores, with the shards that they are of.
-type Summed = (Arc<ShardSet>, Vec<WindowShares>);
 
 impl ToOwner for SumWindows {
     fn into_message(request: CoreRequest<Self>) -> Message {
@@ -81,12 +62,8 @@ impl WindowEvaluator {
     /// Has the next windows of a resolution computed, if some are due and this node leads.
     /// Returns whether it did. On core 0.
     pub async fn compute_windows(&self, resolution: Span) -> Result<bool, WindowsError> {
-        let Some(own) = self.status(resolution) else { return Ok(false) };
-        if own.is_settled(self.node.now_ns()) {
-            return Ok(false);
-        }
-        let poll = self.poll(resolution).await?;
-        if poll.progress().until_ns >= own.due_ns || poll.leader() != *poll.me {
+        let poll = self.schedule(resolution).poll_if_due().await?;
+        if poll.is_none_or(|poll| poll.leader() != *poll.me) {
             return Ok(false);
         }
         match Leader::claim(self, resolution).await? {
@@ -100,25 +77,9 @@ impl WindowEvaluator {
 pub(super) struct Leader<'a> {
     evaluator: &'a WindowEvaluator,
     catalog: Arc<Catalog>,
-    poll: Poll,
+    turn: Turn<'a>,
     /// The end of the last window that is computed.
     pub computed_ns: i64,
-    /// Nodes that are not read again.
-    failed: BTreeSet<Arc<str>>,
-    _turn: Turn<'a>,
-}
-
-/// Marks this node as busy for the others, until it is dropped.
-struct Turn<'a> {
-    statuses: &'a WindowStatuses,
-    resolution: Span,
-    _permit: Permit,
-}
-
-impl Drop for Turn<'_> {
-    fn drop(&mut self) {
-        self.statuses.change(self.resolution, |own| own.is_busy = false);
-    }
 }
 
 impl<'a> Leader<'a> {
@@ -127,20 +88,16 @@ impl<'a> Leader<'a> {
         evaluator: &'a WindowEvaluator,
         resolution: Span,
     ) -> Result<Option<Self>, WindowsError> {
-        let statuses = &evaluator.statuses;
-        let turn = Turn { statuses, resolution, _permit: statuses.turn.acquire(1).await };
-        // Before the poll: of two that claim at once, at least one sees the other.
-        statuses.change(resolution, |own| own.is_busy = true);
-        let poll = evaluator.poll(resolution).await?;
-        let (catalog, computed_ns) = (evaluator.node.catalog(), poll.progress().until_ns);
-        let failed = BTreeSet::new();
-        let leader = Self { evaluator, catalog, poll, computed_ns, failed, _turn: turn };
-        Ok(leader.poll.may_lead().then_some(leader))
+        let turn = Turn::claim(evaluator.schedule(resolution)).await?;
+        Ok(turn.map(|turn| {
+            let (catalog, computed_ns) = (evaluator.node.catalog(), turn.poll.progress().until_ns);
+            Self { evaluator, catalog, turn, computed_ns }
+        }))
     }
 
     /// Whether windows are due that were never computed.
     pub(super) fn is_behind(&self) -> bool {
-        self.computed_ns < self.poll.own().due_ns
+        self.computed_ns < self.turn.poll.own().due_ns
     }
 
     /// Computes the first windows that are due.
@@ -148,7 +105,7 @@ impl<'a> Leader<'a> {
         if !self.is_behind() {
             return Ok(());
         }
-        let (resolution, due_ns) = (self.poll.resolution, self.poll.own().due_ns);
+        let (resolution, due_ns) = (self.turn.poll.resolution, self.turn.poll.own().due_ns);
         self.evaluator.check_former_side(resolution, (self.computed_ns, due_ns)).await?;
         let computed = self.compute_some(WindowJob {
             resolution,
@@ -199,7 +156,7 @@ impl<'a> Leader<'a> {
         window_job.last_ns = window_job.last_ns.min(window_job.reach_ns);
         // Also where nothing is read: a node that is cut off, or whose clock is ahead, gets no
         // further.
-        self.plan(&ShardSet::all(self.shard_count()?), until_ns)?;
+        self.turn.check_majority(until_ns)?;
         if window_job.first_ns <= window_job.reach_ns {
             let (computed, backoff) =
                 (self.compute(Arc::new(window_job)).await, &self.evaluator.statuses.backoff);
@@ -220,8 +177,8 @@ impl<'a> Leader<'a> {
         let stamp_ms = Timestamp(self.evaluator.node.now_ns()).to_ms();
         let what = Arc::clone(&self.catalog.downsampling);
         let mut shares: Vec<RollupShare> = Vec::new();
-        let rules = self.poll.own().rules;
-        let mut next = window_job.selector(&what).zip(Some(ShardSet::all(self.shard_count()?)));
+        let rules = self.turn.poll.own().rules;
+        let mut next = window_job.selector(&what).zip(Some(self.turn.all_shards()?));
         for look in [self.first_look(), Lookback::Far] {
             let Some((matchers, shards)) = next else { break };
             let range_ns = window_job.range_ns(&what, look);
@@ -230,8 +187,9 @@ impl<'a> Leader<'a> {
                 SumWindows { window_job: Arc::clone(&window_job), look, read, rules, stamp_ms };
             // Primaries that have made both passes must not be asked again.
             let (mut far, mut far_shards) = (Cover::default(), ShardSet::new(shards.of()));
-            for slice in self.slices(&shards, range_ns) {
-                for (of_part, cores) in self.sum(&request, &slice).await? {
+            for slice in self.turn.slices(&shards, range_ns, self.halvings()) {
+                let limits = (window_job.reach_ns, SUM_WITHIN);
+                for (of_part, cores) in self.turn.read(&request, &slice, limits).await? {
                     for summed in cores {
                         shares.extend(summed.shares);
                         let Some(selector) = summed.far else { continue };
@@ -249,9 +207,9 @@ impl<'a> Leader<'a> {
     fn first_look(&self) -> Lookback {
         let knows_both = |node: &Arc<str>| {
             let peer = self.evaluator.cluster.get().and_then(|cluster| cluster.links.peer(node));
-            *node == self.poll.me || peer.is_some_and(|peer| peer.version >= BOTH_VERSION_MIN)
+            *node == self.turn.poll.me || peer.is_some_and(|peer| peer.version >= BOTH_VERSION_MIN)
         };
-        if self.poll.nodes.keys().all(knows_both) { Lookback::Both } else { Lookback::Near }
+        if self.turn.poll.nodes.keys().all(knows_both) { Lookback::Both } else { Lookback::Near }
     }
 
     /// Has each core combine and store some of the rollups.
@@ -290,102 +248,6 @@ impl<'a> Leader<'a> {
         ReadRaw { sources, matchers, reach: range_ns.into(), has_details: false, shards: None }
     }
 
-    /// Has some shards summed up. If a node fails, that begins again without it.
-    async fn sum(
-        &mut self,
-        request: &SumWindows,
-        shards: &ShardSet,
-    ) -> Result<Vec<Summed>, WindowsError> {
-        let mut plan = self.plan(shards, request.window_job.reach_ns)?;
-        let epoch = || self.evaluator.cluster.get().map(|cluster| cluster.epoch());
-        loop {
-            let planned_in = plan.0.as_ref().map(|layout| layout.topology.epoch());
-            // Without another replica there is nothing better than to wait.
-            let is_replicated = plan.0.as_ref().is_some_and(|all| all.topology.is_replicated());
-            let nodes = plan.1.iter().flat_map(|part| part.second.iter().chain([&part.primary]));
-            let nodes = nodes.filter(|_| is_replicated).cloned().collect();
-            let hung = self.evaluator.find_hung(self.poll.resolution, nodes);
-            let (node, why) = match race(self.read_parts(plan, request), hung).await {
-                Either::Left(Ok(summed)) => return Ok(summed),
-                Either::Left(Err(ReadError::Fetch(error))) => {
-                    return Err(CoordinatorError::from(error).into());
-                }
-                Either::Left(Err(ReadError::Node { node, why })) => (node, why),
-                Either::Right(node) => (node, "its disk or one of its cores hangs".to_owned()),
-            };
-            let error = WindowsError::NodeFailed { node: Arc::clone(&node), why };
-            if planned_in == epoch() && !self.failed.insert(node) {
-                return Err(error);
-            }
-            plan = self.plan(shards, request.window_job.reach_ns).map_err(|_| error)?;
-        }
-    }
-
-    /// Unlike a query's, no part is hedged: another replica may not have closed the windows.
-    async fn read_parts(
-        &self,
-        (layout, parts): Plan,
-        request: &SumWindows,
-    ) -> Result<Vec<Summed>, ReadError> {
-        let deadline = time::now().plus(SUM_WITHIN);
-        let reader = Reader { layout, ..self.evaluator.fetcher.reader(&FetchOptions::default()) };
-        let start = |part: ReadPart| {
-            let (reader, request, limits) = (reader.clone(), request.clone(), deadline.into());
-            let shards = Arc::clone(&part.shards);
-            let read = async move { reader.read_part(part, request, Vec::new(), &limits).await };
-            (shards, spawn_join(read))
-        };
-        // All end before a failure counts, or they would run beside the next attempt.
-        let (mut responses, mut all) = (Vec::new(), Vec::new());
-        for (shards, pending) in parts.into_iter().map(start).collect::<Vec<_>>() {
-            responses.push((shards, pending.await));
-        }
-        for (shards, of_node) in responses {
-            let of_node = of_node?;
-            let node = of_node.node.as_ref().unwrap_or(&self.poll.me);
-            let cores: Result<_, _> = of_node.responses.into_iter().collect();
-            let failed = |error| match reader.cluster {
-                Some(_) => ReadError::node(node, CoordinatorError::from(error)),
-                None => ReadError::Fetch(error),
-            };
-            all.push((shards, cores.map_err(failed)?));
-        }
-        Ok(all)
-    }
-
-    /// Plans the reads, always of a majority, whatever level queries have: a value stays for years.
-    fn plan(&self, shards: &ShardSet, until_ns: i64) -> Result<Plan, WindowsError> {
-        let Some(cluster) = self.evaluator.cluster.get() else {
-            let (primary, shards) = (Arc::clone(&self.poll.me), Arc::new(shards.clone()));
-            return Ok((None, vec![ReadPart { primary, second: Vec::new(), shards }]));
-        };
-        let layout = cluster.placed_layout()?;
-        let is_fit = |node: &str| {
-            let is_well = !self.failed.contains(node) && cluster.is_complete(node);
-            is_well && self.poll.may_read(node, until_ns)
-        };
-        // A member of a pair that lacks samples pulls them later, and has their windows recomputed.
-        let level =
-            if layout.has_pairs() { ReadLevel::UnstrictMajority } else { ReadLevel::Majority };
-        let plan = read_plan_for(&layout.topology, level, &self.poll.me, &is_fit, shards);
-        let plan = plan.map_err(|not_met| WindowsError::NoMajority {
-            shards: not_met.shards,
-            unusable: not_met.unreachable.join(", "),
-        })?;
-        // The storage nodes have one leader, which cannot do the work of all.
-        let parts = match cluster.is_aggregator() {
-            true => self.poll.prefer_leaders(&layout.topology, &plan.parts, is_fit),
-            false => plan.parts,
-        };
-        Ok((Some(layout), parts))
-    }
-
-    /// A standalone node reads all its series as one shard.
-    fn shard_count(&self) -> Result<u32, WindowsError> {
-        let layout = self.evaluator.cluster.get().map(|cluster| cluster.placed_layout());
-        Ok(layout.transpose()?.map_or(1, |layout| layout.topology.shard_count()))
-    }
-
     fn halvings(&self) -> u32 {
         self.evaluator.statuses.backoff.get().div_ceil(BACKOFF_PER_FAILURE)
     }
@@ -395,26 +257,7 @@ impl<'a> Leader<'a> {
         let cores = layout.map_or(self.evaluator.port.peers().len(), |layout| layout.slots.len());
         let parts = self.evaluator.node.windows.downsampler().rollup_count() * cores;
         let by_parts = (PARTS_AT_ONCE / parts.max(1)) as i64;
-        let most = WINDOWS_AT_ONCE.min(by_parts).min(SPAN_AT_ONCE.0 / self.poll.resolution.0);
+        let most = WINDOWS_AT_ONCE.min(by_parts).min(SPAN_AT_ONCE.0 / self.turn.poll.resolution.0);
         (most >> self.halvings()).max(1)
-    }
-
-    /// `shards`, in the sets that are read one after the other. Other cores and nodes are taken to
-    /// have as many series as this one.
-    fn slices(&self, shards: &ShardSet, (from_ns, to_ns): (i64, i64)) -> Vec<ShardSet> {
-        let (of, store) = (shards.of(), self.evaluator.node.store());
-        let series =
-            store.namespace(self.catalog.unaggregated().id).map_or(0, |n| n.series_count());
-        let minutes = to_ns.abs_diff(from_ns) / 60_000_000_000;
-        let series = u64::from(series) * self.evaluator.port.peers().len() as u64;
-        let bytes = series * (LABEL_BYTES + minutes * MINUTE_BYTES);
-        let count = ((1 + bytes / BYTES_AT_ONCE) << self.halvings()).min(of.into());
-        let mut slices = vec![ShardSet::new(of); count as usize];
-        for shard in shards.iter() {
-            // Neighbors stay together, since they have different primaries.
-            slices[(u64::from(shard) * count / u64::from(of)) as usize].insert(shard);
-        }
-        slices.retain(|slice| !slice.is_empty());
-        slices
     }
 }

@@ -1,12 +1,14 @@
-//! What core 0 knows of the windows of each resolution, and how it gets the same from the other
-//! nodes.
+//! What core 0 knows of the windows of each resolution or forwarding target, and how it gets the
+//! same from the other nodes.
 
 use super::WindowEvaluator;
 use super::poll::Poll;
 use crate::cluster::Cluster;
+use crate::fetch::Fetcher;
 use crate::message::windows::WindowsError;
-use crate::rpc::{self, GetWindowStatus, WindowStatus};
+use crate::rpc::{self, GetTargetStatus, GetWindowStatus, WindowStatus};
 use m3_dbnode::downsample::Progress;
+use m3_dbnode::forward::TargetId;
 use m3_io::time::{self, Monotonic};
 use m3_io::{Semaphore, spawn_join};
 use m3_metric::Span;
@@ -75,7 +77,7 @@ pub struct WindowStatuses {
     closed_at: Cell<Option<Monotonic>>,
     /// The ends of the last windows that etcd knows of.
     flush_times: RefCell<BTreeMap<Span, i64>>,
-    standing: Cell<Standing>,
+    standing: Rc<Cell<Standing>>,
     is_leader: Cell<bool>,
     /// Admits one job at a time: a running sum continues from what the last one has stored.
     pub(crate) turn: Semaphore,
@@ -86,12 +88,17 @@ pub struct WindowStatuses {
 impl Default for WindowStatuses {
     fn default() -> Self {
         let (levels, closed_at, flush_times, is_leader, backoff) = Default::default();
-        let (standing, turn) = (Cell::new(Standing::Follower), Semaphore::new(1));
+        let (standing, turn) = (Rc::new(Cell::new(Standing::Follower)), Semaphore::new(1));
         Self { levels, closed_at, flush_times, standing, is_leader, turn, backoff }
     }
 }
 
 impl WindowStatuses {
+    /// New statuses with a turn of their own, whose standing follows this one's.
+    pub(crate) fn with_same_standing(&self) -> Self {
+        Self { standing: Rc::clone(&self.standing), ..Self::default() }
+    }
+
     /// Notes that all cores have closed windows until `closed_ns`, and that those until `due_ns`
     /// are due. `recorded` is the progress that the disk has. Called at least every second.
     pub fn set_closed(&self, resolution: Span, closed_ns: i64, due_ns: i64, recorded: Progress) {
@@ -118,7 +125,7 @@ impl WindowStatuses {
     }
 
     #[must_use]
-    pub const fn standing(&self) -> Standing {
+    pub fn standing(&self) -> Standing {
         self.standing.get()
     }
 
@@ -165,22 +172,16 @@ impl Cluster {
 }
 
 impl WindowEvaluator {
-    /// The status of this node; `None` if it has closed no such window.
+    pub(super) fn schedule(&self, resolution: Span) -> Schedule<'_> {
+        Schedule { fetcher: &self.fetcher, statuses: &self.statuses, resolution, target: None }
+    }
+
     pub(super) fn status(&self, resolution: Span) -> Option<WindowStatus> {
-        let mut own = self.statuses.levels.borrow().get(&resolution)?.clone();
-        own.rules = self.node.catalog().downsampling.digest;
-        own.rank = own.rank.saturating_add(self.statuses.standing() as u32);
-        if self.statuses.closed_at.get().is_some_and(|at| time::now().since(at) > CLOSE_WITHIN) {
-            (own.rank, own.is_busy) = (HUNG_RANK, false);
-        }
-        if let Some(&until_ns) = self.statuses.flush_times.borrow().get(&resolution)
-            && until_ns <= self.node.now_ns()
-            && (until_ns > own.progress.until_ns || !own.progress.is_made)
-        {
-            own.progress = Progress { until_ns, is_made: true };
-        }
-        own.best.take_if(|best| self.cluster.get().is_some_and(|all| !all.is_up(&best.node)));
-        Some(own)
+        self.schedule(resolution).status()
+    }
+
+    pub(crate) async fn poll(&self, resolution: Span) -> Result<Poll, WindowsError> {
+        self.schedule(resolution).poll().await
     }
 
     /// What this core knows of windows, which is nothing unless it is core 0.
@@ -200,12 +201,45 @@ impl WindowEvaluator {
             resolutions: all().map(stats).collect(),
         }
     }
+}
+
+/// The windows of one resolution or of one forwarding target, which have one leader.
+#[derive(Clone, Copy)]
+pub(crate) struct Schedule<'a> {
+    pub fetcher: &'a Fetcher,
+    pub statuses: &'a WindowStatuses,
+    /// The length of the windows.
+    pub resolution: Span,
+    pub target: Option<TargetId>,
+}
+
+impl Schedule<'_> {
+    /// The status of this node; `None` if it has closed no such window.
+    pub(crate) fn status(&self) -> Option<WindowStatus> {
+        let mut own = self.statuses.levels.borrow().get(&self.resolution)?.clone();
+        if self.target.is_none() {
+            own.rules = self.fetcher.node.catalog().downsampling.digest;
+        }
+        own.rank = own.rank.saturating_add(self.statuses.standing() as u32);
+        if self.statuses.closed_at.get().is_some_and(|at| time::now().since(at) > CLOSE_WITHIN) {
+            (own.rank, own.is_busy) = (HUNG_RANK, false);
+        }
+        if let Some(&until_ns) = self.statuses.flush_times.borrow().get(&self.resolution)
+            && until_ns <= self.fetcher.node.now_ns()
+            && (until_ns > own.progress.until_ns || !own.progress.is_made)
+        {
+            own.progress = Progress { until_ns, is_made: true };
+        }
+        own.best
+            .take_if(|best| self.fetcher.cluster.get().is_some_and(|all| !all.is_up(&best.node)));
+        Some(own)
+    }
 
     /// Waits until one of the `nodes` reports that it hangs, and returns it.
-    pub(super) async fn find_hung(&self, resolution: Span, nodes: BTreeSet<Arc<str>>) -> Arc<str> {
+    pub(super) async fn find_hung(&self, nodes: BTreeSet<Arc<str>>) -> Arc<str> {
         loop {
             time::sleep(HUNG_CHECKED_EVERY).await;
-            let polled = self.poll(resolution).await.into_iter().flat_map(|poll| poll.nodes);
+            let polled = self.poll().await.into_iter().flat_map(|poll| poll.nodes);
             let mut hung = polled.filter(|(_, node)| node.rank == HUNG_RANK).map(|(id, _)| id);
             if let Some(id) = hung.find(|id| nodes.contains(id)) {
                 return id;
@@ -213,15 +247,33 @@ impl WindowEvaluator {
         }
     }
 
+    /// The poll, if it shows that windows are due.
+    pub(crate) async fn poll_if_due(&self) -> Result<Option<Poll>, WindowsError> {
+        let Some(own) = self.status() else { return Ok(None) };
+        if own.is_settled(self.fetcher.node.now_ns()) {
+            return Ok(None);
+        }
+        let poll = self.poll().await?;
+        Ok((poll.progress().until_ns < own.due_ns).then_some(poll))
+    }
+
     /// Gets the status of all nodes, and adopts their progress.
-    pub(crate) async fn poll(&self, resolution: Span) -> Result<Poll, WindowsError> {
+    pub(crate) async fn poll(&self) -> Result<Poll, WindowsError> {
+        let Self { resolution, target, .. } = *self;
         let (mut me, mut nodes) = (Arc::from(""), BTreeMap::new());
-        if let Some(cluster) = self.cluster.get() {
+        if let Some(cluster) = self.fetcher.cluster.get() {
             let call = |node: Arc<str>| {
                 let links = Rc::clone(&cluster.links);
                 spawn_join(async move {
-                    let request = GetWindowStatus { resolution };
-                    let status = rpc::call(&links, To::node(&node), request, POLL_WITHIN).await;
+                    let to = To::node(&node);
+                    let status = match target {
+                        Some(target) => {
+                            rpc::call(&links, to, GetTargetStatus { target }, POLL_WITHIN).await
+                        }
+                        None => {
+                            rpc::call(&links, to, GetWindowStatus { resolution }, POLL_WITHIN).await
+                        }
+                    };
                     Some((node, status.ok()??))
                 })
             };
@@ -230,8 +282,8 @@ impl WindowEvaluator {
             }
             me = Arc::clone(&cluster.me.id);
         }
-        nodes.insert(Arc::clone(&me), self.status(resolution).ok_or(WindowsError::NothingClosed)?);
-        let poll = Poll { me, resolution, now_ns: self.node.now_ns(), nodes };
+        nodes.insert(Arc::clone(&me), self.status().ok_or(WindowsError::NothingClosed)?);
+        let poll = Poll { me, resolution, now_ns: self.fetcher.node.now_ns(), nodes };
         self.statuses.is_leader.set(poll.leader() == *poll.me);
         self.statuses.change(resolution, |own| {
             (own.progress, own.best) = (poll.progress(), Some(poll.best()));

@@ -142,7 +142,7 @@ impl WindowEvaluator {
         mut batch: WriteBatch,
         stamp_ms: i64,
     ) -> WriteResponse {
-        let to = Destination { namespace, origin: Origin::Windows };
+        let to = Destination::new(namespace, Origin::Windows);
         if self.cluster.get().is_none() {
             return self.writer.write(to, batch, drop).await;
         }

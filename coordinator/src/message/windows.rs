@@ -24,7 +24,7 @@ pub enum WindowsMessage {
     Recompute(WindowJob, ReplyTo<Result<Recomputed, WindowsError>>),
 }
 
-/// Why windows are computed later.
+/// Why windows are computed or forwarded later.
 #[derive(Debug, thiserror::Error)]
 pub enum WindowsError {
     #[error(transparent)]
@@ -43,9 +43,11 @@ pub enum WindowsError {
     NodeFailed { node: Arc<str>, why: String },
     #[error(
         "{shards} shards lack a majority of replicas; these nodes are down, recovering, behind \
-         with their clocks or have other rules: {unusable}"
+         with their clocks, or have other rules or forwarding targets: {unusable}"
     )]
     NoMajority { shards: u32, unusable: String },
+    #[error("no storage node that is up has this target; add it to their configuration")]
+    NoForwarder,
     #[error("replicas have values with a later stamp; see that the clocks are synchronized")]
     Superseded,
     /// Too few replicas stored the values; the text has their reasons.

@@ -10,6 +10,7 @@ use crate::cluster::peers::{Backlog, PeerCore};
 use crate::message::Message;
 use crate::message::replica::{ReplicaError, ReplicaMessage};
 use crate::rpc::{GetChecksums, JournalEntry, ListBlocks, PullSeries, Recipient};
+use m3_cluster::topology::WriteLevel;
 use m3_dbnode::replica::{DigestRange, Period, ShardDigests};
 use m3_dbnode::request::{Destination, Origin, WriteJob};
 use m3_io::budget::MemoryReservation;
@@ -129,7 +130,14 @@ impl Replica {
         } else {
             Origin::Direct
         };
-        let to = Destination { namespace, origin };
+        // Forwarding reads a majority, so it has seen every write that a majority acknowledged.
+        let is_majority =
+            matches!(self.cluster.levels().write, WriteLevel::Majority | WriteLevel::All);
+        let to = Destination {
+            namespace,
+            origin,
+            is_forwarded: is_majority || origin == Origin::Direct,
+        };
         let (reply, pending) = oneshot();
         let job =
             WriteJob { to, samples, buffer: Arc::new(buffer), epoch: Epoch::default(), reply };

@@ -6,18 +6,20 @@
 use super::Replica;
 use crate::cluster::delete::Sender;
 use crate::fan_out::{NodeResults, RequestLimits, ToOwner};
+use crate::message::forward::ForwardMessage;
 use crate::message::replica::{FileRequest, ReplicaMessage};
 use crate::message::windows::WindowsMessage;
 use crate::message::{DeleteJob, Message, StaleOrdinals};
 use crate::read::{Reader, Sharded};
 use crate::rpc::{
     CleanTombstones, DeleteSeries, Dispatcher, Empty, ForgetOrdinals, GetChanges, GetLateWindows,
-    GetWindowStatus, LastChanges, LateWindows, ListDeletions, ReadDigest, ReadError, ReadHeader,
-    ReadResponse, ReadStatus, Recompute, RpcError, WriteAck, WriteHeader,
+    GetTargetStatus, GetWindowStatus, LastChanges, LateSampleSets, LateWindows, ListDeletions,
+    ReadDigest, ReadError, ReadHeader, ReadResponse, ReadStatus, Recompute, RpcError, WriteAck,
+    WriteHeader,
 };
 use m3_dbnode::request::{
-    EvaluateFragment, FindExemplars, ReadRaw, ReadSeries, Request, SearchLabels, SumWindows,
-    WriteJob,
+    EvaluateFragment, FindExemplars, ForwardSamples, LateSamplesRequest, ReadRaw, ReadSeries,
+    Request, SearchLabels, SumWindows, WriteJob,
 };
 use m3_dbnode::wire::StoreSamples;
 use m3_io::{CoreId, Either, oneshot, race, time};
@@ -33,6 +35,7 @@ impl Replica {
         rpcs.on(self, Self::read_shards::<EvaluateFragment>);
         rpcs.on(self, Self::read_shards::<ReadSeries>);
         rpcs.on(self, Self::read_shards::<SumWindows>);
+        rpcs.on(self, Self::read_shards::<ForwardSamples>);
         rpcs.on(self, Self::read_local::<SearchLabels>);
         rpcs.on(self, Self::read_local::<FindExemplars>);
         rpcs.on(self, Self::read_raw);
@@ -76,18 +79,28 @@ impl Replica {
             let message = |reply| WindowsMessage::Recompute(job, reply).into();
             cluster.port.call(CoreId::FIRST, message).await?.map_err(RpcError::handler)
         });
+        rpcs.on(cluster, async |cluster, GetTargetStatus { target }, _| {
+            let message = |reply| ForwardMessage::Status(target, reply).into();
+            Ok(cluster.port.call(CoreId::FIRST, message).await?)
+        });
+        rpcs.on(cluster, async |cluster, request: LateSamplesRequest, _| {
+            let message = |reply| ForwardMessage::Late(request, reply).into();
+            let of_cores = cluster.port.call_all(message).await?;
+            Ok(LateSampleSets { sets: of_cores.into_iter().flatten().collect() })
+        });
     }
 
     /// Stores samples of series that this core owns.
     async fn write(
         self: Rc<Self>,
-        (header, StoreSamples { to, samples, buffer }): (WriteHeader, StoreSamples),
+        (header, StoreSamples { mut to, samples, buffer }): (WriteHeader, StoreSamples),
         _: &IncomingRequest,
     ) -> Result<WriteAck, RpcError> {
         let cluster = &self.cluster;
         let Some((round, epoch)) = cluster.enter_round(to.namespace, header.round) else {
             return Ok(WriteAck { round: cluster.round(to.namespace), result: None });
         };
+        to.is_forwarded = header.is_forwarded;
         let (reply, result) = oneshot();
         let job = WriteJob { to, samples, buffer, epoch, reply };
         cluster.store_share(job, header);

@@ -12,7 +12,8 @@ use super::statsd::*;
 use m3_dbnode::replica::BlockList;
 use m3_dbnode::replica::files::FileOffer;
 use m3_dbnode::request::{
-    EvaluateFragment, FindExemplars, ReadRaw, ReadSeries, SearchLabels, StoreExemplars, SumWindows,
+    EvaluateFragment, FindExemplars, ForwardSamples, LateSamplesRequest, ReadRaw, ReadSeries,
+    SearchLabels, StoreExemplars, SumWindows,
 };
 use m3_dbnode::wire::StoreSamples;
 use m3_metric::wire::{Reader, Wire, WireError, write_inner};
@@ -120,7 +121,7 @@ fields! { write_plain, read_plain:
 
 fields! { write_sized, read_sized:
     ReadHeader { second, series_max, owners; settings, epoch }
-    WriteHeader { round, batch, owners; settings, epoch }
+    WriteHeader { round, batch, owners; settings, epoch, is_forwarded }
     CoreHeader { core; settings, epoch, is_move }
     LastChanges { changes }
     DeleteSeries { namespaces, selectors, start_ms, end_ms, stamp_ms; settings, epoch }
@@ -142,6 +143,10 @@ fields! { write_plain, read_plain:
     StatsdRejections { by_chunk }
     GetStatsdStatus { stream, end_ns, partitions }
     StatsdStatus { is_behind, partitions }
+    ForwardSamples { target, read, samples, not_before_ns }
+    GetTargetStatus { target }
+    LateSamplesRequest { target, job, end_ns, are_sent }
+    LateSampleSets { sets }
 }
 v1!(PutEtcdCopy, |Self { bytes }, out| out.extend(bytes), |from| Self { bytes: read_rest(from) });
 v1!(FilePiece, |piece, out| piece.write(out), |from| Self::read(from)?);

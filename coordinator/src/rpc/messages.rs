@@ -10,6 +10,7 @@ use crate::result_cache::Change;
 use m3_cluster::topology::journal::JournalPosition;
 use m3_dbnode::downsample::{Progress, WindowJob};
 use m3_dbnode::error::FetchError;
+use m3_dbnode::forward::{SampleSet, TargetId};
 use m3_dbnode::message;
 use m3_dbnode::replica::files::FileGroup;
 use m3_dbnode::replica::{DigestRange, Period, ShardDigests};
@@ -70,6 +71,8 @@ messages! {
         owners: u32 = 3,
         settings: Option<u32> = 4,
         epoch: i64 = 5,
+        /// As in the samples' `Destination`.
+        is_forwarded: bool = 6,
     }
 
     WriteAck {
@@ -236,6 +239,15 @@ messages! {
         /// The late-windows file of each core.
         records: Vec<Vec<u8>> = 1,
     }
+}
+
+// Write forwarding.
+messages! {
+    /// Return the node's status for one target; `None` if it has no such target.
+    GetTargetStatus { target: TargetId = 1 }
+
+    /// The response to a `LateSamplesRequest`: the sets of all cores.
+    LateSampleSets { sets: Vec<SampleSet> = 1 }
 }
 
 // The node itself.

@@ -216,16 +216,16 @@ impl Writer {
     /// Has both sides store their samples, and waits for both.
     pub(super) async fn dispatch_with_tier(
         self: &Rc<Self>,
-        Destination { namespace, .. }: Destination,
+        to: Destination,
         (storage, tier): (Split, TierSplit),
         buffer: Arc<Vec<u8>>,
     ) -> WriteResponse {
         let TierSplit { split, storage_origin, others } = tier;
         let (writer, for_tier) = (Rc::clone(self), Arc::clone(&buffer));
-        let to_tier = Destination { namespace, origin: Origin::Client };
+        let to_tier = Destination { origin: Origin::Client, ..to };
         let pending =
             spawn_join(async move { writer.dispatch_split(to_tier, split, for_tier).await });
-        let to_storage = Destination { namespace, origin: storage_origin };
+        let to_storage = Destination { origin: storage_origin, ..to };
         let mut total = self.dispatch_split(to_storage, storage, buffer).await;
         if total.panicked.is_some() {
             return total;

@@ -271,7 +271,7 @@ impl Nodes {
             let series = batch.series(&labels(number)).unwrap();
             batch.append(series, Timestamp::from_ms_saturating(ts_ms), value);
         }
-        let to = Destination { namespace: NamespaceId(0), origin: Origin::Client };
+        let to = Destination::new(NamespaceId(0), Origin::Client);
         let coordinator = self.coordinator(through);
         let response = coordinator.writer.write(to, batch, drop).await;
         assert!(response.panicked.is_none());

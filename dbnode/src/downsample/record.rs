@@ -8,6 +8,14 @@
 //! 1700000000000000000 1700000600000000000
 //! 1700000000000000000 1700000600000000000 5f5f6e616d655f5f...
 //! ```
+//!
+//! Version 2 also has a line for each span that a forwarding target has yet to be sent, with the
+//! target's id. A file without such lines is written as version 1.
+//!
+//! ```text
+//! late windows 2
+//! forward 8c3f5a0e6d1b2477 1700000000000000000 1700000010000000000
+//! ```
 
 use super::{Downsampler, late::WindowRun};
 use m3_aggregator::{Observed, Slot};
@@ -16,6 +24,7 @@ use m3_shard::CoreStore;
 use std::fmt::Write as _;
 
 const HEAD: &str = "late windows 1";
+const HEAD_WITH_TARGETS: &str = "late windows 2";
 
 /// The contents of a dirty-window file. Time spans are in nanoseconds, with exclusive ends.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -24,12 +33,18 @@ pub struct DirtyRecord {
     pub spans: Vec<(i64, i64)>,
     /// The time span and canonical labels of each series that lost samples.
     pub losses: Vec<((i64, i64), Vec<u8>)>,
+    /// Spans with late samples that are to be forwarded, each with the id of its target.
+    pub unsent: Vec<(u64, (i64, i64))>,
 }
 
 impl DirtyRecord {
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        let mut text = format!("{HEAD}\n");
+        let mut text =
+            format!("{}\n", if self.unsent.is_empty() { HEAD } else { HEAD_WITH_TARGETS });
+        for (id, (from_ns, to_ns)) in &self.unsent {
+            let _ = writeln!(text, "forward {id:016x} {from_ns} {to_ns}");
+        }
         for (from_ns, to_ns) in &self.spans {
             let _ = writeln!(text, "{from_ns} {to_ns}");
         }
@@ -47,15 +62,20 @@ impl DirtyRecord {
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let mut lines = std::str::from_utf8(bytes).ok()?.lines();
-        lines.next().filter(|head| *head == HEAD)?;
+        lines.next().filter(|head| [HEAD, HEAD_WITH_TARGETS].contains(head))?;
         let mut record = Self::default();
         for line in lines {
-            let mut words = line.split(' ');
+            let mut words = line.split(' ').peekable();
+            let target = match words.next_if_eq(&"forward") {
+                Some(_) => Some(u64::from_str_radix(words.next()?, 16).ok()?),
+                None => None,
+            };
             let mut number = || words.next()?.parse().ok();
             let span = (number()?, number()?);
-            match words.next() {
-                Some(labels) => record.losses.push((span, decode_hex(labels)?)),
-                None => record.spans.push(span),
+            match (target, words.next()) {
+                (Some(id), _) => record.unsent.push((id, span)),
+                (None, Some(labels)) => record.losses.push((span, decode_hex(labels)?)),
+                (None, None) => record.spans.push(span),
             }
         }
         Some(record)
@@ -89,7 +109,8 @@ impl Downsampler {
         let losses = self.late.losses(self.resolution_ns()).into_iter();
         let losses =
             losses.filter_map(|(slot, span)| Some((span, self.series_labels(slot, store)?)));
-        (DirtyRecord { spans: spans.iter().collect(), losses: losses.collect() }, number)
+        let (spans, losses) = (spans.iter().collect(), losses.collect());
+        (DirtyRecord { spans, losses, unsent: Vec::new() }, number)
     }
 
     /// Records that this version from [`Self::to_save`] is on disk.
@@ -190,9 +211,14 @@ mod tests {
     #[test]
     fn the_record_round_trips() {
         let losses = vec![((-5, i64::MAX), vec![0, 1, 127, 128, 255]), ((1, 2), Vec::new())];
-        let record = DirtyRecord { spans: vec![(-600, 1200), (1800, 2400)], losses };
+        let mut record =
+            DirtyRecord { spans: vec![(-600, 1200), (1800, 2400)], losses, unsent: vec![] };
+        assert!(record.encode().starts_with(b"late windows 1\n-600 1200\n"));
+        assert_eq!(DirtyRecord::decode(&record.encode()).as_ref(), Some(&record));
+        record.unsent.push((255, (10, 20)));
+        assert!(record.encode().starts_with(b"late windows 2\nforward 00000000000000ff 10 20\n"));
         assert_eq!(DirtyRecord::decode(&record.encode()), Some(record));
-        for corrupt in ["", "late windows 2\n", "late windows 1\n1\n", "late windows 1\n1 2 f\n"] {
+        for corrupt in ["", "late windows 3\n", "late windows 1\n1\n", "late windows 1\n1 2 f\n"] {
             assert_eq!(DirtyRecord::decode(corrupt.as_bytes()), None, "{corrupt}");
         }
     }

@@ -10,20 +10,25 @@ const SPANS_MAX: usize = 1024;
 
 /// Disjoint spans, each from its first nanosecond to the one after its last.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Spans(BTreeMap<i64, i64>);
+pub(crate) struct Spans(BTreeMap<i64, i64>);
 
 impl Spans {
     /// Whether all from `from_ns` to `to_ns` (not included) is covered.
     #[must_use]
-    pub(super) fn covers(&self, from_ns: i64, to_ns: i64) -> bool {
+    pub(crate) fn covers(&self, from_ns: i64, to_ns: i64) -> bool {
         self.0.range(..=from_ns).next_back().is_some_and(|(_, end_ns)| *end_ns >= to_ns)
     }
 
     /// Covers all from `from_ns` to `to_ns` (not included).
-    pub(super) fn add(&mut self, from_ns: i64, to_ns: i64) {
-        let mut from_ns = from_ns.saturating_sub(from_ns.rem_euclid(GRID_NS));
+    pub(crate) fn add(&mut self, from_ns: i64, to_ns: i64) {
+        self.add_aligned((from_ns, to_ns), GRID_NS);
+    }
+
+    /// As [`Self::add`], in multiples of `grid_ns`.
+    pub(crate) fn add_aligned(&mut self, (from_ns, to_ns): (i64, i64), grid_ns: i64) {
+        let mut from_ns = from_ns.saturating_sub(from_ns.rem_euclid(grid_ns));
         let mut to_ns = to_ns.max(from_ns.saturating_add(1));
-        to_ns = to_ns.saturating_add((-to_ns).rem_euclid(GRID_NS));
+        to_ns = to_ns.saturating_add((-to_ns).rem_euclid(grid_ns));
         // Absorb the spans that touch the new one.
         while let Some((begin_ns, end_ns)) = self.0.range(..=to_ns).next_back() {
             let (begin_ns, end_ns) = (*begin_ns, *end_ns);
@@ -51,7 +56,7 @@ impl Spans {
     }
 
     /// The spans, the earliest first.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (i64, i64)> + '_ {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (i64, i64)> + '_ {
         self.0.iter().map(|(from_ns, to_ns)| (*from_ns, *to_ns))
     }
 }

@@ -6,7 +6,7 @@ use crate::downsample::DirtyRecord;
 use crate::error::FetchError;
 use crate::request::{Destination, LateRequest, LateResponse, Origin};
 use m3_io::{file, time};
-use m3_metric::{Matcher, NamespaceId, Samples, SeriesOrdinal};
+use m3_metric::{Matcher, NamespaceId, Samples, SeriesOrdinal, Span};
 use m3_shard::ReadBuffer;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -16,6 +16,8 @@ use std::time::Duration;
 const DIR: &str = "late-windows";
 /// Larger files are not read.
 const FILE_BYTES_MAX: u64 = 1 << 30;
+/// Recorded times that are further ahead are ignored.
+const CLOCK_BEHIND_MAX: Span = Span::from_s(24 * 3600);
 /// Timeout for finding the series that a deletion affects.
 const READ_MAX: Duration = Duration::from_secs(3600);
 
@@ -121,6 +123,9 @@ impl WindowManager {
     /// Persists that windows are dirty before their late samples are stored. Otherwise a crash
     /// could leave samples that no window includes, unless the client resends them.
     pub(super) async fn expect_late(&self, to: Destination, samples: &Samples) {
+        if self.expect_for_targets(to, samples.as_slice()) {
+            self.save_late().await;
+        }
         let is_aggregated = !matches!(to.origin, Origin::Direct | Origin::Windows);
         if !is_aggregated || !self.state.catalog.borrow().downsampling.is_made_of(to.namespace) {
             return;
@@ -139,31 +144,51 @@ impl WindowManager {
     /// The dirty windows, as their file has them.
     #[must_use]
     pub fn export_late(&self) -> Vec<u8> {
-        self.downsampler.borrow().to_save(&self.state.store.borrow()).0.encode()
+        self.to_save().0.encode()
+    }
+
+    /// The record to persist, with the versions of its parts for downsampling and for forwarding.
+    fn to_save(&self) -> (DirtyRecord, u64, u64) {
+        let (record, of_windows) = self.downsampler.borrow().to_save(&self.state.store.borrow());
+        let (unsent, of_targets) = self.late_samples.borrow().to_save();
+        (DirtyRecord { unsent, ..record }, of_windows, of_targets)
+    }
+
+    fn needs_saving(&self) -> bool {
+        self.downsampler.borrow().needs_saving() || self.late_samples.borrow().needs_saving()
+    }
+
+    /// Adds the dirty windows of a file.
+    fn add_record(&self, record: &DirtyRecord) {
+        let (now_ns, source) = (self.state.now_ns(), self.state.catalog().unaggregated().id);
+        self.downsampler.borrow_mut().restore_late(record, now_ns);
+        let within = (self.state.kept_from(source), now_ns.saturating_add(CLOCK_BEHIND_MAX.0));
+        self.late_samples.borrow_mut().restore(&record.unsent, within);
     }
 
     /// Takes over the dirty windows of another node. Returns whether they are on disk.
     pub async fn import_late(&self, record: &DirtyRecord) -> bool {
-        self.downsampler.borrow_mut().restore_late(record, self.state.now_ns());
+        self.add_record(record);
         self.save_late().await;
-        !self.downsampler.borrow().needs_saving()
+        !self.needs_saving()
     }
 
     /// Persists the dirty windows if they have changed. After a failure, the next late sample
     /// retries.
     pub(super) async fn save_late(&self) {
-        while self.downsampler.borrow().needs_saving() {
+        while self.needs_saving() {
             let _turn = self.late_file_lock.acquire(1).await;
-            if !self.downsampler.borrow().needs_saving() {
+            if !self.needs_saving() {
                 return;
             }
-            let (record, number) = self.downsampler.borrow().to_save(&self.state.store.borrow());
+            let (record, of_windows, of_targets) = self.to_save();
             if let Err(error) = self.write_late(&record).await {
                 tracing::warn!(%error, "cannot save the late-windows file; after a crash, aggregated values may \
                      lack late samples");
                 return;
             }
-            self.downsampler.borrow_mut().set_saved(number);
+            self.downsampler.borrow_mut().set_saved(of_windows);
+            self.late_samples.borrow_mut().set_saved(of_targets);
         }
     }
 
@@ -229,7 +254,8 @@ impl WindowManager {
                 tracing::warn!(%path, "the late-windows file is corrupt: aggregated values may lack late samples");
                 continue;
             };
-            self.downsampler.borrow_mut().restore_late(&record, self.state.now_ns());
+            self.add_record(&record);
         }
+        self.is_restored.set(true);
     }
 }

@@ -7,7 +7,7 @@ use super::windows::WindowManager;
 use crate::downsample::{Lookback, RollupShare, WindowBuilder, WindowShares, WindowValues};
 use crate::error::FetchError;
 use crate::replica_merge::SecondReplica;
-use crate::request::{CoreRequest, SumWindows};
+use crate::request::{CoreRequest, Request, SumWindows};
 use m3_metric::Matcher;
 use std::fmt::Display;
 
@@ -94,9 +94,9 @@ impl WindowManager {
         })
     }
 
-    async fn budget_for<'a>(
+    pub(super) async fn budget_for<'a>(
         &'a self,
-        pending: &CoreRequest<SumWindows>,
+        pending: &CoreRequest<impl Request>,
         is_canceled: &'a dyn Fn() -> bool,
     ) -> ReadBudget<'a> {
         let mut budget = self.scanner.read_budget(pending.deadline()).await;

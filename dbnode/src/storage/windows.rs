@@ -4,10 +4,11 @@
 use super::find::Scanner;
 use super::state::CoreState;
 use crate::downsample::Downsampler;
+use crate::forward::LateSamples;
 use m3_io::{Semaphore, time, yield_now};
 use m3_metric::{NamespaceId, SeriesOrdinal, Span};
 use m3_shard::ReadBuffer;
-use std::cell::{Ref, RefCell};
+use std::cell::{Cell, Ref, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,6 +23,9 @@ pub struct WindowManager {
     pub(super) state: Rc<CoreState>,
     pub(super) scanner: Rc<Scanner>,
     pub(super) downsampler: RefCell<Downsampler>,
+    pub(super) late_samples: RefCell<LateSamples>,
+    /// Whether the dirty-window files of an earlier run were loaded.
+    pub(super) is_restored: Cell<bool>,
     /// Held while the dirty-window file is written or linked into a snapshot.
     pub(super) late_file_lock: Semaphore,
 }
@@ -31,7 +35,8 @@ impl WindowManager {
         let mut downsampler = Downsampler::new(state.shared.shards);
         downsampler.set(Arc::clone(&state.catalog.borrow().downsampling), time::wall_ns());
         let downsampler = RefCell::new(downsampler);
-        Self { state, scanner, downsampler, late_file_lock: Semaphore::new(1) }
+        let ((late_samples, is_restored), late_file_lock) = (Default::default(), Semaphore::new(1));
+        Self { state, scanner, downsampler, late_samples, is_restored, late_file_lock }
     }
 
     #[must_use]

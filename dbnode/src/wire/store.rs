@@ -29,7 +29,8 @@ impl Request for StoreSamples {
 }
 
 numbers!(Origin { Client = 0, Direct = 1, AggregateOnly = 2, Windows = 3, Replica = 4 });
-record!(Destination { namespace, origin });
+// `is_forwarded` is in the header of the request, which can gain fields.
+record!(Destination { namespace, origin } not sent: is_forwarded);
 
 impl Wire for WriteResponse {
     fn write(&self, out: &mut Vec<u8>) {

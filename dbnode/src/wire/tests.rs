@@ -534,7 +534,7 @@ fn messages_never_change() {
         samples.push(Sample { series, timestamp, value_bits });
     }
     samples.note_details(Details::begun(77));
-    let to = Destination { namespace: NamespaceId(3), origin: Origin::Direct };
+    let to = Destination::new(NamespaceId(3), Origin::Direct);
     let store = StoreSamples { to, samples, buffer: Arc::new(buffer) };
     let points = vec![(15_000, 1.0), (30_000, 1.0), (45_000, 2.5)];
     let histogram = Histogram { count: 3.0, positive: vec![(1, 3.0)], ..Histogram::default() };

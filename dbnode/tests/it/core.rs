@@ -99,7 +99,7 @@ impl Core {
 
     /// Stores samples of a namespace, which must all be taken.
     pub(crate) async fn write(&self, namespace: NamespaceId, batch: &WriteBatch) {
-        let to = Destination { namespace, origin: Origin::Direct };
+        let to = Destination::new(namespace, Origin::Direct);
         let counts = self.node.write(to, &batch.samples, &batch.buffer).await.counts;
         assert_eq!(counts.accepted, batch.samples.len() as u64, "{counts:?}");
     }

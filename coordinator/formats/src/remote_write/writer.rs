@@ -1,6 +1,6 @@
 //! Remote write requests as a client makes them: for clients and tests.
 
-use crate::histogram;
+use super::forward::{append_histograms, compress};
 use crate::proto::{put_bytes, put_fixed64, put_varint};
 use m3_metric::labels::write_label;
 use m3_metric::{Exemplar, Histogram};
@@ -43,12 +43,7 @@ impl WriteRequestWriter {
     ) -> &mut Self {
         self.frame.clear();
         labels.iter().for_each(|(name, value)| write_label(&mut self.frame, name, value));
-        for (ms, histogram) in histograms {
-            let mut inner = Vec::new();
-            histogram::encode(*ms, histogram, &mut inner);
-            put_bytes(&mut self.frame, 4, &inner);
-        }
-        put_bytes(&mut self.message, 1, &self.frame);
+        append_histograms(&mut self.message, &self.frame, histograms);
         self
     }
 
@@ -79,6 +74,6 @@ impl WriteRequestWriter {
     /// If the message is over 4 GiB.
     #[must_use]
     pub fn body(&self) -> Vec<u8> {
-        snap::raw::Encoder::new().compress_vec(&self.message).expect("messages stay below 4 GiB")
+        compress(&self.message)
     }
 }

@@ -65,8 +65,8 @@ impl Replica {
         Ok(())
     }
 
-    /// Learns how far windows are computed, and takes over those that the `leaving` nodes have yet
-    /// to have recomputed. These may be the only nodes that know either.
+    /// Learns how far windows are computed and forwarded, and takes over the late ones of the
+    /// `leaving` nodes. These may be the only nodes that know either.
     pub(super) async fn take_over_windows(
         &self,
         leaving: BTreeSet<&Arc<str>>,
@@ -78,7 +78,9 @@ impl Replica {
                 return Err(ReplicaError::OwnerDown { node: Arc::clone(node) });
             }
         }
-        for node in leaving.into_iter().filter(|_| !resolutions.is_empty()) {
+        self.forwarder.poll_all().await;
+        let has_windows = !resolutions.is_empty() || !self.forwarder.targets().is_empty();
+        for node in leaving.into_iter().filter(|_| has_windows) {
             let late =
                 self.cluster.call(node, GetLateWindows {}, time::now().plus(RESPONDS_WITHIN));
             for record in late.await.map_err(CoordinatorError::from)?.records {

@@ -62,6 +62,7 @@ pub(in crate::wire) fn request(random: &mut Random) -> StoreSamples {
             Origin::AggregateOnly,
             Origin::Windows,
         ]),
+        is_forwarded: false,
     };
     StoreSamples { to, samples, buffer: Arc::new(buffer) }
 }
@@ -121,7 +122,7 @@ fn a_sample_by_ordinal_takes_few_bytes() {
         let value_bits = f64::from(n * 7919 % 100_000).to_bits();
         samples.push(Sample { series: SeriesRef::ordinal(n), timestamp, value_bits });
     }
-    let to = Destination { namespace: NamespaceId(0), origin: Origin::Client };
+    let to = Destination::new(NamespaceId(0), Origin::Client);
     let buffer = Arc::new(vec![1; 1 << 20]);
     let (there, len) = there(&StoreSamples { to, samples, buffer });
     assert_eq!((there.samples.len(), there.buffer.len()), (3_000, 0));

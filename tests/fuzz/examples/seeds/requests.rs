@@ -106,7 +106,7 @@ pub(super) fn put_all() {
     put("requests", "store_exemplars", &input(&store, &ExemplarsStored { count: 1 }));
     let batch = BatchHeader { id: BatchId { writer: 1, number: 2 }, others: Vec::new() };
     let write = (
-        WriteHeader { round: 1, batch, owners: 3, settings: None, epoch: 7 },
+        WriteHeader { round: 1, batch, owners: 3, settings: None, epoch: 7, is_forwarded: true },
         samples(namespace, &series),
     );
     put(
@@ -133,7 +133,7 @@ fn samples(namespace: NamespaceId, series: &Labels) -> StoreSamples {
     Histogram { count: 3.0, positive: vec![(1, 3.0)], ..Histogram::default() }.encode(&mut buffer);
     let histogram = HistogramRef { offset, len: buffer.len() as u32 - offset };
     samples.push_histogram(SeriesRef::ordinal(9), Timestamp(TS * 1_000_000), histogram);
-    let to = Destination { namespace, origin: Origin::Client };
+    let to = Destination::new(namespace, Origin::Client);
     StoreSamples { to, samples, buffer: Arc::new(buffer) }
 }
 

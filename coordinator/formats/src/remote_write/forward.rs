@@ -1,0 +1,142 @@
+//! Remote write requests made of stored series, whose label bytes are in this encoding already.
+
+use crate::histogram;
+use crate::proto::{Reader, Value, put_bytes};
+use m3_metric::Histogram;
+use m3_metric::labels::write_varint;
+
+/// The fields of a `WriteRequest` and of a `TimeSeries`.
+const SERIES: u64 = 1;
+const LABEL: u64 = 1;
+const HISTOGRAM: u64 = 4;
+/// The bytes of a sample's field besides its timestamp.
+const SAMPLE_BYTES: usize = 12;
+
+fn timestamp_bytes(ms: i64) -> usize {
+    (u64::BITS - (ms.cast_unsigned() | 1).leading_zeros()).div_ceil(7) as usize
+}
+
+/// Appends a series of floats to a message.
+pub fn append_floats(message: &mut Vec<u8>, labels: &[u8], times_ms: &[i64], values: &[f64]) {
+    let samples: usize = times_ms.iter().map(|ms| SAMPLE_BYTES + timestamp_bytes(*ms)).sum();
+    message.reserve(labels.len() + samples + 32);
+    message.push(0x0a);
+    write_varint(message, (labels.len() + samples) as u64);
+    message.extend_from_slice(labels);
+    for (ms, value) in times_ms.iter().zip(values) {
+        // Assembled in an array, so that the message grows once for each sample.
+        let (mut field, len) = ([0; SAMPLE_BYTES + 10], SAMPLE_BYTES + timestamp_bytes(*ms));
+        field[..3].copy_from_slice(&[0x12, len as u8 - 2, 0x09]);
+        field[3..11].copy_from_slice(&value.to_le_bytes());
+        field[11] = 0x10;
+        for (at, byte) in field[SAMPLE_BYTES..].iter_mut().enumerate() {
+            *byte = (ms.cast_unsigned() >> (7 * at)) as u8 | 0x80;
+        }
+        field[len - 1] &= 0x7f;
+        let end = message.len() + len;
+        message.extend_from_slice(&field);
+        message.truncate(end);
+    }
+}
+
+/// Appends a series of native histograms to a message.
+pub fn append_histograms(message: &mut Vec<u8>, labels: &[u8], histograms: &[(i64, Histogram)]) {
+    let (mut series, mut one) = (labels.to_vec(), Vec::new());
+    for (ms, histogram) in histograms {
+        one.clear();
+        histogram::encode(*ms, histogram, &mut one);
+        put_bytes(&mut series, HISTOGRAM, &one);
+    }
+    put_bytes(message, SERIES, &series);
+}
+
+/// The body of a request with this message.
+///
+/// # Panics
+/// If the message is over 4 GiB.
+#[must_use]
+pub fn compress(message: &[u8]) -> Vec<u8> {
+    let mut body =
+        snap::raw::Encoder::new().compress_vec(message).expect("messages stay below 4 GiB");
+    body.shrink_to_fit();
+    body
+}
+
+/// Divides a body that was made here into two, each with the number of its samples. Also returns
+/// whether they have a series in common. `None` if it has only one sample.
+#[must_use]
+pub fn split(body: &[u8]) -> Option<([(Vec<u8>, u64); 2], bool)> {
+    let message = snap::raw::Decoder::new().decompress_vec(body).ok()?;
+    let mut all: Vec<_> = fields(&message).map(|(_, series, _)| parts(series)).collect();
+    if let [(labels, samples)] = all[..] {
+        let ends: Vec<usize> = fields(samples).map(|(.., end)| end).collect();
+        let (first, second) = samples.split_at(ends[(ends.len() / 2).checked_sub(1)?]);
+        all = vec![(labels, first), (labels, second)];
+    }
+    let (first, second) = all.split_at(all.len() / 2);
+    let share_a_series = first.last()?.0 == second.first()?.0;
+    let encode = |half: &[(&[u8], &[u8])]| {
+        let (mut message, mut count) = (Vec::new(), 0);
+        for (labels, samples) in half {
+            put_bytes(&mut message, SERIES, &[*labels, *samples].concat());
+            count += fields(samples).count() as u64;
+        }
+        (compress(&message), count)
+    };
+    Some(([encode(first), encode(second)], share_a_series))
+}
+
+/// The label fields of a series, and the sample fields that follow them.
+fn parts(series: &[u8]) -> (&[u8], &[u8]) {
+    let labels = fields(series).take_while(|(number, ..)| *number == LABEL);
+    series.split_at(labels.last().map_or(0, |(.., end)| end))
+}
+
+/// The number, the content and the end of each field.
+fn fields(message: &[u8]) -> impl Iterator<Item = (u64, &[u8], usize)> {
+    let mut reader = Reader::new(message);
+    std::iter::from_fn(move || {
+        let field = reader.next().ok()??;
+        let Value::Bytes(content) = field.value else { return None };
+        Some((field.number, content, reader.position()))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::remote_write::WriteRequestWriter;
+    use m3_metric::Labels;
+
+    const SAMPLES: [(i64, f64); 5] =
+        [(i64::MIN, 1.0), (-1, -0.0), (127, 2.5), (128, f64::INFINITY), (1_798_000_000_000, 3.0)];
+
+    fn message(names: &[&str], samples: &[(i64, f64)]) -> Vec<u8> {
+        let (mut message, (times_ms, values)): (_, (Vec<_>, Vec<_>)) =
+            (Vec::new(), samples.iter().copied().unzip());
+        for name in names {
+            let labels = Labels::from_pairs([("__name__", *name)]).unwrap();
+            append_floats(&mut message, labels.as_bytes(), &times_ms, &values);
+        }
+        message
+    }
+
+    #[test]
+    fn floats_are_encoded_as_a_client_does() {
+        let mut writer = WriteRequestWriter::default();
+        assert_eq!(
+            message(&["a"], &SAMPLES),
+            writer.push(&[("__name__", "a")], &SAMPLES).message()
+        );
+    }
+
+    #[test]
+    fn a_body_is_split_between_series_and_then_between_samples() {
+        let body = |names: &[&str], samples: &[_]| compress(&message(names, samples));
+        let halves = [(body(&["a"], &SAMPLES), 5), (body(&["b", "c"], &SAMPLES), 10)];
+        assert_eq!(split(&body(&["a", "b", "c"], &SAMPLES)), Some((halves, false)));
+        let halves = [(body(&["a"], &SAMPLES[..2]), 2), (body(&["a"], &SAMPLES[2..]), 3)];
+        assert_eq!(split(&body(&["a"], &SAMPLES)), Some((halves, true)));
+        assert_eq!(split(&body(&["a"], &SAMPLES[..1])), None);
+    }
+}

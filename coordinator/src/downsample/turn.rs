@@ -1,0 +1,204 @@
+//! A leader's turn, of downsampling or of forwarding: it has every shard read by one replica, which
+//! has or merges the samples of a majority as for a query.
+
+use super::poll::Poll;
+use super::status::Schedule;
+use crate::CoordinatorError;
+use crate::cluster::layout::Layout;
+use crate::message::windows::WindowsError;
+use crate::read::{Reader, Sharded};
+use crate::request::FetchOptions;
+use crate::rpc::ReadError;
+use m3_cluster::topology::{ReadLevel, ReadPart, read_plan_for};
+use m3_dbnode::error::FetchError;
+use m3_dbnode::request::Request;
+use m3_io::{Either, Permit, race, spawn_join, time};
+use m3_metric::ShardSet;
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Bytes of series that a replica is to send another at once.
+const BYTES_AT_ONCE: u64 = 32 << 20;
+/// The estimated size of a series: of its labels, and of a minute of samples.
+const LABEL_BYTES: u64 = 200;
+const MINUTE_BYTES: u64 = 16;
+
+/// The parts of a read, and in a cluster the layout that they are for.
+type Plan = (Option<Rc<Layout>>, Vec<ReadPart>);
+/// The results of a primary's cores, with the shards that they are of.
+type PartResults<T> = (Arc<ShardSet>, Vec<T>);
+
+/// This node while it leads.
+pub(crate) struct Turn<'a> {
+    pub poll: Poll,
+    /// Nodes that are not read again.
+    failed: BTreeSet<Arc<str>>,
+    busy: Busy<'a>,
+}
+
+/// Marks this node as busy for the others, until it is dropped.
+struct Busy<'a> {
+    schedule: Schedule<'a>,
+    _permit: Permit,
+}
+
+impl Drop for Busy<'_> {
+    fn drop(&mut self) {
+        self.schedule.statuses.change(self.schedule.resolution, |own| own.is_busy = false);
+    }
+}
+
+impl<'a> Turn<'a> {
+    /// `None` if it is another node's turn.
+    pub(crate) async fn claim(schedule: Schedule<'a>) -> Result<Option<Self>, WindowsError> {
+        let busy = Busy { schedule, _permit: schedule.statuses.turn.acquire(1).await };
+        // Before the poll: of two that claim at once, at least one sees the other.
+        schedule.statuses.change(schedule.resolution, |own| own.is_busy = true);
+        let turn = Self { poll: schedule.poll().await?, failed: BTreeSet::new(), busy };
+        Ok(turn.poll.may_lead().then_some(turn))
+    }
+
+    /// Has a request served for some shards, by nodes that have closed the windows until
+    /// `until_ns`. If a node fails, its shards are served again without it.
+    pub(crate) async fn read<T, R>(
+        &mut self,
+        request: &R,
+        shards: &ShardSet,
+        (until_ns, within): (i64, Duration),
+    ) -> Result<Vec<PartResults<T>>, WindowsError>
+    where
+        R: Sharded + Request<Response = Result<T, FetchError>>,
+        T: 'static,
+    {
+        let (schedule, mut done) = (self.busy.schedule, Vec::new());
+        let mut plan = self.plan(shards, until_ns)?;
+        let epoch = || schedule.fetcher.cluster.get().map(|cluster| cluster.epoch());
+        loop {
+            let planned_in = plan.0.as_ref().map(|layout| layout.topology.epoch());
+            // Without another replica there is nothing better than to wait.
+            let is_replicated = plan.0.as_ref().is_some_and(|all| all.topology.is_replicated());
+            let nodes = plan.1.iter().flat_map(|part| part.second.iter().chain([&part.primary]));
+            let hung = schedule.find_hung(nodes.filter(|_| is_replicated).cloned().collect());
+            let read = self.read_parts(plan, request, within, &mut done);
+            let (node, why) = match race(read, hung).await {
+                Either::Left(Ok(())) => return Ok(done),
+                Either::Left(Err(ReadError::Fetch(error))) => {
+                    return Err(CoordinatorError::from(error).into());
+                }
+                Either::Left(Err(ReadError::Node { node, why })) => (node, why),
+                Either::Right(node) => (node, "its disk or one of its cores hangs".to_owned()),
+            };
+            let error = WindowsError::NodeFailed { node: Arc::clone(&node), why };
+            if planned_in == epoch() && !self.failed.insert(node) {
+                return Err(error);
+            }
+            let mut left = ShardSet::new(shards.of());
+            let is_left = |shard: &u32| !done.iter().any(|(part, _)| part.contains(*shard));
+            shards.iter().filter(is_left).for_each(|shard| left.insert(shard));
+            plan = self.plan(&left, until_ns).map_err(|_| error)?;
+        }
+    }
+
+    /// Adds the results of the parts that succeed to `done`. Unlike a query's, no part is hedged:
+    /// another replica may not have closed the windows.
+    async fn read_parts<T, R>(
+        &self,
+        (layout, parts): Plan,
+        request: &R,
+        within: Duration,
+        done: &mut Vec<PartResults<T>>,
+    ) -> Result<(), ReadError>
+    where
+        R: Sharded + Request<Response = Result<T, FetchError>>,
+        T: 'static,
+    {
+        let deadline = time::now().plus(within);
+        let fetcher = self.busy.schedule.fetcher;
+        let reader = Reader { layout, ..fetcher.reader(&FetchOptions::default()) };
+        let start = |part: ReadPart| {
+            let (reader, request, limits) = (reader.clone(), request.clone(), deadline.into());
+            let shards = Arc::clone(&part.shards);
+            let read = async move { reader.read_part(part, request, Vec::new(), &limits).await };
+            (shards, spawn_join(read))
+        };
+        // All end before a failure counts, or they would run beside the next attempt.
+        let mut result = Ok(());
+        for (shards, pending) in parts.into_iter().map(start).collect::<Vec<_>>() {
+            let cores = pending.await.and_then(|of_node| {
+                let node = of_node.node.as_ref().unwrap_or(&self.poll.me);
+                let cores: Result<Vec<T>, FetchError> = of_node.responses.into_iter().collect();
+                cores.map_err(|error| match reader.cluster {
+                    Some(_) => ReadError::node(node, CoordinatorError::from(error)),
+                    None => ReadError::Fetch(error),
+                })
+            });
+            result = result.and(cores.map(|cores| done.push((shards, cores))));
+        }
+        result
+    }
+
+    /// Fails unless a majority of each shard's replicas has closed the windows until `until_ns`.
+    pub(crate) fn check_majority(&self, until_ns: i64) -> Result<(), WindowsError> {
+        self.plan(&self.all_shards()?, until_ns).map(drop)
+    }
+
+    /// Plans the reads, always of a majority, whatever level queries have: what a window lacks is
+    /// missing for good.
+    fn plan(&self, shards: &ShardSet, until_ns: i64) -> Result<Plan, WindowsError> {
+        let Some(cluster) = self.busy.schedule.fetcher.cluster.get() else {
+            let (primary, shards) = (Arc::clone(&self.poll.me), Arc::new(shards.clone()));
+            return Ok((None, vec![ReadPart { primary, second: Vec::new(), shards }]));
+        };
+        let layout = cluster.placed_layout()?;
+        let is_fit = |node: &str| {
+            let is_well = !self.failed.contains(node) && cluster.is_complete(node);
+            is_well && self.poll.may_read(node, until_ns)
+        };
+        // A member of a pair that lacks samples pulls them later, and has their windows recomputed.
+        let level =
+            if layout.has_pairs() { ReadLevel::UnstrictMajority } else { ReadLevel::Majority };
+        let plan = read_plan_for(&layout.topology, level, &self.poll.me, &is_fit, shards);
+        let plan = plan.map_err(|not_met| WindowsError::NoMajority {
+            shards: not_met.shards,
+            unusable: not_met.unreachable.join(", "),
+        })?;
+        // The storage nodes have one leader, which cannot do the work of all.
+        let parts = match cluster.is_aggregator() {
+            true => self.poll.prefer_leaders(&layout.topology, &plan.parts, is_fit),
+            false => plan.parts,
+        };
+        Ok((Some(layout), parts))
+    }
+
+    /// A standalone node reads all its series as one shard.
+    pub(crate) fn all_shards(&self) -> Result<ShardSet, WindowsError> {
+        let layout = self.busy.schedule.fetcher.cluster.get().map(|all| all.placed_layout());
+        Ok(ShardSet::all(layout.transpose()?.map_or(1, |layout| layout.topology.shard_count())))
+    }
+
+    /// `shards`, in the sets that are read one after the other, each halved `halvings` times. Other
+    /// cores and nodes are taken to have as many series as this one.
+    pub(crate) fn slices(
+        &self,
+        shards: &ShardSet,
+        (from_ns, to_ns): (i64, i64),
+        halvings: u32,
+    ) -> Vec<ShardSet> {
+        let fetcher = self.busy.schedule.fetcher;
+        let (of, namespace) = (shards.of(), fetcher.node.catalog().unaggregated().id);
+        let series = fetcher.node.store().namespace(namespace).map_or(0, |n| n.series_count());
+        let minutes = to_ns.abs_diff(from_ns) / 60_000_000_000;
+        let series = u64::from(series) * fetcher.port.peers().len() as u64;
+        let bytes = series * (LABEL_BYTES + minutes * MINUTE_BYTES);
+        let count = ((1 + bytes / BYTES_AT_ONCE) << halvings).min(of.into());
+        let mut slices = vec![ShardSet::new(of); count as usize];
+        for shard in shards.iter() {
+            // Neighbors stay together, since they have different primaries.
+            slices[(u64::from(shard) * count / u64::from(of)) as usize].insert(shard);
+        }
+        slices.retain(|slice| !slice.is_empty());
+        slices
+    }
+}

@@ -1,0 +1,195 @@
+//! The leader's job for one target: the late samples that all nodes have noted, and then the next
+//! windows. So a series that is written in order of time also reaches the target in order.
+
+use super::{Forwarder, Target};
+use crate::downsample::Turn;
+use crate::fan_out::ToOwner;
+use crate::message::Message;
+use crate::message::forward::ForwardMessage;
+use crate::message::windows::WindowsError;
+use crate::read::Sharded;
+use crate::rpc;
+use m3_dbnode::catalog::Source;
+use m3_dbnode::forward::{LateNotes, SampleSet};
+use m3_dbnode::request::{CoreRequest, ForwardSamples, LateSamplesRequest, ReadRaw};
+use m3_io::{spawn_join, time};
+use m3_metric::{ShardSet, Span};
+use m3_peer::To;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long the nodes may take for the shards that are sent at once.
+const SEND_WITHIN: Duration = Duration::from_secs(3600);
+/// How long a node may take to respond about its late samples. It keeps them for the next job.
+const LATE_WITHIN: Duration = Duration::from_secs(10);
+/// During a long backlog of late samples, the notes of those that are sent are dropped this often.
+const DROP_EVERY: Duration = Duration::from_secs(5);
+/// The longest time span of the windows of one job.
+const SPAN_AT_ONCE: Span = Span::from_s(3600);
+/// A faster job doubles the windows of the next one, and one that takes thrice as long halves them.
+/// After a crash, a job is sent again.
+const JOB_TIME: Duration = Duration::from_secs(5);
+
+impl ToOwner for ForwardSamples {
+    fn into_message(request: CoreRequest<Self>) -> Message {
+        ForwardMessage::Send(request).into()
+    }
+}
+
+impl Sharded for ForwardSamples {
+    fn set_shards(&mut self, shards: Arc<ShardSet>) {
+        if !shards.is_all() && self.samples.every.is_none() {
+            let series = self.samples.series.iter().filter(|(hash, _)| shards.contains_hash(*hash));
+            self.samples = Arc::new(SampleSet { every: None, series: series.copied().collect() });
+        }
+        self.read.shards = Some(shards);
+    }
+
+    /// A target gets all series, whatever queries may read.
+    fn set_series_max(&mut self, _: u64) {}
+
+    fn to_raw(&self) -> ReadRaw {
+        self.read.clone()
+    }
+}
+
+impl Forwarder {
+    /// Has the next windows of a target sent, if some are due and this node leads. Returns whether
+    /// it did. A node that has no shards only learns the progress. On core 0.
+    pub async fn forward_next(
+        &self,
+        target: &Target,
+        has_shards: bool,
+    ) -> Result<bool, WindowsError> {
+        let forwarded = self.lead(target, has_shards).await;
+        forwarded.inspect_err(|why| target.sender.set_last_error(why.to_string()))
+    }
+
+    async fn lead(&self, target: &Target, has_shards: bool) -> Result<bool, WindowsError> {
+        let schedule = self.schedule(target);
+        let Some(poll) = schedule.poll_if_due().await? else { return Ok(false) };
+        if !has_shards && poll.nodes.len() == 1 {
+            return Err(WindowsError::NoForwarder);
+        }
+        if !has_shards || poll.leader() != *poll.me {
+            return Ok(false);
+        }
+        let Some(turn) = Turn::claim(schedule).await? else { return Ok(false) };
+        let (from_ns, due_ns) = (turn.poll.progress().until_ns, turn.poll.own().due_ns);
+        if from_ns >= due_ns {
+            return Ok(false);
+        }
+        let mut job = Job { forwarder: self, target, turn, number: self.fetcher.node.now_ns() };
+        let sent = job.run(from_ns, due_ns).await;
+        target.statuses.note_job(self.interval(), sent.as_ref().ok().copied());
+        if sent.is_err() {
+            target.windows_at_once.set(1);
+        }
+        job.call_nodes(sent?, true).await?;
+        Ok(true)
+    }
+}
+
+struct Job<'a> {
+    forwarder: &'a Forwarder,
+    target: &'a Target,
+    turn: Turn<'a>,
+    /// Tells this job's requests about late samples from those of another leader.
+    number: i64,
+}
+
+impl Job<'_> {
+    /// Sends the late samples before `from_ns`, and the first windows from there to `due_ns`.
+    /// Returns the end of the last one.
+    async fn run(&mut self, from_ns: i64, due_ns: i64) -> Result<i64, WindowsError> {
+        let (node, interval_ns) = (&self.forwarder.fetcher.node, self.forwarder.interval().0);
+        let kept_ns = node.kept_from(node.catalog().unaggregated().id);
+        let (first_ns, windows) = (from_ns.max(kept_ns), self.target.windows_at_once.get());
+        let end_ns = first_ns - first_ns.rem_euclid(interval_ns) + windows * interval_ns;
+        let until_ns = end_ns.min(due_ns);
+        self.turn.check_majority(until_ns)?;
+        self.send_late(from_ns).await?;
+        // Sites that forward to each other read a window at about the same time. If one sent it at
+        // once, the other would read those samples too, and send them back.
+        let (not_before_ns, begun) = (until_ns + interval_ns + interval_ns / 4, time::now());
+        let every = (first_ns < until_ns).then_some((first_ns, until_ns - 1));
+        self.send(SampleSet { every, series: Vec::new() }, not_before_ns).await?;
+        let windows = match time::now().since(begun) {
+            took if took > 3 * JOB_TIME => windows / 2,
+            took if took < JOB_TIME && until_ns < due_ns => windows * 2,
+            _ => windows,
+        };
+        self.target.windows_at_once.set(windows.min(SPAN_AT_ONCE.0 / interval_ns).max(1));
+        if from_ns < kept_ns {
+            let name = self.target.name();
+            tracing::warn!(name, "samples have expired before they could be forwarded");
+        }
+        Ok(until_ns)
+    }
+
+    /// Sends the late samples before `end_ns`, the earliest first.
+    async fn send_late(&mut self, end_ns: i64) -> Result<(), WindowsError> {
+        let notes = LateNotes::union(self.call_nodes(end_ns, false).await?);
+        let mut dropped_at = time::now();
+        for set in notes.sets_before(end_ns) {
+            let Some((_, last_ns)) = set.range_ns() else { continue };
+            self.send(set, i64::MIN).await?;
+            if time::now().since(dropped_at) >= DROP_EVERY {
+                self.call_nodes(last_ns + 1, true).await?;
+                dropped_at = time::now();
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends all nodes that were polled a request about their late samples.
+    async fn call_nodes(
+        &self,
+        end_ns: i64,
+        are_sent: bool,
+    ) -> Result<Vec<SampleSet>, WindowsError> {
+        let request =
+            LateSamplesRequest { target: self.target.id, job: self.number, end_ns, are_sent };
+        let (fetcher, poll, mut pending) = (&self.forwarder.fetcher, &self.turn.poll, Vec::new());
+        if let Some(cluster) = fetcher.cluster.get() {
+            for node in poll.nodes.keys().filter(|node| **node != poll.me).cloned() {
+                let links = Rc::clone(&cluster.links);
+                pending.push(spawn_join(async move {
+                    rpc::call(&links, To::node(&node), request, LATE_WITHIN).await
+                }));
+            }
+        }
+        let own = fetcher.port.call_all(|back| ForwardMessage::Late(request, back).into()).await?;
+        let mut sets: Vec<_> = own.into_iter().flatten().collect();
+        for response in pending {
+            sets.extend(response.await.into_iter().flat_map(|late| late.sets));
+        }
+        Ok(sets)
+    }
+
+    /// Has one replica of each shard send its part of some samples.
+    async fn send(&mut self, samples: SampleSet, not_before_ns: i64) -> Result<(), WindowsError> {
+        let Some(range_ns) = samples.range_ns() else { return Ok(()) };
+        let mut shards = self.turn.all_shards()?;
+        if samples.every.is_none() {
+            shards = ShardSet::new(shards.of());
+            samples.series.iter().for_each(|(hash, _)| shards.insert(hash % shards.of()));
+        }
+        let namespace = self.forwarder.fetcher.node.catalog().unaggregated().id;
+        let source = Source { namespace, resolution_ms: 0, holds_all: false, from_ms: i64::MIN };
+        let read = ReadRaw {
+            sources: vec![source],
+            matchers: self.target.sender.settings.matchers.clone(),
+            reach: range_ns.into(),
+            has_details: false,
+            shards: None,
+        };
+        let (target, samples) = (self.target.id, Arc::new(samples));
+        let request = ForwardSamples { target, read, samples, not_before_ns };
+        for slice in self.turn.slices(&shards, range_ns, 0) {
+            self.turn.read(&request, &slice, (range_ns.1 + 1, SEND_WITHIN)).await?;
+        }
+        Ok(())
+    }
+}

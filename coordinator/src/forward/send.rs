@@ -1,0 +1,218 @@
+//! Sends requests to a target until it has accepted or rejected each of their samples.
+//!
+//! A failure that is not about the samples is retried. A request that the target rejects is sent
+//! again in halves, down to single samples, because Prometheus stores nothing of a request with one
+//! bad sample.
+
+use super::batch::{Chain, Encoding, Request};
+use super::target::{Backoff, ForwardTarget, SendError, TargetSettings, TargetStats};
+use m3_dbnode::error::FetchError;
+use m3_io::time::{self, Monotonic};
+use m3_io::{Either, Gate, Semaphore, race, spawn_join};
+use std::cell::{Cell, RefCell};
+use std::pin::Pin;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// A request that fails for so long fails its job, so that another replica gets a try.
+const RETRY_FOR: Duration = Duration::from_secs(300);
+/// The longest `Retry-After` that is honored.
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
+/// Sending halves may take half of the time, and this long at a stretch. Beyond that a rejected
+/// request is skipped as a whole, or a target that rejects much would never be caught up with.
+const SPLIT_FOR: Duration = Duration::from_secs(120);
+/// The halves of a request are sent concurrently until it has been halved so many times.
+const CONCURRENT_HALVINGS: u32 = 3;
+/// How often a core checks whether the leader still waits.
+const CANCEL_CHECKED_EVERY: Duration = Duration::from_secs(1);
+/// The pause between two warnings of a core about one target.
+const WARN_EVERY: Duration = Duration::from_secs(60);
+
+impl SendError {
+    /// Whether the target objects to samples. Any other status is its own trouble or a mistake in
+    /// the configuration, as is the 400 with which a TLS port responds to plain HTTP.
+    fn is_rejection(&self) -> bool {
+        let Self::Status { status, text, .. } = self else { return false };
+        let is_tls_port = text.contains("HTTP request") && text.contains("HTTPS");
+        matches!(status, 400 | 409 | 413 | 422) && !is_tls_port
+    }
+}
+
+/// Sends one core's requests to one target.
+pub(super) struct Sender {
+    pub settings: TargetSettings,
+    pub encoding: Encoding,
+    client: Rc<dyn ForwardTarget>,
+    backoff: Backoff,
+    /// Admits the requests in progress, also while they wait for their next attempt.
+    slots: Semaphore,
+    concurrency: u32,
+    /// The time that sending halves has used up, as of an instant.
+    split_time: Cell<(Duration, Monotonic)>,
+    stats: RefCell<TargetStats>,
+    warned_at: Cell<Option<Monotonic>>,
+}
+
+impl Sender {
+    pub(super) fn new(
+        settings: TargetSettings,
+        client: Rc<dyn ForwardTarget>,
+        encoding: Encoding,
+        backoff: Backoff,
+        concurrency: usize,
+    ) -> Self {
+        let TargetSettings { name, url, selector, .. } = settings.clone();
+        Self {
+            settings,
+            encoding,
+            client,
+            backoff,
+            slots: Semaphore::new(concurrency),
+            concurrency: u32::try_from(concurrency).unwrap_or(u32::MAX),
+            split_time: Cell::new((Duration::ZERO, time::now())),
+            stats: RefCell::new(TargetStats { name, url, selector, ..TargetStats::default() }),
+            warned_at: Cell::new(None),
+        }
+    }
+
+    pub(super) fn stats(&self) -> TargetStats {
+        self.stats.borrow().clone()
+    }
+
+    /// Keeps a failure for the status.
+    pub(super) fn set_last_error(&self, why: String) {
+        self.stats.borrow_mut().last_error = Some((time::wall_ns(), why));
+    }
+
+    fn warn(&self, error: &SendError, what: &str) {
+        self.set_last_error(error.to_string());
+        if self.warned_at.get().is_none_or(|at| time::now().since(at) >= WARN_EVERY) {
+            self.warned_at.set(Some(time::now()));
+            tracing::warn!(name = self.settings.name, %error, "{what}");
+        }
+    }
+
+    /// Sends chains concurrently. No request is in progress when this returns.
+    pub(super) async fn send_all(
+        self: &Rc<Self>,
+        chains: Vec<Chain>,
+        is_canceled: impl Fn() -> bool,
+    ) -> Result<(), FetchError> {
+        let stop = Gate::new();
+        let start = |chain| spawn_join(Rc::clone(self).send_chain(chain, 0, stop.clone()));
+        let pending: Vec<_> = chains.into_iter().map(start).collect();
+        let all = async {
+            let mut failure = None;
+            for chain in pending {
+                failure = failure.or(chain.await);
+            }
+            failure
+        };
+        let watch = async {
+            while !is_canceled() {
+                time::sleep(CANCEL_CHECKED_EVERY).await;
+            }
+            stop.close();
+            std::future::pending::<()>().await;
+        };
+        match race(all, watch).await {
+            Either::Left(Some(error)) => Err(FetchError::Limit(error.to_string())),
+            _ if stop.is_closed() => Err(FetchError::Canceled),
+            _ => Ok(()),
+        }
+    }
+
+    /// Sends requests in order until `stop` is closed. A failure closes it, and is returned.
+    fn send_chain(
+        self: Rc<Self>,
+        chain: Chain,
+        halvings: u32,
+        stop: Gate,
+    ) -> Pin<Box<dyn Future<Output = Option<SendError>>>> {
+        Box::pin(async move {
+            for request in chain {
+                let sent = self.send(&request, halvings > 0);
+                let Either::Right(result) = race(stop.closed(), sent).await else { return None };
+                let Err(error) = result else { continue };
+                if !self.settings.no_retry && !error.is_rejection() {
+                    stop.close();
+                    return Some(error);
+                }
+                let may_split = !self.settings.no_retry && self.add_split_time(Duration::ZERO);
+                let halves = may_split.then(|| (self.encoding.split)(&request.body)).flatten();
+                let Some((halves, share_a_series)) = halves else {
+                    self.stats.borrow_mut().rejected_samples += request.samples;
+                    self.warn(
+                        &error,
+                        "a forwarding target has not accepted samples: skipping them",
+                    );
+                    continue;
+                };
+                let [first, second] = halves.map(|(body, samples)| {
+                    let half = vec![Request { body, samples }];
+                    Rc::clone(&self).send_chain(half, halvings + 1, stop.clone())
+                });
+                let (of_first, of_second) = if share_a_series || halvings >= CONCURRENT_HALVINGS {
+                    (first.await, second.await)
+                } else {
+                    let second = spawn_join(second);
+                    (first.await, second.await)
+                };
+                if let Some(error) = of_first.or(of_second) {
+                    return Some(error);
+                }
+            }
+            None
+        })
+    }
+
+    /// Counts time for sending halves, and returns whether more is left.
+    fn add_split_time(&self, more: Duration) -> bool {
+        let ((used, at), now) = (self.split_time.get(), time::now());
+        let used = used.saturating_sub(now.since(at) / 2) + more;
+        self.split_time.set((used, now));
+        used < SPLIT_FOR / 2
+    }
+
+    /// Sends a request until it is accepted or rejected, or has failed for too long.
+    async fn send(&self, request: &Request, is_half: bool) -> Result<(), SendError> {
+        let _slot = self.slots.acquire(1).await;
+        let (first_at, mut pause) = (time::now(), self.backoff.initial);
+        loop {
+            let begun = time::now();
+            self.stats.borrow_mut().requests += 1;
+            let result = self.client.send(&request.body).await;
+            if is_half {
+                let at_once = self.concurrency.min(1 << CONCURRENT_HALVINGS);
+                self.add_split_time(time::now().since(begun) / at_once);
+            }
+            let Err(error) = result else {
+                let mut stats = self.stats.borrow_mut();
+                stats.samples += request.samples;
+                stats.sent_bytes += request.body.len() as u64;
+                stats.last_success_ns = Some(time::wall_ns());
+                return Ok(());
+            };
+            let is_final = self.settings.no_retry || error.is_rejection();
+            if is_final || time::now().since(first_at) >= RETRY_FOR {
+                return Err(error);
+            }
+            self.stats.borrow_mut().retries += 1;
+            self.warn(&error, "a request to a forwarding target failed and will be retried");
+            time::sleep(pause_after(&error, pause)).await;
+            let longer = Duration::try_from_secs_f64(pause.as_secs_f64() * self.backoff.factor);
+            pause = longer.unwrap_or(self.backoff.max).min(self.backoff.max).max(pause);
+        }
+    }
+}
+
+/// From half of `pause` to all of it, so that cores and nodes do not retry in step; or as long as
+/// the target has asked for.
+fn pause_after(error: &SendError, pause: Duration) -> Duration {
+    let thousandths = 500 + (time::wall_ns() / 1000).rem_euclid(500) as u32;
+    let asked = match error {
+        SendError::Status { retry_after: Some(asked), .. } => RETRY_AFTER_MAX.min(*asked),
+        _ => Duration::ZERO,
+    };
+    (pause.min(RETRY_FOR) * thousandths / 1000).max(asked).max(Duration::from_millis(1))
+}

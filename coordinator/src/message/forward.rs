@@ -1,0 +1,23 @@
+//! What cores send each other for write forwarding.
+
+use super::Message;
+use crate::rpc::WindowStatus;
+use m3_dbnode::forward::{SampleSet, TargetId};
+use m3_dbnode::request::{CoreRequest, ForwardSamples, LateSamplesRequest};
+use m3_io::ReplyTo;
+
+/// A message between cores about forwarding.
+pub enum ForwardMessage {
+    /// Close the windows that end by this time. From core 0 to all.
+    Close(i64, ReplyTo<()>),
+    Send(CoreRequest<ForwardSamples>),
+    Late(LateSamplesRequest, ReplyTo<Vec<SampleSet>>),
+    /// To core 0.
+    Status(TargetId, ReplyTo<Option<WindowStatus>>),
+}
+
+impl From<ForwardMessage> for Message {
+    fn from(message: ForwardMessage) -> Self {
+        Self::Forward(Box::new(message))
+    }
+}

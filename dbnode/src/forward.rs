@@ -1,0 +1,370 @@
+//! Which samples arrived too late for the windows of write forwarding (decision 0045).
+//!
+//! For each target a core notes the series and times of such samples, by the hour. Series are named
+//! by the hash of their id, which is the same on all replicas and survives evictions. The leader
+//! takes the notes of all cores before a job, and has them dropped when it has sent their samples.
+//! The late-windows file has only their times, which after a restart stand for all series.
+//!
+//! Invariant: memory is bounded. Where detail is dropped, more is sent than was late, never less.
+
+use crate::downsample::Spans;
+use hashbrown::HashMap;
+use m3_metric::wire::record;
+use std::collections::BTreeMap;
+
+/// Identifies a target in files and between nodes: a hash of its name.
+pub type TargetId = u64;
+/// The first and the last instant, in nanoseconds since the epoch.
+pub type Instants = (i64, i64);
+
+const HOUR_NS: i64 = 3600 * 1_000_000_000;
+/// The most series entries in one set of a core's notes. Further ones stand for all series.
+const SERIES_MAX: usize = 1 << 19;
+/// Older times are recorded in multiples of this, so that a backfill seldom rewrites the file.
+/// Younger ones are recorded by the window, so that little is sent twice after a crash.
+const OLD_NS: i64 = 10 * 60 * 1_000_000_000;
+
+/// The id of the target with this name.
+#[must_use]
+pub fn target_id(name: &str) -> TargetId {
+    twox_hash::XxHash64::oneshot(0, name.as_bytes())
+}
+
+/// The shortest range that includes both.
+#[must_use]
+pub fn hull(a: Instants, b: Instants) -> Instants {
+    (a.0.min(b.0), a.1.max(b.1))
+}
+
+const fn hour_of(ts_ns: i64) -> i64 {
+    ts_ns.div_euclid(HOUR_NS)
+}
+
+/// Some samples of the unaggregated namespace.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SampleSet {
+    /// The times that are meant of all series.
+    pub every: Option<Instants>,
+    /// The times that are meant of the series with some hashes, ascending by hash.
+    pub series: Vec<(u32, Instants)>,
+}
+
+record!(SampleSet { every, series });
+
+impl SampleSet {
+    /// The range of all times; `None` if the set is empty.
+    #[must_use]
+    pub fn range_ns(&self) -> Option<Instants> {
+        self.series.iter().map(|(_, range)| *range).chain(self.every).reduce(hull)
+    }
+}
+
+#[derive(Default)]
+struct Hour {
+    every: Option<Instants>,
+    series: HashMap<u32, Instants>,
+}
+
+/// Late samples by hour. The notes of one series and hour are joined into one range.
+pub struct LateNotes {
+    hours: BTreeMap<i64, Hour>,
+    /// How many more series entries fit.
+    room: usize,
+}
+
+impl Default for LateNotes {
+    fn default() -> Self {
+        Self { hours: BTreeMap::new(), room: SERIES_MAX }
+    }
+}
+
+impl LateNotes {
+    /// The union of sets, which are bounded themselves.
+    #[must_use]
+    pub fn union(sets: impl IntoIterator<Item = SampleSet>) -> Self {
+        let mut all = Self { room: usize::MAX, ..Self::default() };
+        sets.into_iter().for_each(|set| all.add_set(set));
+        all
+    }
+
+    /// Adds a range within one hour, of one series or of all. Returns what it is joined into.
+    fn add(&mut self, hash: Option<u32>, range: Instants) -> Instants {
+        let hour = self.hours.entry(hour_of(range.0)).or_default();
+        let known = match hash.filter(|hash| self.room > 0 || hour.series.contains_key(hash)) {
+            Some(hash) => hour.series.entry(hash).or_insert_with(|| {
+                self.room -= 1;
+                range
+            }),
+            None => hour.every.get_or_insert(range),
+        };
+        *known = hull(*known, range);
+        *known
+    }
+
+    fn add_set(&mut self, SampleSet { every, series }: SampleSet) {
+        let series = series.into_iter().map(|(hash, range)| (Some(hash), range));
+        for (hash, range) in series.chain(every.map(|range| (None, range))) {
+            self.add(hash, range);
+        }
+    }
+
+    /// The notes before `end_ns`: a set for each hour, the earliest first.
+    pub fn sets_before(&self, end_ns: i64) -> impl Iterator<Item = SampleSet> + '_ {
+        let cut = move |(first_ns, last_ns): Instants| {
+            (first_ns < end_ns).then(|| (first_ns, last_ns.min(end_ns - 1)))
+        };
+        let set = move |hour: &Hour| {
+            let series = hour.series.iter().filter_map(|(hash, range)| Some((*hash, cut(*range)?)));
+            let mut series: Vec<_> = series.collect();
+            series.sort_unstable();
+            SampleSet { every: hour.every.and_then(cut), series }
+        };
+        let hours = self.hours.range(..=hour_of(end_ns)).map(|(_, hour)| hour);
+        hours.map(set).filter(|set| *set != SampleSet::default())
+    }
+
+    fn drop_before(&mut self, end_ns: i64) {
+        let is_left = |range: &mut Instants| {
+            range.0 = range.0.max(end_ns);
+            range.0 <= range.1
+        };
+        self.hours.retain(|_, hour| {
+            let before = hour.series.len();
+            hour.series.retain(|_, range| is_left(range));
+            self.room += before - hour.series.len();
+            hour.every.take_if(|range| !is_left(range));
+            hour.every.is_some() || !hour.series.is_empty()
+        });
+    }
+
+    /// The range of each hour's notes.
+    fn ranges(&self) -> impl Iterator<Item = Instants> + '_ {
+        let range = |hour: &Hour| hour.series.values().copied().chain(hour.every).reduce(hull);
+        self.hours.values().filter_map(range)
+    }
+}
+
+/// What one target has not been sent.
+#[derive(Default)]
+struct Unsent {
+    /// What was noted since the last job began.
+    new: LateNotes,
+    /// What the job with the number `job` has taken.
+    taken: LateNotes,
+    job: i64,
+    /// The spans that are on disk, or will be after the next write.
+    recorded: Spans,
+}
+
+/// One core's late samples, for all targets.
+pub(crate) struct LateSamples {
+    targets: BTreeMap<TargetId, Unsent>,
+    /// The length of a window; `None` until the targets are known.
+    interval_ns: Option<i64>,
+    /// Earlier samples are late. At first all are: an earlier run may have sent any window.
+    closed_ns: i64,
+    /// The version of the spans to persist, and the version that is on disk.
+    changes: u64,
+    saved: u64,
+}
+
+impl Default for LateSamples {
+    fn default() -> Self {
+        let targets = BTreeMap::new();
+        Self { targets, interval_ns: None, closed_ns: i64::MAX, changes: 0, saved: 0 }
+    }
+}
+
+/// Makes `spans` cover a range. Returns whether they have changed.
+fn cover(spans: &mut Spans, (first_ns, last_ns): Instants, grid_ns: i64) -> bool {
+    let is_new = !spans.covers(first_ns, last_ns.saturating_add(1));
+    if is_new {
+        spans.add_aligned((first_ns, last_ns.saturating_add(1)), grid_ns);
+    }
+    is_new
+}
+
+impl LateSamples {
+    /// Keeps notes for these targets from now on, and for no others.
+    pub(crate) fn set_targets(&mut self, ids: &[TargetId], interval_ns: i64) {
+        self.targets.retain(|id, _| ids.contains(id));
+        for id in ids {
+            self.targets.entry(*id).or_default();
+        }
+        self.interval_ns = Some(interval_ns);
+    }
+
+    /// The time before which samples are late; `None` without targets.
+    #[inline]
+    pub(crate) fn closed_ns(&self) -> Option<i64> {
+        (!self.targets.is_empty()).then_some(self.closed_ns)
+    }
+
+    /// Closes the windows that end by `until_ns`. Those after `now_ns` are open, since progress
+    /// that is ahead of the clock is discarded.
+    pub(crate) fn close(&mut self, until_ns: i64, now_ns: i64) {
+        self.closed_ns = self.closed_ns.max(until_ns).min(now_ns);
+    }
+
+    /// For the end of a range, the multiples in which it is recorded.
+    fn grid_ns(&self, now_ns: i64) -> impl Fn(i64) -> i64 + use<> {
+        let interval_ns = self.interval_ns.unwrap_or(OLD_NS);
+        move |last_ns| if last_ns < now_ns.saturating_sub(OLD_NS) { OLD_NS } else { interval_ns }
+    }
+
+    /// Records that a late sample is about to be stored. It is noted only once it can be read.
+    pub(crate) fn expect(&mut self, ts_ns: i64, now_ns: i64) {
+        let grid_ns = self.grid_ns(now_ns)(ts_ns);
+        for target in self.targets.values_mut() {
+            self.changes += u64::from(cover(&mut target.recorded, (ts_ns, ts_ns), grid_ns));
+        }
+    }
+
+    /// Notes a late sample that was stored.
+    pub(crate) fn note(&mut self, hash: u32, ts_ns: i64, now_ns: i64) {
+        let grid_ns = self.grid_ns(now_ns)(ts_ns);
+        for target in self.targets.values_mut() {
+            let range = target.new.add(Some(hash), (ts_ns, ts_ns));
+            self.changes += u64::from(cover(&mut target.recorded, range, grid_ns));
+        }
+    }
+
+    /// The ranges of a series that were noted since the last job began, in the hours of `within`.
+    pub(crate) fn new_ranges(
+        &self,
+        id: TargetId,
+        within: Instants,
+        hash: impl Fn() -> Option<u32>,
+    ) -> impl Iterator<Item = Instants> {
+        let hours = hour_of(within.0)..=hour_of(within.1);
+        let hours = self.targets.get(&id).map(|target| target.new.hours.range(hours));
+        hours.into_iter().flatten().filter_map(move |(_, hour)| hour.series.get(&hash()?).copied())
+    }
+
+    /// Gives all notes to a job, and returns those before `end_ns`.
+    pub(crate) fn take(&mut self, id: TargetId, job: i64, end_ns: i64) -> Vec<SampleSet> {
+        let Some(target) = self.targets.get_mut(&id) else { return Vec::new() };
+        let mut new = std::mem::take(&mut target.new);
+        if target.taken.hours.is_empty() {
+            std::mem::swap(&mut target.taken, &mut new);
+        }
+        new.sets_before(i64::MAX).for_each(|set| target.taken.add_set(set));
+        target.job = job;
+        target.taken.sets_before(end_ns).collect()
+    }
+
+    /// Drops what a job has taken and sent: its notes before `end_ns`.
+    pub(crate) fn drop_sent(&mut self, id: TargetId, job: i64, end_ns: i64, now_ns: i64) {
+        let grid_ns = self.grid_ns(now_ns);
+        let Some(target) = self.targets.get_mut(&id).filter(|one| one.job == job) else { return };
+        target.taken.drop_before(end_ns);
+        let mut spans = Spans::default();
+        for range in target.taken.ranges().chain(target.new.ranges()) {
+            cover(&mut spans, range, grid_ns(range.1));
+        }
+        self.changes += u64::from(spans != target.recorded);
+        target.recorded = spans;
+    }
+
+    /// Notes all series in spans of a late-windows file, as far as they are `within` a range.
+    pub(crate) fn restore(&mut self, spans: &[(TargetId, (i64, i64))], within: Instants) {
+        for (id, (from_ns, to_ns)) in spans {
+            if self.interval_ns.is_none() {
+                self.targets.entry(*id).or_default();
+            }
+            let range = (within.0.max(*from_ns), within.1.min(to_ns.saturating_sub(1)));
+            let Some(target) = self.targets.get_mut(id).filter(|_| range.0 <= range.1) else {
+                continue;
+            };
+            self.changes += u64::from(cover(&mut target.recorded, range, 1));
+            for start_ns in (hour_of(range.0)..=hour_of(range.1)).map(|n| n.saturating_mul(HOUR_NS))
+            {
+                let last_ns = start_ns.saturating_add(HOUR_NS - 1);
+                target.new.add(None, (range.0.max(start_ns), range.1.min(last_ns)));
+            }
+        }
+    }
+
+    /// Whether something has to be written to disk before a write is acknowledged.
+    pub(crate) const fn needs_saving(&self) -> bool {
+        self.changes != self.saved
+    }
+
+    /// The spans to persist, and their version for [`Self::set_saved`].
+    pub(crate) fn to_save(&self) -> (Vec<(TargetId, (i64, i64))>, u64) {
+        let all = self.targets.iter();
+        let spans = all.flat_map(|(id, target)| target.recorded.iter().map(|span| (*id, span)));
+        (spans.collect(), self.changes)
+    }
+
+    pub(crate) const fn set_saved(&mut self, saved: u64) {
+        self.saved = saved;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use m3_testing::Random;
+
+    const SECOND: i64 = 1_000_000_000;
+    const NOW: i64 = 100 * HOUR_NS;
+
+    fn opened() -> LateSamples {
+        let mut late = LateSamples::default();
+        late.set_targets(&[7], 10 * SECOND);
+        late
+    }
+
+    fn includes(sets: &[SampleSet], (hash, ts_ns): (u32, i64)) -> bool {
+        let of_series = sets.iter().flat_map(|set| &set.series).filter(|one| one.0 == hash);
+        let mut all = of_series.map(|one| one.1).chain(sets.iter().filter_map(|set| set.every));
+        all.any(|(first_ns, last_ns)| (first_ns..=last_ns).contains(&ts_ns))
+    }
+
+    #[test]
+    fn a_sample_stays_noted_until_a_job_that_took_it_has_sent_it() {
+        let mut random = Random::new("a_sample_stays_noted");
+        let (mut late, mut new, mut taken) = (opened(), Vec::new(), Vec::new());
+        let mut job = 0;
+        for _ in 0..3000 {
+            let ts_ns = NOW - i64::from(random.below(10_000_u32)) * SECOND;
+            match random.below(10_u32) {
+                0 => {
+                    job += 1;
+                    taken.append(&mut new);
+                    let sets = late.take(7, job, ts_ns);
+                    assert!(taken.iter().all(|one| includes(&sets, *one) == (one.1 < ts_ns)));
+                }
+                1 => {
+                    late.drop_sent(7, job, ts_ns, NOW);
+                    taken.retain(|one: &(u32, i64)| one.1 >= ts_ns);
+                }
+                2 => late.drop_sent(7, job - 1, NOW, NOW),
+                3 => {
+                    let (spans, _) = std::mem::replace(&mut late, opened()).to_save();
+                    late.restore(&spans, (0, NOW));
+                    new.append(&mut taken);
+                }
+                _ => {
+                    let hash = random.below(5_u32);
+                    late.note(hash, ts_ns, NOW);
+                    new.push((hash, ts_ns));
+                }
+            }
+        }
+        late.take(7, 0, NOW);
+        late.drop_sent(7, 0, NOW + 1, NOW);
+        assert_eq!((late.to_save().0, late.targets[&7].taken.room), (vec![], SERIES_MAX));
+    }
+
+    #[test]
+    fn series_beyond_the_limit_stand_for_all() {
+        let mut notes = LateNotes { room: 1, ..LateNotes::default() };
+        for (hash, ts_ns) in [(1, 5), (2, 6), (1, 9), (3, 7)] {
+            notes.add(Some(hash), (ts_ns, ts_ns));
+        }
+        let wanted = SampleSet { every: Some((6, 7)), series: vec![(1, (5, 9))] };
+        assert_eq!(notes.sets_before(10).collect::<Vec<_>>(), [wanted]);
+    }
+}

@@ -1,0 +1,240 @@
+//! Storage's part of write forwarding: it notes late samples, and reads the samples of a job.
+
+use super::peer_series::Scope;
+use super::windows::WindowManager;
+use crate::error::FetchError;
+use crate::forward::{Instants, LateSamples, SampleSet, TargetId, hull};
+use crate::request::{CoreRequest, Destination, ForwardSamples, LateSamplesRequest, Origin};
+use hashbrown::HashMap;
+use m3_metric::{Histogram, Sample, SeriesOrdinal, ShardSet, Span, Timestamp};
+use m3_query::Samples;
+use m3_shard::{LabelPicker, LearnedSeries, NamespaceStore, ReadBuffer};
+use std::cell::RefMut;
+
+/// What the output of one read may take, and how much more for each series.
+const OUTPUT_BYTES: usize = 16 << 20;
+const OUTPUT_BYTES_PER_SERIES: usize = 64;
+/// Late series are searched by about so many classes of hashes.
+const HASH_CLASSES: u32 = 1 << 20;
+
+/// Collects the series that are read for a target.
+pub trait SeriesSink {
+    /// Adds a series that has samples.
+    fn push(&mut self, labels: &[u8], samples: &Samples<'_>);
+    fn memory_bytes(&self) -> usize;
+}
+
+/// Some of a series' samples.
+#[derive(Default)]
+struct Chosen {
+    times_ms: Vec<i64>,
+    values: Vec<f64>,
+    histograms: Vec<(i64, Histogram)>,
+}
+
+impl Chosen {
+    /// The samples of `all` that are in `wanted` and in none of `omitted`.
+    fn of<'a>(
+        &'a mut self,
+        all: &'a ReadBuffer,
+        wanted: Option<Instants>,
+        omitted: &[Instants],
+    ) -> Samples<'a> {
+        if wanted.is_none() && omitted.is_empty() {
+            let floats = Samples::of_floats(&all.times_ms, &all.values);
+            return Samples { histograms: &all.histograms, ..floats };
+        }
+        let is_chosen = |ms: i64| {
+            let has = |range: &Instants| {
+                (Timestamp(range.0).to_ms()..=Timestamp(range.1).to_ms()).contains(&ms)
+            };
+            wanted.as_ref().is_none_or(has) && !omitted.iter().any(has)
+        };
+        self.times_ms.clear();
+        self.values.clear();
+        for (ms, value) in all.times_ms.iter().zip(&all.values).filter(|(ms, _)| is_chosen(**ms)) {
+            self.times_ms.push(*ms);
+            self.values.push(*value);
+        }
+        self.histograms.clear();
+        self.histograms.extend(all.histograms.iter().filter(|(ms, _)| is_chosen(*ms)).cloned());
+        Samples { histograms: &self.histograms, ..Samples::of_floats(&self.times_ms, &self.values) }
+    }
+}
+
+impl WindowManager {
+    /// Notes late samples for these targets from now on, and loads those of an earlier run.
+    pub async fn set_targets(&self, ids: &[TargetId], interval: Span) {
+        if !ids.is_empty() && !self.is_restored.get() {
+            self.restore_late().await;
+        }
+        self.late_samples.borrow_mut().set_targets(ids, interval.0);
+    }
+
+    /// Closes the windows of forwarding that end by `until_ns`.
+    pub fn close_for_targets(&self, until_ns: i64) {
+        self.late_samples.borrow_mut().close(until_ns, self.state.now_ns());
+    }
+
+    /// The notes and the time before which samples are late, if a write has such samples.
+    #[inline]
+    fn late_for_targets(
+        &self,
+        to: Destination,
+        samples: &[Sample],
+    ) -> Option<(RefMut<'_, LateSamples>, i64)> {
+        let closed_ns = self.late_samples.borrow().closed_ns()?;
+        let is_forwarded = !to.is_forwarded
+            && !matches!(to.origin, Origin::AggregateOnly | Origin::Windows)
+            && to.namespace == self.state.catalog.borrow().unaggregated().id;
+        // A branch-free pass, since almost always no sample is late.
+        let first_ns = || samples.iter().map(|sample| sample.timestamp.0).fold(i64::MAX, i64::min);
+        (is_forwarded && first_ns() < closed_ns)
+            .then(|| (self.late_samples.borrow_mut(), closed_ns))
+    }
+
+    /// Records the times of late samples that are about to be stored. Returns whether there are any.
+    pub(super) fn expect_for_targets(&self, to: Destination, samples: &[Sample]) -> bool {
+        let Some((mut late, closed_ns)) = self.late_for_targets(to, samples) else { return false };
+        let now_ns = self.state.now_ns();
+        for sample in samples.iter().filter(|sample| sample.timestamp.0 < closed_ns) {
+            late.expect(sample.timestamp.0, now_ns);
+        }
+        true
+    }
+
+    /// Notes the late ones of samples that were just stored. `learned` has the ordinals of those
+    /// that came with labels.
+    pub(super) fn note_for_targets(
+        &self,
+        (to, store): (Destination, &NamespaceStore),
+        samples: &[Sample],
+        learned: &[LearnedSeries],
+    ) {
+        let Some((mut late, closed_ns)) = self.late_for_targets(to, samples) else { return };
+        let (now_ns, mut learned) = (self.state.now_ns(), learned.iter().peekable());
+        for (position, sample) in (0..).zip(samples) {
+            let named = learned.next_if(|one| one.position == position).map(|one| one.series);
+            let series = named.or(sample.series.to_ordinal()).map(SeriesOrdinal);
+            if sample.timestamp.0 < closed_ns
+                && let Some(series) = series.and_then(|series| store.current_ordinal(series))
+            {
+                late.note(store.hash(series), sample.timestamp.0, now_ns);
+            }
+        }
+    }
+
+    /// Handles the leader's request about this core's late samples.
+    pub async fn handle_late_samples(&self, request: LateSamplesRequest) -> Vec<SampleSet> {
+        let LateSamplesRequest { target, job, end_ns, are_sent } = request;
+        if !are_sent {
+            return self.late_samples.borrow_mut().take(target, job, end_ns);
+        }
+        self.late_samples.borrow_mut().drop_sent(target, job, end_ns, self.state.now_ns());
+        self.save_late().await;
+        Vec::new()
+    }
+
+    /// Reads the samples of a request that are in `range_ns` into a new sink. If `is_bounded`, it
+    /// returns `None` once that is too large.
+    ///
+    /// Nothing is sent meanwhile: a read keeps evicted series in memory and delays the next flush.
+    ///
+    /// # Errors
+    /// The samples cannot be read, or the request was canceled.
+    pub async fn read_for_target<S: SeriesSink>(
+        &self,
+        pending: &CoreRequest<ForwardSamples>,
+        (range_ns, is_bounded): (Instants, bool),
+        new_sink: impl Fn() -> S,
+    ) -> Result<Option<S>, FetchError> {
+        let read = async || {
+            let mut sink = new_sink();
+            let fits = self.fill(pending, (range_ns, is_bounded), &mut sink).await?;
+            Ok(fits.then_some(sink))
+        };
+        let namespaces = pending.request.read.sources.iter().map(|source| source.namespace);
+        self.scanner.retrying(namespaces, read).await
+    }
+
+    async fn fill(
+        &self,
+        pending: &CoreRequest<ForwardSamples>,
+        (range_ns, is_bounded): (Instants, bool),
+        sink: &mut impl SeriesSink,
+    ) -> Result<bool, FetchError> {
+        let ForwardSamples { target, read, samples: set, .. } = &pending.request;
+        let Some(namespace) = read.sources.first().map(|one| one.namespace) else {
+            return Ok(true);
+        };
+        let is_canceled = || pending.reply.is_abandoned();
+        let mut budget = self.budget_for(pending, &is_canceled).await;
+        let (listed, classes) = self.own_series(set, read.shards.as_deref());
+        let shards = classes.as_ref().or(read.shards.as_deref());
+        if shards.is_some_and(ShardSet::is_empty) {
+            return Ok(true);
+        }
+        let scope = Scope { shards, second: pending.second.as_deref() };
+        let selectors = [read.matchers.as_slice()];
+        let reader = self.scanner.reader(namespace, &selectors, range_ns, scope, &mut budget);
+        let (mut reader, _) = reader.await?;
+        reader.read_for_query(false);
+        let bytes_max = OUTPUT_BYTES + OUTPUT_BYTES_PER_SERIES * reader.selection.len();
+        let (mut picker, mut chosen) = (LabelPicker::new(None), Chosen::default());
+        let mut omitted = Vec::new();
+        for at in 0..reader.selection.len() {
+            if !reader.read(at, &mut budget).await? {
+                break;
+            }
+            if reader.buffer.values.is_empty() && reader.buffer.histograms.is_empty() {
+                continue;
+            }
+            let store = self.state.store.borrow();
+            let Some(store) = store.namespace(namespace) else { break };
+            let hash = || reader.selection.hash(store, at).ok();
+            let mut wanted = None;
+            if !set.series.is_empty() {
+                let own = listed.get(&hash().ok_or(FetchError::Undecodable)?).copied();
+                wanted = own.into_iter().chain(set.every).reduce(hull);
+                if wanted.is_none() {
+                    continue;
+                }
+            }
+            // What has come late during this job is left to the next one, which sends the earlier
+            // late samples of the series first.
+            omitted.clear();
+            omitted.extend(self.late_samples.borrow().new_ranges(*target, range_ns, hash));
+            let samples = chosen.of(&reader.buffer, wanted, &omitted);
+            if !samples.values.is_empty() || !samples.histograms.is_empty() {
+                sink.push(reader.selection.pick(store, at, &mut picker).0, &samples);
+            }
+            if is_bounded && sink.memory_bytes() > bytes_max {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// The series of this core that `set` lists. If it means no others, also a set of shards that
+    /// has these and few others, so that the samples of the rest are not read.
+    fn own_series(
+        &self,
+        set: &SampleSet,
+        shards: Option<&ShardSet>,
+    ) -> (HashMap<u32, Instants>, Option<ShardSet>) {
+        let map = self.state.shared.shards;
+        let is_own = |(hash, _): &(u32, Instants)| {
+            map.local_core(map.shard_of_hash(*hash)) == Some(self.state.core)
+                && shards.is_none_or(|shards| shards.contains_hash(*hash))
+        };
+        let listed: HashMap<_, _> = set.series.iter().copied().filter(is_own).collect();
+        let classes = set.every.is_none().then(|| {
+            // A multiple of the placement's shards, so that no class has series of two of them.
+            let of = shards.map_or(1, ShardSet::of).max(1);
+            let mut classes = ShardSet::new(of * (HASH_CLASSES / of).max(1));
+            listed.keys().for_each(|hash| classes.insert(hash % classes.of()));
+            classes
+        });
+        (listed, classes)
+    }
+}

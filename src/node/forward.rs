@@ -1,0 +1,90 @@
+//! Core 0's tasks of write forwarding: one closes windows by the clock, and one for each target has
+//! them sent if this node leads, and records the progress. So no target waits for another.
+
+use super::control_plane::ControlPlane;
+use super::core::Core;
+use super::windows::{CHECK_EVERY, CLOSED_WITHIN, FailureLog, last_end};
+use m3_coordinator::forward::{Encoding, ForwardSettings, ForwardTarget, Target};
+use m3_formats::remote_write::forward::{append_floats, append_histograms, compress, split};
+use m3_io::{Either, Notify, race, spawn, time};
+use m3_metric::{Span, Timestamp};
+use std::rc::Rc;
+use std::time::Duration;
+
+const REMOTE_WRITE: Encoding = Encoding { append_floats, append_histograms, compress, split };
+/// How long a node that stops waits for its job, which would otherwise be sent again.
+const FINISH_WITHIN: Duration = Duration::from_secs(1);
+
+impl Core {
+    /// Sets this core's targets, each with its client. Core 0 also starts the tasks.
+    pub(super) async fn start_forwarding(
+        self: &Rc<Self>,
+        settings: &ForwardSettings,
+        mut clients: Vec<Rc<dyn ForwardTarget>>,
+    ) {
+        // An aggregator has only what rules need. The storage nodes forward.
+        if self.shared.settings.config.role.is_aggregator() {
+            clients.clear();
+        }
+        let forwarder = &self.coordinator.forwarder;
+        forwarder.set_targets(settings, clients, REMOTE_WRITE).await;
+        let Some(control_plane) = &self.control_plane else { return };
+        let ids: Vec<_> = forwarder.targets().iter().map(|target| target.id).collect();
+        let now_ns = Span::from_ms(Timestamp(self.node.now_ns()).to_ms()).0;
+        let closed = Rc::new(Notify::new());
+        let all = control_plane.begin_forwarding(&ids, now_ns).await;
+        for (target, recorded) in forwarder.targets().iter().zip(all) {
+            forwarder.set_recorded(target, recorded);
+            let (core, plane) = (Rc::clone(self), Rc::clone(control_plane));
+            let (target, closed) = (Rc::clone(target), Rc::clone(&closed));
+            spawn(async move { core.forward_ended(&target, &plane, &closed).await });
+        }
+        if !ids.is_empty() {
+            let core = Rc::clone(self);
+            spawn(async move { core.close_for_targets(&closed).await });
+        }
+    }
+
+    async fn close_for_targets(&self, has_closed: &Notify) {
+        let (forwarder, mut closed) = (&self.coordinator.forwarder, (i64::MIN, i64::MIN));
+        let interval = forwarder.interval();
+        let pause = CHECK_EVERY.min(Duration::from_nanos(interval.0.unsigned_abs() / 8));
+        while !self.stop.is_closed() {
+            let late_ns = self.node.now_ns().saturating_sub(interval.0);
+            let others_ns = self.coordinator.cluster().map_or(0, |_| CLOSED_WITHIN.0);
+            let ends = (last_end(interval, late_ns), last_end(interval, late_ns - others_ns));
+            if ends.0 != closed.0 && forwarder.close(ends.0).await.is_err() {
+                return;
+            }
+            forwarder.set_closed(ends.0, ends.1);
+            if std::mem::replace(&mut closed, ends).1 != ends.1 {
+                has_closed.notify_waiters();
+            }
+            time::sleep(pause).await;
+        }
+    }
+
+    async fn forward_ended(&self, target: &Target, plane: &ControlPlane, has_closed: &Notify) {
+        let (forwarder, mut failures) = (&self.coordinator.forwarder, FailureLog::default());
+        let failed = format!("forwarding to {} failed and will be retried", target.name());
+        let mut recorded = None;
+        while let Some(pass) = self.served.enter() {
+            let stopped = async {
+                self.stop.closed().await;
+                time::sleep(FINISH_WITHIN).await;
+            };
+            let job = Box::pin(forwarder.forward_next(target, self.has_windows()));
+            let Either::Left(forwarded) = race(job, stopped).await else { return };
+            let has_worked = failures.note(forwarded, &failed);
+            if let Some(progress) = forwarder.progress(target).filter(|now| Some(*now) != recorded)
+            {
+                recorded = Some(progress);
+                plane.record_forwarded(target.id, progress).await;
+            }
+            drop(pass);
+            if !has_worked {
+                race(has_closed.notified(), time::sleep(2 * CHECK_EVERY)).await;
+            }
+        }
+    }
+}
