@@ -16,6 +16,8 @@ use std::collections::BTreeMap;
 pub type TargetId = u64;
 /// The first and the last instant, in nanoseconds since the epoch.
 pub type Instants = (i64, i64);
+/// A span in the late-windows file, whose end is exclusive.
+type TargetSpan = (TargetId, (i64, i64));
 
 const HOUR_NS: i64 = 3600 * 1_000_000_000;
 /// The most series entries in one set of a core's notes. Further ones stand for all series.
@@ -267,7 +269,7 @@ impl LateSamples {
     }
 
     /// Notes all series in spans of a late-windows file, as far as they are `within` a range.
-    pub(crate) fn restore(&mut self, spans: &[(TargetId, (i64, i64))], within: Instants) {
+    pub(crate) fn restore(&mut self, spans: &[TargetSpan], within: Instants) {
         for (id, (from_ns, to_ns)) in spans {
             if self.interval_ns.is_none() {
                 self.targets.entry(*id).or_default();
@@ -291,7 +293,7 @@ impl LateSamples {
     }
 
     /// The spans to persist, and their version for [`Self::set_saved`].
-    pub(crate) fn to_save(&self) -> (Vec<(TargetId, (i64, i64))>, u64) {
+    pub(crate) fn to_save(&self) -> (Vec<TargetSpan>, u64) {
         let all = self.targets.iter();
         let spans = all.flat_map(|(id, target)| target.recorded.iter().map(|span| (*id, span)));
         (spans.collect(), self.changes)

@@ -153,8 +153,8 @@ impl Job<'_> {
             LateSamplesRequest { target: self.target.id, job: self.number, end_ns, are_sent };
         let (fetcher, poll, mut pending) = (&self.forwarder.fetcher, &self.turn.poll, Vec::new());
         if let Some(cluster) = fetcher.cluster.get() {
-            for node in poll.nodes.keys().filter(|node| **node != poll.me).cloned() {
-                let links = Rc::clone(&cluster.links);
+            for node in poll.nodes.keys().filter(|node| **node != poll.me) {
+                let (links, node) = (Rc::clone(&cluster.links), Arc::clone(node));
                 pending.push(spawn_join(async move {
                     rpc::call(&links, To::node(&node), request, LATE_WITHIN).await
                 }));

@@ -62,10 +62,12 @@ pub fn compress(message: &[u8]) -> Vec<u8> {
     body
 }
 
-/// Divides a body that was made here into two, each with the number of its samples. Also returns
-/// whether they have a series in common. `None` if it has only one sample.
+/// Two bodies, each with the number of its samples, and whether they have a series in common.
+pub type Halves = ([(Vec<u8>, u64); 2], bool);
+
+/// Divides a body that was made here; `None` if it has only one sample.
 #[must_use]
-pub fn split(body: &[u8]) -> Option<([(Vec<u8>, u64); 2], bool)> {
+pub fn split(body: &[u8]) -> Option<Halves> {
     let message = snap::raw::Decoder::new().decompress_vec(body).ok()?;
     let mut all: Vec<_> = fields(&message).map(|(_, series, _)| parts(series)).collect();
     if let [(labels, samples)] = all[..] {
