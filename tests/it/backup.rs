@@ -5,7 +5,7 @@ mod consistency;
 mod corruption;
 mod credentials;
 mod directories;
-mod mock;
+pub mod mock;
 mod origins;
 mod s3;
 mod schedule;

@@ -65,6 +65,7 @@ mod rpc;
 #[path = "../../query/tests/it/script.rs"]
 mod script;
 mod scripts;
+mod sites;
 mod snapshot;
 mod start;
 mod start_timestamps;

@@ -8,26 +8,26 @@ use std::process::Command;
 use std::sync::{Arc, Mutex};
 
 /// The destination in a [`Bucket`].
-pub(super) const PLACE: &str = "s3://bucket/node";
+pub const PLACE: &str = "s3://bucket/node";
 
 #[derive(Clone, Debug)]
-pub(super) struct Request {
-    pub(super) method: String,
-    pub(super) path: String,
+pub struct Request {
+    pub method: String,
+    pub path: String,
     query: String,
     /// The headers, by their names in lower case.
-    pub(super) headers: BTreeMap<String, String>,
-    pub(super) body: Vec<u8>,
+    pub headers: BTreeMap<String, String>,
+    pub body: Vec<u8>,
 }
 
 impl Request {
     /// A parameter of the address.
-    pub(super) fn param(&self, name: &str) -> Option<String> {
+    pub fn param(&self, name: &str) -> Option<String> {
         let found = self.query.split('&').find_map(|p| p.strip_prefix(name)?.strip_prefix('='));
         found.map(|value| value.replace("%2F", "/"))
     }
 
-    pub(super) fn is(&self, method: &str, part_of_path: &str) -> bool {
+    pub fn is(&self, method: &str, part_of_path: &str) -> bool {
         self.method == method && self.path.contains(part_of_path)
     }
 
@@ -47,7 +47,7 @@ impl Request {
     }
 }
 
-pub(super) enum Reply {
+pub enum Reply {
     Whole(u16, Vec<u8>),
     /// The connection is closed in the middle of the body.
     Cut(u16, Vec<u8>),
@@ -56,11 +56,11 @@ pub(super) enum Reply {
 }
 
 impl Reply {
-    pub(super) fn ok(text: impl Into<Vec<u8>>) -> Self {
+    pub fn ok(text: impl Into<Vec<u8>>) -> Self {
         Self::Whole(200, text.into())
     }
 
-    pub(super) fn error(status: u16, code: &str, message: &str) -> Self {
+    pub fn error(status: u16, code: &str, message: &str) -> Self {
         let text = format!("<Error><Code>{code}</Code><Message>{message}</Message></Error>");
         Self::Whole(status, text.into())
     }
@@ -81,7 +81,7 @@ impl Reply {
 }
 
 /// Serves until the tests end. Returns the address.
-pub(super) fn serve(handle: impl Fn(&Request) -> Reply + Send + Sync + 'static) -> String {
+pub fn serve(handle: impl Fn(&Request) -> Reply + Send + Sync + 'static) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let (address, handle) = (listener.local_addr().unwrap(), Arc::new(handle));
     std::thread::spawn(move || {
