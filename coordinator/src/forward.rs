@@ -29,11 +29,14 @@ use m3_dbnode::downsample::Progress;
 use m3_dbnode::error::FetchError;
 use m3_dbnode::forward::{TargetId, target_id};
 use m3_dbnode::request::{CoreRequest, ForwardSamples};
-use m3_io::{Gone, time};
+use m3_io::Gone;
+use m3_io::time::{self, Monotonic};
 use m3_metric::Span;
 use send::Sender;
 use std::cell::{Cell, OnceCell};
+use std::collections::BTreeSet;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The requests of one core to one target at once, unless the settings have a limit.
@@ -57,12 +60,21 @@ pub struct Target {
     statuses: WindowStatuses,
     /// On core 0: how many windows the next job may have.
     windows_at_once: Cell<i64>,
+    /// On core 0: the progress that the disk had at the start.
+    recorded: Cell<Option<Progress>>,
+    /// On core 0: nodes that could not send while others could, and since when they are left out.
+    avoided: Cell<Option<(BTreeSet<Arc<str>>, Monotonic)>>,
 }
 
 impl Target {
     #[must_use]
     pub fn name(&self) -> &str {
         &self.sender.settings.name
+    }
+
+    /// Sets the progress that the disk has. On core 0, before the first window is closed.
+    pub fn start_from(&self, recorded: Progress) {
+        self.recorded.set(Some(recorded));
     }
 }
 
@@ -90,6 +102,8 @@ impl Forwarder {
                 sender: Rc::new(sender),
                 statuses: self.windows.statuses.with_same_standing(),
                 windows_at_once: Cell::new(1),
+                recorded: Cell::new(None),
+                avoided: Cell::new(None),
             })
         };
         let all = || settings.targets.iter().zip(clients).map(target).collect();
@@ -122,12 +136,7 @@ impl Forwarder {
     /// How far a target's windows are sent, as far as core 0 has heard.
     #[must_use]
     pub fn progress(&self, target: &Target) -> Option<Progress> {
-        target.statuses.progress(self.interval())
-    }
-
-    /// Starts from the progress that the disk has. On core 0.
-    pub fn set_recorded(&self, target: &Target, recorded: Progress) {
-        target.statuses.set_closed(self.interval(), i64::MIN, i64::MIN, recorded);
+        target.statuses.progress(self.interval()).or(target.recorded.get())
     }
 
     /// Has all cores close the windows that end by `until_ns`.

@@ -44,7 +44,8 @@ impl CallHandler {
             None if call.options.aggregate_only => Origin::AggregateOnly,
             None => Origin::Client,
         };
-        let response = self.read_and_write(Destination::new(namespace, origin), call, body).await?;
+        let to = Destination { namespace, origin, is_forwarded: call.options.is_forwarded };
+        let response = self.read_and_write(to, call, body).await?;
         if let Some(panicked) = response.panicked {
             // The HTTP layer exits the node after this.
             let error = ApiError::internal(panicked.to_string());

@@ -106,7 +106,7 @@ pub(super) async fn run(id: CoreId, plan: CorePlan) -> Result<(), StartError> {
         api_stats: Rc::new(ServerStats::default()),
         metrics_stats: Rc::new(ServerStats::default()),
     });
-    core.start_forwarding(&Default::default(), Vec::new()).await;
+    core.start_forwarding().await;
     if let Some(view) = &begun.view {
         core.adopt_view(view)?;
         core.wait_for_links().await;

@@ -4,7 +4,8 @@
 use super::control_plane::ControlPlane;
 use super::core::Core;
 use super::windows::{CHECK_EVERY, CLOSED_WITHIN, FailureLog, last_end};
-use m3_coordinator::forward::{Encoding, ForwardSettings, ForwardTarget, Target};
+use crate::remotes::{forward_clients, forward_settings};
+use m3_coordinator::forward::{Encoding, Target};
 use m3_formats::remote_write::forward::{append_floats, append_histograms, compress, split};
 use m3_io::{Either, Notify, race, spawn, time};
 use m3_metric::{Span, Timestamp};
@@ -16,25 +17,25 @@ const REMOTE_WRITE: Encoding = Encoding { append_floats, append_histograms, comp
 const FINISH_WITHIN: Duration = Duration::from_secs(1);
 
 impl Core {
-    /// Sets this core's targets, each with its client. Core 0 also starts the tasks.
-    pub(super) async fn start_forwarding(
-        self: &Rc<Self>,
-        settings: &ForwardSettings,
-        mut clients: Vec<Rc<dyn ForwardTarget>>,
-    ) {
+    /// Sets this core's targets. Core 0 also starts the tasks.
+    pub(super) async fn start_forwarding(self: &Rc<Self>) {
+        let config = &self.shared.settings.config;
+        let mut clients = forward_clients(&config.sites.forwarding);
         // An aggregator has only what rules need. The storage nodes forward.
-        if self.shared.settings.config.role.is_aggregator() {
+        if config.role.is_aggregator() {
             clients.clear();
         }
         let forwarder = &self.coordinator.forwarder;
-        forwarder.set_targets(settings, clients, REMOTE_WRITE).await;
+        forwarder
+            .set_targets(&forward_settings(&config.sites.forwarding), clients, REMOTE_WRITE)
+            .await;
         let Some(control_plane) = &self.control_plane else { return };
         let ids: Vec<_> = forwarder.targets().iter().map(|target| target.id).collect();
         let now_ns = Span::from_ms(Timestamp(self.node.now_ns()).to_ms()).0;
         let closed = Rc::new(Notify::new());
         let all = control_plane.begin_forwarding(&ids, now_ns).await;
         for (target, recorded) in forwarder.targets().iter().zip(all) {
-            forwarder.set_recorded(target, recorded);
+            target.start_from(recorded);
             let (core, plane) = (Rc::clone(self), Rc::clone(control_plane));
             let (target, closed) = (Rc::clone(target), Rc::clone(&closed));
             spawn(async move { core.forward_ended(&target, &plane, &closed).await });

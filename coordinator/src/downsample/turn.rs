@@ -34,7 +34,7 @@ type PartResults<T> = (Arc<ShardSet>, Vec<T>);
 pub(crate) struct Turn<'a> {
     pub poll: Poll,
     /// Nodes that are not read again.
-    failed: BTreeSet<Arc<str>>,
+    pub failed: BTreeSet<Arc<str>>,
     busy: Busy<'a>,
 }
 

@@ -1,6 +1,7 @@
 //! The leader's job for one target: the late samples that all nodes have noted, and then the next
 //! windows. So a series that is written in order of time also reaches the target in order.
 
+use super::send::RETRY_FOR;
 use super::{Forwarder, Target};
 use crate::downsample::Turn;
 use crate::fan_out::ToOwner;
@@ -30,6 +31,8 @@ const SPAN_AT_ONCE: Span = Span::from_s(3600);
 /// A faster job doubles the windows of the next one, and one that takes thrice as long halves them.
 /// After a crash, a job is sent again.
 const JOB_TIME: Duration = Duration::from_secs(5);
+/// How long a node is left out that could not send while others could, unless a job fails.
+const AVOID_FOR: Duration = Duration::from_secs(3600);
 
 impl ToOwner for ForwardSamples {
     fn into_message(request: CoreRequest<Self>) -> Message {
@@ -75,16 +78,24 @@ impl Forwarder {
         if !has_shards || poll.leader() != *poll.me {
             return Ok(false);
         }
-        let Some(turn) = Turn::claim(schedule).await? else { return Ok(false) };
+        let Some(mut turn) = Turn::claim(schedule).await? else { return Ok(false) };
         let (from_ns, due_ns) = (turn.poll.progress().until_ns, turn.poll.own().due_ns);
         if from_ns >= due_ns {
             return Ok(false);
         }
+        let avoided = target.avoided.take().filter(|(_, at)| time::now().since(*at) < AVOID_FOR);
+        turn.failed.extend(avoided.iter().flat_map(|(nodes, _)| nodes).cloned());
+        let begun = time::now();
         let mut job = Job { forwarder: self, target, turn, number: self.fetcher.node.now_ns() };
         let sent = job.run(from_ns, due_ns).await;
         target.statuses.note_job(self.interval(), sent.as_ref().ok().copied());
-        if sent.is_err() {
-            target.windows_at_once.set(1);
+        match sent {
+            Err(_) => target.windows_at_once.set(1),
+            // Otherwise every job would wait as long for a node that cannot reach the target.
+            Ok(_) if time::now().since(begun) >= RETRY_FOR => {
+                target.avoided.set(Some((job.turn.failed.clone(), time::now())));
+            }
+            Ok(_) => target.avoided.set(avoided),
         }
         job.call_nodes(sent?, true).await?;
         Ok(true)

@@ -15,7 +15,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// A request that fails for so long fails its job, so that another replica gets a try.
-const RETRY_FOR: Duration = Duration::from_secs(300);
+pub(super) const RETRY_FOR: Duration = Duration::from_secs(300);
 /// The longest `Retry-After` that is honored.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
 /// Sending halves may take half of the time, and this long at a stretch. Beyond that a rejected
