@@ -5,6 +5,7 @@
 //! receiver that records what it gets. Configurations are JSON, which is also YAML.
 #![allow(dead_code, unused_imports, reason = "each test uses a part of the harness")]
 
+mod forwarding;
 mod link;
 mod target;
 

@@ -93,7 +93,8 @@ impl WindowManager {
             .then(|| (self.late_samples.borrow_mut(), closed_ns))
     }
 
-    /// Records the times of late samples that are about to be stored. Returns whether there are any.
+    /// Records the times of late samples that are about to be stored. Returns whether there are
+    /// any.
     pub(super) fn expect_for_targets(&self, to: Destination, samples: &[Sample]) -> bool {
         let Some((mut late, closed_ns)) = self.late_for_targets(to, samples) else { return false };
         let now_ns = self.state.now_ns();
