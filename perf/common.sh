@@ -1,6 +1,6 @@
 # shellcheck shell=bash disable=SC2154 # The scripts set the variables.
-# What perf/cluster and perf/downsampling share. They set bin, out, data, part, port, cpus and patience, and declare the
-# maps pids and offsets, whose keys are the names of processes.
+# What perf/cluster, perf/downsampling and perf/sites share. They set bin, out, data, part, port, cpus and patience, and
+# declare the maps pids and offsets, whose keys are the names of processes.
 
 fail() { echo "perf/${0##*/}: $*" >&2; exit 1; }
 now_ms() { echo $((${EPOCHREALTIME/./} / 1000)); }
@@ -8,6 +8,8 @@ now_ms() { echo $((${EPOCHREALTIME/./} / 1000)); }
 calc() { awk "BEGIN { printf \"%.6f\", $1 }"; }
 divide() { awk -v a="$1" -v b="$2" 'BEGIN { if (a != "" && b > 0) printf "%.6f", a / b }'; }
 get() { curl -fsS --noproxy '*' --max-time "$patience" "$@"; }
+# allot PROCESS: gives it five ports.
+allot() { offsets[$1]=$((5 * ${#offsets[@]})); }
 # address PROCESS [N]: its first port, or the Nth after that.
 address() { echo "127.0.0.1:$((port + ${offsets[$1]} + ${2:-0}))"; }
 # metric PROCESS FAMILY: the sum of its samples.
@@ -40,6 +42,27 @@ end() {
 last() { tail -n 1 "$out/records.jsonl" | sed -n "s/.*\"$1\":\([0-9.]*\).*/\1/p"; }
 generate() { "$bin/m3-perf" "$@" --section "$part" --out "$out/records.jsonl" --cpu "$((cpus - 1))"; }
 show() { awk -v x="$1" 'BEGIN { if (x == "") print "-"; else printf (x >= 100 ? "%.0f" : x >= 1 ? "%.2f" : "%.3f"), x }'; }
+
+# choose_workload SERIES: sets series, every and workload. A capture has its own interval, which must be 5 s.
+choose_workload() {
+  local each
+  series=${PERF_SERIES:-$1} every=${PERF_EVERY:-10000}
+  workload=(--series "$series" --every "$every")
+  [ -n "$replay" ] || return 0
+  generate bounds --replay "$replay" --warm 1 --rounds 9
+  each=$(last series)
+  workload=(--replay "$replay" --targets "$(((series + each - 1) / each))")
+  series=$((workload[3] * each)) every=5000
+}
+
+# Prints each process with the seconds of its CPU clock; /proc counts only hundredths.
+cpu_clocks() {
+  local name
+  for name in "${!pids[@]}"; do [[ $name = *.load ]] || echo "$name ${pids[$name]}"; done | python3 -c 'import sys, time
+for name, pid in map(str.split, sys.stdin): print(name, time.clock_gettime(~int(pid) << 3 | 2))'
+}
+
+sleep_until() { sleep "$(calc "$(($1 > $(now_ms) ? $1 - $(now_ms) : 0)) / 1000")"; }
 
 # start_etcd [PROCESS]
 start_etcd() {
