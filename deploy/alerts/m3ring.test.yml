@@ -191,3 +191,28 @@ tests:
         exp_samples:
           - {labels: '{alertname="M3ringNoElectedLeader",shard_set="3"}', value: 1}
           - {labels: '{alertname="M3ringLeaderFlapping",instance="ill"}', value: 1}
+
+  - name: other sites
+    interval: 1m
+    input_series:
+      # A remote that restarts once, and one that no query needs.
+      - {series: 'm3ring_remote_requests_total{instance="well",remote="eu"}', values: '0+60x60'}
+      - {series: 'm3ring_remote_failures_total{instance="well",remote="eu"}', values: '0x20 100x39'}
+      - {series: 'm3ring_remote_requests_total{instance="well",remote="idle"}', values: '5x60'}
+      - {series: 'm3ring_remote_failures_total{instance="well",remote="idle"}', values: '5x60'}
+      # A target that is down for eight minutes, and catches up.
+      - {series: 'm3ring_forwarding_lag_seconds{instance="well",target="eu"}', values: '25x20 85+60x7 25x31'}
+      - {series: 'm3ring_forwarding_rejected_samples_total{instance="well",target="eu"}', values: '7x60'}
+      - {series: 'm3ring_remote_requests_total{instance="ill",remote="us"}', values: '0+60x60'}
+      - {series: 'm3ring_remote_failures_total{instance="ill",remote="us"}', values: '0+30x60'}
+      - {series: 'm3ring_forwarding_rejected_samples_total{instance="ill",target="us"}', values: '0+1x60'}
+      # The nodes of a cluster have the same lag, which fires one alert.
+      - {series: 'm3ring_forwarding_lag_seconds{instance="ill",target="us"}', values: '25+60x60'}
+      - {series: 'm3ring_forwarding_lag_seconds{instance="other",target="us"}', values: '25+60x60'}
+    promql_expr_test:
+      - expr: group by (alertname, instance, remote, target) (count_over_time(ALERTS{alertstate="firing"}[1h]))
+        eval_time: 1h
+        exp_samples:
+          - {labels: '{alertname="M3ringRemoteFails",instance="ill",remote="us"}', value: 1}
+          - {labels: '{alertname="M3ringForwardingBehind",target="us"}', value: 1}
+          - {labels: '{alertname="M3ringForwardingRejected",instance="ill",target="us"}', value: 1}

@@ -194,6 +194,33 @@ groups:
           description: "The server log lists each with its duration. Recording rules or a downsampled namespace make dashboard queries faster."
           runbook: docs/troubleshooting.md#slow-queries
 
+  - name: m3ring-sites
+    rules:
+      - alert: M3ringRemoteFails
+        expr: increase(m3ring_remote_failures_total[10m]) / increase(m3ring_remote_requests_total[10m]) > 0.1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of the requests from {{ $labels.instance }} to the site {{ $labels.remote }} fail."
+          description: "Queries that need that site fail, or lack its series if errorBehavior is warn. m3ring sites shows the last error."
+          runbook: docs/data-centers.md#failures
+      - alert: M3ringForwardingBehind
+        expr: max without (instance, pod) (m3ring_forwarding_lag_seconds) > 300
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Forwarding to {{ $labels.target }} is {{ $value | humanizeDuration }} behind."
+          description: "Samples wait in storage, and are lost to the target only if they expire first or it no longer accepts their age. m3ring sites shows the last error."
+          runbook: docs/data-centers.md#failures
+      - alert: M3ringForwardingRejected
+        expr: increase(m3ring_forwarding_rejected_samples_total[10m]) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "The target {{ $labels.target }} rejects samples that {{ $labels.instance }} forwards."
+          description: "Rejected samples are not sent again. m3ring sites shows the response: check the limits of the target, and that it accepts old samples."
+          runbook: docs/data-centers.md#failures
+
   - name: m3ring-backup
     rules:
       - alert: M3ringBackupOld

@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2154
-# A part of deploy/check: runs the clusters of the Helm chart and of the Compose file as processes, against a real etcd.
+# A part of deploy/check: runs the clusters of the Helm chart and of the Compose files as processes, against a real etcd.
 #
 # A container is a process with its own host name, loopback address and directory. Its configuration, arguments and probes
 # come from the files under test. Only paths and listen addresses are changed.
@@ -39,8 +39,9 @@ m3ring_in() {
   timeout 600 unshare --uts sh -c 'hostname "$0" && exec "$@"' "$name" "$program" "${@/#\/etc\//$work/$name/etc/}" "${listen[@]}"
 }
 
+# write_series NAME [QUERY-STRING]
 write_series() {
-  seq $series | sed 's/.*/moved{n="&"} 1/' | curl -sS --fail-with-body --data-binary @- "http://${address[$1]}:7201/api/v1/import/prometheus"
+  seq $series | sed 's/.*/moved{n="&"} 1/' | curl -sS --fail-with-body --data-binary @- "http://${address[$1]}:7201/api/v1/import/prometheus${2:-}"
 }
 
 has_all_series() {
@@ -109,6 +110,40 @@ compose_runs_a_tier() {
   eventually m3ring_in a cluster status
   eventually curl -fsS http://g:6001/status
   ok "the Compose tier takes over, and its windows reach the storage nodes"
+}
+
+# sees_both SITE WARNS [CURL-OPTION...]: whether a query returns the series of both sites once, with or without a warning.
+sees_both() {
+  curl -sS "http://${address[$1]}:7201/api/v1/query" -d 'query=count by (dc) (last_over_time(moved[1h]))' "${@:3}" |
+    jq -e "., [.data.result[].value[1]] == [\"$series\", \"$series\"] and has(\"warnings\") == $2"
+}
+
+compose_runs_two_sites() {
+  local file=deploy/docker/sites.yaml name variables metric
+  start_network
+  yq .services $file >"$work/services.json"
+  for name in eu us; do
+    grep -qF "\"$name:7203\"" deploy/docker/sites-prometheus.yml || fail "Prometheus does not scrape $name"
+    create_container $name $name <"deploy/docker/$(jq -r ".$name.volumes[1] | split(\":\")[0]" "$work/services.json")"
+  done
+  for name in eu us; do
+    mapfile -t variables < <(jq -r ".$name.environment | to_entries[] | .key + \"=\" + .value" "$work/services.json")
+    env "${variables[@]}" "$program" -f "$work/$name/etc/m3dbnode/m3dbnode.yml" \
+      --http.listen "${address[$name]}:7201" --metrics.listen "${address[$name]}:7203" >"$work/$name.log" 2>&1 &
+    eventually write_series $name "?extra_label=dc=$name"
+  done
+  for name in eu us; do eventually sees_both $name false; done
+  for name in eu us; do eventually sees_both $name false -H 'M3-Fanout: none'; done
+  eventually m3ring_in eu sites
+  curl -fsS http://eu:7203/metrics >"$work/metrics"
+  for metric in $(grep -ohE 'm3ring_(remote|forwarding)_[a-z_]+' deploy/alerts/m3ring.yml deploy/grafana/*.json | sort -u); do
+    grep -q "^$metric{" "$work/metrics" || fail "an alert or a dashboard uses $metric, which a site does not have"
+  done
+  # The last job is the site us.
+  kill $!
+  eventually sees_both eu true
+  ! m3ring_in eu sites >"$work/attempt" 2>&1 || fail "m3ring sites shows no problem: $(cat "$work/attempt")"
+  ok "the Compose sites query each other, and one returns the series of both while the other is down"
 }
 
 # An etcd that requires a client certificate and a password, and the secrets for it.
