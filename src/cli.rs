@@ -14,6 +14,7 @@ mod inspect;
 mod node;
 mod placement;
 mod secrets;
+mod sites;
 
 use crate::access::secrets::SecretError;
 use crate::config::{Config, ConfigError};

@@ -5,6 +5,7 @@
 
 pub mod others;
 pub mod progress;
+pub mod sites;
 pub mod status;
 
 use m3_cluster::admin::{TierSwitch, read_placement};

@@ -9,10 +9,12 @@ mod families;
 mod m3msg;
 #[cfg(test)]
 mod reference;
+mod sites;
 
 use crate::access::AccessStats;
 use crate::backup::BackupStats;
 use crate::cluster::progress::Progress;
+use crate::cluster::sites::Sites;
 use crate::rejections::RejectionsByCause;
 use m3_cluster::topology::Topology;
 use m3_coordinator::cluster::HedgeCounts;
@@ -146,6 +148,8 @@ pub struct CoreStats {
     pub cluster: Option<ClusterState>,
     /// The placement, if there is one; core 0 has it.
     pub placement: Option<PlacementStats>,
+    /// The counters of remotes and forwarding targets.
+    pub sites: Sites,
 }
 
 /// The placement as a node has it.

@@ -5,6 +5,7 @@ use super::{CallHandler, check_sees_all, not_ready};
 use crate::cluster::address_problem;
 use crate::cluster::others::{NodeResponse, OtherNodes};
 use crate::cluster::progress::{Meter, READ_EVERY, Reading};
+use crate::cluster::sites::Sites;
 use crate::cluster::status::{DownsamplingReport, NodeStatus, Repair, Report, Status};
 use crate::message::NodeMessage;
 use crate::telemetry::PlacementStats;
@@ -161,6 +162,7 @@ impl CallHandler {
                 samples: repairs().map(|core| core.pulled_samples).sum(),
             },
             downsampling: DownsamplingReport::new(&first.windows, first.election.flushed_ns),
+            sites: Sites::merged(cores.iter().map(|core| core.sites.clone())),
         })
     }
 

@@ -3,6 +3,7 @@
 mod daily;
 mod overview;
 pub(super) mod rejections;
+mod sites;
 
 use super::error::reject;
 use super::{CallHandler, check_sees_all};
@@ -82,6 +83,7 @@ impl CallHandler {
         match call {
             StatusCall::Node(caller) => self.overview(&caller, &mut json).await?,
             StatusCall::Cluster(caller) => json = self.cluster_status(&caller).await?,
+            StatusCall::Sites(caller) => json = self.sites_status(&caller).await?,
             StatusCall::Runtime => self.runtime(&mut json).await?,
             StatusCall::Flags => push_flags(&mut json, &self.shared.settings.config),
             StatusCall::Config => {

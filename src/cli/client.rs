@@ -4,6 +4,7 @@
 
 use super::{env, health};
 use crate::access::{WebError, WebFile};
+use crate::cluster::sites::Sites;
 use crate::cluster::status::Status;
 use crate::config::Config;
 use m3_backup::BackupError;
@@ -12,6 +13,7 @@ use m3_io::blocking;
 use m3_io::net::tls::client::Client;
 use m3_io::net::tls::{Options, TlsError};
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 
 /// Maximum size of a file with certificates or a key.
 const PEM_BYTES_MAX: u64 = 1 << 20;
@@ -48,17 +50,27 @@ pub(super) enum ClientError {
 }
 
 #[derive(Deserialize)]
-struct StatusResponse {
-    data: Option<Status>,
+struct StatusResponse<T> {
+    data: T,
+}
+
+/// The `data` of a status endpoint's response.
+fn status_data<T: DeserializeOwned>(json: &str, what: &'static str) -> Result<T, ClientError> {
+    let response: StatusResponse<T> = serde_json::from_str(json)
+        .map_err(|error| ClientError::Malformed { what, reason: error.to_string() })?;
+    Ok(response.data)
 }
 
 /// The status of the cluster, as `node` sees it.
 pub(super) fn cluster_status(node: &Node) -> Result<Status, ClientError> {
     let json = node.read("/api/v1/status/cluster", "get the cluster's status from the node")?;
-    let response: StatusResponse = serde_json::from_str(&json).map_err(|error| {
-        ClientError::Malformed { what: "a cluster status", reason: error.to_string() }
-    })?;
-    response.data.ok_or(ClientError::Standalone)
+    status_data::<Option<Status>>(&json, "a cluster status")?.ok_or(ClientError::Standalone)
+}
+
+/// The status of the remotes and forwarding targets of `node`.
+pub(super) fn sites(node: &Node) -> Result<Sites, ClientError> {
+    let json = node.read("/api/v1/status/sites", "get the status of other sites from the node")?;
+    status_data(&json, "a status of sites")
 }
 
 /// An environment variable, unless it is empty.

@@ -2,7 +2,7 @@
 //! of `m3ring cluster found` and `m3ring kv restore`.
 
 use super::args::Invocation;
-use super::format::{age, progress, size, table};
+use super::format::{age, problems, progress, size, table, unix_time};
 use super::placement::instance_at;
 use super::{Outcome, client, print, show};
 use crate::cluster::status::{
@@ -13,8 +13,6 @@ use crate::log;
 use crate::node::{FoundStep, found_cluster};
 use crate::settings::Settings;
 use m3_cluster::placement::SHARDS_DEFAULT;
-use m3_metric::Timestamp;
-use m3_metric::time::NS_PER_S;
 use std::fmt::Write as _;
 
 const COLUMNS: [&str; 12] = [
@@ -87,11 +85,7 @@ fn text(status: &Status) -> String {
     for report in &status.moves {
         let _ = writeln!(text, "  {}", progress(report));
     }
-    text.push_str(if status.problems.is_empty() { "\nno problems\n" } else { "\nproblems:\n" });
-    for problem in &status.problems {
-        let _ = writeln!(text, "  {problem}");
-    }
-    text
+    text + &problems(&status.problems)
 }
 
 /// The leader, and tables of the resolutions and shard sets; nothing if there are none.
@@ -100,21 +94,22 @@ fn downsampling(Downsampling { side, leader, resolutions, shard_sets }: &Downsam
         return String::new();
     }
     let name = |node: &Option<String>| node.as_deref().unwrap_or("none").to_owned();
-    let time = |seconds: Option<f64>| {
-        seconds.map_or("-".to_owned(), |s| Timestamp(s as i64 * NS_PER_S).to_string())
-    };
     let side = if *side == Side::Tier { "aggregators" } else { "storage nodes" };
     let mut text = format!("\ndownsampling on the {side}, leader: {}\n", name(leader));
     if !resolutions.is_empty() {
         let rows = resolutions.iter().map(|one| {
-            vec![one.resolution.clone(), time(one.flushed_until), age(one.behind_seconds as u64)]
+            vec![
+                one.resolution.clone(),
+                unix_time(one.flushed_until),
+                age(one.behind_seconds as u64),
+            ]
         });
         text.push_str(&table(&["RESOLUTION", "FLUSHED UNTIL", "BEHIND"], rows));
     }
     if !shard_sets.is_empty() {
         let rows = shard_sets.iter().map(|set| {
             let members = set.members.join(" ");
-            vec![set.id.to_string(), members, name(&set.leader), time(set.flushed_until)]
+            vec![set.id.to_string(), members, name(&set.leader), unix_time(set.flushed_until)]
         });
         text.push('\n');
         text.push_str(&table(&["SHARD SET", "MEMBERS", "LEADER", "FLUSH TIME IN ETCD"], rows));

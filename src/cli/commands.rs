@@ -1,7 +1,7 @@
 //! The table of commands. Parsing, dispatch and `--help` all work from it.
 
 use super::args::Invocation;
-use super::{Outcome, backup, cluster, health, inspect, node, placement, secrets};
+use super::{Outcome, backup, cluster, health, inspect, node, placement, secrets, sites};
 
 #[derive(Debug)]
 pub(super) struct Command {
@@ -230,6 +230,14 @@ pub(super) static COMMANDS: &[Command] = &[
              s3://BUCKET/PREFIX."],
         settings: Some(&[DATA_DIR, LOGGING]),
         run: backup::restore,
+    },
+    Command {
+        name: "sites",
+        args: "",
+        summary: "Show the remotes and forwarding targets, with their errors and lag.",
+        details: &["Exits with 1 if one of them has a problem.", CLIENT],
+        settings: Some(&[LISTEN, WEB]),
+        run: sites::status,
     },
     Command {
         name: "cluster status",

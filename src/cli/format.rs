@@ -1,6 +1,8 @@
 //! Tables, quantities and paragraphs, as commands print them.
 
 use crate::cluster::status::{MoveReport, Phase};
+use m3_metric::Timestamp;
+use m3_metric::time::NS_PER_S;
 use std::fmt::Write as _;
 
 /// Aligns the cells of `rows` below `head`. A row may be shorter.
@@ -23,6 +25,19 @@ pub(super) fn age(seconds: u64) -> String {
     let mut units = [(86_400, 'd'), (3600, 'h'), (60, 'm')].into_iter();
     let (size, unit) = units.find(|(size, _)| seconds >= 2 * size).unwrap_or((1, 's'));
     format!("{}{unit}", seconds / size)
+}
+
+/// Formats Unix seconds as a date, and an unknown time as a dash.
+pub(super) fn unix_time(seconds: Option<f64>) -> String {
+    seconds.map_or("-".to_owned(), |s| Timestamp(s as i64 * NS_PER_S).to_string())
+}
+
+/// The last paragraph of a status.
+pub(super) fn problems(problems: &[String]) -> String {
+    if problems.is_empty() {
+        return "\nno problems\n".to_owned();
+    }
+    format!("\nproblems:\n  {}\n", problems.join("\n  "))
 }
 
 /// Formats bytes in the largest binary unit that they fill.

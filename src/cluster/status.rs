@@ -9,6 +9,7 @@ pub use moves::MoveReport;
 
 use super::ClusterView;
 use super::progress::Progress;
+use super::sites::Sites;
 use m3_cluster::Service;
 use m3_cluster::placement::ShardState;
 use m3_cluster::topology::Topology;
@@ -142,6 +143,9 @@ pub struct Report {
     pub behind_seconds: BTreeMap<String, f64>,
     pub repair: Repair,
     pub downsampling: DownsamplingReport,
+    /// The node's own requests to other sites.
+    #[serde(skip_serializing_if = "Sites::is_empty")]
+    pub sites: Sites,
 }
 
 impl Report {

@@ -12,6 +12,7 @@ use crate::access::{Access, Rules};
 use crate::api::CallHandler;
 use crate::api::handler::HttpHandler;
 use crate::backup::BackupStats;
+use crate::cluster::sites::Sites;
 use crate::config::SitesConfig;
 use crate::families::Families;
 use crate::lines::Lines;
@@ -550,6 +551,8 @@ impl Core {
         let is_full_member = || self.calls.membership_problem().is_none();
         stats.cluster =
             self.control_plane.as_ref().and_then(|of| of.cluster_state(is_full_member()));
+        stats.sites =
+            Sites::new(&self.coordinator.remote_stats(), &self.coordinator.forwarder.stats());
         stats.placement = self.calls.placement_stats();
         stats.access = self.access.as_ref().map(|access| access.stats()).unwrap_or_default();
         stats

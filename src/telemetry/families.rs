@@ -3,7 +3,7 @@
 //! `docs/metrics.md` is generated from this code. A help text must make sense on its own.
 
 use super::exposition::{COUNTER, Exposition, GAUGE};
-use super::{CoreStats, LinesStats, NamespaceStats, cluster, m3msg};
+use super::{CoreStats, LinesStats, NamespaceStats, cluster, m3msg, sites};
 use crate::shared::Shared;
 use m3_coordinator::stats::{LATENCY_BOUNDS_S, Latency};
 use m3_dbnode::catalog::Catalog;
@@ -53,7 +53,7 @@ impl Scrape<'_> {
 /// A group of families, with its heading in the reference page.
 type Section = (&'static str, fn(&mut Exposition, &Scrape<'_>));
 
-pub(super) const SECTIONS: [Section; 17] = [
+pub(super) const SECTIONS: [Section; 19] = [
     ("Process", process),
     ("Writes", writes),
     ("Queries", queries),
@@ -66,6 +66,8 @@ pub(super) const SECTIONS: [Section; 17] = [
     ("Commit log", commit_log),
     ("Memory, disk and backups", resources),
     ("Downsampling", downsampling),
+    ("Queries of other sites", sites::remotes),
+    ("Write forwarding", sites::forwarding),
     ("Cluster membership", cluster::membership),
     ("Cluster leader election", cluster::election),
     ("Cluster placement and shard moves", cluster::moves),

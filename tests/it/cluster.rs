@@ -11,7 +11,7 @@ mod faults;
 mod found;
 mod freeing;
 mod m3msg;
-mod machines;
+pub mod machines;
 mod mistakes;
 mod moves;
 mod placement_commands;

@@ -7,6 +7,7 @@
 
 mod forwarding;
 mod link;
+mod status;
 mod target;
 
 pub use link::{Link, LinkState};

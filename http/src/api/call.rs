@@ -163,6 +163,8 @@ pub enum StatusCall {
     Node(Caller),
     /// The cluster's state, for operators. Has the caller, since it covers all tenants.
     Cluster(Caller),
+    /// The state of other sites, for operators. Has the caller, since it covers all tenants.
+    Sites(Caller),
     /// Information about the process.
     Runtime,
     /// The settings, by name.

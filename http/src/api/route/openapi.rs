@@ -136,6 +136,7 @@ fn about_status(endpoint: StatusEndpoint) -> Description {
     match endpoint {
         StatusEndpoint::Node => ("status", "Node status: disk space, queues, rejections.", &[]),
         StatusEndpoint::Cluster => ("status", "Cluster status: nodes, shards, lag, clocks.", &[]),
+        StatusEndpoint::Sites => ("status", "Remotes and forwarding targets: errors, lag.", &[]),
         StatusEndpoint::Runtime => ("status", "Shows runtime information.", &[]),
         StatusEndpoint::Flags => ("status", "Shows how the node was started.", &[]),
         StatusEndpoint::Config => ("status", "Shows the configuration, without secrets.", &[]),

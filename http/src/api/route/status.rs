@@ -27,6 +27,7 @@ const QUERIES_AGE: Duration = Duration::from_secs(600);
 pub(super) enum StatusEndpoint {
     Node,
     Cluster,
+    Sites,
     Runtime,
     Flags,
     Config,
@@ -59,6 +60,7 @@ impl StatusEndpoint {
             | Self::Alertmanagers => true,
             Self::Node
             | Self::Cluster
+            | Self::Sites
             | Self::Flags
             | Self::Config
             | Self::Series
@@ -92,6 +94,10 @@ impl Api {
             StatusEndpoint::Cluster => {
                 let caller = self.query_options(request, None, LimitParam::Fetch)?.caller;
                 Ok(Call::Status(StatusCall::Cluster(caller)))
+            }
+            StatusEndpoint::Sites => {
+                let caller = self.query_options(request, None, LimitParam::Fetch)?.caller;
+                Ok(Call::Status(StatusCall::Sites(caller)))
             }
             StatusEndpoint::Runtime => Ok(Call::Status(StatusCall::Runtime)),
             StatusEndpoint::Flags => Ok(Call::Status(StatusCall::Flags)),

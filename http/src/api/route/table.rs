@@ -271,6 +271,7 @@ static TABLE: &[Entry] = &[
     prefixed("/api/v1/status/buildinfo", GET, READ, Kind::BuildInfo),
     status("/api/v1/status/node", GET, READ, StatusEndpoint::Node),
     status("/api/v1/status/cluster", GET, READ, StatusEndpoint::Cluster),
+    status("/api/v1/status/sites", GET, READ, StatusEndpoint::Sites),
     status("/api/v1/status/runtimeinfo", GET, READ, StatusEndpoint::Runtime),
     status("/api/v1/status/flags", GET, READ, StatusEndpoint::Flags),
     status("/api/v1/status/config", GET, READ, StatusEndpoint::Config),

@@ -1,0 +1,29 @@
+//! `/api/v1/status/sites`: the remotes and forwarding targets of this node and its cluster.
+
+use crate::api::{CallHandler, check_sees_all};
+use crate::cluster::others::NodeResponse;
+use crate::cluster::sites::Sites;
+use crate::cluster::status::Report;
+use m3_coordinator::rpc::GetReport;
+use m3_http::api::ApiError;
+use m3_io::time;
+use m3_metric::Caller;
+
+impl CallHandler {
+    /// The status as JSON. In a cluster every replica forwards its own shards and sees its own
+    /// errors, so the other nodes are asked too. One that does not respond is left out.
+    pub(super) async fn sites_status(&self, caller: &Caller) -> Result<String, ApiError> {
+        check_sees_all(caller)?;
+        let mut parts: Vec<_> = self.core_stats().await?.into_iter().map(|of| of.sites).collect();
+        if let Some(others) = self.others() {
+            for NodeResponse { node, result, .. } in others.call_all(|| GetReport {}).await {
+                let report = result.and_then(|document| Report::decode(&node, &document.bytes));
+                parts.extend(report.map(|report| report.sites));
+            }
+        }
+        let mut sites = Sites::merged(parts);
+        let interval = self.shared.settings.config.sites.forwarding.interval;
+        sites.evaluate(interval, time::wall_ns());
+        Ok(serde_json::to_string(&sites).expect("texts and numbers are JSON"))
+    }
+}

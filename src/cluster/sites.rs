@@ -1,0 +1,239 @@
+//! The status of remotes and forwarding targets: the response of `/api/v1/status/sites`.
+//!
+//! Every core counts its own requests. The status of a node, and that of a cluster, merges those of
+//! its parts by name. Times are Unix seconds.
+
+use m3_coordinator::forward::TargetStats;
+use m3_coordinator::remote::{ErrorBehavior, RemoteStats};
+use m3_metric::Timestamp;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// A failure that is older by more seconds is no problem: nothing has needed the site since.
+const FAILURE_AGE_S_MAX: f64 = 300.0;
+/// A target that lags by more seconds, and [`LAG_INTERVALS`], is a problem.
+const LAG_S_MAX: f64 = 60.0;
+/// A window is sent two intervals after it begins, and has one more to arrive.
+const LAG_INTERVALS: f64 = 3.0;
+
+/// The other sites, in the order of the configuration.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Sites {
+    pub remotes: Vec<RemoteStatus>,
+    pub targets: Vec<TargetStatus>,
+    /// What needs attention.
+    pub problems: Vec<String>,
+}
+
+/// A site that reads fan out to.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct RemoteStatus {
+    pub name: String,
+    pub url: String,
+    pub error_behavior: String,
+    /// The values of a label, by its name.
+    pub owns: Option<BTreeMap<String, Vec<String>>>,
+    pub requests: u64,
+    pub failures: u64,
+    pub received_bytes: u64,
+    #[serde(flatten)]
+    pub health: Health,
+}
+
+/// A receiver of forwarded samples.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct TargetStatus {
+    pub name: String,
+    pub url: String,
+    /// `None` for all series.
+    pub selector: Option<String>,
+    /// All samples before this time have been sent, except for late ones.
+    pub forwarded_until: Option<f64>,
+    pub lag_seconds: Option<f64>,
+    pub samples: u64,
+    pub rejected_samples: u64,
+    pub requests: u64,
+    pub retries: u64,
+    pub sent_bytes: u64,
+    #[serde(flatten)]
+    pub health: Health,
+}
+
+/// How the latest requests to a site have ended.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Health {
+    pub state: SiteState,
+    pub last_error: Option<String>,
+    pub last_error_at: Option<f64>,
+    pub last_success_at: Option<f64>,
+}
+
+/// The outcome of the last request to a site.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum SiteState {
+    #[default]
+    Unused,
+    Up,
+    Failing,
+}
+
+fn seconds(ns: i64) -> f64 {
+    Timestamp(ns).to_ms() as f64 / 1e3
+}
+
+/// The later of two times.
+fn later(one: Option<f64>, other: Option<f64>) -> Option<f64> {
+    if other > one { other } else { one }
+}
+
+impl Health {
+    fn new(last_error: Option<&(i64, String)>, last_success_ns: Option<i64>) -> Self {
+        Self {
+            state: SiteState::Unused,
+            last_error: last_error.map(|(_, text)| text.clone()),
+            last_error_at: last_error.map(|(ns, _)| seconds(*ns)),
+            last_success_at: last_success_ns.map(seconds),
+        }
+    }
+
+    fn merge(&mut self, other: Self) {
+        if other.last_error_at > self.last_error_at {
+            (self.last_error, self.last_error_at) = (other.last_error, other.last_error_at);
+        }
+        self.last_success_at = later(self.last_success_at, other.last_success_at);
+    }
+
+    /// Sets the state, and returns the problem of the site `name`, if it has one.
+    fn evaluate(&mut self, kind: &str, name: &str, now_s: f64) -> Option<String> {
+        self.state = match (self.last_error_at, self.last_success_at) {
+            (None, None) => SiteState::Unused,
+            (failed, succeeded) if failed < succeeded => SiteState::Up,
+            _ => SiteState::Failing,
+        };
+        let is_recent = now_s - self.last_error_at? <= FAILURE_AGE_S_MAX;
+        let error = self.last_error.as_ref().filter(|_| self.state == SiteState::Failing)?;
+        is_recent.then(|| format!("the last request to the {kind} {name} failed: {error}"))
+    }
+}
+
+impl From<&RemoteStats> for RemoteStatus {
+    fn from(stats: &RemoteStats) -> Self {
+        let options = &stats.options;
+        let error_behavior = match options.error_behavior {
+            ErrorBehavior::Fail => "fail",
+            ErrorBehavior::Warn => "warn",
+        };
+        Self {
+            name: options.name.clone(),
+            url: options.url.clone(),
+            error_behavior: error_behavior.to_owned(),
+            owns: options.owns.clone().map(|owns| BTreeMap::from([(owns.label, owns.values)])),
+            requests: stats.requests,
+            failures: stats.failures,
+            received_bytes: stats.received_bytes,
+            health: Health::new(stats.last_error.as_ref(), stats.last_success_ns),
+        }
+    }
+}
+
+impl From<&TargetStats> for TargetStatus {
+    fn from(stats: &TargetStats) -> Self {
+        Self {
+            name: stats.name.clone(),
+            url: stats.url.clone(),
+            selector: Some(stats.selector.clone()).filter(|text| !text.is_empty()),
+            forwarded_until: stats.forwarded_until_ns.map(seconds),
+            lag_seconds: None,
+            samples: stats.samples,
+            rejected_samples: stats.rejected_samples,
+            requests: stats.requests,
+            retries: stats.retries,
+            sent_bytes: stats.sent_bytes,
+            health: Health::new(stats.last_error.as_ref(), stats.last_success_ns),
+        }
+    }
+}
+
+impl TargetStatus {
+    /// The age at `now_ns` of the samples that are sent next; `None` if it is unknown.
+    #[must_use]
+    pub fn lag_s(&self, now_ns: i64) -> Option<f64> {
+        let lag_s = (seconds(now_ns) - self.forwarded_until?).max(0.0);
+        Some((lag_s * 1e3).round() / 1e3)
+    }
+}
+
+impl Sites {
+    /// The counters of one core.
+    #[must_use]
+    pub fn new(remotes: &[RemoteStats], targets: &[TargetStats]) -> Self {
+        Self {
+            remotes: remotes.iter().map(Into::into).collect(),
+            targets: targets.iter().map(Into::into).collect(),
+            problems: Vec::new(),
+        }
+    }
+
+    #[must_use]
+    pub const fn is_empty(&self) -> bool {
+        self.remotes.is_empty() && self.targets.is_empty()
+    }
+
+    /// Merges the counters of several cores or nodes.
+    pub fn merged(parts: impl IntoIterator<Item = Self>) -> Self {
+        let mut all = Self::default();
+        for part in parts {
+            part.remotes.into_iter().for_each(|remote| all.add_remote(remote));
+            part.targets.into_iter().for_each(|target| all.add_target(target));
+        }
+        all
+    }
+
+    fn add_remote(&mut self, other: RemoteStatus) {
+        let Some(remote) = self.remotes.iter_mut().find(|remote| remote.name == other.name) else {
+            return self.remotes.push(other);
+        };
+        remote.requests += other.requests;
+        remote.failures += other.failures;
+        remote.received_bytes += other.received_bytes;
+        remote.health.merge(other.health);
+    }
+
+    fn add_target(&mut self, other: TargetStatus) {
+        let Some(target) = self.targets.iter_mut().find(|target| target.name == other.name) else {
+            return self.targets.push(other);
+        };
+        // Nodes hear of progress at different times.
+        target.forwarded_until = later(target.forwarded_until, other.forwarded_until);
+        target.samples += other.samples;
+        target.rejected_samples += other.rejected_samples;
+        target.requests += other.requests;
+        target.retries += other.retries;
+        target.sent_bytes += other.sent_bytes;
+        target.health.merge(other.health);
+    }
+
+    /// Sets the states and lags as of `now_ns`, and adds the problems in them. `interval` is that
+    /// of forwarding.
+    pub fn evaluate(&mut self, interval: Duration, now_ns: i64) {
+        let now_s = seconds(now_ns);
+        for remote in &mut self.remotes {
+            self.problems.extend(remote.health.evaluate("remote", &remote.name, now_s));
+        }
+        let lag_s_max = LAG_INTERVALS.mul_add(interval.as_secs_f64(), LAG_S_MAX);
+        for target in &mut self.targets {
+            target.lag_seconds = target.lag_s(now_ns);
+            let name = &target.name;
+            self.problems.extend(target.health.evaluate("target", name, now_s));
+            if let Some(lag_s) = target.lag_seconds.filter(|lag_s| *lag_s > lag_s_max) {
+                self.problems.push(format!("forwarding to {name} is {lag_s:.0} s behind"));
+            }
+        }
+    }
+}
