@@ -42,7 +42,7 @@ export const views: readonly [View, ...View[]] = [
     name: 'cluster',
     title: 'Cluster',
     component: ClusterView,
-    help: ['Cluster view', 'Cluster setup', 'Scaling', 'Cluster errors'],
+    help: ['Cluster view', 'Cluster setup', 'Scaling', 'Data centers', 'Cluster errors'],
   },
   { name: 'docs', title: 'Docs', component: DocsView },
 ]

@@ -108,6 +108,36 @@ export const cluster = (binary: string): Check[] => [
     },
   },
   {
+    name: 'cluster: remotes and forwarding targets are shown, with their errors',
+    run: async (user, { picture }) => {
+      const { page, open } = user
+      const eu = await start(binary, 'coordinator: {}')
+      const remotes = [{ name: 'eu', url: eu.url, errorBehavior: 'warn', owns: { dc: ['eu'] } }]
+      const promRemoteWrite = { interval: '1s', targets: [{ name: 'copy', url: `${eu.url}/api/v1/write` }] }
+      const coordinator = { rpc: { remotes }, writeForwarding: { promRemoteWrite } }
+      let us: Node | undefined
+      try {
+        us = await start(binary, JSON.stringify({ coordinator }, null, 1))
+        const query = `${us.url}/api/v1/query?query=up`
+        await showStatusOf(user, us)
+        await fetch(query)
+        await open('?view=cluster')
+        await hasText(page.getByRole('row'), /^eu\s*up.*dc: eu\s*warn/)
+        await hasText(page.getByRole('row'), /^copy.*\/api\/v1\/write\s*all/)
+        await eu.stop()
+        await fetch(query)
+        await hasText(page.getByRole('row'), /^eu\s*failing/)
+        await hasText(page.getByRole('status'), 'the last request to the remote eu failed')
+        await picture(user, 'cluster-sites')
+        await page.setViewportSize({ width: 360, height: 780 })
+        await fits(page)
+        await page.unrouteAll({ behavior: 'wait' })
+      } finally {
+        await Promise.all([eu.stop(), us?.stop()])
+      }
+    },
+  },
+  {
     name: 'cluster: stopped nodes are shown as down, with the effect on the shards',
     run: (user, { picture }) =>
       withThree(binary, async ({ a, b, c }) => {

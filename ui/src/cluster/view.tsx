@@ -1,4 +1,4 @@
-// The Cluster view: problems, shard availability, shard moves, downsampling, and the state of each node.
+// The Cluster view: problems, shard availability, shard moves, downsampling, the state of each node, and other sites.
 import { type ClusterStatus, clusterStatus } from '../api/cluster'
 import { usePolled } from '../node/polled'
 import { ErrorBox, Notice } from '../ui/notice'
@@ -7,6 +7,7 @@ import './cluster.css'
 import { Downsampling } from './downsampling'
 import { Moves } from './moves'
 import { Nodes } from './nodes'
+import { Sites } from './sites'
 
 const EVERY_MS = 3000
 
@@ -25,6 +26,7 @@ export function ClusterView() {
       {data === null && <Notice tone="info">This is a standalone node: it is not in a cluster.</Notice>}
       {/* A stale status would look healthy while the node is unreachable. */}
       {data && !error && <Cluster status={data} />}
+      {!error && <Sites />}
     </div>
   )
 }

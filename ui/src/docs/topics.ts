@@ -15,6 +15,7 @@ export const TOPICS = {
   Downsampling: 'downsampling',
   'Cluster setup': 'cluster',
   Scaling: 'scaling',
+  'Data centers': 'data-centers',
   'Cluster errors': 'troubleshooting#cluster-errors',
 } as const
 
