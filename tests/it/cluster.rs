@@ -7,7 +7,7 @@ mod anti_entropy;
 mod candidates;
 mod conflicts;
 mod election;
-mod faults;
+pub mod faults;
 mod found;
 mod freeing;
 mod m3msg;

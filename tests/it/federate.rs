@@ -8,7 +8,7 @@ use m3_metric::{Histogram, STALE_NAN_BITS};
 use serde_json::Value as Json;
 
 /// The `Accept` value that requests native histograms.
-const PROTOBUF: &str = "application/vnd.google.protobuf;proto=io.prometheus.client.MetricFamily;\
+pub const PROTOBUF: &str = "application/vnd.google.protobuf;proto=io.prometheus.client.MetricFamily;\
                         encoding=delimited";
 
 /// Sends histograms of each kind, one that has ended, and a float of the same name as one.

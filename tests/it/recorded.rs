@@ -92,7 +92,7 @@ fn times_in_every_notation() {
 }
 
 /// The series and the responses; `None` if they are missing, which is reported as a skip.
-fn records() -> Option<(String, String)> {
+pub fn records() -> Option<(String, String)> {
     let file = |name: &str| shared_text(&format!("promql-answers/{name}.jsonl.zst"));
     Some((file("series")?, file("answers")?))
 }
@@ -133,14 +133,14 @@ fn same_bits(sent: &Bits, client: &mut Client) {
 }
 
 /// Labels in the order of their names, as a sender has them.
-fn labels(object: &Value) -> Vec<(&str, &str)> {
+pub fn labels(object: &Value) -> Vec<(&str, &str)> {
     let pairs = object.as_object().unwrap().iter();
     let mut pairs: Vec<_> = pairs.map(|(k, v)| (k.as_str(), v.as_str().unwrap())).collect();
     pairs.sort_unstable();
     pairs
 }
 
-fn samples(series: &Value) -> Vec<(i64, f64)> {
+pub fn samples(series: &Value) -> Vec<(i64, f64)> {
     let list = series["samples"].as_array().unwrap().iter();
     list.map(|s| (s[0].as_i64().unwrap(), number(&s[1]))).collect()
 }

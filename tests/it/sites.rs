@@ -5,10 +5,17 @@
 //! receiver that records what it gets. Configurations are JSON, which is also YAML.
 #![allow(dead_code, unused_imports, reason = "each test uses a part of the harness")]
 
+mod clusters;
+mod compare;
 mod forwarding;
 mod link;
+mod link;
+mod m3_scenarios;
+mod prometheus;
+mod same_results;
 mod status;
 mod target;
+mod workload;
 
 pub use link::{Link, LinkState};
 pub use target::Target;

@@ -45,13 +45,18 @@ struct State {
 impl Link {
     /// A link to the site at `site`, which need not run yet.
     pub fn to(site: SocketAddr) -> Self {
+        Self::to_any(vec![site])
+    }
+
+    /// A link that connects to the first of a site's nodes that runs, as a load balancer does.
+    pub fn to_any(nodes: Vec<SocketAddr>) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let link = Self { addr: listener.local_addr().unwrap(), shared: Arc::default() };
         let shared = Arc::clone(&link.shared);
         spawn(move || {
             for caller in listener.incoming().take_while(|_| !shared.lock().has_ended) {
-                let shared = Arc::clone(&shared);
-                spawn(move || shared.serve([caller?, TcpStream::connect(site)?]));
+                let (shared, nodes) = (Arc::clone(&shared), nodes.clone());
+                spawn(move || shared.serve([caller?, TcpStream::connect(&nodes[..])?]));
             }
         });
         link

@@ -31,7 +31,7 @@ impl Target {
             state.requests.push((request.clone(), status));
             match status {
                 0 => Reply::Nothing,
-                ..300 => Reply::Whole(status, Vec::new()),
+                1..300 => Reply::Whole(status, Vec::new()),
                 _ => Reply::Whole(status, "the target says no".into()),
             }
         });
