@@ -9,8 +9,8 @@
 //! Suggested reading order: `plan` (what a seed chooses), `ledger` (what must hold), `writers` and
 //! `readers`, `network` and `outages` (the faults), `changes` and `markers` (namespaces, rules and
 //! restores of etcd), `moves` and `steps` (shard moves), `scenarios` and `stage` (the scripts),
-//! `windows`, `tier` and `statsd` (downsampling), `settle` (the second phase), `machine`, `admin`,
-//! `etcd`.
+//! `windows`, `tier` and `statsd` (downsampling), `site` (a second data center), `settle` (the
+//! second phase), `machine`, `admin`, `etcd`.
 //!
 //! Always holds: a seed gives the same run each time. No address here is reached by a real socket.
 
@@ -27,6 +27,7 @@ mod plan;
 mod readers;
 mod scenarios;
 mod settle;
+mod site;
 mod stage;
 mod statsd;
 mod steps;
@@ -55,10 +56,23 @@ const POLL_EVERY: Duration = Duration::from_millis(500);
 /// # Errors
 /// [`Failure`] if a response is wrong, a node exits by itself, or the cluster does not recover.
 pub fn run(seed: u64) -> Result<Report, Failure> {
-    catch_failure(seed, true, || {
+    run_seed(seed, false)
+}
+
+/// Runs `seed` with a second data center, which the cluster queries and forwards to.
+///
+/// # Errors
+/// As [`run`], and if an acknowledged sample does not arrive there.
+pub fn run_with_site(seed: u64) -> Result<Report, Failure> {
+    run_seed(seed, true)
+}
+
+fn run_seed(seed: u64, has_site: bool) -> Result<Report, Failure> {
+    catch_failure(seed, if has_site { "--sites " } else { "--cluster " }, || {
         let mut rng = Rng::new(seed.wrapping_add(0xc105));
         let plan = Plan::choose(seed, &mut rng);
-        let world = World::with_hosts(seed, plan.hosts());
+        let plan = if has_site { plan.with_site() } else { plan };
+        let world = World::with_hosts(seed, plan.hosts() + u8::from(has_site));
         world.enter(|| {
             let caught_before = m3_io::panics::caught();
             let sim = Rc::new(Simulation::new(&world, plan, rng));
@@ -78,6 +92,7 @@ struct Simulation {
     /// The nodes that store and coordinate.
     machines: Vec<Rc<Machine>>,
     aggregators: Vec<Rc<Machine>>,
+    site: Option<site::Site>,
     ledger: RefCell<Ledger>,
     inputs: windows::Inputs,
     statsd_sent: RefCell<statsd::Totals>,
@@ -98,8 +113,11 @@ impl Simulation {
         let machine = |host| Machine::new(world, host, plan.settings(host, &mut rng));
         let (aggregators, machines) =
             plan.node_hosts().map(machine).partition(|node| plan.is_aggregator(node.id));
+        let site =
+            plan.site.map(|host| site::Site::new(world, host, plan.settings(host, &mut rng)));
         Self {
             world: Rc::clone(world),
+            site,
             ledger: RefCell::new(Ledger::new(plan.time_error_ms())),
             inputs: windows::Inputs::new(plan.time_error_ms()),
             statsd_sent: RefCell::default(),
@@ -123,6 +141,7 @@ impl Simulation {
         changes::prepare(&self).await;
         writers::write_history(&self).await;
         Box::pin(windows::prepare(&self)).await;
+        let site_tasks = site::start(&self);
         match self.plan.moves {
             Moves::Scripted(scenario) => {
                 self.log_fault(Event::Scenario, scenario);
@@ -131,6 +150,10 @@ impl Simulation {
             _ => Box::pin(Rc::clone(&self).play_at_random()).await,
         }
         self.etcd.hold(&[]);
+        self.is_calm.set(true);
+        for task in site_tasks {
+            task.await;
+        }
         settle::check(&self).await;
     }
 

@@ -41,15 +41,15 @@ use std::time::Duration;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
     pub seed: u64,
-    pub is_cluster: bool,
+    /// The flags of `m3-sim` that choose the kind of run, each followed by a space.
+    pub flags: &'static str,
     pub text: String,
 }
 
 impl std::fmt::Display for Failure {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Failure { seed, is_cluster, text } = self;
-        let flag = if *is_cluster { "--cluster " } else { "" };
-        write!(f, "seed {seed}: {text}\nagain: cargo run -p m3-sim -- {flag}--seed {seed}")
+        let Failure { seed, flags, text } = self;
+        write!(f, "seed {seed}: {text}\nagain: cargo run -p m3-sim -- {flags}--seed {seed}")
     }
 }
 
@@ -69,7 +69,7 @@ const OPENED_EARLY: u32 = 300;
 /// [`Failure`] if an acknowledged sample is lost, if something is read that was never sent, or if
 /// the node exits in a way that it must not.
 pub fn run(seed: u64) -> Result<Report, Failure> {
-    catch_failure(seed, false, || {
+    catch_failure(seed, "", || {
         if seed % WINDOWS_EVERY == WINDOWS_EVERY - 1 {
             let scenario = windows::random::scenario(&mut Rng::new(seed));
             let mut report = Report::default();
@@ -120,13 +120,13 @@ pub fn run_seeds(seeds: Range<u64>, threads: u64, run: RunSeed) -> Summary {
 /// Turns a panic of `run` into the failure of `seed`.
 fn catch_failure(
     seed: u64,
-    is_cluster: bool,
+    flags: &'static str,
     run: impl FnOnce() -> Report,
 ) -> Result<Report, Failure> {
     catch_unwind(AssertUnwindSafe(run)).map_err(|payload| {
         let text = payload.downcast_ref::<String>().map(String::as_str);
         let text = text.or_else(|| payload.downcast_ref::<&str>().copied());
-        Failure { seed, is_cluster, text: text.unwrap_or("a panic without a text").to_owned() }
+        Failure { seed, flags, text: text.unwrap_or("a panic without a text").to_owned() }
     })
 }
 

@@ -32,6 +32,11 @@ pub enum Event {
     WindowValidated,
     /// A stored total of a StatsD counter.
     TotalCompared,
+    /// An acknowledged sample that was found at the forwarding target.
+    SampleForwarded,
+    /// A query over both sites that reported no missing site, and one that did.
+    CompleteResult,
+    PartialResult,
     BlockFile,
     Start,
     Kill,
@@ -50,6 +55,7 @@ pub enum Event {
     ClockJump,
     WrongClock,
     Partition,
+    SiteOutage,
     Resets,
     EtcdFault,
     EtcdCutOff,

@@ -1,8 +1,8 @@
 //! Runs seeds and reports the first that violates an invariant.
 //!
 //! `m3-sim --seed N` runs one and prints its figures; `m3-sim --seeds COUNT [--from N] [--threads
-//! T]` runs many. With `--cluster` they are seeds with several nodes. `--log` shows what the nodes
-//! log, and what is done to a cluster.
+//! T]` runs many. With `--cluster` they are seeds with several nodes, and with `--sites` these also
+//! have a second data center. `--log` shows what the nodes log, and what is done to a cluster.
 
 use m3_sim::{RunSeed, Summary, cluster, run_seeds};
 use std::fmt;
@@ -11,8 +11,7 @@ use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::prelude::*;
 
-const USAGE: &str =
-    "usage: m3-sim [--cluster] [--log] (--seed N | --seeds COUNT [--from N] [--threads T])";
+const USAGE: &str = "usage: m3-sim [--cluster | --sites] [--log] (--seed N | --seeds COUNT [--from N] [--threads T])";
 
 #[derive(Debug, Default)]
 struct Plan {
@@ -20,7 +19,7 @@ struct Plan {
     seeds: u64,
     from: u64,
     threads: u64,
-    is_cluster: bool,
+    run: Option<RunSeed>,
     is_logged: bool,
 }
 
@@ -35,7 +34,7 @@ pub(crate) fn main() -> ExitCode {
     if plan.is_logged {
         show_log();
     }
-    let run: RunSeed = if plan.is_cluster { cluster::run } else { m3_sim::run };
+    let run = plan.run.unwrap_or(m3_sim::run);
     let result = if let Some(seed) = plan.seed {
         run(seed).map(|report| eprintln!("seed {seed} holds: {report:?}"))
     } else {
@@ -71,7 +70,8 @@ fn plan(mut args: impl Iterator<Item = String>) -> Result<Plan, String> {
             value.parse::<u64>().map_err(|_| format!("{value:?} is not a number"))
         };
         match flag.as_str() {
-            "--cluster" => plan.is_cluster = true,
+            "--cluster" => plan.run = Some(cluster::run),
+            "--sites" => plan.run = Some(cluster::run_with_site),
             "--log" => plan.is_logged = true,
             "--seed" => plan.seed = Some(number()?),
             "--seeds" => plan.seeds = number()?,

@@ -22,14 +22,14 @@ const DRIFT_MAX: u64 = 200;
 pub(super) struct Cuts(Vec<(HostId, HostId)>);
 
 impl Cuts {
-    fn one_way(world: &World, from: &[HostId], to: &[HostId]) -> Self {
+    pub(super) fn one_way(world: &World, from: &[HostId], to: &[HostId]) -> Self {
         let ways = from.iter().flat_map(|from| to.iter().map(|to| (*from, *to)));
         let ways: Vec<_> = ways.filter(|(from, to)| from != to).collect();
         ways.iter().for_each(|(from, to)| world.cut(*from, *to));
         Self(ways)
     }
 
-    fn between(world: &World, one: &[HostId], other: &[HostId]) -> Self {
+    pub(super) fn between(world: &World, one: &[HostId], other: &[HostId]) -> Self {
         Self([Self::one_way(world, one, other).0, Self::one_way(world, other, one).0].concat())
     }
 

@@ -4,7 +4,7 @@
 //! recovery from one fault would hide that another is never repaired.
 
 use super::machine::{API_PORT, NODE_PORT, name_of};
-use super::{etcd, statsd, windows};
+use super::{etcd, site, statsd, windows};
 use m3_io::descriptors::DescriptorShares;
 use m3_io::sim::{HostId, Rng};
 use m3ring::settings::Settings;
@@ -132,6 +132,8 @@ pub(super) struct Plan {
     /// Whether counters are sent by StatsD, whose intervals need synchronized clocks.
     pub has_statsd: bool,
     pub tier: Option<Tier>,
+    /// The machine of a second data center. It comes after [`Self::hosts`].
+    pub site: Option<HostId>,
 }
 
 impl Plan {
@@ -220,6 +222,7 @@ impl Plan {
             has_rollup_rates: false,
             has_statsd: false,
             tier: None,
+            site: None,
         }
     }
 
@@ -250,7 +253,19 @@ impl Plan {
             has_rollup_rates: false,
             has_statsd: false,
             tier: None,
+            site: None,
         }
+    }
+
+    /// Adds a second data center. Deletions are left out, since they are not forwarded.
+    pub(super) fn with_site(self) -> Self {
+        Self { site: Some(HostId(self.hosts())), has_deletions: false, ..self }
+    }
+
+    /// Whether the nodes query the second data center. It lacks the aggregated namespaces, and
+    /// scripts rely on the timing of their reads.
+    pub(super) fn has_remote(&self) -> bool {
+        self.site.is_some() && !self.has_windows && !matches!(self.moves, Moves::Scripted(_))
     }
 
     /// Whether nodes must end without samples of other nodes' shards. Without a grace period, a
@@ -337,6 +352,9 @@ impl Plan {
 
     fn file(&self, host: HostId) -> String {
         let at = |host: HostId, port: u16| format!("{}:{port}", host.ip());
+        if self.site == Some(host) {
+            return json!({ "coordinator": { "listenAddress": at(host, API_PORT) } }).to_string();
+        }
         let endpoints: Vec<_> = self.etcd_hosts().map(|host| at(host, etcd::PORT)).collect();
         let mut file = json!({
             "db": {
@@ -351,6 +369,12 @@ impl Plan {
         if self.has_windows {
             file["coordinator"]["downsample"] =
                 json!({ "rules": windows::model::rules(self.has_rollup_rates) });
+        }
+        if let Some(other) = self.site {
+            file["coordinator"]["writeForwarding"] = site::forwarding(other);
+            if self.has_remote() {
+                file["coordinator"]["rpc"] = site::remotes(other, host);
+            }
         }
         if self.is_aggregator(host) {
             file["role"] = json!("aggregator");

@@ -17,7 +17,7 @@ use std::rc::Rc;
 
 const LEVEL: &str = "M3-Read-Consistency-Level";
 /// No run has a sample after this.
-const END_MS: i64 = EPOCH_MS + 1_200_000;
+pub(super) const END_MS: i64 = EPOCH_MS + 1_200_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Level {
@@ -61,9 +61,8 @@ pub(super) fn count_outcome(sim: &Simulation, node: &Machine, read: &Result<(), 
     sim.count(if read.is_ok() { Event::ReadValidated } else { Event::ReadRejected }, 1);
 }
 
-/// Reads and validates the samples of one writer, or of all.
-pub(super) async fn samples(
-    sim: &Simulation,
+/// Reads the samples of one writer, or of all.
+pub(super) async fn read_samples(
     node: &Machine,
     level: Level,
     writer: Option<&Machine>,
@@ -75,7 +74,6 @@ pub(super) async fn samples(
     let body =
         encode_request(&[Query { start_ms: OLDEST_MS, end_ms: END_MS, matchers: vec![matcher] }]);
     let headers = [level.header(), ("Content-Encoding", "snappy")];
-    let begun = if level == Level::One { AckCount::BEGINNING } else { sim.ledger.borrow().now() };
     let response = node.send("POST", "/api/v1/prom/remote/read", &headers, &body).await?;
     let mut found = decode_samples(&response, Namespace::Raw, 0);
     for bits in found.values_mut() {
@@ -83,6 +81,18 @@ pub(super) async fn samples(
         assert!(value.fract() == 0.0, "{node:?} has {value}, which nobody sent");
         *bits = value as u64;
     }
+    Ok(found)
+}
+
+/// Reads and validates the samples of one writer, or of all.
+pub(super) async fn samples(
+    sim: &Simulation,
+    node: &Machine,
+    level: Level,
+    writer: Option<&Machine>,
+) -> Result<BTreeMap<SampleKey, u64>, String> {
+    let begun = if level == Level::One { AckCount::BEGINNING } else { sim.ledger.borrow().now() };
+    let found = read_samples(node, level, writer).await?;
     let range = SampleRange::all_of(writer.map_or(0..=u32::MAX, series_of));
     if let Err(wrong) = sim.ledger.borrow().validate(begun, &range, &found) {
         panic!("a read at {node:?}, level {level:?}: {wrong}");

@@ -7,13 +7,14 @@ use super::machine::{NAMESPACE, name_of};
 use super::markers::{self, Target};
 use super::readers::{self, Level};
 use super::steps::{self, Step};
-use super::{Event, Simulation, admin, statsd, tier, until, windows, writers};
+use super::{Event, Simulation, admin, site, statsd, tier, until, windows, writers};
 use std::collections::BTreeMap;
 
 /// Fails the run unless all moves end, all replicas become equal, and all nodes serve and stop.
 pub(super) async fn check(sim: &Simulation) {
     tracing::info!("the faults are over");
     until("the moves have not ended", async || end_moves(sim)).await;
+    Box::pin(site::check_final(sim, || end_moves(sim))).await;
     until("the cluster has not converged", async || {
         // A change that got no response may still have begun a move.
         end_moves(sim)?;
