@@ -9,7 +9,6 @@ mod clusters;
 mod compare;
 mod forwarding;
 mod link;
-mod link;
 mod m3_scenarios;
 mod prometheus;
 mod same_results;
