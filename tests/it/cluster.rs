@@ -24,6 +24,7 @@ mod stalls;
 mod statsd;
 mod status;
 mod tier;
+mod turns;
 mod windows;
 
 use crate::harness::{

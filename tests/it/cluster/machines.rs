@@ -3,6 +3,7 @@
 //! Ports stay the same when a process starts again, since the placement names them. Everything
 //! listens only on the loopback.
 
+use super::turns::wait_for_turn;
 use crate::harness::{Client, Node, PATIENCE, Response, TempDir, in_parallel, until, wait_until};
 use m3_cluster::placement::Placement;
 use m3_testing::etcd::Etcd;
@@ -139,6 +140,7 @@ pub fn prepare() -> Option<(Etcd, [NodeSpec; 3])> {
 
 /// [`prepare`] with any number of nodes.
 pub fn prepare_many<const N: usize>() -> Option<(Etcd, [NodeSpec; N])> {
+    wait_for_turn();
     let etcd = Etcd::start("etcd")?;
     let specs = std::array::from_fn(|at| NodeSpec::new(IDS[at], &etcd));
     Some((etcd, specs))

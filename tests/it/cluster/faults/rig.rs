@@ -3,6 +3,7 @@
 use super::load::{Load, Request, spread};
 use super::proxy::Proxy;
 use crate::cluster::machines::{IDS, NodeSpec, TestCluster};
+use crate::cluster::turns::wait_for_turn;
 use crate::harness::{Random, TempDir, wait_until};
 use crate::ledger::{Ledger, Writer};
 use m3_testing::Etcd;
@@ -38,6 +39,7 @@ impl Rig {
     }
 
     pub fn start_in(name: &str, etcd_members: usize, dirs: [Arc<TempDir>; 3]) -> Option<Self> {
+        wait_for_turn();
         let etcd = Etcd::start_members("etcd", etcd_members)?;
         let mut random = Random::new(name);
         let mut specs = ALL.map(|at| NodeSpec::in_dir(IDS[at], &etcd, Arc::clone(&dirs[at])));

@@ -9,6 +9,7 @@ use crate::cluster::faults::load::{Load, Request, assert_all_acked, latencies};
 use crate::cluster::faults::rounds;
 use crate::cluster::machines::{IDS, MOVE_PATIENCE, NodeSpec, TestCluster};
 use crate::cluster::mistakes::until_unready;
+use crate::cluster::turns::wait_for_turn;
 use crate::harness::{HOUR_MS, PATIENCE, POLL, Random, now_ms, numbered_body, until, wait_until};
 use crate::ledger::{Ledger, Writer};
 use m3_cluster::placement::{Placement, ShardState};
@@ -145,6 +146,7 @@ impl Rig {
         config: &str,
         program: Option<&str>,
     ) -> Option<Self> {
+        wait_for_turn();
         let etcd = Etcd::start_members("etcd", etcd_members)?;
         let proxy = Arc::new(EtcdProxy::start(&etcd.endpoints()));
         let mut specs = IDS.map(|id| NodeSpec::new(id, &etcd));
