@@ -204,7 +204,7 @@ impl Forwarder {
         }
     }
 
-    /// Sends this core's samples of a request, the earliest first. Returns how many there were.
+    /// Sends this core's samples of a request, the earliest first.
     async fn send_samples(&self, pending: &CoreRequest<ForwardSamples>) -> Result<u64, FetchError> {
         let (request, node, interval_ns) =
             (&pending.request, &self.fetcher.node, self.interval().0);
@@ -217,12 +217,12 @@ impl Forwarder {
             let new = || Batch::new(sender.encoding, sender.settings.shadow);
             let read =
                 node.windows.read_for_target(pending, (range_ns, span_ns > interval_ns), new);
-            let Some(batch) = read.await? else {
+            let Some((batch, omissions)) = read.await? else {
                 span_ns = (span_ns / PARTS_OF_A_RANGE / interval_ns).max(1) * interval_ns;
                 continue;
             };
             let chains = batch.finish();
-            count += chains.iter().flatten().map(|request| request.samples).sum::<u64>();
+            count += omissions;
             let early_ns = request.not_before_ns.saturating_sub(node.now_ns()).min(interval_ns);
             if early_ns > 0 && !chains.is_empty() {
                 time::sleep(Duration::from_nanos(early_ns.unsigned_abs())).await;

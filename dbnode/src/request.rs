@@ -131,7 +131,7 @@ impl Request for SumWindows {
     type Response = Result<WindowShares, FetchError>;
 }
 
-/// Send samples to a forwarding target. The response is their number.
+/// Send samples to a forwarding target. The response is of how many series some were left out.
 #[derive(Clone, Debug)]
 pub struct ForwardSamples {
     pub target: TargetId,
@@ -141,6 +141,9 @@ pub struct ForwardSamples {
     pub samples: Arc<SampleSet>,
     /// They are read at once, but not sent before this time.
     pub not_before_ns: i64,
+    /// Whether samples are left out that have come late since the job took the notes. Earlier ones
+    /// of their series may have come too, and have to be sent first.
+    pub omits_late: bool,
 }
 
 impl Request for ForwardSamples {

@@ -94,7 +94,7 @@ message!(SearchLabels { namespace = 1, selectors = 2, start_ms = 3, end_ms = 4, 
 message!(FindExemplars { namespace = 1, selectors = 2, start_ms = 3, end_ms = 4 });
 message!(StoreExemplars { namespace = 1, late = 2, exemplars = 3, epoch = 4 });
 message!(SumWindows { window_job = 1, look = 2, read = 3, rules = 4, stamp_ms = 5 });
-message!(ForwardSamples { target = 1, read = 2, samples = 3, not_before_ns = 4 });
+message!(ForwardSamples { target = 1, read = 2, samples = 3, not_before_ns = 4, omits_late = 5 });
 message!(LateSamplesRequest { target = 1, job = 2, end_ns = 3, are_sent = 4 });
 
 record!(ReadRange { range_ns, resolutions_before, resolutions_after });

@@ -161,6 +161,12 @@ impl WindowStatuses {
     }
 }
 
+impl WindowStatus {
+    pub(crate) const fn is_hung(&self) -> bool {
+        self.rank == HUNG_RANK
+    }
+}
+
 impl Cluster {
     /// Whether the placement gives this node shards, even ones that it still copies. Otherwise it
     /// has no part in windows.
@@ -240,7 +246,7 @@ impl Schedule<'_> {
         loop {
             time::sleep(HUNG_CHECKED_EVERY).await;
             let polled = self.poll().await.into_iter().flat_map(|poll| poll.nodes);
-            let mut hung = polled.filter(|(_, node)| node.rank == HUNG_RANK).map(|(id, _)| id);
+            let mut hung = polled.filter(|(_, node)| node.is_hung()).map(|(id, _)| id);
             if let Some(id) = hung.find(|id| nodes.contains(id)) {
                 return id;
             }

@@ -9,7 +9,7 @@ use crate::message::Message;
 use crate::message::forward::ForwardMessage;
 use crate::message::windows::WindowsError;
 use crate::read::Sharded;
-use crate::rpc;
+use crate::rpc::{self, RpcError};
 use m3_dbnode::catalog::Source;
 use m3_dbnode::forward::{LateNotes, SampleSet};
 use m3_dbnode::request::{CoreRequest, ForwardSamples, LateSamplesRequest, ReadRaw};
@@ -120,18 +120,24 @@ impl Job<'_> {
         let end_ns = first_ns - first_ns.rem_euclid(interval_ns) + windows * interval_ns;
         let until_ns = end_ns.min(due_ns);
         self.turn.check_majority(until_ns)?;
-        self.send_late(from_ns).await?;
+        self.send_late(from_ns, false).await?;
         // Sites that forward to each other read a window at about the same time. If one sent it at
         // once, the other would read those samples too, and send them back.
         let (not_before_ns, begun) = (until_ns + interval_ns + interval_ns / 4, time::now());
         let every = (first_ns < until_ns).then_some((first_ns, until_ns - 1));
-        self.send(SampleSet { every, series: Vec::new() }, not_before_ns).await?;
+        let omissions =
+            self.send(SampleSet { every, series: Vec::new() }, Some(not_before_ns)).await?;
         let windows = match time::now().since(begun) {
             took if took > 3 * JOB_TIME => windows / 2,
             took if took < JOB_TIME && until_ns < due_ns => windows * 2,
             _ => windows,
         };
         self.target.windows_at_once.set(windows.min(SPAN_AT_ONCE.0 / interval_ns).max(1));
+        if omissions > 0 {
+            // Before progress moves: the node that left them out may be the only one with a note.
+            self.call_nodes(until_ns, true).await?;
+            self.send_late(until_ns, true).await?;
+        }
         if from_ns < kept_ns {
             let name = self.target.name();
             tracing::warn!(name, "samples have expired before they could be forwarded");
@@ -139,13 +145,18 @@ impl Job<'_> {
         Ok(until_ns)
     }
 
-    /// Sends the late samples before `end_ns`, the earliest first.
-    async fn send_late(&mut self, end_ns: i64) -> Result<(), WindowsError> {
-        let notes = LateNotes::union(self.call_nodes(end_ns, false).await?);
-        let mut dropped_at = time::now();
+    /// Sends the late samples before `end_ns`, the earliest first. With `needs_all`, fails unless
+    /// it gets the notes of all nodes that may have sent the windows until then.
+    async fn send_late(&mut self, end_ns: i64, needs_all: bool) -> Result<(), WindowsError> {
+        let (sets, mut silent) = self.call_nodes(end_ns, false).await?;
+        silent.retain(|(node, _)| needs_all && self.turn.poll.may_read(node, end_ns));
+        if let Some((node, error)) = silent.pop() {
+            return Err(WindowsError::NodeFailed { node, why: error.to_string() });
+        }
+        let (notes, mut dropped_at) = (LateNotes::union(sets), time::now());
         for set in notes.sets_before(end_ns) {
             let Some((_, last_ns)) = set.range_ns() else { continue };
-            self.send(set, i64::MIN).await?;
+            self.send(set, None).await?;
             if time::now().since(dropped_at) >= DROP_EVERY {
                 self.call_nodes(last_ns + 1, true).await?;
                 dropped_at = time::now();
@@ -154,34 +165,45 @@ impl Job<'_> {
         Ok(())
     }
 
-    /// Sends all nodes that were polled a request about their late samples.
+    /// Sends the nodes that were polled a request about their late samples. Returns their sets, and
+    /// the nodes that have failed.
     async fn call_nodes(
         &self,
         end_ns: i64,
         are_sent: bool,
-    ) -> Result<Vec<SampleSet>, WindowsError> {
+    ) -> Result<(Vec<SampleSet>, Vec<(Arc<str>, RpcError)>), WindowsError> {
         let request =
             LateSamplesRequest { target: self.target.id, job: self.number, end_ns, are_sent };
         let (fetcher, poll, mut pending) = (&self.forwarder.fetcher, &self.turn.poll, Vec::new());
         if let Some(cluster) = fetcher.cluster.get() {
-            for node in poll.nodes.keys().filter(|node| **node != poll.me) {
+            for (node, _) in poll.nodes.iter().filter(|(id, one)| **id != poll.me && !one.is_hung())
+            {
                 let (links, node) = (Rc::clone(&cluster.links), Arc::clone(node));
                 pending.push(spawn_join(async move {
-                    rpc::call(&links, To::node(&node), request, LATE_WITHIN).await
+                    let response = rpc::call(&links, To::node(&node), request, LATE_WITHIN).await;
+                    response.map_err(|error| (node, error))
                 }));
             }
         }
         let own = fetcher.port.call_all(|back| ForwardMessage::Late(request, back).into()).await?;
-        let mut sets: Vec<_> = own.into_iter().flatten().collect();
+        let (mut sets, mut failed) = (Vec::from_iter(own.into_iter().flatten()), Vec::new());
         for response in pending {
-            sets.extend(response.await.into_iter().flat_map(|late| late.sets));
+            match response.await {
+                Ok(late) => sets.extend(late.sets),
+                Err(failure) => failed.push(failure),
+            }
         }
-        Ok(sets)
+        Ok((sets, failed))
     }
 
-    /// Has one replica of each shard send its part of some samples.
-    async fn send(&mut self, samples: SampleSet, not_before_ns: i64) -> Result<(), WindowsError> {
-        let Some(range_ns) = samples.range_ns() else { return Ok(()) };
+    /// Has one replica of each shard send its part of some samples. Windows have a time before
+    /// which they are not sent, and may lack samples: returns of how many series.
+    async fn send(
+        &mut self,
+        samples: SampleSet,
+        windows_at_ns: Option<i64>,
+    ) -> Result<u64, WindowsError> {
+        let Some(range_ns) = samples.range_ns() else { return Ok(0) };
         let mut shards = self.turn.all_shards()?;
         if samples.every.is_none() {
             shards = ShardSet::new(shards.of());
@@ -197,10 +219,14 @@ impl Job<'_> {
             shards: None,
         };
         let (target, samples) = (self.target.id, Arc::new(samples));
-        let request = ForwardSamples { target, read, samples, not_before_ns };
+        let (not_before_ns, omits_late) =
+            (windows_at_ns.unwrap_or(i64::MIN), windows_at_ns.is_some());
+        let request = ForwardSamples { target, read, samples, not_before_ns, omits_late };
+        let mut omissions = 0;
         for slice in self.turn.slices(&shards, range_ns, 0) {
-            self.turn.read(&request, &slice, (range_ns.1 + 1, SEND_WITHIN)).await?;
+            let parts = self.turn.read(&request, &slice, (range_ns.1 + 1, SEND_WITHIN)).await?;
+            omissions += parts.iter().flat_map(|(_, cores)| cores).sum::<u64>();
         }
-        Ok(())
+        Ok(omissions)
     }
 }

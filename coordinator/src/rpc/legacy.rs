@@ -143,7 +143,7 @@ fields! { write_plain, read_plain:
     StatsdRejections { by_chunk }
     GetStatsdStatus { stream, end_ns, partitions }
     StatsdStatus { is_behind, partitions }
-    ForwardSamples { target, read, samples, not_before_ns }
+    ForwardSamples { target, read, samples, not_before_ns, omits_late }
     GetTargetStatus { target }
     LateSamplesRequest { target, job, end_ns, are_sent }
     LateSampleSets { sets }

@@ -136,8 +136,8 @@ impl WindowManager {
         Vec::new()
     }
 
-    /// Reads the samples of a request that are in `range_ns` into a new sink. If `is_bounded`, it
-    /// returns `None` once that is too large.
+    /// Reads the samples of a request that are in `range_ns` into a new sink, and counts the series
+    /// of which some are left out. If `is_bounded`, returns `None` once the sink is too large.
     ///
     /// Nothing is sent meanwhile: a read keeps evicted series in memory and delays the next flush.
     ///
@@ -148,11 +148,11 @@ impl WindowManager {
         pending: &CoreRequest<ForwardSamples>,
         (range_ns, is_bounded): (Instants, bool),
         new_sink: impl Fn() -> S,
-    ) -> Result<Option<S>, FetchError> {
+    ) -> Result<Option<(S, u64)>, FetchError> {
         let read = async || {
             let mut sink = new_sink();
-            let fits = self.fill(pending, (range_ns, is_bounded), &mut sink).await?;
-            Ok(fits.then_some(sink))
+            let omissions = self.fill(pending, (range_ns, is_bounded), &mut sink).await?;
+            Ok(omissions.map(|count| (sink, count)))
         };
         let namespaces = pending.request.read.sources.iter().map(|source| source.namespace);
         self.scanner.retrying(namespaces, read).await
@@ -163,17 +163,17 @@ impl WindowManager {
         pending: &CoreRequest<ForwardSamples>,
         (range_ns, is_bounded): (Instants, bool),
         sink: &mut impl SeriesSink,
-    ) -> Result<bool, FetchError> {
-        let ForwardSamples { target, read, samples: set, .. } = &pending.request;
+    ) -> Result<Option<u64>, FetchError> {
+        let ForwardSamples { target, read, samples: set, omits_late, .. } = &pending.request;
         let Some(namespace) = read.sources.first().map(|one| one.namespace) else {
-            return Ok(true);
+            return Ok(Some(0));
         };
         let is_canceled = || pending.reply.is_abandoned();
         let mut budget = self.budget_for(pending, &is_canceled).await;
         let (listed, classes) = self.own_series(set, read.shards.as_deref());
         let shards = classes.as_ref().or(read.shards.as_deref());
         if shards.is_some_and(ShardSet::is_empty) {
-            return Ok(true);
+            return Ok(Some(0));
         }
         let scope = Scope { shards, second: pending.second.as_deref() };
         let selectors = [read.matchers.as_slice()];
@@ -182,7 +182,7 @@ impl WindowManager {
         reader.read_for_query(false);
         let bytes_max = OUTPUT_BYTES + OUTPUT_BYTES_PER_SERIES * reader.selection.len();
         let (mut picker, mut chosen) = (LabelPicker::new(None), Chosen::default());
-        let mut omitted = Vec::new();
+        let (mut omitted, mut omissions) = (Vec::new(), 0);
         for at in 0..reader.selection.len() {
             if !reader.read(at, &mut budget).await? {
                 break;
@@ -201,19 +201,20 @@ impl WindowManager {
                     continue;
                 }
             }
-            // What has come late during this job is left to the next one, which sends the earlier
-            // late samples of the series first.
-            omitted.clear();
-            omitted.extend(self.late_samples.borrow().new_ranges(*target, range_ns, hash));
+            if *omits_late {
+                omitted.clear();
+                omitted.extend(self.late_samples.borrow().new_ranges(*target, range_ns, hash));
+                omissions += u64::from(!omitted.is_empty());
+            }
             let samples = chosen.of(&reader.buffer, wanted, &omitted);
             if !samples.values.is_empty() || !samples.histograms.is_empty() {
                 sink.push(reader.selection.pick(store, at, &mut picker).0, &samples);
             }
             if is_bounded && sink.memory_bytes() > bytes_max {
-                return Ok(false);
+                return Ok(None);
             }
         }
-        Ok(true)
+        Ok(Some(omissions))
     }
 
     /// The series of this core that `set` lists. If it means no others, also a set of shards that
