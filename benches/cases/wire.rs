@@ -76,13 +76,15 @@ fn read(criterion: &mut Criterion) {
         samples_max: 0,
         is_counted: false,
         shards,
+        for_query: None,
     };
     let one = |index: usize| {
         let point = |at: usize| (NOW_MS + at as i64 * 15_000, value(index, at));
         let points = (0..SAMPLES).map(point).collect();
         Series { labels: labels(index), points, histograms: Vec::new() }
     };
-    let response = Ok(SeriesRead { series: (0..series).map(one).collect(), warnings: Vec::new() });
+    let response =
+        Ok(SeriesRead { series: (0..series).map(one).collect(), ..SeriesRead::default() });
     let mut bytes = Vec::new();
     ReadSeries::write_result(&response, &mut bytes);
     let count = series * SAMPLES;

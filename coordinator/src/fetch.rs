@@ -1,19 +1,22 @@
-//! What all reads have in common: the choice of namespaces, and the limits.
+//! What all reads have in common: the choice of sites and namespaces, and the limits.
 
 use crate::CoordinatorError;
 use crate::cluster::ClusterCell;
 use crate::message::Message;
 use crate::read::Reader;
-use crate::remote::Remotes;
+use crate::remote::fan_out::SiteFanOut;
+use crate::remote::{RemoteLimits, Remotes};
 use crate::request::{FetchOptions, Notes};
 use crate::shared::{Dialect, Shared};
 use m3_dbnode::DbNode;
 use m3_dbnode::catalog::Source;
 use m3_dbnode::namespace::Namespace;
+use m3_dbnode::query_memory::{QueryMemory, Reservation};
 use m3_io::mesh::Port;
+use m3_io::time::Monotonic;
 use m3_metric::fetch::StorageRestriction;
-use m3_metric::{Span, Timestamp};
-use std::cell::OnceCell;
+use m3_metric::{Matcher, Span, Timestamp};
+use std::cell::{OnceCell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -22,6 +25,37 @@ pub(crate) struct Limits {
     pub series: u64,
     pub docs: u64,
     pub exhaustive: bool,
+}
+
+/// What the parts of one read have in common.
+pub(crate) struct ReadContext<'a> {
+    pub fetch: &'a FetchOptions,
+    pub limits: Limits,
+    pub deadline: Monotonic,
+    /// The memory of the results.
+    pub memory: Arc<QueryMemory>,
+    pub is_traced: bool,
+    /// The memory of the raw series that a query has read from this site.
+    pub raw: RefCell<Vec<Reservation>>,
+}
+
+impl ReadContext<'_> {
+    /// Charges raw series to the read.
+    pub(crate) fn hold_raw(&self, bytes: u64) -> Result<(), CoordinatorError> {
+        let mut held = self.memory.hold();
+        held.grow_to(bytes)?;
+        self.raw.borrow_mut().push(held);
+        Ok(())
+    }
+}
+
+/// What a read returns, which decides whose filter applies.
+#[derive(Clone, Copy)]
+pub(crate) enum ReadKind {
+    /// Series, with or without samples.
+    Series,
+    /// Label names or values.
+    Labels,
 }
 
 /// Prepares the reads of one core.
@@ -49,6 +83,41 @@ pub(crate) fn namespace(
 }
 
 impl Fetcher {
+    /// The context of a read that begins, with the limits of its request.
+    pub(crate) fn context<'a>(
+        &self,
+        fetch: &'a FetchOptions,
+        deadline: Monotonic,
+    ) -> ReadContext<'a> {
+        let (limits, memory) = (self.limits(fetch), self.shared.storage.queries_memory.begin());
+        ReadContext { fetch, limits, deadline, memory, is_traced: false, raw: RefCell::default() }
+    }
+
+    /// The sites that a read of `selectors` asks; `None` if it is a read of this site alone. As in
+    /// M3, the limits of a fetch apply to each site by itself.
+    pub(crate) fn sites<'a>(
+        &self,
+        kind: ReadKind,
+        selectors: impl Iterator<Item = &'a [Matcher]>,
+        ReadContext { fetch, limits, deadline, memory, .. }: &ReadContext<'_>,
+    ) -> Option<SiteFanOut<'_>> {
+        let remotes = self.remotes.get().filter(|_| fetch.fans_out)?;
+        let filter = match kind {
+            ReadKind::Series => remotes.filters.read,
+            ReadKind::Labels => remotes.filters.complete_tags,
+        };
+        let sent = |limit: u64| Some(if limit == u64::MAX { 0 } else { limit });
+        let limits = RemoteLimits {
+            storage: fetch.storage.clone(),
+            series_max: sent(limits.series),
+            docs_max: sent(limits.docs),
+            require_exhaustive: Some(limits.exhaustive),
+            samples_max: self.shared.query.samples_max,
+        };
+        let (selectors, storage) = (selectors.collect::<Vec<_>>(), &self.shared.storage);
+        SiteFanOut::plan((remotes, filter), &selectors, (limits, *deadline), storage, memory)
+    }
+
     /// The reader for a request. The node's reads of its own data involve no peers.
     pub(crate) fn reader(&self, fetch: &FetchOptions) -> Reader {
         let cluster = self.cluster.get().filter(|_| !fetch.is_own).cloned();

@@ -5,12 +5,14 @@
 
 mod cached;
 mod remote_read;
+mod sites;
 mod trace;
 
 use crate::CoordinatorError;
 use crate::fan_out::{NodeResults, RequestLimits};
-use crate::fetch::{Fetcher, Limits};
+use crate::fetch::{Fetcher, Limits, ReadContext, ReadKind};
 use crate::read::owners::{Owners, Pending};
+use crate::remote::wire::{FragmentResult, FragmentsRequest, FragmentsResponse};
 use crate::request::{FetchOptions, Limited, Notes, QueryCost, QueryOutput, QueryRequest};
 use crate::result_cache::{Change, Changes};
 use crate::shared::Shared;
@@ -18,7 +20,6 @@ use crate::stats::CallStats;
 use crate::usage::{Uses, names_of_stats};
 use m3_dbnode::DbNode;
 use m3_dbnode::catalog::Source;
-use m3_dbnode::query_memory::QueryMemory;
 use m3_dbnode::request::{EvaluateFragment, FragmentResponse};
 use m3_io::budget::WAIT_MAX;
 use m3_io::failpoint;
@@ -27,12 +28,12 @@ use m3_metric::fetch::{FetchStats, MetricStats};
 use m3_metric::value::Value;
 use m3_metric::{Histogram, Span};
 use m3_query::promql;
-use m3_query::{Evaluation, Plan, QueryError, QueryParams, Step};
+use m3_query::{Evaluation, Fragment, Partial, Plan, QueryError, QueryParams, Step};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
-use trace::{CoreTrace, TraceBuilder};
+use trace::{TraceBuilder, traces_of};
 
 /// The step of subqueries that name none: Prometheus' default evaluation interval.
 const DEFAULT_STEP_MS: i64 = 60_000;
@@ -42,31 +43,14 @@ const RESPONSE_SAMPLE_BYTES: u64 = 32;
 
 /// Prometheus' warning if its `limit` left results out.
 const WARNING_TRUNCATED: &str = "results truncated due to limit";
-/// M3's warning if a fetch limit left series out.
-const WARNING_NOT_EXHAUSTIVE: &str = "m3db exceeded query limit: results not exhaustive";
 
-/// The state of a query that is being fetched.
-struct Running {
+/// The state of a fetch from this site's cores.
+struct Running<'a> {
+    context: &'a ReadContext<'a>,
     /// The namespaces that serve each fragment.
     sources: Vec<Vec<Source>>,
-    limits: Limits,
-    deadline: Monotonic,
-    notes: Notes,
-    /// The memory of the results.
-    memory: Arc<QueryMemory>,
     /// The changes that the owners had seen when they responded.
     changes: Changes,
-    /// Where the cores' time went, by fragment, if the query is traced.
-    traces: Option<Vec<Vec<CoreTrace>>>,
-}
-
-impl Running {
-    /// Forgets what was fetched before a node failed.
-    fn begin_again(&mut self) {
-        self.changes = Changes::default();
-        self.traces.iter_mut().for_each(Vec::clear);
-        self.memory.free_left(self.memory.left_bytes());
-    }
 }
 
 /// Evaluates the PromQL queries and remote reads of one core's clients.
@@ -92,24 +76,23 @@ impl QueryEngine {
 
     /// Evaluates a query.
     pub async fn query(&self, request: &QueryRequest) -> Result<QueryOutput, CoordinatorError> {
+        self.run(&request.fetch, async |deadline| self.evaluate_new(request, deadline).await).await
+    }
+
+    /// Runs the work of a query once there is memory, until its deadline, and counts it.
+    async fn run<T>(
+        &self,
+        fetch: &FetchOptions,
+        work: impl AsyncFnOnce(Monotonic) -> Result<T, CoordinatorError>,
+    ) -> Result<T, CoordinatorError> {
         let begun = time::now();
-        let until = begun.plus(request.fetch.timeout.min(WAIT_MAX));
-        self.node.flusher.wait_for_memory(until).await;
+        self.node.flusher.wait_for_memory(begun.plus(fetch.timeout.min(WAIT_MAX))).await;
         self.shared.storage.memory.admit_query()?;
-        let work = self.evaluate_new(request, request.fetch.deadline());
-        let timed = time::timeout(request.fetch.timeout, work).await;
+        // The future is large, and each combinator around it would hold a copy.
+        let timed = time::timeout(fetch.timeout, Box::pin(work(fetch.deadline()))).await;
         let result = timed.unwrap_or(Err(CoordinatorError::Timeout));
         self.stats.borrow_mut().query(result.is_ok(), time::now().since(begun));
         result
-    }
-
-    /// Evaluates the fragments of another site's query over this site's series.
-    pub async fn evaluate_fragments(
-        &self,
-        _request: &[u8],
-        _fetch: &FetchOptions,
-    ) -> Result<(Vec<u8>, Notes), CoordinatorError> {
-        Err(CoordinatorError::Unavailable("fragments are not evaluated".to_owned()))
     }
 
     fn params(&self, request: &QueryRequest, is_for_m3: bool) -> QueryParams {
@@ -148,37 +131,43 @@ impl QueryEngine {
         if request.counts_samples {
             plan.count_samples();
         }
-        let notes = self.limit_range(&mut plan, fetch)?;
-        let mut limits = self.fetcher.limits(fetch);
+        let range_max_ms = self.limit_range(&mut plan, fetch)?;
+        let mut notes = Notes::default();
+        notes.limited.extend(range_max_ms.map(|_| Limited::Range));
+        let mut context = self.fetcher.context(fetch, deadline);
+        context.is_traced = request.is_traced;
         let mut shown_max = request.series_shown_max.filter(|limit| *limit > 0);
         if is_for_m3 {
             // M3 has only the limit of the fetch, and its header takes precedence over the
             // parameter.
             if fetch.series_max.is_none() && request.series_shown_max.is_some() {
-                limits.series = shown_max.unwrap_or(u64::MAX);
+                context.limits.series = shown_max.unwrap_or(u64::MAX);
             }
             shown_max = None;
         }
-        let sources = Vec::new();
-        let (memory, changes) = (self.shared.storage.queries_memory.begin(), Changes::default());
-        let traces = request.is_traced.then(Vec::new);
-        let mut running = Running { sources, limits, deadline, notes, memory, changes, traces };
         let waits = self.fetcher.waits(fetch)?;
         let fetched_until_ms = plan.fetch_range_ms().map(|(_, end)| end);
         trace.note(|| "plan".to_owned());
-        let fetched = self.fetcher.reader(fetch).with_owners(fetch, async |owners| {
-            running.begin_again();
-            let selections = plan.fragments().iter().map(|fragment| &fragment.selection);
-            let sources =
-                selections.map(|of| self.fetcher.sources(fetch, (of.start_ms, of.end_ms)));
-            running.sources = sources.collect::<Result<_, _>>()?;
-            self.fetch(&plan, &mut running, owners).await
-        });
-        let (partials, unmet) = fetched.await?;
-        running.notes.add_unmet(unmet);
-        trace.note_fetch(plan.fragments(), running.traces.as_deref().unwrap_or_default());
+        let fragments = plan.fragments();
+        let selectors = fragments.iter().map(|fragment| fragment.selection.matchers.as_slice());
+        let sites = self.fetcher.sites(ReadKind::Series, selectors, &context);
+        let (has_other_sites, mut of_sites) = (sites.is_some(), Vec::new());
+        let (response, changes) = match sites {
+            None => self.fetch_local(fragments, &context).await?,
+            Some(sites) => {
+                let query = for_other_sites(request, self.params(request, is_for_m3), range_max_ms);
+                let fetch = Box::pin(self.fetch_from_sites(&sites, (fragments, &query), &context));
+                let mut response = fetch.await?;
+                of_sites = sites.finish(&mut response.notes);
+                context.raw.take();
+                (response, Changes::default())
+            }
+        };
+        notes.append(response.notes);
+        trace.note_fetch(fragments, &response.results, of_sites);
         let fetched = time::now();
-        let mut output = self.evaluate(plan, partials, &running).await?;
+        let partials = response.results.into_iter().map(|result| result.partials).collect();
+        let mut output = self.evaluate(plan, partials, &context).await?;
         trace.note(|| "put the parts of the cores together and evaluate the rest".to_owned());
         let cost = QueryCost {
             fetched: fetched.since(begun),
@@ -186,9 +175,9 @@ impl QueryEngine {
             counts: output.counts,
             samples_held_max: output.samples_held_max,
             fetched_until_ms,
-            changes: running.changes,
+            changes,
+            has_other_sites,
         };
-        let mut notes = running.notes;
         if let Some(fetched) = notes.fetched.as_mut().filter(|_| waits) {
             fetched.series_waited = fetched.series_with_samples + fetched.series_no_samples;
         }
@@ -215,11 +204,11 @@ impl QueryEngine {
     async fn evaluate(
         &self,
         plan: Plan,
-        partials: Vec<Vec<m3_query::Partial>>,
-        running: &Running,
+        partials: Vec<Vec<Partial>>,
+        context: &ReadContext<'_>,
     ) -> Result<m3_query::QueryOutput, CoordinatorError> {
-        let mut held = running.memory.hold();
-        let parts_bytes = running.memory.left_bytes();
+        let mut held = context.memory.hold();
+        let parts_bytes = context.memory.left_bytes();
         let mut turn = self.node.turns().begin().await;
         let mut evaluation = Evaluation::new(plan, partials);
         loop {
@@ -238,95 +227,132 @@ impl QueryEngine {
         }
     }
 
-    /// Rejects a plan that fetches too long a range, or truncates the range to its latest part.
+    /// Rejects a plan that fetches too long a range, or truncates the range to its latest part and
+    /// returns the length of that.
     fn limit_range(
         &self,
         plan: &mut Plan,
         fetch: &FetchOptions,
-    ) -> Result<Notes, CoordinatorError> {
-        let mut notes = Notes::default();
-        let Some((start, end)) = plan.fetch_range_ms() else { return Ok(notes) };
-        if let Some(most_ms) = self.fetcher.range_limit(fetch, end.saturating_sub(start))? {
-            plan.cut_range(most_ms);
-            notes.limited.push(Limited::Range);
-        }
-        Ok(notes)
+    ) -> Result<Option<i64>, CoordinatorError> {
+        let Some((start, end)) = plan.fetch_range_ms() else { return Ok(None) };
+        let most_ms = self.fetcher.range_limit(fetch, end.saturating_sub(start))?;
+        Ok(most_ms.inspect(|most_ms| plan.cut_range(*most_ms)))
+    }
+
+    /// The partial results of this site, and the changes of settled samples that they include.
+    async fn fetch_local(
+        &self,
+        fragments: &[Fragment],
+        context: &ReadContext<'_>,
+    ) -> Result<(FragmentsResponse, Changes), CoordinatorError> {
+        let ReadContext { fetch, memory, .. } = context;
+        let mut earlier_bytes = None;
+        let fetched = self.fetcher.reader(fetch).with_owners(fetch, async |owners| {
+            // What was fetched before a node failed is gone.
+            let earlier_bytes = *earlier_bytes.get_or_insert(memory.left_bytes());
+            memory.free_left(memory.left_bytes().saturating_sub(earlier_bytes));
+            let selections = fragments.iter().map(|fragment| &fragment.selection);
+            let sources =
+                selections.map(|of| self.fetcher.sources(fetch, (of.start_ms, of.end_ms)));
+            let sources = sources.collect::<Result<_, _>>()?;
+            let mut running = Running { context, sources, changes: Changes::default() };
+            let response = self.fetch(fragments, &mut running, owners).await?;
+            Ok((response, running.changes))
+        });
+        let ((mut response, changes), unmet) = fetched.await?;
+        response.notes.add_unmet(unmet);
+        Ok((response, changes))
     }
 
     /// The partial results of every fragment from all cores, in the order of the cores.
     async fn fetch(
         &self,
-        plan: &Plan,
-        running: &mut Running,
+        fragments: &[Fragment],
+        running: &mut Running<'_>,
         owners: &Owners,
-    ) -> Result<Vec<Vec<m3_query::Partial>>, CoordinatorError> {
-        if plan.fragments().is_empty() {
-            return Ok(Vec::new());
+    ) -> Result<FragmentsResponse, CoordinatorError> {
+        let (mut results, mut notes) = (Vec::new(), Notes::default());
+        if fragments.is_empty() {
+            return Ok(FragmentsResponse { results, notes });
         }
+        let context = running.context;
         let mut pending = Vec::new();
-        for fragment in 0..plan.fragments().len() {
-            let read = running.read_fragment(plan, fragment, owners, None);
-            pending.push(if fragment == 0 { read } else { read.spawn() });
+        for at in 0..fragments.len() {
+            let read = running.read_fragment(fragments, at, owners, None);
+            pending.push(if at == 0 { read } else { read.spawn() });
         }
-        let mut partials = Vec::new();
         let mut metrics = BTreeMap::new();
         let namespaces = self.fetcher.names(running.sources.iter().flatten().copied());
         let mut stats = FetchStats { namespaces, ..FetchStats::default() };
-        for (fragment, of_fragment) in pending.into_iter().enumerate() {
+        for (at, of_fragment) in pending.into_iter().enumerate() {
             let (nodes, owners) = of_fragment.by_node(owners).await?;
             let mut nodes = running.take(nodes)?;
-            if let Some(quotas) = over_limit(&nodes, running)? {
+            if let Some(quotas) = over_limit(&nodes, &context.limits)? {
+                notes.add_series_limit();
                 let responses = nodes.iter().flat_map(|node| &node.responses);
-                running.memory.free_left(responses.map(|response| response.held_bytes).sum());
-                let again = running.read_fragment(plan, fragment, &owners, Some(quotas));
+                context.memory.free_left(responses.map(|response| response.held_bytes).sum());
+                let again = running.read_fragment(fragments, at, &owners, Some(quotas));
                 nodes = running.take(again.by_node(&owners).await?.0)?;
             }
-            if let Some(traces) = &mut running.traces {
-                traces.push(nodes.iter().flat_map(CoreTrace::of_node).collect());
-            }
+            let traces = nodes.iter().flat_map(traces_of).collect();
             let responses: Vec<_> = nodes.into_iter().flat_map(|node| node.responses).collect();
-            for warning in responses.iter().flat_map(|response| &response.warnings) {
-                if !running.notes.warnings.contains(warning) {
-                    running.notes.warnings.push(warning.clone());
-                }
-            }
             for response in &responses {
+                response.warnings.iter().for_each(|warning| notes.add_warning(warning.clone()));
                 add_stats(&mut stats, &mut metrics, response);
             }
-            if let Some(range_ms) = plan.fragments()[fragment].range_ms() {
-                warn_of_resolution(&mut running.notes, range_ms, &responses);
+            if let Some(range_ms) = fragments[at].range_ms() {
+                let resolutions = responses.iter().flat_map(|response| &response.resolutions_ms);
+                warn_of_resolution(&mut notes, range_ms, resolutions.copied());
             }
-            let of_cores: Result<Vec<_>, _> =
-                responses.into_iter().map(|response| response.partial).collect();
-            partials.push(of_cores?);
+            let partials = responses.into_iter().map(|response| response.partial);
+            results.push(FragmentResult { partials: partials.collect::<Result<_, _>>()?, traces });
         }
         stats.metrics = metrics.into_iter().collect();
-        let selections = plan.fragments().iter().map(|fragment| &fragment.selection);
-        let selectors = selections.map(|selection| selection.matchers.as_slice());
+        let selectors = fragments.iter().map(|fragment| fragment.selection.matchers.as_slice());
         self.uses.borrow_mut().record(selectors, names_of_stats(&stats.metrics));
-        running.notes.fetched = Some(stats);
-        Ok(partials)
+        notes.fetched = Some(stats);
+        Ok(FragmentsResponse { results, notes })
     }
 }
 
-impl Running {
+/// What another site needs to plan a query as this one has.
+fn for_other_sites(
+    request: &QueryRequest,
+    params: QueryParams,
+    range_max_ms: Option<i64>,
+) -> FragmentsRequest {
+    let restriction = request.fetch.caller.restriction.clone().unwrap_or_default();
+    FragmentsRequest {
+        text: request.text.clone(),
+        params,
+        matchers: restriction.matchers,
+        strip: restriction.strip,
+        counts_samples: request.counts_samples,
+        range_max_ms,
+        is_traced: request.is_traced,
+        fragments: Vec::new(),
+    }
+}
+
+impl Running<'_> {
     fn read_fragment(
         &self,
-        plan: &Plan,
-        fragment: usize,
+        fragments: &[Fragment],
+        at: usize,
         owners: &Owners,
         quotas: Option<Vec<Vec<u64>>>,
     ) -> Pending<FragmentResponse> {
+        let ReadContext { limits, deadline, memory, is_traced, .. } = self.context;
         let request = EvaluateFragment {
-            sources: self.sources[fragment].clone(),
-            fragment: plan.fragments()[fragment].clone(),
-            series_max: self.limits.series,
+            sources: self.sources[at].clone(),
+            fragment: fragments[at].clone(),
+            series_max: limits.series,
             cut: quotas.is_some(),
-            is_traced: self.traces.is_some(),
+            is_traced: *is_traced,
             shards: None,
         };
-        let budget = Some(Arc::clone(&self.memory));
-        owners.read_shards(request, quotas, RequestLimits { deadline: self.deadline, budget })
+        let budget = Some(Arc::clone(memory));
+        owners.read_shards(request, quotas, RequestLimits { deadline: *deadline, budget })
     }
 
     /// Accounts for the memory of other nodes' results, and notes the changes that the owners had
@@ -343,7 +369,7 @@ impl Running {
             self.changes.note(node.changes.iter().copied());
             if node.node.is_some() {
                 for response in &mut node.responses {
-                    let mut held = self.memory.hold();
+                    let mut held = self.context.memory.hold();
                     held.grow_to(response.held_bytes)?;
                     response.held_bytes = held.leave();
                 }
@@ -357,12 +383,22 @@ impl Running {
 /// the result may be truncated.
 fn over_limit(
     nodes: &[NodeResults<FragmentResponse>],
-    running: &mut Running,
+    limits: &Limits,
 ) -> Result<Option<Vec<Vec<u64>>>, CoordinatorError> {
     let responses = || nodes.iter().flat_map(|node| &node.responses);
-    let matched: u64 = responses().map(|a| a.matched).sum();
-    let docs: u64 = responses().map(|a| a.docs).sum();
-    let limits = &running.limits;
+    let matched = responses().map(|response| response.matched).sum();
+    let docs = responses().map(|response| response.docs).sum();
+    let Some(mut left) = check_limits(matched, docs, limits)? else { return Ok(None) };
+    let mut take = |response: &FragmentResponse| {
+        let quota = response.matched.min(left);
+        left -= quota;
+        quota
+    };
+    Ok(Some(nodes.iter().map(|node| node.responses.iter().map(&mut take).collect()).collect()))
+}
+
+/// Rejects a fetch that exceeds a limit, or returns to how many series it is truncated.
+fn check_limits(matched: u64, docs: u64, limits: &Limits) -> Result<Option<u64>, CoordinatorError> {
     // As in M3, a limit counts as exceeded when it is reached exactly.
     if matched < limits.series && docs < limits.docs {
         return Ok(None);
@@ -378,25 +414,13 @@ fn over_limit(
         )));
     }
     let per_doc = docs.div_ceil(matched.max(1)).max(1);
-    let mut left = limits.series.min(limits.docs / per_doc);
-    let mut take = |response: &FragmentResponse| {
-        let quota = response.matched.min(left);
-        left -= quota;
-        quota
-    };
-    let quotas = nodes.iter().map(|node| node.responses.iter().map(&mut take).collect()).collect();
-    if !running.notes.limited.contains(&Limited::Series) {
-        running.notes.limited.push(Limited::Series);
-        running.notes.warnings.push(WARNING_NOT_EXHAUSTIVE.to_owned());
-    }
-    Ok(Some(quotas))
+    Ok(Some(limits.series.min(limits.docs / per_doc)))
 }
 
 /// Adds M3's warning if samples lie further apart than a selector's range is long. The result is
 /// then an estimate from the neighboring samples ([`m3_query::resolution`]).
-fn warn_of_resolution(notes: &mut Notes, range_ms: i64, responses: &[FragmentResponse]) {
-    let longer = responses.iter().flat_map(|response| &response.resolutions_ms);
-    let longer: BTreeSet<i64> = longer.copied().filter(|ms| *ms > range_ms).collect();
+fn warn_of_resolution(notes: &mut Notes, range_ms: i64, resolutions_ms: impl Iterator<Item = i64>) {
+    let longer: BTreeSet<i64> = resolutions_ms.filter(|ms| *ms > range_ms).collect();
     if longer.is_empty() {
         return;
     }

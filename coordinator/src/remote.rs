@@ -1,6 +1,12 @@
 //! The other sites that reads and searches fan out to (decision 0044).
+//!
+//! `site` is what the node implements for each. `fan_out` sends the requests of one read, `merge`
+//! makes one series of those that several sites have, and [`wire`] encodes pushed-down fragments.
 
+pub(crate) mod fan_out;
+pub(crate) mod merge;
 mod site;
+pub mod wire;
 
 pub use crate::error::RemoteError;
 pub use site::{
@@ -8,8 +14,12 @@ pub use site::{
     SeriesQuery,
 };
 
-use std::cell::RefCell;
+use m3_io::time::{self, Monotonic};
+use std::cell::{Cell, RefCell};
 use std::time::Duration;
+
+/// How long a site that does not evaluate fragments is not asked to.
+const RAW_ONLY_FOR: Duration = Duration::from_secs(60);
 
 /// What happens to a read if a remote fails.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -76,14 +86,34 @@ pub struct RemoteStats {
 
 /// Another site with its settings.
 pub struct Remote {
-    pub site: Box<dyn RemoteSite>,
+    pub(crate) options: RemoteOptions,
+    site: Box<dyn RemoteSite>,
     stats: RefCell<RemoteStats>,
+    /// Until this time the site is asked for raw series in place of partial results.
+    pub(crate) raw_only_until: Cell<Option<Monotonic>>,
 }
 
 impl Remote {
     #[must_use]
     pub fn new(options: RemoteOptions, site: Box<dyn RemoteSite>) -> Self {
-        Self { site, stats: RemoteStats { options, ..RemoteStats::default() }.into() }
+        let stats = RemoteStats { options: options.clone(), ..RemoteStats::default() }.into();
+        Self { options, site, stats, raw_only_until: Cell::new(None) }
+    }
+
+    /// Notes how a request has ended.
+    fn count(&self, received_bytes: u64, error: Option<&RemoteError>) {
+        let mut stats = self.stats.borrow_mut();
+        stats.received_bytes = stats.received_bytes.saturating_add(received_bytes);
+        match error {
+            None => stats.last_success_ns = Some(time::wall_ns()),
+            Some(RemoteError::Unsupported) => {
+                self.raw_only_until.set(Some(time::now().plus(RAW_ONLY_FOR)));
+            }
+            Some(error) => {
+                stats.failures += 1;
+                stats.last_error = Some((time::wall_ns(), error.to_string()));
+            }
+        }
     }
 }
 

@@ -93,6 +93,8 @@ pub struct QueryCost {
     pub fetched_until_ms: Option<i64>,
     /// The changes of settled samples that the result includes.
     pub changes: Changes,
+    /// Whether the result depends on other sites, whose changes are not known.
+    pub has_other_sites: bool,
 }
 
 /// The warnings and statistics of a response.
@@ -112,6 +114,50 @@ pub struct Notes {
     pub held: Option<MemoryReservation>,
 }
 
+impl Notes {
+    /// Adds a warning, unless it is there.
+    pub(crate) fn add_warning(&mut self, warning: String) {
+        if !self.warnings.contains(&warning) {
+            self.warnings.push(warning);
+        }
+    }
+
+    /// Adds a limit, unless it is there.
+    pub(crate) fn add_limited(&mut self, limited: Limited) {
+        if !self.limited.contains(&limited) {
+            self.limited.push(limited);
+        }
+    }
+
+    /// Notes that a fetch limit left series out, with M3's warning.
+    pub(crate) fn add_series_limit(&mut self) {
+        self.add_limited(Limited::Series);
+        self.add_warning("m3db exceeded query limit: results not exhaustive".to_owned());
+    }
+
+    /// Adds the warnings, limits and statistics of another part of the same read.
+    pub(crate) fn append(&mut self, other: Self) {
+        other.warnings.into_iter().for_each(|warning| self.add_warning(warning));
+        other.limited.into_iter().for_each(|limited| self.add_limited(limited));
+        let Some(more) = other.fetched else { return };
+        let Some(stats) = &mut self.fetched else {
+            self.fetched = Some(more);
+            return;
+        };
+        stats.responses += more.responses;
+        stats.bytes += more.bytes;
+        stats.series_with_samples += more.series_with_samples;
+        stats.series_no_samples += more.series_no_samples;
+        stats.series_aggregated += more.series_aggregated;
+        for (name, counts) in more.metrics {
+            match stats.metrics.binary_search_by(|(known, _)| known.cmp(&name)) {
+                Ok(at) => stats.metrics[at].1 += counts,
+                Err(at) => stats.metrics.insert(at, (name, counts)),
+            }
+        }
+    }
+}
+
 /// A limit that left something out.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Limited {
@@ -125,6 +171,8 @@ pub enum Limited {
     MissingFiles,
     /// Samples lie further apart than a selector's range is long; the text is M3's.
     Resolution(String),
+    /// Another site failed, or has left something out; the text is for `M3-Results-Limited`.
+    Remote(String),
 }
 
 /// A search of labels or series.

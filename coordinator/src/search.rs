@@ -1,10 +1,12 @@
-//! Label names, label values, series and tags: collected from every core, merged and sorted.
+//! Label names, label values, series and tags: collected from every core and site, merged and
+//! sorted.
 
 mod exemplars;
 pub mod fuzzy;
+mod sites;
 
 use crate::CoordinatorError;
-use crate::fetch::Fetcher;
+use crate::fetch::{Fetcher, ReadContext, ReadKind};
 use crate::request::{
     FetchOptions, Limited, NamesOutput, Notes, SearchRequest, Selectors, SeriesOutput, TagsOutput,
 };
@@ -38,10 +40,15 @@ impl Searcher {
         &self,
         request: SearchRequest,
     ) -> Result<NamesOutput, CoordinatorError> {
-        let (responses, mut notes) = self.search(&request, MetadataQuery::Names).await?;
+        let (sites, mut notes) = self.search(&request, MetadataQuery::Names).await?;
         let strip = self.strip(&request.fetch);
-        let names: BTreeSet<_> = names_of(responses).filter(|n| !strip.contains(n)).collect();
-        self.check_size(&request.fetch, names.len(), &mut notes)?;
+        let mut names = BTreeSet::new();
+        for responses in sites {
+            let mut more: BTreeSet<_> =
+                names_of(responses).filter(|n| !strip.contains(n)).collect();
+            self.check_size(&request.fetch, more.len(), &mut notes)?;
+            names.append(&mut more);
+        }
         Ok(names_output(names, notes))
     }
 
@@ -52,33 +59,46 @@ impl Searcher {
         request: SearchRequest,
     ) -> Result<NamesOutput, CoordinatorError> {
         let stripped = self.strip(&request.fetch).contains(&name);
-        let (responses, mut notes) = self.search(&request, MetadataQuery::Values(name)).await?;
-        let values: BTreeSet<_> =
-            if stripped { BTreeSet::new() } else { names_of(responses).collect() };
-        self.check_size(&request.fetch, values.len() + 1, &mut notes)?;
+        let (sites, mut notes) = self.search(&request, MetadataQuery::Values(name)).await?;
+        let mut values = BTreeSet::new();
+        for responses in sites {
+            let mut more: BTreeSet<_> = names_of(responses).filter(|_| !stripped).collect();
+            self.check_size(&request.fetch, more.len() + 1, &mut notes)?;
+            values.append(&mut more);
+        }
         Ok(names_output(values, notes))
     }
 
     /// The series that match.
     pub async fn series(&self, request: SearchRequest) -> Result<SeriesOutput, CoordinatorError> {
         let most = request.fetch.series_max.filter(|limit| *limit > 0).unwrap_or(u64::MAX);
-        let (responses, mut notes) = self.search(&request, MetadataQuery::Series(most)).await?;
+        let (sites, mut notes) = self.search(&request, MetadataQuery::Series(most)).await?;
         let strip = self.strip(&request.fetch);
         let mut series: Vec<Labels> = Vec::new();
-        for response in responses {
-            if let MetadataResponse::Series(part) = response {
-                series.extend(part);
+        for responses in sites {
+            let mut more = Vec::new();
+            for response in responses {
+                if let MetadataResponse::Series(part) = response {
+                    more.extend(part);
+                }
+            }
+            if !strip.is_empty() {
+                for labels in &mut more {
+                    *labels = labels.filtered(|name| !strip.iter().any(|s| s == name));
+                }
+            }
+            more.sort();
+            more.dedup();
+            self.check_size(&request.fetch, more.len(), &mut notes)?;
+            more.truncate(usize::try_from(most).unwrap_or(usize::MAX));
+            if series.is_empty() {
+                series = more;
+            } else {
+                series.append(&mut more);
+                series.sort();
+                series.dedup();
             }
         }
-        if !strip.is_empty() {
-            for labels in &mut series {
-                *labels = labels.filtered(|name| !strip.iter().any(|s| s == name));
-            }
-        }
-        series.sort();
-        series.dedup();
-        self.check_size(&request.fetch, series.len(), &mut notes)?;
-        series.truncate(usize::try_from(most).unwrap_or(usize::MAX));
         count(&mut notes, series.iter().map(|l| l.iter().count() as u64).sum());
         Ok(SeriesOutput { series, notes })
     }
@@ -91,26 +111,32 @@ impl Searcher {
         request: SearchRequest,
     ) -> Result<TagsOutput, CoordinatorError> {
         let want = MetadataQuery::Tags { names, names_only };
-        let (responses, mut notes) = self.search(&request, want).await?;
+        let (sites, mut notes) = self.search(&request, want).await?;
+        let strip = self.strip(&request.fetch);
         let mut tags: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
-        for response in responses {
-            if let MetadataResponse::Tags(part) = response {
-                for (name, values) in part {
-                    tags.entry(name).or_default().extend(values);
+        for responses in sites {
+            let mut more: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+            for response in responses {
+                if let MetadataResponse::Tags(part) = response {
+                    for (name, values) in part {
+                        more.entry(name).or_default().extend(values);
+                    }
                 }
             }
+            more.retain(|name, _| !strip.contains(name));
+            let size = more.values().map(|values| values.len() + 1).sum();
+            self.check_size(&request.fetch, size, &mut notes)?;
+            for (name, mut values) in more {
+                tags.entry(name).or_default().append(&mut values);
+            }
         }
-        let strip = self.strip(&request.fetch);
-        tags.retain(|name, _| !strip.contains(name));
-        let size = tags.values().map(|values| values.len() + 1).sum();
-        self.check_size(&request.fetch, size, &mut notes)?;
         count(&mut notes, tags.values().map(|v| v.len().max(1) as u64).sum());
         let tags = tags.into_iter().map(|(name, values)| (name, values.into_iter().collect()));
         Ok(TagsOutput { tags: tags.collect(), notes })
     }
 
-    /// As M3 does when a request names a limit and at least as many are found: rejects the search,
-    /// or notes that it is limited. Only series are really truncated.
+    /// As M3 does when a request names a limit and at least as many are found at one site: rejects
+    /// the search, or notes that it is limited. Only series are really truncated.
     fn check_size(
         &self,
         fetch: &FetchOptions,
@@ -127,7 +153,11 @@ impl Searcher {
                  truncated result with M3-Limit-Require-Exhaustive: false"
             )));
         }
-        notes.limited.push(Limited::Series);
+        // The limit comes before what other sites have added.
+        if !notes.limited.contains(&Limited::Series) {
+            let at = notes.limited.iter().take_while(|l| !matches!(l, Limited::Remote(_))).count();
+            notes.limited.insert(at, Limited::Series);
+        }
         Ok(())
     }
 
@@ -162,17 +192,21 @@ impl Searcher {
         Ok(selectors)
     }
 
+    /// The responses of each site.
     async fn search(
         &self,
         request: &SearchRequest,
         want: MetadataQuery,
-    ) -> Result<(Vec<MetadataResponse>, Notes), CoordinatorError> {
+    ) -> Result<(Vec<Vec<MetadataResponse>>, Notes), CoordinatorError> {
         let SearchRequest { mut start_ms, end_ms, .. } = *request;
         let fetch = &request.fetch;
         let selectors = self.selectors(request)?;
         self.shared.storage.memory.admit_query()?;
         check_patterns(&selectors)?;
-        let deadline = fetch.deadline();
+        let mut context = self.fetcher.context(fetch, fetch.deadline());
+        // Only a limit that the request names applies to a search.
+        context.limits.series = fetch.series_max.unwrap_or(0);
+        context.limits.docs = fetch.docs_max.unwrap_or(0);
         let mut notes = Notes::default();
         let latest_ms = end_ms.min(Timestamp(self.node.now_ns()).to_ms());
         if let Some(most_ms) =
@@ -181,6 +215,45 @@ impl Searcher {
             start_ms = latest_ms.saturating_sub(most_ms);
             notes.limited.push(Limited::Range);
         }
+        let range = (start_ms, end_ms);
+        let kind = match want {
+            MetadataQuery::Series(_) => ReadKind::Series,
+            _ => ReadKind::Labels,
+        };
+        let everything = selectors.is_empty().then_some(&[][..]);
+        let union: Vec<_> = selectors.iter().map(Vec::as_slice).chain(everything).collect();
+        let local = self.search_local((&selectors, &want), range, &context);
+        let mut found = Vec::new();
+        let mut add = |(responses, more)| {
+            found.push(responses);
+            notes.append(more);
+        };
+        match self.fetcher.sites(kind, union.iter().copied(), &context) {
+            None => add(local.await?),
+            Some(sites) => {
+                let all = Box::pin(sites.join(local, async |asked| {
+                    sites::search_at(&sites, asked, (&union, &want), range).await
+                }));
+                let (gathered, _) = all.await?;
+                gathered.local.into_iter().for_each(add);
+                found.extend(gathered.remote.into_iter().map(|(_, response)| vec![response]));
+                notes.fetched.get_or_insert_default();
+                sites.finish(&mut notes);
+            }
+        }
+        // Merged and sorted, then written as JSON.
+        self.fetcher.hold(&mut notes, 2 * found.iter().flatten().map(bytes_of).sum::<u64>())?;
+        Ok((found, notes))
+    }
+
+    /// The responses of this site's cores.
+    async fn search_local(
+        &self,
+        (selectors, want): (&[Vec<Matcher>], &MetadataQuery),
+        (start_ms, end_ms): (i64, i64),
+        context: &ReadContext<'_>,
+    ) -> Result<(Vec<MetadataResponse>, Notes), CoordinatorError> {
+        let (fetch, deadline, mut notes) = (context.fetch, context.deadline, Notes::default());
         let mut sources = Vec::new();
         let found = self.fetcher.reader(fetch).with_owners(fetch, async |owners| {
             // The whole range is searched in each namespace: that costs no samples, and the
@@ -188,7 +261,7 @@ impl Searcher {
             sources = self.fetcher.sources(fetch, (start_ms, end_ms))?;
             let (mut pending, mut found) = (Vec::new(), Vec::new());
             for Source { namespace, .. } in &sources {
-                let (namespace, selectors, want) = (*namespace, selectors.clone(), want.clone());
+                let (namespace, selectors, want) = (*namespace, selectors.to_vec(), want.clone());
                 let request = SearchLabels { namespace, selectors, start_ms, end_ms, want };
                 let read = owners.read_nodes(request, deadline.into());
                 pending.push(if pending.is_empty() { read } else { read.spawn() });
@@ -212,8 +285,6 @@ impl Searcher {
         let namespaces = self.fetcher.names(sources.into_iter());
         let fetched = FetchStats { namespaces, responses: response_count, ..FetchStats::default() };
         notes.fetched = Some(fetched);
-        // Merged and sorted, then written as JSON.
-        self.fetcher.hold(&mut notes, 2 * responses.iter().map(bytes_of).sum::<u64>())?;
         Ok((responses, notes))
     }
 }

@@ -152,8 +152,10 @@ pub(crate) fn names_of_stats(stats: &[(String, MetricStats)]) -> impl Iterator<I
     stats.iter().map(|(name, _)| name.as_str())
 }
 
-pub(crate) fn names_of_series(series: &[Series]) -> impl Iterator<Item = &str> {
-    series.iter().filter_map(|one| one.labels.get(METRIC_NAME))
+pub(crate) fn names_of_series<'a>(
+    series: impl Iterator<Item = &'a Series>,
+) -> impl Iterator<Item = &'a str> {
+    series.filter_map(|one| one.labels.get(METRIC_NAME))
 }
 
 #[cfg(test)]

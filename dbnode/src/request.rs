@@ -379,17 +379,31 @@ pub struct ReadSeries {
     pub is_counted: bool,
     /// Restricts the read to these shards; `None` reads all series of the core.
     pub shards: Option<Arc<ShardSet>>,
+    /// Set if the caller evaluates a query over the series.
+    pub for_query: Option<QueryRead>,
+}
+
+/// What a query needs of a [`ReadSeries`]. The response then has [`SeriesRead::details`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct QueryRead {
+    /// The range to read, with its margins for aggregated samples.
+    pub reach: ReadRange,
+    pub uses_starts: bool,
 }
 
 impl ReadSeries {
+    pub(crate) fn reach(&self) -> ReadRange {
+        self.for_query.map_or_else(|| range_ns(self.start_ms, self.end_ms).into(), |q| q.reach)
+    }
+
     /// The request for another replica's samples, to be merged as [`CoreRequest::second`].
     #[must_use]
     pub fn raw(&self) -> ReadRaw {
         ReadRaw {
             sources: self.sources.clone(),
             matchers: self.matchers.clone(),
-            reach: range_ns(self.start_ms, self.end_ms).into(),
-            has_details: false,
+            reach: self.reach(),
+            has_details: self.for_query.is_some_and(|query| query.uses_starts),
             shards: self.shards.clone(),
         }
     }
@@ -405,6 +419,26 @@ pub struct SeriesRead {
     pub series: Vec<Series>,
     /// Warnings about corrupt or missing block files.
     pub warnings: Vec<String>,
+    /// For a [`ReadSeries::for_query`], unless an earlier release has served it.
+    pub details: Option<ReadDetails>,
+}
+
+/// What a query needs to know of a read besides the samples.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ReadDetails {
+    /// Series that matched, read or not.
+    pub matched: u64,
+    /// The number of matched series times the blocks they are in.
+    pub docs: u64,
+    /// One for each series.
+    pub series: Vec<SeriesDetails>,
+}
+
+/// The fields of [`m3_query::Samples`] that a [`Series`] lacks.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SeriesDetails {
+    pub starts: Vec<(i64, i64)>,
+    pub resolutions: Vec<(i64, i64)>,
 }
 
 /// Read series as stored, for a replica that merges them with its own.

@@ -85,6 +85,7 @@ impl Trace {
 impl FragmentSteps {
     #[must_use]
     pub fn total(&self) -> Duration {
-        self.waited + self.searched + self.read + self.evaluated
+        let parts = [self.waited, self.searched, self.read, self.evaluated];
+        parts.into_iter().fold(Duration::ZERO, Duration::saturating_add)
     }
 }

@@ -13,8 +13,8 @@ use crate::read_range::ReadRange;
 use crate::replica_merge::{RawSeries, RawSource};
 use crate::request::{
     EvaluateFragment, FindExemplars, ForwardSamples, FragmentResponse, LateSamplesRequest,
-    MetadataQuery, MetadataResponse, ReadRaw, ReadSeries, Request, SearchLabels, SeriesRead,
-    StoreExemplars, SumWindows,
+    MetadataQuery, MetadataResponse, QueryRead, ReadDetails, ReadRaw, ReadSeries, Request,
+    SearchLabels, SeriesDetails, SeriesRead, StoreExemplars, SumWindows,
 };
 use crate::trace::FragmentSteps;
 use m3_io::panics::Panicked;
@@ -87,7 +87,7 @@ message!(EvaluateFragment {
 });
 message!(ReadSeries {
     sources = 1, matchers = 2, start_ms = 3, end_ms = 4, series_max = 5, cut = 6, samples_max = 7,
-    is_counted = 8, shards = 9,
+    is_counted = 8, shards = 9, for_query = 10,
 });
 message!(ReadRaw { sources = 1, matchers = 2, reach = 3, has_details = 4, shards = 5 });
 message!(SearchLabels { namespace = 1, selectors = 2, start_ms = 3, end_ms = 4, want = 5 });
@@ -98,6 +98,9 @@ message!(ForwardSamples { target = 1, read = 2, samples = 3, not_before_ns = 4, 
 message!(LateSamplesRequest { target = 1, job = 2, end_ns = 3, are_sent = 4 });
 
 record!(ReadRange { range_ns, resolutions_before, resolutions_after });
+record!(QueryRead { reach, uses_starts });
+record!(ReadDetails { matched, docs, series });
+record!(SeriesDetails { starts, resolutions });
 record!(RawSeries { sources, warnings, deletions });
 record!(RawSource { namespace, from_ms, series });
 record!(Source { namespace, resolution_ms, holds_all, from_ms });
@@ -160,10 +163,14 @@ impl Wire for SeriesRead {
     fn write(&self, out: &mut Vec<u8>) {
         series::write(&self.series, out);
         self.warnings.write(out);
+        if self.details.is_some() {
+            self.details.write(out);
+        }
     }
 
     fn read(from: &mut Reader<'_>) -> Result<Self, WireError> {
-        Ok(Self { series: series::read(from)?, warnings: read_appended(from)? })
+        let (series, warnings) = (series::read(from)?, read_appended(from)?);
+        Ok(Self { series, warnings, details: read_appended(from)? })
     }
 }
 

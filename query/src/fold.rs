@@ -271,6 +271,11 @@ impl Fold {
         }
     }
 
+    /// Whether merging this into another fold leaves nothing to settle.
+    pub(crate) fn has_only_floats(&self) -> bool {
+        self.histograms.is_empty()
+    }
+
     /// Encodes the groups; the fragment already has the operator and the grouping.
     pub(crate) fn write(&self, out: &mut Vec<u8>) {
         self.groups.labels.write(out);

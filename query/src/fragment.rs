@@ -169,6 +169,18 @@ impl Fragment {
         self.options.uses_starts
     }
 
+    /// Whether a decrease of a series' value is taken for a counter reset.
+    #[must_use]
+    pub const fn reads_counters(&self) -> bool {
+        match &self.work.series {
+            SeriesWork::Range { call: RangeCall { function, .. }, .. }
+            | SeriesWork::Extended(ExtendedCall {
+                wanted: WindowOutput::Result(function), ..
+            }) => function.may_use_starts(),
+            _ => false,
+        }
+    }
+
     /// The length of the selector's range in milliseconds, if it has one.
     #[must_use]
     #[inline]
@@ -195,6 +207,29 @@ impl Fragment {
                 },
                 SeriesWork::Instant { .. } | SeriesWork::Raw { .. } => false,
             }
+    }
+}
+
+impl Partial {
+    /// Combines the results of one fragment where that makes them smaller: the aggregates of
+    /// floats.
+    #[must_use]
+    pub fn combine(partials: Vec<Self>) -> Vec<Self> {
+        let mut all: Vec<Self> = Vec::new();
+        for partial in partials {
+            let first = all.first_mut().map(|first| (&mut first.body, &mut first.counts));
+            match (first, partial.body) {
+                (Some((Body::Fold(fold), counts)), Body::Fold(more)) if more.has_only_floats() => {
+                    fold.merge(more);
+                    counts.merge(Counting::BySteps, &partial.counts, None);
+                    all[0].annotations.merge(partial.annotations);
+                    all[0].series_fetched += partial.series_fetched;
+                    all[0].samples_fetched += partial.samples_fetched;
+                }
+                (_, body) => all.push(Self { body, ..partial }),
+            }
+        }
+        all
     }
 }
 

@@ -14,6 +14,7 @@ use m3_http::api::{
 };
 use m3_io::{Either, race};
 use m3_query::SampleCounts;
+use std::collections::BTreeSet;
 
 /// Bytes of a sample that a query holds: its time and its value.
 const SAMPLE_BYTES: u64 = 16;
@@ -224,8 +225,11 @@ pub(super) fn notes_of(notes: Notes) -> api::Notes {
         Limited::Range => RANGE_LIMIT_APPLIED.to_owned(),
         Limited::Consistency(_) => CONSISTENCY_NOT_MET.to_owned(),
         Limited::MissingFiles => "block_files_missing".to_owned(),
-        Limited::Resolution(text) => text,
+        Limited::Resolution(text) | Limited::Remote(text) => text,
     });
+    // Several sites may report the same limit.
+    let mut seen = BTreeSet::new();
+    let limited = limited.filter(|entry| seen.insert(entry.clone()));
     api::Notes {
         warnings: notes.warnings,
         infos: notes.infos,

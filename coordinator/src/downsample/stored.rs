@@ -221,6 +221,7 @@ impl WindowEvaluator {
             samples_max: u64::MAX,
             is_counted: false,
             shards: None,
+            for_query: None,
         };
         let fetch = FetchOptions { read_level: Some(level), ..FetchOptions::default() };
         let limits = RequestLimits::from(time::now().plus(READ_WITHIN));

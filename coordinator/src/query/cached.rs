@@ -134,7 +134,7 @@ fn settled_until(
     let is_whole = notes.warnings.is_empty() && notes.limited.is_empty();
     let looks_ahead = cost.fetched_until_ms.is_some_and(|until_ms| until_ms > last_ms);
     let until_ms = settled_ms.min(last_ms);
-    if !is_whole || looks_ahead || until_ms < start_ms {
+    if !is_whole || cost.has_other_sites || looks_ahead || until_ms < start_ms {
         return None;
     }
     Some(until_ms - (until_ms - start_ms) % step_ms)

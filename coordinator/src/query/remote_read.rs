@@ -1,18 +1,37 @@
-//! Raw samples of whole series, for remote read.
+//! Raw samples of whole series, of all sites: for remote read and federation, and for queries that
+//! are not pushed down.
 
-use super::QueryEngine;
+use super::{QueryEngine, check_limits};
 use crate::CoordinatorError;
-use crate::fetch::Limits;
+use crate::fan_out::RequestLimits;
+use crate::fetch::{ReadContext, ReadKind};
 use crate::read::owners::Owners;
+use crate::remote::SeriesQuery;
+use crate::remote::fan_out::SiteFanOut;
+use crate::remote::merge::{DetailedSeries, merge};
 use crate::request::{FetchOptions, Limited, Notes, ReadOutput, ReadRequest, Selection};
 use crate::usage::names_of_series;
-use m3_dbnode::catalog::Source;
-use m3_dbnode::request::ReadSeries;
-use m3_io::time::{self, Monotonic};
-use m3_metric::fetch::FetchStats;
+use m3_dbnode::request::{METRIC_NAMES_MAX, QueryRead, ReadSeries};
+use m3_io::time;
+use m3_metric::Matcher;
+use m3_metric::fetch::{FetchStats, MetricStats};
+use m3_metric::labels::METRIC_NAME;
 use m3_metric::value::Series;
 use m3_query::{QueryError, promql};
 use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// The series of one selector to read.
+pub(super) struct RawRead {
+    pub query: SeriesQuery,
+    /// What a query needs besides the samples of the range.
+    pub for_query: Option<QueryRead>,
+    /// Whether the series are taken for counters.
+    pub is_counter: bool,
+}
+
+/// The series of each read, and the warnings.
+type RawOutput = (Vec<Vec<DetailedSeries>>, Notes);
 
 impl QueryEngine {
     /// Reads the series of each request; the outputs have the same order.
@@ -22,111 +41,222 @@ impl QueryEngine {
         fetch: &FetchOptions,
     ) -> Result<(Vec<ReadOutput>, Notes), CoordinatorError> {
         self.shared.storage.memory.admit_query()?;
-        let work = self.read_all(requests, fetch, fetch.deadline());
+        let context = self.fetcher.context(fetch, fetch.deadline());
+        let work = self.read_all(requests, &context);
         time::timeout(fetch.timeout, work).await.unwrap_or(Err(CoordinatorError::Timeout))
     }
 
     async fn read_all(
         &self,
         requests: &[ReadRequest],
-        fetch: &FetchOptions,
-        deadline: Monotonic,
+        context: &ReadContext<'_>,
     ) -> Result<(Vec<ReadOutput>, Notes), CoordinatorError> {
-        let limits = self.fetcher.limits(fetch);
+        let fetch = context.fetch;
         let waits = self.fetcher.waits(fetch)?;
-        let mut outputs = Vec::new();
-        let (mut is_cut, mut unmet) = (false, None);
-        let mut stats = FetchStats::default();
-        let (mut all_sources, mut missing) = (Vec::new(), BTreeSet::new());
-        for request in requests {
-            let output = self.fetcher.reader(fetch).with_owners(fetch, async |owners| {
-                let sources = self.fetcher.sources(fetch, (request.start_ms, request.end_ms))?;
-                all_sources.extend_from_slice(&sources);
-                self.read_one(request, fetch, sources, (&limits, deadline), owners).await
-            });
-            let ((output, warnings), of_request) = output.await?;
-            missing.extend(warnings);
-            unmet = unmet.or(of_request);
-            stats.responses += 1;
-            stats.series_with_samples += output.series.len() as u64;
-            let bytes = |s: &Series| s.labels.as_bytes().len() as u64 + 16 * s.weight();
-            stats.bytes += output.series.iter().map(bytes).sum::<u64>();
-            is_cut |= output.series.len() as u64 >= limits.series;
-            outputs.push(output);
+        let restriction = fetch.caller.restriction.as_ref();
+        let (mut outputs, mut reads) = (Vec::new(), Vec::new());
+        for ReadRequest { selection, start_ms, end_ms } in requests {
+            let mut matchers = match selection {
+                Selection::Matchers(matchers) => matchers.clone(),
+                Selection::Text(text) => promql::parse_selector(text).map_err(QueryError::from)?,
+            };
+            outputs.push(ReadOutput { matchers: matchers.clone(), series: Vec::new() });
+            matchers.extend(restriction.into_iter().flat_map(|t| t.matchers.iter().cloned()));
+            let query = SeriesQuery { matchers, start_ms: *start_ms, end_ms: *end_ms };
+            reads.push(RawRead { query, for_query: None, is_counter: false });
         }
-        stats.namespaces = self.fetcher.names(all_sources.into_iter());
+        let selectors = reads.iter().map(|read| read.query.matchers.as_slice());
+        let sites = self.fetcher.sites(ReadKind::Series, selectors, context);
+        let (found, mut notes) = self.read_raw(sites.as_ref(), &reads, context).await?;
+        if let Some(sites) = sites {
+            sites.finish(&mut notes);
+        }
+        let stats = notes.fetched.get_or_insert_default();
+        for (output, series) in outputs.iter_mut().zip(found) {
+            output.series = series.into_iter().map(|one| one.series).collect();
+            if let Some(strip) = restriction.map(|r| &r.strip).filter(|strip| !strip.is_empty()) {
+                for one in &mut output.series {
+                    one.labels = one.labels.filtered(|name| !strip.iter().any(|s| s == name));
+                }
+                output.series.sort_by(|a, b| a.labels.cmp(&b.labels));
+            }
+            stats.series_with_samples += output.series.len() as u64;
+            stats.bytes += output.series.iter().map(bytes_of).sum::<u64>();
+        }
         stats.series_waited = if waits { stats.series_with_samples } else { 0 };
-        let mut notes = Notes::default();
         // In the protobuf form samples take about as much memory as here; the JSON form takes more.
-        self.fetcher.hold(&mut notes, 2 * stats.bytes)?;
-        if is_cut {
-            notes.limited.push(Limited::Series);
+        let bytes = 2 * stats.bytes;
+        self.fetcher.hold(&mut notes, bytes)?;
+        Ok((outputs, notes))
+    }
+
+    /// Reads series from `sites`, or else from this site alone. Each series is there once, and they
+    /// are sorted by labels.
+    pub(super) async fn read_raw(
+        &self,
+        sites: Option<&SiteFanOut<'_>>,
+        reads: &[RawRead],
+        context: &ReadContext<'_>,
+    ) -> Result<RawOutput, CoordinatorError> {
+        let Some(sites) = sites else { return self.read_local(reads, None, context).await };
+        let queries: Vec<_> = reads.iter().map(|read| read.query.clone()).collect();
+        let gathered = Box::pin(sites.gather(
+            async |part| self.read_local(reads, part, context).await,
+            async |asked| sites.read(asked, &queries).await,
+        ));
+        let gathered = gathered.await?;
+        let mut found: Vec<Vec<DetailedSeries>> = reads.iter().map(|_| Vec::new()).collect();
+        let mut notes = Notes::default();
+        for (of_reads, more) in gathered.local {
+            found.iter_mut().zip(of_reads).for_each(|(all, series)| all.extend(series));
+            notes.append(more);
+        }
+        for (numbers, of_reads) in gathered.remote {
+            for (at, series) in numbers.into_iter().zip(of_reads) {
+                found[at].extend(series.into_iter().map(DetailedSeries::from));
+                notes.fetched.get_or_insert_default().responses += 1;
+            }
+        }
+        for (all, read) in found.iter_mut().zip(reads) {
+            let mut turn = self.node.turns().begin().await;
+            // The sort is stable, so the sources of a series stay in their order.
+            all.sort_by(|a, b| a.series.labels.cmp(&b.series.labels));
+            for one in std::mem::take(all) {
+                match all.last_mut().filter(|last| last.series.labels == one.series.labels) {
+                    Some(first) => merge(first, one.series, read.is_counter),
+                    None => all.push(one),
+                }
+                if turn.is_over() {
+                    turn.next().await;
+                }
+            }
+        }
+        Ok((found, notes))
+    }
+
+    /// Reads this site's series, of those that match `part`.
+    async fn read_local(
+        &self,
+        reads: &[RawRead],
+        part: Option<&Matcher>,
+        context: &ReadContext<'_>,
+    ) -> Result<RawOutput, CoordinatorError> {
+        let fetch = context.fetch;
+        let (mut found, mut notes) = (Vec::new(), Notes::default());
+        let (mut all_sources, mut missing, mut unmet) = (Vec::new(), BTreeSet::new(), None);
+        for read in reads {
+            let SeriesQuery { matchers, start_ms, end_ms } = &read.query;
+            let output = self.fetcher.reader(fetch).with_owners(fetch, async |owners| {
+                let sources = self.fetcher.sources(fetch, (*start_ms, *end_ms))?;
+                all_sources.extend_from_slice(&sources);
+                let request = ReadSeries {
+                    sources,
+                    matchers: matchers.iter().chain(part).cloned().collect(),
+                    start_ms: *start_ms,
+                    end_ms: *end_ms,
+                    series_max: context.limits.series,
+                    cut: !context.limits.exhaustive,
+                    samples_max: self.shared.query.samples_max,
+                    is_counted: !fetch.is_own,
+                    shards: None,
+                    for_query: read.for_query,
+                };
+                self.read_one(request, context, owners).await
+            });
+            let ((series, is_cut, warnings), of_read) = output.await?;
+            missing.extend(warnings);
+            unmet = unmet.or(of_read);
+            match read.for_query {
+                Some(_) if is_cut => notes.add_series_limit(),
+                None if is_cut => notes.add_limited(Limited::Series),
+                _ => {}
+            }
+            if !fetch.is_own {
+                let names = names_of_series(series.iter().map(|one| &one.series));
+                self.uses.borrow_mut().record([matchers.as_slice()].into_iter(), names);
+            }
+            found.push(series);
         }
         notes.add_unmet(unmet);
         // Remote read and federation have no place for warnings in their bodies.
         notes.limited.extend((!missing.is_empty()).then_some(Limited::MissingFiles));
         notes.warnings.extend(missing);
-        notes.fetched = Some(stats);
-        Ok((outputs, notes))
+        let namespaces = self.fetcher.names(all_sources.into_iter());
+        let responses = reads.len() as u64;
+        notes.fetched = Some(FetchStats { namespaces, responses, ..FetchStats::default() });
+        Ok((found, notes))
     }
 
-    /// Also returns what is missing because block files are corrupt or gone.
+    /// Also returns whether a limit left series out, and what is missing because block files are
+    /// corrupt or gone.
     async fn read_one(
         &self,
-        request: &ReadRequest,
-        fetch: &FetchOptions,
-        sources: Vec<Source>,
-        (limits, deadline): (&Limits, Monotonic),
+        request: ReadSeries,
+        context: &ReadContext<'_>,
         owners: &Owners,
-    ) -> Result<(ReadOutput, Vec<String>), CoordinatorError> {
-        let requested = match &request.selection {
-            Selection::Matchers(matchers) => matchers.clone(),
-            Selection::Text(text) => promql::parse_selector(text).map_err(QueryError::from)?,
-        };
-        let mut matchers = requested.clone();
-        let restriction = fetch.caller.restriction.as_ref();
-        matchers.extend(restriction.into_iter().flat_map(|t| t.matchers.iter().cloned()));
-        let read_series = ReadSeries {
-            sources,
-            matchers,
-            start_ms: request.start_ms,
-            end_ms: request.end_ms,
-            series_max: limits.series,
-            cut: !limits.exhaustive,
-            samples_max: self.shared.query.samples_max,
-            is_counted: !fetch.is_own,
-            shards: None,
-        };
-        let (mut series, mut warnings) = (Vec::new(), Vec::new());
-        for of_core in owners.read_shards(read_series, None, deadline.into()).all().await? {
+    ) -> Result<(Vec<DetailedSeries>, bool, Vec<String>), CoordinatorError> {
+        let (limits, is_for_query) = (&context.limits, request.for_query.is_some());
+        let budget = is_for_query.then(|| Arc::clone(&context.memory));
+        let read =
+            owners.read_shards(request, None, RequestLimits { deadline: context.deadline, budget });
+        let (mut series, mut warnings, mut matched, mut docs) = (Vec::new(), Vec::new(), 0, 0);
+        for of_core in read.all().await? {
             let mut of_core = of_core?;
-            series.append(&mut of_core.series);
+            let details = of_core.details.unwrap_or_default();
+            matched += details.matched.max(of_core.series.len() as u64);
+            docs += details.docs;
+            let details =
+                details.series.into_iter().chain(std::iter::repeat_with(Default::default));
+            let each = of_core.series.into_iter().zip(details);
+            series.extend(each.map(|(series, details)| DetailedSeries { series, details }));
             warnings.append(&mut of_core.warnings);
         }
-        if let Some(restriction) = restriction {
-            for one in &mut series {
-                one.labels =
-                    one.labels.filtered(|name| !restriction.strip.iter().any(|s| s == name));
+        series.sort_by(|a, b| a.series.labels.cmp(&b.series.labels));
+        if !is_for_query && limits.exhaustive && matched >= limits.series {
+            return Err(CoordinatorError::Invalid(format!(
+                "remote read matches {matched} series, the limit is {}: narrow the matchers, raise \
+                 M3-Limit-Max-Series, or accept a truncated result with \
+                 M3-Limit-Require-Exhaustive: false",
+                limits.series
+            )));
+        }
+        let most = check_limits(matched, docs, limits)?;
+        series.truncate(most.and_then(|most| most.try_into().ok()).unwrap_or(usize::MAX));
+        if is_for_query {
+            let samples: u64 = series.iter().map(|one| one.series.weight()).sum();
+            if samples > self.shared.query.samples_max {
+                return Err(QueryError::TooManySamples.into());
             }
+            context.hold_raw(series.iter().map(|one| bytes_of(&one.series)).sum())?;
         }
-        series.sort_by(|a, b| a.labels.cmp(&b.labels));
-        if series.len() as u64 >= limits.series {
-            if limits.exhaustive {
-                return Err(CoordinatorError::Invalid(format!(
-                    "remote read matches {} series, the limit is {}: narrow the matchers, raise \
-                     M3-Limit-Max-Series, or accept a truncated result with \
-                     M3-Limit-Require-Exhaustive: false",
-                    series.len(),
-                    limits.series
-                )));
-            }
-            series.truncate(usize::try_from(limits.series).unwrap_or(usize::MAX));
-        }
-        if !fetch.is_own {
-            self.uses
-                .borrow_mut()
-                .record([requested.as_slice()].into_iter(), names_of_series(&series));
-        }
-        Ok((ReadOutput { matchers: requested, series }, warnings))
+        Ok((series, most.is_some(), warnings))
     }
+}
+
+impl Notes {
+    /// Adds series that a query evaluates to the statistics.
+    pub(super) fn count_series(&mut self, series: &[DetailedSeries]) {
+        let stats = self.fetched.get_or_insert_default();
+        for DetailedSeries { series, details } in series {
+            let aggregated = u64::from(details.resolutions.iter().any(|(_, ms)| *ms > 0));
+            stats.series_with_samples += 1;
+            stats.series_aggregated += aggregated;
+            stats.bytes += bytes_of(series);
+            let name = series.labels.get(METRIC_NAME).unwrap_or_default();
+            let unaggregated = 1 - aggregated;
+            let counts = MetricStats { no_samples: 0, with_samples: 1, aggregated, unaggregated };
+            match stats.metrics.binary_search_by(|(known, _)| known.as_str().cmp(name)) {
+                Ok(at) => stats.metrics[at].1 += counts,
+                Err(at) if stats.metrics.len() < METRIC_NAMES_MAX => {
+                    stats.metrics.insert(at, (name.to_owned(), counts));
+                }
+                Err(_) => {}
+            }
+        }
+    }
+}
+
+/// The bytes of a series' labels and samples, roughly.
+fn bytes_of(series: &Series) -> u64 {
+    series.labels.as_bytes().len() as u64 + 16 * series.weight()
 }

@@ -1,6 +1,7 @@
 //! The trace of a query: its steps as a tree with durations (`trace=1`).
 
 use crate::fan_out::NodeResults;
+use crate::remote::wire::FragmentResult;
 use m3_dbnode::request::FragmentResponse;
 use m3_dbnode::trace::FragmentSteps;
 use m3_io::time::{self, Monotonic};
@@ -8,22 +9,16 @@ use m3_metric::trace::TraceSpan;
 use m3_query::Fragment;
 use std::time::Duration;
 
-/// Where the time of one core went.
-pub(super) struct CoreTrace {
-    core: String,
-    steps: Option<Box<FragmentSteps>>,
-}
-
-impl CoreTrace {
-    /// The traces of the cores of one node.
-    pub(super) fn of_node(node: &NodeResults<FragmentResponse>) -> Vec<Self> {
-        let name = |core| match &node.node {
-            Some(node) => format!("node {node}, core {core}"),
-            None => format!("core {core}"),
-        };
-        let cores = node.responses.iter().enumerate();
-        cores.map(|(core, one)| Self { core: name(core), steps: one.trace.clone() }).collect()
-    }
+/// Where the time of each core of a node went, by its name; nothing unless the query is traced.
+pub(super) fn traces_of(
+    node: &NodeResults<FragmentResponse>,
+) -> impl Iterator<Item = (String, FragmentSteps)> {
+    let name = move |core: usize| match &node.node {
+        Some(node) => format!("node {node}, core {core}"),
+        None => format!("core {core}"),
+    };
+    let cores = node.responses.iter().enumerate();
+    cores.filter_map(move |(core, one)| one.trace.as_deref().map(|steps| (name(core), *steps)))
 }
 
 /// Collects the spans of a query, if it is traced.
@@ -44,16 +39,19 @@ impl TraceBuilder {
         self.note_with(|| TraceSpan { message: what(), ..TraceSpan::default() });
     }
 
-    /// As [`Self::note`], for the fetch, with the `traces` of all cores.
-    pub(super) fn note_fetch(&mut self, fragments: &[Fragment], traces: &[Vec<CoreTrace>]) {
+    /// As [`Self::note`], for the fetch, with the traces of all cores and of the requests to other
+    /// sites.
+    pub(super) fn note_fetch(
+        &mut self,
+        fragments: &[Fragment],
+        results: &[FragmentResult],
+        of_sites: Vec<TraceSpan>,
+    ) {
+        let each = fragments.iter().zip(results).map(|(what, one)| of_fragment(what, &one.traces));
         self.note_with(|| TraceSpan {
             message: format!("fetch {} selectors from all cores", fragments.len()),
             took: Duration::ZERO,
-            parts: fragments
-                .iter()
-                .zip(traces)
-                .map(|(what, cores)| of_fragment(what, cores))
-                .collect(),
+            parts: each.chain(of_sites).collect(),
         });
     }
 
@@ -72,15 +70,14 @@ impl TraceBuilder {
     }
 }
 
-fn of_fragment(fragment: &Fragment, cores: &[CoreTrace]) -> TraceSpan {
-    let parts: Vec<TraceSpan> = cores.iter().filter_map(of_core).collect();
+fn of_fragment(fragment: &Fragment, cores: &[(String, FragmentSteps)]) -> TraceSpan {
+    let parts: Vec<TraceSpan> = cores.iter().map(of_core).collect();
     // The cores work at the same time.
     let took = parts.iter().map(|part| part.took).max().unwrap_or_default();
     TraceSpan { message: fragment.to_string(), took, parts }
 }
 
-fn of_core(CoreTrace { core, steps }: &CoreTrace) -> Option<TraceSpan> {
-    let steps = steps.as_ref()?;
+fn of_core((core, steps): &(String, FragmentSteps)) -> TraceSpan {
     let message = format!(
         "{core}: {} series, {} samples; {} block files, {} bytes from disk",
         steps.series, steps.samples, steps.files, steps.disk_bytes
@@ -92,5 +89,5 @@ fn of_core(CoreTrace { core, steps }: &CoreTrace) -> Option<TraceSpan> {
         ("evaluate", steps.evaluated),
     ];
     let parts = parts.into_iter().map(|(what, took)| TraceSpan::new(what, took)).collect();
-    Some(TraceSpan { message, took: steps.total(), parts })
+    TraceSpan { message, took: steps.total(), parts }
 }

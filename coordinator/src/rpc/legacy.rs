@@ -99,7 +99,8 @@ fn read_rest(from: &mut Reader<'_>) -> Vec<u8> {
 
 fields! { write_plain, read_plain:
     ReadSeries {
-        sources, matchers, start_ms, end_ms, series_max, cut, samples_max, is_counted, shards
+        sources, matchers, start_ms, end_ms, series_max, cut, samples_max, is_counted, shards;
+        for_query
     }
     ReadRaw { sources, matchers, reach, has_details, shards }
     SearchLabels { namespace, selectors, start_ms, end_ms, want }

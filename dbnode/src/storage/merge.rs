@@ -164,6 +164,11 @@ impl SeriesReader<'_> {
         }
     }
 
+    /// Sets whether later reads include the start timestamps of counters.
+    pub(super) fn want_starts(&mut self, is_wanted: bool) {
+        self.parts.iter_mut().for_each(|part| part.reader.want_details(is_wanted));
+    }
+
     /// Charges the evaluation of a series, which may cost far more than reading its samples.
     pub(super) const fn note_work(&mut self, samples: usize) {
         self.budget.spend(samples);

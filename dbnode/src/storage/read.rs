@@ -14,7 +14,7 @@ use crate::recent::ReadKind;
 use crate::replica_merge::{RawSeries, RawSource};
 use crate::request::{
     CoreRequest, EvaluateFragment, FragmentResponse, METRIC_NAMES_MAX, MetadataQuery,
-    MetadataResponse, ReadRaw, ReadSeries, SearchLabels, SeriesRead,
+    MetadataResponse, ReadDetails, ReadRaw, ReadSeries, SearchLabels, SeriesDetails, SeriesRead,
 };
 use crate::trace::Trace;
 use m3_io::CoreId;
@@ -23,7 +23,7 @@ use m3_metric::labels::{METRIC_NAME, fields};
 use m3_metric::sample::histogram_weight;
 use m3_metric::value::Series;
 use m3_metric::{Labels, Matcher};
-use m3_query::{FragmentEval, Partial, Samples};
+use m3_query::{FragmentEval, Partial, QueryError, Samples};
 use m3_shard::{LabelPicker, NamespaceStore, PackedSeries};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -247,18 +247,26 @@ impl Reads {
         pending: &CoreRequest<ReadSeries>,
     ) -> Result<SeriesRead, FetchError> {
         let job = &pending.request;
-        let range = range_ns(job.start_ms, job.end_ms);
+        let reach = job.reach();
         let is_canceled = || pending.reply.is_abandoned();
+        let mut held = pending.budget.as_ref().map(QueryMemory::hold);
         let mut budget = self.scanner.read_budget(pending.deadline()).await;
         budget.cancel_if(&is_canceled);
         let selectors = [job.matchers.as_slice()];
         let scope = Scope { shards: job.shards.as_deref(), second: pending.second.as_deref() };
-        let series = self.scanner.series(&job.sources, &selectors, range.into(), scope, budget);
+        let series = self.scanner.series(&job.sources, &selectors, reach, scope, budget);
         let mut series = series.await?;
+        series.want_starts(job.for_query.is_some_and(|query| query.uses_starts));
         let mut warnings = std::mem::take(&mut series.warnings);
         warnings.extend(scope.second.iter().flat_map(|second| second.warnings()).cloned());
         let matched = series.len() as u64;
+        let docs = self.docs(&job.sources, &series, reach.range_ns);
+        let mut details = job.for_query.map(|_| ReadDetails { matched, docs, series: Vec::new() });
         if matched >= job.series_max && !job.cut {
+            if details.is_some() {
+                // The caller rejects the query, with the counts of all cores.
+                return Ok(SeriesRead { series: Vec::new(), warnings, details });
+            }
             return Err(FetchError::Limit(format!(
                 "remote read matches {matched} series on one core, the limit is {}: narrow the \
                  matchers, raise limits.perQuery.maxFetchedSeries (or the M3-Limit-Max-Series \
@@ -267,11 +275,10 @@ impl Reads {
             )));
         }
         if job.is_counted {
-            let docs = self.docs(&job.sources, &series, range);
             self.count_series(docs, matched.min(job.series_max))?;
         }
         let mut out = Vec::new();
-        let mut samples = 0;
+        let (mut samples, mut label_bytes) = (0, 0);
         for at in 0..matched.min(job.series_max) as usize {
             if !series.read(at).await? {
                 break;
@@ -279,13 +286,16 @@ impl Reads {
             if job.is_counted {
                 self.count_disk(&mut series)?;
             }
-            let Samples { times_ms, values, histograms, .. } = series.samples();
+            let Samples { times_ms, values, histograms, starts, resolutions } = series.samples();
             if values.is_empty() && histograms.is_empty() {
                 continue;
             }
             let weights = histograms.iter().map(|(_, histogram)| histogram_weight(histogram));
             samples += values.len() as u64 + weights.sum::<u64>();
             if samples > job.samples_max {
+                if details.is_some() {
+                    return Err(FetchError::Query(QueryError::TooManySamples));
+                }
                 return Err(FetchError::Limit(format!(
                     "remote read would return more than {} samples: query a shorter range or \
                      fewer series",
@@ -294,12 +304,20 @@ impl Reads {
             }
             let store = self.state.store.borrow();
             let Some(labels) = series.labels(&store) else { continue };
+            label_bytes += labels.len() as u64;
+            if let Some(held) = &mut held {
+                held.grow_to(label_bytes + 16 * samples)?;
+            }
+            if let Some(details) = &mut details {
+                let (starts, resolutions) = (starts.to_vec(), resolutions.to_vec());
+                details.series.push(SeriesDetails { starts, resolutions });
+            }
             let points = times_ms.iter().copied().zip(values.iter().copied());
             let labels = Labels::from_canonical(&labels);
             let histograms = histograms.to_vec();
             out.push(Series { labels, points: points.collect(), histograms });
         }
-        Ok(SeriesRead { series: out, warnings })
+        Ok(SeriesRead { series: out, warnings, details })
     }
 
     /// Reads series for a replica that merges them with its own.

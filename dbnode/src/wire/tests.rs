@@ -197,11 +197,25 @@ fn read_series(random: &mut Random) -> ReadSeries {
         samples_max: number(random),
         is_counted: random.below(2) == 0,
         shards: shards(random),
+        for_query: (random.below(2) == 0).then(|| QueryRead {
+            reach: (time_ms(random), time_ms(random)).into(),
+            uses_starts: random.below(2) == 0,
+        }),
     }
 }
 
+fn series_details(random: &mut Random) -> SeriesDetails {
+    let mut pairs = || some(random, |random| (time_ms(random), time_ms(random)));
+    SeriesDetails { starts: pairs(), resolutions: pairs() }
+}
+
 fn series_read(random: &mut Random) -> SeriesRead {
-    SeriesRead { series: some(random, series), warnings: some(random, text) }
+    let details = (random.below(2) == 0).then(|| ReadDetails {
+        matched: number(random),
+        docs: number(random),
+        series: some(random, series_details),
+    });
+    SeriesRead { series: some(random, series), warnings: some(random, text), details }
 }
 
 fn series(random: &mut Random) -> Series {
@@ -382,7 +396,7 @@ fn newer_messages_may_be_longer() {
 #[test]
 fn older_messages_may_be_shorter() {
     let mut random = Random::new("older_messages_may_be_shorter");
-    let found = Ok(SeriesRead { series: vec![series(&mut random)], warnings: Vec::new() });
+    let found = Ok(SeriesRead { series: vec![series(&mut random)], ..SeriesRead::default() });
     let bytes = bytes_of(|out| ReadSeries::write_result(&found, out));
     let read = read_series(&mut random)
         .read_result(&mut Reader::new(&bytes[..bytes.len() - 1], MEMORY_MAX));
@@ -539,7 +553,7 @@ fn messages_never_change() {
     let points = vec![(15_000, 1.0), (30_000, 1.0), (45_000, 2.5)];
     let histogram = Histogram { count: 3.0, positive: vec![(1, 3.0)], ..Histogram::default() };
     let series = vec![Series { labels: series, points, histograms: vec![(50_000, histogram)] }];
-    let found = Ok(SeriesRead { series, warnings: Vec::new() });
+    let found = Ok(SeriesRead { series, ..SeriesRead::default() });
     let search = SearchLabels {
         namespace: NamespaceId(3),
         selectors: vec![vec![Matcher { op: MatchOp::Regex, name: "a".into(), value: "b".into() }]],

@@ -435,6 +435,7 @@ fn whole_series_are_read_from_two_replicas() {
                 samples_max: u64::MAX,
                 is_counted: true,
                 shards,
+                for_query: None,
             };
             let wanted = world.whole.read(&request(None), None).await;
             let mut found = Vec::new();

@@ -16,7 +16,9 @@ use crate::extended::{Edges, ExtendedCall, WindowOutput};
 use crate::fold::Fold;
 use crate::matrix::{Grid, RawRow, Row, is_histogram};
 use crate::operator::AggregateOp;
+use crate::plan::QueryParams;
 use crate::window::{RangeCall, RangeFunction};
+use m3_metric::murmur3::murmur3_32;
 use m3_metric::wire::{Reader, Wire, WireError, numbers, record};
 use m3_metric::{Histogram, Labels};
 use std::sync::Arc;
@@ -25,6 +27,16 @@ impl Fragment {
     /// Appends the bytes for another node.
     pub fn encode(&self, out: &mut Vec<u8>) {
         self.write(out);
+    }
+
+    /// A hash of all that the result depends on. The limit of samples is not part of it.
+    #[must_use]
+    pub fn digest(&self) -> u32 {
+        let mut bytes = Vec::new();
+        self.selection.write(&mut bytes);
+        self.work.write(&mut bytes);
+        Options { samples_max: 0, ..self.options }.write(&mut bytes);
+        murmur3_32(0, &bytes)
     }
 
     /// Reads what [`Self::encode`] wrote, into at most `memory_max` bytes.
@@ -172,6 +184,18 @@ impl Wire for RawRow {
     }
 }
 
+record!(QueryParams {
+    start_ms,
+    end_ms,
+    step_ms,
+    instant,
+    lookback_ms,
+    samples_max,
+    default_step_ms,
+    closed_windows,
+    delays_names,
+    uses_starts
+});
 record!(Selection { matchers, start_ms, end_ms, open_end });
 record!(Work { series, aggregation, strip });
 record!(Aggregation { op, k, grouping, pos });

@@ -61,12 +61,14 @@ pub(super) fn put_all() {
         samples_max: 1 << 20,
         is_counted: true,
         shards: None,
+        for_query: None,
     };
     let points = (0..20).map(|n| (TS + n * 15_000, (n * 7) as f64)).collect();
     let histogram = Histogram { count: 3.0, positive: vec![(1, 3.0)], ..Histogram::default() };
     let histograms = vec![(TS + 1, histogram)];
     let found = vec![Series { labels: series.clone(), points, histograms }];
-    let found = SeriesRead { series: found, warnings: vec!["a file is missing".to_owned()] };
+    let found =
+        SeriesRead { series: found, warnings: vec!["a file is missing".to_owned()], details: None };
     put("requests", "read", &read_input(&read, Ok(found)));
     put("requests", "read_late", &read_input(&read, late.clone().map(|()| SeriesRead::default())));
 

@@ -1,0 +1,234 @@
+//! Queries over several sites (decision 0044).
+//!
+//! If no series is asked for at two sites, each evaluates the fragments, and the partial results
+//! are combined like those of cores. Otherwise raw series are merged and evaluated on this core.
+
+use super::remote_read::RawRead;
+use super::{QueryEngine, warn_of_resolution};
+use crate::CoordinatorError;
+use crate::fetch::ReadContext;
+use crate::remote::fan_out::{AskedSite, NOTES_MAX, SiteFanOut};
+use crate::remote::merge::DetailedSeries;
+use crate::remote::wire::{FragmentResult, FragmentsRequest, FragmentsResponse};
+use crate::remote::{RemoteError, RemoteReply, SeriesQuery};
+use crate::request::{FetchOptions, Limited, Notes};
+use m3_dbnode::read_range::ReadRange;
+use m3_dbnode::request::QueryRead;
+use m3_io::time::{self, Monotonic};
+use m3_metric::Matcher;
+use m3_metric::wire::{Reader, WireError};
+use m3_query::{Fragment, FragmentEval, Partial, Samples};
+
+/// The most memory that a site's decoded partial results may take.
+const PARTIALS_BYTES_MAX: usize = 1 << 30;
+
+impl QueryEngine {
+    /// Serves a [`FragmentsRequest`] from this site's series. The notes hold the memory of the
+    /// response.
+    pub async fn evaluate_fragments(
+        &self,
+        request: &[u8],
+        fetch: &FetchOptions,
+    ) -> Result<(Vec<u8>, Notes), CoordinatorError> {
+        let request = FragmentsRequest::decode(request).map_err(|error| {
+            CoordinatorError::Invalid(format!("the body is no request for fragments: {error}"))
+        })?;
+        let Some(request) = request else {
+            return Ok((FragmentsResponse::declined(), Notes::default()));
+        };
+        let serve = async |deadline| self.serve_fragments(&request, fetch, deadline).await;
+        let body = self.run(fetch, serve).await?;
+        let mut notes = Notes::default();
+        self.fetcher.hold(&mut notes, body.len() as u64)?;
+        Ok((body, notes))
+    }
+
+    async fn serve_fragments(
+        &self,
+        request: &FragmentsRequest,
+        fetch: &FetchOptions,
+        deadline: Monotonic,
+    ) -> Result<Vec<u8>, CoordinatorError> {
+        let Some(mut plan) = request.plan(self.shared.query.samples_max)? else {
+            return Ok(FragmentsResponse::declined());
+        };
+        if let Some(restriction) = &fetch.caller.restriction {
+            plan.restrict(&restriction.matchers, &restriction.strip);
+        }
+        let is_cut = self.limit_range(&mut plan, fetch)?.is_some();
+        let wanted = request.fragments.iter().map(|(at, _)| plan.fragments()[*at].clone());
+        let wanted: Vec<_> = wanted.collect();
+        let mut context = self.fetcher.context(fetch, deadline);
+        context.is_traced = request.is_traced;
+        let (mut response, _) = self.fetch_local(&wanted, &context).await?;
+        response.notes.limited.extend(is_cut.then_some(Limited::Range));
+        for result in &mut response.results {
+            result.partials = Partial::combine(std::mem::take(&mut result.partials));
+        }
+        Ok(response.encode())
+    }
+
+    /// The partial results of all sites. `query` is what a remote needs to plan the `fragments`.
+    pub(super) async fn fetch_from_sites(
+        &self,
+        sites: &SiteFanOut<'_>,
+        (fragments, query): (&[Fragment], &FragmentsRequest),
+        context: &ReadContext<'_>,
+    ) -> Result<FragmentsResponse, CoordinatorError> {
+        if !sites.is_disjoint() {
+            let reads: Vec<_> = fragments.iter().map(raw_read).collect();
+            let (series, notes) = self.read_raw(Some(sites), &reads, context).await?;
+            return self.evaluate_series(fragments, series, notes, context).await;
+        }
+        let local = async |part: Option<&Matcher>| {
+            let fragments = restricted(fragments.iter(), part);
+            Ok(self.fetch_local(&fragments, context).await?.0)
+        };
+        let gathered = sites.gather(local, async |asked| {
+            let theirs = asked.selectors.iter().map(|at| &fragments[*at]);
+            let theirs = restricted(theirs, asked.part.as_ref());
+            if let Some(response) = push_down(sites, asked, &theirs, query).await? {
+                return Ok(response);
+            }
+            let queries: Vec<_> = fragments.iter().map(|one| raw_read(one).query).collect();
+            let series = sites.read(asked, &queries).await?.into_iter();
+            let series = series.map(|all| all.into_iter().map(Into::into).collect()).collect();
+            self.evaluate_series(&theirs, series, Notes::default(), context).await
+        });
+        let gathered = gathered.await?;
+        let results = fragments.iter().map(|_| FragmentResult::default()).collect();
+        let mut all = FragmentsResponse { results, notes: Notes::default() };
+        let local = gathered.local.into_iter().map(|one| ((0..fragments.len()).collect(), one));
+        for (numbers, response) in local.chain(gathered.remote) {
+            for (at, mut result) in numbers.into_iter().zip(response.results) {
+                all.results[at].partials.append(&mut result.partials);
+                all.results[at].traces.append(&mut result.traces);
+            }
+            all.notes.append(response.notes);
+        }
+        Ok(all)
+    }
+
+    /// Evaluates each fragment over its series, taking turns with other queries.
+    async fn evaluate_series(
+        &self,
+        fragments: &[Fragment],
+        series: Vec<Vec<DetailedSeries>>,
+        mut notes: Notes,
+        context: &ReadContext<'_>,
+    ) -> Result<FragmentsResponse, CoordinatorError> {
+        let (mut results, mut times_ms, mut values) = (Vec::new(), Vec::new(), Vec::new());
+        for (fragment, series) in fragments.iter().zip(series) {
+            notes.count_series(&series);
+            if let Some(range_ms) = fragment.range_ms() {
+                let resolutions = series.iter().flat_map(|one| &one.details.resolutions);
+                warn_of_resolution(&mut notes, range_ms, resolutions.map(|(_, ms)| *ms));
+            }
+            let (mut evaluation, mut held) = (FragmentEval::new(fragment), context.memory.hold());
+            let mut turn = self.node.turns().begin().await;
+            for DetailedSeries { series, details } in series {
+                times_ms.clear();
+                values.clear();
+                times_ms.extend(series.points.iter().map(|(ms, _)| *ms));
+                values.extend(series.points.iter().map(|(_, value)| *value));
+                let samples = Samples {
+                    times_ms: &times_ms,
+                    values: &values,
+                    histograms: &series.histograms,
+                    starts: &details.starts,
+                    resolutions: &details.resolutions,
+                };
+                loop {
+                    evaluation.push_some(series.labels.as_bytes(), &samples)?;
+                    // Each walk is allowed a share of the work, which is counted from here.
+                    evaluation.take_work();
+                    held.grow_to(evaluation.held_bytes())?;
+                    if turn.is_over() {
+                        self.shared.storage.memory.admit_query()?;
+                        turn.next().await;
+                    }
+                    if !evaluation.has_steps_left() {
+                        break;
+                    }
+                }
+            }
+            let _ = held.leave();
+            results
+                .push(FragmentResult { partials: vec![evaluation.finish()], traces: Vec::new() });
+        }
+        Ok(FragmentsResponse { results, notes })
+    }
+}
+
+/// Has a site evaluate `fragments`; `None` if it cannot.
+async fn push_down(
+    sites: &SiteFanOut<'_>,
+    asked: &AskedSite<'_>,
+    fragments: &[Fragment],
+    query: &FragmentsRequest,
+) -> Result<Option<FragmentsResponse>, CoordinatorError> {
+    let remote = asked.remote;
+    if remote.raw_only_until.get().is_some_and(|until| time::now() < until) {
+        return Ok(None);
+    }
+    let mut request = query.clone();
+    request.matchers.extend(asked.part.clone());
+    let digests = fragments.iter().map(Fragment::digest);
+    request.fragments = asked.selectors.iter().copied().zip(digests).collect();
+    let evaluated = sites.call(asked, "evaluate fragments", async |site, call| {
+        let body = site.evaluate(&request.encode(), call).await?.value;
+        let mut from = Reader::new(&body, PARTIALS_BYTES_MAX);
+        let decoded = FragmentsResponse::decode(fragments, &mut from);
+        let mut response = decoded.map_err(|error| match error {
+            WireError::Malformed(what) => {
+                RemoteError::Malformed(format!("partial results: {what}"))
+            }
+            WireError::TooLarge => {
+                RemoteError::TooLarge(format!("partial results of over {PARTIALS_BYTES_MAX} bytes"))
+            }
+        })?;
+        call.reserve((PARTIALS_BYTES_MAX - from.memory_left()) as u64)?;
+        let (mut warnings, mut limited) = (Vec::new(), Vec::new());
+        if let Some(FragmentsResponse { results, notes }) = &mut response {
+            // Texts are checked like those of any other response.
+            warnings = std::mem::take(&mut notes.warnings);
+            notes.limited.truncate(NOTES_MAX);
+            notes.limited.retain_mut(|entry| {
+                let Limited::Remote(text) = entry else { return true };
+                limited.push(std::mem::take(text));
+                false
+            });
+            for (core, _) in results.iter_mut().flat_map(|result| &mut result.traces) {
+                *core = format!("site {}, {core}", remote.options.name);
+            }
+        }
+        Ok(RemoteReply { value: response, warnings, limited })
+    });
+    match evaluated.await {
+        Err(CoordinatorError::Remote { error: RemoteError::Unsupported, .. }) => Ok(None),
+        other => other,
+    }
+}
+
+/// The fragments for the series that match `part`.
+fn restricted<'a>(
+    fragments: impl Iterator<Item = &'a Fragment>,
+    part: Option<&Matcher>,
+) -> Vec<Fragment> {
+    let mut fragments: Vec<_> = fragments.cloned().collect();
+    fragments.iter_mut().for_each(|fragment| fragment.selection.matchers.extend(part.cloned()));
+    fragments
+}
+
+/// The read of the samples that a fragment needs.
+fn raw_read(fragment: &Fragment) -> RawRead {
+    let selection = &fragment.selection;
+    let end_ms = selection.end_ms.saturating_sub(i64::from(selection.open_end));
+    let (matchers, start_ms) = (selection.matchers.clone(), selection.start_ms);
+    let (reach, uses_starts) = (ReadRange::of(fragment), fragment.uses_starts());
+    RawRead {
+        query: SeriesQuery { matchers, start_ms, end_ms },
+        for_query: Some(QueryRead { reach, uses_starts }),
+        is_counter: fragment.reads_counters(),
+    }
+}

@@ -1,0 +1,370 @@
+//! One read's requests to other sites: which sites are asked for what, how long they may take, and
+//! what happens if one fails.
+//!
+//! A site that owns some values of a label is asked for these only, and all others leave them out.
+//! A site is not asked for a selector that rules out all of its series.
+//!
+//! Invariant: of a site that fails, nothing is used.
+
+use super::merge::{add_samples, retain};
+use super::{
+    ErrorBehavior, Filter, Remote, RemoteCall, RemoteError, RemoteLimits, RemoteReply, RemoteSite,
+    Remotes, SeriesQuery,
+};
+use crate::CoordinatorError;
+use crate::request::{Limited, Notes};
+use m3_dbnode::Shared;
+use m3_dbnode::query_memory::{QueryMemory, Reservation};
+use m3_index::Matchers;
+use m3_io::time::{self, Monotonic};
+use m3_io::{Either, yield_now};
+use m3_metric::trace::TraceSpan;
+use m3_metric::value::Series;
+use m3_metric::{Labels, MatchOp, Matcher};
+use std::cell::RefCell;
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::Poll;
+
+/// The most warnings, and entries of `M3-Results-Limited`, that are passed on from one response.
+pub(crate) const NOTES_MAX: usize = 16;
+/// The characters of another site's warning or error that are passed on.
+const NOTE_CHARS_MAX: usize = 1000;
+/// Series of a response that are checked between two yields.
+const SERIES_PER_YIELD: usize = 1024;
+
+/// The sites that one read asks.
+pub(crate) struct SiteFanOut<'a> {
+    storage: &'a Shared,
+    limits: RemoteLimits,
+    /// The memory of the read, to which the responses are charged.
+    memory: Arc<QueryMemory>,
+    asks_local: bool,
+    asked: Vec<AskedSite<'a>>,
+    report: RefCell<Report>,
+}
+
+/// A remote's share of a read.
+pub(crate) struct AskedSite<'a> {
+    pub remote: &'a Remote,
+    /// Selects the series that the site answers for; `None` is all.
+    pub part: Option<Matcher>,
+    /// The numbers of the selectors that it is asked for.
+    pub selectors: Vec<usize>,
+    deadline: Monotonic,
+}
+
+/// What the requests of a read leave behind besides their results.
+#[derive(Default)]
+struct Report {
+    notes: Notes,
+    spans: Vec<TraceSpan>,
+    held: Vec<Reservation>,
+}
+
+/// The results of a read at all sites.
+pub(crate) struct Gathered<L, R> {
+    /// Of this site. A second one covers the series of owners that failed.
+    pub local: Vec<L>,
+    /// Of the remotes that responded, in the order of the configuration, each with the numbers of
+    /// its selectors.
+    pub remote: Vec<(Vec<usize>, R)>,
+}
+
+impl Remotes {
+    /// The remotes that may have series of some selectors.
+    fn asked(&self, selectors: &[&[Matcher]], deadline: Monotonic) -> Vec<AskedSite<'_>> {
+        let owners = || self.remotes.iter().filter_map(|remote| remote.options.owns.as_ref());
+        let label = owners().next().map_or("", |owns| owns.label.as_str());
+        let is_owned = |value: &String| owners().any(|owns| owns.values.contains(value));
+        let mut numbers = vec![Vec::new(); self.remotes.len()];
+        for (number, selector) in selectors.iter().enumerate() {
+            let of_label: Vec<_> = selector.iter().filter(|m| m.name == label).cloned().collect();
+            // The read itself reports a matcher that does not compile.
+            let compiled = Matchers::compile(&of_label).ok();
+            let may_match = |value: &String| {
+                let labels = Labels::from_pairs([(label, value.as_str())]).ok();
+                compiled.as_ref().zip(labels).is_none_or(|(all, one)| all.matches(one.as_bytes()))
+            };
+            for (remote, numbers) in self.remotes.iter().zip(&mut numbers) {
+                let is_asked = match &remote.options.owns {
+                    Some(owns) => owns.values.iter().any(may_match),
+                    None => !of_label.iter().any(|m| m.op == MatchOp::Equal && is_owned(&m.value)),
+                };
+                numbers.extend(is_asked.then_some(number));
+            }
+        }
+        let now = time::now();
+        let left = deadline.since(now);
+        let each = self.remotes.iter().zip(numbers).filter(|(_, numbers)| !numbers.is_empty());
+        each.map(|(remote, selectors)| {
+            let options = &remote.options;
+            // The read needs time to name the site in its error, or to go on without it.
+            let share = match options.error_behavior {
+                ErrorBehavior::Fail => left - left / 20,
+                ErrorBehavior::Warn => left - left / 4,
+            };
+            let deadline = now.plus(options.timeout.map_or(share, |most| most.min(share)));
+            let part = owned_by([remote], true).or_else(|| owned_by(&self.remotes, false));
+            AskedSite { remote, part, selectors, deadline }
+        })
+        .collect()
+    }
+}
+
+impl<'a> SiteFanOut<'a> {
+    /// Plans a read of `selectors`; `None` if it is a read of this site alone.
+    pub(crate) fn plan(
+        (remotes, filter): (&'a Remotes, Filter),
+        selectors: &[&[Matcher]],
+        (limits, deadline): (RemoteLimits, Monotonic),
+        storage: &'a Shared,
+        memory: &Arc<QueryMemory>,
+    ) -> Option<Self> {
+        let asks_local = matches!(filter, Filter::LocalOnly | Filter::AllowAll);
+        let asked = match filter {
+            Filter::RemoteOnly | Filter::AllowAll => remotes.asked(selectors, deadline),
+            Filter::LocalOnly | Filter::AllowNone => Vec::new(),
+        };
+        if asks_local && asked.is_empty() {
+            return None;
+        }
+        let (memory, report) = (Arc::clone(memory), RefCell::default());
+        Some(Self { storage, limits, memory, asks_local, asked, report })
+    }
+
+    /// Whether no series is asked for at two sites, so that partial results can be combined.
+    pub(crate) fn is_disjoint(&self) -> bool {
+        self.asked.iter().all(|asked| asked.remote.options.owns.is_some())
+    }
+
+    /// Reads samples at all sites concurrently. `local` gets the matcher for this site's series.
+    pub(crate) async fn gather<L, R>(
+        &self,
+        local: impl AsyncFn(Option<&Matcher>) -> Result<L, CoordinatorError>,
+        remote: impl AsyncFn(&AskedSite<'a>) -> Result<R, CoordinatorError>,
+    ) -> Result<Gathered<L, R>, CoordinatorError> {
+        let rest = owned_by(self.asked.iter().map(|asked| asked.remote), false);
+        let (mut gathered, failed) = self.join(local(rest.as_ref()), remote).await?;
+        if let Some(theirs) = owned_by(failed, true).filter(|_| self.asks_local) {
+            gathered.local.push(local(Some(&theirs)).await?);
+        }
+        Ok(gathered)
+    }
+
+    /// Runs the work of all sites concurrently, until it is done or the read fails. Also returns the
+    /// remotes that the read goes on without.
+    pub(crate) async fn join<L, R>(
+        &self,
+        local: impl Future<Output = Result<L, CoordinatorError>>,
+        remote: impl AsyncFn(&AskedSite<'a>) -> Result<R, CoordinatorError>,
+    ) -> Result<(Gathered<L, R>, Vec<&'a Remote>), CoordinatorError> {
+        let mut work: Vec<Work<'_, _, CoordinatorError>> = Vec::new();
+        let remote = &remote;
+        for asked in &self.asked {
+            let warns = asked.remote.options.error_behavior == ErrorBehavior::Warn;
+            work.push(Box::pin(async move {
+                let result = match remote(asked).await {
+                    Err(error @ CoordinatorError::Remote { .. }) if warns => Err(error),
+                    other => Ok(other?),
+                };
+                Ok(Either::Right((asked, result)))
+            }));
+        }
+        if self.asks_local {
+            work.push(Box::pin(async move { local.await.map(Either::Left) }));
+        }
+        let mut gathered = Gathered { local: Vec::new(), remote: Vec::new() };
+        let mut failed = Vec::new();
+        for done in try_join_all(work).await? {
+            match done {
+                Either::Left(result) => gathered.local.push(result),
+                Either::Right((asked, Ok(result))) => {
+                    gathered.remote.push((asked.selectors.clone(), result));
+                }
+                Either::Right((asked, Err(error))) => {
+                    let name = &asked.remote.options.name;
+                    let warning = format!("remote_store_{name}_fetch_data_error");
+                    let notes = &mut self.report.borrow_mut().notes;
+                    notes.add_limited(Limited::Remote(header_text(&warning)));
+                    notes.warnings.extend([warning, error.to_string()]);
+                    failed.push(asked.remote);
+                }
+            }
+        }
+        Ok((gathered, failed))
+    }
+
+    /// Makes a request, within the site's time and the read's memory, and counts it. `what`
+    /// describes it in a trace.
+    pub(crate) async fn call<T>(
+        &self,
+        asked: &AskedSite<'_>,
+        what: &str,
+        request: impl AsyncFnOnce(&dyn RemoteSite, &RemoteCall) -> Result<RemoteReply<T>, RemoteError>,
+    ) -> Result<T, CoordinatorError> {
+        let (remote, begun) = (asked.remote, time::now());
+        // A response that grows too large must not make the work of other sites fail. So it has an
+        // account of its own until it is complete.
+        let account = self.storage.queries_memory.begin().hold();
+        let budget = Arc::clone(self.storage.memory.budget());
+        let call = RemoteCall::new(asked.deadline, self.limits.clone(), account, budget);
+        remote.stats.borrow_mut().requests += 1;
+        let reply = time::timeout(asked.deadline.since(begun), request(&*remote.site, &call)).await;
+        let (received_bytes, held_bytes) = (call.received_bytes(), call.held_bytes());
+        drop(call);
+        let reply = reply.unwrap_or(Err(RemoteError::Timeout)).and_then(|reply| {
+            let mut held = self.memory.hold();
+            held.grow_to(held_bytes).map_err(|why| RemoteError::TooLarge(why.to_string()))?;
+            Ok((reply, held))
+        });
+        remote.count(received_bytes, reply.as_ref().err());
+        let name = remote.options.name.clone();
+        let outcome = reply.as_ref().err().map(|error| format!("; {error}")).unwrap_or_default();
+        let message = format!("site {name}: {what}, {received_bytes} bytes received{outcome}");
+        let mut report = self.report.borrow_mut();
+        report.spans.push(TraceSpan::new(message, time::now().since(begun)));
+        let (reply, held) = reply.map_err(|error| CoordinatorError::Remote { name, error })?;
+        report.held.push(held);
+        for warning in reply.warnings.iter().take(NOTES_MAX) {
+            report.notes.add_warning(warning.chars().take(NOTE_CHARS_MAX).collect());
+        }
+        for entry in reply.limited.iter().take(NOTES_MAX) {
+            report.notes.add_limited(Limited::Remote(header_text(entry)));
+        }
+        Ok(reply.value)
+    }
+
+    /// Reads the raw series that a site has of those `queries` that it is asked for. Each series is
+    /// there once, matches, and has samples within the range only.
+    pub(crate) async fn read(
+        &self,
+        asked: &AskedSite<'_>,
+        queries: &[SeriesQuery],
+    ) -> Result<Vec<Vec<Series>>, CoordinatorError> {
+        let mut queries: Vec<_> = asked.selectors.iter().map(|at| queries[*at].clone()).collect();
+        queries.iter_mut().for_each(|query| query.matchers.extend(asked.part.clone()));
+        let compiled = compile(queries.iter().map(|query| query.matchers.as_slice()))?;
+        let series_max = self.limits.series_max.filter(|most| *most > 0).unwrap_or(u64::MAX);
+        let read = self.call(asked, "read raw series", async |site, call| {
+            let mut reply = site.read(&queries, call).await?;
+            if reply.value.len() != queries.len() {
+                let (results, queries) = (reply.value.len(), queries.len());
+                return Err(RemoteError::Malformed(format!(
+                    "{results} results of {queries} queries"
+                )));
+            }
+            for ((series, query), matchers) in reply.value.iter_mut().zip(&queries).zip(&compiled) {
+                *series = checked(std::mem::take(series), query, matchers).await;
+                // Prometheus does not know the header with the limit.
+                if series.len() as u64 >= series_max
+                    && self.limits.require_exhaustive != Some(false)
+                {
+                    return Err(RemoteError::TooLarge(format!(
+                        "query exceeded limit: require_exhaustive=true, series_limit={series_max}, \
+                         series_matched={}: narrow the selector or raise M3-Limit-Max-Series",
+                        series.len()
+                    )));
+                }
+            }
+            // The body of a remote read has no place for warnings.
+            let name = &asked.remote.options.name;
+            let warning = |entry| format!("remote site {name}: results are limited: {entry}");
+            reply.warnings.extend(reply.limited.iter().take(NOTES_MAX).map(warning));
+            Ok(reply)
+        });
+        let mut results = read.await?;
+        for series in results.iter_mut().filter(|series| series.len() as u64 >= series_max) {
+            series.truncate(usize::try_from(series_max).unwrap_or(usize::MAX));
+            self.report.borrow_mut().notes.add_series_limit();
+        }
+        Ok(results)
+    }
+
+    /// Adds the warnings of and about the sites to `notes`. Returns a trace span for each request.
+    pub(crate) fn finish(self, notes: &mut Notes) -> Vec<TraceSpan> {
+        let report = self.report.into_inner();
+        notes.append(report.notes);
+        report.spans
+    }
+}
+
+/// Compiles the selectors by which a response is checked.
+pub(crate) fn compile<'a>(
+    selectors: impl Iterator<Item = &'a [Matcher]>,
+) -> Result<Vec<Matchers>, CoordinatorError> {
+    let compiled: Result<_, _> = selectors.map(Matchers::compile).collect();
+    compiled.map_err(|error| CoordinatorError::Invalid(error.to_string()))
+}
+
+/// Joins the pieces of a response's series, and drops what was not asked for. Prometheus adds its
+/// external labels after it has matched, and sends whole chunks.
+async fn checked(mut pieces: Vec<Series>, query: &SeriesQuery, matchers: &Matchers) -> Vec<Series> {
+    pieces.sort_by(|a, b| a.labels.cmp(&b.labels));
+    let mut all: Vec<Series> = Vec::with_capacity(pieces.len());
+    for (number, mut piece) in pieces.into_iter().enumerate() {
+        if (number + 1).is_multiple_of(SERIES_PER_YIELD) {
+            yield_now().await;
+        }
+        retain(&mut piece, |ms| (query.start_ms..=query.end_ms).contains(&ms));
+        if piece.weight() == 0 || !matchers.matches(piece.labels.as_bytes()) {
+            continue;
+        }
+        if !piece.points.is_empty() && !piece.histograms.is_empty() {
+            let histograms = std::mem::take(&mut piece.histograms);
+            add_samples(&mut piece, Series { histograms, ..Series::default() });
+        }
+        match all.last_mut().filter(|last| last.labels == piece.labels) {
+            Some(last) => {
+                // That takes as long as the series is, for each piece.
+                add_samples(last, piece);
+                yield_now().await;
+            }
+            None => all.push(piece),
+        }
+    }
+    all
+}
+
+/// The matcher for the series that some remotes own, or for all others; `None` if they own none.
+fn owned_by<'a>(remotes: impl IntoIterator<Item = &'a Remote>, is_owned: bool) -> Option<Matcher> {
+    let owns: Vec<_> = remotes.into_iter().filter_map(|one| one.options.owns.as_ref()).collect();
+    let label = &owns.first()?.label;
+    let values: Vec<&String> = owns.iter().flat_map(|owns| &owns.values).collect();
+    // Prometheus matches its external labels by equality only.
+    if let [value] = values[..] {
+        let op = if is_owned { MatchOp::Equal } else { MatchOp::NotEqual };
+        return Some(Matcher::new(op, label, value));
+    }
+    let escape = |c: char| r"\.+*?()|[]{}^$".contains(c).then_some('\\').into_iter().chain([c]);
+    let literals: Vec<String> =
+        values.iter().map(|value| value.chars().flat_map(escape).collect()).collect();
+    let op = if is_owned { MatchOp::Regex } else { MatchOp::NotRegex };
+    Some(Matcher::new(op, label, literals.join("|")))
+}
+
+/// A text as an HTTP header may have it.
+fn header_text(text: &str) -> String {
+    let visible = |c: char| if c.is_ascii_graphic() || c == ' ' { c } else { '?' };
+    text.chars().take(NOTE_CHARS_MAX).map(visible).collect()
+}
+
+pub(crate) type Work<'a, T, E> = Pin<Box<dyn Future<Output = Result<T, E>> + 'a>>;
+
+/// Runs all work concurrently, and drops it at the first error. The results are in order.
+pub(crate) async fn try_join_all<T, E>(mut work: Vec<Work<'_, T, E>>) -> Result<Vec<T>, E> {
+    let mut results: Vec<Option<T>> = work.iter().map(|_| None).collect();
+    poll_fn(|context| {
+        for (one, result) in work.iter_mut().zip(&mut results).filter(|(_, done)| done.is_none()) {
+            match one.as_mut().poll(context) {
+                Poll::Ready(Ok(value)) => *result = Some(value),
+                Poll::Ready(Err(error)) => return Poll::Ready(Err(error)),
+                Poll::Pending => {}
+            }
+        }
+        if results.iter().all(Option::is_some) { Poll::Ready(Ok(())) } else { Poll::Pending }
+    })
+    .await?;
+    Ok(results.into_iter().flatten().collect())
+}

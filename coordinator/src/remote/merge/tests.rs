@@ -1,0 +1,118 @@
+//! Tests of the merge of two sources of a series.
+
+use super::*;
+use m3_metric::Histogram;
+use m3_metric::sample::STALE_NAN_BITS;
+use m3_testing::Random;
+
+const STALE: f64 = f64::from_bits(STALE_NAN_BITS);
+
+fn floats(points: &[(i64, f64)]) -> Series {
+    Series { points: points.to_vec(), ..Series::default() }
+}
+
+fn histograms(counts: &[(i64, f64)]) -> Series {
+    let one = |(ms, count): &(i64, f64)| (*ms, Histogram { count: *count, ..Histogram::default() });
+    Series { histograms: counts.iter().map(one).collect(), ..Series::default() }
+}
+
+fn merged(first: Series, later: Series, is_counter: bool) -> Series {
+    let mut first = first.into();
+    merge(&mut first, later, is_counter);
+    first.series
+}
+
+/// The merged floats, with -1 for a stale marker.
+fn points(first: &[(i64, f64)], later: &[(i64, f64)], is_counter: bool) -> Vec<(i64, f64)> {
+    let points = merged(floats(first), floats(later), is_counter).points.into_iter();
+    points.map(|(ms, value)| (ms, if is_stale(value) { -1.0 } else { value })).collect()
+}
+
+#[test]
+fn copies_of_stretches_of_a_series_give_the_series() {
+    let mut random = Random::new("copies_of_stretches_of_a_series_give_the_series");
+    for _ in 0..2000 {
+        let (mut whole, mut ms) = (Series::default(), 0);
+        for _ in 0..12 {
+            ms += 1 + i64::from(random.below(30));
+            let value = f64::from(random.below(50));
+            match random.below(6) {
+                0 => whole.points.push((ms, STALE)),
+                1 => whole.histograms.extend(histograms(&[(ms, value)]).histograms),
+                _ => whole.points.push((ms, value)),
+            }
+        }
+        let mut stretch = || {
+            let from_ms = i64::from(random.below(150));
+            from_ms..from_ms + i64::from(random.below(150))
+        };
+        let (one, other) = (stretch(), stretch());
+        let part = |keep: &dyn Fn(i64) -> bool| {
+            let mut part = whole.clone();
+            retain(&mut part, keep);
+            part
+        };
+        let (first, later) = (part(&|ms| one.contains(&ms)), part(&|ms| other.contains(&ms)));
+        let wanted = part(&|ms| one.contains(&ms) || other.contains(&ms));
+        let found = merged(first, later, true);
+        // A stale marker is not equal to itself.
+        assert_eq!(format!("{found:?}"), format!("{wanted:?}"), "{one:?} {other:?}");
+    }
+}
+
+#[test]
+fn a_second_scrape_counts_only_where_the_first_has_ended() {
+    let first = [(20, 2.0), (30, 3.0), (40, 4.0)];
+    let later = [(15, 7.0), (25, 7.0), (35, 7.0), (45, 7.0)];
+    assert_eq!(points(&first, &later, false), first);
+    let later = [(5, 7.0), (15, 7.0), (25, 7.0), (35, 7.0), (45, 7.0), (55, 7.0)];
+    let wanted = [(5, 7.0), (20, 2.0), (30, 3.0), (40, 4.0), (55, 7.0)];
+    assert_eq!(points(&first, &later, false), wanted);
+    let later = [(10, 7.0), (20, 7.0), (30, 7.0), (40, 7.0), (50, 7.0)];
+    let wanted = [(10, 7.0), (20, 2.0), (30, 3.0), (40, 4.0), (50, 7.0)];
+    assert_eq!(points(&first, &later, false), wanted);
+}
+
+#[test]
+fn a_series_ends_when_it_has_ended_at_both_sites() {
+    let first = [(10, 1.0), (20, 2.0), (30, STALE)];
+    let goes_on = [(15, 1.5), (25, 2.5), (35, 3.5)];
+    assert_eq!(points(&first, &goes_on, false), [(10, 1.0), (20, 2.0), (25, 2.5), (35, 3.5)]);
+    let ends = [(15, 1.5), (22, 2.5), (27, STALE)];
+    assert_eq!(points(&first, &ends, false), [(10, 1.0), (20, 2.0), (22, 2.5), (27, -1.0)]);
+    let returns = [(90, 9.0)];
+    assert_eq!(points(&first, &returns, false), [(10, 1.0), (20, 2.0), (30, -1.0), (90, 9.0)]);
+    assert_eq!(points(&[(25, STALE)], &goes_on, false), goes_on);
+}
+
+#[test]
+fn a_change_of_source_is_no_counter_reset() {
+    let first = [(10, 110.0), (20, 120.0)];
+    let behind = [(15, 15.0), (25, 25.0), (35, 35.0), (45, 45.0), (55, 3.0)];
+    let wanted = [(10, 110.0), (20, 120.0), (35, 135.0), (45, 145.0), (55, 3.0)];
+    assert_eq!(points(&first, &behind, true), wanted, "the reset at 55 is real");
+    assert_eq!(points(&first, &behind, false)[2], (35, 35.0), "other reads see stored values");
+    let ahead = [(-5, 995.0), (5, 1005.0), (15, 1015.0)];
+    assert_eq!(points(&first, &ahead, true), [(-5, 995.0), (10, 1010.0), (20, 1020.0)]);
+    let restarted = [(15, 115.0), (25, 1.0), (35, 11.0)];
+    assert_eq!(points(&first, &restarted, true)[2], (35, 11.0));
+}
+
+#[test]
+fn a_change_of_source_is_no_reset_of_a_histogram() {
+    let first = || histograms(&[(10, 110.0), (20, 120.0)]);
+    let hints = |later: &[(i64, f64)]| -> Vec<_> {
+        let all = merged(first(), histograms(later), true).histograms;
+        all.into_iter().map(|(ms, histogram)| (ms, histogram.reset_hint)).skip(2).collect()
+    };
+    assert_eq!(hints(&[(15, 100.0), (25, 105.0), (35, 110.0)]), [(35, ResetHint::NoReset)]);
+    assert_eq!(hints(&[(15, 100.0), (25, 1.0), (35, 2.0)]), [(35, ResetHint::Unknown)]);
+}
+
+#[test]
+fn samples_of_other_sites_are_not_taken_for_downsampled_ones() {
+    let details = SeriesDetails { resolutions: vec![(i64::MAX, 10)], starts: Vec::new() };
+    let mut first = DetailedSeries { series: floats(&[(20, 2.0), (30, 3.0)]), details };
+    merge(&mut first, floats(&[(1, 1.0), (2, 1.0), (41, 4.0)]), false);
+    assert_eq!(first.details.resolutions, [(2, 0), (30, 10)]);
+}
