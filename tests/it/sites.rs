@@ -14,6 +14,7 @@ mod prometheus;
 mod same_results;
 mod status;
 mod target;
+mod view;
 mod workload;
 
 pub use link::{Link, LinkState};
