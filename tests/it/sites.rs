@@ -8,6 +8,7 @@
 mod clusters;
 mod compare;
 mod forwarding;
+mod hostile;
 mod link;
 mod m3_scenarios;
 mod prometheus;

@@ -31,7 +31,7 @@ impl Request {
         self.method == method && self.path.contains(part_of_path)
     }
 
-    fn read(from: &mut impl BufRead) -> Option<Self> {
+    pub fn read(from: &mut impl BufRead) -> Option<Self> {
         let mut lines = from.by_ref().lines().map_while(Result::ok);
         let first = lines.next()?;
         let header = |line: String| {

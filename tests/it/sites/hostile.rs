@@ -1,0 +1,436 @@
+//! The HTTP between sites: what a request carries, which servers work as remotes, and that a remote
+//! which is slow, cuts its response, or sends garbage or gigabytes costs little and is named.
+
+use super::{Site, merged, remote, with_remotes};
+use crate::access::peers::certify;
+use crate::access::{section, user, write_file};
+use crate::backup::mock::Request;
+use crate::harness::{Client, Node, Response, TempDir, assert_contains, gzip, now_ms, wait_until};
+use crate::prometheus::free_addr;
+use m3_formats::proto::{put_bytes, put_varint};
+use m3_formats::remote_read::{decode_request, encode_response, streamed};
+use m3_http::reply::FRAGMENTS;
+use m3_metric::Labels;
+use m3_metric::labels::write_varint;
+use m3_metric::value::Series;
+use serde_json::{Value as Json, json};
+use std::io::{self, BufReader, Read, Write};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+const SAMPLES: &str = "application/x-protobuf";
+const JSON: &str = "application/json";
+/// The time of the samples that a [`Mock`] sends.
+const AT_MS: i64 = 1_700_000_000_000;
+
+/// Responds to a request. An error closes the connection.
+type Behavior = Arc<dyn Fn(&Request, &TcpStream) -> io::Result<()> + Send + Sync>;
+
+/// A remote whose behavior the test sets.
+struct Mock {
+    addr: SocketAddr,
+    behavior: Mutex<Behavior>,
+    requests: Mutex<Vec<Request>>,
+    opened: AtomicUsize,
+    closed: AtomicUsize,
+}
+
+impl Mock {
+    fn start() -> Arc<Self> {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let (requests, opened, closed) = Default::default();
+        let behavior: Behavior = Arc::new(|_, _| close());
+        let (addr, behavior) = (listener.local_addr().unwrap(), Mutex::new(behavior));
+        let mock = Arc::new(Self { addr, behavior, requests, opened, closed });
+        let serving = Arc::clone(&mock);
+        std::thread::spawn(move || {
+            for stream in listener.incoming().flatten() {
+                let mock = Arc::clone(&serving);
+                std::thread::spawn(move || mock.serve(&stream));
+            }
+        });
+        mock
+    }
+
+    fn serve(&self, stream: &TcpStream) {
+        self.opened.fetch_add(1, SeqCst);
+        let mut from = BufReader::new(stream);
+        while let Some(request) = Request::read(&mut from) {
+            self.requests.lock().unwrap().push(request.clone());
+            let behavior = Arc::clone(&self.behavior.lock().unwrap());
+            if behavior(&request, stream).is_err() {
+                break;
+            }
+        }
+        self.closed.fetch_add(1, SeqCst);
+    }
+
+    fn set(&self, it: impl Fn(&Request, &TcpStream) -> io::Result<()> + Send + Sync + 'static) {
+        *self.behavior.lock().unwrap() = Arc::new(it);
+    }
+
+    /// Sends these bytes for every request, and closes the connection.
+    fn set_bytes(&self, bytes: Vec<u8>) {
+        self.set(move |_, mut to| to.write_all(&bytes).and_then(|()| close()));
+    }
+
+    /// Sends `first`, and then `repeated` until the node closes the connection.
+    fn set_endless(&self, first: Vec<u8>, repeated: Vec<u8>, pause: Duration) {
+        self.set(move |_, mut to| {
+            to.write_all(&first)?;
+            loop {
+                to.write_all(&repeated)?;
+                std::thread::sleep(pause);
+            }
+        });
+    }
+
+    fn take_requests(&self) -> Vec<Request> {
+        std::mem::take(&mut self.requests.lock().unwrap())
+    }
+
+    fn wait_until_closed(&self) {
+        wait_until("the node closes its connections", || {
+            self.opened.load(SeqCst) == self.closed.load(SeqCst)
+        });
+    }
+}
+
+fn close() -> io::Result<()> {
+    Err(io::ErrorKind::ConnectionAborted.into())
+}
+
+/// A head with status 200. `more` are whole lines.
+fn head(kind: &str, more: &str) -> Vec<u8> {
+    format!("HTTP/1.1 200 OK\r\nContent-Type: {kind}\r\n{more}\r\n").into_bytes()
+}
+
+/// The head of a body of a terabyte.
+fn endless_head(kind: &str) -> Vec<u8> {
+    head(kind, "Content-Length: 1000000000000\r\n")
+}
+
+fn whole(kind: &str, more: &str, body: &[u8]) -> Vec<u8> {
+    [&head(kind, &format!("{more}Content-Length: {}\r\n", body.len())), body].concat()
+}
+
+fn rejection(status: u16, body: &str) -> Vec<u8> {
+    format!("HTTP/1.1 {status} No\r\nContent-Length: {}\r\n\r\n{body}", body.len()).into_bytes()
+}
+
+fn chunk(bytes: &[u8]) -> Vec<u8> {
+    [format!("{:x}\r\n", bytes.len()).as_bytes(), bytes, b"\r\n"].concat()
+}
+
+/// The series `m{dc="eu"}` with the value 7.
+fn series() -> Series {
+    let labels = Labels::from_pairs([("__name__", "m"), ("dc", "eu")]).unwrap();
+    Series { labels, points: vec![(AT_MS, 7.0)], ..Series::default() }
+}
+
+fn stream() -> Vec<u8> {
+    streamed::encode([vec![series()]])
+}
+
+fn samples() -> Vec<u8> {
+    encode_response([&[series()][..]])
+}
+
+/// A frame with one chunk of [`series`].
+fn frame(encoding: u64, data: &[u8]) -> Vec<u8> {
+    let (mut chunk, mut message, mut frame) = (Vec::new(), Vec::new(), Vec::new());
+    put_varint(&mut chunk, 3, encoding);
+    put_bytes(&mut chunk, 4, data);
+    let mut content = series().labels.as_bytes().to_vec();
+    put_bytes(&mut content, 2, &chunk);
+    put_bytes(&mut message, 1, &content);
+    write_varint(&mut frame, message.len() as u64);
+    [&frame, &crate::streamed::checksum(&message).to_be_bytes()[..], &message].concat()
+}
+
+fn query(client: &mut Client, headers: &[(&str, &str)]) -> Response {
+    client.send("GET", &format!("/api/v1/query?query=sum(m)&time={}", AT_MS / 1000), headers, b"")
+}
+
+#[track_caller]
+fn assert_value(response: Response, value: &str) {
+    let json = response.expect(200).json();
+    assert_eq!(json["data"]["result"][0]["value"][1], value, "{json}");
+}
+
+#[track_caller]
+fn assert_fails(response: Response, status: u16, words: &str) {
+    let json = response.expect(status).json();
+    assert_contains(json["error"].as_str().unwrap(), &["remote site eu: ", words]);
+}
+
+/// A site with `mock` as its remote, whose queries may take 16 MiB.
+fn site_of(mock: &Mock, more: &Json) -> Site {
+    let limits = json!({ "limits": { "perQuery": { "maxMemoryBytes": "16MiB" } } });
+    let remotes = with_remotes(&[remote("eu", mock.addr, more)]);
+    Site::started(&merged(remotes, &json!({ "coordinator": limits })))
+}
+
+#[test]
+fn a_cut_or_invalid_response_is_never_used() {
+    let mock = Mock::start();
+    let (failing, warning) =
+        (site_of(&mock, &json!({})), site_of(&mock, &json!({ "errorBehavior": "warn" })));
+    warning.client().write("m", &[(AT_MS, 1.0)]).expect(200);
+    let (kind, two) = (streamed::CONTENT_TYPE, [stream(), stream()].concat());
+    let chunked = head(kind, "Transfer-Encoding: chunked\r\n");
+    let mut corrupt = two.clone();
+    *corrupt.last_mut().unwrap() ^= 1;
+    let cut = |bytes: &[u8], lost: usize| bytes[..bytes.len() - lost].to_vec();
+    let cases = [
+        (Vec::new(), "closed without a response"),
+        (b"\0\0\0\x04\0\0\0\0\0".to_vec(), "not HTTP/1.1"),
+        (cut(&chunked, 3), "closed before the end"),
+        (cut(&whole(kind, "", &two), stream().len()), "closed before the end"),
+        ([chunked.clone(), chunk(&stream())].concat(), "closed before the end"),
+        ([chunked, chunk(&stream()), b"zz\r\n".to_vec()].concat(), "hexadecimal"),
+        ([head(kind, ""), stream()].concat(), "a stream without a length"),
+        ([head(SAMPLES, ""), cut(&samples(), 1)].concat(), "not a snappy block"),
+        (whole(kind, "", &cut(&two, 1)), "ends within a frame"),
+        (whole(kind, "", &[&stream()[..], b"out of memory\n"].concat()), "with \"out of memory\""),
+        (whole(kind, "", &corrupt), "wrong checksum"),
+        (whole(kind, "", &frame(1, &[0, 9, 1, 2])), "a chunk ends early"),
+        (whole(kind, "", &streamed::encode([vec![], vec![series()]])), "that was not sent"),
+        (whole(SAMPLES, "", &encode_response([])), "0 results for 1 queries"),
+        (whole("text/html", "", b"<p>Log in</p>"), "it is text/html"),
+        (whole(kind, &"A: b\r\n".repeat(200), &stream()), "headers are too long"),
+        (rejection(500, "{\"error\":\"the disk\\nis gone\"}"), "status 500: the disk is gone"),
+        (rejection(302, ""), "redirects are not followed"),
+        (rejection(404, ""), "no remote read endpoint"),
+    ];
+    for (bytes, words) in cases {
+        mock.set_bytes(bytes);
+        assert_fails(query(&mut failing.client(), &[]), 503, words);
+        let partial = query(&mut warning.client(), &[]);
+        assert_eq!(partial.header("m3-results-limited"), Some("remote_store_eu_fetch_data_error"));
+        assert_value(partial, "1");
+    }
+    for body in ["{\"status\":\"success\",\"data\":[\"a\"", "{\"status\":\"error\"}", "[1]"] {
+        mock.set_bytes([&head(JSON, "")[..], body.as_bytes()].concat());
+        assert_fails(failing.client().get("/api/v1/labels"), 503, "not the JSON of a search");
+    }
+    mock.set_bytes(whole(kind, "", &stream()));
+    assert_value(query(&mut failing.client(), &[]), "7");
+    assert_value(query(&mut warning.client(), &[]), "8");
+}
+
+#[test]
+fn a_slow_remote_times_out_and_sees_the_cancellation() {
+    let mock = Mock::start();
+    let site = site_of(&mock, &json!({ "timeout": "300ms" }));
+    let silent = |_: &Request, mut from: &TcpStream| from.read(&mut [0]).and_then(|_| close());
+    let times_out = || {
+        assert_fails(query(&mut site.client(), &[]), 503, "no complete response in time");
+        mock.wait_until_closed();
+    };
+    mock.set(silent);
+    times_out();
+    let (slow, kind) = (Duration::from_millis(20), streamed::CONTENT_TYPE);
+    mock.set_endless(b"HTTP/1.1 200 OK\r\nA: ".to_vec(), b"a".to_vec(), slow);
+    times_out();
+    mock.set_endless(endless_head(kind), stream(), slow);
+    times_out();
+    // Empty frames at full speed take no memory, so only the time ends them.
+    mock.set_endless(endless_head(kind), vec![0; 50_000], Duration::ZERO);
+    times_out();
+
+    let patient = site_of(&mock, &json!({}));
+    mock.set(silent);
+    mock.take_requests();
+    let mut client = TcpStream::connect(patient.addr).unwrap();
+    client.write_all(b"GET /api/v1/query?query=m&timeout=600 HTTP/1.1\r\nHost: a\r\n\r\n").unwrap();
+    wait_until("the remote is asked", || !mock.take_requests().is_empty());
+    drop(client);
+    mock.wait_until_closed();
+}
+
+#[test]
+fn gigabytes_and_bombs_take_only_the_memory_of_a_query() {
+    let mock = Mock::start();
+    let site = site_of(&mock, &json!({}));
+    let before = site.node().peak_mib();
+    let (kind, zeros) = (streamed::CONTENT_TYPE, vec![0; 1 << 16]);
+    // 65,535 floats of two bits each.
+    let floats = frame(1, &[&[0xff, 0xff][..], &zeros[..17_000]].concat());
+    // 65,535 histograms of four bits each.
+    let histograms = frame(2, &[&[0xff, 0xff][..], &zeros[..33_000]].concat());
+    let declared = |bytes: u64| {
+        let mut first = endless_head(SAMPLES);
+        write_varint(&mut first, bytes);
+        first
+    };
+    for (first, repeated, status, words) in [
+        (endless_head(kind), stream().repeat(1000), 422, "maxMemoryBytes"),
+        (endless_head(kind), floats, 422, "maxMemoryBytes"),
+        (endless_head(kind), histograms, 422, "maxMemoryBytes"),
+        (endless_head(kind), vec![0xf0, 0xf0, 0xf0, 0x7f], 503, "a frame of"),
+        (declared(4 << 30), zeros.clone(), 422, "more than 1073741824 bytes"),
+        (declared(1 << 29), zeros.clone(), 422, "maxMemoryBytes"),
+        (declared(1000), zeros.clone(), 503, "not a snappy block"),
+        (b"HTTP/1.1 500 No\r\n\r\n".to_vec(), b"a".repeat(4096), 503, "status 500: aaa"),
+        (Vec::new(), b"HTTP/1.1 100 Continue\r\n\r\n".repeat(100), 503, "headers are too long"),
+    ] {
+        mock.set_endless(first, repeated, Duration::ZERO);
+        assert_fails(query(&mut site.client(), &[]), status, words);
+        mock.wait_until_closed();
+    }
+    let search = || site.client().get("/api/v1/labels");
+    mock.set_endless(endless_head(JSON), zeros, Duration::ZERO);
+    assert_fails(search(), 422, "more than 134217728 bytes");
+    mock.set_bytes(whole(JSON, "Content-Encoding: gzip\r\n", &gzip(&vec![b' '; 32 << 20])));
+    assert_fails(search(), 422, "maxMemoryBytes");
+    let empty_names = format!("{{\"data\":[{}\"\"]}}", "\"\",".repeat(1 << 20));
+    mock.set_bytes(whole(JSON, "", empty_names.as_bytes()));
+    assert_fails(search(), 422, "maxMemoryBytes");
+    let grown = site.node().peak_mib() - before;
+    assert!(grown < 150, "the node has grown by {grown} MiB");
+    mock.set_bytes(whole(kind, "", &stream()));
+    assert_value(query(&mut site.client(), &[]), "7");
+}
+
+#[test]
+fn partial_results_are_checked_like_samples() {
+    let mock = Mock::start();
+    let site = site_of(&mock, &json!({ "owns": { "dc": ["eu"] } }));
+    let fails = |status, words| assert_fails(query(&mut site.client(), &[]), status, words);
+    mock.set_bytes(whole(FRAGMENTS, "", b"\x01\x01\x01garbage"));
+    fails(503, "partial results");
+    // On its own this byte would decline the request.
+    mock.set_bytes([&head(FRAGMENTS, "Content-Length: 100\r\n")[..], &[1]].concat());
+    fails(503, "closed before the end");
+    mock.set_bytes(whole(FRAGMENTS, "Content-Encoding: gzip\r\n", &gzip(&vec![1; 32 << 20])));
+    fails(422, "maxMemoryBytes");
+    mock.set_endless(endless_head(FRAGMENTS), vec![1; 4096], Duration::ZERO);
+    fails(422, "more than 1073741824 bytes");
+}
+
+#[test]
+fn a_server_with_only_m3s_remote_read_serves_queries_and_searches() {
+    let mock = Mock::start();
+    mock.set(|request, mut to| {
+        let warns = "M3-Results-Limited: one, of two,other\r\nM3-Warnings: it is late\r\n";
+        to.write_all(&match request.path.as_str() {
+            "/m3/api/v1/prom/remote/read" => whole(SAMPLES, warns, &samples()),
+            _ => rejection(404, "404 page not found"),
+        })
+    });
+    let mut site = Site::new();
+    std::fs::write(site.dir.path().join("password"), "hunter2\n").unwrap();
+    site.start(&with_remotes(&[json!({
+        "name": "eu",
+        "url": format!("http://{}/m3", free_addr()),
+        "remoteListenAddresses": [format!("http://{}/m3/", mock.addr)],
+        "owns": { "dc": ["eu"] },
+        "basicAuth": { "username": "me", "passwordFile": "password" },
+        "headers": { "X-Scope-OrgID": "hunter2" },
+    })]));
+    let mut client = site.client();
+    let limits = [("M3-Limit-Max-Series", "9"), ("M3-Limit-Require-Exhaustive", "false")];
+    let response = query(&mut client, &[limits[0], limits[1], ("M3-Timeout", "200s")]);
+    assert_eq!(response.header("m3-results-limited"), Some("one, of two,other"));
+    assert_contains(&response.text(), &["it is late"]);
+    assert_value(response, "7");
+    let requests = mock.take_requests();
+    let paths: Vec<_> = requests.iter().map(|request| &request.path[10..]).collect();
+    assert_eq!(paths, ["/fragment", "/read", "/prom/remote/read"]);
+    for Request { headers, .. } in &requests {
+        let names = ["m3-fanout", "m3-limit-max-series", "m3-limit-require-exhaustive"];
+        assert_eq!(names.map(|name| &headers[name]), ["none", "9", "false"]);
+        assert_eq!(headers["authorization"], "Basic bWU6aHVudGVyMg==");
+        assert_eq!(headers["x-scope-orgid"], "hunter2");
+        let left_ms: u64 = headers["m3-timeout"].strip_suffix("ms").unwrap().parse().unwrap();
+        assert!((100_000..=200_000).contains(&left_ms), "{left_ms} ms");
+    }
+    assert_value(query(&mut client, &[]), "7");
+    assert_eq!(mock.take_requests().len(), 1, "the endpoint is remembered");
+    let mut found = |path: &str| client.get(path).expect(200).json()["data"].take();
+    assert_eq!(found("/api/v1/labels"), json!(["__name__", "dc"]));
+    assert_eq!(found("/api/v1/label/dc/values"), json!(["eu"]));
+    assert_eq!(found("/api/v1/series?match[]=m"), json!([{ "__name__": "m", "dc": "eu" }]));
+    assert_eq!(mock.opened.load(SeqCst), 1, "one connection serves all requests");
+    let shown = ["config", "flags", "sites"].map(|page| found(&format!("/api/v1/status/{page}")));
+    assert!(!format!("{shown:?}{}", site.node().stderr()).contains("hunter2"));
+}
+
+#[test]
+fn a_remote_whose_stream_is_unusable_is_asked_for_samples() {
+    let mock = Mock::start();
+    let kind = streamed::CONTENT_TYPE;
+    for unusable in [whole(kind, "", &frame(9, &[0, 1])), [head(kind, ""), stream()].concat()] {
+        mock.set(move |request, mut to| {
+            let is_streamed = decode_request(&request.body, 1000).unwrap().is_streamed;
+            let sampled = [head(SAMPLES, ""), samples()].concat();
+            to.write_all(if is_streamed { &unusable } else { &sampled }).and_then(|()| close())
+        });
+        assert_value(query(&mut site_of(&mock, &json!({})).client(), &[]), "7");
+    }
+}
+
+#[test]
+fn the_listener_for_sites_only_reads_the_own_site() {
+    let mock = Mock::start();
+    let addr = free_addr();
+    let listener = json!({ "coordinator": { "rpc": { "listenAddress": addr.to_string() } } });
+    let site =
+        Site::started(&merged(with_remotes(&[remote("eu", mock.addr, &json!({}))]), &listener));
+    site.client().write("m", &[(AT_MS, 1.0)]).expect(200);
+    let mut client = Client::new(addr);
+    assert_value(query(&mut client, &[]), "1");
+    assert_value(query(&mut site.client(), &[("M3-Fanout", "none")]), "1");
+    query(&mut site.client(), &[("M3-Fanout", "some")]).expect(400);
+    for path in ["write", "admin/tsdb/delete_series", "status/config", "placement", "namespace"] {
+        let response = client.send("POST", &format!("/api/v1/{path}"), &[], b"").expect(404);
+        assert_contains(&response.text(), &["only serves reads"]);
+    }
+    client.send("POST", "/api/v1/fragment", &[], b"\x01\xff garbage").expect(400);
+    client.send("POST", "/api/v1/fragment", &[], &vec![0; 5 << 20]).expect(413);
+    assert!(mock.take_requests().is_empty());
+    let rejecting = Site::started(&json!({ "filter": { "write": "allow_none" } }));
+    let response = rejecting.client().write("m", &[(now_ms(), 1.0)]).expect(503);
+    assert_contains(&response.text(), &["coordinator.filter.write"]);
+}
+
+#[test]
+fn a_remote_with_tls_and_users_needs_its_ca_and_a_token() {
+    let dir = Arc::new(TempDir::new("sites"));
+    certify(&dir);
+    let reader = user("reader", "rights: [read]");
+    let tls = "tls_server_config: {cert_file: cert.pem, key_file: key.pem}\n";
+    write_file(&dir, &format!("{tls}{}", section(&[&reader])));
+    let (addr, path) = (free_addr(), |name: &str| dir.path().join(name));
+    std::fs::write(path("eu.yml"), format!("rpc: {{listenAddress: '{addr}'}}")).unwrap();
+    let _eu =
+        Node::start_in(&dir, &["--cores", "0", "-f", "eu.yml", "--web.config.file", "web.yml"]);
+    let token = reader.proof.trim_start_matches("Bearer ");
+    std::fs::write(path("token"), token).unwrap();
+    let other = TempDir::new("sites");
+    certify(&other);
+    let (ca, other_ca) = (path("cert.pem"), other.path().join("cert.pem"));
+    let entry = |name: &str, more: Json| {
+        let base =
+            json!({ "name": name, "url": format!("https://{addr}"), "errorBehavior": "warn" });
+        merged(base, &more)
+    };
+    let site = Site::started(&with_remotes(&[
+        entry("good", json!({ "tls": { "caFile": ca }, "bearerTokenFile": path("token") })),
+        entry("any", json!({ "tls": { "insecureSkipVerify": true }, "bearerToken": token })),
+        entry("unknown", json!({ "tls": { "caFile": other_ca }, "bearerToken": token })),
+        entry("nobody", json!({ "tls": { "caFile": ca } })),
+    ]));
+    let response = query(&mut site.client(), &[]).expect(200);
+    let failed = "remote_store_unknown_fetch_data_error,remote_store_nobody_fetch_data_error";
+    assert_eq!(response.header("m3-results-limited"), Some(failed));
+    assert_contains(&response.text(), &["unknown: the TLS handshake", "nobody: status 401"]);
+
+    let missing = with_remotes(&[entry("eu", json!({ "bearerTokenFile": "missing" }))]);
+    std::fs::write(other.path().join("site.yml"), missing.to_string()).unwrap();
+    let failed = Node::try_start_in(&Arc::new(other), &["--cores", "0", "-f", "site.yml"]);
+    assert_contains(&failed.err().unwrap().stderr, &["remote eu: cannot read missing"]);
+}
