@@ -16,7 +16,7 @@ pub const QUERIES: [&str; 8] = [
 ];
 
 /// Most memory of a message.
-const MEMORY_MAX: usize = 1 << 20;
+pub(crate) const MEMORY_MAX: usize = 1 << 20;
 /// Most steps of about a millisecond that a response takes.
 const STEPS_MAX: usize = 10_000;
 
@@ -65,6 +65,11 @@ pub fn run(data: &[u8]) {
     assert_eq!(bytes_of(|out| again.encode(out)), bytes);
     let mut partials = vec![vec![partial, again]];
     partials.resize(plan.fragments().len(), Vec::new());
+    evaluate(plan, partials);
+}
+
+/// Asserts that an evaluation ends, with a result or an error.
+pub(crate) fn evaluate(plan: Plan, partials: Vec<Vec<Partial>>) {
     let mut evaluation = Evaluation::new(plan, partials);
     let is_done = (0..STEPS_MAX).any(|_| matches!(evaluation.step(), Step::Done(_)));
     assert!(is_done, "the evaluation ends");

@@ -40,6 +40,7 @@ pub mod remote_write;
 pub mod remote_write2;
 pub mod requests;
 pub mod rules;
+pub mod site_fragments;
 pub mod statsd;
 pub mod yaml_config;
 pub mod zstd;
@@ -77,6 +78,7 @@ pub const TARGETS: &[Target] = &[
     ("remote_write2", remote_write2::run),
     ("requests", requests::run),
     ("rules", rules::run),
+    ("site_fragments", site_fragments::run),
     ("statsd", statsd::run),
     ("yaml_config", yaml_config::run),
     ("zstd", zstd::run),
