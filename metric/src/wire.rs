@@ -46,12 +46,6 @@ impl<'a> Reader<'a> {
         self.rest.is_empty()
     }
 
-    /// The bytes that may still be allocated.
-    #[must_use]
-    pub const fn memory_left(&self) -> usize {
-        self.memory
-    }
-
     /// The next `len` bytes.
     pub fn take(&mut self, len: usize) -> Result<&'a [u8], WireError> {
         let (taken, rest) = self.rest.split_at_checked(len).ok_or(WireError::Malformed("cut"))?;

@@ -10,7 +10,7 @@ use crate::fetch::ReadContext;
 use crate::remote::fan_out::{AskedSite, NOTES_MAX, SiteFanOut};
 use crate::remote::merge::DetailedSeries;
 use crate::remote::wire::{FragmentResult, FragmentsRequest, FragmentsResponse};
-use crate::remote::{RemoteError, RemoteReply, SeriesQuery};
+use crate::remote::{RemoteCall, RemoteError, RemoteReply, SeriesQuery};
 use crate::request::{FetchOptions, Limited, Notes};
 use m3_dbnode::read_range::ReadRange;
 use m3_dbnode::request::QueryRead;
@@ -19,6 +19,8 @@ use m3_metric::Matcher;
 use m3_metric::wire::{Reader, WireError};
 use m3_query::{Fragment, FragmentEval, Partial, Samples};
 
+/// The memory that is first reserved for a site's decoded partial results, at least.
+const PARTIALS_BYTES_MIN: usize = 32 << 10;
 /// The most memory that a site's decoded partial results may take.
 const PARTIALS_BYTES_MAX: usize = 1 << 30;
 
@@ -177,17 +179,7 @@ async fn push_down(
     request.fragments = asked.selectors.iter().copied().zip(digests).collect();
     let evaluated = sites.call(asked, "evaluate fragments", async |site, call| {
         let body = site.evaluate(&request.encode(), call).await?.value;
-        let mut from = Reader::new(&body, PARTIALS_BYTES_MAX);
-        let decoded = FragmentsResponse::decode(fragments, &mut from);
-        let mut response = decoded.map_err(|error| match error {
-            WireError::Malformed(what) => {
-                RemoteError::Malformed(format!("partial results: {what}"))
-            }
-            WireError::TooLarge => {
-                RemoteError::TooLarge(format!("partial results of over {PARTIALS_BYTES_MAX} bytes"))
-            }
-        })?;
-        call.reserve((PARTIALS_BYTES_MAX - from.memory_left()) as u64)?;
+        let mut response = decode_within_memory(fragments, &body, call)?;
         let (mut warnings, mut limited) = (Vec::new(), Vec::new());
         if let Some(FragmentsResponse { results, notes }) = &mut response {
             // Texts are checked like those of any other response.
@@ -208,6 +200,29 @@ async fn push_down(
         Err(CoordinatorError::Remote { error: RemoteError::Unsupported, .. }) => Ok(None),
         other => other,
     }
+}
+
+/// Decodes a response. How much memory that takes is not known before, so it is tried with twice as
+/// much until that is enough.
+fn decode_within_memory(
+    fragments: &[Fragment],
+    body: &[u8],
+    call: &RemoteCall,
+) -> Result<Option<FragmentsResponse>, RemoteError> {
+    let mut reserved = 0;
+    while reserved < PARTIALS_BYTES_MAX {
+        let allowed = (2 * reserved.max(body.len())).clamp(PARTIALS_BYTES_MIN, PARTIALS_BYTES_MAX);
+        call.reserve((allowed - reserved) as u64)?;
+        reserved = allowed;
+        match FragmentsResponse::decode(fragments, &mut Reader::new(body, allowed)) {
+            Ok(response) => return Ok(response),
+            Err(WireError::TooLarge) => {}
+            Err(WireError::Malformed(what)) => {
+                return Err(RemoteError::Malformed(format!("partial results: {what}")));
+            }
+        }
+    }
+    Err(RemoteError::TooLarge(format!("partial results of over {PARTIALS_BYTES_MAX} bytes")))
 }
 
 /// The fragments for the series that match `part`.
