@@ -10,6 +10,7 @@
 
 use crate::fragment::Fragment;
 use m3_metric::Matcher;
+use m3_metric::wire::record;
 use node::Node;
 
 mod builder;
@@ -46,6 +47,19 @@ pub struct QueryParams {
     /// Prometheus' `use-start-timestamps`.
     pub uses_starts: bool,
 }
+
+record!(QueryParams {
+    start_ms,
+    end_ms,
+    step_ms,
+    instant,
+    lookback_ms,
+    samples_max,
+    default_step_ms,
+    closed_windows,
+    delays_names,
+    uses_starts
+});
 
 impl QueryParams {
     /// A range query with the default settings of Prometheus 3.

@@ -34,6 +34,8 @@ const NOTE_CHARS_MAX: usize = 1000;
 /// Series of a response that are checked between two yields.
 const SERIES_PER_YIELD: usize = 1024;
 
+type Outcome<T> = Result<RemoteReply<T>, RemoteError>;
+
 /// The sites that one read asks.
 pub(crate) struct SiteFanOut<'a> {
     storage: &'a Shared,
@@ -153,8 +155,8 @@ impl<'a> SiteFanOut<'a> {
         Ok(gathered)
     }
 
-    /// Runs the work of all sites concurrently, until it is done or the read fails. Also returns the
-    /// remotes that the read goes on without.
+    /// Runs the work of all sites concurrently, until it is done or the read fails. Also returns
+    /// the remotes that the read goes on without.
     pub(crate) async fn join<L, R>(
         &self,
         local: impl Future<Output = Result<L, CoordinatorError>>,
@@ -202,7 +204,7 @@ impl<'a> SiteFanOut<'a> {
         &self,
         asked: &AskedSite<'_>,
         what: &str,
-        request: impl AsyncFnOnce(&dyn RemoteSite, &RemoteCall) -> Result<RemoteReply<T>, RemoteError>,
+        request: impl AsyncFnOnce(&dyn RemoteSite, &RemoteCall) -> Outcome<T>,
     ) -> Result<T, CoordinatorError> {
         let (remote, begun) = (asked.remote, time::now());
         // A response that grows too large must not make the work of other sites fail. So it has an

@@ -16,7 +16,6 @@ use crate::extended::{Edges, ExtendedCall, WindowOutput};
 use crate::fold::Fold;
 use crate::matrix::{Grid, RawRow, Row, is_histogram};
 use crate::operator::AggregateOp;
-use crate::plan::QueryParams;
 use crate::window::{RangeCall, RangeFunction};
 use m3_metric::murmur3::murmur3_32;
 use m3_metric::wire::{Reader, Wire, WireError, numbers, record};
@@ -184,18 +183,6 @@ impl Wire for RawRow {
     }
 }
 
-record!(QueryParams {
-    start_ms,
-    end_ms,
-    step_ms,
-    instant,
-    lookback_ms,
-    samples_max,
-    default_step_ms,
-    closed_windows,
-    delays_names,
-    uses_starts
-});
 record!(Selection { matchers, start_ms, end_ms, open_end });
 record!(Work { series, aggregation, strip });
 record!(Aggregation { op, k, grouping, pos });
