@@ -396,8 +396,8 @@ fn any_histogram(random: &mut Random) -> Histogram {
     let (positive, negative) = (side(-100), side(3));
     let is_custom = random.below(4) == 0;
     let hints = [ResetHint::Unknown, ResetHint::Reset, ResetHint::NoReset, ResetHint::Gauge];
-    Histogram {
-        schema: if is_custom { SCHEMA_CUSTOM } else { random.below(12_i8) - 4 },
+    let exponential = Histogram {
+        schema: random.below(12_i8) - 4,
         reset_hint: random.of(&hints),
         zero_threshold: random.of(&[0.0, 2.0_f64.powi(-128), 1e-9, 1024.0]),
         zero_count: f64::from(random.below(9)),
@@ -405,7 +405,21 @@ fn any_histogram(random: &mut Random) -> Histogram {
         sum: f64::from_bits(random.next() >> 2),
         positive,
         negative,
-        bounds: if is_custom { vec![-1.5, 0.001, 0.1, 33.333, 1e9] } else { Vec::new() },
+        bounds: Vec::new(),
+    };
+    if !is_custom {
+        return exponential;
+    }
+    // Only these buckets are valid with custom bounds, and the node rejects others.
+    let counts = exponential.positive.iter().map(|(_, count)| *count);
+    Histogram {
+        schema: SCHEMA_CUSTOM,
+        zero_threshold: 0.0,
+        zero_count: 0.0,
+        positive: [0, 1, 3, 5].into_iter().zip(counts).collect(),
+        negative: Vec::new(),
+        bounds: vec![-1.5, 0.001, 0.1, 33.333, 1e9],
+        ..exponential
     }
 }
 
