@@ -88,7 +88,8 @@ impl RemoteReader {
     ) -> Result<RemoteReply<Vec<Vec<Series>>>, RemoteError> {
         let query = |query: &SeriesQuery| Query {
             start_ms: query.start_ms.clamp(TIME_MS_MIN, TIME_MS_MAX),
-            end_ms: query.end_ms.clamp(TIME_MS_MIN, TIME_MS_MAX),
+            // M3 excludes the end. The coordinator drops what others send beyond it.
+            end_ms: query.end_ms.saturating_add(1).clamp(TIME_MS_MIN, TIME_MS_MAX),
             matchers: query.matchers.clone(),
         };
         let queries: Vec<Query> = queries.iter().map(query).collect();

@@ -307,6 +307,12 @@ fn partial_results_are_checked_like_samples() {
     fails(503, "closed before the end");
     mock.set_bytes(whole(FRAGMENTS, "Content-Encoding: gzip\r\n", &gzip(&vec![1; 32 << 20])));
     fails(422, "maxMemoryBytes");
+    // No partials, and two million empty warnings.
+    let mut dense = vec![1, 1, 0, 0];
+    write_varint(&mut dense, 2 << 20);
+    dense.resize(dense.len() + (2 << 20), 0);
+    mock.set_bytes(whole(FRAGMENTS, "", &dense));
+    fails(422, "maxMemoryBytes");
     mock.set_endless(endless_head(FRAGMENTS), vec![1; 4096], Duration::ZERO);
     fails(422, "more than 1073741824 bytes");
 }
@@ -348,6 +354,8 @@ fn a_server_with_only_m3s_remote_read_serves_queries_and_searches() {
         let left_ms: u64 = headers["m3-timeout"].strip_suffix("ms").unwrap().parse().unwrap();
         assert!((100_000..=200_000).contains(&left_ms), "{left_ms} ms");
     }
+    let read = decode_request(&requests[2].body, 1000).unwrap();
+    assert!(read.queries[0].end_ms > AT_MS, "M3 excludes the end of a range");
     assert_value(query(&mut client, &[]), "7");
     assert_eq!(mock.take_requests().len(), 1, "the endpoint is remembered");
     let mut found = |path: &str| client.get(path).expect(200).json()["data"].take();
