@@ -39,20 +39,27 @@ is left out with a warning; any other mistake is an error. See [data centers](da
 | Key | Of | Description |
 |---|---|---|
 | `name` | both | The name in errors, metrics and the status. The default is the URL. |
-| `url` | both | A remote's base URL, or a target's remote write endpoint. Redirects are not followed. |
-| `remoteListenAddresses` | remote | More addresses, as `HOST:PORT` or URLs. The next one is tried if one fails. |
-| `remoteReadUrl` | remote | For a remote read endpoint that is not `/api/v1/read` or `/api/v1/prom/remote/read`. |
+| `url` | both | A remote's base URL, or a target's remote write endpoint. Redirects are not \
+followed. |
+| `remoteListenAddresses` | remote | More addresses, as `HOST:PORT` or URLs. The next one is \
+tried if one fails. |
+| `remoteReadUrl` | remote | For a remote read endpoint that is not `/api/v1/read` or \
+`/api/v1/prom/remote/read`. |
 | `errorBehavior` | remote | `fail` or `warn`. The default is `coordinator.rpc.errorBehavior`. |
-| `owns` | remote | One label with the values that the remote is responsible for, as in `{dc: [eu]}`. |
-| `timeout` | remote | The longest time for a request. The default is the time that the query has left. |
+| `owns` | remote | One label with the values that the remote is responsible for, as in `{dc: \
+[eu]}`. |
+| `timeout` | remote | The longest time for a request. The default is the time that the query has \
+left. |
 | `selector` | target | Only series that match are forwarded, as in `'{job=\"api\"}'`. |
 | `method` | target | The HTTP method; the default is `POST`. |
 | `noRetry` | target | With `true`, the samples of a failed request are dropped. |
-| `shadow` | target | Forwards a fixed share of the series: `percent` from 0 to 1, `hash` `xxhash` or `murmur3`. |
+| `shadow` | target | Forwards a fixed share of the series: `percent` from 0 to 1, `hash` \
+`xxhash` or `murmur3`. |
 | `headers` | both | Headers of every request. |
 | `basicAuth` | both | `username`, and `password` or `passwordFile`. |
 | `bearerToken`, `bearerTokenFile` | both | A token, or the file that has it. |
-| `tls` | both | `caFile` (the default is the system's list), `certFile`, `keyFile`, `serverName`, `insecureSkipVerify`. |
+| `tls` | both | `caFile` (the default is the system's list), `certFile`, `keyFile`, \
+`serverName`, `insecureSkipVerify`. |
 
 The files are read again every ten seconds while they are in use. `m3ring config` shows `<secret>`
 for passwords, tokens and the values of headers, and URLs without their login and query.
