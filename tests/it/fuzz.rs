@@ -1,7 +1,7 @@
 //! Runs every fuzz target on its corpus and on mutations of it.
 //!
 //! `SEED` determines the mutations (it is printed), `M3RING_FUZZ_MUTATIONS` their number per
-//! target.
+//! target. `M3RING_FUZZ_TARGET` limits them to one target.
 
 mod mutator;
 
@@ -87,7 +87,9 @@ fn campaign() -> (u64, usize) {
 
 fn run_mutations() {
     let (seed, count) = campaign();
-    for target in TARGETS {
+    let only = std::env::var("M3RING_FUZZ_TARGET").ok();
+    for target in TARGETS.iter().filter(|target| only.as_ref().is_none_or(|only| only == target.0))
+    {
         let seeds: Vec<Vec<u8>> = corpus(target.0).into_values().collect();
         let mut mutator = Mutator::new(seed);
         for at in 0..count {
