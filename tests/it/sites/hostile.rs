@@ -5,7 +5,9 @@ use super::{Site, merged, remote, with_remotes};
 use crate::access::peers::certify;
 use crate::access::{section, user, write_file};
 use crate::backup::mock::Request;
-use crate::harness::{Client, Node, Response, TempDir, assert_contains, gzip, now_ms, wait_until};
+use crate::harness::{
+    Client, Node, Response, TempDir, assert_contains, gzip, now_ms, wait_until, write_body,
+};
 use crate::prometheus::free_addr;
 use m3_formats::proto::{put_bytes, put_varint};
 use m3_formats::remote_read::{decode_request, encode_response, streamed};
@@ -241,8 +243,18 @@ fn a_slow_remote_times_out_and_sees_the_cancellation() {
     mock.set_endless(endless_head(kind), vec![0; 50_000], Duration::ZERO);
     times_out();
 
-    let patient = site_of(&mock, &json!({}));
+    // After a timeout the next address is tried first.
+    let spare = Mock::start();
+    spare.set_bytes(whole(kind, "", &stream()));
     mock.set(silent);
+    let two = site_of(&mock, &json!({ "remoteListenAddresses": [spare.addr.to_string()] }));
+    query(&mut two.client(), &[("M3-Timeout", "200ms")]).expect(503);
+    wait_until("the second address responds", || {
+        query(&mut two.client(), &[("M3-Timeout", "2s")]).status == 200
+    });
+    mock.wait_until_closed();
+
+    let patient = site_of(&mock, &json!({}));
     mock.take_requests();
     let mut client = TcpStream::connect(patient.addr).unwrap();
     client.write_all(b"GET /api/v1/query?query=m&timeout=600 HTTP/1.1\r\nHost: a\r\n\r\n").unwrap();
@@ -406,39 +418,51 @@ fn the_listener_for_sites_only_reads_the_own_site() {
 }
 
 #[test]
-fn a_remote_with_tls_and_users_needs_its_ca_and_a_token() {
-    let dir = Arc::new(TempDir::new("sites"));
-    certify(&dir);
-    let reader = user("reader", "rights: [read]");
-    let tls = "tls_server_config: {cert_file: cert.pem, key_file: key.pem}\n";
+fn a_remote_applies_its_tls_and_the_rights_of_its_user() {
+    let (dir, other) = (Arc::new(TempDir::new("sites")), Arc::new(TempDir::new("sites")));
+    let [ca, other_ca] = [&dir, &other].map(|dir| {
+        certify(dir);
+        dir.path().join("cert.pem")
+    });
+    let of = |tenant| [("__name__", "m"), ("dc", "eu"), ("tenant", tenant)];
+    let body = write_body(&[(&of("a"), &[(AT_MS, 1.0)]), (&of("b"), &[(AT_MS, 2.0)])]);
+    Node::start_in(&dir, &["--cores", "0"]).client().remote_write(&body).expect(200);
+    let reader = user("reader", "rights: [read], labels: {tenant: a}");
+    let tls = "tls_server_config: {cert_file: cert.pem, key_file: key.pem, \
+               client_ca_file: cert.pem, client_auth_type: RequireAndVerifyClientCert}\n";
     write_file(&dir, &format!("{tls}{}", section(&[&reader])));
     let (addr, path) = (free_addr(), |name: &str| dir.path().join(name));
     std::fs::write(path("eu.yml"), format!("rpc: {{listenAddress: '{addr}'}}")).unwrap();
-    let _eu =
-        Node::start_in(&dir, &["--cores", "0", "-f", "eu.yml", "--web.config.file", "web.yml"]);
-    let token = reader.proof.trim_start_matches("Bearer ");
-    std::fs::write(path("token"), token).unwrap();
-    let other = TempDir::new("sites");
-    certify(&other);
-    let (ca, other_ca) = (path("cert.pem"), other.path().join("cert.pem"));
+    let args = ["--cores", "0", "-f", "eu.yml", "--web.config.file", "web.yml"];
+    let _eu = Node::start_in(&dir, &args);
     let entry = |name: &str, more: Json| {
-        let base =
-            json!({ "name": name, "url": format!("https://{addr}"), "errorBehavior": "warn" });
+        let base = json!({
+            "name": name,
+            "url": format!("https://{addr}"),
+            "errorBehavior": "warn",
+            "bearerToken": reader.proof.trim_start_matches("Bearer "),
+            "tls": { "caFile": ca, "certFile": ca, "keyFile": path("key.pem") },
+        });
         merged(base, &more)
     };
-    let site = Site::started(&with_remotes(&[
-        entry("good", json!({ "tls": { "caFile": ca }, "bearerTokenFile": path("token") })),
-        entry("any", json!({ "tls": { "insecureSkipVerify": true }, "bearerToken": token })),
-        entry("unknown", json!({ "tls": { "caFile": other_ca }, "bearerToken": token })),
-        entry("nobody", json!({ "tls": { "caFile": ca } })),
+    let mut site = Site::started(&with_remotes(&[
+        entry("named", json!({ "tls": { "serverName": "localhost" } })),
+        entry("any", json!({ "tls": { "caFile": null, "insecureSkipVerify": true } })),
+        entry("unknown", json!({ "tls": { "caFile": other_ca } })),
+        entry("anonymous", json!({ "tls": { "certFile": null, "keyFile": null } })),
+        entry("nobody", json!({ "bearerToken": null })),
     ]));
-    let response = query(&mut site.client(), &[]).expect(200);
-    let failed = "remote_store_unknown_fetch_data_error,remote_store_nobody_fetch_data_error";
-    assert_eq!(response.header("m3-results-limited"), Some(failed));
+    let response = query(&mut site.client(), &[]);
+    let failed = ["unknown", "anonymous", "nobody"];
+    let failed = failed.map(|name| format!("remote_store_{name}_fetch_data_error")).join(",");
+    assert_eq!(response.header("m3-results-limited"), Some(&*failed), "{}", response.text());
     assert_contains(&response.text(), &["unknown: the TLS handshake", "nobody: status 401"]);
+    assert_value(response, "1");
+    site.start(&with_remotes(&[entry("eu", json!({ "owns": { "dc": ["eu"] } }))]));
+    assert_value(query(&mut site.client(), &[]), "1");
 
-    let missing = with_remotes(&[entry("eu", json!({ "bearerTokenFile": "missing" }))]);
-    std::fs::write(other.path().join("site.yml"), missing.to_string()).unwrap();
-    let failed = Node::try_start_in(&Arc::new(other), &["--cores", "0", "-f", "site.yml"]);
+    let missing = entry("eu", json!({ "bearerToken": null, "bearerTokenFile": "missing" }));
+    std::fs::write(other.path().join("site.yml"), with_remotes(&[missing]).to_string()).unwrap();
+    let failed = Node::try_start_in(&other, &["--cores", "0", "-f", "site.yml"]);
     assert_contains(&failed.err().unwrap().stderr, &["remote eu: cannot read missing"]);
 }
