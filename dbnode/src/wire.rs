@@ -163,9 +163,7 @@ impl Wire for SeriesRead {
     fn write(&self, out: &mut Vec<u8>) {
         series::write(&self.series, out);
         self.warnings.write(out);
-        if self.details.is_some() {
-            self.details.write(out);
-        }
+        self.details.write(out);
     }
 
     fn read(from: &mut Reader<'_>) -> Result<Self, WireError> {

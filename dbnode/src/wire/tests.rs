@@ -398,9 +398,10 @@ fn older_messages_may_be_shorter() {
     let mut random = Random::new("older_messages_may_be_shorter");
     let found = Ok(SeriesRead { series: vec![series(&mut random)], ..SeriesRead::default() });
     let bytes = bytes_of(|out| ReadSeries::write_result(&found, out));
-    let read = read_series(&mut random)
-        .read_result(&mut Reader::new(&bytes[..bytes.len() - 1], MEMORY_MAX));
-    assert_eq!(read, Ok(found));
+    for added in [1, 2] {
+        let mut from = Reader::new(&bytes[..bytes.len() - added], MEMORY_MAX);
+        assert_eq!(read_series(&mut random).read_result(&mut from), Ok(found.clone()));
+    }
     let bytes = bytes_of(|out| StoreSamples::write_result(&Default::default(), out));
     let request = store::tests::request(&mut random);
     let read = request.read_result(&mut Reader::new(&bytes[..bytes.len() - 1], MEMORY_MAX));
@@ -494,9 +495,10 @@ fn every_truncated_message_is_rejected() {
         assert!(again(&request[..cut], &result, MEMORY_MAX).is_err(), "{name}");
         let cut = random.below(result.len());
         if let Ok((_, written)) = again(&request, &result[..cut], MEMORY_MAX) {
-            // Without exactly its trailing field it is the whole response of an earlier release.
+            // Without exactly its trailing fields it is the whole response of an earlier release.
             assert!(name.ends_with("::StoreSamples") || name.ends_with("::ReadSeries"), "{name}");
-            assert_eq!(written, [&result[..cut], &[0]].concat(), "{name}");
+            let added = written.strip_prefix(&result[..cut]).unwrap();
+            assert!(added == [0] || added == [0, 0] && name.ends_with("::ReadSeries"), "{name}");
         }
     }
 }
@@ -571,7 +573,7 @@ fn messages_never_change() {
         messages.map(|message| hex(&message)),
         [
             "0301160203031210f3ffffff1f2d020000d03f2d020000e03f0202090402009a01080a060a016112016200",
-            "0101080a060a016112016203b0ea01000000000000f03f0602983a48f47f20a00019a08d06000400000000000000000000000000000000000003010203000000",
+            "0101080a060a016112016203b0ea01000000000000f03f0602983a48f47f20a00019a08d0600040000000000000000000000000000000000000301020300000000",
             "180a01031207010102016101621a01012202d8042a03010163",
             "0e0178",
         ]
