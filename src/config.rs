@@ -470,7 +470,9 @@ impl Config {
 }
 
 fn list_keys(introduction: &str, keys: &[String]) -> Option<String> {
-    (!keys.is_empty()).then(|| format!("{introduction}: {}", keys.join(", ")))
+    // An unknown key can have any character, and a line break would end the comment of a dump.
+    let listed = keys.join(", ").replace(|c: char| c.is_control() || c.is_whitespace(), " ");
+    (!keys.is_empty()).then(|| format!("{introduction}: {listed}"))
 }
 
 #[cfg(test)]
