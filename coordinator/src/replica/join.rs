@@ -161,7 +161,8 @@ impl Replica {
         let has_left =
             |(one, from): &&(&Move, Vec<_>)| one.is_replacement && from.contains(&&one.source);
         let leaving = plan.iter().filter(has_left).map(|(one, _)| &one.source).collect();
-        self.take_over_windows(leaving).await?;
+        let sources = plan.iter().flat_map(|(_, from)| from).copied().collect();
+        self.take_over_windows(leaving, sources).await?;
         if !self.cluster.corrupt_files().await?.is_empty() {
             return Err(ReplicaError::Corrupt { node: Arc::clone(&self.cluster.me.id) });
         }

@@ -1,6 +1,6 @@
 //! The time spans in the dirty-window file, which are recomputed after a crash.
 //!
-//! Spans are aligned to [`GRID_NS`], so that one write of the file covers many late samples. If
+//! Spans are aligned to a grid, so that one write of the file covers many late samples. If
 //! there are too many, the closest ones are joined.
 
 use std::collections::BTreeMap;

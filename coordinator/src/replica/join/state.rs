@@ -66,10 +66,12 @@ impl Replica {
     }
 
     /// Learns how far windows are computed and forwarded, and takes over the late ones of the
-    /// `leaving` nodes. These may be the only nodes that know either.
+    /// `leaving` nodes. These may be the only nodes that know either. Samples that wait to be
+    /// forwarded are taken over from all `sources`, since a target's outage may outlast them.
     pub(super) async fn take_over_windows(
         &self,
         leaving: BTreeSet<&Arc<str>>,
+        mut sources: BTreeSet<&Arc<str>>,
     ) -> Result<(), ReplicaError> {
         let resolutions = self.node.catalog().downsampling.resolutions();
         for resolution in &resolutions {
@@ -79,13 +81,18 @@ impl Replica {
             }
         }
         self.forwarder.poll_all().await;
-        let has_windows = !resolutions.is_empty() || !self.forwarder.targets().is_empty();
-        for node in leaving.into_iter().filter(|_| has_windows) {
+        if self.forwarder.targets().is_empty() {
+            sources.retain(|node| !resolutions.is_empty() && leaving.contains(*node));
+        }
+        for node in sources {
             let late =
                 self.cluster.call(node, GetLateWindows {}, time::now().plus(RESPONDS_WITHIN));
             for record in late.await.map_err(CoordinatorError::from)?.records {
                 let malformed = RpcError::from(WireError::Malformed("late windows"));
-                let record = DirtyRecord::decode(&record).ok_or(malformed)?;
+                let mut record = DirtyRecord::decode(&record).ok_or(malformed)?;
+                if !leaving.contains(node) {
+                    record = DirtyRecord { unsent: record.unsent, ..DirtyRecord::default() };
+                }
                 if !self.node.windows.import_late(&record).await {
                     return Err(ReplicaError::storage("the late-windows file cannot be saved"));
                 }
