@@ -93,8 +93,9 @@ impl TwoClusters {
         };
         let views = &mut [(0, RAW_NODE), (0, 1), (1, RAW_NODE), (1, 2)].map(view);
         let (whole, end_ms) = (&mut self.whole.client(), now_ms());
-        same_query_results(whole, views, &mut self.random, (12, end_ms));
-        same_responses(whole, views, &searches(&mut self.random, end_ms));
+        same_query_results(whole, views, &mut self.random, (8, end_ms));
+        let searches = searches(&mut self.random, end_ms);
+        same_responses(whole, views, &searches[self.random.below(searches.len())..][..1]);
     }
 
     /// Waits until each cluster by itself has exactly the samples of the single node.

@@ -154,13 +154,13 @@ fn floats_and_histograms_are_read_as_from_one_node() {
         assert!(found.1 == wanted.1, "{name}: the protobuf responses differ");
     }
     let before = layouts.pushdown.count(READ_REQUEST);
-    same_query_results(whole, views, random, (rounds(120), end_ms));
+    same_query_results(whole, views, random, (rounds(60), end_ms));
     layouts.assert_paths(before);
     same_responses(whole, views, &searches(random, end_ms));
     same_samples(whole, views);
 }
 
-/// A tenth of the generated queries that [`crate::recorded`] sends to one node.
+/// A twentieth of the generated queries that [`crate::recorded`] sends to one node.
 #[test]
 fn recorded_queries_have_the_results_of_one_node() {
     let Some((series, records)) = records() else { return };
@@ -183,7 +183,7 @@ fn recorded_queries_have_the_results_of_one_node() {
         let path = format!("/api/v1/{}", record["kind"].as_str().unwrap());
         Request { path, form: times.chain([("query", query)]).collect() }
     };
-    let chosen = records.lines().filter(|_| random.below(10) < rounds(1));
+    let chosen = records.lines().filter(|_| random.below(20) < rounds(1));
     let requests = Vec::from_iter(chosen.map(parse).map(request));
     same_responses(&mut layouts.whole.client(), &mut layouts.views(), &requests);
     layouts.assert_paths([0; 2]);

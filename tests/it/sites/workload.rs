@@ -60,7 +60,7 @@ impl Workload {
                     }
                     (_, "requests_total") => series.points.push((ms, *count)),
                     (_, "temperature") => {
-                        let degrees = f64::from(random.below(60)) + number as f64 / 1024.0;
+                        let degrees = random.below(60_u64 << 40) as f64 / 2_f64.powi(40);
                         series.points.push((ms, degrees));
                     }
                     (_, name) => series.histograms.push((ms, histogram(name, number, *count))),
