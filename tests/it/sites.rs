@@ -3,7 +3,6 @@
 //! A [`Site`] is a standalone node whose address is known before it starts, so that sites can list
 //! each other. A [`Link`] is the network in front of one, and a [`Target`] is a remote write
 //! receiver that records what it gets. Configurations are JSON, which is also YAML.
-#![allow(dead_code, unused_imports, reason = "each test uses a part of the harness")]
 
 mod clusters;
 mod compare;

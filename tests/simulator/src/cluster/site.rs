@@ -14,13 +14,15 @@ use super::readers::{self, END_MS, Level, list};
 use super::{Event, Simulation, now_ms, seconds, until, writers};
 use crate::clients::push_sample;
 use m3_formats::remote_write::WriteRequestWriter;
+use m3_io::sim::links::NetworkFaults;
 use m3_io::sim::{HostId, World};
-use m3_io::{JoinHandle, spawn_join};
+use m3_io::{JoinHandle, spawn_join, time};
 use m3ring::settings::Settings;
 use serde_json::{Value, json};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::time::Duration;
 
 const SERIES: u32 = 12;
 const MISSING: &str = "remote_store_other_fetch_data_error";
@@ -77,7 +79,20 @@ fn repeat(sim: &Rc<Simulation>, act: impl AsyncFn(&Simulation, &Site) + 'static)
 
 async fn read(sim: &Simulation, site: &Site) {
     sim.pause(1, 300).await;
-    let _ = count(sim, site, sim.any_node()).await;
+    let node = sim.any_node();
+    if count(sim, site, node).await == Ok(true) && sim.plan.has_bad_network && sim.chance(100) {
+        // Chance alone seldom cuts a response in the middle.
+        let trouble = NetworkFaults { reset: 100, ..NetworkFaults::default() };
+        sim.log_fault(Event::Resets, trouble);
+        sim.world.set_trouble(trouble);
+        let counts = async {
+            for _ in 0..20 {
+                let _ = count(sim, site, node).await;
+            }
+        };
+        let _ = time::timeout(Duration::from_millis(300), Box::pin(counts)).await;
+        sim.world.set_trouble(NetworkFaults::default());
+    }
 }
 
 async fn write(sim: &Simulation, site: &Site) {
