@@ -11,7 +11,8 @@ use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::prelude::*;
 
-const USAGE: &str = "usage: m3-sim [--cluster | --sites] [--log] (--seed N | --seeds COUNT [--from N] [--threads T])";
+const USAGE: &str = "usage: m3-sim [--cluster | --sites] [--log] \
+                     (--seed N | --seeds COUNT [--from N] [--threads T])";
 
 #[derive(Debug, Default)]
 struct Plan {
