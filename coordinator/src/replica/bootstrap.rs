@@ -14,8 +14,11 @@ use m3_dbnode::replica::{DigestRange, Period, SampleDigest, ShardDigests};
 use m3_dbnode::storage::CorruptFile;
 use m3_metric::{NamespaceId, ShardSet};
 use m3_shard::ShardRange;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+
+/// The first protocol version of nodes that forward writes.
+const FORWARDS_VERSION_MIN: u8 = 2;
 
 impl Replica {
     /// Has all cores of the node pull from all other owners, and sync what they got.
@@ -111,6 +114,14 @@ impl Replica {
             // After the pull, whose reads may have found the corruption.
             let blocks = self.call(&core, ListBlocks {}).await?.corrupt;
             corrupt.push((core.node.id, blocks));
+        }
+        if backlog.is_everything && !self.forwarder.targets().is_empty() {
+            // Otherwise the loss of one disk after another would lose samples that a target lacks.
+            let forwards = |node: &&Arc<str>| {
+                cluster.links.peer(node).is_none_or(|peer| peer.version >= FORWARDS_VERSION_MIN)
+            };
+            let sources = owners.iter().map(|(node, _)| &node.id).filter(forwards).collect();
+            self.import_late(&BTreeSet::new(), sources).await?;
         }
         // Keeps a file if there is a shard whose other owners all have corruption in its block.
         files.retain(|file| {

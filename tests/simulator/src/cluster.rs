@@ -214,7 +214,6 @@ impl Simulation {
     fn lose_disk(&self, node: &Machine) {
         self.log_fault(Event::LostDisk, node);
         node.disks_lost.update(|count| count + 1);
-        self.site.iter().for_each(site::Site::note_disk_loss);
         node.host().lose_disk();
     }
 

@@ -84,6 +84,15 @@ impl Replica {
         if self.forwarder.targets().is_empty() {
             sources.retain(|node| !resolutions.is_empty() && leaving.contains(*node));
         }
+        self.import_late(&leaving, sources).await
+    }
+
+    /// Takes over what `sources` have yet to forward, and the late windows of those in `leaving`.
+    pub(in crate::replica) async fn import_late(
+        &self,
+        leaving: &BTreeSet<&Arc<str>>,
+        sources: BTreeSet<&Arc<str>>,
+    ) -> Result<(), ReplicaError> {
         for node in sources {
             let late =
                 self.cluster.call(node, GetLateWindows {}, time::now().plus(RESPONDS_WITHIN));

@@ -13,7 +13,6 @@ use super::machine::{Machine, name_of};
 use super::network::Cuts;
 use super::plan::Moves;
 use super::readers::{self, Level};
-use super::site::Site;
 use super::steps::{self, Step};
 use super::{Event, Simulation, moves, tier};
 use m3_io::sim::Crash;
@@ -273,7 +272,6 @@ impl Outages<'_> {
         if epoch == sim.etcd.placement().cutover_ns && !is_unseen {
             sim.log_fault(Event::DiskRollback, &victim);
             victim.host().restore_disk(snapshot);
-            sim.site.iter().for_each(Site::note_disk_loss);
             victim.disks_lost.update(|count| count + 1);
             self.harmed = Some(Rc::clone(&victim));
         }

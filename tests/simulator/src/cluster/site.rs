@@ -5,8 +5,7 @@
 //!
 //! Always holds: a query counts all acknowledged samples of the site's own series, or it says that
 //! the site is missing and has none of them. In the end the site has every sample that the cluster
-//! has acknowledged, except those older than two losses of a disk: a late sample is not forwarded
-//! if all replicas that noted it lose their disks first (decision 0045).
+//! has acknowledged.
 
 use super::ledger::{Ledger, SampleRange};
 use super::machine::{API_PORT, Machine};
@@ -20,7 +19,7 @@ use m3_io::sim::{HostId, World};
 use m3_io::{JoinHandle, spawn_join, time};
 use m3ring::settings::Settings;
 use serde_json::{Value, json};
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
@@ -32,18 +31,11 @@ pub(super) struct Site {
     node: Rc<Machine>,
     /// The ledger of the site's own series.
     ledger: RefCell<Ledger>,
-    /// When the cluster lost a disk the last but one time, and the last time.
-    losses_ms: Cell<[i64; 2]>,
 }
 
 impl Site {
     pub(super) fn new(world: &Rc<World>, host: HostId, settings: Settings) -> Self {
-        let (ledger, losses_ms) = (RefCell::new(Ledger::new(0)), Cell::new([i64::MIN; 2]));
-        Self { node: Machine::new(world, host, settings), ledger, losses_ms }
-    }
-
-    pub(super) fn note_disk_loss(&self) {
-        self.losses_ms.update(|[_, last_ms]| [last_ms, now_ms()]);
+        Self { node: Machine::new(world, host, settings), ledger: RefCell::new(Ledger::new(0)) }
     }
 }
 
@@ -164,12 +156,9 @@ pub(super) async fn check_final(sim: &Simulation, end_moves: impl Fn() -> Result
     let Some(site) = &sim.site else { return };
     let arrived = until("the samples have not been forwarded", async || {
         end_moves()?;
-        let mut found = readers::read_samples(&site.node, Level::One, None).await?;
-        let range =
-            SampleRange { series: 0..=u32::MAX, times_ms: site.losses_ms.get()[0]..=END_MS };
-        found.retain(|key, _| range.contains(*key));
+        let found = readers::read_samples(&site.node, Level::One, None).await?;
         let ledger = sim.ledger.borrow();
-        ledger.validate(ledger.now(), &range, &found)?;
+        ledger.validate(ledger.now(), &SampleRange::all_of(0..=u32::MAX), &found)?;
         Ok(found.len())
     });
     sim.count(Event::SampleForwarded, arrived.await as u64);
