@@ -56,6 +56,7 @@ pub struct TargetStatus {
     pub lag_seconds: Option<f64>,
     pub samples: u64,
     pub rejected_samples: u64,
+    pub last_rejection_at: Option<f64>,
     pub requests: u64,
     pub retries: u64,
     pub sent_bytes: u64,
@@ -152,6 +153,7 @@ impl From<&TargetStats> for TargetStatus {
             lag_seconds: None,
             samples: stats.samples,
             rejected_samples: stats.rejected_samples,
+            last_rejection_at: stats.last_rejection_ns.map(seconds),
             requests: stats.requests,
             retries: stats.retries,
             sent_bytes: stats.sent_bytes,
@@ -213,6 +215,7 @@ impl Sites {
         target.forwarded_until = later(target.forwarded_until, other.forwarded_until);
         target.samples += other.samples;
         target.rejected_samples += other.rejected_samples;
+        target.last_rejection_at = later(target.last_rejection_at, other.last_rejection_at);
         target.requests += other.requests;
         target.retries += other.retries;
         target.sent_bytes += other.sent_bytes;
@@ -231,6 +234,10 @@ impl Sites {
             target.lag_seconds = target.lag_s(now_ns);
             let name = &target.name;
             self.problems.extend(target.health.evaluate("target", name, now_s));
+            if target.last_rejection_at.is_some_and(|at| now_s - at <= FAILURE_AGE_S_MAX) {
+                let error = target.health.last_error.as_deref().unwrap_or_default();
+                self.problems.push(format!("samples for the target {name} were skipped: {error}"));
+            }
             if let Some(lag_s) = target.lag_seconds.filter(|lag_s| *lag_s > lag_s_max) {
                 self.problems.push(format!("forwarding to {name} is {lag_s:.0} s behind"));
             }

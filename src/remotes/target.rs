@@ -41,7 +41,12 @@ impl HttpTarget {
         }
         let seconds = response.head.headers.get("retry-after").and_then(|text| text.parse().ok());
         let text = error_message(&mut response).await;
-        Err(SendError::Status { status, text, retry_after: seconds.map(Duration::from_secs) })
+        let error =
+            SendError::Status { status, text, retry_after: seconds.map(Duration::from_secs) };
+        Err(match status {
+            404 | 405 => SendError::NoRemoteWrite(error.to_string()),
+            _ => error,
+        })
     }
 }
 

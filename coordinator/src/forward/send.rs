@@ -9,6 +9,8 @@ use super::target::{Backoff, ForwardTarget, SendError, TargetSettings, TargetSta
 use m3_dbnode::error::FetchError;
 use m3_io::time::{self, Monotonic};
 use m3_io::{Either, Gate, Semaphore, race, spawn_join};
+use m3_metric::Labels;
+use m3_metric::labels::METRIC_NAME;
 use std::cell::{Cell, RefCell};
 use std::pin::Pin;
 use std::rc::Rc;
@@ -30,11 +32,9 @@ const WARN_EVERY: Duration = Duration::from_secs(60);
 
 impl SendError {
     /// Whether the target objects to samples. Any other status is its own trouble or a mistake in
-    /// the configuration, as is the 400 with which a TLS port responds to plain HTTP.
-    fn is_rejection(&self) -> bool {
-        let Self::Status { status, text, .. } = self else { return false };
-        let is_tls_port = text.contains("HTTP request") && text.contains("HTTPS");
-        matches!(status, 400 | 409 | 413 | 422) && !is_tls_port
+    /// the configuration.
+    const fn is_rejection(&self) -> bool {
+        matches!(self, Self::Status { status: 400 | 409 | 413 | 422, .. })
     }
 }
 
@@ -142,6 +142,7 @@ impl Sender {
                 let halves = may_split.then(|| (self.encoding.split)(&request.body)).flatten();
                 let Some((halves, share_a_series)) = halves else {
                     self.stats.borrow_mut().rejected_samples += request.samples;
+                    self.stats.borrow_mut().last_rejection_ns = Some(time::wall_ns());
                     self.warn(
                         &error,
                         "a forwarding target has not accepted samples: skipping them",
@@ -174,6 +175,22 @@ impl Sender {
         used < SPLIT_FOR / 2
     }
 
+    /// Tells a rejection of samples from a wrong URL, where any request gets a 400: an endpoint of
+    /// remote write accepts a series without samples.
+    async fn check_endpoint(&self, error: SendError) -> SendError {
+        if self.settings.no_retry || !error.is_rejection() {
+            return error;
+        }
+        let labels = Labels::from_pairs([(METRIC_NAME, "up")]).expect("this is a valid label");
+        let mut message = Vec::new();
+        (self.encoding.append_floats)(&mut message, labels.as_bytes(), &[], &[]);
+        match self.client.send(&(self.encoding.compress)(&message)).await {
+            Ok(()) => error,
+            Err(also) if also.is_rejection() => SendError::NoRemoteWrite(also.to_string()),
+            Err(other) => other,
+        }
+    }
+
     /// Sends a request until it is accepted or rejected, or has failed for too long.
     async fn send(&self, request: &Request, is_half: bool) -> Result<(), SendError> {
         let _slot = self.slots.acquire(1).await;
@@ -193,6 +210,7 @@ impl Sender {
                 stats.last_success_ns = Some(time::wall_ns());
                 return Ok(());
             };
+            let error = if is_half { error } else { self.check_endpoint(error).await };
             let is_final = self.settings.no_retry || error.is_rejection();
             if is_final || time::now().since(first_at) >= RETRY_FOR {
                 return Err(error);

@@ -20,6 +20,9 @@ pub enum SendError {
     /// Its status is not 2xx. `text` is the beginning of its body.
     #[error("the target responded with status {status}: {text}")]
     Status { status: u16, text: String, retry_after: Option<Duration> },
+    /// The URL is not that of remote write, as this response shows.
+    #[error("{0}; check that its url is that of remote write, as in http://HOST:7201/api/v1/write")]
+    NoRemoteWrite(String),
     /// There is no response: the connection failed, or the time is up.
     #[error("{0}")]
     NoResponse(String),
@@ -93,6 +96,7 @@ pub struct TargetStats {
     pub samples: u64,
     /// Samples that were skipped, because the target rejected them.
     pub rejected_samples: u64,
+    pub last_rejection_ns: Option<i64>,
     pub requests: u64,
     /// Requests that failed and were sent again.
     pub retries: u64,

@@ -212,8 +212,32 @@ fn only_the_rejected_samples_of_a_request_are_skipped() {
     let counts = |at| ["samples", "rejectedSamples", "retries"].map(|key| number(&site, at, key));
     assert_eq!(counts(0), [206.0, 3.0, 0.0]);
     assert!(site.status()["targets"][0]["lastError"].as_str().unwrap().contains("400: bad"));
+    assert!(site.status()["problems"].to_string().contains("target strict were skipped"));
     wait_for_all(&site, 1);
     assert_eq!(counts(1), [0.0, 209.0, 0.0]);
+}
+
+#[test]
+fn a_wrong_path_loses_nothing_and_a_right_one_skips_what_the_target_rejects() {
+    let receiver = Site::started(&json!({ "limits": { "labelsPerSeriesMax": 2 } }));
+    let config = |path| json!({ "name": "t", "url": format!("http://{}{path}", receiver.addr) });
+    let (mut site, _) = site_with(&[config("/api/v1/write")]);
+    let mut written = Vec::new();
+    for path in ["/api/v1/prom/remote/read", "/write", "/"] {
+        site.start(&with_targets(&[config(path)]));
+        written.push(write_one(&site, "m", now_ms()));
+        let error = || site.status()["targets"][0]["lastError"].to_string();
+        wait_until("the URL is blamed", || error().contains("check that its url"));
+        assert_eq!(number(&site, 0, "rejectedSamples"), 0.0);
+    }
+    site.start(&with_targets(&[config("/api/v1/write")]));
+    let mut wide = WriteRequestWriter::default();
+    wide.push(&[("__name__", "m"), ("a", "1"), ("b", "2")], &[(now_ms(), 1.0)]);
+    site.client().remote_write(&wide.body()).expect(200);
+    wait_for_all(&site, 0);
+    assert_eq!(number(&site, 0, "rejectedSamples"), 1.0);
+    let count = receiver.client().value("count_over_time(m[1h])", now_ms());
+    assert_eq!(count, written.len().to_string());
 }
 
 #[test]

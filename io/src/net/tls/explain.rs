@@ -1,7 +1,7 @@
 //! Errors of the TLS library with their cause and remedy. The library names most of them by an
 //! identifier only.
 
-use rustls::{CertificateError, Error};
+use rustls::{CertificateError, Error, InvalidMessage};
 
 use super::TlsError;
 
@@ -33,6 +33,9 @@ fn cause(error: &Error) -> Option<String> {
         Error::InvalidCertificate(error) => error,
         Error::NoCertificatesPresented => {
             return Some(format!("it has none, or its key is not among {KEY_TYPES}"));
+        }
+        Error::InvalidMessage(InvalidMessage::InvalidContentType) => {
+            return Some("the other side does not use TLS on this port".to_owned());
         }
         _ => return None,
     };
