@@ -23,6 +23,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("io", &[]),
     ("index", &["metric"]),
     ("query", &["metric"]),
+    ("graphite", &["metric"]),
     ("coordinator/formats", &["metric"]),
     ("http", &["metric", "io", "formats"]),
     ("shard", &["metric", "io", "index"]),

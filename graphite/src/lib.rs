@@ -1,0 +1,3 @@
+//! Graphite's query language: targets, path globs, the functions, and the formats of responses.
+//!
+//! Always holds: no I/O, no clock, no runtime, and no other crate of ours but `metric`.
