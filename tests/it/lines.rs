@@ -15,7 +15,7 @@ pub fn listener_addr(node: &Node, name: &str) -> SocketAddr {
 }
 
 /// Sends bytes as `nc` does, and waits until the node has read them.
-fn send(to: SocketAddr, bytes: &[u8]) {
+pub fn send(to: SocketAddr, bytes: &[u8]) {
     let mut stream = TcpStream::connect(to).unwrap();
     stream.write_all(bytes).unwrap();
     stream.shutdown(std::net::Shutdown::Write).unwrap();

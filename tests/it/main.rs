@@ -35,6 +35,7 @@ mod extreme_values;
 mod federate;
 mod full_disk;
 mod fuzz;
+mod graphite;
 mod harness;
 mod hidden_data;
 #[path = "../../query/tests/it/histogram.rs"]
