@@ -9,7 +9,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 /// A server that sends nothing for this long has failed.
-const SILENCE_MAX: Duration = Duration::from_secs(120);
+const SILENCE_MAX: Duration = Duration::from_secs(600);
 const RESPONSE_BYTES_MAX: usize = 1 << 30;
 const HEADERS_MAX: usize = 64;
 

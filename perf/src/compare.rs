@@ -19,7 +19,7 @@ use std::sync::atomic::AtomicI64;
 use std::time::{Duration, Instant};
 
 /// Turns of each server for each query.
-const TURNS: usize = 5;
+pub(crate) const TURNS: usize = 5;
 /// A turn repeats a query until the server has used this much CPU: CPU clocks are not exact.
 const TURN_CPU_S: f64 = 0.03;
 /// Most requests of a turn.
@@ -105,10 +105,10 @@ fn queries_of(section: &str) -> &'static [Query] {
     }
 }
 
-/// One of the two compared servers.
-struct Side {
-    connection: Connection,
-    target: Target,
+/// One of the compared servers.
+pub(crate) struct Side {
+    pub(crate) connection: Connection,
+    pub(crate) target: Target,
     pid: u32,
     /// Kills the server when dropped, if it was started here.
     _server: Option<Server>,
@@ -116,7 +116,7 @@ struct Side {
 
 impl Side {
     /// Starts and loads the server of `options`, or connects to the one that runs.
-    fn begin(options: &Options, bodies: &Bodies) -> Result<Self, String> {
+    pub(crate) fn begin(options: &Options, bodies: &Bodies) -> Result<Self, String> {
         let target = Target::parse(&options.url)?;
         let (mut server, mut pid) = (None, options.pid.unwrap_or_default());
         if !options.command.is_empty() {
@@ -144,7 +144,7 @@ impl Side {
 
     /// Waits for flushes and compactions after the load, which would count as work of the first
     /// queries.
-    fn wait_until_quiet(&self) -> Result<(), String> {
+    pub(crate) fn wait_until_quiet(&self) -> Result<(), String> {
         let begun = Instant::now();
         let (mut busy, mut used_s) = (begun, process::exact_cpu_s(self.pid)?);
         // Only a server that was loaded for long has much left to do.
@@ -173,7 +173,7 @@ impl Side {
     }
 
     /// CPU milliseconds of one request, from many.
-    fn turn(&mut self, request: &str) -> Result<f64, String> {
+    pub(crate) fn turn(&mut self, request: &str) -> Result<f64, String> {
         let begun = process::exact_cpu_s(self.pid)?;
         let mut requests = 0;
         loop {
@@ -200,8 +200,7 @@ pub(crate) fn run(options: &Options, bodies: &Bodies) -> Result<Record, String> 
     second.wait_until_quiet()?;
     let mut record = Record::default();
     load::begin_record(&mut record, options, bodies);
-    let mut by_query = Record::default();
-    let mut logs = Vec::new();
+    let mut figures = Vec::new();
     for query in queries_of(&options.section) {
         let path = path(&options.query_path, query, bodies.end_ms / 1000);
         let requests = [first.target.get(&path), second.target.get(&path)];
@@ -213,17 +212,30 @@ pub(crate) fn run(options: &Options, bodies: &Bodies) -> Result<Record, String> 
             times[0].push(first.turn(a)?);
             times[1].push(second.turn(b)?);
         }
-        times.iter_mut().for_each(|turns| turns.sort_by(f64::total_cmp));
-        let [Some(ms), Some(other_ms)] = times.map(|turns| median(&turns)) else { continue };
+        figures.push(Figures { query: query.0, turns_ms: times, is_equal });
+    }
+    record_figures(&mut record, &other.name, figures);
+    Ok(record)
+}
+
+/// What one query took on two servers.
+pub(crate) struct Figures {
+    pub(crate) query: &'static str,
+    pub(crate) turns_ms: [Vec<f64>; 2],
+    pub(crate) is_equal: bool,
+}
+
+/// Adds the medians of each query, and the geometric mean of their ratios.
+pub(crate) fn record_figures(record: &mut Record, other: &str, figures: Vec<Figures>) {
+    let (mut by_query, mut logs) = (Record::default(), Vec::new());
+    for Figures { query, mut turns_ms, is_equal } in figures {
+        turns_ms.iter_mut().for_each(|turns| turns.sort_by(f64::total_cmp));
+        let [Some(ms), Some(other_ms)] = turns_ms.map(|turns| median(&turns)) else { continue };
         logs.push((ms / other_ms).ln());
-        by_query.raw(query.0, &format!("[{ms:.3},{other_ms:.3},{:.3},{is_equal}]", ms / other_ms));
+        by_query.raw(query, &format!("[{ms:.3},{other_ms:.3},{:.3},{is_equal}]", ms / other_ms));
     }
     let mean = (logs.iter().sum::<f64>() / logs.len() as f64).exp();
-    record
-        .text("other", &other.name)
-        .number("cpu_of_other", mean, 3)
-        .raw("cpu_ms", &by_query.line());
-    Ok(record)
+    record.text("other", other).number("cpu_of_other", mean, 3).raw("cpu_ms", &by_query.line());
 }
 
 fn path(prefix: &str, (_, query, range_s, step_s): &Query, end_s: i64) -> String {
@@ -260,7 +272,7 @@ fn have_equal_results(
 }
 
 /// The labels of each series of a response, and its points.
-type Rows = BTreeMap<String, Vec<(f64, f64)>>;
+pub(crate) type Rows = BTreeMap<String, Vec<(f64, f64)>>;
 
 fn rows(body: &[u8]) -> Result<Rows, String> {
     let response: Value = serde_json::from_slice(body).map_err(|e| e.to_string())?;
@@ -280,7 +292,7 @@ fn rows(body: &[u8]) -> Result<Rows, String> {
     Ok(result.iter().map(row).collect())
 }
 
-fn are_equal(a: &Rows, b: &Rows) -> bool {
+pub(crate) fn are_equal(a: &Rows, b: &Rows) -> bool {
     let is_near = |a: f64, b: f64| {
         (a.is_nan() && b.is_nan()) || a == b || (a - b).abs() <= TOLERANCE * a.abs().max(b.abs())
     };

@@ -14,6 +14,7 @@
 mod bounds;
 mod client;
 mod compare;
+mod graphite;
 mod latencies;
 mod lines;
 mod load;
@@ -103,6 +104,10 @@ fn run(options: &Options) -> Result<(), String> {
         Action::Query => {
             let target = Target::parse(&options.url)?;
             with_server(options, &target, |s| load::query_only(options, &target, s))?
+        }
+        Action::GraphiteData => return graphite::store(options),
+        Action::Graphite => {
+            return graphite::compare(options)?.iter().try_for_each(|it| write(options, it));
         }
         Action::Lines => lines::run(options)?,
         Action::Restart => {

@@ -20,6 +20,10 @@ m3-perf restart [OPTIONS] --url URL -- COMMAND...
                                          load the server, kill -9, start it again, time that
 m3-perf lines   [OPTIONS] --url statsd://HOST:PORT --pid N
                                          send StatsD's packets, or with carbon:// carbon's lines
+m3-perf graphite-data [OPTIONS] --url carbon://HOST:PORT
+                                         store Graphite series, or with whisper://DIR in files
+m3-perf graphite [OPTIONS] --section find|render|group|real --server NAME,URL,PID...
+                                         compare results and CPU of Graphite queries over them
 m3-perf report  DIRECTORY                tables of the records in DIRECTORY/*.jsonl
 
 `load` and `query` take the server's command after --, too: it is started, waited for and stopped.
@@ -62,6 +66,7 @@ How:
 The server:
   --pid N           its process, if it is not started here: its CPU and memory are read
   --other-pid N     the same of the second one of `compare`
+  --server NAME,URL,PID  one of the servers of `graphite`; the others are compared with the first
   --ready PATH      returns 200 when it is ready (/ready)
   --other-ready PATH  the same of the second one of `compare` (as --ready)
   --data-dir DIR    its data, whose size on disk is recorded
@@ -82,6 +87,8 @@ pub(crate) enum Action {
     Query,
     Restart,
     Lines,
+    GraphiteData,
+    Graphite,
     Report(PathBuf),
     Help,
 }
@@ -128,6 +135,7 @@ pub(crate) struct Options {
     pub(crate) other_cpu: Option<usize>,
     pub(crate) pid: Option<u32>,
     pub(crate) other_pid: Option<u32>,
+    pub(crate) servers: Vec<String>,
     pub(crate) ready: String,
     pub(crate) other_ready: Option<String>,
     pub(crate) data_dir: Option<PathBuf>,
@@ -180,6 +188,7 @@ impl Default for Options {
             other_cpu: None,
             pid: None,
             other_pid: None,
+            servers: Vec::new(),
             ready: "/ready".to_owned(),
             other_ready: None,
             data_dir: None,
@@ -210,6 +219,8 @@ impl Options {
             Some("compare") => Action::Compare,
             Some("query") => Action::Query,
             Some("lines") => Action::Lines,
+            Some("graphite-data") => Action::GraphiteData,
+            Some("graphite") => Action::Graphite,
             Some("restart") => Action::Restart,
             Some("report") => Action::Report(args.next().ok_or("which directory?")?.into()),
             Some("help" | "--help" | "-h") => Action::Help,
@@ -307,6 +318,7 @@ impl Options {
             "--other-cpu" => self.other_cpu = Some(number(flag, &value)?),
             "--pid" => self.pid = Some(number(flag, &value)?),
             "--other-pid" => self.other_pid = Some(number(flag, &value)?),
+            "--server" => self.servers.push(value),
             "--ready" => self.ready = value,
             "--other-ready" => self.other_ready = Some(value),
             "--data-dir" => self.data_dir = Some(value.into()),
@@ -368,7 +380,7 @@ impl Options {
     }
 
     fn needs_url(&self) -> bool {
-        !matches!(self.action, Action::Bounds | Action::Report(_) | Action::Help)
+        !matches!(self.action, Action::Bounds | Action::Graphite | Action::Report(_) | Action::Help)
     }
 }
 

@@ -179,10 +179,10 @@ fn queries(out: &mut String, record: &Value) {
         let is_equal = if figures[3] == true { "yes" } else { "no" };
         let (ms, other_ms) = (at(0), at(1));
         let ratio = ms / other_ms;
-        let _ = writeln!(out, "| {query} | {ms:.2} | {other_ms:.2} | {ratio:.2} | {is_equal} |");
+        let _ = writeln!(out, "| {query} | {ms:.2} | {other_ms:.2} | {ratio:.3} | {is_equal} |");
     }
     let mean = record["cpu_of_other"].as_f64().unwrap_or(f64::NAN);
-    let _ = writeln!(out, "| geometric mean | | | {mean:.2} | |\n");
+    let _ = writeln!(out, "| geometric mean | | | {mean:.3} | |\n");
 }
 
 /// Writing into a string cannot fail, so results are dropped.

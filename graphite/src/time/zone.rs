@@ -36,7 +36,8 @@ impl Zone {
         change.map_or(i64::MAX, |change| change.timestamp().as_millisecond())
     }
 
-    /// The start of the local second, minute, ... or year that contains `ms`. Weeks start on Monday.
+    /// The start of the local second, minute, ... or year that contains `ms`. Weeks start on
+    /// Monday.
     #[must_use]
     pub fn start_of(&self, ms: i64, unit: Unit) -> i64 {
         let ms = ms.clamp(-MS_MAX, MS_MAX);

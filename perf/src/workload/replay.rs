@@ -47,18 +47,7 @@ pub(crate) struct Capture {
 
 /// All requests of the first rounds in the capture `file`.
 pub(crate) fn encode(options: &Options, target: &Target, file: &Path) -> Result<Bodies, String> {
-    let wanted = options.warm + options.rounds;
-    let mut capture = Capture::default();
-    let mut unpacked = Unpacked::open(file)?;
-    for line in BufReader::new(&mut unpacked.bytes).lines() {
-        let line = line.map_err(|e| format!("{}: {e}", file.display()))?;
-        capture.add(&line).map_err(|e| format!("{}: {e}", file.display()))?;
-        // The round after the last wanted one has begun, so the wanted one is complete.
-        if capture.rounds.len() > wanted {
-            break;
-        }
-    }
-    capture.rounds.truncate(wanted);
+    let mut capture = Capture::read(file, options.warm + options.rounds)?;
     if capture.rounds.len() <= options.warm {
         let rounds = capture.rounds.len();
         return Err(format!("{}: {rounds} rounds, --warm leaves none", file.display()));
@@ -67,6 +56,36 @@ pub(crate) fn encode(options: &Options, target: &Target, file: &Path) -> Result<
 }
 
 impl Capture {
+    /// The first `wanted` rounds in `file`.
+    pub(crate) fn read(file: &Path, wanted: usize) -> Result<Self, String> {
+        let mut capture = Self::default();
+        let mut unpacked = Unpacked::open(file)?;
+        for line in BufReader::new(&mut unpacked.bytes).lines() {
+            let line = line.map_err(|e| format!("{}: {e}", file.display()))?;
+            capture.add(&line).map_err(|e| format!("{}: {e}", file.display()))?;
+            // The round after the last wanted one has begun, so the wanted one is complete.
+            if capture.rounds.len() > wanted {
+                break;
+            }
+        }
+        capture.rounds.truncate(wanted);
+        Ok(capture)
+    }
+
+    /// Each series as its job, its text in the exposition, and its value in each round, or NaN.
+    pub(crate) fn columns(&self) -> Vec<(&str, &str, Vec<f64>)> {
+        let mut columns = vec![("", "", vec![f64::NAN; self.rounds.len()]); self.series.len()];
+        for ((job, text), &number) in &self.by_text {
+            (columns[number].0, columns[number].1) = (&self.jobs[*job], text);
+        }
+        for (round, scrapes) in self.rounds.iter().enumerate() {
+            for &(number, value) in scrapes.iter().flat_map(|scrape| &scrape.samples) {
+                columns[number].2[round] = value;
+            }
+        }
+        columns
+    }
+
     pub(crate) fn add(&mut self, line: &str) -> Result<(), String> {
         let (job, time_ms, text): (String, i64, String) =
             serde_json::from_str(line).map_err(|e| format!("a line is no scrape: {e}"))?;

@@ -1,0 +1,195 @@
+//! Stores the same series in several servers, sends them the same Graphite requests in turns, and
+//! compares first the results and then the CPU time. `perf/graphite` runs the servers.
+
+mod data;
+
+use crate::compare::{Figures, Rows, Side, TURNS, are_equal, record_figures};
+use crate::options::Options;
+use crate::process;
+use crate::queries::escape;
+use crate::record::Record;
+use crate::workload::replay::Capture;
+use crate::workload::{Bodies, exposition};
+use data::{DataSet, STEP_S};
+use serde::Deserialize;
+use std::collections::BTreeMap;
+use std::path::Path;
+
+/// A server gets no further turns for a query that has cost it this much.
+const QUERY_CPU_MS_MAX: f64 = 4000.0;
+/// A query that returns every point is left out above this size: the response would have 200 MB.
+const RETURNED_POINTS_MAX: usize = 10_000_000;
+/// Scrapes of a capture for each step.
+const SCRAPES_IN_STEP: usize = 2;
+
+/// The queries of a section: a target has a call, and anything else is a find.
+fn queries_of(section: &str) -> Result<&'static [&'static str], String> {
+    Ok(match section {
+        "find" => &[
+            "servers.dc3.*",
+            "servers.dc3.host00013.*.*",
+            "servers.*.host*7.{cpu,disk}.m[0-4]",
+            "servers.*.*.cpu.*",
+            "servers.*.*.*",
+            "servers.*.*.*.*",
+        ],
+        "render" => &[
+            "sumSeries(servers.*.*.*.*)",
+            "movingAverage(servers.*.*.*.*,'5min')",
+            "sumSeries(movingAverage(servers.*.*.*.*,'5min'))",
+        ],
+        "group" => {
+            &["groupByNode(servers.*.*.*.*,3,'sum')", "groupByNode(servers.*.*.*.*,2,'max')"]
+        }
+        "real" => &[
+            "real.*.node.*",
+            "real.*.*.*_total.*",
+            "sumSeries(real.*.node.node_cpu_seconds_total.*)",
+            "movingAverage(real.*.*.go_memstats_*.*,'5min')",
+            "groupByNode(real.*.node.*.*,3,'sum')",
+        ],
+        _ => return Err(format!("--section is find, render, group or real, not {section:?}")),
+    })
+}
+
+fn end_s(options: &Options) -> i64 {
+    options.end_ms / 1000 / STEP_S * STEP_S
+}
+
+/// Stores the data set of the options at `--url`.
+pub(crate) fn store(options: &Options) -> Result<(), String> {
+    process::pin(options.cpu);
+    let data = match &options.replay {
+        Some(file) => captured(file, options)?,
+        None => DataSet::generate(options.series, options.rounds),
+    };
+    let stored = match options.url.split_once("://") {
+        Some(("carbon", address)) => data.send(address, end_s(options)),
+        Some(("whisper", root)) => data.write_whisper(Path::new(root), end_s(options)),
+        _ => return Err("series go to carbon://HOST:PORT or whisper://DIRECTORY".to_owned()),
+    };
+    stored.map_err(|error| format!("{}: {error}", options.url))
+}
+
+/// The series of a capture as `real.HOST.JOB.METRIC.LABELS`, for as many hosts as give `--series`.
+fn captured(file: &Path, options: &Options) -> Result<DataSet, String> {
+    let capture = Capture::read(file, options.rounds * SCRAPES_IN_STEP)?;
+    let mut by_path = BTreeMap::new();
+    for (job, text, values) in capture.columns() {
+        let labels = exposition::labels(text).ok_or_else(|| format!("not a series: {text:?}"))?;
+        let mut words = labels.iter().map(|(_, value)| {
+            // The name of a file is at most 255 bytes long.
+            value.chars().take(60).map(|c| if c.is_ascii_alphanumeric() { c } else { '_' })
+        });
+        let name: String = words.next().into_iter().flatten().collect();
+        let rest: String = words.flat_map(|word| word.chain(['_'])).take(200).collect();
+        let values: Vec<f64> = values.into_iter().step_by(SCRAPES_IN_STEP).collect();
+        if values.iter().any(|value| value.is_finite()) {
+            by_path.insert(format!("{job}.{name}.{rest}value"), values);
+        }
+    }
+    let of_host = |host: usize| {
+        let path = move |(column, path)| (format!("real.host{host:03}.{path}"), column);
+        by_path.keys().enumerate().map(path)
+    };
+    let paths = (0..options.series).flat_map(of_host).take(options.series).collect();
+    Ok(DataSet { paths, columns: by_path.into_values().collect() })
+}
+
+/// Compares the first `--server` with each other one, and returns a record for each of those.
+pub(crate) fn compare(options: &Options) -> Result<Vec<Record>, String> {
+    process::pin(options.cpu);
+    let servers = options.servers.iter().map(|server| connect(options, server));
+    let (names, mut sides): (Vec<&str>, Vec<Side>) = servers.collect::<Result<_, _>>()?;
+    if sides.len() < 2 {
+        return Err("graphite wants --server at least twice".to_owned());
+    }
+    sides.iter().try_for_each(Side::wait_until_quiet)?;
+    let mut figures: Vec<Vec<Figures>> = sides[1..].iter().map(|_| Vec::new()).collect();
+    let is_too_large = options.series * options.rounds > RETURNED_POINTS_MAX;
+    for &query in queries_of(&options.section)? {
+        if is_too_large && query.starts_with("movingAverage(servers") {
+            continue;
+        }
+        let measured = measure(&mut sides, &path(options, query));
+        let measured = measured.map_err(|error| format!("{query}: {error}"))?;
+        for (figures, (turns_ms, is_equal)) in figures.iter_mut().zip(&measured[1..]) {
+            let turns_ms = [measured[0].0.clone(), turns_ms.clone()];
+            figures.push(Figures { query, turns_ms, is_equal: *is_equal });
+        }
+    }
+    let record = |(other, figures): (&&str, _)| {
+        let mut record = Record::default();
+        record.text("section", &options.section).text("name", names[0]);
+        record.count("series", options.series as u64).count("rounds", options.rounds as u64);
+        record_figures(&mut record, other, figures);
+        record
+    };
+    Ok(names[1..].iter().zip(figures).map(record).collect())
+}
+
+fn connect<'a>(options: &Options, server: &'a str) -> Result<(&'a str, Side), String> {
+    let wrong = || format!("--server is NAME,URL,PID, not {server:?}");
+    let [name, url, pid] = server.split(',').collect::<Vec<_>>()[..] else { return Err(wrong()) };
+    let pid = Some(pid.parse().map_err(|_| wrong())?);
+    let options = Options { url: url.to_owned(), pid, ..options.clone() };
+    Ok((name, Side::begin(&options, &Bodies::none(&options))?))
+}
+
+/// The request for all steps. Its range begins and ends between steps, because servers differ in
+/// whether a step at its very start or end belongs to it.
+fn path(options: &Options, query: &str) -> String {
+    let until = end_s(options) - STEP_S / 2;
+    let from = until - STEP_S * options.rounds as i64;
+    let (text, range) = (escape(query), format!("from={from}&until={until}"));
+    if query.contains('(') {
+        format!("/render?target={text}&{range}&format=json&noCache=1")
+    } else {
+        format!("/metrics/find?query={text}&{range}")
+    }
+}
+
+/// The CPU milliseconds in each server's turns, and whether its result is that of the first.
+fn measure(sides: &mut [Side], path: &str) -> Result<Vec<(Vec<f64>, bool)>, String> {
+    let (mut measured, mut expected) = (Vec::new(), None);
+    for side in sides.iter_mut() {
+        let first_ms = side.turn(&side.target.get(path))?;
+        let result = rows(side.connection.body())?;
+        let is_equal = expected.as_ref().is_none_or(|expected| are_equal(expected, &result));
+        if expected.get_or_insert(result).is_empty() {
+            return Err("the result is empty".to_owned());
+        }
+        // The first request warms the server up, unless it is the only one.
+        measured
+            .push((Vec::from_iter((first_ms > QUERY_CPU_MS_MAX).then_some(first_ms)), is_equal));
+    }
+    for _ in 0..TURNS {
+        for (side, (turns_ms, _)) in sides.iter_mut().zip(&mut measured) {
+            if turns_ms.iter().sum::<f64>() <= QUERY_CPU_MS_MAX {
+                turns_ms.push(side.turn(&side.target.get(path))?);
+            }
+        }
+    }
+    Ok(measured)
+}
+
+/// A series of a render response, or a node of a find response.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Entry {
+    target: String,
+    datapoints: Vec<(Option<f64>, f64)>,
+    text: String,
+    leaf: u8,
+}
+
+fn rows(body: &[u8]) -> Result<Rows, String> {
+    let entries: Vec<Entry> = serde_json::from_slice(body).map_err(|error| error.to_string())?;
+    let row = |entry: Entry| {
+        // Servers quote the arguments in names differently.
+        let name = entry.target.replace(['\'', '"'], "");
+        let points = entry.datapoints.iter().map(|(value, at)| (*at, value.unwrap_or(f64::NAN)));
+        (format!("{name}{} {}", entry.text, entry.leaf), points.collect())
+    };
+    Ok(entries.into_iter().map(row).collect())
+}
