@@ -1,0 +1,68 @@
+//! Why a request fails. Every error but [`Error::Storage`] is the client's mistake.
+
+use crate::glob::GlobError;
+use crate::limits::Limit;
+use crate::syntax::SyntaxError;
+use crate::time::TimeError;
+
+pub type Result<T> = std::result::Result<T, Error>;
+
+/// How much of a user's text an error repeats.
+const EXCERPT_CHARS_MAX: usize = 200;
+
+/// Positions count the characters of a target from 1.
+#[derive(Clone, Debug, PartialEq, thiserror::Error)]
+pub enum Error {
+    /// The implementation of [`Storage`](crate::Storage) keeps the cause.
+    #[error("storage failed")]
+    Storage,
+    #[error("the limit of {} {} is exceeded; {}", .0.max, .0.unit, .0.advice)]
+    Limit(&'static Limit),
+    #[error("invalid target '{target}': {cause}")]
+    Target { target: String, cause: Box<Error> },
+    #[error(transparent)]
+    Syntax(#[from] SyntaxError),
+    #[error(transparent)]
+    Glob(#[from] GlobError),
+    #[error(transparent)]
+    Time(#[from] TimeError),
+    #[error("at position {position}: there is no function {name}; /functions lists them")]
+    UnknownFunction { position: usize, name: String },
+    #[error("at position {position}: the argument {parameter} is missing; call {signature}")]
+    MissingArgument { position: usize, parameter: &'static str, signature: String },
+    #[error("at position {position}: too many arguments; call {signature}")]
+    ExtraArgument { position: usize, signature: String },
+    #[error("at position {position}: the argument {parameter} is given twice; call {signature}")]
+    RepeatedArgument { position: usize, parameter: &'static str, signature: String },
+    #[error("at position {position}: {parameter} of {function} is {found}; expected {expected}")]
+    InvalidArgument {
+        position: usize,
+        function: &'static str,
+        parameter: &'static str,
+        found: String,
+        expected: String,
+    },
+}
+
+impl Error {
+    /// Says which target the positions refer to. The innermost target is the one that counts.
+    pub(crate) fn in_target(self, target: &str) -> Self {
+        match self {
+            Self::Storage | Self::Limit(_) | Self::Target { .. } => self,
+            cause => Self::Target { target: excerpt(target), cause: Box::new(cause) },
+        }
+    }
+}
+
+/// Fails if `amount` is above the limit.
+pub(crate) fn check(limit: &'static Limit, amount: usize) -> Result<()> {
+    if amount > limit.max { Err(Error::Limit(limit)) } else { Ok(()) }
+}
+
+/// The start of a user's text, for an error.
+pub(crate) fn excerpt(text: &str) -> String {
+    match text.char_indices().nth(EXCERPT_CHARS_MAX) {
+        Some((end, _)) => format!("{}...", &text[..end]),
+        None => text.to_owned(),
+    }
+}
