@@ -6,11 +6,13 @@
 mod bind;
 mod evaluator;
 mod function;
+mod groups;
 
 pub use bind::{Operand, Value};
 pub(crate) use evaluator::Evaluator;
 pub(crate) use function::SERIES_LIST;
 pub use function::{Function, Group, Kind, Literal, Param};
+pub(crate) use groups::{Grouping, Members, Need};
 
 use crate::error::{Error, Result, check};
 use crate::limits::{NAME_BYTES, POINTS};
@@ -76,7 +78,11 @@ impl Call<'_> {
     }
 
     pub fn reducer(&self, name: &str) -> Result<Reducer> {
-        Reducer::parse(self.text(name)).ok_or_else(|| self.invalid(name, Kind::AggFunc.expected()))
+        Reducer::parse(self.text(name)).ok_or_else(|| self.unknown_aggregation(name))
+    }
+
+    pub fn unknown_aggregation(&self, name: &str) -> Error {
+        self.invalid(name, Kind::AggFunc.expected())
     }
 
     pub fn x_files_factor(&self, name: &str) -> Option<f64> {
@@ -231,6 +237,11 @@ impl Call<'_> {
     /// Reserves memory until the call ends.
     pub fn reserve(&self, bytes: usize) -> Result<()> {
         self.evaluator.resize(0, bytes)
+    }
+
+    /// Frees a series before the call ends, so that its memory can serve the next one.
+    pub fn discard(&self, series: Series) {
+        self.evaluator.release(series.bytes());
     }
 
     /// The values of a new series.

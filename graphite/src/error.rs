@@ -18,7 +18,7 @@ pub enum Error {
     Storage,
     #[error("the limit of {} {} is exceeded; {}", .0.max, .0.unit, .0.advice)]
     Limit(&'static Limit),
-    #[error("invalid target '{target}': {cause}")]
+    #[error("in '{target}': {cause}")]
     Target { target: String, cause: Box<Error> },
     #[error(transparent)]
     Syntax(#[from] SyntaxError),
@@ -26,15 +26,15 @@ pub enum Error {
     Glob(#[from] GlobError),
     #[error(transparent)]
     Time(#[from] TimeError),
-    #[error("at position {position}: there is no function {name}; /functions lists them")]
+    #[error("at character {position}: there is no function {name}; /functions lists them")]
     UnknownFunction { position: usize, name: String },
-    #[error("at position {position}: the argument {parameter} is missing; call {signature}")]
+    #[error("at character {position}: the argument {parameter} is missing; call {signature}")]
     MissingArgument { position: usize, parameter: &'static str, signature: String },
-    #[error("at position {position}: too many arguments; call {signature}")]
+    #[error("at character {position}: too many arguments; call {signature}")]
     ExtraArgument { position: usize, signature: String },
-    #[error("at position {position}: the argument {parameter} is given twice; call {signature}")]
+    #[error("at character {position}: the argument {parameter} is given twice; call {signature}")]
     RepeatedArgument { position: usize, parameter: &'static str, signature: String },
-    #[error("at position {position}: {parameter} of {function} is {found}; expected {expected}")]
+    #[error("at character {position}: {parameter} of {function} is {found}; expected {expected}")]
     InvalidArgument {
         position: usize,
         function: &'static str,

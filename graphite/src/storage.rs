@@ -57,6 +57,13 @@ pub enum Fetched {
     Groups(Vec<Row>),
 }
 
+impl Fetched {
+    pub(crate) fn into_rows(self) -> Vec<Row> {
+        let (Self::Series(rows) | Self::Groups(rows)) = self;
+        rows
+    }
+}
+
 #[derive(Clone, Debug)]
 pub struct Row {
     pub labels: Labels,

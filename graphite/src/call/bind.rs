@@ -219,6 +219,10 @@ fn convert(value: Value, param: &Param) -> std::result::Result<Value, Value> {
     let is_word = |word: &str| value.text().eq_ignore_ascii_case(word);
     match (param.kind, &value, number) {
         (Any, ..) | (SeriesList | SeriesLists, Value::Series(_), _) => Ok(value),
+        // For M3, `none` is a path.
+        (SeriesList | SeriesLists, Value::None, _) => {
+            Ok(Value::Series(Operand(self::Node::Given(Default::default()))))
+        }
         (Boolean, Value::Bool(_), _) => Ok(value),
         (Boolean, _, _) if is_word("true") || number == Some(1.0) => Ok(Value::Bool(true)),
         (Boolean, _, _) if is_word("false") || number == Some(0.0) => Ok(Value::Bool(false)),

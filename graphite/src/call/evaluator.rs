@@ -116,7 +116,7 @@ impl<'a> Evaluator<'a> {
             for series in &list.series {
                 check(&NAME_BYTES, series.name.len())?;
             }
-            self.resize(self.held_bytes.get().saturating_sub(held_before), list.bytes())?;
+            self.resize(self.held_bytes.get(), held_before + list.bytes())?;
             self.work((list.series.len() + 1) * WORK_PER_SERIES).await?;
             Ok(list)
         })
@@ -139,11 +139,15 @@ impl<'a> Evaluator<'a> {
             self.storage.reserve(after - before)?;
             add(&self.held_bytes, after - before);
         } else {
-            let bytes = (before - after).min(self.held_bytes.get());
-            self.storage.release(bytes);
-            self.held_bytes.set(self.held_bytes.get() - bytes);
+            self.release(before - after);
         }
         Ok(())
+    }
+
+    pub(super) fn release(&self, bytes: usize) {
+        let bytes = bytes.min(self.held_bytes.get());
+        self.storage.release(bytes);
+        self.held_bytes.set(self.held_bytes.get() - bytes);
     }
 
     pub(super) fn held_bytes(&self) -> usize {
@@ -224,8 +228,7 @@ impl<'a> Evaluator<'a> {
 
     /// The series of `source`, in the order of their names.
     pub(super) async fn select(&self, source: &Source, range: Range) -> Result<SeriesList> {
-        let (Fetched::Series(rows) | Fetched::Groups(rows)) =
-            self.fetch(source, range, Output::Series).await?;
+        let rows = self.fetch(source, range, Output::Series).await?.into_rows();
         self.name_rows(source, rows).await
     }
 

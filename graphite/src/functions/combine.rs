@@ -1,34 +1,322 @@
 //! The functions that combine series.
 
-use crate::call::{Call, Function, Group, Kind, Literal, Param, SERIES_LIST};
-use crate::error::Result;
-use crate::series::SeriesList;
+mod aggregate;
+mod apply;
+mod method;
+mod pairs;
+#[cfg(test)]
+mod tests;
+
+use crate::call::{Function, Group, Kind, Literal, Param, SERIES_LIST};
+use aggregate::{
+    aggregate, combine, combine_untagged, group_by_nodes, group_by_tags, percentile_of_series,
+    with_wildcards,
+};
+use apply::{apply_by_node, map_series, reduce_series};
+use method::Method;
+use pairs::{
+    aggregate_series_lists, as_percent, divide_series, divide_series_lists, weighted_average,
+};
+
+const LISTS: &[Param] = &[Param::required("seriesLists", Kind::SeriesList).multiple()];
+const OPTIONAL_LISTS: &[Param] = &[Param::optional("seriesLists", Kind::SeriesList).multiple()];
+const FIRST: Param = Param::required("seriesListFirstPos", Kind::SeriesList);
+const SECOND: Param = Param::required("seriesListSecondPos", Kind::SeriesList);
+const FUNC: Param = Param::required("func", Kind::AggFunc);
+const CALLBACK: Param = Param::required("callback", Kind::AggOrSeriesFunc);
+const NODES: Param = Param::optional("nodes", Kind::NodeOrTag).multiple();
+const POSITIONS: Param = Param::optional("position", Kind::Node).multiple();
+const X_FILES_FACTOR: Param = Param::optional("xFilesFactor", Kind::Float);
+
+const AGGREGATIONS: &str = "As in M3, count is the number of series with or without values, median \
+    takes nulls as the lowest values, and diff and multiply treat nulls as diffSeries and \
+    multiplySeries do. Aliases such as avg give the same name as the aggregation itself.";
 
 pub(super) static FUNCTIONS: &[Function] = &[
+    Function::new(
+        "aggregate",
+        Group::Combine,
+        "Combines all series into one by an aggregation such as sum, median or p95.",
+        &[SERIES_LIST, FUNC, X_FILES_FACTOR],
+        |call| Box::pin(aggregate(call)),
+    )
+    .differs(AGGREGATIONS),
+    Function::new(
+        "aggregateSeriesLists",
+        Group::Combine,
+        "Aggregates each series of one list with the series at the same position of another.",
+        &[FIRST, SECOND, FUNC, X_FILES_FACTOR],
+        |call| Box::pin(aggregate_series_lists(call, None)),
+    ),
+    Function::new(
+        "aggregateWithWildcards",
+        Group::Combine,
+        "Aggregates the series whose names are equal without the given nodes.",
+        &[SERIES_LIST, FUNC, POSITIONS],
+        |call| Box::pin(with_wildcards(call, None)),
+    )
+    .differs(AGGREGATIONS),
+    Function::new(
+        "applyByNode",
+        Group::Combine,
+        "Evaluates a template once for each distinct prefix of the names up to a node. A % in \
+         the template and in the new name stands for the prefix.",
+        &[
+            SERIES_LIST,
+            Param::required("nodeNum", Kind::Node),
+            Param::required("templateFunction", Kind::String),
+            Param::optional("newName", Kind::String),
+        ],
+        |call| Box::pin(apply_by_node(call)),
+    )
+    .differs("Ignores a name that has no further node after nodeNum."),
+    Function::new(
+        "asPercent",
+        Group::Combine,
+        "Each series as a percentage of a total: a number, one series, as many series, or by \
+         default the sum of all. With nodes, of the total that has the same nodes.",
+        &[SERIES_LIST, Param::optional("total", Kind::Any), NODES],
+        |call| Box::pin(as_percent(call)),
+    )
+    .differs("A number in the name has three decimals."),
+    Function::new(
+        "averageSeries",
+        Group::Combine,
+        "The average of all series at each step.",
+        LISTS,
+        |call| Box::pin(combine(call, "average")),
+    )
+    .aliases(&["avg"]),
+    Function::new(
+        "averageSeriesWithWildcards",
+        Group::Combine,
+        "Averages the series whose names are equal without the given nodes.",
+        &[SERIES_LIST, POSITIONS],
+        |call| Box::pin(with_wildcards(call, Some("average"))),
+    ),
+    Function::new(
+        "countSeries",
+        Group::Combine,
+        "The number of series, as a constant line.",
+        OPTIONAL_LISTS,
+        |call| Box::pin(combine_untagged(call, Method::Size, "count")),
+    )
+    .differs("Without series it returns zeros, one per minute; graphite-web returns nothing."),
+    Function::new(
+        "diffSeries",
+        Group::Combine,
+        "The first series minus all others.",
+        LISTS,
+        |call| Box::pin(combine(call, "diff")),
+    )
+    .differs(
+        "Where the first series is null it counts as 0; graphite-web starts from the first \
+         value that is not null.",
+    ),
+    Function::new(
+        "diffSeriesLists",
+        Group::Combine,
+        "Subtracts from each series of one list the series at the same position of another.",
+        &[FIRST, SECOND],
+        |call| Box::pin(aggregate_series_lists(call, Some("diff"))),
+    ),
+    Function::new(
+        "divideSeries",
+        Group::Combine,
+        "Divides each series by one series.",
+        &[
+            Param::required("dividendSeriesList", Kind::SeriesList),
+            Param::required("divisorSeries", Kind::SeriesList),
+        ],
+        |call| Box::pin(divide_series(call)),
+    )
+    .differs("Without a divisor it returns nothing; graphite-web returns series of nulls."),
+    Function::new(
+        "divideSeriesLists",
+        Group::Combine,
+        "Divides each series of one list by the series at the same position of another.",
+        &[
+            Param::required("dividendSeriesList", Kind::SeriesList),
+            Param::required("divisorSeriesList", Kind::SeriesList),
+        ],
+        |call| Box::pin(divide_series_lists(call)),
+    )
+    .differs("First sorts a list by name, unless a function has sorted it."),
     Function::new(
         "group",
         Group::Combine,
         "Joins several lists of series into one.",
-        &[Param::optional("seriesLists", Kind::SeriesList).multiple()],
+        OPTIONAL_LISTS,
         |call| Box::pin(call.input()),
+    ),
+    Function::new(
+        "groupByNode",
+        Group::Combine,
+        "Aggregates the series that agree in a node or tag, and names each result after it.",
+        &[
+            SERIES_LIST,
+            Param::required("nodeNum", Kind::NodeOrTag),
+            Param::optional("callback", Kind::AggOrSeriesFunc).default(Literal::Text("average")),
+        ],
+        |call| Box::pin(group_by_nodes(call, "nodeNum")),
+    )
+    .differs(AGGREGATIONS),
+    Function::new(
+        "groupByNodes",
+        Group::Combine,
+        "Aggregates the series that agree in several nodes or tags, and names each result \
+         after them.",
+        &[SERIES_LIST, CALLBACK, NODES],
+        |call| Box::pin(group_by_nodes(call, "nodes")),
+    )
+    .differs(
+        "Without nodes, the result is named as by aggregate. Aggregations differ as they do \
+         there.",
+    ),
+    Function::new(
+        "groupByTags",
+        Group::Combine,
+        "Aggregates the series that agree in the given tags. The results have only these tags.",
+        &[SERIES_LIST, CALLBACK, Param::required("tags", Kind::Tag).multiple()],
+        |call| Box::pin(group_by_tags(call)),
     ),
     Function::new(
         "mapSeries",
         Group::Combine,
         "Groups series by nodes or tags, for reduceSeries.",
-        &[
-            SERIES_LIST,
-            Param::optional("mapNodes", Kind::NodeOrTag).default(Literal::Number(0.0)).options(&[]),
-        ],
+        &[SERIES_LIST, Param::required("mapNodes", Kind::NodeOrTag).multiple()],
         |call| Box::pin(map_series(call)),
     )
     .aliases(&["map"])
-    .differs("Returns one list."),
+    .differs("Returns one list, which every function accepts."),
+    Function::new(
+        "maxSeries",
+        Group::Combine,
+        "The highest value of all series at each step.",
+        LISTS,
+        |call| Box::pin(combine(call, "max")),
+    )
+    .aliases(&["max"]),
+    Function::new(
+        "minSeries",
+        Group::Combine,
+        "The lowest value of all series at each step.",
+        LISTS,
+        |call| Box::pin(combine(call, "min")),
+    )
+    .aliases(&["min"]),
+    Function::new(
+        "multiplySeries",
+        Group::Combine,
+        "The product of all series at each step.",
+        LISTS,
+        |call| Box::pin(combine(call, "multiply")),
+    )
+    .differs("Skips nulls, where graphite-web returns null. Renames a single series too."),
+    Function::new(
+        "multiplySeriesLists",
+        Group::Combine,
+        "Multiplies each series of one list by the series at the same position of another.",
+        &[FIRST, SECOND],
+        |call| Box::pin(aggregate_series_lists(call, Some("multiply"))),
+    ),
+    Function::new(
+        "multiplySeriesWithWildcards",
+        Group::Combine,
+        "Multiplies the series whose names are equal without the given nodes.",
+        &[SERIES_LIST, POSITIONS],
+        |call| Box::pin(with_wildcards(call, Some("multiply"))),
+    )
+    .differs("Skips nulls, where graphite-web returns null."),
+    Function::new(
+        "percentileOfSeries",
+        Group::Combine,
+        "The n-th percentile of all series at each step: one of their values, unless it is \
+         interpolated.",
+        &[
+            SERIES_LIST,
+            Param::required("n", Kind::Float),
+            Param::optional("interpolate", Kind::Boolean).default(Literal::Bool(false)),
+        ],
+        |call| Box::pin(percentile_of_series(call)),
+    )
+    .differs("The number in the name has three decimals."),
+    Function::new(
+        "powSeries",
+        Group::Combine,
+        "The first series to the power of the second, that to the power of the third, and so \
+         on.",
+        &[SERIES_LIST.multiple()],
+        |call| Box::pin(combine_untagged(call, Method::Power, "pow")),
+    )
+    .differs(
+        "Skips nulls, where graphite-web returns null. The name lists path expressions, not \
+         names.",
+    ),
+    Function::new(
+        "rangeOfSeries",
+        Group::Combine,
+        "The highest minus the lowest value of all series at each step.",
+        LISTS,
+        |call| Box::pin(combine(call, "rangeOf")),
+    ),
+    Function::new(
+        "reduceSeries",
+        Group::Combine,
+        "Calls a function once for each distinct prefix before a node. Its arguments are the \
+         series that have the given values in that node.",
+        &[
+            Param::required("seriesLists", Kind::SeriesLists),
+            Param::required("reduceFunction", Kind::String),
+            Param::required("reduceNode", Kind::Node),
+            Param::required("reduceMatchers", Kind::String).multiple(),
+        ],
+        |call| Box::pin(reduce_series(call)),
+    )
+    .aliases(&["reduce"])
+    .differs("Skips a prefix that lacks one of the series; graphite-web fails."),
+    Function::new(
+        "stddevSeries",
+        Group::Combine,
+        "The standard deviation of all series at each step.",
+        LISTS,
+        |call| Box::pin(combine(call, "stddev")),
+    ),
+    Function::new(
+        "sumSeries",
+        Group::Combine,
+        "The sum of all series at each step.",
+        LISTS,
+        |call| Box::pin(combine(call, "sum")),
+    )
+    .aliases(&["sum"]),
+    Function::new(
+        "sumSeriesLists",
+        Group::Combine,
+        "Adds to each series of one list the series at the same position of another.",
+        &[FIRST, SECOND],
+        |call| Box::pin(aggregate_series_lists(call, Some("sum"))),
+    ),
+    Function::new(
+        "sumSeriesWithWildcards",
+        Group::Combine,
+        "Adds the series whose names are equal without the given nodes.",
+        &[SERIES_LIST, POSITIONS],
+        |call| Box::pin(with_wildcards(call, Some("sum"))),
+    ),
+    Function::new(
+        "weightedAverage",
+        Group::Combine,
+        "The average of series, each weighted by the series that has the same nodes or tags.",
+        &[
+            Param::required("seriesListAvg", Kind::SeriesList),
+            Param::required("seriesListWeight", Kind::SeriesList),
+            NODES,
+        ],
+        |call| Box::pin(weighted_average(call)),
+    )
+    .differs(
+        "The result is named weightedAverage. The lists may differ in length, and a weight \
+         without a series is ignored.",
+    ),
 ];
-
-async fn map_series(call: &Call<'_>) -> Result<SeriesList> {
-    let nodes = call.nodes("mapNodes");
-    let mut list = call.input().await?;
-    list.series.sort_by_cached_key(|series| series.key(&nodes));
-    Ok(list)
-}

@@ -26,8 +26,8 @@ pub(crate) struct DataSet {
 }
 
 impl DataSet {
-    /// Hosts with 100 gauges each, such as `servers.dc3.host00013.cpu.m7`. Values have two decimals,
-    /// and change in every step.
+    /// Hosts with 100 gauges each, such as `servers.dc3.host00013.cpu.m7`. Values have two
+    /// decimals, and change in every step.
     pub(crate) fn generate(series: usize, steps: usize) -> Self {
         let path = |number: usize| {
             let (host, group, metric) = (number / 100, GROUPS[number / 10 % 10], number % 10);
