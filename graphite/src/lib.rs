@@ -9,6 +9,7 @@ pub mod call;
 pub mod consolidate;
 pub mod error;
 pub mod eval;
+pub mod find;
 pub mod functions;
 pub mod glob;
 pub mod limits;

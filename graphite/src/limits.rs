@@ -52,3 +52,16 @@ pub const NAME_BYTES: Limit = Limit {
     unit: "bytes in a series name or a generated target",
     advice: "shorten the names with alias or aliasByNode before combining them",
 };
+
+pub const PATHS: Limit = Limit {
+    max: 1_000_000,
+    unit: "paths in the result of a search",
+    advice: "use a narrower glob",
+};
+
+/// Expanding several wildcards takes a search for each combination of all but one of them.
+pub const SEARCHES: Limit = Limit {
+    max: 10_000,
+    unit: "index searches to expand a glob",
+    advice: "use fewer wildcards, or ask for leaves only",
+};

@@ -222,7 +222,7 @@ impl Series {
 }
 
 /// Which node of a path the label `__gN__` holds.
-pub(crate) fn node_number(label: &str) -> Option<usize> {
+pub fn node_number(label: &str) -> Option<usize> {
     label.strip_prefix("__g")?.strip_suffix("__")?.parse().ok()
 }
 
