@@ -20,6 +20,9 @@ pub enum CoordinatorError {
     /// The query does not parse, or failed while it ran.
     #[error("{0}")]
     Query(#[from] QueryError),
+    /// A Graphite request is wrong or exceeds a limit.
+    #[error("{0}")]
+    Graphite(m3_graphite::Error),
     /// No namespace has this storage policy.
     #[error("could not find namespace for storage policy: {0}")]
     NoSuchPolicy(StoragePolicy),

@@ -113,6 +113,7 @@ impl Fetcher {
             docs_max: sent(limits.docs),
             require_exhaustive: Some(limits.exhaustive),
             samples_max: self.shared.query.samples_max,
+            may_lack_storage: fetch.is_for_graphite,
         };
         let (selectors, storage) = (selectors.collect::<Vec<_>>(), &self.shared.storage);
         SiteFanOut::plan((remotes, filter), &selectors, (limits, *deadline), storage, memory)
@@ -132,6 +133,20 @@ impl Fetcher {
     /// The namespaces that serve a read from `start_ms` to `end_ms`, the finest resolution first:
     /// those that the request names, or else those that suit the range.
     pub(crate) fn sources(
+        &self,
+        fetch: &FetchOptions,
+        range: (i64, i64),
+    ) -> Result<Vec<Source>, CoordinatorError> {
+        let mut sources = self.choose_sources(fetch, range)?;
+        if fetch.is_for_graphite {
+            // A sample stays valid for twice its resolution, which would fill the gaps of a series.
+            sources.iter_mut().for_each(|one| one.resolution_ms = one.resolution_ms.min(1));
+        }
+        Ok(sources)
+    }
+
+    /// As [`Self::sources`], with the resolutions of the namespaces.
+    pub(crate) fn choose_sources(
         &self,
         fetch: &FetchOptions,
         (start_ms, end_ms): (i64, i64),

@@ -14,6 +14,7 @@ pub mod error;
 mod fan_out;
 mod fetch;
 pub mod forward;
+mod graphite;
 pub mod inventory;
 pub mod message;
 pub mod queries;
@@ -34,6 +35,7 @@ mod write;
 pub use delete::Deleter;
 pub use downsample::{WindowEvaluator, WindowStatuses};
 pub use error::CoordinatorError;
+pub use graphite::GraphiteEngine;
 pub use query::QueryEngine;
 pub use write::{Routed, Writer};
 
@@ -65,6 +67,7 @@ pub struct Coordinator {
     pub writer: Rc<Writer>,
     pub engine: Rc<QueryEngine>,
     pub searcher: Searcher,
+    pub graphite: GraphiteEngine,
     pub inventory: Inventory,
     pub deleter: Deleter,
     pub windows: Rc<WindowEvaluator>,
@@ -104,6 +107,7 @@ impl Coordinator {
         let windows = Rc::new(WindowEvaluator::new(writer.clone(), fetcher.clone()));
         Self {
             searcher: Searcher::new(fetcher.clone()),
+            graphite: GraphiteEngine::new(engine.clone(), fetcher.clone()),
             inventory: Inventory { node: node.clone(), port: port.clone(), shared: shared.clone() },
             deleter: Deleter::new(fetcher.clone()),
             forwarder: Rc::new(Forwarder::new(fetcher.clone(), windows.clone())),

@@ -6,6 +6,7 @@
 mod cached;
 mod remote_read;
 mod sites;
+mod steps;
 mod trace;
 
 use crate::CoordinatorError;
@@ -80,7 +81,7 @@ impl QueryEngine {
     }
 
     /// Runs the work of a query once there is memory, until its deadline, and counts it.
-    async fn run<T>(
+    pub(crate) async fn run<T>(
         &self,
         fetch: &FetchOptions,
         work: impl AsyncFnOnce(Monotonic) -> Result<T, CoordinatorError>,
@@ -155,7 +156,12 @@ impl QueryEngine {
         let (response, changes) = match sites {
             None => self.fetch_local(fragments, &context).await?,
             Some(sites) => {
-                let query = for_other_sites(request, self.params(request, is_for_m3), range_max_ms);
+                let query = FragmentsRequest {
+                    text: text.clone(),
+                    counts_samples: request.counts_samples,
+                    is_traced: request.is_traced,
+                    ..for_other_sites(fetch, self.params(request, is_for_m3), range_max_ms)
+                };
                 let fetch = Box::pin(self.fetch_from_sites(&sites, (fragments, &query), &context));
                 let mut response = fetch.await?;
                 of_sites = sites.finish(&mut response.notes);
@@ -315,21 +321,22 @@ impl QueryEngine {
     }
 }
 
-/// What another site needs to plan a query as this one has.
+/// What another site needs, besides the query itself, to plan it as this one has.
 fn for_other_sites(
-    request: &QueryRequest,
+    fetch: &FetchOptions,
     params: QueryParams,
     range_max_ms: Option<i64>,
 ) -> FragmentsRequest {
-    let restriction = request.fetch.caller.restriction.clone().unwrap_or_default();
+    let restriction = fetch.caller.restriction.clone().unwrap_or_default();
     FragmentsRequest {
-        text: request.text.clone(),
+        text: String::new(),
+        steps: None,
         params,
         matchers: restriction.matchers,
         strip: restriction.strip,
-        counts_samples: request.counts_samples,
+        counts_samples: false,
         range_max_ms,
-        is_traced: request.is_traced,
+        is_traced: false,
         fragments: Vec::new(),
     }
 }

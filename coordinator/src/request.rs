@@ -61,6 +61,9 @@ pub struct FetchOptions {
     pub is_own: bool,
     /// Whether other sites are asked too. A request from another site never fans out.
     pub fans_out: bool,
+    /// Whether an aggregated sample counts only at its own time, and a site that lacks the
+    /// namespace has no series.
+    pub is_for_graphite: bool,
 }
 
 impl FetchOptions {
@@ -144,6 +147,12 @@ impl Notes {
             self.fetched = Some(more);
             return;
         };
+        for name in more.namespaces {
+            if !stats.namespaces.contains(&name) {
+                stats.namespaces.push(name);
+            }
+        }
+        stats.metadata += more.metadata;
         stats.responses += more.responses;
         stats.bytes += more.bytes;
         stats.series_with_samples += more.series_with_samples;
@@ -173,6 +182,16 @@ pub enum Limited {
     Resolution(String),
     /// Another site failed, or has left something out; the text is for `M3-Results-Limited`.
     Remote(String),
+}
+
+/// A request to one of Graphite's endpoints.
+#[derive(Clone, Debug)]
+pub struct GraphiteRequest {
+    pub fetch: FetchOptions,
+    /// The step of unaggregated series in milliseconds; positive.
+    pub step_ms: i64,
+    /// M3's `aggregateNamespacesAllData`: a namespace that holds all metrics has every path.
+    pub all_data: bool,
 }
 
 /// A search of labels or series.

@@ -106,6 +106,16 @@ impl Reservation {
         if bytes <= self.bytes { Ok(()) } else { self.grow(bytes - self.bytes) }
     }
 
+    /// Shrinks the reservation to the pieces that `bytes` need.
+    pub fn shrink_to(&mut self, bytes: u64) {
+        let excess = self.bytes.saturating_sub(bytes) / PIECE_BYTES * PIECE_BYTES;
+        if excess > 0 {
+            self.bytes -= excess;
+            self.query.bytes.fetch_sub(excess, Relaxed);
+            self.query.all.bytes.fetch_sub(excess, Relaxed);
+        }
+    }
+
     fn grow(&mut self, more: u64) -> Result<(), FetchError> {
         let more = more.div_ceil(PIECE_BYTES).saturating_mul(PIECE_BYTES);
         let QueryMemory { all, bytes, .. } = &*self.query;

@@ -14,6 +14,7 @@ pub(super) fn reject(error: CoordinatorError) -> ApiError {
         CoordinatorError::Query(error) => reject_query(&error),
         CoordinatorError::Selector(text) => ApiError::bad_parameter("match[]", &text),
         CoordinatorError::Invalid(text) => ApiError::bad_data(text),
+        CoordinatorError::Graphite(error) => ApiError::bad_data(error.to_string()),
         CoordinatorError::NoSuchPolicy(policy) => ApiError::no_such_policy(&policy),
         CoordinatorError::Timeout => ApiError::timeout(error.to_string()),
         CoordinatorError::Memory(no_memory) => ApiError::exhausted(no_memory.text),

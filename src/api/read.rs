@@ -215,6 +215,7 @@ pub(super) fn fetch_of(options: QueryOptions) -> FetchOptions {
         require_exhaustive: limits.require_exhaustive,
         require_no_wait: limits.require_no_wait,
         is_own: false,
+        is_for_graphite: false,
         fans_out: !options.is_local,
     }
 }

@@ -60,7 +60,8 @@ impl QueryEngine {
         let is_cut = self.limit_range(&mut plan, fetch)?.is_some();
         let wanted = request.fragments.iter().map(|(at, _)| plan.fragments()[*at].clone());
         let wanted: Vec<_> = wanted.collect();
-        let mut context = self.fetcher.context(fetch, deadline);
+        let fetch = FetchOptions { is_for_graphite: request.steps.is_some(), ..fetch.clone() };
+        let mut context = self.fetcher.context(&fetch, deadline);
         context.is_traced = request.is_traced;
         let (mut response, _) = self.fetch_local(&wanted, &context).await?;
         response.notes.limited.extend(is_cut.then_some(Limited::Range));

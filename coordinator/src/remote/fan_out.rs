@@ -31,6 +31,8 @@ use std::task::Poll;
 pub(crate) const NOTES_MAX: usize = 16;
 /// The characters of another site's warning or error that are passed on.
 const NOTE_CHARS_MAX: usize = 1000;
+/// The error of M3 and of this program for a storage policy that no namespace has.
+const NO_POLICY: &str = "could not find namespace for storage policy";
 /// Series of a response that are checked between two yields.
 const SERIES_PER_YIELD: usize = 1024;
 
@@ -168,8 +170,11 @@ impl<'a> SiteFanOut<'a> {
             let warns = asked.remote.options.error_behavior == ErrorBehavior::Warn;
             work.push(Box::pin(async move {
                 let result = match remote(asked).await {
+                    Err(CoordinatorError::Remote { error, .. }) if self.is_absence(&error) => {
+                        Ok(None)
+                    }
                     Err(error @ CoordinatorError::Remote { .. }) if warns => Err(error),
-                    other => Ok(other?),
+                    other => Ok(Some(other?)),
                 };
                 Ok(Either::Right((asked, result)))
             }));
@@ -183,7 +188,7 @@ impl<'a> SiteFanOut<'a> {
             match done {
                 Either::Left(result) => gathered.local.push(result),
                 Either::Right((asked, Ok(result))) => {
-                    gathered.remote.push((asked.selectors.clone(), result));
+                    gathered.remote.extend(result.map(|result| (asked.selectors.clone(), result)));
                 }
                 Either::Right((asked, Err(error))) => {
                     let name = &asked.remote.options.name;
@@ -196,6 +201,12 @@ impl<'a> SiteFanOut<'a> {
             }
         }
         Ok((gathered, failed))
+    }
+
+    /// Whether the error only says that the site lacks a namespace that it need not have.
+    fn is_absence(&self, error: &RemoteError) -> bool {
+        self.limits.may_lack_storage
+            && matches!(error, RemoteError::Status { message, .. } if message.contains(NO_POLICY))
     }
 
     /// Makes a request, within the site's time and the read's memory, and counts it. `what`
@@ -221,7 +232,7 @@ impl<'a> SiteFanOut<'a> {
             held.grow_to(held_bytes).map_err(|why| RemoteError::TooLarge(why.to_string()))?;
             Ok((reply, held))
         });
-        remote.count(received_bytes, reply.as_ref().err());
+        remote.count(received_bytes, reply.as_ref().err().filter(|error| !self.is_absence(error)));
         let name = remote.options.name.clone();
         let outcome = reply.as_ref().err().map(|error| format!("; {error}")).unwrap_or_default();
         let message = format!("site {name}: {what}, {received_bytes} bytes received{outcome}");

@@ -97,6 +97,8 @@ pub struct RemoteLimits {
     pub require_exhaustive: Option<bool>,
     /// The most samples that a response may have. It is enforced here, and not sent.
     pub samples_max: u64,
+    /// Whether a site without these namespaces counts as one without series. It is not sent.
+    pub may_lack_storage: bool,
 }
 
 /// The limits and the accounting of one request to a site.

@@ -9,12 +9,13 @@
 use crate::CoordinatorError;
 use crate::request::{Limited, Notes};
 use m3_dbnode::trace::FragmentSteps;
+use m3_graphite::limits::POINTS;
 use m3_metric::Matcher;
 use m3_metric::fetch::FetchStats;
 use m3_metric::limits::{QUERY_BYTES_MAX, QUERY_POINTS_PER_SERIES_MAX};
 use m3_metric::time::{TIME_MS_MAX, TIME_MS_MIN};
 use m3_metric::wire::{Reader, Wire, WireError, record, write_inner};
-use m3_query::{Fragment, Partial, Plan, QueryError, QueryParams, promql};
+use m3_query::{Fragment, Partial, Plan, QueryError, QueryParams, StepQuery, promql};
 
 /// Raise it when the encoding changes, or the meaning of a fragment or partial.
 const VERSION: u8 = 1;
@@ -30,6 +31,8 @@ const COUNT_MAX: u64 = 1 << 48;
 pub struct FragmentsRequest {
     /// PromQL.
     pub text: String,
+    /// A fetch for Graphite, in place of the text. It comes last, and only if there is one.
+    pub steps: Option<StepQuery>,
     pub params: QueryParams,
     /// Added to every selector: the caller's restriction, and what the receiver owns.
     pub matchers: Vec<Matcher>,
@@ -52,13 +55,14 @@ record!(FragmentsRequest {
     range_max_ms,
     is_traced,
     fragments
-});
+} not sent: steps);
 
 impl FragmentsRequest {
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut out = vec![VERSION];
         self.write(&mut out);
+        self.steps.iter().for_each(|steps| steps.write(&mut out));
         out
     }
 
@@ -71,7 +75,10 @@ impl FragmentsRequest {
         if u8::read(&mut from)? != VERSION {
             return Ok(None);
         }
-        let request = Self::read(&mut from)?;
+        let mut request = Self::read(&mut from)?;
+        if request.text.is_empty() && !from.is_empty() {
+            request.steps = Some(Wire::read(&mut from)?);
+        }
         let QueryParams { start_ms, end_ms, step_ms, lookback_ms, default_step_ms, .. } =
             request.params;
         let checks = [
@@ -84,6 +91,7 @@ impl FragmentsRequest {
             ),
             (lookback_ms >= 0 && request.range_max_ms.is_none_or(|ms| ms > 0), "duration"),
             (request.fragments.is_sorted_by(|a, b| a.0 < b.0), "numbers of fragments"),
+            (request.steps.as_ref().is_none_or(has_valid_grid), "steps"),
         ];
         match checks.into_iter().find(|(holds, _)| !holds) {
             Some((_, what)) => Err(WireError::Malformed(what)),
@@ -98,9 +106,13 @@ impl FragmentsRequest {
     /// The query is not valid.
     pub fn plan(&self, samples_max: u64) -> Result<Option<Plan>, CoordinatorError> {
         let samples_max = samples_max.min(self.params.samples_max);
-        // A later release may know more of PromQL.
-        let Ok(expr) = promql::parse(&self.text) else { return Ok(None) };
-        let mut plan = promql::plan(expr, QueryParams { samples_max, ..self.params.clone() })?;
+        let mut plan = if let Some(steps) = &self.steps {
+            steps.plan(samples_max)
+        } else {
+            // A later release may know more of PromQL.
+            let Ok(expr) = promql::parse(&self.text) else { return Ok(None) };
+            promql::plan(expr, QueryParams { samples_max, ..self.params.clone() })?
+        };
         let matchers = self.matchers.iter().map(|matcher| matcher.name.len() + matcher.value.len());
         let lengths = matchers.chain(self.strip.iter().map(String::len));
         let bytes: usize = lengths.map(|len| len + size_of::<Matcher>()).sum();
@@ -120,6 +132,12 @@ impl FragmentsRequest {
         };
         Ok(self.fragments.iter().all(is_same).then_some(plan))
     }
+}
+
+fn has_valid_grid(steps: &StepQuery) -> bool {
+    (TIME_MS_MIN..=TIME_MS_MAX).contains(&steps.start_ms)
+        && (1..=TIME_MS_MAX).contains(&steps.step_ms)
+        && (1..=POINTS.max).contains(&steps.count)
 }
 
 /// The results of some fragments, of one site or of several.

@@ -95,6 +95,31 @@ impl Catalog {
         self.with_others(sources, start_ms, end_ms)
     }
 
+    /// The aggregated namespaces that M3 reads for a Graphite query from `start_ms`. Each series
+    /// comes from the first one that has it.
+    ///
+    /// Carbon's rules decide where a path goes, so any namespace may have any path, unless
+    /// `all_data` says that those with all metrics have them all.
+    #[must_use]
+    pub fn graphite_order(&self, start_ms: i64, now_ms: i64, all_data: bool) -> Vec<&Namespace> {
+        let covers = |n: &Namespace| now_ms.saturating_sub(n.options.retention.to_ms()) <= start_ms;
+        let longest_first = |n: &&Namespace| (-n.options.retention, resolution(n));
+        let mut all: Vec<_> = self.namespaces.iter().filter(|n| n.resolution.is_some()).collect();
+        let is_complete = |n: &Namespace| all_data && n.holds_all;
+        if all.iter().any(|n| is_complete(n) && covers(n)) {
+            all.retain(|n| covers(n));
+        }
+        if all.iter().all(|n| covers(n)) {
+            all.sort_by_key(|n| (resolution(n), !is_complete(n)));
+        } else {
+            all.sort_by_key(|n| (longest_first(n), !is_complete(n)));
+        }
+        if let Some(at) = all.iter().position(|n| is_complete(n)) {
+            all.truncate(at + 1);
+        }
+        all
+    }
+
     /// Adds to the unaggregated namespace among `sources` the others that have samples in the
     /// range. Times are in milliseconds since the epoch.
     #[must_use]
