@@ -13,6 +13,7 @@ pub mod find;
 pub mod functions;
 pub mod glob;
 pub mod limits;
+pub mod output;
 pub mod reduce;
 pub mod series;
 pub mod settings;

@@ -63,7 +63,7 @@ pub struct Argument {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("invalid target at character {position}: {problem}")]
+#[error("at character {position}: {problem}")]
 pub struct SyntaxError {
     /// In characters, from 1.
     pub position: usize,

@@ -75,7 +75,7 @@ fn errors_say_where_and_what() {
         ("template(a, b)", 13, "the value of a template's variable"),
     ] {
         let error = parsed(target).unwrap_err().to_string();
-        let expected = format!("invalid target at character {position}: {message}");
+        let expected = format!("at character {position}: {message}");
         assert!(error.starts_with(&expected), "{target}: {error}");
     }
 }

@@ -30,8 +30,7 @@ impl Zone {
     }
 
     /// The first time after `ms` at which the offset may change.
-    #[must_use]
-    pub fn next_change_ms(&self, ms: i64) -> i64 {
+    pub(crate) fn next_change_ms(&self, ms: i64) -> i64 {
         let change = self.0.as_ref().and_then(|zone| zone.following(timestamp(ms)).next());
         change.map_or(i64::MAX, |change| change.timestamp().as_millisecond())
     }
