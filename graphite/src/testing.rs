@@ -70,6 +70,23 @@ impl Memory {
         }
     }
 
+    /// Takes targets, each with what [`show`](Self::show) must give for it.
+    #[track_caller]
+    pub(crate) fn assert_shows(&self, cases: &[(&str, &str)]) {
+        for (target, expected) in cases {
+            assert_eq!(self.show(target), *expected, "{target}");
+        }
+    }
+
+    /// Takes targets, each with a part of its error.
+    #[track_caller]
+    pub(crate) fn assert_rejects(&self, cases: &[(&str, &str)]) {
+        for (target, part) in cases {
+            let error = self.render(target).expect_err(target).to_string();
+            assert!(error.contains(part), "{target}: {error}");
+        }
+    }
+
     fn select(&self, selection: &Selection) -> impl Iterator<Item = &Row> {
         self.series.iter().filter(move |row| {
             let all = |matchers: &[Matcher]| matchers.iter().all(|it| matches(it, &row.labels));

@@ -172,7 +172,7 @@ impl Kind {
     }
 
     /// What an error says would be right.
-    pub(super) const fn expected(self) -> &'static str {
+    pub(crate) const fn expected(self) -> &'static str {
         match self {
             Self::AggFunc | Self::AggOrSeriesFunc => {
                 "an aggregation in quotes, such as 'sum', 'average', 'max' or 'p95'"
