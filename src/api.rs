@@ -12,6 +12,7 @@ mod exemplars;
 mod families;
 mod federate;
 mod find;
+mod graphite;
 pub mod handler;
 mod queries;
 mod read;
@@ -168,6 +169,7 @@ impl CallHandler {
             Call::Families { wanted, caller } => Box::pin(self.families(wanted, caller)).await,
             Call::Search(call) => Box::pin(self.tag_search(call)).await,
             Call::Find(call) => Box::pin(self.find(call)).await,
+            Call::Graphite(call) => Box::pin(self.graphite(&call)).await,
             Call::RemoteRead(call) => Box::pin(self.remote_read(call)).await,
             Call::Fragments(options) => Box::pin(self.fragments(options, body)).await,
             Call::Health => Ok(Reply::Health {
@@ -272,6 +274,9 @@ fn not_ready(why: impl ToString) -> ApiError {
 
 /// Whether a call reads or writes samples.
 const fn is_on_data(call: &Call) -> bool {
+    if let Call::Graphite(call) = call {
+        return call.endpoint.reads_series();
+    }
     matches!(
         call,
         Call::Write(_)

@@ -15,6 +15,7 @@ mod document;
 mod dump;
 mod error;
 mod foreign;
+mod graphite;
 mod lines;
 mod m3msg;
 mod repair;
@@ -32,6 +33,7 @@ pub use backup::BackupConfig;
 pub use discovery::{ClientConfig, DiscoveryConfig, EtcdLogin, EtcdTls};
 pub use error::{ConfigError, Location};
 pub(crate) use error::{nearest, without_hashes};
+pub use graphite::{GraphiteConfig, GraphiteLimits};
 pub use lines::{CarbonConfig, StatsdConfig};
 pub use m3msg::M3msgConfig;
 pub use repair::RepairConfig;
@@ -140,6 +142,7 @@ pub struct Config {
     /// The downsampling rules. If `None`, the rules in the KV store apply.
     pub rules: Option<RulesDocument>,
     pub carbon: CarbonConfig,
+    pub graphite: GraphiteConfig,
     pub statsd: StatsdConfig,
     pub m3msg: M3msgConfig,
     pub sites: SitesConfig,
@@ -266,6 +269,7 @@ impl Default for Config {
             query: QueryConfig::default(),
             rules: None,
             carbon: CarbonConfig::default(),
+            graphite: GraphiteConfig::default(),
             m3msg: M3msgConfig::default(),
             sites: SitesConfig::default(),
             statsd: StatsdConfig::default(),

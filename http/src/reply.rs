@@ -40,7 +40,7 @@ pub const EXPOSITION: &str = "text/plain; version=0.0.4; charset=utf-8";
 /// The content type of the requests and responses of `/api/v1/fragment`.
 pub const FRAGMENTS: &str = "application/vnd.m3ring.fragments";
 
-/// Warnings of a remote read that are sent to another site, each in a header.
+/// Warnings that are sent in headers, one in each.
 const WARNING_HEADERS_MAX: usize = 16;
 /// Bytes of such a warning.
 const WARNING_BYTES_MAX: usize = 1 << 10;
@@ -75,6 +75,8 @@ pub enum Family {
     Otlp,
     OtlpJson,
     RemoteRead,
+    /// Graphite: errors as M3 writes them, with its status codes.
+    Graphite,
     /// Admin: errors as M3 writes them, without `errorType`.
     Admin,
 }
@@ -141,6 +143,10 @@ impl ReplyFormat {
         if let Some(engine) = self.engine {
             response.push_header("M3-Engine", engine.name());
         }
+        if self.family == Family::Graphite {
+            // Series names come from users, and must not make a browser see a page in a response.
+            response.push_header("X-Content-Type-Options", "nosniff");
+        }
         write::push_version(self.family, &mut response);
         response.route = self.route;
         response
@@ -149,7 +155,8 @@ impl ReplyFormat {
     fn error(&self, error: &ApiError) -> Response {
         let status = write::status_of_error(self.family, error.kind);
         let mut response = write::error(self.family, status, &error.message).unwrap_or_else(|| {
-            let kind = (self.family != Family::Admin).then(|| error.kind.name());
+            let is_m3s = matches!(self.family, Family::Admin | Family::Graphite);
+            let kind = (!is_m3s).then(|| error.kind.name());
             Response::with_body(status, JSON, error_body(kind, &error.message))
         });
         if error.kind == ErrorKind::Unauthorized {
@@ -186,7 +193,10 @@ impl ReplyFormat {
             }
             Reply::RemoteRead { results, notes } => {
                 let mut response = self.remote_read(results, &notes);
-                self.push_warnings(&mut response, &notes);
+                if self.is_local {
+                    // The request may come from another site, which passes them on.
+                    push_warnings(&mut response, &notes);
+                }
                 response
             }
             Reply::Partials { bytes, notes } => {
@@ -198,6 +208,12 @@ impl ReplyFormat {
                 let page = self.exposition.page(&samples);
                 let mut response = Response::with_body(200, self.exposition.content_type(), page);
                 self.push_cost(&mut response, &notes);
+                response
+            }
+            Reply::Graphite { content_type, body, notes } => {
+                let mut response = Response::with_body(200, content_type, body);
+                self.push_cost(&mut response, &notes);
+                push_warnings(&mut response, &notes);
                 response
             }
             Reply::Health { uptime, now } => health(uptime, now),
@@ -341,14 +357,6 @@ impl ReplyFormat {
         response
     }
 
-    /// Sends another site the warnings of a remote read, whose body has no place for them.
-    fn push_warnings(&self, response: &mut Response, notes: &Notes) {
-        for text in notes.warnings.iter().filter(|_| self.is_local).take(WARNING_HEADERS_MAX) {
-            let kept = &text[..text.floor_char_boundary(WARNING_BYTES_MAX)];
-            response.push_header("M3-Warnings", kept.to_owned());
-        }
-    }
-
     fn ok(&self, body: String, notes: &Notes) -> Response {
         let mut response = Response::with_body(200, JSON, body.into_bytes());
         self.push_cost(&mut response, notes);
@@ -371,6 +379,14 @@ impl ReplyFormat {
                 self.limits.metric_stats.unwrap_or(METRIC_STATS_MAX),
             );
         }
+    }
+}
+
+/// Sends the warnings in headers, for a body that has no place for them.
+fn push_warnings(response: &mut Response, notes: &Notes) {
+    for text in notes.warnings.iter().take(WARNING_HEADERS_MAX) {
+        let kept = &text[..text.floor_char_boundary(WARNING_BYTES_MAX)];
+        response.push_header("M3-Warnings", kept.to_owned());
     }
 }
 

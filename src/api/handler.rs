@@ -82,7 +82,11 @@ impl HttpHandler {
     async fn run_call(&self, call: Call, request: &Request) -> Result<Reply, ApiError> {
         let is_cancelable = matches!(
             call,
-            Call::Query(_) | Call::QueryRange(_) | Call::RemoteRead(_) | Call::Fragments(_)
+            Call::Query(_)
+                | Call::QueryRange(_)
+                | Call::Graphite(_)
+                | Call::RemoteRead(_)
+                | Call::Fragments(_)
         );
         let is_write = matches!(call, Call::Write(_));
         let handled = pin!(self.calls.handle(call, &request.body));

@@ -2,7 +2,8 @@
 
 use super::CallHandler;
 use super::error::reject;
-use m3_coordinator::queries::QueryDetails;
+use m3_coordinator::CoordinatorError;
+use m3_coordinator::queries::{QueryDetails, QueryGuard};
 use m3_coordinator::request::{
     FetchOptions, Limited, Notes, QueryCost, QueryRequest, ReadRequest, SearchRequest, Selection,
     Selectors,
@@ -15,6 +16,7 @@ use m3_http::api::{
 use m3_io::{Either, race};
 use m3_query::SampleCounts;
 use std::collections::BTreeSet;
+use std::pin::pin;
 
 /// Bytes of a sample that a query holds: its time and its value.
 const SAMPLE_BYTES: u64 = 16;
@@ -59,33 +61,42 @@ impl CallHandler {
         self.run(request, source, stats).await
     }
 
-    /// Runs a query. Meanwhile it is listed as active and can be canceled.
+    /// Awaits a query. Meanwhile it is listed as active and can be canceled. The caller notes its
+    /// success in the guard.
+    pub(super) async fn run_listed<T>(
+        &self,
+        details: QueryDetails,
+        query: impl Future<Output = Result<T, CoordinatorError>>,
+    ) -> Result<(T, QueryGuard<'_>), ApiError> {
+        let mut guard = self.coordinator.queries().begin(details);
+        match race(query, guard.canceled()).await {
+            Either::Left(Ok(output)) => Ok((output, guard)),
+            Either::Left(Err(error)) => {
+                guard.note("failed", 0);
+                Err(reject(error))
+            }
+            Either::Right(()) => {
+                guard.note("canceled", 0);
+                Err(ApiError::new(ErrorKind::Canceled, "query was canceled"))
+            }
+        }
+    }
+
     async fn run(
         &self,
         request: QueryRequest,
         source: QuerySource,
         wanted: StatsLevel,
     ) -> Result<Reply, ApiError> {
-        let mut guard = self.coordinator.queries().begin(QueryDetails {
+        let details = QueryDetails {
             text: request.text.clone(),
             start_ms: request.start_ms,
             end_ms: request.end_ms,
             step_ms: request.step_ms.unwrap_or(0),
             source,
-        });
-        let canceled = guard.canceled();
-        let Either::Left(output) = race(self.coordinator.engine.query(&request), canceled).await
-        else {
-            guard.note("canceled", 0);
-            return Err(ApiError::new(ErrorKind::Canceled, "query was canceled"));
         };
-        let output = match output {
-            Ok(output) => output,
-            Err(error) => {
-                guard.note("failed", 0);
-                return Err(reject(error));
-            }
-        };
+        let query = pin!(self.coordinator.engine.query(&request));
+        let (output, mut guard) = self.run_listed(details, query).await?;
         let cost = output.cost;
         guard.note("answered", cost.samples_held_max.saturating_mul(SAMPLE_BYTES));
         let mut notes = notes_of(output.notes);

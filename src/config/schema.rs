@@ -42,8 +42,13 @@ const OPEN: [&str; 5] = [
 ];
 
 /// Prefixes of the settings whose invalid values cause a warning instead of an error, because M3
-/// accepts more values than can work here.
-const LENIENT: [&str; 5] = [
+/// accepts more values than can work here, or because existing files may have any.
+const LENIENT: [&str; 10] = [
+    "coordinator.carbon.aggregate",
+    "coordinator.carbon.compile",
+    "coordinator.carbon.find",
+    "coordinator.carbon.render",
+    "coordinator.carbon.shift",
     "coordinator.filter.",
     "coordinator.rpc.listenAddress",
     "coordinator.writeForwarding.promRemoteWrite.maxConcurrency",

@@ -67,9 +67,10 @@ impl Setting {
             Target::Format(_) => "text|json",
             Target::Level(_) => "LEVEL",
             Target::Flag(_) => "true|false",
-            Target::Duration(..) => "DURATION",
+            Target::Duration(..) | Target::Shift(_) => "DURATION",
             Target::Size(..) | Target::Rate(..) | Target::Bytes(_) => "BYTES",
             Target::Count(..) | Target::Number(..) | Target::Factor(..) => "NUMBER",
+            Target::Steps(_) | Target::OptionalSteps(_) => "STEPS",
             Target::Hosts(_) => "HOST:PORT,...",
             Target::Text(_) | Target::OneOf(..) | Target::Only(_) => "TEXT",
         }
@@ -239,6 +240,43 @@ pub static SETTINGS: &[Setting] = settings! {
     /// Whether carbon paths with extra dots or invalid characters are cleaned up instead of
     /// rejected.
     "coordinator.carbon.ingester.rewrite.cleanup" => Flag(carbon.cleanup);
+    /// The step of Graphite queries over unaggregated data. Set it to the interval at which samples
+    /// are sent. An aggregated namespace has the step of its resolution.
+    "coordinator.carbon.step" => Duration(graphite.step, SECOND, DAY);
+    /// Whether every aggregated namespace has all Graphite series, so that a query reads only the
+    /// finest one that covers its range.
+    "coordinator.carbon.aggregateNamespacesAllData" => Flag(graphite.has_all_data);
+    /// Whether a backslash in a string of a Graphite target escapes any character, not only quotes.
+    "coordinator.carbon.compileEscapeAllNotOnlyQuotes" => Flag(graphite.engine.escape_all);
+    /// Whether Graphite's find lists a node that is both a leaf and a branch twice, instead of only
+    /// as a branch.
+    "coordinator.carbon.findResultsIncludeBothExpandableAndLeaf" => Flag(graphite.finds_both);
+    /// Whether a Graphite series begins with the step that contains from, instead of the next one.
+    "coordinator.carbon.renderPartialStart" => Flag(graphite.engine.render_partial_start);
+    /// Whether the number of steps of a Graphite series is rounded up instead of down.
+    "coordinator.carbon.renderPartialEnd" => Flag(graphite.engine.render_partial_end);
+    /// Whether a Graphite series of only nulls has its points in JSON, instead of an empty list.
+    "coordinator.carbon.renderSeriesAllNaNs" => Flag(graphite.renders_all_nulls);
+    /// Time that is added to the start of every Graphite fetch.
+    "coordinator.carbon.shiftTimeStart" => Shift(graphite.engine.shift_time_start_ms);
+    /// Time that is added to the end of every Graphite fetch.
+    "coordinator.carbon.shiftTimeEnd" => Shift(graphite.engine.shift_time_end_ms);
+    /// Steps that are added to the start of every Graphite fetch.
+    "coordinator.carbon.shiftStepsStart" => Steps(graphite.engine.shift_steps_start);
+    /// Steps that are added to the end of every Graphite fetch.
+    "coordinator.carbon.shiftStepsEnd" => Steps(graphite.engine.shift_steps_end);
+    /// Replaces shiftStepsStart if a Graphite fetch starts at a multiple of its step.
+    "coordinator.carbon.shiftStepsStartWhenAtResolutionBoundary" =>
+        OptionalSteps(graphite.engine.shift_steps_start_when_at_boundary);
+    /// Replaces shiftStepsEnd if a Graphite fetch ends at a multiple of its step.
+    "coordinator.carbon.shiftStepsEndWhenAtResolutionBoundary" =>
+        OptionalSteps(graphite.engine.shift_steps_end_when_at_boundary);
+    /// Replaces shiftStepsStart if only the end of a Graphite fetch is a multiple of its step.
+    "coordinator.carbon.shiftStepsStartWhenEndAtResolutionBoundary" =>
+        OptionalSteps(graphite.engine.shift_steps_start_when_end_at_boundary);
+    /// Replaces shiftStepsEnd if only the start of a Graphite fetch is a multiple of its step.
+    "coordinator.carbon.shiftStepsEndWhenStartAtResolutionBoundary" =>
+        OptionalSteps(graphite.engine.shift_steps_end_when_start_at_boundary);
     /// TCP and UDP listen address for StatsD and DogStatsD. The usual port is 8125.
     "coordinator.statsd.listenAddress" => Listener(statsd.listen);
     /// Interval at which StatsD metrics are aggregated into samples.

@@ -5,7 +5,8 @@ use super::role::STORAGE_LISTEN;
 use super::schema::{bad_value, push_once, unknown_in};
 use super::yaml::{Entry, Node, Tree};
 use super::{
-    Config, ConfigError, RestrictMatcher, RestrictTags, document, lines, m3msg, rules, sites,
+    Config, ConfigError, RestrictMatcher, RestrictTags, document, graphite, lines, m3msg, rules,
+    sites,
 };
 use std::collections::BTreeMap;
 
@@ -52,6 +53,29 @@ pub(super) static STRUCTURED: &[Structured] = &[
             lines::read_rules(key, tree).map(|rules| config.carbon.rules = rules)
         },
         print: |config| (!config.carbon.rules.is_empty()).then(|| json(&config.carbon.rules)),
+    },
+    Structured {
+        key: graphite::LIMITS_FIND,
+        about: "Limits of Graphite's searches for paths and tags. Each replaces the one of \
+                coordinator.limits.perQuery.",
+        expected: graphite::LIMITS,
+        read: |config, _, tree| {
+            let limits = graphite::read_limits(config, graphite::LIMITS_FIND, tree);
+            config.graphite.find_limits = limits;
+            Ok(())
+        },
+        print: |config| config.graphite.find_limits.print(),
+    },
+    Structured {
+        key: graphite::LIMITS_RENDER,
+        about: "Limits of Graphite's render. Each replaces the one of coordinator.limits.perQuery.",
+        expected: graphite::LIMITS,
+        read: |config, _, tree| {
+            let limits = graphite::read_limits(config, graphite::LIMITS_RENDER, tree);
+            config.graphite.render_limits = limits;
+            Ok(())
+        },
+        print: |config| config.graphite.render_limits.print(),
     },
     Structured {
         key: "coordinator.statsd.mappings",

@@ -652,6 +652,36 @@ fn every_setting_is_documented_and_reads_what_it_prints() {
 }
 
 #[test]
+fn graphite_settings_take_effect_and_unusable_ones_only_warn() {
+    let yaml = "carbon:\n  step: 1m\n  shiftTimeStart: -90s\n  shiftStepsEnd: -1\n  \
+                shiftStepsEndWhenAtResolutionBoundary: 2\n  renderSeriesAllNaNs: true\n  \
+                limitsFind: {perQuery: {maxFetchedDocs: 100, requireExhaustive: false}}\n  \
+                limitsRender: {perQuery: {maxFetchedSeries: 7, maxFetchedRange: 48h}}\n";
+    let config = file(yaml).unwrap();
+    let super::GraphiteConfig { step, engine, find_limits, render_limits, .. } = &config.graphite;
+    assert_eq!((step.as_secs(), engine.shift_time_start_ms), (60, -90_000));
+    assert_eq!((engine.shift_steps_end, engine.shift_steps_end_when_at_boundary), (-1, Some(2)));
+    assert_eq!((find_limits.docs_max, find_limits.require_exhaustive), (Some(100), Some(false)));
+    assert_eq!((render_limits.series_max, render_limits.docs_max), (Some(7), None));
+    assert!(config.unsupported_keys.is_empty() && !config.carbon.is_used());
+    assert_eq!(file(&config.text()).unwrap().graphite, config.graphite);
+
+    for (key, value) in [
+        ("shiftTimeEnd", "5"),
+        ("shiftStepsStart", "[1]"),
+        ("renderPartialEnd", "maybe"),
+        ("limitsFind", "5"),
+        ("limitsFind", "{global: {maxFetchedDatapoints: 1}}"),
+        ("limitsRender", "{perQuery: {instanceMultiple: 2}}"),
+        ("limitsRender", "{perQuery: {maxFetchedSeries: -1}}"),
+    ] {
+        let config = file(&format!("carbon: {{{key}: {value}}}")).unwrap();
+        assert_eq!(config.graphite, Config::default().graphite, "{key}: {value}");
+        assert!(config.unsupported_keys_line().unwrap().contains(key), "{key}: {value}");
+    }
+}
+
+#[test]
 fn line_protocols_are_off_until_they_are_configured() {
     let config = run(&[], &[]);
     assert!(!config.carbon.is_used() && config.statsd.listen.is_none());

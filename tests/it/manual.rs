@@ -5,6 +5,7 @@
 //! section gets its own node. A `yaml` block that begins with `# NAME.yml` is saved as that file.
 //! The `bash` blocks of the pages on clusters and scaling are run by the cluster tests.
 
+use crate::graphite::GRAPHITE;
 use crate::harness::{
     Client, Node, PATIENCE, TempDir, encode_form, now_ms, peer, program, write_body,
 };
@@ -208,15 +209,18 @@ fn the_api_page_lists_every_endpoint() {
     let node = Node::start(&["--cores", "0"]);
     let document = node.client().get("/api/v1/openapi.yaml").expect(200).json();
     let page = include_str!("../../docs/api.md");
-    // All services have the same placement endpoints, and the page says so.
-    let of_m3db =
-        |path: &String| path.replace("m3aggregator", "m3db").replace("m3coordinator", "m3db");
+    // All services have the same placement endpoints, Graphite's are also below a prefix, and the
+    // page says so.
+    let as_listed = |path: &String| {
+        let path = path.trim_start_matches(GRAPHITE);
+        path.replace("m3aggregator", "m3db").replace("m3coordinator", "m3db")
+    };
     let offered: BTreeSet<String> =
-        document["paths"].as_object().unwrap().keys().map(of_m3db).collect();
+        document["paths"].as_object().unwrap().keys().map(as_listed).collect();
     let listed: BTreeSet<String> = words(page).map(str::to_owned).collect();
     let missing: Vec<_> = offered.difference(&listed).collect();
     assert!(missing.is_empty(), "docs/api.md lacks {missing:#?}");
-    let others = ["/prometheus", "/m3query", "/status", "/resign"];
+    let others = ["/prometheus", "/m3query", GRAPHITE, "/status", "/resign"];
     let gone = listed.iter().filter(|word| word.starts_with('/') && !offered.contains(*word));
     let gone: Vec<_> = gone.filter(|word| !others.contains(&word.as_str())).collect();
     assert!(gone.is_empty(), "docs/api.md has {gone:#?}, which the node does not offer");
@@ -232,6 +236,8 @@ fn metrics_and_settings_have_the_names_that_the_manual_uses() {
     let shaped = [
         "coordinator.downsample.rules",
         "coordinator.carbon.ingester.rules",
+        "coordinator.carbon.limitsFind",
+        "coordinator.carbon.limitsRender",
         "db.httpNodeListenAddress",
         "global.external_labels",
     ];

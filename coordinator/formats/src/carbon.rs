@@ -22,7 +22,7 @@ use m3_metric::memo::Memo;
 use m3_metric::{LabelError, Labels, Timestamp, WriteBatch};
 use rules::{Rules, Targets};
 
-pub use path::path_of;
+pub use path::{canonical_path, path_of};
 use pickle::Pickled;
 pub use pickle::{MESSAGE_BYTES_MAX, PREFIX_BYTES};
 
@@ -37,7 +37,7 @@ const KNOWN_BYTES_MAX: usize = 64 << 20;
 
 /// Why a carbon sample is rejected.
 #[derive(Debug, thiserror::Error)]
-enum SampleError {
+pub enum SampleError {
     #[error("a line is `path value seconds`, separated by whitespace")]
     Shape,
     #[error("the path is not UTF-8")]

@@ -75,6 +75,8 @@ pub enum Call {
     Exemplars(ExemplarsCall),
     /// Prometheus' search for names and values. Returns [`Reply::Admin`], as JSON lines.
     Find(FindCall),
+    /// One of Graphite's endpoints. Returns [`Reply::Graphite`].
+    Graphite(Box<GraphiteCall>),
     /// Remote read. Returns [`Reply::RemoteRead`].
     RemoteRead(RemoteReadCall),
     /// The fragments of another site's query, which are in the request's body. Returns
@@ -361,6 +363,59 @@ pub struct FindCall {
     pub with_metadata: bool,
     /// The series and the time range to search.
     pub metadata: MetadataCall,
+}
+
+/// A request to one of Graphite's endpoints.
+#[derive(Clone, Debug, PartialEq)]
+pub struct GraphiteCall {
+    pub endpoint: GraphiteEndpoint,
+    /// The tag or the function that the path names; otherwise empty.
+    pub name: String,
+    /// Whether the path is graphite-web's, without M3's prefix.
+    pub is_at_root: bool,
+    /// The parameters of the form and of the URL, not yet validated.
+    pub params: Params,
+    /// Why the body was not read as a form, if there is such a body.
+    pub unread_body: Option<String>,
+    /// When the request arrived, in milliseconds since the epoch.
+    pub now_ms: i64,
+    pub options: QueryOptions,
+}
+
+/// The endpoints of graphite-web, of which M3 has `Render` and `Find`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum GraphiteEndpoint {
+    Render,
+    Find,
+    Expand,
+    Index,
+    Functions,
+    Function,
+    Version,
+    Events,
+    Tags,
+    Tag,
+    FindSeries,
+    CompleteTags,
+    CompleteValues,
+    TagSeries,
+    TagMultiSeries,
+}
+
+impl GraphiteEndpoint {
+    /// Whether the response depends on the stored series.
+    #[must_use]
+    pub const fn reads_series(self) -> bool {
+        !matches!(
+            self,
+            Self::Functions
+                | Self::Function
+                | Self::Version
+                | Self::Events
+                | Self::TagSeries
+                | Self::TagMultiSeries
+        )
+    }
 }
 
 /// A remote read: samples of whole series.

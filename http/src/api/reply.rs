@@ -62,6 +62,12 @@ pub enum Reply {
         /// Only the memory reservation is used: the formats have no place for warnings.
         notes: Notes,
     },
+    /// The serialized response of a Graphite endpoint.
+    Graphite {
+        content_type: &'static str,
+        body: Vec<u8>,
+        notes: Notes,
+    },
     /// The process is alive.
     Health {
         /// Time since the start.

@@ -22,6 +22,7 @@ mod admission;
 mod aggregator;
 mod calls;
 mod find;
+mod graphite;
 mod openapi;
 mod rules;
 mod status;
@@ -176,6 +177,7 @@ impl Api {
                 Ok(Call::Search(call))
             }
             Kind::Find(sought) => self.find(sought, request, now),
+            Kind::Graphite(endpoint) => self.graphite(endpoint, target, request, now, shape),
             Kind::RemoteRead | Kind::Fragments => self.binary_read(kind, request, now, shape),
             Kind::Status(endpoint) => self.status(endpoint, request, now),
             Kind::Federate => {

@@ -90,6 +90,8 @@ pub(super) fn influx_text(outcome: &WriteOutcome) -> String {
 pub(super) const fn status_of_error(family: Family, kind: ErrorKind) -> u16 {
     match (family, kind) {
         (Family::RemoteWriteZstd, ErrorKind::BadData) => REJECTED_PERMANENTLY,
+        (Family::Graphite, ErrorKind::Execution) => 400,
+        (Family::Graphite, ErrorKind::Timeout) => 504,
         _ => kind.status(),
     }
 }

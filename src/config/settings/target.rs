@@ -7,7 +7,7 @@ use std::time::Duration;
 use m3_coordinator::shared::Dialect;
 use m3_io::driver::DriverChoice;
 use m3_io::runtime::parse_cpu_list;
-use m3_metric::StoragePolicy;
+use m3_metric::{StoragePolicy, go_duration};
 use m3_shard::commitlog::Ack;
 
 use super::{CENTURY, EVER};
@@ -18,6 +18,8 @@ use crate::config::{Config, LogFormat, LogLevel};
 
 /// The value of an optional setting that is not set.
 const NONE: &str = "none";
+/// The most steps by which a range is shifted, in either direction.
+const STEPS_MAX: i64 = 10_000;
 
 type Field<T> = fn(&mut Config) -> &mut T;
 
@@ -37,6 +39,11 @@ pub(super) enum Target {
     Level(Field<LogLevel>),
     Flag(Field<bool>),
     Duration(Field<Duration>, Duration, Duration),
+    /// A duration in milliseconds that may be negative.
+    Shift(Field<i64>),
+    /// A number of steps that may be negative.
+    Steps(Field<i64>),
+    OptionalSteps(Field<Option<i64>>),
     Size(Field<usize>, usize, usize),
     Count(Field<usize>, usize, usize),
     Number(Field<u64>, u64, u64),
@@ -82,6 +89,11 @@ impl Target {
                 let (min, max) = (print_duration(*min), print_duration(*max));
                 format!("a duration with a unit, from {min} to {max}")
             }
+            Self::Shift(_) => "a duration with a unit, as in 30s or -1m".to_string(),
+            Self::Steps(_) => format!("a whole number from -{STEPS_MAX} to {STEPS_MAX}"),
+            Self::OptionalSteps(_) => {
+                format!("a whole number from -{STEPS_MAX} to {STEPS_MAX}, or {NONE}")
+            }
             Self::Size(_, min, max) => {
                 let (min, max) = (print_size(*min as u64), print_size(*max as u64));
                 format!("a size from {min} to {max}")
@@ -125,6 +137,9 @@ impl Target {
             Self::Duration(field, min, max) => {
                 *field(config) = within(read_duration(text)?, min, max)?;
             }
+            Self::Shift(field) => *field(config) = go_duration::parse(text).ok()? / 1_000_000,
+            Self::Steps(field) => *field(config) = read_steps(text)?,
+            Self::OptionalSteps(field) => *field(config) = read_optional(text, read_steps)?,
             Self::Size(field, min, max) => {
                 *field(config) = within(read_size(text)?.try_into().ok()?, min, max)?;
             }
@@ -163,6 +178,9 @@ impl Target {
             Self::Level(field) => field(config).word().to_string(),
             Self::Flag(field) => field(config).word().to_string(),
             Self::Duration(field, ..) => print_duration(*field(config)),
+            Self::Shift(field) => go_duration::format(field(config).saturating_mul(1_000_000)),
+            Self::Steps(field) => field(config).to_string(),
+            Self::OptionalSteps(field) => print_optional(*field(config)),
             Self::Size(field, ..) => print_size(*field(config) as u64),
             Self::Count(field, ..) => field(config).to_string(),
             Self::Number(field, ..) => field(config).to_string(),
@@ -178,6 +196,10 @@ impl Target {
 
 fn within<T: PartialOrd>(value: T, min: &T, max: &T) -> Option<T> {
     (min..=max).contains(&&value).then_some(value)
+}
+
+fn read_steps(text: &str) -> Option<i64> {
+    within(text.parse().ok()?, &-STEPS_MAX, &STEPS_MAX)
 }
 
 /// Parses an optional value. The outer `None` means that `text` is invalid.

@@ -65,6 +65,13 @@ pub(super) fn labels(path: &str, tags: Option<Tags<'_>>) -> Result<Labels, Sampl
         .map_err(SampleError::Labels)
 }
 
+/// A path with tags as it is named once it is stored: its tags follow in carbon's form, sorted.
+pub fn canonical_path(text: &str) -> Result<String, SampleError> {
+    let (path, tags) = cut_tags(text.as_bytes());
+    let path = std::str::from_utf8(path).map_err(|_| SampleError::PathNotUtf8)?;
+    path_of(&labels(path, tags)?).ok_or(SampleError::EmptyPart)
+}
+
 fn part_label(index: usize) -> String {
     format!("__g{index}__")
 }

@@ -91,10 +91,15 @@ impl Admission {
 /// basic credentials to a form from any page, but no page can make it add a token.
 fn is_cross_site(request: &Request) -> bool {
     let site = request.headers.get("sec-fetch-site");
-    let proof = request.headers.get("authorization").and_then(|proof| proof.get(..5));
     !matches!(request.method, Method::Get | Method::Head)
         && site.is_some_and(|site| ["cross-site", "same-site"].contains(&site))
-        && proof.is_some_and(|scheme| scheme.eq_ignore_ascii_case("basic"))
+        && has_password(request)
+}
+
+/// Whether the request has basic credentials.
+pub(super) fn has_password(request: &Request) -> bool {
+    let scheme = request.headers.get("authorization").and_then(|proof| proof.get(..5));
+    scheme.is_some_and(|scheme| scheme.eq_ignore_ascii_case("basic"))
 }
 
 impl Api {

@@ -4,7 +4,7 @@
 
 use super::status::StatusEndpoint;
 use super::table::{self, Kind};
-use crate::api::{AdminRoute, FindKind, RuleKind, RulesRoute, SyntaxView};
+use crate::api::{AdminRoute, FindKind, GraphiteEndpoint, RuleKind, RulesRoute, SyntaxView};
 use m3_metric::Permission;
 use serde_json::{Map, Value, json};
 
@@ -66,6 +66,54 @@ const SAMPLED: Params =
 const HEAD: Params = &[param("skip_head", "boolean", "Skips data that is not in block files yet.")];
 const ID: Params = &[param("id", "string", "The query's id in active_queries.")];
 
+const TARGETS: Params = &[
+    param("target", "string", "A Graphite expression; may be given several times."),
+    param("format", "string", "json (the default), pickle, csv or raw."),
+    param("maxDataPoints", "integer", "Longer series are consolidated to this many points."),
+    param("offset", "string", "Shifts the range, as in -1d."),
+    param("compare", "string", "A time before from. As in M3, it is only validated."),
+    param("noNullPoints", "boolean", "Leaves out null points, and series without others."),
+    param("xFilesFactor", "number", "The share of points that an aggregation needs."),
+    param("storage_step", "string", "The step of unaggregated data: seconds, or as in 1m."),
+    param("template[name]", "string", "The value of a variable of template()."),
+    param("limit", "integer", "Series of a fetch. Or the header M3-Limit-Max-Series."),
+];
+const FROM_UNTIL: Params = &[
+    param("from", "string", "Start time: Unix seconds, or as in -1h or 04:00_20261224."),
+    param("until", "string", "End time, written like from; default: now."),
+    param("now", "string", "The time that relative times refer to."),
+    param("tz", "string", "The time zone of dates, as in Europe/Berlin; default: UTC."),
+    param("timeout", "string", "Query timeout: seconds, or as in 30s."),
+];
+const JSON_STYLE: Params = &[
+    param("jsonp", "string", "The name of a JavaScript function that wraps the JSON."),
+    param("pretty", "boolean", "Indents the JSON."),
+];
+const GLOB: Params = &[
+    param("query", "string", "A path with globs, as in servers.*.cpu."),
+    param("leavesOnly", "boolean", "Leaves out branches."),
+];
+const NODES: Params = &[
+    param("format", "string", "treejson (the default), completer, nodelist, json or pickle."),
+    param("wildcards", "boolean", "Adds the node * if there are several nodes."),
+    param("position", "integer", "The node that nodelist returns; default: -1, the last."),
+    param("automatic_variants", "boolean", "With completer, reads a,b as {a,b}."),
+];
+const BY_GLOB: Params = &[param("groupByExpr", "boolean", "Lists the paths of each query apart.")];
+const EXPRESSIONS: Params =
+    &[param("expr", "string", "A tag expression, as in dc=eu; may be given several times.")];
+const FILTER: Params = &[param("filter", "string", "A regular expression for the results.")];
+const TAG_PREFIX: Params = &[param("tagPrefix", "string", "How the tags begin.")];
+const TAG_VALUES: Params = &[
+    param("tag", "string", "The tag whose values are listed."),
+    param("valuePrefix", "string", "How the values begin."),
+];
+const GROUPS: Params = &[
+    param("grouped", "boolean", "Lists the functions by group."),
+    param("group", "string", "Only the functions of this group."),
+];
+const TAGGED: Params = &[param("path", "string", "A path with tags, as in disk.used;dc=eu.")];
+
 /// What a route is for: its group, a sentence, and its parameters.
 type Description = (&'static str, &'static str, &'static [Params]);
 
@@ -117,6 +165,7 @@ fn about(kind: Kind) -> Description {
         Kind::Nothing | Kind::NoStream | Kind::Rules | Kind::Alerts => {
             ("status", "Always empty; for Prometheus clients.", &[])
         }
+        Kind::Graphite(endpoint) => about_graphite(endpoint),
         Kind::Status(endpoint) => about_status(endpoint),
         Kind::Admin(route) => about_admin(route),
         Kind::WebUi => ("page", "Serves the web UI.", &[]),
@@ -130,6 +179,36 @@ const fn about_find(kind: FindKind) -> &'static str {
         FindKind::LabelNames => "Fuzzy search for label names.",
         FindKind::LabelValues => "Fuzzy search for the values of a label.",
     }
+}
+
+fn about_graphite(endpoint: GraphiteEndpoint) -> Description {
+    use GraphiteEndpoint as Endpoint;
+    let (what, params): (_, &[Params]) = match endpoint {
+        Endpoint::Render => ("Evaluates targets.", &[TARGETS, FROM_UNTIL, JSON_STYLE, FETCH]),
+        Endpoint::Find => {
+            ("Lists the nodes that a glob ends in.", &[GLOB, NODES, FROM_UNTIL, JSON_STYLE, FETCH])
+        }
+        Endpoint::Expand => {
+            ("Lists the paths that globs match.", &[GLOB, BY_GLOB, FROM_UNTIL, JSON_STYLE, FETCH])
+        }
+        Endpoint::Index => ("Lists the paths of all series.", &[FROM_UNTIL, JSON_STYLE, FETCH]),
+        Endpoint::Functions => ("Describes all functions.", &[GROUPS, JSON_STYLE]),
+        Endpoint::Function => ("Describes a function.", &[JSON_STYLE]),
+        Endpoint::Version => ("Shows the compatible version of graphite-web.", &[]),
+        Endpoint::Events => ("Always empty; for Graphite clients.", &[JSON_STYLE]),
+        Endpoint::Tags => ("Lists tags.", &[FILTER, LIMIT, FROM_UNTIL, JSON_STYLE]),
+        Endpoint::Tag => ("Lists the values of a tag.", &[FILTER, LIMIT, FROM_UNTIL, JSON_STYLE]),
+        Endpoint::FindSeries => ("Lists series by tags.", &[EXPRESSIONS, FROM_UNTIL, JSON_STYLE]),
+        Endpoint::CompleteTags => {
+            ("Completes a tag.", &[EXPRESSIONS, TAG_PREFIX, ENTRIES, FROM_UNTIL, JSON_STYLE])
+        }
+        Endpoint::CompleteValues => {
+            ("Completes a value.", &[EXPRESSIONS, TAG_VALUES, ENTRIES, FROM_UNTIL, JSON_STYLE])
+        }
+        Endpoint::TagSeries => ("Returns the canonical name of a series.", &[TAGGED]),
+        Endpoint::TagMultiSeries => ("Returns the canonical names of series.", &[TAGGED]),
+    };
+    ("graphite", what, params)
 }
 
 fn about_status(endpoint: StatusEndpoint) -> Description {
@@ -269,7 +348,8 @@ mod tests {
         let paths = document["paths"].as_object().unwrap();
         assert_eq!(paths.len(), table::routes().len(), "each path once");
         let mut checked = 0;
-        for (path, item) in paths {
+        // Graphite's parameters are parsed after routing, so its integration tests check them.
+        for (path, item) in paths.iter().filter(|(_, item)| item["get"]["tags"][0] != "graphite") {
             for param in item["get"]["parameters"].as_array().into_iter().flatten() {
                 // Any string is valid, so an invalid value cannot show that it is parsed.
                 let name = param["name"].as_str().unwrap();

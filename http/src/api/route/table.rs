@@ -2,8 +2,10 @@
 
 use super::aggregator;
 use super::status::StatusEndpoint;
-use super::{Listener, rules};
-use crate::api::{AdminRoute, ApiError, EngineName, ErrorKind, FindKind, Service, SyntaxView};
+use super::{Listener, graphite, rules};
+use crate::api::{
+    AdminRoute, ApiError, EngineName, ErrorKind, FindKind, GraphiteEndpoint, Service, SyntaxView,
+};
 use crate::message::Method;
 use crate::reply::Family;
 use m3_metric::Permission;
@@ -30,6 +32,7 @@ pub(super) enum Kind {
     SnapshotNamed,
     Search,
     Find(FindKind),
+    Graphite(GraphiteEndpoint),
     RemoteRead,
     Fragments,
     Exemplars,
@@ -123,6 +126,7 @@ impl Kind {
             | Self::DeleteSeries
             | Self::Search
             | Self::Find(_)
+            | Self::Graphite(_)
             | Self::RemoteRead
             | Self::Fragments
             | Self::Exemplars
@@ -163,6 +167,7 @@ impl Kind {
             Self::OtlpWrite => Family::Otlp,
             Self::Query | Self::QueryRange => Family::Query,
             Self::RemoteRead => Family::RemoteRead,
+            Self::Graphite(_) => Family::Graphite,
             Self::Admin(_) | Self::Aggregator(_) => Family::Admin,
             Self::Syntax(view) if view.is_m3s() => Family::Admin,
             _ => Family::Metadata,
@@ -175,9 +180,9 @@ impl Kind {
 pub(super) struct Methods(pub(super) &'static str);
 
 const GET: Methods = Methods("GET, HEAD, OPTIONS");
-const POST: Methods = Methods("POST, OPTIONS");
+pub(super) const POST: Methods = Methods("POST, OPTIONS");
 const POST_PUT: Methods = Methods("POST, PUT, OPTIONS");
-const GET_POST: Methods = Methods("GET, HEAD, POST, OPTIONS");
+pub(super) const GET_POST: Methods = Methods("GET, HEAD, POST, OPTIONS");
 /// For routes that reject a method themselves.
 const ANY: Methods = Methods("GET, HEAD, POST, PUT, DELETE, PATCH, OPTIONS");
 const POST_DELETE: Methods = Methods("POST, DELETE, OPTIONS");
@@ -487,6 +492,10 @@ pub(super) fn find(
         ));
     }
     if listener == Listener::Api && engine.is_none() {
+        if let Some((entry, target)) = graphite::find(path) {
+            check_method(entry.access().0, method, path)?;
+            return Ok((Kind::Graphite(entry.endpoint), target));
+        }
         return match rules::find(path) {
             Some((entry, [id, rule])) => {
                 check_method(entry.methods, method, path)?;
@@ -563,7 +572,7 @@ fn split_prefix(path: &str) -> (Option<EngineName>, &str) {
 
 /// Matches `path` with `template`. The outer `None` means no match; the inner value is the part at
 /// the braces.
-fn match_path<'a>(template: &str, path: &'a str) -> Option<Option<&'a str>> {
+pub(super) fn match_path<'a>(template: &str, path: &'a str) -> Option<Option<&'a str>> {
     let Some((before, rest)) = template.split_once('{') else {
         return (template == path).then_some(None);
     };
@@ -591,11 +600,16 @@ pub(super) fn all() -> impl Iterator<Item = Route> {
         routes.map(move |(template, service)| (*template, *methods, make(service)))
     });
     let admin = rules.chain(placements);
+    let graphite = graphite::TABLE.iter().flat_map(|entry| {
+        let (methods, permission) = entry.access();
+        entry.paths.map(|path| (path, methods, permission, Kind::Graphite(entry.endpoint)))
+    });
     TABLE
         .iter()
         .map(|entry| (entry.path, entry.methods, entry.permission, entry.kind))
         .chain(admin.map(|(path, methods, route)| (path, methods, ADMIN, Kind::Admin(route))))
         .chain(pinned)
+        .chain(graphite)
 }
 
 /// All paths, for `/routes`.

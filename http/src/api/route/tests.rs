@@ -421,7 +421,11 @@ fn expected_permission(path: &str) -> Option<Permission> {
         "/api/v1/openapi",
         "/api/v1/openapi.yaml",
     ];
-    const WRITE: [&str; 9] = [
+    const WRITE: [&str; 13] = [
+        "/api/v1/graphite/tags/tagSeries",
+        "/api/v1/graphite/tags/tagMultiSeries",
+        "/tags/tagSeries",
+        "/tags/tagMultiSeries",
         "/api/v1/prom/remote/write",
         "/api/v1/write",
         "/api/v1/json/write",
