@@ -127,6 +127,11 @@ impl Call<'_> {
         self.evaluator.x_files_factor.set(factor);
     }
 
+    /// The request's running totals of a stack: at least `count`, which start at 0.
+    pub fn stack(&self, name: &str, count: usize) -> Result<std::cell::RefMut<'_, [f64]>> {
+        self.evaluator.stack(name, count)
+    }
+
     /// The step that series fetched over `range` would have.
     pub fn step_ms(&self, range: Range) -> Result<i64> {
         self.evaluator.step_ms(range)

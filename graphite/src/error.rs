@@ -2,6 +2,7 @@
 
 use crate::glob::GlobError;
 use crate::limits::Limit;
+use crate::pattern::PatternError;
 use crate::syntax::SyntaxError;
 use crate::time::TimeError;
 
@@ -26,6 +27,12 @@ pub enum Error {
     Glob(#[from] GlobError),
     #[error(transparent)]
     Time(#[from] TimeError),
+    #[error("invalid tag expression '{0}'; expected tag=value, with =, !=, =~ or !=~")]
+    TagExpression(String),
+    #[error("at least one tag expression must exclude the empty value, as name=a.b or dc!= do")]
+    NoRequiredTag,
+    #[error("invalid regular expression '{pattern}': {cause}")]
+    TagPattern { pattern: String, cause: PatternError },
     #[error("at character {position}: there is no function {name}; /functions lists them")]
     UnknownFunction { position: usize, name: String },
     #[error("at character {position}: the argument {parameter} is missing; call {signature}")]

@@ -87,6 +87,14 @@ impl Memory {
         }
     }
 
+    /// The names of the resulting series, separated by ` | `; or the error.
+    pub(crate) fn names(&self, target: &str) -> String {
+        match self.render(target) {
+            Ok(all) => all.iter().map(|it| it.name.as_str()).collect::<Vec<_>>().join(" | "),
+            Err(error) => error.to_string(),
+        }
+    }
+
     fn select(&self, selection: &Selection) -> impl Iterator<Item = &Row> {
         self.series.iter().filter(move |row| {
             let all = |matchers: &[Matcher]| matchers.iter().all(|it| matches(it, &row.labels));

@@ -12,7 +12,7 @@ use crate::settings::{Request, Settings};
 use crate::storage::{Fetch, Fetched, LocalFuture, Output, Row, Storage};
 use crate::syntax;
 use foldhash::HashMap;
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, RefCell, RefMut};
 use std::sync::Arc;
 
 /// About a quarter of a millisecond.
@@ -31,6 +31,8 @@ pub(crate) struct Evaluator<'a> {
     pub(super) lookup: Lookup,
     /// The request's, until `setXFilesFactor` changes it.
     pub(super) x_files_factor: Cell<f64>,
+    /// The totals of `stacked`, which carry over from one target to the next.
+    stacks: RefCell<HashMap<String, Vec<f64>>>,
     syntax: syntax::Options,
     calls: Cell<usize>,
     fetches: Cell<usize>,
@@ -64,6 +66,7 @@ impl<'a> Evaluator<'a> {
             lookup,
             x_files_factor: Cell::new(request.x_files_factor),
             syntax: syntax::Options { escape_all: settings.escape_all, template },
+            stacks: RefCell::default(),
             calls: Cell::new(0),
             fetches: Cell::new(0),
             work: Cell::new(0),
@@ -84,13 +87,18 @@ impl<'a> Evaluator<'a> {
         let Value::Series(operand) = compile().map_err(|error| error.in_target(target))? else {
             unreachable!("a target is a path or a call");
         };
-        let mut bytes = 0;
+        let (mut bytes, mut work) = (0, 0);
         operand.for_each_source(&mut |source| {
             let mut cache = self.cache.borrow_mut();
             cache.entry(source.text.clone()).or_default().count += 1 + usize::from(is_generated);
             bytes += size_of::<Source>() + 4 * source.text.len();
+            if let Some(filter) = &source.filter {
+                bytes += filter.cost().bytes();
+                work += filter.cost().work();
+            }
         });
         self.reserve_cached(bytes)?;
+        self.work(work).await?;
         Ok(operand)
     }
 
@@ -158,6 +166,16 @@ impl<'a> Evaluator<'a> {
         self.storage.reserve(bytes)?;
         add(&self.cached_bytes, bytes);
         Ok(())
+    }
+
+    pub(super) fn stack(&self, name: &str, count: usize) -> Result<RefMut<'_, [f64]>> {
+        let stacks = self.stacks.borrow_mut();
+        let mut totals = RefMut::map(stacks, |stacks| stacks.entry(name.to_owned()).or_default());
+        if count > totals.len() {
+            self.reserve_cached((count - totals.len()) * size_of::<f64>())?;
+            totals.resize(count, 0.0);
+        }
+        Ok(RefMut::map(totals, Vec::as_mut_slice))
     }
 
     pub(super) fn step_ms(&self, range: Range) -> Result<i64> {
