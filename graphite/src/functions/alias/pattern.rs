@@ -1,0 +1,137 @@
+//! Searches and substitutes in the names of series, within the limits on work and memory.
+
+use crate::call::Call;
+use crate::error::{Result, check};
+use crate::limits::{NAME_BYTES, PATTERN_WORK};
+use crate::pattern::{self, Cost};
+use regex::Regex;
+
+/// Finding the groups of a match, in points.
+const WORK_PER_MATCH: usize = 200;
+
+/// The regular expression in an argument.
+pub(in crate::functions) struct NamePattern {
+    regex: Regex,
+    cost: Cost,
+}
+
+/// How a replacement refers to groups. `\g<1>` and `\g<name>` work in both dialects.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Dialect {
+    /// `\1` is a group of the first match. `$1`, `${1}` and `$name` are those of each match.
+    M3,
+    /// `\1` is a group of each match.
+    GraphiteWeb,
+}
+
+pub(super) enum Part<'a> {
+    Text(&'a str),
+    Group(usize),
+    GroupOfFirstMatch(usize),
+    /// It is an error only if the pattern matches.
+    UnknownGroup,
+}
+
+impl NamePattern {
+    pub(in crate::functions) async fn compile(call: &Call<'_>, parameter: &str) -> Result<Self> {
+        let text = call.text(parameter);
+        let invalid =
+            |cause| call.invalid(parameter, format!("a valid regular expression: {cause}"));
+        let cost = Cost::default().plus(text).map_err(invalid)?;
+        call.reserve(cost.bytes())?;
+        call.work(cost.work()).await?;
+        Ok(Self { regex: pattern::compile(text).map_err(invalid)?, cost })
+    }
+
+    pub(in crate::functions) async fn is_match(&self, call: &Call<'_>, name: &str) -> Result<bool> {
+        let worst = name.len().saturating_mul(self.cost.0);
+        check(&PATTERN_WORK, worst)?;
+        // Nearly every search is far faster than the worst case.
+        call.work(name.len() + worst / 64).await?;
+        Ok(self.regex.is_match(name))
+    }
+
+    fn group(&self, name: &str) -> Option<usize> {
+        match name.parse() {
+            Ok(index) => (index < self.regex.captures_len()).then_some(index),
+            Err(_) => self.regex.capture_names().position(|other| other == Some(name)),
+        }
+    }
+
+    pub(super) fn replacement<'a>(&self, text: &'a str, dialect: Dialect) -> Vec<Part<'a>> {
+        let mut parts = Vec::new();
+        let mut rest = text;
+        while let Some(start) = rest.find(['\\', '$']) {
+            let (plain, special) = rest.split_at(start);
+            let (part, after) = (self.reference(special, dialect))
+                .unwrap_or((Part::Text(&special[..1]), &special[1..]));
+            parts.extend([Part::Text(plain), part]);
+            rest = after;
+        }
+        parts.push(Part::Text(rest));
+        parts
+    }
+
+    /// The reference at the start of `text`, and what follows it.
+    fn reference<'a>(&self, text: &'a str, dialect: Dialect) -> Option<(Part<'a>, &'a str)> {
+        let take = |text: &'a str, accept: fn(char) -> bool| {
+            let end = text.find(|c| !accept(c)).unwrap_or(text.len());
+            (end > 0).then(|| text.split_at(end))
+        };
+        let word = |text| take(text, |c| c.is_alphanumeric() || c == '_');
+        if let Some(rest) = text.strip_prefix("\\g<") {
+            let (name, rest) = word(rest)?;
+            let part = self.group(name).map_or(Part::UnknownGroup, Part::Group);
+            return Some((part, rest.strip_prefix('>')?));
+        }
+        if let Some(rest) = text.strip_prefix('\\') {
+            let (number, rest) = take(rest, |c| c.is_ascii_digit())?;
+            let part = if dialect == Dialect::M3 { Part::GroupOfFirstMatch } else { Part::Group };
+            return Some((self.group(number).map_or(Part::UnknownGroup, part), rest));
+        }
+        let rest = text.strip_prefix('$').filter(|_| dialect == Dialect::M3)?;
+        if let Some(rest) = rest.strip_prefix('$') {
+            return Some((Part::Text("$"), rest));
+        }
+        let (name, rest) = match rest.strip_prefix('{') {
+            Some(rest) => word(rest).and_then(|(name, rest)| Some((name, rest.strip_prefix('}')?))),
+            None => word(rest),
+        }?;
+        Some((self.group(name).map_or(Part::Text(""), Part::Group), rest))
+    }
+
+    /// Replaces every match with `parts`, which are from the argument `replace`.
+    pub(super) async fn replace(
+        &self,
+        call: &Call<'_>,
+        name: &str,
+        parts: &[Part<'_>],
+    ) -> Result<String> {
+        if !self.is_match(call, name).await? {
+            return Ok(name.to_owned());
+        }
+        let (mut result, mut end, mut first) = (String::new(), 0, Vec::new());
+        for groups in self.regex.captures_iter(name) {
+            // Each search may read the rest of the name.
+            call.work(WORK_PER_MATCH + parts.len() + (name.len() - end) / 16).await?;
+            if first.is_empty() {
+                first.extend(groups.iter());
+            }
+            let whole = groups.get_match();
+            result.push_str(&name[end..whole.start()]);
+            end = whole.end();
+            for part in parts {
+                result.push_str(match *part {
+                    Part::Text(text) => text,
+                    Part::Group(index) => groups.get(index).map_or("", |it| it.as_str()),
+                    Part::GroupOfFirstMatch(index) => first[index].map_or("", |it| it.as_str()),
+                    Part::UnknownGroup => {
+                        return Err(call.invalid("replace", "only groups that the pattern has"));
+                    }
+                });
+                check(&NAME_BYTES, result.len())?;
+            }
+        }
+        Ok(result + &name[end..])
+    }
+}
