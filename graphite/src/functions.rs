@@ -2,6 +2,7 @@
 
 mod alias;
 mod combine;
+pub mod describe;
 mod filter;
 mod forecast;
 mod generate;
