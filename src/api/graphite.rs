@@ -13,7 +13,9 @@ use m3_coordinator::CoordinatorError;
 use m3_coordinator::queries::QueryDetails;
 use m3_coordinator::request::GraphiteRequest;
 use m3_formats::carbon::canonical_path;
+use m3_graphite::functions::describe;
 use m3_graphite::output::FindFormat;
+use m3_graphite::tags::search;
 use m3_graphite::{Glob, Range, Storage, find, output};
 use m3_http::api::{ApiError, GraphiteCall, GraphiteEndpoint as Endpoint, Notes, Reply};
 use m3_http::reply::TEXT;
@@ -43,11 +45,16 @@ impl CallHandler {
             | Endpoint::Tag
             | Endpoint::FindSeries
             | Endpoint::CompleteTags
-            | Endpoint::CompleteValues
-            | Endpoint::Functions
-            | Endpoint::Function => return Err(ApiError::not_found("no such endpoint")),
+            | Endpoint::CompleteValues => return self.search_tags(call).await,
             Endpoint::Version => return Ok(reply(TEXT, VERSION.into())),
             Endpoint::Events => json!([]),
+            Endpoint::Functions => {
+                describe::list(params.flag("grouped")?, call.params.filled("group"))
+            }
+            Endpoint::Function => describe::one(&call.name).ok_or_else(|| {
+                let name = quote(&call.name);
+                ApiError::not_found(format!("unknown function {name}; GET /functions lists all"))
+            })?,
             Endpoint::TagSeries => canonical_name(&params.required("path")?[0])?,
             Endpoint::TagMultiSeries => {
                 let paths = params.required("path")?;
@@ -126,6 +133,33 @@ impl CallHandler {
             Ok(Value::from_iter([("results", results)]))
         };
         self.search_json(call, expand).await
+    }
+
+    async fn search_tags(&self, call: &GraphiteCall) -> Result<Reply, ApiError> {
+        let params = Params(call);
+        let (exprs, tag) = match call.endpoint {
+            Endpoint::FindSeries => (params.required("expr")?, String::new()),
+            Endpoint::CompleteValues => {
+                (params.list("expr"), params.required("tag")?.swap_remove(0))
+            }
+            _ => (params.list("expr"), call.name.clone()),
+        };
+        let limit = call.options.truncate.filter(|limit| *limit > 0);
+        let limit = limit.map(|limit| usize::try_from(limit).unwrap_or(usize::MAX));
+        let filter = params.text("filter");
+        let search = async |storage: &dyn Storage, range| match call.endpoint {
+            Endpoint::Tags => search::list(storage, range, filter, limit).await,
+            Endpoint::Tag => search::details(storage, range, &tag, filter, limit).await,
+            Endpoint::FindSeries => search::find_series(storage, range, &exprs).await,
+            Endpoint::CompleteTags => {
+                search::complete_tags(storage, range, &exprs, params.text("tagPrefix"), limit).await
+            }
+            _ => {
+                let prefix = params.text("valuePrefix");
+                search::complete_values(storage, range, &exprs, &tag, prefix, limit).await
+            }
+        };
+        self.search_json(call, search).await
     }
 
     /// Runs a search over the request's range, and responds with its JSON.
