@@ -8,6 +8,12 @@ use crate::resolutions::add_namespace_of;
 use serde_json::Value as Json;
 use std::fmt::Write as _;
 
+mod access;
+mod endpoints;
+mod grafana;
+mod limits;
+mod m3_scenario;
+
 /// Where M3 has the Graphite endpoints. They are also at the root.
 pub const GRAPHITE: &str = "/api/v1/graphite";
 /// A configuration with nothing but a carbon listener. Lines with an indent of four spaces can be

@@ -80,6 +80,12 @@ const QUERIES: &[&str] = &[
     "timestamp(SELECTOR) - time()",
     "vector(count(SELECTOR) > 0) or vector(0)",
 ];
+const TAG_EXPRESSIONS: &[&str] = &["team=b", "team=~.+", "name=shared", "name=~qua", "secret=~.+"];
+const TARGETS: &[&str] = &[
+    "seriesByTag('TAG')",
+    "sumSeries(seriesByTag('TAG'))",
+    "groupByTags(seriesByTag('TAG'),'max','secret')",
+];
 const RESTRICTIONS: &[&str] = &[
     r#"{"match":[{"name":"team","type":"EQUAL","value":"b"}],"strip":[]}"#,
     r#"{"match":[{"name":"team","type":"EXISTS"}]}"#,
@@ -193,6 +199,9 @@ fn value_of(random: &mut Random, name: &str, kind: &str, ms: i64) -> String {
         ("step", _) => "60".to_owned(),
         ("label", _) => random.of(&["__name__", "team", "secret", "data", "n"]).to_owned(),
         ("search[]", _) => random.of(&["qua", "gg", "a", "team", "sh"]).to_owned(),
+        ("target", _) => random.of(TARGETS).replace("TAG", random.of(TAG_EXPRESSIONS)),
+        ("expr", _) => random.of(TAG_EXPRESSIONS).to_owned(),
+        ("tag", _) => random.of(&["name", "team", "secret", "data"]).to_owned(),
         ("id", _) => "1".to_owned(),
         (_, "integer") => random.below(50_u64).to_string(),
         (_, "boolean") => random.of(&["true", "false"]).to_owned(),
@@ -211,8 +220,9 @@ fn generate(random: &mut Random, path: &str, method: &str, operation: &Json, ms:
     for param in operation["parameters"].as_array().unwrap() {
         let (name, kind) = (param["name"].as_str().unwrap(), &param["schema"]["type"]);
         // Required parameters are nearly always present.
-        let is_needed =
-            ["query", "match[]", "start", "end", "step", "time", "label"].contains(&name);
+        let is_needed = ["query", "match[]", "start", "end", "step", "time", "label"]
+            .contains(&name)
+            || ["target", "expr", "tag"].contains(&name);
         if param["in"] == "query" && (random.below(8) == 0) != is_needed {
             fields.push((name, value_of(random, name, kind.as_str().unwrap(), ms)));
         }
