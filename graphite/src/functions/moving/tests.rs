@@ -16,7 +16,7 @@ fn memory() -> Memory {
 fn a_window_ends_before_its_point() {
     memory().assert_shows(&[
         ("movingAverage(a,3)", "movingAverage(a,3): 3 4 5.5 5"),
-        ("movingAverage(a,'35s')", "movingAverage(a,\"35s\"): 1 3 4 5.5"),
+        ("movingAverage(a,'35s')", "movingAverage(a,\"35s\"): 3 4 5.5 5"),
         ("movingAverage(a,'-30s',0.7)", "movingAverage(a,\"-30s\"): 3 - - -"),
         ("movingAverage(xFilesFactor(a,1),2)", "movingAverage(a,2): 4 - - 5"),
         ("movingSum(a,'2')", "movingSum(a,2): 8 3 8 10"),

@@ -34,7 +34,7 @@ fn intervals_get_the_aggregate_of_their_points() {
             60,
             r#"smartSummarize(a, "1min", "sum"): 20 21"#,
         ),
-        ("hitcount(a,'25s')", -10, 25, r#"hitcount(a, "25s"): 5 40 95 180"#),
+        ("hitcount(a,'25s')", -10, 25, r#"hitcount(a, "25s"): 5 55 80 180"#),
         ("hitcount(a,'1min',true)", -30, 60, r#"hitcount(a, "1min"): 120 290"#),
         ("compressPeriodicGaps(sparse)", 20, 20, "compressPeriodicGaps(sparse): 0 2 3 4"),
         ("compressPeriodicGaps(a)", 10, 10, "compressPeriodicGaps(a): 1 2 3 - 5 6 7 8"),

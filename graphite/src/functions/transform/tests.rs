@@ -7,7 +7,7 @@ fn memory() -> Memory {
         ("a", &[4.0, -1.0, NULL, 0.0, 9.0, 2.5]),
         ("gaps", &[NULL, 1.0, NULL, NULL, 7.0, NULL]),
         ("count", &[10.0, 30.0, NULL, 90.0, 20.0, 120.0]),
-        ("none", &[NULL; 6]),
+        ("nulls", &[NULL; 6]),
         ("share", &[0.0, 0.25, 0.5, 1.0, 2.0, NULL]),
     ])
 }
@@ -54,7 +54,7 @@ fn values_depend_on_their_neighbors() {
         ("perSecond(count,99)", "perSecond(count): - 2 - 3 - 10"),
         ("perSecond(count,99,0)", "perSecond(count): - 2 - - 3 -"),
         ("integral(a)", "integral(a): 4 3 - 3 12 14.5"),
-        ("integral(none)", "none: - - - - - -"),
+        ("integral(nulls)", "nulls: - - - - - -"),
         ("integralByInterval(a,'35s')", "integralByInterval(a, 35s): 4 3 3 0 9 11.5"),
         ("integralByInterval(a,'0s')", "integralByInterval(a, 0s): 4 3 3 3 12 14.5"),
         ("interpolate(gaps)", "interpolate(gaps): - 1 3 5 7 -"),
@@ -80,13 +80,13 @@ fn values_are_set_against_a_level() {
         ("removeBelowValue(a,4)", "removeBelowValue(a, 4.000): 4 - - - 9 -"),
         ("removeAbovePercentile(a,50)", "removeAbovePercentile(a, 50.000): - -1 - 0 - 2.5"),
         ("removeBelowPercentile(a,50)", "removeBelowPercentile(a, 50.000): 4 - - - 9 2.5"),
-        ("nPercentile({a,none},60)", "nPercentile(a, 60.000): 4 4 4 4 4 4"),
+        ("nPercentile({a,nulls},60)", "nPercentile(a, 60.000): 4 4 4 4 4 4"),
         ("aggregateLine({a,gaps})", "aggregateLine({a,gaps},2.900): 2.9 2.9 2.9"),
         ("aggregateLine(gaps,'stddev')", "aggregateLine(gaps,4.243): 4.242641 4.242641 4.242641"),
         ("aggregateLine(a,'max',true)", "aggregateLine(a, 9): 9 9 9 9 9 9"),
         (
-            "aggregateLine({a,none},'min',false)",
-            "aggregateLine(a, -1): -1 -1 -1\naggregateLine(none, None): - - -",
+            "aggregateLine({a,nulls},'min',false)",
+            "aggregateLine(a, -1): -1 -1 -1\naggregateLine(nulls, None): - - -",
         ),
         ("aggregateLine(missing)", ""),
     ]);
