@@ -19,9 +19,8 @@ export const policy = [
 // The manual's pages are in the binary, not in dist.
 const manual = '^/assets/(?!licenses).*\\.md$'
 
-const proxy = Object.fromEntries(
-  ['/api/', '/r2/', '/health', '/ready', '/metrics', '/routes', '/-/', manual].map((path) => [path, node]),
-)
+const paths = ['/api/', '/r2/', '/health', '/ready', '/metrics', '/render', '/functions', '/routes', '/-/', manual]
+const proxy = Object.fromEntries(paths.map((path) => [path, node]))
 
 const names = {
   entryFileNames: 'assets/app.js',

@@ -3,13 +3,12 @@ import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdtemp, rm } from 'node:fs/promises'
-import { type AddressInfo, createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { fits, hasText } from './asserts'
 import type { Session } from './browser'
 import type { Check } from './main'
-import { end, type Node, start } from './server'
+import { end, freePort, type Node, start } from './server'
 
 const AGGREGATED = {
   name: 'aggregated',
@@ -24,14 +23,6 @@ const AGGREGATED = {
       aggregations: [{ aggregated: true, attributes: { resolutionDuration: '10s', downsampleOptions: { all: true } } }],
     },
   },
-}
-
-async function freePort(): Promise<number> {
-  const server = createServer().listen(0, '127.0.0.1')
-  await once(server, 'listening')
-  const { port } = server.address() as AddressInfo
-  await once(server.close(), 'close')
-  return port
 }
 
 async function startEtcd(): Promise<Node> {

@@ -14,6 +14,7 @@ import { cluster } from './cluster'
 import { fill } from './data'
 import { docs } from './docs'
 import { explore } from './explore'
+import { graphite } from './graphite'
 import { node } from './node'
 import { pictures } from './pictures'
 import { query } from './query'
@@ -50,7 +51,7 @@ export async function main(args: readonly string[]): Promise<number> {
     return 2
   }
   const wanted = rest.find((arg) => !arg.startsWith('--')) ?? ''
-  const all = [...query, ...explore, ...node, ...cluster(binary), ...docs, ...pictures]
+  const all = [...query, ...graphite(binary), ...explore, ...node, ...cluster(binary), ...docs, ...pictures]
   const checks = all.filter(({ name }) => name.includes(wanted))
   const browser = await launch()
   let server: Node | undefined

@@ -7,6 +7,7 @@ export const TOPICS = {
   'Node view': 'web-ui#node',
   'Cluster view': 'web-ui#cluster',
   PromQL: 'api#promql',
+  Graphite: 'graphite',
   'Slow queries': 'troubleshooting#slow-queries',
   'Sending data': 'ingest',
   Cardinality: 'capacity-planning#cardinality',

@@ -89,7 +89,7 @@ export function Graph({ columns, shown, panel, exemplars, utc, onSpan, onUndo }:
       {!heat && (
         <Legend
           {...{ columns, colors, chosen }}
-          pattern={panel.legend}
+          pattern={panel.legend || (panel.language === 'graphite' ? '{{__name__}}' : '')}
           expr={panel.expr}
           onChoose={setChoice}
           onPoint={point}

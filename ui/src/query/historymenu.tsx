@@ -3,10 +3,11 @@ import { useEffect, useRef, useState } from 'preact/hooks'
 import { IconButton } from '../ui/icon'
 import { hasWords, wordsOf } from '../ui/search'
 import { forget, readHistory } from './history'
+import type { Language } from './state'
 
 const SHOWN_MAX = 50
 
-export function HistoryMenu({ onChoose }: { onChoose: (expr: string) => void }) {
+export function HistoryMenu({ language, onChoose }: { language: Language; onChoose: (expr: string) => void }) {
   const root = useRef<HTMLSpanElement>(null)
   const [open, setOpen] = useState(false)
   const [filter, setFilter] = useState('')
@@ -27,7 +28,7 @@ export function HistoryMenu({ onChoose }: { onChoose: (expr: string) => void }) 
     setOpen(false)
     root.current?.querySelector('button')?.focus()
   }
-  const found = open ? readHistory().filter((one) => hasWords(one, wordsOf(filter))) : []
+  const found = open ? readHistory(language).filter((one) => hasWords(one, wordsOf(filter))) : []
   return (
     <span class="menu" ref={root} onKeyDown={(event) => event.key === 'Escape' && close()}>
       <IconButton icon="history" title="Query history" pressed={open} onClick={() => setOpen(!open)} />
@@ -59,7 +60,7 @@ export function HistoryMenu({ onChoose }: { onChoose: (expr: string) => void }) 
               type="button"
               class="quiet"
               onClick={() => {
-                forget()
+                forget(language)
                 close()
               }}
             >

@@ -12,7 +12,7 @@ const NAMES_MAX = 20_000
 const cache = new Map<string, { until: number; response: Promise<unknown> }>()
 
 /** Caches the result of `load`. A failure yields `nothing` and is not cached. */
-function cached<T>(key: string, load: () => Promise<T>, nothing: T): Promise<T> {
+export function cached<T>(key: string, load: () => Promise<T>, nothing: T): Promise<T> {
   const found = cache.get(key)
   if (found && found.until > Date.now()) return found.response as Promise<T>
   const response = load().catch(() => {

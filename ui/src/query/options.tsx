@@ -27,6 +27,7 @@ export function Options({ panel, change }: { panel: Panel; change: (panel: Panel
       {title}
     </button>
   )
+  const isPromql = panel.language === 'promql'
   const both = (
     <>
       {toggle('parts', 'Explain', 'The series that each subexpression returns')}
@@ -50,7 +51,7 @@ export function Options({ panel, change }: { panel: Panel; change: (panel: Panel
         value={panel.display}
         onChange={(event) => change({ ...panel, display: event.currentTarget.value as Display })}
       >
-        {DISPLAYS.map(({ name, title, hint }) => (
+        {DISPLAYS.filter(({ name }) => isPromql || name !== 'heatmap').map(({ name, title, hint }) => (
           <option key={name} value={name} title={hint}>
             {title}
           </option>
@@ -58,8 +59,8 @@ export function Options({ panel, change }: { panel: Panel; change: (panel: Panel
       </select>
       {toggle('logarithmic', 'Log', 'Logarithmic scale')}
       {toggle('fromZero', 'From 0', 'The scale begins at zero')}
-      {toggle('exemplars', 'Exemplars', 'Show exemplars on the graph')}
-      {both}
+      {isPromql && toggle('exemplars', 'Exemplars', 'Show exemplars on the graph')}
+      {isPromql && both}
       <label class="labeled" title="{{label}} is replaced by the label's value; empty shows the labels that differ">
         Legend
         <input

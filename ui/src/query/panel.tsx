@@ -6,9 +6,18 @@ import { IconButton } from '../ui/icon'
 import { ErrorBox, Notice } from '../ui/notice'
 import { Link, paramsOf } from '../ui/router'
 import { Tabs } from '../ui/tabs'
-import { type GraphResult, type RawResult, type TableResult, fetchGraph, fetchRaw, fetchTable } from './result'
+import {
+  type GraphResult,
+  type RawResult,
+  type TableResult,
+  fetchGraph,
+  fetchGraphite,
+  fetchRaw,
+  fetchTable,
+} from './result'
 import { Editor } from './editor/editor'
 import { Graph, isHeat } from './graph'
+import { PathTree } from './graphite/tree'
 import { type Hint, hintFor } from './hint'
 import { remember } from './history'
 import { HistoryMenu } from './historymenu'
@@ -17,7 +26,7 @@ import { Figures, Options } from './options'
 import { Explain } from './explain'
 import { type Problem, problemIn } from './problems'
 import { Json, RawSamples } from './raw'
-import type { Panel } from './state'
+import type { Language, Panel } from './state'
 import type { Span } from './time'
 import { TimeBar } from './timebar'
 import { type Trace, TraceTree } from './trace'
@@ -96,12 +105,13 @@ interface PanelResults {
 }
 
 function useResult({ panel, now, all, width }: PanelRequest): PanelResults {
-  const { expr, tab, hidden, span, step, trace, exemplars } = panel
+  const { language, expr, tab, hidden, span, step, trace, exemplars } = panel
   const active = tab === 'json' ? 'table' : tab
   const key = (form: typeof active, ...more: unknown[]) =>
     !hidden && expr.trim() !== '' && active === form ? JSON.stringify([expr, span, trace, now, all, ...more]) : null
   const request = () => ({ panel, now, all, width: width() })
-  const graph = useFetch(key('graph', step, exemplars), (signal) => fetchGraph(request(), signal))
+  const fetchSeries = language === 'graphite' ? fetchGraphite : fetchGraph
+  const graph = useFetch(key('graph', language, step, exemplars), (signal) => fetchSeries(request(), signal))
   const table = useFetch(key('table'), (signal) => fetchTable(request(), signal))
   const raw = useFetch(key('raw'), (signal) => fetchRaw(request(), signal))
   const { error, busy } = { graph, table, raw }[active]
@@ -167,13 +177,23 @@ export function PanelCard({ panel, number, isOnly, ranAt, utc, ownTime, actions 
     [error, result, part],
   )
 
-  const run = (to = typed.current) => {
-    remember(to)
+  const { language, branch } = panel
+  const run = (to = typed.current, toBranch = branch) => {
+    remember(language, to)
     give(to)
     setRanHereAt(Date.now())
     setPart(null)
-    if (to !== panel.expr) actions.change({ ...panel, expr: to })
+    if (to !== panel.expr || toBranch !== branch) actions.change({ ...panel, expr: to, branch: toBranch })
   }
+  const setLanguage = (to: Language) => {
+    const expr = typed.current
+    give(expr)
+    setPart(null)
+    setUnformatted(null)
+    const graphOnly = { tab: 'graph', display: 'auto', parts: false } as const
+    actions.change({ ...panel, ...graphOnly, language: to, expr, branch: expr.trim() === '' ? '' : null })
+  }
+  const setBranch = (to: string | null) => actions.change({ ...panel, branch: to })
   const format = () => {
     formatQuery(typed.current).then(
       (formatted) => {
@@ -187,7 +207,18 @@ export function PanelCard({ panel, number, isOnly, ranAt, utc, ownTime, actions 
   return (
     <section class="panel query" ref={card} aria-label={`Expression ${number}`} aria-busy={found.busy}>
       <div class="query-head">
+        <select
+          class="language"
+          aria-label="Query language"
+          value={language}
+          onChange={(event) => setLanguage(event.currentTarget.value as Language)}
+        >
+          <option value="promql">PromQL</option>
+          <option value="graphite">Graphite</option>
+        </select>
         <Editor
+          key={language}
+          language={language}
           label={`Expression ${number}`}
           given={given}
           problems={problems}
@@ -199,16 +230,26 @@ export function PanelCard({ panel, number, isOnly, ranAt, utc, ownTime, actions 
           <button type="button" class="main" title="Run (Enter)" onClick={() => run()}>
             Run
           </button>
-          <HistoryMenu onChoose={run} />
-          <IconButton icon="format" title="Format the expression" onClick={format} />
+          <HistoryMenu language={language} onChoose={run} />
+          {language === 'promql' ? (
+            <IconButton icon="format" title="Format the expression" onClick={format} />
+          ) : (
+            <IconButton
+              icon="tree"
+              title="Browse paths"
+              pressed={branch !== null}
+              onClick={() => setBranch(branch === null ? '' : null)}
+            />
+          )}
           <span class="grow" />
           <PanelButtons {...{ panel, isOnly, actions }} />
         </div>
       </div>
+      {branch !== null && <PathTree branch={branch} target={panel.expr} onBranch={setBranch} onLeaf={run} />}
       <ErrorBox error={error} />
       <Notices tone="warn" texts={result?.warnings} />
       <Notices tone="info" texts={result?.infos} />
-      {panel.expr.trim() === '' && isOnly && (
+      {panel.expr.trim() === '' && isOnly && language === 'promql' && (
         <p class="muted empty">
           Type an expression, or find a metric under <Link params={paramsOf('explore')}>Explore</Link>.
         </p>
@@ -246,28 +287,31 @@ interface ResultViewProps {
 function ResultView({ panel, now, width, found, part, utc, actions, onPart, onAll, onRun }: ResultViewProps) {
   const { graph, table, raw } = found
   const result = graph ?? table ?? raw
-  const hint = graph && part === null ? hintOf(graph, panel) : null
+  const isPromql = panel.language === 'promql'
+  const hint = graph && part === null && isPromql ? hintOf(graph, panel) : null
   const shown = part ?? panel.expr
   return (
     <>
       <div class="row query-form">
         <div class="row query-options">
-          <Tabs
-            label="Result format"
-            tabs={[
-              { name: 'graph', title: 'Graph' },
-              { name: 'table', title: 'Table' },
-              { name: 'raw', title: 'Raw samples', hint: 'The stored samples of the selectors, not evaluated' },
-              { name: 'json', title: 'JSON', hint: 'The instant query’s result as the API returns it' },
-            ]}
-            selected={panel.tab}
-            onSelect={(tab) => actions.change({ ...panel, tab })}
-          />
+          {isPromql && (
+            <Tabs
+              label="Result format"
+              tabs={[
+                { name: 'graph', title: 'Graph' },
+                { name: 'table', title: 'Table' },
+                { name: 'raw', title: 'Raw samples', hint: 'The stored samples of the selectors, not evaluated' },
+                { name: 'json', title: 'JSON', hint: 'The instant query’s result as the API returns it' },
+              ]}
+              selected={panel.tab}
+              onSelect={(tab) => actions.change({ ...panel, tab })}
+            />
+          )}
           <Options panel={panel} change={actions.change} />
         </div>
         {result && <Figures result={result} />}
       </div>
-      {panel.parts && panel.tab !== 'raw' && (
+      {isPromql && panel.parts && panel.tab !== 'raw' && (
         <Explain
           {...{ panel, now, width }}
           chosen={shown}

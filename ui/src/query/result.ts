@@ -1,5 +1,6 @@
 // Fetches a panel's result and measures how long that takes.
 import type { Columns } from '../api/columns'
+import { render } from '../api/graphite'
 import {
   type RangeSeries,
   type Result,
@@ -9,7 +10,8 @@ import {
   queryInstant,
 } from '../api/query'
 import { queryRange } from '../api/range'
-import type { ApiResponse } from '../api/request'
+import { type ApiResponse, ApiError } from '../api/request'
+import { columnsOf } from './graphite/columns'
 import type { Panel } from './state'
 import { rangeSelectorsOf } from './subexpressions'
 import { autoStep, formatDuration, grid } from './time'
@@ -87,6 +89,30 @@ export async function fetchGraph({ panel, now, width, all }: ResultRequest, sign
     panel.exemplars ? queryExemplars({ query, ...times }, signal).catch(() => []) : [],
   ])
   return { ...rest, columns, exemplars, step, shown: { from: to - span.range, to } }
+}
+
+/** The panel's step only limits the number of points: Graphite's series have their own steps. */
+export async function fetchGraphite(request: ResultRequest, signal: AbortSignal): Promise<GraphResult> {
+  const { panel, now, width, all } = request
+  const { expr, span } = panel
+  const to = span.end ?? now
+  const [from, until] = [Math.floor((to - span.range) / 1000), Math.ceil(to / 1000)]
+  const maxDataPoints = Math.ceil(((until - from) * 1000) / gridOf(panel, now, width).step) + 1
+  const limit = all ? Infinity : Math.max(SERIES_MIN, Math.floor(NUMBERS_MAX / maxDataPoints))
+  const load = (target: string) => render({ target, from, until, maxDataPoints }, signal)
+  const { data, ...rest } = await measure(async () => {
+    // A pipe leaves the positions of errors as they are. But their text would mention it, so ask again without it.
+    const target = all ? expr : `${expr} | limit(${limit + 1})`
+    const { series, limited } = await load(target).catch((error: unknown) => {
+      if (error instanceof ApiError && error.message.includes(' at character ')) return load(expr)
+      throw error
+    })
+    const warnings = limited === null ? [] : [`The result is partial: ${limited}`]
+    return { data: series, warnings, infos: [] }
+  })
+  const columns = columnsOf(data.slice(0, limit), from, until)
+  const shown = { from: to - span.range, to }
+  return { ...rest, cut: data.length > limit, columns, exemplars: [], step: columns.step * 1000, shown }
 }
 
 export async function fetchTable({ panel, now, all }: ResultRequest, signal: AbortSignal): Promise<TableResult> {

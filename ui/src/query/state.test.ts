@@ -28,6 +28,8 @@ describe('links', () => {
 
   test('contain the whole state', () => {
     const all: Panel = {
+      language: 'promql',
+      branch: null,
       expr: 'a{b="ü&=?#"} +\n1',
       tab: 'table',
       span: { range: 5_400_000, end: Date.UTC(2026, 0, 1, 0, 0, 1) },
@@ -42,7 +44,8 @@ describe('links', () => {
       asText: true,
       legend: '{{b}} & more',
     }
-    const page = { panels: [newPanel, all], refresh: 30_000 }
+    const graphite: Panel = { ...newPanel, language: 'graphite', expr: 'a.*', branch: '' }
+    const page = { panels: [newPanel, all, graphite], refresh: 30_000 }
     expect(readPage(new URLSearchParams(writePage(page).toString()))).toEqual(page)
   })
 

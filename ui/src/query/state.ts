@@ -2,11 +2,13 @@
 // it lacks. Defaults are omitted, so that links stay short.
 import { RANGE_MAX, RANGE_MIN, type Span, formatDuration, formatMoment, parseDuration, parseMoment } from './time'
 
+export type Language = 'promql' | 'graphite'
 export type Tab = 'graph' | 'table' | 'raw' | 'json'
 /** `auto` is a heatmap for histograms and lines for the rest. */
 export type Display = 'auto' | 'lines' | 'stacked' | 'heatmap'
 
 export interface Panel {
+  language: Language
   expr: string
   tab: Tab
   span: Span
@@ -24,6 +26,8 @@ export interface Panel {
   asText: boolean
   /** The legend format, in which `{{label}}` is a label's value; empty is automatic. */
   legend: string
+  /** The open branch of the tree of Graphite paths: empty is the root, and null hides the tree. */
+  branch: string | null
 }
 
 export interface Page {
@@ -35,6 +39,7 @@ export interface Page {
 export const PANELS_MAX = 50
 
 export const newPanel: Panel = {
+  language: 'promql',
   expr: '',
   tab: 'graph',
   span: { range: 3_600_000, end: null },
@@ -48,6 +53,7 @@ export const newPanel: Panel = {
   hidden: false,
   asText: false,
   legend: '',
+  branch: null,
 }
 
 const DISPLAYS: readonly string[] = ['lines', 'stacked', 'heatmap'] satisfies Display[]
@@ -73,9 +79,11 @@ function readTab(text: string | null): Tab {
 
 function readPanel(get: Get): Panel {
   const range = parseDuration(get('range_input') ?? '') ?? newPanel.span.range
+  const isGraphite = get('lang') === 'graphite'
   return {
+    language: isGraphite ? 'graphite' : 'promql',
     expr: get('expr') ?? '',
-    tab: readTab(get('tab')),
+    tab: isGraphite ? 'graph' : readTab(get('tab')),
     span: {
       range: Math.min(RANGE_MAX, Math.max(RANGE_MIN, range)),
       end: parseMoment(get('end_input') ?? get('moment_input') ?? ''),
@@ -90,6 +98,7 @@ function readPanel(get: Get): Panel {
     hidden: get('hidden') === '1',
     asText: get('table') === 'text',
     legend: get('legend') ?? '',
+    branch: isGraphite ? get('branch') : null,
   }
 }
 
@@ -106,6 +115,7 @@ export function readPage(params: URLSearchParams): Page {
 function* pairs(panel: Panel): Generator<[key: string, value: string | false]> {
   const { span, step, display } = panel
   yield ['expr', panel.expr]
+  yield ['lang', panel.language !== 'promql' && panel.language]
   yield ['tab', { graph: '0', table: '1', raw: 'raw', json: 'json' }[panel.tab]]
   yield ['range_input', formatDuration(span.range)]
   yield ['end_input', span.end !== null && formatMoment(span.end)]
@@ -119,6 +129,7 @@ function* pairs(panel: Panel): Generator<[key: string, value: string | false]> {
   yield ['hidden', panel.hidden && '1']
   yield ['table', panel.asText && 'text']
   yield ['legend', panel.legend !== '' && panel.legend]
+  yield ['branch', panel.language === 'graphite' && (panel.branch ?? false)]
 }
 
 export function writePage({ panels, refresh }: Page): URLSearchParams {

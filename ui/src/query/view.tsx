@@ -157,7 +157,10 @@ export function QueryView({ params }: ViewProps) {
       <button
         type="button"
         disabled={panels.length >= PANELS_MAX}
-        onClick={() => show({ panels: [...panels, { ...newPanel, span: first.span, step: first.step }] })}
+        onClick={() => {
+          const { language } = panels.at(-1) ?? first
+          show({ panels: [...panels, { ...newPanel, language, span: first.span, step: first.step }] })
+        }}
       >
         Add an expression
       </button>

@@ -1,4 +1,4 @@
-// The expression editor: CodeMirror with the PromQL grammar. It lives in a shadow root, where its styles become adopted
+// The expression editor: CodeMirror for PromQL or Graphite. It lives in a shadow root, where its styles become adopted
 // style sheets; the Content Security Policy blocks the <style> elements that it would add to a document.
 import {
   type CompletionContext,
@@ -19,6 +19,8 @@ import { useEffect, useRef } from 'preact/hooks'
 import { readHistory } from '../history'
 import { names } from '../names'
 import { type Problem, rangeOf } from '../problems'
+import type { Language } from '../state'
+import { graphite } from './graphite'
 import { hover } from './hover'
 import { theme } from './theme'
 import { typeOverSelection } from './typing'
@@ -45,6 +47,7 @@ const lint = linter(
     const found = view.state.field(problemsOfText)
     const reported = found.map((problem): Diagnostic => ({ ...rangeOf(text, problem), ...problem, source: 'node' }))
     if (text.trim() === '' || reported.some(({ severity }) => severity === 'error')) return reported
+    if (graphite.isActiveAt(view.state, 0)) return reported
     // A partial syntax tree has errors that the text does not have.
     if (!forceParsing(view, text.length, PARSE_MS_MAX)) return reported
     const grammar = promql.getLinter()
@@ -59,16 +62,23 @@ const lint = linter(
 const EARLIER_MAX = 5
 
 /** Completes from the query history. */
-function earlier(context: CompletionContext): CompletionResult | null {
+function earlier(language: Language, context: CompletionContext): CompletionResult | null {
   const text = context.state.doc.toString()
   if (context.pos !== text.length || text.trim() === '') return null
-  const fitting = readHistory().filter((one) => one !== text && one.startsWith(text))
+  const fitting = readHistory(language).filter((one) => one !== text && one.startsWith(text))
   if (fitting.length === 0) return null
   const options = fitting.slice(0, EARLIER_MAX).map((label) => ({ label, detail: 'history', boost: -50 }))
   return { from: 0, options, filter: false }
 }
 
+const LANGUAGES = {
+  promql: [promql.asExtension(), hover, placeholder('PromQL, for example rate(http_requests_total[5m])')],
+  graphite: [graphite, placeholder('Graphite target, for example sumSeries(servers.*.cpu.user)')],
+}
+
 export interface EditorProps {
+  /** Read once: another language needs another `key`. */
+  language: Language
   label: string
   /** The text to show. Only a new object replaces the content, so that a late render never undoes typing. */
   given: { text: string }
@@ -80,6 +90,8 @@ export interface EditorProps {
 }
 
 function extensions(props: { current: EditorProps }) {
+  const { language } = props.current
+  const autocomplete = (context: CompletionContext) => earlier(language, context)
   // Pending completions would open over the graph.
   const close = (_: unknown, view: EditorView) => {
     closeCompletion(view)
@@ -104,13 +116,11 @@ function extensions(props: { current: EditorProps }) {
     closeBrackets(),
     autocompletion({ icons: false }),
     EditorView.domEventHandlers({ blur: close }),
-    promql.asExtension(),
-    EditorState.languageData.of(() => [{ autocomplete: earlier }]),
+    LANGUAGES[language],
+    EditorState.languageData.of(() => [{ autocomplete }]),
     problemsOfText,
     lint,
-    hover,
     theme,
-    placeholder('PromQL, for example rate(http_requests_total[5m])'),
     EditorView.lineWrapping,
     EditorView.contentAttributes.of({ 'aria-label': props.current.label }),
     EditorView.updateListener.of((update) => {
