@@ -19,6 +19,8 @@ pub mod commitlog;
 pub mod cut;
 mod decoded;
 pub mod fragment;
+pub mod graphite;
+pub mod graphite_eval;
 pub mod http_head;
 pub mod http_response;
 pub mod influx;
@@ -57,6 +59,8 @@ pub const TARGETS: &[Target] = &[
     ("chunked", chunked::run),
     ("commitlog", commitlog::run),
     ("fragment", fragment::run),
+    ("graphite", graphite::run),
+    ("graphite_eval", graphite_eval::run),
     ("http_head", http_head::run),
     ("http_response", http_response::run),
     ("influx", influx::run),
