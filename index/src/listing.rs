@@ -39,12 +39,14 @@ impl Index {
         let Some(number) = dictionary.find_name(name.as_bytes()) else { return Vec::new() };
         let order = dictionary.names[number as usize].order.borrow();
         let texts: Vec<&[u8]> = match among {
+            Some(set) if set.is_empty() => Vec::new(),
             None => order.pairs().iter().map(|&pair| dictionary.value(pair)).collect(),
             Some(set) => {
                 let among = SeriesFilter::new(&set.0, self.ordinals());
                 let pairs = order.pairs().iter().map(|&pair| dictionary.pair(pair));
-                let met = pairs.filter(|pair| {
-                    !among.surely_misses(pair.list) && among.meets(self.tails.parts(pair.list))
+                let met = pairs.filter(|pair| match pair.list.single_run() {
+                    Some(run) => among.meets_run(&run),
+                    None => among.meets(self.tails.parts(pair.list)),
                 });
                 met.map(|pair| dictionary.bytes(pair.value)).collect()
             }

@@ -8,7 +8,8 @@
 //! row share their columns.
 //!
 //! A search first finds the values that match, once per matcher. Then it reads the columns of those
-//! names, in the metrics that remain. There are no lists of rows per value.
+//! names, in the metrics that remain. There are no lists of rows per value, but long
+//! columns that change rarely are read by their `runs`.
 //!
 //! Suggested reading order: [`TableBuilder`], `layout`, `texts`, `search`.
 //!
@@ -21,6 +22,7 @@ mod layout;
 mod listing;
 mod numbers;
 mod packed;
+mod runs;
 mod search;
 mod texts;
 
@@ -29,6 +31,7 @@ pub use builder::{TableBuilder, table_order};
 use layout::{Column, Group, Layout, MetricRows, Values};
 use m3_metric::labels::{varint_len, write_varint};
 use packed::{Packed, packed_bytes, width_of};
+use runs::RunEnds;
 use texts::append_short;
 
 /// Most rows of a label table.
@@ -47,13 +50,14 @@ pub struct CorruptTable(&'static str);
 pub struct LabelTable {
     bytes: Vec<u8>,
     layout: Layout,
+    runs: RunEnds,
 }
 
 impl LabelTable {
     /// Reads the directory of a table. Values and rows are read when they are needed.
     pub fn parse(bytes: Vec<u8>) -> Result<Self, CorruptTable> {
         let layout = Layout::read(&bytes)?;
-        Ok(Self { bytes, layout })
+        Ok(Self { runs: RunEnds::new(&layout), bytes, layout })
     }
 
     #[must_use]
@@ -69,7 +73,7 @@ impl LabelTable {
             + columns.capacity() * size_of::<Column>()
             + groups.capacity() * size_of::<Group>()
             + parts.capacity() * size_of::<MetricRows>();
-        (self.bytes.capacity() + directory) as u64
+        (self.bytes.capacity() + directory + self.runs.memory_bytes()) as u64
     }
 
     /// Appends the canonical label bytes of `row` to `out`, exactly as they were pushed.

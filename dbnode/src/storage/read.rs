@@ -211,7 +211,9 @@ impl Reads {
         name: &str,
         found: &Matches,
     ) -> Result<Vec<String>, FetchError> {
-        let in_files = found.files.iter().map(|file| file.rows.len()).max().unwrap_or_default();
+        let in_file =
+            |file: &FileRows| file.rows.len().min(file.file.labels().label_values_max(name));
+        let in_files = found.files.iter().map(in_file).max().unwrap_or_default();
         let most = store.label_values_max(name).min(found.memory.len()) + in_files;
         let reservation = self.state.shared.memory.budget().reserve(most * NAME_BYTES);
         let _reserved = reservation.ok_or_else(|| self.scanner.no_memory())?;

@@ -5,6 +5,7 @@
 
 use crate::list::{List, ListParts, Runs, append_run};
 use roaring::{MultiOps, RoaringBitmap};
+use std::cell::{Cell, OnceCell};
 use std::ops::Range;
 
 /// A union under construction.
@@ -26,10 +27,11 @@ pub(crate) struct Union<'a> {
 /// A set of series, prepared to be tested against many lists.
 pub(crate) struct SeriesFilter<'a> {
     set: &'a RoaringBitmap,
-    /// `set` as one bit per series of the index.
-    bits: Vec<u8>,
-    /// The first series of the index.
-    first: u32,
+    /// From the first series of `set` up to after its last one, within the index.
+    span: Range<u32>,
+    /// One bit per series of `span`. It is made when many runs have been tested.
+    bits: OnceCell<Vec<u8>>,
+    tested: Cell<u32>,
 }
 
 /// A union keeps its runs in a list as long as there are at most one for this many series: sorting
@@ -39,6 +41,8 @@ const SERIES_PER_RUN: usize = 512;
 const RUNS_MIN: usize = 64;
 /// Runs of up to this many series are tested bit by bit, longer ones through the set.
 const RUN_BITS_MAX: u32 = 2048;
+/// So many runs are tested through the set before its bits are worth making.
+const RUNS_WITHOUT_BITS_MAX: u32 = 256;
 /// Up to this many bitmaps are intersected one by one; more are united first.
 const BITMAPS_APART_MAX: usize = 4;
 
@@ -114,17 +118,20 @@ impl Union<'_> {
 impl<'a> SeriesFilter<'a> {
     /// Prepares `set`, for an index with the series `all`.
     pub(crate) fn new(set: &'a RoaringBitmap, all: Range<u32>) -> Self {
-        let mut bits = vec![0; all.len().div_ceil(8)];
-        let mut ordinals = set.iter();
+        // The caller's set may come from a later state of the index, or have series of another.
+        let start = set.min().map_or(all.end, |first| first.max(all.start));
+        let end = set.max().map_or(start, |last| last.saturating_add(1).min(all.end));
+        Self { set, span: start..end, bits: OnceCell::new(), tested: Cell::new(0) }
+    }
+
+    #[cold]
+    fn to_bits(&self) -> Vec<u8> {
+        let mut bits = vec![0; self.span.len().div_ceil(8)];
+        let mut ordinals = self.set.range(self.span.clone());
         while let Some(run) = ordinals.next_range() {
-            // The caller's set may come from a later state of the index, or have series of another.
-            let start = all.start.max(*run.start());
-            let end = all.end.min(run.end().saturating_add(1));
-            if start < end {
-                self::set(&mut bits, all.start, start..end);
-            }
+            set(&mut bits, self.span.start, *run.start()..run.end() + 1);
         }
-        Self { set, bits, first: all.start }
+        bits
     }
 
     /// A quick test: true only if no series of `list` is in the set.
@@ -140,18 +147,26 @@ impl<'a> SeriesFilter<'a> {
     }
 
     #[inline]
-    fn meets_run(&self, run: &Range<u32>) -> bool {
-        if run.end - run.start > RUN_BITS_MAX {
-            return self.set.range(run.clone()).next().is_some();
+    pub(crate) fn meets_run(&self, run: &Range<u32>) -> bool {
+        let run = run.start.max(self.span.start)..run.end.min(self.span.end);
+        if run.is_empty() {
+            return false;
         }
-        let run = &(run.start - self.first..run.end - self.first);
-        let bits = &self.bits[run.start as usize / 8..(run.end as usize).div_ceil(8)];
+        self.tested.set(self.tested.get().saturating_add(1));
+        if run.end - run.start > RUN_BITS_MAX || self.tested.get() <= RUNS_WITHOUT_BITS_MAX {
+            return self.set.range(run).next().is_some();
+        }
+        let run = &(run.start - self.span.start..run.end - self.span.start);
+        let bits = self.bits.get_or_init(|| self.to_bits());
+        let bits = &bits[run.start as usize / 8..(run.end as usize).div_ceil(8)];
         let (low, high) = edges(run);
         match bits {
             [] => false,
             [only] => only & low & high != 0,
             [first, middle @ .., last] => {
-                first & low != 0 || last & high != 0 || middle.iter().any(|&byte| byte != 0)
+                first & low != 0
+                    || last & high != 0
+                    || middle.iter().fold(0, |all, byte| all | byte) != 0
             }
         }
     }

@@ -1,7 +1,7 @@
 //! Label names and values of all rows or of some.
 
 use super::LabelTable;
-use super::layout::{Group, MetricRows, Values};
+use super::layout::{Column, Group, MetricRows, Values};
 use super::numbers::Numbers;
 use crate::postings::Postings;
 
@@ -23,11 +23,7 @@ impl LabelTable {
             }
             for column in self.columns(group) {
                 let seen = &mut seen[column.name as usize];
-                *seen = *seen
-                    || match column.values {
-                        Values::Same(number) => number > 0,
-                        _ => rows(among, part, group).any(|row| self.number(column, row) > 0),
-                    };
+                *seen = *seen || self.any_number(among, (part, group), column, |number| number > 0);
             }
         }
         let named = names.zip(seen).filter(|(_, seen)| *seen);
@@ -41,35 +37,78 @@ impl LabelTable {
         let texts = &self.layout.names[name as usize].texts;
         let seen = among.map(|among| self.numbers_among(name, among));
         let mut values = Vec::new();
-        texts.each(&self.bytes, |number, value| {
-            if seen.as_ref().is_none_or(|seen| seen.contains(number)) {
-                values.push(text(value));
+        match seen {
+            // Reading one value decodes half of its block.
+            Some((seen, count)) if count as usize * texts.block_len < texts.count as usize => {
+                for number in seen.iter() {
+                    let mut value = Vec::new();
+                    values.extend(
+                        texts.append(&self.bytes, number, &mut value).map(|()| text(&value)),
+                    );
+                }
             }
-        });
+            _ => texts.each(&self.bytes, |number, value| {
+                if seen.as_ref().is_none_or(|(seen, _)| seen.contains(number)) {
+                    values.push(text(value));
+                }
+            }),
+        }
         values
     }
 
-    fn numbers_among(&self, name: u32, among: &Postings) -> Numbers {
-        let mut seen = Numbers::new(self.layout.names[name as usize].texts.count);
+    /// The number of values of label `name`.
+    #[must_use]
+    pub fn label_values_max(&self, name: &str) -> u64 {
+        self.name(name).map_or(0, |name| self.layout.names[name as usize].texts.count.into())
+    }
+
+    /// The numbers of the values that the rows have, and how many they are.
+    fn numbers_among(&self, name: u32, among: &Postings) -> (Numbers, u32) {
+        let all = self.layout.names[name as usize].texts.count;
+        let (mut seen, mut count) = (Numbers::new(all), 0);
+        let mut completes = |number| {
+            count += u32::from((1..=all).contains(&number) && seen.insert(number));
+            count == all
+        };
         for (part, group) in self.parts() {
-            if self.layout.metric == Some(name) {
-                if has_any(among, part, group) {
-                    seen.insert(part.metric);
-                }
-                continue;
+            let is_complete = if self.layout.metric == Some(name) {
+                has_any(among, part, group) && completes(part.metric)
+            } else {
+                let column = self.column(group, name);
+                column.is_some_and(|column| {
+                    self.any_number(among, (part, group), column, &mut completes)
+                })
+            };
+            if is_complete {
+                break;
             }
-            let Some(column) = self.column(group, name) else { continue };
-            if let Values::Same(number) = column.values {
-                if has_any(among, part, group) {
-                    seen.insert(number);
-                }
-                continue;
-            }
-            rows(among, part, group).for_each(|row| {
-                seen.insert(self.number(column, row));
-            });
         }
-        seen
+        (seen, count)
+    }
+
+    /// Whether `test` holds for a number that a row of `among` has in `column`.
+    fn any_number(
+        &self,
+        among: &Postings,
+        (part, group): (&MetricRows, &Group),
+        column: &Column,
+        mut test: impl FnMut(u32) -> bool,
+    ) -> bool {
+        let mut rows = among.0.range(part.start..part.start + group.rows);
+        let Some(mut row) = rows.next() else { return false };
+        if let Values::Same(number) = column.values {
+            return test(number);
+        }
+        let ends = self.run_ends(group, column);
+        while !test(self.number(column, row - part.start)) {
+            if let Some(ends) = ends {
+                let run = ends.partition_point(|&end| end <= row - part.start);
+                rows.advance_to(part.start + ends[run]);
+            }
+            let Some(next) = rows.next() else { return false };
+            row = next;
+        }
+        true
     }
 
     fn parts(&self) -> impl Iterator<Item = (&MetricRows, &Group)> {
@@ -78,13 +117,7 @@ impl LabelTable {
 }
 
 fn has_any(among: &Postings, part: &MetricRows, group: &Group) -> bool {
-    rows(among, part, group).next().is_some()
-}
-
-/// The rows of `part` that are in `among`, counted from the first of the part.
-fn rows(among: &Postings, part: &MetricRows, group: &Group) -> impl Iterator<Item = u32> {
-    let start = part.start;
-    among.0.range(start..start + group.rows).map(move |row| row - start)
+    among.0.range(part.start..part.start + group.rows).next().is_some()
 }
 
 /// A copy of `bytes`, which are UTF-8 unless the table is corrupt.

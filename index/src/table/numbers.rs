@@ -38,6 +38,14 @@ impl Numbers {
         self.words.get(number as usize / 64).is_some_and(|word| word >> (number % 64) & 1 == 1)
     }
 
+    /// The numbers, ascending.
+    pub(super) fn iter(&self) -> impl Iterator<Item = u32> {
+        let filled = self.words.iter().zip(0..).filter(|(word, _)| **word != 0);
+        filled.flat_map(|(word, place)| {
+            (0..64).filter(move |bit| word >> bit & 1 == 1).map(move |bit| place * 64 + bit)
+        })
+    }
+
     /// The number in the set, if there is exactly one.
     pub(super) fn only(&self) -> Option<u32> {
         let mut filled = self.words.iter().zip(0..).filter(|(word, _)| **word != 0);

@@ -17,11 +17,14 @@ use crate::pattern::{Candidates, Pattern};
 use crate::postings::Postings;
 use roaring::RoaringBitmap;
 use std::collections::HashMap;
+use std::ops::Range;
 
 /// A set of value numbers, and the only one in it if there is just one.
 struct ValueSet {
     numbers: Numbers,
     only: Option<u32>,
+    /// Whether it is known to have every number but 0.
+    has_all_values: bool,
 }
 
 /// The condition on one label.
@@ -38,13 +41,16 @@ struct Step {
 enum GroupMatch {
     None,
     All,
-    /// One bit per row.
-    Some(Box<[u64]>),
+    /// One bit per row, and the range of the words outside of which all are zero.
+    Some {
+        words: Box<[u64]>,
+        used: Range<usize>,
+    },
 }
 
 impl ValueSet {
     fn new(numbers: Numbers) -> Self {
-        Self { only: numbers.only(), numbers }
+        Self { only: numbers.only(), numbers, has_all_values: false }
     }
 }
 
@@ -88,7 +94,12 @@ impl LabelTable {
             } else {
                 self.fitting(name, condition)
             };
-            Step { name, fits: ValueSet::new(numbers), derived: HashMap::new() }
+            let has_all_values = matches!(condition, Condition::Present { all, none } if all.is_empty() && none.is_empty());
+            Step {
+                name,
+                fits: ValueSet { has_all_values, ..ValueSet::new(numbers) },
+                derived: HashMap::new(),
+            }
         };
         let mut steps: Vec<Step> = conditions.into_iter().map(step).collect();
         // Metrics that share a group share its result.
@@ -212,6 +223,7 @@ impl LabelTable {
                         return GroupMatch::None;
                     }
                 }
+                Some(column) if self.fits_wholly(column, &step.fits) => {}
                 Some(column) => scans.push((column, step)),
             }
         }
@@ -219,6 +231,8 @@ impl LabelTable {
             return GroupMatch::All;
         }
         let mut words: Box<[u64]> = all_rows(group.rows).collect();
+        // Columns with runs come first, since the scans then skip the rows that they exclude.
+        scans.retain(|(column, step)| !self.keep_runs(&mut words, group, column, &step.fits));
         for (column, step) in scans {
             let Values::Derived { map, source } = column.values else {
                 self.keep(&mut words, column, &step.fits);
@@ -245,7 +259,44 @@ impl LabelTable {
                 }),
             }
         }
-        if words.iter().all(|&word| word == 0) { GroupMatch::None } else { GroupMatch::Some(words) }
+        let Some(first) = words.iter().position(|&word| word != 0) else { return GroupMatch::None };
+        let last = words.iter().rposition(|&word| word != 0).unwrap_or(first);
+        GroupMatch::Some { words, used: first..last + 1 }
+    }
+
+    /// Whether the directory shows that every row of `column` fits, as it does for `name!=""` if
+    /// all rows have the label.
+    fn fits_wholly(&self, column: &Column, fits: &ValueSet) -> bool {
+        fits.has_all_values
+            && match column.values {
+                Values::Near { base, .. } => base > 0,
+                Values::Listed { count, at } => {
+                    self.listed(column.name, count, at).0.get(&self.bytes, 0) > 0
+                }
+                Values::Same(_) | Values::Derived { .. } => false,
+            }
+    }
+
+    /// Keeps the rows of `words` whose number in `column` fits; false if the column has no runs.
+    fn keep_runs(
+        &self,
+        words: &mut [u64],
+        group: &Group,
+        column: &Column,
+        fits: &ValueSet,
+    ) -> bool {
+        let Some(ends) = self.run_ends(group, column) else { return false };
+        // The rows from `unfit` up to `start` do not fit.
+        let (mut unfit, mut start) = (0, 0);
+        for &end in ends {
+            if fits.numbers.contains(self.number(column, start)) {
+                clear(words, unfit, start);
+                unfit = end;
+            }
+            start = end;
+        }
+        clear(words, unfit, start);
+        true
     }
 
     /// Keeps the rows of `words` whose number in `column`, which is not derived, fits.
@@ -309,11 +360,27 @@ fn fits_all(all: &[Pattern], none: &[Pattern], value: &[u8]) -> bool {
 }
 
 /// One bit for each of `count` rows.
-fn all_rows(count: u32) -> impl Iterator<Item = u64> {
+fn all_rows(count: u32) -> impl ExactSizeIterator<Item = u64> {
     (0..count.div_ceil(64)).map(move |word| match count - 64 * word {
         left @ 0..64 => (1 << left) - 1,
         _ => u64::MAX,
     })
+}
+
+/// Removes the rows from `start` up to `end`.
+fn clear(words: &mut [u64], start: u32, end: u32) {
+    if start == end {
+        return;
+    }
+    let (first, last) = (start as usize / 64, (end - 1) as usize / 64);
+    let (from_start, up_to_end) = (u64::MAX << (start % 64), u64::MAX >> (63 - (end - 1) % 64));
+    if first == last {
+        words[first] &= !(from_start & up_to_end);
+    } else {
+        words[first] &= !from_start;
+        words[first + 1..last].fill(0);
+        words[last] &= !up_to_end;
+    }
 }
 
 /// Keeps the rows of `words` that pass `test`.
@@ -344,20 +411,21 @@ impl Rows {
         match found {
             GroupMatch::None => {}
             GroupMatch::All => self.add_words(start, all_rows(count)),
-            GroupMatch::Some(words) => self.add_words(start, words.iter().copied()),
+            GroupMatch::Some { words, used } => {
+                let skipped = u32::try_from(64 * used.start).expect("a table's rows are bounded");
+                self.add_words(start + skipped, words[used.clone()].iter().copied());
+            }
         }
     }
 
-    fn add_words(&mut self, start: u32, words: impl Iterator<Item = u64>) {
+    fn add_words(&mut self, start: u32, words: impl ExactSizeIterator<Item = u64>) {
         if self.words.is_empty() {
             self.start = start / 64 * 64;
         }
         let shift = start % 64;
         let first = (start - self.start) as usize / 64;
+        self.words.resize(self.words.len().max(first + words.len() + 1), 0);
         for (place, word) in (first..).zip(words) {
-            if self.words.len() < place + 2 {
-                self.words.resize(place + 2, 0);
-            }
             self.words[place] |= word << shift;
             // The bits that the first shift pushed out.
             self.words[place + 1] |= word.unbounded_shr(64 - shift);
@@ -365,7 +433,7 @@ impl Rows {
     }
 
     fn finish(self) -> Postings {
-        let bytes: Vec<u8> = self.words.iter().flat_map(|word| word.to_le_bytes()).collect();
-        Postings(RoaringBitmap::from_lsb0_bytes(self.start, &bytes))
+        let bytes: Vec<[u8; 8]> = self.words.into_iter().map(u64::to_le_bytes).collect();
+        Postings(RoaringBitmap::from_lsb0_bytes(self.start, bytes.as_flattened()))
     }
 }

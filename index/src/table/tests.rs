@@ -120,6 +120,23 @@ fn table_results_match_the_index() {
 }
 
 #[test]
+fn long_runs_give_the_results_of_the_index() {
+    let mut random = random("long_runs_give_the_results_of_the_index");
+    for (count, searches) in [(500, 200), (5_000, 60)] {
+        let series = (0..count).map(|_| {
+            let labels = random_series(&mut random, 1 + count / 200);
+            // Without `id`, the columns that sort after it have long runs too.
+            let labels = labels.filtered(|name| ["A", "job", "le", "pod"].contains(&name));
+            let mut labels = labels.to_builder();
+            labels.set("z", &random.below(99).to_string());
+            labels.finish()
+        });
+        let series = in_order(series.collect());
+        check(&mut random, &series, searches);
+    }
+}
+
+#[test]
 fn series_without_common_names_take_little_space() {
     let pair = |n: u32| Labels::from_pairs([(format!("name{n}").as_str(), "value")]).unwrap();
     let series = in_order((0..3_000).map(pair).collect());
