@@ -61,8 +61,8 @@ pub struct FetchOptions {
     pub is_own: bool,
     /// Whether other sites are asked too. A request from another site never fans out.
     pub fans_out: bool,
-    /// Whether an aggregated sample counts only at its own time, and a site that lacks the
-    /// namespace has no series.
+    /// Whether an aggregated sample counts only at its own time, a site that lacks the namespace
+    /// has no series, and the series of a search may be in any order.
     pub is_for_graphite: bool,
 }
 

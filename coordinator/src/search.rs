@@ -63,7 +63,9 @@ impl Searcher {
         let mut values = BTreeSet::new();
         for responses in sites {
             let mut more: BTreeSet<_> = names_of(responses).filter(|_| !stripped).collect();
-            self.check_size(&request.fetch, more.len() + 1, &mut notes)?;
+            // M3 counts the label's name too, except in a find.
+            let size = more.len() + usize::from(!request.fetch.is_for_graphite);
+            self.check_size(&request.fetch, size, &mut notes)?;
             values.append(&mut more);
         }
         Ok(names_output(values, notes))
@@ -87,7 +89,12 @@ impl Searcher {
                     *labels = labels.filtered(|name| !strip.iter().any(|s| s == name));
                 }
             }
-            more.sort();
+            if request.fetch.is_for_graphite {
+                // Graphite sorts by name, and bytes are much faster to compare than labels.
+                more.sort_by(|a, b| a.as_bytes().cmp(b.as_bytes()));
+            } else {
+                more.sort();
+            }
             more.dedup();
             self.check_size(&request.fetch, more.len(), &mut notes)?;
             more.truncate(usize::try_from(most).unwrap_or(usize::MAX));
