@@ -9,10 +9,12 @@ use serde_json::Value as Json;
 use std::fmt::Write as _;
 
 mod access;
+mod cluster;
 mod endpoints;
 mod grafana;
 mod limits;
 mod m3_scenario;
+mod storage;
 
 /// Where M3 has the Graphite endpoints. They are also at the root.
 pub const GRAPHITE: &str = "/api/v1/graphite";

@@ -1,8 +1,9 @@
 //! What M3's integration scenarios `query_fanout` and `prometheus_replication` expect, with the
 //! keys of M3 Coordinator's file. Samples are written by remote write instead of a DB node's API.
-//! Graphite queries and the legacy `/search` are left out, since m3ring does not have them.
+//! The legacy `/search` is left out, since m3ring does not have it.
 
 use super::Site;
+use crate::graphite::{GRAPHITE, send_lines};
 use crate::harness::{Client, Response, encode_form, now_ms, varied_body, wait_until, write_body};
 use crate::prometheus::free_addr;
 use serde_json::{Value as Json, json};
@@ -18,7 +19,9 @@ fn start_sites() -> [Site; 3] {
         let remote = |at: usize| json!({ "name": NAMES[at], "remoteListenAddresses": [addrs[at]] });
         let remotes = Vec::from_iter((0..3).filter(|at| *at != own).map(remote));
         let rpc = json!({ "enabled": true, "listenAddress": addrs[own], "remotes": remotes });
-        Site::started(&json!({ "rpc": rpc, "query": { "consolidation": { "matchType": "tags" } } }))
+        let query = json!({ "consolidation": { "matchType": "tags" } });
+        let carbon = json!({ "ingester": { "listenAddress": "127.0.0.1:0" } });
+        Site::started(&json!({ "rpc": rpc, "query": query, "carbon": carbon }))
     })
 }
 
@@ -59,12 +62,24 @@ fn query_fanout() {
     check_searches(client, 1, &[LIMITED]);
     check_restrictions(client, ms);
 
+    let send = |at: usize, count| {
+        let lines = (0..count).map(|n| format!("foo.bar.{n}.{} 1 {}\n", NAMES[at], ms / 1000));
+        send_lines(sites[at].node(), &lines.collect::<String>());
+    };
+    send(0, 5);
+    check_graphite(client, ms, (6, 5), &[]);
+    check_graphite(client, ms, (4, 4), &[LIMITED]);
+    send(1, 10);
+    check_graphite(client, ms, (16, 15), &[]);
+    check_graphite(client, ms, (9, 14), &[LIMITED]);
+
     // In M3's files a remote's failure is a warning by default.
     sites[2].kill();
     check_counts(client, ms, (100, 15), &[MISSING]);
     check_counts(client, ms, (9, 14), &[LIMITED, MISSING]);
     check_searches(client, 100, &[MISSING]);
     check_searches(client, 1, &[LIMITED, MISSING]);
+    check_graphite(client, ms, (16, 15), &[MISSING]);
 }
 
 /// The labels of a query's result, sorted.
@@ -113,6 +128,15 @@ fn check_searches(client: &mut Client, limit: usize, reasons: &[&str]) {
     for path in ["labels", "label/val/values", "search?query=val:.*"] {
         get_limited(client, &format!("/api/v1/{path}"), limit, reasons);
     }
+}
+
+#[track_caller]
+fn check_graphite(client: &mut Client, ms: i64, (limit, count): (usize, u32), reasons: &[&str]) {
+    let range = format!("from={}&until={}", ms / 1000, ms / 1000 + 200);
+    let path = format!("{GRAPHITE}/render?target=countSeries(foo.bar.*.*)&{range}");
+    let series = get_limited(client, &path, limit, reasons).json()[0].take();
+    assert_eq!(series["datapoints"][0][0].as_f64(), Some(count.into()), "with a limit of {limit}");
+    get_limited(client, &format!("{GRAPHITE}/metrics/find?query=foo.bar.*"), limit, reasons);
 }
 
 /// A restriction holds at every site. Its label is stripped unless it names others to strip.

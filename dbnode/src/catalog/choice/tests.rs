@@ -90,3 +90,20 @@ fn recent_samples_come_from_the_unaggregated_namespace() {
     let extremes = catalog(&["raw 48h", "60m 720h"]).sources(i64::MIN, i64::MAX, NOW_MS);
     assert_eq!(extremes.len(), 2);
 }
+
+#[test]
+fn graphite_prefers_namespaces_as_m3_does() {
+    let order = |namespaces: &[&str], hours_ago: i64, all_data| {
+        let catalog = catalog(namespaces);
+        let order = catalog.graphite_order(NOW_MS - hours_ago * HOUR_MS, NOW_MS, all_data);
+        order.iter().map(|namespace| namespace.name.as_str()).collect::<Vec<_>>().join(", ")
+    };
+    let all = ["raw 48h", "60m 900h", "1m 24h", "5m 90h", "2m 90h some", "10m 999h some"];
+    assert_eq!(order(&all, 1, false), "1m 24h, 2m 90h some, 5m 90h, 10m 999h some, 60m 900h");
+    assert_eq!(order(&all, 30, false), "10m 999h some, 60m 900h, 2m 90h some, 5m 90h, 1m 24h");
+    assert_eq!(order(&all, 1, true), "1m 24h");
+    assert_eq!(order(&all, 30, true), "2m 90h some, 5m 90h");
+    assert_eq!(order(&all, 950, true), "10m 999h some, 60m 900h");
+    assert_eq!(order(&["raw 48h", "2m 9h some", "1m 9h some"], 1, true), "1m 9h some, 2m 9h some");
+    assert_eq!(order(&["raw 48h"], 1, false), "");
+}
