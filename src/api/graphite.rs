@@ -198,6 +198,10 @@ impl CallHandler {
         fetch.docs_max = fetch.docs_max.or(docs_max);
         fetch.range_max_ms = fetch.range_max_ms.or(range_max.map(in_ms));
         fetch.require_exhaustive = fetch.require_exhaustive.or(require_exhaustive);
+        if matches!(call.endpoint, Endpoint::CompleteTags | Endpoint::CompleteValues) {
+            // An editor needs some suggestions, also if the series are too many to read them all.
+            fetch.require_exhaustive.get_or_insert(false);
+        }
         let step_ms = step_ms.unwrap_or_else(|| in_ms(config.step));
         let request = GraphiteRequest { fetch, step_ms, all_data: config.has_all_data };
         let (body, notes) = self.coordinator.graphite.run(&request, work).await?;

@@ -166,6 +166,7 @@ fn searches(client: &mut Client) {
     assert_eq!(json("/metrics/index.json"), json!(["a.b", "a.b.c", "a.d"]));
     assert_eq!(json("/tags/findSeries?expr[]=name=~a.b"), json!(["a.b", "a.b.c"]));
     assert_eq!(json("/tags/?filter=na"), json!([{"tag": "name"}]));
+    assert_eq!(json("/tags/example.org/team")["tag"], "example.org/team");
     assert!(json("/functions/?grouped=1")["Combine"]["sumSeries"].is_object());
     let paths = [("path", "disk.used;host=a;dc=b"), ("path", "plain")];
     let names = client.post_form("/tags/tagMultiSeries", &paths).expect(200).json();
@@ -241,20 +242,21 @@ fn endpoints_have_the_parameters_and_formats_of_m3_and_graphite_web() {
 fn settings_take_effect() {
     let node = filled(&format!(
         "{CARBON}    step: 20s\n    renderSeriesAllNaNs: true\n    renderPartialEnd: true\n    \
-         shiftStepsStart: -1\n    limitsRender: {{perQuery: {{maxFetchedSeries: 1}}}}\n"
+         shiftStepsStart: -1\n    limitsRender: {{perQuery: {{maxFetchedSeries: 2}}}}\n"
     ));
     let mut client = node.client();
     let nulls = render(&mut client, "a.d", RANGE);
     assert_eq!((first_time(&nulls), values(&nulls[0])), (THEN - 20, vec![None; 3]));
 
     let range = (THEN, THEN + 80);
-    let rejected = try_render(&mut client, "a.*", range, &[]).expect(400).text();
-    assert_contains(&rejected, &["limit"]);
-    let partial = try_render(&mut client, "a.*", range, &[("requireExhaustive", "false")]);
+    let rejected = try_render(&mut client, "a.**", range, &[]).expect(400).text();
+    assert_contains(&rejected, &["limit=2"]);
+    let partial = try_render(&mut client, "a.**", range, &[("requireExhaustive", "false")]);
     assert_eq!(partial.header("m3-results-limited"), Some("max_fetch_series_limit_applied"));
-    assert_eq!(targets(&partial.json()).len(), 1);
-    let path = format!("/render?target=a.*&from={THEN}&until={}", range.1);
-    let raised = client.send("GET", &path, &[("M3-Limit-Max-Series", "2")], b"").expect(200);
-    assert_eq!(targets(&raised.json()), ["a.b", "a.d"]);
-    assert_eq!(super::find(&mut client, "a.*").len(), 2, "find has limits of its own");
+    assert_eq!(targets(&partial.json()).len(), 2);
+    let path = format!("/render?target=a.**&from={THEN}&until={}", range.1);
+    let raised = client.send("GET", &path, &[("M3-Limit-Max-Series", "10")], b"").expect(200);
+    assert_eq!(targets(&raised.json()), ["a.b", "a.b.c", "a.d"]);
+    // Searches have limits of their own.
+    client.get("/metrics/index.json").expect(200);
 }

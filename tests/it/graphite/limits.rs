@@ -32,7 +32,7 @@ fn expensive_requests_hit_a_named_limit_in_bounded_memory() {
     let mut client = node.client();
     let (hour, year) = ((now - 3600, now), (now - 365 * DAY_S, now));
 
-    let series_limit = "maxFetchedSeries";
+    let series_limit = "M3-Limit-Max-Series";
     for (target, range, words) in [
         (nested("abs(", ")", 10_000), hour, "64 levels"),
         (format!("few.a{}", "|abs()".repeat(10_000)), hour, "64 levels"),
@@ -46,17 +46,18 @@ fn expensive_requests_hit_a_named_limit_in_bounded_memory() {
         ("movingAverage(few.a,1000000000)".to_owned(), hour, "points per series"),
         ("movingAverage(few.a,5)".to_owned(), (0, now), "points per series"),
         ("timeFunction('t',1)".to_owned(), year, "points per series"),
-        ("movingAverage(many.g0.*,'1y')".to_owned(), hour, "limit"),
-        ("many.g0.*".to_owned(), year, "limit"),
-        (nested("aliasSub(", r",'(.+)','\1\1\1\1\1\1\1\1')", 20), hour, "bytes in a series name"),
+        ("movingAverage(many.g0.*,'1y')".to_owned(), hour, "memory.limit"),
+        ("many.g0.*".to_owned(), year, "memory.limit"),
+        (nested("aliasSub(", r",'(.+)','\1\1\1\1\1\1\1\1')", 20), hour, "bytes of a name"),
     ] {
-        let response = try_render(&mut client, &target, range, &[]);
-        println!("{target:.40}: {} {:.300}", response.status, response.text());
-        assert_limited(&response, words);
+        assert_limited(&try_render(&mut client, &target, range, &[]), words);
     }
     for endpoint in ["metrics/expand", "metrics/index.json"] {
         assert_limited(&get(&mut client, endpoint, &[("query", "**")]), series_limit);
     }
+    let completed = get(&mut client, "tags/autoComplete/values", &[("tag", "name")]).expect(200);
+    assert_eq!(completed.json().as_array().unwrap().len(), 100);
+    assert_eq!(completed.header("m3-results-limited"), Some("max_fetch_series_limit_applied"));
     let braces = "{a,b}".repeat(10_000);
     assert_limited(&client.post_form("/metrics/find", &[("query", &braces)]), "1000 wildcards");
 

@@ -67,11 +67,12 @@ fn carbon_lines_are_aggregated_rendered_and_found_as_in_m3() {
     let mut client = node.client();
     add_namespace_of(&mut client, "raw", (10, "1h"), None);
     add_namespace_of(&mut client, "aggregated", (10, "1h"), Some(("5s", true)));
+    // A window that has ended is computed sooner than the current one.
+    let time = now_rounded(5) - 60;
+    send(&node, time, &[("x.lowest", 41.0), ("x.mean", 10.0), ("x.asis", 42.0)]);
     // Two samples of the same time would replace each other before they are aggregated.
-    let now = now_rounded(5);
-    send(&node, now, &[("x.lowest", 41.0), ("x.mean", 10.0), ("x.asis", 42.0)]);
-    send(&node, now + 1, &[("x.lowest", 42.0), ("x.mean", 20.0)]);
-    send(&node, now, &[("x.asis", 43.0), ("single", 5.0), ("p:q.r:s", 6.0)]);
+    send(&node, time + 1, &[("x.lowest", 42.0), ("x.mean", 20.0)]);
+    send(&node, time, &[("x.asis", 43.0), ("single", 5.0), ("p:q.r:s", 6.0)]);
     let mut paths: Vec<String> = (0..200).map(|number| format!("many.n{number}")).collect();
     for row in ["a", "b", "c"] {
         paths.extend([format!("grid.row-{row}.c0"), format!("grid.row-{row}.c1")]);
@@ -79,7 +80,7 @@ fn carbon_lines_are_aggregated_rendered_and_found_as_in_m3() {
     let tree = "top top.leaf top.limb top.limb.bough.twig top.log top.log.bark";
     let unclean = "dots..a...inside ..dots.a.before dots.a.after.. signs.a@@b";
     paths.extend(tree.split(' ').chain(unclean.split(' ')).map(str::to_owned));
-    send(&node, now, &paths.iter().map(|path| (path.as_str(), 1.0)).collect::<Vec<_>>());
+    send(&node, time, &paths.iter().map(|path| (path.as_str(), 1.0)).collect::<Vec<_>>());
 
     for (target, value) in [
         ("x.asis", 43.0),

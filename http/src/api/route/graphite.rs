@@ -4,7 +4,7 @@
 //! grammars of times and globs, so they are passed on as text, like PromQL.
 
 use super::Api;
-use super::table::{GET_POST, Methods, POST, Target, match_path};
+use super::table::{GET_POST, Methods, POST, Target};
 use crate::api::options::LimitParam;
 use crate::api::{ApiError, Call, ErrorKind, GraphiteCall, GraphiteEndpoint, form};
 use crate::message::Request;
@@ -64,7 +64,11 @@ pub(super) fn find(path: &str) -> Option<(&'static GraphiteEntry, Target<'_>)> {
     let at_root = usize::from(!path.starts_with(PREFIX));
     TABLE.iter().find_map(|entry| {
         let (template, (_, permission)) = (entry.paths[at_root], entry.access());
-        let id = match_path(template, path)?;
+        // The name is the rest of the path, since a tag may contain a slash.
+        let id = match template.split_once('{') {
+            Some((before, _)) => Some(path.strip_prefix(before).filter(|id| !id.is_empty())?),
+            None => (template == path).then_some(None)?,
+        };
         Some((entry, Target { template, id, rule: None, engine: None, permission }))
     })
 }

@@ -572,7 +572,7 @@ fn split_prefix(path: &str) -> (Option<EngineName>, &str) {
 
 /// Matches `path` with `template`. The outer `None` means no match; the inner value is the part at
 /// the braces.
-pub(super) fn match_path<'a>(template: &str, path: &'a str) -> Option<Option<&'a str>> {
+fn match_path<'a>(template: &str, path: &'a str) -> Option<Option<&'a str>> {
     let Some((before, rest)) = template.split_once('{') else {
         return (template == path).then_some(None);
     };
