@@ -69,6 +69,10 @@ pub(super) static FUNCTIONS: &[Function] = &[
             Param::optional("endSourceAt", Kind::Date),
         ],
         |call| Box::pin(linear_regression(call)),
+    )
+    .differs(
+        "The source is read like any range: with a point at its start and without one at its \
+         end. In graphite-web it is the other way round.",
     ),
 ];
 
@@ -248,8 +252,10 @@ async fn linear_regression(call: &Call<'_>) -> Result<SeriesList> {
         start_ms: time("startSourceAt", call.range.start_ms)?,
         end_ms: time("endSourceAt", call.range.end_ms)?,
     };
-    if source.duration_ms() <= 0 {
-        return Err(call.invalid("startSourceAt", "a time before the end of the source"));
+    match source.duration_ms() {
+        ..0 => return Err(call.invalid("startSourceAt", "a time before the end of the source")),
+        0 => return Ok(SeriesList::default()),
+        _ => {}
     }
     let mut list = call.input().await?;
     let other = match source == call.range {

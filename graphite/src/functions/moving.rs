@@ -23,8 +23,9 @@ const EVALUATIONS_MAX: usize = 3;
 const WINDOW_SIZE: Param = Param::required("windowSize", Kind::IntOrInterval);
 const X_FILES_FACTOR: Param = Param::optional("xFilesFactor", Kind::Float);
 
-const WINDOWS: &str = "An interval is rounded down to whole steps, and rejected if it is less than \
-                       one. A number of points refers to the longest step among the series.";
+const WINDOWS: &str = "An interval is rounded down to whole steps, so the points stay on the \
+                       steps of the series; one of less than a step is rejected. A number of \
+                       points refers to the longest step among the series.";
 
 pub(super) static FUNCTIONS: &[Function] = &[
     Function::new(

@@ -1,6 +1,6 @@
 //! Functions that change the step of each series, or choose how its values are merged.
 
-use super::transform::shared::{Naming, positive_interval_ms};
+use super::transform::shared::{Naming, float_text, positive_interval_ms};
 use crate::call::{Call, Function, Group, Kind, Literal, Param, SERIES_LIST, Value};
 use crate::consolidate::to_max_points;
 use crate::error::Result;
@@ -290,7 +290,7 @@ async fn set_x_files_factor(call: &Call<'_>) -> Result<SeriesList> {
     let factor = call.float("xFilesFactor");
     let list = call.map_input(|series| {
         series.x_files_factor = factor;
-        series.tags.set("xFilesFactor", factor);
+        series.tags.set("xFilesFactor", float_text(factor));
         Ok(())
     });
     let list = list.await?;

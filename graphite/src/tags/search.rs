@@ -203,7 +203,8 @@ impl Search<'_> {
         Ok(tags)
     }
 
-    /// At least the first `count` paths. It descends the tree in order, so that it reads few others.
+    /// At least the first `count` paths. It descends the tree in order, so that it reads few
+    /// others.
     async fn first_paths(&self, query: &TagQuery, count: usize) -> Result<BTreeSet<String>> {
         let mut paths = BTreeSet::new();
         // The nodes above the current subtree, and for each of them its remaining siblings.

@@ -1,7 +1,7 @@
 //! Evaluates a Graphite target over a small store, and writes the result in every format.
 //!
-//! The result is series or an error, and the same twice. Its memory is reserved, and no name escapes
-//! from its line or its JSON string.
+//! The result is series or an error, and the same twice. Its memory is reserved, and no name
+//! escapes from its line or its JSON string.
 
 mod generator;
 mod store;

@@ -14,9 +14,9 @@ async fn map_values(
     map_series(call, naming, |series| replace(series, &new)).await
 }
 
-/// Such as `scale(a,2.000)`, with the tag `scale=2`.
+/// Such as `scale(a,2.000)`, with the tag `scale=2.0`.
 fn with_number(function: &str, number: f64) -> Naming<'_> {
-    Naming::new(function, format!(",{}", fixed(number))).tag(function, number)
+    Naming::new(function, format!(",{}", fixed(number))).float_tag(function, number)
 }
 
 pub(super) async fn absolute(call: &Call<'_>) -> Result<SeriesList> {
@@ -26,7 +26,8 @@ pub(super) async fn absolute(call: &Call<'_>) -> Result<SeriesList> {
 pub(super) async fn add(call: &Call<'_>) -> Result<SeriesList> {
     let constant = call.float("constant");
     // graphite-web drops the fraction in the name. Adding 0 turns -0 into 0.
-    let naming = Naming::new("add", format!(",{}", constant.trunc() + 0.0)).tag("add", constant);
+    let naming =
+        Naming::new("add", format!(",{}", constant.trunc() + 0.0)).float_tag("add", constant);
     map_values(call, naming, |value| value + constant).await
 }
 
@@ -68,7 +69,7 @@ pub(super) async fn offset(call: &Call<'_>) -> Result<SeriesList> {
 
 pub(super) async fn pow(call: &Call<'_>) -> Result<SeriesList> {
     let exponent = call.float("factor");
-    let naming = Naming::new("pow", format!(", {exponent:.6}")).tag("pow", exponent);
+    let naming = Naming::new("pow", format!(", {exponent:.6}")).float_tag("pow", exponent);
     map_values(call, naming, |value| value.powf(exponent)).await
 }
 
@@ -86,7 +87,8 @@ pub(super) async fn scale(call: &Call<'_>) -> Result<SeriesList> {
 
 pub(super) async fn scale_to_seconds(call: &Call<'_>) -> Result<SeriesList> {
     let seconds = call.integer("seconds");
-    let naming = Naming::new(call.name(), format!(",{seconds}")).tag(call.name(), seconds);
+    let naming =
+        Naming::new(call.name(), format!(",{seconds}")).float_tag(call.name(), seconds as f64);
     map_series(call, naming, |series| {
         let factor = seconds as f64 * 1_000.0 / series.step_ms as f64;
         replace(series, |value| value * factor);
@@ -118,7 +120,7 @@ pub(super) async fn transform_null(call: &Call<'_>) -> Result<SeriesList> {
         call.work(reference.values.len()).await?;
     }
     let naming = Naming::new(call.name(), format!(",{},referenceSeries", general(default)))
-        .tag(call.name(), default)
+        .float_tag(call.name(), default)
         .tag("referenceSeries", 1);
     map_series(call, naming, |series| {
         let pairs = series.values.iter_mut().zip(&defaults);

@@ -1,6 +1,6 @@
 //! Functions that set values against one level: a constant, or a statistic of their whole series.
 
-use super::shared::{Naming, map_series, replace};
+use super::shared::{Naming, float_text, map_series, replace};
 use crate::call::Call;
 use crate::error::Result;
 use crate::reduce::{Reducer, percentile};
@@ -55,9 +55,7 @@ pub(super) async fn offset_to_zero(call: &Call<'_>) -> Result<SeriesList> {
     map_series(call, Naming::new(call.name(), ""), |series| {
         let min = Reducer::Min.reduce(&series.values);
         replace(series, |value| value - min);
-        series
-            .tags
-            .set(call.name(), if min.is_nan() { "None".to_owned() } else { min.to_string() });
+        series.tags.set(call.name(), float_text(min));
     })
     .await
 }
@@ -73,7 +71,7 @@ fn naming(call: &Call<'_>) -> Naming<'static> {
 
 pub(super) async fn n_percentile(call: &Call<'_>) -> Result<SeriesList> {
     let percent = percent(call)?;
-    let mut list = map_series(call, naming(call).tag(call.name(), percent), |series| {
+    let mut list = map_series(call, naming(call).float_tag(call.name(), percent), |series| {
         let level = percentile(&series.values, percent, false);
         series.values.fill(level);
     })

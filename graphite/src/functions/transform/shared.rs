@@ -28,6 +28,10 @@ impl<'a> Naming<'a> {
         self
     }
 
+    pub(crate) fn float_tag(self, name: &'a str, value: f64) -> Self {
+        self.tag(name, float_text(value))
+    }
+
     /// Keeps the path expression and the consolidation.
     pub(crate) fn rename(&self, series: &mut Series) {
         series.name = [self.function, "(", &series.name, &self.arguments, ")"].concat();
@@ -50,6 +54,11 @@ impl<'a> Naming<'a> {
         series.consolidation = None;
         self.rename(series);
     }
+}
+
+/// A number that need not be whole, as graphite-web writes it into a tag: `2.0`, or `None`.
+pub(crate) fn float_text(value: f64) -> String {
+    if value.is_nan() { "None".to_owned() } else { format!("{value:?}") }
 }
 
 /// Changes and names each series of the first argument.

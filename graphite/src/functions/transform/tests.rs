@@ -1,5 +1,7 @@
 //! Each function over short series, with results that follow from the definitions.
 
+use crate::call::{Group, Kind};
+use crate::functions::all;
 use crate::testing::{Memory, NULL};
 
 fn memory() -> Memory {
@@ -94,9 +96,9 @@ fn values_are_set_against_a_level() {
 
 #[test]
 fn results_have_the_tags_of_graphite_web() {
-    let series = memory().render("a|scale(0.5)|offsetToZero()|log()").unwrap().remove(0);
+    let series = memory().render("a|scale(2)|offsetToZero()|log()").unwrap().remove(0);
     let tags: Vec<_> = series.tags.iter().collect();
-    assert_eq!(tags, [("log", "10"), ("name", "a"), ("offsetToZero", "-0.5"), ("scale", "0.5")]);
+    assert_eq!(tags, [("log", "10"), ("name", "a"), ("offsetToZero", "-2.0"), ("scale", "2.0")]);
 }
 
 #[test]
@@ -108,4 +110,42 @@ fn mistakes_say_what_would_be_right() {
         ("integralByInterval(a,'often')", "expected an interval in quotes, such as '5min'"),
         ("aggregateLine(a,'best')", "expected an aggregation"),
     ]);
+}
+
+/// Varies each argument after the first in turn, over series with no, one and few points.
+#[test]
+fn extreme_arguments_and_series_give_a_result_or_an_error() {
+    let mut memory = Memory::new(&[("a", &[f64::INFINITY, NULL, f64::MIN, 0.0]), ("b", &[NULL])]);
+    let candidates = |kind| match kind {
+        Kind::Interval => &["'20s'", "'0s'", "'-1s'", "'7000y'"][..],
+        Kind::IntOrInterval => &["2", "0", "1e30", "'7000y'"],
+        Kind::Float | Kind::Integer | Kind::IntOrInf => &["2", "0", "-1", "1e308", "-1e308"],
+        Kind::Date => &["'now'", "'-7000y'", "'+7000y'"],
+        Kind::Boolean => &["true"],
+        _ => &["'sum'", "'median'", "''"],
+    };
+    let groups = [Group::Calculate, Group::FilterData, Group::Transform];
+    for function in all().filter(|function| groups.contains(&function.group)) {
+        let kinds = || function.params[1..].iter().map(|param| param.kind);
+        let usual: Vec<&str> = kinds().map(|kind| candidates(kind)[0]).collect();
+        let mut lists = vec![String::new()];
+        for (index, kind) in kinds().enumerate() {
+            let required = function.params[1..].iter().filter(|param| param.is_required).count();
+            for candidate in candidates(kind) {
+                let mut arguments = usual[..required.max(index + 1)].to_vec();
+                arguments[index] = candidate;
+                lists.push(format!(",{}", arguments.join(",")));
+            }
+        }
+        for end_ms in [1, 10_000, 40_000] {
+            memory.request.range.end_ms = end_ms;
+            for input in ["*", "aggregateLine(a)", "summarize(a,'7000y')"] {
+                for arguments in &lists {
+                    let target = format!("{}({input}{arguments})", function.name);
+                    let series = memory.render(&target).unwrap_or_default();
+                    assert!(series.iter().all(|series| series.step_ms > 0), "{target}");
+                }
+            }
+        }
+    }
 }
