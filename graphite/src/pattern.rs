@@ -35,7 +35,7 @@ impl Cost {
     }
 
     pub(crate) fn bytes(self) -> usize {
-        self.0 * BYTES_PER_COST
+        self.0.saturating_mul(BYTES_PER_COST)
     }
 
     pub(crate) fn work(self) -> usize {
@@ -44,8 +44,14 @@ impl Cost {
 }
 
 /// The result is not anchored.
-pub(crate) fn compile(pattern: &str) -> Result<Regex, PatternError> {
-    Regex::new(&translate(pattern, Captures::Keep)?).map_err(|_| PatternError::TooLarge)
+pub(crate) fn compile(pattern: &str, captures: Captures) -> Result<Regex, PatternError> {
+    Regex::new(&translate(pattern, captures)?).map_err(|_| PatternError::TooLarge)
+}
+
+/// Compiles a pattern that must match the start of a text. [`parse`] must have accepted it, since a
+/// pattern such as `a)(b` is valid only within parentheses.
+pub(crate) fn compile_prefix(pattern: &str) -> Result<Regex, PatternError> {
+    compile(&format!("^(?s:{pattern})"), Captures::Drop)
 }
 
 /// The syntax tree, which is much cheaper than a compiled expression.

@@ -96,7 +96,7 @@ impl TagQuery {
         self.requires_value |= (op == MatchOp::Regex) != matches_empty;
         self.push(tag, op, format!("(?:{pattern}).*"));
         if tag == NAME {
-            let regex = pattern::compile(&format!("^(?s:{pattern})"))?;
+            let regex = pattern::compile_prefix(pattern)?;
             if op == MatchOp::Regex {
                 self.nodes.extend(implied_nodes(&tree));
                 self.filters.push(NameFilter::Matches(regex));

@@ -12,6 +12,7 @@ use crate::reduce::Reducer;
 use crate::series::{NodeOrTag, SeriesList};
 use foldhash::HashSet;
 use legend::{cacti_style, format_value, legend_value};
+use m3_metric::go_regex::Captures;
 use pattern::Dialect;
 
 const SEARCH: Param = Param::required("search", Kind::String);
@@ -20,8 +21,8 @@ const NEW_NAME: Param = Param::required("newName", Kind::String);
 const SYSTEM: Param = Param::optional("system", Kind::String).options(&["binary", "si"]);
 const POSITIONS: &[Param] = &[SERIES_LIST, Param::optional("pos", Kind::Integer).multiple()];
 
-const MISSING_NODES: &str = "Leaves out a node that the path lacks, with its dot. Takes the path \
-                             from any name, which ends it at a space.";
+const MISSING_NODES: &str = "Leaves out a node that the path lacks, with its dot. A space in the name \
+                             ends the path.";
 
 pub(super) static FUNCTIONS: &[Function] = &[
     Function::new(
@@ -139,7 +140,7 @@ async fn rename(call: &Call<'_>, name: impl Fn(&str) -> Result<String>) -> Resul
 async fn by_nodes(call: &Call<'_>, parts: Vec<NodeOrTag>) -> Result<SeriesList> {
     let mut list = call.input().await?;
     for series in &mut list.series {
-        let nodes: Vec<&str> = series.first_path().split('.').collect();
+        let nodes = split_nodes(call, series.first_path())?;
         let texts = parts.iter().filter_map(|part| match part {
             NodeOrTag::Node(node) => nodes.get(position(*node, nodes.len())?).copied(),
             NodeOrTag::Tag(tag) => Some(series.tags.get(tag).unwrap_or("")),
@@ -154,13 +155,19 @@ async fn by_nodes(call: &Call<'_>, parts: Vec<NodeOrTag>) -> Result<SeriesList> 
     Ok(list)
 }
 
+/// Reserves memory, since a generated name can consist of millions of dots.
+fn split_nodes<'a>(call: &Call<'_>, path: &'a str) -> Result<Vec<&'a str>> {
+    call.reserve(path.matches('.').count() * size_of::<&str>())?;
+    Ok(path.split('.').collect())
+}
+
 /// A negative `index` counts from the end of `count` items.
 fn position(index: i64, count: usize) -> Option<usize> {
     usize::try_from(if index < 0 { index + count as i64 } else { index }).ok()
 }
 
 async fn alias_sub(call: &Call<'_>) -> Result<SeriesList> {
-    let pattern = NamePattern::compile(call, "search").await?;
+    let pattern = NamePattern::compile(call, "search", Captures::Keep).await?;
     let replacement = pattern.replacement(call.text("replace"), Dialect::M3);
     let mut list = call.input().await?;
     for series in &mut list.series {
@@ -172,7 +179,7 @@ async fn alias_sub(call: &Call<'_>) -> Result<SeriesList> {
 }
 
 async fn alias_query(call: &Call<'_>) -> Result<SeriesList> {
-    let pattern = NamePattern::compile(call, "search").await?;
+    let pattern = NamePattern::compile(call, "search", Captures::Keep).await?;
     let replacement = pattern.replacement(call.text("replace"), Dialect::GraphiteWeb);
     let mut list = call.input().await?;
     for series in &mut list.series {
@@ -195,7 +202,7 @@ async fn alias_query(call: &Call<'_>) -> Result<SeriesList> {
 fn substr(call: &Call<'_>, name: &str) -> Result<String> {
     let (left, right) = (name.rfind('(').map_or(0, |at| at + 1), name.find(')'));
     let path = name.get(left..right.unwrap_or(name.len())).unwrap_or("");
-    let nodes: Vec<&str> = path.split('.').collect();
+    let nodes = split_nodes(call, path)?;
     let [start, stop] = ["start", "stop"].map(|parameter| match call.integer(parameter) {
         index @ ..0 => index.rem_euclid(nodes.len() as i64) as usize,
         index => index as usize,

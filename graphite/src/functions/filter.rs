@@ -7,6 +7,7 @@ use crate::limits::NAME_BYTES;
 use crate::reduce::{Reducer, meets_factor, percentile};
 use crate::series::{Series, SeriesList};
 use foldhash::HashSet;
+use m3_metric::go_regex::Captures;
 use std::sync::Arc;
 
 const THRESHOLD: &[Param] = &[SERIES_LIST, Param::required("n", Kind::Float)];
@@ -206,7 +207,7 @@ async fn filter_series(call: &Call<'_>) -> Result<SeriesList> {
 }
 
 async fn by_name(call: &Call<'_>, keeps_matches: bool) -> Result<SeriesList> {
-    let pattern = NamePattern::compile(call, "pattern").await?;
+    let pattern = NamePattern::compile(call, "pattern", Captures::Drop).await?;
     let list = call.input().await?;
     let mut kept = Vec::new();
     for series in list.series {

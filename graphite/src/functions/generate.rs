@@ -94,7 +94,7 @@ pub(super) static FUNCTIONS: &[Function] = &[
         &[Param::required("ts", Kind::Date), LABEL, COLOR],
         |call| Box::pin(vertical_line(call)),
     )
-    .differs("Returns its two points, which graphite-web only draws into an image."),
+    .differs("Without a label, the name is empty instead of null."),
 ];
 
 /// A series whose values are a function of the Unix time in whole seconds.

@@ -37,7 +37,7 @@ pub async fn list(
 ) -> Result<Value> {
     let regex = (Cost::default().plus(filter))
         .and_then(|_| pattern::parse(filter))
-        .and_then(|_| pattern::compile(&format!("^(?s:{filter})")))
+        .and_then(|_| pattern::compile_prefix(filter))
         .map_err(|cause| Error::TagPattern { pattern: excerpt(filter), cause })?;
     let tags = Search { storage, range }.tags(&TagQuery::default()).await?;
     storage.reserve(tags.len() * OBJECT_BYTES)?;

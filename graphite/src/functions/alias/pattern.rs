@@ -4,6 +4,7 @@ use crate::call::Call;
 use crate::error::{Result, check};
 use crate::limits::{NAME_BYTES, PATTERN_WORK};
 use crate::pattern::{self, Cost};
+use m3_metric::go_regex::Captures;
 use regex::Regex;
 
 /// Finding the groups of a match, in points.
@@ -33,14 +34,21 @@ pub(super) enum Part<'a> {
 }
 
 impl NamePattern {
-    pub(in crate::functions) async fn compile(call: &Call<'_>, parameter: &str) -> Result<Self> {
+    pub(in crate::functions) async fn compile(
+        call: &Call<'_>,
+        parameter: &str,
+        captures: Captures,
+    ) -> Result<Self> {
         let text = call.text(parameter);
         let invalid =
             |cause| call.invalid(parameter, format!("a valid regular expression: {cause}"));
         let cost = Cost::default().plus(text).map_err(invalid)?;
-        call.reserve(cost.bytes())?;
         call.work(cost.work()).await?;
-        Ok(Self { regex: pattern::compile(text).map_err(invalid)?, cost })
+        // A search may keep the positions of all groups for every state of the automaton.
+        let groups = if captures == Captures::Keep { text.matches('(').count() } else { 0 };
+        let cost = Cost(cost.0.saturating_mul(1 + groups));
+        call.reserve(cost.bytes())?;
+        Ok(Self { regex: pattern::compile(text, captures).map_err(invalid)?, cost })
     }
 
     pub(in crate::functions) async fn is_match(&self, call: &Call<'_>, name: &str) -> Result<bool> {

@@ -58,9 +58,11 @@ fn series_are_renamed() {
 #[test]
 fn mistakes_are_explained() {
     let long = "x".repeat(5_000);
-    for (target, expected) in [
+    memory().assert_rejects(&[
         (r"aliasSub(gap, 'g', '\1')", "expected only groups that the pattern has"),
         ("aliasSub(gap, '(', '')", "missing closing )"),
+        // More memory than the request may have.
+        (&format!("aliasSub(gap, '{}', '')", "()".repeat(30_000)), "storage failed"),
         ("aliasQuery(gap, 'x', 'y', '%d')", "the target 'gap', which has no value"),
         ("aliasQuery(*.*.load, 'x', 'y', '%d %d')", "expected a text with at most one of"),
         ("substr(*.*.load, 3)", "expected less than 3, the nodes of 'dc1.web22.load'"),
@@ -74,10 +76,7 @@ fn mistakes_are_explained() {
             ),
             "times the cost of its regular expression",
         ),
-    ] {
-        let error = memory().names(target);
-        assert!(error.contains(expected), "{expected}: {error}");
-    }
+    ]);
 }
 
 #[test]

@@ -52,12 +52,9 @@ fn filters_keep_the_right_series() {
 
 #[test]
 fn mistakes_are_explained() {
-    for (target, expected) in [
+    memory().assert_rejects(&[
         ("filterSeries(*, 'max', '~', 1)", "expected one of '!=', '<'"),
         ("grep(*, '(')", "expected a valid regular expression: missing closing )"),
         (r"exclude(*, '\pL{999}')", "on the cost of patterns"),
-    ] {
-        let error = memory().names(target);
-        assert!(error.contains(expected), "{error}");
-    }
+    ]);
 }

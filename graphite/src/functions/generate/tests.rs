@@ -50,12 +50,10 @@ fn random_values_depend_on_the_seed_and_the_name() {
 fn mistakes_are_explained() {
     let mut memory = memory();
     memory.request.range.end_ms = 10_000_000_000;
-    for (target, expected) in [
+    memory.assert_rejects(&[
         ("time('t', 0)", "step of timeFunction is 0; expected from 1 to"),
         ("sin('t', 1, 1e18)", "expected from 1 to"),
         ("time('t', 1)", "points per series"),
         ("verticalLine('-1h')", "expected a time between from and until"),
-    ] {
-        assert!(memory.names(target).contains(expected), "{}", memory.names(target));
-    }
+    ]);
 }

@@ -34,13 +34,11 @@ fn series_are_ranked_as_in_m3() {
     ] {
         assert_eq!(memory.names(target), expected, "{target}");
     }
-    for (target, expected) in [
+    memory.assert_rejects(&[
         ("limit(*, -1)", "n of limit is -1; expected 0 or more"),
         ("lowest(*, -1)", "n of lowest is -1; expected 0 or more"),
         ("sortBy(*, 'best')", "func of sortBy is 'best'"),
-    ] {
-        assert!(memory.names(target).contains(expected), "{}", memory.names(target));
-    }
+    ]);
 }
 
 #[test]
