@@ -78,6 +78,7 @@ pub(super) static FUNCTIONS: &[Function] = &[
         &[SERIES_LIST, Param::optional("total", Kind::Any), NODES],
         |call| Box::pin(as_percent(call)),
     )
+    .aliases(&["pct"])
     .differs("A number in the name has three decimals."),
     Function::new(
         "averageSeries",
