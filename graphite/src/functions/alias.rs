@@ -21,8 +21,8 @@ const NEW_NAME: Param = Param::required("newName", Kind::String);
 const SYSTEM: Param = Param::optional("system", Kind::String).options(&["binary", "si"]);
 const POSITIONS: &[Param] = &[SERIES_LIST, Param::optional("pos", Kind::Integer).multiple()];
 
-const MISSING_NODES: &str = "Leaves out a node that the path lacks, with its dot. A space in the name \
-                             ends the path.";
+const MISSING_NODES: &str =
+    "Leaves out a node that the path lacks, with its dot. A space in the name ends the path.";
 
 pub(super) static FUNCTIONS: &[Function] = &[
     Function::new(
@@ -75,9 +75,7 @@ pub(super) static FUNCTIONS: &[Function] = &[
         &[SERIES_LIST, SEARCH, REPLACE],
         |call| Box::pin(alias_sub(call)),
     )
-    .differs(
-        "`search` has RE2's syntax. `\\1` always refers to the first match, and `$1` is a group too.",
-    ),
+    .differs("`search` has RE2's syntax. `\\1` is of the first match, and `$1` is a group too."),
     Function::new(
         "cactiStyle",
         Group::Special,
@@ -118,7 +116,7 @@ pub(super) static FUNCTIONS: &[Function] = &[
         ],
         |call| Box::pin(rename(call, |name| substr(call, name))),
     )
-    .differs("Rejects a `start` beyond the last node or after `stop`. Negative numbers wrap around."),
+    .differs("Rejects a `start` after the last node or `stop`. Negative numbers wrap around."),
     Function::new(
         "upper",
         Group::Alias,
