@@ -26,3 +26,8 @@ pub(crate) fn check_help(name: &str, help: &str) {
         assert!(!format!(" {first}").contains(&format!(" {words}")), "{name}: {help}");
     }
 }
+
+#[test]
+fn the_reference_of_graphite_functions_is_up_to_date() {
+    check_page("graphite-functions.md", &m3_graphite::functions::describe::reference());
+}

@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 
 const MINUTE_MS: i64 = 60_000;
 /// Pages that are checked by the tests that generate them.
-const GENERATED: [&str; 2] = ["configuration.md", "metrics.md"];
+const GENERATED: [&str; 3] = ["configuration.md", "graphite-functions.md", "metrics.md"];
 /// Blocks that begin with these build or install something, and are not run.
 const BUILD_COMMANDS: [&str; 6] = ["cargo ", "docker ", "deploy/", "helm ", ".ci/", "target/"];
 /// Creates the Prometheus data that the migration page imports.
