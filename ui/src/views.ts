@@ -29,7 +29,7 @@ export const views: readonly [View, ...View[]] = [
     title: 'Query',
     titleOf: (params) => params.get('g0.expr') ?? undefined,
     component: QueryView,
-    help: ['Query view', 'PromQL', 'Slow queries'],
+    help: ['Query view', 'PromQL', 'Graphite', 'Slow queries'],
   },
   { name: 'explore', title: 'Explore', component: ExploreView, help: ['Explore view', 'Cardinality'] },
   {
