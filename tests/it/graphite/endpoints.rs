@@ -166,7 +166,7 @@ fn searches(client: &mut Client) {
     assert_eq!(json("/metrics/index.json"), json!(["a.b", "a.b.c", "a.d"]));
     assert_eq!(json("/tags/findSeries?expr[]=name=~a.b"), json!(["a.b", "a.b.c"]));
     assert_eq!(json("/tags/?filter=na"), json!([{"tag": "name"}]));
-    assert_eq!(json("/tags/example.org/team")["tag"], "example.org/team");
+    assert_eq!(json("/tags/example.org/team"), Json::Null, "no series has this tag");
     assert!(json("/functions/?grouped=1")["Combine"]["sumSeries"].is_object());
     let paths = [("path", "disk.used;host=a;dc=b"), ("path", "plain")];
     let names = client.post_form("/tags/tagMultiSeries", &paths).expect(200).json();
