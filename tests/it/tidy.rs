@@ -33,7 +33,10 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("cluster", &["metric", "io", "aggregator"]),
     ("dbnode", &["metric", "io", "index", "query", "shard", "aggregator", "cluster"]),
     // Other protocols, rules and other nodes call the same coordinator as HTTP does.
-    ("coordinator", &["metric", "io", "index", "query", "shard", "peer", "cluster", "dbnode"]),
+    (
+        "coordinator",
+        &["metric", "io", "index", "query", "graphite", "shard", "peer", "cluster", "dbnode"],
+    ),
     ("dbnode/backup", &["metric", "io", "shard"]),
     ("tests/support", &[]),
 ];
