@@ -24,6 +24,9 @@ pub(super) const WORK_PER_SERIES: usize = 200;
 /// Parsing a byte of a target costs as much as this many points.
 const WORK_PER_TARGET_BYTE: usize = 100;
 
+/// The memory of a checked target, which is mostly nodes of a tree.
+const BYTES_PER_TARGET_BYTE: usize = 32;
+
 pub(crate) struct Evaluator<'a> {
     storage: &'a dyn Storage,
     settings: &'a Settings,
@@ -83,6 +86,7 @@ impl<'a> Evaluator<'a> {
             check(&NAME_BYTES, target.len())?;
         }
         self.work(target.len() * WORK_PER_TARGET_BYTE).await?;
+        self.reserve_cached(target.len() * BYTES_PER_TARGET_BYTE)?;
         let compile = || bind(&syntax::parse(target, &self.syntax)?, self.lookup);
         let Value::Series(operand) = compile().map_err(|error| error.in_target(target))? else {
             unreachable!("a target is a path or a call");
@@ -91,7 +95,6 @@ impl<'a> Evaluator<'a> {
         operand.for_each_source(&mut |source| {
             let mut cache = self.cache.borrow_mut();
             cache.entry(source.text.clone()).or_default().count += 1 + usize::from(is_generated);
-            bytes += size_of::<Source>() + 4 * source.text.len();
             if let Some(filter) = &source.filter {
                 bytes += filter.cost().bytes();
                 work += filter.cost().work();

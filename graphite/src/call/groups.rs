@@ -13,6 +13,7 @@ use crate::storage::{Fetched, Operation, Output, Row};
 use foldhash::HashMap;
 use m3_metric::Labels;
 use m3_metric::labels::{METRIC_NAME, fields};
+use m3_metric::limits::LABELS_PER_SERIES_MAX;
 use std::collections::BTreeMap;
 
 /// How many rows are handled between two reports of work.
@@ -179,7 +180,8 @@ impl Call<'_> {
             [Value::Series(operand)] => operand.source().filter(|source| source.filter.is_none()),
             _ => None,
         };
-        let list = match source.filter(|_| !matches!(need, Need::Series)) {
+        let can_push = !matches!(need, Need::Series) && grouping.len() <= LABELS_PER_SERIES_MAX;
+        let list = match source.filter(|_| can_push) {
             None => self.input().await?,
             Some(source) => match self.push_down(source, grouping, need).await? {
                 Ok(groups) => return Ok(groups),
@@ -224,6 +226,7 @@ impl Call<'_> {
             let key = grouping.key(&series);
             part.keep_shared_tags(&mut series);
             self.reserve(key.len())?;
+            self.work(grouping.len() * series.name.len()).await?;
             self.admit(&series).await?;
             // Different labels can give one key, as `a.b` and `c` do with `a` and `b.c`.
             if keyed.insert(key, (labels, part.size, series)).is_some() {
