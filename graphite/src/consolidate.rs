@@ -50,21 +50,6 @@ pub(crate) fn resample<'a>(
     Ok(Cow::Owned(values))
 }
 
-/// Brings all series onto one grid. As in M3, a series that changes gets its name as its path
-/// expression.
-pub async fn normalize(call: &Call<'_>, all: &mut [Series]) -> Result<Grid> {
-    let grid = common_grid(all.iter().map(Series::grid))?;
-    for series in all {
-        if let Cow::Owned(values) = resample(call, series, grid)? {
-            call.work(series.values.len() + grid.count).await?;
-            (series.start_ms, series.step_ms, series.values) =
-                (grid.start_ms, grid.step_ms, values);
-            series.path_expression = series.name.as_str().into();
-        }
-    }
-    Ok(grid)
-}
-
 /// How many values become one, if there are more than `max`.
 fn run_length(series: &Series, max: usize) -> Option<usize> {
     (max > 0 && series.values.len() > max).then(|| series.values.len().div_ceil(max))

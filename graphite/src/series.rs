@@ -184,16 +184,7 @@ impl Series {
         }
     }
 
-    /// Empty if the series has no such node or tag.
-    pub fn node_or_tag(&self, which: &NodeOrTag) -> &str {
-        match which {
-            NodeOrTag::Node(node) => nth_node(self.first_path(), *node),
-            NodeOrTag::Tag(tag) => self.tags.get(tag),
-        }
-        .unwrap_or("")
-    }
-
-    /// The nodes and tags, joined by dots. It ends early once it is longer than a name may be.
+    /// The nodes and tags, joined by dots; a missing one is empty. It ends early once it is longer than a name may be.
     pub fn key(&self, parts: &[NodeOrTag]) -> String {
         let path = self.first_path();
         let mut key = String::new();

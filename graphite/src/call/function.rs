@@ -116,7 +116,7 @@ impl Param {
         Self { is_multiple: true, ..self }
     }
 
-    pub const fn options(self, options: &'static [&'static str]) -> Self {
+    pub(crate) const fn options(self, options: &'static [&'static str]) -> Self {
         Self { options, ..self }
     }
 }
