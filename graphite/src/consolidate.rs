@@ -28,7 +28,7 @@ fn greatest_common_divisor(a: i64, b: i64) -> i64 {
 }
 
 /// The values of `series` on a grid that [`common_grid`] gave for it. As in M3, values are
-/// averaged in runs that begin at the series' own start, whatever its consolidation is.
+/// averaged in runs that begin at the series' own start, whatever `consolidateBy` chose.
 pub(crate) fn resample<'a>(
     call: &Call<'_>,
     series: &'a Series,

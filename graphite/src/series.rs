@@ -9,7 +9,6 @@ pub use tags::Tags;
 
 use crate::error::{Result, check};
 use crate::limits::POINTS;
-use crate::reduce::Reducer;
 use crate::syntax;
 use m3_metric::Labels;
 use m3_metric::labels::METRIC_NAME;
@@ -85,8 +84,6 @@ pub struct Series {
     /// Positive.
     pub step_ms: i64,
     pub values: Vec<f64>,
-    /// What `consolidateBy` chose.
-    pub consolidation: Option<Reducer>,
     pub x_files_factor: f64,
 }
 
@@ -103,7 +100,6 @@ impl Series {
             start_ms,
             step_ms,
             values,
-            consolidation: None,
             x_files_factor: 0.0,
         }
     }
@@ -145,7 +141,6 @@ impl Series {
             start_ms: 0,
             step_ms: 1,
             values: Vec::new(),
-            consolidation: None,
             x_files_factor: 0.0,
         }
     }
@@ -184,7 +179,8 @@ impl Series {
         }
     }
 
-    /// The nodes and tags, joined by dots; a missing one is empty. It ends early once it is longer than a name may be.
+    /// The nodes and tags, joined by dots; a missing one is empty. It ends early once it is longer
+    /// than a name may be.
     pub fn key(&self, parts: &[NodeOrTag]) -> String {
         let path = self.first_path();
         let mut key = String::new();

@@ -2,7 +2,6 @@
 
 use crate::call::{Call, Function, Group, Kind, Literal, Param, Value};
 use crate::error::Result;
-use crate::reduce::Reducer;
 use crate::series::names::fixed;
 use crate::series::{Grid, Series, SeriesList};
 use crate::time::{MS_MAX, parse_time};
@@ -135,7 +134,7 @@ async fn events(call: &Call<'_>) -> Result<SeriesList> {
     let count = call.range.duration_ms() / SECOND_MS;
     let grid = Grid::new(whole_seconds(call.range.start_ms), SECOND_MS, count)?;
     let series = generate(call, &name, grid, |_| f64::NAN).await?;
-    Ok(vec![Series { consolidation: Some(Reducer::Sum), ..series }].into())
+    Ok(vec![series].into())
 }
 
 async fn identity(call: &Call<'_>) -> Result<SeriesList> {

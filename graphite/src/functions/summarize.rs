@@ -276,7 +276,6 @@ async fn consolidate_by(call: &Call<'_>, func: &str) -> Result<SeriesList> {
     let reducer = Reducer::parse(func).expect("each option names a reducer");
     let naming = Naming::new("consolidateBy", format!(",\"{func}\"")).tag("consolidateBy", func);
     call.map_input(|series| {
-        series.consolidation = Some(reducer);
         if let Some(max) = call.request().max_data_points {
             to_max_points(series, max, reducer);
         }

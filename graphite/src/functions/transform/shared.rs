@@ -32,7 +32,7 @@ impl<'a> Naming<'a> {
         self.tag(name, float_text(value))
     }
 
-    /// Keeps the path expression and the consolidation.
+    /// Keeps the path expression.
     pub(crate) fn rename(&self, series: &mut Series) {
         series.name = [self.function, "(", &series.name, &self.arguments, ")"].concat();
         for (name, value) in &self.tags {
@@ -40,18 +40,16 @@ impl<'a> Naming<'a> {
         }
     }
 
-    /// For a series with new values. As in M3, it loses its path expression and consolidation.
+    /// For a series with new values. As in M3, it loses its path expression.
     pub(crate) fn apply(&self, series: &mut Series) {
         self.rename(series);
         series.path_expression = series.name.as_str().into();
-        series.consolidation = None;
     }
 
     /// Like [`apply`](Self::apply), but the old name becomes the path expression. M3 does that for
     /// a few functions, which therefore do not appear in the name of an aggregate.
     pub(crate) fn apply_to_name(&self, series: &mut Series) {
         series.path_expression = series.name.as_str().into();
-        series.consolidation = None;
         self.rename(series);
     }
 }
