@@ -9,9 +9,11 @@ use serde_json::Value as Json;
 use std::fmt::Write as _;
 
 mod access;
+mod answers;
 mod cluster;
 mod endpoints;
 mod grafana;
+mod graphite_web;
 mod limits;
 mod m3_scenario;
 mod storage;
