@@ -30,7 +30,11 @@ pub(super) static FUNCTIONS: &[Function] = &[
         &[SERIES_LIST, DELTA, BOOTSTRAP, SEASONALITY],
         |call| Box::pin(aberration(call)),
     )
-    .differs(NO_HISTORY),
+    .differs(
+        "Without bootstrapInterval the model learns only from the range; graphite-web reads 7 \
+         days before it. With it, the values are those of the argument over the extended range, \
+         which graphite-web evaluates a second time over the range alone.",
+    ),
     Function::new(
         "holtWintersConfidenceArea",
         Group::Calculate,

@@ -65,13 +65,13 @@ fn mistakes_say_what_would_be_right() {
 
 #[test]
 fn every_aggregation_agrees_with_its_definition() {
-    let mut values: Vec<f64> = (0..300).map(|n| f64::from(n * n % 37 - 15) / 7.0 + 0.1).collect();
-    values[20..30].fill(NULL);
-    (values[3], values[100], values[180], values[182]) =
+    let mut values: Vec<f64> = (0..400).map(|n| f64::from(n * n % 37 - 15) / 7.0 + 0.1).collect();
+    values[40..50].fill(NULL);
+    (values[3], values[10], values[20], values[22]) =
         (NULL, 1e18, f64::INFINITY, f64::NEG_INFINITY);
     for name in NAMES.iter().chain(&["p0", "p90", "p100"]) {
         let reducer = Reducer::parse(name).unwrap();
-        for points in [1, 2, 7, 64, 65, 299, 300] {
+        for points in [1, 2, 7, 360, 361, 400] {
             let results = Window { points, reducer, total: points, factor: 0.0 }.results(&values);
             assert_eq!(results.len(), values.len() + 1 - points);
             for (index, (window, result)) in values.windows(points).zip(results).enumerate() {
@@ -96,13 +96,13 @@ fn long_series_stay_accurate() {
     let memory = Memory::new(&[("constant", &vec![0.1; 20_000]), ("counter", &counter)]);
     for (target, expected) in [
         ("derivative(movingAverage(constant,30))", 0.0),
-        ("derivative(movingAverage(constant,100))", 0.0),
+        ("derivative(movingAverage(constant,400))", 0.0),
         ("derivative(movingMedian(counter,100))", 1.0),
         ("stdev(constant,100)", 0.0),
         ("round(stdev(counter,7),9)", 2.0),
     ] {
         let values = memory.render(target).unwrap().remove(0).values;
         assert_eq!(values.len(), 20_000);
-        assert_eq!(values[101..].iter().find(|value| **value != expected), None, "{target}");
+        assert_eq!(values[401..].iter().find(|value| **value != expected), None, "{target}");
     }
 }

@@ -1,4 +1,4 @@
-//! Aggregates of every run of a fixed number of values, in time that hardly depends on that number.
+//! Aggregates of every run of a fixed number of values, in bounded time for each result.
 //!
 //! Nothing is ever subtracted from a running result. So a huge or infinite value affects only the
 //! windows that contain it, and rounding errors do not add up along a series.
@@ -7,9 +7,9 @@ use crate::call::Call;
 use crate::error::Result;
 use crate::reduce::{Reducer, meets_factor};
 
-/// Up to this length, adding up each window from its first value to its last is as fast as anything
-/// else, and gives the same bits as M3 and graphite-web.
-const DIRECT_POINTS_MAX: usize = 64;
+/// Up to this length, an hour at a step of 10 seconds, each window is added up from its first value
+/// to its last. That gives the same bits as M3 and graphite-web, so averages also round as theirs.
+const DIRECT_POINTS_MAX: usize = 360;
 /// How many neighboring windows are added up at once, in vector registers.
 const LANES: usize = 16;
 /// How many results are computed between two chances to yield, unless a window is longer.
@@ -45,6 +45,9 @@ impl Window {
         }
         let work_per_point = match self.reducer {
             Reducer::Median | Reducer::Percentile(_) => 32,
+            Reducer::Average | Reducer::Sum if self.points <= DIRECT_POINTS_MAX => {
+                2 + self.points / LANES
+            }
             _ => 2,
         };
         let count = values.len() - overlap;
