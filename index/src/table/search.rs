@@ -94,7 +94,7 @@ impl LabelTable {
             } else {
                 self.fitting(name, condition)
             };
-            let has_all_values = matches!(condition, Condition::Present { all, none } if all.is_empty() && none.is_empty());
+            let has_all_values = matches!(parts_of(condition), ([], [], false));
             Step {
                 name,
                 fits: ValueSet { has_all_values, ..ValueSet::new(numbers) },
