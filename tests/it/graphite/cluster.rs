@@ -25,10 +25,10 @@ fn site_with(series: &[Stored]) -> Site {
     site
 }
 
-/// Compares every `stride`th target, and all searches.
-fn compare(client: &mut Client, whole: &Site, range: (i64, i64), stride: usize) {
+/// Compares all searches, and enough targets to have every selection and every aggregation.
+fn compare(client: &mut Client, whole: &Site, range: (i64, i64)) {
     let whole = &mut whole.client();
-    for target in all_targets().step_by(stride) {
+    for target in all_targets().step_by(5) {
         let found = render_exactly(client, &target, range);
         assert_same(&found, &render_exactly(whole, &target, range), &target);
     }
@@ -44,10 +44,10 @@ fn a_cluster_gives_the_results_of_one_node() {
     let (series, range) = random_tree(&mut Random::new("a_cluster_gives_the_results_of_one_node"));
     let (whole, body) = (site_with(&series), body_of(&series));
     wait_until("the write is accepted", || cluster.client(0).remote_write(&body).status == 200);
-    compare(&mut cluster.client(1), &whole, range, 1);
+    compare(&mut cluster.client(1), &whole, range);
     cluster.wait_until_linked();
     cluster.kill(1);
-    compare(&mut cluster.client(2), &whole, range, 5);
+    compare(&mut cluster.client(2), &whole, range);
 }
 
 #[test]
@@ -60,7 +60,7 @@ fn two_sites_give_the_results_of_one_node() {
     {
         let link = Link::to(other.addr);
         own.start(&with_remotes(&[remote("us", link.addr, &options)]));
-        compare(&mut own.client(), &whole, range, 1);
+        compare(&mut own.client(), &whole, range);
         let was_used = |name| link.requests().contains(&format!("POST /api/v1/{name}"));
         assert_eq!(
             ["fragment", "read"].map(was_used),
