@@ -76,7 +76,8 @@ pub(super) static FUNCTIONS: &[Function] = &[
     )
     .differs(
         "The source is read like any range: with a point at its start and without one at its \
-         end. In graphite-web it is the other way round.",
+         end. In graphite-web it is the other way round. Values are more accurate: graphite-web \
+         computes the line from its value in 1970.",
     ),
 ];
 
