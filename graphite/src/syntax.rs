@@ -99,7 +99,7 @@ pub enum Problem {
     TooManyPaths,
     #[error("the template exceeds the limit of {VARIABLES_MAX} variables")]
     TooManyVariables,
-    #[error("the globs exceed the limit of {PATTERNS_COST_MAX} on the cost of patterns")]
+    #[error("the target exceeds the limit of {PATTERNS_COST_MAX} on the cost of patterns")]
     TooComplex,
 }
 

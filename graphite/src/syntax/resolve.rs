@@ -38,9 +38,16 @@ impl<'a> Resolver<'a> {
             Form::Word(word) => self.word(word, position)?,
             Form::Call("template", args) => return self.template(args, position),
             Form::Call(name, trees) => {
+                let selects = *name == "seriesByTag";
                 let mut args = Vec::with_capacity(trees.len());
                 for (name, tree) in trees {
                     let value = self.expression(tree)?;
+                    if selects
+                        && let Kind::Text(text) = &value.kind
+                        && let Some((_, pattern)) = text.split_once("=~")
+                    {
+                        self.add_cost(pattern, value.position)?;
+                    }
                     args.push(Argument { name: name.map(str::to_owned), value });
                 }
                 Kind::Call(Call { name: (*name).to_owned(), args })
@@ -124,13 +131,15 @@ impl<'a> Resolver<'a> {
         })?;
         for node in glob.nodes() {
             if let Node::Pattern(pattern) = node {
-                self.cost += compile_cost(pattern);
+                self.add_cost(pattern, at)?;
             }
         }
-        if self.cost > PATTERNS_COST_MAX {
-            return Err(Problem::TooComplex.at(at));
-        }
         Ok(Kind::Path(glob))
+    }
+
+    fn add_cost(&mut self, pattern: &str, at: usize) -> Result<(), SyntaxError> {
+        self.cost = self.cost.saturating_add(compile_cost(pattern));
+        if self.cost > PATTERNS_COST_MAX { Err(Problem::TooComplex.at(at)) } else { Ok(()) }
     }
 }
 

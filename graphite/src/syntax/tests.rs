@@ -93,6 +93,7 @@ fn large_targets_hit_limits() {
         (format!("f({}a)", "a,".repeat(PATHS_MAX)), Problem::TooManyPaths),
         (format!("template(a{})", ",1".repeat(VARIABLES_MAX + 1)), Problem::TooManyVariables),
         (format!("f({}a)", format!("{},", "?".repeat(900)).repeat(30)), Problem::TooComplex),
+        (format!("f({}a)", r"seriesByTag('name=~\pL{99}'),".repeat(3)), Problem::TooComplex),
     ] {
         assert_eq!(parsed(&target).unwrap_err().problem, problem);
     }
