@@ -25,6 +25,7 @@ pub const CALLS: Limit = Limit {
     advice: "use fewer targets, or apply templates to fewer series",
 };
 
+/// Includes those that repeat an earlier one, which nested templates multiply.
 pub const FETCHES: Limit = Limit {
     max: 10_000,
     unit: "fetches per request",

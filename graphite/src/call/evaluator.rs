@@ -195,10 +195,10 @@ impl<'a> Evaluator<'a> {
         range: Range,
         output: Output,
     ) -> Result<Fetched> {
+        check(&FETCHES, add(&self.fetches, 1))?;
         let fetched = match self.cached(source, range, &output)? {
             Some(fetched) => fetched,
             None => {
-                check(&FETCHES, add(&self.fetches, 1))?;
                 let fetch = Fetch {
                     selection: &source.selection,
                     range: self.settings.read_range(range),

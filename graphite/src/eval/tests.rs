@@ -83,6 +83,14 @@ fn runaway_targets_hit_a_named_limit() {
     let thread = std::thread::Builder::new().stack_size(8 << 20);
     thread.spawn(move || assert_limit(&memory(), &deep, &limits::DEPTH)).unwrap().join().unwrap();
 
+    // Each level evaluates the next one for each of 110 prefixes.
+    let names: Vec<String> = (0..110).map(|node| format!("{node}x.v")).collect();
+    let mut wide = Memory::new(&names.iter().map(|name| (&**name, &[1.0][..])).collect::<Vec<_>>());
+    let squared = r#"applyByNode(*.v,0,"applyByNode(*.v,0,'0x.v')")"#;
+    assert_limit(&wide, squared, &limits::FETCHES);
+    wide.bytes_max = 10_000;
+    assert_eq!(wide.render("*.v").err(), Some(Error::Storage));
+
     let mut years = memory();
     years.request.range.end_ms = 2 * 365 * 86_400_000;
     assert_limit(&years, "a.x.v", &limits::POINTS);

@@ -318,6 +318,6 @@ pub(super) static FUNCTIONS: &[Function] = &[
     )
     .differs(
         "The result is named weightedAverage. The lists may differ in length, and a weight \
-         without a series is ignored.",
+         without a series is ignored. Of weights with equal nodes, only the last counts.",
     ),
 ];

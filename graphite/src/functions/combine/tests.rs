@@ -44,6 +44,7 @@ fn all_series_become_one() {
         ("percentileOfSeries(web.*.*,50,true)", "percentileOfSeries(web.*.*,50.000): 6 10 3 -"),
         ("weightedAverage(web.*.errors,web.*.total,1)", "weightedAverage: 1.8 1.333333 0 -"),
         ("sumSeries(none)", ""),
+        ("sum(web.a.total,summarize(web.b.total,'20s'))|alias('coarser')", "coarser: 65 10 -"),
     ]);
 }
 
