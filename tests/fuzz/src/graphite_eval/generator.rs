@@ -67,7 +67,13 @@ impl Generator<'_> {
             Kind::IntOrInterval if is_first => self.quoted(INTERVALS),
             Kind::Tag => self.quoted(TAGS),
             Kind::NodeOrTag if is_first => self.quoted(TAGS),
-            Kind::String => self.quoted(TEXTS),
+            Kind::String => self.quoted(match param.name {
+                "tagExpressions" => "dc=a dc!=a dc=~. host= host!=~é name=t.x name=~a.*c name!=~a",
+                "templateFunction" => "% %.* sumSeries(%.*) applyByNode(%.*,1,\"%.*\") f(%",
+                "reduceFunction" => "asPercent sumSeries divideSeries diffSeries scale",
+                "reduceMatchers" => "c d b ~",
+                _ => TEXTS,
+            }),
             Kind::Any => match self.below(5) {
                 0 => self.quoted(TEXTS),
                 1 => self.one_of("true false None"),
