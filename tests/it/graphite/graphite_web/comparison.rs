@@ -182,7 +182,8 @@ fn difference(ours: &Series, theirs: &Series, excuses: &[Excuse]) -> Option<Stri
 fn have_equal_tags(ours: &Series, theirs: &Series) -> bool {
     let (ours, theirs) = (ours.tags.as_object().unwrap(), theirs.tags.as_object().unwrap());
     let is_path = |value: &str| value.starts_with(char::is_lowercase) && !value.contains('(');
-    ours.keys().eq(theirs.keys())
+    ours.len() == theirs.len()
+        && ours.keys().all(|tag| theirs.contains_key(tag))
         && ours.iter().all(|(tag, value)| {
             let (a, b) = (value.as_str().unwrap(), theirs[tag].as_str().unwrap());
             a.trim_end_matches(".0") == b.trim_end_matches(".0") || tag == "name" && !is_path(b)

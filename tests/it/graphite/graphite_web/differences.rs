@@ -126,6 +126,12 @@ const GENERAL: &[Rule] = &[
         is_function && aggregates_by(call, "diff multiply pow") && has_nulls(call)
             || aggregates_by(call, "pow") && has_large
     }),
+    ("groupByNode groupByNodes groupByTags", All, |call| {
+        let callback = call.literal("callback").unwrap_or_default();
+        let is_by_name = call.series().is_sorted_by_key(|it| &it.name) && !has_other_order(call);
+        let is_alike = is_by_name && pairs(call).all(|(a, b)| a.name == b.name);
+        callback.ends_with("WithWildcards") && (!is_alike || has_nulls(call))
+    }),
     ("groupByTags", All, |call| {
         call.literals("tags").collect::<BTreeSet<_>>().len() < call.literals("tags").count()
     }),
