@@ -19,8 +19,9 @@ const DELTA: Param = Param::optional("delta", Kind::Float).default(Literal::Numb
 const SEASONALITY: Param =
     Param::optional("seasonality", Kind::Interval).default(Literal::Text("1d"));
 
-const NO_HISTORY: &str = "Without bootstrapInterval the model learns only from the range, and the points of a forecast \
-     or band start with the range instead of on a step. graphite-web reads 7 days before it.";
+const NO_HISTORY: &str = "Without bootstrapInterval the model learns only from the range, and the \
+    points of a forecast or band start with the range instead of on a step. graphite-web \
+    reads 7 days before it.";
 
 pub(super) static FUNCTIONS: &[Function] = &[
     Function::new(

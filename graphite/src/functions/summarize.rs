@@ -14,8 +14,8 @@ const INTERVAL: Param = Param::required("intervalString", Kind::Interval);
 
 const CONSOLIDATIONS: &[&str] =
     &["sum", "average", "avg", "avg_zero", "min", "max", "first", "last"];
-const CONSOLIDATES_AT_ONCE: &str = "Values are merged at once, from the first point on, so functions around the call see the \
-     merged ones. An aggregate's name does not show the call.";
+const CONSOLIDATES_AT_ONCE: &str = "Values are merged at once, from the first point on, so \
+    functions around the call see the merged ones. An aggregate's name does not show the call.";
 
 pub(super) static FUNCTIONS: &[Function] = &[
     Function::new(
