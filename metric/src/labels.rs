@@ -215,9 +215,23 @@ impl PartialOrd for Labels {
 /// Prometheus' order of label sets: label by label, name before value, the shorter set first.
 impl Ord for Labels {
     fn cmp(&self, other: &Self) -> Ordering {
-        let [own, other] = [self, other].map(|all| fields(&all.0).map(|one| (one.name, one.value)));
-        own.cmp(other)
+        let at = equal_labels_len(&self.0, &other.0);
+        let pairs = |bytes| fields(bytes).map(|one| (one.name, one.value));
+        pairs(&self.0[at..]).cmp(pairs(&other.0[at..]))
     }
+}
+
+/// The length of labels with which two canonical blocks both begin; more of them may be equal.
+/// Series that are sorted together share most labels, and comparing words is faster than parsing.
+fn equal_labels_len(a: &[u8], b: &[u8]) -> usize {
+    let words = a.as_chunks::<8>().0.iter().zip(b.as_chunks::<8>().0);
+    let (equal, mut at) = (8 * words.take_while(|(a, b)| a == b).count(), 0);
+    while let Some(&len @ ..0x80) = a.get(at + 1)
+        && at + 2 + usize::from(len) <= equal
+    {
+        at += 2 + usize::from(len);
+    }
+    at
 }
 
 /// A label field of a canonical block.

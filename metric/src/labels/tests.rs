@@ -68,6 +68,17 @@ fn order_is_prometheus_order() {
     assert!(set(&[("a", "1")]) < set(&[("a", "1"), ("b", "1")]));
     assert!(set(&[("a", "10")]) < set(&[("a", "9")]));
     assert!(set(&[("a", "zz")]) < set(&[("aa", "b")]));
+
+    let mut random = m3_testing::Random::new("order_is_prometheus_order");
+    let long = "v".repeat(130);
+    for _ in 0..5000 {
+        let [a, b] = [(); 2].map(|()| {
+            let names = &["a", "ab", "b", "c"][..1 + random.below(4usize)];
+            let mut value = || random.of(&["v", "v", "v", "vw", "vvvvvvvvv", long.as_str()]);
+            names.iter().map(|name| (*name, value())).collect::<Vec<_>>()
+        });
+        assert_eq!(set(&a).cmp(&set(&b)), a.cmp(&b), "{a:?} and {b:?}");
+    }
 }
 
 #[test]
