@@ -35,6 +35,8 @@ pub enum Error {
     TagPattern { pattern: String, cause: PatternError },
     #[error("at character {position}: there is no function {name}; /functions lists them")]
     UnknownFunction { position: usize, name: String },
+    #[error("at character {position}: there is no parameter {name}; call {signature}")]
+    UnknownParameter { position: usize, name: String, signature: String },
     #[error("at character {position}: the argument {parameter} is missing; call {signature}")]
     MissingArgument { position: usize, parameter: &'static str, signature: String },
     #[error("at character {position}: too many arguments; call {signature}")]

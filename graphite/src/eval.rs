@@ -1,9 +1,10 @@
 //! A `render` request from its targets to the series of its response.
 
 use crate::call::Evaluator;
-use crate::consolidate::downsample;
+use crate::consolidate::{downsample, to_max_points};
 use crate::error::Result;
 use crate::functions;
+use crate::reduce::Reducer;
 use crate::series::Series;
 use crate::settings::{Request, Settings};
 use crate::storage::Storage;
@@ -28,7 +29,11 @@ pub async fn render(
             for series in &mut list.series {
                 evaluator.work(series.values.len()).await?;
                 let bytes = series.bytes();
-                downsample(series, max);
+                if request.averages_points {
+                    to_max_points(series, max, Reducer::Average);
+                } else {
+                    downsample(series, max);
+                }
                 evaluator.resize(bytes, series.bytes())?;
             }
         }

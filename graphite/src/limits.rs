@@ -36,7 +36,7 @@ pub const FETCHES: Limit = Limit {
 pub const POINTS: Limit = Limit {
     max: 4_000_000,
     unit: "points per series",
-    advice: "use a shorter time range or window, or a longer step",
+    advice: "use a shorter time range or window, or a longer step (storage_step)",
 };
 
 /// A few seconds of one core.

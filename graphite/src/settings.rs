@@ -13,6 +13,8 @@ pub struct Request {
     pub now_ms: i64,
     pub zone: Zone,
     pub max_data_points: Option<usize>,
+    /// Whether longer series are averaged as in graphite-web. M3 picks some of their points.
+    pub averages_points: bool,
     /// The share of values that must be present where a function has no factor of its own.
     pub x_files_factor: f64,
     /// The variables of `template()`.

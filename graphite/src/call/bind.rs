@@ -1,7 +1,6 @@
 //! From a syntax tree to calls whose arguments are checked against their function's row.
 //!
-//! An argument with a known name goes to that parameter. Any other goes to the parameter at its
-//! position, since M3 ignores the names.
+//! An unknown name is rejected. M3 ignores names, so there a misspelled one sets another parameter.
 
 use super::function::{Function, Kind, Literal, Param};
 use crate::error::{Error, Result, excerpt};
@@ -142,10 +141,15 @@ pub(super) fn bind_call(
     let absent = |_| Argument { position, is_given: false, values: Vec::new() };
     let mut arguments: Vec<Argument> = params.iter().map(absent).collect();
     for (index, Written { name, position, value }) in written.into_iter().enumerate() {
-        let slot = (params.iter().position(|param| Some(param.name) == name))
-            .or_else(|| (index < params.len()).then_some(index))
-            .or_else(|| params.iter().position(|param| param.is_multiple))
-            .ok_or_else(|| Error::ExtraArgument { position, signature: function.signature() })?;
+        let slot = match name {
+            Some(name) => params.iter().position(|param| param.name == name).ok_or_else(|| {
+                let (name, signature) = (excerpt(name), function.signature());
+                Error::UnknownParameter { position, name, signature }
+            }),
+            None => ((index < params.len()).then_some(index))
+                .or_else(|| params.iter().position(|param| param.is_multiple))
+                .ok_or_else(|| Error::ExtraArgument { position, signature: function.signature() }),
+        }?;
         let (param, argument) = (&params[slot], &mut arguments[slot]);
         if matches!(value, Value::None) && !param.is_required {
             continue;

@@ -182,9 +182,14 @@ impl Kind {
             Self::Date => "a time in quotes, such as '-1h' or '14:00_20260131'",
             Self::Float => "a number",
             Self::Integer => "an integer",
-            Self::Interval => "an interval in quotes, such as '5min'",
+            Self::Interval => {
+                "an interval in quotes, such as '5min'; the units are s, min, h, d, w, mon and y"
+            }
             Self::IntOrInf => "an integer or INF",
-            Self::IntOrInterval => "a number of points, or an interval in quotes such as '5min'",
+            Self::IntOrInterval => {
+                "a number of points, or an interval in quotes such as '5min'; the units are s, \
+                 min, h, d, w, mon and y"
+            }
             Self::Node => "the number of a node",
             Self::NodeOrTag => "the number of a node, or a tag in quotes",
             Self::SeriesList | Self::SeriesLists => "a path or a function call",

@@ -23,7 +23,7 @@ fn arguments_are_found_by_name_or_position() {
     for target in [
         "groupByNode(a.*.v,0,'max')",
         "groupByNode(a.*.v,callback='max',nodeNum=0)",
-        "groupByNode(a.*.v,other='0',name='max')",
+        "groupByNode(a.*.v,nodeNum='0',callback='max')",
         "a.*.v|groupByNode(0.5,'max')",
         "template(groupByNode(a.$1.v,0,'max'),'*')",
     ] {
@@ -41,6 +41,7 @@ fn errors_say_where_and_what_would_be_right() {
         ("aggregate(a)", "func is missing; call aggregate(seriesList, func, xFilesFactor=None)"),
         ("aggregate(a,'sum',0,1)", "at character 21: too many arguments"),
         ("aggregate(a,'sum',func='min')", "the argument func is given twice"),
+        ("sortByName(a,reversed=true)", "no parameter reversed; call sortByName(seriesList, "),
         ("aggregate(a,'nope')", "at character 13: func of aggregate is 'nope'; expected an agg"),
         ("applyByNode(a.*.v,0,'sum(%,1)')", "in 'sum(a,1)': at character 7"),
     ] {
@@ -106,4 +107,6 @@ fn downsampling_keeps_the_ends_and_the_peaks() {
         assert_eq!(memory.show("a"), expected);
     }
     assert_eq!(memory.render("a").unwrap()[0].step_ms, 150_000);
+    (memory.request.max_data_points, memory.request.averages_points) = (Some(5), true);
+    assert_eq!(memory.show("a"), "a: 4 2 -2.5 2 2.333333");
 }

@@ -148,6 +148,7 @@ impl<'a> Params<'a> {
             now_ms,
             zone,
             max_data_points,
+            averages_points: self.0.is_at_root,
             x_files_factor: x_files_factor.unwrap_or(0.0),
             template: template.collect(),
             seed: self.0.now_ms.unsigned_abs(),

@@ -24,6 +24,7 @@ pub fn run(data: &[u8]) {
         now_ms: NOW_MS,
         zone: Zone::parse("Europe/Berlin").expect("a known zone"),
         max_data_points: [None, None, Some(1), Some(7)][variant % 4],
+        averages_points: variant % 8 > 3,
         ..Request::default()
     };
     let (store, settings) = (Store::default(), Settings::default());
