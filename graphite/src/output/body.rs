@@ -21,6 +21,13 @@ impl<'a> Body<'a> {
         Self { storage, bytes: Vec::new(), reserved: 0, length_at_yield: 0 }
     }
 
+    /// Allocates `bytes` at once, which saves copying a large body each time that it grows. Only
+    /// the pages that are written take memory, so they are still reserved as the body grows.
+    pub(super) fn allocate(&mut self, bytes: usize) {
+        // Without it the buffer grows as usual.
+        let _ = self.bytes.try_reserve_exact(bytes);
+    }
+
     /// Returns the buffer, with room for `bytes` more.
     async fn room(&mut self, bytes: usize) -> Result<&mut Vec<u8>> {
         let length = self.bytes.len();
@@ -29,7 +36,10 @@ impl<'a> Body<'a> {
             self.storage.yield_now().await?;
         }
         if length + bytes > self.reserved {
-            let capacity = (length + bytes).max(self.reserved + self.reserved / 2);
+            let is_allocated = length + bytes <= self.bytes.capacity();
+            let grown = self.reserved + self.reserved / 2;
+            let most = if is_allocated { self.bytes.capacity() } else { usize::MAX };
+            let capacity = (length + bytes).max(grown).min(most);
             self.storage.reserve(capacity - self.reserved)?;
             self.reserved = capacity;
             self.bytes.reserve_exact(capacity - length);

@@ -9,9 +9,15 @@ use m3_metric::calendar::{DAY_SECONDS, DateTime};
 
 /// A value, a time, and the punctuation and indentation around them.
 const POINT_BYTES_MAX: usize = 2 * NUMBER_BYTES_MAX + 16;
+/// A value with all of its digits, a time and their punctuation.
+const USUAL_POINT_BYTES: usize = 34;
+/// A name and its tags.
+const USUAL_SERIES_BYTES: usize = 1024;
 
 pub async fn render(storage: &dyn Storage, format: &Format, list: &[Series]) -> Result<Vec<u8>> {
     let mut body = Body::new(storage);
+    let bytes = |series: &Series| USUAL_SERIES_BYTES + USUAL_POINT_BYTES * series.values.len();
+    body.allocate(list.iter().map(bytes).sum());
     match format {
         Format::Json { json, no_null_points, rounds, lists_null_series } => {
             let style = JsonStyle { json, no_null_points: *no_null_points, rounds: *rounds };
@@ -48,6 +54,7 @@ pub async fn render(storage: &dyn Storage, format: &Format, list: &[Series]) -> 
     Ok(body.finish())
 }
 
+#[inline]
 pub(super) fn seconds(ms: i64) -> i64 {
     ms.div_euclid(1_000)
 }
