@@ -9,12 +9,12 @@ use std::collections::BTreeSet;
 
 const MINUTE_MS: i64 = 60_000;
 
-fn built_in<'a>(call: &Call<'_>, name: &'a str) -> Aggregation<'a> {
-    Aggregation::of_m3(call, name).expect("the table names only aggregations that exist")
+fn built_in(name: &str) -> Aggregation<'_> {
+    Aggregation::of_m3(name).expect("the table names only aggregations that exist")
 }
 
 async fn combine_all(call: &Call<'_>, aggregation: Aggregation<'_>) -> Result<SeriesList> {
-    let mut groups = call.input_groups(&Grouping::By(Vec::new()), aggregation.need()).await?;
+    let mut groups = call.input_groups(&Grouping::By(Vec::new()), aggregation.need(call)).await?;
     let result = match groups.pop_first() {
         Some((_, members)) => aggregation.apply(call, members).await?,
         None if aggregation.method == Method::Size => {
@@ -31,7 +31,7 @@ async fn combine_all(call: &Call<'_>, aggregation: Aggregation<'_>) -> Result<Se
 
 /// `sumSeries` and its relatives.
 pub(super) async fn combine(call: &Call<'_>, name: &str) -> Result<SeriesList> {
-    combine_all(call, built_in(call, name)).await
+    combine_all(call, built_in(name)).await
 }
 
 /// For the functions whose result has no tags from its series.
@@ -40,13 +40,13 @@ pub(super) async fn combine_untagged(
     method: Method,
     prefix: &str,
 ) -> Result<SeriesList> {
-    combine_all(call, Aggregation::new(call, method, prefix, None)).await
+    combine_all(call, Aggregation::new(method, prefix, None)).await
 }
 
 pub(super) async fn aggregate(call: &Call<'_>) -> Result<SeriesList> {
-    let named = Aggregation::of_m3(call, call.text("func"));
+    let named = Aggregation::of_m3(call.text("func"));
     let named = named.ok_or_else(|| call.unknown_aggregation("func"))?;
-    let x_files_factor = call.x_files_factor("xFilesFactor").unwrap_or(named.x_files_factor);
+    let x_files_factor = call.x_files_factor("xFilesFactor");
     combine_all(call, Aggregation { x_files_factor, ..named }).await
 }
 
@@ -59,21 +59,23 @@ pub(super) async fn percentile_of_series(call: &Call<'_>) -> Result<SeriesList> 
     let Some(first) = all.first() else { return Ok(SeriesList::default()) };
     let name = format!("percentileOfSeries({},{})", first.path_expression, fixed(percent));
     let method = Method::Percentile { percent, interpolate: call.boolean("interpolate") };
-    let aggregation = Aggregation { method, prefix: "", tag: None, x_files_factor: 0.0 };
+    let aggregation = Aggregation { method, prefix: "", tag: None, x_files_factor: Some(0.0) };
     let result = aggregation.combine(call, &all).await?;
-    Ok(vec![Series::new(name, result.start_ms, result.step_ms, result.values)].into())
+    let result = Series::new(name, result.start_ms, result.step_ms, result.values);
+    Ok(vec![Series { x_files_factor: call.default_x_files_factor(), ..result }].into())
 }
 
 /// `name` is the aggregation of a function that has no parameter for it.
 pub(super) async fn with_wildcards(call: &Call<'_>, name: Option<&str>) -> Result<SeriesList> {
     let aggregation = match name {
-        Some(name) => built_in(call, name),
-        None => Aggregation::of_m3(call, call.text("func"))
-            .ok_or_else(|| call.unknown_aggregation("func"))?,
+        Some(name) => built_in(name),
+        None => {
+            Aggregation::of_m3(call.text("func")).ok_or_else(|| call.unknown_aggregation("func"))?
+        }
     };
     let grouping = Grouping::Without(call.nodes("position"));
     let mut results = Vec::new();
-    for (key, members) in call.input_groups(&grouping, aggregation.need()).await? {
+    for (key, members) in call.input_groups(&grouping, aggregation.need(call)).await? {
         let mut result = aggregation.apply(call, members).await?;
         if let (Some(_), Some(rest)) = (name, result.name.strip_prefix("multiplySeries(")) {
             result.path_expression = format!("multiplySeriesWithWildcards({rest}").into();
@@ -94,7 +96,7 @@ async fn apply_callback(
     if aggregation.is_none() && call.function("callback").is_none() {
         return Err(call.unknown_aggregation("callback"));
     }
-    let need = aggregation.map_or(Need::Series, Aggregation::need);
+    let need = aggregation.map_or(Need::Series, |it| it.need(call));
     let mut results = Vec::new();
     for (key, members) in call.input_groups(grouping, need).await? {
         let result = match (aggregation, members) {
@@ -115,7 +117,7 @@ async fn apply_callback(
 
 /// `param` has the nodes.
 pub(super) async fn group_by_nodes(call: &Call<'_>, param: &str) -> Result<SeriesList> {
-    let (nodes, aggregation) = (call.nodes(param), Aggregation::of_m3(call, call.text("callback")));
+    let (nodes, aggregation) = (call.nodes(param), Aggregation::of_m3(call.text("callback")));
     if let (Some(aggregation), true) = (aggregation, nodes.is_empty()) {
         return combine_all(call, aggregation).await;
     }
@@ -131,8 +133,7 @@ pub(super) async fn group_by_tags(call: &Call<'_>) -> Result<SeriesList> {
     let tags: BTreeSet<&str> = call.values("tags").iter().map(|tag| tag.text()).collect();
     let grouping = Grouping::Tags(tags.iter().map(|tag| (*tag).to_owned()).collect());
     let callback = call.text("callback");
-    let results =
-        apply_callback(call, &grouping, Aggregation::of_graphite_web(call, callback)).await?;
+    let results = apply_callback(call, &grouping, Aggregation::of_graphite_web(callback)).await?;
     // Unless the key has the name, it starts with the one that all series share, or the callback.
     let names: BTreeSet<_> = results.iter().map(|(_, series)| series.tags.get("name")).collect();
     let prefix = match (tags.contains("name"), names.len(), names.first()) {

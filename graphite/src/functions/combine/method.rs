@@ -39,14 +39,15 @@ pub(super) struct Aggregation<'a> {
     pub(super) prefix: &'a str,
     /// The value of the tag `aggregatedBy`, if there is one.
     pub(super) tag: Option<&'a str>,
-    pub(super) x_files_factor: f64,
+    /// Without one, the request's applies. Evaluating the arguments can change that.
+    pub(super) x_files_factor: Option<f64>,
 }
 
 impl<'a> Aggregation<'a> {
     /// What `name` means in the functions that M3 has.
-    pub(super) fn of_m3(call: &Call<'_>, name: &'a str) -> Option<Self> {
+    pub(super) fn of_m3(name: &'a str) -> Option<Self> {
         let name = if name.is_empty() { "sum" } else { name };
-        let (plain, reducer) = (Self::of_graphite_web(call, name)?, Reducer::parse(name)?);
+        let (plain, reducer) = (Self::of_graphite_web(name)?, Reducer::parse(name)?);
         let (prefix, method) = match reducer {
             Reducer::Sum => ("sum", plain.method),
             Reducer::Average => ("average", plain.method),
@@ -63,30 +64,29 @@ impl<'a> Aggregation<'a> {
     }
 
     /// What `name` means in the functions that only graphite-web has.
-    pub(super) fn of_graphite_web(call: &Call<'_>, name: &'a str) -> Option<Self> {
+    pub(super) fn of_graphite_web(name: &'a str) -> Option<Self> {
         let method = match Reducer::parse(name)? {
             Reducer::Count if name == "countSeries" => Method::Size,
             Reducer::Multiply => Method::StrictProduct,
             reducer => Method::Reduce(reducer),
         };
         let prefix = name.strip_suffix("Series").unwrap_or(name);
-        Some(Self::new(call, method, prefix, Some(prefix)))
+        Some(Self::new(method, prefix, Some(prefix)))
     }
 
-    pub(super) fn new(
-        call: &Call<'_>,
-        method: Method,
-        prefix: &'a str,
-        tag: Option<&'a str>,
-    ) -> Self {
-        Self { method, prefix, tag, x_files_factor: call.default_x_files_factor() }
+    pub(super) fn new(method: Method, prefix: &'a str, tag: Option<&'a str>) -> Self {
+        Self { method, prefix, tag, x_files_factor: None }
+    }
+
+    fn factor(self, call: &Call<'_>) -> f64 {
+        self.x_files_factor.unwrap_or_else(|| call.default_x_files_factor())
     }
 
     /// What storage can do of it.
-    pub(super) fn need(self) -> Need {
+    pub(super) fn need(self, call: &Call<'_>) -> Need {
         Need::Aggregate(match self.method {
             Method::Size => return Need::Size,
-            _ if self.x_files_factor > 0.0 => return Need::Series,
+            _ if self.factor(call) > 0.0 => return Need::Series,
             Method::Reduce(Reducer::Sum) => Operation::Sum,
             Method::Reduce(Reducer::Min) => Operation::Min,
             Method::Reduce(Reducer::Max) => Operation::Max,
@@ -114,7 +114,7 @@ impl<'a> Aggregation<'a> {
             "" => result.path_expression.to_string(),
             prefix => format!("{prefix}Series({})", result.path_expression),
         });
-        result.x_files_factor = self.x_files_factor;
+        result.x_files_factor = self.factor(call);
         call.reserve(3 * result.name.len())?;
         call.work(result.name.len()).await?;
         Ok(result)
@@ -188,7 +188,7 @@ impl<'a> Aggregation<'a> {
             }
             call.work(values.len() * if self.method == Method::Power { 20 } else { 1 }).await?;
         }
-        let factor = if self.method == Method::StrictProduct { 1.0 } else { self.x_files_factor };
+        let factor = if self.method == Method::StrictProduct { 1.0 } else { self.factor(call) };
         let is_average = self.method == Method::Reduce(Reducer::Average);
         for (value, &count) in fold.values.iter_mut().zip(&fold.counts) {
             if !meets_factor(count as usize, all.len(), factor) {
@@ -213,7 +213,7 @@ impl<'a> Aggregation<'a> {
             present.clear();
             present.extend(all.iter().map(|it| it[step]).filter(|value| !value.is_nan()));
             call.work(5 * all.len()).await?;
-            if !meets_factor(present.len(), all.len(), self.x_files_factor) {
+            if !meets_factor(present.len(), all.len(), self.factor(call)) {
                 continue;
             }
             *value = match self.method {

@@ -38,7 +38,7 @@ async fn divide(call: &Call<'_>, dividend: &Series, divisor: &Series) -> Result<
 /// `all` is not empty.
 async fn sum_of(call: &Call<'_>, all: &[Series]) -> Result<Series> {
     let method = Method::Reduce(Reducer::Sum);
-    let sum = Aggregation { method, prefix: "sum", tag: None, x_files_factor: 0.0 };
+    let sum = Aggregation { method, prefix: "sum", tag: None, x_files_factor: Some(0.0) };
     sum.combine(call, all).await
 }
 
@@ -87,12 +87,10 @@ pub(super) async fn aggregate_series_lists(
     call: &Call<'_>,
     name: Option<&str>,
 ) -> Result<SeriesList> {
-    let named = Aggregation::of_graphite_web(call, name.unwrap_or_else(|| call.text("func")));
+    let named = Aggregation::of_graphite_web(name.unwrap_or_else(|| call.text("func")));
     let mut aggregation = named.ok_or_else(|| call.unknown_aggregation("func"))?;
-    if name.is_none()
-        && let Some(factor) = call.x_files_factor("xFilesFactor")
-    {
-        aggregation.x_files_factor = factor;
+    if name.is_none() {
+        aggregation.x_files_factor = call.x_files_factor("xFilesFactor");
     }
     let (left, right) = equal_lists(call, "seriesListSecondPos").await?;
     let mut results = SeriesList { series: Vec::new(), is_sorted: left.is_sorted };
@@ -146,6 +144,7 @@ async fn as_percent_of(call: &Call<'_>, total: f64) -> Result<SeriesList> {
         values.iter_mut().for_each(|value| *value = quotient(*value, total) * 100.0);
         let name = format!("asPercent({},{})", series.name, fixed(total));
         *series = Series::new(name, series.start_ms, series.step_ms, values);
+        series.x_files_factor = call.default_x_files_factor();
         Ok(())
     });
     Ok(list.await?.series.into())
