@@ -44,7 +44,11 @@ impl Drop for Held<'_> {
     }
 }
 
-fn row(labels: Labels, grid: Grid, values: Vec<f64>) -> Row {
+fn row(labels: Labels, grid: Grid, mut values: Vec<f64>) -> Row {
+    // A step without a sample is a signaling NaN, which `powf` and others treat unlike a null.
+    for value in &mut values {
+        *value = if value.is_nan() { f64::NAN } else { *value };
+    }
     Row { labels, start_ms: grid.start_ms, step_ms: grid.step_ms, values }
 }
 

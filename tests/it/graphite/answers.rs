@@ -2,7 +2,7 @@
 //! node that got the same carbon lines. Times in the recording are relative to the start of an
 //! hour.
 
-use super::{get, lines_of, now_rounded, send_lines, start_aggregated};
+use super::{get, lines_of, now_rounded, render, send_lines, start_aggregated, values};
 use crate::harness::{Client, Response};
 use crate::tidy::none;
 use m3_testing::outside::shared_text;
@@ -48,6 +48,10 @@ fn every_recorded_response_of_m3_is_equal() {
         Some(format!("{} from {}: {difference}", texts(record).join(" & "), record["from"]))
     });
     none(&wrong.collect::<Vec<_>>());
+
+    // M3 gives 1 also where the series has no sample.
+    let powers = render(&mut client, "pow(servers.db01.load,0)", (hour_s - 60, hour_s));
+    assert_eq!(values(&powers[0]), [Some(1.0); 6]);
 }
 
 /// The targets of a recorded request, or its query.
