@@ -111,7 +111,7 @@ pub(crate) fn compare(options: &Options) -> Result<Vec<Record>, String> {
         if is_too_large && query.starts_with("movingAverage(servers") {
             continue;
         }
-        let measured = measure(&mut sides, &path(options, query));
+        let measured = measure(&mut sides, &path(options, query), end_s(options));
         let measured = measured.map_err(|error| format!("{query}: {error}"))?;
         for (figures, (turns_ms, is_equal)) in figures.iter_mut().zip(&measured[1..]) {
             let turns_ms = [measured[0].0.clone(), turns_ms.clone()];
@@ -150,11 +150,11 @@ fn path(options: &Options, query: &str) -> String {
 }
 
 /// The CPU milliseconds in each server's turns, and whether its result is that of the first.
-fn measure(sides: &mut [Side], path: &str) -> Result<Vec<(Vec<f64>, bool)>, String> {
+fn measure(sides: &mut [Side], path: &str, end_s: i64) -> Result<Vec<(Vec<f64>, bool)>, String> {
     let (mut measured, mut expected) = (Vec::new(), None);
     for side in sides.iter_mut() {
         let first_ms = side.turn(&side.target.get(path))?;
-        let result = rows(side.connection.body())?;
+        let result = rows(side.connection.body(), end_s)?;
         let is_equal = expected.as_ref().is_none_or(|expected| are_equal(expected, &result));
         if expected.get_or_insert(result).is_empty() {
             return Err("the result is empty".to_owned());
@@ -183,12 +183,14 @@ struct Entry {
     leaf: u8,
 }
 
-fn rows(body: &[u8]) -> Result<Rows, String> {
+/// Leaves out points from `end_s` on: VictoriaMetrics' moving windows have one more.
+fn rows(body: &[u8], end_s: i64) -> Result<Rows, String> {
     let entries: Vec<Entry> = serde_json::from_slice(body).map_err(|error| error.to_string())?;
     let row = |entry: Entry| {
         // Servers quote the arguments in names differently.
         let name = entry.target.replace(['\'', '"'], "");
-        let points = entry.datapoints.iter().map(|(value, at)| (*at, value.unwrap_or(f64::NAN)));
+        let points = entry.datapoints.iter().filter(|(_, at)| *at < end_s as f64);
+        let points = points.map(|(value, at)| (*at, value.unwrap_or(f64::NAN)));
         (format!("{name}{} {}", entry.text, entry.leaf), points.collect())
     };
     Ok(entries.into_iter().map(row).collect())
