@@ -41,6 +41,7 @@ fn all_series_become_one() {
         ("aggregate(web.*.errors,'avg_zero')", "avg_zeroSeries(web.*.errors): 1.5 2 1.5 -"),
         ("aggregate(web.*.*,'p95')", "p95Series(web.*.*): 40 20 10 -"),
         ("aggregate(web.*.errors,'sum',0.6)", "sumSeries(web.*.errors): 3 - - -"),
+        ("sumSeries(xFilesFactor(web.*.errors,0.6))", "sumSeries(web.*.errors): 3 - - -"),
         ("percentileOfSeries(web.*.*,50,true)", "percentileOfSeries(web.*.*,50.000): 6 10 3 -"),
         ("weightedAverage(web.*.errors,web.*.total,1)", "weightedAverage: 1.8 1.333333 0 -"),
         ("sumSeries(none)", ""),

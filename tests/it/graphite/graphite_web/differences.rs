@@ -105,6 +105,14 @@ const GENERAL: &[Rule] = &[
             (time("startSourceAt", call.range.0), time("endSourceAt", call.range.1));
         from % 10 == 0 || (until - from) % 10 != 0 || until <= from
     }),
+    // A series is left out of a range that lies outside the blocks with its samples.
+    ("timeShift timeStack", All, |call| {
+        let shift = call.literal("timeShift timeShiftUnit").unwrap_or("1d");
+        let last = call.number("timeShiftEnd").unwrap_or(7.0) as i64 - 1;
+        let times = if call.function == "timeShift" { 1 } else { last };
+        // All samples are in the hour of the range.
+        !shift.starts_with('+') && times * seconds(shift).unwrap() > call.range.0 % 3600
+    }),
     // A name that becomes a target must be one as a whole.
     ("aliasQuery applyByNode useSeriesAbove", All, |call| {
         call.series().any(|it| path(it) != Some(&it.name) || it.name.contains(';'))
@@ -135,8 +143,8 @@ const GENERAL: &[Rule] = &[
     ("groupByTags", All, |call| {
         call.literals("tags").collect::<BTreeSet<_>>().len() < call.literals("tags").count()
     }),
-    ("groupByTags", Names, |call| aggregates_by(call, "pow count")),
-    ("groupByTags", Tags, |call| aggregates_by(call, "pow count")),
+    ("groupByTags", Names, |call| aggregates_by(call, "asPercent count pct pow")),
+    ("groupByTags", Tags, |call| aggregates_by(call, "asPercent count pct pow")),
     ("groupByNode groupByNodes", Tags, |call| {
         call.literal("callback").is_some_and(|name| has_word("avg countSeries", name))
     }),
@@ -214,7 +222,9 @@ pub const OF_FUNCTIONS: &[Rule] = &[
     ("highest lowest sortBy", All, |call| aggregates_by(call, "stddev") && has_uneven_counts(call)),
     ("useSeriesAbove", All, |call| call.literal("search").unwrap().contains('.')),
     ("legendValue", All, |call| {
-        call.literals("valuesTypes").skip(1).any(|name| !has_word("si binary", name))
+        call.literals("valuesTypes")
+            .enumerate()
+            .any(|(at, name)| has_word("si binary", name) != (at == 1))
             || call.literals("valuesTypes").count() > 2
     }),
     ("substr", All, |call| {
