@@ -147,7 +147,9 @@ pub struct Generator<'a> {
 impl Generator<'_> {
     pub fn call(&mut self, function: &str, params: &[Json]) -> Call {
         let (mut arguments, mut texts) = (Vec::new(), Vec::new());
-        let mut is_named = false;
+        // graphite-web does not fetch the paths in a named argument.
+        let takes_series = |param: &Json| param["type"] == "seriesList" || param["name"] == "total";
+        let (may_name, mut is_named) = (!params[1..].iter().any(takes_series), false);
         for (index, param) in params.iter().enumerate() {
             let (name, is_multiple) = (param["name"].as_str().unwrap(), param["multiple"] == true);
             // Holt-Winters' default of a week takes graphite-web a second.
@@ -156,7 +158,7 @@ impl Generator<'_> {
             if is_optional && (self.random.below(5) < 2 || is_named && is_multiple) {
                 break;
             }
-            is_named |= is_optional && !is_multiple && self.random.below(8) == 0;
+            is_named |= may_name && is_optional && !is_multiple && self.random.below(8) == 0;
             let is_repeated = is_multiple && name != "reduceMatchers";
             for _ in 0..if is_repeated { self.random.of(&[1, 1, 2, 2, 3]) } else { 1 } {
                 let argument = self.argument(function, param);
