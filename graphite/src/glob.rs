@@ -95,6 +95,18 @@ impl Glob {
         Ok(Self { text: text.to_owned(), nodes, is_recursive, last_matches_empty })
     }
 
+    /// Like [`Self::parse`], but a glob with an empty node matches nothing. A dashboard's empty
+    /// variable leaves such a node in a target.
+    pub fn parse_in_target(text: &str) -> Result<Self, GlobError> {
+        match Self::parse(text) {
+            Err(GlobError { problem: Problem::EmptyNode, .. }) => {
+                let (text, nodes) = (text.to_owned(), vec![Node::Literal(String::new())]);
+                Ok(Self { text, nodes, is_recursive: false, last_matches_empty: true })
+            }
+            result => result,
+        }
+    }
+
     #[must_use]
     pub fn text(&self) -> &str {
         &self.text

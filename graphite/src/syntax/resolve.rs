@@ -126,7 +126,7 @@ impl<'a> Resolver<'a> {
         if let Some((path, tags)) = text.split_once(';') {
             return tagged(path, tags, at);
         }
-        let glob = Glob::parse(text).map_err(|error| {
+        let glob = Glob::parse_in_target(text).map_err(|error| {
             Problem::Glob(error.problem).at(at + if is_as_written { error.position - 1 } else { 0 })
         })?;
         for node in glob.nodes() {

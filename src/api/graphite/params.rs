@@ -130,7 +130,9 @@ impl<'a> Params<'a> {
     }
 
     pub(super) fn render(self) -> Result<Request, ApiError> {
-        let targets = self.required("target")?;
+        // A blank target has no series, as in M3.
+        let has_target = self.0.params.get("target").is_some();
+        let targets = if has_target { self.list("target") } else { self.required("target")? };
         let (zone, now_ms) = self.clock()?;
         let max_data_points = self.parse("maxDataPoints", |text| {
             text.parse().ok().filter(|count| *count > 0).ok_or("write a whole number above 0")

@@ -175,6 +175,11 @@ fn searches(client: &mut Client) {
 }
 
 fn rejects_mistakes(client: &mut Client) {
+    // What a dashboard's empty variable leaves.
+    for target in ["", "a..*", "sum(.a.*)", "a.", "**.."] {
+        let response = client.get(&format!("{GRAPHITE}/render?target={target}")).expect(200);
+        assert_eq!(response.json(), json!([]), "{target}");
+    }
     for (request, status, words) in [
         ("render", 400, "no 'target' specified"),
         ("render?target=a&format=png", 400, "draws no images; write json, pickle, csv or raw"),
@@ -190,6 +195,7 @@ fn rejects_mistakes(client: &mut Client) {
         ("render?target=a.*&timeout=1ns", 504, "timed out"),
         ("metrics/find", 400, "no query found"),
         ("metrics/find?query=a.[", 400, "at character 3"),
+        ("metrics/find?query=a..b", 400, "a node is empty"),
         ("metrics/find?query=a&format=xml", 400, "write treejson"),
         ("tags/autoComplete/values", 400, "no 'tag' specified"),
         ("tags/findSeries?expr=dc", 400, "dc"),
