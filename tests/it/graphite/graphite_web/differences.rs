@@ -113,6 +113,15 @@ const GENERAL: &[Rule] = &[
         // All samples are in the hour of the range.
         !shift.starts_with('+') && times * seconds(shift).unwrap() > call.range.0 % 3600
     }),
+    // graphite-web checks arguments only if there are series, and finds bands by their names.
+    ("asPercent pct", All, |call| call.number("total").is_some() && call.literal(NODES).is_some()),
+    ("holtWintersAberration", Values, has_equal_names),
+    // Parts and totals are paired in the order of their names.
+    ("asPercent pct", All, |call| {
+        let has_totals = call.operands().nth(1).is_some_and(|it| it.ours.len() > 1);
+        let is_unsure = has_equal_names(call) && has_other_order(call);
+        has_totals && (is_unsure || pairs(call).any(|(a, b)| a.name != b.name))
+    }),
     // A name that becomes a target must be one as a whole.
     ("aliasQuery applyByNode useSeriesAbove", All, |call| {
         call.series().any(|it| path(it) != Some(&it.name) || it.name.contains(';'))
@@ -146,7 +155,8 @@ const GENERAL: &[Rule] = &[
     ("groupByTags", Names, |call| aggregates_by(call, "asPercent count pct pow")),
     ("groupByTags", Tags, |call| aggregates_by(call, "asPercent count pct pow")),
     ("groupByNode groupByNodes", Tags, |call| {
-        call.literal("callback").is_some_and(|name| has_word("avg countSeries", name))
+        call.literal("callback")
+            .is_some_and(|name| has_word("avg countSeries multiplySeries", name))
     }),
     // Each series has tags of its own.
     ("removeAbovePercentile removeBelowPercentile", Tags, always),
@@ -231,7 +241,10 @@ pub const OF_FUNCTIONS: &[Rule] = &[
         let (start, stop) =
             (call.number("start").unwrap_or(0.0), call.number("stop").unwrap_or(0.0));
         call.series().any(|series| {
-            let inner = series.name.rsplit('(').next().unwrap().split(')').next().unwrap();
+            let name = &series.name;
+            let (left, right) =
+                (name.rfind('(').unwrap_or(0), name.find(')').unwrap_or(name.len()));
+            let inner = name.get(left..right).unwrap_or_default();
             let count = inner.split('.').count() as f64;
             let index = |node: f64| if node < 0.0 { node + count } else { node };
             let has_stop = stop == 0.0 || index(stop) >= index(start).max(1.0);
@@ -360,6 +373,10 @@ fn has_equal_deviations(call: &Call) -> bool {
     let mut variances: Vec<f64> = call.series().map(variance).collect();
     variances.sort_by(f64::total_cmp);
     variances.windows(2).any(|pair| pair[1] - pair[0] <= 1e-9 * pair[1].max(1.0))
+}
+
+fn has_equal_names(call: &Call) -> bool {
+    call.series().map(|it| &it.name).collect::<BTreeSet<_>>().len() < call.series().count()
 }
 
 fn has_uneven_counts(call: &Call) -> bool {
