@@ -47,7 +47,9 @@ impl TwoClusters {
                     options["owns"] = json!({ "dc": [name] });
                 }
                 let remotes = with_remotes(&[remote(name, query_links[other].addr, &options)]);
-                spec.configure(&merged(remotes, &forwarding).to_string());
+                // A created namespace would have M3's dialect, unlike the node with all the data.
+                let dialect = json!({ "coordinator": { "query": { "dialect": "prometheus" } } });
+                spec.configure(&merged(merged(remotes, &forwarding), &dialect).to_string());
             }
         }
         let clusters = std::thread::scope(|scope| {
