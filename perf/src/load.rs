@@ -245,6 +245,7 @@ pub(crate) fn begin_record(record: &mut Record, options: &Options, bodies: &Bodi
     let shape = match options.shape {
         _ if replay.is_some() => "replay",
         Shape::Cluster => "cluster",
+        Shape::Noisy => "noisy",
         Shape::Plain => "plain",
     };
     let requests: usize = bodies.lanes.iter().flatten().map(|body| body.request.len()).sum();

@@ -30,7 +30,8 @@ m3-perf report  DIRECTORY                tables of the records in DIRECTORY/*.js
 A run prints one JSON record, or appends it to --out.
 
 What is sent:
-  --shape NAME      cluster, or plain: the older data set without histograms (cluster)
+  --shape NAME      cluster; noisy: the same series, with floats that change at every scrape;
+                    or plain: the older data set without histograms (cluster)
   --series N        series of a round (100000)
   --labels N        labels of a series, on average (13)
   --churn PERCENT   of the targets are replaced in each round (0)
@@ -96,6 +97,7 @@ pub(crate) enum Action {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Shape {
     Cluster,
+    Noisy,
     Plain,
 }
 
@@ -284,8 +286,9 @@ impl Options {
             "--shape" => {
                 self.shape = match &*value {
                     "cluster" => Shape::Cluster,
+                    "noisy" => Shape::Noisy,
                     "plain" => Shape::Plain,
-                    _ => return Err(format!("--shape is cluster or plain, not {value:?}")),
+                    _ => return Err(format!("--shape is cluster, noisy or plain, not {value:?}")),
                 }
             }
             "--series" => self.series = number(flag, &value)?,
@@ -334,7 +337,7 @@ impl Options {
 
     fn check(&self) -> Result<(), String> {
         let labels_min = match self.shape {
-            Shape::Cluster => 7,
+            Shape::Cluster | Shape::Noisy => 7,
             Shape::Plain => 4,
         };
         let counts =

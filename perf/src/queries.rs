@@ -140,7 +140,7 @@ pub(crate) fn run(
 fn panels(options: &Options) -> &'static [Panel] {
     match options.shape {
         _ if options.replay.is_some() => REPLAY,
-        Shape::Cluster => CLUSTER,
+        Shape::Cluster | Shape::Noisy => CLUSTER,
         Shape::Plain => PLAIN,
     }
 }

@@ -6,6 +6,9 @@
 //! its own scrape time within the interval, with a jitter of milliseconds. With churn, targets are
 //! replaced one by one: pod and instance change, and counters begin at zero.
 //!
+//! The shape `noisy` has the same series, but is hard to compress: every value is a float with all
+//! its digits and changes at every scrape, and each scrape is up to a millisecond early or late.
+//!
 //! The shape `plain` is the first data set of this program, kept so that figures can be compared
 //! over time: no histograms, and all series alike.
 
@@ -100,7 +103,9 @@ impl Model {
         let target = index / SERIES_PER_TARGET;
         let incarnation = target + generation as usize * self.ranks.len();
         let mut labels = match self.shape {
-            Shape::Cluster => self.cluster(target, incarnation, index % SERIES_PER_TARGET),
+            Shape::Cluster | Shape::Noisy => {
+                self.cluster(target, incarnation, index % SERIES_PER_TARGET)
+            }
             Shape::Plain => self.plain(target, incarnation, index % SERIES_PER_TARGET),
         };
         labels.sort();
@@ -164,23 +169,27 @@ impl Model {
     pub(crate) fn time_ms(&self, index: usize, round: usize) -> i64 {
         let target = (index / SERIES_PER_TARGET) as u64;
         let offset = match self.shape {
-            Shape::Cluster => self.noise(target, 0x7469_6d65) % (self.round_ms as u64 - 10),
+            Shape::Cluster | Shape::Noisy => {
+                self.noise(target, 0x7469_6d65) % (self.round_ms as u64 - 10)
+            }
             Shape::Plain => target % self.round_ms as u64,
         };
-        let jitter = self.noise(target, round as u64) % 9;
+        let jitters = if self.shape == Shape::Noisy { 3 } else { 9 };
+        let jitter = self.noise(target, round as u64) % jitters;
         let late = if self.is_late(index, round) { LATE_MS } else { 0 };
         self.start_ms + self.round_ms * round as i64 + (offset + jitter) as i64 - late
     }
 
     pub(crate) fn is_histogram(&self, index: usize) -> bool {
         let kind = self.slots[index % SERIES_PER_TARGET].kind;
-        self.shape == Shape::Cluster && matches!(kind, Kind::Bucket { .. } | Kind::Sum { .. })
+        self.shape != Shape::Plain && matches!(kind, Kind::Bucket { .. } | Kind::Sum { .. })
     }
 
     /// The value in `round`, given the previous value, or none if the target is new.
     pub(crate) fn value(&self, index: usize, round: usize, before: Option<f64>) -> f64 {
         match self.shape {
             Shape::Cluster => self.cluster_value(index, round, before),
+            Shape::Noisy => self.noisy_value(index, round, before),
             Shape::Plain => self.plain_value(index, round, before),
         }
     }
@@ -191,6 +200,25 @@ impl Model {
             0..40 => (index % 7) as f64,
             40..75 => before.unwrap_or(0.0) + (noise % 5000) as f64,
             _ => (noise % 10_000) as f64 / 100.0,
+        }
+    }
+
+    /// Counters only grow and buckets stay cumulative, so that rates and quantiles make sense.
+    fn noisy_value(&self, index: usize, round: usize, before: Option<f64>) -> f64 {
+        let fraction = |of: u64| (self.noise(of, round as u64) >> 11) as f64 / (1_u64 << 53) as f64;
+        let own = fraction(index as u64);
+        let observed = |group: u32| {
+            let histogram = (index / SERIES_PER_TARGET) as u64 * 64 + u64::from(group);
+            1.0 + 59.0 * fraction(histogram ^ 0x6f62_7300_0000)
+        };
+        let before = before.unwrap_or(0.0);
+        match self.slots[index % SERIES_PER_TARGET].kind {
+            Kind::Constant | Kind::Level | Kind::Ratio => 100.0 * own,
+            Kind::Bytes => 1e9 * (1.0 + own),
+            Kind::Counter => before + 1.0 + 5000.0 * own,
+            Kind::Seconds => before + 0.01 + 15.0 * own,
+            Kind::Bucket { group, share } => before + observed(group) * share.max(0.001),
+            Kind::Sum { group, mean } => before + observed(group) * mean * (0.9 + own / 5.0),
         }
     }
 
@@ -241,7 +269,7 @@ impl Model {
     /// Selectors that together cover all series, each once.
     pub(crate) fn selectors(&self) -> Vec<String> {
         match self.shape {
-            Shape::Cluster => {
+            Shape::Cluster | Shape::Noisy => {
                 (0..NAMESPACES).map(|n| format!("{{namespace=\"team-{n}\"}}")).collect()
             }
             Shape::Plain => (0..4).map(|n| format!("{{interface=\"eth{n}\"}}")).collect(),
@@ -250,7 +278,7 @@ impl Model {
 
     pub(crate) fn names(&self) -> Vec<String> {
         let name = |slot: usize| match self.shape {
-            Shape::Cluster => self.slots[slot].name.to_owned(),
+            Shape::Cluster | Shape::Noisy => self.slots[slot].name.to_owned(),
             Shape::Plain => plain_name(slot),
         };
         // In both shapes, the series of a name are adjacent.

@@ -184,6 +184,25 @@ fn histograms_are_cumulative_and_a_real_share() {
 }
 
 #[test]
+fn the_noisy_shape_has_the_series_of_a_cluster_with_other_samples() {
+    let noisy = encode(&Options { shape: Shape::Noisy, ..options() });
+    assert_eq!(noisy.facts.unchanged, 0);
+    let (mut newest, mut scrapes, mut intervals) =
+        (HashMap::new(), HashMap::new(), BTreeSet::new());
+    let cluster = decode(&encode(&options())).into_iter().flatten();
+    for ((round, labels, ms, value), other) in decode(&noisy).into_iter().flatten().zip(cluster) {
+        assert_eq!(labels, other.1);
+        assert_eq!(*scrapes.entry((round, labels["instance"].clone())).or_insert(ms), ms);
+        let is_counter = labels["__name__"].ends_with("_total");
+        if let Some((before_ms, before)) = newest.insert(labels, (ms, value)) {
+            intervals.insert(ms - before_ms);
+            assert!(!is_counter || before < value);
+        }
+    }
+    assert!(intervals.len() > 2 && intervals.iter().all(|ms| (14_998..=15_002).contains(ms)));
+}
+
+#[test]
 fn churn_replaces_its_share_of_the_targets() {
     for shape in [Shape::Cluster, Shape::Plain] {
         let options =
