@@ -178,6 +178,8 @@ pub struct QueryConfig {
     pub delays_names: bool,
     /// Whether the start timestamps of counters are kept, and used in queries.
     pub uses_starts: bool,
+    /// Whether functions that keep the meaning of a value keep the metric's name.
+    pub keeps_metric_names: bool,
     /// Maximum number of series that a query fetches; 0 means no limit.
     pub series_max: u64,
     /// Maximum number of index documents (series times blocks) per query; 0 means no limit.
@@ -301,6 +303,7 @@ impl Default for QueryConfig {
             samples_max: QUERY_SAMPLES_MAX,
             delays_names: false,
             uses_starts: false,
+            keeps_metric_names: false,
             series_max: QUERY_SERIES_MAX,
             docs_max: 0,
             range_max: Duration::ZERO,
@@ -339,6 +342,7 @@ impl QueryConfig {
             samples_max: self.samples_max,
             delays_names: self.delays_names,
             uses_starts: self.uses_starts,
+            keeps_metric_names: self.keeps_metric_names,
             series_max: self.series_max,
             docs_max: self.docs_max,
             range_max_ms: in_ms(self.range_max),

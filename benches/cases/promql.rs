@@ -21,6 +21,7 @@ pub(crate) fn run(criterion: &mut Criterion) {
         closed_windows: false,
         delays_names: false,
         uses_starts: false,
+        keeps_metric_names: false,
     };
     let texts = [
         "metric",

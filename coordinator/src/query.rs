@@ -109,6 +109,7 @@ impl QueryEngine {
             closed_windows: is_for_m3,
             delays_names: settings.delays_names && !is_for_m3,
             uses_starts: settings.uses_starts && !is_for_m3,
+            keeps_metric_names: settings.keeps_metric_names,
         }
     }
 

@@ -41,6 +41,8 @@ pub struct QueryDefaults {
     pub delays_names: bool,
     /// Whether the start timestamps of counters are used.
     pub uses_starts: bool,
+    /// Whether functions that keep the meaning of a value keep the metric's name.
+    pub keeps_metric_names: bool,
     /// Series a query may fetch; 0 is no bound.
     pub series_max: u64,
     /// Series times blocks a query may look at in the index; 0 is no bound.

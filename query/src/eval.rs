@@ -9,7 +9,7 @@ use crate::error::QueryError;
 use crate::fragment::{Body, Counting, Partial, SAMPLE_BYTES, SampleCounts};
 use crate::matrix::{Data, Grid, RawRow, Row, sort_key};
 use crate::names;
-use crate::plan::{Plan, ValueType};
+use crate::plan::{Plan, QueryParams, ValueType};
 use crate::work::{Context, Start, Task};
 use m3_metric::value::{Element, Series, Value};
 use m3_metric::{Histogram, Labels};
@@ -74,7 +74,8 @@ impl Evaluation {
     pub fn new(plan: Plan, partials: Vec<Vec<Partial>>) -> Self {
         assert_eq!(partials.len(), plan.fragments.len(), "every fragment was evaluated");
         let slots = plan.nodes.iter().map(|_| None).collect();
-        let context = Context { delays_names: plan.params.delays_names, ..Context::default() };
+        let QueryParams { delays_names, keeps_metric_names, .. } = plan.params;
+        let context = Context { delays_names, keeps_metric_names, ..Context::default() };
         Self {
             plan,
             partials,

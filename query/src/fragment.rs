@@ -103,7 +103,7 @@ pub(crate) struct Options {
     pub(crate) counting: Counting,
     /// Whether nothing depends on the buckets of native histograms.
     pub(crate) only_totals: bool,
-    /// Whether name removal is delayed, and so done at the root.
+    /// Whether results keep their names: for good, or until the root removes them.
     pub(crate) keeps_names: bool,
     /// Whether the result depends on start timestamps.
     pub(crate) uses_starts: bool,

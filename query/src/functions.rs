@@ -20,6 +20,8 @@ pub(crate) mod labels;
 pub(crate) enum MapFunction {
     /// A plain function of floats.
     Plain(fn(f64) -> f64),
+    /// `ceil` or `floor`.
+    Whole(fn(f64) -> f64),
     /// `round(v, nearest)`; the argument may be missing.
     Round,
     /// `clamp(v, min, max)`
@@ -86,7 +88,7 @@ impl MapTask {
             (max >= min || max.is_nan() || min.is_nan()).then(|| go_max(min, go_min(max, v)))
         };
         match self.function {
-            MapFunction::Plain(f) => row.map(|_, v| Some(f(v))),
+            MapFunction::Plain(f) | MapFunction::Whole(f) => row.map(|_, v| Some(f(v))),
             MapFunction::Negate if !row.histograms.is_empty() => {
                 row.map_samples(|_, sample| {
                     Some(match sample {
@@ -128,7 +130,9 @@ impl Pieces for MapTask {
         let mut row = std::mem::take(&mut self.rows[index]);
         let cost = row.values.len() + row.histograms.weight();
         self.apply(&mut row);
-        row.drop_name(cx.delays_names);
+        if !(cx.keeps_metric_names && self.function.keeps_meaning()) {
+            row.drop_name(cx.delays_names);
+        }
         self.rows[index] = row;
         Ok(cost)
     }

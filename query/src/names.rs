@@ -2,15 +2,40 @@
 //!
 //! Usually that is done at once. With [`crate::QueryParams::delays_names`] a row is only marked,
 //! and loses them at the end of the query. Until then label functions and aggregations can use
-//! them.
+//! them. With [`crate::QueryParams::keeps_metric_names`] some functions do not drop them at all.
 
 use crate::aggregate::AggregateCall;
 use crate::error::QueryError;
+use crate::functions::MapFunction;
 use crate::matrix::{Data, Row, merge_equal, without_metadata};
 use crate::operator::AggregateOp;
+use crate::window::RangeFunction;
 use crate::work::{Context, Pieces};
 use m3_metric::Labels;
 use std::collections::HashSet;
+
+impl RangeFunction {
+    /// Whether the result is a value of the same kind as the samples.
+    pub(crate) const fn keeps_meaning(self) -> bool {
+        self.keeps_name()
+            || matches!(
+                self,
+                Self::Avg
+                    | Self::Min
+                    | Self::Max
+                    | Self::Quantile
+                    | Self::PredictLinear
+                    | Self::Smoothing
+            )
+    }
+}
+
+impl MapFunction {
+    /// Whether the result is a value of the same kind as the argument.
+    pub(crate) const fn keeps_meaning(self) -> bool {
+        matches!(self, Self::Whole(_) | Self::Round | Self::Clamp | Self::ClampMin | Self::ClampMax)
+    }
+}
 
 impl Row {
     /// Drops the name, or marks the row if name removal is delayed.

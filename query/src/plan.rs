@@ -46,6 +46,9 @@ pub struct QueryParams {
     /// Whether `rate`, `increase`, `irate`, `resets` and `start_timestamp` use start timestamps;
     /// Prometheus' `use-start-timestamps`.
     pub uses_starts: bool,
+    /// Whether functions that keep the meaning of a value keep the metric's name, as in
+    /// VictoriaMetrics.
+    pub keeps_metric_names: bool,
 }
 
 record!(QueryParams {
@@ -59,7 +62,7 @@ record!(QueryParams {
     closed_windows,
     delays_names,
     uses_starts
-});
+} not sent: keeps_metric_names);
 
 impl QueryParams {
     /// A range query with the default settings of Prometheus 3.
@@ -76,6 +79,7 @@ impl QueryParams {
             closed_windows: false,
             delays_names: false,
             uses_starts: false,
+            keeps_metric_names: false,
         }
     }
 }

@@ -11,6 +11,8 @@ pub(crate) struct Context {
     pub(crate) annotations: Annotations,
     /// Whether name removal is delayed, see [`crate::names`].
     pub(crate) delays_names: bool,
+    /// See [`crate::QueryParams::keeps_metric_names`].
+    pub(crate) keeps_metric_names: bool,
     /// The samples that were used, if they are counted.
     pub(crate) counts: StepCounts,
 }

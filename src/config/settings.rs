@@ -341,6 +341,10 @@ pub static SETTINGS: &[Setting] = settings! {
     /// The PromQL semantics; auto uses M3's in namespaces that were created through the API, and
     /// Prometheus' otherwise.
     "coordinator.query.dialect", flag "query.dialect" => Dialect(query.dialect);
+    /// Whether functions that keep the meaning of a value, like max_over_time, keep the metric
+    /// name, as in VictoriaMetrics.
+    "coordinator.query.keepMetricNames", flag "query.keepMetricNames" =>
+        Flag(query.keeps_metric_names);
     /// Whether functions keep metric names until the end of a query, for label_replace and by
     /// (__name__).
     "coordinator.query.prometheus.delayedNameRemoval" => Flag(query.delays_names);

@@ -19,6 +19,8 @@ use m3_query::{Fragment, Partial, Plan, QueryError, QueryParams, StepQuery, prom
 
 /// Raise it when the encoding changes, or the meaning of a fragment or partial.
 const VERSION: u8 = 1;
+/// Follows a request for a text if [`QueryParams::keeps_metric_names`] is set.
+const KEEPS_METRIC_NAMES: u8 = 1;
 /// The most memory that a decoded request may take.
 const REQUEST_BYTES_MAX: usize = 4 << 20;
 /// The most memory of a request's matchers and stripped labels, once each fragment has them.
@@ -63,6 +65,10 @@ impl FragmentsRequest {
         let mut out = vec![VERSION];
         self.write(&mut out);
         self.steps.iter().for_each(|steps| steps.write(&mut out));
+        if self.steps.is_none() && self.params.keeps_metric_names {
+            // It comes last, so a release without it plans other fragments, and declines.
+            out.push(KEEPS_METRIC_NAMES);
+        }
         out
     }
 
@@ -78,6 +84,8 @@ impl FragmentsRequest {
         let mut request = Self::read(&mut from)?;
         if request.text.is_empty() && !from.is_empty() {
             request.steps = Some(Wire::read(&mut from)?);
+        } else if !from.is_empty() {
+            request.params.keeps_metric_names = u8::read(&mut from)? == KEEPS_METRIC_NAMES;
         }
         let QueryParams { start_ms, end_ms, step_ms, lookback_ms, default_step_ms, .. } =
             request.params;

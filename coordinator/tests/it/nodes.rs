@@ -89,6 +89,7 @@ fn shared() -> Shared {
         samples_max: 50_000_000,
         delays_names: false,
         uses_starts: false,
+        keeps_metric_names: false,
         series_max: 0,
         docs_max: 0,
         range_max_ms: 0,

@@ -172,7 +172,7 @@ impl Pieces for WindowTask {
                 cx.annotations.maybe_not_counter(name, self.call.pos);
             }
             row.labels = labels;
-            if !function.keeps_name() {
+            if !(function.keeps_name() || cx.keeps_metric_names && function.keeps_meaning()) {
                 row.drop_name(cx.delays_names);
             }
             self.out.push(row);

@@ -60,7 +60,9 @@ impl PlanBuilder {
         let Leaf { matchers, work, repeats, drops_name, open_end, only_totals } = leaf;
         assert!(!work.is_raw() || aggregation.is_none(), "windows come before aggregations");
         let (start_ms, end_ms) = work.needs_ms();
-        let keeps_names = self.params.delays_names;
+        let keeps_meaning = self.params.keeps_metric_names
+            && matches!(&work, SeriesWork::Range { call, .. } if call.function.keeps_meaning());
+        let keeps_names = self.params.delays_names || keeps_meaning;
         let options = Options {
             samples_max: self.params.samples_max,
             counting: Counting::No,

@@ -357,7 +357,9 @@ impl Planner {
         let work = SeriesWork::Range { call, args: scalars };
         let leaf = self.leaf_of(selector, work, repeats, grid);
         let only_totals = leaf.only_totals && function != RangeFunction::Changes;
-        Ok(Some(Leaf { drops_name: !function.keeps_name(), only_totals, ..leaf }))
+        let keeps_name = function.keeps_name()
+            || self.plan.params().keeps_metric_names && function.keeps_meaning();
+        Ok(Some(Leaf { drops_name: !keeps_name, only_totals, ..leaf }))
     }
 
     /// The samples of all windows of `lookup`, to be cut at the root.

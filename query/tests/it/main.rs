@@ -6,6 +6,7 @@
 mod chains;
 mod extremes;
 mod histogram;
+mod kept_names;
 mod portions;
 mod recorded;
 mod renamed;

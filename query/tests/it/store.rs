@@ -33,11 +33,17 @@ pub(crate) struct Mode {
     pub(crate) closed_windows: bool,
     /// With `promql-delayed-name-removal`.
     pub(crate) delays_names: bool,
+    pub(crate) keeps_metric_names: bool,
 }
 
 impl Default for Mode {
     fn default() -> Self {
-        Self { samples_max: 50_000_000, closed_windows: false, delays_names: false }
+        Self {
+            samples_max: 50_000_000,
+            closed_windows: false,
+            delays_names: false,
+            keeps_metric_names: false,
+        }
     }
 }
 
@@ -110,7 +116,7 @@ impl Store {
         cores: usize,
         mode: Mode,
     ) -> Result<QueryOutput, QueryError> {
-        let Mode { samples_max, closed_windows, delays_names } = mode;
+        let Mode { samples_max, closed_windows, delays_names, keeps_metric_names } = mode;
         let expr = promql::parse(text)?;
         let (start_ms, end_ms, step_ms, instant) = match times {
             Times::Instant(at) => (at, at, 1, true),
@@ -122,6 +128,7 @@ impl Store {
             closed_windows,
             delays_names,
             uses_starts: true,
+            keeps_metric_names,
             ..QueryParams::range(start_ms, end_ms, step_ms)
         };
         let plan = promql::plan(expr, params)?.with_text(text);

@@ -32,6 +32,7 @@ pub(crate) const PARAMS: QueryParams = QueryParams {
     closed_windows: false,
     delays_names: false,
     uses_starts: false,
+    keeps_metric_names: false,
 };
 
 /// The plan of one of [`QUERIES`].

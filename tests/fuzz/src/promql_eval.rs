@@ -31,6 +31,7 @@ pub fn run(data: &[u8]) {
                 closed_windows,
                 delays_names,
                 uses_starts: delays_names,
+                keeps_metric_names: closed_windows,
                 ..crate::fragment::PARAMS
             };
             let result = evaluate(&store, expr.clone(), params.clone());

@@ -3,7 +3,7 @@
 
 use super::compare::{View, same_query_results, same_responses, same_samples, searches};
 use super::workload::{ALL_METRICS, Request, Workload, write};
-use super::{Link, Site, remote, with_remotes};
+use super::{Link, Site, merged, remote, with_remotes};
 use crate::cluster::faults::rounds;
 use crate::federate::PROTOBUF;
 use crate::harness::{Client, Random, encode_form, in_parallel, now_ms};
@@ -158,6 +158,35 @@ fn floats_and_histograms_are_read_as_from_one_node() {
     layouts.assert_paths(before);
     same_responses(whole, views, &searches(random, end_ms));
     same_samples(whole, views);
+}
+
+#[test]
+fn the_site_that_is_asked_decides_whether_metric_names_are_kept() {
+    let now = now_ms();
+    let series = |name| Series {
+        labels: Labels::from_pairs([("__name__", name), ("dc", "us")]).unwrap(),
+        points: vec![(now - 1000, 1.0)],
+        histograms: Vec::new(),
+    };
+    let keeps = |keeps: bool| json!({ "coordinator": { "query": { "keepMetricNames": keeps } } });
+    for is_kept in [true, false] {
+        let other = Site::started(&keeps(!is_kept));
+        write(&mut other.client(), &[series("a"), series("b")]);
+        let link = Link::to(other.addr);
+        let remotes =
+            with_remotes(&[remote("us", link.addr, &json!({ "owns": { "dc": ["us"] } }))]);
+        let site = Site::started(&merged(remotes, &keeps(is_kept)));
+        let query = "max by (__name__) (max_over_time({dc='us'}[1m]))";
+        let response = site.client().query(query, now as f64 / 1000.0);
+        if is_kept {
+            let result = response.expect(200).json()["data"]["result"].take();
+            assert_eq!([0, 1].map(|at| &result[at]["metric"]["__name__"]), ["a", "b"]);
+        } else {
+            assert!(response.expect(422).text().contains("same labelset"));
+        }
+        assert!(link.requests().contains(FRAGMENT_REQUEST));
+        assert!(!link.requests().contains(READ_REQUEST));
+    }
 }
 
 /// A twentieth of the generated queries that [`crate::recorded`] sends to one node.

@@ -59,8 +59,6 @@ pub(super) fn map_function(name: &str) -> Option<MapFunction> {
     use MapFunction as M;
     let plain: fn(f64) -> f64 = match name {
         "abs" => f64::abs,
-        "ceil" => f64::ceil,
-        "floor" => f64::floor,
         "exp" => f64::exp,
         "sqrt" => f64::sqrt,
         "ln" => f64::ln,
@@ -81,6 +79,8 @@ pub(super) fn map_function(name: &str) -> Option<MapFunction> {
         "rad" => |v| v * std::f64::consts::PI / 180.0,
         "deg" => |v| v * 180.0 / std::f64::consts::PI,
         "sgn" => sign,
+        "ceil" => return Some(M::Whole(f64::ceil)),
+        "floor" => return Some(M::Whole(f64::floor)),
         "round" => return Some(M::Round),
         "clamp" => return Some(M::Clamp),
         "clamp_min" => return Some(M::ClampMin),
