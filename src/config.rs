@@ -58,7 +58,7 @@ use m3_dbnode::recent::RecentConfig;
 use m3_http::ServerLimits;
 use m3_io::driver::DriverChoice;
 use m3_metric::labels::LabelLimits;
-use m3_metric::limits::{BODY_DECODED_BYTES_MAX, QUERY_SAMPLES_MAX, QUERY_SERIES_MAX};
+use m3_metric::limits::{BODY_DECODED_BYTES_MAX, QUERY_SAMPLES_MAX};
 use m3_shard::commitlog::Ack;
 
 /// Default of [`Config::flush_bytes`]. In the worst case a start replays twice as much, which takes
@@ -180,8 +180,8 @@ pub struct QueryConfig {
     pub uses_starts: bool,
     /// Whether functions that keep the meaning of a value keep the metric's name.
     pub keeps_metric_names: bool,
-    /// Maximum number of series that a query fetches; 0 means no limit.
-    pub series_max: u64,
+    /// Maximum number of series that a query fetches; 0 means no limit, and `None` the default.
+    pub series_max: Option<u64>,
     /// Maximum number of index documents (series times blocks) per query; 0 means no limit.
     pub docs_max: u64,
     /// The longest range that a query may fetch; zero means no limit.
@@ -304,7 +304,7 @@ impl Default for QueryConfig {
             delays_names: false,
             uses_starts: false,
             keeps_metric_names: false,
-            series_max: QUERY_SERIES_MAX,
+            series_max: None,
             docs_max: 0,
             range_max: Duration::ZERO,
             require_exhaustive: true,

@@ -15,6 +15,7 @@ use m3_dbnode::query_memory::{QueryMemory, Reservation};
 use m3_io::mesh::Port;
 use m3_io::time::Monotonic;
 use m3_metric::fetch::StorageRestriction;
+use m3_metric::limits::QUERY_SERIES_MAX;
 use m3_metric::{Matcher, Span, Timestamp};
 use std::cell::{OnceCell, RefCell};
 use std::rc::Rc;
@@ -189,11 +190,16 @@ impl Fetcher {
         names
     }
 
+    /// The limit on series that the request or the configuration sets.
+    pub(crate) fn series_max(&self, fetch: &FetchOptions) -> Option<u64> {
+        fetch.series_max.or(self.shared.query.series_max)
+    }
+
     pub(crate) fn limits(&self, fetch: &FetchOptions) -> Limits {
         let unless_zero = |limit: u64| if limit == 0 { u64::MAX } else { limit };
         let defaults = &self.shared.query;
         Limits {
-            series: unless_zero(fetch.series_max.unwrap_or(defaults.series_max)),
+            series: unless_zero(self.series_max(fetch).unwrap_or(QUERY_SERIES_MAX)),
             docs: unless_zero(fetch.docs_max.unwrap_or(defaults.docs_max)),
             exhaustive: fetch.require_exhaustive.unwrap_or(defaults.require_exhaustive),
         }

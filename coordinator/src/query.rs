@@ -146,6 +146,9 @@ impl QueryEngine {
                 context.limits.series = shown_max.unwrap_or(u64::MAX);
             }
             shown_max = None;
+        } else if plan.has_aggregation() && self.fetcher.series_max(fetch).is_none() {
+            // The result is small however many series go into it. Memory and time bound the work.
+            context.limits.series = u64::MAX;
         }
         let waits = self.fetcher.waits(fetch)?;
         let fetched_until_ms = plan.fetch_range_ms().map(|(_, end)| end);

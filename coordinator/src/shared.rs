@@ -43,8 +43,8 @@ pub struct QueryDefaults {
     pub uses_starts: bool,
     /// Whether functions that keep the meaning of a value keep the metric's name.
     pub keeps_metric_names: bool,
-    /// Series a query may fetch; 0 is no bound.
-    pub series_max: u64,
+    /// Series a query may fetch; 0 is no bound, and `None` the default.
+    pub series_max: Option<u64>,
     /// Series times blocks a query may look at in the index; 0 is no bound.
     pub docs_max: u64,
     /// The longest range a query may fetch, in milliseconds; 0 is no bound.

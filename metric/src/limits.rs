@@ -23,7 +23,8 @@ pub const HEAD_BYTES_MAX: usize = 1 << 20;
 pub const QUERY_POINTS_PER_SERIES_MAX: i64 = 11_000;
 /// Samples that a query may hold at once, M3's default.
 pub const QUERY_SAMPLES_MAX: u64 = 100_000_000;
-/// Series one query may fetch, M3's default (`M3-Limit-Max-Series`).
+/// Series one query may fetch, M3's default (`M3-Limit-Max-Series`). In Prometheus' dialect it
+/// does not apply to a query with an aggregation.
 pub const QUERY_SERIES_MAX: u64 = 100_000;
 /// Nesting of a PromQL expression; deeper text is rejected before it can exhaust the stack.
 pub const QUERY_DEPTH_MAX: usize = 256;

@@ -13,14 +13,14 @@ use crate::plan::{Plan, QueryParams, ValueType};
 use crate::work::{Context, Start, Task};
 use m3_metric::value::{Element, Series, Value};
 use m3_metric::{Histogram, Labels};
-use std::collections::HashSet;
+use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
 
 mod leaf;
 mod operate;
 mod window;
 
-use leaf::{FoldTask, LeafShape};
+use leaf::{LeafShape, LeafTask};
 
 /// Cells touched by one step; about a millisecond.
 const CELLS_PER_STEP: usize = 200_000;
@@ -176,12 +176,7 @@ impl Evaluation {
 
     /// Merges the rows of all cores. If `renamed`, the rows have lost labels that distinguished
     /// them, and rows with equal labels are merged, from whichever core.
-    fn leaf(
-        &mut self,
-        fragment: usize,
-        repeat: Option<usize>,
-        renamed: bool,
-    ) -> Result<Start, QueryError> {
+    fn leaf(&mut self, fragment: usize, repeat: Option<usize>, renamed: bool) -> Start {
         let planned = &self.plan.fragments[fragment];
         let samples_max = self.plan.params.samples_max;
         let (marks, strips) =
@@ -195,26 +190,17 @@ impl Evaluation {
             .map(|aggregation| aggregation.pos)
             .unwrap_or_default();
         let mut rows: Vec<Row> = Vec::new();
-        let mut fold = None;
+        let mut folds = VecDeque::new();
         for partial in self.partials.get_mut(fragment).map(std::mem::take).unwrap_or_default() {
             self.context.annotations.merge(partial.annotations);
             self.context.counts.merge(planned.options.counting, &partial.counts, repeat);
             match partial.body {
                 Body::Rows(more) => rows.extend(more),
-                Body::Fold(more) => match &mut fold {
-                    None => fold = Some(more),
-                    Some(fold) => fold.merge(more),
-                },
+                Body::Fold(fold) => folds.push_back(fold),
                 Body::Raw(_) => {}
             }
         }
-        if let Some(fold) = fold {
-            if fold.unsettled() > 0 {
-                return Ok(Start::task(FoldTask::new(fold, pos, shape)));
-            }
-            rows = fold.finish(pos, &mut self.context.annotations);
-        }
-        shape.arrange(rows).map(Start::Done)
+        Start::task(LeafTask::new(shape, pos, folds, rows))
     }
 
     fn raw_leaf(&mut self, fragment: usize) -> Data {

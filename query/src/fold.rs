@@ -271,6 +271,23 @@ impl Fold {
         }
     }
 
+    pub(crate) const fn group_count(&self) -> usize {
+        self.columns.len()
+    }
+
+    /// Removes the last `count` groups, if there are more, and returns them as a fold that can only
+    /// be finished or merged into another. A fold with histograms is not split.
+    pub(crate) fn split_off(&mut self, count: usize) -> Option<Self> {
+        let at = self.columns.len().checked_sub(count).filter(|at| *at > 0)?;
+        let mut last = self.has_only_floats().then(|| Self::new(self.op, Grouping::default()))?;
+        last.columns = self.columns.split_off(at);
+        last.groups.labels = self.groups.labels.split_off(at);
+        for labels in &last.groups.labels {
+            self.groups.index.remove(labels.as_bytes());
+        }
+        Some(last)
+    }
+
     /// Whether merging this into another fold leaves nothing to settle.
     pub(crate) fn has_only_floats(&self) -> bool {
         self.histograms.is_empty()

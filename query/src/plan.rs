@@ -11,7 +11,7 @@
 use crate::fragment::Fragment;
 use m3_metric::Matcher;
 use m3_metric::wire::record;
-use node::Node;
+use node::{Node, Op};
 
 mod builder;
 mod counting;
@@ -125,6 +125,13 @@ impl Plan {
     #[must_use]
     pub fn fragments(&self) -> &[Fragment] {
         &self.fragments
+    }
+
+    /// Whether any part of the query is an aggregation.
+    #[must_use]
+    pub fn has_aggregation(&self) -> bool {
+        self.fragments.iter().any(|fragment| fragment.work.aggregation.is_some())
+            || self.nodes.iter().any(|node| matches!(node.op, Op::Aggregate(_)))
     }
 
     /// Adds `matchers` to every fragment and removes the labels `strip` from all series.

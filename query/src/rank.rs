@@ -81,6 +81,11 @@ impl Ranking {
         })
     }
 
+    /// The groups and the candidate series, each of which has its labels in memory.
+    pub(crate) const fn row_count(&self) -> usize {
+        self.candidates.len() + self.series.len()
+    }
+
     /// Adds a row as a candidate.
     pub(crate) fn add(&mut self, row: &Row) {
         if self.k == 0 {

@@ -69,7 +69,10 @@ impl Setting {
             Target::Flag(_) => "true|false",
             Target::Duration(..) | Target::Shift(_) => "DURATION",
             Target::Size(..) | Target::Rate(..) | Target::Bytes(_) => "BYTES",
-            Target::Count(..) | Target::Number(..) | Target::Factor(..) => "NUMBER",
+            Target::Count(..)
+            | Target::Number(..)
+            | Target::OptionalNumber(_)
+            | Target::Factor(..) => "NUMBER",
             Target::Steps(_) | Target::OptionalSteps(_) => "STEPS",
             Target::Hosts(_) => "HOST:PORT,...",
             Target::Text(_) | Target::OneOf(..) | Target::Only(_) => "TEXT",
@@ -350,8 +353,9 @@ pub static SETTINGS: &[Setting] = settings! {
     "coordinator.query.prometheus.delayedNameRemoval" => Flag(query.delays_names);
     /// Whether the start timestamps of counters are stored, and used by rate() and increase().
     "coordinator.query.prometheus.startTimestamps" => Flag(query.uses_starts);
-    /// Maximum number of series that a query fetches; 0 means no limit.
-    "coordinator.limits.perQuery.maxFetchedSeries" => Number(query.series_max, 0, u64::MAX);
+    /// Maximum number of series that a query fetches; 0 means no limit. With none it is 100,000,
+    /// except for queries with an aggregation in Prometheus' dialect, which have no limit.
+    "coordinator.limits.perQuery.maxFetchedSeries" => OptionalNumber(query.series_max);
     /// Maximum number of index documents (series times blocks) that a query matches; 0 means no
     /// limit.
     "coordinator.limits.perQuery.maxFetchedDocs" => Number(query.docs_max, 0, u64::MAX);

@@ -172,7 +172,7 @@ fn an_empty_configuration_is_valid() {
 fn a_whole_m3_file_loads() {
     let config = file(M3_FULL).unwrap();
     assert_eq!(config.data_dir, PathBuf::from("/var/lib/m3db"));
-    assert_eq!(config.query.series_max, 250_000);
+    assert_eq!(config.query.series_max, Some(250_000));
     assert!(!config.query.require_exhaustive);
     assert_eq!(config.query.timeout, Duration::from_secs(45));
     assert_eq!(config.query.lookback, Duration::from_secs(600));
@@ -505,7 +505,7 @@ fn a_separate_coordinators_file_needs_no_section() {
     assert_eq!(config.log_level, LogLevel::Warn);
     assert_eq!(config.query.lookback, Duration::from_secs(3600));
     assert_eq!(config.query.timeout, Duration::from_secs(90));
-    assert_eq!(config.query.series_max, 7000);
+    assert_eq!(config.query.series_max, Some(7000));
     assert!(!config.query.require_exhaustive);
     assert_eq!(config.query.restrict.as_ref().unwrap().matchers[0].name, "tenant");
     // Our own keys are valid in it, even where M3 has a section of the same name.

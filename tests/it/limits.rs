@@ -1,8 +1,8 @@
 //! Limits that protect the node: what they reject, what they allow, and their error messages.
 
 use crate::harness::{
-    Client, Node, PATIENCE, Program, TempDir, assert_contains, now_ms, peer, until, wait_until,
-    write_body,
+    Client, Node, PATIENCE, Program, TempDir, assert_contains, escape, now_ms, peer, until,
+    wait_until, write_body,
 };
 use crate::prometheus::free_addr;
 use m3_formats::remote_write::WriteRequestWriter;
@@ -44,6 +44,39 @@ fn a_full_namespace_rejects_new_series_and_serves_the_others() {
     assert_eq!(client.value("count(known)", now), "100");
     let flood = client.instant("flood", now);
     assert_eq!(flood["data"]["result"].as_array().unwrap().len(), 0);
+}
+
+#[test]
+fn only_memory_and_time_bound_an_aggregation_unless_a_limit_is_set() {
+    let mut node = start_with("{}", &["--cores", "0"]);
+    let now = now_ms();
+    for first in (0..5).map(|part| part * 20_001) {
+        node.client().remote_write(&series("many", first, 20_001, now)).expect(200);
+    }
+    for query in ["count(many)", "count(many >= 0)", "count(sum by (n) (many))"] {
+        assert_eq!(node.client().value(query, now), "100005", "{query}");
+    }
+    let assert_rejected = |node: &Node, query: &str, headers: &[(&str, &str)], words: &str| {
+        let path = format!("/api/v1/query?query={}", escape(query));
+        assert_contains(&node.client().send("GET", &path, headers, b"").text(), &[words]);
+    };
+    assert_rejected(&node, "many", &[], "series_limit=100000");
+    assert_rejected(&node, "count(many)", &[("M3-Limit-Max-Series", "9")], "series_limit=9,");
+    for (config, query, words) in [
+        ("query: {dialect: m3}", "count(many)", "series_limit=100000"),
+        ("limits: {perQuery: {maxFetchedSeries: 100000}}", "count(many)", "series_limit=100000"),
+        (
+            "limits: {perQuery: {maxMemoryBytes: 8MiB}}",
+            "count(sum by (n) (many))",
+            "maxMemoryBytes",
+        ),
+    ] {
+        std::fs::write(node.dir().path().join("m3ring.yml"), format!("coordinator: {{{config}}}"))
+            .unwrap();
+        node.restart(&["--cores", "0", "-f", "m3ring.yml"]);
+        assert_rejected(&node, query, &[], words);
+    }
+    assert_eq!(node.client().value("count(many)", now), "100005");
 }
 
 /// vmagent drops a block at 400 and 409, and retries every other status for ever.

@@ -90,7 +90,7 @@ fn shared() -> Shared {
         delays_names: false,
         uses_starts: false,
         keeps_metric_names: false,
-        series_max: 0,
+        series_max: Some(0),
         docs_max: 0,
         range_max_ms: 0,
         require_exhaustive: false,

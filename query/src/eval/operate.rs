@@ -38,7 +38,7 @@ impl Evaluation {
                 done(Data::Scalar(times.collect()))
             }
             Op::Leaf { fragment, repeats, renamed } => {
-                self.leaf(fragment, repeats.then_some(grid.count), renamed)?
+                self.leaf(fragment, repeats.then_some(grid.count), renamed)
             }
             Op::RawLeaf { fragment } => done(self.raw_leaf(fragment)),
             Op::Points => done(points(next(), source_grid)),

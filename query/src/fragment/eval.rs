@@ -48,6 +48,8 @@ pub struct FragmentEval {
     pub(super) counts: StepCounts,
     /// The samples in `sink`.
     held: u64,
+    /// The groups that a fold had when its cells were last counted.
+    groups_counted: usize,
     pub(super) annotations: Annotations,
     /// The metric whose name was checked last.
     checked_name: String,
@@ -72,6 +74,7 @@ impl FragmentEval {
             samples_fetched: 0,
             counts: StepCounts::default(),
             held: 0,
+            groups_counted: 0,
             annotations: Annotations::default(),
             checked_name: String::new(),
         }
@@ -244,8 +247,10 @@ impl FragmentEval {
     fn count_cells(&mut self) {
         // Counting the cells of every group at every push would cost as much as the fold.
         if let Sink::Fold(fold) = &self.sink
-            && self.series_fetched.is_power_of_two()
+            && (self.series_fetched.is_power_of_two()
+                || fold.group_count() > self.groups_counted + self.groups_counted / 8)
         {
+            self.groups_counted = fold.group_count();
             self.held = fold.cells() as u64;
         }
     }
@@ -311,7 +316,8 @@ impl FragmentEval {
         let rows = match &self.sink {
             Sink::Rows(rows) => rows.len(),
             Sink::Raw(rows) => rows.len(),
-            Sink::Fold(_) | Sink::Ranking(_) => 0,
+            Sink::Fold(fold) => fold.group_count(),
+            Sink::Ranking(ranking) => ranking.row_count(),
         };
         let begun = if self.has_steps_left() { self.fragment.steps() as u64 } else { 0 };
         let samples = self.held.saturating_add(begun);

@@ -1,4 +1,5 @@
-//! One series with many long windows: the evaluation pauses, and the result is the same.
+//! Many long windows of a series, and many groups: the evaluation pauses, and the result is the
+//! same.
 
 use crate::script::Sample;
 use crate::state::{Starts, State};
@@ -136,4 +137,40 @@ fn a_function_over_a_subquery_pauses_within_a_series() {
     // Each of several series gets its own results.
     store.add(&Labels::from_pairs([("__name__", "m"), ("other", "1")]).unwrap(), 0, 7.0);
     assert_equal_to_short_queries(&store, "sum(quantile_over_time(0.5, m[20m:1s]))");
+}
+
+#[test]
+fn many_groups_are_charged_for_and_merged_with_pauses() {
+    const GROUPS: usize = 20_000;
+    for text in ["sum by (n) (m)", "topk by (n) (1, m)", "sum_over_time({n!=''}[1m])"] {
+        let params = QueryParams { instant: true, ..QueryParams::range(0, 0, 1) };
+        let plan = promql::plan(promql::parse(text).unwrap(), params).unwrap();
+        let of_core = |core: &str| {
+            let mut eval = FragmentEval::new(&plan.fragments()[0]);
+            for n in (0..GROUPS).map(|n| (n * 7919 % GROUPS).to_string()) {
+                let labels =
+                    Labels::from_pairs([("__name__", "m"), ("n", &n), ("o", core)]).unwrap();
+                eval.push(labels.as_bytes(), &Samples::of_floats(&[0], &[1.0])).unwrap();
+            }
+            assert!(eval.held_bytes() > 100 * GROUPS as u64, "{text}");
+            eval.finish()
+        };
+        let partials = vec![vec![of_core("a"), of_core("b")]];
+        let (mut evaluation, mut pauses) = (Evaluation::new(plan, partials), 0);
+        let output = loop {
+            match evaluation.step() {
+                Step::Yield => pauses += 1,
+                Step::Done(output) => break output.unwrap(),
+            }
+        };
+        assert!(pauses >= 10, "{text}: {pauses}");
+        let Value::Vector(all) = output.value else { panic!("{text}") };
+        assert!(all.is_sorted_by_key(|one| one.labels.get("n")), "{text}");
+        let copies = if text.starts_with("topk") { 1 } else { 2 };
+        assert_eq!(
+            all.iter().map(|one| one.value).sum::<f64>(),
+            (copies * GROUPS) as f64,
+            "{text}"
+        );
+    }
 }

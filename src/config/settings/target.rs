@@ -47,6 +47,7 @@ pub(super) enum Target {
     Size(Field<usize>, usize, usize),
     Count(Field<usize>, usize, usize),
     Number(Field<u64>, u64, u64),
+    OptionalNumber(Field<Option<u64>>),
     Rate(Field<u64>, u64, u64),
     Factor(Field<f64>, f64, f64),
     /// A size without an upper bound. It is printed without a unit, as M3 and earlier versions
@@ -100,6 +101,7 @@ impl Target {
             }
             Self::Bytes(_) => "a size, as in 64MiB".to_string(),
             Self::Count(_, min, max) => format!("a whole number from {min} to {max}"),
+            Self::OptionalNumber(_) => format!("a whole number of at least 0, or {NONE}"),
             Self::Number(_, min, u64::MAX) => format!("a whole number of at least {min}"),
             Self::Number(_, min, max) => format!("a whole number from {min} to {max}"),
             Self::Rate(_, min, max) => {
@@ -145,6 +147,9 @@ impl Target {
             }
             Self::Rate(field, min, max) => *field(config) = within(read_size(text)?, min, max)?,
             Self::Count(field, min, max) => *field(config) = within(text.parse().ok()?, min, max)?,
+            Self::OptionalNumber(field) => {
+                *field(config) = read_optional(text, |text| text.parse().ok())?
+            }
             Self::Number(field, min, max) => *field(config) = within(text.parse().ok()?, min, max)?,
             Self::Factor(field, min, max) => *field(config) = within(text.parse().ok()?, min, max)?,
             Self::Bytes(field) => *field(config) = read_size(text)?,
@@ -183,6 +188,7 @@ impl Target {
             Self::OptionalSteps(field) => print_optional(*field(config)),
             Self::Size(field, ..) => print_size(*field(config) as u64),
             Self::Count(field, ..) => field(config).to_string(),
+            Self::OptionalNumber(field) => print_optional(*field(config)),
             Self::Number(field, ..) => field(config).to_string(),
             Self::Factor(field, ..) => field(config).to_string(),
             Self::Bytes(field) => field(config).to_string(),
