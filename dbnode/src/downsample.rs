@@ -86,6 +86,8 @@ pub struct Downsampler {
     late: DirtyWindows,
     /// The next slot to check for an idle series.
     next_idle: u32,
+    /// When the last sweep for idle series began.
+    swept_ns: i64,
     stats: DownsampleStats,
 }
 
@@ -133,6 +135,7 @@ impl Downsampler {
             past_shares: Vec::new(),
             late: DirtyWindows::default(),
             next_idle: 0,
+            swept_ns: i64::MIN,
             stats: DownsampleStats::default(),
         }
     }

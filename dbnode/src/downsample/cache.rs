@@ -23,8 +23,8 @@ const SLOTS_AT_ONCE: u32 = 1024;
 const SELECTED_MAX: usize = 4096;
 /// A series is tracked this much longer than its rates remember it, and for ten windows at least.
 const IDLE_MARGIN: Span = Span::from_s(600);
-/// Series that each idle check looks at.
-const LOOKED_AT: u32 = 16_384;
+/// All series are checked this many times within the time after which one is idle.
+const SWEEPS_OF_IDLE: u64 = 4;
 /// A clock that goes back by more than this and a window was ahead before.
 const CLOCK_STEP: Span = Span::from_s(60);
 
@@ -196,16 +196,24 @@ impl Downsampler {
         Ok(builder.next_slot < slots)
     }
 
-    /// Checks some series, and stops tracking those that have been idle for long. Returns their
-    /// ordinals in the unaggregated namespace, whose cached routes the caller must clear.
-    pub fn forget_idle(&mut self, now_ns: i64) -> Vec<u32> {
+    /// Checks the next series of a sweep over all, and stops tracking those that have been idle for
+    /// long. Returns their ordinals in the unaggregated namespace, whose cached routes the caller
+    /// must clear; `None` until the next sweep is due.
+    pub fn forget_idle(&mut self, now_ns: i64) -> Option<Vec<u32>> {
         let longest = self.levels.iter().map(|windows| windows.resolution().0).max().unwrap_or(0);
         let idle_ns = longest.saturating_mul(10).max(remembered_ns(longest) + IDLE_MARGIN.0);
         let mut forgotten = Vec::new();
         let slots = self.aggregated.len() as u32;
-        let begin = if self.next_idle >= slots { 0 } else { self.next_idle };
-        self.next_idle = slots.min(begin + LOOKED_AT);
-        for slot in begin..self.next_idle {
+        if self.next_idle == 0 {
+            // The clock may have gone back.
+            if now_ns.abs_diff(self.swept_ns) < idle_ns.unsigned_abs() / SWEEPS_OF_IDLE {
+                return None;
+            }
+            self.swept_ns = now_ns;
+        }
+        let some = self.next_idle..slots.min(self.next_idle + SLOTS_AT_ONCE);
+        self.next_idle = if some.end < slots { some.end } else { 0 };
+        for slot in some {
             let Some(aggregated) = self.aggregated_mut(slot) else { continue };
             if aggregated.seen_ns == i64::MIN {
                 // It is new, and its first window is still open.
@@ -217,6 +225,6 @@ impl Downsampler {
                     .extend(self.drop_aggregated(slot).and_then(|aggregated| aggregated.ordinal));
             }
         }
-        forgotten
+        Some(forgotten)
     }
 }

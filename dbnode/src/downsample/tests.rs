@@ -128,6 +128,11 @@ impl Node {
         self.downsampler.end_review(self.downsampler.pending_review().unwrap(), self.newest_ns);
     }
 
+    /// Forgets idle series, as after each window.
+    fn sweep(&mut self, now_ns: i64) -> Vec<u32> {
+        std::iter::from_fn(|| self.downsampler.forget_idle(now_ns)).flatten().collect()
+    }
+
     /// Writes a sample of the series `name`, so many seconds after the beginning.
     fn write(&mut self, name: &str, second: i64, value: f64) -> StoreOutcome {
         let mut batch = WriteBatch::default();
@@ -529,11 +534,26 @@ fn a_series_with_samples_in_an_open_window_is_not_idle() {
     let hour = 3600;
     node.write("hourly", hour + 5, 2.0);
     let now_ns = BEGIN + (hour + 61) * 1_000_000_000;
-    assert_eq!(node.downsampler.forget_idle(now_ns), Vec::<u32>::new());
+    assert_eq!(node.sweep(now_ns), Vec::<u32>::new());
     assert_eq!(node.close(61), [("hourly".to_owned(), 61, 2.0)]);
     node.close(62);
-    let ordinals = node.downsampler.forget_idle(now_ns + 2 * hour * 1_000_000_000);
+    let ordinals = node.sweep(now_ns + 2 * hour * 1_000_000_000);
     assert_eq!((ordinals, node.downsampler.stats(BEGIN).series), (vec![0], 0));
+}
+
+#[test]
+fn idle_series_are_forgotten_while_new_ones_keep_coming() {
+    let mut node = Node::new(&Rules::default());
+    (0..20_000).for_each(|n| drop(node.write(&format!("burst{n}"), 5, 1.0)));
+    for minute in 1..=300 {
+        node.write(&format!("short{minute}"), minute * 60 - 5, 1.0);
+        node.downsampler.close(Span(MINUTE), BEGIN + minute * MINUTE, i64::MIN);
+        while node.downsampler.retire(Span(MINUTE)) {}
+        node.sweep(BEGIN + minute * MINUTE);
+        // A series is idle after 70 minutes, and all are checked four times in that time.
+        let tracked = node.downsampler.stats(BEGIN).series;
+        assert!(minute <= 90 || (70..=90).contains(&tracked), "minute {minute}: {tracked}");
+    }
 }
 
 #[test]

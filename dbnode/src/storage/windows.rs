@@ -110,8 +110,16 @@ impl WindowManager {
         while self.with_downsampler(|downsampler| downsampler.retire(resolution)) {
             yield_now().await;
         }
-        // Each call checks only some of the series.
-        let forgotten = self.downsampler.borrow_mut().forget_idle(self.state.now_ns());
+        let now_ns = self.state.now_ns();
+        while let Some(idle) = self.with_downsampler(|downsampler| downsampler.forget_idle(now_ns))
+        {
+            self.forget_routes(idle);
+            yield_now().await;
+        }
+    }
+
+    /// Has series that the downsampler has forgotten match the rules again at their next sample.
+    fn forget_routes(&self, forgotten: Vec<u32>) {
         let mut store = self.state.store.borrow_mut();
         let Some(store) = store.namespace_mut(self.state.catalog.borrow().unaggregated().id) else {
             return;
