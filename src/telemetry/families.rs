@@ -339,7 +339,7 @@ fn hidden(text: &mut Exposition, s: &Scrape<'_>) {
 }
 
 fn block_files(text: &mut Exposition, s: &Scrape<'_>) {
-    let help = "Disk space that retention has freed.";
+    let help = "Bytes of block files and of samples in memory that retention has freed.";
     text.counter("m3ring_expired_bytes_total", help, s.sum(|c| c.expired_bytes));
     let help = "Flushes of a worker thread's samples from memory to block files.";
     text.counter("m3ring_flushes_total", help, s.sum(|c| c.flushes.flushes));

@@ -209,18 +209,24 @@ fn the_commit_log_of_a_deleted_namespace_is_not_corrupt() {
 #[test]
 fn hidden_files_are_freed_after_the_grace_period() {
     let args = ["--cores", "0,1", "--blocks.freeAfter", "1s"];
-    let node = Node::start(&[&args[..], &FLUSH].concat());
+    let mut node = Node::start(&[&args[..], &FLUSH].concat());
+    create(&mut node.client(), "default", 30, None);
+    write_until_flushed(&node, &[0, 10], 8.0);
+    // Then most samples are only in files.
+    node.restart(&[&args[..], &FLUSH].concat());
     let mut client = node.client();
-    create(&mut client, "default", 30, None);
-    write_until_flushed(&node, &[0, 10], 3.0);
     set_retention(&mut client, 5);
     let old_ms = now_ms() - 5 * DAY_MS;
-    wait_until("hidden files are freed", || {
-        let last_ms = |path: &PathBuf| {
-            let name = path.file_name().unwrap().to_str().unwrap();
-            name.split('_').nth(1).unwrap().parse::<i64>().unwrap() / 1_000_000
-        };
-        block_files(&node).iter().all(|path| last_ms(path) > old_ms)
+    let is_old = |path: &PathBuf| {
+        let name = path.file_name().unwrap().to_str().unwrap();
+        name.split('_').nth(1).unwrap().parse::<i64>().unwrap() / 1_000_000 <= old_ms
+    };
+    let old_files = || block_files(&node).into_iter().filter(is_old);
+    let old_bytes: u64 = old_files().flat_map(fs::metadata).map(|file| file.len()).sum();
+    wait_until("hidden files are freed", || old_files().count() == 0);
+    // A compaction may have been under way, with both its inputs and its output on disk.
+    wait_until("they are counted", || {
+        node.metric("m3ring_expired_bytes_total") >= old_bytes as f64 * 0.4
     });
     delete(&mut client, "default");
     wait_until("a deleted namespace is freed", || block_files(&node).is_empty());

@@ -12,7 +12,7 @@ use m3_io::time;
 use m3_metric::{NamespaceId, Timestamp};
 use m3_shard::block::{self, BlockName};
 use m3_shard::register::NamespaceFile;
-use m3_shard::volumes::HiddenFiles;
+use m3_shard::volumes::{HiddenFiles, VolumeFile};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -60,7 +60,7 @@ pub struct Retention {
     state: Rc<CoreState>,
     files: Rc<BlockFiles>,
     retained: RefCell<HiddenState>,
-    /// Bytes that retention has freed.
+    /// Bytes of block files and of samples in memory that retention has freed.
     pub expired_bytes: Cell<u64>,
 }
 
@@ -76,10 +76,17 @@ impl Retention {
             self.note_hidden();
             let is_held = !self.state.shared.free_after.is_zero();
             let (freed, files) = self.state.store.borrow_mut().expire(time::wall_ns(), is_held);
-            self.expired_bytes.set(self.expired_bytes.get() + freed);
+            self.expired_bytes.update(|bytes| bytes + freed);
             self.free_caches();
-            self.files.remove_files(&files, None).await;
+            self.remove(&files).await;
         }
+    }
+
+    /// Removes expired block files, and counts their bytes.
+    async fn remove(&self, files: &[Rc<VolumeFile>]) {
+        self.files.remove_files(files, None).await;
+        let freed: u64 = files.iter().map(|file| file.bytes).sum();
+        self.expired_bytes.update(|bytes| bytes + freed);
     }
 
     /// Frees hidden files whenever the disk has little space; never returns.
@@ -106,7 +113,7 @@ impl Retention {
                 "the disk is nearly full: removing expired block files before blocks.freeAfter \
                  has passed"
             );
-            self.files.remove_files(&files, None).await;
+            self.remove(&files).await;
             self.note_hidden();
         }
     }
