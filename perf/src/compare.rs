@@ -1,4 +1,4 @@
-//! Sends the same queries, in turns, to two servers that hold the same samples, and compares first
+//! Sends the same queries, in turns, to servers that hold the same samples, and compares first
 //! their results and then the CPU time that each query takes.
 //!
 //! The queries stand for those of dashboards, alerts and people: few series and many, an instant
@@ -15,6 +15,7 @@ use crate::workload::Bodies;
 use crate::{pair, process};
 use serde_json::Value;
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::atomic::AtomicI64;
 use std::time::{Duration, Instant};
 
@@ -27,9 +28,7 @@ const REQUESTS_MAX: usize = 200;
 /// Relative difference that two orders of adding floats may make.
 const TOLERANCE: f64 = 1e-9;
 /// How long some servers take until written samples can be read.
-const VISIBLE_MAX: Duration = Duration::from_secs(60);
-/// How long a server has to be nearly idle before it is queried.
-const QUIET_FOR: Duration = Duration::from_secs(8);
+const VISIBLE_MAX: Duration = Duration::from_secs(15);
 const POLL: Duration = Duration::from_millis(250);
 
 /// A query: its name, its text, its range and its step in seconds; a range of zero is an instant.
@@ -97,16 +96,42 @@ const WIDE: &[Query] = &[
     ("sum of gauges, 24 h", r#"sum by (namespace) ({__name__=~"go_.+"})"#, DAY_S, 30),
 ];
 
+/// Section `capture`: dashboards of node_exporter, etcd and Prometheus.
+const CAPTURE: &[Query] = &[
+    ("one series", r#"node_load1{instance="10.0.0.0:9100"}"#, 3000, 15),
+    ("cpu by mode", "sum by (mode) (rate(node_cpu_seconds_total[5m]))", 3000, 15),
+    (
+        "busiest hosts",
+        r#"topk(5, sum by (instance) (rate(node_cpu_seconds_total{mode!="idle"}[5m])))"#,
+        0,
+        0,
+    ),
+    ("memory used", "1 - node_memory_MemAvailable_bytes / node_memory_MemTotal_bytes", 3000, 15),
+    ("network", r#"rate(node_network_receive_bytes_total{device!="lo"}[1m])"#, 3000, 15),
+    (
+        "latency of etcd's log",
+        "histogram_quantile(0.99, sum by (le) (rate(etcd_disk_wal_fsync_duration_seconds_bucket[5m])))",
+        3000,
+        15,
+    ),
+    ("calls by code", "sum by (grpc_code) (rate(grpc_server_handled_total[5m]))", 3000, 15),
+    ("peak heap", "max by (job) (max_over_time(go_memstats_heap_inuse_bytes[10m]))", 3000, 60),
+    ("count by name of a job", r#"count by (__name__) ({job="node"})"#, 0, 0),
+    ("all series", r#"count by (job) ({__name__=~".+"})"#, 3000, 60),
+];
+
 fn queries_of(section: &str) -> &'static [Query] {
     match section {
         "month" => MONTH,
         "wide" => WIDE,
+        "capture" => CAPTURE,
         _ => DAY,
     }
 }
 
 /// One of the compared servers.
 pub(crate) struct Side {
+    pub(crate) options: Options,
     pub(crate) connection: Connection,
     pub(crate) target: Target,
     pid: u32,
@@ -115,48 +140,49 @@ pub(crate) struct Side {
 }
 
 impl Side {
-    /// Starts and loads the server of `options`, or connects to the one that runs.
-    pub(crate) fn begin(options: &Options, bodies: &Bodies) -> Result<Self, String> {
+    /// Starts the servers of `options`, or connects to those that run.
+    pub(crate) fn all(options: &Options) -> Result<Vec<Self>, String> {
+        let sides = options.sides()?.into_iter().map(Self::start).collect();
+        process::pin(options.cpu);
+        sides
+    }
+
+    fn start(options: Options) -> Result<Self, String> {
         let target = Target::parse(&options.url)?;
         let (mut server, mut pid) = (None, options.pid.unwrap_or_default());
         if !options.command.is_empty() {
-            let mut started = Server::start(options, &target)?;
+            let mut started = Server::start(&options, &target)?;
             started.wait_ready(&target, &options.ready)?;
-            process::pin(options.cpu);
-            let mut connections = load::connect(options, &target)?;
-            let rounds = 0..options.warm + options.rounds;
-            let newest_ms = AtomicI64::new(bodies.start_ms);
-            let sent =
-                load::send_rounds(options, bodies, &mut connections, rounds, 0.0, &newest_ms)?;
-            if let Some(error) = sent.first_error {
-                return Err(format!("{}: loading: {error}", options.name));
-            }
-            if sent.unsent > 0 {
-                let (name, seconds) = (&options.name, options.seconds);
-                return Err(format!("{name} has not taken all in {seconds} s: raise --seconds"));
-            }
             pid = started.pid();
             server = Some(started);
         }
         let connection = Connection::open(&target)?;
-        Ok(Self { connection, target, pid, _server: server })
+        Ok(Self { options, connection, target, pid, _server: server })
     }
 
-    /// Waits for flushes and compactions after the load, which would count as work of the first
-    /// queries.
-    pub(crate) fn wait_until_quiet(&self) -> Result<(), String> {
-        let begun = Instant::now();
-        let (mut busy, mut used_s) = (begun, process::exact_cpu_s(self.pid)?);
-        // Only a server that was loaded for long has much left to do.
-        let quiet_for = QUIET_FOR.min(Duration::from_secs_f64(used_s));
-        while busy.elapsed() < quiet_for && begun.elapsed() < VISIBLE_MAX {
-            std::thread::sleep(POLL);
-            let before_s = std::mem::replace(&mut used_s, process::exact_cpu_s(self.pid)?);
-            if used_s - before_s > POLL.as_secs_f64() / 10.0 {
-                busy = Instant::now();
+    pub(crate) fn cpu_s(&self) -> Result<f64, String> {
+        process::exact_cpu_s(self.pid)
+    }
+
+    /// Sends the requests of some rounds, all of which have to succeed.
+    fn load(&self, bodies: &Bodies, rounds: Range<usize>) -> Result<(), String> {
+        let Self { options, target, .. } = self;
+        let (mut connections, newest_ms) = (load::connect(options, target)?, AtomicI64::new(0));
+        let sent = load::send_rounds(options, bodies, &mut connections, rounds, 0.0, &newest_ms)?;
+        let (name, seconds) = (&options.name, options.seconds);
+        match sent.first_error {
+            Some(error) => Err(format!("{name}: loading: {error}")),
+            None if sent.unsent > 0 => {
+                Err(format!("{name} has not taken a turn in {seconds} s: raise --seconds"))
             }
+            None => Ok(()),
         }
-        Ok(())
+    }
+
+    /// The result of a query.
+    pub(crate) fn rows(&mut self, path: &str) -> Result<Rows, String> {
+        self.query(&self.target.get(path))?;
+        rows(self.connection.body())
     }
 
     fn query(&mut self, request: &str) -> Result<(), String> {
@@ -174,12 +200,12 @@ impl Side {
 
     /// CPU milliseconds of one request, from many.
     pub(crate) fn turn(&mut self, request: &str) -> Result<f64, String> {
-        let begun = process::exact_cpu_s(self.pid)?;
+        let begun = self.cpu_s()?;
         let mut requests = 0;
         loop {
             self.query(request)?;
             requests += 1;
-            let used = process::exact_cpu_s(self.pid)? - begun;
+            let used = self.cpu_s()? - begun;
             if used >= TURN_CPU_S || requests == REQUESTS_MAX {
                 return Ok(1000.0 * used / requests as f64);
             }
@@ -187,55 +213,150 @@ impl Side {
     }
 }
 
-/// Compares the two servers and returns one record.
-pub(crate) fn run(options: &Options, bodies: &Bodies) -> Result<Record, String> {
-    let other = options.other();
-    let mut first = Side::begin(options, bodies)?;
-    let mut second = {
-        let others = pair::others(options, &other)?;
-        Side::begin(&other, others.as_ref().unwrap_or(bodies))?
-    };
-    process::pin(options.cpu);
-    first.wait_until_quiet()?;
-    second.wait_until_quiet()?;
-    let mut record = Record::default();
-    load::begin_record(&mut record, options, bodies);
-    let mut figures = Vec::new();
-    for query in queries_of(&options.section) {
-        let path = path(&options.query_path, query, bodies.end_ms / 1000);
-        let requests = [first.target.get(&path), second.target.get(&path)];
-        let [a, b] = &requests;
-        let describe = |text| format!("{}: {text}", query.0);
-        let is_equal = have_equal_results(&mut first, &mut second, &requests).map_err(describe)?;
-        let mut times = [Vec::new(), Vec::new()];
-        for _ in 0..TURNS {
-            times[0].push(first.turn(a)?);
-            times[1].push(second.turn(b)?);
-        }
-        figures.push(Figures { query: query.0, turns_ms: times, is_equal });
-    }
-    record_figures(&mut record, &other.name, figures);
-    Ok(record)
+/// The CPU seconds that each server has used so far.
+pub(crate) fn cpu_of(sides: &[Side]) -> Result<Vec<f64>, String> {
+    sides.iter().map(Side::cpu_s).collect()
 }
 
-/// What one query took on two servers.
+pub(crate) fn wait_until_quiet(sides: &[Side]) -> Result<(), String> {
+    process::wait_until_quiet(&Vec::from_iter(sides.iter().map(|side| side.pid)))
+}
+
+/// Waits until the servers are quiet, and returns the CPU microseconds per sample that each has
+/// used since it had used `before_s`.
+pub(crate) fn load_us(sides: &[Side], before_s: &[f64], samples: u64) -> Result<Vec<f64>, String> {
+    wait_until_quiet(sides)?;
+    let used_s = cpu_of(sides)?.into_iter().zip(before_s).map(|(now, then)| now - then);
+    Ok(used_s.map(|used_s| used_s * 1e6 / samples as f64).collect())
+}
+
+/// Loads the servers in turns, so that a slow minute of the machine is one for all.
+fn load_all(options: &Options, sides: &[Side], bodies: &Bodies) -> Result<Vec<f64>, String> {
+    let own = sides.iter().map(|side| pair::others(&sides[0].options, &side.options));
+    let own = own.collect::<Result<Vec<_>, _>>()?;
+    let (before_s, last) = (cpu_of(sides)?, options.warm + options.rounds);
+    for begin in (0..last).step_by(options.turn) {
+        for (side, own) in sides.iter().zip(&own) {
+            side.load(own.as_ref().unwrap_or(bodies), begin..last.min(begin + options.turn))?;
+        }
+    }
+    load_us(sides, &before_s, bodies.facts.samples)
+}
+
+/// Compares the servers. Those that run already were loaded before.
+pub(crate) fn run(options: &Options) -> Result<Vec<Record>, String> {
+    let bodies = if options.command.is_empty() {
+        Bodies::none(options)
+    } else {
+        Bodies::encode(options, &Target::parse(&options.sides()?[0].url)?)?
+    };
+    let mut sides = Side::all(options)?;
+    let mut load_us = Vec::new();
+    if options.command.is_empty() {
+        wait_until_quiet(&sides)?;
+    } else {
+        load_us = load_all(options, &sides, &bodies)?;
+    }
+    let (visible, mut figures) = (Instant::now() + VISIBLE_MAX, Vec::new());
+    for query in queries_of(&options.section) {
+        let path = path(&options.query_path, query, bodies.end_ms / 1000);
+        let measured = measure(&mut sides, &path, visible);
+        let by_side = measured.map_err(|text| format!("{}: {text}", query.0))?;
+        figures.extend(by_side.map(|by_side| Figures { query: query.0.to_owned(), by_side }));
+    }
+    let begin = |record: &mut Record, side: &Options| load::begin_record(record, side, &bodies);
+    Ok(records(&sides, &load_us, &figures, begin))
+}
+
+/// Compares and times one query; `None` if the data set is too small to have its series. Until
+/// `visible` it waits for a server that lacks series.
+fn measure(sides: &mut [Side], path: &str, visible: Instant) -> Result<Option<Vec<Timed>>, String> {
+    let expected = sides[0].rows(path)?;
+    if expected.is_empty() {
+        return Ok(None);
+    }
+    let mut by_side = Vec::new();
+    for side in sides.iter_mut() {
+        let mut found = side.rows(path)?;
+        while found.len() < expected.len() && Instant::now() < visible {
+            std::thread::sleep(POLL);
+            found = side.rows(path)?;
+        }
+        by_side.push(Timed { turns_ms: Vec::new(), is_equal: are_equal(&expected, &found) });
+    }
+    for _ in 0..TURNS {
+        for (side, timed) in sides.iter_mut().zip(&mut by_side) {
+            timed.turns_ms.push(side.turn(&side.target.get(path))?);
+        }
+    }
+    Ok(Some(by_side))
+}
+
+/// What one query took on each server.
 pub(crate) struct Figures {
-    pub(crate) query: &'static str,
-    pub(crate) turns_ms: [Vec<f64>; 2],
+    pub(crate) query: String,
+    pub(crate) by_side: Vec<Timed>,
+}
+
+/// What one query took on one server.
+pub(crate) struct Timed {
+    /// CPU milliseconds of a request, in each turn; none if the server rejects the query.
+    pub(crate) turns_ms: Vec<f64>,
+    /// Whether the result is that of the first server.
     pub(crate) is_equal: bool,
 }
 
-/// Adds the medians of each query, and the geometric mean of their ratios.
-pub(crate) fn record_figures(record: &mut Record, other: &str, figures: Vec<Figures>) {
-    let (mut by_query, mut logs) = (Record::default(), Vec::new());
-    for Figures { query, mut turns_ms, is_equal } in figures {
-        turns_ms.iter_mut().for_each(|turns| turns.sort_by(f64::total_cmp));
-        let [Some(ms), Some(other_ms)] = turns_ms.map(|turns| median(&turns)) else { continue };
-        logs.push((ms / other_ms).ln());
-        by_query.raw(query, &format!("[{ms:.3},{other_ms:.3},{:.3},{is_equal}]", ms / other_ms));
+impl Timed {
+    fn median_ms(&self) -> Option<f64> {
+        let mut turns_ms = self.turns_ms.clone();
+        turns_ms.sort_by(f64::total_cmp);
+        median(&turns_ms)
     }
-    let mean = (logs.iter().sum::<f64>() / logs.len() as f64).exp();
-    record.text("other", other).number("cpu_of_other", mean, 3).raw("cpu_ms", &by_query.line());
+}
+
+/// The records that compare the first server, and every other m3ring, with each server after it.
+/// `load_us` is empty if the load was not measured.
+pub(crate) fn records(
+    sides: &[Side],
+    load_us: &[f64],
+    figures: &[Figures],
+    begin: impl Fn(&mut Record, &Options),
+) -> Vec<Record> {
+    let is_ours = |at: &usize| *at == 0 || sides[*at].options.name.starts_with("m3ring");
+    let with_later = |at: usize| (at + 1..sides.len()).map(move |other| (at, other));
+    let record = |(at, other): (usize, usize)| {
+        let mut record = Record::default();
+        begin(&mut record, &sides[at].options);
+        record.text("other", &sides[other].options.name);
+        if !load_us.is_empty() {
+            record.number("load_us", load_us[at], 4).number("other_load_us", load_us[other], 4);
+        }
+        if !figures.is_empty() {
+            record_figures(&mut record, figures, [at, other]);
+        }
+        record
+    };
+    (0..sides.len()).filter(is_ours).flat_map(with_later).map(record).collect()
+}
+
+/// Adds the medians of each query on two servers, and the geometric mean and the worst of their
+/// ratios.
+fn record_figures(record: &mut Record, figures: &[Figures], pair: [usize; 2]) {
+    let (mut by_query, mut ratios) = (Record::default(), Vec::new());
+    for Figures { query, by_side } in figures {
+        let timed = pair.map(|at| &by_side[at]);
+        let [Some(ms), Some(other_ms)] = timed.map(Timed::median_ms) else {
+            by_query.raw(query, "null");
+            continue;
+        };
+        let (ratio, is_equal) = (ms / other_ms, timed.iter().all(|timed| timed.is_equal));
+        ratios.push(ratio);
+        by_query.raw(query, &format!("[{ms:.3},{other_ms:.3},{ratio:.3},{is_equal}]"));
+    }
+    let mean = (ratios.iter().map(|ratio| ratio.ln()).sum::<f64>() / ratios.len() as f64).exp();
+    let worst = ratios.into_iter().fold(f64::NAN, f64::max);
+    record.number("cpu_of_other", mean, 3).number("cpu_of_other_max", worst, 3);
+    record.raw("cpu_ms", &by_query.line());
 }
 
 fn path(prefix: &str, (_, query, range_s, step_s): &Query, end_s: i64) -> String {
@@ -247,28 +368,6 @@ fn path(prefix: &str, (_, query, range_s, step_s): &Query, end_s: i64) -> String
     format!(
         "{prefix}/query_range?query={query}&start={start_s}&end={end_s}&step={step_s}&nocache=1"
     )
-}
-
-/// Whether both servers give the same result; waits for one whose samples are not yet visible.
-fn have_equal_results(
-    first: &mut Side,
-    second: &mut Side,
-    requests: &[String; 2],
-) -> Result<bool, String> {
-    let begun = Instant::now();
-    loop {
-        first.query(&requests[0])?;
-        second.query(&requests[1])?;
-        let (a, b) = (rows(first.connection.body())?, rows(second.connection.body())?);
-        if a.is_empty() {
-            // Small data sets lack some series, and then there is nothing to compare.
-            return Ok(false);
-        }
-        if a.len() == b.len() || begun.elapsed() > VISIBLE_MAX {
-            return Ok(are_equal(&a, &b));
-        }
-        std::thread::sleep(POLL);
-    }
 }
 
 /// The labels of each series of a response, and its points.
@@ -309,7 +408,9 @@ mod tests {
 
     #[test]
     fn all_queries_are_promql() {
-        for (name, query, ..) in ["queries", "month", "wide"].into_iter().flat_map(queries_of) {
+        for (name, query, ..) in
+            ["queries", "month", "wide", "capture"].into_iter().flat_map(queries_of)
+        {
             m3_query::promql::parse(query).unwrap_or_else(|e| panic!("{name}: {e:?}"));
         }
     }

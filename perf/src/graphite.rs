@@ -3,13 +3,13 @@
 
 mod data;
 
-use crate::compare::{Figures, Rows, Side, TURNS, are_equal, record_figures};
+use crate::compare::{Figures, Rows, Side, TURNS, Timed, are_equal, records, wait_until_quiet};
 use crate::options::Options;
 use crate::process;
 use crate::queries::escape;
 use crate::record::Record;
+use crate::workload::exposition;
 use crate::workload::replay::Capture;
-use crate::workload::{Bodies, exposition};
 use data::{DataSet, STEP_S};
 use serde::Deserialize;
 use std::collections::BTreeMap;
@@ -98,42 +98,25 @@ fn captured(file: &Path, options: &Options) -> Result<DataSet, String> {
 
 /// Compares the first `--server` with each other one, and returns a record for each of those.
 pub(crate) fn compare(options: &Options) -> Result<Vec<Record>, String> {
-    process::pin(options.cpu);
-    let servers = options.servers.iter().map(|server| connect(options, server));
-    let (names, mut sides): (Vec<&str>, Vec<Side>) = servers.collect::<Result<_, _>>()?;
-    if sides.len() < 2 {
+    if options.servers.len() < 2 {
         return Err("graphite wants --server at least twice".to_owned());
     }
-    sides.iter().try_for_each(Side::wait_until_quiet)?;
-    let mut figures: Vec<Vec<Figures>> = sides[1..].iter().map(|_| Vec::new()).collect();
+    let mut sides = Side::all(options)?;
+    wait_until_quiet(&sides)?;
+    let mut figures = Vec::new();
     let is_too_large = options.series * options.rounds > RETURNED_POINTS_MAX;
     for &query in queries_of(&options.section)? {
         if is_too_large && query.starts_with("movingAverage(servers") {
             continue;
         }
         let measured = measure(&mut sides, &path(options, query), end_s(options));
-        let measured = measured.map_err(|error| format!("{query}: {error}"))?;
-        for (figures, (turns_ms, is_equal)) in figures.iter_mut().zip(&measured[1..]) {
-            let turns_ms = [measured[0].0.clone(), turns_ms.clone()];
-            figures.push(Figures { query, turns_ms, is_equal: *is_equal });
-        }
+        let by_side = measured.map_err(|error| format!("{query}: {error}"))?;
+        figures.push(Figures { query: query.to_owned(), by_side });
     }
-    let record = |(other, figures): (&&str, _)| {
-        let mut record = Record::default();
-        record.text("section", &options.section).text("name", names[0]);
+    Ok(records(&sides, &[], &figures, |record, side| {
+        record.text("section", &options.section).text("name", &side.name);
         record.count("series", options.series as u64).count("rounds", options.rounds as u64);
-        record_figures(&mut record, other, figures);
-        record
-    };
-    Ok(names[1..].iter().zip(figures).map(record).collect())
-}
-
-fn connect<'a>(options: &Options, server: &'a str) -> Result<(&'a str, Side), String> {
-    let wrong = || format!("--server is NAME,URL,PID, not {server:?}");
-    let [name, url, pid] = server.split(',').collect::<Vec<_>>()[..] else { return Err(wrong()) };
-    let pid = Some(pid.parse().map_err(|_| wrong())?);
-    let options = Options { url: url.to_owned(), pid, ..options.clone() };
-    Ok((name, Side::begin(&options, &Bodies::none(&options))?))
+    }))
 }
 
 /// The request for all steps. Its range begins and ends between steps, because servers differ in
@@ -150,7 +133,7 @@ fn path(options: &Options, query: &str) -> String {
 }
 
 /// The CPU milliseconds in each server's turns, and whether its result is that of the first.
-fn measure(sides: &mut [Side], path: &str, end_s: i64) -> Result<Vec<(Vec<f64>, bool)>, String> {
+fn measure(sides: &mut [Side], path: &str, end_s: i64) -> Result<Vec<Timed>, String> {
     let (mut measured, mut expected) = (Vec::new(), None);
     for side in sides.iter_mut() {
         let first_ms = side.turn(&side.target.get(path))?;
@@ -160,11 +143,11 @@ fn measure(sides: &mut [Side], path: &str, end_s: i64) -> Result<Vec<(Vec<f64>, 
             return Err("the result is empty".to_owned());
         }
         // The first request warms the server up, unless it is the only one.
-        measured
-            .push((Vec::from_iter((first_ms > QUERY_CPU_MS_MAX).then_some(first_ms)), is_equal));
+        let turns_ms = Vec::from_iter((first_ms > QUERY_CPU_MS_MAX).then_some(first_ms));
+        measured.push(Timed { turns_ms, is_equal });
     }
     for _ in 0..TURNS {
-        for (side, (turns_ms, _)) in sides.iter_mut().zip(&mut measured) {
+        for (side, Timed { turns_ms, .. }) in sides.iter_mut().zip(&mut measured) {
             if turns_ms.iter().sum::<f64>() <= QUERY_CPU_MS_MAX {
                 turns_ms.push(side.turn(&side.target.get(path))?);
             }

@@ -76,7 +76,10 @@ pub(crate) fn run(
     let usage = || pid.map(Usage::of).transpose();
     let newest_ms = AtomicI64::new(bodies.start_ms);
     let mut connections = connect(options, target)?;
+    let settle = || process::wait_until_quiet(pid.filter(|_| options.settle).as_slice());
+    let cold = usage()?;
     let warmed = send_rounds(options, bodies, &mut connections, 0..options.warm, 0.0, &newest_ms)?;
+    settle()?;
     if options.queries > 0 && warmed.samples > 0 {
         // Some servers find new series only seconds later, and timing an empty response is
         // pointless.
@@ -97,12 +100,17 @@ pub(crate) fn run(
     let wall_s = begun.elapsed().as_secs_f64();
     let (totals, stats) = (totals?, stats??);
     let shares = Machine::now().since(&machine);
+    settle()?;
     let after = usage()?;
 
     let mut record = Record::default();
     begin_record(&mut record, options, bodies);
     record_load(&mut record, options, &totals, wall_s);
     record.count("warm_errors", warmed.errors);
+    if let Some((cold, warm)) = cold.zip(before) {
+        let cpu_us = (warm.cpu_s() - cold.cpu_s()) * 1e6;
+        record.number("warm_cpu_us_per_sample", cpu_us / warmed.samples as f64, 3);
+    }
     record_machine(&mut record, &totals, wall_s, shares);
     if let Some((before, after)) = before.zip(after) {
         let samples = totals.samples;

@@ -26,6 +26,8 @@ mod record;
 mod report;
 mod restart;
 mod server;
+mod soak;
+mod tsbs;
 mod workload;
 
 use client::Target;
@@ -66,6 +68,7 @@ fn trust(path: &Path) -> Result<(), String> {
 
 fn run(options: &Options) -> Result<(), String> {
     options.tls.as_deref().map_or(Ok(()), trust)?;
+    let write_all = |all: Vec<Record>| all.iter().try_for_each(|one| write(options, one));
     let record = match &options.action {
         Action::Help => {
             println!("{}", options::HELP);
@@ -92,23 +95,15 @@ fn run(options: &Options) -> Result<(), String> {
             write(options, &first)?;
             second
         }
-        Action::Compare => {
-            // Servers that run already were loaded before; only the time of the samples matters.
-            let bodies = if options.command.is_empty() {
-                Bodies::none(options)
-            } else {
-                Bodies::encode(options, &Target::parse(&options.url)?)?
-            };
-            compare::run(options, &bodies)?
-        }
+        Action::Compare => return write_all(compare::run(options)?),
+        Action::Tsbs => return write_all(tsbs::run(options)?),
+        Action::Soak => return soak::run(options),
         Action::Query => {
             let target = Target::parse(&options.url)?;
             with_server(options, &target, |s| load::query_only(options, &target, s))?
         }
         Action::GraphiteData => return graphite::store(options),
-        Action::Graphite => {
-            return graphite::compare(options)?.iter().try_for_each(|it| write(options, it));
-        }
+        Action::Graphite => return write_all(graphite::compare(options)?),
         Action::Lines => lines::run(options)?,
         Action::Restart => {
             let target = Target::parse(&options.url)?;

@@ -15,6 +15,12 @@ m3-perf pair    [OPTIONS] --url URL --other-url URL -- COMMAND... --- COMMAND...
                                          load two servers in turns, and compare them
 m3-perf compare [OPTIONS] --url URL --other-url URL -- COMMAND... --- COMMAND...
                                          load two servers, then compare results and CPU of queries
+m3-perf compare [OPTIONS] --server NAME,URL... -- COMMAND... --- COMMAND... --- ...
+                                         the same with any number of servers
+m3-perf tsbs    [OPTIONS] --tsbs DIR --data-dir DIR --server NAME,URL... -- COMMAND... --- ...
+                                         the same with TSBS's programs, on the files in --data-dir
+m3-perf soak    [OPTIONS] --url URL --other-url METRICS_URL --pid N --data-dir DIR --rate N
+                                         write and query for long, and fail if anything grows
 m3-perf query   [OPTIONS] --url URL      only query it, for --seconds
 m3-perf restart [OPTIONS] --url URL -- COMMAND...
                                          load the server, kill -9, start it again, time that
@@ -53,21 +59,23 @@ How:
   --other-url URL   the same of the second one of `pair`
   --tls FILE        for URLs with https: the certificates, as PEM, that sign the server's
   --connections N   connections, one request under way on each (4)
-  --turn N          rounds of a turn of `pair` (20)
+  --turn N          rounds of a turn of `pair` or `compare`, or of a row of `soak` (20)
   --rate N          samples a second, open loop; 0 is as fast as responses come (0)
   --seconds N       stop after so long even if rounds are left, of a turn in `pair` (60)
   --queries N       connections that send queries meanwhile (0)
   --query-rate N    queries a second over all of them; 0 is as fast as responses come (0)
   --query-path PATH where the Prometheus API is (/api/v1)
   --again           send the same rounds once more, and record that apart (`load`)
+  --settle          count the server's work after the last response, until it is idle (`load`)
   --orderly         stop the server with SIGTERM instead of killing it (`restart`)
   --verify          check afterwards that all that was acknowledged is there
+  --tsbs DIR        where TSBS's programs are
   --cpu N           pin the generator to this cpu
   --other-cpu N     the same in the turns of the second one of `pair`
 The server:
   --pid N           its process, if it is not started here: its CPU and memory are read
   --other-pid N     the same of the second one of `compare`
-  --server NAME,URL,PID  one of the servers of `graphite`; the others are compared with the first
+  --server NAME,URL[,PID]  one of the servers to compare; without a PID it has a command
   --ready PATH      returns 200 when it is ready (/ready)
   --other-ready PATH  the same of the second one of `compare` (as --ready)
   --data-dir DIR    its data, whose size on disk is recorded
@@ -85,6 +93,8 @@ pub(crate) enum Action {
     Load,
     Pair,
     Compare,
+    Tsbs,
+    Soak,
     Query,
     Restart,
     Lines,
@@ -123,6 +133,7 @@ pub(crate) struct Options {
     pub(crate) url: String,
     pub(crate) other_url: String,
     pub(crate) tls: Option<PathBuf>,
+    pub(crate) tsbs: Option<PathBuf>,
     pub(crate) turn: usize,
     pub(crate) connections: usize,
     pub(crate) rate: f64,
@@ -132,6 +143,7 @@ pub(crate) struct Options {
     pub(crate) query_path: String,
     pub(crate) verify: bool,
     pub(crate) again: bool,
+    pub(crate) settle: bool,
     pub(crate) orderly: bool,
     pub(crate) cpu: Option<usize>,
     pub(crate) other_cpu: Option<usize>,
@@ -149,8 +161,8 @@ pub(crate) struct Options {
     pub(crate) durability: String,
     /// The server's command and its arguments.
     pub(crate) command: Vec<String>,
-    /// The command that starts the second server.
-    pub(crate) other_command: Vec<String>,
+    /// The commands that start the further servers.
+    pub(crate) other_commands: Vec<Vec<String>>,
 }
 
 impl Default for Options {
@@ -176,6 +188,7 @@ impl Default for Options {
             url: String::new(),
             other_url: String::new(),
             tls: None,
+            tsbs: None,
             turn: 20,
             connections: 4,
             rate: 0.0,
@@ -185,6 +198,7 @@ impl Default for Options {
             query_path: "/api/v1".to_owned(),
             verify: false,
             again: false,
+            settle: false,
             orderly: false,
             cpu: None,
             other_cpu: None,
@@ -201,7 +215,7 @@ impl Default for Options {
             other_name: "other".to_owned(),
             durability: String::new(),
             command: Vec::new(),
-            other_command: Vec::new(),
+            other_commands: Vec::new(),
         }
     }
 }
@@ -219,6 +233,8 @@ impl Options {
             Some("load") => Action::Load,
             Some("pair") => Action::Pair,
             Some("compare") => Action::Compare,
+            Some("tsbs") => Action::Tsbs,
+            Some("soak") => Action::Soak,
             Some("query") => Action::Query,
             Some("lines") => Action::Lines,
             Some("graphite-data") => Action::GraphiteData,
@@ -235,11 +251,12 @@ impl Options {
                     let both: Vec<String> = args.by_ref().collect();
                     let mut commands = both.split(|word| word == "---").map(<[_]>::to_vec);
                     options.command = commands.next().unwrap_or_default();
-                    options.other_command = commands.next().unwrap_or_default();
+                    options.other_commands = commands.collect();
                 }
                 "--help" => options.action = Action::Help,
                 "--verify" => options.verify = true,
                 "--orderly" => options.orderly = true,
+                "--settle" => options.settle = true,
                 "--again" => options.again = true,
                 _ => {
                     let value = args.next().ok_or_else(|| format!("{flag} wants a value"))?;
@@ -256,13 +273,33 @@ impl Options {
         Self {
             url: self.other_url.clone(),
             name: self.other_name.clone(),
-            command: self.other_command.clone(),
+            command: self.other_commands.first().cloned().unwrap_or_default(),
             format: self.other_format,
             cpu: self.other_cpu,
             pid: self.other_pid,
             ready: self.other_ready.clone().unwrap_or_else(|| self.ready.clone()),
             ..self.clone()
         }
+    }
+
+    /// The options of each server that is compared.
+    pub(crate) fn sides(&self) -> Result<Vec<Self>, String> {
+        if self.servers.is_empty() {
+            return Ok(vec![self.clone(), self.other()]);
+        }
+        let mut commands = std::iter::once(&self.command).chain(&self.other_commands);
+        let side = |server: &String| {
+            let wrong = || format!("--server is NAME,URL,PID or has a command, unlike {server:?}");
+            let parts: Vec<_> = server.split(',').collect();
+            let (pid, command) = match (&*parts, commands.next()) {
+                ([_, _, pid], _) => (Some(pid.parse().map_err(|_| wrong())?), Vec::new()),
+                ([_, _], Some(command)) if !command.is_empty() => (None, command.clone()),
+                _ => return Err(wrong()),
+            };
+            let (name, url) = (parts[0].to_owned(), parts[1].to_owned());
+            Ok(Self { name, url, pid, command, ..self.clone() })
+        };
+        self.servers.iter().map(side).collect()
     }
 
     /// The time of the first round, if rounds are `round_ms` apart.
@@ -309,6 +346,7 @@ impl Options {
             "--url" => self.url = value,
             "--connections" => self.connections = number(flag, &value)?,
             "--tls" => self.tls = Some(value.into()),
+            "--tsbs" => self.tsbs = Some(value.into()),
             "--other-url" => self.other_url = value,
             "--other-name" => self.other_name = value,
             "--turn" => self.turn = number(flag, &value)?,
@@ -362,7 +400,7 @@ impl Options {
         } else if self.action == Action::Pair && !self.is_pair() {
             Err("pair wants --url, --other-url and two commands: -- COMMAND... --- COMMAND..."
                 .to_owned())
-        } else if self.action == Action::Compare && !self.is_pair() && !self.runs_already() {
+        } else if self.action == Action::Compare && !self.has_sides() {
             Err("compare wants --url, --other-url and either two commands, as pair does, or --pid \
                  and --other-pid of servers that were loaded before"
                 .to_owned())
@@ -375,15 +413,20 @@ impl Options {
 
     fn is_pair(&self) -> bool {
         let is_other = !self.other_url.is_empty() && self.other_url != self.url;
-        is_other && !self.command.is_empty() && !self.other_command.is_empty()
+        is_other && !self.command.is_empty() && !self.other().command.is_empty()
     }
 
-    fn runs_already(&self) -> bool {
-        !self.other_url.is_empty() && self.pid.is_some() && self.other_pid.is_some()
+    fn has_sides(&self) -> bool {
+        let do_run = !self.other_url.is_empty() && self.pid.is_some() && self.other_pid.is_some();
+        do_run || self.is_pair() || self.servers.len() > 1
     }
 
     fn needs_url(&self) -> bool {
-        !matches!(self.action, Action::Bounds | Action::Graphite | Action::Report(_) | Action::Help)
+        self.servers.is_empty()
+            && !matches!(
+                self.action,
+                Action::Bounds | Action::Graphite | Action::Report(_) | Action::Help
+            )
     }
 }
 
@@ -407,6 +450,11 @@ mod tests {
         let other = pair.other();
         assert_eq!((&*pair.command[1], &*other.command[1]), ("b", "--d"));
         assert_eq!((&*pair.url, &*other.url), ("http://h:1/w", "http://h:2/w"));
+        let three =
+            parse("compare --server a,u --server b,v --server c,w -- x --- y --- z").unwrap();
+        let last = three.sides().unwrap().pop().unwrap();
+        assert_eq!((&*last.name, &*last.url, &*last.command[0]), ("c", "w", "z"));
+        assert!(parse("compare --server a,u --server b,v -- x").unwrap().sides().is_err());
         assert_eq!(parse("report d").unwrap().action, Action::Report("d".into()));
         assert_eq!(parse("load --help").unwrap().action, Action::Help);
     }

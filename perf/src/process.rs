@@ -4,6 +4,12 @@
 #![allow(unsafe_code, reason = "affinity, thread clocks and timer slack have no call in std")]
 
 use std::path::Path;
+use std::time::{Duration, Instant};
+
+/// How long a server has to be nearly idle to count as quiet, and the longest wait for that.
+const QUIET_FOR: Duration = Duration::from_secs(8);
+const BUSY_MAX: Duration = Duration::from_secs(120);
+const POLL: Duration = Duration::from_millis(250);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct Usage {
@@ -55,19 +61,32 @@ impl Usage {
     }
 }
 
-/// CPU seconds of process `pid`, to the microsecond; without its threads that have ended.
+/// CPU seconds of process `pid` with all its threads, to the microsecond.
 pub(crate) fn exact_cpu_s(pid: u32) -> Result<f64, String> {
-    let describe = |e: std::io::Error| format!("the server's process {pid}: {e}");
-    let mut ns = 0_u64;
-    for thread in std::fs::read_dir(format!("/proc/{pid}/task")).map_err(describe)? {
-        // A thread may end in between.
-        let Ok(text) = std::fs::read_to_string(thread.map_err(describe)?.path().join("schedstat"))
-        else {
-            continue;
-        };
-        ns += text.split_whitespace().next().and_then(|ns| ns.parse().ok()).unwrap_or(0);
+    let mut clock = 0;
+    // SAFETY: the call writes one clock id, which is ours.
+    let is_found = unsafe { libc::clock_getcpuclockid(pid.cast_signed(), &raw mut clock) } == 0;
+    let seconds = is_found.then(|| clock_s(clock)).flatten();
+    seconds.ok_or_else(|| format!("the server's process {pid} has ended"))
+}
+
+/// Waits for the flushes and compactions after a load: they are part of its cost, and would count
+/// as work of the first queries.
+pub(crate) fn wait_until_quiet(pids: &[u32]) -> Result<(), String> {
+    let read = || pids.iter().copied().map(exact_cpu_s).collect::<Result<Vec<_>, _>>();
+    let begun = Instant::now();
+    let (mut busy, mut used_s) = (begun, read()?);
+    // Only a server that was loaded for long has much left to do.
+    let most_s = used_s.iter().copied().fold(0.0, f64::max);
+    let quiet_for = QUIET_FOR.min(Duration::from_secs_f64(most_s));
+    while busy.elapsed() < quiet_for && begun.elapsed() < BUSY_MAX {
+        std::thread::sleep(POLL);
+        let before_s = std::mem::replace(&mut used_s, read()?);
+        if used_s.iter().zip(before_s).any(|(now, then)| now - then > POLL.as_secs_f64() / 10.0) {
+            busy = Instant::now();
+        }
     }
-    Ok(ns as f64 / 1e9)
+    Ok(())
 }
 
 fn ticks_per_s() -> f64 {
@@ -115,10 +134,14 @@ impl Machine {
 }
 
 pub(crate) fn thread_cpu_s() -> f64 {
+    clock_s(libc::CLOCK_THREAD_CPUTIME_ID).unwrap_or_default()
+}
+
+fn clock_s(clock: libc::clockid_t) -> Option<f64> {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: the call writes one timespec, which is ours.
-    unsafe { libc::clock_gettime(libc::CLOCK_THREAD_CPUTIME_ID, &raw mut time) };
-    time.tv_sec as f64 + time.tv_nsec as f64 / 1e9
+    let is_read = unsafe { libc::clock_gettime(clock, &raw mut time) } == 0;
+    is_read.then(|| time.tv_sec as f64 + time.tv_nsec as f64 / 1e9)
 }
 
 /// Pins the calling thread, and the threads and processes that it starts, to `cpu`, or unpins it.

@@ -263,7 +263,7 @@ pub(crate) fn series(
 }
 
 /// The single number that `query` returns; 0 if there is none.
-fn number(
+pub(crate) fn number(
     connection: &mut Connection,
     options: &Options,
     target: &Target,

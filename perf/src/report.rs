@@ -108,6 +108,18 @@ const SECTIONS: &[Section] = &[
             PER_SERIES,
         ],
     ),
+    (
+        "series",
+        "Known series, flushes included",
+        &[
+            CPU,
+            Column("CPU us/new series", "warm_cpu_us_per_sample", 2, 1.0),
+            RATE,
+            P99,
+            PEAK,
+            DISK,
+        ],
+    ),
     ("formats", "Influx, text and OTLP, in turns", &[CPU, RATE, RESIDENT]),
     ("flush", "With flushes and without, in turns", &[CPU, RATE, RESIDENT]),
     (
@@ -160,29 +172,80 @@ fn tables(records: &[Value]) -> String {
         table(&mut out, title, columns, &of);
         if ["table", "million", "scaling"].contains(section) {
             ratios(&mut out, &names(&of), &of);
+        } else if *section == "series" {
+            growth(&mut out, &of);
         }
     }
+    loads(&mut out, records);
     for record in records.iter().filter(|record| record["cpu_ms"].is_object()) {
         queries(&mut out, record);
     }
     out
 }
 
+fn text<'a>(record: &'a Value, field: &str) -> &'a str {
+    record[field].as_str().unwrap_or_default()
+}
+
+/// The loads of servers that were compared.
+fn loads(out: &mut String, records: &[Value]) {
+    let row = |record: &Value| {
+        let (us, other_us) = (record["load_us"].as_f64()?, record["other_load_us"].as_f64()?);
+        let [section, name, other] = ["section", "name", "other"].map(|field| text(record, field));
+        let (clients, ratio) = (&record["connections"], us / other_us);
+        Some(format!(
+            "| {section} | {clients} | {name} | {us:.3} | {other} | {other_us:.3} | {ratio:.3} |\n"
+        ))
+    };
+    let rows: String = records.iter().filter_map(row).collect();
+    if !rows.is_empty() {
+        out.push_str("### CPU of loads, with the work after the last response\n\n");
+        out.push_str("| data | clients | server | us/sample | other | us/sample | ratio |\n");
+        let _ = writeln!(out, "|---|---|---|---|---|---|---|\n{rows}");
+    }
+}
+
 fn queries(out: &mut String, record: &Value) {
-    let text = |field: &str| record[field].as_str().unwrap_or_default();
-    let (first, other) = (text("name"), text("other"));
-    let _ = writeln!(out, "### CPU of queries\n\n{} series.\n", record["series"]);
+    let [section, first, other] = ["section", "name", "other"].map(|field| text(record, field));
+    let _ = writeln!(out, "### CPU of queries: {section}\n\n{} series.\n", record["series"]);
     let _ = writeln!(out, "| ms of CPU a query | {first} | {other} | ratio | equal results |");
     let _ = writeln!(out, "|---|---|---|---|---|");
     for (query, figures) in record["cpu_ms"].as_object().into_iter().flatten() {
-        let at = |index: usize| figures[index].as_f64().unwrap_or(f64::NAN);
+        let [Some(ms), Some(other_ms), Some(ratio)] = [0, 1, 2].map(|at| figures[at].as_f64())
+        else {
+            let _ = writeln!(out, "| {query} | | | | rejected |");
+            continue;
+        };
         let is_equal = if figures[3] == true { "yes" } else { "no" };
-        let (ms, other_ms) = (at(0), at(1));
-        let ratio = ms / other_ms;
         let _ = writeln!(out, "| {query} | {ms:.2} | {other_ms:.2} | {ratio:.3} | {is_equal} |");
     }
-    let mean = record["cpu_of_other"].as_f64().unwrap_or(f64::NAN);
-    let _ = writeln!(out, "| geometric mean | | | {mean:.3} | |\n");
+    for (title, field) in [("geometric mean", "cpu_of_other"), ("worst", "cpu_of_other_max")] {
+        let ratio = record[field].as_f64().unwrap_or(f64::NAN);
+        let _ = writeln!(out, "| {title} | | | {ratio:.3} | |");
+    }
+    if let Some(kinds) = record["equal_to_prometheus"].as_str() {
+        let _ = writeln!(out, "\nPrometheus has the results of the first server for: {kinds}.");
+    }
+    out.push('\n');
+}
+
+/// The CPU per sample of each run over that of the same program with the fewest series.
+fn growth(out: &mut String, records: &[&Value]) {
+    let cpu = |record: &Value| record["cpu_us_per_sample"].as_f64().unwrap_or(f64::NAN);
+    let program = |record: &Value| text(record, "name").split(',').next().map(str::to_owned);
+    for record in records {
+        let same = records.iter().filter(|other| program(other) == program(record));
+        let least = same.min_by_key(|other| other["series"].as_u64()).unwrap_or(record);
+        if least["series"] != record["series"] {
+            let (name, times) = (text(record, "name"), cpu(record) / cpu(least));
+            let _ = writeln!(
+                out,
+                "- {name}: {times:.2} times the CPU per sample at {}",
+                least["series"]
+            );
+        }
+    }
+    out.push('\n');
 }
 
 /// Writing into a string cannot fail, so results are dropped.

@@ -75,15 +75,37 @@ fn encode_chunk(
     rounds: usize,
     target: &Target,
 ) -> (Vec<Body>, Facts) {
-    let mut facts = Facts::default();
-    let mut message = Vec::new();
-    let mut series: Vec<_> = indices.clone().map(|index| fresh(model, index, 0)).collect();
-    let mut bodies = Vec::with_capacity(rounds);
-    for round in 0..rounds {
+    let (mut chunk, mut message) = (Chunk::new(model, indices), Vec::new());
+    let bodies = (0..rounds).map(|round| chunk.encode(model, round, &mut message, target));
+    (bodies.collect(), chunk.facts)
+}
+
+/// The series of one request, which are encoded round after round.
+pub(crate) struct Chunk {
+    first: usize,
+    series: Vec<Series>,
+    facts: Facts,
+}
+
+impl Chunk {
+    pub(crate) fn new(model: &Model, indices: std::ops::Range<usize>) -> Self {
+        let (first, facts) = (indices.start, Facts::default());
+        Self { first, series: indices.map(|index| fresh(model, index, 0)).collect(), facts }
+    }
+
+    /// The request of the next round. `message` is a buffer.
+    pub(crate) fn encode(
+        &mut self,
+        model: &Model,
+        round: usize,
+        message: &mut Vec<u8>,
+        target: &Target,
+    ) -> Body {
+        let Self { first, series, facts } = self;
         message.clear();
         let mut generation = 0;
-        for (at, (index, one)) in indices.clone().zip(&mut series).enumerate() {
-            if at == 0 || index.is_multiple_of(SERIES_PER_TARGET) {
+        for (index, one) in (*first..).zip(series.iter_mut()) {
+            if index == *first || index.is_multiple_of(SERIES_PER_TARGET) {
                 generation = model.generation(index, round);
             }
             if generation != one.generation {
@@ -97,12 +119,12 @@ fn encode_chunk(
             facts.histogram += u64::from(model.is_histogram(index));
             facts.late += u64::from(model.is_late(index, round));
             one.value = Some(value);
-            push(&mut message, &[&one.fields], model.time_ms(index, round), value);
+            push(message, &[&one.fields], model.time_ms(index, round), value);
         }
-        bodies.push(finish(&message, series.len(), round, target));
-        facts.message_bytes += (bodies[round].request.len() - bodies[round].head) as u64;
+        let body = finish(message, series.len(), round, target);
+        facts.message_bytes += body.message().len() as u64;
+        body
     }
-    (bodies, facts)
 }
 
 fn fresh(model: &Model, index: usize, generation: u32) -> Series {
