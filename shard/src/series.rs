@@ -221,6 +221,12 @@ impl Hot {
         if self.flags & FLAG_OPEN == 0 { None } else { Some((self.last_ts_ns, self.last_bits)) }
     }
 
+    /// The time of the last sample, which may be in block files only.
+    #[must_use]
+    pub const fn last_ts_ns(&self) -> i64 {
+        self.last_ts_ns
+    }
+
     /// Whether the last sample is at `ts_ns`, in the open stream.
     #[must_use]
     pub const fn is_open_at(&self, ts_ns: i64) -> bool {

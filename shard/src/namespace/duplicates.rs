@@ -54,6 +54,18 @@ impl NamespaceStore {
         None
     }
 
+    /// Lets the series recognize duplicates of its last sample without the out-of-order samples,
+    /// which are about to leave memory. One of them may have replaced it, and been replaced itself.
+    pub(super) fn remember_last_value(&mut self, series: u32) {
+        self.catch_up(series);
+        let ts_ns = self.table.hot(series).last_ts_ns();
+        if self.late.iter().any(|late| late.find(series, ts_ns).is_some())
+            && let Some((_, bits)) = self.held(series, ts_ns)
+        {
+            self.table.entry(series).0.overwrite(ts_ns, bits);
+        }
+    }
+
     /// Whether `histogram` is the winning one in memory of `series` at `ts_ns`.
     pub(super) fn is_known_histogram(
         &self,

@@ -134,13 +134,12 @@ impl NamespaceStore {
     ///
     /// The caller guarantees that the last flush has ended.
     pub fn drop_written(&mut self, series: u32, frozen: bool) -> u64 {
-        let (hot, cold) = self.table.entry(series);
         let states = if frozen { &State::ALL[..2] } else { &State::ALL[..1] };
-        for state in states {
-            for (ts_ns, bits) in self.late[*state as usize].take(series) {
-                hot.overwrite(ts_ns, bits);
-            }
+        if self.late[..states.len()].iter().any(|late| late.has(series)) {
+            self.remember_last_value(series);
+            self.late[..states.len()].iter_mut().for_each(|late| drop(late.take(series)));
         }
+        let (_, cold) = self.table.entry(series);
         let histograms = self.histograms[..states.len()].iter_mut();
         let details = self.details[..states.len()].iter_mut();
         let stamps = self.stamps[..states.len()].iter_mut();

@@ -332,6 +332,35 @@ fn samples_sent_again_are_neither_lost_nor_kept_twice() {
     assert!(known > 10_000, "{known} were known");
 }
 
+/// The last sample is overwritten in several generations, of which some are folded and some leave
+/// memory. Every value that differs from the one before it is stored.
+#[test]
+fn a_last_value_that_comes_back_is_stored_whatever_was_flushed() {
+    let mut random = Random::new("a_last_value_that_comes_back");
+    let fold_count = crate::out_of_order::FOLD_COUNT as i64;
+    for _ in 0..100 {
+        let (mut store, mut files) = (store(ONE), Map::new());
+        let mut wanted = 0.0;
+        write(&mut store, &[("a", NOW, wanted)]);
+        for step in 0..20 {
+            match random.below(4) {
+                0 => flush(&mut store, &mut files, random.below(3) == 0),
+                1 => {
+                    let earlier = |k| ("a", NOW - k * 1_000_000, f64::from(step));
+                    write(&mut store, &(1..=fold_count).map(earlier).collect::<Vec<_>>());
+                }
+                _ => {
+                    wanted = f64::from(random.below(3));
+                    write(&mut store, &[("a", NOW, wanted)]);
+                }
+            }
+            let in_memory = read(&store, "a").pop().filter(|(ms, _)| *ms == NOW / 1_000_000);
+            let in_files = files.values().next().map(|samples| samples[&NOW]);
+            assert_eq!(in_memory.map(|(_, bits)| bits).or(in_files), Some(wanted.to_bits()));
+        }
+    }
+}
+
 /// A sender that begins again with everything it has sent, as after a lost connection.
 #[test]
 fn duplicates_cost_no_memory_and_are_not_logged() {
