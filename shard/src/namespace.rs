@@ -14,12 +14,13 @@ use crate::details::DetailRuns;
 use crate::extent::Extent;
 use crate::histograms::Histograms;
 use crate::labels::LabelPicker;
-use crate::out_of_order::OutOfOrder;
+use crate::out_of_order::{FoldBuffers, OutOfOrder};
 use crate::owner::ShardMap;
-use crate::series::{AggregateMode, Appended, Searches, SeriesSample, State};
+use crate::series::{AggregateMode, Appended, Search, SeriesMap, SeriesSample, State};
 use crate::stamps::Stamps;
 use crate::table::{FindStats, SeriesTable};
 use crate::volumes::Volumes;
+use duplicates::LookupBudget;
 use evict::Eviction;
 use m3_index::{Index, Matchers, Postings, TABLE_ROWS_MAX};
 use m3_io::CoreId;
@@ -93,7 +94,9 @@ pub struct NamespaceStore {
     stamps: [Stamps; 3],
     /// Cursors of duplicate lookups, for series whose senders repeat samples. Cleared at each
     /// freeze.
-    searches: Searches,
+    searches: SeriesMap<Search>,
+    lookups: LookupBudget,
+    fold_buffers: FoldBuffers,
     scratch: Vec<u8>,
     /// Changes with each freeze; a series whose mark differs has not been touched since.
     is_odd: bool,
@@ -160,7 +163,9 @@ impl NamespaceStore {
             histograms: Default::default(),
             details: Default::default(),
             stamps: Default::default(),
-            searches: Searches::default(),
+            searches: SeriesMap::default(),
+            lookups: LookupBudget::default(),
+            fold_buffers: FoldBuffers::default(),
             scratch: Vec::new(),
             is_odd: false,
             logged_before: 0,
@@ -358,24 +363,31 @@ impl NamespaceStore {
         true
     }
 
-    #[cold]
+    #[inline(never)]
     fn append_late(&mut self, series: u32, block: i32, ts_ns: i64, bits: u64) {
         self.stats.late += 1;
         self.extend_to(ts_ns);
-        self.set_active(block, series);
-        let held = || self.table.cold(series).current_bytes();
+        let pushed = self.late[State::Current as usize].push(series, block, ts_ns, bits);
+        if pushed.is_new_block {
+            self.set_active(block, series);
+        }
+        if pushed.may_fold {
+            self.fold_if_due(series);
+        }
+    }
+
+    #[cold]
+    fn fold_if_due(&mut self, series: u32) {
         let late = &mut self.late[State::Current as usize];
-        if late.push(series, ts_ns, bits, held) {
-            let (hot, cold) = self.table.entry(series);
-            let block_of = |ts| self.blocks.number_of(ts);
-            let folded = late.fold(series, hot, cold, &mut self.cells, block_of);
-            if folded.is_err() {
-                self.stats.broken_streams += 1;
-            }
+        if late.is_fold_due(series, self.table.cold(series).parts(State::Current)) {
+            let (entry, buffers) = (self.table.entry(series), &mut self.fold_buffers);
+            let folded = late.fold(series, entry, &mut self.cells, &self.blocks, buffers);
+            self.stats.broken_streams += u64::from(folded.is_err());
             self.searches.remove(series);
         }
     }
 
+    #[inline]
     fn extend_to(&mut self, ts_ns: i64) {
         self.oldest_written_ns = self.oldest_written_ns.min(ts_ns);
         if !self.extent.has(ts_ns) {

@@ -25,14 +25,17 @@ use crate::labels::LabelRef;
 use crate::runs::Runs;
 use m3_metric::{ShardId, ValueKind};
 use std::cell::Cell;
+use std::ops::Range;
 
 mod closed;
 mod delete;
 mod find;
+mod map;
 mod route;
 
 pub use closed::ClosedStream;
-pub use find::Searches;
+pub use find::Search;
+pub use map::SeriesMap;
 pub use route::{AggregateMode, SampleRoute};
 
 const STAGE_BYTES: usize = 18;
@@ -428,6 +431,11 @@ impl Cold {
         if self.open_start.0 <= to_ns { self.head } else { NO_CELL }
     }
 
+    /// The time of the first sample of the open stream, if there is one.
+    pub(crate) const fn open_from_ns(&self) -> i64 {
+        self.open_start.0
+    }
+
     pub(crate) fn closed(&self) -> &[ClosedStream] {
         &self.parts
     }
@@ -454,24 +462,25 @@ impl Cold {
         self.parts.insert(at, part);
     }
 
-    /// Removes and returns the current closed streams of `block`.
-    pub fn take_block(&mut self, block: i32) -> Vec<ClosedStream> {
-        let current = self.parts.split_off(self.frozen as usize);
-        let (taken, kept) = current.into_iter().partition(|p| p.block == block);
-        self.parts.extend::<Vec<_>>(kept);
-        taken
+    /// Replaces the current closed streams at these positions. The order of time must hold.
+    pub fn replace_parts(
+        &mut self,
+        replaced: Range<usize>,
+        parts: impl ExactSizeIterator<Item = ClosedStream>,
+    ) {
+        let added = parts.len().saturating_sub(replaced.len());
+        if self.parts.len() + added > self.parts.capacity() {
+            // Most series have few parts, so doubling would waste memory.
+            self.parts.reserve_exact(added + self.parts.len() / 8);
+        }
+        let first = self.frozen as usize;
+        self.parts.splice(first + replaced.start..first + replaced.end, parts);
     }
 
     /// Bytes of memory of the closed streams.
     pub(crate) fn closed_bytes(&self) -> u64 {
         let owned: usize = self.parts.iter().map(ClosedStream::owned_bytes).sum();
         (self.parts.capacity() * size_of::<ClosedStream>() + owned) as u64
-    }
-
-    /// Bytes of the current closed streams.
-    #[must_use]
-    pub fn current_bytes(&self) -> usize {
-        self.parts(State::Current).iter().map(|part| part.bytes().len()).sum()
     }
 
     /// Drops the streams that are in block files: the flushed ones, and with `frozen` those, too.

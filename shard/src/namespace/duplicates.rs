@@ -5,6 +5,10 @@
 //! windows or the block files. Its first copy is in the pending payload or earlier in the log, so
 //! waiting for the log also waits for that copy.
 //!
+//! A lookup costs many times more than storing a sample, and a duplicate that is stored again
+//! changes no result. So a standalone node looks up samples only while it finds duplicates
+//! ([`LookupBudget`], decision 0050).
+//!
 //! Always holds: for a timestamp in memory the newest generation wins, and within it the
 //! out-of-order sample. Memory is newer than all block files.
 
@@ -13,27 +17,70 @@ use crate::details::SeriesDetails;
 use crate::series::State;
 use m3_metric::Histogram;
 
-impl NamespaceStore {
-    /// Whether a sample, which is not after the last one of its series, changes nothing. If
-    /// `is_last`, it repeats the last one, which may be in block files only.
-    #[inline(never)]
-    pub(super) fn is_known(
-        &mut self,
-        (series, ts_ns, bits): (u32, i64, u64),
-        is_last: bool,
-    ) -> bool {
-        // An out-of-order sample may have replaced the last one since.
-        if is_last && self.late.iter().all(|late| late.find(series, ts_ns).is_none()) {
-            return true;
+/// Lookups that each duplicate pays for.
+const LOOKUPS_PER_DUPLICATE: u32 = 8;
+/// The most lookups in a row that find no duplicate.
+const LOOKUPS_SAVED_MAX: u32 = 64;
+/// Out-of-order samples that are stored without a lookup, before one is looked up again.
+const SKIPPED_MAX: u32 = 1024;
+
+/// Decides which out-of-order samples are looked up. Duplicates come in runs, since whole requests
+/// are repeated: the first such sample of a write is looked up, and more while duplicates are found.
+#[derive(Debug, Default)]
+pub(super) struct LookupBudget {
+    left: u32,
+    skipped: u32,
+}
+
+impl LookupBudget {
+    pub(super) fn begin_write(&mut self) {
+        self.left = self.left.max(1);
+    }
+
+    /// Whether the next sample is looked up.
+    #[inline]
+    const fn take(&mut self) -> bool {
+        if self.left == 0 && self.skipped < SKIPPED_MAX {
+            self.skipped += 1;
+            return false;
         }
-        self.held(series, ts_ns).map_or(is_last, |(_, held)| held == bits)
+        (self.left, self.skipped) = (self.left.saturating_sub(1), 0);
+        true
+    }
+
+    fn note_duplicate(&mut self) {
+        self.left = (self.left + LOOKUPS_PER_DUPLICATE).min(LOOKUPS_SAVED_MAX);
+    }
+}
+
+impl NamespaceStore {
+    /// Whether a sample, which is not after the last one of its series, is known to change nothing.
+    /// If `is_last`, it repeats the last one, which may be in block files only.
+    #[inline]
+    pub(super) fn is_known(&mut self, sample: (u32, i64, u64), is_last: bool) -> bool {
+        (is_last || self.lookups.take()) && self.is_stored(sample, is_last)
+    }
+
+    #[inline(never)]
+    fn is_stored(&mut self, (series, ts_ns, bits): (u32, i64, u64), is_last: bool) -> bool {
+        // An out-of-order sample may have replaced the last one since.
+        let is_stored = is_last && !self.has_late(series, ts_ns)
+            || self.held(series, ts_ns).map_or(is_last, |(_, held)| held == bits);
+        if is_stored {
+            self.lookups.note_duplicate();
+        }
+        is_stored
+    }
+
+    fn has_late(&mut self, series: u32, ts_ns: i64) -> bool {
+        self.late.iter_mut().any(|late| late.find(series, ts_ns).is_some())
     }
 
     /// The winning value in memory of `series` at `ts_ns`, and its generation. The series must have
     /// applied the last freeze.
     pub(super) fn held(&mut self, series: u32, ts_ns: i64) -> Option<(State, u64)> {
         let (hot, cold) = (self.table.hot(series), self.table.cold(series));
-        let mut search = self.searches.get(series);
+        let (mut search, mut held) = (self.searches.get(series).copied(), None);
         for state in State::ALL.into_iter().rev() {
             let late = self.late[state as usize].find(series, ts_ns);
             let found = late.map_or_else(
@@ -45,13 +92,15 @@ impl NamespaceStore {
                 return None;
             };
             if let Some(bits) = found {
-                if let Some(search) = search {
-                    self.searches.set(series, search);
-                }
-                return Some((state, bits));
+                held = Some((state, bits));
+                break;
             }
         }
-        None
+        // A replica looks up the sender's next sample also if this one was new.
+        if search.is_some() && (held.is_some() || self.volumes.is_replica()) {
+            *self.searches.entry(series) = search;
+        }
+        held
     }
 
     /// Lets the series recognize duplicates of its last sample without the out-of-order samples,
@@ -59,7 +108,7 @@ impl NamespaceStore {
     pub(super) fn remember_last_value(&mut self, series: u32) {
         self.catch_up(series);
         let ts_ns = self.table.hot(series).last_ts_ns();
-        if self.late.iter().any(|late| late.find(series, ts_ns).is_some())
+        if self.has_late(series, ts_ns)
             && let Some((_, bits)) = self.held(series, ts_ns)
         {
             self.table.entry(series).0.overwrite(ts_ns, bits);

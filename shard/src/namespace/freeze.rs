@@ -137,7 +137,7 @@ impl NamespaceStore {
         let states = if frozen { &State::ALL[..2] } else { &State::ALL[..1] };
         if self.late[..states.len()].iter().any(|late| late.has(series)) {
             self.remember_last_value(series);
-            self.late[..states.len()].iter_mut().for_each(|late| drop(late.take(series)));
+            self.late[..states.len()].iter_mut().for_each(|late| late.remove(series));
         }
         let (_, cold) = self.table.entry(series);
         let histograms = self.histograms[..states.len()].iter_mut();

@@ -170,6 +170,12 @@ impl NamespaceStore {
     /// Whether a sample outranks what memory has at its time, or is the same with a later start.
     #[inline(never)]
     fn outranks_memory(&mut self, series: u32, ts_ns: i64, rank: Rank<'_>, start_ms: i64) -> bool {
+        let mut stamps = self.stamps.iter().flat_map(|stamps| stamps.of(series, (ts_ns, ts_ns)));
+        if rank.stamp_ms > 0 && stamps.all(|held| held.stamp_ms < rank.stamp_ms) {
+            // The stamp decides, so no stream has to be searched.
+            return true;
+        }
+        drop(stamps);
         let Some((state, bits)) = self.held(series, ts_ns) else { return true };
         let state = state as usize;
         let stamp = self.stamps[state].of(series, (ts_ns, ts_ns)).next();

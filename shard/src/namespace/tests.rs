@@ -384,6 +384,42 @@ fn duplicates_cost_no_memory_and_are_not_logged() {
     assert!(store.memory_bytes() - held < 50 * 200, "{} more", store.memory_bytes() - held);
 }
 
+/// Requests of a load arrive in any order, some twice, and some with other values. A search for any
+/// of their times finds the series, and a request that is repeated is not logged.
+#[test]
+fn requests_in_any_order_are_stored_once() {
+    const STEP: i64 = 20_000_000_000;
+    let mut random = Random::new("requests_in_any_order_are_stored_once");
+    for (length, disorder) in [(1, 2), (10, 8), (25, 200), (1, 5_000), (700, 4)] {
+        let mut store = store(ONE);
+        let (mut files, mut wanted) = (Map::new(), Samples::new());
+        let mut order: Vec<i64> = (0..5_000 / length).collect();
+        order.sort_by_cached_key(|number| number + random.below(disorder));
+        for at in 0..order.len() {
+            let number = order[if random.below(8) == 0 { random.below(at + 1) } else { at }];
+            let factor = random.below(3);
+            let sample = |n: i64| ("a", NOW - (5_000 - n) * STEP, (n * factor % 7) as f64);
+            let samples: Vec<_> = (number * length..(number + 1) * length).map(sample).collect();
+            write(&mut store, &samples);
+            wanted.extend(samples.iter().map(|(_, ts_ns, value)| (*ts_ns, value.to_bits())));
+            let mut payload = Payload::default();
+            store_all(&mut store, &request(&samples), &mut payload);
+            assert!(payload.is_empty(), "request {number} of {length} samples is logged again");
+            if random.below(order.len()) == 0 {
+                flush(&mut store, &mut files, false);
+            }
+        }
+        let all = Matchers::compile(&[Matcher::new(MatchOp::Equal, "job", "test")]).unwrap();
+        assert!(wanted.keys().all(|ts_ns| store.search(&all, *ts_ns, *ts_ns).len() == 1));
+        let in_memory = read(&store, "a");
+        assert!(in_memory.iter().all(|(ms, bits)| wanted[&(ms * 1_000_000)] == *bits));
+        assert!(in_memory.is_sorted_by(|a, b| a.0 < b.0));
+        flush(&mut store, &mut files, true);
+        assert_eq!(files.into_values().next(), Some(wanted));
+        assert_eq!(store.stats().broken_streams, 0);
+    }
+}
+
 #[test]
 fn details_sent_again_are_not_logged_again() {
     let mut store = store(ONE);

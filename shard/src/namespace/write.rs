@@ -51,6 +51,7 @@ impl NamespaceStore {
     ) -> StoreOutcome {
         let mut joining = ReplicaWrite::new(buffer);
         self.superseded_by = None;
+        self.lookups.begin_write();
         let mut written = StoreOutcome::default();
         let mut with_extra = Vec::new();
         let (mut previous, mut by_ordinal) = (NO_SUCCESSOR, 0);

@@ -6,7 +6,6 @@
 use super::{Cold, FLAG_OPEN, Hot, State};
 use crate::cells::{CellId, Cells, NO_CELL};
 use crate::codec::{CorruptStream, Start, StreamCursor};
-use hashbrown::HashMap;
 
 /// Where the last search in a series ended.
 ///
@@ -21,48 +20,6 @@ pub struct Search {
     /// For an open stream: a cell at or before the cursor, and the number of bytes before that
     /// cell.
     cell: (CellId, usize),
-}
-
-/// Series whose cursors share a page. Senders list their series in nearly ordinal order; separate
-/// hash table entries would be scattered, and the cache misses took longer than the rest of a
-/// lookup.
-const PAGE_SERIES: u32 = 64;
-
-/// Where the last search in each series ended, for those series in which one found a sample.
-#[derive(Debug, Default)]
-pub struct Searches(HashMap<u32, Box<[Option<Search>; PAGE_SERIES as usize]>>);
-
-impl Searches {
-    /// The last search in `series`.
-    #[must_use]
-    pub fn get(&self, series: u32) -> Option<Search> {
-        self.0.get(&(series / PAGE_SERIES))?[(series % PAGE_SERIES) as usize]
-    }
-
-    /// Remembers the last search in `series`.
-    pub fn set(&mut self, series: u32, search: Search) {
-        let page = self.0.entry(series / PAGE_SERIES);
-        let page = page.or_insert_with(|| Box::new([None; PAGE_SERIES as usize]));
-        page[(series % PAGE_SERIES) as usize] = Some(search);
-    }
-
-    /// Forgets the last search in `series`.
-    pub fn remove(&mut self, series: u32) {
-        if let Some(page) = self.0.get_mut(&(series / PAGE_SERIES)) {
-            page[(series % PAGE_SERIES) as usize] = None;
-        }
-    }
-
-    /// Forgets all searches and frees their memory.
-    pub fn clear(&mut self) {
-        *self = Self::default();
-    }
-
-    #[must_use]
-    pub fn memory_bytes(&self) -> u64 {
-        let pages = self.0.len() * size_of::<[Option<Search>; PAGE_SERIES as usize]>();
-        (pages + self.0.allocation_size()) as u64
-    }
 }
 
 /// Bytes of an open stream that are looked at first. The next sample is nearly always among them.
