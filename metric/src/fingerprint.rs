@@ -6,6 +6,7 @@
 //! 2^64 gives equal fingerprints. The key is drawn at the start and fingerprints never leave the
 //! process, so nobody can search for collisions.
 
+use std::array::from_fn;
 use std::fmt;
 use std::hash::{BuildHasher, RandomState};
 
@@ -13,12 +14,23 @@ use std::hash::{BuildHasher, RandomState};
 pub const BYTES_MAX: usize = KEY_CHUNKS * CHUNK - CHUNK;
 const CHUNK: usize = 32;
 const KEY_CHUNKS: usize = 128;
+/// Parts that a fingerprint may be made of.
+const PARTS: usize = 3;
 
 /// The fingerprint of a byte string. Equal lengths and fingerprints mean equal bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Fingerprint([u64; 2]);
 
 impl Fingerprint {
+    /// The fingerprint of the parts of both ([`FingerprintKey::part`]), which have different
+    /// numbers.
+    #[must_use]
+    #[inline]
+    pub const fn and(self, other: Self) -> Self {
+        let (lower, carry) = self.0[0].overflowing_add(other.0[0]);
+        Self([lower, self.0[1].wrapping_add(other.0[1]).wrapping_add(carry as u64)])
+    }
+
     /// A hash of the bytes.
     #[must_use]
     #[inline]
@@ -29,7 +41,14 @@ impl Fingerprint {
 }
 
 /// The key of fingerprints. Fingerprints with different keys are unrelated.
-pub struct FingerprintKey(Box<[[u64; 4]; KEY_CHUNKS]>);
+pub struct FingerprintKey(Box<[PartKey; PARTS]>);
+
+/// The key of one part of a fingerprint.
+struct PartKey {
+    chunks: [[u64; 4]; KEY_CHUNKS],
+    /// For the length and the kind.
+    head: [u64; 2],
+}
 
 impl fmt::Debug for FingerprintKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -43,18 +62,42 @@ impl FingerprintKey {
     #[inline]
     pub fn random() -> Self {
         let source = RandomState::new();
-        let word = |chunk: usize, at: usize| source.hash_one(chunk * 4 + at);
-        Self(Box::new(std::array::from_fn(|chunk| std::array::from_fn(|at| word(chunk, at)))))
+        let mut count = 0_u64;
+        let mut word = |_| {
+            count += 1;
+            source.hash_one(count)
+        };
+        Self(Box::new(from_fn(|_| PartKey {
+            chunks: from_fn(|_| from_fn(&mut word)),
+            head: from_fn(&mut word),
+        })))
     }
 
     /// The fingerprint of `bytes`, or `None` if they are longer than [`BYTES_MAX`].
     #[inline(always)]
     #[must_use]
     pub fn fingerprint(&self, bytes: &[u8]) -> Option<Fingerprint> {
+        self.0[0].sum(bytes, 0)
+    }
+
+    /// The fingerprint of part `NUMBER` of an input that has up to three, so that inputs that share
+    /// a part hash it once ([`Fingerprint::and`]). It also depends on the length and on `kind`.
+    #[inline(always)]
+    #[must_use]
+    pub fn part<const NUMBER: usize>(&self, kind: u8, bytes: &[u8]) -> Option<Fingerprint> {
+        let key = &self.0[NUMBER];
+        let len = u128::from(key.head[0].wrapping_add(bytes.len() as u64));
+        key.sum(bytes, len * u128::from(key.head[1].wrapping_add(u64::from(kind))))
+    }
+}
+
+impl PartKey {
+    #[inline(always)]
+    fn sum(&self, bytes: &[u8], initial: u128) -> Option<Fingerprint> {
         if bytes.len() > BYTES_MAX {
             return None;
         }
-        let (mut left, mut right) = (0, 0);
+        let (mut left, mut right) = (initial, 0);
         let mut add = |bytes: &[u8; CHUNK], key: &[u64; 4]| {
             left = product(bytes, key, 0).wrapping_add(left);
             right = product(bytes, key, 2).wrapping_add(right);
@@ -66,8 +109,8 @@ impl FingerprintKey {
             padded[..bytes.len()].copy_from_slice(bytes);
             &padded
         });
-        add(last, &self.0[0]);
-        for (chunk, key) in bytes.as_chunks().0.iter().zip(&self.0[1..]) {
+        add(last, &self.chunks[0]);
+        for (chunk, key) in bytes.as_chunks().0.iter().zip(&self.chunks[1..]) {
             add(chunk, key);
         }
         let sum = left.wrapping_add(right);
@@ -151,6 +194,20 @@ mod tests {
                     "bit {bit} of {len} bytes"
                 );
                 bytes[bit / 8] ^= 1 << (bit % 8);
+            }
+        }
+    }
+
+    #[test]
+    fn parts_differ_by_number_kind_and_length() {
+        let key = FingerprintKey::random();
+        let (all, mut seen) = ([&b""[..], b"\0", b"up", b"up\0"], HashSet::new());
+        for (kind, first) in [0, 1].into_iter().flat_map(|kind| all.map(|bytes| (kind, bytes))) {
+            let first = key.part::<0>(kind, first).unwrap();
+            assert!(seen.insert(first));
+            for bytes in all {
+                assert!(seen.insert(first.and(key.part::<1>(0, bytes).unwrap())));
+                assert!(seen.insert(first.and(key.part::<2>(0, bytes).unwrap())));
             }
         }
     }

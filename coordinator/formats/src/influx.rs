@@ -16,6 +16,8 @@
 //! parser, which clients look for.
 #![warn(clippy::arithmetic_side_effects)]
 
+mod plain;
+
 use crate::naming::{Output, Spelling};
 use crate::sink::{CommonLabels, Rejection, Sink, check_len};
 use crate::text::{is_label_byte, is_metric_byte, split_at_quote};
@@ -23,6 +25,7 @@ use crate::{DecodeLimits, FormatError};
 use m3_metric::labels::METRIC_NAME;
 use m3_metric::time::NS_PER_S;
 use m3_metric::{LabelError, RejectedSamples, Timestamp};
+use plain::PlainLines;
 use std::borrow::Cow;
 
 /// Characters of a bad line that its error shows, and of the reason.
@@ -65,6 +68,18 @@ impl Precision {
             _ => return Err(FormatError::Precision(text.to_owned())),
         };
         Ok(Self { ns, is_given: true })
+    }
+
+    /// The time of a line with the timestamp `text`, which may be empty.
+    fn time(self, text: &str, now: Timestamp) -> Result<Timestamp, &'static str> {
+        if text.is_empty() {
+            return Ok(now);
+        }
+        let number: i64 = text.parse().map_err(|_| "bad timestamp")?;
+        let ns = number.checked_mul(self.unit_of(number)).ok_or(
+            "time outside range: years 1677 to 2262 can be stored; is the precision right?",
+        )?;
+        Ok(Timestamp(ns))
     }
 
     /// The nanoseconds of a timestamp's unit.
@@ -118,7 +133,12 @@ pub fn decode<'a>(
     let mut reader = LineReader { precision, now, ..LineReader::default() };
     let mut contents = Contents::default();
     let (mut rest, mut number) = (body, 1_u64);
+    let mut plain = sink.key_without_labels().map(|key| PlainLines::new(key, precision, now));
     while !rest.is_empty() {
+        if let Some(after) = plain.as_mut().and_then(|plain| plain.read(rest, &mut sink)) {
+            (rest, number) = (after, number.saturating_add(1));
+            continue;
+        }
         let stop = memchr::memchr2(b'\n', b'"', rest).unwrap_or(rest.len());
         let has_quote = rest.get(stop) == Some(&b'"');
         let (line, after) = rest.split_at(if has_quote { line_end(rest) } else { stop });
@@ -230,7 +250,7 @@ impl<'a> LineReader<'a> {
             self.all_tags(tags)?;
         }
         self.keep_apart();
-        self.timestamp = self.time(rest.trim_matches([' ', '\t', '\0']))?;
+        self.timestamp = self.precision.time(rest.trim_matches([' ', '\t', '\0']), self.now)?;
         Ok(())
     }
 
@@ -326,17 +346,6 @@ impl<'a> LineReader<'a> {
         }
         self.tags.push(name, &value);
         Ok(())
-    }
-
-    fn time(&self, text: &str) -> Result<Timestamp, Rejection> {
-        if text.is_empty() {
-            return Ok(self.now);
-        }
-        let number: i64 = text.parse().map_err(|_| "bad timestamp")?;
-        let ns = number.checked_mul(self.precision.unit_of(number)).ok_or(
-            "time outside range: years 1677 to 2262 can be stored; is the precision right?",
-        )?;
-        Ok(Timestamp(ns))
     }
 
     /// Finds the fields whose escaped names would collide. They keep their names, except for one

@@ -42,42 +42,46 @@ pub(crate) enum Spelling {
     Otlp,
 }
 
-/// The spelling and three lengths. Fingerprints only distinguish inputs of equal length.
-const HEAD_BYTES: usize = 8;
-
-/// The bytes that determine the labels of the current samples.
-#[derive(Default)]
-pub(crate) struct NameInput {
-    bytes: Vec<u8>,
-    /// The length of the prefix that all samples share; zero if it is too long for a fingerprint.
-    common: usize,
+/// One part of a name, or several together.
+#[derive(Clone, Copy)]
+pub(crate) struct NamePart {
+    pub(crate) fingerprint: Fingerprint,
+    /// The length of what was hashed.
+    pub(crate) bytes: usize,
 }
 
-impl NameInput {
-    pub(crate) fn set(&mut self, spelling: Spelling, context: &[u8], bytes: &[u8]) {
-        self.bytes.clear();
-        if context.len() + bytes.len() <= fingerprint::BYTES_MAX {
-            let head = [0, spelling as u16, context.len() as u16, bytes.len() as u16];
-            self.bytes.extend_from_slice(head.map(u16::to_le_bytes).as_flattened());
-            self.bytes.extend_from_slice(context);
-            self.bytes.extend_from_slice(bytes);
+impl NamePart {
+    /// The part that the samples of a line or a point share; `None` if it is too long.
+    #[inline]
+    pub(crate) fn common(
+        key: &FingerprintKey,
+        spelling: Spelling,
+        context: &[u8],
+        bytes: &[u8],
+    ) -> Option<Self> {
+        let sent = Self { fingerprint: key.part::<0>(spelling as u8, bytes)?, bytes: bytes.len() };
+        if context.is_empty() {
+            return Some(sent);
         }
-        self.common = self.bytes.len();
+        sent.and(Self { fingerprint: key.part::<1>(0, context)?, bytes: context.len() })
     }
 
-    /// The name of the sample with the additional labels `own`, and the length of its input.
-    pub(crate) fn name(
-        &mut self,
+    /// The part for the labels that a sample has besides the common ones.
+    pub(crate) fn own(
         key: &FingerprintKey,
         own: &[(&str, &str)],
-    ) -> Option<(Fingerprint, usize)> {
-        if self.common < HEAD_BYTES {
-            return None;
-        }
-        self.bytes.truncate(self.common);
-        own.iter().for_each(|(name, value)| write_label(&mut self.bytes, name, value));
-        let len = u16::try_from(self.bytes.len()).ok()?;
-        self.bytes[..2].copy_from_slice(&len.to_le_bytes());
-        Some((key.fingerprint(&self.bytes)?, self.bytes.len()))
+        scratch: &mut Vec<u8>,
+    ) -> Option<Self> {
+        scratch.clear();
+        own.iter().for_each(|(name, value)| write_label(scratch, name, value));
+        Some(Self { fingerprint: key.part::<2>(0, scratch)?, bytes: scratch.len() })
+    }
+
+    /// Both parts together; `None` if that is too long.
+    #[inline]
+    pub(crate) fn and(self, other: Self) -> Option<Self> {
+        let fingerprint = self.fingerprint.and(other.fingerprint);
+        let bytes = self.bytes + other.bytes;
+        (bytes <= fingerprint::BYTES_MAX).then_some(Self { fingerprint, bytes })
     }
 }

@@ -10,12 +10,13 @@
 #![warn(clippy::arithmetic_side_effects)]
 
 use crate::limits::too_many_samples;
-use crate::naming::{NameInput, Naming, Output, Spelling};
+use crate::naming::{NamePart, Naming, Output, Spelling};
 use crate::{DecodeLimits, FormatError};
 use m3_metric::labels::{iter_canonical, varint_len, write_label};
 use m3_metric::limits::{LABEL_BLOCK_BYTES_MAX, LABEL_LITERAL_BYTES_MAX, LABELS_PER_SERIES_MAX};
 use m3_metric::{
-    Details, Exemplar, Histogram, LabelError, Labels, SeriesRef, Timestamp, WriteBatch,
+    Details, Exemplar, FingerprintKey, Histogram, LabelError, Labels, SeriesRef, Timestamp,
+    WriteBatch,
 };
 use std::borrow::Cow;
 use std::ops::Range;
@@ -82,7 +83,10 @@ pub(crate) struct Sink<'a> {
     /// The details of the current samples.
     details: Details,
     naming: Naming<'a>,
-    sent: NameInput,
+    /// The common part of the current samples' names; `None` if it is too long.
+    sent: Option<NamePart>,
+    /// Scratch buffer for the rest of a name.
+    own_labels: Vec<u8>,
     /// Bytes that were hashed into names. They count against the limit on labels.
     named_bytes: usize,
 }
@@ -92,8 +96,8 @@ impl<'a> Sink<'a> {
     pub(crate) fn new(output: impl Into<Output<'a>>, limits: DecodeLimits) -> Self {
         let Output { batch, naming } = output.into();
         batch.clear();
-        let (block, sent, named_bytes) = Default::default();
-        Self { batch, limits, block, details: Details::NONE, naming, sent, named_bytes }
+        let (block, sent, own_labels, named_bytes) = Default::default();
+        Self { batch, limits, block, details: Details::NONE, naming, sent, own_labels, named_bytes }
     }
 
     /// Whether the common labels of a sample are needed.
@@ -104,9 +108,36 @@ impl<'a> Sink<'a> {
     /// Declares that `bytes` in `context` determine the common labels. Call it whenever they
     /// change.
     pub(crate) fn set_sent(&mut self, spelling: Spelling, context: &[u8], bytes: &[u8]) {
-        if !matches!(self.naming, Naming::Labels) {
-            self.sent.set(spelling, context, bytes);
+        if let Naming::Both(key) | Naming::Names(key) = self.naming {
+            self.sent = NamePart::common(key, spelling, context, bytes);
         }
+    }
+
+    /// The key of names, if samples need nothing but those.
+    pub(crate) const fn key_without_labels(&self) -> Option<&'a FingerprintKey> {
+        if let Naming::Names(key) = self.naming { Some(key) } else { None }
+    }
+
+    /// Adds samples without labels: each has the `common` part of its name, its own, and a value.
+    /// Adds none if that would exceed a limit.
+    #[inline]
+    pub(crate) fn add_named(
+        &mut self,
+        common: NamePart,
+        timestamp: Timestamp,
+        all: impl ExactSizeIterator<Item = (NamePart, f64)> + Clone,
+    ) -> Option<()> {
+        let add = |sum: usize, (own, _)| Some(sum.saturating_add(common.and(own)?.bytes));
+        let named_bytes = all.clone().try_fold(self.named_bytes, add)?;
+        let count = self.batch.samples.len().saturating_add(all.len());
+        if named_bytes > self.limits.decoded_bytes || count > self.limits.samples {
+            return None;
+        }
+        self.named_bytes = named_bytes;
+        let names = all.clone().map(|(own, _)| common.fingerprint.and(own.fingerprint));
+        self.batch.fingerprints.extend(names);
+        all.for_each(|(_, value)| self.batch.append(SeriesRef::labels(0, 0), timestamp, value));
+        Some(())
     }
 
     /// Sets the details of the following samples.
@@ -172,21 +203,30 @@ impl<'a> Sink<'a> {
     ) -> Result<SeriesRef, Rejection> {
         if self.needs_labels() {
             common.write(own, &mut self.block)?;
+        } else {
+            self.block.clear();
         }
         match self.naming {
             Naming::Labels => {}
-            Naming::Both(key) => match self.sent.name(key, own) {
-                Some((name, _)) => self.batch.fingerprints.push(name),
+            Naming::Both(key) => match self.name(key, own) {
+                Some(name) => self.batch.fingerprints.push(name.fingerprint),
                 None => (self.naming, self.batch.fingerprints) = (Naming::Labels, Vec::new()),
             },
             Naming::Names(key) => {
-                let (name, bytes) = self.sent.name(key, own).ok_or(FormatError::SeriesTooLong)?;
-                self.batch.fingerprints.push(name);
-                self.named_bytes = self.named_bytes.saturating_add(bytes);
-                self.block.clear();
+                let name = self.name(key, own).ok_or(FormatError::SeriesTooLong)?;
+                self.batch.fingerprints.push(name.fingerprint);
+                self.named_bytes = self.named_bytes.saturating_add(name.bytes);
             }
         }
         Ok(self.push_block()?)
+    }
+
+    /// The name of the sample with the additional labels `own`; `None` if it is too long.
+    fn name(&mut self, key: &FingerprintKey, own: &[(&str, &str)]) -> Option<NamePart> {
+        if own.is_empty() {
+            return self.sent;
+        }
+        self.sent?.and(NamePart::own(key, own, &mut self.own_labels)?)
     }
 
     /// Adds the current labels, if the limits allow one more sample.

@@ -234,3 +234,47 @@ fn names_outside_of_ascii_stay_apart() {
         "{__name__=\"m_v\",\u{6e29}=\"a\",\u{6e7f}=\"b\"}"
     );
 }
+
+/// Lines that differ a little from the one before them, valid or not, give the same names, times
+/// and values without labels as with them.
+#[test]
+fn known_series_are_read_alike_without_their_labels() {
+    use crate::naming::Naming;
+    let mut random = m3_testing::Random::new("known_series_are_read_alike");
+    let key = m3_metric::FingerprintKey::random();
+    let series = ["cpu", "cpu,h=a", "cpu,h=b", "cpv,h=a", "c-u,h=a", "1cpu", "cpu,h=a\\ b", " cpu"];
+    let long = ["usage_guest_nice_of_all_cores", "usage_guest_mice_of_all_cores"];
+    let keys = ["a", "ab", "idle", "idly", "usage_user", "usage_usex", "a-b", "a_b", "", "a\\=b"];
+    let values = "0 7 58i 3u 1.5 1. .5 -0 -0i -2.25 1e3 1.5e-3 007i t FALSE \"x\" 1.5i 1ii 1x i \
+        999999999999999i 9007199254740993i 99999999999999999999i 0.1234567890123456789 1e999";
+    let values: Vec<&str> = values.split(' ').collect();
+    let endings = ["", " ", " 1700", " 17000", " -5", " 1700 ", "  1700", " 1700\r", "\r", " x"];
+    for _ in 0..2_000 {
+        let mut body = String::new();
+        for _ in 0..4 {
+            // Mostly the first few of each, which are plain.
+            let spread = random.of(&[3, 6, 100]);
+            body += random.of(&series[..spread.min(series.len())]);
+            for at in 0..=random.below(3_usize) {
+                let (whole, places) = (random.below(100_000_u64), random.below(14_usize));
+                let fraction = random.next() % 10_u64.pow(places as u32);
+                let decimal = format!("{whole}.{fraction:0places$}");
+                let usual = random.of(&keys[..spread.min(keys.len())]);
+                let key = if random.below(5_u32) == 0 { random.of(&long) } else { usual };
+                let value = if random.below(2_u32) == 0 { random.of(&values) } else { &decimal };
+                body += &format!("{}{key}={value}", if at == 0 { ' ' } else { ',' });
+            }
+            body += random.of(&endings[..spread.min(endings.len())]);
+            body.push('\n');
+        }
+        let [with_labels, without] = [Naming::Both(&key), Naming::Names(&key)].map(|naming| {
+            let (mut batch, limits) = (WriteBatch::default(), DecodeLimits::default());
+            let to = Output { batch: &mut batch, naming };
+            let contents = decode(body.as_bytes(), Precision::default(), NOW, limits, to).unwrap();
+            let samples = batch.samples.as_slice().iter();
+            let samples: Vec<_> = samples.map(|one| (one.timestamp, one.value_bits)).collect();
+            (contents, samples, batch.fingerprints)
+        });
+        assert_eq!(with_labels, without, "{body}");
+    }
+}
