@@ -81,16 +81,26 @@ pub(super) struct Unresolved {
 impl Share {
     /// Whether two samples have the same ordinal and time, and may differ.
     pub(super) fn has_conflicts(&self) -> bool {
+        let (samples, has_histograms) =
+            (self.samples.as_slice(), self.samples.histogram_count() > 0);
         let key = |sample: &Sample| (sample.series.to_ordinal(), sample.timestamp);
-        // Ordinals were assigned in the order in which the series are sent.
-        if self.samples.as_slice().is_sorted_by(|a, b| key(a) < key(b)) {
-            return false;
+        let has_conflicts = |samples: &[Sample]| {
+            // Ordinals were assigned in the order in which the series are sent.
+            if samples.is_sorted_by(|a, b| key(a) < key(b)) {
+                return false;
+            }
+            let mut sorted = samples.to_vec();
+            sorted.sort_by_key(key);
+            let mut pairs = sorted.array_windows();
+            pairs.any(|[a, b]| key(a) == key(b) && (has_histograms || a.value_bits != b.value_bits))
+        };
+        // A load often has all series at one time, then all at the next.
+        if samples.first().map(|one| one.timestamp) < samples.last().map(|one| one.timestamp)
+            && samples.is_sorted_by_key(|sample| sample.timestamp)
+        {
+            return samples.chunk_by(|a, b| a.timestamp == b.timestamp).any(has_conflicts);
         }
-        let mut sorted = self.samples.as_slice().to_vec();
-        sorted.sort_by_key(key);
-        let has_histograms = self.samples.histogram_count() > 0;
-        let mut pairs = sorted.array_windows();
-        pairs.any(|[a, b]| key(a) == key(b) && (has_histograms || a.value_bits != b.value_bits))
+        has_conflicts(samples)
     }
 
     /// Whether the share points to labels or native histograms in the batch's buffer.
