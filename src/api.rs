@@ -16,6 +16,7 @@ mod graphite;
 pub mod handler;
 mod queries;
 mod read;
+mod replay;
 mod rules;
 mod snapshot;
 mod status;
@@ -39,7 +40,7 @@ use m3_http::api::{ApiError, Call, Readiness, ReadyNamespace, Reply};
 use m3_http::ingest::BodyReader;
 use m3_io::mesh::Port;
 use m3_io::panics::Panicked;
-use m3_io::{CoreId, ReplyTo, time};
+use m3_io::{CoreId, Notify, ReplyTo, time};
 use m3_metric::{Caller, Timestamp};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -65,6 +66,10 @@ pub struct CallHandler {
     forwarded: ForwardedMetadata,
     rejections: Rejections,
     stopping: Cell<bool>,
+    /// Whether all cores have replayed their commit logs.
+    is_replayed: Cell<bool>,
+    /// Notified when they have, and when the node stops.
+    replayed: Notify,
     accepts_writes: bool,
     /// The panic of the last call, if it left a write partly stored. The node must then exit.
     half_stored: Cell<Option<HalfStored>>,
@@ -104,6 +109,8 @@ impl CallHandler {
         });
         Self {
             is_joining,
+            is_replayed: Cell::new(false),
+            replayed: Notify::new(),
             accepts_writes: shared.settings.config.sites.accepts_writes(),
             waits_for: RefCell::new(waits_for),
             others: RefCell::default(),
@@ -129,6 +136,11 @@ impl CallHandler {
         if !self.shared.settings.config.role.coordinates() && is_on_data(&call) {
             // With this status a sender keeps its samples until its URL is corrected.
             return Err(not_ready(NO_COORDINATOR));
+        }
+        if !self.is_replayed.get()
+            && let Some(wait_max) = self.replay_wait_max(&call)
+        {
+            Box::pin(self.wait_for_replay(wait_max)).await?;
         }
         match call {
             Call::Write(call) => self.write(&call, body).await,
@@ -211,6 +223,7 @@ impl CallHandler {
     /// Makes readiness probes fail from now on.
     pub fn set_stopping(&self) {
         self.stopping.set(true);
+        self.replayed.notify_waiters();
     }
 
     /// Records that the node has joined its cluster. It is a full member unless it `waits_for`

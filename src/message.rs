@@ -83,8 +83,10 @@ pub enum NodeMessage {
     Heartbeat(Arc<str>, Heartbeat),
     /// Take over a connection of another node, which the sender has accepted.
     Adopt(HandedConnection),
-    /// All cores have replayed: start to listen, with this cluster view. From core 0 to the others.
+    /// Start to listen, with this cluster view. From core 0 to the others.
     Serve(Option<Arc<ClusterView>>),
+    /// Respond when all cores have sent this. To core 0.
+    Barrier(ReplyTo<()>),
     /// The node is about to stop: respond when the commit log is short enough. From core 0 to all.
     ShortenLog(ReplyTo<()>),
     /// Accept no more requests, and respond when those in progress are done. From core 0 to all.
@@ -153,6 +155,7 @@ impl NodeMessage {
             Self::Heartbeat(..) => "heartbeat",
             Self::Adopt(_) => "adopt",
             Self::Serve(_) => "serve",
+            Self::Barrier(_) => "barrier",
             Self::ShortenLog(_) => "shorten log",
             Self::Drain(_) => "drain",
             Self::Close => "close",

@@ -1,10 +1,11 @@
 //! The lifecycle of a node: lock the data directory, choose the I/O driver, start the cores,
 //! replay, serve, stop.
 //!
-//! Core 0 keeps the KV. It loads the namespaces and sends them to every core. Each core replays its
-//! logs and reports that; when all have, core 0 tells all cores to listen. To stop, all cores first
-//! finish the requests in progress and then close their logs, because a write may involve two
-//! cores.
+//! Core 0 keeps the KV. It loads the namespaces and sends them to every core. Each core opens its
+//! storage and reports that; when all have, core 0 tells all cores to listen. A replica has
+//! replayed its logs by then, and a standalone node does so while it accepts writes. To stop, all
+//! cores first finish the requests in progress and then close their logs, because a write may
+//! involve two cores.
 
 mod address;
 mod backups;
@@ -24,6 +25,7 @@ mod heartbeats;
 mod member;
 mod moves;
 mod recompute;
+mod replay;
 mod signals;
 mod snapshot;
 mod start;

@@ -34,6 +34,7 @@ mod peer_series;
 mod read;
 mod reader;
 mod release;
+mod replay;
 mod retention;
 mod scrub;
 mod snapshot;
@@ -110,7 +111,7 @@ pub struct DbNode {
 }
 
 impl DbNode {
-    /// Assembles the storage of a core from its replayed `store` and its commit log.
+    /// Assembles the storage of a core from its `store` and its commit log.
     #[must_use]
     pub fn new(
         store: CoreStore,
@@ -119,17 +120,10 @@ impl DbNode {
         shared: Arc<Shared>,
         flushing: FlushSetup,
     ) -> Self {
-        let FlushSetup { flusher, helper, options, epoch, replayed_bytes, register } = flushing;
+        let FlushSetup { flusher, helper, options, epoch, register } = flushing;
         let state = Rc::new(CoreState::new(store, log, catalog, shared));
         let files = Rc::new(BlockFiles::new(state.clone(), register));
-        let flusher = FlushManager::new(
-            state.clone(),
-            files.clone(),
-            flusher,
-            options,
-            epoch,
-            replayed_bytes,
-        );
+        let flusher = FlushManager::new(state.clone(), files.clone(), flusher, options, epoch);
         let flusher = Rc::new(flusher);
         let compactor =
             Rc::new(Compactor::new(state.clone(), files.clone(), flusher.clone(), helper));
@@ -248,6 +242,9 @@ impl DbNode {
     pub async fn write(&self, to: Destination, samples: &Samples, buffer: &[u8]) -> WriteResponse {
         if samples.is_empty() {
             return WriteResponse::default();
+        }
+        if self.state.replaying.get() {
+            Box::pin(self.wait_unless_deferred(to.namespace, samples.len())).await;
         }
         let until = time::now().plus(WAIT_MAX);
         self.flusher.wait_for_memory(until).await;

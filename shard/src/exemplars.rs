@@ -293,8 +293,12 @@ impl Exemplars {
         self.collected.drain(..surplus);
     }
 
-    /// Inserts the exemplars that replay collected.
+    /// Inserts the exemplars that replay collected, in order with those written meanwhile.
     pub fn settle(&mut self) {
+        self.first += self.ring.len() as u64;
+        self.collected.extend(self.ring.drain(..));
+        self.by_series.clear();
+        self.bytes = 0;
         self.sort_collected();
         for held in std::mem::take(&mut self.collected) {
             self.insert(LateExemplarPolicy::Accept, held);

@@ -20,6 +20,7 @@ use crate::series::{AggregateMode, Appended, Search, SeriesMap, SeriesSample, St
 use crate::stamps::Stamps;
 use crate::table::{FindStats, SeriesTable};
 use crate::volumes::Volumes;
+use deferred::DeferredWrites;
 use duplicates::LookupBudget;
 use evict::Eviction;
 use m3_index::{Index, Matchers, Postings, TABLE_ROWS_MAX};
@@ -32,6 +33,7 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
+mod deferred;
 mod delete;
 mod details;
 mod duplicates;
@@ -102,6 +104,8 @@ pub struct NamespaceStore {
     is_odd: bool,
     /// Series below this ordinal were logged before the commit log's current generation.
     logged_before: u32,
+    /// The writes that wait for the end of a replay.
+    deferred: Option<DeferredWrites>,
     /// The series that a replay expects next.
     replayed_next: u32,
     /// Label bytes of those series that the current generation has logged again.
@@ -169,6 +173,7 @@ impl NamespaceStore {
             scratch: Vec::new(),
             is_odd: false,
             logged_before: 0,
+            deferred: None,
             replayed_next: 0,
             repeated_label_bytes: 0,
             index: Index::default(),

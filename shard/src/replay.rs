@@ -10,6 +10,9 @@
 //!   are released.
 //! - Anything else is corruption: reported with file and offset, skipped, never served. A log with
 //!   corruption is left as it is, every file of it.
+//!
+//! The replay yields often, and the store may accept writes meanwhile
+//! ([`crate::NamespaceStore::defer_writes`]).
 
 mod ordinals;
 mod segments;
@@ -28,12 +31,17 @@ use m3_metric::labels::QUOTED_ID_VERSION;
 use m3_metric::{NamespaceId, SeriesExemplar, ShardId};
 use ordinals::Ordinals;
 use segments::Segments;
+use std::cell::RefCell;
 use std::fmt;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// Log files larger than this are not read. Segments are far smaller.
 pub const SEGMENT_BYTES_READ_MAX: u64 = 1 << 30;
+/// Samples that are replayed between two yields: about a millisecond.
+const SAMPLES_AT_ONCE: u32 = 1 << 15;
+/// Any other entry counts as this many samples.
+const SAMPLES_PER_ENTRY: u32 = 16;
 
 /// A part of the commit log that should be readable but is not.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -108,14 +116,14 @@ pub struct ReplayOptions {
 pub async fn replay(
     options: &ReplayOptions,
     listing: &Listing,
-    store: &mut CoreStore,
+    store: &RefCell<CoreStore>,
 ) -> io::Result<ReplayStats> {
     let mut stats = ReplayStats::default();
     let logs = listing.segments.chunk_by(|a, b| (a.epoch, a.core) == (b.epoch, b.core));
     for log in logs {
         let mut reader = LogReader {
             options,
-            store: &mut *store,
+            store,
             stats: &mut stats,
             ordinals: HashMap::new(),
             next_frame: 0,
@@ -125,11 +133,43 @@ pub async fn replay(
             live: false,
             has_unknown_namespace: false,
             corrupt: false,
+            work: 0,
         };
         reader.read(log).await?;
     }
-    store.exemplars_mut().settle();
+    store.borrow_mut().exemplars_mut().settle();
     Ok(stats)
+}
+
+/// Checks that this program can read the logs in `listing`, before it adds one of its own.
+///
+/// # Errors
+/// If a log has another format version, or cannot be read.
+pub async fn check_versions(dir: &Path, listing: &Listing) -> io::Result<()> {
+    for log in listing.segments.chunk_by(|a, b| (a.epoch, a.core) == (b.epoch, b.core)) {
+        if let Err(BadHeader::Version(found)) = read_header(dir, log[0]).await? {
+            return Err(unknown_version(&segment::path(dir, log[0]), found));
+        }
+    }
+    Ok(())
+}
+
+async fn read_header(dir: &Path, id: SegmentId) -> io::Result<Result<SegmentHeader, BadHeader>> {
+    let file = File::open_read(segment::path(dir, id)).await?;
+    match file.read_exact_at(Vec::new(), frame::SEGMENT_HEADER_BYTES, 0).await {
+        (Err(error), _) if error.kind() != io::ErrorKind::UnexpectedEof => Err(error),
+        (_, bytes) => Ok(SegmentHeader::decode(&bytes)),
+    }
+}
+
+fn unknown_version(path: &Path, found: u32) -> io::Error {
+    let what = format!(
+        "{}: the commit log has format version {found}, this program reads version {}; start the \
+         program that wrote it",
+        path.display(),
+        frame::VERSION
+    );
+    io::Error::new(io::ErrorKind::InvalidData, what)
 }
 
 /// A series in the log that belongs to another core or to a deleted namespace.
@@ -139,7 +179,7 @@ const UNKNOWN: u32 = u32::MAX - 1;
 
 struct LogReader<'a> {
     options: &'a ReplayOptions,
-    store: &'a mut CoreStore,
+    store: &'a RefCell<CoreStore>,
     stats: &'a mut ReplayStats,
     /// For each namespace, the ordinals of this run by those in the log.
     ordinals: HashMap<NamespaceId, Ordinals>,
@@ -156,6 +196,8 @@ struct LogReader<'a> {
     /// Whether the log has samples of a namespace that was never created.
     has_unknown_namespace: bool,
     corrupt: bool,
+    /// What was replayed since the last yield, in samples.
+    work: u32,
 }
 
 enum SegmentEnd {
@@ -173,7 +215,7 @@ struct LastFrame(u64, Vec<u8>);
 
 impl LogReader<'_> {
     async fn read(&mut self, log: &[SegmentId]) -> io::Result<()> {
-        let header = self.read_header(log[0]).await?;
+        let header = read_header(&self.options.dir, log[0]).await?.ok();
         if !self.is_ours(log[0], header.as_ref()) {
             return Ok(());
         }
@@ -188,7 +230,7 @@ impl LogReader<'_> {
                 self.corruption(*id, 0, 0, "the segment before this one is missing");
             }
             seq = id.seq.wrapping_add(1);
-            match self.read_segment(*id, segments.read(at).await?)? {
+            match self.read_segment(*id, segments.read(at).await?).await? {
                 SegmentEnd::Sealed => {}
                 SegmentEnd::Uncut(end) => self.cut(*id, end).await?,
                 SegmentEnd::Open { last, offset, rest, torn } => {
@@ -248,15 +290,6 @@ impl LogReader<'_> {
         }
     }
 
-    /// The header of a segment, if it can be read.
-    async fn read_header(&self, id: SegmentId) -> io::Result<Option<SegmentHeader>> {
-        let file = File::open_read(segment::path(&self.options.dir, id)).await?;
-        let buf = Vec::with_capacity(frame::SEGMENT_HEADER_BYTES);
-        let (read, bytes) = file.read_at(buf, 0).await;
-        read?;
-        Ok(SegmentHeader::decode(&bytes).ok())
-    }
-
     /// Whether this core reads the log that begins with the segment `first` and its `header`.
     fn is_ours(&self, first: SegmentId, header: Option<&SegmentHeader>) -> bool {
         !header.is_some_and(|header| self.is_one_cores(header)) || first.core == self.options.core
@@ -280,7 +313,7 @@ impl LogReader<'_> {
         id.core % self.options.shards.core_count == self.options.core
     }
 
-    fn read_segment(&mut self, id: SegmentId, bytes: &[u8]) -> io::Result<SegmentEnd> {
+    async fn read_segment(&mut self, id: SegmentId, bytes: &[u8]) -> io::Result<SegmentEnd> {
         let path = segment::path(&self.options.dir, id);
         self.stats.segments += 1;
         self.stats.bytes += bytes.len() as u64;
@@ -303,26 +336,16 @@ impl LogReader<'_> {
                 self.corruption(id, 0, bytes.len() as u64, &what);
                 return Ok(SegmentEnd::Sealed);
             }
-            Err(BadHeader::Version(found)) => {
-                let what = format!(
-                    "the commit log has format version {found}, this program reads version {}; \
-                     start the program that wrote it",
-                    frame::VERSION
-                );
-                return Err(io::Error::new(
-                    io::ErrorKind::InvalidData,
-                    format!("{}: {what}", path.display()),
-                ));
-            }
+            Err(BadHeader::Version(found)) => return Err(unknown_version(&path, found)),
             // Each frame carries its own position, so reading continues.
             Err(error) => {
                 self.corruption(id, 0, frame::SEGMENT_HEADER_BYTES as u64, &error.to_string());
             }
         }
-        Ok(self.read_frames(id, bytes))
+        Ok(self.read_frames(id, bytes).await)
     }
 
-    fn read_frames(&mut self, id: SegmentId, bytes: &[u8]) -> SegmentEnd {
+    async fn read_frames(&mut self, id: SegmentId, bytes: &[u8]) -> SegmentEnd {
         let mut at = frame::SEGMENT_HEADER_BYTES;
         let mut first_unknown = None;
         let mut last = 0..0;
@@ -368,7 +391,7 @@ impl LogReader<'_> {
             }
             self.stats.frames += 1;
             let unknown = self.unknown;
-            if let Err(BadEntry(what)) = self.apply(found.payload) {
+            if let Err(BadEntry(what)) = self.apply(found.payload).await {
                 self.corruption(id, offset, found.bytes as u64, what);
             }
             if self.unknown > unknown {
@@ -386,15 +409,20 @@ impl LogReader<'_> {
         end
     }
 
-    fn apply(&mut self, payload: &[u8]) -> Result<(), BadEntry> {
+    async fn apply(&mut self, payload: &[u8]) -> Result<(), BadEntry> {
         let mut next_stamp_ms = 0;
         for entry in Entries(payload) {
+            self.work = self.work.saturating_add(SAMPLES_PER_ENTRY);
+            if self.work >= SAMPLES_AT_ONCE {
+                self.work = 0;
+                m3_io::yield_now().await;
+            }
             let stamp_ms = std::mem::take(&mut next_stamp_ms);
             match entry? {
                 Entry::Stamp { stamp_ms, .. } => next_stamp_ms = stamp_ms,
                 Entry::Series { namespace, series, shard, kind, labels } => {
                     let shard = self.shard_of(shard, labels)?;
-                    let ours = match self.store.namespace_mut(namespace) {
+                    let ours = match self.store.borrow_mut().namespace_mut(namespace) {
                         Some(store) => store.replay_series(shard, kind, labels)?,
                         None => None,
                     };
@@ -403,6 +431,7 @@ impl LogReader<'_> {
                     ordinals.insert(series, ours.unwrap_or(NOT_OURS));
                 }
                 Entry::Samples { namespace, samples } => {
+                    self.work = self.work.saturating_add(samples.remaining());
                     self.apply_samples(namespace, samples, stamp_ms)?;
                 }
                 Entry::Histogram { namespace, series, ts_ns, content } => {
@@ -439,7 +468,8 @@ impl LogReader<'_> {
         samples: crate::commitlog::entry::Samples<'_>,
         stamp_ms: i64,
     ) -> Result<(), BadEntry> {
-        let Some(store) = self.store.namespace_mut(namespace) else {
+        let mut stores = self.store.borrow_mut();
+        let Some(store) = stores.namespace_mut(namespace) else {
             self.stats.orphans += u64::from(samples.remaining());
             self.has_unknown_namespace |= namespace.0 >= self.options.namespaces_below;
             return Ok(());
@@ -469,7 +499,8 @@ impl LogReader<'_> {
         content: &[u8],
         stamp_ms: i64,
     ) -> Result<(), BadEntry> {
-        let Some(store) = self.store.namespace_mut(namespace) else {
+        let mut stores = self.store.borrow_mut();
+        let Some(store) = stores.namespace_mut(namespace) else {
             self.stats.orphans += 1;
             self.has_unknown_namespace |= namespace.0 >= self.options.namespaces_below;
             return Ok(());
@@ -489,7 +520,8 @@ impl LogReader<'_> {
 
     /// Notes details of samples. Where a sample is missing, that was found with the sample.
     fn apply_details(&mut self, namespace: NamespaceId, all: &[SeriesDetails]) {
-        let Some(store) = self.store.namespace_mut(namespace) else { return };
+        let mut stores = self.store.borrow_mut();
+        let Some(store) = stores.namespace_mut(namespace) else { return };
         let ordinals = self.ordinals.entry(namespace).or_default();
         for one in all {
             let series = ordinals.find(one.series);
@@ -501,7 +533,8 @@ impl LogReader<'_> {
 
     fn apply_exemplar(&mut self, namespace: NamespaceId, exemplar: SeriesExemplar) {
         // The exemplars of a deleted namespace are useless, whatever became of its samples.
-        let Some(options) = self.store.namespace(namespace).map(|store| *store.options()) else {
+        let mut stores = self.store.borrow_mut();
+        let Some(options) = stores.namespace(namespace).map(|store| *store.options()) else {
             return;
         };
         let kept_from = self.options.now_ns.saturating_sub(options.retention.0);
@@ -509,9 +542,9 @@ impl LogReader<'_> {
             return;
         }
         self.live = true;
-        if self.store.owns(exemplar.series.as_bytes()) {
+        if stores.owns(exemplar.series.as_bytes()) {
             self.stats.exemplars += 1;
-            self.store.exemplars_mut().collect(namespace, exemplar);
+            stores.exemplars_mut().collect(namespace, exemplar);
         }
     }
 
@@ -521,7 +554,8 @@ impl LogReader<'_> {
         range_ns: (i64, i64),
         series: &[u32],
     ) -> Result<(), BadEntry> {
-        let Some(store) = self.store.namespace_mut(namespace) else { return Ok(()) };
+        let mut stores = self.store.borrow_mut();
+        let Some(store) = stores.namespace_mut(namespace) else { return Ok(()) };
         // The deleted samples may be in an earlier log, so this log must be kept as long as that
         // one.
         let kept_from = self.options.now_ns.saturating_sub(store.options().retention.0);

@@ -140,7 +140,7 @@ impl CoreStore {
     }
 
     /// Finds the block files and tombstones that were written before this start, and removes what
-    /// was not finished. Returns the highest epoch in them. Call this after the replay.
+    /// was not finished. Returns the highest epoch in them.
     ///
     /// # Errors
     /// If a directory or the tombstones cannot be read, or a file cannot be removed.
@@ -171,13 +171,22 @@ impl CoreStore {
             last_epoch = files.map(|file| file.epoch).fold(last_epoch, u32::max);
             let tombstones = Tombstones::new(Arc::new(each)).map_err(io::Error::other)?;
             store.volumes_mut().set_tombstones(Rc::new(tombstones));
-            let applied = store.apply_tombstones();
-            applied.map_err(|_| io::Error::other("a stream in memory cannot be decoded"))?;
             found.iter().for_each(|file| store.extent().add(file.name.start_ns, file.name.last_ns));
             store.volumes_mut().found(found);
             store.volumes_mut().found_corrupt(corrupt);
         }
+        self.apply_tombstones()?;
         Ok(last_epoch)
+    }
+
+    /// Removes the replayed samples that a replica's tombstones cover. [`Self::find_volumes`] does
+    /// so for what was replayed before it.
+    ///
+    /// # Errors
+    /// If memory is corrupt.
+    pub fn apply_tombstones(&mut self) -> io::Result<()> {
+        let applied = self.namespaces.values_mut().try_for_each(NamespaceStore::apply_tombstones);
+        applied.map_err(|_| io::Error::other("a stream in memory cannot be decoded"))
     }
 
     /// The block files that this core keeps, of all namespaces.

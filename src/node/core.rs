@@ -7,7 +7,7 @@ use super::error::StartError;
 use super::freeing::Freeing;
 use super::member::Member;
 use super::signals;
-use super::start;
+use super::start::{self, Replay};
 use crate::access::{Access, Rules};
 use crate::api::CallHandler;
 use crate::api::handler::HttpHandler;
@@ -33,8 +33,9 @@ use m3_io::budget::Budget;
 use m3_io::mesh::Port;
 use m3_io::net::tls::CurrentTls;
 use m3_io::net::{Options, TcpListener, UdpReservation};
-use m3_io::{CoreId, Gate, ReplyTo, Semaphore, race, spawn, time};
+use m3_io::{CoreId, Either, Gate, ReplyTo, Semaphore, race, spawn, time};
 use m3_metric::{Caller, FingerprintKey};
+use m3_shard::commitlog::segment::Listing;
 use m3_shard::commitlog::{LogFailed, SegmentId, release};
 use m3_shard::replay::ReplayStats;
 use std::cell::{Cell, OnceCell, RefCell};
@@ -53,16 +54,10 @@ pub(super) const DRAIN: Duration = Duration::from_millis(1200);
 /// Runs core `id` until the node stops.
 pub(super) async fn run(id: CoreId, plan: CorePlan) -> Result<(), StartError> {
     plan.shared.settings.shares.apply();
-    let begun = match start::begin(id, &plan).await {
+    let is_standalone = !plan.shared.settings.config.discovery.is_cluster();
+    let begun = match start::begin(id, &plan, is_standalone).await {
         Ok(begun) => begun,
-        Err(StartError::Closed) => return Ok(()),
-        Err(error) => {
-            // The others wait for this core: tell them that it will not start.
-            for core in plan.port.peers().filter(|core| *core != id) {
-                let _ = plan.port.send(core, NodeMessage::Close).await;
-            }
-            return Err(error);
-        }
+        Err(error) => return give_up(&plan.port, error).await,
     };
     let port = Rc::new(plan.port);
     let fingerprints = Arc::new(FingerprintKey::random());
@@ -94,7 +89,8 @@ pub(super) async fn run(id: CoreId, plan: CorePlan) -> Result<(), StartError> {
         node_addr: plan.node_addr,
         member: OnceCell::new(),
         control_plane: begun.control_plane.map(Rc::new),
-        replay: begun.replay,
+        replay: RefCell::default(),
+        at_barrier: RefCell::default(),
         missing: begun.missing,
         scrub_every: plan.shared.settings.config.scrub_every,
         tick_every: plan.shared.settings.tick_every,
@@ -132,11 +128,19 @@ pub(super) async fn run(id: CoreId, plan: CorePlan) -> Result<(), StartError> {
         core.watch_access(&plan.shared.settings);
         signals::stop_all(Rc::clone(&core.port));
         signals::ignore_hangups();
-        spawn(Rc::clone(&core).run_backups(Arc::clone(&plan.shared)));
-        tracing::info!("serving");
     }
-    core.serve(begun.early).await;
-    Ok(())
+    core.serve(begun.early, begun.replay, &plan.listing).await
+}
+
+/// Tells the other cores, which wait for this one, that it will not start.
+async fn give_up(port: &Port<NodeMessage>, error: StartError) -> Result<(), StartError> {
+    if matches!(error, StartError::Closed) {
+        return Ok(());
+    }
+    for core in port.peers().filter(|core| *core != port.core()) {
+        let _ = port.send(core, NodeMessage::Close).await;
+    }
+    Err(error)
 }
 
 /// Gives a core's coordinator its clients of other sites.
@@ -195,7 +199,9 @@ pub(super) struct Core {
     pub(super) freeing: Freeing,
     /// On core 0: the node's state in its leader election.
     pub(super) election: Election,
-    replay: ReplayStats,
+    pub(super) replay: RefCell<ReplayStats>,
+    /// On core 0: the cores that wait for the others during the replay.
+    pub(super) at_barrier: RefCell<Vec<ReplyTo<()>>>,
     /// Files that were missing at the start, on core 0.
     missing: u64,
     scrub_every: Duration,
@@ -246,8 +252,14 @@ impl Core {
         Ok(())
     }
 
-    /// Handles messages, the `early` ones first, until the node closes; then closes the log.
-    async fn serve(self: &Rc<Self>, early: Vec<NodeMessage>) {
+    /// Finishes the replay of `listing` and handles messages, the `early` ones first, until the
+    /// node closes; then closes the log.
+    async fn serve(
+        self: &Rc<Self>,
+        early: Vec<NodeMessage>,
+        replay: Replay,
+        listing: &Listing,
+    ) -> Result<(), StartError> {
         let log = self.node.log().clone();
         let writing = log.clone();
         spawn(async move {
@@ -258,6 +270,39 @@ impl Core {
             }
         });
         spawn(Rc::clone(&self.coordinator).serve());
+        let start = async {
+            match replay {
+                Replay::Done(stats) => drop(self.replay.replace(stats)),
+                Replay::Pending(options) => {
+                    if self.port.core() == CoreId::FIRST {
+                        tracing::info!("accepting writes while the commit log is replayed");
+                    }
+                    if let Err(error) = Box::pin(self.replay_logs(&options, listing)).await {
+                        return give_up(&self.port, error).await;
+                    }
+                    if self.stop.is_closed() {
+                        return std::future::pending().await;
+                    }
+                }
+            }
+            self.spawn_tasks();
+            std::future::pending().await
+        };
+        // A replay that is abandoned leaves the old logs as a crash would.
+        let ended = match race(start, self.handle_messages(early)).await {
+            Either::Left(failed) => failed,
+            Either::Right(()) => Ok(()),
+        };
+        match log.close().await {
+            Ok(()) => tracing::info!(core = self.port.core().0, "closed"),
+            Err(failed) => tracing::error!(core = self.port.core().0, %failed, "not closed"),
+        }
+        ended
+    }
+
+    /// Starts everything that needs all samples in memory.
+    fn spawn_tasks(self: &Rc<Self>) {
+        self.calls.set_replayed();
         let (node, every) = (Rc::clone(&self.node), self.tick_every);
         spawn(async move { node.retention.run(every).await });
         let node = Rc::clone(&self.node);
@@ -275,22 +320,23 @@ impl Core {
             spawn(async move { following.follow_cluster(&port).await });
             self.spawn_node_tasks(control_plane);
             self.lead(control_plane);
+            spawn(Rc::clone(self).run_backups(Arc::clone(&self.shared)));
+            tracing::info!("serving");
         }
-        let mut inbox = early;
-        'serve: loop {
+    }
+
+    /// Handles messages, those in `inbox` first, until the node closes.
+    async fn handle_messages(self: &Rc<Self>, mut inbox: Vec<NodeMessage>) {
+        loop {
             for message in inbox.drain(..) {
                 if matches!(message, NodeMessage::Close) {
-                    break 'serve;
+                    return;
                 }
                 self.handle(message);
             }
             if self.port.recv_batch(&mut inbox, BATCH).await == 0 {
-                break;
+                return;
             }
-        }
-        match log.close().await {
-            Ok(()) => tracing::info!(core = self.port.core().0, "closed"),
-            Err(failed) => tracing::error!(core = self.port.core().0, %failed, "not closed"),
         }
     }
 
@@ -348,7 +394,8 @@ impl Core {
     /// Writes samples to block files as long as the node runs.
     async fn flush(&self) {
         // Without a sample from the old logs there is nothing to write, perhaps never.
-        let mut is_reported = self.replay.samples == 0 && self.replay.exemplars == 0;
+        let ReplayStats { samples, exemplars, .. } = *self.replay.borrow();
+        let mut is_reported = samples == 0 && exemplars == 0;
         if is_reported {
             self.report_flushed().await;
         }
@@ -370,7 +417,7 @@ impl Core {
     /// Reports to core 0 that everything this core replayed is in block files.
     async fn report_flushed(&self) {
         self.node.flusher.forget_old_logs().await;
-        let message = NodeMessage::Flushed(self.replay.corrupt.clone());
+        let message = NodeMessage::Flushed(self.replay.borrow().corrupt.clone());
         let _ = self.port.send(CoreId::FIRST, message).await;
     }
 
@@ -483,6 +530,7 @@ impl Core {
             NodeMessage::Heartbeat(node, heartbeat) => {
                 self.coordinator.cluster().inspect(|all| all.set_heartbeat(&node, heartbeat));
             }
+            NodeMessage::Barrier(back) => self.reach_barrier(back),
             NodeMessage::Adopt(handed) => self.adopt_connection(handed),
             NodeMessage::Serve(_) | NodeMessage::Close => {
                 tracing::error!(
@@ -507,6 +555,9 @@ impl Core {
     }
 
     fn shorten_log(&self, back: ReplyTo<()>) {
+        if !self.calls.is_replayed() {
+            return back.send(());
+        }
         let node = Rc::clone(&self.node);
         spawn(async move {
             node.flusher.shorten_log().await;
@@ -530,7 +581,7 @@ impl Core {
 
     fn stats(&self) -> CoreStats {
         let mut stats = CoreStats::gather(&self.node, self.coordinator.stats());
-        stats.replay = self.replay.clone();
+        stats.replay = self.replay.borrow().clone();
         stats.missing = self.missing;
         stats.to_free = (self.freeing.waiting().into(), self.node.deleter.bytes_to_rewrite());
         (stats.windows, stats.election) =

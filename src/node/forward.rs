@@ -69,6 +69,9 @@ impl Core {
         let (forwarder, mut failures) = (&self.coordinator.forwarder, FailureLog::default());
         let failed = format!("forwarding to {} failed and will be retried", target.name());
         let mut recorded = None;
+        if !self.calls.replayed().await {
+            return;
+        }
         while let Some(pass) = self.served.enter() {
             let stopped = async {
                 self.stop.closed().await;

@@ -1,10 +1,13 @@
 //! The startup of a core: from its first message until it is ready to serve.
 //!
-//! Core 0 leads. It opens the KV, sends every core the catalog, replays its own log, waits until
-//! all have replayed, and sends `Serve`. The others wait for the catalog, replay, report that, and
-//! wait for `Serve`. A core that serves already may send a request to one that has not received
-//! `Serve` yet; such messages are kept and handled once it serves. `Close` at any time means that
-//! some core could not start, and that core reports why.
+//! Core 0 leads. It opens the KV, sends every core the catalog, prepares its own store, waits until
+//! all have, and sends `Serve`. The others wait for the catalog, prepare, report that, and wait for
+//! `Serve`. A core that serves already may send a request to one that has not received `Serve` yet;
+//! such messages are kept and handled once it serves. `Close` at any time means that some core
+//! could not start, and that core reports why.
+//!
+//! A replica replays its logs while it prepares, since its peers take the writes. A standalone node
+//! leaves that for later (`replay.rs`).
 
 use super::CorePlan;
 use super::complete_marker::CompleteMarker;
@@ -20,10 +23,12 @@ use m3_dbnode::storage::{DbNode, FlushSetup};
 use m3_io::idle::{Helper, Priority};
 use m3_io::{CoreId, PendingReply, ReplyTo, file, oneshot, time};
 use m3_shard::CoreStore;
-use m3_shard::commitlog::{self, Ack, CommitLog, SegmentId, release, writer};
+use m3_shard::commitlog::segment::Listing;
+use m3_shard::commitlog::{self, Ack, CommitLog, SegmentId, writer};
 use m3_shard::flush::Flusher;
 use m3_shard::register::{self, NeededSegments, Register, RegisterFile, RegisterOwner};
 use m3_shard::replay::{self, ReplayOptions, ReplayStats};
+use std::cell::RefCell;
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -34,7 +39,7 @@ pub(super) struct StartedCore {
     pub(super) node: DbNode,
     /// The KV; only on core 0.
     pub(super) control_plane: Option<ControlPlane>,
-    pub(super) replay: ReplayStats,
+    pub(super) replay: Replay,
     /// The number of missing files; core 0 checks for the whole node.
     pub(super) missing: u64,
     pub(super) view: Option<Arc<ClusterView>>,
@@ -42,12 +47,23 @@ pub(super) struct StartedCore {
     pub(super) early: Vec<NodeMessage>,
 }
 
-/// Starts core `id` up to the point where it is ready to serve.
-pub(super) async fn begin(id: CoreId, plan: &CorePlan) -> Result<StartedCore, StartError> {
-    if id == CoreId::FIRST { lead(plan).await } else { follow(id, plan).await }
+/// How far a core is with the logs of earlier runs.
+pub(super) enum Replay {
+    Done(ReplayStats),
+    Pending(ReplayOptions),
 }
 
-async fn lead(plan: &CorePlan) -> Result<StartedCore, StartError> {
+/// Starts core `id` up to the point where it is ready to serve. If it `defers` the replay, it is
+/// only ready for writes.
+pub(super) async fn begin(
+    id: CoreId,
+    plan: &CorePlan,
+    defers: bool,
+) -> Result<StartedCore, StartError> {
+    if id == CoreId::FIRST { lead(plan, defers).await } else { follow(id, plan, defers).await }
+}
+
+async fn lead(plan: &CorePlan, defers: bool) -> Result<StartedCore, StartError> {
     let settings = &plan.shared.settings;
     let is_new = plan.listing.segments.is_empty();
     let marker = CompleteMarker::of(&settings.config);
@@ -66,7 +82,7 @@ async fn lead(plan: &CorePlan) -> Result<StartedCore, StartError> {
         marker.remove().await?;
     }
     let replies = send_catalog(plan, &catalog).await?;
-    let replayed = replay(plan, &catalog).await?;
+    let prepared = prepare(plan, &catalog, defers).await?;
     for reply in replies {
         // A core that drops its reply has reported the reason itself.
         reply.await.map_err(|_| StartError::Closed)?;
@@ -81,7 +97,7 @@ async fn lead(plan: &CorePlan) -> Result<StartedCore, StartError> {
         let serve = NodeMessage::Serve(control_plane.view());
         plan.port.send(core, serve).await.map_err(|_| StartError::Closed)?;
     }
-    let (node, replay) = open(plan, replayed, catalog).await?;
+    let (node, replay) = open(plan, prepared, catalog).await?;
     let view = control_plane.view();
     Ok(StartedCore {
         node,
@@ -93,12 +109,12 @@ async fn lead(plan: &CorePlan) -> Result<StartedCore, StartError> {
     })
 }
 
-async fn follow(id: CoreId, plan: &CorePlan) -> Result<StartedCore, StartError> {
+async fn follow(id: CoreId, plan: &CorePlan, defers: bool) -> Result<StartedCore, StartError> {
     let (catalog, reply_to) = receive_catalog(id, plan).await?;
-    let replayed = replay(plan, &catalog).await?;
+    let prepared = prepare(plan, &catalog, defers).await?;
     reply_to.send(());
     let (view, early) = wait_for_serve(plan).await?;
-    let (node, replay) = open(plan, replayed, catalog).await?;
+    let (node, replay) = open(plan, prepared, catalog).await?;
     Ok(StartedCore { node, control_plane: None, replay, missing: 0, view, early })
 }
 
@@ -174,10 +190,10 @@ async fn report_missing(dir: &Path, catalog: &Catalog) -> u64 {
     missing.len() as u64
 }
 
-/// The state of a core after the replay.
-struct Replayed {
+/// The state of a core that has found its files.
+struct Prepared {
     store: CoreStore,
-    stats: ReplayStats,
+    replay: Replay,
     /// The number of this run in the names of block files.
     volume_epoch: u32,
     register: RegisterFile,
@@ -187,8 +203,8 @@ struct Replayed {
 async fn find_files(
     plan: &CorePlan,
     mut store: CoreStore,
-    stats: ReplayStats,
-) -> Result<Replayed, StartError> {
+    replay: Replay,
+) -> Result<Prepared, StartError> {
     let id = plan.port.core();
     let epoch = plan.listing.next_epoch();
     let last_epoch =
@@ -197,9 +213,7 @@ async fn find_files(
     let volume_epoch = epoch.max(last_epoch.saturating_add(1));
     let core_count = plan.shared.storage.shards.core_count;
     // One core is responsible for each old log, the same one as when it is released.
-    let is_kept = |segment: &&SegmentId| {
-        segment.core % core_count == id.0 && !stats.recyclable.contains(segment)
-    };
+    let is_kept = |segment: &&SegmentId| segment.core % core_count == id.0;
     let segments: Vec<_> = plan.listing.segments.iter().filter(is_kept).copied().collect();
     let mut logs = register::all_of(&segments);
     logs.insert((epoch, id.0), NeededSegments { from: 0, until: 0, since_ns: time::wall_ns() });
@@ -207,11 +221,11 @@ async fn find_files(
     let register = Register { owner, files: store.own_files(), logs };
     let dirs: Vec<_> = store.namespaces().map(|of| Rc::clone(of.volumes().dir())).collect();
     let register = RegisterFile::begin(&plan.log_dir, register, &dirs).await;
-    Ok(Replayed { store, stats, volume_epoch, register })
+    Ok(Prepared { store, replay, volume_epoch, register })
 }
 
-/// Replays the commit log into memory.
-async fn replay(plan: &CorePlan, catalog: &Catalog) -> Result<Replayed, StartError> {
+/// Creates the core's store, and replays the commit log into it unless it `defers` that.
+async fn prepare(plan: &CorePlan, catalog: &Catalog, defers: bool) -> Result<Prepared, StartError> {
     let id = plan.port.core();
     let core = id;
     let mut store = CoreStore::new(core, plan.shared.storage.shards, plan.blocks_dir.clone());
@@ -231,39 +245,35 @@ async fn replay(plan: &CorePlan, catalog: &Catalog) -> Result<Replayed, StartErr
         namespaces_below: catalog.numbers_below,
         is_direct: config.direct && config.ack == Ack::Durable,
     };
-    let stats = replay::replay(&options, &plan.listing, &mut store)
-        .await
-        .map_err(|error| StartError::Replay(id, error))?;
-    // Set only after the replay: samples that were acknowledged are served, whatever the limit is
-    // today.
+    // The replay ignores limits: samples that were acknowledged are served.
     store.set_series_max(series_per_core(&plan.shared));
     let settings = &plan.shared.settings;
     if plan.shared.storage.shards.core_count == 1 && !settings.config.discovery.is_cluster() {
         // Otherwise the router of the core that has the request validates new series.
         store.set_label_limits(settings.config.labels);
     }
-    if let Some(marker) =
-        CompleteMarker::of(&settings.config).filter(|_| !stats.corruption.is_empty())
-    {
+    let unreadable = |error| StartError::Replay(id, error);
+    if defers && !plan.listing.segments.is_empty() {
+        replay::check_versions(&plan.log_dir, &plan.listing).await.map_err(unreadable)?;
+        return find_files(plan, store, Replay::Pending(options)).await;
+    }
+    let store = RefCell::new(store);
+    let stats = replay::replay(&options, &plan.listing, &store).await.map_err(unreadable)?;
+    if let Some(marker) = CompleteMarker::of(config).filter(|_| !stats.corruption.is_empty()) {
         marker.remove().await?;
     }
     report(id, &stats, time::now().since(begun));
-    find_files(plan, store, stats).await
+    find_files(plan, store.into_inner(), Replay::Done(stats)).await
 }
 
 /// Opens the core's storage, with a log that accepts writes.
 async fn open(
     plan: &CorePlan,
-    replayed: Replayed,
+    prepared: Prepared,
     catalog: Arc<Catalog>,
-) -> Result<(DbNode, ReplayStats), StartError> {
-    let Replayed { store, stats, volume_epoch, register } = replayed;
+) -> Result<(DbNode, Replay), StartError> {
+    let Prepared { store, replay, volume_epoch, register } = prepared;
     let id = plan.port.core();
-    match release::recycle(&plan.log_dir, &stats.recyclable).await {
-        // The next start finds them again.
-        Err(error) if file::is_full(&error) => tracing::warn!(%error, "old segments are kept"),
-        done => done.map_err(|error| StartError::Recycle(id, error))?,
-    }
     let cpu = plan.shared.settings.cpus[id.index()];
     let flusher = Flusher {
         helper: Helper::start(cpu, Priority::Normal)?,
@@ -275,7 +285,6 @@ async fn open(
         (flusher, merger),
         plan.shared.settings.flush_options(),
         volume_epoch,
-        stats.bytes,
         register,
     );
     let log = CommitLog::new(commitlog::Options {
@@ -292,7 +301,29 @@ async fn open(
     if node.catalog().downsampling.is_used() {
         node.windows.restore_late().await;
     }
-    Ok((node, stats))
+    match &replay {
+        Replay::Done(stats) => {
+            node.flusher.set_replayed(stats);
+            recycle(id, &node, &plan.listing, stats).await?;
+        }
+        Replay::Pending(_) => node.defer_writes(),
+    }
+    Ok((node, replay))
+}
+
+/// Releases the old segments that hold nothing. All cores have replayed.
+pub(super) async fn recycle(
+    id: CoreId,
+    node: &DbNode,
+    listing: &Listing,
+    replay: &ReplayStats,
+) -> Result<(), StartError> {
+    match node.recycle(listing, &replay.recyclable).await {
+        // The next start finds them again.
+        Err(error) if file::is_full(&error) => tracing::warn!(%error, "old segments are kept"),
+        done => done.map_err(|error| StartError::Recycle(id, error))?,
+    }
+    Ok(())
 }
 
 /// The series limit of one namespace on one core: its share of the node's limit, because the hash
@@ -316,7 +347,7 @@ fn exemplars_per_core(shared: &Shared) -> usize {
         .div_ceil(usize::from(shared.storage.shards.core_count).max(1))
 }
 
-fn report(id: CoreId, replay: &ReplayStats, took: Duration) {
+pub(super) fn report(id: CoreId, replay: &ReplayStats, took: Duration) {
     if replay.segments == 0 {
         return;
     }

@@ -20,6 +20,7 @@ use m3_shard::block::{self, FinishedFile, Volume};
 use m3_shard::commitlog::{Generation, LogFailed, LogRejection, SegmentId};
 use m3_shard::flush::{FlushError, Flusher};
 use m3_shard::register::{NeededSegments, RegisterChange, RegisterFile};
+use m3_shard::replay::ReplayStats;
 use m3_shard::tombstones::FileNumber;
 use std::cell::{Cell, RefCell};
 use std::ops::Range;
@@ -67,7 +68,6 @@ pub struct FlushSetup {
     pub(super) helper: Helper,
     pub(super) options: FlushOptions,
     pub(super) epoch: u32,
-    pub(super) replayed_bytes: u64,
     pub(super) register: RegisterFile,
 }
 
@@ -130,16 +130,15 @@ pub struct FlushStats {
 }
 
 impl FlushSetup {
-    /// The setup of a core that has replayed `replayed_bytes` of commit log in run `epoch`.
+    /// The setup of a core in run `epoch`.
     #[must_use]
     pub fn new(
         (flusher, helper): (Flusher, Helper),
         options: FlushOptions,
         epoch: u32,
-        replayed_bytes: u64,
         register: RegisterFile,
     ) -> Self {
-        Self { flusher, helper, options, epoch, replayed_bytes, register }
+        Self { flusher, helper, options, epoch, register }
     }
 }
 
@@ -150,7 +149,6 @@ impl FlushManager {
         flusher: Flusher,
         options: FlushOptions,
         epoch: u32,
-        replayed_bytes: u64,
     ) -> Self {
         Self {
             state,
@@ -158,7 +156,7 @@ impl FlushManager {
             flusher,
             epoch,
             options,
-            replayed_bytes: Cell::new(replayed_bytes),
+            replayed_bytes: Cell::new(0),
             unreleased_bytes: Cell::new(0),
             is_stopping: Cell::new(false),
             repeated_bytes: Cell::new(0),
@@ -228,6 +226,11 @@ impl FlushManager {
     #[must_use]
     pub const fn tombstones_max(&self) -> usize {
         self.options.tombstones_max
+    }
+
+    /// Counts the replayed logs toward the next flush.
+    pub fn set_replayed(&self, replay: &ReplayStats) {
+        self.replayed_bytes.set(replay.bytes);
     }
 
     /// Allows flushes to release the commit log.

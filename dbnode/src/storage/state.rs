@@ -6,9 +6,9 @@ use crate::error::FetchError;
 use crate::replica::Period;
 use crate::replica::cache::DigestCache;
 use crate::shared::Shared;
-use m3_io::CoreId;
 use m3_io::panics::abort_on_panic_future;
 use m3_io::time::Monotonic;
+use m3_io::{CoreId, Notify};
 use m3_metric::{NamespaceId, Sample};
 use m3_shard::commitlog::{CommitLog, LogRejection};
 use m3_shard::tombstones::{Deletion, Tombstone};
@@ -33,6 +33,9 @@ pub(super) struct CoreState {
     pub(super) lag_warned_at: Cell<Option<Monotonic>>,
     /// A write panicked halfway: nothing may be read or written any more, and the node exits.
     pub(super) is_poisoned: Cell<bool>,
+    /// Whether writes are deferred until a replay has ended, which `replayed` announces.
+    pub(super) replaying: Cell<bool>,
+    pub(super) replayed: Notify,
 }
 
 impl CoreState {
@@ -53,6 +56,8 @@ impl CoreState {
             peer_clocks: RefCell::default(),
             lag_warned_at: Cell::default(),
             is_poisoned: Cell::new(false),
+            replaying: Cell::new(false),
+            replayed: Notify::new(),
         }
     }
 

@@ -79,7 +79,7 @@ impl Core {
             tombstones_max: 8,
             unused_series_min: u32::MAX,
         };
-        let flushing = FlushSetup::new((flusher, helper(Priority::Idle)), options, 1, 0, register);
+        let flushing = FlushSetup::new((flusher, helper(Priority::Idle)), options, 1, register);
         let log = CommitLog::new(commitlog::Options {
             dir: log_dir,
             epoch: 1,

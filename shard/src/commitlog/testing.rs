@@ -157,8 +157,9 @@ pub(crate) async fn replay_all(
             namespaces_below: plan.namespaces_below,
             is_direct: true,
         };
-        let stats = replay::replay(&options, &listing, &mut store).await?;
-        out.push((store, stats));
+        let store = std::cell::RefCell::new(store);
+        let stats = replay::replay(&options, &listing, &store).await?;
+        out.push((store.into_inner(), stats));
     }
     Ok(out)
 }

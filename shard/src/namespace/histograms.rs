@@ -29,7 +29,12 @@ impl NamespaceStore {
     }
 
     /// Adds a histogram to its series; false if it is stored already.
-    fn append_histogram(&mut self, series: u32, ts_ns: i64, histogram: &Histogram) -> bool {
+    pub(super) fn append_histogram(
+        &mut self,
+        series: u32,
+        ts_ns: i64,
+        histogram: &Histogram,
+    ) -> bool {
         if !self.append(series, ts_ns, PLACEHOLDER) {
             if self.is_known_histogram(series, ts_ns, histogram) {
                 return false;

@@ -37,6 +37,8 @@ impl NamespaceStore {
     ) -> StoreOutcome {
         if self.volumes.is_replica() {
             self.write_as::<true>(samples, buffer, payload)
+        } else if self.deferred.is_some() {
+            self.write_deferred(samples, buffer, payload)
         } else {
             self.write_as::<false>(samples, buffer, payload)
         }
@@ -175,7 +177,7 @@ impl NamespaceStore {
 impl StoreOutcome {
     /// Counts a sample whose series is rejected.
     #[cold]
-    fn reject(&mut self, unowned: SeriesRejection) {
+    pub(super) fn reject(&mut self, unowned: SeriesRejection) {
         match unowned {
             SeriesRejection::Elsewhere => self.counts.retryable.add(1, "no core owns the series"),
             SeriesRejection::Full => self.counts.exhausted.add(1, SERIES_LIMIT_REACHED),

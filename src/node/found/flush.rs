@@ -6,7 +6,8 @@ use super::error::FoundError;
 use crate::lines::LineAddresses;
 use crate::message::NodeMessage;
 use crate::node::error::StartError;
-use crate::node::{CorePlan, MESH_CAPACITY, shared, start};
+use crate::node::start::{self, Replay};
+use crate::node::{CorePlan, MESH_CAPACITY, shared};
 use crate::settings::Settings;
 use m3_io::mesh::mesh;
 use m3_io::{CoreId, blocking, driver, runtime, spawn};
@@ -91,7 +92,7 @@ pub(super) fn flush_logs(settings: &Settings) -> Result<Flushed, FoundError> {
 /// Returns the corrupt segments that the replay found.
 async fn flush_core(id: CoreId, plan: &CorePlan) -> Result<Vec<SegmentId>, FoundError> {
     plan.shared.settings.shares.apply();
-    let started = match Box::pin(start::begin(id, plan)).await {
+    let started = match Box::pin(start::begin(id, plan, false)).await {
         Ok(started) => started,
         Err(error) => {
             for core in plan.port.peers().filter(|core| *core != id) {
@@ -105,5 +106,8 @@ async fn flush_core(id: CoreId, plan: &CorePlan) -> Result<Vec<SegmentId>, Found
     spawn(async move { drop(log.run().await) });
     started.node.flusher.flush().await?;
     started.node.log().close().await?;
-    Ok(started.replay.corrupt)
+    match started.replay {
+        Replay::Done(stats) => Ok(stats.corrupt),
+        Replay::Pending(_) => unreachable!("the replay was not deferred"),
+    }
 }

@@ -64,13 +64,29 @@ impl Session {
     where
         F: Future<Output = ()> + 'static,
     {
+        self.run_from("/ready", cores, script)
+    }
+
+    /// Like [`Self::run_node`], but `script` begins when the node has responded to `probe`.
+    ///
+    /// # Panics
+    /// If the node does not start.
+    pub fn run_from<F>(
+        &mut self,
+        probe: &'static str,
+        cores: usize,
+        script: impl FnOnce(Client) -> F,
+    ) -> End
+    where
+        F: Future<Output = ()> + 'static,
+    {
         self.settings.cpus = (0..cores).collect();
         let is_done = Rc::new(Cell::new(false));
         let (done, world) = (Rc::clone(&is_done), Rc::clone(&self.world));
         let mut client = Client::new(self.settings.config.http_listen);
         let script = script(Client::new(self.settings.config.http_listen));
         self.world.spawn(async move {
-            while client.get("/ready").await.is_err() {
+            while client.get(probe).await.is_err() {
                 time::sleep(Duration::from_micros(20)).await;
             }
             script.await;

@@ -126,7 +126,9 @@ impl Replica {
             namespaces_below: 9,
             is_direct: true,
         };
-        assert!(replay(&options, &listing, &mut store).await.unwrap().corruption.is_empty());
+        let store = std::cell::RefCell::new(store);
+        assert!(replay(&options, &listing, &store).await.unwrap().corruption.is_empty());
+        let mut store = store.into_inner();
         let volume =
             Volume { epoch: store.find_volumes().await.unwrap() + 1, number: 0, merges: 0 };
         let log = CommitLog::new(Options {

@@ -81,8 +81,9 @@ async fn replay_here(dir: &Path) -> io::Result<Replayed> {
         namespaces_below: NAMESPACES + 1,
         is_direct: true,
     };
-    let stats = replay::replay(&options, &listing, &mut store).await?;
-    Ok(Replayed { stats, held: held(&store) })
+    let store = std::cell::RefCell::new(store);
+    let stats = replay::replay(&options, &listing, &store).await?;
+    Ok(Replayed { stats, held: held(&store.into_inner()) })
 }
 
 fn held(store: &CoreStore) -> StoredSamples {
