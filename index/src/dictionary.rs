@@ -1,9 +1,8 @@
 //! Every label name and every pair of name and value, with the lists of their series.
 //!
 //! Pairs are stored in one slab under dense numbers. A hash table finds a pair's number; it is
-//! split into parts, so that growing one part is quick. Inserting a series first tries the labels
-//! of the series before it: the same names in the same order and, for each name, the same value. A
-//! sender's next series differs in one or two labels, so only these are hashed.
+//! split into parts, so that growing one part is quick. A sender's next series differs from the
+//! one before it in one or two labels, so only these are parsed and looked up.
 //!
 //! Always holds: a pair's number is in its name's [`Order`] exactly once. Every pair has at least
 //! one series.
@@ -14,7 +13,7 @@ use crate::order::Order;
 use crate::slab::Slab;
 use foldhash::fast::RandomState;
 use hashbrown::HashTable;
-use m3_metric::labels::read_label;
+use m3_metric::labels::{LabelChange, changes, read_label};
 use std::cell::RefCell;
 use std::hash::{BuildHasher, Hasher};
 
@@ -25,8 +24,6 @@ const TABLE_PARTS: usize = 256;
 /// A label name.
 pub(crate) struct Name {
     pub(crate) text: Text,
-    /// The pair of the most recent series with this name.
-    last: u32,
     /// The series that have this name.
     pub(crate) present: List,
     /// The pairs of this name. A search may sort them.
@@ -55,8 +52,9 @@ pub(crate) struct Dictionary {
     pairs: Slab<Pair>,
     table: Vec<HashTable<Slot>>,
     hasher: RandomState,
-    /// The names of the last series, in order.
-    shape: Vec<u32>,
+    /// The labels of the last series, and their pairs.
+    last_labels: Vec<u8>,
+    last_pairs: Vec<u32>,
 }
 
 impl Default for Dictionary {
@@ -68,7 +66,8 @@ impl Default for Dictionary {
             pairs: Slab::default(),
             table: (0..TABLE_PARTS).map(|_| HashTable::new()).collect(),
             hasher: RandomState::default(),
-            shape: Vec::new(),
+            last_labels: Vec::new(),
+            last_pairs: Vec::new(),
         }
     }
 }
@@ -76,75 +75,60 @@ impl Default for Dictionary {
 impl Dictionary {
     /// Adds series `ordinal` to the lists of its labels.
     pub(crate) fn insert(&mut self, tails: &mut Tails, ordinal: u32, canonical: &[u8]) {
-        let mut rest = canonical;
-        let mut position = 0;
-        while !rest.is_empty() {
-            let (name_text, value) = next_label(&mut rest);
-            let name = self.name_at(position, name_text, ordinal);
-            position += 1;
-            let entry = &mut self.names[name as usize];
-            tails.append(&mut entry.present, ordinal);
-            let last = entry.last;
-            if last != u32::MAX {
-                let pair = self.pairs.at_mut(last);
-                if self.arena.bytes(pair.value) == value {
-                    tails.append(&mut pair.list, ordinal);
+        let mut previous = std::mem::take(&mut self.last_labels);
+        let mut at = 0;
+        for (kept, change) in changes(&previous, canonical) {
+            at += kept;
+            match change {
+                LabelChange::Remove => {
+                    self.last_pairs.remove(at);
                     continue;
                 }
+                LabelChange::Insert { name, value } => {
+                    let name = self.find_name(name).unwrap_or_else(|| self.new_name(name, ordinal));
+                    let pair = self.pair_of(name, value, ordinal);
+                    self.last_pairs.insert(at, pair);
+                }
+                LabelChange::Replace { value } => {
+                    let name = self.pairs.at(self.last_pairs[at]).name;
+                    self.last_pairs[at] = self.pair_of(name, value, ordinal);
+                }
             }
-            self.insert_pair(tails, ordinal, name, value);
+            at += 1;
         }
-    }
-
-    /// The number of name `text`: most likely the name that the previous series had at this
-    /// position.
-    #[inline]
-    fn name_at(&mut self, position: usize, text: &[u8], ordinal: u32) -> u32 {
-        if let Some(&name) = self.shape.get(position)
-            && self.arena.bytes(self.names[name as usize].text) == text
-        {
-            return name;
+        canonical.clone_into(&mut previous);
+        self.last_labels = previous;
+        for pair in &self.last_pairs {
+            let pair = self.pairs.at_mut(*pair);
+            tails.append(&mut pair.list, ordinal);
+            tails.append(&mut self.names[pair.name as usize].present, ordinal);
         }
-        let name = self.find_name(text).unwrap_or_else(|| self.new_name(text, ordinal));
-        match self.shape.get_mut(position) {
-            Some(slot) => *slot = name,
-            None => self.shape.push(name),
-        }
-        name
     }
 
     fn new_name(&mut self, text: &[u8], ordinal: u32) -> u32 {
         let number = u32::try_from(self.names.len()).expect("fewer names than ordinals");
         let text = self.arena.push(text);
-        self.names.push(Name {
-            text,
-            last: u32::MAX,
-            present: List::before(ordinal),
-            order: RefCell::default(),
-        });
+        self.names.push(Name { text, present: List::before(ordinal), order: RefCell::default() });
         let (arena, names, hasher) = (&self.arena, &self.names, &self.hasher);
         let hash = |&n: &u32| hasher.hash_one(arena.bytes(names[n as usize].text));
         self.name_table.insert_unique(hash(&number), number, hash);
         number
     }
 
-    /// Adds the series to a pair that is not the name's last one.
-    fn insert_pair(&mut self, tails: &mut Tails, ordinal: u32, name: u32, value: &[u8]) {
+    /// The number of a pair. If it is new, series `ordinal` will be its first.
+    fn pair_of(&mut self, name: u32, value: &[u8], ordinal: u32) -> u32 {
         let (part, hash) = self.hash(name, value);
         let found = self.table[part].find(spread(hash), |slot| {
             slot.hash == hash && is_pair(&self.arena, self.pairs.at(slot.pair), name, value)
         });
-        let pair = if let Some(slot) = found {
-            tails.append(&mut self.pairs.at_mut(slot.pair).list, ordinal);
-            slot.pair
-        } else {
-            let value = self.arena.push(value);
-            let pair = self.pairs.push(Pair { value, list: List::one(ordinal), name });
-            self.table[part].insert_unique(spread(hash), Slot { hash, pair }, |s| spread(s.hash));
-            self.names[name as usize].order.get_mut().push(pair);
-            pair
-        };
-        self.names[name as usize].last = pair;
+        if let Some(slot) = found {
+            return slot.pair;
+        }
+        let value = self.arena.push(value);
+        let pair = self.pairs.push(Pair { value, list: List::before(ordinal), name });
+        self.table[part].insert_unique(spread(hash), Slot { hash, pair }, |s| spread(s.hash));
+        self.names[name as usize].order.get_mut().push(pair);
+        pair
     }
 
     pub(crate) fn find_name(&self, text: &[u8]) -> Option<u32> {

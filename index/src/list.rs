@@ -19,6 +19,8 @@ const ENCODED_BYTES_MAX: usize = 4096;
 const NO_TAIL: u32 = u32::MAX;
 /// Bytes of a bitmap container without its ordinals, including the allocator's overhead.
 const CONTAINER_BYTES: usize = 56;
+/// A container with more ordinals has a bit for each of its 65,536.
+const ARRAY_ORDINALS_MAX: u32 = 4096;
 
 /// The ordinals of one label.
 #[derive(Clone, Copy, Debug)]
@@ -77,10 +79,6 @@ impl List {
         Self { start: ordinal, end: ordinal, tail: NO_TAIL }
     }
 
-    pub(crate) fn one(ordinal: u32) -> Self {
-        Self { start: ordinal, end: ordinal + 1, tail: NO_TAIL }
-    }
-
     /// The ordinals, if they form a single run.
     #[inline]
     pub(crate) fn single_run(self) -> Option<Range<u32>> {
@@ -132,7 +130,12 @@ impl Tails {
             }
             Tail::Bitmap { bitmap, window } => {
                 self.owned_bytes += window.grow(&run);
-                append_run(bitmap, run);
+                if window.ordinals > ARRAY_ORDINALS_MAX {
+                    // An append would first search the container's 8 KiB for its last ordinal.
+                    bitmap.insert_range(run);
+                } else {
+                    append_run(bitmap, run);
+                }
             }
         }
     }

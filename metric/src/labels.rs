@@ -11,8 +11,10 @@
 //! Format: the `Label` and `TimeSeries` messages of Prometheus' remote write 1.0
 //! (fields 1 and 2 of `Label`, field 1 of `TimeSeries`).
 
+mod changes;
 mod id;
 
+pub use changes::{LabelChange, LabelEditor, changes};
 pub use id::{QUOTED_ID_VERSION, quoted_id};
 
 use crate::limits::{LABEL_BLOCK_BYTES_MAX, LABEL_LITERAL_BYTES_MAX, LABELS_PER_SERIES_MAX};

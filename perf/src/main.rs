@@ -108,7 +108,7 @@ fn run(options: &Options) -> Result<(), String> {
         Action::Restart => {
             let target = Target::parse(&options.url)?;
             let bodies = Bodies::encode(options, &target)?;
-            restart::run(options, &target, &bodies)?
+            restart::run(options, &target, bodies)?
         }
     };
     write(options, &record)

@@ -100,6 +100,7 @@ const SECTIONS: &[Section] = &[
             Column("M samples", "acknowledged", 2, 1e6),
             Column("ending ms", "ending_ms", 0, 1.0),
             Column("port held ms", "port_held_ms", 0, 1.0),
+            Column("first write ms", "first_write_ms", 0, 1.0),
             Column("ready ms", "ready_ms", 0, 1.0),
             Column("all series found ms", "answering_ms", 0, 1.0),
             Column("series found", "series_found", 0, 1.0),

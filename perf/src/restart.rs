@@ -1,4 +1,5 @@
-//! Measures how long a server that was killed or stopped takes to be ready again.
+//! Measures how long a server that was killed or stopped takes to acknowledge a write again, to
+//! be ready, and to find all series.
 //!
 //! The server is loaded, ended with `kill -9` or SIGTERM, and started again by the same command.
 //! Times count from the start of the second process. The machine does not fail, so writes in the
@@ -20,16 +21,26 @@ const FOUND_MAX: Duration = Duration::from_secs(15);
 const POLL: Duration = Duration::from_millis(5);
 
 /// Loads, kills and starts the server, and returns the record.
-pub(crate) fn run(options: &Options, target: &Target, bodies: &Bodies) -> Result<Record, String> {
+pub(crate) fn run(
+    options: &Options,
+    target: &Target,
+    mut bodies: Bodies,
+) -> Result<Record, String> {
     let mut server = Server::start(options, target)?;
     server.wait_ready(target, &options.ready)?;
     let mut connections = load::connect(options, target)?;
     let newest_ms = AtomicI64::new(bodies.start_ms);
     let rounds = 0..options.warm + options.rounds;
-    let sent = load::send_rounds(options, bodies, &mut connections, rounds, 0.0, &newest_ms)?;
+    let sent = load::send_rounds(options, &bodies, &mut connections, rounds, 0.0, &newest_ms)?;
     if let Some(error) = &sent.first_error {
         return Err(format!("loading: {error}"));
     }
+    let mut record = Record::default();
+    load::begin_record(&mut record, options, &bodies);
+    // Only one request is kept, to leave the memory to the server and the page cache. Sending it
+    // again changes no count.
+    let last = bodies.lanes.drain(..).next().and_then(|mut lane| lane.pop());
+    let (last, bodies) = (last.ok_or("there is nothing to send")?, &bodies);
     let loaded = Usage::of(server.pid())?;
     let stopping = Instant::now();
     if options.orderly {
@@ -42,6 +53,7 @@ pub(crate) fn run(options: &Options, target: &Target, bodies: &Bodies) -> Result
     let disk_bytes = options.data_dir.as_deref().map(process::disk_bytes);
 
     let mut server = Server::start(options, target)?;
+    let writing = server.wait_accepted(target, &last.request)?;
     let ready = server.wait_ready(target, &options.ready)?;
     // A quarter of a minute covers the last samples of all targets.
     let until_ms = newest_ms.load(Ordering::Relaxed) + bodies.round_ms;
@@ -69,12 +81,11 @@ pub(crate) fn run(options: &Options, target: &Target, bodies: &Bodies) -> Result
     server.stop();
 
     let ms = |time: Duration| time.as_secs_f64() * 1000.0;
-    let mut record = Record::default();
-    load::begin_record(&mut record, options, bodies);
     record
         .count("acknowledged", sent.samples)
         .number("ending_ms", ms(ending), 1)
         .number("port_held_ms", ms(held), 1)
+        .number("first_write_ms", ms(writing), 1)
         .number("ready_ms", ms(ready), 1)
         .number("answering_ms", complete_after.map_or(f64::NAN, ms), 1)
         .count("series_found", found)

@@ -61,10 +61,18 @@ impl Server {
 
     /// Waits until `path` returns 200, and returns the time since the start.
     pub(crate) fn wait_ready(&mut self, target: &Target, path: &str) -> Result<Duration, String> {
-        let request = target.get(path);
+        self.wait_accepted(target, target.get(path).as_bytes())
+    }
+
+    /// Sends `request` until it gets a 2xx, and returns the time since the start.
+    pub(crate) fn wait_accepted(
+        &mut self,
+        target: &Target,
+        request: &[u8],
+    ) -> Result<Duration, String> {
         loop {
-            let status = Connection::open(target).and_then(|mut c| c.exchange(request.as_bytes()));
-            if status == Ok(200) {
+            let status = Connection::open(target).and_then(|mut c| c.exchange(request));
+            if matches!(status, Ok(200..300)) {
                 return Ok(self.started.elapsed());
             }
             if let Ok(Some(status)) = self.child.try_wait() {

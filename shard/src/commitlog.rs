@@ -22,6 +22,7 @@
 //! Layout: see FORMAT.md, "Commit log".
 
 pub mod check;
+pub mod edits;
 pub mod entry;
 pub mod frame;
 mod output;

@@ -9,7 +9,6 @@ pub use order::Order;
 use crate::blocks::Blocks;
 use crate::cells::Cells;
 use crate::commitlog::Payload;
-use crate::commitlog::entry::BadEntry;
 use crate::details::DetailRuns;
 use crate::extent::Extent;
 use crate::histograms::Histograms;
@@ -108,8 +107,10 @@ pub struct NamespaceStore {
     deferred: Option<DeferredWrites>,
     /// The series that a replay expects next.
     replayed_next: u32,
-    /// Label bytes of those series that the current generation has logged again.
+    /// Bytes that the current generation has taken to define those series again.
     repeated_label_bytes: u64,
+    /// Label bytes of the other series that the current generation has saved by edits.
+    saved_label_bytes: u64,
     index: Index,
     /// The state of an eviction in progress.
     eviction: Option<Eviction>,
@@ -176,6 +177,7 @@ impl NamespaceStore {
             deferred: None,
             replayed_next: 0,
             repeated_label_bytes: 0,
+            saved_label_bytes: 0,
             index: Index::default(),
             eviction: None,
             moves: 0,
@@ -267,6 +269,13 @@ impl NamespaceStore {
         self.repeated_label_bytes
     }
 
+    /// Label bytes of the series added since [`Self::freeze`] that the commit log has saved, by
+    /// writing them as edits.
+    #[must_use]
+    pub const fn saved_label_bytes(&self) -> u64 {
+        self.saved_label_bytes
+    }
+
     /// The order of the series in block files.
     #[must_use]
     pub const fn order(&self) -> &Order {
@@ -322,10 +331,14 @@ impl NamespaceStore {
         let (hot, cold) = self.table.entry(series);
         hot.set_logged();
         let (shard, kind) = (cold.shard.0, cold.kind);
+        let (labels, before) = (self.table.labels(series), payload.len());
+        payload.series(self.id, series, shard, kind, &labels);
+        let bytes = payload.len() - before;
         if series < self.logged_before {
-            self.repeated_label_bytes += u64::from(self.table.hot(series).label_len);
+            self.repeated_label_bytes += bytes as u64;
+        } else {
+            self.saved_label_bytes += labels.len().saturating_sub(bytes) as u64;
         }
-        payload.series(self.id, series, shard, kind, &self.table.labels(series));
     }
 
     /// Adds a sample to its series; false if it is stored already.
@@ -460,17 +473,14 @@ impl NamespaceStore {
     }
 
     /// Adds a series from the commit log, unless it belongs to another core. Returns its ordinal.
-    ///
-    /// # Errors
-    /// [`BadEntry`] if the labels are not canonical.
     pub fn replay_series(
         &mut self,
         shard: ShardId,
         kind: ValueKind,
         canonical: &[u8],
-    ) -> Result<Option<u32>, BadEntry> {
+    ) -> Option<u32> {
         if self.shards.local_core(shard) != Some(self.core) {
-            return Ok(None);
+            return None;
         }
         // Each generation of the commit log defines the series again, in much the same order.
         let next = self.replayed_next;
@@ -478,14 +488,11 @@ impl NamespaceStore {
             self.table.ordinals().contains(&next) && self.table.has_labels(next, canonical);
         if let Some(series) = is_next.then_some(next).or_else(|| self.table.find(canonical)) {
             self.replayed_next = series + 1;
-            return Ok(Some(series));
-        }
-        if !labels::is_canonical(canonical) {
-            return Err(BadEntry("labels that are not canonical"));
+            return Some(series);
         }
         let series = self.insert_owned(canonical, shard, kind);
         self.logged_before = series + 1;
-        Ok(Some(series))
+        Some(series)
     }
 
     /// Adds a sample from the commit log, unless it has expired.

@@ -18,6 +18,7 @@ mod ordinals;
 mod segments;
 mod unused;
 
+use crate::commitlog::edits::LastSeries;
 use crate::commitlog::entry::{BadEntry, Entries, Entry};
 use crate::commitlog::frame::{self, BadHeader, FrameKind, SegmentHeader, SegmentId};
 use crate::commitlog::segment::{self, Listing};
@@ -164,8 +165,8 @@ async fn read_header(dir: &Path, id: SegmentId) -> io::Result<Result<SegmentHead
 
 fn unknown_version(path: &Path, found: u32) -> io::Error {
     let what = format!(
-        "{}: the commit log has format version {found}, this program reads version {}; start the \
-         program that wrote it",
+        "{}: the commit log has format version {found}, this program reads versions 1 to {}; \
+         start the program that wrote it",
         path.display(),
         frame::VERSION
     );
@@ -410,7 +411,7 @@ impl LogReader<'_> {
     }
 
     async fn apply(&mut self, payload: &[u8]) -> Result<(), BadEntry> {
-        let mut next_stamp_ms = 0;
+        let (mut next_stamp_ms, mut last) = (0, LastSeries::default());
         for entry in Entries(payload) {
             self.work = self.work.saturating_add(SAMPLES_PER_ENTRY);
             if self.work >= SAMPLES_AT_ONCE {
@@ -418,12 +419,12 @@ impl LogReader<'_> {
                 m3_io::yield_now().await;
             }
             let stamp_ms = std::mem::take(&mut next_stamp_ms);
-            match entry? {
+            match last.expand(entry?)? {
                 Entry::Stamp { stamp_ms, .. } => next_stamp_ms = stamp_ms,
-                Entry::Series { namespace, series, shard, kind, labels } => {
+                Entry::Series { namespace, series, shard, kind, labels, .. } => {
                     let shard = self.shard_of(shard, labels)?;
                     let ours = match self.store.borrow_mut().namespace_mut(namespace) {
-                        Some(store) => store.replay_series(shard, kind, labels)?,
+                        Some(store) => store.replay_series(shard, kind, labels),
                         None => None,
                     };
                     self.stats.series += u64::from(ours.is_some());
@@ -455,9 +456,6 @@ impl LogReader<'_> {
             // A shard that does not exist belongs to no core, so each would leave the series out.
             let is_shard = shard < self.options.shards.num_shards;
             return is_shard.then_some(ShardId(shard)).ok_or(BadEntry("no such shard"));
-        }
-        if !m3_metric::labels::is_canonical(labels) {
-            return Err(BadEntry("labels that are not canonical"));
         }
         Ok(self.options.shards.shard_of(labels))
     }

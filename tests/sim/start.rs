@@ -3,13 +3,11 @@
 
 use m3_formats::remote_write::WriteRequestWriter;
 use m3_io::sim::Crash;
-use m3_io::time;
 use m3_metric::Histogram;
 use m3_sim::client::Client;
 use m3_sim::session::Session;
 use std::cell::Cell;
 use std::rc::Rc;
-use std::time::Duration;
 
 const SERIES: u64 = 40;
 /// Samples of each series before the first restart: several segments.
@@ -21,7 +19,7 @@ const ROUNDS: i64 = 30;
 fn a_request_to_the_first_core_that_listens_is_served_by_all() {
     for seed in 0..m3_testing::setting("M3RING_START_SEEDS", 300) {
         Session::with(seed, |session| {
-            session.run_from("/health", 3, |mut client| async move {
+            session.run(3, |mut client| async move {
                 for path in ["query?query=up", "labels", "series?match[]=up"] {
                     let path = format!("/api/v1/{path}");
                     let response = client.get(&path).await;
@@ -42,7 +40,7 @@ async fn write(client: &mut Client, ms: i64, value: f64) {
         let id = format!("{ms} {series} of a name that takes some space in the log");
         body.push(&[("__name__", "filler"), ("id", &id)], &[(ms, 1.0)]);
     }
-    let histogram = Histogram { sum: value, ..Histogram::default() };
+    let histogram = Histogram { sum: value, count: 1.0, zero_count: 1.0, ..Default::default() };
     body.push_histograms(&[("__name__", "sizes")], &[(ms, histogram)]);
     client.write(&[], &body.body()).await.expect("the node responds").assert_status(200);
 }

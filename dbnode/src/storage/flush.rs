@@ -81,6 +81,8 @@ pub struct FlushManager {
     pub(super) options: FlushOptions,
     /// Bytes that were replayed at startup and are not flushed yet.
     replayed_bytes: Cell<u64>,
+    /// Label bytes of the replayed series. They take far more space in memory than in the log.
+    replayed_labels: Cell<u64>,
     /// Commit log bytes that a flush has cut off but not yet released.
     unreleased_bytes: Cell<u64>,
     /// Whether shutdown is waiting for the commit log to shrink.
@@ -157,6 +159,7 @@ impl FlushManager {
             epoch,
             options,
             replayed_bytes: Cell::new(0),
+            replayed_labels: Cell::new(0),
             unreleased_bytes: Cell::new(0),
             is_stopping: Cell::new(false),
             repeated_bytes: Cell::new(0),
@@ -231,6 +234,8 @@ impl FlushManager {
     /// Counts the replayed logs toward the next flush.
     pub fn set_replayed(&self, replay: &ReplayStats) {
         self.replayed_bytes.set(replay.bytes);
+        let store = self.state.store.borrow();
+        self.replayed_labels.set(store.namespaces().map(NamespaceStore::label_bytes).sum());
     }
 
     /// Allows flushes to release the commit log.
@@ -339,16 +344,19 @@ impl FlushManager {
     }
 
     /// Unflushed bytes without the labels that every log generation repeats. Otherwise a node whose
-    /// labels alone exceed the threshold would flush all the time.
+    /// labels alone exceed the threshold would flush all the time. The labels of new series count
+    /// in full, since their memory is freed only after flushes.
     fn unflushed_samples(&self) -> u64 {
-        let repeated = |store: &NamespaceStore| store.repeated_label_bytes();
-        let repeated: u64 = self.state.store.borrow().namespaces().map(repeated).sum();
-        self.unflushed_bytes().saturating_sub(repeated)
+        let store = self.state.store.borrow();
+        let repeated: u64 = store.namespaces().map(NamespaceStore::repeated_label_bytes).sum();
+        let saved: u64 = store.namespaces().map(NamespaceStore::saved_label_bytes).sum();
+        (self.unflushed_bytes() + saved).saturating_sub(repeated)
     }
 
     /// Whether a flush would free a significant amount of memory.
     fn is_flush_worth_it(&self) -> bool {
-        self.unflushed_samples() >= self.options.log_bytes_max / SCARCE_PART
+        let replayed = if self.replayed_bytes.get() > 0 { self.replayed_labels.get() } else { 0 };
+        self.unflushed_samples() + replayed >= self.options.log_bytes_max / SCARCE_PART
     }
 
     /// Whether the log is long enough, memory is scarce, the disk is full, a cleanup is requested,

@@ -11,7 +11,8 @@ fn lists_return_appended_ordinals() {
         let mut tails = Tails::default();
         let mut ordinals: Vec<u32> = Vec::new();
         let mut next = u32::try_from(random.below(100)).unwrap();
-        let mut list = List::one(next);
+        let mut list = List::before(next);
+        tails.append(&mut list, next);
         ordinals.push(next);
         for _ in 0..12_000 {
             let long = random.below(100) == 0 && spread > 1;

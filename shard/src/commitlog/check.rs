@@ -1,5 +1,6 @@
 //! Inspects one segment and reports its content and any corruption. Read-only.
 
+use super::edits::LastSeries;
 use super::entry::{BadEntry, Entries, Entry};
 use super::frame::{self, FrameKind, SEGMENT_HEADER_BYTES, SegmentHeader, SegmentId};
 
@@ -59,8 +60,9 @@ fn count(
     payload: &[u8],
     each: &mut impl FnMut(&Entry<'_>),
 ) -> Result<(), BadEntry> {
+    let mut last = LastSeries::default();
     for entry in Entries(payload) {
-        let entry = entry?;
+        let entry = last.expand(entry?)?;
         each(&entry);
         match entry {
             Entry::Series { .. } => report.series += 1,

@@ -1,9 +1,11 @@
 //! The payload of a frame: definitions of series, samples of series with their details,
 //! and exemplars.
 //!
-//! A sample is encoded relative to the previous one in its section, never to an earlier frame, so
-//! that losing one frame does not change what another means.
+//! A sample is encoded relative to the previous one in its section, and a series to the previous
+//! one in its frame. Nothing is relative to an earlier frame, so that losing one frame does not
+//! change what another means.
 
+use super::edits;
 use super::frame::FRAME_HEADER_BYTES;
 use crate::column::bits::{unzigzag, word, zigzag};
 use crate::details::SeriesDetails;
@@ -18,6 +20,7 @@ const ENTRY_HISTOGRAM: u8 = 4;
 const ENTRY_EXEMPLAR: u8 = 5;
 const ENTRY_STARTS: u8 = 6;
 const ENTRY_STAMP: u8 = 7;
+const ENTRY_EDITED_SERIES: u8 = 8;
 
 const NEXT_SERIES: u8 = 1 << 3;
 const SAME_TIME: u8 = 1 << 4;
@@ -44,12 +47,16 @@ pub struct Payload {
     last: Option<SeriesSample>,
     /// The stamp of the samples being added.
     stamp_ms: i64,
+    /// The labels of the last series; empty if there is none.
+    last_labels: Vec<u8>,
+    edits: Vec<u8>,
 }
 
 impl Default for Payload {
     fn default() -> Self {
         let bytes = vec![0; FRAME_HEADER_BYTES];
-        Self { bytes, section: Vec::new(), section_count: 0, last: None, stamp_ms: 0 }
+        let (section, last_labels, edits) = Default::default();
+        Self { bytes, section, section_count: 0, last: None, stamp_ms: 0, last_labels, edits }
     }
 }
 
@@ -81,7 +88,7 @@ impl Payload {
         self.len() == 0
     }
 
-    /// Appends the labels of `series`.
+    /// Appends the labels of `series`, as edits of the previous ones if that is shorter.
     pub fn series(
         &mut self,
         namespace: NamespaceId,
@@ -90,13 +97,23 @@ impl Payload {
         kind: ValueKind,
         canonical: &[u8],
     ) {
-        self.bytes.push(ENTRY_SERIES);
+        let mut written = (ENTRY_SERIES, canonical);
+        if !self.last_labels.is_empty() {
+            self.edits.clear();
+            edits::write(&self.last_labels, canonical, &mut self.edits);
+            if self.edits.len() < canonical.len() {
+                written = (ENTRY_EDITED_SERIES, &self.edits);
+            }
+        }
+        canonical.clone_into(&mut self.last_labels);
+        let (entry, labels) = written;
+        self.bytes.push(entry);
         write_varint(&mut self.bytes, u64::from(namespace.0));
         write_varint(&mut self.bytes, u64::from(series));
         write_varint(&mut self.bytes, u64::from(shard));
         self.bytes.push(kind as u8);
-        write_varint(&mut self.bytes, canonical.len() as u64);
-        self.bytes.extend_from_slice(canonical);
+        write_varint(&mut self.bytes, labels.len() as u64);
+        self.bytes.extend_from_slice(labels);
     }
 
     /// Adds a sample to the open section.
@@ -238,6 +255,7 @@ impl Payload {
     /// If a section is open.
     pub fn take(&mut self, mut empty: Vec<u8>) -> Vec<u8> {
         assert!(self.section_count == 0, "a request ends its section before it lets go");
+        self.last_labels.clear();
         empty.clear();
         empty.resize(FRAME_HEADER_BYTES, 0);
         std::mem::replace(&mut self.bytes, empty)
@@ -297,6 +315,8 @@ pub enum Entry<'a> {
         shard: u32,
         kind: ValueKind,
         labels: &'a [u8],
+        /// Whether `labels` are edits, which [`edits::LastSeries`] applies.
+        are_edits: bool,
     },
     /// Samples of one namespace.
     Samples {
@@ -361,14 +381,15 @@ fn read_entry<'a>(rest: &mut &'a [u8]) -> Result<Entry<'a>, BadEntry> {
     let kind = byte(rest)?;
     let namespace = NamespaceId(number(rest)?);
     match kind {
-        ENTRY_SERIES => {
+        ENTRY_SERIES | ENTRY_EDITED_SERIES => {
+            let are_edits = kind == ENTRY_EDITED_SERIES;
             let series = number(rest)?;
             let shard = number(rest)?;
             let kind = ValueKind::from_code(byte(rest)?).ok_or(BadEntry("unknown value kind"))?;
             let len = number(rest)? as usize;
             let (labels, tail) = rest.split_at_checked(len).ok_or(BadEntry("labels past end"))?;
             *rest = tail;
-            Ok(Entry::Series { namespace, series, shard, kind, labels })
+            Ok(Entry::Series { namespace, series, shard, kind, labels, are_edits })
         }
         ENTRY_SAMPLES => {
             let count = number(rest)?;

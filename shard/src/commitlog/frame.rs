@@ -11,8 +11,8 @@ pub const FRAME_ALIGN: usize = 8;
 /// Most bytes of a payload: what gathers while a frame is synced, plus one request of new series
 /// with the largest body (64 MiB decoded, at most tripled by the log's own fields).
 pub const PAYLOAD_BYTES_MAX: usize = 256 << 20;
-/// The version of the format: the one this program writes, and the only one it reads.
-pub const VERSION: u32 = 1;
+/// The version of the format that this program writes. It also reads version 1, which has no edits.
+pub const VERSION: u32 = 2;
 
 const SEGMENT_MAGIC: [u8; 8] = *b"M3RLOG\r\n";
 const FRAME_MAGIC: [u8; 4] = *b"M3RF";
@@ -52,7 +52,7 @@ pub enum BadHeader {
     /// Too short, or another kind of file.
     #[error("not a segment of a commit log")]
     NotASegment,
-    #[error("format version {0}; this program reads version {VERSION}")]
+    #[error("format version {0}; this program reads versions 1 to {VERSION}")]
     Version(u32),
     #[error("the header says checksum {expected:08x}, but its bytes have {got:08x}")]
     Checksum { expected: u32, got: u32 },
@@ -91,7 +91,7 @@ impl SegmentHeader {
             return Err(BadHeader::Checksum { expected, got });
         }
         let version = u32_at(bytes, 8);
-        if version != VERSION {
+        if !(1..=VERSION).contains(&version) {
             return Err(BadHeader::Version(version));
         }
         let id =

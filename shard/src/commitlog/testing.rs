@@ -256,7 +256,7 @@ impl Cores {
                 let (shard, labels) =
                     (old.shard(SeriesOrdinal(series)), old.labels(SeriesOrdinal(series)));
                 let found = new.replay_series(shard, ValueKind::Float, &labels);
-                assert_eq!(found.unwrap(), Some(series));
+                assert_eq!(found, Some(series));
             }
             core.store = store;
             core.log.cut()

@@ -61,6 +61,7 @@ impl NamespaceStore {
         self.stamps.rotate_left(1);
         self.stamps[State::Current as usize] = Stamps::default();
         (self.logged_before, self.repeated_label_bytes) = (self.table.ordinals().end, 0);
+        self.saved_label_bytes = 0;
         debug_assert!(
             self.late[State::Current as usize].count() == 0,
             "dropped since the last one"

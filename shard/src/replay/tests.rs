@@ -315,10 +315,12 @@ fn payloads_of_a_broken_writer_are_reported_and_never_panic() {
             for (payload, what) in [
                 (&b"\x09\x00"[..], "unknown entry"),
                 (b"\x01\x00\x00\x00\x00\x03\x0a\x00\x00", "labels that are not canonical"),
+                (b"\x08\x00\x00\x00\x00\x01\x03", "a broken edit"),
+                (b"\x08\x00\x00\x00\x00\x01\x00", "edits that give no canonical labels"),
                 (b"\x01\x00\x00\x00\x63\x00", "unknown value kind"),
                 (b"\x01\x00\xff\xff\xff\xff\x0f\x00\x00\x00", "labels that are not canonical"),
                 (b"\x01\x00\x00\x00\x00\x7f", "labels past end"),
-                (b"\x01\x00\x00\xff\x7f\x00\x00", "no such shard"),
+                (b"\x01\x00\x00\xff\x7f\x00\x08\x0a\x06\x0a\x01a\x12\x01b", "no such shard"),
                 (b"\x02\x00\x01\x7f", "samples past end"),
                 (b"\x02\x00\x01\x00", "entry past end"),
                 (b"\x02\x00\x00\x01\x00", "bytes after the last sample"),
@@ -439,6 +441,18 @@ fn tear(path: &Path, random: &mut Random) {
 }
 
 #[test]
+fn the_example_of_version_1_is_read() {
+    let text = include_str!("../../FORMAT.md");
+    let dump = text.split("In version 1, without series 8").nth(1).unwrap().split("```").nth(1);
+    let hex = dump.unwrap().split_whitespace().filter(|word| word.len() == 2);
+    let bytes: Vec<u8> = hex.map(|byte| u8::from_str_radix(byte, 16).unwrap()).collect();
+    let id = SegmentId { epoch: 3, core: 1, seq: 12 };
+    let report = crate::commitlog::check::check(id, &bytes, |_| {});
+    assert_eq!((bytes[8], report.series, report.samples, report.is_sealed), (1, 1, 6, true));
+    assert_eq!(report.corruption, []);
+}
+
+#[test]
 fn format_md_says_what_is_written() {
     let text = include_str!("../../FORMAT.md");
     // The example in FORMAT.md, produced by the code that writes logs.
@@ -447,6 +461,8 @@ fn format_md_says_what_is_written() {
     let mut payload = Payload::default();
     let labels = m3_metric::Labels::from_pairs([("__name__", "up"), ("job", "x")]).unwrap();
     payload.series(NamespaceId(0), 7, 21, ValueKind::Float, labels.as_bytes());
+    let labels = m3_metric::Labels::from_pairs([("__name__", "on"), ("le", "1")]).unwrap();
+    payload.series(NamespaceId(0), 8, 22, ValueKind::Float, labels.as_bytes());
     let mut sample = |series, ms: i64, ns: i64, value: f64| {
         let ts_ns = ms * 1_000_000 + ns;
         payload.sample(SeriesSample { series, ts_ns, bits: value.to_bits() });

@@ -279,7 +279,7 @@ fn segments() {
     flipped[64 + FRAME_HEADER_BYTES + 3] ^= 1;
     put("segment_corrupt", &flipped);
     let mut version = segment.bytes.clone();
-    version[8] = 2;
+    version[8] = 3;
     put("segment_version_unknown", &version);
     let mut strange = Segment::new();
     strange.frame(FrameKind::Data, &[2, 0, 255, 255, 255, 255, 15, 0]);
