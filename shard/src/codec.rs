@@ -18,10 +18,17 @@
 //!
 //! Steps are in units of the stream's [`Unit`]. The first sample of a stream is stored apart, in
 //! its [`Start`]. Always holds: decoding returns exactly the bits that were encoded.
+//!
+//! A closed stream may have another form, with columns of a fixed width (`fixed`).
 
 mod columns;
+pub(crate) mod fixed;
 
-pub(crate) use columns::ColumnDecoder;
+pub(crate) use columns::{ColumnDecoder, to_fixed};
+use fixed::{FixedStream, is_fixed};
+
+/// Times in nanoseconds, and as many values.
+type Out<'a> = (&'a mut Vec<i64>, &'a mut Vec<f64>);
 
 /// The coarsest exact unit of a stream's timestamps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -236,6 +243,10 @@ pub fn decode(
     mut bytes: &[u8],
     mut each: impl FnMut(i64, u64),
 ) -> Result<(), CorruptStream> {
+    if is_fixed(bytes) {
+        FixedStream::parse(start, bytes)?.samples().for_each(|(ts_ns, bits)| each(ts_ns, bits));
+        return Ok(());
+    }
     let mut decoder =
         Decoder { unit_ns: start.unit.ns(), ts: start.ts_ns, step: 0, bits: start.bits };
     each(start.ts_ns, start.bits);
@@ -248,7 +259,7 @@ pub fn decode(
     }
 }
 
-/// Like [`decode`], for untrusted bytes that claim to hold `count` samples.
+/// Like [`decode`], for untrusted tokens that claim to hold `count` samples.
 ///
 /// # Errors
 /// [`CorruptStream`] if they do not; `each` may have been called with excess samples.

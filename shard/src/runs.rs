@@ -112,6 +112,17 @@ impl Runs {
         self.decoder.get_or_insert_default().read(start, copy, range_ns, out)
     }
 
+    /// Like [`Self::push_stream`], for the bytes of a closed stream.
+    pub(crate) fn push_closed(
+        &mut self,
+        start: Start,
+        stream: &[u8],
+        range_ns: (i64, i64),
+    ) -> Result<(), CorruptStream> {
+        let out = (&mut self.times, &mut self.values);
+        self.decoder.get_or_insert_default().read_closed(start, stream, range_ns, out)
+    }
+
     /// Removes the samples of the current run in `from_ns..=to_ns`.
     pub fn remove(&mut self, from_ns: i64, to_ns: i64) {
         let run = &self.times[self.begin..];

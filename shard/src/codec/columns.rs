@@ -6,8 +6,9 @@
 //!
 //! Always holds: the samples are those that [`super::decode`] gives.
 
+use super::fixed::{self, FixedStream, is_fixed};
 use super::{CLASS_RUN, CorruptStream, Decoder, STEP_BYTES, Start, VALUE_BYTES, VALUE_XOR};
-use super::{WINDOW, integer, word};
+use super::{Out, WINDOW, integer, word};
 
 /// Samples decoded per chunk, before those in the range are copied out.
 const CHUNK: usize = 160;
@@ -77,11 +78,25 @@ static TABLE: Table = {
     table
 };
 
-/// Times in nanoseconds, and as many values.
-type Out<'a> = (&'a mut Vec<i64>, &'a mut Vec<f64>);
+/// Shorter streams decode fast enough, and would rarely be smaller with a fixed width.
+const FIXED_BYTES_MIN: usize = 48;
+
+/// The stream of `tokens` with a fixed width, unless that is larger.
+pub(crate) fn to_fixed(start: Start, tokens: &[u8]) -> Option<Vec<u8>> {
+    if tokens.len() < FIXED_BYTES_MIN {
+        return None;
+    }
+    // A sample takes a byte at least, unless times and values are both on a line.
+    let most = tokens.len().min(fixed::SAMPLES_MAX);
+    let (mut times, mut values) = (Vec::with_capacity(most), Vec::with_capacity(most));
+    let stream = [tokens, &[END; WINDOW]].concat();
+    let out = (&mut times, &mut values);
+    Chunk::default().read(start, &stream, (i64::MIN, i64::MAX), most, out).ok()?;
+    fixed::encode(start.unit, &times, &values, tokens.len())
+}
 
 /// Decodes streams, one after the other, with reused memory.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct ColumnDecoder {
     stream: Vec<u8>,
     chunk: Chunk,
@@ -95,14 +110,14 @@ struct Chunk {
     len: usize,
 }
 
-impl Default for ColumnDecoder {
+impl Default for Chunk {
     fn default() -> Self {
-        Self { stream: Vec::new(), chunk: Chunk { times: [0; _], values: [0.0; _], len: 0 } }
+        Self { times: [0; _], values: [0.0; _], len: 0 }
     }
 }
 
 impl ColumnDecoder {
-    /// Appends the samples in `range_ns` of the stream whose bytes `copy` writes. Its times ascend.
+    /// Appends the samples in `range_ns` of the tokens that `copy` writes. Their times ascend.
     pub(crate) fn read(
         &mut self,
         start: Start,
@@ -113,16 +128,32 @@ impl ColumnDecoder {
         self.stream.clear();
         copy(&mut self.stream);
         self.stream.extend_from_slice(&[END; WINDOW]);
-        self.chunk.read(start, &self.stream, range_ns, out)
+        self.chunk.read(start, &self.stream, range_ns, usize::MAX, out)
+    }
+
+    /// Like [`Self::read`], for a closed stream of either form.
+    pub(crate) fn read_closed(
+        &mut self,
+        start: Start,
+        stream: &[u8],
+        range_ns: (i64, i64),
+        out: Out<'_>,
+    ) -> Result<(), CorruptStream> {
+        if is_fixed(stream) {
+            return FixedStream::parse(start, stream).map(|fixed| fixed.append(range_ns, out));
+        }
+        self.read(start, |to| to.extend_from_slice(stream), range_ns, out)
     }
 }
 
 impl Chunk {
+    /// Fails if runs would make `out` longer than `most`.
     fn read(
         &mut self,
         start: Start,
         mut rest: &[u8],
         range_ns: (i64, i64),
+        most: usize,
         mut out: Out<'_>,
     ) -> Result<(), CorruptStream> {
         let mut last =
@@ -139,7 +170,11 @@ impl Chunk {
                 self.hand_over(range_ns, &mut out);
             } else if rest.len() == before && rest[0] & 7 == CLASS_RUN {
                 self.hand_over(range_ns, &mut out);
-                long_run(&mut last, Decoder::run(&mut rest)?, range_ns, &mut out)?;
+                let count = Decoder::run(&mut rest)?;
+                if out.0.len() + usize::from(count) > most {
+                    return Err(CorruptStream);
+                }
+                long_run(&mut last, count, range_ns, &mut out)?;
             } else if rest.len() == before {
                 last.token(&mut rest, &mut |ts_ns, bits| self.push(ts_ns, bits))?;
             }

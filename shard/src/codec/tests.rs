@@ -26,8 +26,7 @@ fn columns(
     range_ns: (i64, i64),
 ) -> Result<Vec<(i64, u64)>, CorruptStream> {
     let (mut times, mut values) = (Vec::new(), Vec::new());
-    let copy = |to: &mut Vec<u8>| to.extend_from_slice(stream);
-    ColumnDecoder::default().read(start, copy, range_ns, (&mut times, &mut values))?;
+    ColumnDecoder::default().read_closed(start, stream, range_ns, (&mut times, &mut values))?;
     assert_eq!(times.len(), values.len());
     Ok(times.into_iter().zip(values.into_iter().map(f64::to_bits)).collect())
 }
@@ -146,4 +145,62 @@ fn differences_that_leave_the_whole_numbers_are_errors() {
     let start = Start { ts_ns: 0, bits: 0, unit: Unit::Millisecond };
     let largest = [6 << 3, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x7f];
     assert_eq!(decode(start, &largest.repeat(1000), |_, _| {}), Err(CorruptStream));
+}
+
+#[test]
+fn a_stream_of_fixed_width_has_the_samples_of_its_tokens() {
+    let mut random = Random::new("a_stream_of_fixed_width_has_the_samples_of_its_tokens");
+    let odd =
+        [f64::NAN, f64::from_bits(0x7ff0_0000_0000_0002), -0.0, f64::INFINITY, f64::MIN, 9e15];
+    for _ in 0..3_000 {
+        let unit = random.of(&[Unit::Millisecond, Unit::Nanosecond]);
+        let (usual, jitter) = (random.of(&[1, 15_000, 1 << 27]), random.of(&[1, 3, 700, 1 << 25]));
+        let (scale, spread) = (random.of(&[1.0, 4096.0, 0.5, 0.1]), random.of(&[1, 9, 1 << 30]));
+        let (mut value, drift) = (random.of(&[0.0, -7.0, 1e12, 3e15]), random.of(&[0, spread / 2]));
+        let (mut ts, mut samples) = (random.of(&[-40_000, 1 << 40]) * unit.ns(), Vec::new());
+        let odd_one = random.below(1_200);
+        for at in 0..2 + random.below(400) {
+            ts += (usual + random.below(jitter)) * unit.ns();
+            value += scale * f64::from(random.below(spread) - drift);
+            samples.push((ts, if at == odd_one { random.of(&odd) } else { value }.to_bits()));
+        }
+        let start = Start { ts_ns: samples[0].0, bits: samples[0].1, unit };
+        let floats = samples.iter().map(|(ts, bits)| (*ts, f64::from_bits(*bits)));
+        let (times, values): (Vec<_>, Vec<_>) = floats.unzip();
+        let stream = fixed::encode(unit, &times, &values, 1 << 14).unwrap();
+        let mut seen = Vec::new();
+        decode(start, &stream, |ts, bits| seen.push((ts, bits))).unwrap();
+        assert_eq!(seen, samples);
+        let mut tokens = Vec::new();
+        encode_all(start, samples[1..].iter().copied(), &mut tokens);
+        if let Some(closed) = to_fixed(start, &tokens) {
+            assert!(closed == stream && closed.len() <= tokens.len());
+        }
+        let mut limit = || match random.below(8) {
+            0 => random.of(&[i64::MIN, i64::MAX]),
+            _ => random.of(&samples).0 + random.of(&[-1, 0, 1]),
+        };
+        let (from, to) = (limit(), limit());
+        let found = FixedStream::parse(start, &stream).unwrap().find(from);
+        assert_eq!(found, samples.iter().find(|(ts, _)| *ts == from).map(|(_, bits)| *bits));
+        samples.retain(|(ts, _)| (from..=to).contains(ts));
+        assert_eq!(columns(start, &stream, (from, to)).unwrap(), samples);
+    }
+}
+
+#[test]
+fn series_that_change_at_most_scrapes_get_a_fixed_width() {
+    let mut random = Random::new("series_that_change_at_most_scrapes_get_a_fixed_width");
+    let mut is_fixed = |scale: f64, every: i64| {
+        let mut value = 1e6;
+        let samples = (1..300).map(|at| {
+            value += if at % every == 0 { scale * f64::from(random.below(3)) } else { 0.0 };
+            (at * 15_000_000_000, value.to_bits())
+        });
+        let start = Start { ts_ns: 0, bits: 1e6_f64.to_bits(), unit: Unit::Millisecond };
+        let mut tokens = Vec::new();
+        encode_all(start, samples, &mut tokens);
+        to_fixed(start, &tokens).is_some()
+    };
+    assert!(is_fixed(1.0, 1) && is_fixed(0.001, 1) && !is_fixed(1.0, 10));
 }

@@ -17,7 +17,7 @@ pub(super) const fn width(number: u64) -> usize {
 }
 
 /// Seven bits a byte, the lowest first; the highest bit says that more follow.
-pub(super) fn write_varint(mut number: u64, out: &mut Vec<u8>) {
+pub(crate) fn write_varint(mut number: u64, out: &mut Vec<u8>) {
     while number >= 0x80 {
         out.push(number as u8 | 0x80);
         number >>= 7;

@@ -184,8 +184,7 @@ impl FrozenBatch {
         for series in &self.series {
             runs.clear();
             for (start, bytes) in &self.streams[series.streams.clone()] {
-                let copy = |to: &mut Vec<u8>| to.extend_from_slice(&self.bytes[bytes.clone()]);
-                runs.push_stream(*start, copy, (i64::MIN, i64::MAX))?;
+                runs.push_closed(*start, &self.bytes[bytes.clone()], (i64::MIN, i64::MAX))?;
             }
             runs.end();
             self.late[series.late.clone()].iter().for_each(|(ts, bits)| runs.push(*ts, *bits));

@@ -1,5 +1,6 @@
 //! Immutable streams, which hold most samples in memory.
 
+use crate::codec::fixed::{self, FixedStream};
 use crate::codec::{self, CorruptStream, Start, Unit};
 use crate::runs::Runs;
 
@@ -30,8 +31,11 @@ enum StreamBytes {
 }
 
 impl ClosedStream {
-    /// The bytes are copied: a vector that has grown would keep up to twice their memory.
-    pub(super) fn new(block: i32, start: Start, last_ts_ns: i64, bytes: &[u8]) -> Self {
+    /// The stream of `tokens`, with a fixed width if that is no larger.
+    pub(super) fn new(block: i32, start: Start, last_ts_ns: i64, tokens: &[u8]) -> Self {
+        let fixed = codec::to_fixed(start, tokens);
+        // The bytes are copied: a vector that has grown would keep up to twice their memory.
+        let bytes = fixed.as_deref().unwrap_or(tokens);
         let mut few = [0; FEW_BYTES];
         let bytes = match few.get_mut(..bytes.len()) {
             Some(place) => {
@@ -65,7 +69,7 @@ impl ClosedStream {
         Start { ts_ns: self.first_ts_ns, bits: self.first_bits, unit: self.unit }
     }
 
-    /// The encoded samples after the first.
+    /// The encoded samples, which need the [`Self::start`].
     #[inline]
     #[must_use]
     pub fn bytes(&self) -> &[u8] {
@@ -88,6 +92,12 @@ impl ClosedStream {
         if self.first_ts_ns > to_ns || self.last_ts_ns < from_ns {
             return Ok(());
         }
-        out.push_stream(self.start(), |to| to.extend_from_slice(self.bytes()), (from_ns, to_ns))
+        out.push_closed(self.start(), self.bytes(), (from_ns, to_ns))
+    }
+
+    /// The stream, if it has a fixed width. Its samples are then found without a cursor.
+    pub(super) fn as_fixed(&self) -> Result<Option<FixedStream<'_>>, CorruptStream> {
+        let bytes = self.bytes();
+        fixed::is_fixed(bytes).then(|| FixedStream::parse(self.start(), bytes)).transpose()
     }
 }

@@ -79,6 +79,9 @@ impl Hot {
         let Some(part) = parts[..before].last().filter(|part| ts_ns <= part.last_ts_ns) else {
             return Ok(None);
         };
+        if let Some(fixed) = part.as_fixed()? {
+            return Ok(fixed.find(ts_ns));
+        }
         let at = search.insert(Search::resume(*search, (state, NO_CELL), part.start(), ts_ns));
         at.place.find(part.bytes().get(at.place.at()..).ok_or(CorruptStream)?, ts_ns)
     }
