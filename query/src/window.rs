@@ -1,9 +1,8 @@
 //! Range functions: compute a value from the samples of a window that moves over a series.
 //!
 //! Two indexes that only move forward mark the window, so a series costs samples plus steps.
-//! Counter resets are found once per series, and minima and maxima are kept in a deque. Sums are
-//! computed again for each window, because a running difference would lose precision that
-//! Prometheus keeps. Windows are open on the left: `(end - range, end]`.
+//! Counter resets are found once per series. The most used functions have loops of their own
+//! (`differences`, `simple`). Windows are open on the left: `(end - range, end]`.
 
 use crate::annotation::{Annotations, Pos};
 use crate::error::QueryError;
@@ -15,18 +14,21 @@ use crate::samples::Floats;
 use m3_metric::sample::is_stale;
 use std::ops::Range;
 
+mod bounds;
 mod differences;
+mod extremes;
 mod mixed;
 mod regression;
+mod simple;
 mod starts;
 mod sums;
 
-pub(crate) use differences::first_after;
+pub(crate) use bounds::first_after;
 pub(crate) use mixed::{MixedSeries, walk_mixed};
 use regression::{deriv, double_exponential_smoothing, predict_linear};
 pub(crate) use starts::starts_along;
 use starts::{SampleStart, Starts, extrapolation_from};
-use sums::Sums;
+use sums::{Sums, average, sum};
 
 /// The positions of a range function's windows.
 #[derive(Clone, Copy, Debug)]
@@ -156,6 +158,11 @@ impl RangeCall {
         self.range_ms / self.lookup.step_ms.max(1)
     }
 
+    /// Whether a sample is in two windows at most, unless they are widened.
+    const fn has_separate_windows(&self) -> bool {
+        self.lookup.count < 2 || self.range_ms / 2 < self.lookup.step_ms
+    }
+
     pub(crate) const fn windows(&self) -> Windows {
         Windows { lookup: self.lookup, before_ms: self.reach_ms(), after_ms: 0 }
     }
@@ -183,10 +190,11 @@ pub(crate) struct Scratch {
     times: Vec<i64>,
     values: Vec<f64>,
     resets: Vec<usize>,
-    extremes: Vec<usize>,
+    extremes: extremes::Extremes,
     sorted: Vec<f64>,
     sums: Sums,
-    differences: differences::Differences,
+    bounds: bounds::Bounds,
+    factors: differences::Factors,
     /// The start timestamps of the next series; usually none.
     pub(crate) starts: Starts,
     /// The steps of the next series that are to be evaluated.
@@ -234,8 +242,7 @@ pub(crate) fn walk(
     let mut kept = (std::mem::take(&mut scratch.times), std::mem::take(&mut scratch.values));
     // For most counters, one pass shows that they have neither stale markers nor resets.
     let is_rising = call.function.wants_counter() && rises(values);
-    // Folded without an early exit, so that the compiler can use SIMD.
-    if !is_rising && values.iter().fold(false, |found, v| found | is_stale(*v)) {
+    if !is_rising && has_nan(values) && values.iter().any(|value| is_stale(*value)) {
         kept.0.clear();
         kept.1.clear();
         for (&time, &value) in times.iter().zip(values) {
@@ -246,7 +253,6 @@ pub(crate) fn walk(
         }
         (times, values) = (&kept.0, &kept.1);
     }
-    let (reset, extreme, next) = (0, 0, 0);
     let known;
     let (starts, overlaps): (&[SampleStart], &[usize]) = if scratch.starts.is_empty() {
         (&[], &[])
@@ -254,27 +260,23 @@ pub(crate) fn walk(
         known = scratch.starts.with_overlaps(times);
         (&known.0, &known.1)
     };
-    let mut walker = Walker {
-        call,
-        args,
-        times,
-        values,
-        resolutions,
-        starts,
-        overlaps,
-        scratch,
-        reset,
-        extreme,
-        next,
-    };
+    let mut walker =
+        Walker { call, args, times, values, resolutions, starts, overlaps, scratch, reset: 0 };
     walker.prepare(is_rising);
     let result = if walker.has_many_differences() {
         Ok(walker.run_differences(row))
+    } else if walker.is_simple() {
+        Ok(walker.run_simple(row))
     } else {
         walker.run(annotations, row)
     };
     (scratch.times, scratch.values) = kept;
     result
+}
+
+fn has_nan(values: &[f64]) -> bool {
+    // Counted, so that the compiler can use SIMD.
+    values.iter().map(|value| usize::from(value.is_nan())).fold(0, usize::wrapping_add) > 0
 }
 
 /// Whether there are values, all are numbers, and none is below the one before it.
@@ -298,10 +300,6 @@ struct Walker<'a> {
     scratch: &'a mut Scratch,
     /// The first reset that can still be in a window.
     reset: usize,
-    /// The head of the deque of extremes.
-    extreme: usize,
-    /// The next sample to enter the deque.
-    next: usize,
 }
 
 impl Walker<'_> {
@@ -339,6 +337,7 @@ impl Walker<'_> {
 
     fn run(&mut self, annotations: &mut Annotations, row: &mut Row) -> Result<usize, QueryError> {
         let (mut low, mut high, mut most, mut widest) = (0, 0, 0, 0);
+        let (mut passed_by_low, mut passed_by_high) = (0, 0);
         let scans = self.call.function.scans();
         for step in 0..self.call.lookup.count {
             if self.scratch.portion.ends_at(step) {
@@ -346,12 +345,8 @@ impl Walker<'_> {
             }
             let end_ms = self.call.lookup.time(step);
             let start_ms = end_ms.saturating_sub(self.call.reach_ms());
-            while high < self.times.len() && self.times[high] <= end_ms {
-                high += 1;
-            }
-            while low < high && self.times[low] <= start_ms {
-                low += 1;
-            }
+            high = first_after(end_ms, self.times, high, &mut passed_by_high);
+            low = first_after(start_ms, self.times, low, &mut passed_by_low).min(high);
             let first = if self.resolutions.is_empty() {
                 low
             } else {
@@ -425,7 +420,8 @@ impl Walker<'_> {
                 Some((sum, rest)) => sum / float(values.len()) + rest / float(values.len()),
                 None => average(values),
             },
-            F::Min | F::Max => self.extreme(low, high),
+            F::Min => self.extreme::<false>((low, high)),
+            F::Max => self.extreme::<true>((low, high)),
             F::Count => float(values.len()),
             F::First => values[0],
             F::Last => values[last],
@@ -564,29 +560,11 @@ impl Walker<'_> {
         self.scratch.starts.is_overlapping |= self.overlaps.get(next).is_some_and(|at| *at < high);
     }
 
-    /// Minimum or maximum; NaN only if there is nothing else.
-    fn extreme(&mut self, low: usize, high: usize) -> f64 {
-        let max = self.call.function == RangeFunction::Max;
-        let (values, deque) = (self.values, &mut self.scratch.extremes);
-        while self.next < high {
-            let value = values[self.next];
-            if !value.is_nan() {
-                while deque.len() > self.extreme {
-                    let back = values[deque[deque.len() - 1]];
-                    if if max { back < value } else { back > value } {
-                        deque.pop();
-                    } else {
-                        break;
-                    }
-                }
-                deque.push(self.next);
-            }
-            self.next += 1;
+    fn extreme<const IS_MAX: bool>(&mut self, window: (usize, usize)) -> f64 {
+        match self.call.has_separate_windows() {
+            true => self.scratch.extremes.of_separate::<IS_MAX>(self.values, window),
+            false => self.scratch.extremes.of_overlapping::<IS_MAX>(self.values, window),
         }
-        while self.extreme < deque.len() && deque[self.extreme] < low {
-            self.extreme += 1;
-        }
-        deque.get(self.extreme).map_or(values[high - 1], |i| values[*i])
     }
 
     fn median_deviation(&mut self, low: usize, high: usize) -> f64 {
@@ -632,34 +610,6 @@ fn extrapolation(
         to_end = between / 2.0;
     }
     if sampled == 0.0 { 1.0 } else { (sampled + to_start + to_end) / sampled }
-}
-
-fn sum(values: &[f64]) -> f64 {
-    let (total, c) = values.iter().fold((0.0, 0.0), |(s, c), v| add_compensated(*v, s, c));
-    if total.is_infinite() { total } else { total + c }
-}
-
-/// The mean: sum divided by count, or a running mean once the sum would overflow.
-fn average(values: &[f64]) -> f64 {
-    let (mut total, mut c) = (values[0], 0.0);
-    for (i, &value) in values.iter().enumerate().skip(1) {
-        let (next, next_c) = add_compensated(value, total, c);
-        if next.is_infinite() {
-            return running_mean(&values[i..], total / float(i), c / float(i), i);
-        }
-        (total, c) = (next, next_c);
-    }
-    let count = float(values.len());
-    total / count + c / count
-}
-
-fn running_mean(values: &[f64], mut mean: f64, mut c: f64, seen: usize) -> f64 {
-    for (i, &value) in values.iter().enumerate() {
-        let count = float(seen + i + 1);
-        let q = (count - 1.0) / count;
-        (mean, c) = add_compensated(value / count, q * mean, q * c);
-    }
-    mean + c
 }
 
 fn variance(values: &[f64]) -> f64 {

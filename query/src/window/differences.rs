@@ -7,6 +7,7 @@
 //! Always holds: the results are those of [`Walker::extrapolated`], to the bit. That computes the
 //! few windows which have a reset, or whose counter is near zero.
 
+use super::bounds::Bounds;
 use super::{RangeCall, RangeFunction, Walker, Window};
 use crate::matrix::{ABSENT, Row, is_absent, present};
 use crate::number::seconds;
@@ -14,68 +15,19 @@ use crate::number::seconds;
 /// Windows whose factors are computed at once.
 const MANY: usize = 64;
 
-/// The windows of a call over some times, from the first with two samples to the last.
+/// For each window of [`Bounds`]: the extrapolation factor, and how many times the difference its
+/// first value must be for the counter to be far from zero.
 #[derive(Debug, Default)]
-pub(super) struct Differences {
-    /// The call for which the windows were computed.
-    call: Option<RangeCall>,
-    times: Vec<i64>,
-    first_step: usize,
-    /// The first sample of each window, and the one after its last. Both ascend.
-    bounds: Vec<(usize, usize)>,
-    /// For each window: the extrapolation factor, and how many times the difference its first value
-    /// must be for the counter to be far from zero.
-    factors: Vec<(f64, f64)>,
-    /// The most samples in a window.
-    most: usize,
-}
+pub(super) struct Factors(Vec<(f64, f64)>);
 
-impl Differences {
-    fn prepare(&mut self, call: &RangeCall, times: &[i64]) {
-        if self.call.as_ref() != Some(call) || self.times != times {
-            self.call = Some(*call);
-            times.clone_into(&mut self.times);
-            self.find_bounds(call, times);
-            self.find_factors(call, times);
-        }
-    }
-
-    fn find_bounds(&mut self, call: &RangeCall, times: &[i64]) {
-        self.bounds.clear();
-        let (mut low, mut high, mut most, mut first_step) = (0, 0, 0, 0);
-        let (mut passed_by_low, mut passed_by_high) = (0, 0);
-        let (mut next_ms, reach_ms) = (call.lookup.start_ms, call.reach_ms());
-        for step in 0..call.lookup.count {
-            let end_ms = next_ms;
-            next_ms = end_ms.saturating_add(call.lookup.step_ms);
-            high = first_after(end_ms, times, high, &mut passed_by_high);
-            low = first_after(
-                end_ms.saturating_sub(reach_ms),
-                &times[..high],
-                low,
-                &mut passed_by_low,
-            );
-            most = most.max(high - low);
-            if high - low < 2 && high == times.len() {
-                break;
-            }
-            if most < 2 {
-                first_step = step + 1;
-            } else {
-                self.bounds.push((low, high));
-            }
-        }
-        while self.bounds.pop_if(|(low, high)| *high - *low < 2).is_some() {}
-        (self.most, self.first_step) = (most, first_step);
-    }
-
-    fn find_factors(&mut self, call: &RangeCall, times: &[i64]) {
-        self.factors.clear();
+impl Factors {
+    pub(super) fn find(&mut self, call: &RangeCall, times: &[i64], windows: &Bounds) {
+        self.0.clear();
         let is_divided = call.function == RangeFunction::Rate && call.edge_ms == 0;
         let length = if is_divided { seconds(call.range_ms) } else { 1.0 };
-        let mut end_ms = call.lookup.time(self.first_step);
+        let mut end_ms = call.lookup.time(windows.first_step);
         let [mut to_start, mut sampled, mut to_end, mut intervals] = [[0.0; MANY]; 4];
-        for bounds in self.bounds.chunks(MANY) {
+        for bounds in windows.samples.chunks(MANY) {
             for (at, (low, high)) in (0..MANY).zip(bounds) {
                 if let window @ [first, .., last] = &times[*low..*high] {
                     to_start[at] =
@@ -86,7 +38,7 @@ impl Differences {
                 }
                 end_ms = end_ms.saturating_add(call.lookup.step_ms);
             }
-            self.factors.extend((0..bounds.len().min(MANY)).map(|at| {
+            self.0.extend((0..bounds.len().min(MANY)).map(|at| {
                 let sampled = sampled[at] / 1000.0;
                 let between = sampled / intervals[at];
                 let (limit, half) = (between * 1.1, between / 2.0);
@@ -132,27 +84,29 @@ impl Walker<'_> {
     /// Like [`Self::run`], for differences over raw samples.
     pub(super) fn run_differences(&mut self, row: &mut Row) -> usize {
         let call = self.call;
-        let mut windows = std::mem::take(&mut self.scratch.differences);
-        windows.prepare(call, self.times);
+        let mut windows = std::mem::take(&mut self.scratch.bounds);
+        let mut factors = std::mem::take(&mut self.scratch.factors);
+        if windows.update(call, self.times) {
+            factors.find(call, self.times, &windows);
+        }
         row.first = windows.first_step;
-        row.values.resize(windows.bounds.len(), ABSENT);
+        row.values.resize(windows.samples.len(), ABSENT);
         let mut at = 0;
         loop {
             let cells = &mut row.values[at..];
-            let count =
-                self.usual_differences(&windows.bounds[at..], &windows.factors[at..], cells);
+            let count = self.usual_differences(&windows.samples[at..], &factors.0[at..], cells);
             if call.function == RangeFunction::Rate && call.edge_ms > 0 {
                 // The order of rounding in Prometheus 2.
                 let present = cells[..count].iter_mut().filter(|cell| !is_absent(**cell));
                 present.for_each(|cell| *cell /= seconds(call.range_ms));
             }
             at += count;
-            let Some((low, high)) = windows.bounds.get(at) else { break };
+            let Some((low, high)) = windows.samples.get(at) else { break };
             row.values[at] = self.one_difference(row.first + at, *low, *high);
             at += 1;
         }
-        self.scratch.differences = windows;
-        self.scratch.differences.most
+        (self.scratch.bounds, self.scratch.factors) = (windows, factors);
+        self.scratch.bounds.most
     }
 
     /// Fills the cells of windows until one needs more than its factor, and returns their number.
@@ -192,21 +146,6 @@ impl Walker<'_> {
         let window = Window { times, values, start_ms, end_ms, is_widened: false };
         self.extrapolated(&window, low, high).map_or(ABSENT, present)
     }
-}
-
-/// The first sample after `time_ms`, from sample `at` on. `passed` is how far the last call
-/// advanced; with regular scrapes the next advance is nearly always the same.
-#[inline]
-pub(crate) fn first_after(time_ms: i64, times: &[i64], at: usize, passed: &mut usize) -> usize {
-    let guess = at + *passed;
-    if guess > at
-        && times.get(guess - 1).is_some_and(|time| *time <= time_ms)
-        && times.get(guess).is_none_or(|time| *time > time_ms)
-    {
-        return guess;
-    }
-    *passed = times[at..].iter().take_while(|time| **time <= time_ms).count();
-    at + *passed
 }
 
 #[allow(clippy::cast_precision_loss, reason = "as Prometheus converts")]

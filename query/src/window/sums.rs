@@ -1,9 +1,11 @@
-//! Sums of windows that overlap, without adding each sample once for every window.
+//! Compensated sums and means of windows.
 //!
-//! The sum of a window is the difference of two prefix sums. These are kept as pairs of floats, of
-//! which the second holds the rounding error of the first, so the difference is as exact as a
-//! compensated sum of the window's samples. Where it might not be, because the window is tiny
+//! If windows overlap, a sum is the difference of two prefix sums. These are kept as pairs of
+//! floats, of which the second holds the rounding error of the first, so the difference is as exact
+//! as a compensated sum of the window's samples. Where it might not be, because the window is tiny
 //! compared to what precedes it, there is no sum and the caller adds the samples.
+
+use crate::number::{add_compensated, float};
 
 /// How much smaller than the largest sum a window may be. A pair of floats has some 105 bits, of
 /// which a million additions may spoil 23, and the result needs 55.
@@ -11,6 +13,8 @@ const SHARE_MIN: f64 = 1e-8;
 /// Additions after which a pair is renormalized. In between, no addition has to wait for the
 /// rounding error of the previous one.
 const LOOSE: usize = 16;
+/// Sums that are added side by side.
+const LANES: usize = 4;
 
 /// The prefix sums of a series.
 #[derive(Debug, Default)]
@@ -56,6 +60,63 @@ impl Sums {
     }
 }
 
+pub(super) fn sum(values: &[f64]) -> f64 {
+    if let Some((total, rest)) = sum_in_lanes(values) {
+        return total + rest;
+    }
+    let (total, c) = values.iter().fold((0.0, 0.0), |(s, c), v| add_compensated(*v, s, c));
+    if total.is_infinite() { total } else { total + c }
+}
+
+/// The mean: sum divided by count, or a running mean once the sum would overflow.
+pub(super) fn average(values: &[f64]) -> f64 {
+    if let Some((total, rest)) = sum_in_lanes(values) {
+        return total / float(values.len()) + rest / float(values.len());
+    }
+    let (mut total, mut c) = (values[0], 0.0);
+    for (i, &value) in values.iter().enumerate().skip(1) {
+        let (next, next_c) = add_compensated(value, total, c);
+        if next.is_infinite() {
+            return running_mean(&values[i..], total / float(i), c / float(i), i);
+        }
+        (total, c) = (next, next_c);
+    }
+    let count = float(values.len());
+    total / count + c / count
+}
+
+fn running_mean(values: &[f64], mut mean: f64, mut c: f64, seen: usize) -> f64 {
+    for (i, &value) in values.iter().enumerate() {
+        let count = float(seen + i + 1);
+        let q = (count - 1.0) / count;
+        (mean, c) = add_compensated(value / count, q * mean, q * c);
+    }
+    mean + c
+}
+
+/// The sum of a long window and its rounding error, from several sums side by side, with SIMD.
+/// `None` for a short window, and if the sum is not finite.
+#[inline]
+fn sum_in_lanes(values: &[f64]) -> Option<(f64, f64)> {
+    if values.len() < 8 * LANES {
+        return None;
+    }
+    let (chunks, last) = values.as_chunks::<LANES>();
+    let (mut sums, mut rests) = ([0.0; LANES], [0.0; LANES]);
+    for chunk in chunks {
+        for ((sum, rest), value) in sums.iter_mut().zip(&mut rests).zip(chunk) {
+            let (next, lost) = exact_sum(*sum, *value);
+            (*sum, *rest) = (next, *rest + lost);
+        }
+    }
+    let (mut sum, mut rest) = (0.0, rests.iter().sum::<f64>());
+    for value in sums.iter().chain(last) {
+        let (next, lost) = exact_sum(sum, *value);
+        (sum, rest) = (next, rest + lost);
+    }
+    (sum + rest).is_finite().then_some((sum, rest))
+}
+
 /// The rounded sum of two floats, and exactly what the rounding omitted.
 #[inline]
 fn exact_sum(a: f64, b: f64) -> (f64, f64) {
@@ -66,8 +127,7 @@ fn exact_sum(a: f64, b: f64) -> (f64, f64) {
 
 #[cfg(test)]
 mod tests {
-    use super::super::sum;
-    use super::Sums;
+    use super::{Sums, sum};
     use m3_testing::Random;
 
     #[test]
