@@ -6,6 +6,9 @@ use m3_metric::go_regex::{Captures, SyntaxError, translate};
 use m3_metric::{MatchOp, Matcher};
 use regex::Regex;
 
+/// A pattern with more wildcards may be too large to compile.
+const SIMPLE_DOTS_MAX: usize = 64;
+
 /// An invalid regular expression, with Go's error text.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PatternError {
@@ -41,13 +44,32 @@ pub fn matches_empty(matcher: &Matcher) -> Result<bool, PatternError> {
 }
 
 fn pattern_matches_empty(pattern: &str) -> Result<bool, PatternError> {
-    // Most patterns are alternatives of plain words: those need no engine.
-    let is_plain =
-        |c: char| !matches!(c, '\\' | '.' | '+' | '*' | '?' | '(' | ')' | '[' | '{' | '^' | '$');
-    if pattern.chars().all(is_plain) {
-        return Ok(pattern.split('|').any(str::is_empty));
+    // Compiling a pattern takes longer than the rest of a small query.
+    simple_matches_empty(pattern).map_or_else(|| Ok(compile(pattern)?.is_match("")), Ok)
+}
+
+/// Whether a pattern of words, `.`, `.*`, `.+`, alternatives and groups without nesting matches the
+/// empty text. `None` for any other pattern, which may be invalid.
+fn simple_matches_empty(pattern: &str) -> Option<bool> {
+    // Whether an earlier alternative matches, and whether this one does so far.
+    let (mut any, mut this) = (false, true);
+    let (mut outside, mut dots) = (None, 0);
+    let mut bytes = pattern.bytes().peekable();
+    while let Some(byte) = bytes.next() {
+        match byte {
+            b'|' => (any, this) = (any || this, true),
+            b'(' if outside.is_none() => (outside, any, this) = (Some((any, this)), false, true),
+            b')' => (any, this) = outside.take().map(|out| (out.0, out.1 && (any || this)))?,
+            b'.' if dots < SIMPLE_DOTS_MAX => {
+                dots += 1;
+                this &= bytes.next_if(|next| matches!(next, b'*' | b'+')) == Some(b'*');
+            }
+            b'\\' => this = bytes.next().filter(|next| br".-/|\".contains(next)).map(|_| false)?,
+            b'.' | b'+' | b'*' | b'?' | b'(' | b'[' | b'{' | b'^' | b'$' => return None,
+            _ => this = false,
+        }
     }
-    Ok(compile(pattern)?.is_match(""))
+    outside.is_none().then_some(any || this)
 }
 
 #[cfg(test)]

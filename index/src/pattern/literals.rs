@@ -8,21 +8,37 @@ use regex_syntax::hir::{Class, Hir, HirKind, Look};
 const PRODUCT_MAX: usize = 256;
 /// Most repetitions of one part.
 const COPIES_MAX: u32 = 64;
+/// Longest prefix or suffix of a plain list, which every value gets a copy of.
+const AFFIX_BYTES_MAX: usize = LITERAL_SET_BYTES_MAX / LITERAL_SET_MAX / 2;
 
 type Literal = Box<[u8]>;
 
-/// The values of a pattern that is a plain list, `a|b` or `(a|b)`, with no escapes except of
-/// punctuation. Dashboards send such lists with thousands of values, for which the syntax tree
-/// would take milliseconds.
+/// The values of a pattern that is a plain list, `a|b` or `prefix(a|b)suffix`, with no escapes
+/// except of punctuation. Dashboards send such lists with thousands of values, for which the syntax
+/// tree would take milliseconds.
 pub(super) fn plain(pattern: &str) -> Option<Vec<Literal>> {
-    let inner = pattern.strip_prefix('(').and_then(|rest| rest.strip_suffix(')'));
-    let inner = inner.map_or(pattern, |inner| inner.strip_prefix("?:").unwrap_or(inner));
+    let is_word = |text: &str| {
+        text.len() <= AFFIX_BYTES_MAX
+            && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-:/".contains(&byte))
+    };
+    let grouped = pattern.split_once('(').and_then(|(prefix, rest)| {
+        let (inner, suffix) = rest.rsplit_once(')')?;
+        let inner = inner.strip_prefix("?:").unwrap_or(inner);
+        (is_word(prefix) && is_word(suffix)).then_some((prefix, inner, suffix))
+    });
+    let (prefix, inner, suffix) = grouped.unwrap_or(("", pattern, ""));
+    let whole = |literal: &[u8]| {
+        [prefix.as_bytes(), literal, suffix.as_bytes()].concat().into_boxed_slice()
+    };
     let mut set = Vec::new();
     let mut literal = Vec::new();
     let mut bytes = inner.bytes();
     while let Some(byte) = bytes.next() {
         match byte {
-            b'|' => set.push(std::mem::take(&mut literal).into()),
+            b'|' => {
+                set.push(whole(&literal));
+                literal.clear();
+            }
             b'\\' => literal.push(bytes.next().filter(u8::is_ascii_punctuation)?),
             b'(' | b')' | b'[' | b'{' | b'*' | b'+' | b'?' | b'.' | b'^' | b'$' => return None,
             _ => literal.push(byte),
@@ -31,7 +47,7 @@ pub(super) fn plain(pattern: &str) -> Option<Vec<Literal>> {
             return None;
         }
     }
-    set.push(literal.into());
+    set.push(whole(&literal));
     set.sort_unstable();
     set.dedup();
     Some(set)
