@@ -171,8 +171,8 @@ pub async fn give_way(most: Duration) {
     }
 }
 
-/// Socket operations in a row, on this core, before one yields.
-const SOCKET_BUDGET: u32 = 128;
+/// Operations that did not wait, in a row on this core, before one yields.
+const OPERATIONS_MAX: u32 = 128;
 
 thread_local! {
     static SPENT: Cell<u32> = const { Cell::new(0) };
@@ -184,11 +184,11 @@ pub(crate) fn reset_spent() {
     SPENT.set(0);
 }
 
-/// Counts a finished socket operation and sometimes yields. With epoll an operation that is ready
-/// at once does not wait, so a peer that always has more data could keep a task running forever.
-pub(crate) async fn spend() {
-    let spent = SPENT.get() + 1;
-    if spent < SOCKET_BUDGET {
+/// Counts finished operations and sometimes yields. One that is ready at once may not wait, so a
+/// peer or a page cache that always has more data could keep a task running forever.
+pub(crate) async fn spend(operations: u32) {
+    let spent = SPENT.get() + operations;
+    if spent < OPERATIONS_MAX {
         return SPENT.set(spent);
     }
     SPENT.set(0);

@@ -11,6 +11,12 @@ use std::rc::{Rc, Weak};
 
 use super::open::File;
 use crate::local::Notify;
+use crate::task::spend;
+
+/// The longest read that is first tried in the page cache. A longer one would not gain.
+const CACHED_READ_BYTES_MAX: usize = 64 << 10;
+/// Bytes that take about as long to copy and to check as a system call.
+const BYTES_PER_OPERATION: usize = 2 << 10;
 
 /// The files that a core keeps open.
 struct FileCache {
@@ -158,14 +164,19 @@ impl KeptFile {
     /// See [`File::read_exact_at`].
     pub async fn read_exact_at(
         &self,
-        buf: Vec<u8>,
+        mut buf: Vec<u8>,
         len: usize,
         offset: u64,
     ) -> (io::Result<()>, Vec<u8>) {
-        match self.begin().await {
-            Ok(using) => using.file.file.read_exact_at(buf, len, offset).await,
-            Err(error) => (Err(error), buf),
+        let using = match self.begin().await {
+            Ok(using) => using,
+            Err(error) => return (Err(error), buf),
+        };
+        if len > CACHED_READ_BYTES_MAX || !using.file.file.read_cached(&mut buf, len, offset) {
+            return using.file.file.read_exact_at(buf, len, offset).await;
         }
+        spend(1 + (len / BYTES_PER_OPERATION) as u32).await;
+        (Ok(()), buf)
     }
 
     /// Length in bytes.

@@ -8,6 +8,7 @@ use compio::buf::{IntoInner, IoBuf};
 use compio::driver::ToSharedFd;
 use compio::fs::OpenOptions;
 use compio::io::{AsyncReadAt, AsyncWriteAt};
+use rustix::io::ReadWriteFlags;
 
 use super::allocate::Allocate;
 use crate::error::at_path;
@@ -156,6 +157,21 @@ impl File {
         let inner = self.real();
         let BufResult(result, part) = inner.read_at(buf.slice(begin..end), at).await;
         (result, part.into_inner())
+    }
+
+    /// Appends `len` bytes from `offset` to `buf` if the page cache has them all, and returns whether
+    /// it did. This never waits, and saves a turn of the event loop.
+    pub(super) fn read_cached(&self, buf: &mut Vec<u8>, len: usize, offset: u64) -> bool {
+        in_world!(self, _sim => false);
+        let begin = buf.len();
+        buf.resize(begin + len, 0);
+        let into = &mut [io::IoSliceMut::new(&mut buf[begin..])];
+        let read = rustix::io::preadv2(self.real(), into, offset, ReadWriteFlags::NOWAIT);
+        // The read that follows a failure reports it.
+        if read != Ok(len) {
+            buf.truncate(begin);
+        }
+        read == Ok(len)
     }
 
     /// Appends exactly `len` bytes from `offset` to `buf`, growing it as needed.

@@ -126,7 +126,7 @@ impl TcpListener {
                     connection_limit::end_idle();
                 }
                 let (inner, addr) = accepted?;
-                task::spend().await;
+                task::spend(1).await;
                 let Some(place) = ConnectionSlot::take() else { continue };
                 let stream = TcpStream::new(StreamBackend::Real(inner), Some(place));
                 stream.shared.note_idle();
@@ -337,7 +337,7 @@ impl TcpStream {
         self.shared.idle.take();
         self.shared.is_quiet.set(false);
         in_flight.done();
-        task::spend().await;
+        task::spend(1).await;
         (result, buf.into_inner())
     }
 
@@ -357,7 +357,7 @@ impl TcpStream {
                 Err(e) => return (Err(e), buf),
             }
         }
-        task::spend().await;
+        task::spend(1).await;
         (Ok(()), buf)
     }
 
@@ -365,7 +365,7 @@ impl TcpStream {
     /// the progress of a long write.
     pub async fn write_from(&self, buf: Vec<u8>, begin: usize) -> (io::Result<usize>, Vec<u8>) {
         let written = self.write_part(buf, begin).await;
-        task::spend().await;
+        task::spend(1).await;
         written
     }
 

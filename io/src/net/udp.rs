@@ -73,7 +73,7 @@ impl UdpSocket {
         match &self.backend {
             Backend::Real(inner) => {
                 let BufResult(result, buf) = inner.recv_from(buf.uninit()).await;
-                task::spend().await;
+                task::spend(1).await;
                 (result, buf.into_inner())
             }
             #[cfg(debug_assertions)]

@@ -100,7 +100,7 @@ impl TcpStream {
             }
         };
         self.shared.is_quiet.set(false);
-        task::spend().await;
+        task::spend(1).await;
         (read, buf)
     }
 

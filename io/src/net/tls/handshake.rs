@@ -211,7 +211,7 @@ async fn begin(
             stream.writable().await?;
         }
     }
-    task::spend().await;
+    task::spend(1).await;
     Ok(session)
 }
 
