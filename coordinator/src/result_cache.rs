@@ -26,6 +26,8 @@ const OVERHEAD_BYTES: u64 = 128;
 const LARGEST_PART: u64 = 4;
 /// The most cached results, however small they are.
 const ENTRIES_MAX: usize = 4096;
+/// Finding the least recently used results visits all. So one in so many is evicted at once.
+const EVICTED_PART: usize = 64;
 
 /// The cache key: range queries with the same key have results that can be joined.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -227,10 +229,12 @@ impl ResultCache {
         entries.bytes -= before.as_ref().map_or(0, |entry| entry.bytes);
         let mut gone = Vec::from_iter(before);
         while entries.bytes > self.bytes_max || entries.by_key.len() > ENTRIES_MAX {
-            let oldest = entries.by_key.iter().min_by_key(|(_, entry)| entry.turn);
-            let Some(oldest) = oldest.map(|(key, _)| key.clone()) else { break };
-            if let Some(entry) = entries.by_key.remove(&oldest) {
-                entries.bytes -= entry.bytes;
+            let mut turns: Vec<u64> = entries.by_key.values().map(|entry| entry.turn).collect();
+            let count = turns.len() / EVICTED_PART;
+            let newest = *turns.select_nth_unstable(count).1;
+            let Entries { by_key, bytes, .. } = &mut *entries;
+            for (_, entry) in by_key.extract_if(|_, entry| entry.turn <= newest) {
+                *bytes -= entry.bytes;
                 gone.push(entry);
             }
         }
