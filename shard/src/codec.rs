@@ -219,6 +219,21 @@ pub fn encode_all(start: Start, rest: impl Iterator<Item = (i64, u64)>, out: &mu
     }
 }
 
+/// Encodes `samples`, which begin with `start`, in the smaller form of a closed stream.
+pub(crate) fn encode_closed(start: Start, samples: &[(i64, u64)]) -> Vec<u8> {
+    let times: Vec<i64> = samples.iter().map(|(ts_ns, _)| *ts_ns).collect();
+    let values: Vec<f64> = samples.iter().map(|(_, bits)| f64::from_bits(*bits)).collect();
+    let mut fixed = fixed::encode(start.unit, &times, &values, samples.len() * TOKEN_BYTES_MAX);
+    // The token of a changed value has two bytes at least.
+    let changes = samples.windows(2).filter(|pair| pair[0].1 != pair[1].1).count();
+    if let Some(fixed) = fixed.take_if(|fixed| fixed.len() <= 2 * changes) {
+        return fixed;
+    }
+    let mut tokens = Vec::with_capacity(fixed.as_ref().map_or(0, Vec::len));
+    encode_all(start, samples[1..].iter().copied(), &mut tokens);
+    fixed.filter(|fixed| fixed.len() <= tokens.len()).unwrap_or(tokens)
+}
+
 /// The first sample of a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Start {

@@ -34,8 +34,11 @@ impl ClosedStream {
     /// The stream of `tokens`, with a fixed width if that is no larger.
     pub(super) fn new(block: i32, start: Start, last_ts_ns: i64, tokens: &[u8]) -> Self {
         let fixed = codec::to_fixed(start, tokens);
-        // The bytes are copied: a vector that has grown would keep up to twice their memory.
-        let bytes = fixed.as_deref().unwrap_or(tokens);
+        Self::of_bytes(block, start, last_ts_ns, fixed.as_deref().unwrap_or(tokens))
+    }
+
+    /// The bytes are copied: a vector that has grown would keep up to twice their memory.
+    fn of_bytes(block: i32, start: Start, last_ts_ns: i64, bytes: &[u8]) -> Self {
         let mut few = [0; FEW_BYTES];
         let bytes = match few.get_mut(..bytes.len()) {
             Some(place) => {
@@ -58,9 +61,8 @@ impl ClosedStream {
         let whole_ms = samples.iter().all(|(ts, _)| Unit::Millisecond.holds(*ts));
         let unit = if whole_ms { Unit::Millisecond } else { Unit::Nanosecond };
         let start = Start { ts_ns, bits, unit };
-        let mut bytes = Vec::new();
-        codec::encode_all(start, rest.iter().copied(), &mut bytes);
-        Self::new(block, start, rest.last().map_or(ts_ns, |(ts, _)| *ts), &bytes)
+        let bytes = codec::encode_closed(start, samples);
+        Self::of_bytes(block, start, rest.last().map_or(ts_ns, |(ts, _)| *ts), &bytes)
     }
 
     #[inline]
