@@ -143,6 +143,12 @@ pub struct Samples {
     extras: Vec<PositionedExtra>,
 }
 
+impl From<Vec<Sample>> for Samples {
+    fn from(all: Vec<Sample>) -> Self {
+        Self { all, extras: Vec::new() }
+    }
+}
+
 impl Samples {
     /// An empty list with room for `count` samples.
     #[must_use]

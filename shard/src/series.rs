@@ -293,6 +293,9 @@ impl Hot {
         // call.
         if token.len() <= 8 && at + 8 <= STAGE_BYTES {
             self.stage[at..at + 8].copy_from_slice(token.head());
+        } else if let (8..=16, Some(tail)) = (token.len(), token.as_slice().last_chunk::<8>()) {
+            self.stage[at..at + 8].copy_from_slice(token.head());
+            self.stage[at + token.len() - 8..][..8].copy_from_slice(tail);
         } else {
             self.stage[at..at + token.len()].copy_from_slice(token.as_slice());
         }

@@ -9,7 +9,7 @@ use crate::request::{Destination, Origin, Request, WriteResponse};
 use m3_metric::wire::{Reader, Wire, WireError, numbers, record};
 use m3_metric::{Details, Extra, HistogramRef, Sample, Samples, SeriesRef, Timestamp};
 use m3_shard::SeriesSample;
-use m3_shard::commitlog::entry::{Entries, Entry, Payload};
+use m3_shard::commitlog::entry::{self, Entries, Entry, Payload};
 use m3_shard::commitlog::frame::FRAME_HEADER_BYTES;
 use std::sync::Arc;
 
@@ -61,18 +61,23 @@ impl Wire for StoreSamples {
         let (mut named, mut extras) = (MarkWriter::default(), MarkWriter::default());
         let (mut used, mut name, mut start_ms) = (Vec::new(), None, 0_i64);
         let (mut stamps, mut stamp_ms) = (MarkWriter::default(), 0_i64);
-        let mut series = u32::MAX;
-        for (position, (sample, extra)) in (0..).zip(self.samples.iter()) {
-            series = sample.series.to_ordinal().unwrap_or_else(|| {
+        let (mut series, mut has_labels) = (u32::MAX, false);
+        coded.samples(self.samples.as_slice().iter().map(|sample| {
+            let ordinal = sample.series.to_ordinal();
+            has_labels |= ordinal.is_none();
+            // The next ordinal takes no byte.
+            series = ordinal.unwrap_or(series.wrapping_add(1));
+            SeriesSample { series, ts_ns: sample.timestamp.0, bits: sample.value_bits }
+        }));
+        let has_marks = has_labels || self.samples.whole().extras().next().is_some();
+        for (position, (sample, extra)) in (0..).zip(self.samples.iter()).take_while(|_| has_marks)
+        {
+            if sample.series.to_ordinal().is_none() {
                 let is_new = name.replace(sample.series) != Some(sample.series);
                 let bytes = if is_new { sample.series.labels_in(&self.buffer) } else { &[] };
                 named.mark(position, if is_new { bytes.len() + 1 } else { 0 });
                 used.extend_from_slice(bytes);
-                // The next ordinal takes no byte.
-                series.wrapping_add(1)
-            });
-            let (ts_ns, bits) = (sample.timestamp.0, sample.value_bits);
-            coded.sample(SeriesSample { series, ts_ns, bits });
+            }
             if let Some(Extra { histogram, details }) = extra {
                 let bytes = histogram.map(|histogram| histogram.bytes_in(&self.buffer));
                 extras.mark(position, bytes.map_or(0, |bytes| bytes.len() + 1));
@@ -112,11 +117,7 @@ impl Wire for StoreSamples {
                     return Err(WireError::Malformed("number of samples"));
                 }
                 from.reserve(count * size_of::<Sample>())?;
-                samples = Samples::with_capacity(count);
-                for sample in coded_samples {
-                    let sample = sample.map_err(|_| WireError::Malformed("sample"))?;
-                    side.assemble(sample, &mut samples, from)?;
-                }
+                samples = side.assemble_all(coded_samples, from)?;
             }
             Some(_) => return Err(WireError::Malformed("samples")),
             None => {}
@@ -147,6 +148,28 @@ struct SideData<'a> {
 }
 
 impl SideData<'_> {
+    /// The samples with their labels and extras.
+    fn assemble_all(
+        &mut self,
+        mut coded: entry::Samples<'_>,
+        from: &mut Reader<'_>,
+    ) -> Result<Samples, WireError> {
+        let malformed = |_| WireError::Malformed("sample");
+        // Nearly always no sample has a mark, and the loop before the first one has few steps.
+        let unmarked = self.named.next.min(self.extras.next).min(coded.remaining()) as usize;
+        let mut all = Vec::with_capacity(coded.remaining() as usize);
+        for sample in coded.by_ref().take(unmarked) {
+            let SeriesSample { series, ts_ns, bits: value_bits } = sample.map_err(malformed)?;
+            let (series, timestamp) = (SeriesRef::ordinal(series), Timestamp(ts_ns));
+            all.push(Sample { series, timestamp, value_bits });
+        }
+        let mut samples = Samples::from(all);
+        for sample in coded {
+            self.assemble(sample.map_err(malformed)?, &mut samples, from)?;
+        }
+        Ok(samples)
+    }
+
     /// Adds a sample with its labels and extras to `samples`.
     #[inline(always)]
     fn assemble(

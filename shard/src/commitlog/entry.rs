@@ -12,6 +12,7 @@ use crate::details::SeriesDetails;
 use crate::series::SeriesSample;
 use m3_metric::labels::{is_canonical, read_varint, write_varint};
 use m3_metric::{Details, Exemplar, Labels, NamespaceId, SeriesExemplar, Timestamp, ValueKind};
+use std::hint::select_unpredictable;
 
 const ENTRY_SERIES: u8 = 1;
 const ENTRY_SAMPLES: u8 = 2;
@@ -34,6 +35,13 @@ const SECTION_BYTES_MAX: u64 = 1 + 2 * 5 + 10;
 const EXTRA_BYTES_MAX: u64 = 1 + 2 * 5 + 10 + 5 + 5 + 2 * 10;
 /// Most bytes of an exemplar without its labels and those of its series.
 const EXEMPLAR_BYTES_MAX: u64 = 1 + 5 + 10 + 8 + 2 * 5;
+
+/// What the first sample of a section is relative to.
+const BEFORE_FIRST: SeriesSample = SeriesSample { series: u32::MAX, ts_ns: 0, bits: 0 };
+/// The bytes that writing a sample may change.
+const SAMPLE_ROOM: usize = 32;
+/// Bytes of a sample of the next series at the same time, at most.
+const USUAL_SAMPLE_BYTES: usize = 9;
 
 /// A payload under construction. Series are written at once; samples gather in an open section.
 ///
@@ -119,35 +127,32 @@ impl Payload {
     /// Adds a sample to the open section.
     #[inline(always)]
     pub fn sample(&mut self, sample: SeriesSample) {
-        let last = self.last.unwrap_or(SeriesSample { series: u32::MAX, ts_ns: 0, bits: 0 });
-        self.last = Some(sample);
+        let last = self.last.replace(sample).unwrap_or(BEFORE_FIRST);
         self.section_count += 1;
+        // A fixed number of bytes takes no call, and one check of the capacity.
         let at = self.section.len();
-        self.section.push(0);
-        let (class, count) = value_class(sample.bits, last.bits);
-        let mut control = class;
-        if sample.series == last.series.wrapping_add(1) {
-            control |= NEXT_SERIES;
-        } else {
-            let change = i64::from(sample.series) - i64::from(last.series);
-            write_varint(&mut self.section, zigzag(change));
-        }
-        if sample.ts_ns == last.ts_ns {
-            control |= SAME_TIME;
-        } else {
-            let change = sample.ts_ns.wrapping_sub(last.ts_ns);
-            if change % 1_000_000 == 0 {
-                control |= TIME_IN_MS;
-                write_varint(&mut self.section, zigzag(change / 1_000_000));
-            } else {
-                write_varint(&mut self.section, zigzag(change));
+        self.section.extend_from_slice(&[0; SAMPLE_ROOM]);
+        let room = self.section.last_chunk_mut().expect("it was just added");
+        let len = write_sample(sample, last, room);
+        self.section.truncate(at + len);
+    }
+
+    /// Like [`Self::sample`] for each, and faster.
+    #[inline]
+    pub fn samples(&mut self, all: impl ExactSizeIterator<Item = SeriesSample>) {
+        let (mut last, mut at) = (self.last.unwrap_or(BEFORE_FIRST), self.section.len());
+        self.section_count += u32::try_from(all.len()).expect("a request's samples are bounded");
+        self.section.resize(at + all.len() * USUAL_SAMPLE_BYTES, 0);
+        for sample in all {
+            if self.section.len() < at + SAMPLE_ROOM {
+                self.section.resize(at + at / 4 + SAMPLE_ROOM, 0);
             }
+            let room = self.section[at..].first_chunk_mut().expect("it has room");
+            at += write_sample(sample, last, room);
+            last = sample;
         }
-        // Eight bytes are a single store; another length would be a call.
-        let end = self.section.len() + count;
-        self.section.extend_from_slice(&value_bytes(class, sample.bits));
-        self.section.truncate(end);
-        self.section[at] = control;
+        self.section.truncate(at);
+        self.last = Some(last);
     }
 
     /// Sets the stamp of the following samples and histograms of `namespace`. The caller must reset
@@ -262,42 +267,52 @@ impl Payload {
     }
 }
 
-/// Value classes. 0: +0.0. 1..=4: an integer of 1, 2, 4, 6 bytes. 5: the high four bytes of a float
-/// whose low four are zero. 6: all eight bytes. 7: the same as the previous sample in this section.
-#[inline]
-fn value_class(bits: u64, last: u64) -> (u8, usize) {
-    if bits == 0 {
-        return (0, 0);
+/// Writes a sample that follows `last`, and returns its length.
+#[inline(always)]
+fn write_sample(sample: SeriesSample, last: SeriesSample, room: &mut [u8; SAMPLE_ROOM]) -> usize {
+    let (class, value) = value_class(sample.bits, last.bits);
+    let (mut flags, mut at) = (NEXT_SERIES | SAME_TIME, 1);
+    let mut put = |mut number: u64| {
+        while number >= 0x80 {
+            (room[at], number, at) = (number as u8 | 0x80, number >> 7, at + 1);
+        }
+        (room[at], at) = (number as u8, at + 1);
+    };
+    if sample.series != last.series.wrapping_add(1) {
+        flags ^= NEXT_SERIES;
+        put(zigzag(i64::from(sample.series) - i64::from(last.series)));
     }
-    if bits == last {
-        return (7, 0);
+    if sample.ts_ns != last.ts_ns {
+        let change = sample.ts_ns.wrapping_sub(last.ts_ns);
+        let is_in_ms = change % 1_000_000 == 0;
+        flags ^= SAME_TIME | if is_in_ms { TIME_IN_MS } else { 0 };
+        put(zigzag(if is_in_ms { change / 1_000_000 } else { change }));
     }
-    let value = f64::from_bits(bits);
-    let whole = value as i64;
-    if (whole as f64).to_bits() == bits {
-        if whole as i8 as i64 == whole {
-            return (1, 1);
-        }
-        if whole as i16 as i64 == whole {
-            return (2, 2);
-        }
-        if whole as i32 as i64 == whole {
-            return (3, 4);
-        }
-        if whole.unsigned_abs() < 1 << 47 {
-            return (4, 6);
-        }
-    }
-    if bits.trailing_zeros() >= 32 { (5, 4) } else { (6, 8) }
+    room[0] = flags | class;
+    room[at..at + 8].copy_from_slice(&value.to_le_bytes());
+    at + usize::from(VALUE_BYTES[usize::from(class & 7)])
 }
 
-#[inline]
-const fn value_bytes(class: u8, bits: u64) -> [u8; 8] {
-    match class {
-        1..=4 => (f64::from_bits(bits) as i64).to_le_bytes(),
-        5 => (bits >> 32).to_le_bytes(),
-        _ => bits.to_le_bytes(),
+/// Bytes of a value by its class. 0: +0.0. 1..=4: an integer. 5: the high four bytes of a float
+/// whose low four are zero. 6: all eight bytes. 7: the same as the previous sample in this section.
+const VALUE_BYTES: [u8; 8] = [0, 1, 2, 4, 6, 4, 8, 0];
+
+/// The class of a value, and the number whose low bytes are stored. Neighboring series have values
+/// of any classes, so branches on them would be mispredicted.
+#[inline(always)]
+fn value_class(bits: u64, last: u64) -> (u8, u64) {
+    // No integer of six bytes has any of these bits, and nearly every measured fraction does.
+    if bits & 0x3f != 0 && bits != last {
+        return (6, bits);
     }
+    let whole = f64::from_bits(bits) as i64;
+    let is_integer = ((whole as f64).to_bits() == bits) & (whole.unsigned_abs() < 1 << 47);
+    let size = (whole ^ whole >> 63) as u64;
+    let integer =
+        1 + u8::from(size >= 1 << 7) + u8::from(size >= 1 << 15) + u8::from(size >= 1 << 31);
+    let float = select_unpredictable(bits as u32 == 0, (5, bits >> 32), (6, bits));
+    let (class, value) = select_unpredictable(is_integer, (integer, whole as u64), float);
+    (select_unpredictable(bits == 0, 0, select_unpredictable(bits == last, 7, class)), value)
 }
 
 /// A payload with a correct checksum that cannot be decoded: another version or a bug wrote it.
@@ -396,8 +411,7 @@ fn read_entry<'a>(rest: &mut &'a [u8]) -> Result<Entry<'a>, BadEntry> {
             let len = number(rest)? as usize;
             let (bytes, tail) = rest.split_at_checked(len).ok_or(BadEntry("samples past end"))?;
             *rest = tail;
-            let last = SeriesSample { series: u32::MAX, ts_ns: 0, bits: 0 };
-            Ok(Entry::Samples { namespace, samples: Samples { bytes, count, last } })
+            Ok(Entry::Samples { namespace, samples: Samples { bytes, count, last: BEFORE_FIRST } })
         }
         ENTRY_HISTOGRAM => {
             let series = number(rest)?;
@@ -475,7 +489,7 @@ impl Samples<'_> {
         self.count
     }
 
-    #[inline]
+    #[inline(always)]
     fn read(&mut self) -> Result<SeriesSample, BadEntry> {
         let control = byte(&mut self.bytes)?;
         let mut sample = self.last;
@@ -496,35 +510,22 @@ impl Samples<'_> {
         Ok(sample)
     }
 
-    #[inline]
+    #[inline(always)]
     fn read_value(&mut self, class: u8) -> Result<u64, BadEntry> {
-        let count = match class {
-            0 => return Ok(0),
-            7 => return Ok(self.last.bits),
-            1 => 1,
-            2 => 2,
-            3 | 5 => 4,
-            4 => 6,
-            _ => 8,
-        };
-        let tail = self.bytes.get(count..).ok_or(BadEntry("value past end"))?;
-        let word = word(self.bytes, 0) & u64::MAX >> (64 - 8 * count);
-        self.bytes = tail;
-        Ok(match class {
-            1..=4 => {
-                let unused = 64 - 8 * count as u32;
-                ((((word << unused) as i64) >> unused) as f64).to_bits()
-            }
-            5 => word << 32,
-            _ => word,
-        })
+        let (count, word) = (VALUE_BYTES[usize::from(class & 7)], word(self.bytes, 0));
+        self.bytes = self.bytes.get(usize::from(count)..).ok_or(BadEntry("value past end"))?;
+        let unused = (64 - 8 * u32::from(count)) % 64;
+        let integer = ((((word << unused) as i64) >> unused) as f64).to_bits();
+        let stored = select_unpredictable(class < 5, integer, word << unused);
+        let known = select_unpredictable(class == 0, 0, self.last.bits);
+        Ok(select_unpredictable(count == 0, known, stored))
     }
 }
 
 impl Iterator for Samples<'_> {
     type Item = Result<SeriesSample, BadEntry>;
 
-    #[inline]
+    #[inline(always)]
     fn next(&mut self) -> Option<Self::Item> {
         if self.count == 0 {
             return (!std::mem::take(&mut self.bytes).is_empty())
@@ -540,6 +541,7 @@ impl Iterator for Samples<'_> {
     }
 }
 
+#[inline]
 fn byte(rest: &mut &[u8]) -> Result<u8, BadEntry> {
     let (&first, tail) = rest.split_first().ok_or(BadEntry("entry past end"))?;
     *rest = tail;
@@ -557,6 +559,7 @@ fn labels(rest: &mut &[u8]) -> Result<Labels, BadEntry> {
     Ok(Labels::from_canonical(labels))
 }
 
+#[inline]
 fn varint(rest: &mut &[u8]) -> Result<u64, BadEntry> {
     read_varint(rest).map_err(|_| BadEntry("number past end"))
 }
