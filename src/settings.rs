@@ -63,7 +63,8 @@ impl Settings {
             0 => u64::MAX,
             limit => limit / FLUSH_MEMORY_PART / self.cpus.len().max(1) as u64,
         };
-        FlushOptions { log_bytes_max: self.flush.log_bytes_max.min(most), ..self.flush }
+        let log_bytes_max = self.flush.log_bytes_max.min(most);
+        FlushOptions { log_bytes_max, grown_log_bytes_max: most, ..self.flush }
     }
 
     /// Resolves a configuration for this machine, and reads the web configuration file.
@@ -91,6 +92,8 @@ impl Settings {
             segment_bytes: m3_shard::commitlog::writer::SEGMENT_BYTES,
             flush: FlushOptions {
                 log_bytes_max: config.flush_bytes as u64,
+                series_per_log: 1_000_000,
+                grown_log_bytes_max: u64::MAX,
                 look_every: Duration::from_millis(100),
                 files_per_block_max: 8,
                 tombstones_max: 32,

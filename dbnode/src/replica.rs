@@ -10,7 +10,7 @@ pub mod state_file;
 use m3_metric::wire::{Reader, Wire, WireError, record};
 use m3_metric::{NamespaceId, Sample, ShardSet};
 use m3_shard::ShardRange;
-use m3_shard::block::Digest;
+use m3_shard::block::{Digest, LabelsHash};
 use m3_shard::runs::Runs;
 use std::ops::AddAssign;
 use std::sync::Arc;
@@ -84,9 +84,10 @@ impl SampleDigest {
     pub fn of_series(labels: &[u8], runs: &Runs) -> Self {
         // The digest's own hash would take longer for the labels than for a minute of samples.
         let name = twox_hash::XxHash64::oneshot(0, labels).to_le_bytes();
-        let mut digest = Digest::of_series(&name, runs.times(), runs.values(), runs.histograms());
+        let hash = LabelsHash::of(&name);
+        let mut digest = Digest::of_series(hash, runs.times(), runs.values(), runs.histograms());
         if !runs.details().is_empty() {
-            digest += Digest::of_stamps(&name, runs.times(), runs.details());
+            digest += Digest::of_stamps(hash, runs.times(), runs.details());
         }
         let samples = runs.times().len();
         let bytes = samples * size_of::<Sample>() + runs.histograms().len() * HISTOGRAM_BYTES;

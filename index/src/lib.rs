@@ -36,7 +36,7 @@ pub use pattern::{
     LITERAL_SET_BYTES_MAX, LITERAL_SET_MAX, PATTERN_BYTES_MAX, PATTERN_COMPILED_BYTES_MAX,
 };
 pub use postings::Postings;
-pub use table::{CorruptTable, LabelTable, TABLE_ROWS_MAX, TableBuilder, table_order};
+pub use table::{CorruptTable, LabelTable, TABLE_ROWS_MAX, TableBuilder, metric_name, table_order};
 
 use dictionary::Dictionary;
 use list::Tails;

@@ -26,7 +26,7 @@ mod runs;
 mod search;
 mod texts;
 
-pub use builder::{TableBuilder, table_order};
+pub use builder::{TableBuilder, metric_name, table_order};
 
 use layout::{Column, Group, Layout, MetricRows, Values};
 use m3_metric::labels::{varint_len, write_varint};

@@ -15,7 +15,7 @@ mod changes;
 mod id;
 
 pub use changes::{LabelChange, LabelEditor, changes};
-pub use id::{QUOTED_ID_VERSION, quoted_id};
+pub use id::{QUOTED_ID_VERSION, id_hash, quoted_id};
 
 use crate::limits::{LABEL_BLOCK_BYTES_MAX, LABEL_LITERAL_BYTES_MAX, LABELS_PER_SERIES_MAX};
 use std::cmp::Ordering;
@@ -223,17 +223,43 @@ impl Ord for Labels {
     }
 }
 
-/// The length of labels with which two canonical blocks both begin; more of them may be equal.
-/// Series that are sorted together share most labels, and comparing words is faster than parsing.
-fn equal_labels_len(a: &[u8], b: &[u8]) -> usize {
-    let words = a.as_chunks::<8>().0.iter().zip(b.as_chunks::<8>().0);
-    let (equal, mut at) = (8 * words.take_while(|(a, b)| a == b).count(), 0);
-    while let Some(&len @ ..0x80) = a.get(at + 1)
-        && at + 2 + usize::from(len) <= equal
-    {
-        at += 2 + usize::from(len);
+/// The length of the whole labels with which the canonical block `a` and `b` both begin. Series
+/// share most labels with their neighbors, and comparing words is faster than parsing.
+#[inline]
+#[must_use]
+pub fn equal_labels_len(a: &[u8], b: &[u8]) -> usize {
+    let (equal, mut at) = (equal_bytes_len(a, b), 0);
+    while at < equal {
+        let len = match a[at + 1] {
+            len @ ..0x80 => 2 + usize::from(len),
+            _ => fields(&a[at..]).next().map_or(a.len(), |field| field.bytes.len()),
+        };
+        if at + len > equal {
+            break;
+        }
+        at += len;
     }
     at
+}
+
+/// The number of bytes with which both begin.
+#[inline]
+#[must_use]
+pub fn equal_bytes_len(a: &[u8], b: &[u8]) -> usize {
+    let len = a.len().min(b.len());
+    let (a, b) = (&a[..len], &b[..len]);
+    let first_difference = |a: &[u8; 16], b: &[u8; 16]| {
+        (u128::from_le_bytes(*a) ^ u128::from_le_bytes(*b)).trailing_zeros() as usize / 8
+    };
+    let (Some(last_a), Some(last_b)) = (a.last_chunk(), b.last_chunk()) else {
+        return a.iter().zip(b).take_while(|(a, b)| a == b).count();
+    };
+    for (at, (a, b)) in a.as_chunks().0.iter().zip(b.as_chunks().0).enumerate() {
+        if a != b {
+            return 16 * at + first_difference(a, b);
+        }
+    }
+    len - 16 + first_difference(last_a, last_b)
 }
 
 /// A label field of a canonical block.

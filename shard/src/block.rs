@@ -22,7 +22,7 @@ mod tests;
 
 pub use builder::{BlockBuilder, BlockSummary};
 pub use deleted::DeletedSamples;
-pub use digest::Digest;
+pub use digest::{Digest, LabelsHash};
 pub use file::{BlockError, BlockFile, LoadedRows};
 pub use layout::Content;
 pub use name::{BlockName, Volume, directory};

@@ -10,10 +10,10 @@
 //! and deleted samples are omitted. Inputs that a crash leaves beside it are thus harmless, as long
 //! as the tombstones remain. On a replica the higher rank wins instead ([`crate::stamps`]).
 
-use crate::block::DeletedSamples;
 use crate::block::{
     BlockBuilder, BlockError, BlockFile, BlockName, Files, FinishedFile, LoadedRows, Output, Volume,
 };
+use crate::block::{DeletedSamples, LabelsHash};
 use crate::owner::{ShardMap, ShardRange};
 use crate::runs::Runs;
 use crate::volumes::{VolumeFile, VolumeList};
@@ -21,7 +21,6 @@ use m3_index::{LabelTable, Postings, table_order};
 use m3_io::file::File;
 use m3_io::idle::Helper;
 use m3_metric::{NamespaceId, SeriesOrdinal, ShardSet};
-use std::cmp::Ordering;
 use std::io;
 use std::ops::Range;
 use std::path::Path;
@@ -231,19 +230,25 @@ impl Merger {
         }
         let mut batch = Batch { rows: vec![Vec::new(); self.tables.len()], ..Batch::default() };
         while batch.series.len() < SERIES_AT_ONCE {
-            let first = (0..self.tables.len())
-                .filter(|file| self.row(*file).is_some())
-                .min_by(|a, b| table_order(self.labels(*a), self.labels(*b)));
-            let Some(first) = first else { break };
             let (begin, places) = (batch.labels.len(), batch.places.len());
-            batch.labels.extend_from_slice(self.labels(first));
+            let mut first: Option<&[u8]> = None;
             for file in 0..self.tables.len() {
                 let Some(row) = self.row(file) else { continue };
-                if table_order(self.labels(file), &batch.labels[begin..]) == Ordering::Equal {
-                    batch.places.push((file, row));
-                    batch.rows[file].push(row);
-                    self.go_to(file, row + 1)?;
+                let labels = self.labels(file);
+                // Most series are in all files, and equality takes no parsing.
+                match first.filter(|first| *first != labels) {
+                    Some(first) if table_order(first, labels).is_lt() => continue,
+                    Some(_) => batch.places.truncate(places),
+                    None => {}
                 }
+                first = Some(labels);
+                batch.places.push((file, row));
+            }
+            let Some(first) = first else { break };
+            batch.labels.extend_from_slice(first);
+            for &(file, row) in &batch.places[places..] {
+                batch.rows[file].push(row);
+                self.go_to(file, row + 1)?;
             }
             batch.series.push((begin..batch.labels.len(), places..batch.places.len()));
         }
@@ -279,7 +284,9 @@ impl Merger {
     fn add(&mut self, batch: &Batch, loaded: &[LoadedRows]) -> Result<(), BlockError> {
         let (mut runs, mut place) = (Runs::default(), Runs::default());
         runs.want_details(true);
-        for (labels, places) in &batch.series {
+        let labels: Vec<_> = batch.series.iter().map(|(at, _)| &batch.labels[at.clone()]).collect();
+        let hashed = labels.iter().copied().zip(LabelsHash::of_each(&labels));
+        for ((_, places), labels) in batch.series.iter().zip(hashed) {
             runs.clear();
             for (file, row) in &batch.places[places.clone()] {
                 if self.is_replica {
@@ -290,7 +297,6 @@ impl Merger {
             }
             runs.settle();
             if !runs.times().is_empty() {
-                let labels = &batch.labels[labels.clone()];
                 let (times, values) = (runs.times(), runs.values());
                 let (histograms, details) = (runs.histograms(), runs.details());
                 self.builder.push_with(labels, times, values, histograms, details);

@@ -107,15 +107,15 @@ impl Flusher {
             {
                 let mut store = store.borrow_mut();
                 let store = store.namespace_mut(namespace).ok_or(FlushError::Deleted)?;
-                series.iter().for_each(|series| store.copy_frozen(*series, &mut batch));
+                store.copy_frozen(series, &mut batch);
             }
             yield_now().await;
             if batch.len() >= BATCH_BYTES {
-                encoder = self.encode(encoder, std::mem::take(&mut batch), files).await?;
+                (encoder, batch) = self.encode(encoder, batch, files).await?;
             }
         }
         if !batch.is_empty() {
-            encoder = self.encode(encoder, batch, files).await?;
+            (encoder, _) = self.encode(encoder, batch, files).await?;
         }
         let rest = self.helper.run(move || encoder.finish()).await;
         for output in rest.map_err(|_| FlushError::EncoderGone)? {
@@ -124,18 +124,19 @@ impl Flusher {
         Ok(())
     }
 
+    /// Encodes a batch, and returns it empty.
     async fn encode(
         &self,
         encoder: Encoder,
         batch: FrozenBatch,
         files: &mut Files<'_>,
-    ) -> Result<Encoder, FlushError> {
-        let encoded = self.helper.run(move || encoder.add(&batch)).await;
-        let Encoded { encoder, ready } =
+    ) -> Result<(Encoder, FrozenBatch), FlushError> {
+        let encoded = self.helper.run(move || encoder.add(batch)).await;
+        let Encoded { encoder, batch, ready } =
             encoded.map_err(|_| FlushError::EncoderGone)?.map_err(|_| FlushError::CorruptStream)?;
         for output in ready {
             files.append(output).await?;
         }
-        Ok(encoder)
+        Ok((encoder, batch))
     }
 }

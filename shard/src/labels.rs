@@ -22,7 +22,7 @@ pub use pick::LabelPicker;
 
 use crate::arena::{LabelArena, LabelOffset};
 use foldhash::fast::FixedState;
-use m3_metric::labels::{compare_names, fields};
+use m3_metric::labels::{compare_names, equal_labels_len, fields};
 use std::borrow::Cow;
 use std::hash::BuildHasher;
 
@@ -201,7 +201,7 @@ fn write_record(canonical: &[u8], place: LabelOffset, base: &[u8], record: &mut 
     while !rest.is_empty() {
         let own;
         (own, base_rest) = next_in_common(rest, base_rest);
-        let shared = bytes_in_common(&rest[own..], base_rest);
+        let shared = equal_labels_len(&rest[own..], base_rest);
         for number in [own, base.len() - base_rest.len(), shared] {
             record.extend_from_slice(&(number as u16).to_le_bytes());
         }
@@ -213,23 +213,25 @@ fn write_record(canonical: &[u8], place: LabelOffset, base: &[u8], record: &mut 
 
 /// The bytes of `labels` before the first label that `base` has too, and the base from there on.
 fn next_in_common<'a>(labels: &[u8], mut base: &'a [u8]) -> (usize, &'a [u8]) {
-    let mut own = 0;
+    let (mut own, mut others) = (0, fields(base));
+    let mut other = others.next();
     for label in fields(labels) {
-        let before = fields(base).take_while(|other| compare_names(other.name, label.name).is_lt());
-        base = &base[before.map(|other| other.bytes.len()).sum()..];
-        if base.starts_with(label.bytes) {
-            break;
+        while let Some(one) = other {
+            let order = compare_names(one.name, label.name);
+            if order.is_gt() {
+                break;
+            }
+            if order.is_eq() && one.value == label.value {
+                return (own, base);
+            }
+            (base, other) = (&base[one.bytes.len()..], others.next());
+            if order.is_eq() {
+                break;
+            }
         }
         own += label.bytes.len();
     }
     (own, base)
-}
-
-/// The bytes of the whole labels that both begin with.
-fn bytes_in_common(labels: &[u8], mut base: &[u8]) -> usize {
-    let same =
-        fields(labels).take_while(|one| base.split_off(..one.bytes.len()) == Some(one.bytes));
-    same.map(|label| label.bytes.len()).sum()
 }
 
 #[cfg(test)]

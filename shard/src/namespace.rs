@@ -17,7 +17,7 @@ use crate::out_of_order::{FoldBuffers, OutOfOrder};
 use crate::owner::ShardMap;
 use crate::series::{AggregateMode, Appended, Search, SeriesMap, SeriesSample, State};
 use crate::stamps::Stamps;
-use crate::table::{FindStats, SeriesTable};
+use crate::table::{FindStats, Lookahead, SeriesTable};
 use crate::volumes::Volumes;
 use deferred::DeferredWrites;
 use duplicates::LookupBudget;
@@ -25,7 +25,7 @@ use evict::Eviction;
 use m3_index::{Index, Matchers, Postings, TABLE_ROWS_MAX};
 use m3_io::CoreId;
 use m3_metric::labels::LabelLimits;
-use m3_metric::{Details, Labels, NamespaceId, SeriesOrdinal, ShardId, ValueKind, labels};
+use m3_metric::{Details, Labels, NamespaceId, Sample, SeriesOrdinal, ShardId, ValueKind, labels};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -51,7 +51,7 @@ mod write;
 
 pub use evict::OldSeries;
 pub use freeze::FrozenBatch;
-pub use head::HeadStats;
+pub use head::{ActiveSeries, HeadStats};
 pub use outcome::{LearnedSeries, StoreOutcome};
 pub(crate) use prefetch::WARMED_AT_ONCE;
 pub use read::ReadBuffer;
@@ -419,13 +419,21 @@ impl NamespaceStore {
         self.unflushed[1].insert(block);
     }
 
+    /// The series of the first of `rest`, the remaining samples of a write.
     #[inline(always)]
-    fn series_of(&mut self, previous: u32, bytes: &[u8]) -> Result<u32, SeriesRejection> {
+    fn series_of(
+        &mut self,
+        previous: u32,
+        (rest, buffer): (&[Sample], &[u8]),
+        lookahead: &mut Lookahead,
+    ) -> Result<u32, SeriesRejection> {
+        let bytes = rest[0].series.labels_in(buffer);
         if let Some(series) = self.table.follow(previous, bytes) {
             self.stats.found.followed += 1;
             return Ok(series);
         }
-        let series = if let Some(series) = self.table.find(bytes) {
+        let hash = lookahead.hash(&self.table, rest, buffer);
+        let series = if let Some(series) = self.table.find_hashed(bytes, hash) {
             self.stats.found.looked_up += 1;
             series
         } else {
@@ -582,6 +590,11 @@ impl NamespaceStore {
     #[must_use]
     pub fn labels(&self, series: SeriesOrdinal) -> Cow<'_, [u8]> {
         self.table.labels(series.0)
+    }
+
+    /// Appends the canonical labels of `series` to `out`.
+    pub(crate) fn append_labels(&self, series: u32, out: &mut Vec<u8>) {
+        self.table.label_store().append_to(self.table.hot(series).labels(), out);
     }
 
     /// A canonical block with at least those labels of `series` that `picker` wants.

@@ -9,7 +9,6 @@
 //! is what a block file holds: a [`ShardRange`].
 
 use m3_io::CoreId;
-use m3_metric::murmur3::murmur3_32;
 use m3_metric::wire::{Reader, Wire, WireError};
 use m3_metric::{ShardId, labels};
 use std::ops::Range;
@@ -102,7 +101,7 @@ impl ShardMap {
     /// The hash of the series with these canonical labels: of its id.
     #[must_use]
     pub fn hash_of(&self, canonical: &[u8]) -> u32 {
-        murmur3_32(self.hash_seed, labels::quoted_id(canonical).as_bytes())
+        labels::id_hash(self.hash_seed, canonical)
     }
 
     /// The virtual shard of the series whose id has this hash.

@@ -8,8 +8,11 @@
 //! Always holds: only equal canonical bytes identify a series. A hash merely selects what to
 //! compare with. Ordinals are assigned in ascending order and never reused.
 
+mod lookahead;
 mod region;
 
+pub(crate) use lookahead::Lookahead;
+pub use lookahead::{FETCHED_AT_ONCE, fetch_places};
 pub use region::OldRegion;
 
 use crate::labels::LabelStore;
@@ -26,8 +29,10 @@ const PIECE: usize = 1 << 16;
 /// The total number of assignable ordinals. The last piece has none, because it contains
 /// [`NO_SUCCESSOR`].
 const ORDINALS_MAX: u32 = u32::MAX - (PIECE as u32 - 1);
-/// Series sampled to estimate the memory of all streams.
+/// Series sampled for an estimate.
 const SERIES_COUNTED_MAX: u64 = 1024;
+/// Prometheus' default lookback: a series without a sample for this long has ended.
+const ACTIVE_NS: i64 = 5 * 60 * 1_000_000_000;
 
 /// All series of one namespace on one core.
 #[derive(Default)]
@@ -133,7 +138,12 @@ impl SeriesTable {
     /// The series whose canonical labels are `bytes`.
     #[must_use]
     pub fn find(&self, bytes: &[u8]) -> Option<u32> {
-        let hash = self.hash(bytes);
+        self.find_hashed(bytes, self.hash(bytes))
+    }
+
+    /// Like [`Self::find`], with the hash from a [`Lookahead`].
+    #[inline]
+    pub(crate) fn find_hashed(&self, bytes: &[u8], hash: u32) -> Option<u32> {
         let same = |entry: &(u32, u32)| entry.0 == hash && self.has_labels(entry.1, bytes);
         self.by_hash.find(spread(hash), same).map(|entry| entry.1)
     }
@@ -180,15 +190,38 @@ impl SeriesTable {
         self.labels.label_bytes()
     }
 
-    /// Bytes of memory of the closed streams. Of many series only [`SERIES_COUNTED_MAX`] are looked
-    /// at, so that a scrape of the node's metrics does not hold up writes.
+    /// At most [`SERIES_COUNTED_MAX`] series that stand for all, so that an estimate does not hold
+    /// up writes.
+    fn some_series(&self) -> impl ExactSizeIterator<Item = u32> {
+        let all = u64::from(self.end - self.first);
+        let steps = 0..all.min(SERIES_COUNTED_MAX) as u32;
+        // Steps of a large prime reach each series once, and not the same one of every target.
+        steps.map(move |step| self.first + (u64::from(step) * 0xffff_fffb % all) as u32)
+    }
+
+    /// Scales a sum over [`Self::some_series`] to all series.
+    fn of_all(&self, sum: u64) -> u64 {
+        sum * u64::from(self.end - self.first) / self.some_series().len().max(1) as u64
+    }
+
+    /// Estimated bytes of memory of the closed streams.
     #[must_use]
     pub fn closed_bytes(&self) -> u64 {
-        let all = u64::from(self.end - self.first);
-        let counted = all.min(SERIES_COUNTED_MAX);
-        // Steps of a large prime reach each series once, and not the same one of every target.
-        let series = (0..counted).map(|step| self.first + (step * 0xffff_fffb % all) as u32);
-        series.map(|series| self.cold(series).closed_bytes()).sum::<u64>() * all / counted.max(1)
+        self.of_all(self.some_series().map(|series| self.cold(series).closed_bytes()).sum())
+    }
+
+    /// The estimated number of series that still get samples: their open stream ends at most
+    /// [`ACTIVE_NS`] before those of the most recent series. The samples' own times decide, so a
+    /// backfill counts as scrapes do.
+    #[must_use]
+    pub fn active_count(&self) -> u64 {
+        let last = self.some_series().filter_map(|series| self.hot(series).last_of_open());
+        let mut times_ns: Vec<i64> = last.map(|(ts_ns, _)| ts_ns).collect();
+        times_ns.sort_unstable();
+        // Not the very latest, which may be from a wrong clock.
+        let Some(recent_ns) = times_ns.get(times_ns.len() * 9 / 10) else { return 0 };
+        let ended = times_ns.partition_point(|ts_ns| *ts_ns < recent_ns.saturating_sub(ACTIVE_NS));
+        self.of_all((times_ns.len() - ended) as u64)
     }
 
     /// Bytes of memory of entries, labels and the hash table; streams are counted separately.

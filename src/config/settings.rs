@@ -160,7 +160,8 @@ pub static SETTINGS: &[Setting] = settings! {
     /// f2fs. Otherwise it is written through the page cache and synced.
     "commitlog.direct" | "db.commitlog.direct", flag "commitlog.direct" => Flag(direct);
     /// Size of a worker thread's commit log, not counting labels, at which its samples are flushed
-    /// to block files. A restart replays about ten million samples per second.
+    /// to block files. It applies per million active series if the thread has more, as far as
+    /// `memory.limit` allows. A restart replays about ten million samples per second.
     "commitlog.flushBytes", flag "commitlog.flushBytes" => Size(flush_bytes, 1 << 16, 1 << 40);
     /// Period in which every block file is read once to detect corruption; 0s disables it.
     "blocks.scrubEvery", flag "blocks.scrubEvery" => Duration(scrub_every, Duration::ZERO, EVER);

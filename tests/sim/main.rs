@@ -7,6 +7,7 @@
 mod clock;
 mod cluster;
 mod cores;
+mod flushes;
 mod full;
 mod lines;
 mod mutants;

@@ -16,12 +16,13 @@ pub(super) mod known;
 use crate::cluster::layout::{Layout, NOBODY, Slot};
 use known::{KnownSeries, NONE};
 use m3_io::{Drained, Epoch};
-use m3_metric::labels::LabelLimits;
+use m3_metric::labels::{LabelLimits, is_canonical};
 use m3_metric::{
     Extra, Fingerprint, FingerprintKey, LabelError, Labels, Sample, Samples, SeriesRef, ShardSet,
     WriteBatch, WriteOutcome,
 };
 use m3_shard::LearnedSeries;
+use m3_shard::table::FETCHED_AT_ONCE;
 use std::collections::HashMap;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -191,6 +192,10 @@ impl Groups {
 
     /// The group of the series whose id has this hash.
     fn of(&mut self, layout: &Layout, hash: u32) -> u32 {
+        // On a single core all series have the same hash.
+        if self.hashes.first() == Some(&hash) {
+            return 0;
+        }
         self.key.clear();
         self.key.extend(layout.slots_of(hash));
         self.key.resize(self.width, NOBODY);
@@ -424,12 +429,25 @@ impl Router {
         // A decoder that sets labels on all series names the fingerprints by which it will look
         // them up next time. They do not match the samples any more if some were rejected.
         let has_fingerprints = batch.fingerprints.len() == batch.samples.len();
+        let (mut fingerprints, mut count_before) = ([None; FETCHED_AT_ONCE], 0);
         for (at, (sample, extra)) in batch.samples.iter().enumerate() {
-            let labels = batch.labels_of(&sample);
-            let (fingerprint, labels_len) = match batch.fingerprints.get(at) {
-                Some(fingerprint) if has_fingerprints => (Some(*fingerprint), 0),
-                _ => (self.key.fingerprint(labels), sample.series.labels_len()),
-            };
+            if at.is_multiple_of(FETCHED_AT_ONCE) {
+                let next = (at..).zip(&batch.samples.as_slice()[at..]);
+                for (fingerprint, (at, sample)) in fingerprints.iter_mut().zip(next) {
+                    *fingerprint = match has_fingerprints {
+                        true => Some(batch.fingerprints[at]),
+                        false => self.key.fingerprint(batch.labels_of(sample)),
+                    };
+                }
+                // New series come in rows.
+                let known = &self.entries.known;
+                if std::mem::replace(&mut count_before, known.len()) < known.len() {
+                    known.fetch(fingerprints.iter().copied().flatten());
+                }
+            }
+            let (labels, fingerprint) =
+                (batch.labels_of(&sample), fingerprints[at % FETCHED_AT_ONCE]);
+            let labels_len = if has_fingerprints { 0 } else { sample.series.labels_len() };
             let known = &mut self.entries.known;
             let found = fingerprint.and_then(|key| known.follow(previous, key, labels_len));
             let (entry, route) = match found {
@@ -470,9 +488,10 @@ impl Router {
         let hash = if self.layout.is_single_core() {
             0
         } else {
-            let labels = Labels::parse(labels)?;
-            self.limits.check(labels.as_bytes())?;
-            self.layout.hash_of(labels.as_bytes())
+            let parsed = (!is_canonical(labels)).then(|| Labels::parse(labels)).transpose()?;
+            let canonical = parsed.as_ref().map_or(labels, Labels::as_bytes);
+            self.limits.check(canonical)?;
+            self.layout.hash_of(canonical)
         };
         let route = Route { ordinal: NONE, group: self.groups.of(&self.layout, hash) };
         let Some((fingerprint, labels_len)) = key else { return Ok((NONE, route)) };

@@ -36,6 +36,8 @@ pub(super) const QUERIES_EVERY: Duration = Duration::from_millis(20);
 pub(super) const LATE_NS: i64 = 10 * 60 * 1_000_000_000;
 /// Series whose memory is freed between two yields.
 const SERIES_AT_ONCE: usize = 1024;
+/// A flush of up to 1/N of [`FlushOptions::series_per_log`] is too short to be worth deferring.
+const FEW_SERIES_PART: u64 = 10;
 /// When memory is scarce, a core flushes at 1/N of the usual commit log size. A smaller flush would
 /// free too little.
 const SCARCE_PART: u64 = 8;
@@ -52,6 +54,11 @@ const LOG_BYTES_AT_ONCE: u64 = 1 << 20;
 pub struct FlushOptions {
     /// Commit log size that triggers a flush.
     pub log_bytes_max: u64,
+    /// With more active series than this, that size grows in proportion. A flush takes time for
+    /// each series, which only enough samples of each make up for.
+    pub series_per_log: u64,
+    /// The size that it may grow to: what the memory limit has room for.
+    pub grown_log_bytes_max: u64,
     /// How often the core checks whether a flush is due.
     pub look_every: Duration,
     /// Number of files at which a block is compacted even though it still receives samples.
@@ -278,6 +285,11 @@ impl FlushManager {
                 }
                 return Ok(());
             }
+            if self.has_written.get() && self.unflushed_samples() >= self.options.log_bytes_max {
+                // Many series defer the flush, and memory has enough recent samples without these.
+                self.free_written(true).await;
+                self.has_written.set(false);
+            }
             self.free_if_scarce().await;
             self.update_relief();
         }
@@ -353,6 +365,24 @@ impl FlushManager {
         (self.unflushed_bytes() + saved).saturating_sub(repeated)
     }
 
+    /// Whether the commit log has reached the size for a flush.
+    fn is_log_full(&self) -> bool {
+        let FlushOptions { log_bytes_max, series_per_log, grown_log_bytes_max, .. } = self.options;
+        let bytes = self.unflushed_samples();
+        if bytes < log_bytes_max {
+            return false;
+        }
+        let (mut active, mut new_label_bytes) = (0, 0);
+        for series in self.state.store.borrow().namespaces().map(NamespaceStore::active_series) {
+            active += series.count;
+            new_label_bytes += series.new_label_bytes;
+        }
+        // No flush frees the labels of active series.
+        let kept = if active > series_per_log / FEW_SERIES_PART { new_label_bytes } else { 0 };
+        let grown = (log_bytes_max.saturating_mul(active) / series_per_log).max(log_bytes_max);
+        bytes >= grown.saturating_add(kept).min(grown_log_bytes_max)
+    }
+
     /// Whether a flush would free a significant amount of memory.
     fn is_flush_worth_it(&self) -> bool {
         let replayed = if self.replayed_bytes.get() > 0 { self.replayed_labels.get() } else { 0 };
@@ -387,7 +417,7 @@ impl FlushManager {
             let (_, last_ns) = store.block_bounds(self.begun_ns.get().saturating_sub(LATE_NS));
             time::wall_ns().saturating_sub(LATE_NS) > last_ns
         };
-        self.unflushed_samples() >= self.options.log_bytes_max
+        self.is_log_full()
             || self.is_flush_worth_it() && self.state.shared.memory.is_scarce()
             || self.state.store.borrow().namespaces().any(has_ended)
     }

@@ -74,6 +74,8 @@ impl Core {
         let register = RegisterFile::begin(&log_dir, register, &[]).await;
         let options = FlushOptions {
             log_bytes_max: u64::MAX,
+            series_per_log: u64::MAX,
+            grown_log_bytes_max: u64::MAX,
             look_every: PATIENCE,
             files_per_block_max: 8,
             tombstones_max: 8,

@@ -14,9 +14,9 @@ use super::{MAGIC, TABLE_ROWS_MAX};
 use crate::dictionary::next_label;
 use foldhash::fast::RandomState;
 use hashbrown::HashTable;
-use m3_metric::labels::METRIC_NAME;
-use m3_metric::labels::write_varint;
+use m3_metric::labels::{METRIC_NAME, equal_bytes_len, write_varint};
 use std::cmp::Ordering;
+use std::collections::HashMap;
 use std::hash::BuildHasher;
 
 /// A group ends early if it would have more than this many cells per label. So series without
@@ -32,7 +32,10 @@ pub fn table_order(a: &[u8], b: &[u8]) -> Ordering {
     metric_name(a).cmp(metric_name(b)).then_with(|| a.cmp(b))
 }
 
-fn metric_name(canonical: &[u8]) -> &[u8] {
+/// The metric name of a series; empty if it has none.
+#[inline]
+#[must_use]
+pub fn metric_name(canonical: &[u8]) -> &[u8] {
     let mut rest = canonical;
     while !rest.is_empty() {
         let (name, value) = next_label(&mut rest);
@@ -48,9 +51,14 @@ fn metric_name(canonical: &[u8]) -> &[u8] {
 pub struct TableBuilder {
     rows: u32,
     names: Vec<Name>,
+    name_numbers: HashMap<Box<[u8]>, u32, RandomState>,
     hasher: RandomState,
-    /// The names of the last row, in order.
-    shape: Vec<u32>,
+    /// The label bytes of the last row, its labels, and a buffer for those of the next.
+    last_bytes: Vec<u8>,
+    last_labels: Vec<Label>,
+    labels: Vec<Label>,
+    /// The number of the name [`METRIC_NAME`].
+    metric_name: Option<u32>,
     /// The row that is being pushed, without its metric name: names and value numbers.
     row: Vec<(u32, u32)>,
     row_before: Vec<(u32, u32)>,
@@ -65,6 +73,15 @@ pub struct TableBuilder {
     parts: Vec<(u32, u32)>,
 }
 
+/// A label of a row.
+#[derive(Clone, Copy)]
+struct Label {
+    name: u32,
+    number: u32,
+    /// The length of its field in the label bytes.
+    len: usize,
+}
+
 /// A label name and its values, numbered from 1 in order of arrival.
 #[derive(Default)]
 struct Name {
@@ -72,7 +89,6 @@ struct Name {
     values: Vec<u8>,
     ends: Vec<usize>,
     table: HashTable<u32>,
-    last: u32,
     /// The name's column in the open group.
     column: Option<u32>,
 }
@@ -102,12 +118,9 @@ impl Name {
     }
 
     fn number(&mut self, hasher: &RandomState, value: &[u8]) -> u32 {
-        if self.last > 0 && self.value(self.last) == value {
-            return self.last;
-        }
         let hash = hasher.hash_one(value);
         let found = self.table.find(hash, |&number| self.value(number) == value).copied();
-        self.last = found.unwrap_or_else(|| {
+        found.unwrap_or_else(|| {
             self.values.extend_from_slice(value);
             self.ends.push(self.values.len());
             let number = u32::try_from(self.ends.len()).expect("a table's rows are bounded");
@@ -115,8 +128,7 @@ impl Name {
             table.insert_unique(hash, number, |&number| hasher.hash_one(self.value(number)));
             self.table = table;
             number
-        });
-        self.last
+        })
     }
 
     /// The numbers of the name's values in text order.
@@ -148,17 +160,14 @@ impl TableBuilder {
         self.rows += 1;
         std::mem::swap(&mut self.row, &mut self.row_before);
         self.row.clear();
-        let (mut rest, mut metric, mut place) = (canonical, 0, 0);
-        while !rest.is_empty() {
-            let (name, value) = next_label(&mut rest);
-            let id = self.name(place, name);
-            let number = self.names[id as usize].number(&self.hasher, value);
-            if name == METRIC_NAME.as_bytes() {
+        self.number_labels(canonical);
+        let mut metric = 0;
+        for &Label { name, number, .. } in &self.last_labels {
+            if Some(name) == self.metric_name {
                 metric = number;
             } else {
-                self.row.push((id, number));
+                self.row.push((name, number));
             }
-            place += 1;
         }
         // A reader relies on the rows of a group being different (see `layout`).
         let must_close =
@@ -170,21 +179,52 @@ impl TableBuilder {
         self.add_row();
     }
 
-    /// The number of `name`, which is at `place` in its row.
-    fn name(&mut self, place: usize, name: &[u8]) -> u32 {
-        if let Some(&id) = self.shape.get(place)
-            && *self.names[id as usize].text == *name
-        {
-            return id;
+    /// Makes `canonical` the last row. Most of its labels are those of the row before, which are
+    /// recognized several at once, without being parsed.
+    fn number_labels(&mut self, canonical: &[u8]) {
+        let mut labels = std::mem::take(&mut self.labels);
+        labels.clear();
+        let (mut rest, mut place, mut offset) = (canonical, 0, 0);
+        loop {
+            let mut equal = equal_bytes_len(rest, &self.last_bytes[offset..]);
+            while let Some(label) = self.last_labels.get(place).filter(|label| label.len <= equal) {
+                labels.push(*label);
+                (rest, equal) = (&rest[label.len..], equal - label.len);
+                (place, offset) = (place + 1, offset + label.len);
+            }
+            if rest.is_empty() {
+                break;
+            }
+            let before = rest.len();
+            let (text, value) = next_label(&mut rest);
+            let has_name = |label: &Label| *self.names[label.name as usize].text == *text;
+            let later = &self.last_labels[place..];
+            let name = match later.iter().position(has_name) {
+                Some(at) => {
+                    offset += later[..=at].iter().map(|label| label.len).sum::<usize>();
+                    place += at + 1;
+                    later[at].name
+                }
+                None => self.name(text),
+            };
+            let number = self.names[name as usize].number(&self.hasher, value);
+            labels.push(Label { name, number, len: before - rest.len() });
         }
-        let found = self.names.iter().position(|known| *known.text == *name);
-        let id = found.unwrap_or_else(|| {
-            self.names.push(Name { text: name.into(), ..Name::default() });
-            self.names.len() - 1
-        });
-        let id = u32::try_from(id).expect("label names are bounded");
-        self.shape.truncate(place);
-        self.shape.push(id);
+        self.labels = std::mem::replace(&mut self.last_labels, labels);
+        canonical.clone_into(&mut self.last_bytes);
+    }
+
+    /// The number of the name `text`.
+    fn name(&mut self, text: &[u8]) -> u32 {
+        if let Some(id) = self.name_numbers.get(text) {
+            return *id;
+        }
+        let id = u32::try_from(self.names.len()).expect("label names are bounded");
+        self.names.push(Name { text: text.into(), ..Name::default() });
+        self.name_numbers.insert(text.into(), id);
+        if text == METRIC_NAME.as_bytes() {
+            self.metric_name = Some(id);
+        }
         id
     }
 
@@ -204,7 +244,9 @@ impl TableBuilder {
                 u32::try_from(columns.len() - 1).expect("labels are bounded")
             });
             let numbers = &mut columns[column as usize].numbers;
-            numbers.resize(before, 0);
+            if numbers.len() < before {
+                numbers.resize(before, 0);
+            }
             numbers.push(number);
         }
         self.open_labels += self.row.len();

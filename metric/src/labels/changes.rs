@@ -6,7 +6,7 @@
 //!
 //! Always holds: applying the changes to the old labels, in order, gives the new ones.
 
-use super::{Field, compare_names, fields, read_varint, write_label};
+use super::{Field, compare_names, equal_bytes_len, fields, read_varint, write_label};
 use crate::limits::{LABEL_BLOCK_BYTES_MAX, LABEL_LITERAL_BYTES_MAX, LABELS_PER_SERIES_MAX};
 use std::cmp::Ordering;
 
@@ -29,7 +29,7 @@ pub fn changes<'a>(
     mut new: &'a [u8],
 ) -> impl Iterator<Item = (usize, LabelChange<'a>)> {
     std::iter::from_fn(move || {
-        let equal = equal_bytes(old, new);
+        let equal = equal_bytes_len(old, new);
         if equal == old.len() && equal == new.len() {
             return None;
         }
@@ -56,20 +56,6 @@ pub fn changes<'a>(
             Ordering::Greater => (kept, LabelChange::Insert { name, value }),
         })
     })
-}
-
-/// The number of bytes with which both begin.
-#[inline]
-fn equal_bytes(a: &[u8], b: &[u8]) -> usize {
-    let mut at = 0;
-    for (a, b) in a.as_chunks::<16>().0.iter().zip(b.as_chunks::<16>().0) {
-        let differing = u128::from_le_bytes(*a) ^ u128::from_le_bytes(*b);
-        if differing != 0 {
-            return at + differing.trailing_zeros() as usize / 8;
-        }
-        at += 16;
-    }
-    at + a[at..].iter().zip(&b[at..]).take_while(|(a, b)| a == b).count()
 }
 
 /// The end of the label that begins at `at` in a canonical block; `None` at the end of the block.

@@ -141,3 +141,35 @@ fn ascii_blocks_are_validated_like_others() {
         assert_eq!(is_canonical_ascii(&bytes), is_canonical_text(&bytes), "{bytes:?}");
     }
 }
+
+#[test]
+fn the_hash_of_an_id_is_that_of_its_text() {
+    let mut random = m3_testing::Random::new("the_hash_of_an_id_is_that_of_its_text");
+    for _ in 0..5000 {
+        let text = |random: &mut m3_testing::Random| {
+            let len = if random.below(20) == 0 { random.below(140) } else { random.below(50) };
+            let odd = ["\"", "\\", "\n", "\x7f", "é", " ", "~"];
+            "x".repeat(len) + if random.below(30) == 0 { random.of(&odd) } else { "y" }
+        };
+        let mut builder = LabelsBuilder::default();
+        for _ in 0..random.below(25_usize) {
+            builder.set(&text(&mut random), &text(&mut random));
+        }
+        let labels = builder.finish();
+        let wanted = crate::murmur3::murmur3_32(7, labels.quoted_id().as_bytes());
+        assert_eq!(id_hash(7, labels.as_bytes()), wanted, "{labels:?}");
+    }
+}
+
+#[test]
+fn equal_bytes_are_counted_at_every_length() {
+    for len in 0..70 {
+        let bytes = vec![1; len];
+        assert_eq!(equal_bytes_len(&bytes, &[1; 70]), len);
+        for at in 0..len {
+            let mut other = bytes.clone();
+            other[at] = 0x81;
+            assert_eq!(equal_bytes_len(&bytes, &other), at);
+        }
+    }
+}

@@ -1,6 +1,6 @@
 //! Encodes a block file as a stream: series go in, bytes come out in file order.
 
-use super::digest::Digest;
+use super::digest::{Digest, LabelsHash};
 use super::layout::{Content, FOOTER_MAGIC, Footer, HEADER_MAGIC, Header};
 use super::name::BlockName;
 use super::pages::PageWriter;
@@ -15,6 +15,9 @@ use m3_metric::{Details, Histogram, NamespaceId};
 use std::hash::BuildHasher;
 use std::ops::Range;
 use zerocopy::IntoBytes;
+
+/// Most times of timelines that a builder keeps decoded (8 MiB).
+const DECODED_TIMES_MAX: usize = 1 << 20;
 
 /// Builds one block file. Series come in the order of [`m3_index::table_order`].
 pub struct BlockBuilder {
@@ -54,8 +57,8 @@ struct Timelines {
     /// Numbers by the hash of the times.
     by_hash: HashTable<(u64, u32)>,
     hasher: RandomState,
-    /// A buffer for the times of a known timeline.
-    times_ns: Vec<i64>,
+    /// The times of timelines that were used again.
+    decoded_ns: Vec<i64>,
 }
 
 struct Timeline {
@@ -63,6 +66,8 @@ struct Timeline {
     count: usize,
     first_ns: i64,
     last_ns: i64,
+    /// Where its times are in [`Timelines::decoded_ns`].
+    decoded_at: Option<u32>,
 }
 
 impl BlockBuilder {
@@ -119,7 +124,7 @@ impl BlockBuilder {
     /// # Panics
     /// If there is no sample.
     pub fn push(&mut self, labels: &[u8], times_ns: &[i64], values: &[f64]) {
-        self.push_with(labels, times_ns, values, &[], &[]);
+        self.push_with((labels, LabelsHash::of(labels)), times_ns, values, &[], &[]);
     }
 
     /// Like [`Self::push`], with the histograms that placeholder values refer to, and optionally
@@ -129,7 +134,7 @@ impl BlockBuilder {
     /// If there is no sample.
     pub fn push_with(
         &mut self,
-        labels: &[u8],
+        (labels, hash): (&[u8], LabelsHash),
         times_ns: &[i64],
         values: &[f64],
         histograms: &[(i64, Histogram)],
@@ -148,7 +153,7 @@ impl BlockBuilder {
             self.column = column::details::join(&self.column, details);
             let stamps_ms = details.iter().map(|details| details.stamp_ms);
             self.stamp_ms_max = stamps_ms.fold(self.stamp_ms_max, i64::max);
-            self.summary.digest += Digest::of_stamps(labels, times_ns, details);
+            self.summary.digest += Digest::of_stamps(hash, times_ns, details);
         }
         self.pages.write(&self.column);
         write_varint(&mut self.rows, self.column.len() as u64);
@@ -160,7 +165,7 @@ impl BlockBuilder {
         summary.samples += times_ns.len() as u64;
         summary.first_ns = summary.first_ns.min(times_ns[0]);
         summary.last_ns = summary.last_ns.max(times_ns[times_ns.len() - 1]);
-        summary.digest += Digest::of_series(labels, times_ns, values, histograms);
+        summary.digest += Digest::of_series(hash, times_ns, values, histograms);
     }
 
     /// Bytes that [`Self::take`] would return.
@@ -212,16 +217,25 @@ impl BlockBuilder {
 impl Timelines {
     fn number_of(&mut self, times_ns: &[i64]) -> u32 {
         let hash = self.hasher.hash_one(times_ns);
-        let Self { bytes, each, by_hash, times_ns: known, .. } = self;
+        let Self { bytes, each, by_hash, decoded_ns, .. } = self;
         // Decoding a known timeline takes a tenth of the time of encoding this one.
         let is_same = |(other, number): &(u64, u32)| {
-            let timeline = &each[*number as usize];
+            let timeline = &mut each[*number as usize];
             if *other != hash || timeline.count != times_ns.len() {
                 return false;
             }
-            known.clear();
-            let encoded = &bytes[timeline.bytes.clone()];
-            column::times::decode(encoded, timeline.count, known).is_ok() && known == times_ns
+            if let Some(at) = timeline.decoded_at {
+                return decoded_ns[at as usize..].starts_with(times_ns);
+            }
+            let (at, encoded) = (decoded_ns.len(), &bytes[timeline.bytes.clone()]);
+            let is_same = column::times::decode(encoded, timeline.count, decoded_ns).is_ok()
+                && decoded_ns[at..] == *times_ns;
+            if is_same && decoded_ns.len() <= DECODED_TIMES_MAX {
+                timeline.decoded_at = Some(at as u32);
+            } else {
+                decoded_ns.truncate(at);
+            }
+            is_same
         };
         if let Some((_, number)) = by_hash.find(hash, is_same) {
             return *number;
@@ -234,6 +248,7 @@ impl Timelines {
             count: times_ns.len(),
             first_ns: times_ns[0],
             last_ns: times_ns[times_ns.len() - 1],
+            decoded_at: None,
         });
         by_hash.insert_unique(hash, (hash, number), |(hash, _)| *hash);
         number

@@ -7,7 +7,9 @@ mod format;
 
 use super::layout::{Content, FOOTER_BYTES, Footer, HEADER_BYTES, Header};
 use super::pages::{PAGE_BYTES, PAYLOAD_BYTES, PageWriter};
-use super::{BlockBuilder, BlockError, BlockFile, BlockName, BlockSummary, Digest, Volume};
+use super::{
+    BlockBuilder, BlockError, BlockFile, BlockName, BlockSummary, Digest, LabelsHash, Volume,
+};
 use crate::commitlog::testing::on_each;
 use crate::runs::Runs;
 use crate::{ShardMap, ShardRange};
@@ -188,7 +190,7 @@ fn summary_of(series: &[Series]) -> BlockSummary {
     let mut digest = Digest::default();
     // Not in the order of the file, since a digest does not depend on it.
     for Series(labels, times, values) in series.iter().rev() {
-        digest += Digest::of_series(labels.as_bytes(), times, values, &[]);
+        digest += Digest::of_series(LabelsHash::of(labels.as_bytes()), times, values, &[]);
     }
     let times = || series.iter().flat_map(|series| &series.1).copied();
     BlockSummary {

@@ -110,15 +110,24 @@ fn add_last(numbers: &mut [i64]) {
 
 /// Appends `numbers`, 1 to [`PAGE_LEN`] of them. `is_schedule` says that a line may fit.
 pub(super) fn encode(numbers: &[i64], is_schedule: bool, out: &mut Vec<u8>) {
+    // Clearing the buffers for a whole page takes longer than encoding a few numbers.
+    if numbers.len() <= SAMPLE_LEN {
+        encode_within::<SAMPLE_LEN>(numbers, is_schedule, out);
+    } else {
+        encode_within::<PAGE_LEN>(numbers, is_schedule, out);
+    }
+}
+
+fn encode_within<const LEN: usize>(numbers: &[i64], is_schedule: bool, out: &mut Vec<u8>) {
     let count = numbers.len();
     let (mut steps, mut turns, mut lags);
     let mut ways = [Predicted { predictor: ZERO, numbers }; 4];
     let mut known = 1;
     let mut slope = 0;
     if count > 2 {
-        steps = [0; PAGE_LEN];
+        steps = [0; LEN];
         subtract_last(numbers, &mut steps[..count]);
-        turns = [0; PAGE_LEN];
+        turns = [0; LEN];
         turns[0] = steps[0];
         subtract_last(&steps[1..count], &mut turns[1..count]);
         ways[1] = Predicted { predictor: LAST, numbers: &steps[..count] };
@@ -126,7 +135,7 @@ pub(super) fn encode(numbers: &[i64], is_schedule: bool, out: &mut Vec<u8>) {
         known = 3;
         if is_schedule {
             slope = numbers[count - 1].wrapping_sub(numbers[0]) / (count as i64 - 1);
-            lags = [0; PAGE_LEN];
+            lags = [0; LEN];
             for ((lag, number), index) in lags.iter_mut().zip(numbers).zip(0..) {
                 *lag = number.wrapping_sub(slope.wrapping_mul(index));
             }
@@ -136,13 +145,20 @@ pub(super) fn encode(numbers: &[i64], is_schedule: bool, out: &mut Vec<u8>) {
     }
     // An odd stride avoids aliasing with events that recur every minute.
     let step = (count / SAMPLE_LEN) | 1;
-    let best = ways[..known].iter().min_by_key(|way| way.plan(step).cost_bits);
-    let best = best.expect("there is always the first way");
-    write(best, slope, out);
+    let (mut best, mut plan) = (&ways[0], ways[0].plan(step));
+    for way in &ways[1..known] {
+        let other = way.plan(step);
+        if other.cost_bits < plan.cost_bits {
+            (best, plan) = (way, other);
+        }
+    }
+    if step > 1 {
+        plan = best.plan(1);
+    }
+    write(best, &plan, slope, &mut [0; LEN], out);
 }
 
-fn write(best: &Predicted, slope: i64, out: &mut Vec<u8>) {
-    let plan = best.plan(1);
+fn write(best: &Predicted, plan: &Plan, slope: i64, positives: &mut [u64], out: &mut Vec<u8>) {
     out.push(best.predictor | if plan.least.is_none() { ZIGZAG } else { 0 });
     if best.predictor == LINE {
         write_varint(zigzag(slope), out);
@@ -151,7 +167,6 @@ fn write(best: &Predicted, slope: i64, out: &mut Vec<u8>) {
         write_varint(zigzag(number), out);
     }
     let differences = best.differences();
-    let mut positives = [0; PAGE_LEN];
     for (to, &difference) in positives.iter_mut().zip(differences) {
         *to = positive(difference, plan.least);
     }

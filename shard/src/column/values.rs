@@ -50,12 +50,11 @@ pub fn encode(bits: &[u64], out: &mut Vec<u8>) {
         column.distance_max < DISTANCE_NEAR
     });
     if !is_near {
-        let mut other = vec![POSITIONS];
+        let mut other = Vec::with_capacity(size_of_val(bits) + 32);
+        other.push(POSITIONS);
+        let positions: Vec<i64> = bits.iter().map(|&value| position(value)).collect();
         write_pages(bits.len(), &mut other, |page, out| {
-            let mut positions = [0; PAGE_LEN];
-            let values = page_of(bits, page);
-            positions.iter_mut().zip(values).for_each(|(to, &value)| *to = position(value));
-            sequence::encode(&positions[..values.len()], false, out);
+            sequence::encode(page_of(&positions, page), false, out);
         });
         if out.len() == start || other.len() < out.len() - start {
             out.truncate(start);
@@ -138,16 +137,14 @@ impl Decimals {
             }
             let start = page * PAGE_LEN;
             let apart = self.apart.iter().filter(|&&index| index / PAGE_LEN == page);
-            let (mut indexes, mut values, mut count) = ([0; PAGE_LEN], [0; PAGE_LEN], 0);
-            for &index in apart {
-                indexes[count] = (index - start) as i64;
-                values[count] = bits[index].wrapping_sub(STALE_MARKER) as i64;
-                count += 1;
-            }
-            write_varint(count as u64, out);
-            if count > 0 {
-                sequence::encode(&indexes[..count], false, out);
-                sequence::encode(&values[..count], false, out);
+            let exception = |&index: &usize| {
+                ((index - start) as i64, bits[index].wrapping_sub(STALE_MARKER) as i64)
+            };
+            let (indexes, values): (Vec<_>, Vec<_>) = apart.map(exception).unzip();
+            write_varint(indexes.len() as u64, out);
+            if !indexes.is_empty() {
+                sequence::encode(&indexes, false, out);
+                sequence::encode(&values, false, out);
             }
         });
     }

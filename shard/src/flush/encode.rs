@@ -26,6 +26,8 @@ pub(super) struct Encoder {
 /// The result of adding a batch.
 pub(super) struct Encoded {
     pub(super) encoder: Encoder,
+    /// The batch, emptied.
+    pub(super) batch: FrozenBatch,
     pub(super) ready: Vec<Output>,
 }
 
@@ -42,7 +44,7 @@ impl Encoder {
         Self { namespace, blocks, part, volume, shards, content, builders }
     }
 
-    pub(super) fn add(mut self, batch: &FrozenBatch) -> Result<Encoded, CorruptStream> {
+    pub(super) fn add(mut self, mut batch: FrozenBatch) -> Result<Encoded, CorruptStream> {
         batch.decode(|labels, samples| {
             let (mut times, mut values) = (samples.times(), samples.values());
             let (mut histograms, mut details) = (samples.histograms(), samples.details());
@@ -67,7 +69,8 @@ impl Encoder {
             is_last: false,
         };
         let ready = full.map(output).collect();
-        Ok(Encoded { encoder: self, ready })
+        batch.clear();
+        Ok(Encoded { encoder: self, batch, ready })
     }
 
     fn builder(&mut self, start_ns: i64, last_ns: i64) -> &mut BlockBuilder {

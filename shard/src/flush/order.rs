@@ -5,13 +5,15 @@
 //! sorted: a flush only sorts the series that came since the last one. Series that moved in the
 //! table since then keep their positions, too.
 
-use crate::namespace::{NamespaceStore, Order};
+use crate::namespace::{NamespaceStore, Order, WARMED_AT_ONCE};
 use crate::store::CoreStore;
-use m3_index::table_order;
+use m3_index::{metric_name, table_order};
 use m3_io::yield_now;
 use m3_metric::{NamespaceId, SeriesOrdinal};
 use std::cell::RefCell;
-use std::collections::VecDeque;
+use std::cmp::Reverse;
+use std::collections::binary_heap::PeekMut;
+use std::collections::{BTreeMap, BinaryHeap};
 use std::ops::Range;
 use std::rc::Rc;
 
@@ -32,16 +34,7 @@ pub(super) async fn update(store: &RefCell<CoreStore>, namespace: NamespaceId) -
     } else {
         (order.series, (order.end.max(ordinals.start)..ordinals.end).collect())
     };
-    let mut runs = VecDeque::new();
-    for run in new.chunks(SERIES_AT_ONCE) {
-        runs.push_back(with(store, namespace, |store| sort(store, run))?);
-        yield_now().await;
-    }
-    while runs.len() > 1 {
-        let (a, b) = (runs.pop_front()?, runs.pop_front()?);
-        runs.push_back(merge(store, namespace, &a, &b).await?);
-    }
-    let new = runs.pop_front().unwrap_or_default();
+    let new = sort(store, namespace, new).await?;
     let series = Rc::new(merge(store, namespace, &sorted, &new).await?);
     let order = Order { series, end: ordinals.end };
     store.borrow_mut().namespace_mut(namespace)?.set_order(order.clone());
@@ -80,11 +73,103 @@ fn with<T>(
     store.borrow().namespace(namespace).map(work)
 }
 
-fn sort(store: &NamespaceStore, series: &[u32]) -> Vec<u32> {
-    let mut all: Vec<_> =
-        series.iter().map(|one| (store.labels(SeriesOrdinal(*one)), *one)).collect();
-    all.sort_by(|a, b| table_order(&a.0, &b.0));
-    all.into_iter().map(|(_, series)| series).collect()
+/// Sorts series by their metric names, and then those of each metric by their label bytes.
+async fn sort(
+    store: &RefCell<CoreStore>,
+    namespace: NamespaceId,
+    mut series: Vec<u32>,
+) -> Option<Vec<u32>> {
+    let (mut metrics, mut labels) = (BTreeMap::<Vec<u8>, Vec<u32>>::new(), LabelList::default());
+    for some in series.chunks(SERIES_AT_ONCE) {
+        with(store, namespace, |store| labels.load(store, some))?;
+        let names: Vec<_> = labels.iter().map(metric_name).zip(some.iter().copied()).collect();
+        for same in names.chunk_by(|a, b| a.0 == b.0) {
+            let (name, series) = (same[0].0, same.iter().map(|(_, series)| *series));
+            match metrics.get_mut(name) {
+                Some(known) => known.extend(series),
+                None => _ = metrics.insert(name.to_vec(), series.collect()),
+            }
+        }
+        yield_now().await;
+    }
+    series.clear();
+    let mut since_yield = 0;
+    for mut of_metric in metrics.into_values() {
+        for run in of_metric.chunks_mut(SERIES_AT_ONCE) {
+            with(store, namespace, |store| labels.load(store, run))?;
+            let mut all: Vec<_> = labels.iter().zip(run.iter().copied()).collect();
+            all.sort_by_key(|(labels, _)| *labels);
+            run.iter_mut().zip(all).for_each(|(to, (_, series))| *to = series);
+            since_yield += run.len();
+            if since_yield >= SERIES_AT_ONCE {
+                since_yield = 0;
+                yield_now().await;
+            }
+        }
+        merge_runs(store, namespace, &of_metric, &mut series).await?;
+    }
+    Some(series)
+}
+
+/// The label bytes of some series.
+#[derive(Default)]
+struct LabelList {
+    bytes: Vec<u8>,
+    places: Vec<Range<usize>>,
+}
+
+impl LabelList {
+    fn load(&mut self, store: &NamespaceStore, series: &[u32]) {
+        self.bytes.clear();
+        self.places.clear();
+        for some in series.chunks(WARMED_AT_ONCE) {
+            store.warm(some.iter().copied().map(SeriesOrdinal), None);
+            for series in some {
+                let begin = self.bytes.len();
+                store.append_labels(*series, &mut self.bytes);
+                self.places.push(begin..self.bytes.len());
+            }
+        }
+    }
+
+    fn iter(&self) -> impl Iterator<Item = &[u8]> {
+        self.places.iter().map(|place| &self.bytes[place.clone()])
+    }
+}
+
+/// Merges `runs` of one metric, each of [`SERIES_AT_ONCE`] sorted series, and appends them to
+/// `out`. It merges all at once, so that the labels of a series are fetched only once.
+async fn merge_runs(
+    store: &RefCell<CoreStore>,
+    namespace: NamespaceId,
+    runs: &[u32],
+    out: &mut Vec<u32>,
+) -> Option<()> {
+    if runs.len() <= SERIES_AT_ONCE {
+        out.extend_from_slice(runs);
+        return Some(());
+    }
+    // No labels are empty, so every run comes up once at the beginning, to have its first loaded.
+    let unread = |run| Reverse((Vec::new(), run));
+    let mut heads: BinaryHeap<_> = runs.chunks(SERIES_AT_ONCE).map(unread).collect();
+    while !heads.is_empty() {
+        with(store, namespace, |store| {
+            for _ in 0..SERIES_AT_ONCE {
+                let Some(mut head) = heads.peek_mut() else { break };
+                let Reverse((labels, run)) = &mut *head;
+                if !labels.is_empty() {
+                    out.extend(run.split_off_first());
+                    labels.clear();
+                }
+                match run.first() {
+                    Some(next) => store.append_labels(*next, labels),
+                    None => _ = PeekMut::pop(head),
+                }
+            }
+        })?;
+        yield_now().await;
+    }
+    Some(())
 }
 
 /// Merges two sorted lists.

@@ -319,7 +319,9 @@ fn series_are_in_the_order_of_label_tables_however_they_came() {
         for count in [5000, 3, 0, 700] {
             let mut batch = WriteBatch::default();
             for _ in 0..count {
-                let (name, job) = (format!("m{}", random.below(40)), random.next().to_string());
+                // Half are of one metric, which is sorted in several runs.
+                let name = format!("m{}", random.below(40) * random.below(2_usize));
+                let job = random.next().to_string();
                 // A capital letter comes before the metric's name.
                 let pairs = [("__name__", name.as_str()), (random.of(&["Job", "job"]), &job)];
                 let labels = Labels::from_pairs(pairs).unwrap();

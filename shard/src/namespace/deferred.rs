@@ -11,6 +11,7 @@ use super::{LearnedSeries, NamespaceStore, StoreOutcome};
 use crate::commitlog::Payload;
 use crate::details::SeriesDetails;
 use crate::series::{NO_SUCCESSOR, SampleRoute, SeriesSample, State};
+use crate::table::Lookahead;
 use m3_metric::samples::SampleRange;
 use m3_metric::{Details, Histogram, Sample, SeriesRef};
 use std::collections::VecDeque;
@@ -96,11 +97,12 @@ impl NamespaceStore {
     ) -> StoreOutcome {
         let (mut written, mut write) = (StoreOutcome::default(), DeferredWrite::default());
         write.floats.reserve_exact(samples.len());
-        let mut previous = NO_SUCCESSOR;
+        let (mut previous, mut lookahead) = (NO_SUCCESSOR, Lookahead::default());
         for (position, (sample, extra)) in (0u32..).zip(samples.iter()) {
+            let rest = &samples.as_slice()[position as usize..];
             let series = match sample.series.to_ordinal() {
                 Some(ordinal) => ordinal,
-                None => match self.series_of(previous, sample.series.labels_in(buffer)) {
+                None => match self.series_of(previous, (rest, buffer), &mut lookahead) {
                     Ok(series) => {
                         written.learned.push(LearnedSeries { position, series });
                         series

@@ -9,8 +9,8 @@
 //! Always holds: between two freezes every series is copied once, and every series' flushed samples
 //! are dropped once ([`crate::flush`] ensures this).
 
-use super::NamespaceStore;
-use crate::block::Content;
+use super::{NamespaceStore, WARMED_AT_ONCE};
+use crate::block::{Content, LabelsHash};
 use crate::blocks::Blocks;
 use crate::codec::{CorruptStream, Start};
 use crate::column::histograms::Page;
@@ -93,7 +93,14 @@ impl NamespaceStore {
     }
 
     /// Copies the frozen samples of `series` to `out`.
-    pub fn copy_frozen(&mut self, series: u32, out: &mut FrozenBatch) {
+    pub fn copy_frozen(&mut self, series: &[u32], out: &mut FrozenBatch) {
+        for some in series.chunks(WARMED_AT_ONCE) {
+            self.warm_frozen(some);
+            some.iter().for_each(|series| self.copy_frozen_series(*series, out));
+        }
+    }
+
+    fn copy_frozen_series(&mut self, series: u32, out: &mut FrozenBatch) {
         let (hot, cold) = self.table.entry(series);
         if hot.is_behind(self.is_odd) {
             hot.freeze(cold, &mut self.cells);
@@ -119,7 +126,7 @@ impl NamespaceStore {
         let stamps = out.stamps.len();
         out.stamps.extend(self.stamps[State::Frozen as usize].of(series, (i64::MIN, i64::MAX)));
         let begin = out.bytes.len();
-        self.table.label_store().append_to(self.table.hot(series).labels(), &mut out.bytes);
+        self.append_labels(series, &mut out.bytes);
         out.series.push(FrozenSeries {
             labels: begin..out.bytes.len(),
             streams: streams..out.streams.len(),
@@ -169,6 +176,17 @@ impl FrozenBatch {
         self.series.is_empty()
     }
 
+    /// Empties it, and keeps its memory.
+    pub fn clear(&mut self) {
+        self.bytes.clear();
+        self.streams.clear();
+        self.late.clear();
+        self.histograms.clear();
+        self.details.clear();
+        self.stamps.clear();
+        self.series.clear();
+    }
+
     /// Bytes that it takes.
     #[must_use]
     pub fn len(&self) -> usize {
@@ -178,10 +196,15 @@ impl FrozenBatch {
     }
 
     /// Calls `each` with the labels and the samples of every series.
-    pub fn decode(&self, mut each: impl FnMut(&[u8], &Runs)) -> Result<(), CorruptStream> {
+    pub fn decode(
+        &self,
+        mut each: impl FnMut((&[u8], LabelsHash), &Runs),
+    ) -> Result<(), CorruptStream> {
         let mut runs = Runs::default();
         runs.want_details(true);
-        for series in &self.series {
+        let labels: Vec<_> = self.series.iter().map(|of| &self.bytes[of.labels.clone()]).collect();
+        let hashed = labels.iter().copied().zip(LabelsHash::of_each(&labels));
+        for (series, labels) in self.series.iter().zip(hashed) {
             runs.clear();
             for (start, bytes) in &self.streams[series.streams.clone()] {
                 runs.push_closed(*start, &self.bytes[bytes.clone()], (i64::MIN, i64::MAX))?;
@@ -195,7 +218,7 @@ impl FrozenBatch {
             runs.push_details(self.details[series.details.clone()].iter().copied());
             runs.push_stamps(self.stamps[series.stamps.clone()].iter().copied());
             runs.settle();
-            each(&self.bytes[series.labels.clone()], &runs);
+            each(labels, &runs);
         }
         Ok(())
     }

@@ -15,6 +15,14 @@ pub struct HeadStats {
     pub range_ns: Option<(i64, i64)>,
 }
 
+/// The series that still get samples.
+#[derive(Clone, Copy, Debug)]
+pub struct ActiveSeries {
+    pub count: u64,
+    /// The label bytes of those that were added since the last freeze, at least.
+    pub new_label_bytes: u64,
+}
+
 impl NamespaceStore {
     #[must_use]
     pub fn head(&self) -> HeadStats {
@@ -25,6 +33,15 @@ impl NamespaceStore {
         });
         let chunks = self.active.values().map(m3_index::Postings::len).sum();
         HeadStats { series: u64::from(self.series_count()), chunks, range_ns }
+    }
+
+    /// Estimates the series that still get samples.
+    #[must_use]
+    pub fn active_series(&self) -> ActiveSeries {
+        let (all, count) = (u64::from(self.series_count()), self.table.active_count());
+        let new = u64::from(self.ordinals().end.saturating_sub(self.logged_before)).min(all);
+        let active_new = new.saturating_sub(all.saturating_sub(count));
+        ActiveSeries { count, new_label_bytes: self.label_bytes() / all.max(1) * active_new }
     }
 
     /// The timestamp of the oldest sample in memory; once that has expired, the start of the oldest

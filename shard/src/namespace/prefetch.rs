@@ -1,4 +1,4 @@
-//! Prefetches what a query is about to read into the CPU caches.
+//! Prefetches what a query or a flush is about to read into the CPU caches.
 //!
 //! Reading a series follows some five pointers, and waits for memory at each. Here each step is
 //! taken for several series in a row, so the CPU waits for all of them at once.
@@ -6,6 +6,7 @@
 use super::NamespaceStore;
 use crate::cells::NO_CELL;
 use m3_metric::SeriesOrdinal;
+use std::hint::select_unpredictable;
 
 /// Series that are fetched at once.
 pub(crate) const WARMED_AT_ONCE: usize = 16;
@@ -19,6 +20,28 @@ fn touch(bytes: &[u8]) -> u8 {
 }
 
 impl NamespaceStore {
+    /// Fetches the labels of some series, and the samples that a flush is about to copy.
+    pub(super) fn warm_frozen(&self, all: &[u32]) {
+        let (table, store) = (&self.table, self.table.label_store());
+        let (mut read, mut cells) = (0, [NO_CELL; WARMED_AT_ONCE]);
+        for (series, cell) in all.iter().zip(&mut cells) {
+            let (head, is_behind) = (
+                table.cold(*series).head_until(i64::MAX),
+                table.hot(*series).is_behind(self.is_odd),
+            );
+            // Otherwise the open stream began after the freeze.
+            *cell = select_unpredictable(is_behind, head, NO_CELL);
+        }
+        let labels = || all.iter().map(|series| table.hot(*series).labels());
+        let last = || all.iter().filter_map(|series| table.cold(*series).closed().last());
+        labels().for_each(|labels| read ^= touch(store.first_bytes(labels)));
+        last().for_each(|part| read ^= part.last_ts_ns as u8);
+        cells.iter().for_each(|cell| _ = self.cells.touch(*cell, &mut read));
+        labels().for_each(|labels| read ^= touch(store.further_bytes(labels)));
+        last().for_each(|part| read ^= touch(part.bytes()));
+        std::hint::black_box(read);
+    }
+
     /// Fetches the labels of some series, and their samples in `range_ns` if there is one.
     pub(crate) fn warm(
         &self,

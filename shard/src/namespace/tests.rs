@@ -278,8 +278,8 @@ type Samples = Map<i64, u64>;
 fn flush(store: &mut NamespaceStore, files: &mut Map<Vec<u8>, Samples>, drops_all: bool) {
     store.freeze();
     let mut batch = FrozenBatch::default();
-    store.ordinals().for_each(|series| store.copy_frozen(series, &mut batch));
-    let keep = |labels: &[u8], runs: &crate::runs::Runs| {
+    store.ordinals().for_each(|series| store.copy_frozen(&[series], &mut batch));
+    let keep = |(labels, _): (&[u8], _), runs: &crate::runs::Runs| {
         files.entry(labels.to_vec()).or_default().extend(runs.samples());
     };
     batch.decode(keep).unwrap();

@@ -8,6 +8,7 @@ use super::{LearnedSeries, NamespaceStore, SeriesRejection, StoreOutcome};
 use crate::commitlog::Payload;
 use crate::details::SeriesDetails;
 use crate::series::{AggregateMode, NO_SUCCESSOR, SampleRoute, SeriesSample};
+use crate::table::Lookahead;
 use m3_metric::samples::SampleRange;
 use m3_metric::{Details, Extra, Sample, SeriesRef};
 
@@ -57,12 +58,14 @@ impl NamespaceStore {
         let mut written = StoreOutcome::default();
         let mut with_extra = Vec::new();
         let (mut previous, mut by_ordinal) = (NO_SUCCESSOR, 0);
+        let mut lookahead = Lookahead::default();
         for (position, (sample, extra)) in (0u32..).zip(samples.iter()) {
             let series = if let Some(ordinal) = sample.series.to_ordinal() {
                 by_ordinal += 1;
                 if self.eviction.is_some() { self.follow_move(ordinal) } else { ordinal }
             } else {
-                match self.series_of(previous, sample.series.labels_in(buffer)) {
+                let rest = &samples.as_slice()[position as usize..];
+                match self.series_of(previous, (rest, buffer), &mut lookahead) {
                     Ok(series) => {
                         written.learned.push(LearnedSeries { position, series });
                         series
@@ -75,7 +78,14 @@ impl NamespaceStore {
             };
             previous = series;
             if IS_REPLICA {
-                self.write_joined(series, (sample, extra), &mut joining, &mut written, payload);
+                // Compiled twice, so that the usual sample has no steps for histograms and stamps.
+                let (joining, written) = (&mut joining, &mut written);
+                match extra {
+                    None => self.write_joined(series, (sample, None), joining, written, payload),
+                    Some(_) => {
+                        self.write_joined(series, (sample, extra), joining, written, payload)
+                    }
+                }
                 continue;
             }
             let is_histogram = extra.is_some_and(|extra| extra.histogram.is_some());

@@ -5,6 +5,7 @@
 
 use hashbrown::HashTable;
 use m3_metric::Fingerprint;
+use m3_shard::table::fetch_places;
 
 /// Entries at which a router forgets everything and starts over. An entry takes 32 bytes and some
 /// more in the table, a tenth of what a core holds for a series.
@@ -92,6 +93,11 @@ impl<T> KnownSeries<T> {
         let at = self.find(fingerprint, len)?;
         self.remember(previous, at);
         Some(at)
+    }
+
+    /// Prepares for series that are likely to be new.
+    pub(in crate::write) fn fetch(&self, all: impl Iterator<Item = Fingerprint> + Clone) {
+        fetch_places(&self.by_hash, all.map(Fingerprint::hash));
     }
 
     #[cold]

@@ -1,7 +1,7 @@
 //! Scrubs a block file, to find corruption before a query does.
 
 use super::{BlockError, BlockFile, BlockSummary};
-use crate::block::digest::Digest;
+use crate::block::digest::{Digest, LabelsHash};
 use crate::block::pages::{self, PAYLOAD_BYTES};
 use crate::runs::Runs;
 
@@ -39,8 +39,9 @@ impl BlockFile {
                 self.labels_of(row, &mut labels)?;
                 samples += runs.times().len() as u64;
                 let (times, values) = (runs.times(), runs.values());
-                digest += Digest::of_series(&labels, times, values, runs.histograms());
-                digest += Digest::of_stamps(&labels, times, runs.details());
+                let hash = LabelsHash::of(&labels);
+                digest += Digest::of_series(hash, times, values, runs.histograms());
+                digest += Digest::of_stamps(hash, times, runs.details());
             }
         }
         let BlockSummary { samples: written, digest: written_digest, .. } = self.summary;

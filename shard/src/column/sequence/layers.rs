@@ -17,7 +17,12 @@ const EXCEPTIONS_BITS: usize = 20;
 
 /// How many numbers need how many bits.
 #[derive(Clone, Debug)]
-pub(super) struct Widths([u16; 65]);
+pub(super) struct Widths {
+    counts: [u16; 65],
+    /// Bit `n` is set if a number needs `n + 1` bits. Short sequences have few different widths.
+    occurring: u64,
+    count: usize,
+}
 
 /// For each layer, the total width up to and including it.
 struct LayerEnds {
@@ -27,24 +32,31 @@ struct LayerEnds {
 
 impl Widths {
     pub(super) fn of(numbers: impl Iterator<Item = u64>) -> Self {
-        let mut counts = [0; 65];
+        let (mut counts, mut occurring, mut count) = ([0; 65], 0, 0);
         for number in numbers {
-            counts[width(number)] += 1;
+            let bits = width(number);
+            counts[bits] += 1;
+            occurring |= u64::from(number != 0) << (bits.wrapping_sub(1) % 64);
+            count += 1;
         }
-        Self(counts)
+        Self { counts, occurring, count }
+    }
+
+    /// The widths that occur, and zero, from the widest down; each with its count.
+    fn descending(&self) -> impl Iterator<Item = (usize, usize)> {
+        let without_widest = |left: &u64| Some(left ^ 1 << left.checked_ilog2()?);
+        let widths = std::iter::successors(Some(self.occurring), without_widest).map(width);
+        widths.map(|bits| (bits, usize::from(self.counts[bits])))
     }
 
     /// What at most two layers cost, which is enough to compare.
     pub(super) fn cost_bits(&self) -> usize {
-        let count: usize = self.0.iter().map(|&count| usize::from(count)).sum();
-        let widest = self.0.iter().rposition(|&count| count > 0).unwrap_or(0);
+        let widest = width(self.occurring);
         let (mut above, mut best) = (0, usize::MAX);
-        for end in (0..=widest).rev() {
-            if self.0[end] > 0 || end == 0 {
-                let more = gaps_bits(count, above) + above * (widest - end);
-                best = best.min(end * count + more);
-                above += usize::from(self.0[end]);
-            }
+        for (end, count) in self.descending() {
+            let more = gaps_bits(self.count, above) + above * (widest - end);
+            best = best.min(end * self.count + more);
+            above += count;
         }
         LAYER_BITS + best
     }
@@ -56,12 +68,9 @@ impl Widths {
         // have further bits.
         let (mut ends, mut above, mut len) = ([0_u8; 65], [0_usize; 65], 0);
         let mut more = 0;
-        for (bits, &count) in (0..65).zip(&self.0).rev() {
-            if count > 0 || bits == 0 {
-                (ends[len], above[len]) = (bits, more);
-                len += 1;
-            }
-            more += usize::from(count);
+        for (bits, count) in self.descending() {
+            (ends[len], above[len]) = (bits as u8, more);
+            (len, more) = (len + 1, more + count);
         }
         let (mut best, mut next) = ([0; 65], [0; 65]);
         let cheapest = |below: u8, count: usize, ends_to: usize, best: &[usize; 65]| {
