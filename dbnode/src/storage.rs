@@ -291,7 +291,7 @@ impl DbNode {
         let Some(store) = store.namespace(namespace) else { return 0 };
         let extras = part.extras().map(|extra| 1 + usize::from(extra.details.stamp_ms != 0)).sum();
         let most = |bytes| Payload::added_bytes_max(part.len(), extras, bytes);
-        let bytes_max = most(store.label_bytes() + buffer.len() as u64);
+        let bytes_max = most(store.label_bytes_max(part.len()) + buffer.len() as u64);
         if self.state.log.holds(bytes_max) {
             return bytes_max;
         }

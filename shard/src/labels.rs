@@ -62,6 +62,8 @@ pub(crate) struct LabelStore {
     /// Label bytes of the series from before [`Self::begin_generation`], and of those since.
     old_bytes: u64,
     new_bytes: u64,
+    /// The most label bytes that a series has had.
+    longest_bytes: u32,
 }
 
 impl LabelStore {
@@ -69,6 +71,7 @@ impl LabelStore {
     pub(crate) fn push(&mut self, canonical: &[u8]) -> LabelRef {
         let len = u32::try_from(canonical.len()).expect("label blocks are bounded");
         self.new_bytes += u64::from(len);
+        self.longest_bytes = self.longest_bytes.max(len);
         self.bases.resize(TARGETS, None);
         let target = target_of(canonical);
         let slot = target as usize % TARGETS;
@@ -168,6 +171,11 @@ impl LabelStore {
     /// The sum of all series' label bytes, as the commit log or a query has them.
     pub(crate) const fn label_bytes(&self) -> u64 {
         self.old_bytes + self.new_bytes
+    }
+
+    /// An upper bound on the label bytes of `count` different series.
+    pub(crate) fn label_bytes_max(&self, count: usize) -> u64 {
+        self.label_bytes().min(count as u64 * u64::from(self.longest_bytes))
     }
 
     pub(crate) fn memory_bytes(&self) -> u64 {

@@ -256,6 +256,12 @@ impl NamespaceStore {
             + self.volumes.memory_bytes()
     }
 
+    /// An upper bound on the label bytes of `count` different series.
+    #[must_use]
+    pub fn label_bytes_max(&self, count: usize) -> u64 {
+        self.table.label_store().label_bytes_max(count)
+    }
+
     /// Total label bytes of all series.
     #[must_use]
     pub const fn label_bytes(&self) -> u64 {
