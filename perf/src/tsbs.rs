@@ -167,16 +167,20 @@ fn paths(file: &[u8]) -> Vec<String> {
     text.match_indices(QUERY_PATH).map(path).collect()
 }
 
+/// The result as PromQL has it, without the metric name.
+fn unnamed(rows: &Rows) -> Rows {
+    let row = |(labels, points): (&String, &Vec<(f64, f64)>)| {
+        let mut labels: BTreeMap<String, String> = serde_json::from_str(labels).unwrap_or_default();
+        labels.remove("__name__");
+        (serde_json::json!(labels).to_string(), points.clone())
+    };
+    rows.iter().map(row).collect()
+}
+
 /// Fails unless Prometheus has the same results, apart from the metric name, which it drops.
 fn confirm(side: &mut Side, prometheus: &mut Side, paths: &[String]) -> Result<(), String> {
-    let unnamed = |(labels, points): (String, _)| {
-        let mut labels: BTreeMap<String, String> =
-            serde_json::from_str(&labels).unwrap_or_default();
-        labels.remove("__name__");
-        (serde_json::json!(labels).to_string(), points)
-    };
     for path in paths {
-        let ours: Rows = side.rows(path)?.into_iter().map(unnamed).collect();
+        let ours = unnamed(&side.rows(path)?);
         // Before version 3 a range includes its left edge.
         let open = path.replace("%5B1m%5D", "%5B59999ms%5D").replace("%5B1h%5D", "%5B3599999ms%5D");
         if !are_equal(&ours, &prometheus.rows(&open)?) {
@@ -202,8 +206,14 @@ fn measure(
             return Err(format!("no result for {path}"));
         }
         for (side, is_same) in sides.iter_mut().zip(&mut are_same).skip(1) {
-            *is_same =
-                is_same.and_then(|is| Some(is & are_equal(&expected, &side.rows(path).ok()?)));
+            let found = is_same.and_then(|_| side.rows(path).ok());
+            *is_same = is_same.zip(found).map(|(is_same, found)| {
+                // An earlier m3ring cannot keep names.
+                let may_drop = side.options.name.starts_with("m3ring");
+                is_same
+                    && (are_equal(&expected, &found)
+                        || may_drop && are_equal(&unnamed(&expected), &found))
+            });
         }
     }
     let timed = |is: &Option<bool>| Timed { turns_ms: Vec::new(), is_equal: *is == Some(true) };
