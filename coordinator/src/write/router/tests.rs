@@ -333,3 +333,25 @@ fn series_that_are_rejected_do_not_pile_up() {
     }
     assert_eq!(offer(&taken).0, 1000);
 }
+
+#[test]
+fn conflicts_are_found_in_any_order_of_series_and_times() {
+    let mut random = Random::new("conflicts_are_found_in_any_order_of_series_and_times");
+    let router = router(1);
+    for _ in 0..2_000 {
+        let count: usize = random.below(7);
+        let mut one = |_| (random.below(3_i64), random.below(3_u32), random.below(2_u64));
+        let mut sent: Vec<_> = (0..count).map(&mut one).collect();
+        if random.below(2_u32) == 0 {
+            sent.sort_by_key(|(ts_ns, ..)| *ts_ns);
+        }
+        let mut share = router.begin(count, vec![true]).shares.remove(0);
+        for &(ts_ns, series, value_bits) in &sent {
+            let (series, timestamp) = (SeriesRef::ordinal(series), Timestamp(ts_ns));
+            share.samples.push(Sample { series, timestamp, value_bits });
+        }
+        let has_other =
+            |&(ts_ns, series, bits): &(i64, u32, u64)| sent.contains(&(ts_ns, series, 1 - bits));
+        assert_eq!(share.has_conflicts(), sent.iter().any(has_other), "{sent:?}");
+    }
+}
