@@ -22,14 +22,14 @@ const LOOKUPS_PER_DUPLICATE: u32 = 8;
 /// The most lookups in a row that find no duplicate.
 const LOOKUPS_SAVED_MAX: u32 = 64;
 /// Out-of-order samples that are stored without a lookup, before one is looked up again.
-const SKIPPED_MAX: u32 = 1024;
+const UNCHECKED_MAX: u32 = 1024;
 
 /// Decides which out-of-order samples are looked up. Duplicates come in runs, since whole requests
-/// are repeated: the first such sample of a write is looked up, and more while duplicates are found.
+/// are repeated: the first such sample of a write is looked up, and more while there are any.
 #[derive(Debug, Default)]
 pub(super) struct LookupBudget {
     left: u32,
-    skipped: u32,
+    unchecked: u32,
 }
 
 impl LookupBudget {
@@ -40,11 +40,11 @@ impl LookupBudget {
     /// Whether the next sample is looked up.
     #[inline]
     const fn take(&mut self) -> bool {
-        if self.left == 0 && self.skipped < SKIPPED_MAX {
-            self.skipped += 1;
+        if self.left == 0 && self.unchecked < UNCHECKED_MAX {
+            self.unchecked += 1;
             return false;
         }
-        (self.left, self.skipped) = (self.left.saturating_sub(1), 0);
+        (self.left, self.unchecked) = (self.left.saturating_sub(1), 0);
         true
     }
 
