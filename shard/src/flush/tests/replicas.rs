@@ -126,7 +126,7 @@ impl Replica {
             namespaces_below: 9,
             is_direct: true,
         };
-        let store = std::cell::RefCell::new(store);
+        let store = RefCell::new(store);
         assert!(replay(&options, &listing, &store).await.unwrap().corruption.is_empty());
         let mut store = store.into_inner();
         let volume =
