@@ -9,7 +9,13 @@ use m3_metric::trace::TraceSpan;
 use m3_metric::value::{Element, Series, Value};
 use m3_metric::{Exemplar, Histogram, SeriesExemplars};
 use std::fmt::Write;
+use std::ops::Range;
 use std::time::Duration;
+
+/// Bytes of a sample like `[1700000000,"1"],`. A response that grows is copied each time.
+const SAMPLE_BYTES_MIN: usize = 17;
+/// The most steps whose text is shared between series: those of the longest range query.
+const SHARED_STEPS_MAX: usize = 11_000;
 
 /// The body of a response with exemplars.
 pub(super) fn exemplars(series: &[SeriesExemplars], notes: &Notes) -> String {
@@ -89,8 +95,10 @@ pub(super) fn render(
             let returned =
                 choose(series.iter().map(|one| one.points.len() + one.histograms.len()), limits);
             body.push_str("\"matrix\",\"result\":");
+            let steps = StepTexts::of(&series[..returned.series]);
+            body.reserve(returned.samples * SAMPLE_BYTES_MIN);
             push_list(&mut body, &series[..returned.series], |body, one| {
-                push_series(body, one, step_size_ms);
+                push_series(body, one, &steps, step_size_ms);
             });
             returned
         }
@@ -195,12 +203,43 @@ fn push_element(body: &mut String, element: &Element) {
     body.push('}');
 }
 
-fn push_series(body: &mut String, series: &Series, step_size_ms: Option<i64>) {
+/// The beginnings of samples, `[time,"`, which most series of a range query share.
+#[derive(Default)]
+struct StepTexts {
+    text: String,
+    /// The time of each, and its place in `text`.
+    steps: Vec<(i64, Range<usize>)>,
+}
+
+impl StepTexts {
+    /// Those of the first series, if there are enough others to gain from them.
+    fn of(series: &[Series]) -> Self {
+        let mut all = Self::default();
+        if let [first, _, _, ..] = series {
+            for (ms, _) in first.points.iter().take(SHARED_STEPS_MAX) {
+                let begin = all.text.len();
+                push_time(&mut all.text, *ms);
+                all.steps.push((*ms, begin..all.text.len()));
+            }
+        }
+        all
+    }
+}
+
+fn push_series(body: &mut String, series: &Series, shared: &StepTexts, step_size_ms: Option<i64>) {
     body.push_str("{\"metric\":");
     push_labels(body, &series.labels);
     if !series.points.is_empty() || series.histograms.is_empty() {
         body.push_str(",\"values\":");
-        push_list(body, &series.points, |body, &(ms, value)| push_sample(body, ms, value));
+        let mut steps = shared.steps.iter();
+        push_list(body, &series.points, |body, &(ms, value)| {
+            match steps.next().filter(|(step_ms, _)| *step_ms == ms) {
+                Some((_, text)) => body.push_str(&shared.text[text.clone()]),
+                None => push_time(body, ms),
+            }
+            push_number(body, value);
+            body.push_str("\"]");
+        });
     }
     push_histograms(body, &series.histograms);
     if let Some(step) = step_size_ms {
@@ -217,10 +256,15 @@ pub(super) fn push_histograms(body: &mut String, histograms: &[(i64, Histogram)]
     }
 }
 
-fn push_sample(body: &mut String, ms: i64, value: f64) {
+/// Appends what precedes the value of a sample.
+fn push_time(body: &mut String, ms: i64) {
     body.push('[');
     push_seconds(body, ms);
     body.push_str(",\"");
+}
+
+fn push_sample(body: &mut String, ms: i64, value: f64) {
+    push_time(body, ms);
     push_number(body, value);
     body.push_str("\"]");
 }

@@ -159,8 +159,8 @@ impl File {
         (result, part.into_inner())
     }
 
-    /// Appends `len` bytes from `offset` to `buf` if the page cache has them all, and returns whether
-    /// it did. This never waits, and saves a turn of the event loop.
+    /// Appends `len` bytes from `offset` to `buf` if the page cache has them all, and returns
+    /// whether it did. This never waits, and saves a turn of the event loop.
     pub(super) fn read_cached(&self, buf: &mut Vec<u8>, len: usize, offset: u64) -> bool {
         in_world!(self, _sim => false);
         let begin = buf.len();

@@ -195,7 +195,14 @@ fn read_distances<const WIDTH: usize, T>(
     mut each: impl FnMut(u64) -> T,
     out: &mut Vec<T>,
 ) {
-    out.extend(distances.as_chunks::<WIDTH>().0.iter().map(move |bytes| {
+    // An odd width takes up to three loads, and a whole word with a mask only one.
+    let in_words =
+        if WIDTH.is_power_of_two() { 0 } else { distances.len().saturating_sub(8) / WIDTH };
+    out.extend((0..in_words).map(|index| {
+        let word = distances[index * WIDTH..].first_chunk().copied().unwrap_or_default();
+        each(u64::from_le_bytes(word) & u64::MAX >> (64 - 8 * WIDTH))
+    }));
+    out.extend(distances[in_words * WIDTH..].as_chunks::<WIDTH>().0.iter().map(move |bytes| {
         let mut distance = [0; 8];
         distance[..WIDTH].copy_from_slice(bytes);
         each(u64::from_le_bytes(distance))
