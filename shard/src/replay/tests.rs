@@ -247,7 +247,8 @@ fn a_frame_larger_than_a_segment_has_a_segment_to_itself() {
     on_each(|| async {
         let dir = TempDir::new("log");
         let mut node = Cores::start(dir.path(), &Plan::default()).await;
-        let names: Vec<String> = (0..600).map(|n| format!("series_{n}")).collect();
+        let names: Vec<String> =
+            (0..600).map(|n| format!("series_{n}_with_a_long_name_to_log")).collect();
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
         let mut written = Vec::new();
         for request in 0..3 {

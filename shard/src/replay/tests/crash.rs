@@ -10,7 +10,7 @@ async fn torn_log(dir: &Path) -> (Image, Vec<Written>, Vec<Written>, PathBuf, us
     let mut node = Cores::start(dir, &plan).await;
     let written = node.write_requests(25, &["a", "b", "c"], 10_000, 8).await;
     // New and known series, over several sectors.
-    let names: Vec<String> = (0..26).map(|n| format!("new_{n}")).collect();
+    let names: Vec<String> = (0..26).map(|n| format!("new_{n}_with_a_long_name_to_log")).collect();
     let mut names: Vec<&str> = names.iter().map(String::as_str).collect();
     names.extend(["a", "b", "c"]);
     let last = samples(&names, 1_000_000, 6);
