@@ -7,8 +7,8 @@ use m3_sim::cluster::{run, run_with_site};
 fn a_seed_of_a_cluster_is_the_same_run_each_time() {
     let held = |seed| run(seed).unwrap_or_else(|failure| panic!("{failure}"));
     // Without moves, with random ones, with a script of faults around one, and with downsampling.
-    let first = [0, 1, 3, 22].map(held);
-    assert_eq!(first, [0, 1, 3, 22].map(held));
+    let first = [4, 1, 3, 22].map(held);
+    assert_eq!(first, [4, 1, 3, 22].map(held));
     assert!(first[3].count(Event::WindowCompared) > 100, "{:?}", first[3]);
     assert!(first[2].count(Event::Finish) > 0, "{:?}", first[2]);
     // A cluster that rejects everything would lose nothing.
