@@ -246,7 +246,7 @@ mod tests {
 
     #[test]
     fn steady_growth_fails_but_warming_up_and_a_spike_do_not() {
-        for at in 0..FIGURES.len() {
+        for (at, figure) in FIGURES.iter().enumerate() {
             let failures = |value: fn(u32) -> u32| {
                 let row =
                     |turn| (0..FIGURES.len()).map(move |of| if of == at { value(turn) } else { 9 });
@@ -255,7 +255,7 @@ mod tests {
             assert!(failures(|turn| 100 * turn.min(7)).is_empty());
             assert!(failures(|turn| if turn == 20 { 9000 } else { 100 }).is_empty());
             let found = failures(|turn| turn.pow(3));
-            assert!(found.len() == 1 && found[0].starts_with(FIGURES[at].0), "{found:?}");
+            assert!(found.len() == 1 && found[0].starts_with(figure.0), "{found:?}");
         }
     }
 }

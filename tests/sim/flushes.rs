@@ -27,15 +27,15 @@ fn flushes_in(rounds: i64, series_per_log: u64, every_ms: i64, churns: bool) -> 
                     let sample = (end_ms + ms, (series * round) as f64);
                     body.push(&[("__name__", "up"), ("n", &number)], &[sample]);
                 }
-                client.write(&[], &body.body()).await.unwrap().assert_status(200);
+                client.write(&[], &body.body()).await.expect("a response").assert_status(200);
                 time::sleep(Duration::from_millis(500)).await;
             }
             let path = "/api/v1/query?query=sum(count_over_time(up[1d]))";
-            let count = client.get(path).await.unwrap().text();
+            let count = client.get(path).await.expect("a response").text();
             assert!(count.contains(&format!("\"{}\"", SERIES * rounds)), "{count}");
             let metrics = metrics().await;
             let line = metrics.lines().find_map(|line| line.strip_prefix("m3ring_flushes_total "));
-            flushes.set(line.unwrap().parse().unwrap());
+            flushes.set(line.expect("the metric").parse().expect("a count"));
         });
     });
     flushes.get()
