@@ -38,6 +38,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
         &["metric", "io", "index", "query", "graphite", "shard", "peer", "cluster", "dbnode"],
     ),
     ("dbnode/backup", &["metric", "io", "shard"]),
+    ("migration", &["metric", "io", "formats", "backup"]),
     ("tests/support", &[]),
 ];
 

@@ -1,0 +1,20 @@
+//! `m3ring import` and `m3ring export`: the files and servers of other systems.
+//!
+//! Each kind of input is a [`Source`], whose samples go to a [`Sink`].
+//!
+//! Always holds: it runs in a command's process, with blocking I/O, and reaches the node only by
+//! its HTTP API. Memory does not grow with the number of samples. A reader never panics on bytes.
+
+// Sources: TSDB blocks.
+
+// Sources: M3, whisper and remote read.
+
+// Sources: text files.
+
+// Exports.
+
+mod error;
+mod source;
+
+pub use error::MigrationError;
+pub use source::{Part, Selection, Sink, Source};
