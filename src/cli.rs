@@ -10,10 +10,12 @@ mod commands;
 mod format;
 mod health;
 mod help;
+mod import;
 mod inspect;
 mod node;
 mod placement;
 mod secrets;
+mod selection;
 mod sites;
 
 use crate::access::secrets::SecretError;

@@ -12,6 +12,9 @@ pub enum MigrationError {
     /// The input is of another kind or version, or ambiguous. `why` says what would be right.
     #[error("{name}: {why}")]
     Unsuitable { name: String, why: String },
+    /// The node would reject samples for their age. The text says how to change that.
+    #[error("{0}")]
+    TooOld(String),
     /// A request to the node or to another server has failed.
     #[error("{0}")]
     Request(String),

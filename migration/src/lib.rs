@@ -14,6 +14,7 @@
 // Exports.
 
 mod error;
+pub mod import;
 mod source;
 
 pub use error::MigrationError;

@@ -1,6 +1,7 @@
 //! The endpoints under `/api/v1/status`, in Prometheus' JSON format.
 
 mod daily;
+mod import;
 mod overview;
 pub(super) mod rejections;
 mod sites;
@@ -84,6 +85,7 @@ impl CallHandler {
             StatusCall::Node(caller) => self.overview(&caller, &mut json).await?,
             StatusCall::Cluster(caller) => json = self.cluster_status(&caller).await?,
             StatusCall::Sites(caller) => json = self.sites_status(&caller).await?,
+            StatusCall::Import => self.import_status(&mut json).await,
             StatusCall::Runtime => self.runtime(&mut json).await?,
             StatusCall::Flags => push_flags(&mut json, &self.shared.settings.config),
             StatusCall::Config => {

@@ -1,7 +1,7 @@
 //! Parses the command line.
 //!
 //! `--flag value` and `--flag=value` are the same. If a flag is repeated the last value applies,
-//! except that every `-f` adds a file.
+//! except for those that list several, such as `-f` and `--match`.
 
 use super::commands::{COMMANDS, Command, FLAGS, Flag, NODE};
 use super::{Outcome, env, help, node, show};
@@ -30,6 +30,10 @@ pub(super) enum UsageError {
     ForOtherCommands { flag: &'static str, commands: Vec<&'static str> },
     #[error("{what} is {given:?}, expected {expected}")]
     BadValue { what: String, given: String, expected: &'static str },
+    #[error("--match is {given:?}, expected a series selector such as up{{job=\"api\"}}: {why}")]
+    BadSelector { given: String, why: String },
+    #[error("unknown kind {given:?}, expected one of {}", known.join(", "))]
+    UnknownKind { given: String, known: Vec<&'static str> },
     #[error("{0}")]
     Combination(&'static str),
     #[error("unknown flag {0}; see m3ring --help")]
@@ -62,7 +66,7 @@ impl Invocation {
         let (mut sources, mut given) = (Sources::default(), Vec::new());
         let mut args = args.into_iter();
         while let Some(arg) = args.next() {
-            if !arg.starts_with('-') {
+            if !arg.starts_with('-') || arg == "-" {
                 words.push(arg);
                 continue;
             }
@@ -119,6 +123,16 @@ impl Invocation {
     /// The value of one of the command's own flags, if it was given.
     pub(super) fn flag(&self, name: &str) -> Option<&str> {
         self.flags.iter().rfind(|(given, _)| *given == name).map(|(_, value)| value.as_str())
+    }
+
+    /// The command's own flags with their values, in the order given.
+    pub(super) fn flags(&self) -> impl Iterator<Item = (&'static str, &str)> {
+        self.flags.iter().map(|(name, value)| (*name, value.as_str()))
+    }
+
+    /// All values of a flag that may be repeated.
+    pub(super) fn values(&self, name: &str) -> impl Iterator<Item = &str> {
+        self.flags().filter(move |(given, _)| *given == name).map(|(_, value)| value)
     }
 
     pub(super) fn has(&self, name: &str) -> bool {

@@ -1,7 +1,7 @@
 //! The table of commands. Parsing, dispatch and `--help` all work from it.
 
 use super::args::Invocation;
-use super::{Outcome, backup, cluster, health, inspect, node, placement, secrets, sites};
+use super::{Outcome, backup, cluster, health, import, inspect, node, placement, secrets, sites};
 
 #[derive(Debug)]
 pub(super) struct Command {
@@ -232,6 +232,27 @@ pub(super) static COMMANDS: &[Command] = &[
         run: backup::restore,
     },
     Command {
+        name: "import",
+        args: "KIND SOURCE",
+        summary: "Send the data of another system or of a file to the running node.",
+        details: &[
+            "KIND and SOURCE:\n\
+             prometheus DIR    TSDB blocks: a data directory, a snapshot, or Thanos' blocks\n\
+             m3 DIR            the file sets of an M3DB node\n\
+             whisper DIR       Graphite's files\n\
+             remote-read URL   a running Prometheus, M3, Thanos or Mimir\n\
+             jsonl FILE        JSON lines, as VictoriaMetrics and m3ring export them\n\
+             openmetrics FILE  OpenMetrics text with timestamps\n\
+             csv FILE          CSV with a header",
+            "A FILE may be compressed with gzip or zstd, and - is standard input. After an \
+             interruption the same command resumes, and repeating it changes nothing. Exits with 1 \
+             if a sample was rejected. The user needs the permission write.",
+            CLIENT,
+        ],
+        settings: Some(&[LISTEN, WEB]),
+        run: import::run,
+    },
+    Command {
         name: "sites",
         args: "",
         summary: "Show the remotes and forwarding targets, with their errors and lag.",
@@ -414,6 +435,54 @@ const CHANGES: &[&str] = &[
 ];
 
 pub(super) static FLAGS: &[Flag] = &[
+    Flag {
+        name: "match",
+        value: "SELECTOR",
+        about: "Only the series that match. May be repeated. [all]",
+        commands: &["import"],
+    },
+    Flag {
+        name: "start",
+        value: "TIME",
+        about: "Only samples from this time on: RFC 3339, a date in UTC, or Unix seconds.",
+        commands: &["import"],
+    },
+    Flag {
+        name: "end",
+        value: "TIME",
+        about: "Only samples up to this time, or to the end of this date.",
+        commands: &["import"],
+    },
+    Flag {
+        name: "namespace",
+        value: "NAME",
+        about: "The namespace of the node. [the unaggregated one]",
+        commands: &["import"],
+    },
+    Flag {
+        name: "label",
+        value: "NAME=VALUE",
+        about: "Set this label on every series, such as an external label. May be repeated.",
+        commands: &["import"],
+    },
+    Flag {
+        name: "dry-run",
+        value: "",
+        about: "Read and count the samples, and send none.",
+        commands: &["import"],
+    },
+    Flag {
+        name: "force",
+        value: "",
+        about: "Import although the node will reject the oldest samples.",
+        commands: &["import"],
+    },
+    Flag {
+        name: "restart",
+        value: "",
+        about: "Start over instead of resuming an interrupted import.",
+        commands: &["import"],
+    },
     Flag {
         name: "service",
         value: "NAME",

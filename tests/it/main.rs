@@ -55,6 +55,7 @@ mod m3msg;
 mod machine;
 mod manual;
 mod memory;
+mod migration;
 mod powercut;
 mod prometheus;
 mod queries;

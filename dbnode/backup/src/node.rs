@@ -8,6 +8,7 @@ use crate::request::tls_error;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use m3_io::net::tls::client::Client;
+use m3_metric::Permission;
 use serde_json::Value;
 use std::time::Duration;
 use ureq::http::request::Builder;
@@ -23,6 +24,8 @@ const READ_MAX: Duration = Duration::from_secs(30);
 const PLAIN_REJECTED: &str = "HTTP request to an HTTPS server";
 /// How a node's response to an unknown path begins.
 const NO_ENDPOINT: &str = "no such endpoint";
+/// Marks the 429 of a write that has reached a limit of storage, which waiting does not lift.
+const SAMPLES_REJECTED: &str = "retryable_errors: count=";
 /// The advice if the request may have gone to the wrong address.
 const CHECK_ADDRESS: &str = ". Check that the node runs, and that M3RING_URL, or else the \
     configuration, has the address of its HTTP API, as in http://db1:7201";
@@ -55,12 +58,28 @@ impl std::fmt::Debug for Login {
 pub struct NodeRequest<'a> {
     pub method: &'a str,
     pub route: &'a str,
-    /// JSON, or empty.
-    pub body: &'a str,
-    /// Whether a change of the placement is only tried.
-    pub is_dry_run: bool,
+    pub headers: &'a [(&'a str, &'a str)],
+    /// JSON, unless `headers` has a `Content-Type`. May be empty.
+    pub body: &'a [u8],
+    /// What the user needs for it.
+    pub permission: Permission,
     /// Describes the request in errors.
     pub wanted: &'a str,
+}
+
+impl<'a> NodeRequest<'a> {
+    /// A request without headers and without a body.
+    #[must_use]
+    pub fn new(method: &'a str, route: &'a str, permission: Permission, wanted: &'a str) -> Self {
+        Self { method, route, headers: &[], body: &[], permission, wanted }
+    }
+
+    /// A request that reads with GET, and otherwise is an administrator's.
+    #[must_use]
+    pub fn admin(method: &'a str, route: &'a str, body: &'a str, wanted: &'a str) -> Self {
+        let permission = if method == "GET" { Permission::Read } else { Permission::Admin };
+        Self { body: body.as_bytes(), ..Self::new(method, route, permission, wanted) }
+    }
 }
 
 /// A running node.
@@ -115,7 +134,7 @@ impl Node {
     }
 
     fn call(&self, method: &str, route: &str, wanted: &str) -> Result<String, BackupError> {
-        let request = NodeRequest { method, route, body: "", is_dry_run: false, wanted };
+        let request = NodeRequest::admin(method, route, "", wanted);
         self.accept(wanted, self.exchange(request)?)
     }
 
@@ -148,10 +167,9 @@ impl Node {
     }
 
     fn send(&self, sent: NodeRequest<'_>, retries: u32) -> Result<(u16, String), BackupError> {
-        let NodeRequest { method, route, body, is_dry_run, wanted } = sent;
+        let NodeRequest { method, route, headers, body, permission, wanted } = sent;
         let failed = |why: String| self.failed(wanted, &why);
-        let (permission, timeout) =
-            if method == "GET" { ("read", READ_MAX) } else { ("admin", SNAPSHOT_MAX) };
+        let timeout = if method == "GET" { READ_MAX } else { SNAPSHOT_MAX };
         let mut request = Request::builder().method(method).uri(format!("{}{route}", self.url));
         let login = match &self.login {
             Login::None => None,
@@ -172,11 +190,13 @@ impl Node {
         if let Some(login) = login {
             request = request.header("Authorization", login);
         }
-        if is_dry_run {
-            request = request.header("Dry-Run", "true");
+        for (name, value) in headers {
+            request = request.header(*name, *value);
         }
+        let has_type = headers.iter().any(|(name, _)| *name == "Content-Type");
         let response = match body {
-            "" => self.run(request, (), timeout),
+            [] => self.run(request, (), timeout),
+            _ if has_type => self.run(request, body, timeout),
             _ => self.run(request.header("Content-Type", "application/json"), body, timeout),
         };
         let mut response = response.map_err(|error| failed(explain(&error)))?;
@@ -188,7 +208,7 @@ impl Node {
                  M3RING_TOKEN, of a user with the permission {permission} ({})",
                 text.trim()
             ))),
-            429 if retries > 0 => {
+            429 if retries > 0 && !text.contains(SAMPLES_REJECTED) => {
                 m3_io::helper::sleep(RETRY_PAUSE);
                 self.send(sent, retries - 1)
             }

@@ -167,6 +167,8 @@ pub enum StatusCall {
     Cluster(Caller),
     /// The state of other sites, for operators. Has the caller, since it covers all tenants.
     Sites(Caller),
+    /// Which times each namespace accepts.
+    Import,
     /// Information about the process.
     Runtime,
     /// The settings, by name.

@@ -76,7 +76,8 @@ impl Api {
     ) -> Result<Value, ClientError> {
         let route = &format!("{}{route}", self.path());
         let wanted = if method == "GET" { "get the placement" } else { "change the placement" };
-        let request = NodeRequest { method, route, body, is_dry_run, wanted };
+        let headers: &[_] = if is_dry_run { &[("Dry-Run", "true")] } else { &[] };
+        let request = NodeRequest { headers, ..NodeRequest::admin(method, route, body, wanted) };
         let (status, text) = self.node.exchange(request)?;
         // Another server, or a wrong path in the URL, gives 404 too.
         let is_absent = |why: &&str| status == 404 && text.contains(*why);

@@ -141,7 +141,7 @@ impl Retrying<'_> {
     ) -> Result<Option<Value>, BackupError> {
         let (method, harmless) = if body.is_some() { ("POST", 409) } else { ("GET", 404) };
         let body = &body.map(|body| body.to_string()).unwrap_or_default();
-        let request = NodeRequest { method, route, body, is_dry_run: false, wanted };
+        let request = NodeRequest::admin(method, route, body, wanted);
         let mut is_reported = false;
         loop {
             let response = self.api.node.exchange(request);

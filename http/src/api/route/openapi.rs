@@ -217,6 +217,7 @@ fn about_status(endpoint: StatusEndpoint) -> Description {
         StatusEndpoint::Cluster => ("status", "Cluster status: nodes, shards, lag, clocks.", &[]),
         StatusEndpoint::Sites => ("status", "Remotes and forwarding targets: errors, lag.", &[]),
         StatusEndpoint::Runtime => ("status", "Shows runtime information.", &[]),
+        StatusEndpoint::Import => ("status", "Shows which times each namespace accepts.", &[]),
         StatusEndpoint::Flags => ("status", "Shows how the node was started.", &[]),
         StatusEndpoint::Config => ("status", "Shows the configuration, without secrets.", &[]),
         StatusEndpoint::Features => ("status", "Lists the supported features.", &[]),

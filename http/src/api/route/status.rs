@@ -29,6 +29,7 @@ pub(super) enum StatusEndpoint {
     Cluster,
     Sites,
     Runtime,
+    Import,
     Flags,
     Config,
     Features,
@@ -53,6 +54,7 @@ impl StatusEndpoint {
     pub(super) const fn allows_tenants(self) -> bool {
         match self {
             Self::Runtime
+            | Self::Import
             | Self::Features
             | Self::Replay
             | Self::Targets
@@ -100,6 +102,7 @@ impl Api {
                 Ok(Call::Status(StatusCall::Sites(caller)))
             }
             StatusEndpoint::Runtime => Ok(Call::Status(StatusCall::Runtime)),
+            StatusEndpoint::Import => Ok(Call::Status(StatusCall::Import)),
             StatusEndpoint::Flags => Ok(Call::Status(StatusCall::Flags)),
             StatusEndpoint::Config => Ok(Call::Status(StatusCall::Config)),
             StatusEndpoint::Features => Ok(Call::Status(StatusCall::Features)),

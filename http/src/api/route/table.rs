@@ -278,6 +278,7 @@ static TABLE: &[Entry] = &[
     status("/api/v1/status/cluster", GET, READ, StatusEndpoint::Cluster),
     status("/api/v1/status/sites", GET, READ, StatusEndpoint::Sites),
     status("/api/v1/status/runtimeinfo", GET, READ, StatusEndpoint::Runtime),
+    status("/api/v1/status/import", GET, WRITE, StatusEndpoint::Import),
     status("/api/v1/status/flags", GET, READ, StatusEndpoint::Flags),
     status("/api/v1/status/config", GET, READ, StatusEndpoint::Config),
     status("/api/v1/status/tsdb", GET, READ, StatusEndpoint::Series),

@@ -1,0 +1,141 @@
+//! Runs an import: checks that the node would accept it, and sends the source's parts in order.
+//!
+//! Samples go by remote write, so an import is a write like any other. It is as durable, and a
+//! sample that is sent twice is stored once. That makes an import safe to repeat; the checkpoint
+//! only saves time.
+
+mod check;
+mod checkpoint;
+mod target;
+mod writer;
+
+pub use checkpoint::Checkpoint;
+pub use target::Target;
+
+use crate::{MigrationError, Part, Selection, Source};
+use check::Scan;
+use m3_metric::RejectedSamples;
+use std::sync::mpsc::sync_channel;
+use writer::Writer;
+
+/// What has become of the selected samples.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Counts {
+    pub read: u64,
+    /// In a dry run, those that would be stored.
+    pub stored: u64,
+    pub rejected: RejectedSamples,
+}
+
+/// How far an import is.
+#[derive(Clone, Copy, Debug)]
+pub struct Progress<'a> {
+    pub part: &'a str,
+    /// From 0 to 1; `None` if the source does not know its size.
+    pub done: Option<f64>,
+    pub counts: &'a Counts,
+}
+
+/// Shows an import to the user.
+pub trait Observer {
+    fn warn(&mut self, text: &str);
+    /// Says what the import does next.
+    fn note(&mut self, text: &str);
+    fn progress(&mut self, progress: Progress<'_>);
+}
+
+pub struct Import<'a> {
+    pub source: &'a mut dyn Source,
+    pub selection: &'a Selection<'a>,
+    pub target: &'a Target,
+    pub observer: &'a mut dyn Observer,
+}
+
+impl Import<'_> {
+    /// Reads everything and sends nothing.
+    pub fn dry_run(self, counts: &mut Counts) -> Result<(), MigrationError> {
+        let mut scan = Scan::new(self.selection, self.target, self.observer);
+        let parts = selected_parts(self.source, &mut scan)?;
+        let result = scan.read(self.source, &parts, |_, _| true);
+        *counts = scan.counts.clone();
+        if let Some(advice) = scan.advice(&parts) {
+            self.observer.warn(&advice);
+        }
+        result
+    }
+
+    /// Sends what `checkpoint` does not cover. Unless `is_forced`, it stops before it sends a
+    /// sample that is too old for the node. `counts` is also set if it fails.
+    pub fn run(
+        self,
+        checkpoint: &mut Checkpoint,
+        is_forced: bool,
+        counts: &mut Counts,
+    ) -> Result<(), MigrationError> {
+        let Self { source, selection, target, observer } = self;
+        let mut scan = Scan::new(selection, target, observer);
+        let parts = selected_parts(source, &mut scan)?;
+        let resumed = checkpoint.resume(&parts);
+        if !is_forced && resumed.is_none() {
+            scan.check(source, &parts)?;
+        }
+        if let Some(resumed) = &resumed {
+            let read = resumed.counts.read;
+            observer.note(&format!("resuming an interrupted import after {read} samples"));
+        }
+        // The next request is encoded while the node stores one. Only one is in flight, so that
+        // later samples overwrite earlier ones.
+        let ((requests, bodies), (acknowledge, responses)) = (sync_channel(1), sync_channel(1));
+        std::thread::scope(|scope| {
+            scope.spawn(move || {
+                for (body, samples) in bodies {
+                    // This fails only if the import has ended with another error.
+                    let _ = acknowledge.send(target.write(body, samples));
+                }
+            });
+            let link = writer::Link { requests, responses };
+            let limit = (!is_forced).then_some(target);
+            let mut writer = Writer::new(selection, limit, link, checkpoint, observer);
+            let result = writer.send(source, &parts, resumed.unwrap_or_default());
+            *counts = writer.into_counts();
+            result
+        })
+    }
+}
+
+/// A part that may have selected samples.
+struct SelectedPart {
+    /// Its index for [`Source::read`].
+    index: usize,
+    part: Part,
+    /// The size of the selected parts before it, and that of all of them.
+    size_before: u64,
+    size_of_all: u64,
+}
+
+impl SelectedPart {
+    /// The fraction of the import that is done when `size` of this part is.
+    fn done(&self, size: u64) -> Option<f64> {
+        let size = self.size_before.saturating_add(size.min(self.part.size));
+        (self.size_of_all > 0).then(|| size as f64 / self.size_of_all as f64)
+    }
+}
+
+fn selected_parts(
+    source: &mut dyn Source,
+    scan: &mut Scan<'_>,
+) -> Result<Vec<SelectedPart>, MigrationError> {
+    let (selection, mut selected, mut size) = (scan.selection, Vec::new(), 0_u64);
+    for (index, part) in source.parts(selection, scan)?.into_iter().enumerate() {
+        let is_outside = part.times_ms.as_ref().is_some_and(|times| {
+            times.end() < selection.times_ms.start() || times.start() > selection.times_ms.end()
+        });
+        if !is_outside {
+            let size_before = size;
+            size = size.saturating_add(part.size);
+            selected.push(SelectedPart { index, part, size_before, size_of_all: 0 });
+        }
+    }
+    selected.iter_mut().for_each(|part| part.size_of_all = size);
+    Ok(selected)
+}

@@ -1,0 +1,138 @@
+//! Reads a source without sending it: for a dry run, and to find samples that are too old for the
+//! node before an import starts.
+
+use super::{Counts, Observer, Progress, SelectedPart, Target};
+use crate::{MigrationError, Selection, Sink, Source};
+use m3_metric::Histogram;
+
+const TOO_OLD: &str = "too old for the namespace";
+const TOO_NEW: &str = "too far in the future for the namespace: check the unit of the timestamps";
+
+/// Counts samples by whether the node would accept their times.
+pub(super) struct Scan<'a> {
+    pub(super) selection: &'a Selection<'a>,
+    target: &'a Target,
+    observer: &'a mut dyn Observer,
+    pub(super) counts: Counts,
+    oldest_ms: i64,
+    /// The name of the part that is read, and the fractions done at its start and at its end.
+    part: (String, u64, Option<(f64, f64)>),
+    shows_progress: bool,
+}
+
+impl<'a> Scan<'a> {
+    pub(super) fn new(
+        selection: &'a Selection<'a>,
+        target: &'a Target,
+        observer: &'a mut dyn Observer,
+    ) -> Self {
+        let (counts, part) = Default::default();
+        let oldest_ms = i64::MAX;
+        Self { selection, target, observer, counts, oldest_ms, part, shows_progress: true }
+    }
+
+    /// Reads the parts for which `is_needed` holds, given whether a sample was too old so far.
+    pub(super) fn read(
+        &mut self,
+        source: &mut dyn Source,
+        parts: &[SelectedPart],
+        is_needed: impl Fn(&SelectedPart, bool) -> bool,
+    ) -> Result<(), MigrationError> {
+        for selected in parts {
+            if is_needed(selected, self.oldest_ms < self.target.oldest_ms) {
+                let SelectedPart { index, part, .. } = selected;
+                let ends = selected.done(0).zip(selected.done(part.size));
+                self.part = (part.name.clone(), part.size, ends);
+                source.read(*index, self.selection, self)?;
+                self.progress(part.size);
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails if a selected sample is too old. Reads only parts that may have one and that can be
+    /// read twice, up to the first that has one.
+    pub(super) fn check(
+        &mut self,
+        source: &mut dyn Source,
+        parts: &[SelectedPart],
+    ) -> Result<(), MigrationError> {
+        let (limit_ms, start_ms) = (self.target.oldest_ms, *self.selection.times_ms.start());
+        let may_be_too_old = |selected: &SelectedPart| {
+            // Without a limit after 1970 it is not worth reading a file twice.
+            let first_ms = selected.part.times_ms.as_ref().map_or(0, |times| *times.start());
+            selected.part.version.is_some() && first_ms.max(start_ms) < limit_ms
+        };
+        if parts.iter().any(may_be_too_old) {
+            self.observer.note("checking whether the node accepts the oldest samples");
+        }
+        self.shows_progress = false;
+        self.read(source, parts, |part, has_found| !has_found && may_be_too_old(part))?;
+        self.advice(parts).map_or(Ok(()), |advice| Err(MigrationError::TooOld(advice)))
+    }
+
+    /// What to do about samples that are too old, if there were any.
+    pub(super) fn advice(&self, parts: &[SelectedPart]) -> Option<String> {
+        // Later parts were not read, and may begin earlier.
+        let later = parts.iter().skip_while(|selected| selected.part.name != self.part.0).skip(1);
+        let starts = later.filter_map(|selected| selected.part.times_ms.as_ref());
+        let starts = starts.map(|times| *times.start().max(self.selection.times_ms.start()));
+        let oldest_ms = starts.fold(self.oldest_ms, i64::min);
+        (self.oldest_ms < self.target.oldest_ms).then(|| self.target.advice(oldest_ms))
+    }
+
+    fn count(&mut self, labels: &[u8], times_ms: impl Iterator<Item = i64>) {
+        if !(self.selection.has_series)(labels) {
+            return;
+        }
+        let (mut read, mut old, mut new) = (0, 0, 0);
+        let newest_ms = self.target.newest_ms();
+        for ms in times_ms.filter(|ms| self.selection.times_ms.contains(ms)) {
+            self.oldest_ms = self.oldest_ms.min(ms);
+            read += 1;
+            old += u64::from(ms < self.target.oldest_ms);
+            new += u64::from(ms > newest_ms);
+        }
+        self.counts.read += read;
+        self.counts.stored += read - old - new;
+        for (count, why) in [(old, TOO_OLD), (new, TOO_NEW)] {
+            if count > 0 {
+                self.counts.rejected.add(count, why);
+            }
+        }
+    }
+}
+
+impl Sink for Scan<'_> {
+    fn floats(&mut self, labels: &[u8], times_ms: &[i64], _: &[f64]) -> Result<(), MigrationError> {
+        self.count(labels, times_ms.iter().copied());
+        Ok(())
+    }
+
+    fn histograms(
+        &mut self,
+        labels: &[u8],
+        histograms: &[(i64, Histogram)],
+    ) -> Result<(), MigrationError> {
+        self.count(labels, histograms.iter().map(|(ms, _)| *ms));
+        Ok(())
+    }
+
+    fn reject(&mut self, samples: u64, why: &str) {
+        self.counts.read += samples;
+        self.counts.rejected.add(samples, why);
+    }
+
+    fn warn(&mut self, text: &str) {
+        self.observer.warn(text);
+    }
+
+    fn progress(&mut self, size: u64) {
+        if self.shows_progress {
+            let (part, size_of_part, ends) = &self.part;
+            let share = (size as f64 / (*size_of_part).max(1) as f64).min(1.0);
+            let done = ends.map(|(start, end)| start + (end - start) * share);
+            self.observer.progress(Progress { part, done, counts: &self.counts });
+        }
+    }
+}

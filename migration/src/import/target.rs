@@ -1,0 +1,184 @@
+//! The node that an import writes to: what its namespace accepts, and its write requests.
+
+use crate::MigrationError;
+use m3_backup::node::{Node, NodeRequest};
+use m3_formats::remote_write::forward::split;
+use m3_io::{helper, time};
+use m3_metric::time::NS_PER_MS;
+use m3_metric::{Permission, RejectedSamples, Timestamp};
+use serde_json::Value;
+use std::time::Duration;
+
+const STATUS_ROUTE: &str = "/api/v1/status/import";
+const WRITE_ROUTE: &str = "/api/v1/prom/remote/write";
+const HOUR_MS: i64 = 3_600_000;
+const DAY_MS: i64 = 24 * HOUR_MS;
+/// How long a write is retried without a response: long enough for a restart.
+const UNREACHABLE_MAX: Duration = Duration::from_secs(30);
+/// How long a write is retried while the node lacks memory, disk space or a quorum.
+const UNAVAILABLE_MAX: Duration = Duration::from_secs(300);
+/// The pause between attempts doubles from the first value to the second.
+const RETRY_AFTER: [Duration; 2] = [Duration::from_millis(50), Duration::from_secs(2)];
+
+/// A namespace of a running node or cluster.
+#[derive(Debug)]
+pub struct Target {
+    node: Node,
+    /// The write endpoint with its parameters.
+    route: String,
+    /// Selects an aggregated namespace.
+    policy: Option<String>,
+    namespace: String,
+    is_implicit: bool,
+    has_cold_writes: bool,
+    retention_ms: i64,
+    /// The node's clock when the import began.
+    now_ms: i64,
+    /// The oldest time that the namespace accepted then.
+    pub(super) oldest_ms: i64,
+    /// How far ahead of its clock the node accepts samples.
+    ahead_ms: i64,
+    /// Changes with anything that makes the node accept other samples, or lose those that it had.
+    pub identity: String,
+}
+
+impl Target {
+    /// Asks `node` about the namespace with this name, or else about its unaggregated one. `query`
+    /// has further parameters of the writes.
+    pub fn open(node: Node, name: Option<&str>, query: &str) -> Result<Self, MigrationError> {
+        let wanted = "ask the node what it accepts";
+        let request = NodeRequest::new("GET", STATUS_ROUTE, Permission::Write, wanted);
+        let text = match node.exchange(request).map_err(failed)? {
+            (404, _) => {
+                return Err(failed(format!(
+                    "the server has no {STATUS_ROUTE}: M3RING_URL must be the address of a node's \
+                     HTTP API, as in http://db1:7201, and the node must be as new as this command"
+                )));
+            }
+            response => node.accept(wanted, response).map_err(failed)?,
+        };
+        let status: Value = serde_json::from_str(&text).unwrap_or_default();
+        let status = &status["data"];
+        let malformed = || failed(format!("the response of {STATUS_ROUTE} is not a node's"));
+        let all = status["namespaces"].as_array().ok_or_else(malformed)?;
+        let is_wanted =
+            |one: &&Value| name.map_or(one["storagePolicy"].is_null(), |name| one["name"] == name);
+        let Some(found) = all.iter().find(is_wanted) else {
+            let names: Vec<_> = all.iter().filter_map(|one| one["name"].as_str()).collect();
+            let (name, names) = (name.unwrap_or_default(), names.join(", "));
+            return Err(failed(format!("the node has no namespace {name:?}; it has {names}")));
+        };
+        let number = |of: &Value, key: &str| of[key].as_i64().ok_or_else(malformed);
+        let (now_ms, retention_ms) = (number(status, "now")?, number(found, "retentionMs")?);
+        let (has_cold_writes, directory) = (found["coldWrites"] == true, &status["directory"]);
+        Ok(Self {
+            node,
+            route: [WRITE_ROUTE, query].join(if query.is_empty() { "" } else { "?" }),
+            policy: found["storagePolicy"].as_str().map(str::to_owned),
+            namespace: found["name"].as_str().ok_or_else(malformed)?.to_owned(),
+            is_implicit: found["implicit"] == true,
+            has_cold_writes,
+            retention_ms,
+            now_ms,
+            oldest_ms: number(found, "oldestAccepted")?,
+            ahead_ms: number(found, "newestAccepted")?.saturating_sub(now_ms),
+            identity: format!("{directory} {} {retention_ms} {has_cold_writes}", found["id"]),
+        })
+    }
+
+    /// The newest time that the namespace accepts.
+    pub(super) fn newest_ms(&self) -> i64 {
+        (time::wall_ns() / NS_PER_MS).max(self.now_ms).saturating_add(self.ahead_ms)
+    }
+
+    /// Says why a sample at `oldest_ms` is rejected, and how to change that.
+    pub(super) fn advice(&self, oldest_ms: i64) -> String {
+        let shown = |ms: i64| Timestamp(ms.saturating_mul(NS_PER_MS));
+        let (name, age_ms) = (&self.namespace, self.now_ms.saturating_sub(oldest_ms));
+        let days = age_ms / DAY_MS + 2;
+        let mut text = format!(
+            "the source has samples from {}, and the namespace {name} rejects those before {}.",
+            shown(oldest_ms),
+            shown(self.oldest_ms),
+        );
+        if oldest_ms < 1000 * DAY_MS {
+            text.push_str("\n  A time before 1973 usually has the wrong unit.");
+        }
+        if !self.has_cold_writes {
+            text.push_str(&format!(
+                "\n  To accept old samples, it needs \"coldWritesEnabled\":true. Delete it with \
+                 DELETE /api/v1/services/m3db/namespace/{name} and create it again with that \
+                 option; it keeps its data."
+            ));
+        }
+        if age_ms > self.retention_ms && self.is_implicit {
+            text.push_str(&format!("\n  To keep them, restart the node with --retention {days}d."));
+        } else if age_ms > self.retention_ms {
+            text.push_str(&format!(
+                "\n  To keep them, extend its retention: PUT /api/v1/services/m3db/namespace \
+                 {{\"name\":{name:?},\"options\":{{\"retentionOptions\":\
+                 {{\"retentionPeriodDuration\":\"{days}d\"}}}}}}"
+            ));
+        }
+        if self.has_cold_writes {
+            // The limit moves while the import runs.
+            let start = shown((self.oldest_ms.div_euclid(HOUR_MS) + 2) * HOUR_MS);
+            text.push_str(&format!("\n  To leave them out, add --start {start}."));
+        }
+        text + "\n  With --force the import goes on, and counts them as rejected."
+    }
+
+    /// Sends a remote write body with this many samples. Returns those that the node has rejected
+    /// for good; all others are stored.
+    pub(super) fn write(
+        &self,
+        body: Vec<u8>,
+        samples: u64,
+    ) -> Result<RejectedSamples, MigrationError> {
+        let wanted = "write to the node";
+        let mut headers =
+            vec![("Content-Type", "application/x-protobuf"), ("Content-Encoding", "snappy")];
+        if let Some(policy) = &self.policy {
+            headers.extend([("M3-Metrics-Type", "aggregated"), ("M3-Storage-Policy", policy)]);
+        }
+        let request = NodeRequest::new("POST", &self.route, Permission::Write, wanted);
+        let request = NodeRequest { headers: &headers, body: &body, ..request };
+        let (begun, [mut pause, pause_max]) = (time::now(), RETRY_AFTER);
+        let response = loop {
+            let response = self.node.exchange(request);
+            let patience = match response {
+                Err(_) => UNREACHABLE_MAX,
+                Ok((500.., _)) => UNAVAILABLE_MAX,
+                Ok(_) => Duration::ZERO,
+            };
+            if time::now().since(begun) >= patience {
+                break response.map_err(failed)?;
+            }
+            helper::sleep(pause);
+            pause = pause_max.min(pause * 2);
+        };
+        if let (400, Some(rejected)) = (response.0, rejected_in(&response.1)) {
+            return Ok(RejectedSamples { count: rejected.count.min(samples), ..rejected });
+        }
+        if let Some((halves, _)) = (response.0 == 413).then(|| split(&body)).flatten() {
+            let mut rejected = RejectedSamples::default();
+            for (body, samples) in halves {
+                rejected += self.write(body, samples)?;
+            }
+            return Ok(rejected);
+        }
+        self.node.accept(wanted, response).map(|_| RejectedSamples::default()).map_err(failed)
+    }
+}
+
+/// The count and the last reason in the response to a write whose other samples are stored.
+fn rejected_in(response: &str) -> Option<RejectedSamples> {
+    let document: Value = serde_json::from_str(response).unwrap_or_default();
+    let text = document["error"].as_str().unwrap_or(response.trim());
+    let (count, last) = text.strip_prefix("bad_request_errors: count=")?.split_once(", last=")?;
+    Some(RejectedSamples { count: count.parse().ok()?, last: Some(last.to_owned()) })
+}
+
+fn failed(why: impl ToString) -> MigrationError {
+    MigrationError::Request(why.to_string())
+}

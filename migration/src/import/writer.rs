@@ -1,0 +1,247 @@
+//! Collects the selected samples into remote write requests, and records what the node has stored.
+
+use super::checkpoint::{Checkpoint, Position};
+use super::{Counts, Observer, Progress, SelectedPart, Target};
+use crate::{MigrationError, Selection, Sink, Source};
+use m3_formats::remote_write::forward::{append_floats, append_histograms, compress};
+use m3_io::time::{self, Monotonic};
+use m3_metric::{Histogram, RejectedSamples};
+use std::ops::Range;
+use std::sync::mpsc::{Receiver, SyncSender};
+use std::time::Duration;
+
+/// A request is sent when its message has this many bytes: about 60,000 floats.
+const MESSAGE_BYTES: usize = 1 << 20;
+/// Samples of one series that are added to a message at once, which bounds how far it can exceed
+/// [`MESSAGE_BYTES`].
+const FLOATS_AT_ONCE: usize = 16_384;
+const HISTOGRAMS_AT_ONCE: usize = 128;
+const SAVE_EVERY: Duration = Duration::from_secs(1);
+
+/// The channels to the thread that sends the requests.
+pub(super) struct Link {
+    /// Bodies, each with the number of its samples.
+    pub(super) requests: SyncSender<(Vec<u8>, u64)>,
+    pub(super) responses: Receiver<Result<RejectedSamples, MigrationError>>,
+}
+
+/// The samples between two positions.
+#[derive(Default)]
+struct Batch {
+    /// The selected part in which it ends, and how many samples of that part it reaches.
+    part: usize,
+    samples_of_part: u64,
+    /// The samples in its request.
+    sent: u64,
+    /// The samples that the source has rejected.
+    rejected: RejectedSamples,
+}
+
+pub(super) struct Writer<'a> {
+    selection: &'a Selection<'a>,
+    /// The target, if a sample that is too old for it ends the import.
+    limit: Option<&'a Target>,
+    link: Link,
+    checkpoint: &'a Checkpoint,
+    observer: &'a mut dyn Observer,
+    parts: &'a [SelectedPart],
+    message: Vec<u8>,
+    open: Batch,
+    in_flight: Option<Batch>,
+    /// How far the node has responded.
+    done: Position,
+    /// Samples at the start of the current part that an earlier run has sent.
+    to_skip: u64,
+    /// When `done` was saved; `None` before the first time.
+    saved: Option<Monotonic>,
+    has_failed: bool,
+}
+
+impl<'a> Writer<'a> {
+    pub(super) fn new(
+        selection: &'a Selection<'a>,
+        limit: Option<&'a Target>,
+        link: Link,
+        checkpoint: &'a Checkpoint,
+        observer: &'a mut dyn Observer,
+    ) -> Self {
+        Self {
+            selection,
+            limit,
+            link,
+            checkpoint,
+            observer,
+            parts: &[],
+            message: Vec::new(),
+            open: Batch::default(),
+            in_flight: None,
+            done: Position::default(),
+            to_skip: 0,
+            saved: None,
+            has_failed: false,
+        }
+    }
+
+    /// Sends the samples of `parts` after `start`.
+    pub(super) fn send(
+        &mut self,
+        source: &mut dyn Source,
+        parts: &'a [SelectedPart],
+        start: Position,
+    ) -> Result<(), MigrationError> {
+        let first = start.part;
+        (self.parts, self.to_skip, self.done) = (parts, start.samples, start);
+        let read = parts.iter().enumerate().skip(first).try_for_each(|(at, selected)| {
+            (self.open.part, self.open.samples_of_part) = (at, self.to_skip);
+            source.read(selected.index, self.selection, self)?;
+            self.to_skip = 0;
+            self.progress(selected.part.size);
+            Ok(())
+        });
+        // What was read before a corrupt place is stored too, so that the counts add up.
+        let sent = if self.has_failed { Ok(()) } else { self.flush().and_then(|()| self.wait()) };
+        let result = read.and(sent);
+        if result.is_err() {
+            self.save();
+        } else if let Err(error) = self.checkpoint.remove() {
+            self.observer.warn(&error.to_string());
+        }
+        result
+    }
+
+    pub(super) fn into_counts(self) -> Counts {
+        self.done.counts
+    }
+
+    /// Sends the open batch, once the node has responded to the one before it.
+    fn flush(&mut self) -> Result<(), MigrationError> {
+        let body = (self.open.sent > 0).then(|| compress(&self.message));
+        self.message.clear();
+        self.wait()?;
+        let next = Batch { sent: 0, rejected: RejectedSamples::default(), ..self.open };
+        let batch = std::mem::replace(&mut self.open, next);
+        if let Some(body) = body {
+            self.link.requests.send((body, batch.sent)).expect("the sender outlives the writer");
+        }
+        self.in_flight = Some(batch);
+        Ok(())
+    }
+
+    fn wait(&mut self) -> Result<(), MigrationError> {
+        let Some(batch) = self.in_flight.take() else { return Ok(()) };
+        let mut rejected = RejectedSamples::default();
+        if batch.sent > 0 {
+            let response = self.link.responses.recv().expect("the sender outlives the writer");
+            rejected = response.inspect_err(|_| self.has_failed = true)?;
+        }
+        let Position { part, samples, counts } = &mut self.done;
+        (*part, *samples) = (batch.part, batch.samples_of_part);
+        counts.read += batch.sent + batch.rejected.count;
+        counts.stored += batch.sent - rejected.count;
+        counts.rejected += batch.rejected;
+        counts.rejected += rejected;
+        if self.saved.is_none_or(|saved| time::now().since(saved) >= SAVE_EVERY) {
+            self.save();
+        }
+        Ok(())
+    }
+
+    fn save(&mut self) {
+        self.saved = Some(time::now());
+        if self.done.counts.read == 0 {
+            return;
+        }
+        if let Err(error) = self.checkpoint.save(&self.done) {
+            self.observer.warn(&format!(
+                "an interrupted import will start over, unless XDG_STATE_HOME names a writable \
+                 directory: {error}"
+            ));
+        }
+    }
+
+    /// Takes `count` samples from those that an earlier run has sent. Returns how many it took.
+    fn skip(&mut self, count: u64) -> u64 {
+        let skipped = self.to_skip.min(count);
+        self.to_skip -= skipped;
+        skipped
+    }
+
+    /// Adds the selected ones of a series' samples, by calling `append` for ranges of them.
+    fn add<T>(
+        &mut self,
+        labels: &[u8],
+        (samples, at_once): (&[T], usize),
+        time_ms: impl Fn(&T) -> i64,
+        append: impl Fn(&mut Vec<u8>, Range<usize>),
+    ) -> Result<(), MigrationError> {
+        if !(self.selection.has_series)(labels) {
+            return Ok(());
+        }
+        let (wanted, mut at) = (self.selection.times_ms.clone(), 0);
+        while at < samples.len() {
+            let run = samples[at..].iter().take(at_once).map(&time_ms);
+            let run = run.take_while(|ms| wanted.contains(ms));
+            let (len, oldest_ms) = run.fold((0, i64::MAX), |(len, min), ms| (len + 1, ms.min(min)));
+            let range = at + self.skip(len as u64) as usize..at + len;
+            at += len.max(1);
+            if range.is_empty() {
+                continue;
+            }
+            if let Some(target) = self.limit.filter(|target| oldest_ms < target.oldest_ms) {
+                return Err(MigrationError::TooOld(target.advice(oldest_ms)));
+            }
+            self.open.sent += range.len() as u64;
+            self.open.samples_of_part += range.len() as u64;
+            append(&mut self.message, range);
+            if self.message.len() >= MESSAGE_BYTES {
+                self.flush()?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Sink for Writer<'_> {
+    fn floats(
+        &mut self,
+        labels: &[u8],
+        times_ms: &[i64],
+        values: &[f64],
+    ) -> Result<(), MigrationError> {
+        let append = |message: &mut Vec<u8>, range: Range<usize>| {
+            append_floats(message, labels, &times_ms[range.clone()], &values[range]);
+        };
+        self.add(labels, (times_ms, FLOATS_AT_ONCE), |ms| *ms, append)
+    }
+
+    fn histograms(
+        &mut self,
+        labels: &[u8],
+        histograms: &[(i64, Histogram)],
+    ) -> Result<(), MigrationError> {
+        let append = |message: &mut Vec<u8>, range: Range<usize>| {
+            append_histograms(message, labels, &histograms[range]);
+        };
+        self.add(labels, (histograms, HISTOGRAMS_AT_ONCE), |(ms, _)| *ms, append)
+    }
+
+    fn reject(&mut self, samples: u64, why: &str) {
+        let samples = samples - self.skip(samples);
+        if samples > 0 {
+            self.open.samples_of_part += samples;
+            self.open.rejected.add(samples, why);
+        }
+    }
+
+    fn warn(&mut self, text: &str) {
+        self.observer.warn(text);
+    }
+
+    fn progress(&mut self, size: u64) {
+        // Skipping is fast, and would make the time left look short.
+        if let Some(selected) = self.parts.get(self.open.part).filter(|_| self.to_skip == 0) {
+            let (part, done) = (&selected.part.name, selected.done(size));
+            self.observer.progress(Progress { part, done, counts: &self.done.counts });
+        }
+    }
+}

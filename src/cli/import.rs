@@ -1,0 +1,127 @@
+//! `m3ring import`, which sends the data of another system to a running node.
+
+mod view;
+
+use super::args::{Invocation, UsageError};
+use super::selection::Selected;
+use super::{Outcome, client, env, print};
+use m3_http::client::escape;
+use m3_migration::import::{Checkpoint, Counts, Import, Target};
+use m3_migration::{MigrationError, Selection, Source};
+use std::error::Error;
+use std::path::{Path, PathBuf};
+use view::View;
+
+/// Opens the input of an import, given the argument SOURCE.
+type Open = fn(&Invocation, &str) -> Result<Box<dyn Source>, Box<dyn Error>>;
+
+/// The values of the argument KIND.
+const KINDS: &[(&str, Open)] = &[
+    // TSDB blocks.
+
+    // M3, whisper and remote read.
+
+    // Text files.
+];
+
+/// Flags that do not change which samples are read, and so keep a checkpoint valid.
+const MODES: [&str; 3] = ["dry-run", "force", "restart"];
+
+pub(super) fn run(invocation: &Invocation) -> Outcome {
+    let (kind, name) = (&invocation.args[0], &invocation.args[1]);
+    let Some((_, open)) = KINDS.iter().find(|(known, _)| known == kind) else {
+        let known = KINDS.iter().map(|(known, _)| *known).collect();
+        return Err(UsageError::UnknownKind { given: kind.clone(), known }.into());
+    };
+    let (selected, query) = (Selected::parse(invocation)?, extra_labels(invocation)?);
+    let mut source = open(invocation, name)?;
+    let node = client::node(&invocation.config()?)?;
+    let target = Target::open(node, invocation.flag("namespace"), &query)?;
+    let selection = Selection {
+        selectors: &selected.selectors,
+        has_series: &|labels| selected.has_series(labels),
+        times_ms: selected.times_ms.clone(),
+    };
+    let (mut view, mut counts) = (View::new(), Counts::default());
+    let import = Import {
+        source: source.as_mut(),
+        selection: &selection,
+        target: &target,
+        observer: &mut view,
+    };
+    let is_dry_run = invocation.has("dry-run");
+    let result = if is_dry_run {
+        import.dry_run(&mut counts)
+    } else {
+        let mut checkpoint = Checkpoint::new(&state_dir(), &identity(invocation, &target));
+        if invocation.has("restart") {
+            checkpoint.remove()?;
+        }
+        import.run(&mut checkpoint, invocation.has("force"), &mut counts)
+    };
+    view.erase();
+    if result.is_ok() || counts.read > 0 {
+        print(&summary(&counts, is_dry_run, result.is_ok()));
+    }
+    match result {
+        Err(MigrationError::Request(why)) if !is_dry_run => {
+            Err(MigrationError::Request(format!("{why}\n  The same command resumes.")).into())
+        }
+        result => Ok(result.map(|()| counts.rejected.count == 0)?),
+    }
+}
+
+/// The parameters of a write that add the labels of `--label`.
+fn extra_labels(invocation: &Invocation) -> Result<String, UsageError> {
+    let parameter = |given: &str| match given.split_once('=') {
+        Some((name, value)) if !name.is_empty() && !value.is_empty() => {
+            Ok(format!("extra_label={}", escape(given)))
+        }
+        _ => Err(UsageError::BadValue {
+            what: "--label".to_owned(),
+            given: given.to_owned(),
+            expected: "NAME=VALUE, as in cluster=eu1",
+        }),
+    };
+    Ok(invocation.values("label").map(parameter).collect::<Result<Vec<_>, _>>()?.join("&"))
+}
+
+/// Where checkpoints are kept.
+fn state_dir() -> PathBuf {
+    let variable = |name| env(name).filter(|value| !value.is_empty()).map(PathBuf::from);
+    let home = || variable("HOME").map(|home| home.join(".local/state"));
+    variable("XDG_STATE_HOME").or_else(home).unwrap_or_else(std::env::temp_dir).join("m3ring")
+}
+
+/// Everything that decides which samples an import sends, and where they are stored.
+fn identity(invocation: &Invocation, target: &Target) -> String {
+    let (kind, name) = (&invocation.args[0], &invocation.args[1]);
+    let source = Path::new(name).canonicalize().unwrap_or_else(|_| name.into());
+    let flags: Vec<_> = invocation.flags().filter(|(name, _)| !MODES.contains(name)).collect();
+    // A user's labels are added to the series. The text is only stored as a hash.
+    let login = ["M3RING_USER", "M3RING_TOKEN"].map(env);
+    let version = env!("CARGO_PKG_VERSION");
+    format!("{version} {kind} {source:?} {flags:?} {login:?} {}", target.identity)
+}
+
+fn summary(counts: &Counts, is_dry_run: bool, is_complete: bool) -> String {
+    let Counts { read, stored, rejected } = counts;
+    let state = match (is_dry_run, is_complete) {
+        (true, true) => "dry run: ",
+        (true, false) => "incomplete dry run: ",
+        (false, true) => "",
+        (false, false) => "incomplete: ",
+    };
+    let would = if is_dry_run { "would be " } else { "" };
+    let mut text = format!(
+        "{state}{read} samples read, {stored} {would}stored, {} {would}rejected\n",
+        rejected.count
+    );
+    if let Some(why) = &rejected.last {
+        text.push_str(&format!("last rejection: {why}\n"));
+    }
+    if *read == 0 {
+        text.push_str("the source has no samples that --match, --start and --end select\n");
+    }
+    text
+}
