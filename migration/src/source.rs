@@ -64,8 +64,13 @@ pub trait Source {
         sink: &mut dyn Sink,
     ) -> Result<Vec<Part>, MigrationError>;
 
-    /// Reads the part with this index in [`Self::parts`]. A part with the same name and version
-    /// gives the same samples in the same order, because an import resumes by counting them.
+    /// Whether a part with the same name and version gives the same samples in the same order. An
+    /// import then resumes within a part, by counting them, and otherwise at its start.
+    fn is_ordered(&self) -> bool {
+        true
+    }
+
+    /// Reads the part with this index in [`Self::parts`].
     fn read(
         &mut self,
         part: usize,

@@ -8,6 +8,8 @@
 
 // Exports.
 
+mod resume;
+
 use crate::harness::{Node, program};
 use std::process::{Command, Stdio};
 

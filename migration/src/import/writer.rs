@@ -54,6 +54,7 @@ pub(super) struct Writer<'a> {
     to_skip: u64,
     /// When `done` was saved; `None` before the first time.
     saved: Option<Monotonic>,
+    is_ordered: bool,
     has_failed: bool,
 }
 
@@ -78,6 +79,7 @@ impl<'a> Writer<'a> {
             done: Position::default(),
             to_skip: 0,
             saved: None,
+            is_ordered: true,
             has_failed: false,
         }
     }
@@ -90,9 +92,14 @@ impl<'a> Writer<'a> {
         start: Position,
     ) -> Result<(), MigrationError> {
         let first = start.part;
+        self.is_ordered = source.is_ordered();
         (self.parts, self.to_skip, self.done) = (parts, start.samples, start);
         let read = parts.iter().enumerate().skip(first).try_for_each(|(at, selected)| {
             (self.open.part, self.open.samples_of_part) = (at, self.to_skip);
+            if !self.is_ordered {
+                self.flush().and_then(|()| self.wait())?;
+                self.save();
+            }
             source.read(selected.index, self.selection, self)?;
             self.to_skip = 0;
             self.progress(selected.part.size);
@@ -148,7 +155,7 @@ impl<'a> Writer<'a> {
 
     fn save(&mut self) {
         self.saved = Some(time::now());
-        if self.done.counts.read == 0 {
+        if self.done.counts.read == 0 || !self.is_ordered && self.done.samples > 0 {
             return;
         }
         if let Err(error) = self.checkpoint.save(&self.done) {
