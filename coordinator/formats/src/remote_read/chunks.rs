@@ -11,7 +11,7 @@
 //! about a reset before the first; the bits, highest first. `tsdb/docs/format/chunks.md` of
 //! Prometheus has it in pictures.
 
-pub(super) mod decode;
+pub mod decode;
 
 use crate::histogram::integer;
 use m3_metric::histogram::{Buckets, SCHEMA_CUSTOM};

@@ -37,6 +37,11 @@ pub trait Account {
 
     /// Allows `samples` more samples and `bytes` more of memory, or ends the decoding.
     fn charge(&mut self, samples: usize, bytes: usize) -> Result<(), Self::Error>;
+
+    /// Leaves out this many invalid histograms of a chunk, or ends the decoding.
+    fn reject(&mut self, _samples: usize, error: HistogramError) -> Result<(), Self::Error> {
+        Err(ResponseError::Histogram(error).into())
+    }
 }
 
 /// The account of a response whose size the caller has limited in another way.

@@ -1,68 +1,121 @@
-//! Decodes the chunks that another server sent.
+//! Decodes the chunks that another server sent, or that a TSDB block has.
+//!
+//! Besides the encodings that we write, Prometheus 3 has three with start timestamps: XOR2 for
+//! floats, and one for each kind of histogram. Their start timestamps are skipped.
 //!
 //! Always holds: the time that a chunk takes is proportional to its length and to what it is
 //! charged, and no sample is kept before it is charged.
 
-use super::{CHUNK_BUCKETS_MAX, DeltaOfDelta, Encoding, INT_SIZES, Layout, TIME_SIZES, XorFloat};
+use super::{CHUNK_BUCKETS_MAX, DeltaOfDelta, INT_SIZES, Layout, TIME_SIZES, XorFloat};
 use crate::histogram::set_schema;
 use crate::remote_read::response::{Account, ResponseError, push_histogram};
 use m3_metric::histogram::{BUCKETS_MAX, Buckets, SCHEMA_CUSTOM};
 use m3_metric::value::Series;
-use m3_metric::{Histogram, ResetHint, is_stale};
+use m3_metric::{Histogram, HistogramError, ResetHint, STALE_NAN_BITS, is_stale};
 
 const ENDS_EARLY: ResponseError = ResponseError::Malformed("a chunk ends early");
 const TOO_WIDE: ResponseError = ResponseError::Malformed("a chunk has too many buckets");
 
-/// Appends the samples of a chunk to `series`. `encoding` is its number in `prometheus.Chunk`.
-pub(in crate::remote_read) fn decode<A: Account>(
+/// The names of the encodings, by their numbers from 1 on.
+pub const ENCODINGS: [&str; 6] =
+    ["XOR", "histogram", "floathistogram", "XOR2", "histogramST", "floathistogramST"];
+
+/// Appends the samples of a chunk to `series`. `encoding` is its number in `prometheus.Chunk`,
+/// which is also that in a block.
+pub fn decode<A: Account>(
     encoding: u64,
     data: &[u8],
     series: &mut Series,
     account: &mut A,
 ) -> Result<(), A::Error> {
-    let known = [Encoding::Xor, Encoding::Histogram, Encoding::FloatHistogram];
-    let found = known.into_iter().find(|known| *known as u64 == encoding);
-    let encoding = found.ok_or(ResponseError::Encoding(encoding))?;
-    let mut bits = BitReader { bytes: data, at: 0 };
-    let count = bits.take(16)? as usize;
+    if !(1..=ENCODINGS.len() as u64).contains(&encoding) {
+        return Err(ResponseError::Encoding(encoding).into());
+    }
+    // The second three encodings correspond to the first three.
+    let (has_starts, kind) = (encoding > 3, (encoding - 1) % 3);
+    let mut bits = BitReader::new(data);
+    let hint = if has_starts && kind > 0 { Some(bits.take(2)?) } else { None };
+    let count = bits.take(if hint.is_some() { 14 } else { 16 })? as usize;
     if count == 0 {
         return Ok(());
     }
-    if encoding == Encoding::Xor {
+    let starts = Starts(if has_starts { bits.take(8)? } else { 0 });
+    if kind == 0 {
         account.charge(count, count * size_of::<(i64, f64)>())?;
-        return Ok(floats(&mut bits, count, &mut series.points)?);
+        let out = &mut series.points;
+        out.reserve(count);
+        return Ok(if has_starts {
+            xor2(bits, count, starts, out)
+        } else {
+            xor(bits, count, out)
+        }?);
     }
-    let mut histograms = Histograms::begin(bits, encoding)?;
+    let hint = hint.map_or_else(|| bits.take(8).map(|flags| flags >> 6), Ok)?;
+    let mut histograms = match Histograms::begin(bits, hint, kind == 1) {
+        Err(ResponseError::Histogram(error)) => return account.reject(count, error),
+        other => other?,
+    };
     for index in 0..count {
         let (ms, histogram) = histograms.next(index == 0)?;
-        push_histogram(series, ms, histogram, account)?;
+        starts.skip(&mut histograms.bits, index)?;
+        match histogram.as_ref().map_or(Ok(()), Histogram::check) {
+            Ok(()) => push_histogram(series, ms, histogram, account)?,
+            Err(error) => account.reject(1, error)?,
+        }
     }
     Ok(())
+}
+
+/// The byte that says which samples of a chunk are followed by a start timestamp: the first if the
+/// highest bit is set, and all from the index in the other bits, unless that is zero.
+#[derive(Clone, Copy)]
+struct Starts(u64);
+
+impl Starts {
+    #[inline(always)]
+    fn skip(self, bits: &mut BitReader<'_>, index: usize) -> Result<(), ResponseError> {
+        let from = (self.0 & 0x7f) as usize;
+        if index == 0 && self.0 & 0x80 != 0 {
+            bits.varint()?;
+        } else if from > 0 && index >= from {
+            bits.int()?;
+        }
+        Ok(())
+    }
 }
 
 /// Reads bits, the highest of a byte first.
 struct BitReader<'a> {
     bytes: &'a [u8],
+    /// The last 16 bytes. Chunks are short, so much of each is read from here.
+    tail: u128,
     /// Bits that have been read.
     at: usize,
 }
 
-impl BitReader<'_> {
+impl<'a> BitReader<'a> {
+    fn new(bytes: &'a [u8]) -> Self {
+        let short = || bytes.iter().fold(0, |tail, byte| tail << 8 | u128::from(*byte));
+        let tail = bytes.last_chunk().map_or_else(short, |last| u128::from_be_bytes(*last));
+        Self { bytes, tail, at: 0 }
+    }
+
+    #[inline(always)]
     const fn left(&self) -> usize {
         self.bytes.len() * 8 - self.at
     }
 
     /// The next 64 bits, with zeros after the end.
+    #[inline(always)]
     fn peek(&self) -> u64 {
-        let rest = &self.bytes[self.at / 8..];
-        let window = rest.first_chunk().copied().unwrap_or_else(|| {
-            let mut padded = [0; 16];
-            padded[..rest.len()].copy_from_slice(rest);
-            padded
-        });
-        (u128::from_be_bytes(window) << (self.at % 8) >> 64) as u64
+        let Some((word, [next, ..])) = self.bytes[self.at / 8..].split_first_chunk() else {
+            return (self.tail.unbounded_shl(128 - self.left() as u32) >> 64) as u64;
+        };
+        let shift = self.at % 8;
+        u64::from_be_bytes(*word) << shift | u64::from(*next) << shift >> 8
     }
 
+    #[inline(always)]
     const fn skip(&mut self, count: u32) -> Result<(), ResponseError> {
         if count as usize > self.left() {
             return Err(ENDS_EARLY);
@@ -72,17 +125,20 @@ impl BitReader<'_> {
     }
 
     /// Takes 1 to 64 bits.
+    #[inline(always)]
     fn take(&mut self, count: u32) -> Result<u64, ResponseError> {
         let value = self.peek() >> (64 - count);
         self.skip(count).map(|()| value)
     }
 
     /// Takes a prefix of at most `most` bits that ends with its first zero, and counts its ones.
+    #[inline(always)]
     fn prefix(&mut self, most: u32) -> Result<usize, ResponseError> {
         let ones = self.peek().leading_ones().min(most);
         self.skip((ones + 1).min(most)).map(|()| ones as usize)
     }
 
+    #[inline(always)]
     fn varint(&mut self) -> Result<u64, ResponseError> {
         let mut value = 0;
         for place in 0..10 {
@@ -96,6 +152,7 @@ impl BitReader<'_> {
     }
 
     /// Takes a signed integer that is zero, or has one of `sizes`.
+    #[inline(always)]
     fn sized(&mut self, sizes: &[(u64, u32, u32)]) -> Result<i64, ResponseError> {
         let Some(size) = self.prefix(sizes.len() as u32)?.checked_sub(1) else { return Ok(0) };
         let bits = sizes[size].2;
@@ -103,6 +160,13 @@ impl BitReader<'_> {
         Ok(if bits < 64 && value > 1 << (bits - 1) { value - (1 << bits) } else { value })
     }
 
+    /// Takes a zigzag varint.
+    #[inline(always)]
+    fn signed_varint(&mut self) -> Result<i64, ResponseError> {
+        self.varint().map(|value| (value >> 1).cast_signed() ^ -(value & 1).cast_signed())
+    }
+
+    #[inline(always)]
     fn int(&mut self) -> Result<i64, ResponseError> {
         self.sized(&INT_SIZES)
     }
@@ -119,23 +183,31 @@ impl BitReader<'_> {
 
 impl XorFloat {
     /// Reads the next value; the first one of a chunk has all its bits.
+    #[inline(always)]
     fn read(&mut self, bits: &mut BitReader<'_>, is_first: bool) -> Result<f64, ResponseError> {
         if is_first {
             self.bits = bits.take(64)?;
             return Ok(f64::from_bits(self.bits));
         }
-        let prefix = bits.prefix(2)?;
-        if prefix == 2 {
-            let leading = bits.take(5)? as u32;
-            let length = (bits.take(6)? as u32 + 63) % 64 + 1;
-            let trailing = 64_u32.checked_sub(leading + length);
-            let trailing = trailing.ok_or(ResponseError::Malformed("a float has over 64 bits"))?;
+        match bits.prefix(2)? {
+            0 => Ok(f64::from_bits(self.bits)),
+            prefix => self.change(bits, prefix == 2),
+        }
+    }
+
+    /// Reads the bits that have changed, after their position if that is new.
+    #[inline(always)]
+    fn change(&mut self, bits: &mut BitReader<'_>, is_moved: bool) -> Result<f64, ResponseError> {
+        if is_moved {
+            let position = bits.take(11)? as u32;
+            let (leading, length) = (position >> 6, (position + 63) % 64 + 1);
+            let Some(trailing) = 64_u32.checked_sub(leading + length) else {
+                return Err(ResponseError::Malformed("a float has over 64 bits"));
+            };
             self.window = Some((leading, trailing));
         }
-        if prefix > 0 {
-            let (leading, trailing) = self.window.unwrap_or_default();
-            self.bits ^= bits.take(64 - leading - trailing)? << trailing;
-        }
+        let (leading, trailing) = self.window.unwrap_or_default();
+        self.bits ^= bits.take(64 - leading - trailing)? << trailing;
         Ok(f64::from_bits(self.bits))
     }
 }
@@ -159,22 +231,76 @@ impl DeltaOfDelta {
     }
 }
 
-fn floats(
-    bits: &mut BitReader<'_>,
+fn xor(
+    mut bits: BitReader<'_>,
     count: usize,
     out: &mut Vec<(i64, f64)>,
 ) -> Result<(), ResponseError> {
-    let first = bits.varint()?;
-    let mut time = DeltaOfDelta::new((first >> 1).cast_signed() ^ -(first & 1).cast_signed());
-    let mut value = XorFloat::default();
-    out.reserve(count);
-    for index in 0..count {
-        let differs = match index {
-            0 => 0,
-            1 => bits.varint()?.cast_signed(),
-            _ => bits.sized(&TIME_SIZES)?,
+    let end = out.len() + count;
+    let (mut time, mut value) = (DeltaOfDelta::new(bits.signed_varint()?), XorFloat::default());
+    out.push((time.value, value.read(&mut bits, true)?));
+    if count > 1 {
+        out.push((time.add(bits.varint()?.cast_signed()), value.read(&mut bits, false)?));
+    }
+    while out.len() < end {
+        let word = bits.peek();
+        // Most samples come after the usual interval, so that their first bit is zero.
+        match word >> 61 {
+            // Each pair of zeros repeats the value.
+            0b000 | 0b001 => {
+                let run = (word.leading_zeros() as usize / 2).min(end - out.len());
+                bits.skip(2 * run as u32)?;
+                let same = f64::from_bits(value.bits);
+                out.extend((0..run).map(|_| (time.add(0), same)));
+            }
+            first @ (0b010 | 0b011) => {
+                bits.skip(3)?;
+                out.push((time.add(0), value.change(&mut bits, first == 0b011)?));
+            }
+            _ => out.push((time.add(bits.sized(&TIME_SIZES)?), value.read(&mut bits, false)?)),
+        }
+    }
+    Ok(())
+}
+
+/// In XOR2 one prefix stands for the time and the value. Staleness markers have prefixes of their
+/// own, and the value after one is relative to the value before it.
+fn xor2(
+    mut bits: BitReader<'_>,
+    count: usize,
+    starts: Starts,
+    out: &mut Vec<(i64, f64)>,
+) -> Result<(), ResponseError> {
+    const STALE: f64 = f64::from_bits(STALE_NAN_BITS);
+    let mut time = DeltaOfDelta::new(bits.signed_varint()?);
+    let first = bits.float()?;
+    let mut value = XorFloat::new(if is_stale(first) { 0.0 } else { first });
+    out.push((time.value, first));
+    starts.skip(&mut bits, 0)?;
+    for index in 1..count {
+        let prefix = if index == 1 { None } else { Some(bits.prefix(5)?) };
+        let differs = match prefix {
+            None => bits.varint()?.cast_signed(),
+            Some(prefix @ 2..=4) => {
+                let length = [13, 20, 64][prefix - 2];
+                (bits.take(length)? << (64 - length)).cast_signed() >> (64 - length)
+            }
+            Some(_) => 0,
         };
-        out.push((time.add(differs), value.read(bits, index == 0)?));
+        // As in the prefix of a value alone: the same, changed, changed elsewhere, stale.
+        let case = match prefix {
+            Some(0) => 0,
+            Some(1) => 1 + bits.take(1)? as usize,
+            Some(5) => 3,
+            _ => bits.prefix(3)?,
+        };
+        let next = match case {
+            0 => f64::from_bits(value.bits),
+            3 => STALE,
+            _ => value.change(&mut bits, case == 2)?,
+        };
+        out.push((time.add(differs), next));
+        starts.skip(&mut bits, index)?;
     }
     Ok(())
 }
@@ -194,9 +320,9 @@ struct Histograms<'a> {
 }
 
 impl<'a> Histograms<'a> {
-    fn begin(mut bits: BitReader<'a>, encoding: Encoding) -> Result<Self, ResponseError> {
+    fn begin(mut bits: BitReader<'a>, hint: u64, is_integer: bool) -> Result<Self, ResponseError> {
         let hints = [ResetHint::Unknown, ResetHint::NoReset, ResetHint::Reset, ResetHint::Gauge];
-        let reset_hint = hints[(bits.take(8)? >> 6) as usize];
+        let reset_hint = hints[hint as usize];
         let zero_threshold = match bits.take(8)? {
             0 => 0.0,
             255 => bits.float()?,
@@ -207,7 +333,7 @@ impl<'a> Histograms<'a> {
         let layout = Layout { positive: indexes(&mut bits)?, negative: indexes(&mut bits)? };
         let bounds = if schema == i64::from(SCHEMA_CUSTOM) { bounds(&mut bits)? } else { vec![] };
         let numbers = layout.len() + 2;
-        let integers = if encoding == Encoding::Histogram { numbers } else { 0 };
+        let integers = if is_integer { numbers } else { 0 };
         Ok(Self {
             bits,
             common: Histogram { reset_hint, zero_threshold, bounds, ..Histogram::default() },
@@ -234,7 +360,6 @@ impl<'a> Histograms<'a> {
             self.common.reset_hint = ResetHint::Unknown;
         }
         set_schema(&mut histogram, self.schema);
-        histogram.check().map_err(ResponseError::Histogram)?;
         Ok((ms, Some(histogram)))
     }
 
@@ -294,7 +419,7 @@ fn indexes(bits: &mut BitReader<'_>) -> Result<Vec<i32>, ResponseError> {
 fn bounds(bits: &mut BitReader<'_>) -> Result<Vec<f64>, ResponseError> {
     let count = bits.uint()?;
     if count > BUCKETS_MAX as u64 {
-        return Err(TOO_WIDE);
+        return Err(ResponseError::Histogram(HistogramError::Buckets(count as usize)));
     }
     let bound = |_| match bits.uint()? {
         0 => bits.float(),
