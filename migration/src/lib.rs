@@ -5,7 +5,8 @@
 //! Always holds: it runs in a command's process, with blocking I/O, and reaches the node only by
 //! its HTTP API. Memory does not grow with the number of samples. A reader never panics on bytes.
 
-// Sources: TSDB blocks.
+mod prometheus;
+pub use prometheus::{BlockWriter, PrometheusSource, WrittenBlock};
 
 // Sources: M3, whisper and remote read.
 
