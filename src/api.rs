@@ -16,6 +16,7 @@ mod graphite;
 pub mod handler;
 mod queries;
 mod read;
+mod relabel;
 mod replay;
 mod rules;
 mod snapshot;
@@ -31,6 +32,7 @@ use crate::families::ForwardedMetadata;
 use crate::log;
 use crate::message::NodeMessage;
 use crate::rejections::{Rejections, RejectionsByCause};
+use crate::relabeling::Relabeling;
 use crate::shared::Shared;
 use crate::telemetry::CoreStats;
 use crate::web_ui;
@@ -65,6 +67,7 @@ pub struct CallHandler {
     decode_queue: DecodeQueue,
     forwarded: ForwardedMetadata,
     rejections: Rejections,
+    relabeling: RefCell<Relabeling>,
     stopping: Cell<bool>,
     /// Whether all cores have replayed their commit logs.
     is_replayed: Cell<bool>,
@@ -107,7 +110,10 @@ impl CallHandler {
                 discovery.endpoints.join(", ")
             )
         });
+        let loaded = Arc::clone(&shared.settings.relabeling);
+        coordinator.writer.set_relabeling(loaded.rules.clone());
         Self {
+            relabeling: RefCell::new(Relabeling { loaded, error: None }),
             is_joining,
             is_replayed: Cell::new(false),
             replayed: Notify::new(),
@@ -168,6 +174,7 @@ impl CallHandler {
                 check_sees_all(&options.caller)?;
                 Box::pin(self.metric_usage(call, options)).await
             }
+            Call::Relabel(call) => Box::pin(self.try_relabeling(call)).await,
             Call::Profile(span) => Box::pin(self.profile(span)).await,
             Call::Dump(caller) => {
                 check_sees_all(&caller)?;
@@ -289,6 +296,9 @@ fn not_ready(why: impl ToString) -> ApiError {
 const fn is_on_data(call: &Call) -> bool {
     if let Call::Graphite(call) = call {
         return call.endpoint.reads_series();
+    }
+    if let Call::Relabel(call) = call {
+        return !call.selectors.is_empty();
     }
     matches!(
         call,

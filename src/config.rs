@@ -18,6 +18,7 @@ mod foreign;
 mod graphite;
 mod lines;
 mod m3msg;
+mod relabel;
 mod repair;
 mod role;
 mod rules;
@@ -36,6 +37,7 @@ pub(crate) use error::{nearest, without_hashes};
 pub use graphite::{GraphiteConfig, GraphiteLimits};
 pub use lines::{CarbonConfig, StatsdConfig};
 pub use m3msg::M3msgConfig;
+pub use relabel::read as read_relabeling;
 pub use repair::RepairConfig;
 pub use role::Role;
 pub use rules::read_pasted as read_rules;
@@ -124,6 +126,7 @@ pub struct Config {
     pub log_format: LogFormat,
     pub log_level: LogLevel,
     pub web_config_file: Option<PathBuf>,
+    pub relabel_config_file: Option<PathBuf>,
     /// Limits of the HTTP servers, per core.
     pub http: ServerLimits,
     pub body_decoded_bytes_max: usize,
@@ -260,6 +263,7 @@ impl Default for Config {
             log_format: LogFormat::Text,
             log_level: LogLevel::Info,
             web_config_file: None,
+            relabel_config_file: None,
             http: ServerLimits::default(),
             body_decoded_bytes_max: BODY_DECODED_BYTES_MAX,
             memory_limit: 0,

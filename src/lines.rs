@@ -13,6 +13,7 @@ mod statsd;
 use crate::config::Config;
 use crate::message::NodeMessage;
 use crate::telemetry::LinesStats;
+use m3_coordinator::rewrite::{Removed, Source};
 use m3_coordinator::{Coordinator, CoordinatorError};
 use m3_dbnode::request::{Destination, Origin};
 use m3_formats::Skipped;
@@ -261,17 +262,28 @@ impl LineStore {
         let begun = time::now();
         let namespace = self.admit(storage).await.inspect_err(|_| batch.clear())?;
         let origin = if storage.is_some() { Origin::Direct } else { Origin::Client };
+        let removed = self.relabel(batch).await;
         let spare = Cell::new(None);
         let to = Destination::new(namespace, origin);
         let recycle = |batch| spare.set(Some(batch));
-        let outcome = self.coordinator.writer.write(to, std::mem::take(batch), recycle).await;
+        let mut outcome = self.coordinator.writer.write(to, std::mem::take(batch), recycle).await;
         *batch = spare.take().unwrap_or_default();
         batch.clear();
         if let Some(panicked) = outcome.panicked {
             panics::abort_on_panic(|| panic!("storing lines panicked: {}", panicked.text));
         }
+        removed.count_in(&mut outcome.counts);
         self.coordinator.note_write(&outcome.counts, time::now().since(begun));
         Ok(outcome.counts)
+    }
+
+    /// Applies the relabeling rules to `batch`.
+    async fn relabel(&self, batch: &mut WriteBatch) -> Removed {
+        let rewriter = &self.coordinator.writer.rewriter;
+        let Some(rewrite) = rewriter.begin(Source::default()) else { return Removed::default() };
+        let removed = Box::pin(rewrite.labeled(batch)).await.retain(batch, |_, _| true);
+        rewriter.note_removed(&removed);
+        removed
     }
 
     /// The namespace for a write, as soon as there is memory for it.

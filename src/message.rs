@@ -3,6 +3,7 @@
 
 use crate::access::Rules;
 use crate::cluster::ClusterView;
+use crate::relabeling::RelabelingChange;
 use crate::telemetry::CoreStats;
 use m3_cluster::admin::{AdminReply, AdminRequest};
 use m3_coordinator::cluster::Heartbeat;
@@ -71,6 +72,8 @@ pub enum NodeMessage {
     OldLogsGone,
     /// Use these access rules from now on. From core 0 to all.
     Access(Arc<Rules>),
+    /// The file of relabeling rules has changed. From core 0 to all.
+    Relabeling(RelabelingChange, ReplyTo<()>),
     /// The cluster view has changed. From core 0 to all.
     Cluster(Arc<ClusterView>, ReplyTo<()>),
     /// Respond when the documents of this etcd revision are adopted. To core 0.
@@ -148,6 +151,7 @@ impl NodeMessage {
             Self::Flushed(_) => "flushed",
             Self::OldLogsGone => "old logs gone",
             Self::Access(_) => "access",
+            Self::Relabeling(..) => "relabeling",
             Self::Cluster(..) => "cluster",
             Self::CatchUp(..) => "catch up",
             Self::Resign(_) => "resign",

@@ -2,6 +2,7 @@
 
 use crate::access::{WebError, WebFile};
 use crate::config::{Config, RestrictTags};
+use crate::relabeling::{LoadedRules, RelabelFileError};
 use crate::remotes::{self, SiteError};
 use m3_dbnode::storage::FlushOptions;
 use m3_io::cgroup::cpu_quota;
@@ -10,6 +11,7 @@ use m3_io::{rlimits, runtime};
 use m3_metric::fetch::TagRestriction;
 use m3_metric::{MatchOp, Matcher};
 use std::hash::{BuildHasher, RandomState};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// A flush begins at the latest when the commit logs of all cores reach 1/N of the memory limit.
@@ -27,6 +29,8 @@ pub enum SettingsError {
     Web(#[from] WebError),
     #[error(transparent)]
     Site(#[from] SiteError),
+    #[error(transparent)]
+    Relabel(#[from] RelabelFileError),
 }
 
 /// The validated settings of a node.
@@ -43,6 +47,8 @@ pub struct Settings {
     pub restriction: Option<TagRestriction>,
     /// Users and TLS; `None` means no authentication and no TLS.
     pub web: Option<WebFile>,
+    /// The relabeling rules at the start.
+    pub relabeling: Arc<LoadedRules>,
     /// Bytes after which the next segment of the commit log begins.
     pub segment_bytes: u64,
     /// When a core flushes and compacts.
@@ -67,7 +73,7 @@ impl Settings {
         FlushOptions { log_bytes_max, grown_log_bytes_max: most, ..self.flush }
     }
 
-    /// Resolves a configuration for this machine, and reads the web configuration file.
+    /// Resolves a configuration for this machine, and reads the files that it names.
     pub fn from_config(config: &Config) -> Result<Self, SettingsError> {
         if !config.backup.to.is_empty() {
             m3_backup::check_destination(&config.data_dir, &config.backup.to)?;
@@ -80,6 +86,7 @@ impl Settings {
             return Err(SettingsError::NoCpu);
         }
         let shares = DescriptorShares::new(rlimits::open_files(), cpus.len());
+        let relabeling = config.relabel_config_file.as_deref().map(LoadedRules::open);
         Ok(Self {
             cpus,
             shares,
@@ -89,6 +96,7 @@ impl Settings {
             },
             restriction: config.query.restrict.as_ref().map(restriction),
             web: config.web_config_file.as_deref().map(WebFile::open).transpose()?,
+            relabeling: Arc::new(relabeling.transpose()?.unwrap_or_default()),
             segment_bytes: m3_shard::commitlog::writer::SEGMENT_BYTES,
             flush: FlushOptions {
                 log_bytes_max: config.flush_bytes as u64,

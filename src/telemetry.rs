@@ -9,6 +9,7 @@ mod families;
 mod m3msg;
 #[cfg(test)]
 mod reference;
+mod relabel;
 mod sites;
 
 use crate::access::AccessStats;
@@ -21,6 +22,7 @@ use m3_coordinator::cluster::HedgeCounts;
 use m3_coordinator::downsample::WindowStats;
 use m3_coordinator::queries::QueryCounts;
 use m3_coordinator::replica::AntiEntropyStats;
+use m3_coordinator::rewrite::RewriteStats;
 use m3_coordinator::stats::CallStats;
 use m3_dbnode::downsample::DownsampleStats;
 use m3_dbnode::snapshots::SnapshotUsage;
@@ -90,6 +92,14 @@ pub struct M3msgStats {
     pub unacknowledged: u64,
 }
 
+/// The state of relabeling on one core.
+#[derive(Clone, Debug, Default)]
+pub struct RelabelStats {
+    pub rules: u64,
+    pub is_file_bad: bool,
+    pub rewrites: RewriteStats,
+}
+
 /// All counters of one core.
 #[derive(Clone, Debug, Default)]
 pub struct CoreStats {
@@ -110,6 +120,7 @@ pub struct CoreStats {
     pub metrics: StatsSnapshot,
     pub lines: LinesStats,
     pub access: AccessStats,
+    pub relabeling: RelabelStats,
     /// Tasks alive.
     pub tasks: u64,
     /// Messages waiting in the core's inbox.

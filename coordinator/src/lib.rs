@@ -20,6 +20,7 @@ pub mod message;
 pub mod queries;
 mod query;
 mod read;
+pub mod relabel;
 pub mod remote;
 pub mod replica;
 pub mod request;
@@ -37,7 +38,7 @@ pub use downsample::{WindowEvaluator, WindowStatuses};
 pub use error::CoordinatorError;
 pub use graphite::GraphiteEngine;
 pub use query::QueryEngine;
-pub use write::{Routed, Writer};
+pub use write::{Routed, Writer, rewrite};
 
 use cluster::{Cluster, ClusterCell, Membership};
 use fetch::Fetcher;

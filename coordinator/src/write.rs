@@ -4,12 +4,14 @@
 //! samples once for all replicas. The [`router`] splits them by the layout, which has one member on
 //! a standalone node. [`dispatch`] gives each core its share. With peers, [`quorum`] counts the
 //! replicas' responses, and [`resend`] sends the batch again if that is needed. With an aggregator
-//! tier, [`tier`] first divides the batch between it and storage.
+//! tier, [`tier`] first divides the batch between it and storage. Before all this, the series of
+//! clients pass through [`rewrite`].
 
 mod dispatch;
 mod exemplars;
 mod quorum;
 mod resend;
+pub mod rewrite;
 mod router;
 mod tier;
 
@@ -18,6 +20,7 @@ use crate::cluster::{CLOCKS_DISAGREE, ClusterCell, NO_PLACEMENT, NO_TIER};
 use crate::error::CoordinatorError;
 use crate::fetch::namespace;
 use crate::message::{Message, StaleOrdinals};
+use crate::relabel::Rules;
 use crate::shared::Shared;
 use m3_dbnode::DbNode;
 use m3_dbnode::catalog::Catalog;
@@ -28,6 +31,7 @@ use m3_io::time::Monotonic;
 use m3_metric::fetch::StorageRestriction;
 use m3_metric::{FingerprintKey, NamespaceId, Sample, Span, Timestamp, WriteBatch, WriteOutcome};
 use m3_shard::SampleValidator;
+use rewrite::Rewriter;
 use router::{Router, Share, Split};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -39,9 +43,12 @@ use tier::{Naming, RuleCache, TierSplit};
 const STOPPING: &str = "the node is stopping";
 /// A sample that arrives this soon after its timestamp needs no stamp.
 const PUNCTUAL: Span = Span::from_s(60);
+/// The outcomes of relabeling on all cores take at most 1/N of the memory limit.
+const OUTCOMES_MEMORY_PART: u64 = 8;
 
 /// The write path of one core.
 pub struct Writer {
+    pub rewriter: Rewriter,
     node: Rc<DbNode>,
     port: Rc<Port<Message>>,
     shared: Arc<Shared>,
@@ -88,7 +95,19 @@ impl Writer {
     ) -> Self {
         let standalone = Rc::new(Layout::standalone(shared.storage.shards));
         let (routers, rules) = Default::default();
-        Self { node, port, shared, fingerprints, standalone, cluster, routers, rules }
+        let outcomes_bytes_max = match shared.storage.memory.limit() {
+            0 => usize::MAX,
+            limit => (limit / OUTCOMES_MEMORY_PART) as usize / port.peers().len(),
+        };
+        let rewriter = Rewriter::new(Arc::clone(&fingerprints), outcomes_bytes_max);
+        Self { rewriter, node, port, shared, fingerprints, standalone, cluster, routers, rules }
+    }
+
+    /// Applies these relabeling rules to the writes of clients from now on.
+    pub fn set_relabeling(&self, rules: Rules) {
+        self.rewriter.start_over(Some(rules));
+        // The routers know series by fingerprints that depend on the rules.
+        self.clear_routers();
     }
 
     /// Admits a write as soon as there is memory for it. Returns the namespace that it goes to.
@@ -317,6 +336,11 @@ impl Writer {
 
     /// Forgets all routes, because routing a request panicked and may have left them inconsistent.
     pub fn forget_routes(&self) {
+        self.rewriter.start_over(None);
+        self.clear_routers();
+    }
+
+    fn clear_routers(&self) {
         self.routers.borrow_mut().values_mut().for_each(Router::clear);
         self.rules.borrow_mut().clear();
     }

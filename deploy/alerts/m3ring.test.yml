@@ -20,6 +20,7 @@ tests:
       - {series: 'm3ring_block_damage_total{instance="well"}', values: '0x2880'}
       - {series: 'm3ring_missing_files_total{instance="well"}', values: '0x2880'}
       - {series: 'm3ring_web_config_is_good{instance="well"}', values: '1x2880'}
+      - {series: 'm3ring_relabel_config_is_good{instance="well"}', values: '1x2880'}
       - {series: 'm3ring_flush_failures_total{instance="well"}', values: '3x2880'}
       - {series: 'm3ring_flush_running_seconds{instance="well"}', values: '0 60 120 0 0 0 5 0x2870'}
       - {series: 'process_resident_memory_bytes{instance="well"}', values: '880x2880'}
@@ -59,6 +60,7 @@ tests:
       - {series: 'm3ring_block_damage_total{instance="ill"}', values: '1x2400'}
       - {series: 'm3ring_missing_files_total{instance="ill"}', values: '2x2400'}
       - {series: 'm3ring_web_config_is_good{instance="ill"}', values: '0x2400'}
+      - {series: 'm3ring_relabel_config_is_good{instance="ill"}', values: '0x2400'}
       - {series: 'm3ring_flush_failures_total{instance="ill"}', values: '0+6x2400'}
       - {series: 'm3ring_flush_running_seconds{instance="ill"}', values: '0+60x2400'}
       - {series: 'process_resident_memory_bytes{instance="ill"}', values: '950x2400'}
@@ -103,6 +105,7 @@ tests:
           - {labels: '{alertname="M3ringFlushHangs"}', value: 1}
           - {labels: '{alertname="M3ringFilesMissing"}', value: 1}
           - {labels: '{alertname="M3ringWebConfigBad"}', value: 1}
+          - {labels: '{alertname="M3ringRelabelConfigBad"}', value: 1}
           - {labels: '{alertname="M3ringMemoryFull"}', value: 1}
           - {labels: '{alertname="M3ringDownsamplingBehind"}', value: 1}
           - {labels: '{alertname="M3ringDownsamplingStalled"}', value: 1}

@@ -43,6 +43,14 @@ groups:
           summary: "{{ $labels.instance }} cannot load its web configuration file."
           description: "The previous users and certificates stay in effect, so a renewed certificate or a removed user is not applied. The server log names the invalid line."
           runbook: docs/security.md#web-configuration-file
+      - alert: M3ringRelabelConfigBad
+        expr: m3ring_relabel_config_is_good == 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot load its relabeling rules."
+          description: "The previous rules stay in effect, and the node would not start with this file. The server log names the invalid line."
+          runbook: docs/relabeling.md#change-rules-without-a-restart
       - alert: M3ringConnectionsRefused
         expr: increase(m3ring_http_connections_refused_total[10m]) + increase(m3ring_http_accept_exhausted_total[10m]) > 0
         for: 10m

@@ -1,23 +1,19 @@
 //! Reloads the web configuration file while the node runs: a change takes effect within seconds.
 //!
-//! Core 0 reads the file and the certificates that it names every [`POLL_EVERY`]. It compares
-//! contents, because Kubernetes replaces files without a newer modification time. A file that is
-//! invalid or would remove a protection (`reload`) is rejected, with one log line per change, and
-//! the previous rules stay in effect.
+//! Core 0 polls the file and the certificates that it names. A file that is invalid or would remove
+//! a protection (`reload`) is rejected.
 
 use super::reload::{self, ReloadError};
 use super::{Access, Rules};
 use crate::config::web::WebConfig;
 use crate::config::web::tls::{TlsConfig, TlsSectionError};
 use crate::config::{ConfigError, FILE_BYTES_MAX};
+use crate::watch::poll_file;
 use m3_io::net::tls::CurrentTls;
-use m3_io::{Gate, blocking, file, race, time};
+use m3_io::{Gate, blocking, file};
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
-
-const POLL_EVERY: Duration = Duration::from_secs(2);
 
 /// Why the web configuration file cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -98,36 +94,25 @@ impl WebFile {
         stop: &Gate,
         set: impl AsyncFn(Arc<Rules>),
     ) {
-        let mut last_error = None;
-        loop {
-            race(stop.closed(), time::sleep(POLL_EVERY)).await;
-            if stop.is_closed() {
-                return;
+        let path = self.path.clone();
+        let reload = async || {
+            let changed = self.reload_if_changed().await.map_err(|error| error.to_string())?;
+            let Some(loaded) = changed else { return Ok(()) };
+            let file = path.display();
+            tracing::info!(%file, access = %loaded.rules.config, "new rules are in force");
+            let warning = loaded.rules.config.warning();
+            let before = self.loaded.rules.config.warning();
+            if let Some(line) = warning.filter(|line| Some(line) != before.as_ref()) {
+                tracing::warn!(%file, "{line}");
             }
-            let file = self.path.display();
-            // An error is logged again only if its message differs.
-            match self.reload_if_changed().await.map_err(|error| error.to_string()) {
-                Ok(None) => last_error = None,
-                Ok(Some(loaded)) => {
-                    tracing::info!(%file, access = %loaded.rules.config, "new rules are in force");
-                    let warning = loaded.rules.config.warning();
-                    let before = self.loaded.rules.config.warning();
-                    if let Some(line) = warning.filter(|line| Some(line) != before.as_ref()) {
-                        tracing::warn!(%file, "{line}");
-                    }
-                    self.tls.set(loaded.rules.acceptor());
-                    set(Arc::clone(&loaded.rules)).await;
-                    self.loaded = loaded;
-                    last_error = None;
-                }
-                Err(error) if last_error.as_ref() == Some(&error) => {}
-                Err(error) => {
-                    tracing::error!(%file, %error, "rejected the changed file: the previous configuration stays in force");
-                    last_error = Some(error);
-                }
-            }
-            access.count(|stats| stats.is_file_bad = last_error.is_some());
-        }
+            self.tls.set(loaded.rules.acceptor());
+            set(Arc::clone(&loaded.rules)).await;
+            self.loaded = loaded;
+            Ok(())
+        };
+        let report =
+            async |error: Option<&str>| access.count(|stats| stats.is_file_bad = error.is_some());
+        poll_file(&path, stop, reload, report).await;
     }
 
     /// Reads all files; `None` if nothing has changed.

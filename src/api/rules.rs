@@ -9,7 +9,7 @@ use m3_cluster::rules::report::{self, DryRun};
 use m3_coordinator::request::{FetchOptions, SearchRequest, Selectors};
 use m3_http::api::{AdminCall, ApiError, ErrorKind, Reply};
 use m3_io::time;
-use m3_metric::{Labels, MatchOp, StoragePolicy, Timestamp};
+use m3_metric::{Caller, Labels, MatchOp, StoragePolicy, Timestamp};
 use m3_query::promql;
 
 /// A series is live if it has a sample in this time before now.
@@ -17,7 +17,7 @@ const LIVE_MS: i64 = 3_600_000;
 /// Maximum number of series that a dry run examines.
 const SERIES_MAX: u64 = 1_000_000;
 /// A dry run yields after this many series, which take less than a millisecond.
-const SERIES_PER_TURN: usize = 100;
+pub(super) const SERIES_PER_TURN: usize = 100;
 /// Parameters that name a series by a selector.
 const SELECTORS: [&str; 4] = ["match[]", "match", "series", "query"];
 
@@ -40,30 +40,41 @@ impl CallHandler {
 
     pub(super) async fn try_rule(&self, call: &AdminCall) -> Result<Reply, ApiError> {
         let mut run = read_rules(&call.body, &self.coordinator.catalog().downsampling.policies())?;
-        let now_ms = Timestamp(time::wall_ns()).to_ms();
         for (at, matchers) in run.matchers().into_iter().enumerate() {
-            let search = SearchRequest {
-                selectors: Selectors::Matchers(matchers),
-                start_ms: now_ms.saturating_sub(LIVE_MS),
-                end_ms: now_ms,
-                fetch: FetchOptions {
-                    timeout: self.shared.settings.config.query.timeout,
-                    series_max: Some(SERIES_MAX),
-                    require_exhaustive: Some(false),
-                    caller: call.caller.clone(),
-                    ..FetchOptions::default()
-                },
-            };
-            let found = self.coordinator.searcher.series(search).await.map_err(reject)?;
-            if !found.notes.limited.is_empty() || !found.notes.warnings.is_empty() {
+            let selectors = Selectors::Matchers(matchers);
+            let (found, is_whole) = self.live_series(selectors, call.caller.clone()).await?;
+            if !is_whole {
                 run.set_incomplete();
             }
-            for series in found.series.chunks(SERIES_PER_TURN) {
+            for series in found.chunks(SERIES_PER_TURN) {
                 series.iter().for_each(|labels| run.try_on(labels, at));
                 m3_io::yield_now().await;
             }
         }
         Ok(Reply::Data(run.report().to_string()))
+    }
+
+    /// The series that a dry run examines, and whether these are all that match.
+    pub(super) async fn live_series(
+        &self,
+        selectors: Selectors,
+        caller: Caller,
+    ) -> Result<(Vec<Labels>, bool), ApiError> {
+        let now_ms = Timestamp(time::wall_ns()).to_ms();
+        let search = SearchRequest {
+            selectors,
+            start_ms: now_ms.saturating_sub(LIVE_MS),
+            end_ms: now_ms,
+            fetch: FetchOptions {
+                timeout: self.shared.settings.config.query.timeout,
+                series_max: Some(SERIES_MAX),
+                require_exhaustive: Some(false),
+                caller,
+                ..FetchOptions::default()
+            },
+        };
+        let found = self.coordinator.searcher.series(search).await.map_err(reject)?;
+        Ok((found.series, found.notes.limited.is_empty() && found.notes.warnings.is_empty()))
     }
 }
 

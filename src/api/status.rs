@@ -86,6 +86,7 @@ impl CallHandler {
             StatusCall::Cluster(caller) => json = self.cluster_status(&caller).await?,
             StatusCall::Sites(caller) => json = self.sites_status(&caller).await?,
             StatusCall::Import => self.import_status(&mut json).await,
+            StatusCall::Relabeling(caller) => json = self.relabel_status(&caller).await?,
             StatusCall::Runtime => self.runtime(&mut json).await?,
             StatusCall::Flags => push_flags(&mut json, &self.shared.settings.config),
             StatusCall::Config => {

@@ -5,6 +5,7 @@ use super::exemplars::StoredExemplars;
 use super::{CallHandler, HalfStored, not_ready};
 use crate::message::NodeMessage;
 use m3_coordinator::Routed;
+use m3_coordinator::rewrite::{Removed, Rewrite, Rewritten, Source};
 use m3_dbnode::request::{Destination, Origin, WriteResponse};
 use m3_formats::Format;
 use m3_formats::metadata::Families;
@@ -12,7 +13,7 @@ use m3_http::api::{ApiError, ErrorKind, Reply, WriteCall};
 use m3_http::ingest::Body;
 use m3_io::budget::WAIT_MAX;
 use m3_io::{CoreId, Gate, Pass, Permit, Semaphore, time};
-use m3_metric::{BadTimestamp, User};
+use m3_metric::{BadTimestamp, User, WriteBatch};
 
 /// Bodies of at least this size count as large.
 const LARGE_BODY_BYTES: usize = 16 << 10;
@@ -45,15 +46,27 @@ impl CallHandler {
             None => Origin::Client,
         };
         let to = Destination { namespace, origin, is_forwarded: call.options.is_forwarded };
-        let response = self.read_and_write(to, call, body).await?;
+        let (response, removed) = self.read_and_write(to, call, body).await?;
         if let Some(panicked) = response.panicked {
             // The HTTP layer exits the node after this.
             let error = ApiError::internal(panicked.to_string());
             self.half_stored.set(Some(HalfStored(panicked)));
             return Err(error);
         }
+        self.note_removed(&removed);
         self.coordinator.note_write(&response.counts, time::now().since(begun));
         Ok(Reply::Write(response.counts))
+    }
+
+    /// How the series of a write are rewritten; `None` if they stay as they are.
+    fn rewrite_of(&self, call: &WriteCall) -> Option<Rewrite<'_>> {
+        let tenant = call.user.as_deref().map_or(&[][..], |user| &user.labels);
+        // Another site has stored these series, and they must have the same labels here. The header
+        // is no way around the rules for a tenant.
+        if call.options.is_forwarded && tenant.is_empty() {
+            return None;
+        }
+        self.coordinator.writer.rewriter.begin(Source { tenant, has_pairs: true })
     }
 
     /// Reads the body in the cheapest way that suffices, and stores its samples.
@@ -62,74 +75,113 @@ impl CallHandler {
         to: Destination,
         call: &WriteCall,
         body: &[u8],
-    ) -> Result<WriteResponse, ApiError> {
+    ) -> Result<(WriteResponse, Removed), ApiError> {
         let mut turn = self.decode_queue.turn(body.len()).await;
-        if let Some(known) =
-            self.read_known(to, call, body).or_else(|| self.read_names(to, call, body))
-        {
+        let rewrite = self.rewrite_of(call);
+        let rewrite = rewrite.as_ref();
+        if let Some(known) = self.read_known(to, call, body, rewrite).await? {
             drop(turn.permit.take());
             let begun = time::now();
             let mut response = self.coordinator.writer.dispatch(to, known.routed).await;
             self.forward_families(&known.families, call.user.as_deref()).await;
+            known.removed.count_in(&mut response.counts);
             response.counts.add_histogram_markers(known.histogram_markers);
-            response.counts.note_exemplars(known.exemplars_sent, known.exemplars.count().await);
+            let exemplars = known.exemplars.count().await + known.removed.exemplars;
+            response.counts.note_exemplars(known.exemplars_sent, exemplars);
             if !self.coordinator.writer.needs_resend(&response, begun) {
-                return Ok(response);
+                return Ok((response, known.removed));
             }
         }
         let mut read = self.decode(|| self.reader.read(call, body)).await?;
         drop(turn.permit);
+        let mut removed = self.rewrite_labeled(rewrite, &mut read.batch).await?;
         self.forward_families(&read.families, call.user.as_deref()).await;
         let exemplars_sent = read.outcome.exemplars_rejected;
         let exemplars = self.store_exemplars(to, &mut read.batch);
         let labels_unchecked = read.labels_unchecked;
-        let mut response = self.write_body(to, call.format, read).await;
+        let mut response = self.write_body(to, call.format, read, &removed).await;
         if labels_unchecked && response.counts.malformed > 0 && response.panicked.is_none() {
             // Samples that were stored already are stored again, which changes nothing. Exemplars
             // have checked labels.
-            let read = self.decode(|| self.reader.read_strictly(call, body)).await?;
-            response = self.write_body(to, call.format, read).await;
+            let mut read = self.decode(|| self.reader.read_strictly(call, body)).await?;
+            removed = self.rewrite_labeled(rewrite, &mut read.batch).await?;
+            response = self.write_body(to, call.format, read, &removed).await;
         }
-        response.counts.note_exemplars(exemplars_sent, exemplars.count().await);
-        Ok(response)
+        response.counts.note_exemplars(exemplars_sent, exemplars.count().await + removed.exemplars);
+        Ok((response, removed))
     }
 
     /// Routes a body by fingerprints if all its series are known, so that no labels are decoded.
-    fn read_known(&self, to: Destination, call: &WriteCall, body: &[u8]) -> Option<RoutedBody> {
-        let mut batch = self.reader.read_known(call, body)?;
-        let mut routed = None;
-        if self.coordinator.writer.accepts_all(to, &batch) {
-            routed = self.coordinator.writer.route_known(to, &mut batch);
+    /// In an Influx, text or OTLP body, samples that overwrite each other rule this out, since
+    /// reporting them to the sender takes the labels.
+    async fn read_known(
+        &self,
+        to: Destination,
+        call: &WriteCall,
+        body: &[u8],
+        rewrite: Option<&Rewrite<'_>>,
+    ) -> Result<Option<RoutedBody>, ApiError> {
+        let has_names = !call.format.has_fingerprints();
+        let read = if has_names {
+            let read = self.reader.read_names(call, body);
+            read.map(|read| (read.outcome.exemplars_rejected, read.families, read.batch))
+        } else {
+            let batch = self.reader.read_known(call, body);
+            batch.map(|batch| (batch.exemplars.as_slice().len() as u64, Families::default(), batch))
+        };
+        let Some((exemplars_sent, families, mut batch)) = read else { return Ok(None) };
+        let removed = match rewrite.map(|rewrite| rewrite.known(&mut batch)) {
+            None => Some(Removed::default()),
+            Some(Some(rewritten)) => Some(Box::pin(self.filter(rewritten, &mut batch)).await?),
+            Some(None) => None,
+        };
+        let writer = &self.coordinator.writer;
+        let is_valid = removed.is_none() || writer.accepts_all(to, &batch);
+        let routed = removed.filter(|_| is_valid).and_then(|removed| {
+            let routed = writer.route_known(to, &mut batch)?;
+            (!has_names || !routed.has_conflicts()).then_some((routed, removed))
+        });
+        if has_names {
+            self.reader.note_names(routed.is_some());
+        } else if is_valid {
             self.reader.note_known(routed.is_some());
         }
-        let known = routed.map(|routed| RoutedBody {
+        let known = routed.map(|(routed, removed)| RoutedBody {
             routed,
-            families: Families::default(),
-            histogram_markers: batch.histogram_markers,
-            exemplars_sent: batch.exemplars.as_slice().len() as u64,
-            exemplars: self.store_exemplars(to, &mut batch),
-        });
-        self.reader.recycle(batch);
-        known
-    }
-
-    /// Routes an Influx, text or OTLP body whose series are all known. Samples that overwrite each
-    /// other rule this out, since reporting them to the sender takes the labels.
-    fn read_names(&self, to: Destination, call: &WriteCall, body: &[u8]) -> Option<RoutedBody> {
-        let Body { mut batch, outcome, families, .. } = self.reader.read_names(call, body)?;
-        let is_taken = self.coordinator.writer.accepts_all(to, &batch);
-        let routed =
-            is_taken.then(|| self.coordinator.writer.route_known(to, &mut batch)).flatten();
-        let known = routed.filter(|routed| !routed.has_conflicts()).map(|routed| RoutedBody {
-            routed,
+            removed,
             families,
             histogram_markers: batch.histogram_markers,
-            exemplars_sent: outcome.exemplars_rejected,
+            exemplars_sent,
             exemplars: self.store_exemplars(to, &mut batch),
         });
-        self.reader.note_names(known.is_some());
         self.reader.recycle(batch);
-        known
+        Ok(known)
+    }
+
+    /// Rewrites the series of a batch with labels, and removes the samples that are not stored.
+    async fn rewrite_labeled(
+        &self,
+        rewrite: Option<&Rewrite<'_>>,
+        batch: &mut WriteBatch,
+    ) -> Result<Removed, ApiError> {
+        let Some(rewrite) = rewrite else { return Ok(Removed::default()) };
+        let rewritten = Box::pin(rewrite.labeled(batch)).await;
+        Box::pin(self.filter(rewritten, batch)).await
+    }
+
+    /// Removes the samples of a rewritten batch that are not to be stored. It runs each time that
+    /// a body is read.
+    async fn filter(
+        &self,
+        rewritten: Rewritten,
+        batch: &mut WriteBatch,
+    ) -> Result<Removed, ApiError> {
+        Ok(rewritten.retain(batch, |_, _| true))
+    }
+
+    /// Counts what was removed from a write, once.
+    fn note_removed(&self, removed: &Removed) {
+        self.coordinator.writer.rewriter.note_removed(removed);
     }
 
     /// Decodes a body, as soon as there is memory for its content.
@@ -160,8 +212,14 @@ impl CallHandler {
         }
     }
 
-    /// Stores a decoded body, and adds what its decoder rejected to the counts.
-    async fn write_body(&self, to: Destination, format: Format, body: Body) -> WriteResponse {
+    /// Stores a decoded body. The counts include what its decoder rejected and what was `removed`.
+    async fn write_body(
+        &self,
+        to: Destination,
+        format: Format,
+        body: Body,
+        removed: &Removed,
+    ) -> WriteResponse {
         let Body { batch, outcome: mut counts, points, .. } = body;
         let histogram_markers = batch.histogram_markers;
         // The next request reuses the batch's memory.
@@ -171,12 +229,13 @@ impl CallHandler {
         } else {
             self.coordinator.writer.write(to, batch, recycle).await
         };
-        response.counts.add_histogram_markers(histogram_markers);
         let bad = &mut response.counts.bad;
         if bad.count > 0 {
             let are_newest = response.counts.bad_timestamp == Some(BadTimestamp::TooNew);
             bad.count = points.rejected(bad.count, are_newest);
         }
+        removed.count_in(&mut response.counts);
+        response.counts.add_histogram_markers(histogram_markers);
         counts += response.counts;
         WriteResponse { counts, ..response }
     }
@@ -185,6 +244,7 @@ impl CallHandler {
 /// A decoded and routed body whose series are all known.
 struct RoutedBody {
     routed: Routed,
+    removed: Removed,
     families: Families,
     histogram_markers: u64,
     exemplars_sent: u64,

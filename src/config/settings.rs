@@ -148,6 +148,9 @@ pub static SETTINGS: &[Setting] = settings! {
     /// File with users, permissions and TLS certificates, in the format of Prometheus' exporters.
     /// Without it, authentication and TLS are off.
     "web.configFile", flag "web.config.file" => File(web_config_file);
+    /// File with relabeling rules for all writes, in the format of Prometheus'
+    /// metric_relabel_configs. A change takes effect within seconds.
+    "relabel.configFile", flag "relabel.config.file" => File(relabel_config_file);
     /// The CPUs to run on, one worker thread each: a list such as 0-3,8, not a count. The default
     /// is all that the process may use, up to the CPU quota of its cgroup.
     "io.cores", flag "cores" => Cores(cores);

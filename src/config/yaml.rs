@@ -4,6 +4,7 @@
 //! as M3 does, so that a default in quotes is a YAML string; `$${` stands for `${` itself.
 
 use std::fmt;
+use std::ops::Range;
 use std::path::Path;
 use std::rc::Rc;
 
@@ -24,6 +25,8 @@ pub(super) struct Tree {
     /// spelling.
     pub(super) is_text: bool,
     pub(super) node: Node,
+    /// Where the value is in the text that was parsed.
+    bytes: Option<Range<usize>>,
 }
 
 /// A YAML value. Scalars stay text, because only the setting knows their type.
@@ -56,6 +59,16 @@ impl Tree {
     pub(super) fn child(&self, keys: &[&str]) -> Option<&Self> {
         let found = self.entries().iter().find(|entry| keys.contains(&entry.key.as_str()));
         found.map(|entry| &entry.value)
+    }
+
+    /// A scalar as it is spelled in `text`, from which it was parsed; empty if there is no value.
+    pub(super) fn spelling<'a>(&'a self, text: &'a str) -> Option<&'a str> {
+        match &self.node {
+            Node::Null => Some(""),
+            Node::Scalar(value) if self.is_text => Some(value),
+            Node::Scalar(value) => self.bytes.clone().and_then(|at| text.get(at)).or(Some(value)),
+            Node::List(_) | Node::Map(_) => None,
+        }
     }
 
     /// Describes the value for an error message.
@@ -179,6 +192,9 @@ pub(super) fn parse_verbatim(file: &Path, text: &str) -> Result<Tree, ConfigErro
 
 fn located(file: &Rc<Path>, part: Spanned<Raw>) -> Tree {
     let line = part.referenced.line();
+    let span = part.defined.span();
+    let bytes = span.byte_offset().zip(span.byte_len());
+    let bytes = bytes.map(|(offset, len)| offset as usize..(offset + len) as usize);
     let is_text = matches!(part.value, Raw::Text(_));
     let node = match part.value {
         Raw::Null => Node::Null,
@@ -195,7 +211,7 @@ fn located(file: &Rc<Path>, part: Spanned<Raw>) -> Tree {
                 .collect(),
         ),
     };
-    Tree { file: Rc::clone(file), line, is_text, node }
+    Tree { file: Rc::clone(file), line, is_text, node, bytes }
 }
 
 /// Any YAML.

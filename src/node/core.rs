@@ -17,6 +17,7 @@ use crate::config::SitesConfig;
 use crate::families::Families;
 use crate::lines::Lines;
 use crate::message::NodeMessage;
+use crate::relabeling::RelabelingChange;
 use crate::remotes;
 use crate::settings::Settings;
 use crate::shared::Shared;
@@ -126,6 +127,7 @@ pub(super) async fn run(id: CoreId, plan: CorePlan) -> Result<(), StartError> {
             core.listen(addr, limits, &api, Listener::Aggregator, budget)?;
         }
         core.watch_access(&plan.shared.settings);
+        spawn(Rc::clone(&core).watch_relabeling());
         signals::stop_all(Rc::clone(&core.port));
         signals::ignore_hangups();
     }
@@ -354,6 +356,17 @@ impl Core {
         });
     }
 
+    /// On core 0: tells all cores whenever the file of relabeling rules changes.
+    async fn watch_relabeling(self: Rc<Self>) {
+        let settings = &self.shared.settings;
+        let Some(path) = &settings.config.relabel_config_file else { return };
+        let send_to_all = async |change: RelabelingChange| {
+            // This fails only while the node stops.
+            let _ = self.port.call_all(|back| NodeMessage::Relabeling(change.clone(), back)).await;
+        };
+        Arc::clone(&settings.relabeling).watch(path, &self.stop, send_to_all).await;
+    }
+
     /// Spawns the tasks that run once per node, on core 0.
     fn spawn_node_tasks(self: &Rc<Self>, control_plane: &Rc<ControlPlane>) {
         let (coordinator, every) = (Rc::clone(&self.coordinator), self.tick_every);
@@ -499,6 +512,10 @@ impl Core {
                 self.access.iter().for_each(|access| access.set_rules(Arc::clone(&rules)));
                 self.member.get().inspect(|member| member.set_tls(&rules));
             }
+            NodeMessage::Relabeling(change, back) => {
+                self.calls.change_relabeling(change);
+                back.send(());
+            }
             NodeMessage::Usage(back) => self.reply_with_usage(back),
             NodeMessage::ResetUsage(back) => self.reset_usage(back),
             NodeMessage::Snapshot(skips_head, back) => self.create_snapshot(skips_head, back),
@@ -589,6 +606,7 @@ impl Core {
         stats.api = self.api_stats.snapshot();
         stats.metrics = self.metrics_stats.snapshot();
         stats.lines = self.lines.stats();
+        stats.relabeling = self.calls.relabel_stats();
         stats.rejections = self.calls.rejections();
         stats.queries = self.coordinator.queries().counts();
         stats.hedges = self.coordinator.cluster().map(|of| of.hedge_counts()).unwrap_or_default();

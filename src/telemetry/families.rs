@@ -3,7 +3,7 @@
 //! `docs/metrics.md` is generated from this code. A help text must make sense on its own.
 
 use super::exposition::{COUNTER, Exposition, GAUGE};
-use super::{CoreStats, LinesStats, NamespaceStats, cluster, m3msg, sites};
+use super::{CoreStats, LinesStats, NamespaceStats, cluster, m3msg, relabel, sites};
 use crate::shared::Shared;
 use m3_coordinator::stats::{LATENCY_BOUNDS_S, Latency};
 use m3_dbnode::catalog::Catalog;
@@ -53,9 +53,10 @@ impl Scrape<'_> {
 /// A group of families, with its heading in the reference page.
 type Section = (&'static str, fn(&mut Exposition, &Scrape<'_>));
 
-pub(super) const SECTIONS: [Section; 19] = [
+pub(super) const SECTIONS: &[Section] = &[
     ("Process", process),
     ("Writes", writes),
+    ("Relabeling", relabel::relabeling),
     ("Queries", queries),
     ("HTTP", http),
     ("Authentication and TLS", security),

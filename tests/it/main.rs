@@ -60,6 +60,7 @@ mod powercut;
 mod prometheus;
 mod queries;
 mod recorded;
+mod relabel;
 mod resolutions;
 mod retention;
 mod round_trip;

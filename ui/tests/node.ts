@@ -113,6 +113,26 @@ export const node: Check[] = [
     },
   },
   {
+    name: 'node: relabeling rules can be tested on given and on stored series',
+    run: async ({ page, open }) => {
+      await open('?view=node')
+      await hasText(page.getByRole('region', { name: 'Relabeling', exact: true }), 'There are no rules')
+      const form = page.getByRole('region', { name: 'Test relabeling' })
+      const test = async (rules: string) => {
+        await form.getByLabel('Relabeling rules').fill(rules)
+        await form.getByRole('button', { name: 'Test' }).click()
+      }
+      await form.getByLabel('Example series').fill('up{env="<b>PROD</b>"}')
+      await test('- {source_labels: [env], target_label: env, action: lowercase}')
+      await hasText(form.getByRole('row'), /up\{env="<b>prod<\/b>"\}.*1\. lowercase/)
+      await form.getByLabel('Selector of stored series').fill('node_cpu_seconds_total')
+      await test('- {regex: mode, action: labeldrop}')
+      await hasText(form.getByRole('status'), 'get the same labels as another')
+      await test('- {action: dorp}')
+      await hasText(form.getByRole('alert'), 'unknown action "dorp"')
+    },
+  },
+  {
     name: 'node: a user without permission for the status sees the metrics',
     run: async ({ page, open }) => {
       const json = { status: 'error', errorType: 'forbidden', error: 'needs the admin permission' }

@@ -55,6 +55,8 @@ pub enum Call {
     /// Read or reset metric usage statistics. Returns [`Reply::Admin`] in VictoriaMetrics' format,
     /// or [`Reply::Done`].
     Usage { call: UsageCall, options: QueryOptions },
+    /// A dry run of relabeling rules. Returns [`Reply::Data`].
+    Relabel(RelabelCall),
     /// A CPU profile of this duration. Returns [`Reply::File`].
     Profile(Duration),
     /// The debug dump. Returns [`Reply::File`]. Has the caller, since it covers all tenants.
@@ -108,6 +110,19 @@ pub enum Call {
     Admin(Box<AdminCall>),
     /// The HTTP layer has the reply already: return it unchanged.
     Immediate(Reply),
+}
+
+/// A dry run of relabeling rules.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RelabelCall {
+    /// The rules, as YAML; `None` for those in force.
+    pub rules: Option<String>,
+    /// Series in PromQL's notation, one on each line.
+    pub series: Vec<String>,
+    /// Selectors of stored series.
+    pub selectors: Vec<String>,
+    /// Needed because the rules are those of all tenants.
+    pub caller: Caller,
 }
 
 /// A snapshot operation.
@@ -169,6 +184,8 @@ pub enum StatusCall {
     Sites(Caller),
     /// Which times each namespace accepts.
     Import,
+    /// The state of relabeling. Has the caller, since it covers all tenants.
+    Relabeling(Caller),
     /// Information about the process.
     Runtime,
     /// The settings, by name.

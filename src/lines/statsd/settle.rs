@@ -290,7 +290,11 @@ impl StreamWriter {
                 of.first_ns().saturating_sub(if is_far { far.max(near).0 } else { near.0 })
             };
             for some in unknown.chunks_mut(count) {
-                let labels: Vec<_> = some.iter().map(|row| row.samples.labels.clone()).collect();
+                let rewriter = &self.store.coordinator.writer.rewriter;
+                // A total that relabeling drops now may have been stored before the rules changed.
+                let stored_as = |sent: &Labels| rewriter.stored_as(sent).unwrap_or(sent.clone());
+                let labels: Vec<_> =
+                    some.iter().map(|row| stored_as(&row.samples.labels)).collect();
                 let from_ns = some.iter().map(|row| since_ns(&row.samples)).fold(end_ns, i64::min);
                 let now_ns = self.store.coordinator.now_ns();
                 let until_ns = some.iter().map(|row| row.samples.first_ns()).fold(now_ns, i64::max);
@@ -298,8 +302,8 @@ impl StreamWriter {
                 let read =
                     windows.written_values(self.storage.as_ref(), &labels, (from_ns, until_ns));
                 let stored = read.await?;
-                for row in some {
-                    let Some(points) = stored.get(&row.samples.labels) else { continue };
+                for (row, labels) in some.iter_mut().zip(&labels) {
+                    let Some(points) = stored.get(labels) else { continue };
                     row.continue_from(points, &mut self.kept);
                 }
             }

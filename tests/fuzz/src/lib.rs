@@ -36,6 +36,7 @@ pub mod prometheus_text;
 pub mod promql;
 pub mod promql_eval;
 pub mod regex;
+pub mod relabel;
 pub mod remote_chunks;
 pub mod remote_read;
 pub mod remote_write;
@@ -76,6 +77,7 @@ pub const TARGETS: &[Target] = &[
     ("promql", promql::run),
     ("promql_eval", promql_eval::run),
     ("regex", regex::run),
+    ("relabel", relabel::run),
     ("remote_chunks", remote_chunks::run),
     ("remote_read", remote_read::run),
     ("remote_write", remote_write::run),

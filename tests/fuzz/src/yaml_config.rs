@@ -5,7 +5,7 @@ use m3ring::config::{Config, ConfigError, Location, Sources};
 use std::io;
 use std::path::{Path, PathBuf};
 
-const FILE: &str = "node.yml";
+pub(crate) const FILE: &str = "node.yml";
 
 pub fn run(data: &[u8]) {
     let Ok(text) = std::str::from_utf8(data) else { return };
@@ -40,7 +40,7 @@ fn load(text: &str) -> Result<Config, ConfigError> {
     Config::load(&Sources { files: vec![FILE.into()], ..Sources::default() }, env, read)
 }
 
-fn check(text: &str, error: &ConfigError) {
+pub(crate) fn check(text: &str, error: &ConfigError) {
     let words = error.to_string();
     assert!(!words.is_empty() && words.len() <= 4 * text.len() + 1000, "{} bytes", words.len());
     let (ConfigError::Yaml { location, .. }

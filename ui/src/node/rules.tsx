@@ -23,7 +23,7 @@ export function Rules({ params }: ViewProps) {
 }
 
 /** Formats a series as a PromQL selector. */
-function textOf(series: Readonly<Record<string, string>>): string {
+export function textOf(series: Readonly<Record<string, string>>): string {
   const { __name__: name = '', ...labels } = series
   const inner = Object.entries(labels).map(([label, value]) => matcher(label, value))
   return inner.length === 0 && name !== '' ? name : `${name}{${inner.join(', ')}}`

@@ -11,6 +11,7 @@ import { addPoll, type Poll } from './history'
 import './node.css'
 import { isRejected, usePolled } from './polled'
 import { Queries } from './queries'
+import { Relabeling } from './relabeling'
 import { Rules } from './rules'
 import { Disk, Memory, Namespaces, Pending } from './storage'
 import { Traffic } from './traffic'
@@ -59,6 +60,7 @@ export function NodeView({ params }: ViewProps) {
       </div>
       {status && <Rejections refusals={status.refusals} />}
       <Queries />
+      <Relabeling />
       <Rules params={params} />
     </div>
   )

@@ -65,6 +65,10 @@ const SAMPLED: Params =
     &[param("timestamp", "string", "The timestamp of samples without one, in milliseconds.")];
 const HEAD: Params = &[param("skip_head", "boolean", "Skips data that is not in block files yet.")];
 const ID: Params = &[param("id", "string", "The query's id in active_queries.")];
+const RELABEL: Params = &[
+    param("rules", "string", "Relabeling rules, as YAML; default: those in force."),
+    param("series", "string", "Series to try, one on each line; may be given several times."),
+];
 
 const TARGETS: Params = &[
     param("target", "string", "A Graphite expression; may be given several times."),
@@ -216,6 +220,10 @@ fn about_status(endpoint: StatusEndpoint) -> Description {
         StatusEndpoint::Node => ("status", "Node status: disk space, queues, rejections.", &[]),
         StatusEndpoint::Cluster => ("status", "Cluster status: nodes, shards, lag, clocks.", &[]),
         StatusEndpoint::Sites => ("status", "Remotes and forwarding targets: errors, lag.", &[]),
+        StatusEndpoint::Relabeling => ("status", "Relabeling: rules, errors, merged series.", &[]),
+        StatusEndpoint::RelabelDryRun => {
+            ("status", "Shows what relabeling rules would do to series.", &[RELABEL, MATCH])
+        }
         StatusEndpoint::Runtime => ("status", "Shows runtime information.", &[]),
         StatusEndpoint::Import => ("status", "Shows which times each namespace accepts.", &[]),
         StatusEndpoint::Flags => ("status", "Shows how the node was started.", &[]),

@@ -3,7 +3,9 @@
 
 use super::{Api, calls};
 use crate::api::options::{LimitParam, TIMEOUT_MAX};
-use crate::api::{ApiError, Call, QueriesCall, Reply, StatusCall, UsageCall, duration};
+use crate::api::{
+    ApiError, Call, QueriesCall, RelabelCall, Reply, StatusCall, UsageCall, duration,
+};
 use crate::message::Request;
 use m3_formats::time::parse_exact;
 use m3_metric::quote::quote;
@@ -28,6 +30,8 @@ pub(super) enum StatusEndpoint {
     Node,
     Cluster,
     Sites,
+    Relabeling,
+    RelabelDryRun,
     Runtime,
     Import,
     Flags,
@@ -63,6 +67,8 @@ impl StatusEndpoint {
             Self::Node
             | Self::Cluster
             | Self::Sites
+            | Self::Relabeling
+            | Self::RelabelDryRun
             | Self::Flags
             | Self::Config
             | Self::Series
@@ -80,6 +86,20 @@ impl StatusEndpoint {
 }
 
 impl Api {
+    fn relabel_dry_run(&self, request: &mut Request) -> Result<Call, ApiError> {
+        let caller = self.query_options(request, None, LimitParam::Fetch)?.caller;
+        let series = request.query.all("series").filter(|text| !text.trim().is_empty());
+        let series: Vec<_> = series.map(str::to_owned).collect();
+        let selectors = calls::selectors(request)?;
+        if series.is_empty() && selectors.is_empty() {
+            return Err(ApiError::bad_data(
+                "name a series, as in series=up{job=\"api\"}, or select stored ones with match[]",
+            ));
+        }
+        let rules = request.query.get("rules").map(str::to_owned);
+        Ok(Call::Relabel(RelabelCall { rules, series, selectors, caller }))
+    }
+
     /// Parses the parameters of a status endpoint.
     pub(super) fn status(
         &self,
@@ -101,6 +121,11 @@ impl Api {
                 let caller = self.query_options(request, None, LimitParam::Fetch)?.caller;
                 Ok(Call::Status(StatusCall::Sites(caller)))
             }
+            StatusEndpoint::Relabeling => {
+                let caller = self.query_options(request, None, LimitParam::Fetch)?.caller;
+                Ok(Call::Status(StatusCall::Relabeling(caller)))
+            }
+            StatusEndpoint::RelabelDryRun => self.relabel_dry_run(request),
             StatusEndpoint::Runtime => Ok(Call::Status(StatusCall::Runtime)),
             StatusEndpoint::Import => Ok(Call::Status(StatusCall::Import)),
             StatusEndpoint::Flags => Ok(Call::Status(StatusCall::Flags)),

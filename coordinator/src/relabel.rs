@@ -1,0 +1,353 @@
+//! Prometheus' relabeling rules: their validation, and what they make of one series.
+//!
+//! The rules are a pure function of the labels. [`crate::rewrite`] applies them to writes, and
+//! keeps the results. Label names follow Prometheus 3: any text that is not empty is valid.
+//!
+//! Always holds: the labels stay within [`WORKING_BYTES_MAX`] while rules are applied, and those
+//! of a result are valid for a series.
+
+mod draft;
+mod template;
+
+use draft::Draft;
+use m3_metric::go_regex::compile_cost;
+use m3_metric::labels::METRIC_NAME;
+use m3_metric::limits::{LABEL_BLOCK_BYTES_MAX, PATTERNS_COST_MAX};
+use m3_metric::{LabelError, Labels};
+use m3_query::pattern::PatternError;
+use md5::{Digest, Md5};
+use std::borrow::Cow;
+use template::{Pattern, Template};
+
+/// Rules in one list.
+pub const RULES_MAX: usize = 1000;
+/// Bytes of a series' labels between two rules, and of the text that a rule reads. Each rule can
+/// multiply them.
+pub const WORKING_BYTES_MAX: usize = 2 * LABEL_BLOCK_BYTES_MAX;
+
+/// The names of the actions.
+const ACTIONS: [&str; 11] = [
+    "replace",
+    "keep",
+    "drop",
+    "keepequal",
+    "dropequal",
+    "hashmod",
+    "labelmap",
+    "labeldrop",
+    "labelkeep",
+    "lowercase",
+    "uppercase",
+];
+
+/// A rule as it is written: Prometheus' `relabel_config`, with its defaults.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RuleConfig {
+    pub action: String,
+    pub source_labels: Vec<String>,
+    pub separator: String,
+    pub regex: String,
+    pub modulus: u64,
+    pub target_label: String,
+    pub replacement: String,
+}
+
+impl Default for RuleConfig {
+    fn default() -> Self {
+        Self {
+            action: "replace".to_owned(),
+            source_labels: Vec::new(),
+            separator: ";".to_owned(),
+            regex: "(.*)".to_owned(),
+            modulus: 0,
+            target_label: String::new(),
+            replacement: "$1".to_owned(),
+        }
+    }
+}
+
+/// Why a rule is invalid.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum RuleError {
+    #[error("unknown action {0:?}, expected one of {all}", all = ACTIONS.join(", "))]
+    Action(String),
+    #[error("the action {action} needs {key}")]
+    Missing { action: String, key: &'static str },
+    #[error("the action {action} does not use {key}: remove it")]
+    Unused { action: String, key: &'static str },
+    #[error("source_labels has an empty name")]
+    EmptySource,
+    #[error(transparent)]
+    Regex(#[from] PatternError),
+    #[error("there are more than {RULES_MAX} rules: combine some with | in their regex")]
+    TooMany,
+    #[error("the regular expressions up to here are too large together: shorten them")]
+    TooCostly,
+}
+
+/// Why the rules leave no valid series.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum RelabelError {
+    #[error("the rules remove the metric name: keep the label __name__, or drop the series")]
+    NameRemoved,
+    #[error("the labels grow to more than {WORKING_BYTES_MAX} bytes")]
+    TooLarge,
+    #[error(transparent)]
+    Labels(#[from] LabelError),
+}
+
+/// What one rule has done to a series.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Effect {
+    /// It has set these labels; an empty value stands for a removed label.
+    Set(Vec<(String, String)>),
+    Dropped,
+}
+
+/// A list of valid rules. A clone has its own caches for matching, so each core takes one.
+#[derive(Clone, Debug, Default)]
+pub struct Rules {
+    rules: Vec<Rule>,
+    cost: u64,
+}
+
+#[derive(Clone, Debug)]
+struct Rule {
+    config: RuleConfig,
+    action: Action,
+    pattern: Pattern,
+}
+
+#[derive(Clone, Debug)]
+enum Action {
+    Replace { target: Template, value: Template },
+    Keep,
+    Drop,
+    KeepEqual,
+    DropEqual,
+    HashMod,
+    LabelMap { name: Template },
+    LabelDrop,
+    LabelKeep,
+    Lowercase,
+    Uppercase,
+}
+
+impl Rules {
+    /// Validates a rule and appends it.
+    pub fn push(&mut self, mut config: RuleConfig) -> Result<(), RuleError> {
+        if self.rules.len() == RULES_MAX {
+            return Err(RuleError::TooMany);
+        }
+        let cost = self.cost.saturating_add(compile_cost(&config.regex));
+        if cost > PATTERNS_COST_MAX {
+            return Err(RuleError::TooCostly);
+        }
+        config.action.make_ascii_lowercase();
+        let pattern = Pattern::new(&config.regex)?;
+        let action = Action::of(&config, &pattern)?;
+        action.check(&config)?;
+        self.rules.push(Rule { config, action, pattern });
+        self.cost = cost;
+        Ok(())
+    }
+
+    #[must_use]
+    pub const fn is_empty(&self) -> bool {
+        self.rules.is_empty()
+    }
+
+    pub fn configs(&self) -> impl ExactSizeIterator<Item = &RuleConfig> {
+        self.rules.iter().map(|rule| &rule.config)
+    }
+
+    /// Whether two series may get the same labels.
+    #[must_use]
+    pub fn may_merge(&self) -> bool {
+        use Action::{Drop, DropEqual, Keep, KeepEqual};
+        self.rules.iter().any(|rule| !matches!(rule.action, Keep | Drop | KeepEqual | DropEqual))
+    }
+
+    /// Applies the rules, and then sets the labels `fixed`, which no rule can change.
+    /// `None` if the series is dropped.
+    pub fn apply(&self, labels: &Labels, fixed: &Labels) -> Result<Option<Labels>, RelabelError> {
+        let mut draft = Draft::new(labels);
+        for rule in &self.rules {
+            if !rule.apply(&mut draft)? {
+                return Ok(None);
+            }
+        }
+        // As in Prometheus, a series without labels is dropped.
+        if draft.iter().next().is_none() {
+            return Ok(None);
+        }
+        for (name, value) in fixed.iter() {
+            draft.set(name.into(), value.into())?;
+        }
+        // All metrics of a target would become one series.
+        if draft.get(METRIC_NAME).is_empty() && labels.get(METRIC_NAME).is_some() {
+            return Err(RelabelError::NameRemoved);
+        }
+        Ok(Some(draft.finish()?))
+    }
+
+    /// Reports each rule that has an effect on a series, by its index, up to one that fails.
+    pub fn explain(&self, labels: &Labels, mut report: impl FnMut(usize, Effect)) {
+        let mut draft = Draft::new(labels);
+        for (at, rule) in self.rules.iter().enumerate() {
+            let before = draft.clone();
+            match rule.apply(&mut draft) {
+                Ok(true) => {}
+                Ok(false) => return report(at, Effect::Dropped),
+                Err(_) => return,
+            }
+            let changes = draft.changes_since(&before);
+            if !changes.is_empty() {
+                report(at, Effect::Set(changes));
+            }
+        }
+    }
+}
+
+impl Action {
+    fn of(config: &RuleConfig, pattern: &Pattern) -> Result<Self, RuleError> {
+        Ok(match config.action.as_str() {
+            "replace" => Self::Replace {
+                target: pattern.template(&config.target_label),
+                value: pattern.template(&config.replacement),
+            },
+            "keep" => Self::Keep,
+            "drop" => Self::Drop,
+            "keepequal" => Self::KeepEqual,
+            "dropequal" => Self::DropEqual,
+            "hashmod" => Self::HashMod,
+            "labelmap" => Self::LabelMap { name: pattern.template(&config.replacement) },
+            "labeldrop" => Self::LabelDrop,
+            "labelkeep" => Self::LabelKeep,
+            "lowercase" => Self::Lowercase,
+            "uppercase" => Self::Uppercase,
+            other => return Err(RuleError::Action(other.to_owned())),
+        })
+    }
+
+    /// Rejects the combinations of keys that Prometheus rejects.
+    fn check(&self, config: &RuleConfig) -> Result<(), RuleError> {
+        let (needed, unused): (&[&str], &[&str]) = match self {
+            Self::Replace { .. } => (&["target_label"], &[]),
+            Self::Keep | Self::Drop => (&[], &[]),
+            Self::KeepEqual | Self::DropEqual => {
+                (&["target_label"], &["regex", "modulus", "separator", "replacement"])
+            }
+            Self::HashMod => (&["modulus", "target_label"], &[]),
+            Self::LabelMap { .. } if config.replacement.is_empty() => (&["replacement"], &[]),
+            Self::LabelMap { .. } => (&[], &[]),
+            Self::LabelDrop | Self::LabelKeep => {
+                (&[], &["source_labels", "target_label", "modulus", "separator", "replacement"])
+            }
+            Self::Lowercase | Self::Uppercase => (&["target_label"], &["replacement"]),
+        };
+        let default = RuleConfig::default();
+        // For each key, whether it is empty, and whether it has its default.
+        let text = |text: &str, default: &str| (text.is_empty(), text == default);
+        let keys = [
+            ("source_labels", (config.source_labels.is_empty(), config.source_labels.is_empty())),
+            ("separator", text(&config.separator, &default.separator)),
+            ("regex", text(&config.regex, &default.regex)),
+            ("modulus", (config.modulus == 0, config.modulus == 0)),
+            ("target_label", text(&config.target_label, &default.target_label)),
+            ("replacement", text(&config.replacement, &default.replacement)),
+        ];
+        for (key, (is_empty, is_default)) in keys {
+            if is_empty && needed.contains(&key) {
+                return Err(RuleError::Missing { action: config.action.clone(), key });
+            }
+            if !is_default && unused.contains(&key) {
+                return Err(RuleError::Unused { action: config.action.clone(), key });
+            }
+        }
+        match config.source_labels.iter().any(String::is_empty) {
+            true => Err(RuleError::EmptySource),
+            false => Ok(()),
+        }
+    }
+}
+
+impl Rule {
+    /// Returns whether the series is kept.
+    fn apply<'a>(&'a self, draft: &mut Draft<'a>) -> Result<bool, RelabelError> {
+        let Self { config, action, pattern } = self;
+        let source = self.source(draft)?;
+        let value = match action {
+            Action::Keep => return Ok(pattern.is_match(&source)),
+            Action::Drop => return Ok(!pattern.is_match(&source)),
+            Action::KeepEqual => return Ok(draft.get(&config.target_label) == source),
+            Action::DropEqual => return Ok(draft.get(&config.target_label) != source),
+            Action::Replace { target, value } => {
+                let Some(found) = pattern.find(&source) else { return Ok(true) };
+                let (name, value) = (target.expand(&found)?, value.expand(&found)?);
+                if !name.is_empty() {
+                    draft.set(name, value)?;
+                }
+                return Ok(true);
+            }
+            Action::LabelMap { name: template } => {
+                let (mut copies, mut bytes) = (Vec::new(), 0);
+                for (name, value) in draft.iter() {
+                    let Some(found) = pattern.find(name) else { continue };
+                    let name = template.expand(&found)?;
+                    bytes = within_limit(bytes + name.len())?;
+                    copies.push((name, value.clone()));
+                }
+                copies.into_iter().try_for_each(|(name, value)| draft.set(name, value))?;
+                return Ok(true);
+            }
+            Action::LabelDrop | Action::LabelKeep => {
+                let keeps_matches = matches!(action, Action::LabelKeep);
+                draft.retain(|name| pattern.is_match(name) == keeps_matches);
+                return Ok(true);
+            }
+            Action::HashMod => {
+                let digest = u128::from_be_bytes(Md5::digest(source.as_bytes()).into());
+                (digest as u64 % config.modulus).to_string()
+            }
+            Action::Lowercase => source.chars().map(to_lower).collect(),
+            Action::Uppercase => source.chars().map(to_upper).collect(),
+        };
+        draft.set(config.target_label.as_str().into(), value.into())?;
+        Ok(true)
+    }
+
+    /// The values of the source labels, joined by the separator.
+    fn source<'d>(&self, draft: &'d Draft<'_>) -> Result<Cow<'d, str>, RelabelError> {
+        let mut values = self.config.source_labels.iter().map(|name| draft.get(name));
+        let mut joined = Cow::Borrowed(values.next().unwrap_or_default());
+        for value in values {
+            joined.to_mut().extend([self.config.separator.as_str(), value]);
+            within_limit(joined.len())?;
+        }
+        Ok(joined)
+    }
+}
+
+const fn within_limit(bytes: usize) -> Result<usize, RelabelError> {
+    if bytes > WORKING_BYTES_MAX { Err(RelabelError::TooLarge) } else { Ok(bytes) }
+}
+
+/// Go maps each character to one other, whereas Rust makes two of `İ`.
+fn to_lower(c: char) -> char {
+    c.to_lowercase().next().unwrap_or(c)
+}
+
+/// Go maps each character to one other: `ß` stays, and Greek letters keep their iota subscript.
+fn to_upper(c: char) -> char {
+    let shifted = |by: u32| char::from_u32(u32::from(c) + by).unwrap_or(c);
+    let mut upper = c.to_uppercase();
+    match (c, upper.next(), upper.next()) {
+        (_, Some(only), None) => only,
+        ('\u{1f80}'..='\u{1f87}' | '\u{1f90}'..='\u{1f97}' | '\u{1fa0}'..='\u{1fa7}', ..) => {
+            shifted(8)
+        }
+        ('\u{1fb3}' | '\u{1fc3}' | '\u{1ff3}', ..) => shifted(9),
+        _ => c,
+    }
+}

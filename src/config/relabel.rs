@@ -1,0 +1,95 @@
+//! Reads relabeling rules: a list, alone or under the key `metric_relabel_configs`.
+//!
+//! Values are read as Prometheus reads them: `1.0` and `yes` are text, a key without a value is
+//! empty, and `${1}` is no variable.
+
+use super::yaml::{self, Entry, Node, Tree};
+use super::{ConfigError, nearest};
+use m3_coordinator::relabel::{RuleConfig, Rules};
+use std::path::Path;
+
+const SECTION: &str = "metric_relabel_configs";
+/// The same rules in the configuration of a remote write, which is what the web UI suggests.
+const SENDERS_SECTION: &str = "write_relabel_configs";
+const KEYS: [&str; 7] =
+    ["source_labels", "separator", "regex", "modulus", "target_label", "replacement", "action"];
+
+/// The rules in `text`; `None` if it has nothing, not even an empty list. `file` is its name in
+/// errors.
+pub fn read(file: &Path, text: &str) -> Result<Option<Rules>, ConfigError> {
+    let text = text.trim_start_matches('\u{feff}');
+    let tree = yaml::parse_verbatim(file, text)?;
+    let mut list = &tree;
+    for entry in tree.entries() {
+        if ![SECTION, SENDERS_SECTION].contains(&entry.key.as_str()) || tree.entries().len() > 1 {
+            let words = format!("expected a list of rules, alone or under {SECTION}");
+            return Err(invalid(entry, format!("unexpected key {}", entry.key), words));
+        }
+        list = &entry.value;
+    }
+    let items = match &list.node {
+        Node::Null => return Ok(None),
+        Node::List(items) => items,
+        _ => return Err(bad_value(list, SECTION, "a list of rules, each after a dash")),
+    };
+    let mut rules = Rules::default();
+    for (item, number) in items.iter().zip(1..) {
+        let rule = format!("rule {number}");
+        rules.push(read_rule(item, &rule, text)?).map_err(|error| ConfigError::Rule {
+            location: item.location(),
+            rule,
+            words: error.to_string(),
+        })?;
+    }
+    Ok(Some(rules))
+}
+
+fn read_rule(item: &Tree, name: &str, text: &str) -> Result<RuleConfig, ConfigError> {
+    let Node::Map(entries) = &item.node else {
+        return Err(bad_value(item, name, "keys such as source_labels and action"));
+    };
+    let mut rule = RuleConfig::default();
+    for entry in entries {
+        let (key, value) = (entry.key.as_str(), &entry.value);
+        let text_of = |value: &Tree| match value.spelling(text) {
+            Some(spelling) => Ok(spelling.to_owned()),
+            None => Err(bad_value(value, key, "a text; put it in quotes if it begins with [ or {")),
+        };
+        match (key, &value.node) {
+            ("source_labels", Node::Null) | ("modulus", Node::Null) => {}
+            ("source_labels", Node::List(names)) => {
+                rule.source_labels = names.iter().map(text_of).collect::<Result<_, _>>()?;
+            }
+            ("source_labels", _) => return Err(bad_value(value, key, "a list, as in [job]")),
+            ("modulus", _) => {
+                let modulus = value.describe().parse();
+                rule.modulus = modulus.map_err(|_| bad_value(value, key, "a positive integer"))?;
+            }
+            ("separator", _) => rule.separator = text_of(value)?,
+            ("regex", _) => rule.regex = text_of(value)?,
+            ("target_label", _) => rule.target_label = text_of(value)?,
+            ("replacement", _) => rule.replacement = text_of(value)?,
+            ("action", _) => rule.action = text_of(value)?,
+            _ => {
+                let hint = match nearest(key, KEYS) {
+                    Some(nearest) => format!("did you mean {nearest}?"),
+                    None => format!("expected one of {}", KEYS.join(", ")),
+                };
+                return Err(invalid(entry, name.to_owned(), format!("unknown key {key}; {hint}")));
+            }
+        }
+    }
+    Ok(rule)
+}
+
+fn invalid(entry: &Entry, rule: String, words: String) -> ConfigError {
+    ConfigError::Rule { location: entry.location(), rule, words }
+}
+
+fn bad_value(value: &Tree, key: &str, expected: &str) -> ConfigError {
+    let (location, key, expected) = (value.location(), key.to_owned(), expected.to_owned());
+    ConfigError::BadValue { location, key, value: value.describe(), expected }
+}
+
+#[cfg(test)]
+mod tests;
