@@ -45,6 +45,7 @@ pub mod requests;
 pub mod rules;
 pub mod site_fragments;
 pub mod statsd;
+pub mod tsdb;
 pub mod yaml_config;
 pub mod zstd;
 
@@ -86,6 +87,10 @@ pub const TARGETS: &[Target] = &[
     ("rules", rules::run),
     ("site_fragments", site_fragments::run),
     ("statsd", statsd::run),
+    ("tsdb_chunks", tsdb::chunks),
+    ("tsdb_index", tsdb::index),
+    ("tsdb_meta", tsdb::meta),
+    ("tsdb_tombstones", tsdb::tombstones),
     ("yaml_config", yaml_config::run),
     ("zstd", zstd::run),
 ];

@@ -32,7 +32,7 @@ pub fn run(data: &[u8]) {
     check(&frame(data));
     let Some((first, rest)) = data.split_first() else { return };
     let (mut chunk, mut series, mut message) = (Vec::new(), Vec::new(), Vec::new());
-    put_varint(&mut chunk, 3, u64::from(first % 4));
+    put_varint(&mut chunk, 3, u64::from(first % 7));
     put_bytes(&mut chunk, 4, rest);
     put_bytes(&mut series, 2, &chunk);
     put_bytes(&mut message, 1, &series);
