@@ -17,8 +17,7 @@ type Open = fn(&Invocation, &str) -> Result<Box<dyn Source>, Box<dyn Error>>;
 
 /// The values of the argument KIND.
 const KINDS: &[(&str, Open)] = &[
-    // TSDB blocks.
-
+    ("prometheus", |_, dir| Ok(Box::new(m3_migration::PrometheusSource::new(dir)))),
     // M3, whisper and remote read.
 
     // Text files.

@@ -1,6 +1,6 @@
 //! `m3ring import` and `m3ring export` with real nodes, and what their tests share.
 
-// TSDB blocks.
+mod prometheus;
 
 // M3, whisper and remote read.
 

@@ -25,7 +25,8 @@ pub struct Prometheus {
     /// A client of its API.
     pub client: Client,
     program: Program,
-    _dir: TempDir,
+    /// Its data directory is `tsdb` in this one.
+    pub dir: TempDir,
 }
 
 impl Prometheus {
@@ -36,7 +37,17 @@ impl Prometheus {
 
     /// [`Self::run`] with more flags.
     pub fn run_with(program: &Path, addr: SocketAddr, config: &str, options: &[&str]) -> Self {
-        let dir = TempDir::new("prometheus");
+        Self::run_in(TempDir::new("prometheus"), program, addr, config, options)
+    }
+
+    /// [`Self::run_with`] on the data that `dir` has in `tsdb`.
+    pub fn run_in(
+        dir: TempDir,
+        program: &Path,
+        addr: SocketAddr,
+        config: &str,
+        options: &[&str],
+    ) -> Self {
         let file = dir.path().join("prometheus.yml");
         std::fs::write(&file, config).unwrap();
         let mut args = vec![
@@ -52,7 +63,7 @@ impl Prometheus {
             let response = client.try_send("GET", "/-/ready", &[], b"").ok()?;
             (response.status == 200).then_some(())
         });
-        Self { client, program, _dir: dir }
+        Self { client, program, dir }
     }
 
     /// The sum of a family of its own metrics; 0 if it has no samples.

@@ -325,13 +325,13 @@ fn kept(series: &Series) -> ChunkContent {
     (series.labels.clone(), points.collect(), histograms)
 }
 
-fn without_hints(mut results: Vec<Vec<Series>>) -> Vec<Vec<Series>> {
+pub(crate) fn without_hints(mut results: Vec<Vec<Series>>) -> Vec<Vec<Series>> {
     let histograms = results.iter_mut().flatten().flat_map(|series| &mut series.histograms);
     histograms.for_each(|(_, histogram)| histogram.reset_hint = ResetHint::Unknown);
     results
 }
 
-fn assert_same(found: &[Vec<Series>], want: &[Vec<Series>], what: &str) {
+pub(crate) fn assert_same(found: &[Vec<Series>], want: &[Vec<Series>], what: &str) {
     assert_eq!(found.len(), want.len());
     for (found, want) in found.iter().zip(want) {
         let names = |list: &[Series]| list.iter().map(|s| s.labels.clone()).collect::<Vec<_>>();
@@ -440,13 +440,13 @@ fn what_is_encoded_can_be_decoded() {
     }
 }
 
-fn query(name: &str, now: i64) -> Query {
+pub(crate) fn query(name: &str, now: i64) -> Query {
     let matchers = vec![Matcher::new(MatchOp::Regex, "__name__", name)];
     Query { start_ms: now - 3_600_000, end_ms: now, matchers }
 }
 
 /// The response in chunks and, from the same node, in samples.
-fn read(client: &mut Client, queries: &[Query]) -> (Vec<Vec<Series>>, Vec<Vec<Series>>) {
+pub(crate) fn read(client: &mut Client, queries: &[Query]) -> (Vec<Vec<Series>>, Vec<Vec<Series>>) {
     let headers = [("Content-Encoding", "snappy"), ("Content-Type", "application/x-protobuf")];
     let mut post = |body: Vec<u8>| client.send("POST", "/api/v1/read", &headers, &body).expect(200);
     let chunks = post(encode_streamed_request(queries));
@@ -460,7 +460,7 @@ fn read(client: &mut Client, queries: &[Query]) -> (Vec<Vec<Series>>, Vec<Vec<Se
 
 /// Floats with gaps and a stale marker; histograms that grow, begin again, have floats or are
 /// gauges.
-fn body(now: i64) -> Vec<u8> {
+pub(crate) fn body(now: i64) -> Vec<u8> {
     let mut writer = WriteRequestWriter::default();
     let begin = now - 1_800_000;
     for number in 0..20 {

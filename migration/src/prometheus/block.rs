@@ -89,7 +89,7 @@ impl Block {
 /// Samples of one series that have not been passed on. Its buffers serve all series.
 #[derive(Debug, Default)]
 struct Piece {
-    /// Canonical. If the series' labels are invalid, as much of them as selectors can be applied to.
+    /// Canonical. Of invalid labels it has what selectors can be applied to.
     labels: Vec<u8>,
     invalid: Option<LabelError>,
     series: Series,
