@@ -1,6 +1,7 @@
 //! Why an import or an export ends early.
 
 use std::io;
+use std::path::Path;
 
 #[derive(Debug, thiserror::Error)]
 pub enum MigrationError {
@@ -18,4 +19,15 @@ pub enum MigrationError {
     /// A request to the node or to another server has failed.
     #[error("{0}")]
     Request(String),
+}
+
+/// Makes the error for a failed `action` on a file.
+pub(crate) fn io_error(
+    action: &'static str,
+    path: &Path,
+) -> impl FnOnce(io::Error) -> MigrationError {
+    move |error| {
+        let source = io::Error::new(error.kind(), m3_io::without_path(&error).to_string());
+        MigrationError::Io { action, name: path.display().to_string(), source }
+    }
 }

@@ -8,7 +8,15 @@
 mod prometheus;
 pub use prometheus::{BlockWriter, PrometheusSource, WrittenBlock};
 
-// Sources: M3, whisper and remote read.
+mod m3db;
+mod remote_read;
+#[cfg(test)]
+mod testing;
+mod whisper;
+
+pub use m3db::{FileSet, M3File, M3Source, scan_commit_log};
+pub use remote_read::{RemoteReadOptions, RemoteReadSource, ResponseReader};
+pub use whisper::{WhisperOptions, WhisperSource, whisper_points};
 
 // Sources: text files.
 

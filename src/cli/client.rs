@@ -17,6 +17,8 @@ use serde::de::DeserializeOwned;
 
 /// Maximum size of a file with certificates or a key.
 const PEM_BYTES_MAX: u64 = 1 << 20;
+/// Begins the names of the variables with the credentials for the node.
+const NODE: &str = "M3RING";
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ClientError {
@@ -27,10 +29,10 @@ pub(super) enum ClientError {
          as in http://db1:7201"
     )]
     BadUrl(String),
-    #[error("M3RING_CERT_FILE needs M3RING_CA_FILE, too")]
-    NoCa,
-    #[error("set both M3RING_CERT_FILE and M3RING_KEY_FILE, or neither")]
-    IncompleteIdentity,
+    #[error("{0}_CERT_FILE needs {0}_CA_FILE, too")]
+    NoCa(&'static str),
+    #[error("set both {0}_CERT_FILE and {0}_KEY_FILE, or neither")]
+    IncompleteIdentity(&'static str),
     #[error("a certificate cannot be used: {0}")]
     Certificate(#[from] TlsError),
     #[error(transparent)]
@@ -87,29 +89,38 @@ pub(super) fn node(config: &Config) -> Result<Node, ClientError> {
         WebFile::open(path).inspect_err(warn).ok()
     });
     let rules = file.as_ref().map(WebFile::rules);
-    let tls = tls_clients(rules.as_ref().and_then(|rules| rules.tls_options()))?;
+    let tls = tls_clients(NODE, rules.as_ref().and_then(|rules| rules.tls_options()))?;
     let scheme = if tls.is_empty() { "http" } else { "https" };
     let url = match variable("M3RING_URL") {
         Some(url) if !Node::is_url(&url) => return Err(ClientError::BadUrl(url)),
         Some(url) => url,
         None => format!("{scheme}://{}", health::local_address(config.http_listen)),
     };
-    let login = match (variable("M3RING_TOKEN"), variable("M3RING_USER")) {
+    Ok(Node::new(&url, tls, login(NODE)))
+}
+
+/// The credentials in the variables whose names begin with `prefix`.
+pub(super) fn login(prefix: &str) -> Login {
+    let variable = |name: &str| variable(&format!("{prefix}_{name}"));
+    match (variable("TOKEN"), variable("USER")) {
         (Some(token), _) => Login::Bearer(token),
-        (None, Some(user)) => Login::Basic(user, variable("M3RING_PASSWORD").unwrap_or_default()),
+        (None, Some(user)) => Login::Basic(user, variable("PASSWORD").unwrap_or_default()),
         (None, None) => Login::None,
-    };
-    Ok(Node::new(&url, tls, login))
+    }
 }
 
 /// The ways to connect with TLS, in the order in which they are tried. The node's own certificate
 /// comes last, so that it is presented only where one is required.
-fn tls_clients(own: Option<&Options>) -> Result<Vec<Client>, ClientError> {
+pub(super) fn tls_clients(
+    prefix: &'static str,
+    own: Option<&Options>,
+) -> Result<Vec<Client>, ClientError> {
     let read = |name: &str| {
-        variable(name).map(|path| blocking::read_file(path, PEM_BYTES_MAX)).transpose()
+        variable(&format!("{prefix}_{name}"))
+            .map(|path| blocking::read_file(path, PEM_BYTES_MAX))
+            .transpose()
     };
-    let (ca, cert, key) =
-        (read("M3RING_CA_FILE")?, read("M3RING_CERT_FILE")?, read("M3RING_KEY_FILE")?);
+    let (ca, cert, key) = (read("CA_FILE")?, read("CERT_FILE")?, read("KEY_FILE")?);
     let signers = ca.as_deref().or(own.map(|own| &own.certificates[..]));
     let clients = match (signers, cert, key) {
         (None, None, None) => Vec::new(),
@@ -118,8 +129,8 @@ fn tls_clients(own: Option<&Options>) -> Result<Vec<Client>, ClientError> {
             let as_node = own.map(|own| Client::trusting_as(signers, &own.certificates, &own.key));
             std::iter::once(Client::trusting(signers)).chain(as_node).collect()
         }
-        (None, Some(_), Some(_)) => return Err(ClientError::NoCa),
-        _ => return Err(ClientError::IncompleteIdentity),
+        (None, Some(_), Some(_)) => return Err(ClientError::NoCa(prefix)),
+        _ => return Err(ClientError::IncompleteIdentity(prefix)),
     };
     Ok(clients.into_iter().collect::<Result<_, _>>()?)
 }

@@ -247,6 +247,8 @@ pub(super) static COMMANDS: &[Command] = &[
             "A FILE may be compressed with gzip or zstd, and - is standard input. After an \
              interruption the same command resumes, and repeating it changes nothing. Exits with 1 \
              if a sample was rejected. The user needs the permission write.",
+            "remote-read needs --start. Its credentials and certificates are in the variables \
+             below, with M3RING_SOURCE_ in place of M3RING_.",
             CLIENT,
         ],
         settings: Some(&[LISTEN, WEB]),
@@ -463,6 +465,42 @@ pub(super) static FLAGS: &[Flag] = &[
         name: "label",
         value: "NAME=VALUE",
         about: "Set this label on every series, such as an external label. May be repeated.",
+        commands: &["import"],
+    },
+    Flag {
+        name: "source-namespace",
+        value: "NAME",
+        about: "m3: the namespace of M3DB to read. [the only one]",
+        commands: &["import"],
+    },
+    Flag {
+        name: "prefix",
+        value: "PATH",
+        about: "whisper: the path of DIR in Graphite's tree, if DIR is not its root.",
+        commands: &["import"],
+    },
+    Flag {
+        name: "tagged-names",
+        value: "FILE",
+        about: "whisper: the names of tagged series, whose files are named by hashes.",
+        commands: &["import"],
+    },
+    Flag {
+        name: "cleanup",
+        value: "",
+        about: "whisper: repair paths as a carbon listener with rewrite.cleanup does.",
+        commands: &["import"],
+    },
+    Flag {
+        name: "source-header",
+        value: "'NAME: VALUE'",
+        about: "remote-read: a header for the source, such as X-Scope-OrgID. May be repeated.",
+        commands: &["import"],
+    },
+    Flag {
+        name: "step",
+        value: "DURATION",
+        about: "remote-read: the longest range of one request. [2h]",
         commands: &["import"],
     },
     Flag {

@@ -1,5 +1,6 @@
 //! `m3ring import`, which sends the data of another system to a running node.
 
+mod others;
 mod view;
 
 use super::args::{Invocation, UsageError};
@@ -18,8 +19,9 @@ type Open = fn(&Invocation, &str) -> Result<Box<dyn Source>, Box<dyn Error>>;
 /// The values of the argument KIND.
 const KINDS: &[(&str, Open)] = &[
     ("prometheus", |_, dir| Ok(Box::new(m3_migration::PrometheusSource::new(dir)))),
-    // M3, whisper and remote read.
-
+    ("m3", others::m3),
+    ("whisper", others::whisper),
+    ("remote-read", others::remote_read),
     // Text files.
 ];
 

@@ -2,7 +2,8 @@
 
 mod prometheus;
 
-// M3, whisper and remote read.
+mod m3db;
+mod whisper;
 
 // Text files.
 

@@ -22,7 +22,7 @@ use m3_metric::memo::Memo;
 use m3_metric::{LabelError, Labels, Timestamp, WriteBatch};
 use rules::{Rules, Targets};
 
-pub use path::{canonical_path, path_of};
+pub use path::{canonical_path, labels_of, path_of};
 use pickle::Pickled;
 pub use pickle::{MESSAGE_BYTES_MAX, PREFIX_BYTES};
 

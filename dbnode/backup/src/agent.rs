@@ -1,10 +1,16 @@
-//! The HTTP client of backups: for S3-compatible storage, its credentials, and the node.
+//! The HTTP client of backups: for S3-compatible storage, its credentials, and the node. Imports
+//! read other servers with it.
 
+use crate::Env;
+use crate::error::BackupError;
+use crate::proxy::proxy_for;
 use crate::tls::TlsConnector;
 use m3_io::net::tls::client::Client;
 use rustls::crypto::CryptoProvider;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
+use ureq::http::Uri;
 use ureq::tls::TlsConfig;
 use ureq::unversioned::resolver::DefaultResolver;
 use ureq::unversioned::transport::{ConnectProxyConnector, Connector, TcpConnector};
@@ -13,6 +19,18 @@ use ureq::{Agent, Proxy};
 /// The idle timeout of a connection.
 pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(60);
 const CONNECT_MAX: Duration = Duration::from_secs(10);
+
+/// An agent for the server at `url`, through the proxy that the environment names for it. A server
+/// on this machine is reached directly.
+pub fn agent_for(url: &str, tls: Option<Client>, env: Env<'_>) -> Result<Agent, BackupError> {
+    let is_local = |url: &Uri| {
+        let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
+        host == "localhost" || host.parse().is_ok_and(|address: IpAddr| address.is_loopback())
+    };
+    let remote = url.parse().ok().filter(|url| !is_local(url));
+    let proxy = remote.map(|url| proxy_for(&url, env)).transpose()?.flatten();
+    Ok(agent(tls, proxy, SILENCE_MAX))
+}
 
 /// An agent that times out after `silence_max` without a byte. Without `tls` it trusts the
 /// authorities that browsers trust.

@@ -35,6 +35,7 @@ mod throttle;
 mod tls;
 mod verify;
 
+pub use agent::agent_for;
 pub use catalog::{Backup, Catalog};
 pub use destination::{check_apart, check_destination};
 pub use error::{AwsConfigError, BackupError, DestinationError, FailureCause};

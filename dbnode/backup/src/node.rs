@@ -47,6 +47,23 @@ pub enum Login {
     Bearer(String),
 }
 
+impl Login {
+    /// The value of `Authorization`.
+    #[must_use]
+    pub fn header(&self) -> Option<String> {
+        match self {
+            Self::None => None,
+            // A variable that was filled from a file has the file's line end.
+            Self::Basic(user, password) => {
+                let [user, password] =
+                    [user, password].map(|text| text.trim_end_matches(['\r', '\n']));
+                Some(format!("Basic {}", BASE64_STANDARD.encode(format!("{user}:{password}"))))
+            }
+            Self::Bearer(token) => Some(format!("Bearer {}", token.trim())),
+        }
+    }
+}
+
 impl std::fmt::Debug for Login {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Login")
@@ -172,20 +189,11 @@ impl Node {
         let timeout = if method == "GET" { READ_MAX } else { SNAPSHOT_MAX };
         let mut request = Request::builder().method(method).uri(format!("{}{route}", self.url));
         let login = match &self.login {
-            Login::None => None,
-            // A variable that was filled from a file has the file's line end.
-            Login::Basic(user, password) => {
-                let [user, password] =
-                    [user, password].map(|text| text.trim_end_matches(['\r', '\n']));
-                Some(format!("Basic {}", BASE64_STANDARD.encode(format!("{user}:{password}"))))
-            }
-            Login::Bearer(token) if token.trim().bytes().all(|byte| byte.is_ascii_graphic()) => {
-                Some(format!("Bearer {}", token.trim()))
-            }
-            Login::Bearer(_) => {
+            Login::Bearer(token) if !token.trim().bytes().all(|byte| byte.is_ascii_graphic()) => {
                 let why = "M3RING_TOKEN must be the one word that m3ring token prints to stdout";
                 return Err(failed(why.to_owned()));
             }
+            login => login.header(),
         };
         if let Some(login) = login {
             request = request.header("Authorization", login);

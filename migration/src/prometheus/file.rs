@@ -3,9 +3,9 @@
 //! Always holds: an error names the file, and an offset if the bytes are at fault.
 
 use crate::MigrationError;
+pub(super) use crate::error::io_error;
 use m3_io::helper;
 use m3_metric::labels::{read_varint, write_varint};
-use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
@@ -161,14 +161,4 @@ pub(super) fn corrupt(path: &Path, offset: u64, why: impl Into<String>) -> Migra
 
 pub(super) fn unsuitable(path: &Path, why: impl Into<String>) -> MigrationError {
     MigrationError::Unsuitable { name: path.display().to_string(), why: why.into() }
-}
-
-pub(super) fn io_error(
-    action: &'static str,
-    path: &Path,
-) -> impl FnOnce(io::Error) -> MigrationError {
-    move |error| {
-        let source = io::Error::new(error.kind(), m3_io::without_path(&error).to_string());
-        MigrationError::Io { action, name: path.display().to_string(), source }
-    }
 }

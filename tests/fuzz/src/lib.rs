@@ -15,6 +15,7 @@ pub mod block;
 pub mod carbon_lines;
 pub mod carbon_pickle;
 pub mod chunked;
+mod collected;
 pub mod commitlog;
 pub mod cut;
 mod decoded;
@@ -25,6 +26,7 @@ pub mod http_head;
 pub mod http_response;
 pub mod influx;
 pub mod json_write;
+pub mod m3db;
 pub mod m3msg;
 pub mod multipart;
 #[cfg(debug_assertions)]
@@ -38,6 +40,7 @@ pub mod promql_eval;
 pub mod regex;
 pub mod relabel;
 pub mod remote_chunks;
+pub mod remote_import;
 pub mod remote_read;
 pub mod remote_write;
 pub mod remote_write2;
@@ -46,6 +49,7 @@ pub mod rules;
 pub mod site_fragments;
 pub mod statsd;
 pub mod tsdb;
+pub mod whisper;
 pub mod yaml_config;
 pub mod zstd;
 
@@ -67,6 +71,7 @@ pub const TARGETS: &[Target] = &[
     ("http_response", http_response::run),
     ("influx", influx::run),
     ("json_write", json_write::run),
+    ("m3db", m3db::run),
     ("m3msg", m3msg::run),
     ("multipart", multipart::run),
     // Release builds have no simulated world (`m3_io::sim`).
@@ -80,6 +85,7 @@ pub const TARGETS: &[Target] = &[
     ("regex", regex::run),
     ("relabel", relabel::run),
     ("remote_chunks", remote_chunks::run),
+    ("remote_import", remote_import::run),
     ("remote_read", remote_read::run),
     ("remote_write", remote_write::run),
     ("remote_write2", remote_write2::run),
@@ -91,6 +97,7 @@ pub const TARGETS: &[Target] = &[
     ("tsdb_index", tsdb::index),
     ("tsdb_meta", tsdb::meta),
     ("tsdb_tombstones", tsdb::tombstones),
+    ("whisper", whisper::run),
     ("yaml_config", yaml_config::run),
     ("zstd", zstd::run),
 ];

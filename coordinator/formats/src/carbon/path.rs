@@ -65,11 +65,17 @@ pub(super) fn labels(path: &str, tags: Option<Tags<'_>>) -> Result<Labels, Sampl
         .map_err(SampleError::Labels)
 }
 
+/// The labels that the listeners give to a path with tags. With `cleanup` the path is repaired.
+pub fn labels_of(text: &[u8], cleanup: bool) -> Result<Labels, SampleError> {
+    let (path, tags) = cut_tags(text);
+    let mut cleaned = Vec::new();
+    let path = if cleanup { clean(path, &mut cleaned) } else { path };
+    labels(std::str::from_utf8(path).map_err(|_| SampleError::PathNotUtf8)?, tags)
+}
+
 /// A path with tags as it is named once it is stored: its tags follow in carbon's form, sorted.
 pub fn canonical_path(text: &str) -> Result<String, SampleError> {
-    let (path, tags) = cut_tags(text.as_bytes());
-    let path = std::str::from_utf8(path).map_err(|_| SampleError::PathNotUtf8)?;
-    path_of(&labels(path, tags)?).ok_or(SampleError::EmptyPart)
+    path_of(&labels_of(text.as_bytes(), false)?).ok_or(SampleError::EmptyPart)
 }
 
 fn part_label(index: usize) -> String {
