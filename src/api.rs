@@ -9,6 +9,7 @@ mod cluster;
 mod debug;
 mod error;
 mod exemplars;
+mod export;
 mod families;
 mod federate;
 mod find;
@@ -190,6 +191,7 @@ impl CallHandler {
             Call::Find(call) => Box::pin(self.find(call)).await,
             Call::Graphite(call) => Box::pin(self.graphite(&call)).await,
             Call::RemoteRead(call) => Box::pin(self.remote_read(call)).await,
+            Call::Export(call) => Box::pin(self.export(*call)).await,
             Call::Fragments(options) => Box::pin(self.fragments(options, body)).await,
             Call::Health => Ok(Reply::Health {
                 uptime: time::now().since(self.shared.started),
@@ -315,6 +317,7 @@ const fn is_on_data(call: &Call) -> bool {
             | Call::Search(_)
             | Call::Find(_)
             | Call::RemoteRead(_)
+            | Call::Export(_)
             | Call::Fragments(_)
     )
 }

@@ -11,6 +11,7 @@ pub mod cluster;
 mod delete;
 pub mod downsample;
 pub mod error;
+mod export;
 mod fan_out;
 mod fetch;
 pub mod forward;
@@ -36,6 +37,7 @@ mod write;
 pub use delete::Deleter;
 pub use downsample::{WindowEvaluator, WindowStatuses};
 pub use error::CoordinatorError;
+pub use export::Export;
 pub use graphite::GraphiteEngine;
 pub use query::QueryEngine;
 pub use write::{Routed, Writer, rewrite};
@@ -124,6 +126,11 @@ impl Coordinator {
             stats,
             cluster,
         }
+    }
+
+    /// Begins an export.
+    pub fn export(&self, request: request::ExportRequest) -> Result<Export, CoordinatorError> {
+        Export::new(Rc::clone(&self.fetcher), request)
     }
 
     /// Joins a cluster, for good. A node may learn which one after it has begun to serve requests

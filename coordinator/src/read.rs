@@ -48,7 +48,10 @@ macro_rules! sharded {
     ($($request:ty),+) => {$(
         impl Sharded for $request {
             fn set_shards(&mut self, shards: Arc<ShardSet>) {
-                self.shards = Some(shards);
+                self.shards = Some(match &self.shards {
+                    Some(own) => Arc::new(intersection(own, &shards)),
+                    None => shards,
+                });
             }
 
             fn set_series_max(&mut self, series_max: u64) {
@@ -63,6 +66,19 @@ macro_rules! sharded {
 }
 
 sharded!(EvaluateFragment, ReadSeries);
+
+/// The hashes that are in both sets, which may divide them by different numbers. It is fastest if
+/// `few` has few shards.
+fn intersection(few: &ShardSet, other: &ShardSet) -> ShardSet {
+    let is_common = |of: &u32| of.is_multiple_of(other.of());
+    let of = (1..=other.of()).map(|times| times * few.of()).find(is_common).unwrap_or_default();
+    let mut both = ShardSet::new(of);
+    for shard in few.iter() {
+        let hashes = (shard..of).step_by(few.of() as usize);
+        hashes.filter(|hash| other.contains_hash(*hash)).for_each(|hash| both.insert(hash));
+    }
+    both
+}
 
 /// Reads from this node and its peers.
 #[derive(Clone)]
@@ -244,5 +260,27 @@ impl Reader {
     pub(crate) async fn own_changes(&self) -> Result<Vec<Change>, Gone> {
         let incarnation = self.cluster.as_ref().map_or(0, |cluster| cluster.me.incarnation);
         Ok(Change::of_cores(incarnation, self.port.call_all(Message::LastChange).await?))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{ShardSet, intersection};
+
+    #[test]
+    fn an_intersection_has_the_hashes_of_both_sets() {
+        let every = |step: usize, of: u32| {
+            let mut set = ShardSet::new(of);
+            (0..of).step_by(step).for_each(|shard| set.insert(shard));
+            set
+        };
+        for (few, other) in [(8, 1), (2, 64), (64, 12), (16, 7)] {
+            let (few, other) = (every(5, few), every(3, other));
+            let both = intersection(&few, &other);
+            for hash in (0..1000).chain(u32::MAX - 1000..=u32::MAX) {
+                let want = few.contains_hash(hash) && other.contains_hash(hash);
+                assert_eq!(both.contains_hash(hash), want);
+            }
+        }
     }
 }

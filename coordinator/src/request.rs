@@ -243,6 +243,24 @@ pub struct ReadOutput {
     pub series: Vec<Series>,
 }
 
+/// Raw samples to export.
+#[derive(Clone, Debug)]
+pub struct ExportRequest {
+    /// In PromQL. A series has to match one of them.
+    pub selectors: Vec<String>,
+    /// Further selectors. If there are any, a series has to match one of them too.
+    pub filters: Vec<String>,
+    /// Earliest sample, in milliseconds since the epoch.
+    pub start_ms: i64,
+    /// Latest sample, inclusive, in milliseconds since the epoch.
+    pub end_ms: i64,
+    /// Whether all samples of a day (in UTC) come before any of the next day.
+    pub keeps_days_apart: bool,
+    /// Its timeout applies to each piece, and its limits do not apply. Without a namespace, the
+    /// unaggregated one is read.
+    pub fetch: FetchOptions,
+}
+
 /// Exemplars to find.
 #[derive(Clone, Debug)]
 pub struct ExemplarsRequest {

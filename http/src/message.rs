@@ -10,6 +10,7 @@
 use m3_io::net::TcpStream;
 use m3_metric::User;
 use std::net::SocketAddr;
+use std::pin::Pin;
 use std::sync::Arc;
 
 /// A request's method.
@@ -208,13 +209,31 @@ impl Request {
     }
 }
 
+/// Whether more of a body may follow, or why it ends early.
+pub type NextChunk<'a> = Pin<Box<dyn Future<Output = Result<bool, String>> + 'a>>;
+
+/// The rest of a response's body. The server asks for a chunk when it has sent the one before, so a
+/// slow client slows the work down.
+pub trait BodyStream {
+    /// Appends the next chunk to `out`.
+    fn next<'a>(&'a mut self, out: &'a mut Vec<u8>) -> NextChunk<'a>;
+}
+
+impl std::fmt::Debug for dyn BodyStream {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("BodyStream")
+    }
+}
+
 /// An HTTP response.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Debug, Default)]
 pub struct Response {
     pub status: u16,
     /// The headers. The server adds length, connection and CORS.
     pub headers: Vec<(&'static str, HeaderValue)>,
     pub body: Vec<u8>,
+    /// What follows `body`, if the response is streamed.
+    pub rest: Option<Box<dyn BodyStream>>,
     /// The route's name in the server's counters; empty if unknown.
     pub route: &'static str,
 }
@@ -235,6 +254,7 @@ impl Response {
             status,
             headers: vec![("Content-Type", HeaderValue::Borrowed(content_type))],
             body,
+            rest: None,
             route: "",
         }
     }

@@ -20,6 +20,7 @@ use std::borrow::Cow;
 use std::fmt::Write as _;
 use std::time::Duration;
 
+pub mod export;
 mod exposition;
 pub mod json;
 pub mod pprof;
@@ -215,6 +216,12 @@ impl ReplyFormat {
                 self.push_cost(&mut response, &notes);
                 push_warnings(&mut response, &notes);
                 response
+            }
+            Reply::Stream { content_type, first, rest } => {
+                let mut response = Response::with_body(200, content_type, first);
+                // Labels come from users, and must not make a browser see a page in a response.
+                response.push_header("X-Content-Type-Options", "nosniff");
+                Response { rest, ..response }
             }
             Reply::Health { uptime, now } => health(uptime, now),
             Reply::Ready(readiness) => ready(&readiness),

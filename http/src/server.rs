@@ -27,6 +27,7 @@ mod date;
 pub mod gzip;
 mod response;
 mod stats;
+mod stream;
 
 pub use stats::{LATENCY_BOUNDS_US, RouteStats, ServerStats, StatsSnapshot};
 
@@ -51,7 +52,8 @@ pub struct ServerLimits {
     /// How long a connection may idle between requests; over it: closed.
     pub idle_timeout: Duration,
     /// How long a client may read nothing of a response that is being sent. The whole response may
-    /// take `body_timeout`.
+    /// take `body_timeout`. A streamed one may take that long for each chunk, since its client has
+    /// to store what it reads.
     pub write_timeout: Duration,
     /// How long requests in progress may take after the shutdown begins.
     pub drain_timeout: Duration,
@@ -125,6 +127,12 @@ struct ServerState<H> {
 }
 
 impl<H> ServerState<H> {
+    /// Resolves when the time is up that requests get after the shutdown begins.
+    async fn drained(&self) {
+        self.connections.closed().await;
+        m3_io::time::sleep(self.limits.drain_timeout).await;
+    }
+
     /// Keeps the buffer of a body for the next one, unless little memory is left.
     fn keep_body(&self, body: Vec<u8>) {
         if self.budget.has_room(self.budget.limit() / SCARCE_PART) {

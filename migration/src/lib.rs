@@ -20,7 +20,7 @@ pub use whisper::{WhisperOptions, WhisperSource, whisper_points};
 
 // Sources: text files.
 
-// Exports.
+pub mod export;
 
 mod error;
 pub mod import;

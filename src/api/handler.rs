@@ -86,6 +86,7 @@ impl HttpHandler {
                 | Call::QueryRange(_)
                 | Call::Graphite(_)
                 | Call::RemoteRead(_)
+                | Call::Export(_)
                 | Call::Fragments(_)
         );
         let is_write = matches!(call, Call::Write(_));

@@ -1,7 +1,9 @@
 //! The table of commands. Parsing, dispatch and `--help` all work from it.
 
 use super::args::Invocation;
-use super::{Outcome, backup, cluster, health, import, inspect, node, placement, secrets, sites};
+use super::{
+    Outcome, backup, cluster, export, health, import, inspect, node, placement, secrets, sites,
+};
 
 #[derive(Debug)]
 pub(super) struct Command {
@@ -255,6 +257,24 @@ pub(super) static COMMANDS: &[Command] = &[
         run: import::run,
     },
     Command {
+        name: "export",
+        args: "FORMAT [FILE]",
+        summary: "Write samples of the running node to a file, or to TSDB blocks.",
+        details: &[
+            "FORMAT and FILE:\n\
+             jsonl [FILE]        JSON lines, as VictoriaMetrics imports them\n\
+             csv [FILE]          a row for each sample, for spreadsheets\n\
+             openmetrics [FILE]  text for promtool tsdb create-blocks-from\n\
+             tsdb DIR            Prometheus' blocks, one for each day",
+            "Without FILE the samples go to standard output, and a FILE.gz is compressed. Nothing \
+             is overwritten. Exits with 1 if the format cannot hold some samples, such as native \
+             histograms in csv. The user needs the permission read.",
+            CLIENT,
+        ],
+        settings: Some(&[LISTEN, WEB]),
+        run: export::run,
+    },
+    Command {
         name: "sites",
         args: "",
         summary: "Show the remotes and forwarding targets, with their errors and lag.",
@@ -441,25 +461,25 @@ pub(super) static FLAGS: &[Flag] = &[
         name: "match",
         value: "SELECTOR",
         about: "Only the series that match. May be repeated. [all]",
-        commands: &["import"],
+        commands: &["import", "export"],
     },
     Flag {
         name: "start",
         value: "TIME",
         about: "Only samples from this time on: RFC 3339, a date in UTC, or Unix seconds.",
-        commands: &["import"],
+        commands: &["import", "export"],
     },
     Flag {
         name: "end",
         value: "TIME",
         about: "Only samples up to this time, or to the end of this date.",
-        commands: &["import"],
+        commands: &["import", "export"],
     },
     Flag {
         name: "namespace",
         value: "NAME",
         about: "The namespace of the node. [the unaggregated one]",
-        commands: &["import"],
+        commands: &["import", "export"],
     },
     Flag {
         name: "label",

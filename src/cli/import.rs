@@ -1,7 +1,7 @@
 //! `m3ring import`, which sends the data of another system to a running node.
 
 mod others;
-mod view;
+pub(super) mod view;
 
 use super::args::{Invocation, UsageError};
 use super::selection::Selected;

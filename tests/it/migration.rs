@@ -7,7 +7,7 @@ mod whisper;
 
 // Text files.
 
-// Exports.
+mod export;
 
 mod resume;
 

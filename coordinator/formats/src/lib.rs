@@ -16,6 +16,7 @@ pub mod carbon;
 pub mod encoding;
 pub mod error;
 mod exemplar;
+pub mod export;
 pub mod format;
 pub mod histogram;
 pub mod influx;

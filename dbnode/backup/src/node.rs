@@ -10,6 +10,7 @@ use base64::prelude::BASE64_STANDARD;
 use m3_io::net::tls::client::Client;
 use m3_metric::Permission;
 use serde_json::Value;
+use std::io::Read;
 use std::time::Duration;
 use ureq::http::request::Builder;
 use ureq::http::{Request, Response, Uri};
@@ -158,7 +159,26 @@ impl Node {
     /// Returns the status and the text of the response. Fails if there is none, or if the node does
     /// not admit this client.
     pub fn exchange(&self, request: NodeRequest<'_>) -> Result<(u16, String), BackupError> {
-        self.send(request, RETRIES_MAX)
+        self.read_text(request, self.send(request)?, RETRIES_MAX)
+    }
+
+    /// The body of a successful response, of any size, as it arrives; otherwise the node's error.
+    /// Reading fails if the body breaks off.
+    pub fn stream(&self, request: NodeRequest<'_>) -> Result<impl Read + use<>, BackupError> {
+        let mut retries = RETRIES_MAX;
+        loop {
+            let response = self.send(request)?;
+            if response.status() == 200 {
+                return Ok(response.into_body().into_reader());
+            }
+            let (status, text) = self.read_text(request, response, 0)?;
+            if status != 429 || retries == 0 {
+                self.accept(request.wanted, (status, text))?;
+                return Err(self.failed(request.wanted, &format!("the node responds {status}")));
+            }
+            retries -= 1;
+            m3_io::helper::sleep(RETRY_PAUSE);
+        }
     }
 
     /// The text of a successful response; otherwise the node's error.
@@ -183,8 +203,8 @@ impl Node {
         self.agent.run(request.timeout_recv_response(Some(timeout)).build())
     }
 
-    fn send(&self, sent: NodeRequest<'_>, retries: u32) -> Result<(u16, String), BackupError> {
-        let NodeRequest { method, route, headers, body, permission, wanted } = sent;
+    fn send(&self, sent: NodeRequest<'_>) -> Result<Response<Body>, BackupError> {
+        let NodeRequest { method, route, headers, body, wanted, .. } = sent;
         let failed = |why: String| self.failed(wanted, &why);
         let timeout = if method == "GET" { READ_MAX } else { SNAPSHOT_MAX };
         let mut request = Request::builder().method(method).uri(format!("{}{route}", self.url));
@@ -207,7 +227,17 @@ impl Node {
             _ if has_type => self.run(request, body, timeout),
             _ => self.run(request.header("Content-Type", "application/json"), body, timeout),
         };
-        let mut response = response.map_err(|error| failed(explain(&error)))?;
+        response.map_err(|error| failed(explain(&error)))
+    }
+
+    /// Reads the response to `sent`, and repeats a request that a rate limit has rejected.
+    fn read_text(
+        &self,
+        sent: NodeRequest<'_>,
+        mut response: Response<Body>,
+        retries: u32,
+    ) -> Result<(u16, String), BackupError> {
+        let (permission, failed) = (sent.permission, |why: String| self.failed(sent.wanted, &why));
         let text = response.body_mut().with_config().limit(RESPONSE_BYTES_MAX).read_to_string();
         let text = text.map_err(|error| failed(error.to_string()))?;
         match response.status().as_u16() {
@@ -218,7 +248,7 @@ impl Node {
             ))),
             429 if retries > 0 && !text.contains(SAMPLES_REJECTED) => {
                 m3_io::helper::sleep(RETRY_PAUSE);
-                self.send(sent, retries - 1)
+                self.read_text(sent, self.send(sent)?, retries - 1)
             }
             400 if text.contains(PLAIN_REJECTED) => Err(failed(
                 "the node accepts only HTTPS: set M3RING_URL to its address, as in \

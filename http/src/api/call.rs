@@ -7,6 +7,7 @@
 use super::reply::Reply;
 use crate::ingest::tag_map::TagMap;
 use crate::message::{Method, Params};
+use m3_formats::export::csv::CsvWriter;
 use m3_formats::{Encoding, Format, remote_read};
 use m3_metric::family::{FamilyFilter, MetricType};
 use m3_metric::fetch::{QuerySource, StorageRestriction};
@@ -81,6 +82,8 @@ pub enum Call {
     Graphite(Box<GraphiteCall>),
     /// Remote read. Returns [`Reply::RemoteRead`].
     RemoteRead(RemoteReadCall),
+    /// Raw samples of any number of series. Returns [`Reply::Stream`].
+    Export(Box<ExportCall>),
     /// The fragments of another site's query, which are in the request's body. Returns
     /// [`Reply::Partials`].
     Fragments(QueryOptions),
@@ -324,6 +327,38 @@ pub struct MetadataCall {
     /// Latest time of interest, inclusive, in milliseconds since the epoch.
     pub end_ms: i64,
     pub options: QueryOptions,
+}
+
+/// An export of raw samples.
+#[derive(Debug)]
+pub struct ExportCall {
+    /// A series has to match one of these selectors.
+    pub selectors: Vec<String>,
+    /// Further selectors. If there are any, a series has to match one of them too.
+    pub filters: Vec<String>,
+    pub start_ms: i64,
+    /// Inclusive.
+    pub end_ms: i64,
+    /// The name of the namespace; it takes precedence over the options.
+    pub namespace: Option<String>,
+    pub format: ExportFormat,
+    /// The most samples of a line of JSON; positive.
+    pub line_samples_max: usize,
+    /// Whether native histograms are left out.
+    pub skips_histograms: bool,
+    pub options: QueryOptions,
+}
+
+#[derive(Debug)]
+pub enum ExportFormat {
+    JsonLines,
+    /// The result of a range query.
+    Matrix,
+    /// Prometheus' text format.
+    Text,
+    Csv(CsvWriter),
+    /// The frames of a streamed remote read.
+    Chunks,
 }
 
 /// M3's tag completion.

@@ -104,7 +104,7 @@ pub fn restricted(mut caller: Caller, request: &Request) -> Result<Caller, ApiEr
 }
 
 /// Whether a parameter is present and true.
-fn is_set(request: &Request, name: &str) -> Result<bool, ApiError> {
+pub(super) fn is_set(request: &Request, name: &str) -> Result<bool, ApiError> {
     let flag = request.query.filled(name).map(parse_bool).transpose();
     flag.map(Option::unwrap_or_default)
         .map_err(|why| ApiError::bad_parameter(name, &why.to_string()))

@@ -1,5 +1,6 @@
 //! The results of API calls: [`Reply`] and its [`Notes`]. [`crate::reply`] serializes them.
 
+use crate::message::BodyStream;
 use m3_io::budget::MemoryReservation;
 use m3_metric::fetch::FetchStats;
 use m3_metric::trace::TraceSpan;
@@ -67,6 +68,13 @@ pub enum Reply {
         content_type: &'static str,
         body: Vec<u8>,
         notes: Notes,
+    },
+    /// A body of any size.
+    Stream {
+        content_type: &'static str,
+        first: Vec<u8>,
+        /// `None` if `first` is all of it.
+        rest: Option<Box<dyn BodyStream>>,
     },
     /// The process is alive.
     Health {

@@ -5,6 +5,7 @@
 
 use super::json::{push_number, push_seconds};
 use crate::message::Request;
+use m3_formats::export::{is_plain_name, push_quoted};
 use m3_metric::Labels;
 use m3_metric::labels::METRIC_NAME;
 use m3_metric::value::Element;
@@ -127,7 +128,7 @@ impl Exposition {
     }
 
     fn push_sample(self, out: &mut String, metric: &str, sample: &Element) {
-        let is_quoted = self.takes_any_name && !is_plain(metric, true);
+        let is_quoted = self.takes_any_name && !is_plain_name(metric, true);
         if !is_quoted {
             self.push_name(out, metric, true);
         }
@@ -159,7 +160,7 @@ impl Exposition {
     }
 
     fn push_name(self, out: &mut String, name: &str, is_metric: bool) {
-        if self.takes_any_name && !is_plain(name, is_metric) {
+        if self.takes_any_name && !is_plain_name(name, is_metric) {
             push_quoted(out, name);
         } else {
             out.push_str(&self.name(name, is_metric));
@@ -168,7 +169,7 @@ impl Exposition {
 
     /// Escapes a name if the scraper requires that.
     fn name(self, name: &str, is_metric: bool) -> Cow<'_, str> {
-        if self.takes_any_name || is_plain(name, is_metric) {
+        if self.takes_any_name || is_plain_name(name, is_metric) {
             return Cow::Borrowed(name);
         }
         let is_kept = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == ':' && is_metric;
@@ -184,29 +185,9 @@ fn instance_is_missing(labels: &Labels) -> bool {
     labels.get("instance").is_none()
 }
 
-/// Whether a name is valid for scrapers without UTF-8 support.
-fn is_plain(name: &str, is_metric: bool) -> bool {
-    !name.is_empty()
-        && !name.starts_with(|c: char| c.is_ascii_digit())
-        && name.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_' || b == b':' && is_metric)
-}
-
 fn push_value(out: &mut String, value: &str) {
     out.push('=');
     push_quoted(out, value);
-}
-
-fn push_quoted(out: &mut String, text: &str) {
-    out.push('"');
-    for letter in text.chars() {
-        match letter {
-            '\\' => out.push_str("\\\\"),
-            '"' => out.push_str("\\\""),
-            '\n' => out.push_str("\\n"),
-            other => out.push(other),
-        }
-    }
-    out.push('"');
 }
 
 #[cfg(test)]

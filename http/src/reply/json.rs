@@ -1,6 +1,7 @@
 //! Writes JSON by hand, straight into one `String`.
 
 use crate::api::Notes;
+pub use m3_formats::export::push_seconds;
 pub use m3_formats::number::push_number;
 use m3_metric::Labels;
 use std::fmt::{Display, Write};
@@ -130,22 +131,6 @@ pub fn push_labels(out: &mut String, labels: &Labels) {
         push_string(out, value);
     }
     out.push('}');
-}
-
-/// Appends milliseconds as seconds: `1435781451.781`, without needless zeros.
-pub fn push_seconds(out: &mut String, ms: i64) {
-    if ms < 0 {
-        out.push('-');
-    }
-    let ms = ms.unsigned_abs();
-    out.push_str(itoa::Buffer::new().format(ms / 1000));
-    let fraction = ms % 1000;
-    if fraction != 0 {
-        let digits = [fraction / 100, fraction / 10 % 10, fraction % 10];
-        let len = digits.iter().rposition(|digit| *digit != 0).map_or(0, |last| last + 1);
-        out.push('.');
-        out.extend(digits[..len].iter().map(|digit| char::from(b'0' + *digit as u8)));
-    }
 }
 
 /// Appends `,"warnings":[...]` and `,"infos":[...]` where there are any.

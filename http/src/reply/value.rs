@@ -263,7 +263,7 @@ fn push_time(body: &mut String, ms: i64) {
     body.push_str(",\"");
 }
 
-fn push_sample(body: &mut String, ms: i64, value: f64) {
+pub(super) fn push_sample(body: &mut String, ms: i64, value: f64) {
     push_time(body, ms);
     push_number(body, value);
     body.push_str("\"]");

@@ -1,6 +1,7 @@
 //! The loop of one connection: read the head (request line and headers), authorize it, read the
 //! body, call the handler, write the response, repeat.
 
+use super::stream::{self, Chunks};
 use super::{Handler, ServerState, gzip, response};
 use crate::api::route::write_format;
 use crate::message::{Method, Request, Response};
@@ -169,6 +170,12 @@ impl<H: Handler> Connection<'_, H> {
         self.request.release_memory(SMALL_HEAD_BYTES);
         let body = std::mem::take(&mut self.request.body);
         self.shared.keep_body(body);
+        if response.rest.is_some() {
+            if head.is_1_1 {
+                return Box::pin(self.send_streamed(response, &head, begun)).await;
+            }
+            response = stream::needs_http_1_1(response.route);
+        }
         if head.accepts_gzip && response::has_body(self.request.method, response.status) {
             let mut deflated = Box::pin(async {
                 gzip::deflate_response(&mut response).await;
@@ -231,11 +238,7 @@ impl<H: Handler> Connection<'_, H> {
             // CORS preflight; every response has the headers that allow it.
             return Ok(Response::new(204));
         }
-        let drain = self.shared.limits.drain_timeout;
-        let stopping = async {
-            self.shared.connections.closed().await;
-            time::sleep(drain).await;
-        };
+        let stopping = self.shared.drained();
         // Boxed, so that an idle connection takes no memory for it.
         let handled = Box::pin(self.shared.handler.handle(&mut self.request));
         // The deadline is polled second: a response that is ready wins.
@@ -528,7 +531,63 @@ impl<H: Handler> Connection<'_, H> {
         Ok(())
     }
 
+    /// Sends a streamed response; returns whether another request may follow. The node's shutdown
+    /// gives it the drain deadline.
+    async fn send_streamed(
+        &self,
+        mut response: Response,
+        head: &Head,
+        begun: Monotonic,
+    ) -> Result<bool, CloseReason> {
+        let shared = self.shared;
+        let keep_alive = head.keep_alive && !shared.stop.is_closed();
+        let mut chunks = Chunks::begin(&mut response, head.accepts_gzip);
+        shared.handler.complete(&mut response);
+        let mut out = Vec::new();
+        response::write_head(&mut out, &response, &shared.date, keep_alive, true);
+        let Response { status, body, rest, route, .. } = response;
+        let sending = async {
+            let mut out = self.write(out).await?;
+            let Some(mut rest) = rest.filter(|_| response::has_body(self.request.method, status))
+            else {
+                return Ok(true);
+            };
+            chunks.open(&mut out).extend(body);
+            let mut next = Ok(true);
+            loop {
+                chunks.close(&mut out, &next).await.ok_or(CloseReason::Silent)?;
+                out = self.write_within(out, shared.limits.body_timeout).await?;
+                if next != Ok(true) {
+                    return Ok(next.is_ok());
+                }
+                // A write that the kernel takes at once lets no other task run.
+                m3_io::yield_now().await;
+                let filled = pin!(rest.next(chunks.open(&mut out)));
+                next = match race(panics::catch_future(filled), self.request.client_gone()).await {
+                    Either::Left(next) => next.unwrap_or_else(|panic| Err(panic.to_string())),
+                    Either::Right(()) => return Err(CloseReason::Silent),
+                };
+            }
+        };
+        let sent = match race(sending, shared.drained()).await {
+            Either::Left(sent) => sent,
+            Either::Right(()) => Err(CloseReason::Silent),
+        };
+        let status = if matches!(sent, Ok(false)) { 500 } else { status };
+        shared.stats.note_response(route, status, time::now().since(begun));
+        Ok(sent? && keep_alive)
+    }
+
     async fn write(&self, bytes: Vec<u8>) -> Result<Vec<u8>, CloseReason> {
+        self.write_within(bytes, self.shared.limits.write_timeout).await
+    }
+
+    /// Writes to a client that may read nothing for `pause_max`.
+    async fn write_within(
+        &self,
+        bytes: Vec<u8>,
+        pause_max: Duration,
+    ) -> Result<Vec<u8>, CloseReason> {
         let limits = &self.shared.limits;
         let begun = time::now();
         let mut bytes = bytes;
@@ -537,7 +596,7 @@ impl<H: Handler> Connection<'_, H> {
             // Bytes that only fill the kernel's buffers do not show that the client reads, so they
             // earn it no time.
             let whole = limits.write_timeout.max(limits.body_timeout);
-            let span = begun.plus(whole).since(time::now()).min(limits.write_timeout);
+            let span = begun.plus(whole).since(time::now()).min(pause_max);
             match time::timeout(span, self.stream.write_from(bytes, sent)).await {
                 Ok((Err(e), back)) if e.kind() == std::io::ErrorKind::Interrupted => bytes = back,
                 Ok((Ok(0) | Err(_), _)) => return Err(CloseReason::Silent),

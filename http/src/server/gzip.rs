@@ -1,9 +1,9 @@
 //! Compresses responses with gzip.
 //!
-//! Always holds: a response is compressed only if that makes it smaller.
+//! Always holds: a response of known length is compressed only if that makes it smaller.
 
 use crate::message::{HeaderValue, Response};
-use flate2::{Compress, Compression, FlushCompress, Status};
+use flate2::{Compress, Compression, Crc, FlushCompress, Status};
 use std::cell::Cell;
 
 /// Responses below this many bytes are sent as they are.
@@ -22,39 +22,68 @@ pub(super) async fn deflate_response(response: &mut Response) {
     if response.body.len() <= COMPRESS_BYTES_MIN || response.header("content-encoding").is_some() {
         return;
     }
-    let mut stream = SPARE.take().unwrap_or_else(|| Compress::new(Compression::fast(), false));
-    let Some(compressed) = deflate(&response.body, &mut stream).await else { return };
-    stream.reset();
-    SPARE.set(Some(stream));
+    let (mut gzip, mut compressed) = (Gzip::fast(), Vec::new());
+    let Some(()) = gzip.push(&response.body, &mut compressed, true).await else { return };
+    gzip.stream.reset();
+    SPARE.set(Some(gzip.stream));
     if compressed.len() < response.body.len() {
         response.body = compressed;
-        response.headers.push(("Content-Encoding", HeaderValue::Borrowed("gzip")));
-        response.headers.push(("Vary", HeaderValue::Borrowed("Accept-Encoding")));
+        push_headers(response);
     }
+}
+
+/// Says that the body of `response` is compressed.
+pub(super) fn push_headers(response: &mut Response) {
+    response.headers.push(("Content-Encoding", HeaderValue::Borrowed("gzip")));
+    response.headers.push(("Vary", HeaderValue::Borrowed("Accept-Encoding")));
 }
 
 /// Compresses a static file at the best level, yielding to other tasks between slices. `None` if
 /// that fails.
 pub async fn pack(file: &[u8]) -> Option<Vec<u8>> {
-    deflate(file, &mut Compress::new(Compression::best(), false)).await
+    let (stream, mut out) = (Compress::new(Compression::best(), false), Vec::new());
+    Gzip { stream, crc: Crc::new() }.push(file, &mut out, true).await.map(|()| out)
 }
 
-async fn deflate(body: &[u8], stream: &mut Compress) -> Option<Vec<u8>> {
-    // The gzip frame is written by hand, because only the raw stream (with a window of 15 bits) can
-    // be fed in slices.
-    let mut crc = flate2::Crc::new();
-    let mut out = vec![0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 4, 0xff];
-    for (index, slice) in body.chunks(SLICE_BYTES).enumerate() {
-        if index > 0 {
-            m3_io::yield_now().await;
-        }
-        crc.update(slice);
-        push(stream, slice, &mut out, FlushCompress::None)?;
+/// Compresses one body. The gzip frame is written by hand, because only the raw stream (with a
+/// window of 15 bits) can be fed in slices.
+pub(super) struct Gzip {
+    stream: Compress,
+    crc: Crc,
+}
+
+impl Gzip {
+    pub(super) fn fast() -> Self {
+        let stream = SPARE.take().unwrap_or_else(|| Compress::new(Compression::fast(), false));
+        Self { stream, crc: Crc::new() }
     }
-    push(stream, &[], &mut out, FlushCompress::Finish)?;
-    out.extend_from_slice(&crc.sum().to_le_bytes());
-    out.extend_from_slice(&crc.amount().to_le_bytes());
-    Some(out)
+
+    /// Appends the next part of the body to `out`, so that the client can decode all of it.
+    pub(super) async fn push(
+        &mut self,
+        part: &[u8],
+        out: &mut Vec<u8>,
+        is_last: bool,
+    ) -> Option<()> {
+        let Self { stream, crc } = self;
+        if stream.total_out() == 0 {
+            out.extend_from_slice(&[0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 4, 0xff]);
+        }
+        for (index, slice) in part.chunks(SLICE_BYTES).enumerate() {
+            if index > 0 {
+                m3_io::yield_now().await;
+            }
+            crc.update(slice);
+            push(stream, slice, out, FlushCompress::None)?;
+        }
+        if !is_last {
+            return push(stream, &[], out, FlushCompress::Sync);
+        }
+        push(stream, &[], out, FlushCompress::Finish)?;
+        out.extend_from_slice(&crc.sum().to_le_bytes());
+        out.extend_from_slice(&crc.amount().to_le_bytes());
+        Some(())
+    }
 }
 
 fn push(
@@ -71,6 +100,7 @@ fn push(
         slice = slice.get(taken..)?;
         let finished = match flush {
             FlushCompress::Finish => status == Status::StreamEnd,
+            FlushCompress::Sync => out.len() < out.capacity(),
             _ => slice.is_empty(),
         };
         if finished {

@@ -39,8 +39,10 @@ pub(super) fn write_head(
         out.extend_from_slice(value.as_bytes());
         out.extend_from_slice(b"\r\n");
     }
-    // 204 and 304 have no body and no length.
-    if !matches!(status, 204 | 304) {
+    if response.rest.is_some() {
+        out.extend_from_slice(b"Transfer-Encoding: chunked\r\n");
+    } else if !matches!(status, 204 | 304) {
+        // 204 and 304 have no body and no length.
         write!(out, "Content-Length: {}\r\n", response.body.len())
             .expect("writing to a Vec succeeds");
     }

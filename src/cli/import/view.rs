@@ -1,5 +1,5 @@
-//! Shows the progress of an import on standard error: in one line on a terminal, and in a line now
-//! and then otherwise.
+//! Shows the progress of an import or an export on standard error: in one line on a terminal, and
+//! in a line now and then otherwise.
 
 use crate::cli::format::age;
 use m3_io::time::{self, Monotonic};
@@ -15,7 +15,7 @@ const WARNINGS_MAX: usize = 100;
 /// Characters of a part's name, which keep the line within 80 columns.
 const NAME_CHARS_MAX: usize = 26;
 
-pub(super) struct View {
+pub(in crate::cli) struct View {
     is_terminal: bool,
     is_drawn: bool,
     shown: Monotonic,
@@ -27,14 +27,30 @@ pub(super) struct View {
 }
 
 impl View {
-    pub(super) fn new() -> Self {
+    pub(in crate::cli) fn new() -> Self {
         let is_terminal = std::io::stderr().is_terminal();
         let pause = if is_terminal { DRAW_EVERY } else { PRINT_EVERY[0] };
         let (shown, warnings) = (time::now(), HashSet::new());
         Self { is_terminal, is_drawn: false, shown, pause, first: None, warnings }
     }
 
-    pub(super) fn erase(&mut self) {
+    /// Shows the progress, unless that was done a moment ago.
+    pub(in crate::cli) fn draw(&mut self, line: impl FnOnce() -> String) {
+        let now = time::now();
+        if now.since(self.shown) < self.pause {
+            return;
+        }
+        self.shown = now;
+        if self.is_terminal {
+            eprint!("\r{}\x1b[K", line());
+            self.is_drawn = true;
+        } else {
+            eprintln!("{}", line());
+            self.pause = PRINT_EVERY[1].min(self.pause * 2);
+        }
+    }
+
+    pub(in crate::cli) fn erase(&mut self) {
         if std::mem::take(&mut self.is_drawn) {
             eprint!("\r\x1b[K");
         }
@@ -63,18 +79,10 @@ impl Observer for View {
         let (begun, done_before, read_before) =
             *self.first.get_or_insert((now, progress.done.unwrap_or(0.0), read));
         let seconds = now.since(begun).as_secs_f64();
-        if now.since(self.shown) < self.pause || seconds == 0.0 {
-            return;
-        }
-        self.shown = now;
-        let rate = (read - read_before) as f64 / seconds;
-        let line = line(progress, rate, seconds, done_before);
-        if self.is_terminal {
-            eprint!("\r{line}\x1b[K");
-            self.is_drawn = true;
-        } else {
-            eprintln!("{line}");
-            self.pause = PRINT_EVERY[1].min(self.pause * 2);
+        if seconds > 0.0 {
+            self.draw(|| {
+                line(progress, (read - read_before) as f64 / seconds, seconds, done_before)
+            });
         }
     }
 }

@@ -38,7 +38,8 @@ pub fn encode(results: impl IntoIterator<Item = Vec<Series>>) -> Vec<u8> {
     out
 }
 
-fn put_series(out: &mut Vec<u8>, query: u64, series: &Series) {
+/// Appends the frames of one series of the query with this number.
+pub fn put_series(out: &mut Vec<u8>, query: u64, series: &Series) {
     // The stored form of labels is the same as on the wire.
     let labels = series.labels.as_bytes();
     let mut content = labels.to_vec();

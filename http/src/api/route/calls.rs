@@ -15,7 +15,7 @@ use m3_metric::time::{TIME_MS_MAX, TIME_MS_MIN};
 use m3_metric::{Caller, MatchOp, Matcher, Timestamp};
 
 /// Selectors of one metadata request.
-const SELECTORS_MAX: usize = 256;
+pub(super) const SELECTORS_MAX: usize = 256;
 
 pub(super) fn query(
     request: &Request,

@@ -63,6 +63,14 @@ const EXTRA: Params =
     &[param("extra_label", "string", "A label for every series, as name=value; may repeat.")];
 const SAMPLED: Params =
     &[param("timestamp", "string", "The timestamp of samples without one, in milliseconds.")];
+const EXPORT: Params = &[
+    param("format", "string", "jsonl, prometheus, promapi or chunks; for CSV, its columns."),
+    param("max_rows_per_line", "integer", "The most samples on a line of JSON."),
+    param("extra_label", "string", "A label that the series must have, as name=value."),
+    param("extra_filters[]", "string", "Selectors of which the series must match one."),
+    param("namespace", "string", "The name of a namespace; default: the unaggregated one."),
+    param("skip_histograms", "boolean", "Leaves out native histograms."),
+];
 const HEAD: Params = &[param("skip_head", "boolean", "Skips data that is not in block files yet.")];
 const ID: Params = &[param("id", "string", "The query's id in active_queries.")];
 const RELABEL: Params = &[
@@ -145,6 +153,7 @@ fn about(kind: Kind) -> Description {
         Kind::Exemplars => ("query", "Lists exemplars of selected series.", &[QUERY, RANGE]),
         Kind::RemoteRead => ("query", "Returns samples by Prometheus' remote read.", &[]),
         Kind::Fragments => ("query", "Evaluates a part of another site's query.", &[]),
+        Kind::Export { .. } => ("query", "Streams raw samples.", &[MATCH, RANGE, EXPORT]),
         Kind::Federate => ("query", "Exposes the latest samples for federation.", &[MATCH]),
         Kind::Metadata => ("query", "Lists types, help and units of metrics.", &[ENTRIES]),
         Kind::Syntax(SyntaxView::Text) => ("query", "Formats a query.", &[QUERY]),
@@ -367,7 +376,7 @@ mod tests {
                     continue;
                 }
                 let path = path.replace("{name}", "job");
-                let valid = "query=a:b&label=a&start=1&end=2&step=1&match[]=up";
+                let valid = "query=a:b&label=a&start=1&end=2&step=1&match[]=up&format=jsonl";
                 assert!(is_taken(&path, valid), "{path}");
                 assert!(!is_taken(&path, &format!("{name}=~&{valid}")), "{path} ignores {name}");
                 checked += 1;

@@ -55,6 +55,9 @@ pub(super) enum Kind {
     Syntax(SyntaxView),
     Status(StatusEndpoint),
     Federate,
+    Export {
+        is_csv: bool,
+    },
     Admin(AdminRoute),
     Aggregator(aggregator::AggregatorEndpoint),
     WebUi,
@@ -131,6 +134,7 @@ impl Kind {
             | Self::Fragments
             | Self::Exemplars
             | Self::Federate
+            | Self::Export { .. }
             | Self::Metadata => true,
             Self::WebUi
             | Self::Health
@@ -264,6 +268,8 @@ static TABLE: &[Entry] = &[
     prefixed("/api/v1/search/label_values", GET_POST, READ, Kind::Find(FindKind::LabelValues)),
     entry("/api/v1/prom/remote/read", GET_POST, READ, Kind::RemoteRead),
     prefixed("/api/v1/read", GET_POST, READ, Kind::RemoteRead),
+    prefixed("/api/v1/export", GET_POST, READ, Kind::Export { is_csv: false }),
+    prefixed("/api/v1/export/csv", GET_POST, READ, Kind::Export { is_csv: true }),
     prefixed("/api/v1/fragment", POST, READ, Kind::Fragments),
     prefixed("/api/v1/query_exemplars", GET_POST, READ, Kind::Exemplars),
     prefixed("/api/v1/format_query", GET_POST, READ, Kind::Syntax(SyntaxView::Text)),

@@ -1,0 +1,313 @@
+//! Exports: the raw samples of any number of series, read in pieces of bounded size (decision
+//! 0055).
+//!
+//! An export goes through the days that have samples, the oldest first. [`pieces`] divides a day.
+//! Each piece is an ordinary read of series, so it is replicated and hedged like any other, and
+//! storage holds nothing between two of them.
+//!
+//! Invariants: every sample is returned once, and those of a series in order of time. An export
+//! that would lack samples fails.
+
+mod pieces;
+
+use crate::CoordinatorError;
+use crate::fan_out::RequestLimits;
+use crate::fetch::Fetcher;
+use crate::read::owners::{Owners, UnmetLevel};
+use crate::request::{ExportRequest, FetchOptions};
+use crate::search::check_patterns;
+use m3_dbnode::catalog::Source;
+use m3_dbnode::error::FetchError;
+use m3_dbnode::query_memory::Reservation;
+use m3_dbnode::request::{MetadataQuery, MetadataResponse, QueryRead, ReadSeries, SearchLabels};
+use m3_dbnode::storage::range_ns;
+use m3_index::Matchers;
+use m3_io::time;
+use m3_metric::fetch::StorageRestriction;
+use m3_metric::labels::METRIC_NAME;
+use m3_metric::value::Series;
+use m3_metric::{Matcher, Timestamp};
+use m3_query::{QueryError, promql};
+use pieces::{Excess, Piece, PieceLimits, Pieces};
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::time::Duration;
+
+const DAY_MS: i64 = 86_400_000;
+/// Pieces are collected until they take this much, so that a small export has each series once.
+const BATCH_BYTES: u64 = 4 << 20;
+/// A search for the next day with samples covers this part of the distance from the present. So
+/// empty years take few searches, and no search opens the files of a large part of the data.
+const SEARCHED_PART: i64 = 16;
+/// The pause before a read that found no memory is repeated.
+const MEMORY_PAUSE: Duration = Duration::from_millis(250);
+
+/// An export in progress. It covers this site only.
+pub struct Export {
+    reader: PieceReader,
+    /// The selectors, compiled. A series belongs to the first one that matches it.
+    matchers: Vec<Matchers>,
+    /// The milliseconds after the current day.
+    left_ms: (i64, i64),
+    keeps_days_apart: bool,
+    pieces: Pieces,
+    /// The memory of the series that were returned last.
+    held: Reservation,
+}
+
+/// Sends the requests of an export.
+struct PieceReader {
+    fetcher: Rc<Fetcher>,
+    fetch: FetchOptions,
+    /// With the caller's restriction.
+    selectors: Vec<Vec<Matcher>>,
+}
+
+impl Export {
+    pub(crate) fn new(
+        fetcher: Rc<Fetcher>,
+        request: ExportRequest,
+    ) -> Result<Self, CoordinatorError> {
+        let selectors = selectors_of(&request)?;
+        check_patterns(&selectors)?;
+        let matchers = selectors.iter().map(|selector| Matchers::compile(selector));
+        let matchers = matchers.collect::<Result<_, _>>();
+        let matchers = matchers.map_err(|error| CoordinatorError::Selector(error.to_string()))?;
+        let ExportRequest { start_ms, end_ms, keeps_days_apart, mut fetch, .. } = request;
+        if fetch.storage.is_empty() {
+            fetch.storage.push(StorageRestriction::Unaggregated);
+        }
+        let held = fetcher.shared.storage.queries_memory.begin().hold();
+        let reader = PieceReader { fetcher, fetch, selectors };
+        let left_ms = reader.narrow((start_ms, end_ms))?;
+        Ok(Self { reader, matchers, left_ms, keeps_days_apart, pieces: Pieces::default(), held })
+    }
+
+    /// The next series, sorted by labels; none at the end. Their memory counts as that of a query
+    /// until the next call.
+    pub async fn next(&mut self) -> Result<Vec<Series>, CoordinatorError> {
+        self.held.shrink_to(0);
+        let (mut batch, mut bytes) = (Vec::new(), 0);
+        while bytes < BATCH_BYTES {
+            let Some(piece) = self.pieces.next() else {
+                if self.keeps_days_apart && !batch.is_empty() || !self.begin_day().await? {
+                    break;
+                }
+                continue;
+            };
+            let read = self.reader.read(&piece, self.pieces.limits(&piece)).await?;
+            let (mut series, matched) = match read {
+                Ok(read) => read,
+                Err(excess) => {
+                    self.pieces.divide(piece, excess);
+                    continue;
+                }
+            };
+            self.pieces.note(matched, series.iter().map(Series::weight).sum());
+            let earlier = &self.matchers[..piece.selector];
+            series.retain(|one| !earlier.iter().any(|other| other.matches(one.labels.as_bytes())));
+            bytes += series.iter().map(bytes_of).sum::<u64>();
+            batch.append(&mut series);
+        }
+        self.held.grow_to(bytes)?;
+        join(&mut batch);
+        if let Some(restriction) = &self.reader.fetch.caller.restriction
+            && !restriction.strip.is_empty()
+        {
+            let is_kept = |name: &str| !restriction.strip.iter().any(|other| other == name);
+            batch.iter_mut().for_each(|one| one.labels = one.labels.filtered(is_kept));
+        }
+        Ok(batch)
+    }
+
+    /// Plans the next day that may have samples; false if there is none.
+    async fn begin_day(&mut self) -> Result<bool, CoordinatorError> {
+        let now_ms = Timestamp(self.reader.fetcher.node.now_ns()).to_ms();
+        let mut days_max = i64::MAX;
+        while self.left_ms.0 <= self.left_ms.1 {
+            let (start_ms, last_ms) = self.left_ms;
+            let days = ((now_ms - start_ms).abs() / DAY_MS / SEARCHED_PART).clamp(1, days_max);
+            let end_ms = last_ms.min((start_ms.div_euclid(DAY_MS) + days) * DAY_MS - 1);
+            let range_ms = (start_ms, end_ms);
+            let (labels, _) = self.reader.list(range_ms, &MetadataQuery::Names).await?;
+            if labels.is_empty() {
+                self.left_ms.0 = end_ms + 1;
+            } else if days > 1 {
+                days_max = days / 2;
+            } else {
+                let want = MetadataQuery::Values(METRIC_NAME.to_owned());
+                let (names, cores) = self.reader.list(range_ms, &want).await?;
+                self.pieces.begin(range_ms, names, self.matchers.len(), cores);
+                self.left_ms.0 = end_ms + 1;
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}
+
+impl PieceReader {
+    /// The part of a range that may have samples. Only a standalone node knows that in advance.
+    fn narrow(&self, (start_ms, end_ms): (i64, i64)) -> Result<(i64, i64), CoordinatorError> {
+        let sources = self.fetcher.sources(&self.fetch, (start_ms, end_ms))?;
+        if self.fetcher.cluster.get().is_some() {
+            return Ok((start_ms, end_ms));
+        }
+        let catalog = self.fetcher.node.catalog();
+        let extent = |source: &Source| catalog.extents.get(&source.namespace)?.range_ns();
+        let all = sources.iter().filter_map(extent).reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)));
+        let (first_ns, last_ns) = all.unwrap_or((i64::MAX, i64::MIN));
+        Ok((start_ms.max(Timestamp(first_ns).to_ms()), end_ms.min(Timestamp(last_ns).to_ms())))
+    }
+
+    /// Runs `work` with the owners of the data, within the timeout. An export takes long and is not
+    /// urgent, so a lack of memory only delays it.
+    async fn with_owners<T>(
+        &self,
+        mut work: impl AsyncFnMut(&Owners, RequestLimits) -> Result<T, CoordinatorError>,
+    ) -> Result<T, CoordinatorError> {
+        let (fetch, storage) = (&self.fetch, &self.fetcher.shared.storage);
+        let deadline = fetch.deadline();
+        loop {
+            let attempt = self.fetcher.reader(fetch).with_owners(fetch, async |owners| {
+                storage.memory.admit_query()?;
+                let budget = Some(storage.queries_memory.begin());
+                work(owners, RequestLimits { deadline, budget }).await
+            });
+            let timed = time::timeout(deadline.since(time::now()), Box::pin(attempt)).await;
+            match timed.unwrap_or(Err(CoordinatorError::Timeout)) {
+                Err(CoordinatorError::Memory(_)) if time::now().plus(MEMORY_PAUSE) < deadline => {
+                    time::sleep(MEMORY_PAUSE).await;
+                }
+                Err(error) => return Err(error),
+                Ok((output, None)) => return Ok(output),
+                Ok((_, Some(UnmetLevel { level, shards }))) => {
+                    return Err(CoordinatorError::Unavailable(format!(
+                        "the export may lack samples: read consistency level {level} is not met \
+                         for {shards} shards. Start the missing replicas, or ask for less with \
+                         M3-Read-Consistency-Level: one"
+                    )));
+                }
+            }
+        }
+    }
+
+    /// The label names or values of the selected series in a range, and how many cores responded.
+    async fn list(
+        &self,
+        (start_ms, end_ms): (i64, i64),
+        want: &MetadataQuery,
+    ) -> Result<(BTreeSet<String>, u64), CoordinatorError> {
+        self.with_owners(async |owners, limits| {
+            let (mut all, mut cores) = (BTreeSet::new(), 0);
+            for Source { namespace, .. } in self.fetcher.sources(&self.fetch, (start_ms, end_ms))? {
+                let (selectors, want) = (self.selectors.clone(), want.clone());
+                let request = SearchLabels { namespace, selectors, start_ms, end_ms, want };
+                cores = 0;
+                for of_core in owners.read_nodes(request, limits.clone()).all().await? {
+                    let (response, warnings) = of_core?;
+                    check_complete(&warnings)?;
+                    if let MetadataResponse::Names(names) = response {
+                        all.extend(names);
+                    }
+                    cores += 1;
+                }
+            }
+            Ok((all, cores))
+        })
+        .await
+    }
+
+    /// The series of a piece and how many matched, with samples or not; or of what it has too many.
+    async fn read(
+        &self,
+        piece: &Piece,
+        PieceLimits { series_max, samples_max }: PieceLimits,
+    ) -> Result<Result<(Vec<Series>, u64), Excess>, CoordinatorError> {
+        let (start_ms, end_ms) = piece.range_ms;
+        let reach = range_ns(start_ms, end_ms).into();
+        let mut matchers = self.selectors[piece.selector].clone();
+        matchers.push(piece.names_matcher());
+        self.with_owners(async |owners, limits| {
+            let request = ReadSeries {
+                sources: self.fetcher.sources(&self.fetch, piece.range_ms)?,
+                matchers: matchers.clone(),
+                start_ms,
+                end_ms,
+                // A read counts a limit as exceeded when it is reached.
+                series_max: series_max.saturating_add(1),
+                cut: false,
+                samples_max,
+                is_counted: false,
+                shards: piece.shards(),
+                // The response then says which limit is exceeded.
+                for_query: Some(QueryRead { reach, uses_starts: false }),
+            };
+            let (mut series, mut all_matched) = (Vec::new(), 0);
+            for of_core in owners.read_shards(request, None, limits).all().await? {
+                let mut read = match of_core {
+                    Err(FetchError::Query(QueryError::TooManySamples)) => {
+                        return Ok(Err(Excess::Samples));
+                    }
+                    // 07baa8a has one error for both limits.
+                    Err(FetchError::Limit(_)) if piece.can_be_divided() => {
+                        return Ok(Err(Excess::Series));
+                    }
+                    other => other?,
+                };
+                let matched = read.details.map_or(read.series.len() as u64, |all| all.matched);
+                all_matched += matched;
+                if matched > series_max {
+                    return Ok(Err(Excess::Series));
+                }
+                check_complete(&read.warnings)?;
+                series.append(&mut read.series);
+            }
+            Ok(Ok((series, all_matched)))
+        })
+        .await
+    }
+}
+
+/// Every selector of a request with each of its filters, and with the caller's restriction.
+fn selectors_of(request: &ExportRequest) -> Result<Vec<Vec<Matcher>>, CoordinatorError> {
+    let parse = |texts: &[String]| {
+        let parsed = texts.iter().map(|text| promql::parse_any_selector(text));
+        let parsed = parsed.collect::<Result<Vec<_>, _>>();
+        parsed.map_err(|error| CoordinatorError::Selector(error.to_string()))
+    };
+    let mut filters = parse(&request.filters)?;
+    if filters.is_empty() {
+        filters.push(Vec::new());
+    }
+    let restriction = request.fetch.caller.restriction.as_ref();
+    let restriction = restriction.map_or(&[][..], |restriction| &restriction.matchers);
+    let mut all = Vec::new();
+    for selector in parse(&request.selectors)? {
+        all.extend(filters.iter().map(|filter| [&selector[..], filter, restriction].concat()));
+    }
+    Ok(all)
+}
+
+/// Fails if a read has warnings, which are about corrupt or missing block files.
+fn check_complete(warnings: &[String]) -> Result<(), CoordinatorError> {
+    let Some(warning) = warnings.first() else { return Ok(()) };
+    Err(CoordinatorError::Block(format!("{warning}. Export the times before and after it")))
+}
+
+fn bytes_of(series: &Series) -> u64 {
+    (size_of::<Series>() + series.labels.as_bytes().len()) as u64 + 16 * series.weight()
+}
+
+/// Sorts series by their labels, and joins the parts of each, which are in order of time.
+fn join(series: &mut Vec<Series>) {
+    series.sort_by(|a, b| a.labels.cmp(&b.labels));
+    series.dedup_by(|later, earlier| {
+        let is_same = later.labels == earlier.labels;
+        if is_same {
+            earlier.points.append(&mut later.points);
+            earlier.histograms.append(&mut later.histograms);
+        }
+        is_same
+    });
+}

@@ -1,0 +1,90 @@
+//! Where an export writes text: a new file, compressed if its name ends in `.gz`, or standard
+//! output.
+
+use crate::MigrationError;
+use flate2::Compression;
+use flate2::write::GzEncoder;
+use m3_io::helper::{self, NewFile};
+use std::io::{self, BufWriter, Stdout, Write};
+use std::path::{Path, PathBuf};
+
+const BUFFER_BYTES: usize = 256 << 10;
+
+enum Target {
+    Stdout(Stdout),
+    File(NewFile),
+    Gzip(Box<GzEncoder<NewFile>>),
+}
+
+impl Write for Target {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        match self {
+            Self::Stdout(out) => out.write(bytes),
+            Self::File(file) => file.write(bytes),
+            Self::Gzip(file) => file.write(bytes),
+        }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        if let Self::Stdout(out) = self { out.flush() } else { Ok(()) }
+    }
+}
+
+pub(super) struct Output {
+    target: BufWriter<Target>,
+    path: Option<PathBuf>,
+    /// Before compression.
+    bytes: u64,
+}
+
+/// The error of writing to `path`, or else to standard output.
+pub(super) fn unwritable(path: Option<&Path>, source: &io::Error) -> MigrationError {
+    let name = path.map_or("standard output".to_owned(), |path| path.display().to_string());
+    let source = io::Error::new(source.kind(), m3_io::without_path(source).to_string());
+    MigrationError::Io { action: "write", name, source }
+}
+
+fn check_absent(path: &Path) -> Result<(), MigrationError> {
+    if helper::metadata(path).is_err() {
+        return Ok(());
+    }
+    let why = "it exists, and an export replaces nothing: remove it, or choose another name";
+    Err(MigrationError::Unsuitable { name: path.display().to_string(), why: why.to_owned() })
+}
+
+impl Output {
+    pub(super) fn create(path: Option<&Path>) -> Result<Self, MigrationError> {
+        let mut target = Target::Stdout(io::stdout());
+        if let Some(path) = path {
+            check_absent(path)?;
+            let file = NewFile::create(path).map_err(|error| unwritable(Some(path), &error))?;
+            target = match path.extension().is_some_and(|extension| extension == "gz") {
+                true => Target::Gzip(Box::new(GzEncoder::new(file, Compression::new(2)))),
+                false => Target::File(file),
+            };
+        }
+        let target = BufWriter::with_capacity(BUFFER_BYTES, target);
+        Ok(Self { target, path: path.map(Path::to_owned), bytes: 0 })
+    }
+
+    pub(super) fn write(&mut self, bytes: &[u8]) -> Result<(), MigrationError> {
+        self.bytes += bytes.len() as u64;
+        self.target.write_all(bytes).map_err(|error| unwritable(self.path.as_deref(), &error))
+    }
+
+    /// Gives a file its name, durably, and returns the size of what was written.
+    pub(super) fn finish(mut self) -> Result<u64, MigrationError> {
+        let failed = |error| unwritable(self.path.as_deref(), &error);
+        self.target.flush().map_err(failed)?;
+        let (file, path) = match (self.target.into_parts().0, &self.path) {
+            (Target::File(file), Some(path)) => (file, path),
+            (Target::Gzip(file), Some(path)) => (file.finish().map_err(failed)?, path),
+            _ => return Ok(self.bytes),
+        };
+        check_absent(path)?;
+        file.finish().map_err(failed)?;
+        let dir = path.parent().filter(|dir| *dir != Path::new(""));
+        helper::sync_dir(dir.unwrap_or(Path::new("."))).map_err(failed)?;
+        Ok(helper::metadata(path).map_err(failed)?.len())
+    }
+}

@@ -1,0 +1,81 @@
+//! `/api/v1/export` and `/api/v1/export/csv`: raw samples, which are read as the client takes them.
+
+use super::CallHandler;
+use super::error::reject;
+use super::read::fetch_of;
+use m3_coordinator::Export;
+use m3_coordinator::request::ExportRequest;
+use m3_http::api::{ApiError, ExportCall, ExportFormat, Reply};
+use m3_http::message::{BodyStream, NextChunk};
+use m3_http::reply::export::{CHUNK_BYTES, ExportEncoder};
+use m3_metric::StoragePolicy;
+use m3_metric::fetch::StorageRestriction;
+use m3_metric::quote::quote;
+
+struct ExportBody {
+    export: Export,
+    encoder: ExportEncoder,
+}
+
+impl ExportBody {
+    /// Appends a chunk to `out`, and returns whether more may follow.
+    async fn fill(&mut self, out: &mut Vec<u8>) -> Result<bool, ApiError> {
+        while out.len() < CHUNK_BYTES {
+            if self.encoder.is_empty() {
+                let series = self.export.next().await.map_err(reject)?;
+                if series.is_empty() {
+                    self.encoder.finish(out);
+                    return Ok(false);
+                }
+                self.encoder.add(series)?;
+            }
+            self.encoder.fill(out);
+        }
+        Ok(true)
+    }
+}
+
+impl BodyStream for ExportBody {
+    fn next<'a>(&'a mut self, out: &'a mut Vec<u8>) -> NextChunk<'a> {
+        Box::pin(async {
+            self.fill(out).await.map_err(|error| {
+                tracing::warn!(%error, "an export has failed midway");
+                error.message
+            })
+        })
+    }
+}
+
+impl CallHandler {
+    fn storage_named(&self, name: &str) -> Result<StorageRestriction, ApiError> {
+        let all = &self.coordinator.catalog().namespaces;
+        let found = all.iter().find(|namespace| namespace.name == name).ok_or_else(|| {
+            let names: Vec<_> = all.iter().map(|namespace| namespace.name.as_str()).collect();
+            let why =
+                format!("the node has no namespace {}; it has {}", quote(name), names.join(", "));
+            ApiError::bad_parameter("namespace", &why)
+        })?;
+        Ok(found.resolution.map_or(StorageRestriction::Unaggregated, |resolution| {
+            let (resolution_ns, retention_ns) = (resolution.0, found.options.retention.0);
+            StorageRestriction::Aggregated(StoragePolicy { resolution_ns, retention_ns })
+        }))
+    }
+
+    /// Makes the first chunk before it replies, so that most errors get their status.
+    pub(super) async fn export(&self, call: ExportCall) -> Result<Reply, ApiError> {
+        let ExportCall { selectors, filters, start_ms, end_ms, format, .. } = call;
+        let keeps_days_apart = matches!(format, ExportFormat::Chunks);
+        let mut fetch = fetch_of(call.options);
+        if let Some(name) = &call.namespace {
+            fetch.storage = vec![self.storage_named(name)?];
+        }
+        let request =
+            ExportRequest { selectors, filters, start_ms, end_ms, keeps_days_apart, fetch };
+        let export = self.coordinator.export(request).map_err(reject)?;
+        let encoder = ExportEncoder::new(format, call.line_samples_max, call.skips_histograms);
+        let (content_type, mut first) = (encoder.content_type(), Vec::new());
+        let mut body = Box::new(ExportBody { export, encoder });
+        let has_more = body.fill(&mut first).await?;
+        Ok(Reply::Stream { content_type, first, rest: has_more.then_some(body) })
+    }
+}

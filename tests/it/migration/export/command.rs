@@ -1,0 +1,102 @@
+//! `m3ring export`: its files, and what real programs read from them.
+
+use super::{FIRST_MS, STALE, Samples, body_of, generate, only, parse, write_histogram};
+use crate::harness::{
+    Client, DAY_MS, Node, Random, TempDir, assert_contains, gunzip, peer, write_body,
+};
+use crate::migration::run;
+use crate::prometheus::{Prometheus, free_addr};
+use serde_json::Value as Json;
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+#[track_caller]
+fn expect(node: &Node, line: &str, code: i32, parts: &[&str]) {
+    let (ended, text) = run(node, &line.split(' ').collect::<Vec<_>>());
+    assert_eq!(ended, Some(code), "{line}: {text}");
+    assert_contains(&text, parts);
+}
+
+fn node_with(test: &str) -> (Node, Samples) {
+    let node = Node::start(&["--cores", "0,1"]);
+    let times = [FIRST_MS - 1, FIRST_MS, FIRST_MS + 1, FIRST_MS + 9 * DAY_MS];
+    let sent = generate(&mut Random::new(test), 100, &times);
+    node.client().remote_write(&body_of(&sent)).expect(200);
+    (node, sent)
+}
+
+#[test]
+fn flags_select_the_samples_and_no_file_is_replaced() {
+    let (node, sent) = node_with("flags_select_the_samples_and_no_file_is_replaced");
+    let read = |name| fs::read(node.dir().path().join(name)).unwrap();
+    expect(&node, "export jsonl all.gz", 0, &["400 samples of 100 series exported"]);
+    assert!(parse(&String::from_utf8(gunzip(&read("all.gz"))).unwrap()) == sent);
+
+    let line = "export jsonl some --match {n=\"1\"} --match {n=~\"1|2\"} --start 2024-01-01 --end \
+                2024-01-01";
+    expect(&node, line, 0, &["4 samples of 2 series exported"]);
+    let mut want = only(&sent, |labels| ["1", "2"].contains(&labels["n"].as_str()));
+    want.values_mut().for_each(|points| *points = points[1..3].to_vec());
+    expect(&node, "export csv some", 1, &["some: it exists"]);
+    assert_eq!(parse(&String::from_utf8(read("some")).unwrap()), want);
+
+    expect(&node, "export csv --match none", 0, &["__value__\n0 samples", "has no samples"]);
+    expect(&node, "export csv other --namespace no", 1, &["no namespace \"no\""]);
+    expect(&node, "export csv no/dir", 1, &["cannot write no/dir"]);
+    expect(&node, "export xml", 64, &["jsonl, csv, openmetrics or tsdb"]);
+    expect(&node, "export tsdb", 64, &["needs a directory"]);
+    assert!(!node.dir().path().join("other").exists());
+}
+
+/// The results of range queries around midnight.
+fn results(client: &mut Client, queries: &[&str]) -> Vec<Json> {
+    let [start, end] = [-600, 900].map(|s| (FIRST_MS / 1000 + s).to_string());
+    let result = |query: &&str| {
+        let form = [("query", *query), ("start", &start), ("end", &end), ("step", "7")];
+        let response = client.post_form("/api/v1/query_range", &form).expect(200).json();
+        let result = response["data"]["result"].clone();
+        assert!(result[0].is_object(), "{query}: {response}");
+        result
+    };
+    queries.iter().map(result).collect()
+}
+
+fn prometheus_on(program: &Path, blocks: &Path) -> Prometheus {
+    let options = ["--enable-feature=native-histograms", "--storage.tsdb.retention.time=100y"];
+    let dir = TempDir::new("prometheus");
+    fs::rename(blocks, dir.path().join("tsdb")).unwrap();
+    Prometheus::run_in(dir, program, free_addr(), "", &options)
+}
+
+#[test]
+fn a_real_prometheus_gives_the_same_results() {
+    let (Some(program), Some(promtool)) = (peer("prometheus"), peer("promtool")) else { return };
+    let node = Node::start(&["--cores", "0,1"]);
+    let (client, random) = (&mut node.client(), &mut Random::new("a_real_prometheus_gives"));
+    // No sample is at the edge of a window, where the versions of Prometheus differ.
+    let times = (-200..20).map(|at| FIRST_MS + at * 15_000 + 123);
+    for (name, instance) in [("a", "1"), ("a", "é\"\n\\"), ("a_total", "1"), ("b", "1")] {
+        let points: Vec<_> = times.clone().map(|ms| (ms, (random.next() as f64).sqrt())).collect();
+        let labels = [("Zone", instance), ("__name__", name), ("job", "j")];
+        client.remote_write(&write_body(&[(&labels, &points)])).expect(200);
+    }
+    client.write("ended", &[(FIRST_MS - 1, 1.0), (FIRST_MS + 15_123, STALE)]).expect(200);
+    [-30_123, 123].into_iter().for_each(|ms| write_histogram(client, "h", FIRST_MS + ms));
+    let floats =
+        ["a", "a_total", "max_over_time(b[1h])", "count_over_time(a[1h])", "resets(b[5m])"];
+    let all = [&floats[..], &["ended", "h", "histogram_sum(h)"]].concat();
+
+    expect(&node, "export tsdb blocks", 0, &["884 samples of 6 series exported in 2 blocks"]);
+    let mut prometheus = prometheus_on(&program, &node.dir().path().join("blocks"));
+    assert_eq!(results(&mut prometheus.client, &all), results(client, &all));
+
+    let omitted = ["881 samples", "left out: 2 native histograms", "left out: 1 staleness"];
+    expect(&node, "export openmetrics text", 1, &omitted);
+    let mut create = Command::new(promtool);
+    create.args(["tsdb", "create-blocks-from", "openmetrics", "text", "created"]);
+    let created = create.current_dir(node.dir().path()).output().unwrap();
+    assert!(created.status.success(), "{created:?}");
+    let mut prometheus = prometheus_on(&program, &node.dir().path().join("created"));
+    assert_eq!(results(&mut prometheus.client, &floats), results(client, &floats));
+}
