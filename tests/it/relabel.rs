@@ -13,7 +13,8 @@ use crate::m3msg::{self, Producer};
 use crate::resolutions::add_namespace_of;
 use m3_formats::remote_write::WriteRequestWriter;
 use m3_formats::remote_write2::Request2Writer;
-use m3_metric::{Exemplar, Histogram, Timestamp};
+use m3_metric::{Exemplar, Histogram, Labels, Timestamp};
+use m3_migration::{BlockWriter, Sink};
 use serde_json::{Value as Json, json};
 use std::process::Command;
 use std::sync::Arc;
@@ -156,6 +157,22 @@ fn carbon_statsd_and_m3msg_are_relabeled() {
     let found = m3msg::stored(&node, "10s:48h", "sum", ms);
     assert_eq!(found.as_array().unwrap().len(), 1);
     assert_eq!(found[0]["metric"], json!({"__name__": "sum", "new": "x"}));
+}
+
+#[test]
+fn an_import_is_relabeled() {
+    let (node, ms) = (start(RULES, "{}", "0,1"), now_ms() - 60_000);
+    let mut block = BlockWriter::create(&node.dir().path().join("tsdb"), ms..ms + 10).unwrap();
+    for keep in ["no", "yes"] {
+        let labels = Labels::from_pairs([("__name__", "up"), ("keep", keep), ("old", "x")]);
+        block.floats(labels.unwrap().as_bytes(), &[ms, ms + 1, ms + 2], &[1.0; 3]).unwrap();
+    }
+    block.finish().unwrap();
+    let (code, text) = crate::migration::run(&node, &["import", "prometheus", "tsdb"]);
+    assert_eq!(code, Some(0), "{text}");
+    assert_contains(&text, &["6 samples read", "0 rejected"]);
+    assert_eq!(stored(&mut node.client(), "up"), ["__name__=up new=x 3"]);
+    assert_eq!(node.metric(DROPPED), 3.0);
 }
 
 #[test]

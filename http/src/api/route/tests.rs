@@ -436,7 +436,7 @@ fn expected_permission(path: &str) -> Option<Permission> {
         "/api/v1/otlp/v1/metrics",
         "/api/v1/import/prometheus",
     ];
-    const ADMIN: [&str; 11] = [
+    const ADMIN: &[&str] = &[
         "/api/v1/admin/",
         "/api/v1/database/",
         "/api/v1/services/",
@@ -444,6 +444,7 @@ fn expected_permission(path: &str) -> Option<Permission> {
         "/api/v1/topic",
         "/api/v1/kvstore",
         "/api/v1/rules/",
+        "/api/v1/relabel/",
         "/r2/",
         "/debug/",
         "/resign",
