@@ -36,8 +36,8 @@ use std::time::Duration;
 const DAY_MS: i64 = 86_400_000;
 /// Pieces are collected until they take this much, so that a small export has each series once.
 const BATCH_BYTES: u64 = 4 << 20;
-/// A search for the next day with samples covers this part of the distance from the present. So
-/// empty years take few searches, and no search opens the files of a large part of the data.
+/// A search for the next day with samples covers at most this part of the distance from the
+/// present. So it does not open the files of a large part of the data.
 const SEARCHED_PART: i64 = 16;
 /// The pause before a read that found no memory is repeated.
 const MEMORY_PAUSE: Duration = Duration::from_millis(250);
@@ -123,15 +123,17 @@ impl Export {
     /// Plans the next day that may have samples; false if there is none.
     async fn begin_day(&mut self) -> Result<bool, CoordinatorError> {
         let now_ms = Timestamp(self.reader.fetcher.node.now_ns()).to_ms();
-        let mut days_max = i64::MAX;
+        // The range doubles until it has samples, and is then halved down to their first day.
+        let (mut days, mut days_max) = (1, i64::MAX);
         while self.left_ms.0 <= self.left_ms.1 {
             let (start_ms, last_ms) = self.left_ms;
-            let days = ((now_ms - start_ms).abs() / DAY_MS / SEARCHED_PART).clamp(1, days_max);
+            days = days.min((now_ms - start_ms).abs() / DAY_MS / SEARCHED_PART).clamp(1, days_max);
             let end_ms = last_ms.min((start_ms.div_euclid(DAY_MS) + days) * DAY_MS - 1);
             let range_ms = (start_ms, end_ms);
             let (labels, _) = self.reader.list(range_ms, &MetadataQuery::Names).await?;
             if labels.is_empty() {
                 self.left_ms.0 = end_ms + 1;
+                days *= 2;
             } else if days > 1 {
                 days_max = days / 2;
             } else {

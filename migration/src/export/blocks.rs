@@ -34,7 +34,7 @@ pub(super) fn check_unused(dir: &Path) -> Result<(), MigrationError> {
 }
 
 pub(super) fn write(stream: Stream<'_>, dir: &Path) -> Result<ExportCounts, MigrationError> {
-    let failed = |error| unwritable(Some(dir), &error);
+    let failed = |error| unwritable(Some(dir), error);
     drop(Waiting(dir.join(WAITING)));
     blocking::create_dir_all(dir).map_err(failed)?;
     let waiting = Waiting(dir.join(WAITING));

@@ -2,6 +2,7 @@
 //! output.
 
 use crate::MigrationError;
+use crate::error::io_error;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use m3_io::helper::{self, NewFile};
@@ -38,10 +39,8 @@ pub(super) struct Output {
 }
 
 /// The error of writing to `path`, or else to standard output.
-pub(super) fn unwritable(path: Option<&Path>, source: &io::Error) -> MigrationError {
-    let name = path.map_or("standard output".to_owned(), |path| path.display().to_string());
-    let source = io::Error::new(source.kind(), m3_io::without_path(source).to_string());
-    MigrationError::Io { action: "write", name, source }
+pub(super) fn unwritable(path: Option<&Path>, error: io::Error) -> MigrationError {
+    io_error("write", path.unwrap_or(Path::new("standard output")))(error)
 }
 
 fn check_absent(path: &Path) -> Result<(), MigrationError> {
@@ -57,7 +56,7 @@ impl Output {
         let mut target = Target::Stdout(io::stdout());
         if let Some(path) = path {
             check_absent(path)?;
-            let file = NewFile::create(path).map_err(|error| unwritable(Some(path), &error))?;
+            let file = NewFile::create(path).map_err(|error| unwritable(Some(path), error))?;
             target = match path.extension().is_some_and(|extension| extension == "gz") {
                 true => Target::Gzip(Box::new(GzEncoder::new(file, Compression::new(2)))),
                 false => Target::File(file),
@@ -69,12 +68,12 @@ impl Output {
 
     pub(super) fn write(&mut self, bytes: &[u8]) -> Result<(), MigrationError> {
         self.bytes += bytes.len() as u64;
-        self.target.write_all(bytes).map_err(|error| unwritable(self.path.as_deref(), &error))
+        self.target.write_all(bytes).map_err(|error| unwritable(self.path.as_deref(), error))
     }
 
     /// Gives a file its name, durably, and returns the size of what was written.
     pub(super) fn finish(mut self) -> Result<u64, MigrationError> {
-        let failed = |error| unwritable(self.path.as_deref(), &error);
+        let failed = |error| unwritable(self.path.as_deref(), error);
         self.target.flush().map_err(failed)?;
         let (file, path) = match (self.target.into_parts().0, &self.path) {
             (Target::File(file), Some(path)) => (file, path),

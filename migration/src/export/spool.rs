@@ -8,13 +8,14 @@
 use super::output::unwritable;
 use super::stream::{Stream, decode, malformed};
 use crate::MigrationError;
+use crate::error::io_error;
 use hashbrown::HashMap;
 use m3_formats::remote_read::response::{Unlimited, empty_series, normalize};
 use m3_io::helper::{self, NewFile, PARTIAL, Source};
 use m3_metric::Labels;
 use m3_metric::labels::METRIC_NAME;
 use m3_metric::value::Series;
-use std::io::{self, BufWriter, Write};
+use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};
 
 /// A record begins with the offset of the previous one and the length of its own message.
@@ -34,7 +35,7 @@ impl Spool {
         let name = format!("m3ring-export-{}", std::process::id());
         let path = near.and_then(Path::parent).map_or_else(std::env::temp_dir, Path::to_owned);
         let path = path.join(&name);
-        let failed = |error| unwritable(Some(&path), &error);
+        let failed = |error| unwritable(Some(&path), error);
         let mut out = BufWriter::with_capacity(256 << 10, NewFile::create(&path).map_err(failed)?);
         // Without a name the file goes away however the process ends.
         let partial = path.with_file_name(name + PARTIAL);
@@ -62,11 +63,7 @@ impl Spool {
         mut last: u64,
         mut each: impl FnMut(&Series) -> Result<(), MigrationError>,
     ) -> Result<(), MigrationError> {
-        let failed = |source: io::Error| MigrationError::Io {
-            action: "read",
-            name: self.path.display().to_string(),
-            source,
-        };
+        let failed = |error| io_error("read", &self.path)(error);
         let mut records = Vec::new();
         while last != NO_RECORD {
             let mut head = [[0; 8]; 2];

@@ -1,8 +1,12 @@
 //! `m3ring export`: its files, and what real programs read from them.
 
-use super::{FIRST_MS, STALE, Samples, body_of, generate, only, parse, write_histogram};
+use super::{
+    ALL, EXPORT, FIRST_MS, STALE, Samples, body_of, generate, only, parse, write_histogram,
+};
+use crate::blocks::{flushing, write_until_flushed};
 use crate::harness::{
-    Client, DAY_MS, Node, Random, TempDir, assert_contains, gunzip, peer, write_body,
+    Client, DAY_MS, Node, Random, TempDir, assert_contains, gunzip, now_ms, numbered_body, peer,
+    write_body,
 };
 use crate::migration::run;
 use crate::prometheus::{Prometheus, free_addr};
@@ -10,6 +14,9 @@ use serde_json::Value as Json;
 use std::fs;
 use std::path::Path;
 use std::process::Command;
+
+/// What is exported and imported again, with the exit code of an export that has a histogram.
+const FORMATS: &[(&str, i32)] = &[("prometheus", 0)];
 
 #[track_caller]
 fn expect(node: &Node, line: &str, code: i32, parts: &[&str]) {
@@ -47,6 +54,31 @@ fn flags_select_the_samples_and_no_file_is_replaced() {
     expect(&node, "export xml", 64, &["jsonl, csv, openmetrics or tsdb"]);
     expect(&node, "export tsdb", 64, &["needs a directory"]);
     assert!(!node.dir().path().join("other").exists());
+}
+
+#[test]
+fn a_corrupt_block_file_fails_the_export() {
+    let args = flushing("0");
+    let mut node = Node::start(&args);
+    let first_ms = (now_ms() / DAY_MS - 4) * DAY_MS;
+    // Enough for the export to have begun when it reaches the next day.
+    let points: Vec<_> = (0..1000).map(|at| (first_ms + at, (at as f64).sqrt())).collect();
+    node.client().remote_write(&numbered_body("first", 50, &points)).expect(200);
+    node.client().write("second", &[(first_ms + DAY_MS, 1.0)]).expect(200);
+    write_until_flushed(&node, &[0], 2.0);
+    node.kill();
+    let files = fs::read_dir(node.dir().path().join("data/blocks/00000000")).unwrap();
+    let second_day = format!("/{}000000_", first_ms + DAY_MS);
+    let mut files = files.map(|entry| entry.unwrap().path());
+    let file = files.find(|path| path.to_str().unwrap().contains(&second_day)).unwrap();
+    let mut bytes = fs::read(&file).unwrap();
+    bytes[100] ^= 1;
+    fs::write(&file, bytes).unwrap();
+    node.restart(&args);
+    expect(&node, "export tsdb blocks", 1, &["failed midway", "corrupt"]);
+    assert_eq!(fs::read_dir(node.dir().path().join("blocks")).unwrap().count(), 0);
+    let line = format!("export tsdb blocks --end {}", first_ms / 1000 + 60);
+    expect(&node, &line, 0, &["50000 samples of 50 series"]);
 }
 
 /// The results of range queries around midnight.
@@ -99,4 +131,19 @@ fn a_real_prometheus_gives_the_same_results() {
     assert!(created.status.success(), "{created:?}");
     let mut prometheus = prometheus_on(&program, &node.dir().path().join("created"));
     assert_eq!(results(&mut prometheus.client, &floats), results(client, &floats));
+}
+
+#[test]
+fn files_import_to_the_same_samples() {
+    let (node, _) = node_with("files_import_to_the_same_samples");
+    write_histogram(&mut node.client(), "h", FIRST_MS);
+    let lines = |node: &Node, skips: &str| {
+        node.client().post_form(EXPORT, &[ALL, ("skip_histograms", skips)]).expect(200).text()
+    };
+    for &(format, code) in FORMATS {
+        expect(&node, &format!("export {format} {format}"), code, &["exported"]);
+        let (other, path) = (Node::start(&[]), node.dir().path().join(format));
+        expect(&other, &format!("import {format} {}", path.display()), 0, &[" 0 rejected"]);
+        assert_eq!(lines(&other, "0"), lines(&node, &code.to_string()), "{format}");
+    }
 }
