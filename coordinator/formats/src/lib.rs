@@ -7,7 +7,7 @@
 //! Suggested reading order: [`error`], [`limits`], [`format`]; [`json_write`], the smallest format;
 //! `sink`, which the formats below share; [`influx`], [`prometheus_text`], [`otlp`]; [`proto`],
 //! [`remote_write`], [`remote_write2`], [`remote_read`]; [`encoding`], how bodies are compressed;
-//! [`carbon`] and [`statsd`], which have no responses; [`m3msg`].
+//! [`carbon`] and [`statsd`], which have no responses; [`m3msg`]; [`import`], for streams.
 //!
 //! Always holds: no I/O and no clock. A decoder never panics on bytes, takes memory only within the
 //! limits it is given, and allocates nothing per sample.
@@ -19,6 +19,7 @@ mod exemplar;
 pub mod export;
 pub mod format;
 pub mod histogram;
+pub mod import;
 pub mod influx;
 pub mod json_write;
 pub mod limits;

@@ -34,7 +34,7 @@ const SECONDS_BELOW: u64 = 1 << 31;
 /// Characters of bad text that an error shows.
 const SHOWN_CHARS: usize = 60;
 /// The value `NaN` as Prometheus stores it.
-const NAN_BITS: u64 = 0x7ff8_0000_0000_0001;
+pub(crate) const NAN_BITS: u64 = 0x7ff8_0000_0000_0001;
 
 /// Decodes `body` into `batch`, which is cleared first. Samples without a timestamp get `now`.
 /// Returns the counts and the metric metadata.
@@ -76,7 +76,7 @@ pub fn decode<'a>(
 }
 
 /// An error that says what was expected and what was found.
-fn expected(what: &str, found: &str) -> Rejection {
+pub(crate) fn expected(what: &str, found: &str) -> Rejection {
     let shown: String = found.chars().take(SHOWN_CHARS).collect();
     let shown = if found.is_empty() { "the end of the line".to_owned() } else { quote(&shown) };
     format!("expected {what}, found {shown}").into()
@@ -110,8 +110,11 @@ impl Parser {
         if line.is_empty() {
             return Ok(Line::Empty);
         }
-        let (series, mut rest) =
-            if sink.needs_labels() { self.series(line)? } else { guess_series(line) };
+        let (series, mut rest) = if sink.needs_labels() {
+            read_series(&mut self.labels, line)?
+        } else {
+            guess_series(line)
+        };
         sink.set_sent(Spelling::Text, &[], series.as_bytes());
         skip_blanks(&mut rest);
         let value = take_while(&mut rest, is_word_byte);
@@ -144,22 +147,6 @@ impl Parser {
             Err(request) => return Err(request),
         }
         Ok(Line::Content)
-    }
-
-    /// Reads the labels of a line. Returns their text, and what follows.
-    fn series<'a>(&mut self, line: &'a str) -> Result<(&'a str, &'a str), Rejection> {
-        self.labels.clear();
-        let mut rest = line;
-        let name = take_while(&mut rest, is_metric_byte);
-        self.labels.push(METRIC_NAME, name);
-        if let Some(after) = rest.trim_start_matches([' ', '\t']).strip_prefix('{') {
-            rest = after;
-            braces(&mut self.labels, &mut rest)?;
-        }
-        if !self.labels.has(METRIC_NAME) || name.starts_with(|c: char| c.is_ascii_digit()) {
-            return Err(expected("the name of a metric", line));
-        }
-        Ok(line.split_at(line.len().saturating_sub(rest.len())))
     }
 
     /// Reads `HELP`, `TYPE`, `UNIT` and `EOF`; other comments mean nothing.
@@ -195,7 +182,26 @@ impl Parser {
     }
 }
 
-/// Like [`Parser::series`], without parsing. An exemplar makes the guess wrong, and the cache then
+/// Reads the labels of a line. Returns their text, and what follows.
+pub(crate) fn read_series<'a>(
+    labels: &mut CommonLabels,
+    line: &'a str,
+) -> Result<(&'a str, &'a str), Rejection> {
+    labels.clear();
+    let mut rest = line;
+    let name = take_while(&mut rest, is_metric_byte);
+    labels.push(METRIC_NAME, name);
+    if let Some(after) = rest.trim_start_matches([' ', '\t']).strip_prefix('{') {
+        rest = after;
+        braces(labels, &mut rest)?;
+    }
+    if !labels.has(METRIC_NAME) || name.starts_with(|c: char| c.is_ascii_digit()) {
+        return Err(expected("the name of a metric", line));
+    }
+    Ok(line.split_at(line.len().saturating_sub(rest.len())))
+}
+
+/// Like [`read_series`], without parsing. An exemplar makes the guess wrong, and the cache then
 /// misses.
 fn guess_series(mut line: &str) -> (&str, &str) {
     match memchr::memrchr(b'}', line.as_bytes()) {
@@ -205,7 +211,7 @@ fn guess_series(mut line: &str) -> (&str, &str) {
 }
 
 /// Reads labels up to the closing brace.
-fn braces(labels: &mut CommonLabels, rest: &mut &str) -> Result<(), Rejection> {
+pub(crate) fn braces(labels: &mut CommonLabels, rest: &mut &str) -> Result<(), Rejection> {
     loop {
         skip_blanks(rest);
         if let Some(after) = rest.strip_prefix('}') {

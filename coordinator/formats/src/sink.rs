@@ -360,7 +360,7 @@ impl CommonLabels {
 
     /// Writes the canonical labels of a series to `out`: the common ones and its `own`, which are
     /// sorted by name.
-    fn write(&self, own: &[(&str, &str)], out: &mut Vec<u8>) -> Result<(), LabelError> {
+    pub(crate) fn write(&self, own: &[(&str, &str)], out: &mut Vec<u8>) -> Result<(), LabelError> {
         out.clear();
         let (mut copied, mut replaced) = (0, 0_usize);
         let mut rest = self.labels.as_slice();

@@ -11,7 +11,7 @@ use std::io::Read;
 const MAGIC: [u8; 4] = 0xfd2f_b528_u32.to_le_bytes();
 /// Largest window of a frame, which its header makes the decoder allocate. Encoders stay below it
 /// by default, and the format recommends that decoders support this much.
-const WINDOW_BYTES_MAX: u64 = 8 << 20;
+pub(crate) const WINDOW_BYTES_MAX: u64 = 8 << 20;
 /// The smallest step in which the output grows.
 const GROW_BYTES: usize = 64 << 10;
 

@@ -24,6 +24,7 @@ pub mod graphite;
 pub mod graphite_eval;
 pub mod http_head;
 pub mod http_response;
+pub mod import;
 pub mod influx;
 pub mod json_write;
 pub mod m3db;
@@ -69,6 +70,10 @@ pub const TARGETS: &[Target] = &[
     ("graphite_eval", graphite_eval::run),
     ("http_head", http_head::run),
     ("http_response", http_response::run),
+    ("import_csv", import::csv),
+    ("import_jsonl", import::json_lines),
+    ("import_native", import::native),
+    ("import_openmetrics", import::open_metrics),
     ("influx", influx::run),
     ("json_write", json_write::run),
     ("m3db", m3db::run),
