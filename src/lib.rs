@@ -29,5 +29,6 @@ pub mod settings;
 pub mod shared;
 pub mod start_warnings;
 pub mod telemetry;
+mod time_zone;
 mod watch;
 mod web_ui;

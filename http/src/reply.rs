@@ -390,7 +390,7 @@ impl ReplyFormat {
 }
 
 /// Sends the warnings in headers, for a body that has no place for them.
-fn push_warnings(response: &mut Response, notes: &Notes) {
+pub fn push_warnings(response: &mut Response, notes: &Notes) {
     for text in notes.warnings.iter().take(WARNING_HEADERS_MAX) {
         let kept = &text[..text.floor_char_boundary(WARNING_BYTES_MAX)];
         response.push_header("M3-Warnings", kept.to_owned());

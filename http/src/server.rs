@@ -1,8 +1,8 @@
 //! The HTTP server of one core: accepts connections, serves the requests of each in order, and
 //! stops gracefully.
 //!
-//! Suggested reading order: [`serve`], then `connection` (the loop of one connection), [`gzip`],
-//! `stats`.
+//! Suggested reading order: [`serve`], then `connection` (the loop of one connection), `body`
+//! (bodies of any length), [`gzip`], `stats`.
 //!
 //! Always holds: every wait on a client has a deadline and every buffer a bound; both are in
 //! [`ServerLimits`]. A connection serves one request at a time, so its responses leave in the order
@@ -22,6 +22,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+mod body;
 mod connection;
 mod date;
 pub mod gzip;
@@ -29,6 +30,7 @@ mod response;
 mod stats;
 mod stream;
 
+pub use body::BodyStream;
 pub use stats::{LATENCY_BOUNDS_US, RouteStats, ServerStats, StatsSnapshot};
 
 /// The limits of a server, all per core.
@@ -36,7 +38,7 @@ pub use stats::{LATENCY_BOUNDS_US, RouteStats, ServerStats, StatsSnapshot};
 pub struct ServerLimits {
     /// Bytes of a request's line and headers; over it: 431.
     pub head_bytes: usize,
-    /// Bytes of a body as it arrives; over it: 413.
+    /// Bytes of a body as it arrives, unless it is streamed; over it: 413.
     pub body_bytes: usize,
     /// Connections served at once; over it: 503 and close.
     pub connections: usize,
@@ -103,6 +105,21 @@ pub trait Handler: 'static {
     /// Handles `request`, which belongs to the connection: take out (`std::mem::take`) what must
     /// outlive the response. The future is dropped if the drain deadline passes before it is ready.
     fn handle(&self, request: &mut Request) -> impl Future<Output = Response>;
+
+    /// Whether [`Self::handle_streamed`] reads the body of `request` as it arrives.
+    fn streams_body(&self, _request: &Request) -> bool {
+        false
+    }
+
+    /// Like [`Self::handle`], for a body of any length. If it is not read to its end, the
+    /// connection is closed after the response.
+    fn handle_streamed(
+        &self,
+        request: &mut Request,
+        _body: &mut BodyStream<'_>,
+    ) -> impl Future<Output = Response> {
+        self.handle(request)
+    }
 }
 
 /// No buffers are kept for reuse when less than 1/n of the memory limit is left.

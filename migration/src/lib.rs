@@ -18,7 +18,8 @@ pub use m3db::{FileSet, M3File, M3Source, scan_commit_log};
 pub use remote_read::{RemoteReadOptions, RemoteReadSource, ResponseReader};
 pub use whisper::{WhisperOptions, WhisperSource, whisper_points};
 
-// Sources: text files.
+mod text;
+pub use text::TextSource;
 
 pub mod export;
 

@@ -6,14 +6,16 @@
 //!
 //! [`DbNode`]: m3_dbnode::storage::DbNode
 
+mod import;
+
 use crate::access::{Access, Denied};
 use crate::api::status::rejections::WriteFailure;
 use crate::api::{CallHandler, HalfStored};
-use m3_http::api::route::Admission;
+use m3_http::api::route::{Admission, import_kind};
 use m3_http::api::{Api, ApiError, Call, ErrorKind, Listener, Reply};
 use m3_http::message::{Request, Response};
 use m3_http::reply::ReplyFormat;
-use m3_http::server::Handler;
+use m3_http::server::{BodyStream, Handler};
 use m3_io::panics::{self, Panicked};
 use m3_io::{Either, failpoint, race};
 use m3_metric::{Timestamp, User};
@@ -155,6 +157,14 @@ impl Handler for HttpHandler {
                 response.push_header(name, value.clone());
             }
         }
+    }
+
+    fn streams_body(&self, request: &Request) -> bool {
+        import_kind(self.listener, request).is_some()
+    }
+
+    async fn handle_streamed(&self, request: &mut Request, body: &mut BodyStream<'_>) -> Response {
+        self.import(request, body).await
     }
 
     async fn handle(&self, request: &mut Request) -> Response {

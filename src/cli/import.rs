@@ -1,6 +1,7 @@
 //! `m3ring import`, which sends the data of another system to a running node.
 
 mod others;
+mod text;
 pub(super) mod view;
 
 use super::args::{Invocation, UsageError};
@@ -22,7 +23,9 @@ const KINDS: &[(&str, Open)] = &[
     ("m3", others::m3),
     ("whisper", others::whisper),
     ("remote-read", others::remote_read),
-    // Text files.
+    ("jsonl", text::json_lines),
+    ("openmetrics", text::open_metrics),
+    ("csv", text::csv),
 ];
 
 /// Flags that do not change which samples are read, and so keep a checkpoint valid.

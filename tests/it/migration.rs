@@ -5,7 +5,7 @@ mod prometheus;
 mod m3db;
 mod whisper;
 
-// Text files.
+mod text;
 
 mod export;
 

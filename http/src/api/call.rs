@@ -142,7 +142,7 @@ pub enum SnapshotCall {
 
 /// Samples to store. They are in the request's body, which the storing core reads
 /// ([`crate::ingest::BodyReader`]).
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct WriteCall {
     pub format: Format,
     /// How the body is compressed. For remote write, `format` implies it.

@@ -31,9 +31,9 @@ mod table;
 mod write;
 
 pub use admission::Admission;
-pub use table::routes;
+pub use table::{ImportKind, routes};
 use table::{Kind, Target};
-pub use write::write_format;
+pub use write::{import_kind, write_format};
 
 /// The listener that received a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -130,6 +130,7 @@ impl Api {
             Kind::InfluxWrite | Kind::Influx2Write => Self::influx_write(request, now),
             Kind::InfluxQuery => self.influx_query(target, request),
             Kind::TextWrite => Self::text_write(request, now),
+            Kind::Import(_) => Self::import(request, now),
             Kind::OtlpWrite => Self::otlp_write(request, now, shape),
             Kind::Query | Kind::QueryRange => {
                 let pinned = target.engine;

@@ -2,7 +2,7 @@
 //! body, call the handler, write the response, repeat.
 
 use super::stream::{self, Chunks};
-use super::{Handler, ServerState, gzip, response};
+use super::{BodyStream, Handler, ServerState, gzip, response};
 use crate::api::route::write_format;
 use crate::message::{Method, Request, Response};
 use crate::wire::WireError;
@@ -161,6 +161,9 @@ impl<H: Handler> Connection<'_, H> {
         let head = caught(pin!(self.read_head())).await?;
         let begun = time::now();
         let mut response = match self.admit().await? {
+            Ok(()) if self.shared.handler.streams_body(&self.request) => {
+                Box::pin(self.respond_to_stream(&head, begun)).await?
+            }
             Ok(()) => {
                 caught(pin!(self.read_body(&head))).await?;
                 self.respond().await?
@@ -238,11 +241,36 @@ impl<H: Handler> Connection<'_, H> {
             // CORS preflight; every response has the headers that allow it.
             return Ok(Response::new(204));
         }
-        let stopping = self.shared.drained();
         // Boxed, so that an idle connection takes no memory for it.
         let handled = Box::pin(self.shared.handler.handle(&mut self.request));
+        Self::before_stop(self.shared, handled).await
+    }
+
+    /// Lets the handler read the body as it arrives.
+    async fn respond_to_stream(
+        &mut self,
+        head: &Head,
+        begun: Monotonic,
+    ) -> Result<Response, CloseReason> {
+        self.compact();
+        let Self { shared, stream, inbound, request, .. } = self;
+        let mut body = BodyStream::new(head, stream, inbound, &shared.limits, &shared.stats);
+        let handled = shared.handler.handle_streamed(request, &mut body);
+        let response = caught(pin!(Self::before_stop(shared, handled))).await?;
+        if body.is_complete() {
+            return Ok(response);
+        }
+        shared.stats.note_response(response.route, response.status, time::now().since(begun));
+        Err(CloseReason::Last(response))
+    }
+
+    /// Waits for a response until the drain deadline of a shutdown.
+    async fn before_stop(
+        shared: &ServerState<H>,
+        handled: impl Future<Output = Response>,
+    ) -> Result<Response, CloseReason> {
         // The deadline is polled second: a response that is ready wins.
-        match race(handled, stopping).await {
+        match race(handled, shared.drained()).await {
             Either::Left(response) => Ok(response),
             Either::Right(()) => Err(CloseReason::Reject(response::error_response(
                 503,
@@ -300,7 +328,15 @@ impl<H: Handler> Connection<'_, H> {
             return Err(self.no_memory(&begun, "head", len));
         }
         let bytes = &self.inbound[self.start..self.start + len];
-        let head = head::parse(bytes, self.shared.limits.body_bytes, &mut self.request)?;
+        let head = match head::parse(bytes, self.shared.limits.body_bytes, &mut self.request) {
+            // Only the parsed head tells whether the limit applies.
+            Err(WireError::BodyTooLong { .. })
+                if self.shared.handler.streams_body(&self.request) =>
+            {
+                head::parse(bytes, usize::MAX, &mut self.request)?
+            }
+            parsed => parsed?,
+        };
         self.start += len;
         if self.start == self.inbound.len() {
             self.compact();

@@ -14,7 +14,7 @@ use std::io::Write;
 pub(super) const JOIN_BYTES_MAX: usize = 16 << 10;
 
 /// Seconds after which a write that arrived too slowly may be sent again.
-const TOO_SLOW_RETRY_S: u32 = 1;
+pub(super) const TOO_SLOW_RETRY_S: u32 = 1;
 
 /// M3's CORS headers, on every response.
 const CORS: &[u8] = b"Access-Control-Allow-Origin: *\r\n\

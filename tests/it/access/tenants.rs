@@ -155,6 +155,11 @@ fn write_all(client: &mut Client, marker: Marker, ms: i64) {
              {value} {ms}\n"
         );
         send("/api/v1/import/prometheus", "text/plain", page.as_bytes());
+        let line = serde_json::json!({"values": [value], "timestamps": [ms],
+            "metric": {"__name__": name("lines"), "team": "b", "secret": word}});
+        send("/api/v1/import", "application/json", line.to_string().as_bytes());
+        let table = format!("time,team,secret,{}\n{ms},b,{word},{value}\n", name("csv"));
+        send("/api/v1/import/csv?extra_label=team=b", "text/csv", table.as_bytes());
         let json = serde_json::json!({"tags": {"__name__": name("json"), "team": "b", "secret": word},
             "timestamp": (ms / 1000).to_string(), "value": value});
         send("/api/v1/json/write", "application/json", json.to_string().as_bytes());

@@ -3,7 +3,7 @@
 //! It is JSON, which is YAML too.
 
 use super::status::StatusEndpoint;
-use super::table::{self, Kind};
+use super::table::{self, ImportKind, Kind};
 use crate::api::{AdminRoute, FindKind, GraphiteEndpoint, RuleKind, RulesRoute, SyntaxView};
 use m3_metric::Permission;
 use serde_json::{Map, Value, json};
@@ -70,6 +70,19 @@ const EXPORT: Params = &[
     param("extra_filters[]", "string", "Selectors of which the series must match one."),
     param("namespace", "string", "The name of a namespace; default: the unaggregated one."),
     param("skip_histograms", "boolean", "Leaves out native histograms."),
+];
+const CSV: Params = &[
+    param("format", "string", "The columns, as in 1:time:unix_s,2:label:host,3:metric:load."),
+    param("separator", "string", "comma, semicolon, tab, or one character."),
+    param("decimal", "string", "The decimal mark: point or comma."),
+    param("encoding", "string", "utf-8 or windows-1252."),
+    param("time_column", "string", "The name or number of the column with the time."),
+    param("time_format", "string", "unix_s, unix_ms, unix_us, unix_ns, excel or custom:LAYOUT."),
+    param("date_order", "string", "dmy, mdy or ymd."),
+    param("timezone", "string", "The zone of times that name none."),
+    param("metric", "string", "The metric's name, if no column has it."),
+    param("label_columns", "string", "Columns that are labels, separated by commas."),
+    param("skip_columns", "string", "Columns to leave out, separated by commas."),
 ];
 const HEAD: Params = &[param("skip_head", "boolean", "Skips data that is not in block files yet.")];
 const ID: Params = &[param("id", "string", "The query's id in active_queries.")];
@@ -138,6 +151,11 @@ fn about(kind: Kind) -> Description {
         Kind::InfluxQuery => ("write", "Handles InfluxQL's CREATE and SHOW DATABASES.", &[]),
         Kind::InfluxPing => ("write", "Health check for InfluxDB clients.", &[]),
         Kind::TextWrite => ("write", "Ingests the Prometheus text format.", &[EXTRA, SAMPLED]),
+        Kind::Import(ImportKind::JsonLines) => ("write", "Imports JSON lines.", &[EXTRA]),
+        Kind::Import(ImportKind::Csv) => ("write", "Imports CSV.", &[CSV, EXTRA]),
+        Kind::Import(ImportKind::Native) => {
+            ("write", "Imports VictoriaMetrics' native format.", &[EXTRA])
+        }
         Kind::OtlpWrite => ("write", "Ingests OTLP metrics.", &[EXTRA]),
         Kind::Query => {
             ("query", "Evaluates an instant query.", &[QUERY, AT, LIMIT, EVALUATION, FETCH])

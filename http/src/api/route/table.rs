@@ -10,6 +10,14 @@ use crate::message::Method;
 use crate::reply::Family;
 use m3_metric::Permission;
 
+/// The format of a write whose body has any length, and is read as it arrives.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ImportKind {
+    JsonLines,
+    Csv,
+    Native,
+}
+
 /// What a route does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
@@ -20,6 +28,7 @@ pub(super) enum Kind {
     InfluxQuery,
     InfluxPing,
     TextWrite,
+    Import(ImportKind),
     OtlpWrite,
     Query,
     QueryRange,
@@ -73,6 +82,7 @@ impl Kind {
                 | Self::InfluxWrite
                 | Self::Influx2Write
                 | Self::TextWrite
+                | Self::Import(_)
                 | Self::OtlpWrite
         )
     }
@@ -120,6 +130,7 @@ impl Kind {
             | Self::InfluxQuery
             | Self::InfluxPing
             | Self::TextWrite
+            | Self::Import(_)
             | Self::OtlpWrite => true,
             Self::Query
             | Self::QueryRange
@@ -167,7 +178,7 @@ impl Kind {
             Self::JsonWrite => Family::JsonWrite,
             Self::InfluxWrite | Self::InfluxQuery | Self::InfluxPing => Family::Influx,
             Self::Influx2Write => Family::Influx2,
-            Self::TextWrite => Family::TextWrite,
+            Self::TextWrite | Self::Import(_) => Family::TextWrite,
             Self::OtlpWrite => Family::Otlp,
             Self::Query | Self::QueryRange => Family::Query,
             Self::RemoteRead => Family::RemoteRead,
@@ -262,6 +273,9 @@ static TABLE: &[Entry] = &[
     entry("/api/v2/write", POST, WRITE, Kind::Influx2Write),
     prefixed("/api/v1/otlp/v1/metrics", POST, WRITE, Kind::OtlpWrite),
     entry("/api/v1/import/prometheus", POST, WRITE, Kind::TextWrite),
+    prefixed("/api/v1/import", POST_PUT, WRITE, Kind::Import(ImportKind::JsonLines)),
+    prefixed("/api/v1/import/csv", POST_PUT, WRITE, Kind::Import(ImportKind::Csv)),
+    prefixed("/api/v1/import/native", POST_PUT, WRITE, Kind::Import(ImportKind::Native)),
     prefixed("/api/v1/search", GET_POST, READ, Kind::Search),
     prefixed("/api/v1/search/metric_names", GET_POST, READ, Kind::Find(FindKind::Metrics)),
     prefixed("/api/v1/search/label_names", GET_POST, READ, Kind::Find(FindKind::LabelNames)),

@@ -421,7 +421,7 @@ fn expected_permission(path: &str) -> Option<Permission> {
         "/api/v1/openapi",
         "/api/v1/openapi.yaml",
     ];
-    const WRITE: [&str; 13] = [
+    const WRITE: &[&str] = &[
         "/api/v1/graphite/tags/tagSeries",
         "/api/v1/graphite/tags/tagMultiSeries",
         "/tags/tagSeries",
@@ -435,6 +435,10 @@ fn expected_permission(path: &str) -> Option<Permission> {
         "/query",
         "/api/v1/otlp/v1/metrics",
         "/api/v1/import/prometheus",
+        "/api/v1/import",
+        "/api/v1/import/csv",
+        "/api/v1/import/native",
+        "/api/v1/status/import",
     ];
     const ADMIN: &[&str] = &[
         "/api/v1/admin/",

@@ -1,6 +1,6 @@
 //! Routing of writes: from a request to a [`WriteCall`]. The body is decoded later.
 
-use super::table::{self, Kind, Target};
+use super::table::{self, ImportKind, Kind, Target};
 use super::{Api, Listener, admin};
 use crate::api::inflate::encoding_of;
 use crate::api::options::{metric_type, write_options};
@@ -25,6 +25,19 @@ pub fn write_format(request: &Request) -> Option<ReplyFormat> {
         shape.family = Family::OtlpJson;
     }
     Some(shape)
+}
+
+/// The format of `request` if it is an import.
+#[must_use]
+pub fn import_kind(listener: Listener, request: &Request) -> Option<ImportKind> {
+    // Every request comes here, and few are worth a second lookup.
+    if !request.path.contains("/import") || request.method == Method::Options {
+        return None;
+    }
+    match table::find(listener, &request.path, request.method) {
+        Ok((Kind::Import(kind), _)) => Some(kind),
+        _ => None,
+    }
 }
 
 /// The content type without its parameters.
@@ -105,6 +118,11 @@ impl Api {
     pub(super) fn text_write(request: &Request, now: Timestamp) -> Result<Call, ApiError> {
         let now = time_of(request, now)?;
         write(Format::PrometheusText, encoding_of(&request.headers)?, request, now)
+    }
+
+    /// The call for each piece of an import, which is passed on as a remote write.
+    pub(super) fn import(request: &Request, now: Timestamp) -> Result<Call, ApiError> {
+        write(Format::RemoteWrite, Encoding::Identity, request, now)
     }
 
     pub(super) fn otlp_write(
