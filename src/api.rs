@@ -14,6 +14,7 @@ mod families;
 mod federate;
 mod find;
 mod graphite;
+mod ha;
 pub mod handler;
 mod queries;
 mod read;
@@ -30,6 +31,7 @@ use crate::cluster::others::OtherNodes;
 use crate::cluster::progress::Meter;
 use crate::config::LogLevel;
 use crate::families::ForwardedMetadata;
+use crate::ha::{PairLabels, Pairs};
 use crate::log;
 use crate::message::NodeMessage;
 use crate::rejections::{Rejections, RejectionsByCause};
@@ -66,6 +68,8 @@ pub struct CallHandler {
     shared: Arc<Shared>,
     reader: BodyReader,
     decode_queue: DecodeQueue,
+    /// `None` unless HA pairs are enabled.
+    pairs: Option<Pairs>,
     forwarded: ForwardedMetadata,
     rejections: Rejections,
     relabeling: RefCell<Relabeling>,
@@ -102,6 +106,13 @@ impl CallHandler {
     ) -> Self {
         let (forwarded, rejections, stopping, half_stored) = Default::default();
         let decode_queue = DecodeQueue::new();
+        let ha = &shared.settings.config.ha;
+        let pairs = ha.is_enabled.then(|| {
+            let labels = PairLabels::new(ha);
+            let find = move |series: &_, tenant: &_| labels.find(series, tenant);
+            coordinator.writer.rewriter.set_pairs(Rc::new(find));
+            Pairs::new(ha)
+        });
         let discovery = &shared.settings.config.discovery;
         let is_joining = Cell::new(discovery.is_cluster());
         let waits_for = discovery.is_cluster().then(|| {
@@ -127,6 +138,7 @@ impl CallHandler {
             shared,
             reader,
             decode_queue,
+            pairs,
             forwarded,
             rejections,
             stopping,

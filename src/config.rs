@@ -16,6 +16,7 @@ mod dump;
 mod error;
 mod foreign;
 mod graphite;
+mod ha;
 mod lines;
 mod m3msg;
 mod relabel;
@@ -35,6 +36,7 @@ pub use discovery::{ClientConfig, DiscoveryConfig, EtcdLogin, EtcdTls};
 pub use error::{ConfigError, Location};
 pub(crate) use error::{nearest, without_hashes};
 pub use graphite::{GraphiteConfig, GraphiteLimits};
+pub use ha::HaConfig;
 pub use lines::{CarbonConfig, StatsdConfig};
 pub use m3msg::M3msgConfig;
 pub use relabel::read as read_relabeling;
@@ -159,6 +161,7 @@ pub struct Config {
     /// Consistency levels and timeouts of a cluster.
     pub client: ClientConfig,
     pub repair: RepairConfig,
+    pub ha: HaConfig,
     /// Where the other nodes of a cluster reach this one.
     pub node_listen: SocketAddr,
     /// Configured keys that have no meaning here: pools and tuning of M3's runtime.
@@ -286,6 +289,7 @@ impl Default for Config {
             discovery: DiscoveryConfig::default(),
             client: ClientConfig::default(),
             repair: RepairConfig::default(),
+            ha: HaConfig::default(),
             // Whoever reaches this port can read and write everything.
             node_listen: SocketAddr::from((Ipv4Addr::LOCALHOST, 9000)),
             ignored_keys: Vec::new(),
@@ -428,6 +432,7 @@ impl Config {
         if config.discovery.is_cluster() {
             config.check_for_cluster()?;
         }
+        config.ha.check()?;
         if config.http_listen.port() != 0 && config.http_listen == config.metrics_listen {
             return Err(ConfigError::SameAddress(config.http_listen));
         }

@@ -3,7 +3,7 @@
 //! Suggested reading order: [`cli`] (the commands), [`config`], [`settings`] and [`shared`] (used
 //! by everything else), [`message`] (node-level messages between cores), [`node`] (start and
 //! shutdown), [`api`] (HTTP requests), [`lines`] (carbon and StatsD), [`access`] (authentication),
-//! [`remotes`] (other sites), [`telemetry`] (the node's own metrics).
+//! [`ha`] (HA pairs), [`remotes`] (other sites), [`telemetry`] (the node's own metrics).
 
 pub mod access;
 pub mod api;
@@ -16,6 +16,7 @@ pub mod data_dir;
 pub mod families;
 #[cfg(test)]
 mod generated;
+pub mod ha;
 pub mod lines;
 pub mod log;
 pub mod message;

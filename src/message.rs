@@ -3,6 +3,8 @@
 
 use crate::access::Rules;
 use crate::cluster::ClusterView;
+use crate::ha::arbiter::{Decision, Request};
+use crate::ha::election::Election;
 use crate::relabeling::RelabelingChange;
 use crate::telemetry::CoreStats;
 use m3_cluster::admin::{AdminReply, AdminRequest};
@@ -47,6 +49,8 @@ pub enum NodeMessage {
     FindFamilies(FamilyFilter, ReplyTo<String>),
     /// Aggregate values of StatsD metrics that the receiving core owns.
     Statsd(Box<StatsdRequest>),
+    /// A request about HA pairs. To core 0, and only if they are enabled.
+    Ha(Box<HaRequest>),
     /// No more lines will arrive: store what is buffered. From core 0 to all, once all have
     /// drained.
     FinishLines(ReplyTo<()>),
@@ -106,6 +110,14 @@ pub enum StatsdRequest {
     Aggregate(AggregateStatsd, ReplyTo<Result<StatsdRejections, RpcError>>),
 }
 
+/// What a core needs of the elections of HA pairs.
+pub enum HaRequest {
+    /// Decide a replica's claim to sample times.
+    Claim(Request, ReplyTo<Decision>),
+    /// Return the elections of all pairs.
+    Elections(ReplyTo<Vec<Election>>),
+}
+
 /// The wait for this node to adopt a change in etcd has timed out.
 #[derive(Debug, thiserror::Error)]
 #[error(
@@ -140,6 +152,7 @@ impl NodeMessage {
             Self::Families(_) => "families",
             Self::FindFamilies(..) => "find families",
             Self::Statsd(_) => "statsd",
+            Self::Ha(_) => "HA pairs",
             Self::FinishLines(_) => "finish lines",
             Self::Deleted(_) => "deleted",
             Self::Usage(_) => "usage",

@@ -21,6 +21,7 @@ mod forward;
 mod found;
 mod freeing;
 mod grace_period;
+mod ha;
 mod heartbeats;
 mod member;
 mod moves;

@@ -6,6 +6,7 @@
 mod cluster;
 mod exposition;
 mod families;
+mod ha;
 mod m3msg;
 #[cfg(test)]
 mod reference;
@@ -16,6 +17,7 @@ use crate::access::AccessStats;
 use crate::backup::BackupStats;
 use crate::cluster::progress::Progress;
 use crate::cluster::sites::Sites;
+use crate::ha::HaStats;
 use crate::rejections::RejectionsByCause;
 use m3_cluster::topology::Topology;
 use m3_coordinator::cluster::HedgeCounts;
@@ -119,6 +121,7 @@ pub struct CoreStats {
     /// The servers for operators: that of the metrics and that of the aggregator.
     pub metrics: StatsSnapshot,
     pub lines: LinesStats,
+    pub ha: HaStats,
     pub access: AccessStats,
     pub relabeling: RelabelStats,
     /// Tasks alive.

@@ -110,6 +110,12 @@ impl Scope {
         self.election_key(shard_set, "flush")
     }
 
+    /// The prefix of the elections of HA pairs.
+    #[must_use]
+    pub fn ha_prefix(&self) -> String {
+        self.key(ELECTION_KIND, "ha/")
+    }
+
     fn election_key(&self, shard_set: Option<u32>, name: &str) -> String {
         match shard_set {
             Some(id) => self.key(ELECTION_KIND, &format!("shardset/{id}/{name}")),

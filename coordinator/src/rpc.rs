@@ -130,6 +130,7 @@ table! {
     204: HeartbeatRequest => HeartbeatResponse;
     205: GetEtcdCopy => Document;
     218: PutEtcdCopy => Empty;
+    219: ClaimHaTerm => Document;
 }
 
 /// Why an RPC failed. A server sends the text of its error, which reaches the client inside

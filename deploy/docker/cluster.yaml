@@ -27,7 +27,8 @@ services:
   etcd:
     image: quay.io/coreos/etcd:v3.5.21
     restart: unless-stopped
-    command: [etcd, --data-dir, /etcd, --listen-client-urls, "http://0.0.0.0:2379", --advertise-client-urls, "http://etcd:2379"]
+    command: [etcd, --data-dir, /etcd, --listen-client-urls, "http://0.0.0.0:2379", --advertise-client-urls, "http://etcd:2379",
+      --auto-compaction-retention, 1h]
     volumes: ["etcd_data:/etcd"]
 
   a:

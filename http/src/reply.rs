@@ -178,6 +178,7 @@ impl ReplyFormat {
     fn reply(&self, reply: Reply) -> Response {
         match reply {
             Reply::Write(outcome) => write::response(self.family, &outcome),
+            Reply::Deduplicated(outcome) => write::deduplicated(self.family, &outcome),
             Reply::Done => Response::new(204),
             Reply::Value { value, notes } => {
                 let (body, returned) =

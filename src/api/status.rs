@@ -85,6 +85,7 @@ impl CallHandler {
             StatusCall::Node(caller) => self.overview(&caller, &mut json).await?,
             StatusCall::Cluster(caller) => json = self.cluster_status(&caller).await?,
             StatusCall::Sites(caller) => json = self.sites_status(&caller).await?,
+            StatusCall::Ha(caller) => json = self.ha_status(&caller).await?,
             StatusCall::Import => self.import_status(&mut json).await,
             StatusCall::Relabeling(caller) => json = self.relabel_status(&caller).await?,
             StatusCall::Runtime => self.runtime(&mut json).await?,

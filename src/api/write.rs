@@ -5,7 +5,7 @@ use super::exemplars::StoredExemplars;
 use super::{CallHandler, HalfStored, not_ready};
 use crate::message::NodeMessage;
 use m3_coordinator::Routed;
-use m3_coordinator::rewrite::{Removed, Rewrite, Rewritten, Source};
+use m3_coordinator::rewrite::{Removed, Rewrite, Source};
 use m3_dbnode::request::{Destination, Origin, WriteResponse};
 use m3_formats::Format;
 use m3_formats::metadata::Families;
@@ -14,6 +14,7 @@ use m3_http::ingest::Body;
 use m3_io::budget::WAIT_MAX;
 use m3_io::{CoreId, Gate, Pass, Permit, Semaphore, time};
 use m3_metric::{BadTimestamp, User, WriteBatch};
+use std::cell::Cell;
 
 /// Bodies of at least this size count as large.
 const LARGE_BODY_BYTES: usize = 16 << 10;
@@ -46,7 +47,7 @@ impl CallHandler {
             None => Origin::Client,
         };
         let to = Destination { namespace, origin, is_forwarded: call.options.is_forwarded };
-        let (response, removed) = self.read_and_write(to, call, body).await?;
+        let (mut response, removed) = self.read_and_write(to, call, body).await?;
         if let Some(panicked) = response.panicked {
             // The HTTP layer exits the node after this.
             let error = ApiError::internal(panicked.to_string());
@@ -54,7 +55,15 @@ impl CallHandler {
             return Err(error);
         }
         self.note_removed(&removed);
+        // Removed samples count as written only for the sender.
+        let written = response.counts.accepted;
+        let stored = written.saturating_sub(removed.not_elected + removed.dropped);
+        response.counts.accepted = stored;
         self.coordinator.note_write(&response.counts, time::now().since(begun));
+        response.counts.accepted = written;
+        if removed.not_elected > 0 && stored == 0 && response.counts.is_whole() {
+            return Ok(Reply::Deduplicated(response.counts));
+        }
         Ok(Reply::Write(response.counts))
     }
 
@@ -76,11 +85,11 @@ impl CallHandler {
         call: &WriteCall,
         body: &[u8],
     ) -> Result<(WriteResponse, Removed), ApiError> {
-        let mut turn = self.decode_queue.turn(body.len()).await;
+        let turn = self.decode_queue.turn(body.len()).await;
         let rewrite = self.rewrite_of(call);
         let rewrite = rewrite.as_ref();
-        if let Some(known) = self.read_known(to, call, body, rewrite).await? {
-            drop(turn.permit.take());
+        if let Some(known) = self.read_known((to, call), body, rewrite, &turn).await? {
+            turn.end();
             let begun = time::now();
             let mut response = self.coordinator.writer.dispatch(to, known.routed).await;
             self.forward_families(&known.families, call.user.as_deref()).await;
@@ -93,8 +102,8 @@ impl CallHandler {
             }
         }
         let mut read = self.decode(|| self.reader.read(call, body)).await?;
-        drop(turn.permit);
-        let mut removed = self.rewrite_labeled(rewrite, &mut read.batch).await?;
+        turn.end();
+        let mut removed = self.rewrite_labeled((to, call), rewrite, &mut read.batch).await?;
         self.forward_families(&read.families, call.user.as_deref()).await;
         let exemplars_sent = read.outcome.exemplars_rejected;
         let exemplars = self.store_exemplars(to, &mut read.batch);
@@ -104,7 +113,7 @@ impl CallHandler {
             // Samples that were stored already are stored again, which changes nothing. Exemplars
             // have checked labels.
             let mut read = self.decode(|| self.reader.read_strictly(call, body)).await?;
-            removed = self.rewrite_labeled(rewrite, &mut read.batch).await?;
+            removed = self.rewrite_labeled((to, call), rewrite, &mut read.batch).await?;
             response = self.write_body(to, call.format, read, &removed).await;
         }
         response.counts.note_exemplars(exemplars_sent, exemplars.count().await + removed.exemplars);
@@ -116,10 +125,10 @@ impl CallHandler {
     /// reporting them to the sender takes the labels.
     async fn read_known(
         &self,
-        to: Destination,
-        call: &WriteCall,
+        (to, call): (Destination, &WriteCall),
         body: &[u8],
         rewrite: Option<&Rewrite<'_>>,
+        turn: &Turn,
     ) -> Result<Option<RoutedBody>, ApiError> {
         let has_names = !call.format.has_fingerprints();
         let read = if has_names {
@@ -132,7 +141,9 @@ impl CallHandler {
         let Some((exemplars_sent, families, mut batch)) = read else { return Ok(None) };
         let removed = match rewrite.map(|rewrite| rewrite.known(&mut batch)) {
             None => Some(Removed::default()),
-            Some(Some(rewritten)) => Some(Box::pin(self.filter(rewritten, &mut batch)).await?),
+            Some(Some(rewritten)) => {
+                Some(Box::pin(self.elect((to, call), rewritten, &mut batch, || turn.end())).await?)
+            }
             Some(None) => None,
         };
         let writer = &self.coordinator.writer;
@@ -161,27 +172,19 @@ impl CallHandler {
     /// Rewrites the series of a batch with labels, and removes the samples that are not stored.
     async fn rewrite_labeled(
         &self,
+        write: (Destination, &WriteCall),
         rewrite: Option<&Rewrite<'_>>,
         batch: &mut WriteBatch,
     ) -> Result<Removed, ApiError> {
         let Some(rewrite) = rewrite else { return Ok(Removed::default()) };
         let rewritten = Box::pin(rewrite.labeled(batch)).await;
-        Box::pin(self.filter(rewritten, batch)).await
-    }
-
-    /// Removes the samples of a rewritten batch that are not to be stored. It runs each time that
-    /// a body is read.
-    async fn filter(
-        &self,
-        rewritten: Rewritten,
-        batch: &mut WriteBatch,
-    ) -> Result<Removed, ApiError> {
-        Ok(rewritten.retain(batch, |_, _| true))
+        Box::pin(self.elect(write, rewritten, batch, || ())).await
     }
 
     /// Counts what was removed from a write, once.
     fn note_removed(&self, removed: &Removed) {
         self.coordinator.writer.rewriter.note_removed(removed);
+        self.pairs.as_ref().inspect(|pairs| pairs.note(removed));
     }
 
     /// Decodes a body, as soon as there is memory for its content.
@@ -262,9 +265,16 @@ pub(super) struct DecodeQueue {
 /// A request's turn to be decoded.
 struct Turn {
     /// Released when the body is decoded.
-    permit: Option<Permit>,
+    permit: Cell<Option<Permit>>,
     /// Held until the response is ready.
     _pass: Option<Pass>,
+}
+
+impl Turn {
+    /// Lets the next body be decoded.
+    fn end(&self) {
+        self.permit.set(None);
+    }
 }
 
 impl DecodeQueue {
@@ -275,14 +285,14 @@ impl DecodeQueue {
     /// Waits until a body of `len` bytes may be decoded.
     async fn turn(&self, len: usize) -> Turn {
         if len < LARGE_BODY_BYTES {
-            return Turn { permit: None, _pass: None };
+            return Turn { permit: Cell::new(None), _pass: None };
         }
         let pass = self.large.enter();
         if self.large.inside() < LARGE_BODIES_MANY {
-            return Turn { permit: None, _pass: pass };
+            return Turn { permit: Cell::new(None), _pass: pass };
         }
         let permit = self.turns.acquire(1).await;
         m3_io::yield_now().await;
-        Turn { permit: Some(permit), _pass: pass }
+        Turn { permit: Cell::new(Some(permit)), _pass: pass }
     }
 }

@@ -60,6 +60,11 @@ pub enum ConfigError {
     )]
     RetentionInCluster,
     #[error(
+        "ha.clusterLabels and ha.replicaLabels must each name at least one label, and no label may \
+         be in both"
+    )]
+    HaLabels,
+    #[error(
         "db.hostID.resolver is environment, but the variable {0:?} of db.hostID.envVarName is not set"
     )]
     HostVariable(String),

@@ -217,6 +217,20 @@ pub static SETTINGS: &[Setting] = settings! {
     /// Whether every OTLP series gets its scope as labels. If false, only series that would
     /// otherwise collide do.
     "otlp.promoteScopeMetadata" => Flag(otlp_scopes);
+    /// Whether only one replica of each Prometheus HA pair is stored, without its replica label.
+    "ha.enabled", flag "ha.enabled" => Flag(ha.is_enabled);
+    /// Comma-separated labels that identify an HA pair. A series needs at least one of them.
+    "ha.clusterLabels", flag "ha.clusterLabels" => Text(ha.cluster_labels);
+    /// Comma-separated labels that name a replica of an HA pair. The first one that a series has
+    /// counts, and all are removed.
+    "ha.replicaLabels", flag "ha.replicaLabels" => Text(ha.replica_labels);
+    /// The longest silence of an HA pair's elected replica before another one may take over. It
+    /// should be at least twice the scrape interval.
+    "ha.failoverTimeout", flag "ha.failoverTimeout" =>
+        Duration(ha.failover_timeout, Duration::from_secs(1), DAY);
+    /// Maximum number of HA pairs of each user with labels, and of all other users together. The
+    /// samples of further pairs are rejected with 400.
+    "ha.pairsMax", flag "ha.pairsMax" => Count(ha.pairs_max, 1, 2000);
     /// Maximum size of a request line and its headers; a larger request gets 431.
     "http.headBytesMax" => Size(http.head_bytes, 1 << 10, 1 << 20);
     /// Maximum size of a request body before decompression; a larger one gets 413.

@@ -11,6 +11,7 @@ mod error;
 mod follow;
 mod forwarded;
 pub(super) mod founding;
+mod ha;
 mod loss;
 mod membership;
 pub(super) mod offline;
@@ -21,6 +22,7 @@ mod shards;
 
 use crate::config::Config;
 use crate::families::Families;
+use crate::ha::arbiter::Arbiter;
 use crate::message::NodeMessage;
 use crate::shared::Shared;
 use cluster_store::{ClusterStore, decode_numbers, numbers_of};
@@ -70,6 +72,8 @@ pub(super) struct ControlPlane {
     /// The documents that all nodes share; `None` on a standalone node.
     cluster_store: Option<ClusterStore>,
     pub(super) admin: Admin,
+    /// Decides the elections of HA pairs; `None` if they are off.
+    pub(super) arbiter: Option<Box<Arbiter>>,
     blocks_dir: PathBuf,
     numbers: RefCell<NamespaceNumbers>,
     registered: RefCell<Vec<NamespaceMetadata>>,
@@ -125,7 +129,8 @@ impl ControlPlane {
         if cluster_store.is_none() && is_there.is_ok_and(|is_there| !is_there) {
             documents::restore(&kv, &config.data_dir.join(BLOCKS_DIR)).await?;
         }
-        let control_plane = Self::load(config, kv, cluster_store).await?;
+        let arbiter = ha::open(config, cluster_store.as_ref()).await?;
+        let control_plane = Self { arbiter, ..Self::load(config, kv, cluster_store).await? };
         if let Some(cluster_store) = &control_plane.cluster_store {
             let checked = async {
                 cluster_store.find_identity().await?;
@@ -169,6 +174,7 @@ impl ControlPlane {
             are_families_saved: Cell::new(false),
             configured: Box::new(Configured::new(config)),
             written: RefCell::new(written),
+            arbiter: None,
             kv,
             admin: Admin {
                 host_id: config.host.id.clone(),

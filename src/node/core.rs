@@ -393,6 +393,7 @@ impl Core {
         spawn(async move { core.run_grace_periods(&of_grace).await });
         let core = Rc::clone(self);
         spawn(async move { core.watch_snapshots().await });
+        spawn(Rc::clone(self).run_arbiter());
         let (core, of_losses) = (Rc::clone(self), Rc::clone(control_plane));
         spawn(async move { core.run_bootstrap(&of_losses).await });
     }
@@ -496,6 +497,7 @@ impl Core {
                 back.send(found.unwrap_or_default());
             }
             NodeMessage::Statsd(request) => self.lines.statsd.serve(*request),
+            NodeMessage::Ha(request) => self.serve_ha(*request),
             NodeMessage::FinishLines(back) => {
                 let lines = Rc::clone(&self.lines);
                 spawn(async move {
@@ -606,6 +608,7 @@ impl Core {
         stats.api = self.api_stats.snapshot();
         stats.metrics = self.metrics_stats.snapshot();
         stats.lines = self.lines.stats();
+        stats.ha = self.ha_stats();
         stats.relabeling = self.calls.relabel_stats();
         stats.rejections = self.calls.rejections();
         stats.queries = self.coordinator.queries().counts();

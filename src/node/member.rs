@@ -16,8 +16,8 @@ use crate::message::NodeMessage;
 use m3_cluster::admin::{AdminReply, AdminRequest};
 use m3_coordinator::cluster::{Levels, Membership};
 use m3_coordinator::rpc::{
-    self, AwaitRevision, CancelQuery, Dispatcher, Document, Empty, GetEtcdCopy, GetReport,
-    HeartbeatRequest, ListQueries, PutEtcdCopy, QueryCanceled, QueryList, RpcError,
+    self, AwaitRevision, CancelQuery, ClaimHaTerm, Dispatcher, Document, Empty, GetEtcdCopy,
+    GetReport, HeartbeatRequest, ListQueries, PutEtcdCopy, QueryCanceled, QueryList, RpcError,
 };
 use m3_io::net::tls::CurrentTls;
 use m3_io::net::{Options as SocketOptions, TcpListener};
@@ -289,6 +289,7 @@ impl Core {
         rpcs.on(self, async |core, request: HeartbeatRequest, incoming| {
             core.receive_heartbeat(&incoming.from, request).await.ok_or(RpcError::Stopping)
         });
+        rpcs.on(self, async |core, ClaimHaTerm { bytes }, _| core.decide_for_other(&bytes).await);
         rpcs.on(self, async |core, GetEtcdCopy {}, _| {
             let copy = core.control_plane.as_ref().and_then(|plane| plane.export());
             Ok(Document { bytes: copy.ok_or(RpcError::NoEtcdCopy)? })

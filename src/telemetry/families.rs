@@ -3,7 +3,7 @@
 //! `docs/metrics.md` is generated from this code. A help text must make sense on its own.
 
 use super::exposition::{COUNTER, Exposition, GAUGE};
-use super::{CoreStats, LinesStats, NamespaceStats, cluster, m3msg, relabel, sites};
+use super::{CoreStats, LinesStats, NamespaceStats, cluster, ha, m3msg, relabel, sites};
 use crate::shared::Shared;
 use m3_coordinator::stats::{LATENCY_BOUNDS_S, Latency};
 use m3_dbnode::catalog::Catalog;
@@ -62,6 +62,7 @@ pub(super) const SECTIONS: &[Section] = &[
     ("Authentication and TLS", security),
     ("Carbon and StatsD", lines),
     ("m3msg", m3msg::listener),
+    ("HA pairs", ha::pairs),
     ("Namespaces", namespaces),
     ("Block files", block_files),
     ("Commit log", commit_log),

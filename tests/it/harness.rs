@@ -743,6 +743,10 @@ impl Program {
         let (child, stderr) = spawn_in(dir, Command::new(program).args(args));
         Self { child, stderr, name: program.display().to_string() }
     }
+
+    pub fn pid(&self) -> u32 {
+        self.child.id()
+    }
 }
 
 impl Drop for Program {

@@ -36,6 +36,7 @@ mod federate;
 mod full_disk;
 mod fuzz;
 mod graphite;
+mod ha;
 mod harness;
 mod hidden_data;
 #[path = "../../query/tests/it/histogram.rs"]

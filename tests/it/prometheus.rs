@@ -66,6 +66,10 @@ impl Prometheus {
         Self { client, program, dir }
     }
 
+    pub fn pid(&self) -> u32 {
+        self.program.pid()
+    }
+
     /// The sum of a family of its own metrics; 0 if it has no samples.
     pub fn total(&mut self, family: &str) -> f64 {
         let samples = self.metrics();

@@ -16,6 +16,7 @@ import { docs } from './docs'
 import { explore } from './explore'
 import { graphite } from './graphite'
 import { node } from './node'
+import { pairs } from './pairs'
 import { pictures } from './pictures'
 import { query } from './query'
 import { type Node, start } from './server'
@@ -51,7 +52,8 @@ export async function main(args: readonly string[]): Promise<number> {
     return 2
   }
   const wanted = rest.find((arg) => !arg.startsWith('--')) ?? ''
-  const all = [...query, ...graphite(binary), ...explore, ...node, ...cluster(binary), ...docs, ...pictures]
+  const ofNodes = [...node, ...pairs(binary), ...cluster(binary)]
+  const all = [...query, ...graphite(binary), ...explore, ...ofNodes, ...docs, ...pictures]
   const checks = all.filter(({ name }) => name.includes(wanted))
   const browser = await launch()
   let server: Node | undefined

@@ -8,6 +8,7 @@ use std::rc::Rc;
 
 use super::Versioned;
 use super::change::{Change, Compare, Condition};
+use super::election::ELECTION_KIND;
 use super::lease::LeaseId;
 use crate::Error;
 use crate::limits::{
@@ -74,6 +75,10 @@ impl Table {
             };
             let current = self.get(&key);
             let versions = next.keys.entry(key).or_default();
+            // Elections change all the time, and nobody reads their history.
+            if change.key().starts_with(ELECTION_KIND) {
+                versions.clear();
+            }
             versions.push_back(Versioned {
                 value: Rc::from(value.as_slice()),
                 version: current.map_or(0, |found| found.version) + 1,

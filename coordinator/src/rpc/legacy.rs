@@ -150,6 +150,7 @@ fields! { write_plain, read_plain:
     LateSampleSets { sets }
 }
 v1!(PutEtcdCopy, |Self { bytes }, out| out.extend(bytes), |from| Self { bytes: read_rest(from) });
+v1!(ClaimHaTerm, |Self { bytes }, out| out.extend(bytes), |from| Self { bytes: read_rest(from) });
 v1!(FilePiece, |piece, out| piece.write(out), |from| Self::read(from)?);
 
 impl<A: V1, B: V1> V1 for (A, B) {

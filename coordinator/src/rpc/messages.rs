@@ -264,6 +264,9 @@ messages! {
     /// Adopt this copy of etcd if it is newer than the node's.
     PutEtcdCopy { bytes: Vec<u8> = 1 }
 
+    /// Decide the claim of an HA pair's replica, in JSON, for a node that cannot reach etcd.
+    ClaimHaTerm { bytes: Vec<u8> = 1 }
+
     /// A document that has a format of its own.
     Document { bytes: Vec<u8> = 1 }
 

@@ -185,6 +185,8 @@ pub enum StatusCall {
     Cluster(Caller),
     /// The state of other sites, for operators. Has the caller, since it covers all tenants.
     Sites(Caller),
+    /// The elections of HA pairs. Has the caller, since it covers all tenants.
+    Ha(Caller),
     /// Which times each namespace accepts.
     Import,
     /// The state of relabeling. Has the caller, since it covers all tenants.

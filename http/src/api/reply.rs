@@ -18,6 +18,9 @@ pub const SERIES_LIMIT_APPLIED: &str = "max_fetch_series_limit_applied";
 pub enum Reply {
     /// The outcome of a write: 200 and no body, or an error that says what was not stored.
     Write(WriteOutcome),
+    /// A write of which nothing is stored, because other replicas of its HA pairs are elected. Its
+    /// samples count as written.
+    Deduplicated(WriteOutcome),
     /// The result of a query.
     Value {
         /// The complete result: the reply writer applies the `returned_*` limits.

@@ -73,6 +73,19 @@ pub(super) fn response(family: Family, outcome: &WriteOutcome) -> Response {
     response
 }
 
+/// The response to a replica of an HA pair that is not elected. Remote write gets 202, as from
+/// Mimir and Cortex. Other protocols prescribe their status of success.
+pub(super) fn deduplicated(family: Family, outcome: &WriteOutcome) -> Response {
+    let mut response = response(family, outcome);
+    if matches!(
+        family,
+        Family::Write | Family::RemoteWriteVmagent | Family::RemoteWriteZstd | Family::RemoteWrite2
+    ) {
+        response.status = 202;
+    }
+    response
+}
+
 /// The error of a write with this outcome, in the form that Influx clients look for. They do not
 /// retry a "partial write".
 pub(super) fn influx_text(outcome: &WriteOutcome) -> String {

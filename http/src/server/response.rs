@@ -106,6 +106,7 @@ pub(super) fn wire_error(error: &WireError) -> Response {
 const fn reason(status: u16) -> &'static str {
     match status {
         200 => "OK",
+        202 => "Accepted",
         204 => "No Content",
         304 => "Not Modified",
         400 => "Bad Request",

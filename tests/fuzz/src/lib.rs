@@ -22,6 +22,7 @@ mod decoded;
 pub mod fragment;
 pub mod graphite;
 pub mod graphite_eval;
+pub mod ha_election;
 pub mod http_head;
 pub mod http_response;
 pub mod import;
@@ -68,6 +69,7 @@ pub const TARGETS: &[Target] = &[
     ("fragment", fragment::run),
     ("graphite", graphite::run),
     ("graphite_eval", graphite_eval::run),
+    ("ha_election", ha_election::run),
     ("http_head", http_head::run),
     ("http_response", http_response::run),
     ("import_csv", import::csv),

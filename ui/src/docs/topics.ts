@@ -10,6 +10,7 @@ export const TOPICS = {
   Graphite: 'graphite',
   'Slow queries': 'troubleshooting#slow-queries',
   'Sending data': 'ingest',
+  'HA pairs': 'ha-pairs',
   Relabeling: 'relabeling',
   Cardinality: 'capacity-planning#cardinality',
   'Capacity planning': 'capacity-planning',

@@ -9,6 +9,7 @@ import { parseExposition } from './exposition'
 import { statusOfMetrics } from './fallback'
 import { addPoll, type Poll } from './history'
 import './node.css'
+import { Pairs } from './pairs'
 import { isRejected, usePolled } from './polled'
 import { Queries } from './queries'
 import { Relabeling } from './relabeling'
@@ -59,6 +60,7 @@ export function NodeView({ params }: ViewProps) {
         <Errors history={history} />
       </div>
       {status && <Rejections refusals={status.refusals} />}
+      <Pairs />
       <Queries />
       <Relabeling />
       <Rules params={params} />

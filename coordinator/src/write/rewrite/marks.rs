@@ -27,6 +27,8 @@ pub struct Sender {
 pub struct Removed {
     /// Samples of a replica that is not elected for their time.
     pub not_elected: u64,
+    /// Samples of no HA pair, which are not removed for that.
+    pub unpaired: u64,
     /// Samples of series that rules drop.
     pub dropped: u64,
     /// How many of both are native histograms.
@@ -172,7 +174,7 @@ impl Rewritten {
         batch: &mut WriteBatch,
         mut is_elected: impl FnMut(usize, Timestamp) -> bool,
     ) -> Removed {
-        let mut removed = Removed::default();
+        let mut removed = Removed { unpaired: self.unpaired(), ..Removed::default() };
         let mut is_taken = |mark, time| sender_of(mark).is_none_or(|at| is_elected(at, time));
         for (mark, SeriesExemplar { series, exemplar }) in self.exemplars {
             match is_taken(mark, exemplar.timestamp) && mark & DROPPED == 0 {

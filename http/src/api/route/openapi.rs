@@ -247,6 +247,7 @@ fn about_status(endpoint: StatusEndpoint) -> Description {
         StatusEndpoint::Node => ("status", "Node status: disk space, queues, rejections.", &[]),
         StatusEndpoint::Cluster => ("status", "Cluster status: nodes, shards, lag, clocks.", &[]),
         StatusEndpoint::Sites => ("status", "Remotes and forwarding targets: errors, lag.", &[]),
+        StatusEndpoint::Ha => ("status", "HA pairs and their elected replicas.", &[]),
         StatusEndpoint::Relabeling => ("status", "Relabeling: rules, errors, merged series.", &[]),
         StatusEndpoint::RelabelDryRun => {
             ("status", "Shows what relabeling rules would do to series.", &[RELABEL, MATCH])

@@ -30,6 +30,7 @@ pub(super) enum StatusEndpoint {
     Node,
     Cluster,
     Sites,
+    Ha,
     Relabeling,
     RelabelDryRun,
     Runtime,
@@ -67,6 +68,7 @@ impl StatusEndpoint {
             Self::Node
             | Self::Cluster
             | Self::Sites
+            | Self::Ha
             | Self::Relabeling
             | Self::RelabelDryRun
             | Self::Flags
@@ -120,6 +122,10 @@ impl Api {
             StatusEndpoint::Sites => {
                 let caller = self.query_options(request, None, LimitParam::Fetch)?.caller;
                 Ok(Call::Status(StatusCall::Sites(caller)))
+            }
+            StatusEndpoint::Ha => {
+                let caller = self.query_options(request, None, LimitParam::Fetch)?.caller;
+                Ok(Call::Status(StatusCall::Ha(caller)))
             }
             StatusEndpoint::Relabeling => {
                 let caller = self.query_options(request, None, LimitParam::Fetch)?.caller;

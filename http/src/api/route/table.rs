@@ -297,6 +297,7 @@ static TABLE: &[Entry] = &[
     status("/api/v1/status/node", GET, READ, StatusEndpoint::Node),
     status("/api/v1/status/cluster", GET, READ, StatusEndpoint::Cluster),
     status("/api/v1/status/sites", GET, READ, StatusEndpoint::Sites),
+    status("/api/v1/status/ha", GET, READ, StatusEndpoint::Ha),
     status("/api/v1/status/relabeling", GET, READ, StatusEndpoint::Relabeling),
     status("/api/v1/status/runtimeinfo", GET, READ, StatusEndpoint::Runtime),
     status("/api/v1/status/import", GET, WRITE, StatusEndpoint::Import),

@@ -1,0 +1,365 @@
+//! The election of one HA pair: which replica's samples are stored for which sample times. Pure.
+//!
+//! An election is a list of terms, each a range of sample time that belongs to one replica. A
+//! replica claims the free time of its samples, and the failover timeout beyond them. While it
+//! writes, it renews its term before the other replica's samples reach the end of it.
+//!
+//! Invariants: terms do not overlap, and those of different replicas have a gap between them. A
+//! time never changes its replica, until [`TERMS_MAX`] later terms have displaced its term. So an
+//! outdated copy of an election may know too little, but is never wrong.
+
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// Terms that an election keeps.
+const TERMS_MAX: usize = 64;
+/// Replicas of one pair whose lag a core observes.
+const OBSERVED_MAX: usize = 8;
+/// The largest error of a replica's clock that is allowed for. Samples that are later than this
+/// count as history, and those that are further ahead are rejected.
+pub const CLOCK_ERROR_MS_MAX: i64 = 600_000;
+/// Prometheus' default lookback. A staleness marker that is later than this ends nothing.
+const LOOKBACK_MS: i64 = 300_000;
+/// Beyond all timestamps, and small enough for sums.
+const FOREVER_MS: i64 = 1 << 50;
+
+/// The failover timeout, and the times that follow from it.
+#[derive(Clone, Copy, Debug)]
+pub struct Timing {
+    timeout_ms: i64,
+}
+
+impl Timing {
+    #[must_use]
+    pub const fn new(failover_timeout: Duration) -> Self {
+        Self { timeout_ms: failover_timeout.as_millis() as i64 }
+    }
+
+    /// The least time between the terms of two replicas. A scrape reads its values after its
+    /// timestamp, so two scrapes that are closer may have read a counter in the other order.
+    const fn gap_ms(self) -> i64 {
+        self.timeout_ms / 6
+    }
+
+    /// A term is renewed when less than this is left of it.
+    const fn reserve_ms(self) -> i64 {
+        self.timeout_ms / 2
+    }
+
+    /// The longest silence of a replica that does not split its term.
+    const fn pause_ms_max(self) -> i64 {
+        self.timeout_ms * 2
+    }
+
+    /// Whether two lags are the same, but for the jitter of scrapes and queues.
+    const fn are_alike(self, lag_ms: i64, other_ms: i64) -> bool {
+        (lag_ms - other_ms).abs() <= self.gap_ms()
+    }
+
+    /// A lag that lasts this long is a wrong clock, or a delay that cannot be told from one.
+    const fn steady_after_ms(self) -> i64 {
+        self.timeout_ms / 4
+    }
+
+    /// The gap between an earlier and a later term. It grows by as much as the earlier replica's
+    /// clock is behind the later one's, since its samples are that much younger than they seem.
+    fn gap_between_ms(self, earlier: Clock, later: Clock) -> i64 {
+        self.gap_ms() + (earlier.behind_ms() - later.lag_ms).max(0)
+    }
+}
+
+/// What the arrival of a replica's samples says about its clock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Clock {
+    /// The least time from a timestamp to its arrival; negative if the clock is ahead.
+    lag_ms: i64,
+    /// Whether the lag has lasted. That of a backlog shrinks.
+    is_steady: bool,
+}
+
+impl Clock {
+    /// How far the clock seems to be behind; negative if it is ahead.
+    #[must_use]
+    pub const fn behind_ms(self) -> i64 {
+        let is_wrong = self.lag_ms < 0 || self.is_steady && self.lag_ms <= CLOCK_ERROR_MS_MAX;
+        if is_wrong { self.lag_ms } else { 0 }
+    }
+}
+
+/// The lags of a pair's replicas, as one core observes them. So a standby's clock is known before
+/// it is elected.
+#[derive(Debug, Default)]
+pub struct Lags {
+    /// A replica, its lag, and since when it has had that.
+    all: Vec<(String, i64, i64)>,
+}
+
+impl Lags {
+    /// Notes the newest sample time of a request. Returns whether the replica's lag is steady.
+    pub fn observe(
+        &mut self,
+        replica: &str,
+        (newest_ms, arrived_ms): (i64, i64),
+        timing: Timing,
+    ) -> bool {
+        let lag_ms = arrived_ms - newest_ms;
+        let Some((_, known_ms, since_ms)) = self.all.iter_mut().find(|one| one.0 == replica) else {
+            self.all.truncate(OBSERVED_MAX - 1);
+            self.all.insert(0, (replica.to_owned(), lag_ms, arrived_ms));
+            return false;
+        };
+        if !timing.are_alike(lag_ms, *known_ms) {
+            (*known_ms, *since_ms) = (lag_ms, arrived_ms);
+        }
+        arrived_ms - *since_ms >= timing.steady_after_ms()
+    }
+}
+
+/// The sample times for which one replica is elected.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Term {
+    pub replica: String,
+    pub from_ms: i64,
+    /// Inclusive.
+    pub until_ms: i64,
+    /// When the samples arrived that last extended the term.
+    pub renewed_ms: i64,
+    pub clock: Clock,
+}
+
+/// The sample times of one replica in one request.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Claim {
+    pub replica: String,
+    /// The times of the oldest and the newest sample that is no staleness marker.
+    pub samples_ms: Option<(i64, i64)>,
+    /// The time of the newest staleness marker.
+    pub marker_ms: Option<i64>,
+    pub arrived_ms: i64,
+    /// The result of [`Lags::observe`].
+    pub is_steady: bool,
+}
+
+impl Claim {
+    /// Whether all times are in the range that the election computes with.
+    pub(super) fn is_valid(&self) -> bool {
+        let (oldest, newest) = self.samples_ms.unwrap_or_default();
+        let times = [oldest, newest, self.marker_ms.unwrap_or_default(), self.arrived_ms];
+        oldest <= newest && times.iter().all(|time| is_time(time.saturating_mul(4)))
+    }
+
+    /// Adds the times of an earlier claim of the same replica.
+    pub(super) fn include(&mut self, earlier: &Self) {
+        let both = self.samples_ms.into_iter().chain(earlier.samples_ms);
+        self.samples_ms = both.reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)));
+        self.marker_ms = self.marker_ms.max(earlier.marker_ms);
+    }
+}
+
+/// The terms of a pair, as the KV store has them (`cluster/FORMAT.md`).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Election {
+    /// The labels that identify the pair.
+    pub pair: BTreeMap<String, String>,
+    /// The labels of the user whose limit the pair counts against.
+    pub tenant: Vec<(String, String)>,
+    /// When it last changed. This grows with each change, whatever the clocks of the nodes say.
+    pub changed_ms: i64,
+    /// In order of time.
+    pub terms: Vec<Term>,
+}
+
+const fn is_time(ms: i64) -> bool {
+    ms.unsigned_abs() < FOREVER_MS.unsigned_abs()
+}
+
+impl Election {
+    /// `None` if the bytes are no election.
+    #[must_use]
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        serde_json::from_slice(bytes).ok().filter(Self::is_valid)
+    }
+
+    #[must_use]
+    pub fn encode(&self) -> Vec<u8> {
+        serde_json::to_vec(self).expect("texts and numbers are JSON")
+    }
+
+    pub(super) fn is_valid(&self) -> bool {
+        let is_valid = |term: &Term| {
+            let times = [term.from_ms, term.until_ms, term.renewed_ms, term.clock.lag_ms];
+            term.from_ms <= term.until_ms && times.into_iter().all(is_time)
+        };
+        is_time(self.changed_ms)
+            && self.terms.iter().all(is_valid)
+            && self.terms.is_sorted_by(|a, b| a.until_ms < b.from_ms)
+    }
+
+    /// The replica of the latest term.
+    #[must_use]
+    pub fn leader(&self) -> Option<&str> {
+        self.terms.last().map(|term| term.replica.as_str())
+    }
+
+    /// The position of the last term that begins at `time_ms` or earlier.
+    fn begun_by(&self, time_ms: i64) -> Option<usize> {
+        self.terms.partition_point(|term| term.from_ms <= time_ms).checked_sub(1)
+    }
+
+    /// The term that contains `time_ms`.
+    #[must_use]
+    pub fn term_at(&self, time_ms: i64) -> Option<&Term> {
+        Some(&self.terms[self.begun_by(time_ms)?]).filter(|term| time_ms <= term.until_ms)
+    }
+
+    /// Whether the samples of `replica` between two times are stored. `None` unless one term
+    /// contains them all and needs no renewal.
+    #[must_use]
+    pub fn settles(
+        &self,
+        replica: &str,
+        (oldest, newest): (i64, i64),
+        timing: Timing,
+    ) -> Option<bool> {
+        let term = self.term_at(oldest)?;
+        let is_elected = term.replica == replica;
+        let reserve_ms = if is_elected { timing.reserve_ms() } else { 0 };
+        (newest + reserve_ms <= term.until_ms).then_some(is_elected)
+    }
+
+    /// The election after `claim`; `None` if that changes nothing.
+    #[must_use]
+    pub fn grant(&self, claim: &Claim, timing: Timing) -> Option<Self> {
+        let mut next = self.clone();
+        if let Some(samples_ms) = claim.samples_ms {
+            // From the end, so that a new term does not move those that are still to come.
+            for at in (0..=self.terms.len()).rev() {
+                next.fill(at, claim, samples_ms, timing);
+            }
+        }
+        if let Some(marker_ms) = claim.marker_ms {
+            next.reach_marker(&claim.replica, marker_ms, timing);
+        }
+        while next.terms.len() > TERMS_MAX {
+            next.shorten();
+        }
+        next.changed_ms = claim.arrived_ms.max(self.changed_ms + 1);
+        (next.terms != self.terms).then_some(next)
+    }
+
+    /// The election as if its leader had claimed all free time up to the samples of `claim`. It is
+    /// for when no change can be recorded.
+    #[must_use]
+    pub fn hold(&self, claim: &Claim, timing: Timing) -> Self {
+        let held = self.leader_claim(claim).and_then(|claim| self.grant(&claim, timing));
+        held.unwrap_or_else(|| self.clone())
+    }
+
+    /// The claim by which the leader goes on up to the samples of `claim`.
+    pub(super) fn leader_claim(&self, claim: &Claim) -> Option<Claim> {
+        let last = self.terms.last()?;
+        let samples_ms =
+            claim.samples_ms.map(|(oldest, newest)| (oldest.min(last.until_ms), newest));
+        Some(Claim { replica: last.replica.clone(), samples_ms, is_steady: false, ..*claim })
+    }
+
+    /// Gives the claim what it needs of the free time before term number `at`.
+    fn fill(&mut self, at: usize, claim: &Claim, (oldest, newest): (i64, i64), timing: Timing) {
+        let (before, after) = (at.checked_sub(1).map(|at| &self.terms[at]), self.terms.get(at));
+        let is_own = |term: &&Term| term.replica == claim.replica;
+        let continued =
+            before.filter(is_own).filter(|term| oldest - term.until_ms <= timing.pause_ms_max());
+        let clock = self.clock_of(claim, (continued, after), (oldest, newest), timing);
+        let first = before.map_or(-FOREVER_MS, |term| match is_own(&term) {
+            true => term.until_ms + 1,
+            false => term.until_ms + 1 + timing.gap_between_ms(term.clock, clock),
+        });
+        let last = self.last_free_ms(at, &claim.replica, clock, timing);
+        let is_renewal = continued
+            .is_some_and(|term| term.from_ms <= newest && newest + timing.reserve_ms() >= first);
+        if first > last || oldest > last || newest < first && !is_renewal {
+            return;
+        }
+        let mut term = Term {
+            replica: claim.replica.clone(),
+            // The other queues of a sender are a little behind or ahead.
+            from_ms: first.max(oldest - timing.gap_ms()),
+            until_ms: last.min(newest + timing.timeout_ms),
+            renewed_ms: claim.arrived_ms,
+            clock,
+        };
+        let mut replaced = at..at;
+        if let Some(before) = continued {
+            (term.from_ms, replaced.start) = (before.from_ms, at - 1);
+        }
+        if let Some(after) = after.filter(is_own)
+            && after.from_ms - term.until_ms <= timing.pause_ms_max()
+        {
+            (term.until_ms, term.clock, replaced.end) = (after.until_ms, after.clock, at + 1);
+        }
+        self.terms.splice(replaced, [term]);
+    }
+
+    /// The last time before term number `at` that `replica` may have.
+    fn last_free_ms(&self, at: usize, replica: &str, clock: Clock, timing: Timing) -> i64 {
+        self.terms.get(at).map_or(FOREVER_MS, |term| match term.replica == replica {
+            true => term.from_ms - 1,
+            false => term.from_ms - 1 - timing.gap_between_ms(clock, term.clock),
+        })
+    }
+
+    /// The clock of a claim's replica, for a term that continues one or stands before another.
+    fn clock_of(
+        &self,
+        claim: &Claim,
+        (continued, after): (Option<&Term>, Option<&Term>),
+        (oldest, newest): (i64, i64),
+        timing: Timing,
+    ) -> Clock {
+        let lag_ms = claim.arrived_ms - newest;
+        let is_like = |term: &Term| timing.are_alike(lag_ms, term.clock.lag_ms);
+        if let Some(term) = continued {
+            let has_lasted = claim.arrived_ms - term.renewed_ms >= timing.steady_after_ms();
+            let is_steady = term.clock.is_steady || claim.is_steady || has_lasted && is_like(term);
+            return Clock { lag_ms: lag_ms.min(term.clock.lag_ms), is_steady };
+        }
+        let is_steady = match self.terms.iter().rfind(|term| term.replica == claim.replica) {
+            Some(term) => term.clock.is_steady && is_like(term),
+            // Few samples of an unknown replica, a little before a term, may be its present.
+            None => after.is_some() && newest - oldest < timing.timeout_ms,
+        };
+        Clock { lag_ms, is_steady: is_steady || claim.is_steady }
+    }
+
+    /// Extends the term before a staleness marker up to it, if it is the replica's own. A marker
+    /// wins no election and no time beyond itself, because a replica that stops sends them too.
+    fn reach_marker(&mut self, replica: &str, marker_ms: i64, timing: Timing) {
+        let Some(at) = self.begun_by(marker_ms) else { return };
+        let last = self.last_free_ms(at + 1, replica, self.terms[at].clock, timing);
+        let term = &mut self.terms[at];
+        if term.replica == replica && marker_ms <= last.min(term.until_ms + LOOKBACK_MS) {
+            term.until_ms = term.until_ms.max(marker_ms);
+        }
+    }
+
+    /// Joins the two closest terms of one replica, or else forgets the longest unused term.
+    fn shorten(&mut self) {
+        let neighbors = self.terms.array_windows().enumerate();
+        let of_one = neighbors.filter(|(_, [a, b])| a.replica == b.replica);
+        if let Some((at, _)) = of_one.min_by_key(|(_, [a, b])| b.from_ms - a.until_ms) {
+            let earlier = self.terms.remove(at);
+            self.terms[at].from_ms = earlier.from_ms;
+            return;
+        }
+        let unused = (0..self.terms.len() - 1).min_by_key(|at| self.terms[*at].renewed_ms);
+        self.terms.remove(unused.unwrap_or_default());
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,79 @@
+//! Core 0's part in the elections of HA pairs: it connects the arbiter to cores and other nodes.
+
+use super::core::Core;
+use crate::ha::HaStats;
+use crate::ha::arbiter::{Arbiter, Decision, RETRY_EVERY, Request};
+use crate::message::HaRequest;
+use m3_coordinator::rpc::{ClaimHaTerm, Document, RpcError};
+use m3_io::{spawn, spawn_join, time};
+use std::rc::Rc;
+
+/// How many nodes are asked to record a claim that this one cannot.
+const OTHERS_ASKED_MAX: usize = 3;
+
+impl Core {
+    /// `None` on other cores than 0, and if HA pairs are off.
+    fn arbiter(&self) -> Option<&Arbiter> {
+        self.control_plane.as_ref()?.arbiter.as_deref()
+    }
+
+    pub(super) fn ha_stats(&self) -> HaStats {
+        let mut stats = self.calls.ha_stats();
+        if let Some(arbiter) = self.arbiter() {
+            (stats.failovers, stats.is_store_down) = (arbiter.failovers(), arbiter.is_down());
+        }
+        stats
+    }
+
+    pub(super) fn serve_ha(self: &Rc<Self>, request: HaRequest) {
+        let core = Rc::clone(self);
+        spawn(async move {
+            let Some(arbiter) = core.arbiter() else { return };
+            match request {
+                HaRequest::Claim(request, back) => {
+                    let ask = async |request: &Request| core.ask_others(request).await;
+                    back.send(arbiter.decide(&request, &ask).await);
+                }
+                HaRequest::Elections(back) => back.send(arbiter.elections().await),
+            }
+        });
+    }
+
+    /// Keeps the arbiter going while the node runs; returns at once if HA pairs are off.
+    pub(super) async fn run_arbiter(self: Rc<Self>) {
+        let Some((arbiter, plane)) = self.arbiter().zip(self.control_plane.as_ref()) else {
+            return;
+        };
+        let ask = async |request: &Request| self.ask_others(request).await;
+        loop {
+            time::sleep(RETRY_EVERY).await;
+            let sync_error = plane.shared_store().and_then(|(store, _)| store.sync_error());
+            arbiter.tick(sync_error, &ask).await;
+        }
+    }
+
+    /// The decisions of those other nodes that respond.
+    async fn ask_others(&self, request: &Request) -> Vec<Decision> {
+        let Some((others, cluster)) = self.calls.others().zip(self.coordinator.cluster()) else {
+            return Vec::new();
+        };
+        let bytes = serde_json::to_vec(request).expect("texts and numbers are JSON");
+        let up = others.view.addresses.keys().filter(|id| **id != others.me && cluster.is_up(id));
+        let call = |node| spawn_join(others.call(node, ClaimHaTerm { bytes: bytes.clone() }));
+        let mut decisions = Vec::new();
+        for pending in up.take(OTHERS_ASKED_MAX).map(call).collect::<Vec<_>>() {
+            let document = pending.await.result.ok();
+            decisions.extend(document.and_then(|document| Decision::decode(&document.bytes)));
+        }
+        decisions
+    }
+
+    /// Decides the claim of another node.
+    pub(super) async fn decide_for_other(&self, bytes: &[u8]) -> Result<Document, RpcError> {
+        let decision = match self.arbiter().zip(Request::decode(bytes)) {
+            Some((arbiter, request)) => arbiter.decide_for_other(&request).await,
+            None => Decision::Unrecorded(None),
+        };
+        Ok(Document { bytes: serde_json::to_vec(&decision).map_err(RpcError::handler)? })
+    }
+}
