@@ -5,6 +5,7 @@ mod text;
 pub(super) mod view;
 
 use super::args::{Invocation, UsageError};
+use super::commands::FLAGS;
 use super::selection::Selected;
 use super::{Outcome, client, env, print};
 use m3_http::client::escape;
@@ -37,6 +38,7 @@ pub(super) fn run(invocation: &Invocation) -> Outcome {
         let known = KINDS.iter().map(|(known, _)| *known).collect();
         return Err(UsageError::UnknownKind { given: kind.clone(), known }.into());
     };
+    check_flags(invocation, kind)?;
     let (selected, query) = (Selected::parse(invocation)?, extra_labels(invocation)?);
     let mut source = open(invocation, name)?;
     let node = client::node(&invocation.config()?)?;
@@ -73,6 +75,18 @@ pub(super) fn run(invocation: &Invocation) -> Outcome {
         }
         result => Ok(result.map(|()| counts.rejected.count == 0)?),
     }
+}
+
+/// Rejects a flag of another kind, which would have no effect. Its help begins with that kind.
+fn check_flags(invocation: &Invocation, kind: &str) -> Result<(), UsageError> {
+    for flag in FLAGS.iter().filter(|flag| invocation.has(flag.name)) {
+        let is_owner = |known: &&str| flag.about.split(':').next() == Some(known);
+        let owner = KINDS.iter().map(|(known, _)| *known).find(is_owner);
+        if let Some(owner) = owner.filter(|owner| *owner != kind) {
+            return Err(UsageError::ForOtherKind { flag: flag.name, kind: owner });
+        }
+    }
+    Ok(())
 }
 
 /// The parameters of a write that add the labels of `--label`.

@@ -3,6 +3,7 @@
 mod prometheus;
 
 mod m3db;
+mod remote_read;
 mod whisper;
 
 mod text;

@@ -5,7 +5,7 @@
 //! receiver that records what it gets. Configurations are JSON, which is also YAML.
 
 mod clusters;
-mod compare;
+pub mod compare;
 mod forwarding;
 mod hostile;
 mod link;
@@ -15,7 +15,7 @@ mod same_results;
 mod status;
 mod target;
 mod view;
-mod workload;
+pub mod workload;
 
 pub use link::{Link, LinkState};
 pub use target::Target;
