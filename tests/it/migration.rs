@@ -10,6 +10,7 @@ mod text;
 
 mod export;
 
+mod command;
 mod resume;
 
 use crate::harness::{Node, program};
