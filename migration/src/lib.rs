@@ -5,27 +5,22 @@
 //! Always holds: it runs in a command's process, with blocking I/O, and reaches the node only by
 //! its HTTP API. Memory does not grow with the number of samples. A reader never panics on bytes.
 
-mod prometheus;
-pub use prometheus::{BlockWriter, PrometheusSource, WrittenBlock};
-
+mod error;
+pub mod export;
+pub mod import;
 mod m3db;
+mod prometheus;
 mod remote_read;
+mod source;
 #[cfg(test)]
 mod testing;
+mod text;
 mod whisper;
 
-pub use m3db::{FileSet, M3File, M3Source, scan_commit_log};
-pub use remote_read::{RemoteReadOptions, RemoteReadSource, ResponseReader};
-pub use whisper::{WhisperOptions, WhisperSource, whisper_points};
-
-mod text;
-pub use text::TextSource;
-
-pub mod export;
-
-mod error;
-pub mod import;
-mod source;
-
 pub use error::MigrationError;
+pub use m3db::{FileSet, M3File, M3Source, scan_commit_log};
+pub use prometheus::{BlockWriter, PrometheusSource, WrittenBlock};
+pub use remote_read::{RemoteReadOptions, RemoteReadSource, ResponseReader};
 pub use source::{Part, Selection, Sink, Source};
+pub use text::TextSource;
+pub use whisper::{WhisperOptions, WhisperSource, whisper_points};

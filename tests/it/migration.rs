@@ -1,17 +1,13 @@
 //! `m3ring import` and `m3ring export` with real nodes, and what their tests share.
 
-mod prometheus;
-
-mod m3db;
-mod remote_read;
-mod whisper;
-
-mod text;
-
-mod export;
-
 mod command;
+mod export;
+mod m3db;
+mod prometheus;
+mod remote_read;
 mod resume;
+mod text;
+mod whisper;
 
 use crate::harness::{Node, program};
 use std::process::{Command, Stdio};

@@ -114,7 +114,8 @@ fn nothing_is_missing_or_doubled_after_the_importer_or_the_node_is_killed() {
 fn files_before(node: &Node, end_ms: i64) -> (usize, u64) {
     let status = node.client().get("/api/v1/status/tsdb/blocks").expect(200).json();
     let files = status["data"]["blocks"].as_array().unwrap().iter();
-    let files: Vec<&Json> = files.filter(|one| one["maxTime"].as_i64().unwrap() <= end_ms).collect();
+    let files: Vec<&Json> =
+        files.filter(|one| one["maxTime"].as_i64().unwrap() <= end_ms).collect();
     (files.len(), files.iter().map(|one| one["stats"]["numBytes"].as_u64().unwrap()).sum())
 }
 

@@ -16,7 +16,7 @@ use std::path::Path;
 use std::process::Command;
 
 /// What is exported and imported again, with the exit code of an export that has a histogram.
-const FORMATS: &[(&str, i32)] = &[("prometheus", 0)];
+const FORMATS: &[(&str, i32)] = &[("prometheus", 0), ("jsonl", 0), ("csv", 1)];
 
 #[track_caller]
 fn expect(node: &Node, line: &str, code: i32, parts: &[&str]) {
