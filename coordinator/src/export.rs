@@ -95,21 +95,20 @@ impl Export {
                 }
                 continue;
             };
-            let read = self.reader.read(&piece, self.pieces.limits(&piece)).await?;
-            let (mut series, matched) = match read {
-                Ok(read) => read,
-                Err(excess) => {
-                    self.pieces.divide(piece, excess);
-                    continue;
+            match self.read(&piece, &mut bytes).await {
+                Ok(Ok(mut series)) => batch.append(&mut series),
+                Ok(Err(excess)) => self.pieces.divide(piece, excess),
+                // The piece may fit when the batch is sent.
+                Err(error) if lacks_memory(&error) && !batch.is_empty() => {
+                    self.pieces.put_back(piece);
+                    break;
                 }
-            };
-            self.pieces.note(matched, series.iter().map(Series::weight).sum());
-            let earlier = &self.matchers[..piece.selector];
-            series.retain(|one| !earlier.iter().any(|other| other.matches(one.labels.as_bytes())));
-            bytes += series.iter().map(bytes_of).sum::<u64>();
-            batch.append(&mut series);
+                Err(error) if exceeds_query_memory(&error) && piece.can_be_divided() => {
+                    self.pieces.divide(piece, Excess::Samples);
+                }
+                Err(error) => return Err(error),
+            }
         }
-        self.held.grow_to(bytes)?;
         join(&mut batch);
         if let Some(restriction) = &self.reader.fetch.caller.restriction
             && !restriction.strip.is_empty()
@@ -118,6 +117,37 @@ impl Export {
             batch.iter_mut().for_each(|one| one.labels = one.labels.filtered(is_kept));
         }
         Ok(batch)
+    }
+
+    /// Reads a piece, and adds its memory to the `held_bytes` of the batch.
+    async fn read(
+        &mut self,
+        piece: &Piece,
+        held_bytes: &mut u64,
+    ) -> Result<Result<Vec<Series>, Excess>, CoordinatorError> {
+        let (mut series, matched) = match self.reader.read(piece, self.pieces.limits(piece)).await?
+        {
+            Ok(read) => read,
+            Err(excess) => return Ok(Err(excess)),
+        };
+        let samples = series.iter().map(Series::weight).sum();
+        let earlier = &self.matchers[..piece.selector];
+        series.retain(|one| !earlier.iter().any(|other| other.matches(one.labels.as_bytes())));
+        let bytes = *held_bytes + series.iter().map(bytes_of).sum::<u64>();
+        let deadline = self.reader.fetch.deadline();
+        while let Err(error) = self.held.grow_to(bytes) {
+            // A reservation keeps the bytes that it was refused.
+            self.held.shrink_to(*held_bytes);
+            // Exports that wait with a batch could wait for each other.
+            let may_wait = *held_bytes == 0 && time::now().plus(MEMORY_PAUSE) < deadline;
+            if !may_wait || !matches!(error, FetchError::Memory(_)) {
+                return Err(error.into());
+            }
+            time::sleep(MEMORY_PAUSE).await;
+        }
+        *held_bytes = bytes;
+        self.pieces.note(matched, samples);
+        Ok(Ok(series))
     }
 
     /// Plans the next day that may have samples; false if there is none.
@@ -240,6 +270,7 @@ impl PieceReader {
                 series_max: series_max.saturating_add(1),
                 cut: false,
                 samples_max,
+                // By this and `for_query`, a primary knows a piece (`Sharded::is_piece`).
                 is_counted: false,
                 shards: piece.shards(),
                 // The response then says which limit is exceeded.
@@ -295,6 +326,15 @@ fn selectors_of(request: &ExportRequest) -> Result<Vec<Vec<Matcher>>, Coordinato
 fn check_complete(warnings: &[String]) -> Result<(), CoordinatorError> {
     let Some(warning) = warnings.first() else { return Ok(()) };
     Err(CoordinatorError::Block(format!("{warning}. Export the times before and after it")))
+}
+
+/// Whether a read is over the memory limit of one query. It evaluates nothing else that could fail.
+const fn exceeds_query_memory(error: &CoordinatorError) -> bool {
+    matches!(error, CoordinatorError::Query(QueryError::Execution(_)))
+}
+
+const fn lacks_memory(error: &CoordinatorError) -> bool {
+    matches!(error, CoordinatorError::Memory(_)) || exceeds_query_memory(error)
 }
 
 fn bytes_of(series: &Series) -> u64 {

@@ -36,6 +36,16 @@ pub(crate) trait Sharded: ToOwner + ReadRpc {
         Some(self.to_raw().periods())
     }
 
+    /// Whether it is a piece of an export, which is often far over its limits and is then divided.
+    fn is_piece(&self) -> bool {
+        false
+    }
+
+    /// Whether the response of one core makes those of the others useless for a piece.
+    fn rejects_piece(&self, _: &Self::Response) -> bool {
+        false
+    }
+
     /// Restricts the request to these shards.
     fn set_shards(&mut self, shards: Arc<ShardSet>);
     /// How many series a core may read.
@@ -45,8 +55,10 @@ pub(crate) trait Sharded: ToOwner + ReadRpc {
 }
 
 macro_rules! sharded {
-    ($($request:ty),+) => {$(
+    ($request:ty $(, $more:item)*) => {
         impl Sharded for $request {
+            $($more)*
+
             fn set_shards(&mut self, shards: Arc<ShardSet>) {
                 self.shards = Some(match &self.shards {
                     Some(own) => Arc::new(intersection(own, &shards)),
@@ -62,10 +74,20 @@ macro_rules! sharded {
                 self.raw()
             }
         }
-    )+};
+    };
 }
 
-sharded!(EvaluateFragment, ReadSeries);
+sharded!(EvaluateFragment);
+sharded!(
+    ReadSeries,
+    fn is_piece(&self) -> bool {
+        self.for_query.is_some() && !self.is_counted && !self.cut
+    },
+    fn rejects_piece(&self, response: &Self::Response) -> bool {
+        let Ok(read) = response else { return true };
+        read.details.as_ref().is_some_and(|details| details.matched >= self.series_max)
+    }
+);
 
 /// The hashes that are in both sets, which may divide them by different numbers. It is fastest if
 /// `few` has few shards.
@@ -161,47 +183,67 @@ impl Reader {
         series_max: Vec<u64>,
         limits: &RequestLimits,
     ) -> Result<NodeResults<R::Response>, ReadError> {
-        let cores = self.port.peers();
         let (mut changes, mut others) = (Vec::new(), None);
         let mut held = limits.budget.as_ref().map(QueryMemory::hold);
         if let Some(planned @ (cluster, _)) = self.planned() {
-            if !series_max.is_empty() && series_max.len() != cores.len() {
+            if !series_max.is_empty() && series_max.len() != self.port.peers().len() {
                 return Err(ReadError::node(&cluster.me.id, "it has other cores than before"));
             }
             changes = self.own_changes().await?;
             if !second.is_empty() {
-                let all =
-                    self.read_second(planned, second, &request, limits.deadline, &mut changes);
-                let all = all.await?;
+                let deadline = limits.deadline;
+                let digests = Self::read_digests(planned, second, &request, deadline, &mut changes);
+                let (series, to_merge) = digests.await?;
+                // Second replicas send their samples without a limit, so the size of a piece is
+                // checked with this node's first.
+                if request.is_piece() && !to_merge.is_empty() {
+                    let own =
+                        Box::pin(self.read_cores(&request, &series_max, limits, None)).await?;
+                    if let Some(one) = own.into_iter().find(|one| request.rejects_piece(one)) {
+                        return Ok(NodeResults { node: None, responses: vec![one], changes });
+                    }
+                }
+                let raw = request.to_raw();
+                let all = self.read_second(to_merge, &raw, series, deadline, &mut changes).await?;
                 if let Some(held) = &mut held {
                     held.grow_to(all.memory_bytes())?;
                 }
                 others = Some(Arc::new(all));
             }
         }
-        let requests = cores.map(|core| {
+        let responses = self.read_cores(&request, &series_max, limits, others.as_ref()).await?;
+        Ok(NodeResults { node: None, responses, changes })
+    }
+
+    /// Has each core of this node serve a request from its own samples and those of `others`.
+    async fn read_cores<R: Sharded>(
+        &self,
+        request: &R,
+        series_max: &[u64],
+        limits: &RequestLimits,
+        others: Option<&Arc<SecondReplica>>,
+    ) -> Result<Vec<R::Response>, ReadError> {
+        let requests = self.port.peers().map(|core| {
             let mut request = request.clone();
             if let Some(series_max) = series_max.get(core.index()) {
                 request.set_series_max(*series_max);
             }
             (core, request)
         });
-        let work = send_each(&self.port, requests, limits, others.as_ref());
-        let responses = self.if_intact(|| request.to_raw().periods(), work).await?;
-        Ok(NodeResults { node: None, responses, changes })
+        let work = send_each(&self.port, requests, limits, others);
+        self.if_intact(|| request.to_raw().periods(), work).await
     }
 
-    /// Gets what second replicas may have in addition to this one. Adds the last changes that they
-    /// know.
-    async fn read_second<R: Sharded>(
-        &self,
+    /// Returns the deletions of the second replicas that have no more samples than this one, and
+    /// the other replicas. Adds the last changes that the former know.
+    async fn read_digests<R: Sharded>(
         (cluster, layout): (&Cluster, &Layout),
         second: Vec<Arc<str>>,
         request: &R,
         deadline: Monotonic,
         changes: &mut Vec<Change>,
-    ) -> Result<SecondReplica, ReadError> {
-        let (raw, mut series, mut to_merge) = (request.to_raw(), Vec::new(), BTreeSet::new());
+    ) -> Result<(Vec<RawSeries>, BTreeSet<Arc<str>>), ReadError> {
+        let (mut series, mut to_merge) = (Vec::new(), BTreeSet::new());
         for node in second {
             if let Some(periods) = request.digest_periods()
                 && !cluster.levels().always_merges
@@ -214,8 +256,20 @@ impl Reader {
                 to_merge.insert(node);
             }
         }
+        Ok((series, to_merge))
+    }
+
+    /// Adds the samples of second replicas to `series`, and the last changes that they know.
+    async fn read_second(
+        &self,
+        to_merge: BTreeSet<Arc<str>>,
+        raw: &ReadRaw,
+        mut series: Vec<RawSeries>,
+        deadline: Monotonic,
+        changes: &mut Vec<Change>,
+    ) -> Result<SecondReplica, ReadError> {
         let limits = deadline.into();
-        let read = async |part: ReadPart| self.read_node(&part.primary, &raw, &limits).await;
+        let read = async |part: ReadPart| self.read_node(&part.primary, raw, &limits).await;
         for of_node in read_all(part_per_node(to_merge), read).await?.responses {
             changes.extend(of_node.changes);
             for of_core in of_node.responses {

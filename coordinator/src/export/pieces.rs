@@ -22,8 +22,11 @@ const SERIES_SAMPLES: u64 = 5760;
 /// The most metric names of a piece, and the bytes after which no more are added.
 const NAMES_MAX: usize = 128;
 const NAMES_BYTES: usize = 4 << 10;
-/// The most classes of hashes. Every request has a bit for each.
-const CLASSES_MAX: u32 = 1 << 16;
+/// The number of classes of hashes is a power of this. It has no divisor in common with the shards
+/// of a node (1,024) or of the usual placements (64; 1,023), so each class is on all cores.
+const CLASS_FACTOR: u32 = 5;
+/// The most classes. In a cluster, a request has a bit for each class of each shard.
+const CLASSES_MAX: u32 = CLASS_FACTOR.pow(4);
 
 /// Some series in a range of time.
 #[derive(Clone, Debug)]
@@ -32,8 +35,8 @@ pub(super) struct Piece {
     pub selector: usize,
     /// Their metric names. The empty one stands for series without a name.
     names: Vec<String>,
-    /// Their hashes modulo `classes`, a power of two.
-    class: u32,
+    /// Their hashes modulo `classes`.
+    remainders: Vec<u32>,
     classes: u32,
     /// The first and the last millisecond.
     pub range_ms: (i64, i64),
@@ -72,32 +75,39 @@ impl Piece {
         Matcher::new(MatchOp::Regex, METRIC_NAME, pattern)
     }
 
-    /// Its class of hashes; `None` for all.
+    /// Its classes of hashes; `None` for all.
     pub(super) fn shards(&self) -> Option<Arc<ShardSet>> {
         (self.classes > 1).then(|| {
             let mut shards = ShardSet::new(self.classes);
-            shards.insert(self.class);
+            self.remainders.iter().for_each(|remainder| shards.insert(*remainder));
             Arc::new(shards)
         })
     }
 
     const fn can_divide_series(&self) -> bool {
-        self.names.len() > 1 || self.classes < CLASSES_MAX
+        self.names.len() > 1 || self.remainders.len() > 1 || self.classes < CLASSES_MAX
     }
 
     pub(super) const fn can_be_divided(&self) -> bool {
-        self.can_divide_series() || self.range_ms.0 < self.range_ms.1
+        self.can_divide_series() || self.can_divide_time()
     }
 
-    /// Keeps half of the series, and returns the others.
+    const fn can_divide_time(&self) -> bool {
+        self.range_ms.0 < self.range_ms.1
+    }
+
+    /// Keeps about half of the series, and returns the others.
     fn split_series(&mut self) -> Self {
         if self.names.len() > 1 {
             let names = self.names.split_off(self.names.len() / 2);
-            return Self { names, ..*self };
+            return Self { names, ..self.clone() };
         }
-        let class = self.class + self.classes;
-        self.classes *= 2;
-        Self { class, ..self.clone() }
+        if let [only] = self.remainders[..] {
+            self.remainders = (0..CLASS_FACTOR).map(|times| only + times * self.classes).collect();
+            self.classes *= CLASS_FACTOR;
+        }
+        let remainders = self.remainders.split_off(self.remainders.len() / 2);
+        Self { remainders, ..self.clone() }
     }
 
     /// Keeps the earlier half, and returns the later one.
@@ -140,7 +150,13 @@ impl Pieces {
     ) {
         self.selectors = selectors;
         self.core_samples = (PIECE_SAMPLES / cores.max(1)).max(CORE_SAMPLES_MIN);
-        let group = |name| Piece { selector: 0, names: vec![name], class: 0, classes: 1, range_ms };
+        let group = |name| Piece {
+            selector: 0,
+            names: vec![name],
+            remainders: vec![0],
+            classes: 1,
+            range_ms,
+        };
         let mut bytes = 0;
         for name in names.into_iter().filter(|name| !name.is_empty()) {
             bytes += name.len();
@@ -170,10 +186,9 @@ impl Pieces {
     /// A piece has no limit that dividing it could not help to meet.
     pub(super) fn limits(&self, piece: &Piece) -> PieceLimits {
         let series = (self.core_samples / (self.series_samples + LABEL_SAMPLES)).max(1);
-        let has_times = piece.range_ms.0 < piece.range_ms.1;
         PieceLimits {
             series_max: if piece.can_divide_series() { series } else { u64::MAX },
-            samples_max: if has_times { 2 * self.core_samples } else { u64::MAX },
+            samples_max: if piece.can_divide_time() { 2 * self.core_samples } else { u64::MAX },
         }
     }
 
@@ -184,7 +199,12 @@ impl Pieces {
         }
     }
 
-    /// Takes back a piece that was too large.
+    /// Takes back a piece that is to be read again.
+    pub(super) fn put_back(&mut self, piece: Piece) {
+        self.parts.push(piece);
+    }
+
+    /// Takes back a piece that was too large, and that [can be divided](Piece::can_be_divided).
     pub(super) fn divide(&mut self, mut piece: Piece, excess: Excess) {
         let series_max = self.limits(&piece).series_max;
         match (excess, piece.can_divide_series()) {
@@ -193,7 +213,8 @@ impl Pieces {
             (Excess::Samples, true) if series_max > 1 => {
                 self.series_samples = 4 * self.core_samples / series_max;
             }
-            _ => self.parts.push(piece.split_time()),
+            _ if piece.can_divide_time() => self.parts.push(piece.split_time()),
+            _ => self.parts.push(piece.split_series()),
         }
         self.parts.push(piece);
     }
@@ -204,6 +225,7 @@ mod tests {
     use super::*;
     use m3_index::Matchers;
     use m3_metric::Labels;
+    use m3_shard::owner::{LOCAL_SHARDS, ShardMap};
     use m3_testing::Random;
 
     const LAST_MS: i64 = 86_399_999;
@@ -257,5 +279,49 @@ mod tests {
             }
         }
         assert!(all.iter().all(|one| one.next_ms == LAST_MS + 1));
+    }
+
+    #[test]
+    fn a_large_metric_takes_few_pieces_that_use_all_cores() {
+        let mut random = Random::new("a_large_metric_takes_few_pieces_that_use_all_cores");
+        let map = ShardMap { num_shards: LOCAL_SHARDS, core_count: 16, hash_seed: 0 };
+        let mut by_class = vec![[0_u64; 16]; CLASSES_MAX as usize];
+        for hash in (0..100_000).map(|_| random.below(u32::MAX)) {
+            let core = map.core_of(map.shard_of_hash(hash));
+            by_class[(hash % CLASSES_MAX) as usize][core.index()] += 1;
+        }
+        let (mut pieces, mut reads) = (Pieces::default(), 0);
+        pieces.begin((0, LAST_MS), ["m".to_owned()].into(), 1, 16);
+        while let Some(piece) = pieces.next().filter(|piece| piece.names == ["m"]) {
+            reads += 1;
+            let (limits, shards) = (pieces.limits(&piece), piece.shards());
+            let is_in = |class: &u32| shards.as_ref().is_none_or(|set| set.contains_hash(*class));
+            let classes: Vec<_> = (0..CLASSES_MAX).filter(is_in).collect();
+            let on = |core: usize| classes.iter().map(|at| by_class[*at as usize][core]).sum();
+            let most: u64 = (0..16).map(on).max().unwrap();
+            let part = (LAST_MS + 1) / (piece.range_ms.1 - piece.range_ms.0 + 1);
+            if most > limits.series_max {
+                pieces.divide(piece, Excess::Series);
+            } else if most * SERIES_SAMPLES / part as u64 > limits.samples_max {
+                pieces.divide(piece, Excess::Samples);
+            }
+        }
+        // The samples would fill 550 pieces, and each division takes a read too.
+        assert!(reads < 1500, "{reads}");
+    }
+
+    #[test]
+    fn a_piece_that_never_fits_is_divided_to_an_end() {
+        let mut pieces = Pieces::default();
+        pieces.begin((0, LAST_MS), ["a", "b"].map(str::to_owned).into(), 1, 1);
+        let is_at_end = |_| {
+            let piece = pieces.next().unwrap();
+            let is_last = !piece.can_be_divided();
+            if !is_last {
+                pieces.divide(piece, Excess::Samples);
+            }
+            is_last
+        };
+        assert!((0..100).any(is_at_end));
     }
 }

@@ -9,6 +9,7 @@ use crate::harness::{
     Client, DAY_MS, Node, PATIENCE, Random, Response, assert_contains, encode_form, gunzip, now_ms,
     numbered_body, read_response, wait_until, write_body,
 };
+use crate::limits::start_with;
 use crate::resolutions::add_namespace_of;
 use m3_formats::remote_write::WriteRequestWriter;
 use m3_metric::{Histogram, STALE_NAN_BITS};
@@ -198,8 +199,8 @@ fn an_aggregated_namespace_is_exported_only_by_name() {
 }
 
 /// A node whose first day is more than a batch of an export, and as CSV more than sockets buffer.
-fn large_node() -> Node {
-    let node = Node::start(&["--cores", "0,1"]);
+fn large_node(config: &str) -> Node {
+    let node = start_with(config, &["--cores", "0,1"]);
     let points: Vec<_> = (0..1000).map(|at| (FIRST_MS + at * 15_000, at as f64)).collect();
     node.client().remote_write(&numbered_body(&"m".repeat(100), 300, &points)).expect(200);
     node.client().write("last", &[(FIRST_MS + 2 * DAY_MS, 1.0)]).expect(200);
@@ -219,7 +220,7 @@ fn begin(node: &Node) -> BufReader<TcpStream> {
 
 #[test]
 fn a_large_export_follows_its_client_and_never_ends_short() {
-    let node = large_node();
+    let node = large_node("{}");
     let client = &mut node.client();
     let held = || node.metric("m3ring_queries_memory_bytes");
 
@@ -251,6 +252,38 @@ fn a_large_export_follows_its_client_and_never_ends_short() {
     assert!(read_response(&mut &bytes[..], false).is_err());
     let end = String::from_utf8_lossy(&bytes[bytes.len() - 300..]).into_owned();
     assert_contains(&end, &["\n{\"status\":\"error\"", "native histograms of h"]);
+}
+
+#[test]
+fn an_export_waits_for_memory() {
+    // Beside the batch of one export there is room for what a core reads, but not for a piece.
+    let node = large_node("memory: {queriesLimit: 6200000}");
+    let holder = begin(&node);
+    let (waiting, path) = (&mut node.client(), format!("{EXPORT}?{}", encode_form(&[ALL])));
+    waiting.write_raw(format!("GET {path} HTTP/1.1\r\nHost: x\r\n\r\n").as_bytes()).unwrap();
+    let impatient = node.client().get(&format!("{path}&timeout=1s"));
+    assert!([429, 503].contains(&impatient.status), "{}", impatient.status);
+    drop(holder);
+    let text = waiting.read_response(false).unwrap().expect(200).text();
+    assert_eq!(parse(&text).values().map(Vec::len).sum::<usize>(), 300_001);
+}
+
+#[test]
+fn replicas_are_merged_in_pieces_that_fit_the_memory_of_one_query() {
+    let Some((etcd, specs)) = prepare() else { return };
+    for spec in &specs {
+        spec.configure(
+            "db: {client: {readMerge: raw}}\n\
+             coordinator: {limits: {perQuery: {maxMemoryBytes: 300000}}}",
+        );
+    }
+    let cluster = TestCluster::start_with_cold_writes(etcd, specs);
+    let start_ms = now_ms() - DAY_MS;
+    let times: Vec<_> = (0..200).map(|at| start_ms + at * 1000).collect();
+    let sent = generate(&mut Random::new("replicas_are_merged_in_pieces"), 400, &times);
+    let body = body_of(&sent);
+    wait_until("the write is accepted", || cluster.client(0).remote_write(&body).status == 200);
+    assert!(export(&mut cluster.client(1), &[ALL]) == sent);
 }
 
 #[test]
