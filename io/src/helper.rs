@@ -198,6 +198,11 @@ pub fn write_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
     file.finish()
 }
 
+/// Opens a named pipe or a device for writing, which waits until a pipe has a reader.
+pub fn open_pipe(path: &Path) -> io::Result<fs::File> {
+    fs::OpenOptions::new().write(true).open(path).map_err(|e| at_path("open", path, e))
+}
+
 /// What is at `path`, after symbolic links are followed.
 pub fn metadata(path: &Path) -> io::Result<fs::Metadata> {
     fs::metadata(path).map_err(|e| at_path("look at", path, e))

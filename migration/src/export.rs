@@ -64,7 +64,8 @@ pub fn export<R: Read>(
     let counts = if format == ExportFormat::JsonLines {
         copy_lines(Stream::new(&mut request("jsonl")?, progress), &mut output)?
     } else {
-        let spool = spool::Spool::fill(Stream::new(&mut request("chunks")?, progress), path)?;
+        let near = path.filter(|_| output.is_file());
+        let spool = spool::Spool::fill(Stream::new(&mut request("chunks")?, progress), near)?;
         match format {
             ExportFormat::Csv => text::write_csv(&spool, &mut output)?,
             _ => text::write_open_metrics(&spool, &mut output)?,

@@ -34,14 +34,22 @@ impl TextSource {
         io_error("read", Path::new(&self.name))(source)
     }
 
-    fn invalid(&self, error: ReadError) -> MigrationError {
+    fn invalid(&self, error: &ReadError, other_kind: Option<&str>) -> MigrationError {
         let name = self.name.clone();
-        if error.kind == ErrorKind::Unsuitable {
-            return MigrationError::Unsuitable { name, why: error.to_string() };
-        }
-        let ReadError { unit, number, offset, is_decoded, why, .. } = error;
-        let counted = if is_decoded { " (the offset is in the decoded text)" } else { "" };
-        MigrationError::Corrupt { name, offset, why: format!("{unit} {number}: {why}{counted}") }
+        let ReadError { kind, unit, number, offset, is_decoded, is_unfinished, why } = error;
+        let counted = if *is_decoded { " (the offset is in the decoded text)" } else { "" };
+        let advice = match (other_kind, kind) {
+            (Some(other), _) => {
+                format!("\n  The text looks like {other}: use m3ring import {other}")
+            }
+            (None, ErrorKind::Corrupt) => {
+                let why = format!("{unit} {number}: {why}{counted}");
+                return MigrationError::Corrupt { name, offset: *offset, why };
+            }
+            _ if *is_unfinished => "\n  The line has no end, so it may be truncated".to_owned(),
+            _ => String::new(),
+        };
+        MigrationError::Unsuitable { name, why: format!("{error}{counted}{advice}") }
     }
 
     fn read_from(&self, mut input: impl Read, sink: &mut dyn Sink) -> Result<(), MigrationError> {
@@ -56,7 +64,7 @@ impl TextSource {
                         sink.reject(samples, &error.why);
                         State::More
                     }
-                    _ => return Err(self.invalid(error)),
+                    _ => return Err(self.invalid(&error, reader.other_kind())),
                 },
             };
             if rows.is_full() || state == State::End {
@@ -83,6 +91,11 @@ impl TextSource {
                 },
                 State::End => break,
             }
+        }
+        // A pipe whose writer has failed is empty, and the shell reports only our exit code.
+        if reader.is_empty() {
+            let why = "it is empty: check the command that wrote it".to_owned();
+            return Err(MigrationError::Unsuitable { name: self.name.clone(), why });
         }
         if is_empty {
             sink.warn(&format!("{} has no samples", self.name));

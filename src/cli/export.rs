@@ -10,14 +10,16 @@ use m3_http::client::escape;
 use m3_metric::{Permission, Timestamp};
 use m3_migration::MigrationError;
 use m3_migration::export::{ExportCounts, ExportFormat, export};
+use std::io::ErrorKind;
 use std::path::Path;
 
 const ROUTE: &str = "/api/v1/export";
 const ALL_SERIES: &str = "{__name__=~\".*\"}";
+const STANDARD_OUTPUT: [&str; 3] = ["-", "/dev/stdout", "/dev/fd/1"];
 
 pub(super) fn run(invocation: &Invocation) -> Outcome {
     let format = format(&invocation.args[0])?;
-    let path = invocation.optional(1).filter(|name| *name != "-").map(Path::new);
+    let path = invocation.optional(1).filter(|name| !STANDARD_OUTPUT.contains(name)).map(Path::new);
     if format == ExportFormat::Blocks && path.is_none() {
         return Err(UsageError::Combination("m3ring export tsdb needs a directory").into());
     }
@@ -38,7 +40,13 @@ pub(super) fn run(invocation: &Invocation) -> Outcome {
         }
     });
     view.erase();
-    let counts = result?;
+    let counts = match result {
+        // The reader has seen enough, as `head` does.
+        Err(MigrationError::Io { source, .. }) if source.kind() == ErrorKind::BrokenPipe => {
+            return Ok(true);
+        }
+        result => result?,
+    };
     match path {
         Some(_) => print(&summary(&counts)),
         None => eprint!("{}", summary(&counts)),

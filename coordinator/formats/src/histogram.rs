@@ -10,7 +10,7 @@
 //! 2 length).
 #![warn(clippy::arithmetic_side_effects)]
 
-use crate::proto::{Reader, Value, put_bytes, put_fixed64, put_varint, zigzag};
+use crate::proto::{Reader, Value, put_bytes, put_fixed64, put_varint, unzigzag, zigzag};
 use m3_metric::histogram::{BUCKETS_MAX, Buckets, SCHEMA_CUSTOM, SCHEMA_MAX};
 use m3_metric::labels::{read_varint, write_varint};
 use m3_metric::{Histogram, HistogramError, ResetHint, is_stale};
@@ -95,10 +95,6 @@ fn push<T>(list: &mut Vec<T>, element: T) {
     if list.len() <= BUCKETS_MAX {
         list.push(element);
     }
-}
-
-const fn unzigzag(varint: u64) -> i64 {
-    (varint >> 1).cast_signed() ^ (varint & 1).cast_signed().wrapping_neg()
 }
 
 fn span_of(bytes: &[u8]) -> Result<(i64, u64), &'static str> {

@@ -15,6 +15,7 @@ mod charset;
 pub mod csv;
 mod decompress;
 mod jsonl;
+mod kind;
 mod native;
 mod openmetrics;
 mod record;
@@ -80,6 +81,8 @@ pub struct ReadError {
     pub offset: u64,
     /// Whether `offset` counts the bytes after decompression or conversion to UTF-8.
     pub is_decoded: bool,
+    /// Whether the record is a last line without a line end.
+    pub is_unfinished: bool,
     pub why: String,
 }
 
@@ -101,6 +104,8 @@ pub struct Reader {
     /// Records; those from `start` on are not parsed yet.
     text: Vec<u8>,
     start: usize,
+    /// How the text begins.
+    first: Vec<u8>,
     /// How many bytes to collect before the next attempt at an incomplete record. It doubles, so
     /// that a long record is not scanned again for every packet.
     wanted: usize,
@@ -133,6 +138,7 @@ impl Reader {
             raw: Vec::new(),
             text: Vec::new(),
             start: 0,
+            first: Vec::new(),
             wanted: 1,
             is_complete: false,
             is_ended: false,
@@ -154,6 +160,24 @@ impl Reader {
     #[must_use]
     pub fn memory_wanted(&self) -> usize {
         (self.text.len() - self.start).saturating_mul(RECORD_GROWTH)
+    }
+
+    /// Whether there has been no text so far, after decompression.
+    #[must_use]
+    pub const fn is_empty(&self) -> bool {
+        self.first.is_empty()
+    }
+
+    /// The kind of `m3ring import` that the text looks like, if that is not the one being read.
+    #[must_use]
+    pub fn other_kind(&self) -> Option<&'static str> {
+        let own = match self.parser {
+            Parser::JsonLines(_) => kind::JSON_LINES,
+            Parser::OpenMetrics(_) => kind::OPEN_METRICS,
+            Parser::Csv(_) => kind::CSV,
+            Parser::Native(_) => return None,
+        };
+        kind::guess(&self.first).filter(|guessed| *guessed != own)
     }
 
     /// Appends the samples of some records to `rows`, which the caller empties when it is full.
@@ -188,7 +212,9 @@ impl Reader {
             Parser::JsonLines(parser) => (parser.read(text, is_last, rows), usize::MAX),
             Parser::Native(parser) => (parser.read(text, is_last, rows), usize::MAX),
             Parser::OpenMetrics(parser) => (parser.read(text, is_last, rows), usize::MAX),
-            Parser::Csv(parser) => (parser.read(text, is_last, rows), csv::ROW_BYTES_MAX),
+            Parser::Csv(parser) => {
+                (parser.read(text, is_last, self.number, rows), csv::ROW_BYTES_MAX)
+            }
         };
         let limit = limit.min(self.limits.line_bytes);
         let (len, result) = match step {
@@ -203,7 +229,10 @@ impl Reader {
             }
             Step::Incomplete => (0, Err(self.too_long(limit))),
         };
-        let result = result.map_err(|fault| self.error(fault));
+        let result = result.map_err(|fault| {
+            let is_unfinished = len == text.len() && !matches!(text.last(), Some(b'\n' | b'\r'));
+            ReadError { is_unfinished, ..self.error(fault) }
+        });
         self.number += self.count(&self.text[self.start..self.start + len]);
         self.offset += len as u64;
         self.start += len;
@@ -239,8 +268,10 @@ impl Reader {
             ReadError { offset, is_decoded: false, ..self.error_at_end(Fault::corrupt(why)) }
         })?;
         self.is_complete = state == State::End;
+        let known = self.text.len();
         let converted = self.charset.convert(&mut self.raw, self.is_complete, &mut self.text);
         converted.map_err(|fault| self.error_at_end(fault))?;
+        self.first.extend(self.text[known..].iter().take(kind::FIRST_BYTES - self.first.len()));
         let has_record = self.is_complete || self.text.len() >= self.wanted;
         Ok(if has_record { State::More } else { state })
     }
@@ -259,7 +290,8 @@ impl Reader {
     fn error(&self, Fault { kind, why }: Fault) -> ReadError {
         let unit = if matches!(self.parser, Parser::Native(_)) { "block" } else { "line" };
         let is_decoded = self.decompressor.is_compressed() || self.charset.is_converted();
-        ReadError { kind, unit, number: self.number, offset: self.offset, is_decoded, why }
+        let (number, offset) = (self.number, self.offset);
+        ReadError { kind, unit, number, offset, is_decoded, is_unfinished: false, why }
     }
 }
 

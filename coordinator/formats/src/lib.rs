@@ -18,6 +18,7 @@ pub mod error;
 mod exemplar;
 pub mod export;
 pub mod format;
+mod go_layout;
 pub mod histogram;
 pub mod import;
 pub mod influx;

@@ -133,6 +133,12 @@ pub const fn zigzag(number: i64) -> u64 {
     (number.wrapping_shl(1) ^ (number >> 63)).cast_unsigned()
 }
 
+/// The inverse of [`zigzag`].
+#[must_use]
+pub const fn unzigzag(varint: u64) -> i64 {
+    (varint >> 1).cast_signed() ^ (varint & 1).cast_signed().wrapping_neg()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

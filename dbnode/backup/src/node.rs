@@ -187,8 +187,7 @@ impl Node {
         if (200..300).contains(&status) {
             return Ok(text);
         }
-        let document: Value = serde_json::from_str(&text).unwrap_or_default();
-        let why = document["error"].as_str().unwrap_or(text.trim());
+        let why = error_of(&text);
         let advice = if why.starts_with(NO_ENDPOINT) { CHECK_ADDRESS } else { "" };
         Err(self.failed(wanted, &format!("the node responds {status}: {why}{advice}")))
     }
@@ -241,10 +240,15 @@ impl Node {
         let text = response.body_mut().with_config().limit(RESPONSE_BYTES_MAX).read_to_string();
         let text = text.map_err(|error| failed(error.to_string()))?;
         match response.status().as_u16() {
-            401 | 403 => Err(failed(format!(
+            401 => Err(failed(format!(
                 "the node requires authentication: set M3RING_USER and M3RING_PASSWORD, or \
                  M3RING_TOKEN, of a user with the permission {permission} ({})",
                 text.trim()
+            ))),
+            403 => Err(failed(format!(
+                "the node denies access: {}. The command needs a user with the permission \
+                 {permission}",
+                error_of(&text)
             ))),
             429 if retries > 0 && !text.contains(SAMPLES_REJECTED) => {
                 m3_io::helper::sleep(RETRY_PAUSE);
@@ -258,6 +262,12 @@ impl Node {
             status => Ok((status, text)),
         }
     }
+}
+
+/// The `error` of a response in JSON, or else its text.
+fn error_of(text: &str) -> String {
+    let document: Value = serde_json::from_str(text).unwrap_or_default();
+    document["error"].as_str().unwrap_or(text.trim()).to_owned()
 }
 
 /// Formats a connection error, with advice about certificates or the address.

@@ -1,18 +1,21 @@
-//! Where an export writes text: a new file, compressed if its name ends in `.gz`, or standard
-//! output.
+//! Where an export writes text: a new file, compressed if its name ends in `.gz`, a pipe, or
+//! standard output.
 
 use crate::MigrationError;
 use crate::error::io_error;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use m3_io::helper::{self, NewFile};
-use std::io::{self, BufWriter, Stdout, Write};
+use std::io::{self, BufWriter, Write};
+use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 
 const BUFFER_BYTES: usize = 256 << 10;
+/// Extensions that promise a compression which an export does not write.
+const OTHER_COMPRESSIONS: [&str; 7] = ["zst", "zstd", "xz", "bz2", "lz4", "zip", "7z"];
 
 enum Target {
-    Stdout(Stdout),
+    Stream(Box<dyn Write>),
     File(NewFile),
     Gzip(Box<GzEncoder<NewFile>>),
 }
@@ -20,14 +23,14 @@ enum Target {
 impl Write for Target {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         match self {
-            Self::Stdout(out) => out.write(bytes),
+            Self::Stream(out) => out.write(bytes),
             Self::File(file) => file.write(bytes),
             Self::Gzip(file) => file.write(bytes),
         }
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        if let Self::Stdout(out) = self { out.flush() } else { Ok(()) }
+        if let Self::Stream(out) = self { out.flush() } else { Ok(()) }
     }
 }
 
@@ -51,19 +54,42 @@ fn check_absent(path: &Path) -> Result<(), MigrationError> {
     Err(MigrationError::Unsuitable { name: path.display().to_string(), why: why.to_owned() })
 }
 
+impl Target {
+    fn open(path: &Path) -> Result<Self, MigrationError> {
+        let failed = |error| unwritable(Some(path), error);
+        let found = helper::metadata(path).map(|found| found.file_type());
+        if found.is_ok_and(|found| found.is_fifo() || found.is_char_device()) {
+            return Ok(Self::Stream(Box::new(helper::open_pipe(path).map_err(failed)?)));
+        }
+        let extension = path.extension().and_then(|text| text.to_str()).unwrap_or_default();
+        if OTHER_COMPRESSIONS.contains(&extension) {
+            let why = format!(
+                "an export does not write .{extension}: use a name that ends in .gz, or pipe \
+                 standard output to a compressor"
+            );
+            return Err(MigrationError::Unsuitable { name: path.display().to_string(), why });
+        }
+        check_absent(path)?;
+        let file = NewFile::create(path).map_err(failed)?;
+        Ok(match extension {
+            "gz" => Self::Gzip(Box::new(GzEncoder::new(file, Compression::new(2)))),
+            _ => Self::File(file),
+        })
+    }
+}
+
 impl Output {
     pub(super) fn create(path: Option<&Path>) -> Result<Self, MigrationError> {
-        let mut target = Target::Stdout(io::stdout());
-        if let Some(path) = path {
-            check_absent(path)?;
-            let file = NewFile::create(path).map_err(|error| unwritable(Some(path), error))?;
-            target = match path.extension().is_some_and(|extension| extension == "gz") {
-                true => Target::Gzip(Box::new(GzEncoder::new(file, Compression::new(2)))),
-                false => Target::File(file),
-            };
-        }
+        let target = match path {
+            Some(path) => Target::open(path)?,
+            None => Target::Stream(Box::new(io::stdout())),
+        };
         let target = BufWriter::with_capacity(BUFFER_BYTES, target);
         Ok(Self { target, path: path.map(Path::to_owned), bytes: 0 })
+    }
+
+    pub(super) fn is_file(&self) -> bool {
+        !matches!(self.target.get_ref(), Target::Stream(_))
     }
 
     pub(super) fn write(&mut self, bytes: &[u8]) -> Result<(), MigrationError> {

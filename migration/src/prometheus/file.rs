@@ -4,6 +4,7 @@
 
 use crate::MigrationError;
 pub(super) use crate::error::io_error;
+use m3_formats::proto::zigzag;
 use m3_io::helper;
 use m3_metric::labels::{read_varint, write_varint};
 use std::ops::Range;
@@ -141,12 +142,8 @@ pub(super) fn big_endian(bytes: &[u8]) -> u64 {
     bytes.iter().fold(0, |value, byte| value << 8 | u64::from(*byte))
 }
 
-pub(super) const fn unzigzag(value: u64) -> i64 {
-    (value >> 1).cast_signed() ^ -(value & 1).cast_signed()
-}
-
 pub(super) fn write_signed(out: &mut Vec<u8>, value: i64) {
-    write_varint(out, (value << 1 ^ value >> 63).cast_unsigned());
+    write_varint(out, zigzag(value));
 }
 
 /// Appends the checksum of what `out` has from `from` on.

@@ -6,8 +6,9 @@
 //! Format: in version 1 a series' id and a symbol's reference are their offsets. From version 2 on
 //! they are the offset divided by 16, and the symbol's number.
 
-use super::file::{CHECKSUM_BYTES, Input, big_endian, unzigzag};
+use super::file::{CHECKSUM_BYTES, Input, big_endian};
 use crate::MigrationError;
+use m3_formats::proto::unzigzag;
 use m3_metric::labels::read_varint;
 use m3_metric::limits::LABEL_LITERAL_BYTES_MAX;
 use std::ops::Range;

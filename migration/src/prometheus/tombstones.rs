@@ -3,8 +3,9 @@
 //! Format: a magic number, a version, for each range the series' id and its first and last time as
 //! varints, and the checksum of the ranges.
 
-use super::file::{CHECKSUM_BYTES, Input, unsuitable, unzigzag};
+use super::file::{CHECKSUM_BYTES, Input, unsuitable};
 use crate::MigrationError;
+use m3_formats::proto::unzigzag;
 use std::io::ErrorKind;
 use std::path::Path;
 

@@ -10,32 +10,24 @@ use std::path::Path;
 type Opened = Result<Box<dyn Source>, Box<dyn Error>>;
 
 #[derive(Debug, thiserror::Error)]
-enum FlagError {
-    #[error("--{flag}: {why}")]
-    Value { flag: &'static str, why: String },
-    #[error("--{0} is for m3ring import csv")]
-    NotCsv(&'static str),
+#[error("--{flag}: {why}")]
+struct FlagError {
+    flag: &'static str,
+    why: String,
 }
 
-pub(super) fn json_lines(invocation: &Invocation, file: &str) -> Opened {
-    without_options(invocation, file, Layout::JsonLines)
+pub(super) fn json_lines(_: &Invocation, file: &str) -> Opened {
+    Ok(Box::new(TextSource::new(Path::new(file), Layout::JsonLines)))
 }
 
-pub(super) fn open_metrics(invocation: &Invocation, file: &str) -> Opened {
-    without_options(invocation, file, Layout::OpenMetrics)
+pub(super) fn open_metrics(_: &Invocation, file: &str) -> Opened {
+    Ok(Box::new(TextSource::new(Path::new(file), Layout::OpenMetrics)))
 }
 
 pub(super) fn csv(invocation: &Invocation, file: &str) -> Opened {
     let mut options = csv::Options::default();
     for (flag, value) in invocation.flags().filter(|(flag, _)| csv::OPTIONS.contains(flag)) {
-        options.set(flag, value, time_zone::find).map_err(|why| FlagError::Value { flag, why })?;
+        options.set(flag, value, time_zone::find).map_err(|why| FlagError { flag, why })?;
     }
     Ok(Box::new(TextSource::new(Path::new(file), Layout::Csv(Box::new(options)))))
-}
-
-fn without_options(invocation: &Invocation, file: &str, layout: Layout) -> Opened {
-    match csv::OPTIONS.into_iter().find(|flag| invocation.has(flag)) {
-        Some(flag) => Err(FlagError::NotCsv(flag).into()),
-        None => Ok(Box::new(TextSource::new(Path::new(file), layout))),
-    }
 }

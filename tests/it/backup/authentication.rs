@@ -51,6 +51,7 @@ fn a_backup_of_a_secured_node_needs_the_admin_permission() {
     assert!(nobody.contains("M3RING_TOKEN"), "{nobody}");
     let other = output(backup().env("M3RING_TOKEN", &reader)).bad();
     assert!(other.contains("the permission admin"), "{other}");
+    assert!(other.contains("reader has: read") && !other.contains("authentication"), "{other}");
     let stranger = output(backup().env_remove("M3RING_CA_FILE")).bad();
     assert!(stranger.contains("certificate"), "{stranger}");
     let bare = output(backup().env("M3RING_URL", node.api.to_string())).bad();

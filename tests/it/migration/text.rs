@@ -172,9 +172,9 @@ fn a_damaged_or_ambiguous_file_is_named_with_the_place() {
         text
     };
     let good = line("a", start_ms()..start_ms() + 2);
-    let place = format!("a.jsonl is truncated or corrupt at offset {}: line 2: ", good.len());
+    let place = format!("a.jsonl: line 2 (offset {}): ", good.len());
     let cut = format!("{good}{}", &good[..30]);
-    assert_contains(&import(&["jsonl", "a.jsonl"], cut.as_bytes(), 1), &[&place]);
+    assert_contains(&import(&["jsonl", "a.jsonl"], cut.as_bytes(), 1), &[&place, "truncated"]);
     let text = import(&["jsonl", "a.gz"], &gzip(good.as_bytes())[..20], 1);
     assert_contains(
         &text,
@@ -182,6 +182,10 @@ fn a_damaged_or_ambiguous_file_is_named_with_the_place() {
     );
     let text = import(&["openmetrics", "a.om"], b"a 1 1700000000\n", 1);
     assert_contains(&text, &["a.om is truncated or corrupt at offset 15: line 2", "# EOF"]);
+    let export = format!("__name__,__timestamp__,__value__\ncut,{},378", start_ms());
+    let text = import(&["csv", "cut.csv"], export.as_bytes(), 1);
+    assert_contains(&text, &["cut.csv is truncated or corrupt at offset 33: line 2"]);
+    assert_eq!(stored(&mut node.client(), "cut"), json!([]));
 
     let table = b"Zeit;Last\n01.07.2025 14:00;1,234\n";
     let text = import(&["csv", "a.csv"], table, 1);
@@ -192,4 +196,37 @@ fn a_damaged_or_ambiguous_file_is_named_with_the_place() {
     assert_contains(&text, &["day.month.year"]);
     assert_eq!(node.client().value("Last", 1_751_371_200_000), "1.234");
     assert_eq!(node.client().value("timestamp(Last)", 1_751_371_201_000), "1751371200");
+}
+
+#[test]
+fn an_intact_file_is_not_called_corrupt_and_an_empty_one_fails() {
+    let node = Node::start(&["--cores", "0"]);
+    let import = |kind: &str, bytes: &[u8]| {
+        fs::write(node.dir().path().join("file"), bytes).unwrap();
+        let (code, text) = run(&node, &["import", kind, "file"]);
+        assert!(code == Some(1) && !text.contains("truncated"), "{text}");
+        text
+    };
+    let files = [
+        ("jsonl", line("a", 1..3)),
+        ("openmetrics", "a{b=\"c\",d=\"e\"} 1 1700000000\n# EOF\n".to_owned()),
+        ("csv", "time,a\n1700000000,1\n".to_owned()),
+    ];
+    for (right, text) in &files {
+        for (kind, _) in files.iter().filter(|(kind, _)| kind != right) {
+            let advice = format!("use m3ring import {right}");
+            assert_contains(&import(kind, text.as_bytes()), &["file: line 1 (offset 0)", &advice]);
+        }
+    }
+    for row in ["1700000000,12%", "1700000000,#DIV/0!", "2026-03-04 09:00 CST,1"] {
+        let text = import("csv", format!("time,a\n{row}\n").as_bytes());
+        assert_contains(&text, &["file: line 2 (offset 7)"]);
+        assert_eq!(text.contains("--label-columns"), row.ends_with('%'), "{text}");
+    }
+    for (kind, path) in [("jsonl", "/api/v1/import"), ("csv", "/api/v1/import/csv")] {
+        assert_contains(&import(kind, &gzip(b"")), &["file: it is empty"]);
+        let (code, text) = run(&node, &["import", kind, "-"]);
+        assert!(code == Some(1) && text.contains("standard input: it is empty"), "{text}");
+        node.client().send("POST", path, &[], b"").expect(204);
+    }
 }

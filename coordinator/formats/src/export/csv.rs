@@ -3,7 +3,8 @@
 //! Always holds: no text becomes a formula in a spreadsheet. A cell that would be misread gets an
 //! apostrophe in front, and so does one that begins with an apostrophe. The import removes it.
 
-use super::layout::{Layout, MONTHS};
+use super::layout::Layout;
+use crate::go_layout::MONTHS;
 use crate::number::push_number;
 use m3_metric::{Labels, is_stale};
 

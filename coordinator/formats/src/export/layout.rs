@@ -1,14 +1,7 @@
 //! Writes times in UTC by a layout of Go, which shows how `Mon Jan 2 15:04:05 MST 2006` would look.
 
+use crate::go_layout::{MONTHS, WEEKDAYS, is_fraction, tokens};
 use m3_metric::calendar::DateTime;
-
-#[rustfmt::skip]
-pub(super) const MONTHS: [&str; 12] = [
-    "January", "February", "March", "April", "May", "June", "July", "August", "September",
-    "October", "November", "December",
-];
-const WEEKDAYS: [&str; 7] =
-    ["Sunday", "Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday"];
 
 #[derive(Clone, Copy, Debug)]
 enum Element {
@@ -24,54 +17,49 @@ const fn hour_of_12(time: &DateTime) -> i64 {
     (time.hour() + 11) % 12 + 1
 }
 
-/// Of two names that begin alike, the longer comes first.
-const ELEMENTS: &[(&str, Element)] = &[
-    ("January", Element::Text(|time| MONTHS[time.month as usize - 1])),
-    ("Jan", Element::Text(|time| &MONTHS[time.month as usize - 1][..3])),
-    ("Monday", Element::Text(|time| WEEKDAYS[time.weekday as usize])),
-    ("Mon", Element::Text(|time| &WEEKDAYS[time.weekday as usize][..3])),
-    ("PM", Element::Text(|time| if time.hour() < 12 { "AM" } else { "PM" })),
-    ("pm", Element::Text(|time| if time.hour() < 12 { "am" } else { "pm" })),
-    ("MST", Element::Text(|_| "UTC")),
-    ("Z07:00", Element::Letter('Z')),
-    ("Z0700", Element::Letter('Z')),
-    ("Z07", Element::Letter('Z')),
-    ("-07:00", Element::Text(|_| "+00:00")),
-    ("-0700", Element::Text(|_| "+0000")),
-    ("-07", Element::Text(|_| "+00")),
-    ("2006", Element::Number(|time| time.year, 4, '0')),
-    ("002", Element::Number(|time| time.yearday, 3, '0')),
-    ("01", Element::Number(|time| time.month, 2, '0')),
-    ("02", Element::Number(|time| time.day, 2, '0')),
-    ("03", Element::Number(hour_of_12, 2, '0')),
-    ("04", Element::Number(|time| time.minute(), 2, '0')),
-    ("05", Element::Number(|time| time.second % 60, 2, '0')),
-    ("06", Element::Number(|time| time.year % 100, 2, '0')),
-    ("15", Element::Number(|time| time.hour(), 2, '0')),
-    ("_2", Element::Number(|time| time.day, 2, ' ')),
-    ("1", Element::Number(|time| time.month, 1, '0')),
-    ("2", Element::Number(|time| time.day, 1, '0')),
-    ("3", Element::Number(hour_of_12, 1, '0')),
-    ("4", Element::Number(|time| time.minute(), 1, '0')),
-    ("5", Element::Number(|time| time.second % 60, 1, '0')),
-];
+fn element(token: &str) -> Element {
+    let first = token.chars().next().unwrap_or_default();
+    match token {
+        "January" => Element::Text(|time| MONTHS[time.month as usize - 1]),
+        "Jan" => Element::Text(|time| &MONTHS[time.month as usize - 1][..3]),
+        "Monday" => Element::Text(|time| WEEKDAYS[time.weekday as usize]),
+        "Mon" => Element::Text(|time| &WEEKDAYS[time.weekday as usize][..3]),
+        "PM" => Element::Text(|time| if time.hour() < 12 { "AM" } else { "PM" }),
+        "pm" => Element::Text(|time| if time.hour() < 12 { "am" } else { "pm" }),
+        "MST" => Element::Text(|_| "UTC"),
+        "-07:00:00" => Element::Text(|_| "+00:00:00"),
+        "-07:00" => Element::Text(|_| "+00:00"),
+        "-0700" => Element::Text(|_| "+0000"),
+        "-07" => Element::Text(|_| "+00"),
+        "2006" => Element::Number(|time| time.year, 4, '0'),
+        "002" => Element::Number(|time| time.yearday, 3, '0'),
+        "01" => Element::Number(|time| time.month, 2, '0'),
+        "02" => Element::Number(|time| time.day, 2, '0'),
+        "03" => Element::Number(hour_of_12, 2, '0'),
+        "04" => Element::Number(|time| time.minute(), 2, '0'),
+        "05" => Element::Number(|time| time.second % 60, 2, '0'),
+        "06" => Element::Number(|time| time.year % 100, 2, '0'),
+        "15" => Element::Number(|time| time.hour(), 2, '0'),
+        "_2" => Element::Number(|time| time.day, 2, ' '),
+        "1" => Element::Number(|time| time.month, 1, '0'),
+        "2" => Element::Number(|time| time.day, 1, '0'),
+        "3" => Element::Number(hour_of_12, 1, '0'),
+        "4" => Element::Number(|time| time.minute(), 1, '0'),
+        "5" => Element::Number(|time| time.second % 60, 1, '0'),
+        _ if is_fraction(token) => {
+            Element::Fraction(first, (token.len() - 1).min(9), token.ends_with('9'))
+        }
+        // Also `Z07:00` and its like, which are `Z` in UTC.
+        _ => Element::Letter(first),
+    }
+}
 
 #[derive(Clone, Debug)]
 pub(super) struct Layout(Vec<Element>);
 
 impl Layout {
-    pub(super) fn parse(mut text: &str) -> Self {
-        let mut elements = Vec::new();
-        while let Some(letter) = text.chars().next() {
-            let named = ELEMENTS.iter().find(|(name, _)| text.starts_with(name));
-            let named = named.filter(|_| !text.starts_with("_2006"));
-            let found = named.map(|(name, element)| (name.len(), *element));
-            let found = found.or_else(|| fraction(letter, text));
-            let (len, element) = found.unwrap_or((letter.len_utf8(), Element::Letter(letter)));
-            elements.push(element);
-            text = &text[len..];
-        }
-        Self(elements)
+    pub(super) fn parse(text: &str) -> Self {
+        Self(tokens(text).map(element).collect())
     }
 
     pub(super) fn push(&self, out: &mut String, ms: i64) {
@@ -99,15 +87,6 @@ impl Layout {
             }
         }
     }
-}
-
-/// The length and the element of a fraction, as in `.000` or `,999`, if `text` begins with one.
-fn fraction(separator: char, text: &str) -> Option<(usize, Element)> {
-    let rest = text.strip_prefix(['.', ','])?;
-    let digits = &rest[..rest.bytes().take_while(u8::is_ascii_digit).count()];
-    let first = digits.chars().next().filter(|first| matches!(first, '0' | '9'))?;
-    let element = Element::Fraction(separator, digits.len().min(9), first == '9');
-    digits.chars().all(|digit| digit == first).then_some((1 + digits.len(), element))
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@
 //! `03/04/2026`, gets the one that another cell of the file shows to be right, also a later one.
 //! Without such a cell the import ends with an error that names the option to set.
 
+mod conflicts;
 mod date;
 mod header;
 mod number;
@@ -22,6 +23,7 @@ pub use time::Zone;
 use super::record::{Fault, Step, shown};
 use super::rows::{NOTE_ROUNDED, Rows};
 use crate::sink::CommonLabels;
+use conflicts::Conflicts;
 use m3_metric::labels::METRIC_NAME;
 use m3_metric::time::NS_PER_MS;
 use number::{Mark, NumberError};
@@ -34,6 +36,9 @@ use time::{Order, TimeError};
 pub const ROW_BYTES_MAX: usize = 4 << 20;
 /// Bytes of the labels of all series of one row, which may repeat its labels for every column.
 const ROW_LABEL_BYTES_MAX: usize = 16 << 20;
+/// An export ends every line, and what is left of a number that was cut would look valid.
+const NO_LINE_END: &str = "the last line has no line end, which an export always writes: if \
+                           nothing is missing, append one";
 /// How a spreadsheet's row of sums or averages begins.
 const TOTALS: [&str; 13] = [
     "total",
@@ -86,6 +91,7 @@ pub(super) struct Parser {
     series: Vec<u8>,
     series_ends: Vec<usize>,
     scratch: Vec<u8>,
+    conflicts: Conflicts,
     /// The last time that was read, and its cell: rows of one time follow each other.
     last_time: Option<i64>,
     last_time_cell: String,
@@ -104,12 +110,14 @@ impl Parser {
             series: Vec::new(),
             series_ends: Vec::new(),
             scratch: Vec::new(),
+            conflicts: Conflicts::default(),
             last_time: None,
             last_time_cell: String::new(),
         }
     }
 
-    pub(super) fn read(&mut self, text: &[u8], is_last: bool, rows: &mut Rows) -> Step {
+    /// `line` is the number of the line with which `text` begins.
+    pub(super) fn read(&mut self, text: &[u8], is_last: bool, line: u64, rows: &mut Rows) -> Step {
         // The same bytes decide, however many more have arrived.
         let ahead = match text.get(..self.lookahead_bytes) {
             Some(ahead) if ahead.len() < text.len() => Some((ahead, false)),
@@ -121,7 +129,10 @@ impl Parser {
         };
         let step = match self.row.read(text, table.dialect, is_last) {
             None => Step::Incomplete,
-            Some(len) => match (self.read_row(&table, rows), ahead) {
+            Some(len) if table.is_of_export && !self.row.has_line_end => {
+                Step::Done(len, Err(Fault::corrupt(NO_LINE_END)))
+            }
+            Some(len) => match (self.read_row(&table, line, rows), ahead) {
                 (Ok(()), _) => Step::Done(len, Ok(())),
                 (Err(RowError::Fault(fault)), _) => {
                     Step::Done(len, if self.skips_row(&table, rows) { Ok(()) } else { Err(fault) })
@@ -142,6 +153,9 @@ impl Parser {
             return Step::Done(text.len(), Ok(()));
         }
         match table::find(text, is_last, &self.options, rows) {
+            Ok((table, len)) if table.is_of_export && count_lines(&text[..len]) == 0 => {
+                Step::Done(len, Err(Fault::corrupt(NO_LINE_END)))
+            }
             Ok((table, len)) => {
                 self.table = Some(table);
                 Step::Done(len, Ok(()))
@@ -218,7 +232,7 @@ impl Parser {
         true
     }
 
-    fn read_row(&mut self, table: &Table, rows: &mut Rows) -> Result<(), RowError> {
+    fn read_row(&mut self, table: &Table, line: u64, rows: &mut Rows) -> Result<(), RowError> {
         if self.row.is_blank() {
             return Ok(());
         }
@@ -229,12 +243,12 @@ impl Parser {
         for (at, column) in table.columns.iter().enumerate() {
             let cell = self.row.get(at);
             match column {
-                Column::Label(name) => self.labels.push(name, text_of(cell, table.guards_all)),
+                Column::Label(name) => self.labels.push(name, text_of(cell, table.is_of_export)),
                 Column::Series => {
-                    header::push_series(text_of(cell, table.guards_all), &mut self.labels)?
+                    header::push_series(text_of(cell, table.is_of_export), &mut self.labels)?
                 }
                 Column::Labels => {
-                    header::push_labels(text_of(cell, table.guards_all), &mut self.labels)?
+                    header::push_labels(text_of(cell, table.is_of_export), &mut self.labels)?
                 }
                 Column::Value(_) => match number::parse(cell.trim(), &mut self.options.mark) {
                     Ok(value) => self.values.push((at, value)),
@@ -248,9 +262,18 @@ impl Parser {
             }
         }
         self.write_series(table)?;
-        let mut start = 0;
+        let (ms, mut start) = (ns.div_euclid(NS_PER_MS), 0);
         for ((_, value), end) in self.values.iter().zip(&self.series_ends) {
-            rows.push(&self.series[start..*end], &[ns.div_euclid(NS_PER_MS)], &[*value]);
+            let series = &self.series[start..*end];
+            rows.push(series, &[ms], &[*value]);
+            if self.conflicts.is_first(series, ms, *value) {
+                rows.note(&format!(
+                    "line {line} is the first with a second value for the same series and time, \
+                     and only the last value is kept: the times may have lost their seconds, or a \
+                     column of numbers may be a label, which needs {}",
+                    self.options.hint("label-columns", "NAMES")
+                ));
+            }
             start = *end;
         }
         if ns % NS_PER_MS != 0 {
@@ -312,6 +335,7 @@ impl Parser {
         let Options { time_format, order, zone, .. } = &mut self.options;
         let ns = time::parse(cell, time_format, order, zone.as_ref().or(table.zone.as_ref()));
         let ns = ns.map_err(|error| time_error(cell, error, &self.options))?;
+        check_zones(cell, ns, table, &self.options)?;
         self.last_time = Some(ns);
         cell.clone_into(&mut self.last_time_cell);
         Ok(ns)
@@ -368,6 +392,10 @@ impl Parser {
                     hint(other)
                 )))
             }
+            NumberError::Invalid if number::is_formula_error(text) => Fault::malformed(format!(
+                "{cell} is not a number, but a spreadsheet's error: correct or empty the cell"
+            ))
+            .into(),
             NumberError::Invalid => {
                 let mut why = format!("{cell} is not a number");
                 if number::has_unit(text) {
@@ -381,6 +409,22 @@ impl Parser {
             }
         }
     }
+}
+
+/// Rejects a time that the user's zone has made `ns`, if the header names another zone.
+fn check_zones(cell: &str, ns: i64, table: &Table, options: &Options) -> Result<(), Fault> {
+    let (Some(given), Some(named)) = (&options.zone, &table.named_zone) else { return Ok(()) };
+    let mut order = options.order;
+    if named.agrees_with(given, ns.div_euclid(NS_PER_MS))
+        || time::parse(cell, &options.time_format, &mut order, None) != Err(TimeError::NoZone)
+    {
+        return Ok(());
+    }
+    Err(Fault::unsuitable(format!(
+        "the column {} names another time zone than {}: correct one of them",
+        shown(&named.column),
+        options.hint("timezone", &options.zone_name)
+    )))
 }
 
 fn time_error(cell: &str, error: TimeError, options: &Options) -> RowError {

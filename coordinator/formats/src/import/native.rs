@@ -8,6 +8,7 @@
 
 use super::record::{Fault, Step, is_storable};
 use super::rows::Rows;
+use crate::proto::unzigzag;
 use crate::sink::CommonLabels;
 use crate::zstd::ZstdDecoder;
 use m3_metric::STALE_NAN_BITS;
@@ -210,8 +211,4 @@ fn unsigned(rest: &mut &[u8]) -> Option<u64> {
 
 fn signed(rest: &mut &[u8]) -> Option<i64> {
     unsigned(rest).map(unzigzag)
-}
-
-const fn unzigzag(value: u64) -> i64 {
-    (value >> 1).cast_signed() ^ -(value & 1).cast_signed()
 }

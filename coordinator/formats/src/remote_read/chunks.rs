@@ -14,6 +14,7 @@
 pub mod decode;
 
 use crate::histogram::integer;
+use crate::proto::zigzag;
 use m3_metric::histogram::{Buckets, SCHEMA_CUSTOM};
 use m3_metric::labels::write_varint;
 use m3_metric::value::Series;
@@ -232,10 +233,6 @@ fn of_floats(points: &[(i64, f64)]) -> Chunk {
         value.put(&mut out, next);
     }
     finish(Encoding::Xor, (first_ms, time.value), points.len(), out.bytes)
-}
-
-const fn zigzag(number: i64) -> u64 {
-    (number.wrapping_shl(1) ^ (number >> 63)).cast_unsigned()
 }
 
 /// The indexes of all buckets that a chunk's histograms have on each side.

@@ -8,12 +8,12 @@ use crate::harness::{
     Client, DAY_MS, Node, Random, TempDir, assert_contains, gunzip, now_ms, numbered_body, peer,
     write_body,
 };
-use crate::migration::run;
+use crate::migration::{command, run};
 use crate::prometheus::{Prometheus, free_addr};
 use serde_json::Value as Json;
 use std::fs;
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 /// What is exported and imported again, with the exit code of an export that has a histogram.
 const FORMATS: &[(&str, i32)] = &[("prometheus", 0), ("jsonl", 0), ("csv", 1)];
@@ -51,9 +51,32 @@ fn flags_select_the_samples_and_no_file_is_replaced() {
     expect(&node, "export csv --match none", 0, &["__value__\n0 samples", "has no samples"]);
     expect(&node, "export csv other --namespace no", 1, &["no namespace \"no\""]);
     expect(&node, "export csv no/dir", 1, &["cannot write no/dir"]);
+    expect(&node, "export jsonl y.zst", 1, &["y.zst: ", "ends in .gz"]);
     expect(&node, "export xml", 64, &["jsonl, csv, openmetrics or tsdb"]);
     expect(&node, "export tsdb", 64, &["needs a directory"]);
     assert!(!node.dir().path().join("other").exists());
+}
+
+#[test]
+fn pipes_are_written_to_until_their_reader_leaves() {
+    let (node, _) = node_with("pipes_are_written_to_until_their_reader_leaves");
+    let output = |args: &[&str]| command(&node, args).output().unwrap();
+    let want = output(&["export", "csv"]).stdout;
+    assert!(want.len() > 1000 && output(&["export", "csv", "/dev/stdout"]).stdout == want);
+
+    let pipe = node.dir().path().join("pipe");
+    assert!(Command::new("mkfifo").arg(&pipe).status().unwrap().success());
+    let reader = std::thread::spawn(move || fs::read(pipe).unwrap());
+    expect(&node, "export csv pipe", 0, &["400 samples"]);
+    assert!(reader.join().unwrap() == want);
+
+    let (reader, writer) = std::io::pipe().unwrap();
+    drop(reader);
+    let mut export = command(&node, &["export", "jsonl"]);
+    let ended = export.stdout(writer).stderr(Stdio::piped()).output().unwrap();
+    // A process that another test starts may hold the pipe open for a moment.
+    let error = String::from_utf8_lossy(&ended.stderr);
+    assert!(ended.status.success() && !error.contains("m3ring:"), "{error}");
 }
 
 #[test]

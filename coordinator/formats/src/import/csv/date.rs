@@ -3,24 +3,9 @@
 //! This only takes a text apart. What is left open, such as the order of day and month or the time
 //! zone, is decided in [`super::time`].
 
+use crate::go_layout::{MONTHS, WEEKDAYS, is_fraction, tokens};
 use m3_metric::time::NS_PER_S;
 
-const MONTHS: [&str; 12] = [
-    "january",
-    "february",
-    "march",
-    "april",
-    "may",
-    "june",
-    "july",
-    "august",
-    "september",
-    "october",
-    "november",
-    "december",
-];
-const WEEKDAYS: [&str; 7] =
-    ["monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday"];
 /// Abbreviations that have one meaning, with their hours ahead of UTC. CST, IST and BST have many.
 const ZONES: [(&str, i64); 14] = [
     ("z", 0),
@@ -111,50 +96,13 @@ fn hour_of_half(hour: i64, is_afternoon: Option<bool>) -> Option<i64> {
     }
 }
 
-/// The elements of Go's layouts. One that begins another comes after it.
-const ELEMENTS: [&str; 29] = [
-    "January",
-    "Jan",
-    "Monday",
-    "Mon",
-    "MST",
-    "2006",
-    "01",
-    "02",
-    "03",
-    "04",
-    "05",
-    "06",
-    "15",
-    "1",
-    "2",
-    "_2",
-    "3",
-    "4",
-    "5",
-    "PM",
-    "pm",
-    "Z07:00:00",
-    "Z07:00",
-    "Z0700",
-    "Z07",
-    "-07:00:00",
-    "-07:00",
-    "-0700",
-    "-07",
-];
-
 /// Reads `text` by a layout of Go, which shows how 2006-01-02 15:04:05 -07:00 is written.
-pub(super) fn parse_layout(mut layout: &str, text: &str) -> Option<Written> {
+pub(super) fn parse_layout(layout: &str, text: &str) -> Option<Written> {
     let mut text = Cursor(text.as_bytes());
     let (mut date, mut clock) = ([0, 1, 1], [0; 3]);
     let (mut fraction_ns, mut is_afternoon, mut offset_s) = (0, None, None);
-    while let Some(first) = layout.chars().next() {
-        let element = ELEMENTS.into_iter().find(|element| layout.starts_with(element));
-        let element = element.filter(|_| !layout.starts_with("_2006"));
-        let (element, rest) = layout.split_at(element.map_or(first.len_utf8(), str::len));
-        layout = rest;
-        match element {
+    for token in tokens(layout) {
+        match token {
             "2006" => date[0] = text.fixed(4)?,
             "06" => date[0] = full_year(text.fixed(2)?),
             "January" | "Jan" => date[1] = text.name(&MONTHS)?,
@@ -169,13 +117,8 @@ pub(super) fn parse_layout(mut layout: &str, text: &str) -> Option<Written> {
             "05" | "5" => {
                 clock[2] = text.short()?;
                 fraction_ns = text.fraction();
-                if let Some(digits) = layout.strip_prefix(['.', ',']) {
-                    let after = digits.trim_start_matches(['0', '9']);
-                    if after.len() < digits.len() && !after.starts_with(|c: char| c.is_numeric()) {
-                        layout = after;
-                    }
-                }
             }
+            _ if is_fraction(token) => fraction_ns = fraction_ns.max(text.fraction()),
             "PM" | "pm" => is_afternoon = Some(text.half()?),
             " " => text.skip(b" "),
             zone if zone == "MST" || zone.ends_with(['7', '0']) && zone.len() > 2 => {

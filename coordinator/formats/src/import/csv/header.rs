@@ -4,10 +4,10 @@
 //! form each column of numbers is a series, and columns of text are labels of all of them.
 
 use super::date;
-use super::number::{has_unit, is_missing, is_number};
+use super::number::{has_unit, is_formula_error, is_missing, is_number};
 use super::options::{Column, Options};
 use super::row::{Row, text_of};
-use super::time::is_time;
+use super::time::{NamedZone, is_time};
 use crate::import::jsonl;
 use crate::import::record::{Fault, shown};
 use crate::import::rows::Rows;
@@ -65,8 +65,7 @@ const LISTED_MAX: usize = 8;
 pub(super) struct Meaning {
     pub(super) columns: Vec<Column>,
     pub(super) needs_name: bool,
-    /// Whether the name of the time column says that it is in UTC.
-    pub(super) is_utc: bool,
+    pub(super) named_zone: Option<NamedZone>,
 }
 
 /// The words of a column's name in lower case: `time utc` for `Time (UTC)`.
@@ -129,9 +128,8 @@ pub(super) fn read(
         }
     }
     let time = place_time(header, below, options, &mut columns)?;
-    let is_utc = |at: usize| words(names[at]).split(' ').any(|word| matches!(word, "utc" | "gmt"));
-    let is_utc =
-        is_utc(time) || columns.iter().position(|c| *c == Some(Column::Clock)).is_some_and(is_utc);
+    let clock = columns.iter().position(|column| *column == Some(Column::Clock));
+    let named_zone = clock.into_iter().chain([time]).find_map(|at| NamedZone::find(names[at]));
     let mut seen = HashSet::new();
     for (name, column) in names.iter().zip(&mut columns).filter(|(_, column)| column.is_none()) {
         if name.is_empty() {
@@ -157,7 +155,7 @@ pub(super) fn read(
         column.unwrap_or_else(|| Column::Label(name.to_string()))
     };
     let columns = free.columns.into_iter().zip(&names).map(label).collect();
-    Ok(Meaning { columns, needs_name, is_utc })
+    Ok(Meaning { columns, needs_name, named_zone })
 }
 
 /// Decides which columns have the time, and returns the one with the date.
@@ -263,7 +261,7 @@ impl Free<'_> {
                 || rows.iter().map(|row| row.get(at).trim()).filter(|cell| !is_missing(cell));
             // A column with some numbers is taken for values, so that its other cells are errors.
             let is_value = |cell: &str| {
-                cell.starts_with('#') && cell.ends_with(['!', '?'])
+                is_formula_error(cell)
                     || (is_number(cell) || has_unit(cell)) && cell.parse::<Ipv4Addr>().is_err()
             };
             if name.ends_with('}') || cells().next().is_none() || cells().any(is_value) {

@@ -31,6 +31,11 @@ pub(super) fn is_missing(cell: &str) -> bool {
     MISSING.iter().any(|word| cell.eq_ignore_ascii_case(word))
 }
 
+/// Whether the cell is what a spreadsheet shows for a failed formula, as in `#DIV/0!` and `#NAME?`.
+pub(super) fn is_formula_error(cell: &str) -> bool {
+    cell.starts_with('#') && cell.ends_with(['!', '?'])
+}
+
 /// Whether the cell is a number with either decimal mark.
 pub(super) fn is_number(cell: &str) -> bool {
     parse(cell, &mut None) != Err(NumberError::Invalid)

@@ -60,6 +60,8 @@ pub struct Options {
     pub(super) time_format: TimeFormat,
     pub(super) order: Option<Order>,
     pub(super) zone: Option<Zone>,
+    /// What the user has called `zone`.
+    pub(super) zone_name: String,
     pub(super) metric: Option<String>,
     pub(super) label_columns: Vec<String>,
     pub(super) skip_columns: Vec<String>,
@@ -116,6 +118,7 @@ impl Options {
                 // In a URL, a plus that is not escaped arrives as a space.
                 let offset = || date::parse_offset(&value.replace(' ', "+")).map(Zone::fixed);
                 self.zone = zones(value).or_else(offset);
+                value.clone_into(&mut self.zone_name);
                 if self.zone.is_none() {
                     return wrong(
                         "use UTC, an offset such as +02:00, or a name such as Asia/Tokyo",

@@ -8,7 +8,7 @@ use super::header::{self, time_columns};
 use super::number::is_number;
 use super::options::{Column, Options, is_separator};
 use super::row::{Dialect, Flaw, Row, count_lines, each_row};
-use super::time::{TimeFormat, Zone, is_time};
+use super::time::{NamedZone, TimeFormat, Zone, is_time};
 use crate::import::record::{BYTE_ORDER_MARK, shown};
 use crate::import::rows::Rows;
 
@@ -29,10 +29,11 @@ pub(super) struct Table {
     pub(super) header: Option<Row>,
     /// Whether a row without a metric's name is an error.
     pub(super) needs_name: bool,
-    /// Whether every apostrophe at the beginning of a text is a guard.
-    pub(super) guards_all: bool,
+    /// In an export, every apostrophe at the beginning of a text is a guard, and every line ends.
+    pub(super) is_of_export: bool,
     /// The zone of times that name none, if the user did not name one.
     pub(super) zone: Option<Zone>,
+    pub(super) named_zone: Option<NamedZone>,
 }
 
 /// The first rows that are not blank, by one separator.
@@ -176,8 +177,11 @@ fn described(
     let zone = (is_layout && options.arrival_ms.is_some()).then(|| Zone::fixed(0));
     let (dialect, columns) = (sample.dialect, columns.to_vec());
     let len = sample.end_of(above);
-    let guards_all = sample.rows[..above].last().is_some_and(Row::is_of_export);
-    Ok((Table { dialect, columns, header: None, needs_name: false, guards_all, zone }, len, len))
+    let is_of_export = sample.rows[..above].last().is_some_and(Row::is_of_export);
+    let (header, named_zone) = (None, None);
+    let table =
+        Table { dialect, columns, header, needs_name: false, is_of_export, zone, named_zone };
+    Ok((table, len, len))
 }
 
 /// The table that a header describes, the bytes before its first row, and those before the header.
@@ -207,11 +211,12 @@ fn by_header(
     if let Some(flaw) = header.flaw {
         return Err(describe(flaw, options));
     }
-    let header::Meaning { columns, needs_name, is_utc } =
+    let header::Meaning { columns, needs_name, named_zone } =
         header::read(header, below, options, notes)?;
-    let (guards_all, zone) = (header.is_of_export(), is_utc.then(|| Zone::fixed(0)));
+    let (is_of_export, zone) =
+        (header.is_of_export(), named_zone.as_ref().and_then(NamedZone::zone));
     let (dialect, header) = (sample.dialect, Some(header.clone()));
-    let table = Table { dialect, columns, header, needs_name, guards_all, zone };
+    let table = Table { dialect, columns, header, needs_name, is_of_export, zone, named_zone };
     Ok((table, sample.end_of(at + 1), sample.end_of(at)))
 }
 

@@ -111,7 +111,7 @@ fn what_is_ambiguous_or_wrong_is_an_error_with_its_remedy() {
         (format!("time,a,b\n{z},1,2\n{z},1"), &["line 3", "expected 3 columns, found 2"]),
         (format!("time,a\n{z},\"1\n{z},2\n"), &["line 2", "never closed"]),
         (format!("time,a,b\n{z},1,12 ms\n"), &["without units", "--label-columns 3"]),
-        (format!("time,a\n{z},1\n{z},#DIV/0!\n"), &["line 3", "not a number"]),
+        (format!("time,a\n{z},1\n{z},#DIV/0!\n"), &["line 3", "not a number", "empty the cell"]),
         (format!("time,host,value\n{z},a,1\n"), &["--metric NAME"]),
         (format!("time,a,a\n{z},1,2\n"), &["two columns", "--skip-columns"]),
         (format!(",time,a\n0,{z},1\n"), &["--skip-columns 1"]),
@@ -186,4 +186,50 @@ fn a_request_is_read_as_victoria_metrics_reads_it() {
     for format in ["", "1:label:a", "0:metric:a", "1:metric:a,1:label:b", "1:time:x,2:metric:a"] {
         assert!(Options::of_request(0).set("format", format, |_| None).is_err(), "{format}");
     }
+}
+
+#[test]
+fn an_export_that_is_cut_within_a_line_is_an_error() {
+    let head = "__name__,__timestamp__,__value__\na,1772625600,1\n";
+    let text = format!("{head}b,1772625600,378.75");
+    for at in head.len() + 1..=text.len() {
+        let found = csv(&[], &text[..at]);
+        assert_error(&found, &[&format!("line 3 (offset {})", head.len()), "no line end"]);
+        assert_eq!(found.samples.len(), 1);
+    }
+    assert_error(&csv(&[], "__name__,__timestamp__,__value__"), &["line 1 ", "no line end"]);
+    let other = csv(&[], "time,a\n1772625600,378");
+    assert_samples(&other, &["__name__=a NOON 378.0"]);
+    assert!(other.notes[0].contains("no line end"), "{other:?}");
+}
+
+#[test]
+fn the_first_row_that_replaces_a_value_is_named() {
+    let notes =
+        |rows: &str| csv(&[], format!("name,time,value\n{}", rows.replace('T', "177262560"))).notes;
+    assert_eq!(notes("a,T0,1\nb,T0,2\na,T0,1\na,T1,3\n"), [""; 0]);
+    let [note] = &notes("a,T0,1\nb,T0,2\n\na,T0,3\nb,T0,4\n")[..] else { panic!("one note") };
+    assert!(["line 5 ", "seconds", "--label-columns"].iter().all(|part| note.contains(part)));
+}
+
+#[test]
+fn a_zone_in_the_header_must_agree_with_the_option() {
+    let read = |column: &str, zone: Option<&str>, time: &str| {
+        let flags = Vec::from_iter(zone.map(|zone| ("timezone", zone)));
+        csv(&flags, format!("{column},a\n2026-{time},1\n"))
+    };
+    let berlin = Some("Europe/Berlin");
+    let found = read("Time (UTC)", berlin, "03-04 12:00");
+    assert_error(&found, &["\"Time (UTC)\"", "--timezone Europe/Berlin"]);
+    assert_error(&read("Time (CET)", Some("UTC"), "03-04 12:00"), &["(CET)", "--timezone UTC"]);
+    assert_error(&read("Time (CET)", None, "03-04 12:00"), &["no time zone"]);
+    for (column, zone, time) in [
+        ("time_utc", Some("+00:00"), "03-04 12:00"),
+        ("Time (UTC)", berlin, "03-04 12:00Z"),
+        ("Time (UTC+2)", None, "03-04 14:00"),
+        ("Time (CET)", berlin, "03-04 13:00"),
+    ] {
+        assert_samples(&read(column, zone, time), &["__name__=a NOON 1.0"]);
+    }
+    assert_eq!(read("Time (CET)", berlin, "07-04 13:00").samples.len(), 1);
 }

@@ -48,6 +48,43 @@ impl Zone {
     }
 }
 
+/// The zone in the name of a time column, as in `Time (UTC)`, `Time (UTC+2)` and `Time (CET)`.
+pub(super) struct NamedZone {
+    pub(super) column: String,
+    offset_s: i64,
+    /// False for a name such as CET, which people also use while clocks show summer time.
+    is_fixed: bool,
+}
+
+impl NamedZone {
+    pub(super) fn find(column: &str) -> Option<Self> {
+        let is_start = |at: &usize| !column[..*at].ends_with(char::is_alphanumeric);
+        column.char_indices().map(|(at, _)| at).filter(is_start).find_map(|at| {
+            let rest = column[at..].split([')', ']', '_', ',']).next()?;
+            let word = rest.split(|c: char| !c.is_alphabetic()).next()?;
+            let is_fixed = ["utc", "gmt"].iter().any(|name| word.eq_ignore_ascii_case(name));
+            // In lower case, `est` is more likely an estimate.
+            if !is_fixed && (word.len() < 3 || word.contains(char::is_lowercase)) {
+                return None;
+            }
+            let with_offset = date::parse_offset(&rest.replace(' ', ""));
+            let offset_s = with_offset.or_else(|| date::parse_offset(word))?;
+            Some(Self { column: column.to_owned(), offset_s, is_fixed })
+        })
+    }
+
+    /// The zone, if the name leaves no doubt about it.
+    pub(super) fn zone(&self) -> Option<Zone> {
+        self.is_fixed.then(|| Zone::fixed(self.offset_s))
+    }
+
+    /// Whether the name can mean `zone` at this time.
+    pub(super) fn agrees_with(&self, zone: &Zone, ms: i64) -> bool {
+        let days: &[i64] = if self.is_fixed { &[0] } else { &[0, 91, 182, 273] };
+        days.iter().any(|days| zone.0(ms - days * DAY_MS) == self.offset_s * 1000)
+    }
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) enum TimeFormat {
     /// A date, or a Unix time whose size shows its unit.

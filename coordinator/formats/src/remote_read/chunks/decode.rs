@@ -8,6 +8,7 @@
 
 use super::{CHUNK_BUCKETS_MAX, DeltaOfDelta, INT_SIZES, Layout, TIME_SIZES, XorFloat};
 use crate::histogram::set_schema;
+use crate::proto::unzigzag;
 use crate::remote_read::response::{Account, ResponseError, push_histogram};
 use m3_metric::histogram::{BUCKETS_MAX, Buckets, SCHEMA_CUSTOM};
 use m3_metric::value::Series;
@@ -163,7 +164,7 @@ impl<'a> BitReader<'a> {
     /// Takes a zigzag varint.
     #[inline(always)]
     fn signed_varint(&mut self) -> Result<i64, ResponseError> {
-        self.varint().map(|value| (value >> 1).cast_signed() ^ -(value & 1).cast_signed())
+        self.varint().map(unzigzag)
     }
 
     #[inline(always)]
