@@ -99,17 +99,9 @@ pub struct Admission<'a> {
 #[derive(Debug, Default)]
 pub struct Verdicts {
     /// For each sender, the times for which it is elected.
-    elected: Vec<Vec<Range<Timestamp>>>,
+    pub elected: Vec<Vec<Range<Timestamp>>>,
     /// The samples that are neither stored nor duplicates.
     pub rejected: RejectedSamples,
-}
-
-impl Verdicts {
-    #[inline]
-    #[must_use]
-    pub fn is_elected(&self, sender: usize, time: Timestamp) -> bool {
-        self.elected[sender].iter().any(|times| times.contains(&time))
-    }
 }
 
 /// Why a request has to be sent again.

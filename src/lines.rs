@@ -272,8 +272,10 @@ impl LineStore {
         if let Some(panicked) = outcome.panicked {
             panics::abort_on_panic(|| panic!("storing lines panicked: {}", panicked.text));
         }
-        removed.count_in(&mut outcome.counts);
+        // Dropped samples count as written only for the sender.
+        outcome.counts += removed.rejected;
         self.coordinator.note_write(&outcome.counts, time::now().since(begun));
+        outcome.counts.accepted += removed.dropped;
         Ok(outcome.counts)
     }
 
@@ -281,7 +283,7 @@ impl LineStore {
     async fn relabel(&self, batch: &mut WriteBatch) -> Removed {
         let rewriter = &self.coordinator.writer.rewriter;
         let Some(rewrite) = rewriter.begin(Source::default()) else { return Removed::default() };
-        let removed = Box::pin(rewrite.labeled(batch)).await.retain(batch, |_, _| true);
+        let removed = Box::pin(rewrite.labeled(batch)).await.retain(batch, None);
         rewriter.note_removed(&removed);
         removed
     }

@@ -30,7 +30,7 @@ pub use call::{
 pub use error::{ApiError, ErrorKind, NO_MEMORY_RETRY_S};
 pub use m3_metric::fetch::QuerySource;
 pub use reply::{
-    HeldMemory, Notes, QueryStats, ReadResult, Readiness, ReadyNamespace, Reply,
+    DroppedSamples, HeldMemory, Notes, QueryStats, ReadResult, Readiness, ReadyNamespace, Reply,
     SERIES_LIMIT_APPLIED, StepSamples, WARNING_TRUNCATED, WebUiFile,
 };
 pub use route::{Api, Listener, Routed};

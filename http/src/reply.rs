@@ -27,6 +27,8 @@ pub mod pprof;
 mod value;
 mod web_ui;
 mod write;
+
+pub use write::push_dropped;
 pub mod zip;
 
 use exposition::Exposition;
@@ -178,7 +180,7 @@ impl ReplyFormat {
     fn reply(&self, reply: Reply) -> Response {
         match reply {
             Reply::Write(outcome) => write::response(self.family, &outcome),
-            Reply::Deduplicated(outcome) => write::deduplicated(self.family, &outcome),
+            Reply::Filtered(outcome, dropped) => write::filtered(self.family, &outcome, dropped),
             Reply::Done => Response::new(204),
             Reply::Value { value, notes } => {
                 let (body, returned) =

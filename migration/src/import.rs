@@ -25,6 +25,20 @@ pub struct Counts {
     /// In a dry run, those that would be stored.
     pub stored: u64,
     pub rejected: RejectedSamples,
+    /// Dropped by the node, since another replica of their HA pair is elected for their time.
+    pub deduplicated: u64,
+    /// Dropped by the node's relabeling rules.
+    pub relabeled: u64,
+}
+
+impl std::ops::AddAssign for Counts {
+    fn add_assign(&mut self, other: Self) {
+        self.read += other.read;
+        self.stored += other.stored;
+        self.rejected += other.rejected;
+        self.deduplicated += other.deduplicated;
+        self.relabeled += other.relabeled;
+    }
 }
 
 /// How far an import is.

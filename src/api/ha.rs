@@ -20,7 +20,7 @@ impl CallHandler {
         before_waiting: impl Fn(),
     ) -> Result<Removed, ApiError> {
         let Some(pairs) = self.pairs.as_ref().filter(|_| !rewritten.senders().is_empty()) else {
-            return Ok(rewritten.retain(batch, |_, _| true));
+            return Ok(rewritten.retain(batch, None));
         };
         let (now, catalog) = (Timestamp(self.coordinator.now_ns()), self.coordinator.catalog());
         let namespace = catalog.namespaces.iter().find(|known| known.id == to.namespace);
@@ -37,7 +37,7 @@ impl CallHandler {
         };
         let samples = (rewritten.senders(), rewritten.times(batch));
         let verdicts = pairs.judge(samples, &admission, ask).await.map_err(not_ready)?;
-        let mut removed = rewritten.retain(batch, |sender, time| verdicts.is_elected(sender, time));
+        let mut removed = rewritten.retain(batch, Some(&verdicts.elected));
         removed.not_elected -= verdicts.rejected.count;
         removed.rejected.bad += verdicts.rejected;
         Ok(removed)

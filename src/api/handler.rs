@@ -164,7 +164,7 @@ impl Handler for HttpHandler {
     }
 
     async fn handle_streamed(&self, request: &mut Request, body: &mut BodyStream<'_>) -> Response {
-        self.import(request, body).await
+        Box::pin(self.import(request, body)).await
     }
 
     async fn handle(&self, request: &mut Request) -> Response {

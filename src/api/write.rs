@@ -9,7 +9,7 @@ use m3_coordinator::rewrite::{Removed, Rewrite, Source};
 use m3_dbnode::request::{Destination, Origin, WriteResponse};
 use m3_formats::Format;
 use m3_formats::metadata::Families;
-use m3_http::api::{ApiError, ErrorKind, Reply, WriteCall};
+use m3_http::api::{ApiError, DroppedSamples, ErrorKind, Reply, WriteCall};
 use m3_http::ingest::Body;
 use m3_io::budget::WAIT_MAX;
 use m3_io::{CoreId, Gate, Pass, Permit, Semaphore, time};
@@ -57,12 +57,13 @@ impl CallHandler {
         self.note_removed(&removed);
         // Removed samples count as written only for the sender.
         let written = response.counts.accepted;
-        let stored = written.saturating_sub(removed.not_elected + removed.dropped);
-        response.counts.accepted = stored;
+        let dropped =
+            DroppedSamples { deduplicated: removed.not_elected, relabeled: removed.dropped };
+        response.counts.accepted = written.saturating_sub(dropped.total());
         self.coordinator.note_write(&response.counts, time::now().since(begun));
         response.counts.accepted = written;
-        if removed.not_elected > 0 && stored == 0 && response.counts.is_whole() {
-            return Ok(Reply::Deduplicated(response.counts));
+        if dropped.total() > 0 {
+            return Ok(Reply::Filtered(response.counts, dropped));
         }
         Ok(Reply::Write(response.counts))
     }

@@ -123,7 +123,7 @@ fn identity(invocation: &Invocation, target: &Target) -> String {
 }
 
 fn summary(counts: &Counts, is_dry_run: bool, is_complete: bool) -> String {
-    let Counts { read, stored, rejected } = counts;
+    let Counts { read, stored, rejected, deduplicated, relabeled } = counts;
     let state = match (is_dry_run, is_complete) {
         (true, true) => "dry run: ",
         (true, false) => "incomplete dry run: ",
@@ -138,8 +138,19 @@ fn summary(counts: &Counts, is_dry_run: bool, is_complete: bool) -> String {
     if let Some(why) = &rejected.last {
         text.push_str(&format!("last rejection: {why}\n"));
     }
+    if *deduplicated > 0 {
+        text.push_str(&format!(
+            "{deduplicated} dropped, since another replica of their HA pair is elected for their \
+             time; to store them, import them without the replica label\n"
+        ));
+    }
+    if *relabeled > 0 {
+        text.push_str(&format!("{relabeled} dropped by the node's relabeling rules\n"));
+    }
     if *read == 0 {
-        text.push_str("the source has no samples that --match, --start and --end select\n");
+        text.push_str(
+            "the source has no samples, or none that --match, --start and --end select\n",
+        );
     }
     text
 }

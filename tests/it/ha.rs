@@ -159,6 +159,24 @@ fn the_standby_is_told_that_its_samples_are_written() {
 }
 
 #[test]
+fn an_import_says_what_is_dropped() {
+    let node = Node::start(&ARGS);
+    let import = |name: &str, replica: &str| {
+        let labels = json!({ "__name__": name, "cluster": "c", "__replica__": replica });
+        let line = json!({ "metric": labels, "values": [1, 2], "timestamps": [1e12, 1e12 + 5e3] });
+        let line = format!("{}\n", line.to_string().replace(".0", ""));
+        std::fs::write(node.dir().path().join("lines"), &line).unwrap();
+        let response = node.client().send("POST", "/api/v1/import", &[], line.as_bytes());
+        let dropped = response.expect(204).header("m3-samples-dropped").map(str::to_owned);
+        (dropped, crate::migration::run(&node, &["import", "jsonl", "lines"]).1)
+    };
+    assert_eq!(import("m", "a"), (None, "2 samples read, 2 stored, 0 rejected\n".to_owned()));
+    let (dropped, text) = import("n", "b");
+    assert_eq!(dropped.as_deref(), Some("deduplicated=2, relabeled=0"));
+    assert_contains(&text, &["2 samples read, 0 stored", "2 dropped, since another replica"]);
+}
+
+#[test]
 fn staleness_markers_count_only_in_their_replicas_own_term() {
     let node = Node::start(&ARGS);
     let (mut client, times) = (node.client(), Times::new());

@@ -238,15 +238,21 @@ impl Rewrite<'_> {
         let prints = self.prints?;
         let (mut marks, mut entry) = (Marks::new(batch.samples.len()), NONE);
         let mut outcomes = self.version.outcomes.borrow_mut();
-        for (sample, print) in batch.samples.as_mut_slice().iter_mut().zip(&mut batch.fingerprints)
-        {
-            *print = prints.of_sent(*print, sample.series.labels_len());
+        let samples = batch.samples.as_mut_slice();
+        // Samples are marked in runs with the same fate; most requests are one run.
+        let (mut run_start, mut run_fate, mut mark) = (0, None, 0);
+        for (at, print) in (0..samples.len()).zip(&mut batch.fingerprints) {
+            *print = prints.of_sent(*print, samples[at].series.labels_len());
             // The length that was sent is part of the fingerprint now.
-            sample.series = SeriesRef::labels(0, 0);
+            samples[at].series = SeriesRef::labels(0, 0);
             let outcome = outcomes.follow(&mut entry, *print)?;
-            let mark = marks.of(outcome, &outcomes);
-            marks.push(mark, sample.timestamp);
+            let fate = Some((outcome.replica, outcome.is_dropped()));
+            if fate != run_fate {
+                marks.push(mark, &samples[run_start..at]);
+                (run_start, run_fate, mark) = (at, fate, marks.of(outcome, &outcomes));
+            }
         }
+        marks.push(mark, &samples[run_start..]);
         drop(outcomes);
         self.exemplars(batch, &mut marks);
         Some(marks.finish())
@@ -277,7 +283,7 @@ impl Rewrite<'_> {
             last = Some((sample.series, series));
             batch.samples.as_mut_slice()[at].series = series.labels;
             batch.fingerprints.extend(series.print);
-            pass.marks.push(series.mark, sample.timestamp);
+            pass.marks.push(series.mark, &[sample]);
             if std::mem::take(&mut pass.is_turn_over) {
                 yield_now().await;
                 pass.resumed = time::now();
@@ -358,14 +364,14 @@ impl Rewrite<'_> {
         let input = unpaired.as_ref().unwrap_or(&sent);
         let stored = rules.apply(input, &self.tenant);
         let stored = stored.map_err(|why| Rejection::Rules(input.clone(), why))?;
-        outcomes.make_room(self.rewriter.bytes_max);
-        if let Some(stored) = stored.as_ref().filter(|_| *may_merge)
+        let has_room = outcomes.make_room(self.rewriter.bytes_max);
+        if let Some(stored) = stored.as_ref().filter(|_| *may_merge && has_room)
             && outcomes.is_new_merge(input, stored)
         {
             self.rewriter.note_merge(input, stored);
         }
         let outcome = outcomes.intern((bytes, &sent), stored.as_ref(), replica);
-        if let Some(print) = print {
+        if let Some(print) = print.filter(|_| has_room) {
             outcomes.add(entry, print, outcome);
         }
         Ok(outcome)

@@ -430,14 +430,18 @@ impl Router {
         // them up next time. They do not match the samples any more if some were rejected.
         let has_fingerprints = batch.fingerprints.len() == batch.samples.len();
         let (mut fingerprints, mut count_before) = ([None; FETCHED_AT_ONCE], 0);
+        // Imports and backlogs have many samples of one series in a row, with the same label bytes.
+        let mut hashed = None;
         for (at, (sample, extra)) in batch.samples.iter().enumerate() {
             if at.is_multiple_of(FETCHED_AT_ONCE) {
                 let next = (at..).zip(&batch.samples.as_slice()[at..]);
                 for (fingerprint, (at, sample)) in fingerprints.iter_mut().zip(next) {
-                    *fingerprint = match has_fingerprints {
-                        true => Some(batch.fingerprints[at]),
-                        false => self.key.fingerprint(batch.labels_of(sample)),
+                    *fingerprint = match hashed {
+                        _ if has_fingerprints => Some(batch.fingerprints[at]),
+                        Some((series, before)) if series == sample.series => before,
+                        _ => self.key.fingerprint(batch.labels_of(sample)),
                     };
+                    hashed = Some((sample.series, *fingerprint));
                 }
                 // New series come in rows.
                 let known = &self.entries.known;
@@ -519,8 +523,12 @@ impl Router {
         }
         // Both are in the order of the samples.
         let mut learned = learned.iter().peekable();
+        let mut last = None;
         for &Unresolved { position, entry, fingerprint, labels_len } in unresolved {
             let reported = learned.next_if(|one| one.position == position).map(|one| one.series);
+            if last.replace((entry, reported)) == Some((entry, reported)) {
+                continue;
+            }
             // The router may have started over, and given the entry to another series.
             let route =
                 fingerprint.and_then(|key| self.entries.known.get_if(entry, key, labels_len));

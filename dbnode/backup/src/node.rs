@@ -13,7 +13,7 @@ use serde_json::Value;
 use std::io::Read;
 use std::time::Duration;
 use ureq::http::request::Builder;
-use ureq::http::{Request, Response, Uri};
+use ureq::http::{HeaderMap, Request, Response, Uri};
 use ureq::{Agent, AsSendBody, Body};
 
 const ROUTE: &str = "/api/v1/admin/tsdb/snapshot";
@@ -159,6 +159,14 @@ impl Node {
     /// Returns the status and the text of the response. Fails if there is none, or if the node does
     /// not admit this client.
     pub fn exchange(&self, request: NodeRequest<'_>) -> Result<(u16, String), BackupError> {
+        self.exchange_with_headers(request).map(|(response, _)| response)
+    }
+
+    /// Like [`Self::exchange`], and also returns the headers of the response.
+    pub fn exchange_with_headers(
+        &self,
+        request: NodeRequest<'_>,
+    ) -> Result<((u16, String), HeaderMap), BackupError> {
         self.read_text(request, self.send(request)?, RETRIES_MAX)
     }
 
@@ -171,7 +179,7 @@ impl Node {
             if response.status() == 200 {
                 return Ok(response.into_body().into_reader());
             }
-            let (status, text) = self.read_text(request, response, 0)?;
+            let ((status, text), _) = self.read_text(request, response, 0)?;
             if status != 429 || retries == 0 {
                 self.accept(request.wanted, (status, text))?;
                 return Err(self.failed(request.wanted, &format!("the node responds {status}")));
@@ -235,7 +243,7 @@ impl Node {
         sent: NodeRequest<'_>,
         mut response: Response<Body>,
         retries: u32,
-    ) -> Result<(u16, String), BackupError> {
+    ) -> Result<((u16, String), HeaderMap), BackupError> {
         let (permission, failed) = (sent.permission, |why: String| self.failed(sent.wanted, &why));
         let text = response.body_mut().with_config().limit(RESPONSE_BYTES_MAX).read_to_string();
         let text = text.map_err(|error| failed(error.to_string()))?;
@@ -259,7 +267,7 @@ impl Node {
                  https://localhost:7201, and M3RING_CA_FILE to a file with its certificate"
                     .to_owned(),
             )),
-            status => Ok((status, text)),
+            status => Ok(((status, text), response.into_parts().0.headers)),
         }
     }
 }

@@ -13,14 +13,29 @@ pub const WARNING_TRUNCATED: &str = "results truncated due to limit";
 /// The `M3-Results-Limited` entry if the series limit left series out.
 pub const SERIES_LIMIT_APPLIED: &str = "max_fetch_series_limit_applied";
 
+/// Samples of a write that are neither stored nor rejected.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DroppedSamples {
+    /// Another replica of their HA pair is elected for their time.
+    pub deduplicated: u64,
+    /// A relabeling rule drops their series.
+    pub relabeled: u64,
+}
+
+impl DroppedSamples {
+    #[must_use]
+    pub const fn total(self) -> u64 {
+        self.deduplicated + self.relabeled
+    }
+}
+
 /// The result of a [`super::Call`].
 #[derive(Debug)]
 pub enum Reply {
     /// The outcome of a write: 200 and no body, or an error that says what was not stored.
     Write(WriteOutcome),
-    /// A write of which nothing is stored, because other replicas of its HA pairs are elected. Its
-    /// samples count as written.
-    Deduplicated(WriteOutcome),
+    /// A write of which some samples are dropped on purpose. They count as written in the outcome.
+    Filtered(WriteOutcome, DroppedSamples),
     /// The result of a query.
     Value {
         /// The complete result: the reply writer applies the `returned_*` limits.

@@ -6,7 +6,7 @@
 
 use super::json::{push_key, push_string};
 use super::{Family, JSON, error_body, shorten};
-use crate::api::ErrorKind;
+use crate::api::{DroppedSamples, ErrorKind};
 use crate::ingest::{status_of, text_of};
 use crate::message::Response;
 use m3_formats::proto::{put_bytes, put_varint};
@@ -73,17 +73,33 @@ pub(super) fn response(family: Family, outcome: &WriteOutcome) -> Response {
     response
 }
 
-/// The response to a replica of an HA pair that is not elected. Remote write gets 202, as from
-/// Mimir and Cortex. Other protocols prescribe their status of success.
-pub(super) fn deduplicated(family: Family, outcome: &WriteOutcome) -> Response {
+/// The response to a write with `dropped` samples. If it stores nothing because another replica is
+/// elected, remote write gets 202, as from Mimir and Cortex. Other protocols prescribe their status.
+pub(super) fn filtered(
+    family: Family,
+    outcome: &WriteOutcome,
+    dropped: DroppedSamples,
+) -> Response {
     let mut response = response(family, outcome);
-    if matches!(
+    let is_remote_write = matches!(
         family,
         Family::Write | Family::RemoteWriteVmagent | Family::RemoteWriteZstd | Family::RemoteWrite2
-    ) {
+    );
+    let is_standby = dropped.deduplicated > 0 && outcome.accepted <= dropped.total();
+    if is_remote_write && is_standby && outcome.is_whole() {
         response.status = 202;
     }
+    push_dropped(&mut response, dropped);
     response
+}
+
+/// Reports dropped samples in a header, if there are any.
+pub fn push_dropped(response: &mut Response, dropped: DroppedSamples) {
+    let DroppedSamples { deduplicated, relabeled } = dropped;
+    if dropped.total() > 0 {
+        let counts = format!("deduplicated={deduplicated}, relabeled={relabeled}");
+        response.push_header("M3-Samples-Dropped", counts);
+    }
 }
 
 /// The error of a write with this outcome, in the form that Influx clients look for. They do not

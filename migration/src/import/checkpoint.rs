@@ -59,7 +59,13 @@ impl Checkpoint {
         let part = self.digests.iter().position(|digest| saved["parts"] == **digest)?;
         let last = saved["reason"].as_str().map(str::to_owned);
         let rejected = RejectedSamples { count: number("rejected")?, last };
-        let counts = Counts { read: number("read")?, stored: number("stored")?, rejected };
+        let counts = Counts {
+            read: number("read")?,
+            stored: number("stored")?,
+            rejected,
+            deduplicated: number("deduplicated")?,
+            relabeled: number("relabeled")?,
+        };
         Some(Position { part, samples: number("samples")?, counts })
     }
 
@@ -74,6 +80,8 @@ impl Checkpoint {
             "read": counts.read,
             "stored": counts.stored,
             "rejected": counts.rejected.count,
+            "deduplicated": counts.deduplicated,
+            "relabeled": counts.relabeled,
             "reason": counts.rejected.last,
         });
         blocking::create_dir_all(dir)?;

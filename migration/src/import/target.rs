@@ -1,5 +1,6 @@
 //! The node that an import writes to: what its namespace accepts, and its write requests.
 
+use super::Counts;
 use crate::MigrationError;
 use m3_backup::node::{Node, NodeRequest};
 use m3_formats::remote_write::forward::split;
@@ -128,13 +129,8 @@ impl Target {
         text + "\n  With --force the import goes on, and counts them as rejected."
     }
 
-    /// Sends a remote write body with this many samples. Returns those that the node has rejected
-    /// for good; all others are stored.
-    pub(super) fn write(
-        &self,
-        body: Vec<u8>,
-        samples: u64,
-    ) -> Result<RejectedSamples, MigrationError> {
+    /// Sends a remote write body with this many samples. Returns what has become of them.
+    pub(super) fn write(&self, body: Vec<u8>, samples: u64) -> Result<Counts, MigrationError> {
         let wanted = "write to the node";
         let mut headers =
             vec![("Content-Type", "application/x-protobuf"), ("Content-Encoding", "snappy")];
@@ -144,11 +140,11 @@ impl Target {
         let request = NodeRequest::new("POST", &self.route, Permission::Write, wanted);
         let request = NodeRequest { headers: &headers, body: &body, ..request };
         let (begun, [mut pause, pause_max]) = (time::now(), RETRY_AFTER);
-        let response = loop {
-            let response = self.node.exchange(request);
+        let (response, headers) = loop {
+            let response = self.node.exchange_with_headers(request);
             let patience = match response {
                 Err(_) => UNREACHABLE_MAX,
-                Ok((500.., _)) => UNAVAILABLE_MAX,
+                Ok(((500.., _), _)) => UNAVAILABLE_MAX,
                 Ok(_) => Duration::ZERO,
             };
             if time::now().since(begun) >= patience {
@@ -157,17 +153,28 @@ impl Target {
             helper::sleep(pause);
             pause = pause_max.min(pause * 2);
         };
-        if let (400, Some(rejected)) = (response.0, rejected_in(&response.1)) {
-            return Ok(RejectedSamples { count: rejected.count.min(samples), ..rejected });
-        }
         if let Some((halves, _)) = (response.0 == 413).then(|| split(&body)).flatten() {
-            let mut rejected = RejectedSamples::default();
+            let mut counts = Counts::default();
             for (body, samples) in halves {
-                rejected += self.write(body, samples)?;
+                counts += self.write(body, samples)?;
             }
-            return Ok(rejected);
+            return Ok(counts);
         }
-        self.node.accept(wanted, response).map(|_| RejectedSamples::default()).map_err(failed)
+        let rejected = match (response.0, rejected_in(&response.1)) {
+            (400, Some(all)) => RejectedSamples { count: all.count.min(samples), ..all },
+            _ => self
+                .node
+                .accept(wanted, response)
+                .map(|_| RejectedSamples::default())
+                .map_err(failed)?,
+        };
+        let dropped = headers.get("M3-Samples-Dropped").and_then(|value| value.to_str().ok());
+        let [deduplicated, relabeled] = ["deduplicated=", "relabeled="].map(|name| {
+            let mut counts = dropped.unwrap_or_default().split(", ");
+            counts.find_map(|count| count.strip_prefix(name)?.parse().ok()).unwrap_or(0)
+        });
+        let stored = samples.saturating_sub(rejected.count + deduplicated + relabeled);
+        Ok(Counts { read: samples, stored, rejected, deduplicated, relabeled })
     }
 }
 

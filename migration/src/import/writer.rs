@@ -22,7 +22,7 @@ const SAVE_EVERY: Duration = Duration::from_secs(1);
 pub(super) struct Link {
     /// Bodies, each with the number of its samples.
     pub(super) requests: SyncSender<(Vec<u8>, u64)>,
-    pub(super) responses: Receiver<Result<RejectedSamples, MigrationError>>,
+    pub(super) responses: Receiver<Result<Counts, MigrationError>>,
 }
 
 /// The samples between two positions.
@@ -136,17 +136,14 @@ impl<'a> Writer<'a> {
 
     fn wait(&mut self) -> Result<(), MigrationError> {
         let Some(batch) = self.in_flight.take() else { return Ok(()) };
-        let mut rejected = RejectedSamples::default();
         if batch.sent > 0 {
             let response = self.link.responses.recv().expect("the sender outlives the writer");
-            rejected = response.inspect_err(|_| self.has_failed = true)?;
+            self.done.counts += response.inspect_err(|_| self.has_failed = true)?;
         }
         let Position { part, samples, counts } = &mut self.done;
         (*part, *samples) = (batch.part, batch.samples_of_part);
-        counts.read += batch.sent + batch.rejected.count;
-        counts.stored += batch.sent - rejected.count;
+        counts.read += batch.rejected.count;
         counts.rejected += batch.rejected;
-        counts.rejected += rejected;
         if self.saved.is_none_or(|saved| time::now().since(saved) >= SAVE_EVERY) {
             self.save();
         }

@@ -57,17 +57,24 @@ impl NamespaceStore {
         self.lookups.begin_write();
         let mut written = StoreOutcome::default();
         let mut with_extra = Vec::new();
-        let (mut previous, mut by_ordinal) = (NO_SUCCESSOR, 0);
+        let (mut previous, mut followed) = (NO_SUCCESSOR, 0);
+        // The last label bytes that were found. An import has many samples for each.
+        let mut found = (SeriesRef::ordinal(0), 0);
         let mut lookahead = Lookahead::default();
         for (position, (sample, extra)) in (0u32..).zip(samples.iter()) {
             let series = if let Some(ordinal) = sample.series.to_ordinal() {
-                by_ordinal += 1;
+                followed += 1;
                 if self.eviction.is_some() { self.follow_move(ordinal) } else { ordinal }
+            } else if sample.series == found.0 {
+                followed += 1;
+                written.learned.push(LearnedSeries { position, series: found.1 });
+                found.1
             } else {
                 let rest = &samples.as_slice()[position as usize..];
                 match self.series_of(previous, (rest, buffer), &mut lookahead) {
                     Ok(series) => {
                         written.learned.push(LearnedSeries { position, series });
+                        found = (sample.series, series);
                         series
                     }
                     Err(unowned) => {
@@ -101,7 +108,7 @@ impl NamespaceStore {
             self.write_details(joining.starts, payload);
             written.superseded_by = self.superseded_by;
         }
-        self.stats.found.followed += by_ordinal;
+        self.stats.found.followed += followed;
         if !with_extra.is_empty() {
             self.write_extras(&with_extra, buffer, &mut written, payload);
         }

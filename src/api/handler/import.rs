@@ -10,13 +10,15 @@
 use super::{HttpHandler, WriteFailure};
 use crate::time_zone;
 use m3_formats::Encoding;
-use m3_formats::import::{Layout, Limits, ReadError, Reader, Rows, State, csv};
+use m3_formats::import::{self, Layout, Limits, ReadError, Reader, Rows, State, csv};
 use m3_http::api::inflate::encoding_of;
 use m3_http::api::route::{ImportKind, import_kind};
-use m3_http::api::{ApiError, Call, ErrorKind, NO_MEMORY_RETRY_S, Notes, Reply, WriteCall};
+use m3_http::api::{
+    ApiError, Call, DroppedSamples, ErrorKind, NO_MEMORY_RETRY_S, Notes, Reply, WriteCall,
+};
 use m3_http::ingest::{status_of, text_of};
 use m3_http::message::{Request, Response};
-use m3_http::reply::push_warnings;
+use m3_http::reply::{push_dropped, push_warnings};
 use m3_http::server::BodyStream;
 use m3_io::budget::MemoryReservation;
 use m3_metric::{Timestamp, WriteOutcome};
@@ -30,6 +32,7 @@ const BUFFER_BYTES: u64 = 4 << 20;
 #[derive(Default)]
 struct Tally {
     outcome: WriteOutcome,
+    dropped: DroppedSamples,
     invalid_lines: u64,
     first_invalid: Option<ReadError>,
     /// What was skipped or assumed in reading the body.
@@ -58,7 +61,7 @@ impl Tally {
             (Ok(()), _) if parts.is_empty() => return None,
             (Ok(()), _) => ApiError::bad_data(""),
         };
-        let stored = self.outcome.accepted;
+        let stored = self.outcome.accepted.saturating_sub(self.dropped.total());
         parts.push(if is_early {
             format!("the import ended there, after {stored} samples were stored")
         } else {
@@ -95,6 +98,7 @@ impl HttpHandler {
         let failure = failure.or_else(|| WriteFailure::of(&result));
         let mut response = routed.shape.render(result);
         push_warnings(&mut response, &tally.notes);
+        push_dropped(&mut response, tally.dropped);
         if let Some(failure) = failure {
             self.calls.record_failure(failure, response.status, request);
         }
@@ -113,14 +117,21 @@ impl HttpHandler {
         let config = &self.calls.shared.settings.config;
         let piece_bytes = PIECE_BYTES_MAX.min(config.body_decoded_bytes_max);
         let mut buffers = self.reserve(BUFFER_BYTES).await?;
-        let mut rows = Rows::default();
+        // What was read before a failure is stored too, so that the client can go on from there.
+        let (mut rows, mut ended) = (Rows::default(), Ok(()));
         loop {
             let wanted = reader.memory_wanted() as u64;
             let for_line = self.reserve(wanted.saturating_sub(BUFFER_BYTES)).await?;
-            let state = match reader.read(&mut rows) {
+            let read = if ended.is_ok() { reader.read(&mut rows) } else { Ok(State::End) };
+            let state = match read {
                 Ok(state) => state,
-                Err(error) if error.kind.is_fatal() => {
+                // A checksum at the end may have shown that the last rows are wrong.
+                Err(error) if error.kind == import::ErrorKind::Corrupt => {
                     return Err(ApiError::bad_data(error.to_string()));
+                }
+                Err(error) if error.kind.is_fatal() => {
+                    ended = Err(ApiError::bad_data(error.to_string()));
+                    State::End
                 }
                 Err(error) => {
                     tally.invalid_lines += 1;
@@ -133,7 +144,7 @@ impl HttpHandler {
             if rows.is_full() || state == State::End {
                 buffers.settle(BUFFER_BYTES);
                 for piece in rows.remote_writes(piece_bytes) {
-                    tally.outcome += self.store_piece(call, piece, request).await?;
+                    self.store_piece(call, piece, request, tally).await?;
                     if tally.outcome.retryable_count() > 0 {
                         return Ok(());
                     }
@@ -142,11 +153,12 @@ impl HttpHandler {
             }
             match state {
                 State::More => m3_io::yield_now().await,
-                State::NeedsInput => match body.read().await? {
-                    Some(bytes) => reader.push(bytes),
-                    None => reader.finish(),
+                State::NeedsInput => match body.read().await {
+                    Ok(Some(bytes)) => reader.push(bytes),
+                    Ok(None) => reader.finish(),
+                    Err(error) => ended = Err(error),
                 },
-                State::End => return Ok(()),
+                State::End => return ended,
             }
         }
     }
@@ -165,13 +177,20 @@ impl HttpHandler {
         call: &WriteCall,
         piece: Vec<u8>,
         request: &mut Request,
-    ) -> Result<WriteOutcome, ApiError> {
+        tally: &mut Tally,
+    ) -> Result<(), ApiError> {
         request.body = piece;
         self.check_quarantine(request)?;
         match self.run_call(Call::Write(Box::new(call.clone())), request).await? {
-            Reply::Write(outcome) => Ok(outcome),
-            _ => Ok(WriteOutcome::default()),
+            Reply::Write(outcome) => tally.outcome += outcome,
+            Reply::Filtered(outcome, dropped) => {
+                tally.outcome += outcome;
+                tally.dropped.deduplicated += dropped.deduplicated;
+                tally.dropped.relabeled += dropped.relabeled;
+            }
+            _ => {}
         }
+        Ok(())
     }
 }
 

@@ -111,6 +111,18 @@ fn the_response_names_the_rejected_line_and_counts_what_was_stored() {
 }
 
 #[test]
+fn the_whole_lines_of_a_body_that_ends_early_are_stored() {
+    let node = Node::start(&[]);
+    let lines = line("a", start_ms()..start_ms() + 2).repeat(2);
+    let head = "POST /api/v1/import HTTP/1.1\r\nHost: x\r\nContent-Length: 9999\r\n\r\n";
+    let (mut stream, mut response) = (TcpStream::connect(node.api).unwrap(), String::new());
+    stream.write_all([head, &lines[..lines.len() - 9]].concat().as_bytes()).unwrap();
+    stream.shutdown(Shutdown::Write).unwrap();
+    stream.read_to_string(&mut response).unwrap();
+    assert_contains(&response, &["400 Bad Request", "after 2 samples were stored"]);
+}
+
+#[test]
 fn every_format_gives_the_same_samples_by_command_and_by_endpoint() {
     let node = Node::start(&["--cores", "0"]);
     let (mut client, ms) = (node.client(), start_ms());

@@ -32,10 +32,11 @@ pub fn append_floats(message: &mut Vec<u8>, labels: &[u8], times_ms: &[i64], val
         for (at, byte) in field[SAMPLE_BYTES..].iter_mut().enumerate() {
             *byte = (ms.cast_unsigned() >> (7 * at)) as u8 | 0x80;
         }
-        field[len - 1] &= 0x7f;
         let end = message.len() + len;
         message.extend_from_slice(&field);
         message.truncate(end);
+        // Changed in the array, the byte would stall the wider loads that copy it.
+        message[end - 1] &= 0x7f;
     }
 }
 

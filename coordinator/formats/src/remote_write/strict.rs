@@ -1,11 +1,12 @@
 //! Walks a body field by field.
 
-use super::{Mode, is_label_fields, malformed, narrow, series_at, split_tail};
+use super::{Mode, is_label_fields, malformed, narrow, series_at, split_tail, time_of};
 use crate::exemplar;
 use crate::histogram::{self, HistogramSample};
 use crate::limits::too_many_samples;
 use crate::proto::{Field, Reader, Value};
 use crate::{Contents, FormatError};
+use m3_metric::labels::read_label;
 use m3_metric::limits::LABEL_BLOCK_BYTES_MAX;
 use m3_metric::{
     ExemplarBatch, HistogramError, HistogramRef, Labels, STALE_NAN_BITS, Sample, Samples, Timestamp,
@@ -119,9 +120,34 @@ impl Walk<'_> {
         Err(too_many_samples(self.samples_max))
     }
 
+    /// Takes a series that has labels and then only samples as clients write them, which is what
+    /// imports and backlogs consist of. Returns false, and takes nothing, for any other.
+    fn usual_series(&mut self, start: usize, frame: &[u8]) -> bool {
+        let mut rest = frame;
+        while rest.first() == Some(&0x0a) {
+            if read_label(&mut rest).is_err() {
+                return false;
+            }
+        }
+        let (labels, before) = (frame.len() - rest.len(), self.samples.len());
+        let series = series_at(start, labels);
+        while (1..=LABEL_BLOCK_BYTES_MAX).contains(&labels) && self.claim_one().is_ok() {
+            let Some((timestamp, value_bits)) = take_usual_sample(&mut rest) else { break };
+            self.samples.push(Sample { series, timestamp, value_bits });
+            if rest.is_empty() {
+                return true;
+            }
+        }
+        self.samples.truncate(before);
+        false
+    }
+
     /// Makes two passes, one to find the labels and one for the samples, which may precede the
     /// labels.
     fn series_strictly(&mut self, start: usize, frame: &[u8]) -> Result<(), FormatError> {
+        if self.usual_series(start, frame) {
+            return Ok(());
+        }
         let (offset, labels) = self.labels(start, frame)?;
         let mut reader = Reader::new(frame);
         while let Some(field) = reader.next().map_err(|what| self.malformed(what))? {
@@ -254,6 +280,23 @@ impl Walk<'_> {
     fn malformed(&self, what: &'static str) -> FormatError {
         malformed(what, self.at)
     }
+}
+
+/// Takes a sample field with a time of six bytes, and with a value unless that is zero.
+#[inline(always)]
+fn take_usual_sample(rest: &mut &[u8]) -> Option<(Timestamp, u64)> {
+    let (value_bits, time) = match *rest {
+        [0x12, 16, 0x09, after @ ..] => {
+            let (value, time) = after.split_first_chunk()?;
+            (u64::from_le_bytes(*value), time)
+        }
+        [0x12, 7, time @ ..] => (0, time),
+        _ => return None,
+    };
+    let (time, after) = time.strip_prefix(&[0x10])?.split_first_chunk()?;
+    let timestamp = time_of(time)?;
+    *rest = after;
+    Some((timestamp, value_bits))
 }
 
 /// The `len` bytes at `offset` of the body followed by the gathered bytes.

@@ -6,6 +6,7 @@ use super::Replica;
 use super::outcomes::{NO_REPLICA, Outcome, Outcomes};
 use hashbrown::HashMap;
 use m3_metric::{STALE_NAN_BITS, Sample, SeriesExemplar, Timestamp, WriteBatch, WriteOutcome};
+use std::ops::Range;
 use std::rc::Rc;
 
 const DROPPED: u32 = 1 << 31;
@@ -112,22 +113,26 @@ impl Marks {
         REJECTED | NO_SENDER
     }
 
-    #[inline(always)]
-    pub(super) fn push(&mut self, mark: u32, time: Timestamp) {
-        self.note(mark, time, 1);
-        self.rewritten.marks.push(mark);
+    /// Gives the next `samples` the same mark.
+    pub(super) fn push(&mut self, mark: u32, samples: &[Sample]) {
+        let wider = |(oldest, newest): (Timestamp, Timestamp), sample: &Sample| {
+            (oldest.min(sample.timestamp), newest.max(sample.timestamp))
+        };
+        let times = samples.iter().fold((Timestamp(i64::MAX), Timestamp(i64::MIN)), wider);
+        self.note(mark, times, samples.len() as u64);
+        self.rewritten.marks.extend(std::iter::repeat_n(mark, samples.len()));
     }
 
     pub(super) fn push_exemplar(&mut self, mark: u32, one: SeriesExemplar) {
-        self.note(mark, one.exemplar.timestamp, 0);
+        self.note(mark, (one.exemplar.timestamp, one.exemplar.timestamp), 0);
         self.rewritten.exemplars.push((mark, one));
     }
 
     #[inline(always)]
-    fn note(&mut self, mark: u32, time: Timestamp, samples: u64) {
+    fn note(&mut self, mark: u32, (oldest, newest): (Timestamp, Timestamp), samples: u64) {
         self.rewritten.flags |= mark & !NO_SENDER;
         if let Some(sender) = self.rewritten.senders.get_mut((mark & NO_SENDER) as usize) {
-            (sender.oldest, sender.newest) = (sender.oldest.min(time), sender.newest.max(time));
+            (sender.oldest, sender.newest) = (sender.oldest.min(oldest), sender.newest.max(newest));
             sender.samples += samples;
         }
     }
@@ -168,21 +173,28 @@ impl Rewritten {
     }
 
     /// Removes the samples and exemplars of `batch` that are dropped or rejected, and those of
-    /// senders that are not elected. `is_elected` gets the index of a sender and a time.
+    /// senders that are not elected. `elected` has each sender's times; all are if it is `None`.
     pub fn retain(
         self,
         batch: &mut WriteBatch,
-        mut is_elected: impl FnMut(usize, Timestamp) -> bool,
+        elected: Option<&[Vec<Range<Timestamp>>]>,
     ) -> Removed {
         let mut removed = Removed { unpaired: self.unpaired(), ..Removed::default() };
-        let mut is_taken = |mark, time| sender_of(mark).is_none_or(|at| is_elected(at, time));
+        let covers = |(of, all): (&Sender, &Vec<Range<Timestamp>>)| {
+            all.iter().any(|times| times.contains(&of.oldest) && times.contains(&of.newest))
+        };
+        let elected = elected.filter(|elected| !self.senders.iter().zip(*elected).all(covers));
+        let is_taken = |mark, time: Timestamp| {
+            let own = elected.zip(sender_of(mark)).map(|(elected, at)| &elected[at]);
+            own.is_none_or(|own| own.iter().any(|times| times.contains(&time)))
+        };
         for (mark, SeriesExemplar { series, exemplar }) in self.exemplars {
             match is_taken(mark, exemplar.timestamp) && mark & DROPPED == 0 {
                 true => batch.exemplars.push(series, exemplar),
                 false => removed.exemplars += 1,
             }
         }
-        if self.flags == 0 && self.senders.is_empty() {
+        if self.flags == 0 && elected.is_none() {
             return removed;
         }
         let (mut not_elected, mut dropped, mut rejected) = (0, 0, 0);

@@ -5,7 +5,8 @@
 //! Most series have the same edit as many others.
 //!
 //! Dropped series reach no store, so no limit or eviction bounds them. Instead all outcomes are
-//! forgotten when their memory is full, or when most of them were not used for a [`PERIOD`].
+//! forgotten when many of them were not used for a [`PERIOD`]. While their memory is full, no more
+//! are kept: scrapes repeat in a cycle, so replacing old ones would make every lookup fail.
 
 use super::Replica;
 use crate::write::router::known::KnownSeries;
@@ -100,6 +101,7 @@ pub(super) struct Outcomes {
     period_begun: Option<Monotonic>,
     /// The number of entries that were used in this period.
     used: usize,
+    is_full: bool,
 }
 
 impl Outcomes {
@@ -108,20 +110,32 @@ impl Outcomes {
         self.known.len() * ENTRY_BYTES + hashes * HASH_BYTES + self.interned_bytes
     }
 
-    /// Starts over unless there is room for one more series.
-    pub(super) fn make_room(&mut self, bytes_max: usize) {
+    /// Makes room to intern an outcome. Returns whether there is room for an entry too.
+    pub(super) fn make_room(&mut self, bytes_max: usize) -> bool {
         let has_replicas_max = self.replicas.all.len() == usize::from(NO_REPLICA);
-        if self.bytes() >= bytes_max || self.known.is_full() || has_replicas_max {
+        if self.interned_bytes >= bytes_max / 2 || has_replicas_max {
             self.start_over();
         }
+        let is_full = self.bytes() >= bytes_max || self.known.is_full();
+        if is_full && !std::mem::replace(&mut self.is_full, true) {
+            tracing::warn!(
+                series = self.known.len(),
+                "the memory for the results of relabeling and HA pairs is full, so further series \
+                 are evaluated at every write; raise the memory limit, or send fewer series"
+            );
+        }
+        !is_full
     }
 
-    /// At the end of a period, starts over if most entries were not used in it.
+    /// At the end of a period, starts over if half of the entries were not used in it, or a tenth
+    /// while others lack room.
     pub(super) fn forget_if_unused(&mut self, now: Monotonic) {
         if now.since(*self.period_begun.get_or_insert(now)) < PERIOD {
             return;
         }
-        if self.known.len() > UNUSED_KEPT.max(2 * self.used) {
+        let most =
+            if self.is_full { self.used + self.used / 9 } else { UNUSED_KEPT.max(2 * self.used) };
+        if self.known.len() > most {
             self.start_over();
         }
         (self.period, self.period_begun, self.used) = (self.period.wrapping_add(1), Some(now), 0);

@@ -70,8 +70,10 @@ fn without_labels(mut batch: WriteBatch, key: &FingerprintKey) -> Option<WriteBa
 
 /// Removes what the rules drop, and the samples of replica 1.
 fn retain(rewritten: Rewritten, batch: &mut WriteBatch) -> Removed {
-    let senders = rewritten.senders().to_vec();
-    rewritten.retain(batch, |at, _| senders[at].replica.name == "0")
+    let always = || Timestamp(i64::MIN)..Timestamp(i64::MAX);
+    let times = |of: &Sender| Vec::from_iter((of.replica.name == "0").then(always));
+    let elected: Vec<_> = rewritten.senders().iter().map(times).collect();
+    rewritten.retain(batch, Some(&elected))
 }
 
 fn stored(rules: &Rules, time: Timestamp) -> Option<Labels> {
@@ -158,4 +160,26 @@ fn outcomes_are_forgotten_when_most_are_not_used() {
         outcomes.forget_if_unused(now);
         assert_eq!(outcomes.bytes() > 0, is_kept, "{used}");
     }
+}
+
+#[test]
+fn a_full_memory_keeps_the_outcomes_that_it_has() {
+    let rewriter = rewriter(40_000);
+    let evaluated = [(); 2].map(|()| {
+        let before = rewriter.stats().evaluated;
+        let rewrite = rewriter.begin(Source { tenant: &[], has_pairs: true }).unwrap();
+        let mut batch = WriteBatch::default();
+        for n in 0..600 {
+            let labels = Labels::from_pairs([("__name__", "m"), ("other", &*n.to_string())]);
+            let series = batch.series_of_block(labels.unwrap().as_bytes()).unwrap();
+            batch.samples.push(m3_metric::Sample {
+                series,
+                timestamp: Timestamp(0),
+                value_bits: 0,
+            });
+        }
+        run_here(Driver::Epoll, rewrite.labeled(&mut batch)).unwrap();
+        rewriter.stats().evaluated - before
+    });
+    assert!(evaluated[0] == 600 && evaluated[1] < 300, "{evaluated:?}");
 }
