@@ -480,7 +480,13 @@ fn check_label(index: usize, name: &str, value: &str) -> Result<(), LabelError> 
 }
 
 /// Appends one label field to `out`.
+#[inline]
 pub fn write_label(out: &mut Vec<u8>, name: &str, value: &str) {
+    write_field(out, name.as_bytes(), value.as_bytes());
+}
+
+/// [`write_label`] of bytes that are UTF-8.
+fn write_field(out: &mut Vec<u8>, name: &[u8], value: &[u8]) {
     let inner = 2 + varint_len(name.len()) + name.len() + varint_len(value.len()) + value.len();
     if let (Ok(inner @ ..0x80), Ok(name_len), Ok(value_len)) =
         (u8::try_from(inner), u8::try_from(name.len()), u8::try_from(value.len()))
@@ -488,19 +494,19 @@ pub fn write_label(out: &mut Vec<u8>, name: &str, value: &str) {
         // Most labels are short: all lengths take one byte.
         out.reserve(usize::from(inner) + 2);
         out.extend_from_slice(&[0x0a, inner, 0x0a, name_len]);
-        out.extend_from_slice(name.as_bytes());
+        out.extend_from_slice(name);
         out.extend_from_slice(&[0x12, value_len]);
-        out.extend_from_slice(value.as_bytes());
+        out.extend_from_slice(value);
         return;
     }
     out.push(0x0a);
     write_varint(out, inner as u64);
     out.push(0x0a);
     write_varint(out, name.len() as u64);
-    out.extend_from_slice(name.as_bytes());
+    out.extend_from_slice(name);
     out.push(0x12);
     write_varint(out, value.len() as u64);
-    out.extend_from_slice(value.as_bytes());
+    out.extend_from_slice(value);
 }
 
 /// Reads one label field from the front of `rest`: name and value, either possibly empty.

@@ -74,7 +74,7 @@ pub(super) fn response(family: Family, outcome: &WriteOutcome) -> Response {
 }
 
 /// The response to a write with `dropped` samples. If it stores nothing because another replica is
-/// elected, remote write gets 202, as from Mimir and Cortex. Other protocols prescribe their status.
+/// elected, remote write gets 202, as from Mimir and Cortex. Other protocols have a fixed status.
 pub(super) fn filtered(
     family: Family,
     outcome: &WriteOutcome,

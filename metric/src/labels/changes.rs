@@ -6,7 +6,7 @@
 //!
 //! Always holds: applying the changes to the old labels, in order, gives the new ones.
 
-use super::{Field, compare_names, equal_bytes_len, fields, read_varint, write_label};
+use super::{Field, compare_names, equal_bytes_len, fields, read_varint, write_field};
 use crate::limits::{LABEL_BLOCK_BYTES_MAX, LABEL_LITERAL_BYTES_MAX, LABELS_PER_SERIES_MAX};
 use std::cmp::Ordering;
 
@@ -115,7 +115,7 @@ impl<'a> LabelEditor<'a> {
             }
         };
         self.last = self.new.len();
-        write_label(self.new, literal(name)?, literal(value)?);
+        write_field(self.new, literal(name)?, literal(value)?);
         (self.new.len() <= LABEL_BLOCK_BYTES_MAX).then_some(())
     }
 
@@ -132,8 +132,10 @@ impl<'a> LabelEditor<'a> {
 }
 
 #[inline]
-fn literal(bytes: &[u8]) -> Option<&str> {
-    (1..=LABEL_LITERAL_BYTES_MAX).contains(&bytes.len()).then(|| str::from_utf8(bytes).ok())?
+fn literal(bytes: &[u8]) -> Option<&[u8]> {
+    // For short texts, the test for ASCII costs a fraction of that for UTF-8.
+    let is_text = bytes.is_ascii() || str::from_utf8(bytes).is_ok();
+    (is_text && (1..=LABEL_LITERAL_BYTES_MAX).contains(&bytes.len())).then_some(bytes)
 }
 
 #[cfg(test)]
