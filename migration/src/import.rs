@@ -99,12 +99,13 @@ impl Import<'_> {
         }
         // The next request is encoded while the node stores one. Only one is in flight, so that
         // later samples overwrite earlier ones.
-        let ((requests, bodies), (acknowledge, responses)) = (sync_channel(1), sync_channel(1));
+        let (requests, bodies) = sync_channel::<(Vec<u8>, u64)>(1);
+        let (acknowledge, responses) = sync_channel(1);
         std::thread::scope(|scope| {
             scope.spawn(move || {
                 for (body, samples) in bodies {
                     // This fails only if the import has ended with another error.
-                    let _ = acknowledge.send(target.write(body, samples));
+                    let _ = acknowledge.send((target.write(&body, samples), body));
                 }
             });
             let link = writer::Link { requests, responses };

@@ -130,7 +130,7 @@ impl Target {
     }
 
     /// Sends a remote write body with this many samples. Returns what has become of them.
-    pub(super) fn write(&self, body: Vec<u8>, samples: u64) -> Result<Counts, MigrationError> {
+    pub(super) fn write(&self, body: &[u8], samples: u64) -> Result<Counts, MigrationError> {
         let wanted = "write to the node";
         let mut headers =
             vec![("Content-Type", "application/x-protobuf"), ("Content-Encoding", "snappy")];
@@ -138,7 +138,7 @@ impl Target {
             headers.extend([("M3-Metrics-Type", "aggregated"), ("M3-Storage-Policy", policy)]);
         }
         let request = NodeRequest::new("POST", &self.route, Permission::Write, wanted);
-        let request = NodeRequest { headers: &headers, body: &body, ..request };
+        let request = NodeRequest { headers: &headers, body, ..request };
         let (begun, [mut pause, pause_max]) = (time::now(), RETRY_AFTER);
         let (response, headers) = loop {
             let response = self.node.exchange_with_headers(request);
@@ -153,10 +153,10 @@ impl Target {
             helper::sleep(pause);
             pause = pause_max.min(pause * 2);
         };
-        if let Some((halves, _)) = (response.0 == 413).then(|| split(&body)).flatten() {
+        if let Some((halves, _)) = (response.0 == 413).then(|| split(body)).flatten() {
             let mut counts = Counts::default();
             for (body, samples) in halves {
-                counts += self.write(body, samples)?;
+                counts += self.write(&body, samples)?;
             }
             return Ok(counts);
         }

@@ -3,7 +3,7 @@
 use super::checkpoint::{Checkpoint, Position};
 use super::{Counts, Observer, Progress, SelectedPart, Target};
 use crate::{MigrationError, Selection, Sink, Source};
-use m3_formats::remote_write::forward::{append_floats, append_histograms, compress};
+use m3_formats::remote_write::forward::{append_floats, append_histograms, compress_into};
 use m3_io::time::{self, Monotonic};
 use m3_metric::{Histogram, RejectedSamples};
 use std::ops::Range;
@@ -22,7 +22,8 @@ const SAVE_EVERY: Duration = Duration::from_secs(1);
 pub(super) struct Link {
     /// Bodies, each with the number of its samples.
     pub(super) requests: SyncSender<(Vec<u8>, u64)>,
-    pub(super) responses: Receiver<Result<Counts, MigrationError>>,
+    /// Each returns its body, to be reused: the allocator would keep many freed ones resident.
+    pub(super) responses: Receiver<(Result<Counts, MigrationError>, Vec<u8>)>,
 }
 
 /// The samples between two positions.
@@ -46,6 +47,8 @@ pub(super) struct Writer<'a> {
     observer: &'a mut dyn Observer,
     parts: &'a [SelectedPart],
     message: Vec<u8>,
+    /// The buffer for the next body.
+    spare: Vec<u8>,
     open: Batch,
     in_flight: Option<Batch>,
     /// How far the node has responded.
@@ -74,6 +77,7 @@ impl<'a> Writer<'a> {
             observer,
             parts: &[],
             message: Vec::new(),
+            spare: Vec::new(),
             open: Batch::default(),
             in_flight: None,
             done: Position::default(),
@@ -122,7 +126,10 @@ impl<'a> Writer<'a> {
 
     /// Sends the open batch, once the node has responded to the one before it.
     fn flush(&mut self) -> Result<(), MigrationError> {
-        let body = (self.open.sent > 0).then(|| compress(&self.message));
+        let body = (self.open.sent > 0).then(|| {
+            compress_into(&self.message, &mut self.spare);
+            std::mem::take(&mut self.spare)
+        });
         self.message.clear();
         self.wait()?;
         let next = Batch { sent: 0, rejected: RejectedSamples::default(), ..self.open };
@@ -137,7 +144,9 @@ impl<'a> Writer<'a> {
     fn wait(&mut self) -> Result<(), MigrationError> {
         let Some(batch) = self.in_flight.take() else { return Ok(()) };
         if batch.sent > 0 {
-            let response = self.link.responses.recv().expect("the sender outlives the writer");
+            let response;
+            (response, self.spare) =
+                self.link.responses.recv().expect("the sender outlives the writer");
             self.done.counts += response.inspect_err(|_| self.has_failed = true)?;
         }
         let Position { part, samples, counts } = &mut self.done;

@@ -57,10 +57,17 @@ pub fn append_histograms(message: &mut Vec<u8>, labels: &[u8], histograms: &[(i6
 /// If the message is over 4 GiB.
 #[must_use]
 pub fn compress(message: &[u8]) -> Vec<u8> {
-    let mut body =
-        snap::raw::Encoder::new().compress_vec(message).expect("messages stay below 4 GiB");
+    let mut body = Vec::new();
+    compress_into(message, &mut body);
     body.shrink_to_fit();
     body
+}
+
+/// Like [`compress`], but replaces the content of `body`, which keeps its capacity.
+pub fn compress_into(message: &[u8], body: &mut Vec<u8>) {
+    body.resize(snap::raw::max_compress_len(message.len()), 0);
+    let len = snap::raw::Encoder::new().compress(message, body);
+    body.truncate(len.expect("messages stay below 4 GiB"));
 }
 
 /// Two bodies, each with the number of its samples, and whether they have a series in common.
