@@ -12,6 +12,7 @@
 //! Always holds: no I/O and no clock. A decoder never panics on bytes, takes memory only within the
 //! limits it is given, and allocates nothing per sample.
 
+pub mod bits;
 pub mod carbon;
 pub mod encoding;
 pub mod error;

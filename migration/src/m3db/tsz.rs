@@ -8,6 +8,7 @@
 //! Always holds: values have the bits that M3 returns, because integers are summed up as floats and
 //! divided, as it does. Every sample takes at least three bits, which bounds the memory.
 
+use m3_formats::bits::BitReader;
 use m3_metric::time::{NS_PER_MS, NS_PER_S};
 
 /// A marker is what would otherwise be a change of zero in the smallest size, and two more bits.
@@ -16,7 +17,6 @@ const MARKER_BITS: u32 = 11;
 /// What an integer is divided by, for each exponent.
 const DIVISORS: [f64; 7] = [1.0, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6];
 
-const ENDS_EARLY: &str = "a series ends before its last marker";
 const NO_UNIT: &str = "a series has an unknown unit of time";
 
 /// The samples of a series.
@@ -33,11 +33,11 @@ pub(super) fn decode(stream: &[u8], out: &mut Samples) -> Result<(), (usize, &'s
     out.times_ms.clear();
     out.values.clear();
     out.is_rounded = false;
-    let mut bits = Bits { bytes: stream, at: 0 };
-    read_samples(&mut bits, out).map_err(|why| (bits.at / 8, why))
+    let mut bits = BitReader::new(stream);
+    read_samples(&mut bits, out).map_err(|why| (bits.offset(), why))
 }
 
-fn read_samples(bits: &mut Bits<'_>, out: &mut Samples) -> Result<(), &'static str> {
+fn read_samples(bits: &mut BitReader<'_>, out: &mut Samples) -> Result<(), &'static str> {
     let mut times = Times::starting_at(bits.take(64)?.cast_signed());
     let mut values = Values::default();
     while let Some(ns) = times.next(bits)? {
@@ -47,47 +47,6 @@ fn read_samples(bits: &mut Bits<'_>, out: &mut Samples) -> Result<(), &'static s
         out.is_rounded |= ns % NS_PER_MS != 0;
     }
     Ok(())
-}
-
-struct Bits<'a> {
-    bytes: &'a [u8],
-    /// Bits that have been read.
-    at: usize,
-}
-
-impl Bits<'_> {
-    /// The next 64 bits, with zeros after the end.
-    #[inline]
-    fn peek(&self) -> u64 {
-        let rest = &self.bytes[self.at / 8..];
-        let window = rest.first_chunk().copied().unwrap_or_else(|| {
-            let mut padded = [0; 16];
-            padded[..rest.len()].copy_from_slice(rest);
-            padded
-        });
-        (u128::from_be_bytes(window) << (self.at % 8) >> 64) as u64
-    }
-
-    #[inline]
-    const fn skip(&mut self, count: usize) -> Result<(), &'static str> {
-        if count > self.bytes.len() * 8 - self.at {
-            return Err(ENDS_EARLY);
-        }
-        self.at += count;
-        Ok(())
-    }
-
-    /// Takes 0 to 64 bits.
-    #[inline]
-    fn take(&mut self, count: u32) -> Result<u64, &'static str> {
-        let value = self.peek().unbounded_shr(64 - count);
-        self.skip(count as usize).map(|()| value)
-    }
-
-    #[inline]
-    fn is_set(&mut self) -> Result<bool, &'static str> {
-        Ok(self.take(1)? == 1)
-    }
 }
 
 struct Times {
@@ -104,7 +63,7 @@ impl Times {
 
     /// The time of the next sample; `None` at the end of the stream.
     #[inline]
-    fn next(&mut self, bits: &mut Bits<'_>) -> Result<Option<i64>, &'static str> {
+    fn next(&mut self, bits: &mut BitReader<'_>) -> Result<Option<i64>, &'static str> {
         let mut has_new_unit = false;
         loop {
             let marker = bits.peek() >> (64 - MARKER_BITS);
@@ -146,9 +105,9 @@ impl Times {
 
 /// The change of the interval: up to four ones choose its width.
 #[inline]
-fn read_change(bits: &mut Bits<'_>, widest: u32) -> Result<i64, &'static str> {
+fn read_change(bits: &mut BitReader<'_>, widest: u32) -> Result<i64, &'static str> {
     let (prefix, width) = match bits.peek().leading_ones() {
-        0 => return bits.skip(1).map(|()| 0),
+        0 => return Ok(bits.skip(1).map(|()| 0)?),
         1 => (2, 7),
         2 => (3, 9),
         3 => (4, 12),
@@ -160,13 +119,13 @@ fn read_change(bits: &mut Bits<'_>, widest: u32) -> Result<i64, &'static str> {
 
 /// An annotation is its length less one, as a zigzag varint, and its bytes. M3's coordinator keeps
 /// the type of the metric there.
-fn skip_annotation(bits: &mut Bits<'_>) -> Result<(), &'static str> {
+fn skip_annotation(bits: &mut BitReader<'_>) -> Result<(), &'static str> {
     let mut zigzag = 0;
     for shift in (0..35).step_by(7) {
         let byte = bits.take(8)?;
         zigzag |= (byte & 0x7f) << shift;
         if byte < 0x80 && zigzag & 1 == 0 {
-            return bits.skip((zigzag as usize / 2 + 1) * 8);
+            return Ok(bits.skip(u32::try_from((zigzag / 2 + 1) * 8).unwrap_or(u32::MAX))?);
         } else if byte < 0x80 {
             break;
         }
@@ -188,7 +147,7 @@ struct Values {
 
 impl Values {
     /// Reads a value that says whether it is a float or an integer.
-    fn first(&mut self, bits: &mut Bits<'_>) -> Result<f64, &'static str> {
+    fn first(&mut self, bits: &mut BitReader<'_>) -> Result<f64, &'static str> {
         self.is_float = bits.is_set()?;
         if self.is_float {
             self.float = bits.take(64)?;
@@ -209,7 +168,7 @@ impl Values {
     }
 
     #[inline]
-    fn next(&mut self, bits: &mut Bits<'_>) -> Result<f64, &'static str> {
+    fn next(&mut self, bits: &mut BitReader<'_>) -> Result<f64, &'static str> {
         let is_encoded_alike = bits.is_set()?;
         if !is_encoded_alike {
             let is_repeated = bits.is_set()?;
@@ -225,14 +184,14 @@ impl Values {
     }
 
     #[inline]
-    fn add_difference(&mut self, bits: &mut Bits<'_>) -> Result<(), &'static str> {
+    fn add_difference(&mut self, bits: &mut BitReader<'_>) -> Result<(), &'static str> {
         let sign = if bits.is_set()? { 1.0 } else { -1.0 };
         self.integer += sign * bits.take(self.width)? as f64;
         Ok(())
     }
 
     #[inline]
-    fn change_float(&mut self, bits: &mut Bits<'_>) -> Result<(), &'static str> {
+    fn change_float(&mut self, bits: &mut BitReader<'_>) -> Result<(), &'static str> {
         if !bits.is_set()? {
             self.changed = 0;
             return Ok(());

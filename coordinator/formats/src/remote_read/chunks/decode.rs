@@ -7,6 +7,7 @@
 //! charged, and no sample is kept before it is charged.
 
 use super::{CHUNK_BUCKETS_MAX, DeltaOfDelta, INT_SIZES, Layout, TIME_SIZES, XorFloat};
+use crate::bits::{BitReader, EndsEarly};
 use crate::histogram::set_schema;
 use crate::proto::unzigzag;
 use crate::remote_read::response::{Account, ResponseError, push_histogram};
@@ -14,7 +15,6 @@ use m3_metric::histogram::{BUCKETS_MAX, Buckets, SCHEMA_CUSTOM};
 use m3_metric::value::Series;
 use m3_metric::{Histogram, HistogramError, ResetHint, STALE_NAN_BITS, is_stale};
 
-const ENDS_EARLY: ResponseError = ResponseError::Malformed("a chunk ends early");
 const TOO_WIDE: ResponseError = ResponseError::Malformed("a chunk has too many buckets");
 
 /// The names of the encodings, by their numbers from 1 on.
@@ -35,12 +35,13 @@ pub fn decode<A: Account>(
     // The second three encodings correspond to the first three.
     let (has_starts, kind) = (encoding > 3, (encoding - 1) % 3);
     let mut bits = BitReader::new(data);
-    let hint = if has_starts && kind > 0 { Some(bits.take(2)?) } else { None };
-    let count = bits.take(if hint.is_some() { 14 } else { 16 })? as usize;
+    let mut take = |count| bits.take(count).map_err(ResponseError::from);
+    let hint = if has_starts && kind > 0 { Some(take(2)?) } else { None };
+    let count = take(if hint.is_some() { 14 } else { 16 })? as usize;
     if count == 0 {
         return Ok(());
     }
-    let starts = Starts(if has_starts { bits.take(8)? } else { 0 });
+    let starts = Starts(if has_starts { take(8)? } else { 0 });
     if kind == 0 {
         account.charge(count, count * size_of::<(i64, f64)>())?;
         let out = &mut series.points;
@@ -51,7 +52,7 @@ pub fn decode<A: Account>(
             xor(bits, count, out)
         }?);
     }
-    let hint = hint.map_or_else(|| bits.take(8).map(|flags| flags >> 6), Ok)?;
+    let hint = hint.map_or_else(|| take(8).map(|flags| flags >> 6), Ok)?;
     let mut histograms = match Histograms::begin(bits, hint, kind == 1) {
         Err(ResponseError::Histogram(error)) => return account.reject(count, error),
         other => other?,
@@ -85,56 +86,17 @@ impl Starts {
     }
 }
 
-/// Reads bits, the highest of a byte first.
-struct BitReader<'a> {
-    bytes: &'a [u8],
-    /// The last 16 bytes. Chunks are short, so much of each is read from here.
-    tail: u128,
-    /// Bits that have been read.
-    at: usize,
+impl From<EndsEarly> for ResponseError {
+    fn from(_: EndsEarly) -> Self {
+        Self::Malformed("a chunk ends early")
+    }
 }
 
-impl<'a> BitReader<'a> {
-    fn new(bytes: &'a [u8]) -> Self {
-        let short = || bytes.iter().fold(0, |tail, byte| tail << 8 | u128::from(*byte));
-        let tail = bytes.last_chunk().map_or_else(short, |last| u128::from_be_bytes(*last));
-        Self { bytes, tail, at: 0 }
-    }
-
-    #[inline(always)]
-    const fn left(&self) -> usize {
-        self.bytes.len() * 8 - self.at
-    }
-
-    /// The next 64 bits, with zeros after the end.
-    #[inline(always)]
-    fn peek(&self) -> u64 {
-        let Some((word, [next, ..])) = self.bytes[self.at / 8..].split_first_chunk() else {
-            return (self.tail.unbounded_shl(128 - self.left() as u32) >> 64) as u64;
-        };
-        let shift = self.at % 8;
-        u64::from_be_bytes(*word) << shift | u64::from(*next) << shift >> 8
-    }
-
-    #[inline(always)]
-    const fn skip(&mut self, count: u32) -> Result<(), ResponseError> {
-        if count as usize > self.left() {
-            return Err(ENDS_EARLY);
-        }
-        self.at += count as usize;
-        Ok(())
-    }
-
-    /// Takes 1 to 64 bits.
-    #[inline(always)]
-    fn take(&mut self, count: u32) -> Result<u64, ResponseError> {
-        let value = self.peek() >> (64 - count);
-        self.skip(count).map(|()| value)
-    }
-
+/// The codes of Prometheus' chunks.
+impl BitReader<'_> {
     /// Takes a prefix of at most `most` bits that ends with its first zero, and counts its ones.
     #[inline(always)]
-    fn prefix(&mut self, most: u32) -> Result<usize, ResponseError> {
+    fn prefix(&mut self, most: u32) -> Result<usize, EndsEarly> {
         let ones = self.peek().leading_ones().min(most);
         self.skip((ones + 1).min(most)).map(|()| ones as usize)
     }
@@ -172,12 +134,12 @@ impl<'a> BitReader<'a> {
         self.sized(&INT_SIZES)
     }
 
-    fn uint(&mut self) -> Result<u64, ResponseError> {
+    fn uint(&mut self) -> Result<u64, EndsEarly> {
         let size = self.prefix(INT_SIZES.len() as u32)?.checked_sub(1);
         size.map_or(Ok(0), |size| self.take(INT_SIZES[size].2))
     }
 
-    fn float(&mut self) -> Result<f64, ResponseError> {
+    fn float(&mut self) -> Result<f64, EndsEarly> {
         self.take(64).map(f64::from_bits)
     }
 }
@@ -423,7 +385,7 @@ fn bounds(bits: &mut BitReader<'_>) -> Result<Vec<f64>, ResponseError> {
         return Err(ResponseError::Histogram(HistogramError::Buckets(count as usize)));
     }
     let bound = |_| match bits.uint()? {
-        0 => bits.float(),
+        0 => Ok(bits.float()?),
         thousandths => Ok((thousandths - 1) as f64 / 1000.0),
     };
     (0..count).map(bound).collect()
