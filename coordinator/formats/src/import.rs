@@ -230,7 +230,8 @@ impl Reader {
             Step::Incomplete => (0, Err(self.too_long(limit))),
         };
         let result = result.map_err(|fault| {
-            let is_unfinished = len == text.len() && !matches!(text.last(), Some(b'\n' | b'\r'));
+            let is_last_line = len == text.len() && !matches!(self.parser, Parser::Native(_));
+            let is_unfinished = is_last_line && !matches!(text.last(), Some(b'\n' | b'\r'));
             ReadError { is_unfinished, ..self.error(fault) }
         });
         self.number += self.count(&self.text[self.start..self.start + len]);
