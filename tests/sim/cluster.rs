@@ -6,15 +6,20 @@ use m3_sim::cluster::{run, run_with_site};
 #[test]
 fn a_seed_of_a_cluster_is_the_same_run_each_time() {
     let held = |seed| run(seed).unwrap_or_else(|failure| panic!("{failure}"));
-    // Without moves, with random ones, with a script of faults around one, and with downsampling.
-    let first = [4, 1, 3, 22].map(held);
-    assert_eq!(first, [4, 1, 3, 22].map(held));
-    assert!(first[3].count(Event::WindowCompared) > 100, "{:?}", first[3]);
-    assert!(first[2].count(Event::Finish) > 0, "{:?}", first[2]);
     // A cluster that rejects everything would lose nothing.
-    for report in first {
-        assert!(report.count(Event::SampleAcked) > 20, "{report:?}");
-        assert!(report.count(Event::SampleCompared) > 200, "{report:?}");
+    let usual = [(Event::SampleAcked, 20), (Event::SampleCompared, 200)];
+    // Without moves, with random ones, with a script of faults around one, and with downsampling.
+    let (moves, windows) = (Some((Event::Finish, 0)), Some((Event::WindowCompared, 100)));
+    for (first, own) in [(4, None), (1, None), (3, moves), (22, windows)] {
+        // Any new task changes the schedules, and with them how much a seed exercises. Every eighth
+        // seed is of the same kind.
+        let mut runs = (first..).step_by(8).take(5).map(|seed| (seed, held(seed)));
+        let busy = runs.find(|(seed, report)| {
+            println!("seed {seed}: {report:?}");
+            usual.into_iter().chain(own).all(|(event, least)| report.count(event) > least)
+        });
+        let (seed, report) = busy.expect("one of five seeds exercises enough");
+        assert_eq!(report, held(seed), "seed {seed}");
     }
 }
 
