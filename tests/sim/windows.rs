@@ -6,7 +6,7 @@ use m3_io::sim::Rng;
 use m3_sim::windows::{Namespace, Samples, Scenario, SeriesMap, pairs, random};
 use m3_testing::outside::shared_text;
 use m3_testing::setting;
-use serde_json::Value as Json;
+use serde_json::{Value as Json, json};
 
 fn lines(text: &str) -> impl Iterator<Item = Json> {
     text.lines().map(|line| serde_json::from_str(line).expect("JSON"))
@@ -70,7 +70,7 @@ fn scenario() -> Option<Scenario> {
         namespace("1m:24h", Some(("1m", "24h")), true),
     ];
     let rules = serde_json::from_value::<RulesDocument>(rules).expect("rules");
-    Some(Scenario { rules, namespaces, sent, held_back: (0..0, 0) })
+    Some(Scenario { rules, namespaces, sent, held_back: (0..0, 0), deleted: None })
 }
 
 /// The windows are unchanged if a sender was cut off for a minute and a half.
@@ -97,5 +97,34 @@ fn rules_give_the_same_windows_as_in_m3() {
 fn windows_survive_crashes() {
     for seed in 0..setting("M3RING_WINDOW_SEEDS", 8) {
         random::scenario(&mut Rng::new(seed)).play(seed, true);
+    }
+}
+
+/// The running sum of an input is stored with its labels, at the ends of its windows. A deletion
+/// may cover such an end and no sample of that window.
+#[test]
+fn a_deletion_keeps_the_running_sum_of_other_samples() {
+    let steps = json!([{ "aggregate": { "type": "Sum" } }, { "transform": { "type": "Add" } },
+        { "rollup": { "metricName": "total", "groupBy": ["g"], "aggregations": ["Sum"] } }]);
+    let rule = json!({ "name": "total", "filter": "__name__:m", "transforms": steps,
+        "storagePolicies": [{ "resolution": "10s", "retention": "6h" }] });
+    let rules: RulesDocument = serde_json::from_value(json!({ "rollupRules": [rule] })).unwrap();
+    let input = pairs(&json!({ "__name__": "m", "g": "a" }));
+    let total = pairs(&json!({ "__name__": "total", "__rollup__": "true", "g": "a" }));
+    let sent = vec![(1, 1.0), (11, 2.0), (33, 4.0), (41, 8.0), (101, 16.0)];
+    for range in [15..=35, 15..=25, 20..=20, 45..=90, 5..=45, 12..=100] {
+        let mut kept = sent.clone();
+        kept.retain(|(second, _)| !range.contains(second));
+        let sums = random::running_sum(&random::windows(&kept, 10, |all| all.iter().sum()));
+        let (policy, expected) = (Some(("10s", "6h")), [(total.clone(), sums)].into());
+        let raw = [(input.clone(), kept)].into();
+        let namespaces = vec![
+            Namespace { policy: None, holds_all: false, expected: raw },
+            Namespace { policy, holds_all: false, expected },
+        ];
+        println!("deleted: {range:?}");
+        let (sent, deleted) = ([(input.clone(), sent.clone())].into(), Some((101, "m", range)));
+        let rules = rules.clone();
+        Scenario { rules, namespaces, sent, held_back: (0..0, 0), deleted }.play(1, false);
     }
 }

@@ -76,8 +76,12 @@ impl WindowManager {
         &self,
         namespace: NamespaceId,
         selectors: &[&[Matcher]],
-        range_ns: (i64, i64),
+        (from_ns, to_ns): (i64, i64),
     ) -> Result<(), FetchError> {
+        // A value is stored at its window's end, so it can be deleted while all its samples stay.
+        // That window is recomputed too, since running sums continue from stored values.
+        let longest = self.state.catalog.borrow().downsampling.resolutions().into_iter().max();
+        let range_ns = (from_ns.saturating_sub(longest.map_or(0, |longest| longest.0)), to_ns);
         let mut budget = self.scanner.read_budget(time::now().plus(READ_MAX)).await;
         budget.ignore_memory_limit();
         let found = self
@@ -85,7 +89,7 @@ impl WindowManager {
             .find(namespace, selectors, range_ns, None, Purpose::Labels, &mut budget)
             .await?;
         let note = |labels: &[u8], (first_ns, last_ns): (i64, i64)| {
-            let span = (first_ns.max(range_ns.0), last_ns.min(range_ns.1));
+            let span = (first_ns.max(from_ns), last_ns.max(from_ns).min(to_ns));
             if span.0 <= span.1 {
                 self.downsampler.borrow_mut().note_loss(labels, span, self.state.now_ns());
             }

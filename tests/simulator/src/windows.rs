@@ -16,7 +16,7 @@ use m3_io::time;
 use serde_json::Value as Json;
 use std::cell::Cell;
 use std::collections::BTreeMap;
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -59,6 +59,8 @@ pub struct Scenario {
     /// Samples that come due in this range of seconds are held back, and all sent at the given
     /// second.
     pub held_back: (Range<i64>, i64),
+    /// Before the samples of the given second, a selector's samples in a range are deleted.
+    pub deleted: Option<(i64, &'static str, RangeInclusive<i64>)>,
 }
 
 /// The progress of a scenario over several incarnations of the node.
@@ -189,6 +191,14 @@ impl Scenario {
         let rounds = self.rounds();
         while let Some((due, second)) = rounds.get(state.next.get()) {
             wait_until(begin_s + due).await;
+            if let Some((_, selector, range)) = self.deleted.as_ref().filter(|at| at.0 == *second) {
+                let (start, end) = (begin_s + range.start(), begin_s + range.end());
+                let path = format!(
+                    "/api/v1/admin/tsdb/delete_series?match[]={selector}&start={start}&end={end}"
+                );
+                let Ok(response) = client.post(&path, b"").await else { return };
+                response.assert_status(204);
+            }
             let body = self.body(*second, begin_s);
             match client.write(&[], &body).await {
                 Ok(response) => assert_eq!(response.status, 200, "{what}: {}", response.text()),

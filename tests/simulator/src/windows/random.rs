@@ -89,6 +89,7 @@ pub fn scenario(rng: &mut Rng) -> Scenario {
         ],
         sent,
         held_back,
+        deleted: None,
     }
 }
 
@@ -145,7 +146,8 @@ pub(crate) fn rates(values: &Samples) -> Samples {
     rates.filter(|(_, rate)| *rate >= 0.0).collect()
 }
 
-pub(crate) fn running_sum(values: &Samples) -> Samples {
+#[must_use]
+pub fn running_sum(values: &Samples) -> Samples {
     let mut sum = 0.0;
     let mut sums = Samples::new();
     for (end, value) in values {
