@@ -7,6 +7,7 @@
 
 use std::fmt;
 use std::marker::PhantomData;
+use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use h2::client::{ResponseFuture, SendRequest};
@@ -76,6 +77,9 @@ impl Channel {
     pub(super) async fn open(stream: TcpStream, authority: &str) -> Result<Self, CallError> {
         let mut builder = h2::client::Builder::new();
         builder.initial_window_size(WINDOW_BYTES).initial_connection_window_size(WINDOW_BYTES);
+        // h2 expires reset streams by the system's clock, so a simulation would depend on the speed
+        // of its machine. It keeps only the last few anyway.
+        builder.reset_stream_duration(Duration::MAX);
         let shaken = builder.enable_push(false).handshake(PolledStream::new(stream)).await;
         let (requests, connection) = shaken.map_err(not_sent)?;
         let (ended, calls) = (Gate::new(), Semaphore::new(usize::MAX));
