@@ -1,4 +1,4 @@
-//! `/api/v1/export` and `/api/v1/export/csv`: raw samples, which are read as the client takes them.
+//! The endpoints under `/api/v1/export`: raw samples, which are read as the client takes them.
 
 use super::CallHandler;
 use super::error::reject;

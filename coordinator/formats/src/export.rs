@@ -1,9 +1,10 @@
-//! Raw samples as text, for the export endpoints and for `m3ring export`.
+//! Raw samples as text or in blocks, for the export endpoints and for `m3ring export`.
 //!
-//! Always holds: a number reads back as the same bits, except for the payload of a NaN.
+//! Always holds: a number in text reads back as the same bits, except for the payload of a NaN.
 
 pub mod csv;
 mod layout;
+pub mod native;
 
 use m3_metric::Labels;
 use m3_metric::labels::METRIC_NAME;

@@ -16,7 +16,7 @@ pub mod csv;
 mod decompress;
 mod jsonl;
 mod kind;
-mod native;
+pub(crate) mod native;
 mod openmetrics;
 mod record;
 mod rows;

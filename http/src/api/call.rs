@@ -361,6 +361,8 @@ pub enum ExportFormat {
     Csv(CsvWriter),
     /// The frames of a streamed remote read.
     Chunks,
+    /// VictoriaMetrics' blocks, in which values are decimal.
+    Native,
 }
 
 /// M3's tag completion.

@@ -178,7 +178,7 @@ impl Api {
                 shape.names_only = call.names_only;
                 Ok(Call::Search(call))
             }
-            Kind::Export { is_csv } => self.export(is_csv, request, now),
+            Kind::Export(kind) => self.export(kind, request, now),
             Kind::Find(sought) => self.find(sought, request, now),
             Kind::Graphite(endpoint) => self.graphite(endpoint, target, request, now, shape),
             Kind::RemoteRead | Kind::Fragments => self.binary_read(kind, request, now, shape),

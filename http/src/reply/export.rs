@@ -1,12 +1,12 @@
 //! The bodies of exports, in VictoriaMetrics' formats, written a chunk at a time.
 //!
 //! Always holds: no sample is left out unless the request allows it, and a chunk ends after a whole
-//! line or frame.
+//! line, frame or block.
 
 use super::json::{push_labels, push_list, push_number};
 use super::value::{push_histograms, push_sample};
 use crate::api::{ApiError, ExportFormat};
-use m3_formats::export::{push_series, push_times};
+use m3_formats::export::{native, push_series, push_times};
 use m3_formats::remote_read::streamed;
 use m3_metric::value::Series;
 use m3_metric::{Histogram, is_stale};
@@ -59,6 +59,7 @@ impl ExportEncoder {
             ExportFormat::Text => super::TEXT,
             ExportFormat::Csv(_) => "text/csv; charset=utf-8",
             ExportFormat::Chunks => streamed::CONTENT_TYPE,
+            ExportFormat::Native => "VictoriaMetrics/native",
         }
     }
 
@@ -70,7 +71,8 @@ impl ExportEncoder {
 
     /// Adds series to write. Fails if the format cannot hold them.
     pub fn add(&mut self, mut series: Vec<Series>) -> Result<(), ApiError> {
-        let holds_floats_only = matches!(self.format, ExportFormat::Text | ExportFormat::Csv(_));
+        let holds_floats_only =
+            matches!(self.format, ExportFormat::Text | ExportFormat::Csv(_) | ExportFormat::Native);
         for one in series.iter_mut().filter(|one| !one.histograms.is_empty()) {
             if self.skips_histograms {
                 one.histograms = Vec::new();
@@ -103,6 +105,10 @@ impl ExportEncoder {
                     streamed::put_series(out, 0, &series);
                     (points.len(), histograms.len())
                 }
+                ExportFormat::Native => {
+                    self.begin_native(out);
+                    (native::put_block(out, &series.labels, points), 0)
+                }
             };
             move_text(&mut self.text, out);
             if more == (points.len(), histograms.len()) {
@@ -116,10 +122,18 @@ impl ExportEncoder {
 
     /// Appends what follows the last series.
     pub fn finish(&mut self, out: &mut Vec<u8>) {
-        if matches!(self.format, ExportFormat::Matrix) {
-            self.text.push_str("]}}\n");
+        match self.format {
+            ExportFormat::Matrix => self.text.push_str("]}}\n"),
+            ExportFormat::Native => self.begin_native(out),
+            _ => {}
         }
         move_text(&mut self.text, out);
+    }
+
+    fn begin_native(&mut self, out: &mut Vec<u8>) {
+        if std::mem::take(&mut self.is_first) {
+            native::put_header(out);
+        }
     }
 
     /// Writes a line of floats, or else of histograms, and returns how many it has of each.

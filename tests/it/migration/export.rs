@@ -20,6 +20,7 @@ use std::net::TcpStream;
 
 const EXPORT: &str = "/api/v1/export";
 const CSV: &str = "/api/v1/export/csv";
+const NATIVE: &str = "/api/v1/export/native";
 const ALL: (&str, &str) = ("match[]", "{__name__=~\".*\"}");
 /// 2024-01-01T00:00:00Z.
 const FIRST_MS: i64 = 1_704_067_200_000;
@@ -168,6 +169,7 @@ fn each_format_holds_a_sample_or_says_that_it_cannot() {
         assert_contains(&error, &["native histograms of h", "skip_histograms=true"]);
         assert_eq!(text(path, &[ALL, ("format", format), ("skip_histograms", "1")], 200), want);
     }
+    assert_contains(&text(NATIVE, &[ALL], 422), &["native histograms of h"]);
     for (path, form, words) in [
         (EXPORT, &[][..], "match[]"),
         (EXPORT, &[("match[]", "rate(a[1m])")], "match[]"),
@@ -179,6 +181,40 @@ fn each_format_holds_a_sample_or_says_that_it_cannot() {
         (CSV, &[ALL, ("format", "__timestamp__:iso")], "rfc3339"),
     ] {
         assert_contains(&text(path, form, 400), &[words]);
+    }
+}
+
+#[test]
+fn native_blocks_have_every_sample_and_round_only_the_last_digit() {
+    let [source, target] = [(); 2].map(|()| Node::start(&[]));
+    let copy = || {
+        let blocks = source.client().post_form(NATIVE, &[ALL]).expect(200).body;
+        target.client().send("POST", "/api/v1/import/native", &[], &blocks).expect(204);
+        export(&mut target.client(), &[ALL])
+    };
+    assert_eq!(copy(), Samples::new());
+
+    let random = &mut Random::new("native_blocks_have_every_sample");
+    let times: Vec<_> = (0..20_000).map(|at| FIRST_MS + at * 1001).collect();
+    let mut sent = generate(random, 50, &times[..200]);
+    let labels = [("__name__", "short"), ("x", "\0\u{1}\u{2}\u{3}")];
+    let labels = BTreeMap::from(labels.map(|(name, value)| (name.to_owned(), value.to_owned())));
+    let short = |ms: &i64| (*ms, ((random.below(1_u64 << 40) as f64 - 1e6) / 1e3).to_bits());
+    sent.insert(labels.clone(), times.iter().map(short).collect());
+    source.client().remote_write(&body_of(&sent)).expect(200);
+    let copied = copy();
+    assert!(copied.keys().eq(sent.keys()) && copied[&labels] == sent[&labels]);
+    for (sent, copied) in sent.values().zip(copied.values()) {
+        assert!(sent.iter().map(|(ms, _)| ms).eq(copied.iter().map(|(ms, _)| ms)));
+        for ((_, want), (_, bits)) in sent.iter().zip(copied) {
+            let (want, found) = (f64::from_bits(*want), f64::from_bits(*bits));
+            let is_close = match want {
+                _ if want.is_nan() => *bits == STALE_NAN_BITS,
+                _ if want.is_infinite() => *bits == want.to_bits(),
+                _ => (found - want).abs() <= want.abs() * 1e-15 + 1e-308,
+            };
+            assert!(is_close, "{want:e} became {found:e}");
+        }
     }
 }
 

@@ -21,9 +21,15 @@ const PART_BYTES_MAX: usize = 1 << 20;
 const BLOCK_SAMPLES_MAX: u64 = 16 << 10;
 const VARINT_BYTES_MAX: usize = 10;
 /// Ends each name and value of a series.
-const SEPARATOR: u8 = 1;
+pub(crate) const SEPARATOR: u8 = 1;
 /// Precedes the digit of a byte below 3.
-const ESCAPE: u8 = 0;
+pub(crate) const ESCAPE: u8 = 0;
+/// The kind of column that has the differences between its integers, uncompressed.
+pub(crate) const DIFFERENCES: u8 = 6;
+/// The precision of a block whose integers are not rounded.
+pub(crate) const UNROUNDED_BITS: u8 = 64;
+/// The integer of a staleness marker.
+pub(crate) const STALE: i64 = i64::MAX - 1;
 
 #[derive(Default)]
 pub(super) struct Parser {
@@ -88,7 +94,7 @@ impl Parser {
         self.values.extend(self.integers[first..end].iter().map(|integer| match *integer {
             i64::MAX => f64::INFINITY,
             i64::MIN => f64::NEG_INFINITY,
-            stale if stale == i64::MAX - 1 => f64::from_bits(STALE_NAN_BITS),
+            STALE => f64::from_bits(STALE_NAN_BITS),
             0 => 0.0,
             integer if scale < 0 => integer as f64 / power,
             integer => integer as f64 * power,
@@ -106,7 +112,7 @@ impl Parser {
         let [time_kind, value_kind, precision_bits] = take(rest)?;
         self.columns.read(rest, time_kind, (first_ms, count), &mut self.times_ms)?;
         self.columns.read(rest, value_kind, (first_value, count), &mut self.integers)?;
-        if precision_bits < 64 {
+        if precision_bits < UNROUNDED_BITS {
             // The times were rounded, which may have changed their order.
             let mut floor = first_ms;
             for ms in &mut self.times_ms {
@@ -164,7 +170,7 @@ impl Columns {
                 2 | 3 => delta,
                 // Differences of differences.
                 1 | 5 => delta.wrapping_add(signed(&mut bytes)?),
-                4 | 6 => signed(&mut bytes)?,
+                4 | DIFFERENCES => signed(&mut bytes)?,
                 _ => return None,
             };
             value = value.wrapping_add(delta);

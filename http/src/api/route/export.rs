@@ -1,5 +1,6 @@
 //! The parameters of VictoriaMetrics' export endpoints.
 
+use super::table::ExportKind;
 use super::{Api, calls};
 use crate::api::options::{self, LimitParam};
 use crate::api::{ApiError, Call, ExportCall, ExportFormat, duration, time};
@@ -16,7 +17,7 @@ const FIRST_TIME: &str = "0000-01-01T00:00:00";
 impl Api {
     pub(super) fn export(
         &self,
-        is_csv: bool,
+        kind: ExportKind,
         request: &mut Request,
         now: Timestamp,
     ) -> Result<Call, ApiError> {
@@ -55,7 +56,7 @@ impl Api {
             start_ms,
             end_ms,
             namespace: request.query.filled("namespace").map(str::to_owned),
-            format: format(request, is_csv)?,
+            format: format(request, kind)?,
             line_samples_max: line_samples_max(request)?,
             skips_histograms: options::is_set(request, "skip_histograms")?,
             options,
@@ -69,11 +70,14 @@ fn texts(request: &Request, names: &[&str]) -> Result<Vec<String>, ApiError> {
     given.map(|(name, text)| calls::check_length(name, text).map(|()| text.to_owned())).collect()
 }
 
-fn format(request: &Request, is_csv: bool) -> Result<ExportFormat, ApiError> {
+fn format(request: &Request, kind: ExportKind) -> Result<ExportFormat, ApiError> {
     let reject = |why: &str| ApiError::bad_parameter("format", why);
-    match (request.query.filled("format"), is_csv) {
-        (None, true) => Err(reject("name the columns, as in __name__,job,__value__,__timestamp__")),
-        (Some(columns), true) => match CsvWriter::of_format(columns) {
+    match (request.query.filled("format"), kind) {
+        (_, ExportKind::Native) => Ok(ExportFormat::Native),
+        (None, ExportKind::Csv) => {
+            Err(reject("name the columns, as in __name__,job,__value__,__timestamp__"))
+        }
+        (Some(columns), ExportKind::Csv) => match CsvWriter::of_format(columns) {
             Ok(writer) => Ok(ExportFormat::Csv(writer)),
             Err(error) => Err(reject(&error.to_string())),
         },

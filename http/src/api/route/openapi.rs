@@ -171,7 +171,7 @@ fn about(kind: Kind) -> Description {
         Kind::Exemplars => ("query", "Lists exemplars of selected series.", &[QUERY, RANGE]),
         Kind::RemoteRead => ("query", "Returns samples by Prometheus' remote read.", &[]),
         Kind::Fragments => ("query", "Evaluates a part of another site's query.", &[]),
-        Kind::Export { .. } => ("query", "Streams raw samples.", &[MATCH, RANGE, EXPORT]),
+        Kind::Export(_) => ("query", "Streams raw samples.", &[MATCH, RANGE, EXPORT]),
         Kind::Federate => ("query", "Exposes the latest samples for federation.", &[MATCH]),
         Kind::Metadata => ("query", "Lists types, help and units of metrics.", &[ENTRIES]),
         Kind::Syntax(SyntaxView::Text) => ("query", "Formats a query.", &[QUERY]),

@@ -10,6 +10,14 @@ use crate::message::Method;
 use crate::reply::Family;
 use m3_metric::Permission;
 
+/// The format of an export endpoint.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ExportKind {
+    ByParameter,
+    Csv,
+    Native,
+}
+
 /// The format of a write whose body has any length, and is read as it arrives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ImportKind {
@@ -64,9 +72,7 @@ pub(super) enum Kind {
     Syntax(SyntaxView),
     Status(StatusEndpoint),
     Federate,
-    Export {
-        is_csv: bool,
-    },
+    Export(ExportKind),
     Admin(AdminRoute),
     Aggregator(aggregator::AggregatorEndpoint),
     WebUi,
@@ -145,7 +151,7 @@ impl Kind {
             | Self::Fragments
             | Self::Exemplars
             | Self::Federate
-            | Self::Export { .. }
+            | Self::Export(_)
             | Self::Metadata => true,
             Self::WebUi
             | Self::Health
@@ -282,8 +288,9 @@ static TABLE: &[Entry] = &[
     prefixed("/api/v1/search/label_values", GET_POST, READ, Kind::Find(FindKind::LabelValues)),
     entry("/api/v1/prom/remote/read", GET_POST, READ, Kind::RemoteRead),
     prefixed("/api/v1/read", GET_POST, READ, Kind::RemoteRead),
-    prefixed("/api/v1/export", GET_POST, READ, Kind::Export { is_csv: false }),
-    prefixed("/api/v1/export/csv", GET_POST, READ, Kind::Export { is_csv: true }),
+    prefixed("/api/v1/export", GET_POST, READ, Kind::Export(ExportKind::ByParameter)),
+    prefixed("/api/v1/export/csv", GET_POST, READ, Kind::Export(ExportKind::Csv)),
+    prefixed("/api/v1/export/native", GET_POST, READ, Kind::Export(ExportKind::Native)),
     prefixed("/api/v1/fragment", POST, READ, Kind::Fragments),
     prefixed("/api/v1/query_exemplars", GET_POST, READ, Kind::Exemplars),
     prefixed("/api/v1/format_query", GET_POST, READ, Kind::Syntax(SyntaxView::Text)),
