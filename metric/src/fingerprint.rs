@@ -31,6 +31,14 @@ impl Fingerprint {
         Self([lower, self.0[1].wrapping_add(other.0[1]).wrapping_add(carry as u64)])
     }
 
+    /// Like `==`, by words. That would load both words at once, which stalls the processor if they
+    /// were just computed and stored one by one.
+    #[must_use]
+    #[inline(always)]
+    pub const fn is(self, other: Self) -> bool {
+        (self.0[0] ^ other.0[0]) | (self.0[1] ^ other.0[1]) == 0
+    }
+
     /// A hash of the bytes.
     #[must_use]
     #[inline]

@@ -79,112 +79,101 @@ const CLASS_RUN: u8 = 7;
 const RUN_INLINE_MAX: u16 = 30;
 const VALUE_XOR: u8 = 8;
 
-/// A token under construction.
+/// A token, as numbers that stay in registers. Loading a word from bytes that were just stored in
+/// other pieces would stall the processor.
 #[derive(Clone, Copy, Debug)]
 pub struct Token {
-    bytes: [u8; 24],
+    /// The first sixteen bytes, little-endian. Those after `len` are arbitrary.
+    first: u128,
+    /// The seventeenth byte.
+    last: u8,
     len: u8,
 }
 
 impl Token {
-    /// The first eight bytes; the token may be shorter.
+    /// Never zero: every token has a control byte.
     #[inline]
     #[must_use]
-    pub fn head(&self) -> &[u8; 8] {
-        self.bytes.first_chunk().expect("a token has room for more")
-    }
-
-    #[inline]
-    #[must_use]
-    pub const fn len(&self) -> usize {
+    pub const fn size(self) -> usize {
         self.len as usize
     }
 
-    /// Always false: every token has a control byte.
-    #[must_use]
-    pub const fn is_empty(&self) -> bool {
-        false
-    }
-
-    #[must_use]
-    pub fn as_slice(&self) -> &[u8] {
-        &self.bytes[..self.len as usize]
-    }
-
-    /// Appends the first `count` of eight bytes. It writes all eight, since that is a single store;
-    /// later bytes overwrite the rest or it is never read.
     #[inline]
-    fn push(&mut self, bytes: [u8; 8], count: usize) {
-        let at = self.len as usize;
-        self.bytes[at..at + 8].copy_from_slice(&bytes);
-        self.len += count as u8;
+    pub fn append_to(self, out: &mut Vec<u8>) {
+        let mut bytes = [self.last; TOKEN_BYTES_MAX];
+        bytes[..16].copy_from_slice(&self.first.to_le_bytes());
+        out.extend_from_slice(&bytes[..self.size()]);
+    }
+
+    /// Writes the token at offset `at`, where it must fit, and may overwrite the bytes after it.
+    /// Whole words are single stores; any other length would be a call.
+    #[inline(always)]
+    pub fn write<const N: usize>(self, out: &mut [u8; N], at: usize) {
+        let head = self.first as u64;
+        if self.len <= 8 {
+            // Near the end the word begins earlier, and keeps the bytes before the token.
+            let begin = at.min(N - 8);
+            let kept_bits = 8 * (at - begin);
+            let end = u64::from_le_bytes(*out.last_chunk().expect("it has room for a word"));
+            let word = end & ((1 << kept_bits) - 1) | head << kept_bits;
+            out[begin..begin + 8].copy_from_slice(&word.to_le_bytes());
+        } else if self.len <= 16 {
+            let skipped = self.size() - 8;
+            let tail = (self.first >> (8 * skipped)) as u64;
+            out[at..at + 8].copy_from_slice(&head.to_le_bytes());
+            out[at + skipped..][..8].copy_from_slice(&tail.to_le_bytes());
+        } else {
+            out[at..at + 16].copy_from_slice(&self.first.to_le_bytes());
+            out[at + 16] = self.last;
+        }
     }
 }
 
 /// Encodes a run of `count` samples that repeat the previous step and value.
 #[must_use]
+#[inline]
 pub fn encode_run(count: u16) -> Token {
     assert!(count > 0, "a run has samples");
-    let mut token = Token { bytes: [0; 24], len: 1 };
-    if count <= RUN_INLINE_MAX {
-        token.bytes[0] = CLASS_RUN | (count as u8) << 3;
-    } else {
-        token.bytes[0] = CLASS_RUN | 31 << 3;
-        token.push(u64::from(count).to_le_bytes(), 2);
-    }
-    token
+    let (inline, len) = if count <= RUN_INLINE_MAX { (count as u8, 1) } else { (31, 3) };
+    Token { first: u128::from(CLASS_RUN | inline << 3) | u128::from(count) << 8, last: 0, len }
 }
 
 /// Encodes a sample that follows one with `last_step` (in units) and `last_bits`.
 #[must_use]
 #[inline(always)]
 pub fn encode(last_step: u32, step: i64, last_bits: u64, bits: u64) -> Token {
-    let mut token = Token { bytes: [0; 24], len: 1 };
     let change = step.wrapping_sub(i64::from(last_step));
-    let time_class = if change == 0 {
-        0
-    } else if change as i8 as i64 == change {
-        token.push(change.to_le_bytes(), 1);
-        1
+    let (time_class, time, time_len) = if change as i8 as i64 == change {
+        (u8::from(change != 0), u64::from(change as u8), u8::from(change != 0))
     } else if change as i16 as i64 == change {
-        token.push(change.to_le_bytes(), 2);
-        2
+        (2, u64::from(change as u16), 2)
     } else if change as i32 as i64 == change {
-        token.push(change.to_le_bytes(), 4);
-        3
+        (3, u64::from(change as u32), 4)
     } else {
-        token.push(step.to_le_bytes(), 8);
-        4
+        (4, step.cast_unsigned(), 8)
     };
-    let value_class = encode_value(&mut token, last_bits, bits);
-    token.bytes[0] = time_class | value_class << 3;
-    token
+    let (value_class, value, value_len) = encode_value(last_bits, bits);
+    let parts = u128::from(time) | u128::from(value) << (8 * time_len);
+    let first = u128::from(time_class | value_class << 3) | parts << 8;
+    Token { first, last: (value >> 56) as u8, len: 1 + time_len + value_len }
 }
 
+/// The class of a value, its bytes as a number, and how many of them count.
 #[inline(always)]
-fn encode_value(token: &mut Token, last_bits: u64, bits: u64) -> u8 {
+fn encode_value(last_bits: u64, bits: u64) -> (u8, u64, u8) {
     if bits == last_bits {
-        return 0;
+        return (0, 0, 0);
     }
     if let (Some(last), Some(now)) = (integer(last_bits), integer(bits)) {
         let change = now - last;
         let width = 64 - (change.unsigned_abs() << 1 | 1).leading_zeros();
-        let (class, count) = match width {
-            0..=7 => (1, 1),
-            8..=15 => (2, 2),
-            16..=23 => (3, 3),
-            24..=31 => (4, 4),
-            32..=47 => (5, 6),
-            _ => (6, 7),
-        };
-        token.push(change.to_le_bytes(), count);
-        return class;
+        // By the number of whole bytes in the width.
+        let class = [1, 2, 3, 4, 5, 5, 6, 6][(width as usize / 8).min(7)];
+        return (class, change.cast_unsigned(), VALUE_BYTES[usize::from(class)]);
     }
     let difference = bits ^ last_bits;
-    let dropped = (difference.trailing_zeros() / 8) as usize;
-    let count = 8 - dropped;
-    token.push((difference >> (8 * dropped)).to_le_bytes(), count);
-    VALUE_XOR + count as u8 - 1
+    let dropped = (difference.trailing_zeros() / 8) as u8;
+    (VALUE_XOR + 7 - dropped, difference >> (8 * dropped), 8 - dropped)
 }
 
 /// The value as an integer, if it is one small enough that the difference of two fits an i56. Never
@@ -206,16 +195,16 @@ pub fn encode_all(start: Start, rest: impl Iterator<Item = (i64, u64)>, out: &mu
             run += 1;
         } else {
             if run > 0 {
-                out.extend_from_slice(encode_run(run).as_slice());
+                encode_run(run).append_to(out);
                 run = 0;
             }
-            out.extend_from_slice(encode(last_step, step, last_bits, bits).as_slice());
+            encode(last_step, step, last_bits, bits).append_to(out);
             last_step = u32::try_from(step).unwrap_or(0);
         }
         (last_ts, last_bits) = (ts, bits);
     }
     if run > 0 {
-        out.extend_from_slice(encode_run(run).as_slice());
+        encode_run(run).append_to(out);
     }
 }
 

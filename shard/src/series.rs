@@ -275,31 +275,21 @@ impl Hot {
         if self.run > 0 {
             let run = codec::encode_run(self.run);
             self.run = 0;
-            self.stage(cold, cells, &run);
+            self.stage(cold, cells, run);
         }
         let token = codec::encode(self.step, step, self.last_bits, bits);
-        self.stage(cold, cells, &token);
+        self.stage(cold, cells, token);
         self.tokens += 1;
         self.step = u32::try_from(step).unwrap_or(0);
     }
 
     #[inline(always)]
-    fn stage(&mut self, cold: &mut Cold, cells: &mut Cells, token: &Token) {
-        if self.stage_len as usize + token.len() > STAGE_BYTES {
+    fn stage(&mut self, cold: &mut Cold, cells: &mut Cells, token: Token) {
+        if self.stage_len as usize + token.size() > STAGE_BYTES {
             self.spill(cold, cells);
         }
-        let at = self.stage_len as usize;
-        // Nearly every token is short. Eight bytes are a single store; another length would be a
-        // call.
-        if token.len() <= 8 && at + 8 <= STAGE_BYTES {
-            self.stage[at..at + 8].copy_from_slice(token.head());
-        } else if let (8..=16, Some(tail)) = (token.len(), token.as_slice().last_chunk::<8>()) {
-            self.stage[at..at + 8].copy_from_slice(token.head());
-            self.stage[at + token.len() - 8..][..8].copy_from_slice(tail);
-        } else {
-            self.stage[at..at + token.len()].copy_from_slice(token.as_slice());
-        }
-        self.stage_len += token.len() as u8;
+        token.write(&mut self.stage, usize::from(self.stage_len));
+        self.stage_len += token.size() as u8;
     }
 
     #[inline(never)]
@@ -394,7 +384,7 @@ impl Hot {
         let staged = &self.stage[..self.stage_len as usize];
         out.extend_from_slice(staged.get(skipped..).unwrap_or_default());
         if self.run > 0 {
-            out.extend_from_slice(codec::encode_run(self.run).as_slice());
+            codec::encode_run(self.run).append_to(out);
         }
     }
 

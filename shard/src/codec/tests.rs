@@ -9,7 +9,7 @@ fn round_trip(samples: &[(i64, u64)], unit: Unit) {
     let (mut last_ts, mut last_step, mut last_bits) = (first.0, 0u32, first.1);
     for &(ts, bits) in rest {
         let step = (ts - last_ts) / unit.ns();
-        stream.extend_from_slice(encode(last_step, step, last_bits, bits).as_slice());
+        encode(last_step, step, last_bits, bits).append_to(&mut stream);
         last_step = u32::try_from(step).unwrap_or(0);
         (last_ts, last_bits) = (ts, bits);
     }
@@ -115,10 +115,30 @@ fn random_walks_round_trip() {
 }
 
 #[test]
+fn a_token_is_written_at_any_offset_and_keeps_the_bytes_before_it() {
+    let mut random = Random::new("a_token_is_written_at_any_offset");
+    let mut sizes = std::collections::BTreeSet::new();
+    for _ in 0..2_000 {
+        let step = random.of(&[1000, 999, 300, 70_000, 1 << 40]);
+        let token = encode(1000, step, 0, random.next() << (8 * random.below(8_u32)));
+        let token = random.of(&[token, token, encode_run(3), encode_run(300)]);
+        sizes.insert(token.size());
+        for at in 0..=18 - token.size() {
+            let (mut written, mut want) = ([0xa5; 18], vec![0xa5; at]);
+            token.write(&mut written, at);
+            token.append_to(&mut want);
+            assert_eq!(written[..want.len()], want);
+        }
+    }
+    assert!(sizes.into_iter().eq(1..=TOKEN_BYTES_MAX));
+}
+
+#[test]
 fn runs_repeat_step_and_value() {
-    let mut stream = encode(0, 5000, 7, 7).as_slice().to_vec();
+    let mut stream = Vec::new();
+    encode(0, 5000, 7, 7).append_to(&mut stream);
     for count in [1u16, 30, 31, 65535] {
-        stream.extend_from_slice(encode_run(count).as_slice());
+        encode_run(count).append_to(&mut stream);
     }
     let mut times = Vec::new();
     let start = Start { ts_ns: 0, bits: 7, unit: Unit::Millisecond };

@@ -27,7 +27,7 @@ const _: () =
 impl<T> Entry<T> {
     #[inline(always)]
     fn is_of(&self, fingerprint: Fingerprint, labels_len: u32) -> bool {
-        self.fingerprint == fingerprint && self.labels_len == labels_len
+        self.fingerprint.is(fingerprint) && self.labels_len == labels_len
     }
 }
 
