@@ -79,9 +79,13 @@ impl ExportEncoder {
             } else if holds_floats_only {
                 let mut name = String::new();
                 push_series(&mut name, &one.labels);
+                let how = match self.format {
+                    ExportFormat::Native => " (in vmctl, with --vm-native-disable-binary-protocol)",
+                    _ => "",
+                };
                 return Err(ApiError::execution(format!(
-                    "this format cannot hold the native histograms of {name}: export JSON lines, \
-                     or leave them out with skip_histograms=true"
+                    "this format cannot hold the native histograms of {name}: export JSON \
+                     lines{how}, or leave them out with skip_histograms=true"
                 )));
             }
         }

@@ -169,7 +169,7 @@ fn each_format_holds_a_sample_or_says_that_it_cannot() {
         assert_contains(&error, &["native histograms of h", "skip_histograms=true"]);
         assert_eq!(text(path, &[ALL, ("format", format), ("skip_histograms", "1")], 200), want);
     }
-    assert_contains(&text(NATIVE, &[ALL], 422), &["native histograms of h"]);
+    assert_contains(&text(NATIVE, &[ALL], 422), &["histograms of h", "disable-binary-protocol"]);
     for (path, form, words) in [
         (EXPORT, &[][..], "match[]"),
         (EXPORT, &[("match[]", "rate(a[1m])")], "match[]"),
