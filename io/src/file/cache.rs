@@ -252,6 +252,10 @@ mod tests {
                     assert!(open_here() <= 4, "round {round}");
                 }
             }
+            // The readers opened their files in any order. These four displace the first file.
+            for file in &files[46..] {
+                file.len().await.unwrap();
+            }
             std::fs::remove_file(path(0)).unwrap();
             let gone = files[0].len().await.unwrap_err();
             assert_eq!(gone.kind(), io::ErrorKind::NotFound);
