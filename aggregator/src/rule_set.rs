@@ -95,11 +95,6 @@ impl RuleSet {
         self.mapping.is_empty() && self.rollup.is_empty() && self.automatic.is_empty()
     }
 
-    #[must_use]
-    pub const fn has_rollups(&self) -> bool {
-        !self.rollup.is_empty()
-    }
-
     /// The widest [`Reach`] of any series.
     #[must_use]
     pub fn reach(&self) -> Reach {

@@ -14,12 +14,12 @@ use crate::cluster::ClusterCell;
 use crate::cluster::delete::exchange::POLL_EVERY;
 use crate::fetch::Fetcher;
 use crate::message::{DeleteJob, Message};
-use crate::remote::fan_out::compile;
 use crate::request::{SearchRequest, Selectors};
 use crate::search::check_patterns;
 use m3_dbnode::DbNode;
 use m3_dbnode::request::EraseJob;
-use m3_dbnode::storage::{PurgeResult, check_selector};
+use m3_dbnode::storage::PurgeResult;
+use m3_index::Matchers;
 use m3_io::mesh::Port;
 use m3_io::{CoreId, Semaphore, oneshot, time};
 use m3_metric::go_regex::Budget;
@@ -152,7 +152,7 @@ impl Deleter {
         // From now on every core relies on it, and matches tombstones without a limit.
         check_patterns(&selectors)?;
         let budget = Budget::default();
-        for matchers in compile(selectors.iter().map(Vec::as_slice))? {
+        for matchers in Matchers::compile_all(&selectors)? {
             matchers.check_always_cheap(&budget).map_err(|_| {
                 let text = "the regular expressions are too complex for a deletion: use fewer \
                             wildcards and repetition counts, or send the alternatives separately";
@@ -379,10 +379,7 @@ impl Deleter {
         }
         job.check_room(&self.node, namespace, TOMBSTONES_MAX)?;
         // It may come from another node, and every core relies on this.
-        for matchers in &job.selectors {
-            check_selector(matchers)
-                .map_err(|error| CoordinatorError::Invalid(error.to_string()))?;
-        }
+        Matchers::compile_all(&job.selectors)?;
         let known = self.node.deleter.tombstones(namespace);
         let is_new = job.deletions(namespace).iter().any(|one| !one.is_among(&known));
         Ok(is_here && is_new && job.start_ms <= job.end_ms)

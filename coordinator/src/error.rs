@@ -2,6 +2,7 @@
 
 use m3_dbnode::error::FetchError;
 use m3_dbnode::memory::NoMemory;
+use m3_index::IndexError;
 use m3_io::Gone;
 use m3_io::panics::Panicked;
 use m3_metric::StoragePolicy;
@@ -94,6 +95,12 @@ pub enum RemoteError {
 impl From<Gone> for CoordinatorError {
     fn from(Gone: Gone) -> Self {
         Self::Stopping
+    }
+}
+
+impl From<IndexError> for CoordinatorError {
+    fn from(error: IndexError) -> Self {
+        Self::Invalid(error.to_string())
     }
 }
 

@@ -70,9 +70,8 @@ impl Export {
     ) -> Result<Self, CoordinatorError> {
         let selectors = selectors_of(&request)?;
         check_patterns(&selectors)?;
-        let matchers = selectors.iter().map(|selector| Matchers::compile(selector));
-        let matchers = matchers.collect::<Result<_, _>>();
-        let matchers = matchers.map_err(|error| CoordinatorError::Selector(error.to_string()))?;
+        let matchers = Matchers::compile_all(&selectors)
+            .map_err(|error| CoordinatorError::Selector(error.to_string()))?;
         let ExportRequest { start_ms, end_ms, keeps_days_apart, mut fetch, .. } = request;
         if fetch.storage.is_empty() {
             fetch.storage.push(StorageRestriction::Unaggregated);

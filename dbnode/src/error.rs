@@ -46,6 +46,12 @@ pub enum FetchError {
     Block(String),
 }
 
+impl From<IndexError> for FetchError {
+    fn from(error: IndexError) -> Self {
+        Self::Matcher(error.to_string())
+    }
+}
+
 impl From<TooExpensive> for FetchError {
     fn from(error: TooExpensive) -> Self {
         Self::Matcher(error.to_string())

@@ -45,7 +45,7 @@ mod windows;
 
 pub use compact::Compactor;
 pub use compare::SCAN_WITHIN;
-pub use delete::{Deleter, PurgeResult, RewrittenFile, check_selector};
+pub use delete::{Deleter, PurgeResult, RewrittenFile};
 pub use digests::Digests;
 pub use exemplars::Exemplars;
 pub use files::{BlockFiles, CorruptFile};

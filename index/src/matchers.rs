@@ -82,6 +82,13 @@ impl Matchers {
         Ok(Self::of_sorted(each))
     }
 
+    /// Compiles each of several selectors.
+    pub fn compile_all(
+        selectors: impl IntoIterator<Item = impl AsRef<[Matcher]>>,
+    ) -> Result<Vec<Self>, IndexError> {
+        selectors.into_iter().map(|matchers| Self::compile(matchers.as_ref())).collect()
+    }
+
     fn of_sorted(each: Vec<Compiled>) -> Self {
         let groups = each.chunk_by(|a, b| a.name == b.name).filter_map(group).collect();
         Self { each, groups, budget: Budget::unlimited() }

@@ -155,8 +155,7 @@ pub struct Tombstones {
 impl Tombstones {
     /// Prepares tombstones for use.
     pub fn new(each: Arc<Vec<Tombstone>>) -> Result<Self, IndexError> {
-        let matchers = each.iter().map(|tombstone| Matchers::compile(&tombstone.matchers));
-        let matchers = matchers.collect::<Result<_, _>>()?;
+        let matchers = Matchers::compile_all(each.iter().map(|tombstone| &tombstone.matchers))?;
         Ok(Self { hull: stamped::hull(&each), each, matchers })
     }
 

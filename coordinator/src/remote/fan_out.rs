@@ -259,7 +259,7 @@ impl<'a> SiteFanOut<'a> {
     ) -> Result<Vec<Vec<Series>>, CoordinatorError> {
         let mut queries: Vec<_> = asked.selectors.iter().map(|at| queries[*at].clone()).collect();
         queries.iter_mut().for_each(|query| query.matchers.extend(asked.part.clone()));
-        let compiled = compile(queries.iter().map(|query| query.matchers.as_slice()))?;
+        let compiled = Matchers::compile_all(queries.iter().map(|query| &query.matchers))?;
         let series_max = self.limits.series_max.filter(|most| *most > 0).unwrap_or(u64::MAX);
         let read = self.call(asked, "read raw series", async |site, call| {
             let mut reply = site.read(&queries, call).await?;
@@ -303,14 +303,6 @@ impl<'a> SiteFanOut<'a> {
         notes.append(report.notes);
         report.spans
     }
-}
-
-/// Compiles selectors, such as those by which a response is checked.
-pub(crate) fn compile<'a>(
-    selectors: impl Iterator<Item = &'a [Matcher]>,
-) -> Result<Vec<Matchers>, CoordinatorError> {
-    let compiled: Result<_, _> = selectors.map(Matchers::compile).collect();
-    compiled.map_err(|error| CoordinatorError::Invalid(error.to_string()))
 }
 
 /// Joins the pieces of a response's series, and drops what was not asked for. Prometheus adds its

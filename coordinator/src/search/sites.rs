@@ -2,9 +2,10 @@
 
 use super::retain_by_match;
 use crate::CoordinatorError;
-use crate::remote::fan_out::{AskedSite, SiteFanOut, Work, compile, try_join_all};
+use crate::remote::fan_out::{AskedSite, SiteFanOut, Work, try_join_all};
 use crate::remote::{RemoteCall, RemoteError, RemoteReply, RemoteSearch, RemoteSite, SearchTarget};
 use m3_dbnode::request::{MetadataQuery, MetadataResponse};
+use m3_index::Matchers;
 use m3_metric::labels::METRIC_NAME;
 use m3_metric::{MatchOp, Matcher};
 use m3_query::pattern::matches_empty;
@@ -21,7 +22,7 @@ pub(super) async fn search_at(
 ) -> Result<MetadataResponse, CoordinatorError> {
     let theirs = || asked.selectors.iter().map(|at| selectors[*at]);
     let is_series = matches!(want, MetadataQuery::Series(_));
-    let compiled = compile(theirs())?;
+    let compiled = Matchers::compile_all(theirs())?;
     let mut selectors: Vec<_> = theirs().map(<[Matcher]>::to_vec).collect();
     if !is_series && selectors.iter().any(Vec::is_empty) {
         selectors.clear();

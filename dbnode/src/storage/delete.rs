@@ -14,11 +14,11 @@ use crate::error::{DeleteError, FetchError};
 use crate::read_range::range_ns;
 use crate::replica::Period;
 use crate::request::EraseJob;
-use m3_index::{IndexError, Matchers};
+use m3_index::Matchers;
 use m3_io::panics::abort_on_panic_future;
 use m3_io::time::Monotonic;
 use m3_io::{Drained, file, time, yield_now};
-use m3_metric::{Matcher, NamespaceId, SeriesOrdinal};
+use m3_metric::{NamespaceId, SeriesOrdinal};
 use m3_shard::block::{self, BlockError, BlockName, FinishedFile};
 use m3_shard::commitlog::Payload;
 use m3_shard::register::{NamespaceFile, RegisterChange};
@@ -63,11 +63,6 @@ impl PurgeResult {
 
 /// How long a purge waits for a flush, whose files may have deleted samples.
 const FLUSH_WAIT: Duration = Duration::from_secs(60);
-
-/// Checks that the patterns of a selector compile.
-pub fn check_selector(matchers: &[Matcher]) -> Result<(), IndexError> {
-    Matchers::compile(matchers).map(drop)
-}
 
 /// Deletes samples from a core's memory and block files.
 pub struct Deleter {
@@ -115,8 +110,7 @@ impl Deleter {
     }
 
     async fn erase_noted(&self, job: EraseJob) {
-        let compiled = job.selectors.iter().map(|matchers| Matchers::compile(matchers));
-        let selectors = compiled.collect::<Result<Vec<_>, _>>();
+        let selectors = Matchers::compile_all(&job.selectors);
         let selectors = selectors.expect("the leader has checked the selectors");
         let (from_ns, to_ns) = range_ns(job.start_ms, job.end_ms);
         let cover = DeletionScope { from_ns, to_ns, stamp_ms: job.stamp_ms };

@@ -9,7 +9,7 @@ use crate::request::{CoreRequest, FindExemplars, StoreExemplars};
 use m3_index::Matchers;
 use m3_io::{time, yield_now};
 use m3_metric::go_regex::Budget;
-use m3_metric::{Matcher, NamespaceId, SeriesExemplar, SeriesExemplars, Span, Timestamp};
+use m3_metric::{NamespaceId, SeriesExemplar, SeriesExemplars, Span, Timestamp};
 use m3_shard::exemplars::{ExemplarOutcome, LateExemplarPolicy, log_bytes_max};
 use std::rc::Rc;
 
@@ -90,9 +90,7 @@ impl Exemplars {
     ) -> Result<Vec<SeriesExemplars>, FetchError> {
         let FindExemplars { namespace, selectors, start_ms, end_ms } = &pending.request;
         let range_ns = range_ns(*start_ms, *end_ms);
-        let compile = |matchers: &Vec<Matcher>| Matchers::compile(matchers);
-        let compiled = selectors.iter().map(compile).collect::<Result<Vec<_>, _>>();
-        let compiled = compiled.map_err(|error| FetchError::Matcher(error.to_string()))?;
+        let compiled = Matchers::compile_all(selectors)?;
         let work = Budget::default();
         let matches = |labels: &[u8]| {
             compiled.iter().any(|matchers| matchers.matches_within(labels, &work) == Ok(true))

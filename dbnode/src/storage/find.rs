@@ -121,9 +121,7 @@ impl Scanner {
         purpose: Purpose,
         budget: &mut ReadBudget<'_>,
     ) -> Result<Matches, FetchError> {
-        let compile = |matchers: &&[Matcher]| Matchers::compile(matchers);
-        let compiled = selectors.iter().map(compile).collect::<Result<Vec<_>, _>>();
-        let compiled = compiled.map_err(|e| FetchError::Matcher(e.to_string()))?;
+        let compiled = Matchers::compile_all(selectors)?;
         let (mut found, unchecked, from_ns) = {
             self.state.check_usable()?;
             let store = self.state.store.borrow();

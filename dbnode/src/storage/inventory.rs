@@ -145,9 +145,7 @@ impl CountScope {
         work: u64,
     ) -> Result<Option<Postings>, FetchError> {
         let mut found = None;
-        for matchers in &self.selectors {
-            let matchers =
-                Matchers::compile(matchers).map_err(|e| FetchError::Matcher(e.to_string()))?;
+        for matchers in Matchers::compile_all(&self.selectors)? {
             let share = work / self.selectors.len() as u64;
             let more = matchers.search_within(share, |matchers| index.search(matchers))?;
             found = Some(found.map_or_else(|| more.clone(), |found: Postings| found.or(&more)));
