@@ -28,7 +28,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// One core of a node.
 pub(crate) struct Core {
     pub(crate) node: Rc<DbNode>,
-    _dir: TempDir,
+    pub(crate) dir: TempDir,
 }
 
 /// A namespace that keeps everything, for samples as they are sent or with a resolution.
@@ -96,7 +96,7 @@ impl Core {
         let writes = Rc::clone(&node);
         // At the end of a test the directory may go first.
         spawn(async move { drop(writes.log().run().await) });
-        Self { node, _dir: dir }
+        Self { node, dir }
     }
 
     /// Stores samples of a namespace, which must all be taken.

@@ -5,4 +5,5 @@
 mod core;
 mod deletions;
 mod freeing;
+mod late_windows;
 mod replicas;

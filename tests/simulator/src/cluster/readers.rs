@@ -142,8 +142,9 @@ pub(super) async fn series(sim: &Simulation, node: &Machine) -> Result<(), Strin
     let path = format!("/api/v1/series?match[]={{{label}!=\"\"}}&start={start}&end={end}");
     let begun = sim.ledger.borrow().now();
     let response = get(node, Level::Majority, &path).await?;
-    // The second data center may also list a series that has only older samples.
-    let listed_from_ms = if sim.plan.has_remote() { i64::MIN } else { LATE_MS };
+    // Searches work by blocks, and those of the second data center are a day long.
+    let block_ms = if sim.plan.has_remote() { 24 * 3_600_000 } else { 1 };
+    let listed_from_ms = LATE_MS - LATE_MS % block_ms;
     for series in sim.machines.iter().flat_map(|writer| series_of(writer)) {
         let [writer, number] = [series >> 16, series & 0xffff].map(|part| part.to_string());
         let is_it = |labels: &&Value| labels["writer"] == writer && labels["number"] == number;

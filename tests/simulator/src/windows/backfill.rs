@@ -1,7 +1,8 @@
 //! Backfill and imports of up to 30 hours in any order, and then a restart with other rules.
 //!
 //! A sample must be in its aggregates, or be reported as too late. One that ends up in no namespace
-//! must not be reported as stored. New rules must not change windows without late samples.
+//! must not be reported as stored, also before the aggregated namespace exists. New rules must not
+//! change windows without late samples.
 
 use super::random::{increases, last, rolled_up, running_sum, windows};
 use super::{Pairs, Samples, SeriesMap, compare, pairs, samples};
@@ -80,7 +81,9 @@ pub fn play(seed: u64) -> u64 {
         let found = Rc::clone(&expected);
         session.run_node(cores[0], |client| async move {
             let mut sender = Sender { client, rng, stored: SeriesMap::new(), too_late: 0 };
-            sender.create_namespaces().await;
+            sender.create_namespace("default", "48h", json!({ "aggregated": false })).await;
+            sender.write_without_aggregates().await;
+            sender.create_aggregated_namespace().await;
             sender.backfill(metrics).await;
             found.replace(sender.change_one_series(ending).await);
             if ending == Ending::Crash {
@@ -110,23 +113,35 @@ struct Sender {
 }
 
 impl Sender {
-    async fn create_namespaces(&mut self) {
+    async fn create_aggregated_namespace(&mut self) {
         let attributes =
             json!({ "resolutionDuration": "1m", "downsampleOptions": { "all": false } });
         let aggregated = json!({ "aggregated": true, "attributes": attributes });
-        for (name, retention, aggregation) in
-            [("default", "48h", json!({ "aggregated": false })), ("minutes", "720h", aggregated)]
-        {
-            let body = json!({ "name": name, "options": {
-                "coldWritesEnabled": true,
-                "retentionOptions": { "retentionPeriodDuration": retention,
-                    "blockSizeDuration": "12h", "bufferPastDuration": "10m",
-                    "bufferFutureDuration": "2m" },
-                "aggregationOptions": { "aggregations": [aggregation] } } });
-            let body = body.to_string();
-            let created = self.client.post("/api/v1/services/m3db/namespace", body.as_bytes());
-            created.await.expect("the node runs").assert_status(200);
-        }
+        self.create_namespace("minutes", "720h", aggregated).await;
+    }
+
+    async fn create_namespace(&mut self, name: &str, retention: &str, aggregation: Value) {
+        let body = json!({ "name": name, "options": {
+            "coldWritesEnabled": true,
+            "retentionOptions": { "retentionPeriodDuration": retention,
+                "blockSizeDuration": "12h", "bufferPastDuration": "10m",
+                "bufferFutureDuration": "2m" },
+            "aggregationOptions": { "aggregations": [aggregation] } } });
+        let body = body.to_string();
+        let created = self.client.post("/api/v1/services/m3db/namespace", body.as_bytes());
+        created.await.expect("the node runs").assert_status(200);
+    }
+
+    /// A dropped series must be stored as it is while its rollup has no namespace.
+    async fn write_without_aggregates(&mut self) {
+        let mut labels = labels("noisy", 0);
+        labels.insert("group".to_owned(), "early".to_owned());
+        let response = self.send(&labels, &[(crate::now_ms() / 1000, 1.0)]).await;
+        assert!(response.status < 300, "a sample before its aggregated namespace: {response}");
+
+        let found = self.client.get("/api/v1/query?query=noisy").await.expect("the node runs");
+        let count = found.json()["data"]["result"].as_array().map(Vec::len);
+        assert_eq!(count, Some(1), "an acknowledged sample is in no namespace: {found}");
     }
 
     /// Sends samples by remote write or as an import.
