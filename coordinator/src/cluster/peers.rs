@@ -106,6 +106,8 @@ pub(crate) struct Peer {
     pub(crate) polled: Notify,
     /// Since when the core may lack something that the peer has; `None` if it does not.
     pub(crate) behind_since: Cell<Option<Monotonic>>,
+    /// Whether the peer's journal has listed a client's write that the core has yet to pull.
+    pub(crate) has_missed_write: Cell<bool>,
     /// Whether the peer has reported that it is catching up itself.
     pub(crate) is_catching_up: Cell<bool>,
     /// Closed when the core is no longer a peer.
@@ -126,6 +128,7 @@ impl Peer {
             backlog: RefCell::default(),
             polled: Notify::new(),
             behind_since: Cell::new(Some(time::now())),
+            has_missed_write: Cell::new(false),
             is_catching_up: Cell::new(false),
             removed: Gate::new(),
         }

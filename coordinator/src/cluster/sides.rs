@@ -22,8 +22,8 @@ use std::time::Duration;
 pub(crate) const NO_TIER: &str = "this node has no usable placement of m3aggregator";
 
 /// Why windows wait for a member of a pair.
-const OUT_OF_SYNC: &str = "it was down or cut off, and may lack samples that only the other member \
-    of its shard set has: start that one, or replace it if it is lost";
+const OUT_OF_SYNC: &str = "it was down, cut off or overloaded, and may lack samples that only the \
+    other member of its shard set has: start that one, or replace it if it is lost";
 
 /// Nothing waits for an aggregator of a deleted tier that has been down this long.
 const ABANDONED_AFTER: Duration = Duration::from_secs(30);
@@ -139,11 +139,15 @@ impl Cluster {
     /// False on a member of a pair that may lack writes which the other one acknowledged alone.
     ///
     /// A write waits for each member that its coordinator reaches. So a member has all writes if it
-    /// has caught up since its start, and was not cut off from the storage nodes after that.
+    /// has caught up since its start, was not cut off from the storage nodes after that, and has
+    /// pulled those that it rejected.
     #[must_use]
     pub fn is_in_sync(&self) -> bool {
         if self.layout().is_none_or(|own| !own.has_pairs() || self.co_owners(&own).is_empty()) {
             return true;
+        }
+        if self.peers.all().iter().any(|peer| peer.has_missed_write.get()) {
+            return false;
         }
         let caught_up = self.peers.caught_up.borrow();
         let Some((at, Some(storage))) = &*caught_up else { return false };

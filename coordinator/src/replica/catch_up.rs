@@ -40,6 +40,8 @@ impl Replica {
         let JournalPage { position, mut entries, is_catching_up } = page;
         if let Some(entries) = &mut entries {
             entries.retain(|entry| !self.cluster.journal.has(entry));
+            let has_write = entries.iter().any(|entry| entry.batch.is_some());
+            peer.has_missed_write.update(|before| before || has_write);
         }
         self.add_entries(&mut peer.backlog.borrow_mut(), entries);
         peer.seen.set(Some(position));
@@ -88,6 +90,7 @@ impl Replica {
                 }
             }
             peer.position.set(seen);
+            peer.has_missed_write.update(|before| before && !peer.backlog.borrow().is_empty());
             peer.behind_since.set((!backlog.is_empty()).then_some(begun));
             let peers = &self.cluster.peers;
             if peers.all().iter().all(|peer| peer.behind_since.get().is_none()) {

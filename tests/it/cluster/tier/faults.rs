@@ -152,7 +152,7 @@ fn without(nodes: &[usize], one: usize) -> Vec<usize> {
     nodes.iter().copied().filter(|at| *at != one).collect()
 }
 
-fn flush_status(rig: &Rig, at: usize) -> Json {
+pub(super) fn flush_status(rig: &Rig, at: usize) -> Json {
     sleep(Duration::from_millis(50));
     rig.cluster.specs[at].status_client().get("/status").json()["status"]["flushStatus"].take()
 }
