@@ -80,12 +80,14 @@ pub struct Destination {
     /// Whether the samples have been forwarded already, by another site or by other replicas. They
     /// are not noted for forwarding if they are late, so that they do not go back and forth.
     pub is_forwarded: bool,
+    /// Whether an aggregator tier gets samples that storage does not, whatever the rules say.
+    pub is_only_copy: bool,
 }
 
 impl Destination {
     #[must_use]
     pub const fn new(namespace: NamespaceId, origin: Origin) -> Self {
-        Self { namespace, origin, is_forwarded: false }
+        Self { namespace, origin, is_forwarded: false, is_only_copy: false }
     }
 }
 

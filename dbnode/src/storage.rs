@@ -416,9 +416,7 @@ impl DbNode {
         if mode != AggregateMode::Off {
             // The downsampler writes the samples that the store handed back.
             store.set_aggregate_mode(AggregateMode::ByRoute);
-            let keeps_raw = mode == AggregateMode::ByRoute;
             let mut downsampler = self.windows.downsampler.borrow_mut();
-            let to = (namespace, keeps_raw);
             downsampler.take(&mut stores, to, &mut written, now_ns, &mut payload);
         } else if origin == Origin::Replica
             && config.is_made_of(namespace)

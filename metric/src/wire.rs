@@ -131,11 +131,11 @@ pub trait Wire: Sized {
 /// Implements [`Wire`] for a struct as its fields, in this order.
 #[macro_export]
 macro_rules! record {
-    ($type:ty { $($field:ident),+ $(,)? } $(not sent: $local:ident)?) => {
+    ($type:ty { $($field:ident),+ $(,)? } $(not sent: $($local:ident),+)?) => {
         impl $crate::wire::Wire for $type {
             fn write(&self, out: &mut Vec<u8>) {
                 // A new field does not compile until it is listed.
-                let Self { $($field,)+ $($local: _)? } = self;
+                let Self { $($field,)+ $($($local: _),+)? } = self;
                 $($crate::wire::Wire::write($field, out);)+
             }
 
@@ -144,7 +144,7 @@ macro_rules! record {
             ) -> Result<Self, $crate::wire::WireError> {
                 Ok(Self {
                     $($field: $crate::wire::Wire::read(from)?,)+
-                    $($local: Default::default())?
+                    $($($local: Default::default()),+)?
                 })
             }
         }

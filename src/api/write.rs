@@ -46,7 +46,8 @@ impl CallHandler {
             None if call.options.aggregate_only => Origin::AggregateOnly,
             None => Origin::Client,
         };
-        let to = Destination { namespace, origin, is_forwarded: call.options.is_forwarded };
+        let is_forwarded = call.options.is_forwarded;
+        let to = Destination { is_forwarded, ..Destination::new(namespace, origin) };
         let (mut response, removed) = self.read_and_write(to, call, body).await?;
         if let Some(panicked) = response.panicked {
             // The HTTP layer exits the node after this.

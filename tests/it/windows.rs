@@ -240,6 +240,31 @@ fn deleted_samples_leave_the_windows() {
     await_windows(&node, "plain", &[(end(1), 1.0), (end(4), 1.0)].into());
 }
 
+#[test]
+fn a_float_that_a_histogram_overwrites_leaves_the_windows() {
+    let mut node = start_with(RULES, &[]);
+    create(&node);
+    let second = now_ms() / 1000 - 200;
+    let labels = [("__name__", "plain")];
+    let floats = [(0, 1.0), (500, 2.0), (1000, 3.0)].map(|(ms, value)| (second * 1000 + ms, value));
+    node.client().remote_write(&write_body(&[(&labels, &floats)])).expect(200);
+    await_windows(&node, "plain", &[(second + 1, 2.0), (second + 2, 3.0)].into());
+    let overwrite = |node: &Node, ms: i64| {
+        let line = json!({ "metric": { "__name__": "plain" }, "timestamps": [ms],
+            "histograms": [{ "count": 1, "sum": 1, "positive": [[0, 1]] }] });
+        node.client().send("POST", "/api/v1/import", &[], line.to_string().as_bytes()).expect(204);
+    };
+
+    overwrite(&node, floats[1].0);
+    await_windows(&node, "plain", &[(second + 1, 1.0), (second + 2, 3.0)].into());
+
+    // The node has seen no float of the series since its start.
+    assert!(node.terminate().0.success());
+    node.restart(&["-f", "m3ring.yml"]);
+    overwrite(&node, floats[2].0);
+    await_windows(&node, "plain", &[(second + 1, 1.0)].into());
+}
+
 /// A sender delivers old lines. Rules keep only their aggregates, and then change at a restart.
 #[test]
 fn old_carbon_lines_are_aggregated_or_lost_and_new_rules_leave_other_windows() {

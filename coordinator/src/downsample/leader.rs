@@ -140,6 +140,8 @@ impl<'a> Leader<'a> {
         let is_cut = !window_job.is_recompute
             && wanted_ns < window_job.rollups_first_ns
             && starts.contains(&(wanted_ns - resolution.0));
+        let is_orphaned = window_job.is_recompute
+            && wanted_ns.saturating_sub(resolution.0) < self.catalog.downsampling.computed_from_ns;
         // The last window that this side of a switch computes. A standalone node also knows where
         // its samples end, which spares it the empty windows of a long downtime.
         let mut before_ns = starts.end;
@@ -167,7 +169,13 @@ impl<'a> Leader<'a> {
             });
             computed?;
         }
-        if is_cut {
+        if is_orphaned {
+            tracing::warn!(
+                %resolution,
+                "changed windows keep their values: they are from before the deletion of the \
+                 aggregator tier"
+            );
+        } else if is_cut {
             tracing::warn!(%resolution, "windows are skipped: their samples have expired");
         }
         Ok(until_ns)

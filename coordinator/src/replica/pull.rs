@@ -145,8 +145,8 @@ impl Replica {
         // Forwarding reads a majority, so it has seen every write that a majority acknowledged.
         let is_majority =
             matches!(self.cluster.levels().write, WriteLevel::Majority | WriteLevel::All);
-        let to =
-            Destination { namespace, origin, is_forwarded: is_majority || origin == Origin::Copy };
+        let is_forwarded = is_majority || origin == Origin::Copy;
+        let to = Destination { is_forwarded, ..Destination::new(namespace, origin) };
         let (reply, pending) = oneshot();
         let job =
             WriteJob { to, samples, buffer: Arc::new(buffer), epoch: Epoch::default(), reply };

@@ -106,6 +106,7 @@ impl Replica {
             return Ok(WriteAck { round: cluster.round(to.namespace), result: None });
         };
         to.is_forwarded = header.is_forwarded;
+        to.is_only_copy = header.is_only_copy;
         let (reply, result) = oneshot();
         let job = WriteJob { to, samples, buffer, epoch, reply };
         cluster.store_share(job, header);

@@ -123,7 +123,7 @@ fields! { write_plain, read_plain:
 
 fields! { write_sized, read_sized:
     ReadHeader { second, series_max, owners; settings, epoch }
-    WriteHeader { round, batch, owners; settings, epoch, is_forwarded }
+    WriteHeader { round, batch, owners; settings, epoch, is_forwarded, is_only_copy }
     CoreHeader { core; settings, epoch, is_move }
     LastChanges { changes }
     DeleteSeries { namespaces, selectors, start_ms, end_ms, stamp_ms; settings, epoch }

@@ -74,6 +74,7 @@ messages! {
         epoch: i64 = 5,
         /// As in the samples' `Destination`.
         is_forwarded: bool = 6,
+        is_only_copy: bool = 7,
     }
 
     WriteAck {

@@ -114,8 +114,16 @@ impl Writer {
         let deadline = time::now().plus(levels.write_timeout);
         let (owners, epoch, settings) =
             (layout.owners, layout.topology.epoch(), cluster.settings());
-        let is_forwarded = to.is_forwarded;
-        let header = |batch| WriteHeader { round: 0, batch, owners, settings, epoch, is_forwarded };
+        let Destination { is_forwarded, is_only_copy, .. } = to;
+        let header = |batch| WriteHeader {
+            round: 0,
+            batch,
+            owners,
+            settings,
+            epoch,
+            is_forwarded,
+            is_only_copy,
+        };
         let headers =
             cluster.batch_headers(&layout, &split.hashes).into_iter().map(header).collect();
         let writes = by_replica(to, split, headers, buffer);

@@ -222,7 +222,8 @@ impl Writer {
     ) -> WriteResponse {
         let TierSplit { split, storage_origin, others } = tier;
         let (writer, for_tier) = (Rc::clone(self), Arc::clone(&buffer));
-        let to_tier = Destination { origin: Origin::Client, ..to };
+        let is_only_copy = to.origin == Origin::AggregateOnly;
+        let to_tier = Destination { origin: Origin::Client, is_only_copy, ..to };
         let pending =
             spawn_join(async move { writer.dispatch_split(to_tier, split, for_tier).await });
         let to_storage = Destination { origin: storage_origin, ..to };

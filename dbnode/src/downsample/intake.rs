@@ -6,10 +6,9 @@
 
 use super::Downsampler;
 use super::kept::{KeptWindows, TOO_LATE};
+use crate::request::{Destination, Origin};
 use m3_aggregator::{Observed, Slot};
-use m3_metric::{
-    Details, Labels, NamespaceId, Sample, Samples, SeriesOrdinal, SeriesRef, WriteOutcome,
-};
+use m3_metric::{Details, Labels, NamespaceId, Sample, Samples, SeriesOrdinal, SeriesRef};
 use m3_shard::commitlog::Payload;
 use m3_shard::series::SampleRoute;
 use m3_shard::{CoreStore, SeriesSample, StoreOutcome};
@@ -24,33 +23,32 @@ pub const NOT_AGGREGATED: &str = "M3-Write-Type: aggregate, and no rule or names
 
 impl Downsampler {
     /// Finishes a write: stores the handed-back samples where they belong, adds their outcome to
-    /// `written`, and summarizes the samples of tracked series. `keeps_raw` says whether
-    /// `namespace` may keep samples if the rules allow it.
+    /// `written`, and summarizes the samples of tracked series.
     pub fn take(
         &mut self,
         store: &mut CoreStore,
-        (namespace, keeps_raw): (NamespaceId, bool),
+        to: Destination,
         written: &mut StoreOutcome,
         now_ns: i64,
         payload: &mut Payload,
     ) {
         let handed_back = std::mem::take(&mut written.handed_back);
         if !handed_back.is_empty() {
-            let to = (namespace, keeps_raw);
             self.place(store, to, &handed_back, written, now_ns, payload);
         }
-        self.observe(store, namespace, written, now_ns);
+        self.observe(store, to, written, now_ns);
     }
 
     fn place(
         &mut self,
         store: &mut CoreStore,
-        (namespace, keeps_raw): (NamespaceId, bool),
+        Destination { namespace, origin, .. }: Destination,
         samples: &Samples,
         written: &mut StoreOutcome,
         now_ns: i64,
         payload: &mut Payload,
     ) {
+        let keeps_raw = origin != Origin::AggregateOnly;
         let (mut here, mut inputs) = (Samples::default(), Samples::default());
         let kept = self.config.inputs.and_then(|inputs| Some(store.namespace(inputs)?.options()));
         let inputs_from_ns = kept.map(|kept| now_ns.saturating_sub(kept.retention.0));
@@ -74,7 +72,7 @@ impl Downsampler {
             {
                 let accepted = accepted.get_or_insert_with(|| self.accepted_windows(now_ns));
                 if !self.inclusion((entry.slot, true), ts_ns, (accepted, now_ns)).is_included {
-                    self.note_too_late(ts_ns, now_ns);
+                    self.note_too_late(ts_ns, now_ns, written);
                     written.counts.bad.add(1, TOO_LATE);
                     continue;
                 }
@@ -159,8 +157,8 @@ impl Downsampler {
     /// Adds stored samples to their windows.
     fn observe(
         &mut self,
-        store: &CoreStore,
-        namespace: NamespaceId,
+        store: &mut CoreStore,
+        to @ Destination { namespace, .. }: Destination,
         written: &mut StoreOutcome,
         now_ns: i64,
     ) {
@@ -169,8 +167,7 @@ impl Downsampler {
         let mut accepted = None;
         for sample in &std::mem::take(&mut written.watched) {
             let entry = self.by_ordinal.get(sample.series);
-            let Some(entry) = entry.or_else(|| self.recognize(store, namespace, sample.series))
-            else {
+            let Some(entry) = entry.or_else(|| self.find_for(store, namespace, sample)) else {
                 continue;
             };
             let mut levels = entry.levels;
@@ -194,9 +191,10 @@ impl Downsampler {
                 }
                 self.stats.samples += 1;
             }
-            if is_late {
+            // No aggregate includes a NaN, and so none lacks it.
+            if is_late && !f64::from_bits(sample.bits).is_nan() {
                 let accepted = accepted.get_or_insert_with(|| self.accepted_windows(now_ns));
-                self.check_late(entry.slot, sample.ts_ns, (accepted, now_ns), &mut written.counts);
+                self.check_late((entry.slot, sample.ts_ns), to, (accepted, now_ns), written);
             }
         }
     }
@@ -206,20 +204,21 @@ impl Downsampler {
     #[cold]
     fn check_late(
         &mut self,
-        slot: u32,
-        ts_ns: i64,
+        (slot, ts_ns): (u32, i64),
+        to: Destination,
         limits @ (_, now_ns): (&[KeptWindows], i64),
-        counts: &mut WriteOutcome,
+        written: &mut StoreOutcome,
     ) {
-        let is_dropped = self.aggregated(slot).is_some_and(|series| series.is_dropped);
+        let is_dropped =
+            to.is_only_copy || self.aggregated(slot).is_some_and(|series| series.is_dropped);
         let inclusion = self.inclusion((slot, is_dropped), ts_ns, limits);
         let is_lost = is_dropped && !inclusion.is_included;
         if is_lost || inclusion.is_left_out {
-            self.note_too_late(ts_ns, now_ns);
+            self.note_too_late(ts_ns, now_ns, written);
         }
         if is_lost {
-            counts.accepted = counts.accepted.saturating_sub(1);
-            counts.bad.add(1, TOO_LATE);
+            written.counts.accepted = written.counts.accepted.saturating_sub(1);
+            written.counts.bad.add(1, TOO_LATE);
         }
     }
 
@@ -227,6 +226,22 @@ impl Downsampler {
     pub fn samples_are_deleted(&mut self, labels: &[u8]) {
         let Some(slot) = self.by_labels.get(&self.identity(labels)) else { return };
         self.levels.iter_mut().for_each(|windows| windows.mark_slot_dirty(Slot(*slot)));
+    }
+
+    /// The entry of a sample's series that is not known by its ordinal. Only a late histogram makes
+    /// an undecided series match the rules, since it may replace a float from before the start.
+    #[cold]
+    fn find_for(
+        &mut self,
+        store: &mut CoreStore,
+        namespace: NamespaceId,
+        sample: &SeriesSample,
+    ) -> Option<super::ordinals::SlotEntry> {
+        let is_undecided = route_of(store, namespace, sample.series) == SampleRoute::Undecided;
+        if is_undecided && sample.ts_ns < self.closed_until() {
+            self.decide(store, namespace, sample.series);
+        }
+        self.recognize(store, namespace, sample.series)
     }
 
     /// Finds a tracked series whose ordinal an eviction has changed.

@@ -9,7 +9,7 @@ use super::job::remembered_ns;
 use super::{Downsampler, Downsampling};
 use m3_aggregator::Reach;
 use m3_metric::{Span, Timestamp};
-use m3_shard::StoreOptions;
+use m3_shard::{StoreOptions, StoreOutcome};
 
 /// How late a sample may be, unless three windows are longer. A sender can deliver its backlog this
 /// long after an outage and still get complete rollups.
@@ -23,8 +23,9 @@ const RECOMPUTED_WITHIN: Span = Span::from_s(600);
 const WARN_EVERY: Span = Span::from_s(60);
 
 /// The error for a sample that would end up in no namespace.
-pub(super) const TOO_LATE: &str = "the sample is too old to be aggregated, and rules keep its series \
-    out of the unaggregated namespace; write older data to an aggregated namespace directly";
+pub(super) const TOO_LATE: &str = "the sample is too old to be aggregated, and a rule or \
+    M3-Write-Type keeps it out of the unaggregated namespace; write older data to an aggregated \
+    namespace directly";
 
 /// The ends of the first windows of a resolution whose inputs are all retained.
 #[derive(Clone, Copy, Debug)]
@@ -156,7 +157,12 @@ impl Downsampler {
 
     /// Counts a sample that an aggregate will lack, and logs that from time to time.
     #[cold]
-    pub(super) fn note_too_late(&mut self, ts_ns: i64, now_ns: i64) {
+    pub(super) fn note_too_late(&mut self, ts_ns: i64, now_ns: i64, written: &StoreOutcome) {
+        if written.superseded_by.is_some() {
+            // The coordinator sends this write again, with a stamp.
+            return;
+        }
+
         self.stats.too_late += 1;
         if now_ns.abs_diff(self.warned_ns) >= WARN_EVERY.0.unsigned_abs() {
             self.warned_ns = now_ns;

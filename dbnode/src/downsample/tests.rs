@@ -4,6 +4,7 @@ mod jobs;
 
 use super::*;
 use crate::namespace::Namespace;
+use crate::request::{Destination, Origin};
 use m3_aggregator::{Rollup, Rules, RulesDocument};
 use m3_cluster::rules::{CompiledRules, Policies};
 use m3_io::CoreId;
@@ -144,7 +145,13 @@ impl Node {
         let source = self.store.namespace_mut(SOURCE).unwrap();
         let mut written = source.write(batch.samples.whole(), &batch.buffer, &mut self.payload);
         let Self { store, downsampler, payload, .. } = self;
-        downsampler.take(store, (SOURCE, true), &mut written, ts_ns, payload);
+        downsampler.take(
+            store,
+            Destination::new(SOURCE, Origin::Client),
+            &mut written,
+            ts_ns,
+            payload,
+        );
         written
     }
 

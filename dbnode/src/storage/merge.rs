@@ -243,13 +243,17 @@ impl SeriesReader<'_> {
     }
 
     /// Appends the stored samples of the current series to `out`, in order. For equal timestamps
-    /// the later source wins.
+    /// the later source wins. A native histogram is a NaN, since it may have replaced a float.
     pub(super) fn copy_samples(&self, out: &mut Vec<(i64, f64)>) {
         let present = || self.parts.iter().filter(|part| part.is_present);
-        for ReadBuffer { runs, .. } in present().map(|part| &part.reader.buffer) {
+        let mut has_histograms = false;
+        for ReadBuffer { runs, histograms, .. } in present().map(|part| &part.reader.buffer) {
+            out.extend(histograms.iter().map(|(ms, _)| (Span::from_ms(*ms).0, f64::NAN)));
             out.extend(runs.times().iter().copied().zip(runs.values().iter().copied()));
+            has_histograms |= !histograms.is_empty();
         }
-        if present().count() > 1 {
+
+        if has_histograms || present().count() > 1 {
             out.sort_by_key(|(ts_ns, _)| *ts_ns);
             out.dedup_by(|later, earlier| {
                 let is_same = later.0 == earlier.0;

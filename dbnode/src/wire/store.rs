@@ -29,8 +29,8 @@ impl Request for StoreSamples {
 }
 
 numbers!(Origin { Client = 0, Direct = 1, AggregateOnly = 2, Windows = 3, Replica = 4, Copy = 5 });
-// `is_forwarded` is in the header of the request, which can gain fields.
-record!(Destination { namespace, origin } not sent: is_forwarded);
+// The flags are in the header of the request, which can gain fields.
+record!(Destination { namespace, origin } not sent: is_forwarded, is_only_copy);
 
 impl Wire for WriteResponse {
     fn write(&self, out: &mut Vec<u8>) {

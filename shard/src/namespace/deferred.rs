@@ -121,6 +121,7 @@ impl NamespaceStore {
                     written.counts.bad.add(1, why.to_string());
                     continue;
                 }
+                self.watch_histogram(series, ts_ns, &mut written);
                 written.counts.histograms += 1;
                 write.histograms.push((series, ts_ns, content.into()));
             } else {

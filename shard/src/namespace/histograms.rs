@@ -1,13 +1,13 @@
 //! Writing native histograms.
 //!
 //! Aggregation rules do not apply to histograms: they are stored as sent, and aggregated namespaces
-//! have none.
+//! have none. A histogram may replace a float that is aggregated, so the downsampler learns of it.
 
-use super::NamespaceStore;
+use super::{NamespaceStore, StoreOutcome};
 use crate::commitlog::Payload;
 use crate::commitlog::entry::BadEntry;
 use crate::histograms::PLACEHOLDER;
-use crate::series::{SeriesSample, State};
+use crate::series::{AggregateMode, SampleRoute, SeriesSample, State};
 use m3_metric::{Details, Histogram, HistogramError};
 
 impl NamespaceStore {
@@ -26,6 +26,16 @@ impl NamespaceStore {
             payload.histogram(self.id, series, ts_ns, content);
         }
         Ok(())
+    }
+
+    /// Has the downsampler look at the window of a stored histogram. The placeholder is a NaN,
+    /// which no aggregate includes.
+    pub(super) fn watch_histogram(&self, series: u32, ts_ns: i64, written: &mut StoreOutcome) {
+        let may_be_watched =
+            matches!(self.route(series), SampleRoute::Watched | SampleRoute::Undecided);
+        if self.aggregate_mode == AggregateMode::ByRoute && may_be_watched {
+            written.watched.push(SeriesSample { series, ts_ns, bits: PLACEHOLDER });
+        }
     }
 
     /// Adds a histogram to its series; false if it is stored already.

@@ -103,6 +103,7 @@ impl NamespaceStore {
         let sample = SeriesSample { bits: PLACEHOLDER, ..sample };
         let is_stored = self.join(sample, Some(&histogram), details);
         if is_stored {
+            self.watch_histogram(sample.series, sample.ts_ns, written);
             self.log_series(sample.series, payload);
             payload.set_stamp(self.id, details.stamp_ms);
             payload.histogram(self.id, sample.series, sample.ts_ns, content);

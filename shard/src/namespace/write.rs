@@ -184,6 +184,7 @@ impl NamespaceStore {
             let Some(histogram) = extra.histogram else { continue };
             match self.write_histogram(*series, *ts_ns, histogram.bytes_in(buffer), payload) {
                 Ok(()) => {
+                    self.watch_histogram(*series, *ts_ns, written);
                     written.counts.accepted += 1;
                     written.counts.histograms += 1;
                 }

@@ -63,6 +63,7 @@ pub(in crate::wire) fn request(random: &mut Random) -> StoreSamples {
             Origin::Windows,
         ]),
         is_forwarded: false,
+        is_only_copy: false,
     };
     StoreSamples { to, samples, buffer: Arc::new(buffer) }
 }

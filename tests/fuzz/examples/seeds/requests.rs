@@ -108,7 +108,15 @@ pub(super) fn put_all() {
     put("requests", "store_exemplars", &input(&store, &ExemplarsStored { count: 1 }));
     let batch = BatchHeader { id: BatchId { writer: 1, number: 2 }, others: Vec::new() };
     let write = (
-        WriteHeader { round: 1, batch, owners: 3, settings: None, epoch: 7, is_forwarded: true },
+        WriteHeader {
+            round: 1,
+            batch,
+            owners: 3,
+            settings: None,
+            epoch: 7,
+            is_forwarded: true,
+            is_only_copy: false,
+        },
         samples(namespace, &series),
     );
     put(

@@ -1,13 +1,14 @@
 //! A side that lacks inputs of a window gets them, waits for them, or rejects the sample. It never
 //! stores a value of only those that it has.
 
+use super::faults::flush_status;
 use super::rig::{Rig, SOME_PODS, Shape, concurrently};
 use crate::cluster::mistakes::until_unready;
 use crate::cluster::windows::{
     ALL, Hits, PODS, ROLLUPS, add_mapping, add_rollups, add_rule, create_aggregated,
     wait_for_outputs,
 };
-use crate::harness::{assert_contains, now_ms, wait_until};
+use crate::harness::{assert_contains, now_ms, wait_until, write_body};
 use serde_json::json;
 
 /// The pods of [`SOME_PODS`].
@@ -45,10 +46,10 @@ fn running_sums_stay_exact_across_switches_without_overlap() {
         &response.text(),
         &[&format!("count={DROPPED_PODS},"), "too old to be aggregated"],
     );
-
-    // The coordinator sends the write a second time if its samples are older than the node's start.
-    let counted = rig.cluster.node(0).metric("m3ring_downsample_too_late_samples_total");
-    assert!([PODS, 2 * PODS].contains(&(counted as i64)), "{counted} samples are counted");
+    assert_eq!(rig.cluster.node(0).metric("m3ring_downsample_too_late_samples_total"), PODS as f64);
+    wait_until("the log says why the stored samples change nothing", || {
+        rig.cluster.node(0).stderr().contains("changed windows keep their values")
+    });
 }
 
 #[test]
@@ -95,6 +96,51 @@ fn a_member_that_has_missed_writes_computes_nothing_alone() {
 
     rig.cluster.revive(2);
     hits.wait_until_exact(&mut rig.client());
+}
+
+/// One member stays connected, but has no memory for writes.
+#[test]
+fn a_member_that_has_rejected_writes_computes_nothing_alone() {
+    let Some(mut rig) = Rig::start("tier_rejected", Shape::PAIR) else { return };
+    rig.add_rules(&ROLLUPS, SOME_PODS);
+    let mut hits = Hits::since(60, &ROLLUPS);
+    hits.write(&mut rig.client(), 100, 1);
+    hits.wait_until_exact(&mut rig.client());
+    rig.cluster.specs[1].configure("memory: {limit: 1MiB}");
+    rig.cluster.restart(&[1]);
+    let behind = |rig: &Rig| rig.total(1, |name| name.starts_with("m3ring_replica_behind_seconds"));
+    rig.cluster.wait_until_linked_at(&[0, 2]);
+    wait_until("the member has caught up", || flush_status(&rig, 1)["canLead"] == true);
+
+    hits.write(&mut rig.client(), 300, 2);
+    wait_until("the member knows of the write", || behind(&rig) > 0.0);
+    rig.cluster.kill(2);
+    wait_until("the log says why windows wait", || {
+        rig.cluster.node(1).stderr().contains("may lack samples that only the other member")
+    });
+
+    rig.cluster.revive(2);
+    hits.wait_until_exact(&mut rig.client());
+}
+
+#[test]
+fn a_sample_for_aggregates_only_is_rejected_if_it_is_too_late_for_them() {
+    concurrently(&[Shape::STANDALONE, Shape::PAIR], |shape| {
+        let Some(rig) = Rig::start("tier_aggregate_only", shape) else { return };
+        let client = &mut rig.client();
+        create_aggregated(&rig.cluster, false, 0);
+        add_mapping(client);
+        wait_for_outputs(&rig.cluster, 1);
+
+        let mut write = |hours: i64| {
+            let labels = [("__name__", "hits"), ("app", "shop")];
+            let body = write_body(&[(&labels, &[(now_ms() - hours * 3_600_000, 1.0)])]);
+            let headers = [("M3-Write-Type", "aggregate"), ("Content-Encoding", "snappy")];
+            client.send("POST", "/api/v1/prom/remote/write", &headers, &body)
+        };
+        write(0).expect(200);
+        assert_contains(&write(14).expect(400).text(), &["count=1,", "too old to be aggregated"]);
+    });
 }
 
 #[test]
