@@ -254,8 +254,7 @@ impl Actor {
         let found = read_namespace(&mut self.client, namespace, writer, generation).await;
         if let Some(found) = &found {
             let mut state = self.state.borrow_mut();
-            let covers = |series: u32| writer.is_none_or(|writer| series >> 16 == writer);
-            match state.ledger(namespace).validate(&before, found, covers) {
+            match state.ledger(namespace).validate(before, found, writer) {
                 Ok(count) => state.counts.note(Event::SampleCompared, count),
                 Err(text) => panic!("{namespace:?}: {text}"),
             }
@@ -322,7 +321,7 @@ pub(crate) fn decode_samples(
 ) -> BTreeMap<SampleKey, u64> {
     let decoded = decode_response(&response.body, RESPONSE_BYTES_MAX);
     let mut results = decoded.unwrap_or_else(|e| panic!("a malformed read response: {e:?}"));
-    let mut found = BTreeMap::new();
+    let mut found = Vec::new();
     for series in results.remove(0) {
         let mut number = None;
         let mut writer = None;
@@ -344,13 +343,14 @@ pub(crate) fn decode_samples(
             assert_eq!(Some(&histogram), histogram_of(histogram.sum).as_ref(), "another histogram");
             (ms, histogram.sum)
         });
-        for (ms, value) in series.points.into_iter().chain(histograms) {
-            let key = (writer << 16 | number, ms);
-            let is_new = found.insert(key, value.to_bits()).is_none();
-            assert!(is_new, "{key:?} twice in one response");
-        }
+        let samples = series.points.into_iter().chain(histograms);
+        found.extend(samples.map(|(ms, value)| ((writer << 16 | number, ms), value.to_bits())));
     }
-    found
+
+    found.sort_by_key(|(key, _)| *key);
+    let twice = found.windows(2).find(|pair| pair[0].0 == pair[1].0);
+    assert!(twice.is_none(), "a sample is twice in one response: {twice:?}");
+    found.into_iter().collect()
 }
 
 /// The native histogram that is sent in the place of a value; `None` for most values.

@@ -6,6 +6,7 @@
 //! write of nothing to every timestamp in its range. A search lists the series that have a sample.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 
 /// A series and a time in milliseconds.
 pub type SampleKey = (u32, i64);
@@ -13,7 +14,8 @@ pub type SampleKey = (u32, i64);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum WriteState {
     Sent,
-    Acked,
+    /// With the number of acknowledgments before it.
+    Acked(u64),
     /// The write got no response.
     Unknown,
 }
@@ -36,8 +38,15 @@ struct Writes {
 
 impl Writes {
     /// The first write that may be the stored one; `None` if it is possible that nothing is stored.
-    fn floor(&self) -> Option<usize> {
-        self.attempts.iter().rposition(|attempt| attempt.state == WriteState::Acked)
+    fn floor(&self, before: AckedBefore) -> Option<usize> {
+        self.attempts.iter().rposition(
+            |attempt| matches!(attempt.state, WriteState::Acked(earlier) if earlier < before.0),
+        )
+    }
+
+    /// Whether a sample must be stored, if the write number `floor` is acknowledged.
+    fn must_have_value(&self, floor: Option<usize>) -> bool {
+        floor.is_some_and(|floor| self.attempts[floor..].iter().all(|one| one.value.is_some()))
     }
 
     /// Whether a sample may be stored, if the write number `floor` is acknowledged.
@@ -62,11 +71,20 @@ pub struct Ledger {
     /// The deletion that is in flight or got no response, with the incarnation of the node in which
     /// it may take effect.
     deletion: Option<(Range, u64)>,
+    /// The number of acknowledgments so far.
+    acks: u64,
 }
 
-/// What was acknowledged when a read was sent; the read is validated against it.
-#[derive(Clone, Debug)]
-pub struct AckedBefore(BTreeMap<SampleKey, Option<usize>>);
+/// The number of acknowledgments when a read was sent; the read is validated against those.
+#[derive(Clone, Copy, Debug)]
+pub struct AckedBefore(u64);
+
+/// The series of one writer, or of all.
+fn series_of(writer: Option<u32>) -> RangeInclusive<SampleKey> {
+    let first = writer.map_or(0, |writer| writer << 16);
+    let last = writer.map_or(u32::MAX, |writer| writer << 16 | 0xffff);
+    (first, i64::MIN)..=(last, i64::MAX)
+}
 
 fn covers((first, last, from_ms, to_ms): Range, (series, ms): SampleKey) -> bool {
     (first..=last).contains(&series) && (from_ms..=to_ms).contains(&ms)
@@ -106,10 +124,11 @@ impl Ledger {
     /// Records that the deletion in flight was acknowledged, or got no response.
     pub fn deleted(&mut self, is_acked: bool) {
         let Some((range, incarnation)) = self.deletion else { return };
+        let state = if is_acked { self.next_ack() } else { WriteState::Unknown };
         for (_, writes) in self.keys.iter_mut().filter(|(key, _)| covers(range, **key)) {
             let open = writes.attempts.iter_mut().find(|attempt| attempt.state == WriteState::Sent);
             if let Some(open) = open {
-                open.state = if is_acked { WriteState::Acked } else { WriteState::Unknown };
+                open.state = state;
                 writes.unsettled = if is_acked { writes.unsettled } else { Some(incarnation) };
             }
         }
@@ -131,6 +150,11 @@ impl Ledger {
         may
     }
 
+    const fn next_ack(&mut self) -> WriteState {
+        self.acks += 1;
+        WriteState::Acked(self.acks - 1)
+    }
+
     fn settle(&mut self, key: SampleKey, state: WriteState) -> Option<&mut Writes> {
         let writes = self.keys.get_mut(&key)?;
         let open = writes.attempts.iter_mut().find(|attempt| attempt.state == WriteState::Sent)?;
@@ -140,7 +164,8 @@ impl Ledger {
 
     /// Records that the write of `key` was acknowledged.
     pub fn acked(&mut self, key: SampleKey) {
-        self.settle(key, WriteState::Acked);
+        let state = self.next_ack();
+        self.settle(key, state);
     }
 
     /// Records that the write of `key` got no response in `incarnation`.
@@ -152,86 +177,90 @@ impl Ledger {
 
     /// What a read that is sent now must find.
     #[must_use]
-    pub fn before(&self) -> AckedBefore {
-        AckedBefore(self.keys.iter().map(|(key, writes)| (*key, writes.floor())).collect())
+    pub const fn before(&self) -> AckedBefore {
+        AckedBefore(self.acks)
     }
 
     /// The times at which `series` may have a sample, ascending.
     #[must_use]
     pub fn times(&self, series: u32) -> Vec<i64> {
         let keys = self.keys.range((series, i64::MIN)..=(series, i64::MAX));
-        let stored = keys.filter(|(_, writes)| writes.may_have_value(writes.floor()));
+        let stored = keys.filter(|(_, writes)| writes.may_have_value(writes.floor(self.before())));
         stored.map(|((_, ms), _)| *ms).collect()
     }
 
-    /// Validates the series that a search has listed, for every series of the namespace that
-    /// `covers`. Returns how many are rightly missing because all their samples are deleted.
+    /// Validates the series that a search has listed, of one `writer` or of all. Returns how many
+    /// are rightly missing because all their samples are deleted.
     ///
     /// # Errors
     /// A description of the violated invariant.
     pub fn validate_search(
         &self,
-        before: &AckedBefore,
+        before: AckedBefore,
         listed: &BTreeSet<u32>,
-        covers: impl Fn(u32) -> bool,
+        writer: Option<u32>,
     ) -> Result<u64, String> {
-        let mut possible = BTreeSet::new();
-        let mut written = BTreeSet::new();
-        for (key @ (series, ms), writes) in self.keys.iter().filter(|(key, _)| covers(key.0)) {
-            let floor = before.0.get(key).copied().flatten();
-            let is_stored = floor.is_some_and(|floor| {
-                writes.attempts[floor..].iter().all(|attempt| attempt.value.is_some())
-            });
-            if is_stored && !listed.contains(series) {
+        // Each series that was written, and whether it may have a sample.
+        let mut written: Vec<(u32, bool)> = Vec::new();
+        for ((series, ms), writes) in self.keys.range(series_of(writer)) {
+            let floor = writes.floor(before);
+            if writes.must_have_value(floor) && !listed.contains(series) {
                 return Err(format!("series {series} has a sample at {ms} and is not listed"));
             }
-            possible.extend(writes.may_have_value(floor).then_some(*series));
-            written.insert(*series);
+            let has_earlier = written.pop_if(|(last, _)| last == series) == Some((*series, true));
+            written.push((*series, has_earlier || writes.may_have_value(floor)));
         }
 
-        match listed.difference(&possible).next() {
+        match listed.iter().find(|series| written.binary_search(&(**series, true)).is_err()) {
             Some(series) => Err(format!("series {series} has no sample and is listed")),
-            None => Ok((written.len() - possible.len()) as u64),
+            None => {
+                Ok(written.iter().filter(|(_, may_have_sample)| !may_have_sample).count() as u64)
+            }
         }
     }
 
-    /// Validates what a read found, for every series of the namespace that `covers`. Returns the
-    /// number of compared samples.
+    /// Validates what a read found, of one `writer` or of all. Returns the number of compared
+    /// samples.
     ///
     /// # Errors
     /// A description of the violated invariant.
     pub fn validate(
         &self,
-        before: &AckedBefore,
+        before: AckedBefore,
         found: &BTreeMap<SampleKey, u64>,
-        covers: impl Fn(u32) -> bool,
+        writer: Option<u32>,
     ) -> Result<u64, String> {
-        for (key, value) in found {
-            let (series, ms) = key;
-            let Some(writes) = self.keys.get(key) else {
-                return Err(format!("series {series} at {ms}: {value} was never sent"));
-            };
-            let floor = before.0.get(key).copied().flatten().unwrap_or(0);
-            let may_be = &writes.attempts[floor.min(writes.attempts.len())..];
-            if !may_be.iter().any(|attempt| attempt.value == Some(*value)) {
-                return Err(format!(
-                    "series {series} at {ms}: {value} is read, of the writes {:?}, of which number \
-                     {floor} was acknowledged before the read",
-                    writes.attempts
-                ));
+        let mut unchecked = found.iter().peekable();
+        for (key @ (series, ms), writes) in self.keys.range(series_of(writer)) {
+            if unchecked.peek().is_some_and(|(next, _)| *next < key) {
+                break;
+            }
+
+            let Writes { attempts, .. } = writes;
+            let floor = writes.floor(before);
+            let is_allowed =
+                |value| attempts[floor.unwrap_or(0)..].iter().any(|one| one.value == Some(value));
+            match unchecked.next_if(|(next, _)| *next == key) {
+                Some((_, value)) if !is_allowed(*value) => {
+                    return Err(format!(
+                        "series {series} at {ms}: {value} is read, of the writes {attempts:?}, of \
+                         which number {floor:?} was acknowledged before the read"
+                    ));
+                }
+                None if writes.must_have_value(floor) => {
+                    return Err(format!(
+                        "series {series} at {ms} was acknowledged and is lost: {attempts:?}"
+                    ));
+                }
+                _ => {}
             }
         }
-        for (key, floor) in before.0.iter().filter(|(key, _)| covers(key.0)) {
-            let Some(floor) = floor.filter(|_| !found.contains_key(key)) else { continue };
-            let may_be = self.keys.get(key).map_or(&[][..], |writes| &writes.attempts[floor..]);
-            if may_be.iter().all(|attempt| attempt.value.is_some()) {
-                let (series, ms) = key;
-                return Err(format!(
-                    "series {series} at {ms} was acknowledged and is lost: {:?}",
-                    self.keys.get(key).map(|writes| &writes.attempts)
-                ));
+
+        match unchecked.next() {
+            Some(((series, ms), value)) => {
+                Err(format!("series {series} at {ms}: {value} was never sent, or not asked for"))
             }
+            None => Ok(found.len() as u64),
         }
-        Ok(found.len() as u64)
     }
 }

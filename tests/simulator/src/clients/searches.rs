@@ -24,9 +24,8 @@ pub(super) async fn search(actor: &mut Actor, namespace: Namespace, writer: Opti
     if let Some(response) = &response {
         assert!(response.status == 200, "a search: {response}");
         let listed = series_in(&response.json(), writer);
-        let covers = |series: u32| writer.is_none_or(|writer| series >> 16 == writer);
         let mut state = actor.state.borrow_mut();
-        match state.ledger(namespace).validate_search(&before, &listed, covers) {
+        match state.ledger(namespace).validate_search(before, &listed, writer) {
             Ok(count) => state.counts.note(Event::EmptiedSeriesUnlisted, count),
             Err(text) => panic!("{namespace:?}, {path}: {text}"),
         }

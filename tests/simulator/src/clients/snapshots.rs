@@ -87,7 +87,7 @@ pub(crate) async fn validate(taken: Snapshot, addr: SocketAddr) {
                 None => time::sleep(Duration::from_millis(20)).await,
             }
         };
-        if let Err(text) = until.validate(&before, &found, |_| true) {
+        if let Err(text) = until.validate(before, &found, None) {
             panic!("snapshot {}, {namespace:?}: {text}", taken.name);
         }
     }
