@@ -109,10 +109,11 @@ fn a_member_that_has_rejected_writes_computes_nothing_alone() {
     rig.cluster.specs[1].configure("memory: {limit: 1MiB}");
     rig.cluster.restart(&[1]);
     let behind = |rig: &Rig| rig.total(1, |name| name.starts_with("m3ring_replica_behind_seconds"));
-    rig.cluster.wait_until_linked_at(&[0, 2]);
     wait_until("the member has caught up", || flush_status(&rig, 1)["canLead"] == true);
 
-    hits.write(&mut rig.client(), 300, 2);
+    // A replica checks its memory only between the parts of a large write.
+    let large = hits.add(&Vec::from_iter(200..600));
+    wait_until("the write is accepted", || rig.client().remote_write(&large).status < 300);
     wait_until("the member knows of the write", || behind(&rig) > 0.0);
     rig.cluster.kill(2);
     wait_until("the log says why windows wait", || {

@@ -82,10 +82,12 @@ const SCENARIOS: &[(Scenario, &[u8])] = &[
     (Scenario::FilesBesideFiles, &[3]),
     (Scenario::ExpiredBlocksMove, &[1, 2, 3]),
     (Scenario::DeletedNamespaceMoves, &[1, 2, 3]),
-    (Scenario::MajorityLosesDisks, &[1, 2, 3]),
+    (Scenario::MajorityLosesDisks, &[2, 3]),
     (Scenario::OnlyReplicaIsCorrupt, &[1]),
     (Scenario::CancelOnRestoredEtcd, &[1, 3]),
     (Scenario::RemovedNodeReturns, &[1, 3]),
+    // Without a second replica, no other node warns once the shards have moved.
+    (Scenario::MajorityLosesDisks, &[1]),
 ];
 
 /// The scripts of the seeds that downsample.
