@@ -32,7 +32,7 @@ mod targets;
 mod values;
 
 pub use builder::WindowBuilder;
-pub use intake::NOT_AGGREGATED;
+pub use intake::{NOT_AGGREGATED, RawTarget};
 pub use job::{ChangedSeries, Lookback, RollupShare, WindowJob, WindowShares};
 pub use late::{WINDOWS_AT_ONCE, WindowRun};
 pub use m3_aggregator::Cover;

@@ -62,6 +62,7 @@ pub use crate::read_range::range_ns;
 
 use crate::catalog::Catalog;
 use crate::cluster_time::{ClockReading, ClusterTime};
+use crate::downsample::RawTarget;
 use crate::request::{Destination, Origin, WriteJob, WriteResponse};
 use crate::shared::Shared;
 use crate::turn::QueryTurns;
@@ -416,6 +417,8 @@ impl DbNode {
         if mode != AggregateMode::Off {
             // The downsampler writes the samples that the store handed back.
             store.set_aggregate_mode(AggregateMode::ByRoute);
+            let keeps_raw = mode == AggregateMode::ByRoute;
+            let to = RawTarget { namespace, keeps_raw, is_only_copy: to.is_only_copy };
             let mut downsampler = self.windows.downsampler.borrow_mut();
             downsampler.take(&mut stores, to, &mut written, now_ns, &mut payload);
         } else if origin == Origin::Replica

@@ -6,7 +6,6 @@
 
 use super::Downsampler;
 use super::kept::{KeptWindows, TOO_LATE};
-use crate::request::{Destination, Origin};
 use m3_aggregator::{Observed, Slot};
 use m3_metric::{Details, Labels, NamespaceId, Sample, Samples, SeriesOrdinal, SeriesRef};
 use m3_shard::commitlog::Payload;
@@ -21,13 +20,23 @@ const INPUTS_FULL: &str = "rules keep more series out of the unaggregated namesp
 pub const NOT_AGGREGATED: &str = "M3-Write-Type: aggregate, and no rule or namespace aggregates the \
     series; leave the header out to store its samples as they are";
 
+/// Where the samples of a write may be stored as they are.
+#[derive(Clone, Copy, Debug)]
+pub struct RawTarget {
+    pub namespace: NamespaceId,
+    /// Whether `namespace` keeps them if the rules allow it.
+    pub keeps_raw: bool,
+    /// Whether this node is an aggregator, and no storage node gets them.
+    pub is_only_copy: bool,
+}
+
 impl Downsampler {
     /// Finishes a write: stores the handed-back samples where they belong, adds their outcome to
     /// `written`, and summarizes the samples of tracked series.
     pub fn take(
         &mut self,
         store: &mut CoreStore,
-        to: Destination,
+        to: RawTarget,
         written: &mut StoreOutcome,
         now_ns: i64,
         payload: &mut Payload,
@@ -42,13 +51,12 @@ impl Downsampler {
     fn place(
         &mut self,
         store: &mut CoreStore,
-        Destination { namespace, origin, .. }: Destination,
+        RawTarget { namespace, keeps_raw, .. }: RawTarget,
         samples: &Samples,
         written: &mut StoreOutcome,
         now_ns: i64,
         payload: &mut Payload,
     ) {
-        let keeps_raw = origin != Origin::AggregateOnly;
         let (mut here, mut inputs) = (Samples::default(), Samples::default());
         let kept = self.config.inputs.and_then(|inputs| Some(store.namespace(inputs)?.options()));
         let inputs_from_ns = kept.map(|kept| now_ns.saturating_sub(kept.retention.0));
@@ -158,7 +166,7 @@ impl Downsampler {
     fn observe(
         &mut self,
         store: &mut CoreStore,
-        to @ Destination { namespace, .. }: Destination,
+        to @ RawTarget { namespace, .. }: RawTarget,
         written: &mut StoreOutcome,
         now_ns: i64,
     ) {
@@ -205,7 +213,7 @@ impl Downsampler {
     fn check_late(
         &mut self,
         (slot, ts_ns): (u32, i64),
-        to: Destination,
+        to: RawTarget,
         limits @ (_, now_ns): (&[KeptWindows], i64),
         written: &mut StoreOutcome,
     ) {

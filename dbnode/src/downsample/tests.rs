@@ -4,7 +4,6 @@ mod jobs;
 
 use super::*;
 use crate::namespace::Namespace;
-use crate::request::{Destination, Origin};
 use m3_aggregator::{Rollup, Rules, RulesDocument};
 use m3_cluster::rules::{CompiledRules, Policies};
 use m3_io::CoreId;
@@ -145,13 +144,8 @@ impl Node {
         let source = self.store.namespace_mut(SOURCE).unwrap();
         let mut written = source.write(batch.samples.whole(), &batch.buffer, &mut self.payload);
         let Self { store, downsampler, payload, .. } = self;
-        downsampler.take(
-            store,
-            Destination::new(SOURCE, Origin::Client),
-            &mut written,
-            ts_ns,
-            payload,
-        );
+        let to = RawTarget { namespace: SOURCE, keeps_raw: true, is_only_copy: false };
+        downsampler.take(store, to, &mut written, ts_ns, payload);
         written
     }
 
