@@ -50,6 +50,7 @@ fn the_file_is_not_cleared_while_a_late_sample_is_written() {
         let response = core.node.write(to, &batch.samples, &batch.buffer).await;
         assert_eq!(response.counts.accepted, 1);
 
+        #[allow(clippy::disallowed_methods, reason = "no other task may write the file meanwhile")]
         let file = std::fs::read(core.dir.path().join("late-windows/0")).unwrap();
         let spans = DirtyRecord::decode(&file).unwrap().spans;
         assert!(spans.iter().any(|(from_ns, to_ns)| (*from_ns..*to_ns).contains(&late_ns)));
