@@ -226,6 +226,7 @@ impl Downsampler {
                 aggregated.seen_ns = now_ns;
             } else if aggregated.seen_ns < now_ns.saturating_sub(idle_ns)
                 && !self.levels.iter().any(|windows| windows.has(Slot(slot)))
+                && !self.late.has_losses(slot)
             {
                 forgotten
                     .extend(self.drop_aggregated(slot).and_then(|aggregated| aggregated.ordinal));

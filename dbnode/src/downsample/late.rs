@@ -4,7 +4,8 @@
 //! lists its changed series, or covers all series if there are too many.
 //!
 //! Invariant: memory is bounded for any input. Where detail is dropped, more is recomputed than has
-//! changed, never less.
+//! changed, never less. A series that lost samples stays listed, even if its range covers all
+//! series: a job finds only series with samples, and would leave the values of emptied windows.
 
 use super::spans::Spans;
 use std::collections::BTreeMap;
@@ -13,6 +14,8 @@ use std::collections::BTreeMap;
 pub const WINDOWS_AT_ONCE: i64 = 64;
 /// The most series entries in all ranges. Beyond that, a range covers all series.
 const SERIES_MAX: usize = 1 << 19;
+/// Series that lost samples are listed up to this many entries.
+const LOSSES_MAX: usize = 2 * SERIES_MAX;
 /// The most ranges. Further changes are kept as one long time span.
 const RANGES_MAX: usize = 1 << 16;
 /// The most long time spans per resolution.
@@ -89,6 +92,8 @@ pub(super) struct DirtyWindows {
     ranges: BTreeMap<RangeKey, DirtyRange>,
     /// The number of series entries in all ranges.
     series: usize,
+    /// Whether a series that lost samples had no room since the last deletion began.
+    has_unlisted_losses: bool,
     /// A bitmap of the slots of those series, and possibly of others.
     slots: Vec<u64>,
     /// Long time spans that are dirty for all series, and are taken one range at a time.
@@ -124,25 +129,35 @@ impl DirtyWindows {
     ) {
         self.record(resolution_ns, &extent);
         let key = range_key(level, resolution_ns, extent.first_ns);
-        let is_full = self.series >= SERIES_MAX;
-        let Some(range) = self.range(key, extent, now_ns) else { return };
-        if let Some(every) = &mut range.every {
-            every.merge(&extent);
-            return;
+        let is_full = self.series >= if extent.has_losses { LOSSES_MAX } else { SERIES_MAX };
+        let is_listed_loss = extent.has_losses && !is_full;
+        let Some(range) = self.range(key, extent, now_ns, is_listed_loss) else {
+            return self.note_unlisted(&extent);
+        };
+
+        if let Some(known) = range.series.get_mut(&slot) {
+            known.merge(&extent);
+        } else if is_listed_loss || !is_full && range.every.is_none() {
+            range.series.insert(slot, extent);
+            self.series += 1;
+            let (word, bit) = (slot as usize / 64, 1 << (slot % 64));
+            self.slots.resize(self.slots.len().max(word + 1), 0);
+            self.slots[word] |= bit;
+        } else {
+            let dropped = range.cover_all_series(extent);
+            self.series -= dropped;
+            self.note_unlisted(&extent);
         }
-        match range.series.get_mut(&slot) {
-            Some(known) => known.merge(&extent),
-            None if is_full => {
-                let left = range.cover_all_series(extent);
-                self.series -= left;
-            }
-            None => {
-                range.series.insert(slot, extent);
-                self.series += 1;
-                let (word, bit) = (slot as usize / 64, 1 << (slot % 64));
-                self.slots.resize(self.slots.len().max(word + 1), 0);
-                self.slots[word] |= bit;
-            }
+    }
+
+    /// Warns once per deletion if a change that is kept without its series is a loss.
+    fn note_unlisted(&mut self, extent: &WindowRun) {
+        if extent.has_losses && !std::mem::replace(&mut self.has_unlisted_losses, true) {
+            tracing::warn!(
+                limit = LOSSES_MAX,
+                "too many series of a worker thread wait for recomputation: windows that have lost \
+                 all their samples may keep their aggregated values"
+            );
         }
     }
 
@@ -162,9 +177,15 @@ impl DirtyWindows {
     }
 
     /// Adds `extent` to the range at `key` and returns it. If there are too many ranges, marks
-    /// the extent dirty for all series instead.
-    fn range(&mut self, key: RangeKey, extent: WindowRun, now_ns: i64) -> Option<&mut DirtyRange> {
-        if self.ranges.len() >= RANGES_MAX && !self.ranges.contains_key(&key) {
+    /// the extent dirty for all series instead, unless the range `is_needed` to list a loss.
+    fn range(
+        &mut self,
+        key: RangeKey,
+        extent: WindowRun,
+        now_ns: i64,
+        is_needed: bool,
+    ) -> Option<&mut DirtyRange> {
+        if self.ranges.len() >= RANGES_MAX && !is_needed && !self.ranges.contains_key(&key) {
             match self.long.iter_mut().find(|(level, _)| *level == key.level) {
                 Some((_, known)) => known.merge(&extent),
                 None => self.long.push((key.level, extent)),
@@ -259,7 +280,8 @@ impl DirtyWindows {
     pub(super) fn give_back(&mut self) {
         let Some((key, range)) = self.taken.take() else { return };
         let now_ns = range.noted_ns.1;
-        let Some(known) = self.range(key, range.whole, now_ns) else { return };
+        let has_losses = range.series.values().any(|extent| extent.has_losses);
+        let Some(known) = self.range(key, range.whole, now_ns, has_losses) else { return };
         let before = known.series.len();
         if let Some(every) = range.every {
             known.every.get_or_insert(every).merge(&every);
@@ -273,6 +295,7 @@ impl DirtyWindows {
     /// Pauses recomputation for a deletion, until [`Self::release`].
     pub(super) const fn hold(&mut self) {
         self.held.0 += 1;
+        self.has_unlisted_losses = false;
     }
 
     /// Ends a pause on this core. Other cores may take a little longer to finish the deletion.
@@ -285,6 +308,14 @@ impl DirtyWindows {
     pub(super) fn is_held(&self, now_ns: i64) -> bool {
         let until_ns = self.held.1;
         self.held.0 > 0 || (until_ns.saturating_sub(QUIET_NS)..until_ns).contains(&now_ns)
+    }
+
+    /// Whether the series in `slot` has lost samples whose windows are not recomputed yet.
+    pub(super) fn has_losses(&self, slot: u32) -> bool {
+        let word = self.slots.get(slot as usize / 64).copied().unwrap_or_default();
+        let mut ranges = self.ranges.values().chain(self.taken());
+        word & 1 << (slot % 64) != 0
+            && ranges.any(|range| range.series.get(&slot).is_some_and(|one| one.has_losses))
     }
 
     /// Forgets a slot that is about to be freed or reused.
@@ -327,10 +358,16 @@ impl DirtyWindows {
 impl DirtyRange {
     /// Makes the range cover all series, and returns how many entries that drops.
     fn cover_all_series(&mut self, extent: WindowRun) -> usize {
-        let mut every = extent;
+        if let Some(every) = &mut self.every {
+            every.merge(&extent);
+            return 0;
+        }
+
+        let every = self.every.insert(extent);
+        let before = self.series.len();
         self.series.values().for_each(|extent| every.merge(extent));
-        self.every = Some(every);
-        std::mem::take(&mut self.series).len()
+        self.series.retain(|_, extent| extent.has_losses);
+        before - self.series.len()
     }
 }
 

@@ -466,6 +466,48 @@ fn windows_that_lost_their_samples_lose_their_values() {
     assert!(made.contains(&row("most", 3, 999.0)), "{made:?}");
 }
 
+/// The windows that lose their values if the only sample of the second minute is deleted, and
+/// `meanwhile` follows. `before` precedes the deletion.
+fn emptied(before: impl Fn(&mut Node), meanwhile: impl Fn(&mut Node)) -> Vec<(String, i64)> {
+    let mut node = Node::new(&Rules::default());
+    node.write("pod", 70, 1.0);
+    node.close(3);
+    node.close(4);
+    before(&mut node);
+
+    let range_ns = (BEGIN + 70 * 1_000_000_000, BEGIN + 70 * 1_000_000_000);
+    let labels = node.store.namespace(SOURCE).unwrap().labels(SeriesOrdinal(0)).to_vec();
+    node.downsampler.note_loss(&labels, range_ns, BEGIN + 5 * MINUTE);
+    let source = node.store.namespace_mut(SOURCE).unwrap();
+    source.delete(&[0], range_ns, &mut node.payload).unwrap();
+    meanwhile(&mut node);
+
+    assert_eq!(node.downsampler.to_save(&node.store).0.losses.len(), 1, "a crash would forget it");
+    node.recompute(4).1
+}
+
+#[test]
+fn an_emptied_window_loses_its_value_whatever_else_is_waiting() {
+    let nothing = |_: &mut Node| {};
+    let backfill = |node: &mut Node| {
+        let end_ns = BEGIN + 2 * MINUTE;
+        let run =
+            WindowRun { first_ns: end_ns, last_ns: end_ns, reach_ns: end_ns, has_losses: false };
+        for slot in 1..(1 << 19) + 5 {
+            node.downsampler.late.note((0, MINUTE), slot, run, BEGIN + 5 * MINUTE);
+        }
+    };
+    let sweep = |node: &mut Node| {
+        node.sweep(BEGIN + 200 * MINUTE);
+        node.sweep(BEGIN + 400 * MINUTE);
+    };
+
+    let lost = [("pod".to_owned(), 2)];
+    assert_eq!(emptied(backfill, nothing), lost, "after a backfill of too many series to list");
+    assert_eq!(emptied(nothing, backfill), lost, "before such a backfill");
+    assert_eq!(emptied(nothing, sweep), lost, "of a series that is idle");
+}
+
 #[test]
 fn no_dirty_window_is_lost_at_the_memory_bound() {
     let mut node = Node::new(&Rules::default());

@@ -133,14 +133,19 @@ fn a_sample_for_aggregates_only_is_rejected_if_it_is_too_late_for_them() {
         add_mapping(client);
         wait_for_outputs(&rig.cluster, 1);
 
-        let mut write = |hours: i64| {
+        let begin_ms = now_ms();
+        let mut write = |minutes: i64| {
             let labels = [("__name__", "hits"), ("app", "shop")];
-            let body = write_body(&[(&labels, &[(now_ms() - hours * 3_600_000, 1.0)])]);
+            let body = write_body(&[(&labels, &[(begin_ms - minutes * 60_000, 1.0)])]);
             let headers = [("M3-Write-Type", "aggregate"), ("Content-Encoding", "snappy")];
             client.send("POST", "/api/v1/prom/remote/write", &headers, &body)
         };
         write(0).expect(200);
-        assert_contains(&write(14).expect(400).text(), &["count=1,", "too old to be aggregated"]);
+        // An aggregator still retains the first of these, and must reject it as a duplicate too.
+        for minutes in [12 * 60 + 2, 12 * 60 + 2, 14 * 60] {
+            let response = write(minutes).expect(400);
+            assert_contains(&response.text(), &["count=1,", "too old to be aggregated"]);
+        }
     });
 }
 

@@ -54,6 +54,7 @@ pub(super) enum Scenario {
     SyncAfterClosing,
     FilesOfOpenWindows,
     StatsdTakeovers,
+    DeletionAfterCrash,
     Tier(windows::Schedule),
 }
 
@@ -96,6 +97,7 @@ const WINDOW_SCENARIOS: &[Scenario] = &[
     Scenario::SyncAfterClosing,
     Scenario::FilesOfOpenWindows,
     Scenario::StatsdTakeovers,
+    Scenario::DeletionAfterCrash,
 ];
 
 /// The shard sets of an aggregator tier.

@@ -149,15 +149,18 @@ async fn import(sim: &Simulation, node: &Machine, values: &Values) -> Result<(),
     done
 }
 
-/// Deletes samples of one series.
-async fn send_deletion(sim: &Simulation, node: &Machine, range: SampleRange) {
+/// Deletes samples of one series. Returns whether that was acknowledged.
+async fn send_deletion(sim: &Simulation, node: &Machine, range: SampleRange) -> bool {
     // A deletion applies to all namespaces, and must leave the aggregates to the downsampler.
     let series = range.series.start();
     let [start, end] = [*range.times_ms.start(), *range.times_ms.end()].map(seconds);
     let query = format!("match[]={{n=\"{series}\",group!=\"\",agg=\"\"}}&start={start}&end={end}");
-    if !writers::send_deletion(sim, &sim.inputs.ledger, node, &query, range.clone()).await {
+    let ledger = &sim.inputs.ledger;
+    let is_acked = writers::send_deletion(sim, ledger, node, &query, range.clone()).await;
+    if !is_acked {
         note_failed(sim, Change::Delete(range));
     }
+    is_acked
 }
 
 /// A failed request may have reached only one of storage and the tier, which also reads storage.
@@ -172,7 +175,7 @@ async fn repeat_failed(sim: &Simulation, node: &Machine) -> Result<(), String> {
     for change in sim.inputs.failed.take() {
         match change {
             Change::Write(values) => drop(send(sim, node, &values).await),
-            Change::Delete(range) => send_deletion(sim, node, range).await,
+            Change::Delete(range) => _ = send_deletion(sim, node, range).await,
         }
     }
     let left = sim.inputs.failed.borrow().len();

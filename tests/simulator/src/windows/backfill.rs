@@ -14,6 +14,7 @@ use m3_io::sim::{Crash, Rng};
 use m3_io::time;
 use serde_json::{Value, json};
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
@@ -169,6 +170,7 @@ impl Sender {
 
     async fn backfill(&mut self, metrics: SocketAddr) {
         let now_s = minute_now();
+        let mut stored_too_late = BTreeSet::new();
         for _ in 0..REQUESTS {
             let name = ["noisy", "load", "peak", "requests"][self.rng.index(4)];
             let is_old = name != "requests" && self.rng.chance(400);
@@ -184,7 +186,10 @@ impl Sender {
                     name == "noisy",
                     "an old {name} gets {response}"
                 );
-                self.too_late += samples.len();
+                // A duplicate of a stored sample changes nothing, and is not counted again.
+                if name == "noisy" || stored_too_late.insert((labels, second)) {
+                    self.too_late += samples.len();
+                }
             } else {
                 self.store(labels, &samples).await;
             }
@@ -203,8 +208,10 @@ impl Sender {
         time::sleep(2 * RECOMPUTED).await;
         check(&mut self.client, &expected(&self.stored), "after a backfill").await;
         let page = Client::new(metrics).get("/metrics").await.expect("the node runs").text();
-        let counted = format!("\nm3ring_downsample_too_late_samples_total {}\n", self.too_late);
-        assert!(page.contains(&counted), "the node does not report {}", counted.trim());
+        let mut lines = page.lines();
+        let counted =
+            lines.find_map(|line| line.strip_prefix("m3ring_downsample_too_late_samples_total "));
+        assert_eq!(counted, Some(&*self.too_late.to_string()), "samples counted as too late");
     }
 
     /// Sends late samples of two series for one window, and then one more of the first. Returns the

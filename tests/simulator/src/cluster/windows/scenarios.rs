@@ -2,11 +2,14 @@
 //!
 //! `a`, `b` and `l` own all shards, and each is the primary of some. `n` only coordinates.
 
-use super::super::Simulation;
+use super::super::ledger::SampleRange;
 use super::super::stage::Stage;
+use super::super::{Simulation, until};
 use super::inputs::Values;
 use super::model::SHORT_S;
-use super::{CLOSED_AFTER_MS, SERIES, check_closed, check_final, now_ms, send, values};
+use super::{
+    CLOSED_AFTER_MS, SERIES, check_closed, check_final, now_ms, put, send, send_deletion, values,
+};
 use m3_io::sim::Crash;
 use m3_io::spawn_join;
 use std::rc::Rc;
@@ -62,4 +65,40 @@ pub(in crate::cluster) async fn files_of_open_windows(stage: &Stage) {
     stage.wait(1500).await;
     stage.send(stage.replacement()).await;
     stage.finish().await;
+}
+
+/// All replicas crash before they recompute a window with late samples, so they recompute it for
+/// all series. A deletion comes first, and empties that window of some series.
+pub(in crate::cluster) async fn deletion_after_crash(stage: &Stage) {
+    const ROUNDS: u32 = 4;
+
+    let [a, b, l, n] = stage.nodes();
+    let sim = &stage.sim;
+    let sample_ms = now_ms() - 1;
+    put(sim, (0..SERIES).map(|series| (series, sample_ms))).await;
+    check_final(sim, n).await;
+
+    // A round counts only if all replicas get its deletions before they recompute.
+    for first in 0..ROUNDS {
+        let emptied = (first..SERIES).step_by(ROUNDS as usize);
+        put(sim, emptied.clone().map(|series| (series, sample_ms - 1))).await;
+        stage.wait(500).await;
+        for node in [a, b, l] {
+            stage.crash(node, Crash::Process).await;
+        }
+        sim.start_all();
+
+        // The first attempt to recompute fails at once, and the next follows after half a second.
+        stage.wait(150).await;
+        for series in emptied {
+            let times_ms = sample_ms - 1..=sample_ms;
+            let range = SampleRange { series: series..=series, times_ms };
+            until("a deletion is rejected", async || {
+                let is_acked = send_deletion(sim, a, range.clone()).await;
+                is_acked.then_some(()).ok_or_else(|| "it failed".to_owned())
+            })
+            .await;
+        }
+        check_final(sim, n).await;
+    }
 }
