@@ -84,14 +84,60 @@ impl DeletionScope {
 /// The stamps of one generation of samples.
 #[derive(Default)]
 pub(crate) struct Stamps {
-    /// Pages, of which none is empty. Times ascend through all of them.
-    by_series: HashMap<u32, Vec<Vec<Stamp>>>,
+    by_series: HashMap<u32, Pages>,
     count: usize,
 }
 
-/// The page that has the stamp at `ts_ns`, or would get it.
-fn page_of(pages: &[Vec<Stamp>], ts_ns: i64) -> usize {
-    pages[1..].partition_point(|page| page[0].ts_ns <= ts_ns)
+/// The stamps of one series. No page is empty, and times ascend through all of them.
+struct Pages {
+    earlier: Vec<Vec<Stamp>>,
+    /// A backlog appends to this page, without having to read it or the others.
+    last: Vec<Stamp>,
+    /// No stamp has a later time.
+    newest_ns: i64,
+}
+
+impl Pages {
+    /// The number of the page that has the stamp at `ts_ns`, or would get it.
+    fn number_of(&self, ts_ns: i64) -> usize {
+        if self.earlier.is_empty() || self.last[0].ts_ns <= ts_ns {
+            return self.earlier.len();
+        }
+        self.earlier[1..].partition_point(|page| page[0].ts_ns <= ts_ns)
+    }
+
+    /// Keeps a stamp. Returns false if it replaces one.
+    #[inline]
+    fn set(&mut self, stamp: Stamp) -> bool {
+        if stamp.ts_ns <= self.newest_ns {
+            return self.insert(stamp);
+        }
+        if self.last.len() == PAGE_STAMPS {
+            self.earlier.push(std::mem::take(&mut self.last));
+        }
+        self.last.push(stamp);
+        self.newest_ns = stamp.ts_ns;
+        true
+    }
+
+    fn insert(&mut self, stamp: Stamp) -> bool {
+        let number = self.number_of(stamp.ts_ns);
+        let page = self.earlier.get_mut(number).unwrap_or(&mut self.last);
+        match page.binary_search_by_key(&stamp.ts_ns, |held| held.ts_ns) {
+            Ok(at) => {
+                page[at] = stamp;
+                return false;
+            }
+            Err(at) => page.insert(at, stamp),
+        }
+
+        if page.len() > PAGE_STAMPS {
+            let lower = page.drain(..PAGE_STAMPS / 2).collect();
+            page.shrink_to_fit();
+            self.earlier.insert(number, lower);
+        }
+        true
+    }
 }
 
 impl Stamps {
@@ -106,21 +152,8 @@ impl Stamps {
 
     /// Keeps a stamp, in place of the one that its sample had.
     pub(crate) fn set(&mut self, series: u32, stamp: Stamp) {
-        let pages = self.by_series.entry(series).or_insert_with(|| vec![Vec::new()]);
-        let number = page_of(pages, stamp.ts_ns);
-        let page = &mut pages[number];
-        match page.binary_search_by_key(&stamp.ts_ns, |held| held.ts_ns) {
-            Ok(at) => page[at] = stamp,
-            Err(at) => {
-                page.insert(at, stamp);
-                self.count += 1;
-            }
-        }
-        if page.len() == PAGE_STAMPS {
-            let upper = page.split_off(PAGE_STAMPS / 2);
-            page.shrink_to_fit();
-            pages.insert(number + 1, upper);
-        }
+        let empty = || Pages { earlier: Vec::new(), last: Vec::new(), newest_ns: i64::MIN };
+        self.count += usize::from(self.by_series.entry(series).or_insert_with(empty).set(stamp));
     }
 
     /// The stamps of `series` in `from_ns..=to_ns`, in order of time.
@@ -129,9 +162,12 @@ impl Stamps {
         series: u32,
         (from_ns, to_ns): (i64, i64),
     ) -> impl Iterator<Item = Stamp> + '_ {
-        let pages = self.by_series.get(&series).into_iter();
+        let pages =
+            self.by_series.get(&series).filter(|pages| pages.newest_ns >= from_ns).into_iter();
         pages
-            .flat_map(move |pages| &pages[page_of(pages, from_ns)..])
+            .flat_map(move |pages| {
+                pages.earlier[pages.number_of(from_ns)..].iter().chain([&pages.last])
+            })
             .flat_map(move |page| &page[page.partition_point(|held| held.ts_ns < from_ns)..])
             .copied()
             .take_while(move |held| held.ts_ns <= to_ns)
@@ -141,12 +177,16 @@ impl Stamps {
     pub(crate) fn remove(&mut self, series: u32, is_gone: impl Fn(i64) -> bool) -> u64 {
         let before = self.memory_bytes();
         let Some(pages) = self.by_series.get_mut(&series) else { return 0 };
-        pages.retain_mut(|page| {
+        for page in pages.earlier.iter_mut().chain([&mut pages.last]) {
             self.count -= page.extract_if(.., |held| is_gone(held.ts_ns)).count();
-            !page.is_empty()
-        });
-        if pages.is_empty() {
-            self.by_series.remove(&series);
+        }
+
+        pages.earlier.retain(|page| !page.is_empty());
+        if pages.last.is_empty() {
+            match pages.earlier.pop() {
+                Some(page) => pages.last = page,
+                None => drop(self.by_series.remove(&series)),
+            }
         }
         before - self.memory_bytes()
     }
@@ -170,10 +210,11 @@ mod tests {
         let mut random = Random::new("pages_hold_what_a_map_does");
         let (mut stamps, mut wanted) = (Stamps::default(), BTreeMap::new());
         for stamp_ms in 1..8_000 {
-            let ts_ns: i64 = random.below(5_000);
+            // Half of them are appended, as in a backlog.
+            let ts_ns: i64 = if stamp_ms % 2 == 0 { stamp_ms } else { random.below(stamp_ms) };
             stamps.set(7, Stamp { ts_ns, stamp_ms });
             wanted.insert(ts_ns, stamp_ms);
-            let from_ns: i64 = random.below(5_000);
+            let from_ns: i64 = random.below(stamp_ms);
             if stamp_ms % 2_000 == 0 {
                 let gone = from_ns..from_ns + 2_000;
                 stamps.remove(7, |ts_ns| gone.contains(&ts_ns));
