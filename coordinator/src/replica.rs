@@ -142,7 +142,7 @@ impl Replica {
         loop {
             for _ in 0..POLLS_PER_SAVE {
                 self.follow_new_peers();
-                race(self.cluster.changed.notified(), time::sleep(POLL_EVERY)).await;
+                race(self.cluster.changed.notified(), time::tick(POLL_EVERY)).await;
             }
             let positions = peers.save();
             if positions != written {

@@ -22,11 +22,13 @@ pub struct QueryTurns {
     one: Semaphore,
     /// When other tasks last had the core.
     others_ran: Rc<Cell<Monotonic>>,
+    /// When the last turn ended.
+    ended: Rc<Cell<Monotonic>>,
 }
 
 impl Default for QueryTurns {
     fn default() -> Self {
-        Self { one: Semaphore::new(1), others_ran: Rc::new(Cell::new(Monotonic(0))) }
+        Self { one: Semaphore::new(1), others_ran: Rc::default(), ended: Rc::default() }
     }
 }
 
@@ -35,7 +37,11 @@ impl QueryTurns {
     /// yielding costs more than each of them.
     pub async fn begin(&self) -> QueryTurn {
         let permit = self.one.acquire(1).await;
-        if time::now().since(self.others_ran.get()) >= SLICE {
+        let now = time::now();
+        if now.since(self.ended.get()) >= OTHERS_MAX {
+            // No query has run for as long as this one would give way.
+            self.others_ran.set(now);
+        } else if now.since(self.others_ran.get()) >= SLICE {
             give_way(OTHERS_MAX).await;
             self.others_ran.set(time::now());
         }
@@ -60,13 +66,21 @@ impl QueryTurn {
 
     /// Ends this turn; [`Self::next`] waits for another one.
     pub fn end(&mut self) {
-        self.permit = None;
+        if self.permit.take().is_some() {
+            self.turns.ended.set(time::now());
+        }
     }
 
     /// Ends this turn and waits for the next.
     pub async fn next(&mut self) {
         self.end();
         *self = self.turns.clone().begin().await;
+    }
+}
+
+impl Drop for QueryTurn {
+    fn drop(&mut self) {
+        self.end();
     }
 }
 

@@ -130,6 +130,10 @@ fn take_any(addr: SocketAddr) -> io::Result<Socket> {
 }
 
 pub async fn resolve(host_port: &str) -> io::Result<Vec<SocketAddr>> {
+    // The resolver takes a thread of the pool, which may all be waiting for the disk.
+    if let Ok(address) = host_port.parse() {
+        return Ok(vec![address]);
+    }
     let text = host_port.to_owned();
     pool::run(move || blocking::resolve(&text)).await
 }

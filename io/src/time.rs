@@ -66,6 +66,13 @@ pub async fn sleep(span: Duration) {
     sleep_until(now().plus(span)).await;
 }
 
+/// Waits for the next multiple of `period` on the clock. Periodic tasks that wait like this wake
+/// their core together, if their periods are multiples of each other.
+pub async fn tick(period: Duration) {
+    let period_ns = nanos(period).max(1);
+    sleep_until(Monotonic((now().0 / period_ns + 1).saturating_mul(period_ns))).await;
+}
+
 /// Longest single timer; later deadlines take several.
 const TIMER_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
 

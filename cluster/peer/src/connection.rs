@@ -1,6 +1,6 @@
 //! Either end of one connection: a task that writes, one that pings, and a reader.
 //!
-//! Each end sends something at least every [`Options::ping_every`]. So however slow the other
+//! Each end sends something about every [`Options::ping_every`]. So however slow the other
 //! direction is, an end that receives nothing for [`Options::silence_max`] knows that the other one
 //! is gone. The reason for ending a link is sent before the connection closes.
 
@@ -224,7 +224,7 @@ impl Connection {
     async fn watch(self: Rc<Self>, ping_every: Duration, silence_max: Duration) {
         let look_every = ping_every / 2;
         let mut looked = time::now();
-        while let Either::Right(()) = race(self.open.closed(), time::sleep(look_every)).await {
+        while let Either::Right(()) = race(self.open.closed(), time::tick(look_every)).await {
             let now = time::now();
             if now.since(looked) > look_every * 2 {
                 // This core was busy or asleep. What came in the meantime was not read.
@@ -237,7 +237,8 @@ impl Connection {
             }
             // A ping during the handshake could arrive after it, in the wrong version.
             let is_idle = self.outgoing.borrow().is_agreed() && self.outgoing.borrow().is_empty();
-            if is_idle && now.since(self.last_sent.get()) >= look_every {
+            // Requests that are sent at every look make pings unnecessary.
+            if is_idle && now.since(self.last_sent.get()) >= look_every * 3 / 2 {
                 self.send(Message::about(0, Kind::PING, Vec::new()));
             }
         }

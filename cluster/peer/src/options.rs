@@ -25,7 +25,7 @@ pub struct Options {
     pub waiting_bytes_max: usize,
     /// How long a connection and its handshake may take.
     pub connect_timeout: Duration,
-    /// Each side sends something at least this often.
+    /// Each side sends something about this often.
     pub ping_every: Duration,
     /// A side that has sent nothing for this long is down.
     pub silence_max: Duration,

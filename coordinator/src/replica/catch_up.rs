@@ -32,7 +32,7 @@ impl Replica {
                 Ok(page) => self.add_to_backlog(peer, page),
                 Err(_) => peer.fall_behind(),
             }
-            time::sleep(POLL_EVERY).await;
+            time::tick(POLL_EVERY).await;
         }
     }
 

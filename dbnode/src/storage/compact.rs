@@ -40,7 +40,7 @@ impl Compactor {
     /// Compacts block files whenever there is work; never returns.
     pub async fn run(&self) {
         loop {
-            time::sleep(self.flusher.look_every() * LOOKS_OF_FLUSHES).await;
+            time::tick(self.flusher.look_every() * LOOKS_OF_FLUSHES).await;
             for namespace in self.state.namespaces() {
                 while self.compact(namespace).await {}
             }

@@ -44,6 +44,8 @@ const SCARCE_PART: u64 = 8;
 /// A commit log of this many times the flush threshold is flushed before shutdown. The labels of
 /// many series can make it that long.
 const LONG_LOG_FACTOR: u64 = 2;
+/// An idle core waits so many times as long between two looks.
+const IDLE_LOOKS_APART: u32 = 5;
 /// How long shutdown waits for that flush. Docker kills a process after ten seconds.
 const STOP_WAIT_MAX: Duration = Duration::from_secs(8);
 /// Bytes of exemplars that are rewritten to the commit log at once.
@@ -94,6 +96,8 @@ pub struct FlushManager {
     unreleased_bytes: Cell<u64>,
     /// Whether shutdown is waiting for the commit log to shrink.
     is_stopping: Cell<bool>,
+    /// Whether nothing was written between the last two looks, and no flush is needed soon.
+    is_idle: Cell<bool>,
     /// Bytes of exemplars that were rewritten to the commit log since the last cut.
     repeated_bytes: Cell<u64>,
     /// Whether the commit logs of earlier runs are deleted. No log of this run may be released
@@ -169,6 +173,7 @@ impl FlushManager {
             replayed_labels: Cell::new(0),
             unreleased_bytes: Cell::new(0),
             is_stopping: Cell::new(false),
+            is_idle: Cell::new(false),
             repeated_bytes: Cell::new(0),
             are_old_logs_gone: Cell::new(false),
             is_log_released: Cell::new(false),
@@ -268,8 +273,11 @@ impl FlushManager {
 
     /// Waits until a flush is due, and flushes. Fails if the commit log fails or is closed.
     pub async fn flush_when_due(&self) -> Result<(), LogFailed> {
+        let mut logged_bytes = None;
         loop {
-            time::sleep(self.options.look_every).await;
+            let bytes = self.state.log.stats().bytes;
+            self.is_idle.set(logged_bytes.replace(bytes) == Some(bytes) && !self.is_needed_soon());
+            self.next_look(self.options.look_every).await;
             if self.is_flush_due() {
                 // The next log generation redefines all series, so renumbering them now costs
                 // nothing. An unreleased log may have samples of series that have none in memory,
@@ -293,6 +301,16 @@ impl FlushManager {
             self.free_if_scarce().await;
             self.update_relief();
         }
+    }
+
+    fn is_needed_soon(&self) -> bool {
+        self.is_stopping.get() || self.is_cleanup_pending() || self.state.shared.memory.is_scarce()
+    }
+
+    /// Waits for the next run of a task that checks something `every` so often while the core
+    /// takes writes. An idle core checks less often, since each check wakes it.
+    pub(super) async fn next_look(&self, every: Duration) {
+        time::tick(if self.is_idle.get() { every * IDLE_LOOKS_APART } else { every }).await;
     }
 
     /// Before shutdown, waits for a long commit log to be flushed. The node keeps serving during a

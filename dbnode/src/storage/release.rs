@@ -18,7 +18,7 @@ impl DbNode {
     pub async fn release_when_scarce(&self) {
         let (memory, mut closed_at) = (&self.state.shared.memory, time::now());
         loop {
-            time::sleep(LOOK_EVERY).await;
+            self.flusher.next_look(LOOK_EVERY).await;
             if !memory.is_scarce() {
                 continue;
             }

@@ -92,7 +92,7 @@ impl Retention {
     /// Frees hidden files whenever the disk has little space; never returns.
     pub async fn free_when_short(&self) {
         loop {
-            time::sleep(SPACE_EVERY).await;
+            time::tick(SPACE_EVERY).await;
             if self.retained.borrow().hidden.is_empty() {
                 continue;
             }
