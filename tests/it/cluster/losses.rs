@@ -194,6 +194,8 @@ fn an_emptied_sole_replica_warns_and_gives_no_shard_away_until_its_loss_is_accep
 fn two_emptied_replicas_of_three_warn_of_what_the_third_missed() {
     let Some(mut cluster) = start(3, 3, SMALL_LOG) else { return };
     write(&cluster, 2, "water", now_ms() - 2000, 1.0);
+    // Its digests include samples that it has yet to sync.
+    wait_until("it is synced", || cluster.node(2).metric("m3ring_commitlog_syncs_total") > 0.0);
     wait_until("all have it", || cluster.digests(2) == cluster.digests(0));
     cluster.kill(2);
     write(&cluster, 0, "water", now_ms() - 1000, 1.0);
