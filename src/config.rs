@@ -113,6 +113,8 @@ pub struct Config {
     pub aggregator_listen: Option<SocketAddr>,
     /// The CPUs that run a core; `None` means all that the process may use.
     pub cores: Option<Vec<usize>>,
+    /// The number of cores; 0 means one for each CPU.
+    pub workers: usize,
     pub io_driver: DriverChoice,
     pub ack: Ack,
     /// Whether a durable commit log may bypass the page cache.
@@ -260,6 +262,7 @@ impl Default for Config {
             metrics_listen: any(7203),
             aggregator_listen: None,
             cores: None,
+            workers: 0,
             io_driver: DriverChoice::Auto,
             ack: Ack::Durable,
             direct: true,

@@ -51,6 +51,7 @@ use m3_coordinator::result_cache::ResultCache;
 use m3_dbnode::memory::Memory;
 use m3_dbnode::query_memory::QueriesMemory;
 use m3_dbnode::recent::RecentReads;
+use m3_dbnode::shared::CoreCounters;
 use m3_io::blocking::DirLock;
 use m3_io::driver::DriverReport;
 use m3_io::held::{HELD_WAIT_MAX, StartupWait};
@@ -89,6 +90,8 @@ struct CorePlan {
     port: Port<NodeMessage>,
     /// Carries requests on data.
     data: Port<Message>,
+    /// Carries samples to store.
+    shares: Port<m3_coordinator::ShareJob>,
 }
 
 /// The file with the machine's host name.
@@ -189,7 +192,7 @@ pub fn start(settings: &Settings, announce: impl FnOnce(&Announcement)) -> Resul
 
     let packets = Arc::new(packets);
     let ports = mesh(cores, MESH_CAPACITY).into_iter().zip(mesh(cores, MESH_CAPACITY));
-    let plans = ports.map(|(port, data)| CorePlan {
+    let plans = ports.zip(mesh(cores, MESH_CAPACITY)).map(|((port, data), shares)| CorePlan {
         shared: Arc::clone(&shared),
         listing: listing.clone(),
         log_dir: log_dir.clone(),
@@ -203,6 +206,7 @@ pub fn start(settings: &Settings, announce: impl FnOnce(&Announcement)) -> Resul
         node_addr,
         port,
         data,
+        shares,
     });
     let plans: Arc<Mutex<Vec<_>>> = Arc::new(Mutex::new(plans.map(Some).collect()));
     let failure: Arc<Mutex<Option<CoreFailure>>> = Arc::default();
@@ -249,6 +253,8 @@ fn shared(
         queries_memory: QueriesMemory::new(query.memory_of_all_max, query.memory_max),
         recent: RecentReads::new(&query.recent),
         cores_rejecting: AtomicU32::new(0),
+        changes: CoreCounters::new(core_count),
+        corrupt_files: CoreCounters::new(core_count),
     });
     Shared {
         started: m3_io::time::now(),
@@ -262,6 +268,7 @@ fn shared(
             query: query.defaults(),
             labels: settings.config.labels,
             results: ResultCache::new(query.results_bytes_max),
+            journal_ends: CoreCounters::new(core_count),
         }),
         storage,
         quarantine: Quarantine::load(&settings.config.data_dir),

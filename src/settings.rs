@@ -81,13 +81,18 @@ impl Settings {
         remotes::check_files(&config.sites)?;
         let seed = RandomState::new().hash_one(());
         let within_quota = || runtime::within_quota(&runtime::affinity(), cpu_quota(), seed);
-        let cpus = config.cores.clone().unwrap_or_else(within_quota);
+        let mut cpus = config.cores.clone().unwrap_or_else(within_quota);
         if cpus.is_empty() {
             return Err(SettingsError::NoCpu);
         }
+        if config.workers > 0 {
+            cpus = cpus.into_iter().cycle().take(config.workers).collect();
+        }
+
         let shares = DescriptorShares::new(rlimits::open_files(), cpus.len());
         let relabeling = config.relabel_config_file.as_deref().map(LoadedRules::open);
         Ok(Self {
+            segment_bytes: m3_shard::commitlog::writer::segment_bytes(cpus.len()),
             cpus,
             shares,
             memory_limit: match config.memory_limit {
@@ -97,7 +102,6 @@ impl Settings {
             restriction: config.query.restrict.as_ref().map(restriction),
             web: config.web_config_file.as_deref().map(WebFile::open).transpose()?,
             relabeling: Arc::new(relabeling.transpose()?.unwrap_or_default()),
-            segment_bytes: m3_shard::commitlog::writer::SEGMENT_BYTES,
             flush: FlushOptions {
                 log_bytes_max: config.flush_bytes as u64,
                 series_per_log: 1_000_000,

@@ -15,7 +15,8 @@ const CONNECTIONS_WANTED_MAX: u64 = 65_536;
 #[must_use]
 pub fn about_cpus(settings: &Settings, allowed: usize) -> Option<String> {
     let cores = settings.cpus.len();
-    let is_bound = settings.config.cores.is_none() && cores < allowed;
+    let is_bound =
+        settings.config.cores.is_none() && settings.config.workers == 0 && cores < allowed;
     is_bound.then(|| {
         format!(
             "using {cores} of {allowed} CPUs because of the cgroup's CPU quota; --cores overrides this"

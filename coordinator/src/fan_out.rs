@@ -15,7 +15,7 @@ use m3_dbnode::request::{
 use m3_dbnode::storage::range_ns;
 use m3_io::mesh::Port;
 use m3_io::time::{self, Monotonic};
-use m3_io::{CoreId, Gone, oneshot};
+use m3_io::{CoreId, Gone, all_settled, oneshot};
 use std::sync::Arc;
 
 /// A request to the cores that own data.
@@ -118,6 +118,9 @@ pub(crate) async fn send_each<R: ToOwner>(
         let core_request = CoreRequest { request, time_left, budget, second, reply };
         port.send(owner, R::into_message(core_request)).await?;
         replies.push(pending);
+    }
+    if replies.len() > 1 {
+        all_settled(&replies).await;
     }
     let mut responses = Vec::with_capacity(replies.len());
     for reply in replies {

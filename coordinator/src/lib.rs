@@ -40,7 +40,7 @@ pub use error::CoordinatorError;
 pub use export::Export;
 pub use graphite::GraphiteEngine;
 pub use query::QueryEngine;
-pub use write::{Routed, Writer, rewrite};
+pub use write::{Routed, ShareJob, Writer, rewrite};
 
 use cluster::{Cluster, ClusterCell, Membership};
 use fetch::Fetcher;
@@ -91,7 +91,7 @@ impl Coordinator {
     #[must_use]
     pub fn new(
         node: Rc<DbNode>,
-        port: Rc<Port<Message>>,
+        (port, shares): (Rc<Port<Message>>, Port<ShareJob>),
         shared: Arc<Shared>,
         fingerprints: Arc<FingerprintKey>,
     ) -> Self {
@@ -103,8 +103,9 @@ impl Coordinator {
             cluster: cluster.clone(),
             remotes: OnceCell::new(),
         });
+        let ports = (port.clone(), shares);
         let writer =
-            Writer::new(node.clone(), port.clone(), shared.clone(), fingerprints, cluster.clone());
+            Writer::new(node.clone(), ports, shared.clone(), fingerprints, cluster.clone());
         let writer = Rc::new(writer);
         let engine = Rc::new(QueryEngine::new(fetcher.clone(), Rc::clone(&stats)));
         let windows = Rc::new(WindowEvaluator::new(writer.clone(), fetcher.clone()));

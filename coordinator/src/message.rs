@@ -1,5 +1,5 @@
 //! Messages between the coordinators of a node's cores: a closed enum, one message for each core
-//! and request.
+//! and request. Samples to store have an inbox of their own ([`crate::ShareJob`]).
 //!
 //! If an inbox is full, the sender waits, so back-pressure reaches the client's socket; no message
 //! is dropped. Every message carries its reply channel.
@@ -10,13 +10,12 @@ pub mod windows;
 
 use crate::CoordinatorError;
 use crate::queries::TrackerRequest;
-use crate::rpc::WriteHeader;
 use crate::usage::Uses;
 use forward::ForwardMessage;
 use m3_dbnode::error::DeleteError;
 use m3_dbnode::request::{
     CoreRequest, EraseJob, EvaluateFragment, FindExemplars, LateRequest, LateResponse, ReadRaw,
-    ReadSeries, SearchLabels, StoreExemplars, WriteJob,
+    ReadSeries, SearchLabels, StoreExemplars,
 };
 use m3_dbnode::storage::inventory::InventoryJob;
 use m3_dbnode::storage::{PurgeResult, RewrittenFile};
@@ -30,8 +29,6 @@ use windows::WindowsMessage;
 
 /// A request of one core to another.
 pub enum Message {
-    /// Store a share of a batch. With a header, the core also enters it in its journal for peers.
-    Write(WriteJob, Option<WriteHeader>),
     /// Do a part of write forwarding.
     Forward(Box<ForwardMessage>),
     /// Do a part of anti-entropy, of a bootstrap or of a digest read.

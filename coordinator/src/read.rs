@@ -219,7 +219,7 @@ impl Reader {
             if !series_max.is_empty() && series_max.len() != self.port.peers().len() {
                 return Err(ReadError::node(&cluster.me.id, "it has other cores than before"));
             }
-            changes = self.own_changes().await?;
+            changes = cluster.own_changes();
             let mut other_side = Vec::new();
             if request.is_for_windows() {
                 if second.is_empty() {
@@ -369,12 +369,12 @@ impl Reader {
     ) -> Result<Vec<Change>, ReadError> {
         match self.remote(node) {
             Some((peers, _)) => Ok(peers.call(node, GetChanges {}, deadline).await?.changes),
-            None => Ok(self.own_changes().await?),
+            None => Ok(self.ask_for_changes().await?),
         }
     }
 
-    /// The last changes of settled samples that the cores of this node know.
-    pub(crate) async fn own_changes(&self) -> Result<Vec<Change>, Gone> {
+    /// As [`Cluster::own_changes`], from every core itself. So it also shows that none hangs.
+    pub(crate) async fn ask_for_changes(&self) -> Result<Vec<Change>, Gone> {
         let incarnation = self.cluster.as_ref().map_or(0, |cluster| cluster.me.incarnation);
         Ok(Change::of_cores(incarnation, self.port.call_all(Message::LastChange).await?))
     }

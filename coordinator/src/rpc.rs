@@ -99,6 +99,11 @@ table! {
         }
     };
     23: AdmitSeries => SeriesAdmitted;
+    24: NodeWrite => NodeWriteAcks {
+        fn release(&mut self) {
+            self.shares = Vec::new();
+        }
+    };
     64: ForgetOrdinals => Empty;
     65: GetChanges => LastChanges;
     66: DeleteSeries => Empty;

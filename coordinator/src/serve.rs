@@ -2,8 +2,8 @@
 
 use crate::Coordinator;
 use crate::message::Message;
-use crate::rpc::{Dispatcher, ExemplarsStored, WriteHeader};
-use m3_dbnode::request::{StoreExemplars, WriteJob};
+use crate::rpc::{Dispatcher, ExemplarsStored};
+use m3_dbnode::request::StoreExemplars;
 use m3_io::{spawn, time};
 use std::rc::Rc;
 use std::time::Duration;
@@ -14,6 +14,7 @@ const BATCH: usize = 64;
 impl Coordinator {
     /// Handles messages; never returns.
     pub async fn serve(self: Rc<Self>) {
+        spawn(Rc::clone(&self.writer).serve_shares());
         let mut inbox = Vec::new();
         while self.port.recv_batch(&mut inbox, BATCH).await > 0 {
             inbox.drain(..).for_each(|message| self.handle(message));
@@ -43,26 +44,10 @@ impl Coordinator {
         }
     }
 
-    /// Another core has joined a cluster, so this one will in a moment. Nothing is stored before,
-    /// since reads rely on the journal.
-    async fn store_once_joined(&self, job: WriteJob, header: WriteHeader) {
-        loop {
-            match self.cluster() {
-                Some(cluster) => return cluster.store_share(job, header),
-                None => time::sleep(Duration::from_millis(1)).await,
-            }
-        }
-    }
-
     /// Handles a message without waiting: a core that empties its inbox must not wait for others.
     fn handle(self: &Rc<Self>, message: Message) {
         let (node, coordinator) = (Rc::clone(&self.node), Rc::clone(self));
         match message {
-            Message::Write(job, None) => spawn(async move { node.run_write_job(job).await }),
-            Message::Write(job, Some(header)) => match self.cluster() {
-                Some(cluster) => cluster.store_share(job, header),
-                None => spawn(async move { coordinator.store_once_joined(job, header).await }),
-            },
             Message::Replica(message) => {
                 if let Some(replica) = self.replica().cloned() {
                     spawn(async move { replica.handle(message).await });

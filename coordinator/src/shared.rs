@@ -1,6 +1,7 @@
 //! What the coordinators of a node's cores have in common.
 
 use crate::result_cache::ResultCache;
+use m3_dbnode::shared::CoreCounters;
 use m3_metric::labels::LabelLimits;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,6 +17,8 @@ pub struct Shared {
     pub labels: LabelLimits,
     /// The cached results of range queries.
     pub results: ResultCache,
+    /// The number after the last entry of each core's journal; 0 while it has none.
+    pub journal_ends: CoreCounters,
 }
 
 /// Whose PromQL semantics queries have (decision 0009).

@@ -2,19 +2,23 @@
 //!
 //! A standalone node and a cluster take the same path. The core that has the request validates its
 //! samples once for all replicas. The [`router`] splits them by the layout, which has one member on
-//! a standalone node. [`dispatch`] gives each core its share. With peers, [`admit`] first applies
-//! the series limit, [`quorum`] counts the replicas' responses, and [`resend`] sends the batch
-//! again if that is needed. With an aggregator tier, [`tier`] first divides the batch between it
-//! and storage. Before all this, the series of clients pass through [`rewrite`].
+//! a standalone node. [`dispatch`] sends each core its share, and [`inbox`] stores it there. With
+//! peers, [`admit`] first applies the series limit, [`quorum`] counts the replicas' responses, and
+//! [`resend`] sends the batch again if that is needed. With an aggregator tier, [`tier`] first
+//! divides the batch between it and storage. Before all this, the series of clients pass through
+//! [`rewrite`].
 
 mod admit;
 mod dispatch;
 mod exemplars;
+mod inbox;
 mod quorum;
 mod resend;
 pub mod rewrite;
 mod router;
 mod tier;
+
+pub use inbox::ShareJob;
 
 use crate::cluster::layout::{Layout, Side};
 use crate::cluster::{CLOCKS_DISAGREE, ClusterCell, NO_PLACEMENT, NO_TIER};
@@ -54,6 +58,7 @@ pub struct Writer {
     pub rewriter: Rewriter,
     node: Rc<DbNode>,
     port: Rc<Port<Message>>,
+    shares: Port<ShareJob>,
     shared: Arc<Shared>,
     fingerprints: Arc<FingerprintKey>,
     /// The layout until the node joins a cluster: this node, with all shards.
@@ -93,7 +98,7 @@ impl Routed {
 impl Writer {
     pub(crate) fn new(
         node: Rc<DbNode>,
-        port: Rc<Port<Message>>,
+        (port, shares): (Rc<Port<Message>>, Port<ShareJob>),
         shared: Arc<Shared>,
         fingerprints: Arc<FingerprintKey>,
         cluster: ClusterCell,
@@ -109,6 +114,7 @@ impl Writer {
             rewriter,
             node,
             port,
+            shares,
             shared,
             fingerprints,
             standalone,

@@ -99,7 +99,6 @@ pub struct WriteJob {
     pub buffer: Arc<Vec<u8>>,
     /// Keeps the ordinals valid, even if the sender has stopped waiting.
     pub epoch: Epoch,
-    pub reply: ReplyTo<WriteResponse>,
 }
 
 /// The outcome of a [`WriteJob`], sent once the commit log has acknowledged it.

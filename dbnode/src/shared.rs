@@ -3,10 +3,11 @@
 use crate::memory::Memory;
 use crate::query_memory::QueriesMemory;
 use crate::recent::RecentReads;
+use m3_io::CoreId;
 use m3_shard::ShardMap;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU32;
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
 /// The shard map, directories and limits that all cores share.
@@ -22,4 +23,39 @@ pub struct Shared {
     pub recent: RecentReads,
     /// The number of cores that reject writes because the disk is full.
     pub cores_rejecting: AtomicU32,
+    /// Increases whenever old samples of a core change, which invalidates cached query results.
+    pub changes: CoreCounters,
+    /// How many corrupt files a core had when it last looked. It looks whenever it finds one.
+    pub corrupt_files: CoreCounters,
+}
+
+/// A number for each core, which only that core sets. The others read it without waking the core.
+#[derive(Debug)]
+pub struct CoreCounters(Box<[Counter]>);
+
+/// Has a cache line to itself.
+#[derive(Debug, Default)]
+#[repr(align(64))]
+struct Counter(AtomicU64);
+
+impl CoreCounters {
+    /// Zero for each core.
+    #[must_use]
+    pub fn new(cores: u16) -> Self {
+        Self((0..cores).map(|_| Counter::default()).collect())
+    }
+
+    #[must_use]
+    pub fn get(&self, core: CoreId) -> u64 {
+        self.0[core.index()].0.load(Ordering::Acquire)
+    }
+
+    pub fn set(&self, core: CoreId, value: u64) {
+        self.0[core.index()].0.store(value, Ordering::Release);
+    }
+
+    /// In the order of the cores.
+    pub fn all(&self) -> impl Iterator<Item = u64> {
+        self.0.iter().map(|counter| counter.0.load(Ordering::Acquire))
+    }
 }

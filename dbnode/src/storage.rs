@@ -282,7 +282,12 @@ impl DbNode {
     /// value in the responses that its entries were built from.
     #[must_use]
     pub fn last_change(&self) -> u64 {
-        self.state.change.get()
+        self.state.last_change()
+    }
+
+    /// [`Self::last_change`] of all cores, which does not wake them.
+    pub fn last_changes(&self) -> impl Iterator<Item = u64> {
+        self.state.shared.changes.all()
     }
 
     /// Invalidates cached query results if a sample at `first_ns` is older than [`LATE_AFTER`].
@@ -476,21 +481,22 @@ impl DbNode {
         Some(admissions)
     }
 
-    /// Runs a [`WriteJob`] from another core.
-    pub async fn run_write_job(&self, job: WriteJob) {
-        let WriteJob { to, samples, buffer, epoch, reply } = job;
+    /// Stores the samples of a job, and waits until they are durable. Must not be canceled.
+    pub async fn run_write_job(&self, job: WriteJob) -> WriteResponse {
+        let WriteJob { to, samples, buffer, epoch } = job;
         let mut response = self.write(to, &samples, &buffer).await;
         // The sender reuses the buffer once no other core holds it, and may then forget ordinals.
         drop((buffer, epoch));
         self.acknowledged(&mut response).await;
-        let panicked = response.panicked.clone();
-        reply.send(response);
-        if let Some(panicked) = panicked {
+        if let Some(panicked) = response.panicked.clone() {
             // The sender's core exits the process after quarantining the body. This is the fallback
             // in case that core is gone.
-            time::sleep(END_WITHIN).await;
-            panic!("storing a request panicked: {}", panicked.text);
+            m3_io::spawn(async move {
+                time::sleep(END_WITHIN).await;
+                panic!("storing a request panicked: {}", panicked.text);
+            });
         }
+        response
     }
 }
 

@@ -53,7 +53,7 @@ pub use epoch::{Drained, Epoch};
 pub use error::{Gone, IoError, PathError, os_code, without_path};
 pub use failpoint::failpoint;
 pub use local::{Gate, Notify, Pass, Permit, Semaphore};
-pub use oneshot::{PendingReply, ReplyTo, oneshot};
+pub use oneshot::{PendingReply, ReplyTo, all_settled, oneshot};
 pub use task::{Either, JoinHandle, give_way, race, spawn, spawn_join, try_spawn, yield_now};
 
 /// One pinned thread with its ring, counted from 0. Neither a CPU number nor a shard.

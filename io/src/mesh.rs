@@ -8,15 +8,41 @@
 #[cfg(test)]
 mod tests;
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
 use crate::error::Gone;
-use crate::{CoreId, ReplyTo, oneshot};
+use crate::time::{self, Monotonic};
+use crate::{CoreId, ReplyTo, all_settled, oneshot};
 
 /// A core's access to all cores. Ports are created on one thread, then moved to their cores.
 #[derive(Debug)]
 pub struct Port<M> {
     core: CoreId,
     inbox: flume::Receiver<M>,
-    peers: Vec<flume::Sender<M>>,
+    /// Has a message when the inbox has reached its [`Peer::awaited`] length.
+    filled: flume::Receiver<()>,
+    peers: Arc<[Peer<M>]>,
+}
+
+/// The sending side of one inbox.
+#[derive(Debug)]
+#[repr(align(64))] // Its core writes `awaited`, which must not slow the senders to other cores.
+struct Peer<M> {
+    inbox: flume::Sender<M>,
+    /// The number of messages that the core waits for in [`Port::wait_for`]; otherwise 0.
+    awaited: AtomicUsize,
+    filled: flume::Sender<()>,
+}
+
+impl<M> Peer<M> {
+    /// Follows every message. Either this sees what the core awaits, or the core sees the message.
+    fn wake_if_filled(&self) {
+        let awaited = self.awaited.load(Ordering::SeqCst);
+        if awaited > 0 && self.inbox.len() >= awaited {
+            let _ = self.filled.try_send(());
+        }
+    }
 }
 
 /// Why a message was not sent; contains the message.
@@ -31,11 +57,17 @@ pub enum NotSent<M> {
 /// Creates one port for each of `cores` cores. Every inbox holds at most `capacity` messages (at
 /// least 1).
 pub fn mesh<M: Send>(cores: usize, capacity: usize) -> Vec<Port<M>> {
-    let (senders, inboxes): (Vec<_>, Vec<_>) =
-        (0..cores).map(|_| flume::bounded(capacity.max(1))).unzip();
+    let channels = |_| {
+        let (inbox, received) = flume::bounded(capacity.max(1));
+        let (filled, is_filled) = flume::bounded(1);
+        (Peer { inbox, awaited: AtomicUsize::new(0), filled }, (received, is_filled))
+    };
+    let (peers, receivers): (Vec<_>, Vec<_>) = (0..cores).map(channels).unzip();
+    let peers: Arc<[_]> = peers.into();
+
     let ids = (0..=u16::MAX).map(CoreId);
-    let port = |(core, inbox)| Port { core, inbox, peers: senders.clone() };
-    ids.zip(inboxes).map(port).collect()
+    let port = |(core, (inbox, filled))| Port { core, inbox, filled, peers: Arc::clone(&peers) };
+    ids.zip(receivers).map(port).collect()
 }
 
 impl<M> Port<M> {
@@ -63,13 +95,15 @@ impl<M> Port<M> {
     pub async fn send(&self, to: CoreId, message: M) -> Result<(), Gone> {
         let peer = self.peers.get(to.index()).ok_or(Gone)?;
         // In the common case this needs no future.
-        match peer.try_send(message) {
-            Ok(()) => Ok(()),
-            Err(flume::TrySendError::Disconnected(_)) => Err(Gone),
+        match peer.inbox.try_send(message) {
+            Ok(()) => {}
+            Err(flume::TrySendError::Disconnected(_)) => return Err(Gone),
             Err(flume::TrySendError::Full(message)) => {
-                peer.send_async(message).await.map_err(|_| Gone)
+                peer.inbox.send_async(message).await.map_err(|_| Gone)?;
             }
         }
+        peer.wake_if_filled();
+        Ok(())
     }
 
     /// Sends a request to a core and waits for the reply.
@@ -104,6 +138,7 @@ impl<M> Port<M> {
                 Err(error) => gone = Err(error),
             }
         }
+        all_settled(&waiting).await;
         for reply in waiting {
             match reply.await {
                 Ok(value) => results.push(value),
@@ -118,10 +153,27 @@ impl<M> Port<M> {
         let Some(peer) = self.peers.get(to.index()) else {
             return Err(NotSent::Gone(message));
         };
-        peer.try_send(message).map_err(|e| match e {
+        peer.inbox.try_send(message).map_err(|e| match e {
             flume::TrySendError::Full(message) => NotSent::Full(message),
             flume::TrySendError::Disconnected(message) => NotSent::Gone(message),
-        })
+        })?;
+        peer.wake_if_filled();
+        Ok(())
+    }
+
+    /// Waits until the inbox has `count` messages or is full, or until `deadline`. The messages
+    /// before that do not wake the core.
+    pub async fn wait_for(&self, count: usize, deadline: Monotonic) {
+        let count = count.min(self.inbox.capacity().unwrap_or(usize::MAX));
+        let awaited = &self.peers[self.core.index()].awaited;
+        awaited.store(count, Ordering::SeqCst);
+        while self.inbox.len() < count {
+            let left = deadline.since(time::now());
+            if time::timeout(left, self.filled.recv_async()).await.is_err() {
+                break;
+            }
+        }
+        awaited.store(0, Ordering::SeqCst);
     }
 
     /// Waits for a message, then takes further ones that are already there, up to `max` in all, and

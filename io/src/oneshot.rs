@@ -10,7 +10,7 @@ mod tests;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll, Wake, Waker};
 
 use crate::error::Gone;
 
@@ -77,6 +77,31 @@ fn settle<T>(shared: &Shared<T>, with: Slot<T>) {
     if let Slot::Open(Some(waker)) = before {
         waker.wake();
     }
+}
+
+/// Waits until awaiting any of `replies` would not wait. Only the last one wakes the task, where
+/// awaiting them in turn could wake its core for each.
+pub async fn all_settled<'a, T: 'a>(replies: impl IntoIterator<Item = &'a PendingReply<T>>) {
+    /// Every open slot holds a reference, and dropping the last one closes the channel.
+    struct Countdown {
+        _open: ReplyTo<()>,
+    }
+
+    impl Wake for Countdown {
+        fn wake(self: Arc<Self>) {
+            drop(self);
+        }
+    }
+
+    let (open, closed) = oneshot();
+    let countdown = Waker::from(Arc::new(Countdown { _open: open }));
+    for reply in replies {
+        if let Slot::Open(waker) = &mut *lock(&reply.shared) {
+            *waker = Some(countdown.clone());
+        }
+    }
+    drop(countdown);
+    let _ = closed.await;
 }
 
 /// The receiving end.

@@ -35,7 +35,7 @@ use crate::{CoreId, affinity, blocking, panics, pool, spawn_join, time};
 /// Options of the cores.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The CPUs: one core is created and pinned for each.
+    /// The CPU of each core. Several cores may share one.
     pub cpus: Vec<usize>,
     /// The result of [`crate::driver::probe`].
     pub driver: DriverReport,
@@ -249,15 +249,10 @@ fn check(options: &Options) -> Result<(), IoError> {
         return bad("tasks_max", given, format!("1 to {TASKS_MAX_LIMIT}"));
     }
     let allowed = affinity();
-    for (i, cpu) in options.cpus.iter().enumerate() {
-        if !allowed.contains(cpu) {
-            return Err(IoError::CpuNotAllowed { cpu: *cpu, allowed });
-        }
-        if options.cpus[..i].contains(cpu) {
-            return bad("cpus", format!("cpu {cpu} twice"), "each cpu once".to_owned());
-        }
+    match options.cpus.iter().find(|cpu| !allowed.contains(cpu)) {
+        Some(&cpu) => Err(IoError::CpuNotAllowed { cpu, allowed }),
+        None => Ok(()),
     }
-    Ok(())
 }
 
 /// Everything that a thread needs to become a core.

@@ -344,7 +344,7 @@ fn errors_name_the_location_and_the_fix() {
             "c.yml:5: coordinator.query.restrictTags.match.type is \"IS\", expected one of EQUAL, \
              NOTEQUAL, REGEXP, NOTREGEXP, EXISTS, NOTEXISTS",
         ),
-        ("io: [1]\n", "c.yml:1: io is \"a list\", expected keys such as cores, driver"),
+        ("io: [1]\n", "c.yml:1: io is \"a list\", expected keys such as cores, driver, workers"),
         ("dataDir: {a: 1}\n", "c.yml:1: dataDir is \"keys\", expected a path"),
         (
             "coordinator:\n  listenAddress: host:1\n",

@@ -68,9 +68,9 @@ pub(super) async fn run(id: CoreId, plan: CorePlan) -> Result<(), StartError> {
     let api = Rc::new(Api::new(settings));
     let node = Rc::new(begun.node);
     let shared = Arc::clone(&plan.shared);
-    let data = Rc::new(plan.data);
+    let ports = (Rc::new(plan.data), plan.shares);
     let queries = Arc::clone(&shared.queries);
-    let coordinator = Rc::new(Coordinator::new(Rc::clone(&node), data, queries, fingerprints));
+    let coordinator = Rc::new(Coordinator::new(Rc::clone(&node), ports, queries, fingerprints));
     connect_sites(&coordinator, &shared.settings.config.sites);
     let (access, tls) = access_of(&plan.shared.settings, id);
     let of_calls = Arc::clone(&shared);

@@ -189,8 +189,12 @@ impl Core {
         });
         let has_other_settings =
             differs_since.is_some_and(|since| time::now().since(since) > DIFFERS_FOR_MAX);
-        let heartbeat =
-            Heartbeat { incarnation, clock: trip.reading(response.clock_ns), has_other_settings };
+        let heartbeat = Heartbeat {
+            incarnation,
+            clock: trip.reading(response.clock_ns),
+            has_other_settings,
+            takes_node_writes: response.takes_node_writes,
+        };
         for core in self.port.peers() {
             // Only a core that has stopped takes no messages.
             let _ = self.port.send(core, NodeMessage::Heartbeat(Arc::clone(node), heartbeat)).await;
@@ -251,6 +255,7 @@ impl Core {
             checkpoint: checkpoints.and_then(super::checkpoints::Checkpoints::own),
             settings: Some(self.node.catalog().settings_digest),
             change_count: control_plane.change_count(),
+            takes_node_writes: true,
         })
     }
 

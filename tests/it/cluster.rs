@@ -27,6 +27,7 @@ mod status;
 mod tier;
 mod turns;
 pub mod windows;
+mod workers;
 
 use crate::harness::{
     Client, Node, PATIENCE, Random, TempDir, assert_contains, now_ms, path_with, peer, program,

@@ -1,7 +1,7 @@
 //! More cores than the machine of the tests has. The simulated world takes one step at a time, so
-//! this counts work and says nothing of speed (decision 0036).
+//! this counts work and says nothing of speed (decision 0057).
 
-use crate::client;
+use crate::{client, metrics};
 use m3_formats::remote_write::WriteRequestWriter;
 use m3_io::{spawn_join, time};
 use m3_sim::client::Client;
@@ -16,6 +16,7 @@ const SERIES: u32 = 2_000;
 /// Rounds that are counted. The warm-up rounds before them create the series.
 const ROUNDS: u32 = 4;
 const WARM_ROUNDS: u32 = 1;
+const LONE_ROUNDS: u32 = 8;
 /// From one request to the next, of any sender.
 const REQUEST_EVERY: Duration = Duration::from_micros(200);
 
@@ -45,9 +46,37 @@ async fn send_all(clients: Vec<Client>, rounds: std::ops::Range<u32>) -> Vec<Cli
     clients_back
 }
 
-/// Steps of the scheduler for a request, those of its sender included.
-fn steps_of(cores: usize) -> u64 {
-    let work = Rc::new(Cell::new(0));
+async fn syncs() -> u64 {
+    let page = metrics().await;
+    let count = page.lines().find_map(|line| line.strip_prefix("m3ring_commitlog_syncs_total "));
+    count.expect("the node reports its syncs").parse().expect("a count")
+}
+
+/// How long the requests of a single sender take on average.
+async fn lone_latency() -> Duration {
+    let mut client = client(7201);
+    let mut total = Duration::ZERO;
+    for round in 0..LONE_ROUNDS {
+        time::sleep(Duration::from_millis(20)).await;
+        let begun = time::now();
+        client = send(0, client, round..round + 1).await;
+        total += time::now().since(begun);
+    }
+    total / LONE_ROUNDS
+}
+
+/// What a request costs while all senders write.
+#[derive(Clone, Copy, Debug, Default)]
+struct Work {
+    /// Steps of the scheduler, those of its sender included.
+    steps: u64,
+    syncs: f64,
+    /// The latency of a single sender before the others, and right after them.
+    lone: [Duration; 2],
+}
+
+fn work_of(cores: usize) -> Work {
+    let work = Rc::new(Cell::new(Work::default()));
     Session::with(0, |session| {
         let settings = session.settings_mut();
         (settings.segment_bytes, settings.flush.log_bytes_max) = (1 << 20, 1 << 40);
@@ -58,9 +87,14 @@ fn steps_of(cores: usize) -> u64 {
         session.run(cores, |mut reader| async move {
             let clients = (0..SENDERS).map(|_| client(7201)).collect();
             let clients = send_all(clients, 0..WARM_ROUNDS).await;
-            let before = world.polls();
+            let lone_before = lone_latency().await;
+            let syncs_before = syncs().await;
+            let polls_before = world.polls();
             send_all(clients, WARM_ROUNDS..WARM_ROUNDS + ROUNDS).await;
-            work.set((world.polls() - before) / u64::from(SENDERS * ROUNDS));
+            let steps = (world.polls() - polls_before) / u64::from(SENDERS * ROUNDS);
+            let syncs = (syncs().await - syncs_before) as f64 / f64::from(SENDERS * ROUNDS);
+            work.set(Work { steps, syncs, lone: [lone_before, lone_latency().await] });
+
             let path = "/api/v1/query?query=sum(count_over_time(up{sender=\"7\"}[1h]))";
             let text = reader.get(path).await.expect("a response").text();
             assert!(text.contains(&format!("\"{}\"", SERIES * (WARM_ROUNDS + ROUNDS))), "{text}");
@@ -72,8 +106,10 @@ fn steps_of(cores: usize) -> u64 {
 #[test]
 fn a_request_takes_a_few_steps_for_each_core_however_many_there_are() {
     for cores in [8, 64] {
-        let steps = steps_of(cores);
-        println!("{cores} cores: {steps} steps a request");
+        let work @ Work { steps, syncs, lone: [before, after] } = work_of(cores);
+        println!("{cores} cores: {work:?}");
         assert!(steps <= 16 + 4 * cores as u64);
+        assert!(syncs <= cores as f64 / 16.0);
+        assert!(after <= before + Duration::from_millis(2));
     }
 }

@@ -13,13 +13,14 @@ use m3_cluster::topology::journal::{CatchUp, JournalExtent, JournalPosition};
 use m3_dbnode::replica::Period;
 use m3_dbnode::request::{WriteJob, WriteResponse};
 use m3_io::time::{self, Monotonic};
-use m3_io::{CoreId, Epoch, Notify, oneshot, spawn};
+use m3_io::{CoreId, Epoch, Notify};
 use m3_metric::murmur3::murmur3_32;
 use std::cell::{Cell, RefCell};
 use std::collections::{HashSet, VecDeque, vec_deque};
-use std::rc::Rc;
 use std::time::Duration;
 
+/// The number of the first entry. Number 0 stands for all that was stored before the start.
+const FIRST_ENTRY: u64 = 1;
 /// The most entries of a core, some 10 MiB. A peer that needs earlier ones compares all blocks.
 const ENTRIES_MAX: usize = 1 << 16;
 /// Younger entries are hidden from catch-up: the reader's own share may be in flight.
@@ -60,7 +61,7 @@ struct Record {
 pub(crate) struct Journal {
     /// The incarnation of the process.
     id: u64,
-    /// The number of the oldest record. Number 0 stands for all that was stored before the start.
+    /// The number of the oldest record.
     first: Cell<u64>,
     records: RefCell<VecDeque<Record>>,
     batches: RefCell<HashSet<BatchId>>,
@@ -75,7 +76,7 @@ pub(crate) struct Journal {
 
 impl Journal {
     pub(super) fn new(id: u64) -> Self {
-        Self { id, first: Cell::new(1), ..Self::default() }
+        Self { id, first: Cell::new(FIRST_ENTRY), ..Self::default() }
     }
 
     fn add(&self, entry: JournalEntry, others: Vec<Recipient>, at: Monotonic) {
@@ -220,8 +221,8 @@ impl Cluster {
     }
 
     /// Stores a share of a batch if this core has the coordinator's settings and placement, and
-    /// adds it to the journal. Does not wait.
-    pub(crate) fn store_share(self: &Rc<Self>, mut job: WriteJob, header: WriteHeader) {
+    /// adds it to the journal. Must not be canceled.
+    pub(crate) async fn store_share(&self, job: WriteJob, header: WriteHeader) -> WriteResponse {
         let WriteHeader { batch: BatchHeader { id, others }, owners, settings, epoch, .. } = header;
         let check = move |cluster: &Self| {
             cluster.check_placement(owners, epoch).map_err(|why| why.to_string())?;
@@ -230,34 +231,36 @@ impl Cluster {
         if let Err(why) = check(self) {
             let mut rejected = WriteResponse::default();
             rejected.counts.retryable.add(job.samples.len() as u64, why);
-            return job.reply.send(rejected);
+            return rejected;
         }
+
         let period = Period::of_samples(job.to.namespace, job.samples.as_slice());
-        let (reply, result) = oneshot();
-        let reply = std::mem::replace(&mut job.reply, reply);
-        let (node, cluster) = (Rc::clone(&self.node), Rc::clone(self));
-        let storing = self.journal.storing.borrow().clone();
-        // A task of its own, since after a panic it continues past its reply.
-        spawn(async move { node.run_write_job(job).await });
-        spawn(async move {
-            let Ok(mut result) = result.await else { return };
-            // Rules that changed meanwhile may have dropped what other replicas stored. And after
-            // a freeze, a joining replica may have read the journal for the last time.
-            if let Err(why) = check(&cluster) {
-                result.counts.retryable.add(1, why);
-            }
-            let missing = result.counts.retryable_count() + result.counts.exhausted.count;
-            let is_complete = missing == 0 && result.panicked.is_none();
-            if is_complete || result.counts.accepted > 0 {
-                cluster.record(JournalEntry { batch: is_complete.then_some(id), period }, others);
-            }
-            drop(storing);
-            reply.send(result);
-        });
+        let _storing = self.journal.storing.borrow().clone();
+        let mut result = self.node.run_write_job(job).await;
+
+        // Rules that changed meanwhile may have dropped what other replicas stored. And after a
+        // freeze, a joining replica may have read the journal for the last time.
+        if let Err(why) = check(self) {
+            result.counts.retryable.add(1, why);
+        }
+        let missing = result.counts.retryable_count() + result.counts.exhausted.count;
+        let is_complete = missing == 0 && result.panicked.is_none();
+        if is_complete || result.counts.accepted > 0 {
+            self.record(JournalEntry { batch: is_complete.then_some(id), period }, others);
+        }
+        result
+    }
+
+    /// Whether the journal of a core of this node ends at `position`. Does not wake that core.
+    pub(crate) fn is_journal_end(&self, core: CoreId, position: JournalPosition) -> bool {
+        let end = self.shared.journal_ends.get(core).max(FIRST_ENTRY);
+        position == JournalPosition { log: self.journal.id, frame: end }
     }
 
     pub(crate) fn record(&self, entry: JournalEntry, others: Vec<Recipient>) {
         self.journal.add(entry, others, time::now());
+        let count = self.journal.records.borrow().len();
+        self.shared.journal_ends.set(self.port.core(), self.journal.extent(count).end);
         // Since the samples were stored, a result from a replica that lacks them may have been
         // cached.
         self.node.note_if_late(entry.period.first_ns);

@@ -3,6 +3,7 @@
 
 use crate::cluster::Cluster;
 use crate::cluster::layout::{Layout, Member};
+use crate::rpc::JournalCursor;
 use m3_cluster::topology::journal::JournalPosition;
 use m3_dbnode::replica::Period;
 use m3_io::time::{self, Monotonic};
@@ -144,6 +145,14 @@ impl Peer {
     }
 }
 
+/// The cursors of all cores of this node in the journals of another one.
+pub(crate) struct KeptCursors {
+    pub(crate) cursors: Vec<JournalCursor>,
+    /// The epoch and the digest of the settings.
+    pub(crate) valid_for: (i64, Option<u32>),
+    pub(crate) taken_at: Monotonic,
+}
+
 /// All peers of a core.
 #[derive(Default)]
 pub(crate) struct Peers {
@@ -158,6 +167,8 @@ pub(crate) struct Peers {
     saved: RefCell<Vec<SavedPosition>>,
     /// When the core last had everything of all its peers, and the storage layout at that time.
     pub(crate) caught_up: RefCell<Option<(Monotonic, Option<Rc<Layout>>)>>,
+    /// What this core's last digest reads have used, by node.
+    pub(crate) cursors: RefCell<BTreeMap<Arc<str>, KeptCursors>>,
     /// How often a peer's journal showed that a read did not need its samples.
     pub(crate) digest_reads: Cell<u64>,
     /// How often a read had to merge a peer's samples.
@@ -185,6 +196,7 @@ impl Peers {
             }
         });
         self.layout.replace(Some(layout));
+        self.cursors.take();
         let (mut all, saved) = (self.all.borrow_mut(), self.saved.borrow());
         all.extract_if(.., |peer| !cores.contains(&peer.core))
             .for_each(|peer| peer.removed.close());
@@ -213,6 +225,7 @@ impl Peers {
     fn discard(&self) {
         self.all.take().iter().for_each(|peer| peer.removed.close());
         self.layout.take();
+        self.cursors.take();
         self.saved.take();
     }
 

@@ -5,14 +5,15 @@
 //! counts only if its address in the placement leads to this process.
 
 use super::Cluster;
-use super::layout::{Layout, Side};
+use super::layout::{Layout, Member, Side};
 use crate::CoordinatorError;
 use crate::rpc::STALE_PLACEMENT;
 use m3_cluster::topology::{Acks, Verdict, WriteLevel};
 use m3_dbnode::cluster_time::ClockReading;
-use m3_io::race;
 use m3_io::time::{self, Monotonic};
+use m3_io::{CoreId, race};
 use m3_metric::{ShardSet, Span};
+use m3_peer::To;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -50,6 +51,8 @@ pub struct Heartbeat {
     pub clock: ClockReading,
     /// Whether its namespaces or rules have differed from this node's for some time.
     pub has_other_settings: bool,
+    /// Whether it takes one request for all its cores. Release 2a93945 needs one for each.
+    pub takes_node_writes: bool,
 }
 
 /// The retries of one request.
@@ -142,6 +145,19 @@ impl Cluster {
             None => Some("the node has not responded to a heartbeat yet"),
             Some(last) => last.has_other_settings.then_some(OTHER_SETTINGS),
         }
+    }
+
+    /// As in the node's last [`Heartbeat`].
+    pub(crate) fn takes_node_writes(&self, node: &str) -> bool {
+        self.heartbeats.borrow().get(node).is_some_and(|last| last.takes_node_writes)
+    }
+
+    /// The link for a write to a core of another node. This core has one for all cores of a node
+    /// that hands writes on, and the links of this node's cores go to different ones.
+    pub(crate) fn write_link<'a>(&self, node: &'a Member, core: CoreId) -> To<'a> {
+        let shared = self.port.core().0 % node.cores;
+        let core = if self.takes_node_writes(&node.id) { shared } else { core.0 };
+        To::core(&node.id, core, node.incarnation)
     }
 
     pub(crate) fn is_usable(&self, node: &str) -> bool {

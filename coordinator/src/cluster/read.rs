@@ -11,6 +11,7 @@ use super::Cluster;
 use super::layout::Layout;
 use crate::CoordinatorError;
 use crate::fan_out::{NodeResults, RequestLimits};
+use crate::result_cache::Change;
 use crate::rpc::{self, ReadError, ReadHeader, ReadResponse, ReadRpc, Rpc};
 use hedge::HedgeCounts;
 use m3_cluster::topology::{ReadLevel, ReadPlan, read_plan, read_plan_for};
@@ -49,6 +50,11 @@ impl Cluster {
     #[must_use]
     pub const fn hedge_counts(&self) -> HedgeCounts {
         self.hedges.counts()
+    }
+
+    /// The last changes of settled samples that the cores of this node know.
+    pub(crate) fn own_changes(&self) -> Vec<Change> {
+        Change::of_cores(self.me.incarnation, self.node.last_changes())
     }
 
     /// Plans a read of all shards or `only` some, without the `failed` nodes.

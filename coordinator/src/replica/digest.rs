@@ -5,7 +5,7 @@ use crate::message::Message;
 use crate::message::replica::ReplicaMessage;
 use crate::rpc::{JournalCursor, JournalDigest, ReadDigest, Recipient};
 use m3_dbnode::replica::Period;
-use m3_io::CoreId;
+use m3_io::{CoreId, all_settled, oneshot};
 
 impl Replica {
     /// This core's cursors in the journals of a node; `None` if it lacks one.
@@ -35,13 +35,26 @@ impl Replica {
             // Its warning comes with its samples.
             return None;
         }
-        let changes = self.reader.own_changes().await.ok()?;
-        let mut batches = Vec::new();
+        let changes = cluster.own_changes();
+        let mut replies = Vec::new();
         for cursor in cursors {
-            let core = (cursor.part.of == cluster.me.cores).then_some(cursor.part.number)?;
-            let since = |reply| ReplicaMessage::BatchesSince(cursor, periods.clone(), reply);
-            let message = |reply| Message::Replica(since(reply));
-            batches.push(cluster.port.call(CoreId(core), message).await.ok()??);
+            let is_known =
+                cursor.part.of == cluster.me.cores && cursor.part.number < cursor.part.of;
+            let core = is_known.then_some(CoreId(cursor.part.number))?;
+            let (reply, pending) = oneshot();
+            if cluster.is_journal_end(core, cursor.position) {
+                reply.send(Some(Vec::new()));
+            } else {
+                let since = ReplicaMessage::BatchesSince(cursor, periods.clone(), reply);
+                cluster.port.send(core, Message::Replica(since)).await.ok()?;
+            }
+            replies.push(pending);
+        }
+
+        all_settled(&replies).await;
+        let mut batches = Vec::with_capacity(replies.len());
+        for reply in replies {
+            batches.push(reply.await.ok()??);
         }
         let within =
             |at: &Period| self.node.deleter.deletions(at.namespace, (at.first_ns, at.last_ns));

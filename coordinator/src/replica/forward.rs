@@ -83,6 +83,7 @@ impl Replica {
                 reply.send(self.paced_until.get());
             }
             ReplicaMessage::CorruptFiles(reply) => {
+                node.files.publish_corrupt();
                 let mut files = node.files.corrupt();
                 files.retain(|file| !self.beyond_repair.borrow().contains(file));
                 reply.send(files);

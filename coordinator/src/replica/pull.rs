@@ -15,7 +15,7 @@ use m3_dbnode::replica::{DigestRange, Period, ShardDigests};
 use m3_dbnode::request::{Destination, Origin, WriteJob};
 use m3_io::budget::MemoryReservation;
 use m3_io::time::Monotonic;
-use m3_io::{CoreId, Epoch, oneshot, spawn, time};
+use m3_io::{CoreId, Epoch, spawn_join, time};
 use m3_metric::{NamespaceId, ShardSet, Span, WriteBatch};
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -147,12 +147,10 @@ impl Replica {
             matches!(self.cluster.levels().write, WriteLevel::Majority | WriteLevel::All);
         let is_forwarded = is_majority || origin == Origin::Copy;
         let to = Destination { is_forwarded, ..Destination::new(namespace, origin) };
-        let (reply, pending) = oneshot();
-        let job =
-            WriteJob { to, samples, buffer: Arc::new(buffer), epoch: Epoch::default(), reply };
+        let job = WriteJob { to, samples, buffer: Arc::new(buffer), epoch: Epoch::default() };
         let node = Rc::clone(&self.node);
-        spawn(async move { node.run_write_job(job).await });
-        let response = pending.await.ok().filter(|response| response.panicked.is_none());
+        let pending = spawn_join(async move { node.run_write_job(job).await });
+        let response = Some(pending.await).filter(|response| response.panicked.is_none());
         if origin == Origin::Copy && self.node.catalog().downsampling.is_made_of(namespace) {
             // These samples are in no summary, and their windows may still be open.
             let windows = &self.node.windows;

@@ -1,7 +1,6 @@
 //! The handlers for the requests of other nodes.
 //!
-//! A read is served by all cores of the node, whichever core receives it. Samples to store arrive
-//! on the core that owns their series.
+//! A read or a write is served by all cores of the node, whichever core receives it.
 
 use super::Replica;
 use crate::cluster::delete::Sender;
@@ -12,17 +11,17 @@ use crate::message::windows::WindowsMessage;
 use crate::message::{DeleteJob, Message, StaleOrdinals};
 use crate::read::{Reader, Sharded};
 use crate::rpc::{
-    AdmitSeries, CleanTombstones, DeleteSeries, Dispatcher, Empty, ForgetOrdinals, GetChanges,
-    GetLateWindows, GetTargetStatus, GetWindowStatus, LastChanges, LateSampleSets, LateWindows,
-    ListDeletions, ReadDigest, ReadError, ReadHeader, ReadResponse, ReadStatus, Recompute,
-    RpcError, SeriesAdmitted, WriteAck, WriteHeader,
+    AdmitSeries, CleanTombstones, CoreShare, DeleteSeries, Dispatcher, Empty, ForgetOrdinals,
+    GetChanges, GetLateWindows, GetTargetStatus, GetWindowStatus, LastChanges, LateSampleSets,
+    LateWindows, ListDeletions, NodeWrite, NodeWriteAcks, ReadDigest, ReadError, ReadHeader,
+    ReadResponse, ReadStatus, Recompute, RpcError, SeriesAdmitted, WriteAck, WriteHeader,
 };
 use m3_dbnode::request::{
     EvaluateFragment, FindExemplars, ForwardSamples, LateSamplesRequest, ReadRaw, ReadSeries,
-    Request, SearchLabels, SumWindows, WriteJob,
+    Request, SearchLabels, SumWindows,
 };
 use m3_dbnode::wire::StoreSamples;
-use m3_io::{CoreId, Either, oneshot, race, time};
+use m3_io::{CoreId, Either, race, time};
 use m3_metric::wire::WireError;
 use m3_peer::IncomingRequest;
 use std::rc::Rc;
@@ -31,8 +30,16 @@ use std::sync::Arc;
 impl Replica {
     /// Registers the handlers of a replica.
     pub(crate) fn serve(self: &Rc<Self>, rpcs: &mut Dispatcher) {
-        rpcs.on(self, Self::write);
-        rpcs.on(self, async |this, request: AdmitSeries, _| Ok(this.admit_series(request).await));
+        rpcs.on(self, async |this, NodeWrite { shares }, _| {
+            Ok(NodeWriteAcks { acks: this.writer.store_for_peer(shares).await? })
+        });
+        rpcs.on(self, Self::write_to_core);
+        rpcs.on(self, async |this, request: AdmitSeries, _| {
+            let port = &this.cluster.port;
+            let core = request.core.map_or(Ok(port.core()), core_id)?;
+            let message = |reply| Message::Replica(ReplicaMessage::Admit(request, reply));
+            Ok(port.call(core, message).await?)
+        });
         rpcs.on(self, Self::read_shards::<EvaluateFragment>);
         rpcs.on(self, Self::read_shards::<ReadSeries>);
         rpcs.on(self, Self::read_shards::<SumWindows>);
@@ -57,7 +64,7 @@ impl Replica {
         });
         rpcs.on(self, async |this, request: ReadDigest, _| Ok(this.read_digest(request).await));
         rpcs.on(self, async |this, GetChanges {}, _| {
-            Ok(LastChanges { changes: this.reader.own_changes().await? })
+            Ok(LastChanges { changes: this.reader.ask_for_changes().await? })
         });
         let cluster = &self.cluster;
         rpcs.on(cluster, async |cluster, ListDeletions { digest }, _| {
@@ -95,22 +102,15 @@ impl Replica {
         SeriesAdmitted { admissions: self.node.admit(request.namespace, &request.series).await }
     }
 
-    /// Stores samples of series that this core owns.
-    async fn write(
+    /// Stores samples of series that this core owns, for a node of release 2a93945 or earlier.
+    async fn write_to_core(
         self: Rc<Self>,
-        (header, StoreSamples { mut to, samples, buffer }): (WriteHeader, StoreSamples),
+        (header, samples): (WriteHeader, StoreSamples),
         _: &IncomingRequest,
     ) -> Result<WriteAck, RpcError> {
-        let cluster = &self.cluster;
-        let Some((round, epoch)) = cluster.enter_round(to.namespace, header.round) else {
-            return Ok(WriteAck { round: cluster.round(to.namespace), result: None });
-        };
-        to.is_forwarded = header.is_forwarded;
-        to.is_only_copy = header.is_only_copy;
-        let (reply, result) = oneshot();
-        let job = WriteJob { to, samples, buffer, epoch, reply };
-        cluster.store_share(job, header);
-        Ok(WriteAck { round, result: Some(result.await?) })
+        let share = CoreShare { core: self.cluster.port.core().0.into(), header, samples };
+        let acks = self.writer.store_for_peer(vec![share]).await?;
+        Ok(acks.into_iter().next().expect("every share has an acknowledgment"))
     }
 
     /// Serves a read of some shards, as their primary.
@@ -144,7 +144,7 @@ impl Replica {
     ) -> Result<ReadResponse<ReadRaw>, RpcError> {
         let (reader, limits) = self.admit_read(&header, incoming)?;
         let read = async {
-            let changes = reader.own_changes().await?;
+            let changes = self.cluster.own_changes();
             Ok(NodeResults { changes, ..reader.read_local(&request, &limits).await? })
         };
         respond(read, incoming).await
@@ -180,7 +180,7 @@ impl Replica {
         ForgetOrdinals { core, namespace, round }: ForgetOrdinals,
         incoming: &IncomingRequest,
     ) -> Result<Empty, RpcError> {
-        let core = CoreId(u16::try_from(core).map_err(|_| WireError::Malformed("core"))?);
+        let core = core_id(core)?;
         let peer = Some((Arc::clone(&incoming.from), round));
         let stale = StaleOrdinals { peer, core, namespace };
         self.cluster.port.call_all(|reply| Message::ForgetOrdinals(stale.clone(), reply)).await?;
@@ -197,6 +197,10 @@ impl Replica {
         let job = DeleteJob { namespaces, selectors, start_ms, end_ms, stamp_ms };
         self.cluster.delete_as_replica(job, Sender { settings, epoch }).await
     }
+}
+
+fn core_id(number: u32) -> Result<CoreId, WireError> {
+    u16::try_from(number).map(CoreId).map_err(|_| WireError::Malformed("core"))
 }
 
 /// Runs a read until it is done or the client cancels it.

@@ -136,8 +136,10 @@ fields! { write_sized, read_sized:
 
 // Never sent in version 1, whose nodes do not know these requests.
 fields! { write_plain, read_plain:
-    AdmitSeries { namespace, series }
+    AdmitSeries { namespace, series; core }
     SeriesAdmitted { admissions }
+    NodeWrite { shares }
+    NodeWriteAcks { acks }
     ListFiles {}
     FileList { groups }
     OfferFiles { block, part, shards }

@@ -15,6 +15,7 @@ use m3_dbnode::message;
 use m3_dbnode::replica::files::FileGroup;
 use m3_dbnode::replica::{DigestRange, Period, ShardDigests};
 use m3_dbnode::request::{Request, WriteResponse};
+use m3_dbnode::wire::StoreSamples;
 use m3_metric::wire::{Reader, Wire, WireError, record};
 use m3_metric::{Labels, Matcher, NamespaceId, ShardSet, Span};
 use m3_shard::tombstones::Deletion;
@@ -84,8 +85,13 @@ messages! {
         result: Option<WriteResponse> = 2,
     }
 
-    /// Check series that the receiving core owns against the series limit.
-    AdmitSeries { namespace: NamespaceId = 1, series: Vec<Labels> = 2 }
+    /// Check series of one core against the series limit.
+    AdmitSeries {
+        namespace: NamespaceId = 1,
+        series: Vec<Labels> = 2,
+        /// `None` is the core that receives the request.
+        core: Option<u32> = 3,
+    }
 
     SeriesAdmitted {
         /// In the order of the series; `None` if the node has no limit.
@@ -196,6 +202,30 @@ messages! {
     /// Return bytes of a file of an offer.
     ReadPiece { offer: u64 = 1, file: usize = 2, offset: u64 = 3, len: u64 = 4 }
 }
+
+/// Store the shares of a batch on the cores that own their series.
+#[derive(Debug)]
+pub struct NodeWrite {
+    pub shares: Vec<CoreShare>,
+}
+
+#[derive(Debug)]
+pub struct CoreShare {
+    pub core: u32,
+    pub header: WriteHeader,
+    pub samples: StoreSamples,
+}
+
+#[derive(Debug)]
+pub struct NodeWriteAcks {
+    /// In the order of the shares.
+    pub acks: Vec<WriteAck>,
+}
+
+// Records, so that the samples are not copied into a field. The headers can gain fields.
+record!(NodeWrite { shares });
+record!(CoreShare { core, header, samples });
+record!(NodeWriteAcks { acks });
 
 /// Pages of a block file, behind their length.
 #[derive(Debug)]
@@ -319,6 +349,8 @@ messages! {
         settings: Option<u32> = 6,
         /// How many changes the node's copy of etcd includes.
         change_count: Option<u64> = 7,
+        /// Whether the node knows [`NodeWrite`], and the `core` of [`AdmitSeries`].
+        takes_node_writes: bool = 8,
     }
 }
 

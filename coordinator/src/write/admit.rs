@@ -14,7 +14,6 @@ use crate::message::replica::ReplicaMessage;
 use crate::rpc::{self, AdmitSeries};
 use m3_io::{Notify, spawn, time};
 use m3_metric::{Labels, NamespaceId};
-use m3_peer::To;
 use m3_shard::{Admission, SERIES_LIMIT_REACHED};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, HashMap};
@@ -148,7 +147,11 @@ impl Writer {
 
         // The router has validated the labels.
         let parse = |labels: &&[u8]| Labels::parse(labels).unwrap_or_default();
-        let request = AdmitSeries { namespace, series: series.values().map(parse).collect() };
+        let request = AdmitSeries {
+            namespace,
+            series: series.values().map(parse).collect(),
+            core: Some(core.0.into()),
+        };
         let numbers: Vec<usize> = series.into_keys().collect();
         let writer = Rc::clone(self);
         let cluster = Rc::clone(cluster);
@@ -158,7 +161,7 @@ impl Writer {
                 let message = |reply| Message::Replica(ReplicaMessage::Admit(request, reply));
                 writer.port.call(core, message).await.ok()
             } else {
-                let peer = To::core(&member.id, core.0, member.incarnation);
+                let peer = cluster.write_link(&member, core);
                 rpc::call(&cluster.links, peer, request, cluster.levels().write_timeout).await.ok()
             };
             let admissions = match response.map(|response| response.admissions) {

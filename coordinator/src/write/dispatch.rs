@@ -1,24 +1,27 @@
-//! Gives each core its share of a routed batch.
+//! Sends each core its share of a routed batch, and a peer one request for all its cores.
 //!
 //! A replica responds when all its cores have. A standalone node is the only replica, so its
 //! response is the client's, and no task is spawned. With peers, each replica has a task, which
 //! goes on after a quorum has responded: the ordinals of a slow replica are still learned.
 
+use super::inbox::ShareWork;
 use super::quorum::{Quorum, TOO_LATE};
 use super::router::{Share, Split, Unresolved};
 use super::{Routed, STOPPING, Writer};
 use crate::cluster::Cluster;
-use crate::cluster::layout::{Layout, Slot};
-use crate::message::Message;
-use crate::rpc::{self, WriteAck, WriteHeader};
+use crate::cluster::layout::{Layout, Member};
+use crate::rpc::{self, CoreShare, NodeWrite, RpcError, WriteAck, WriteHeader};
 use m3_cluster::topology::{Acks, Verdict, WriteLevel};
 use m3_dbnode::request::{Destination, Origin, WriteJob, WriteResponse};
 use m3_dbnode::wire::StoreSamples;
-use m3_io::{oneshot, spawn, spawn_join, time};
-use m3_peer::To;
+use m3_io::{CoreId, all_settled, oneshot, spawn, spawn_join, time};
+use m3_metric::Sample;
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
+
+/// Larger writes take a request for each core, so that they stay below the limit of a link.
+const REQUEST_BYTES_MAX: usize = 8 << 20;
 
 /// The shares of one replica.
 struct ReplicaWrite {
@@ -27,6 +30,14 @@ struct ReplicaWrite {
     /// The slots and shares that have samples, and the headers if there are peers.
     shares: Vec<(u16, Share, Option<WriteHeader>)>,
     buffer: Arc<Vec<u8>>,
+}
+
+impl ReplicaWrite {
+    /// The replica, which must have a share.
+    fn member(&self) -> &Member {
+        let slot = self.layout.slots[usize::from(self.shares[0].0)];
+        &self.layout.members[usize::from(slot.node)]
+    }
 }
 
 /// The buffer for a share. It cannot be reused while another core holds it.
@@ -157,23 +168,21 @@ impl Writer {
     /// Stores the shares of this node's cores.
     async fn write_local(&self, write: ReplicaWrite) -> WriteResponse {
         let ReplicaWrite { to, layout, shares, buffer } = write;
-        let (mut own, mut pending) = (None, Vec::with_capacity(shares.len()));
+        let count = shares.len();
+        let mut own = None;
+        let mut pending = Vec::with_capacity(count);
         for (slot, share, header) in shares {
             let core = layout.slots[usize::from(slot)].core;
             let buffer = buffer_for(&share, &buffer);
             let Share { samples, unresolved, round, epoch, .. } = share;
-            let is_own = core == self.port.core();
-            if is_own && header.is_none() {
+            if core == self.port.core() && header.is_none() && !self.gathers_shares() {
                 own = Some(((slot, round), unresolved, samples, buffer, epoch));
                 continue;
             }
             let (reply, response) = oneshot();
-            let job = WriteJob { to, buffer, samples, epoch, reply };
-            match (header, self.cluster.get()) {
-                (Some(header), Some(cluster)) if is_own => cluster.store_share(job, header),
-                // If the job cannot be sent, its reply channel is dropped with it.
-                (header, _) => drop(self.port.send(core, Message::Write(job, header)).await),
-            }
+            let work = ShareWork::Local(WriteJob { to, buffer, samples, epoch }, header, reply);
+            // If the job cannot be sent, its reply channel is dropped with it.
+            let _ = self.send_share(core, work, count).await;
             pending.push(((slot, round), unresolved, response));
         }
         drop(buffer);
@@ -184,6 +193,9 @@ impl Writer {
             self.node.acknowledged(&mut response).await;
             self.learn(to, &layout, slot, &unresolved, &response);
             add(&mut total, response);
+        }
+        if total.panicked.is_none() && pending.len() > 1 {
+            all_settled(pending.iter().map(|(_, _, response)| response)).await;
         }
         for (slot, unresolved, response) in pending {
             // The process is about to exit, and must first save the request's body.
@@ -197,55 +209,79 @@ impl Writer {
         total
     }
 
-    /// Sends the cores of a peer their shares.
+    /// Sends a peer its shares: in one request, unless they are large or the peer needs one for
+    /// each core.
     async fn write_remote(
         self: &Rc<Self>,
         cluster: &Rc<Cluster>,
         write: ReplicaWrite,
     ) -> WriteResponse {
+        let samples: usize = write.shares.iter().map(|(_, share, _)| share.samples.len()).sum();
+        let is_small = samples * size_of::<Sample>() + write.buffer.len() <= REQUEST_BYTES_MAX;
+        if is_small && cluster.takes_node_writes(&write.member().id) {
+            return self.write_request(cluster, write).await;
+        }
+
         let ReplicaWrite { to, layout, shares, buffer } = write;
-        let send = |(slot, share, header): (u16, Share, Option<WriteHeader>)| {
-            let buffer = buffer_for(&share, &buffer);
-            let Share { samples, unresolved, round, epoch, .. } = share;
-            let header = header.expect("shares have headers if there are peers");
-            let has_ordinals = unresolved.len() < samples.len();
-            let header = WriteHeader { round: if has_ordinals { round } else { 0 }, ..header };
-            let request = (header, StoreSamples { to, samples, buffer });
-            let (writer, cluster) = (Rc::clone(self), Rc::clone(cluster));
+        let send = |share| {
             let layout = Rc::clone(&layout);
-            spawn_join(async move {
-                let Slot { node, core } = layout.slots[usize::from(slot)];
-                let member = &layout.members[usize::from(node)];
-                let (peer, timeout) = (
-                    To::core(&member.id, core.0, member.incarnation),
-                    cluster.levels().write_timeout,
-                );
-                let result = rpc::call(&cluster.links, peer, request, timeout).await;
-                drop(epoch);
-                match result {
-                    Ok(WriteAck { round, result: Some(response) }) => {
-                        writer.learn(to, &layout, (slot, round), &unresolved, &response);
-                        response
-                    }
-                    // The ordinals were stale, so the samples were not read.
-                    Ok(WriteAck { round, result: None }) => {
-                        let key = (to.namespace, layout.side);
-                        if let Some(router) = writer.routers.borrow_mut().get_mut(&key)
-                            && Rc::ptr_eq(router.layout(), &layout)
-                        {
-                            drop(router.forget(Some(slot), Some(round)));
-                        }
-                        failure("it has forgotten series since")
-                    }
-                    Err(error) => failure(error.to_string()),
-                }
-            })
+            let buffer = Arc::clone(&buffer);
+            let write = ReplicaWrite { to, layout, shares: vec![share], buffer };
+            let writer = Rc::clone(self);
+            let cluster = Rc::clone(cluster);
+            spawn_join(async move { writer.write_request(&cluster, write).await })
         };
         let pending: Vec<_> = shares.into_iter().map(send).collect();
         drop(buffer);
         let mut total = WriteResponse::default();
         for response in pending {
             add(&mut total, response.await);
+        }
+        total
+    }
+
+    /// Sends shares in one request, and learns the ordinals in the response.
+    async fn write_request(&self, cluster: &Cluster, write: ReplicaWrite) -> WriteResponse {
+        let member = write.member().clone();
+        let ReplicaWrite { to, layout, shares, buffer } = write;
+        let mut request = Vec::with_capacity(shares.len());
+        let mut sent = Vec::with_capacity(shares.len());
+        for (slot, share, header) in shares {
+            let buffer = buffer_for(&share, &buffer);
+            let Share { samples, unresolved, round, epoch, .. } = share;
+            let header = header.expect("shares have headers if there are peers");
+            let has_ordinals = unresolved.len() < samples.len();
+            let header = WriteHeader { round: if has_ordinals { round } else { 0 }, ..header };
+            let core = layout.slots[usize::from(slot)].core.0.into();
+            request.push(CoreShare { core, header, samples: StoreSamples { to, samples, buffer } });
+            sent.push((slot, unresolved, epoch));
+        }
+        drop(buffer);
+
+        let acks = match call_replica(cluster, &member, request).await {
+            Ok(acks) if acks.len() == sent.len() => acks,
+            Ok(_) => return failure("its response does not have all shares"),
+            Err(error) => return failure(error.to_string()),
+        };
+
+        let mut total = WriteResponse::default();
+        for ((slot, unresolved, _epoch), WriteAck { round, result }) in sent.into_iter().zip(acks) {
+            match result {
+                Some(response) => {
+                    self.learn(to, &layout, (slot, round), &unresolved, &response);
+                    add(&mut total, response);
+                }
+                // The ordinals were stale, so the samples were not read.
+                None => {
+                    let key = (to.namespace, layout.side);
+                    if let Some(router) = self.routers.borrow_mut().get_mut(&key)
+                        && Rc::ptr_eq(router.layout(), &layout)
+                    {
+                        drop(router.forget(Some(slot), Some(round)));
+                    }
+                    add(&mut total, failure("it has forgotten series since"));
+                }
+            }
         }
         total
     }
@@ -264,6 +300,23 @@ impl Writer {
             router.learn(layout, slot, unresolved, &response.learned);
         }
     }
+}
+
+/// Sends a replica one request with `shares`, which must be one if it takes no [`NodeWrite`].
+async fn call_replica(
+    cluster: &Cluster,
+    member: &Member,
+    mut shares: Vec<CoreShare>,
+) -> Result<Vec<WriteAck>, RpcError> {
+    let timeout = cluster.levels().write_timeout;
+    let to = cluster.write_link(member, CoreId(shares[0].core as u16));
+    if cluster.takes_node_writes(&member.id) {
+        return Ok(rpc::call(&cluster.links, to, NodeWrite { shares }, timeout).await?.acks);
+    }
+
+    assert_eq!(shares.len(), 1, "the node takes a request for each share");
+    let CoreShare { header, samples, .. } = shares.swap_remove(0);
+    Ok(vec![rpc::call(&cluster.links, to, (header, samples), timeout).await?])
 }
 
 /// Groups the shares by member. `headers` has one for each slot, or none at all.

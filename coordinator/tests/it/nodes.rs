@@ -15,6 +15,7 @@ use m3_dbnode::memory::Memory;
 use m3_dbnode::query_memory::QueriesMemory;
 use m3_dbnode::recent::{RecentConfig, RecentReads};
 use m3_dbnode::request::{Destination, Origin};
+use m3_dbnode::shared::CoreCounters;
 use m3_io::driver::Driver;
 use m3_io::mesh::{Port, mesh};
 use m3_io::net::{self, TcpListener};
@@ -104,8 +105,16 @@ fn shared() -> Shared {
         queries_memory: QueriesMemory::new(0, 0),
         recent: RecentReads::new(&RecentConfig::default()),
         cores_rejecting: AtomicU32::new(0),
+        changes: CoreCounters::new(SHARDS.core_count),
+        corrupt_files: CoreCounters::new(SHARDS.core_count),
     });
-    Shared { storage, query, labels: LabelLimits::default(), results: ResultCache::new(1 << 20) }
+    Shared {
+        storage,
+        query,
+        labels: LabelLimits::default(),
+        results: ResultCache::new(1 << 20),
+        journal_ends: CoreCounters::new(SHARDS.core_count),
+    }
 }
 
 pub(crate) fn topology(shards: i64, replicas: i64) -> Topology {
@@ -162,6 +171,7 @@ impl Nodes {
         let me = NodeIdentity { cluster: "c".into(), node: name.into(), incarnation, cores: 1 };
         let links = Links::new(me.clone(), node.options.get());
         let port: Rc<Port<Message>> = Rc::new(mesh(1, 64).remove(0));
+        let shares = mesh(1, 64).remove(0);
         let shared = Arc::new(shared());
         let key = Arc::new(FingerprintKey::random());
         let (id, owns_address) = (name.into(), Arc::new(true.into()));
@@ -173,7 +183,7 @@ impl Nodes {
             owns_address,
             is_aggregator: false,
         };
-        let coordinator = Coordinator::new(Rc::clone(&node.core.node), port, shared, key);
+        let coordinator = Coordinator::new(Rc::clone(&node.core.node), (port, shares), shared, key);
         coordinator.join(membership);
         let coordinator = Rc::new(coordinator);
         coordinator.cluster().unwrap().set_topologies(Some(self.topology.clone()), None);
@@ -223,6 +233,7 @@ impl Nodes {
                         incarnation: peer.incarnation,
                         clock,
                         has_other_settings: false,
+                        takes_node_writes: peer.version > 1,
                     };
                     cluster.set_heartbeat(&Arc::from(*name), heartbeat);
                 }

@@ -43,7 +43,10 @@ pub struct BlockFiles {
 
 impl BlockFiles {
     pub(super) fn new(state: Rc<CoreState>, register: RegisterFile) -> Self {
-        Self { state, register, removing: Semaphore::new(1), corrupt_files: Cell::new(0) }
+        let removing = Semaphore::new(1);
+        let files = Self { state, register, removing, corrupt_files: Cell::new(0) };
+        files.publish_corrupt();
+        files
     }
 
     /// The blocks that the core serves, and if `with_hidden` also those that it keeps for the grace
@@ -77,6 +80,17 @@ impl BlockFiles {
         all.collect()
     }
 
+    /// Tells the other cores how many corrupt files this one has.
+    pub fn publish_corrupt(&self) {
+        self.state.shared.corrupt_files.set(self.state.core, self.corrupt().len() as u64);
+    }
+
+    /// Whether no core of the node has a corrupt file. Does not wake them.
+    #[must_use]
+    pub fn is_node_intact(&self) -> bool {
+        self.state.shared.corrupt_files.all().all(|count| count == 0)
+    }
+
     /// Stops reading a file that some core has quarantined. Files from a run with a different core
     /// count are read by several cores.
     pub fn exclude_corrupt(&self, file: CorruptFile) {
@@ -85,6 +99,7 @@ impl BlockFiles {
             let listed = volumes.replace_named(&file.name, None, 0);
             volumes.found_corrupt(listed.map(|listed| listed.name));
         }
+        self.publish_corrupt();
         self.state.digests.borrow_mut().forget(|block| block.touches(&[file.block()]));
     }
 
@@ -115,6 +130,7 @@ impl BlockFiles {
             let store = store.namespace_mut(namespace);
             store.map_or_else(Vec::new, |store| store.volumes_mut().unlist_corrupt())
         };
+        self.publish_corrupt();
         let blocks: Vec<_> = corrupt.iter().map(|file| block_of(namespace, &file.name)).collect();
         self.state.digests.borrow_mut().forget(|block| block.touches(&blocks));
         for volume in &corrupt {

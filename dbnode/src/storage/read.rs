@@ -53,7 +53,7 @@ impl Reads {
             metrics: Vec::new(),
             warnings: Vec::new(),
             trace: None,
-            change: self.state.change.get(),
+            change: self.state.last_change(),
             held_bytes: 0,
             partial: Err(FetchError::Timeout),
         };

@@ -28,8 +28,6 @@ pub(super) struct CoreState {
     pub(super) digests: RefCell<DigestCache>,
     /// Held by a replica's deletion from before its tombstone until its samples have left memory.
     pub(super) erasing: Semaphore,
-    /// Increases whenever old samples change, which invalidates cached query results.
-    pub(super) change: Cell<u64>,
     /// What every read warns of while the node has lost samples of unknown series and times.
     pub(super) loss_warning: RefCell<Option<String>>,
     pub(super) peer_clocks: RefCell<PeerClocks>,
@@ -57,7 +55,6 @@ impl CoreState {
             shared,
             digests: RefCell::default(),
             erasing: Semaphore::new(1),
-            change: Cell::new(0),
             loss_warning: RefCell::default(),
             peer_clocks: RefCell::default(),
             lag_warned_at: Cell::default(),
@@ -78,7 +75,11 @@ impl CoreState {
 
     /// Invalidates cached query results.
     pub(super) fn note_change(&self) {
-        self.change.set(self.change.get() + 1);
+        self.shared.changes.set(self.core, self.last_change() + 1);
+    }
+
+    pub(super) fn last_change(&self) -> u64 {
+        self.shared.changes.get(self.core)
     }
 
     /// Fails once a write has panicked and left the store inconsistent.

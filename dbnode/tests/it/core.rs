@@ -7,6 +7,7 @@ use m3_dbnode::query_memory::QueriesMemory;
 use m3_dbnode::recent::{RecentConfig, RecentReads};
 use m3_dbnode::replica_merge::{RawSeries, SecondReplica};
 use m3_dbnode::request::{CoreRequest, Destination, Origin, ReadRaw, Request};
+use m3_dbnode::shared::CoreCounters;
 use m3_dbnode::storage::{FlushOptions, FlushSetup};
 use m3_dbnode::{DbNode, Shared};
 use m3_io::idle::{Helper, Priority};
@@ -65,6 +66,8 @@ impl Core {
             queries_memory: QueriesMemory::new(0, 0),
             recent: RecentReads::new(&RecentConfig::default()),
             cores_rejecting: AtomicU32::new(0),
+            changes: CoreCounters::new(shards.core_count),
+            corrupt_files: CoreCounters::new(shards.core_count),
         });
         let helper = |priority| Helper::start(0, priority).expect("a thread can be started");
         let flusher = Flusher { helper: helper(Priority::Normal), core: id, shards };

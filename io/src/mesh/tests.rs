@@ -94,3 +94,32 @@ fn messages_of_one_sender_arrive_once_and_in_order_across_cores() {
         }
     }
 }
+
+#[test]
+fn a_wait_for_several_messages_ends_with_the_last_or_at_its_deadline() {
+    on_each(|_| async {
+        let port = std::rc::Rc::new(mesh(1, 4).remove(0));
+        let wait_for = |count, most: Duration| {
+            let port = std::rc::Rc::clone(&port);
+            spawn_join(async move { port.wait_for(count, time::now().plus(most)).await })
+        };
+        let hour = Duration::from_secs(3600);
+
+        let waiting = wait_for(3, hour);
+        for message in 0..3 {
+            sleep(Duration::from_millis(1)).await;
+            assert!(!waiting.is_finished(), "after {message} messages");
+            port.send(CoreId(0), message).await.unwrap();
+        }
+        waiting.await;
+
+        wait_for(4, Duration::from_millis(5)).await;
+        assert_eq!(port.backlog(), 3);
+
+        // No more messages can come than the inbox holds.
+        let waiting = wait_for(100, hour);
+        sleep(Duration::from_millis(1)).await;
+        port.try_send(CoreId(0), 3).unwrap();
+        waiting.await;
+    });
+}

@@ -50,3 +50,34 @@ fn a_reply_is_taken_once() {
     assert_eq!(reply.try_take(), Ok(Some(7)));
     assert_eq!(reply.try_take(), Err(Gone));
 }
+
+#[test]
+fn only_the_last_of_several_replies_wakes_the_task() {
+    // The root future is polled at every turn, so the polls of a task are counted.
+    let count = async || {
+        let (mut senders, replies): (Vec<_>, Vec<_>) = (0..4).map(|_| oneshot()).unzip();
+        senders.remove(0).send(0);
+        spawn(async move {
+            for (value, sender) in (1..).zip(senders) {
+                yield_now().await;
+                if value != 2 {
+                    sender.send(value);
+                }
+            }
+        });
+
+        let mut polls = 0;
+        let mut settled = Box::pin(all_settled(&replies));
+        let counted = std::future::poll_fn(|cx| {
+            polls += 1;
+            settled.as_mut().poll(cx)
+        });
+        counted.await;
+        drop(settled);
+
+        let values = Vec::from_iter(replies.into_iter().map(|mut reply| reply.try_take()));
+        assert_eq!(values, [Ok(Some(0)), Ok(Some(1)), Err(Gone), Ok(Some(3))]);
+        assert_eq!(polls, 2);
+    };
+    on_each(move |_| async move { crate::spawn_join(count()).await });
+}

@@ -63,7 +63,7 @@ fn options_out_of_bounds_are_rejected_before_any_body_runs() {
         run_cores(options, |_| Box::pin(async { panic!("a body ran") })).unwrap_err().to_string()
     };
     assert!(rejected(|o| o.cpus.clear()).contains("number of cores is 0"));
-    assert!(rejected(|o| o.cpus.push(o.cpus[0])).contains("each cpu once"));
+    assert!(rejected(|o| o.cpus = vec![o.cpus[0]; 1025]).contains("number of cores is 1025"));
     assert!(rejected(|o| o.cpus[0] = 60_000).contains("not among the cpus"));
     assert!(rejected(|o| o.ring_entries = 1000).contains("a power of two"));
     assert!(rejected(|o| o.tasks_max = 0).contains("tasks_max"));

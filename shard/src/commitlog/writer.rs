@@ -60,6 +60,13 @@ pub struct Options {
 }
 
 impl Options {
+    /// Whether a frame waits for requests that are likely to come. On a node with more cores they
+    /// wait before they wake the core (decision 0057).
+    #[must_use]
+    pub const fn gathers_requests(&self) -> bool {
+        self.shards.core_count <= 2
+    }
+
     /// Bytes to reserve for a segment that must hold a frame of at least `bytes`: whole blocks.
     pub(super) fn segment_room(&self, bytes: u64) -> u64 {
         let least = bytes + 2 * frame::SEGMENT_HEADER_BYTES as u64;
@@ -67,14 +74,26 @@ impl Options {
     }
 }
 
-/// Default of [`Options::segment_bytes`].
+/// The largest default of [`Options::segment_bytes`].
 pub const SEGMENT_BYTES: u64 = 64 << 20;
+/// The smallest one.
+const SEGMENT_BYTES_MIN: u64 = 8 << 20;
+/// What the open segments of all cores take together, within these limits.
+const OPEN_SEGMENTS_BYTES: u64 = 256 << 20;
 /// Default of [`Options::pending_bytes_max`].
 pub const PENDING_BYTES_MAX: usize = 8 << 20;
 /// Zeros are written ahead up to the next multiple of this.
 const WRITE_AHEAD_BYTES: u64 = 4 << 20;
 /// How often a buffered log is synced.
 const BUFFERED_SYNC_EVERY: Duration = Duration::from_secs(1);
+
+/// The default of [`Options::segment_bytes`] on a node with so many cores. Each reserves its
+/// segment with its first write.
+#[must_use]
+pub fn segment_bytes(cores: usize) -> u64 {
+    let share = OPEN_SEGMENTS_BYTES / cores.next_power_of_two() as u64;
+    share.clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES)
+}
 
 /// A permanent failure of the commit log. Nothing written since then is acknowledged.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -49,7 +49,7 @@ pub(super) fn flush_logs(settings: &Settings) -> Result<Flushed, FoundError> {
     let core_count = u16::try_from(cores).unwrap_or(u16::MAX);
     let shared = Arc::new(shared(settings, (core_count, 0), driver.clone()));
     let ports = mesh(cores, MESH_CAPACITY).into_iter().zip(mesh(cores, MESH_CAPACITY));
-    let plans = ports.map(|(port, data)| CorePlan {
+    let plans = ports.zip(mesh(cores, MESH_CAPACITY)).map(|((port, data), shares)| CorePlan {
         shared: Arc::clone(&shared),
         listing: listing.clone(),
         log_dir: log_dir.clone(),
@@ -63,6 +63,7 @@ pub(super) fn flush_logs(settings: &Settings) -> Result<Flushed, FoundError> {
         node_addr: None,
         port,
         data,
+        shares,
     });
     let plans: Arc<Mutex<Vec<_>>> = Arc::new(Mutex::new(plans.map(Some).collect()));
     let options = runtime::Options {

@@ -10,19 +10,22 @@
 
 use crate::cluster::Cluster;
 use crate::cluster::layout::Layout;
+use crate::cluster::peers::KeptCursors;
 use crate::message::Message;
 use crate::message::replica::ReplicaMessage;
-use crate::rpc::{JournalDigest, ReadDigest, ReadError};
+use crate::rpc::{JournalCursor, JournalDigest, ReadDigest, ReadError};
 use m3_dbnode::replica::Period;
 use m3_dbnode::storage::CorruptFile;
 use m3_io::time::{self, Monotonic};
-use m3_io::{CoreId, Gone};
+use m3_io::{CoreId, Gone, all_settled, oneshot};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// How long a read waits for the primary's share of a write that the second replica has synced.
 const ARRIVES_WITHIN: Duration = Duration::from_millis(20);
+/// How long reads use the same cursors. Older ones are still right, but list more batches.
+const CURSORS_KEPT_FOR: Duration = Duration::from_millis(500);
 
 impl Cluster {
     /// The digest of `second`, if this node has every write in `periods` that it has acknowledged.
@@ -34,6 +37,9 @@ impl Cluster {
     ) -> Result<Option<JournalDigest>, ReadError> {
         let digest = self.compare_journals(layout, second, periods, deadline).await?;
         let peers = &self.peers;
+        if digest.is_none() {
+            peers.cursors.borrow_mut().remove(second);
+        }
         let counter = if digest.is_some() { &peers.digest_reads } else { &peers.merged_reads };
         counter.update(|count| count + 1);
         Ok(digest)
@@ -47,33 +53,62 @@ impl Cluster {
         deadline: Monotonic,
     ) -> Result<Option<JournalDigest>, ReadError> {
         let (owners, epoch) = (layout.owners, layout.topology.epoch());
-        let message =
-            |reply| Message::Replica(ReplicaMessage::Cursors(Arc::clone(second), epoch, reply));
-        let of_cores: Option<Vec<_>> = self.port.call_all(message).await?.into_iter().collect();
-        let Some(of_cores) = of_cores else { return Ok(None) };
-        let (periods, cursors, settings) = (periods.to_vec(), of_cores.concat(), self.settings());
+        let Some(cursors) = self.cursors_in(second, epoch).await? else { return Ok(None) };
+        let periods = periods.to_vec();
+        let settings = self.settings();
         let request = ReadDigest { owners, periods, cursors: cursors.clone(), settings, epoch };
         let digest = self.call(second, request, deadline).await?;
         let Some(mut digest) = digest.filter(|digest| digest.batches.len() == cursors.len()) else {
             return Ok(None);
         };
+
         let until = time::now().plus(ARRIVES_WITHIN);
+        let mut replies = Vec::new();
         for (cursor, batches) in cursors.iter().zip(std::mem::take(&mut digest.batches)) {
             if batches.is_empty() {
                 continue;
             }
-            let message =
-                |reply| Message::Replica(ReplicaMessage::HasBatches(batches, until, reply));
-            if !self.port.call(CoreId(cursor.reader.core as u16), message).await? {
+            let (reply, has_all) = oneshot();
+            let message = Message::Replica(ReplicaMessage::HasBatches(batches, until, reply));
+            self.port.send(CoreId(cursor.reader.core as u16), message).await?;
+            replies.push(has_all);
+        }
+        all_settled(&replies).await;
+        for has_all in replies {
+            if !has_all.await? {
                 return Ok(None);
             }
         }
         Ok(Some(digest))
     }
 
+    /// The cursors of all cores of this node in the journals of `second`; `None` if one lacks any.
+    async fn cursors_in(
+        &self,
+        second: &Arc<str>,
+        epoch: i64,
+    ) -> Result<Option<Vec<JournalCursor>>, Gone> {
+        let taken_at = time::now();
+        let valid_for = (epoch, self.settings());
+        if let Some(kept) = self.peers.cursors.borrow().get(second)
+            && kept.valid_for == valid_for
+            && taken_at.since(kept.taken_at) < CURSORS_KEPT_FOR
+        {
+            return Ok(Some(kept.cursors.clone()));
+        }
+
+        let message =
+            |reply| Message::Replica(ReplicaMessage::Cursors(Arc::clone(second), epoch, reply));
+        let of_cores: Option<Vec<_>> = self.port.call_all(message).await?.into_iter().collect();
+        let Some(cursors) = of_cores.map(|of_cores| of_cores.concat()) else { return Ok(None) };
+        let kept = KeptCursors { cursors: cursors.clone(), valid_for, taken_at };
+        self.peers.cursors.borrow_mut().insert(Arc::clone(second), kept);
+        Ok(Some(cursors))
+    }
+
     /// The node's corrupt files that wait to be restored from other replicas.
     pub async fn corrupt_files(&self) -> Result<Vec<CorruptFile>, Gone> {
-        if !self.has_co_owners() {
+        if !self.has_co_owners() || self.node.files.is_node_intact() {
             return Ok(Vec::new());
         }
         let message = |reply| Message::Replica(ReplicaMessage::CorruptFiles(reply));

@@ -35,7 +35,7 @@ impl Writer {
                 if state.pending.len() < LARGE_FRAME_BYTES {
                     until = self.paced_until;
                 }
-                if state.waiting < self.expected {
+                if state.waiting < self.expected && self.log.0.options.gathers_requests() {
                     until = until.max(expected_until);
                 }
             }

@@ -1,0 +1,38 @@
+//! Nodes with more workers than the machine of the tests has CPUs.
+
+use super::machines::{TestCluster, prepare};
+use crate::harness::{now_ms, wait_until, write_body};
+
+const SERIES: usize = 200;
+const ROUNDS: i64 = 5;
+
+#[test]
+fn a_write_takes_one_link_to_each_replica_however_many_workers_that_has() {
+    let Some((etcd, specs)) = prepare() else { return };
+    let workers = [4, 7, 1];
+    for (spec, count) in specs.iter().zip(workers) {
+        spec.configure(&format!("io: {{workers: {count}}}"));
+    }
+    let cluster = TestCluster::start_with_cold_writes(etcd, specs);
+    let links = || cluster.node(0).metric("m3ring_links{direction=\"out\"}");
+    let main_links = f64::from(2 * workers[0]);
+    wait_until("every worker has a link to each other node", || links() == main_links);
+
+    let mut client = cluster.node(0).client();
+    let numbers = Vec::from_iter((0..SERIES).map(|number| number.to_string()));
+    let labels = Vec::from_iter(numbers.iter().map(|n| [("__name__", "up"), ("n", n.as_str())]));
+    let begin_ms = now_ms() - ROUNDS;
+    for round in 0..ROUNDS {
+        let samples = [(begin_ms + round, 1.0)];
+        let series = Vec::from_iter(labels.iter().map(|labels| (&labels[..], &samples[..])));
+        client.remote_write(&write_body(&series)).expect(200);
+    }
+
+    for at in 0..3 {
+        wait_until("every replica has stored all samples", || {
+            cluster.node(at).metric("m3ring_samples_stored_total{namespace=\"default\"}")
+                >= SERIES as f64 * ROUNDS as f64
+        });
+    }
+    assert_eq!(links(), main_links + 2.0);
+}
