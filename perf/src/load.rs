@@ -161,10 +161,10 @@ pub(crate) fn query_only(
 }
 
 pub(crate) fn connect(options: &Options, target: &Target) -> Result<Vec<Connection>, String> {
-    (0..options.connections).map(|_| Connection::open(target)).collect()
+    (0..options.connections * options.pool).map(|_| Connection::open(target)).collect()
 }
 
-/// Sends all requests of `rounds`: those of lane `n` over connection `n`, one at a time.
+/// Sends all requests of `rounds`: those of lane `n` over the `n`th pool, one at a time.
 pub(crate) fn send_rounds(
     options: &Options,
     bodies: &Bodies,
@@ -183,11 +183,11 @@ pub(crate) fn send_rounds(
     let mut totals = Totals::default();
     std::thread::scope(|scope| {
         let mut threads = Vec::new();
-        for (connection, lane) in connections.iter_mut().zip(&bodies.lanes) {
+        for (pool, lane) in connections.chunks_mut(options.pool).zip(&bodies.lanes) {
             let first = lane.partition_point(|body| (body.round as usize) < rounds.start);
             let last = lane.partition_point(|body| (body.round as usize) < rounds.end);
             let lane = &lane[first..last];
-            threads.push(scope.spawn(|| send(connection, lane, schedule, newest)));
+            threads.push(scope.spawn(|| send(pool, lane, schedule, newest)));
         }
         for thread in threads {
             totals.add(thread.join().map_err(|_| "a sender panicked".to_owned())?);
@@ -197,7 +197,7 @@ pub(crate) fn send_rounds(
 }
 
 fn send(
-    connection: &mut Connection,
+    pool: &mut [Connection],
     lane: &[Body],
     schedule: Schedule,
     newest: impl Fn(&Body),
@@ -218,6 +218,7 @@ fn send(
         let due = due.unwrap_or(sent);
         totals.late += u64::from(sent.saturating_duration_since(due) > LATE);
         totals.requests += 1;
+        let connection = &mut pool[at % pool.len()];
         let response = connection.exchange(&body.request);
         totals.latency.record(due.elapsed());
         totals.service.record(sent.elapsed());
@@ -273,6 +274,7 @@ pub(crate) fn begin_record(record: &mut Record, options: &Options, bodies: &Bodi
         .count("warm", options.warm as u64)
         .count("rounds", options.rounds as u64)
         .count("connections", options.connections as u64)
+        .count("pool", options.pool as u64)
         .number("churn", options.churn, 3)
         .number("late", options.late, 3)
         .number("labels_mean", facts.mean(facts.labels), 2)

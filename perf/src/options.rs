@@ -58,7 +58,8 @@ How:
   --url URL         http://HOST:PORT/PATH of remote write, or https://
   --other-url URL   the same of the second one of `pair`
   --tls FILE        for URLs with https: the certificates, as PEM, that sign the server's
-  --connections N   connections, one request under way on each (4)
+  --connections N   senders, each with one request under way (4)
+  --pool N          each sender takes so many connections in turn, as behind a load balancer (1)
   --turn N          rounds of a turn of `pair` or `compare`, or of a row of `soak` (20)
   --rate N          samples a second, open loop; 0 is as fast as responses come (0)
   --seconds N       stop after so long even if rounds are left, of a turn in `pair` (60)
@@ -136,6 +137,7 @@ pub(crate) struct Options {
     pub(crate) tsbs: Option<PathBuf>,
     pub(crate) turn: usize,
     pub(crate) connections: usize,
+    pub(crate) pool: usize,
     pub(crate) rate: f64,
     pub(crate) seconds: u64,
     pub(crate) queries: usize,
@@ -191,6 +193,7 @@ impl Default for Options {
             tsbs: None,
             turn: 20,
             connections: 4,
+            pool: 1,
             rate: 0.0,
             seconds: 60,
             queries: 0,
@@ -345,6 +348,7 @@ impl Options {
             "--memory" => self.memory_mib = number(flag, &value)?,
             "--url" => self.url = value,
             "--connections" => self.connections = number(flag, &value)?,
+            "--pool" => self.pool = number(flag, &value)?,
             "--tls" => self.tls = Some(value.into()),
             "--tsbs" => self.tsbs = Some(value.into()),
             "--other-url" => self.other_url = value,
@@ -378,8 +382,15 @@ impl Options {
             Shape::Cluster | Shape::Noisy => 7,
             Shape::Plain => 4,
         };
-        let counts =
-            [self.series, self.batch, self.connections, self.targets, self.rounds, self.turn];
+        let counts = [
+            self.series,
+            self.batch,
+            self.connections,
+            self.pool,
+            self.targets,
+            self.rounds,
+            self.turn,
+        ];
         let percents = [self.churn, self.late];
         let rates = [self.rate, self.query_rate];
         if counts.contains(&0) {
