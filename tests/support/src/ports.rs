@@ -36,6 +36,7 @@ pub fn own_port() -> u16 {
         let claimed = PORTS.step_by(BLOCK_PORTS.into()).find_map(claim);
         let (first, socket) = claimed.unwrap_or_else(|| panic!("all ports of {PORTS:?} are taken"));
         blocks.claims.push(socket);
-        blocks.left = first..first + BLOCK_PORTS;
+        // The claim holds the first port for UDP, which a StatsD listener needs too.
+        blocks.left = first + 1..first + BLOCK_PORTS;
     }
 }
