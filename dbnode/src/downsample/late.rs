@@ -140,9 +140,9 @@ impl DirtyWindows {
         } else if is_listed_loss || !is_full && range.every.is_none() {
             range.series.insert(slot, extent);
             self.series += 1;
-            let (word, bit) = (slot as usize / 64, 1 << (slot % 64));
+            let word = slot as usize / 64;
             self.slots.resize(self.slots.len().max(word + 1), 0);
-            self.slots[word] |= bit;
+            self.slots[word] |= 1 << (slot % 64);
         } else {
             let dropped = range.cover_all_series(extent);
             self.series -= dropped;
