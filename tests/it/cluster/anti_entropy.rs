@@ -271,6 +271,8 @@ fn a_deletion_makes_repair_read_only_the_blocks_with_a_match() {
     wait_until("each block is one file", || {
         (2..6).all(|hours| replicas.block_files(2, hours).len() == 1)
     });
+    // After a restart, catch-up reads the blocks of all writes that follow its saved positions.
+    replicas.wait_for_positions();
     sweep(&replicas);
 
     delete(&replicas, "nothing");

@@ -403,8 +403,14 @@ fn a_replica_catches_up_on_samples_from_before_and_after_a_rule_that_drops_them(
             three.node(2).metric("m3ring_repair_samples_total") >= hits.samples.len() as f64;
         has_both && digests(2) == digests(0)
     });
-    assert_eq!(
-        three.node(0).metric("m3ring_downsample_dropped_samples_total"),
-        (PODS * WINDOWS) as f64
+
+    // A write that is retried, for instance while b adopts the rule, is counted again.
+    let written = (PODS * WINDOWS) as f64;
+    assert!(three.node(0).metric("m3ring_downsample_dropped_samples_total") >= written);
+    let path = format!(
+        "/api/v1/query?query=sum(count_over_time(hits[1h]))&time={}",
+        hits.begin_ms / 1000 + WINDOWS
     );
+    let raw = three.client(2).send("GET", &path, &[("M3-Metrics-Type", "unaggregated")], b"");
+    assert_eq!(raw.expect(200).json()["data"]["result"][0]["value"][1], written.to_string());
 }
