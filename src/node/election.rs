@@ -12,7 +12,7 @@ use super::control_plane::ControlPlane;
 use super::core::Core;
 use crate::telemetry::ElectionStats;
 use m3_cluster::kv::cache::CachedKv;
-use m3_cluster::kv::election::{Leader, campaign};
+use m3_cluster::kv::election::{Leader, campaign, other_candidate};
 use m3_cluster::kv::{Change, Kv, Versioned};
 use m3_cluster::{Error, Scope};
 use m3_coordinator::downsample::Standing;
@@ -33,6 +33,8 @@ const RETRY_AFTER: Duration = Duration::from_secs(2);
 /// How long `/resign` waits for the running job, as in M3, and how long a stop does.
 const RESIGN_WITHIN: Duration = Duration::from_secs(60);
 const WITHDRAW_WITHIN: Duration = Duration::from_secs(5);
+/// How long a node that has resigned waits for another candidate before it is one again.
+const SUCCESSOR_WITHIN: Duration = Duration::from_secs(60);
 /// How long a node that resigns or stops waits for etcd.
 const ETCD_WITHIN: Duration = Duration::from_millis(500);
 /// A leader resigns this long after a job has failed, since another node has taken over by then.
@@ -82,6 +84,8 @@ struct Electorate {
     all: BTreeSet<Option<u32>>,
     /// Whether the node has shards and has lost none of their samples.
     is_complete: bool,
+    /// Whether no other node belongs to the election.
+    is_alone: bool,
 }
 
 impl Core {
@@ -132,10 +136,12 @@ impl Core {
         let shard_set = view.shard_sets.get(me).copied();
         let all = view.shard_sets.values().map(|id| shard_set.and(Some(*id)));
         let is_complete = view.own()?.is_holder(me) && !view.incomplete.contains(me);
+        let is_other = |id: &str| id != me && view.shard_sets.get(id).copied() == shard_set;
         (view.addresses.contains_key(me) && cluster.owns_address()).then(|| Electorate {
             shard_set,
             all: all.chain([shard_set]).collect(),
             is_complete,
+            is_alone: !view.addresses.keys().any(|id| is_other(id)),
         })
     }
 
@@ -157,6 +163,19 @@ impl Core {
         let (kv, candidacy) = (store.etcd().uncounted(), Gate::new());
         let _pass = candidacy.enter();
         self.election.candidacy.replace(candidacy.clone());
+        let name = scope.election_name(shard_set);
+        let id = &self.shared.settings.config.host.id;
+
+        // The earliest candidate wins, and the others may be about to replace lost leases.
+        let has_resigned = self.coordinator.windows.statuses.standing() == Standing::Resigned;
+        if has_resigned && self.electorate().is_some_and(|of| !of.is_alone) {
+            let successor = other_candidate(&kv, &name, id.as_bytes());
+            let successor = time::timeout(SUCCESSOR_WITHIN, successor);
+            if let Either::Left(()) = race(candidacy.closed(), successor).await {
+                return Ok(());
+            }
+        }
+
         let lease = kv.lease(TTL).await?;
         let ended = || async {
             let is_ineligible = async {
@@ -166,7 +185,6 @@ impl Core {
             };
             race(race(candidacy.closed(), lease.lost().closed()), is_ineligible).await;
         };
-        let (name, id) = (scope.election_name(shard_set), &self.shared.settings.config.host.id);
         if let Either::Right(won) = race(ended(), campaign(&kv, &name, id.as_bytes(), &lease)).await
         {
             let term = Term { kv: &kv, leader: won?, key: scope.flush_times_key(shard_set) };

@@ -39,6 +39,17 @@ impl Leader {
     }
 }
 
+/// Waits until the election `name` has a candidate whose value is not `value`.
+pub async fn other_candidate(kv: &dyn Kv, name: &str, value: &[u8]) {
+    let mut watch = kv.watch(&format!("{name}/"));
+    loop {
+        let changes = watch.next().await.into_changes();
+        if changes.into_iter().filter_map(|(_, now)| now).any(|one| *one.value != *value) {
+            return;
+        }
+    }
+}
+
 /// Waits until this candidate leads the election `name`; others see `value`. If the future is
 /// dropped, the candidacy lasts until the lease ends.
 pub async fn campaign(

@@ -6,7 +6,7 @@ use crate::cluster::faults::proxy::Route;
 use crate::cluster::faults::rounds;
 use crate::cluster::machines::IDS;
 use crate::cluster::moves::etcd_proxy::Hold;
-use crate::harness::{PATIENCE, SignalOnDrop, signal, until, wait_until};
+use crate::harness::{PATIENCE, SignalOnDrop, parse_exposition, signal, until, wait_until};
 use serde_json::Value as Json;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -60,6 +60,30 @@ fn every_window_is_stored_once_and_exact_whatever_happens_to_the_leader() {
             }
         });
     });
+}
+
+/// A member is no candidate for some seconds after it has lost its lease.
+#[test]
+fn a_leader_that_resigns_is_not_elected_again_before_the_other_member_is_a_candidate() {
+    let Some(rig) = Rig::start("tier_resign", Shape::PAIR) else { return };
+    let pair = Shape::PAIR.sets[0];
+    let leader = elected(&rig, pair);
+    let follower = without(pair, leader)[0];
+    let candidates = || {
+        sleep(Duration::from_millis(200));
+        let prefix = "m3ring/_election/default_env/shardset/1/lock/";
+        rig.cluster.etcd.ctl(&["get", "--prefix", "--keys-only", prefix]).matches(prefix).count()
+    };
+    wait_until("both are candidates", || candidates() == 2);
+    rig.etcd_proxies[follower].hold(Hold::Everything);
+    wait_until("the follower's lease has expired", || candidates() == 1);
+
+    rig.cluster.specs[leader].status_client().post_json("/resign", "").expect(200);
+    sleep(Duration::from_secs(1));
+    rig.etcd_proxies[follower].hold(Hold::Nothing);
+
+    assert_eq!(elected(&rig, pair), follower);
+    wait_until("both are candidates again", || candidates() == 2);
 }
 
 fn round(rig: &mut Rig, traffic: &Traffic, fault: Fault) {
@@ -157,11 +181,16 @@ pub(super) fn flush_status(rig: &Rig, at: usize) -> Json {
     rig.cluster.specs[at].status_client().get("/status").json()["status"]["flushStatus"].take()
 }
 
-/// Waits until one of `members` has won its set's election.
+/// Waits until one of `members` has won its set's election in etcd, and leads.
 #[track_caller]
 fn elected(rig: &Rig, members: &[usize]) -> usize {
+    let has_won = |at: usize| {
+        let metrics = parse_exposition(&rig.cluster.node(at).metrics_text());
+        metrics.iter().any(|(name, is)| name.starts_with("m3ring_election_is_leader") && *is == 1.0)
+    };
+    let leads = |at: usize| flush_status(rig, at)["electionState"] == "leader";
     until("a member is elected", PATIENCE, || {
-        members.iter().copied().find(|at| flush_status(rig, *at)["electionState"] == "leader")
+        members.iter().copied().find(|at| leads(*at) && has_won(*at))
     })
 }
 
