@@ -94,6 +94,8 @@ pub struct Cluster {
     owns_address: Arc<AtomicBool>,
     /// The last heartbeat of each other node.
     heartbeats: RefCell<BTreeMap<Arc<str>, Heartbeat>>,
+    /// When this core last learned that a node has started, this one included.
+    pub(crate) last_start: Cell<Monotonic>,
     /// When this core got its placement.
     placed_at: Cell<Monotonic>,
     pub(crate) hedges: Hedges,
@@ -134,6 +136,7 @@ impl Cluster {
             levels: Cell::new(levels),
             owns_address,
             heartbeats: RefCell::default(),
+            last_start: Cell::new(time::now()),
             placed_at: Cell::new(time::now()),
             hedges: Hedges::default(),
             node,

@@ -32,7 +32,7 @@ use m3_dbnode::catalog::Catalog;
 use m3_dbnode::request::{Destination, Origin, WriteResponse};
 use m3_io::Drained;
 use m3_io::mesh::Port;
-use m3_io::time::Monotonic;
+use m3_io::time::{self, Monotonic};
 use m3_metric::fetch::StorageRestriction;
 use m3_metric::{
     FingerprintKey, Labels, NamespaceId, Sample, Span, Timestamp, WriteBatch, WriteOutcome,
@@ -345,10 +345,13 @@ impl Writer {
     /// Aggregated values are always stamped, since they may be recomputed. On a standalone node the
     /// order of arrival decides instead.
     fn stamp(&self, to: Destination, batch: &mut WriteBatch, now_ns: i64) {
-        if self.cluster.get().is_some() {
-            let last_ns = if to.origin == Origin::Windows { i64::MAX } else { now_ns - PUNCTUAL.0 };
-            batch.samples.stamp(Timestamp(last_ns), Timestamp(now_ns).to_ms().max(1));
-        }
+        let Some(cluster) = self.cluster.get() else { return };
+
+        // A replica has samples from before its start sent again, unless they have a stamp.
+        let since_start = time::now().since(cluster.last_start.get());
+        let age_ns = PUNCTUAL.0.min(since_start.as_nanos() as i64);
+        let last_ns = if to.origin == Origin::Windows { i64::MAX } else { now_ns - age_ns };
+        batch.samples.stamp(Timestamp(last_ns), Timestamp(now_ns).to_ms().max(1));
     }
 
     /// The rules for the samples of a write; `None` if all are accepted.

@@ -113,7 +113,10 @@ impl Cluster {
     /// Takes in a heartbeat of another node.
     pub fn set_heartbeat(&self, node: &Arc<str>, heartbeat: Heartbeat) {
         self.node.set_peer_clock(Arc::clone(node), heartbeat.clock);
-        self.heartbeats.borrow_mut().insert(Arc::clone(node), heartbeat);
+        let before = self.heartbeats.borrow_mut().insert(Arc::clone(node), heartbeat);
+        if before.is_none_or(|before| before.incarnation != heartbeat.incarnation) {
+            self.last_start.set(time::now());
+        }
     }
 
     /// Whether the address that the placement has for this node leads to this process.

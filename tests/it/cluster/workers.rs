@@ -36,3 +36,20 @@ fn a_write_takes_one_link_to_each_replica_however_many_workers_that_has() {
     }
     assert_eq!(links(), main_links + 2.0);
 }
+
+#[test]
+fn a_backlog_from_before_the_start_of_the_replicas_is_sent_once() {
+    let before_start_ms = now_ms() - 1000;
+    let Some(cluster) = TestCluster::start(3) else { return };
+    let stored = || cluster.node(0).metric("m3ring_samples_stored_total{namespace=\"default\"}");
+
+    // A write may also be repeated because a replica is not ready for it.
+    let times_stored = |write: i64| {
+        let before = stored();
+        cluster.client(0).write("backlog", &[(before_start_ms - write, 1.0)]).expect(200);
+        wait_until("the coordinator has stored its own share", || stored() > before);
+        stored() - before
+    };
+    let counts = Vec::from_iter((0..5).map(times_stored));
+    assert!(counts.contains(&1.0), "{counts:?}");
+}
