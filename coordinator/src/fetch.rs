@@ -124,6 +124,7 @@ impl Fetcher {
     pub(crate) fn reader(&self, fetch: &FetchOptions) -> Reader {
         let cluster = self.cluster.get().filter(|_| !fetch.is_own).cloned();
         Reader {
+            node: Rc::clone(&self.node),
             port: Rc::clone(&self.port),
             shared: Arc::clone(&self.shared),
             cluster,

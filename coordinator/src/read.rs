@@ -18,16 +18,17 @@ use crate::result_cache::Change;
 use crate::rpc::{GetChanges, ReadError, ReadRpc};
 use crate::shared::Shared;
 use m3_cluster::topology::ReadPart;
+use m3_dbnode::DbNode;
 use m3_dbnode::error::FetchError;
 use m3_dbnode::query_memory::QueryMemory;
 use m3_dbnode::replica::Period;
 use m3_dbnode::replica_merge::{RawSeries, SecondReplica};
 use m3_dbnode::request::{EvaluateFragment, ReadRaw, ReadSeries};
-use m3_io::Gone;
 use m3_io::mesh::Port;
 use m3_io::time::{self, Monotonic};
+use m3_io::{CoreId, Gone};
 use m3_metric::ShardSet;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -52,6 +53,15 @@ pub(crate) trait Sharded: ToOwner + ReadRpc {
     /// Whether the response of one core makes those of the others useless for a piece.
     fn rejects_piece(&self, _: &Self::Response) -> bool {
         false
+    }
+
+    /// The responses of those cores of `node` that need not be asked.
+    fn known_responses(
+        &self,
+        _node: &DbNode,
+        _second: Option<&SecondReplica>,
+    ) -> BTreeMap<CoreId, Self::Response> {
+        BTreeMap::new()
     }
 
     /// Restricts the request to these shards.
@@ -85,9 +95,25 @@ macro_rules! sharded {
     };
 }
 
-sharded!(EvaluateFragment);
+sharded!(
+    EvaluateFragment,
+    fn known_responses(
+        &self,
+        node: &DbNode,
+        second: Option<&SecondReplica>,
+    ) -> BTreeMap<CoreId, Self::Response> {
+        node.reads.empty_fragments(self, second)
+    }
+);
 sharded!(
     ReadSeries,
+    fn known_responses(
+        &self,
+        node: &DbNode,
+        second: Option<&SecondReplica>,
+    ) -> BTreeMap<CoreId, Self::Response> {
+        node.reads.empty_series(self, second)
+    },
     fn is_piece(&self) -> bool {
         self.for_query.is_some() && !self.is_counted && !self.cut
     },
@@ -113,6 +139,7 @@ fn intersection(few: &ShardSet, other: &ShardSet) -> ShardSet {
 /// Reads from this node and its peers.
 #[derive(Clone)]
 pub(crate) struct Reader {
+    pub node: Rc<DbNode>,
     pub port: Rc<Port<Message>>,
     pub shared: Arc<Shared>,
     /// `None` if the read involves no other node.
@@ -124,8 +151,13 @@ pub(crate) struct Reader {
 
 impl Reader {
     pub(crate) fn of(cluster: &Rc<Cluster>, layout: Option<Rc<Layout>>) -> Self {
-        let (port, shared) = (Rc::clone(&cluster.port), Arc::clone(&cluster.shared));
-        Self { port, shared, cluster: Some(Rc::clone(cluster)), layout }
+        Self {
+            node: Rc::clone(&cluster.node),
+            port: Rc::clone(&cluster.port),
+            shared: Arc::clone(&cluster.shared),
+            cluster: Some(Rc::clone(cluster)),
+            layout,
+        }
     }
 
     /// The cluster, and the layout that the read was planned with.
@@ -286,7 +318,8 @@ impl Reader {
         limits: &RequestLimits,
         others: Option<&Arc<SecondReplica>>,
     ) -> Result<Vec<R::Response>, ReadError> {
-        let requests = self.port.peers().map(|core| {
+        let mut known = request.known_responses(&self.node, others.map(Arc::as_ref));
+        let requests = self.port.peers().filter(|core| !known.contains_key(core)).map(|core| {
             let mut request = request.clone();
             if let Some(series_max) = series_max.get(core.index()) {
                 request.set_series_max(*series_max);
@@ -294,7 +327,10 @@ impl Reader {
             (core, request)
         });
         let work = send_each(&self.port, requests, limits, others);
-        self.if_intact(|| request.to_raw().periods(), work).await
+        let mut asked = self.if_intact(|| request.to_raw().periods(), work).await?.into_iter();
+
+        let of_core = |core| known.remove(&core).or_else(|| asked.next());
+        Ok(self.port.peers().map(of_core).map(|one| one.expect("each core responds")).collect())
     }
 
     /// Returns the deletions of the second replicas that have no more samples than this one, and

@@ -247,6 +247,26 @@ pub struct FragmentResponse {
     pub partial: Result<Partial, FetchError>,
 }
 
+impl FragmentResponse {
+    /// A response that counts no series.
+    pub(crate) const fn new(change: u64, partial: Result<Partial, FetchError>) -> Self {
+        Self {
+            matched: 0,
+            docs: 0,
+            with_samples: 0,
+            aggregated: 0,
+            resolutions_ms: Vec::new(),
+            bytes: 0,
+            metrics: Vec::new(),
+            warnings: Vec::new(),
+            trace: None,
+            change,
+            held_bytes: 0,
+            partial,
+        }
+    }
+}
+
 /// Metric names that one core counts for `M3-Metric-Stats`.
 pub const METRIC_NAMES_MAX: usize = 64;
 

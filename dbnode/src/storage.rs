@@ -411,10 +411,11 @@ impl DbNode {
             Origin::Direct | Origin::Windows | Origin::Replica | Origin::Copy => AggregateMode::Off,
         };
         failpoint("store", buffer);
-        self.note_late(namespace, part.as_slice());
         store.set_aggregate_mode(mode);
         let mut payload = self.state.log.pending();
         let mut written = store.write(part, buffer, &mut payload);
+        // After the write: a core that sees the change must find the new series in the filter.
+        self.note_late(namespace, part.as_slice());
         self.windows.note_for_targets((to, store), part.as_slice(), &written.learned);
         if store.volumes().is_replica() && self.may_lose_to_files(part, now_ns) {
             written.superseded_by = written.superseded_by.max(Some(0));

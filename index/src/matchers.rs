@@ -8,7 +8,7 @@
 
 use crate::IndexError;
 use crate::dictionary::next_label;
-use crate::pattern::{PATTERN_BYTES_MAX, Pattern};
+use crate::pattern::{PATTERN_BYTES_MAX, Pattern, plain_literals};
 use m3_metric::go_regex::{Budget, RegexError, TooExpensive};
 use m3_metric::limits::{PATTERN_COMPILED_BYTES_MAX, PATTERNS_COST_MAX};
 use m3_metric::{MatchOp, Matcher};
@@ -24,6 +24,18 @@ const SEARCH_WORK_PER_SERIES: u64 = 250;
 #[must_use]
 pub const fn search_work_max(series: u64) -> u64 {
     SEARCH_WORK + series * SEARCH_WORK_PER_SERIES
+}
+
+/// The values of which a series needs one to match, if that is known without compiling `matcher`.
+/// `None` also if a series without the label matches.
+#[must_use]
+pub fn required_values(matcher: &Matcher) -> Option<Vec<Box<[u8]>>> {
+    let values = match matcher.op {
+        MatchOp::Equal => vec![matcher.value.as_bytes().into()],
+        MatchOp::Regex => plain_literals(&matcher.value)?,
+        MatchOp::NotEqual | MatchOp::NotRegex => return None,
+    };
+    values.iter().all(|value| !value.is_empty()).then_some(values)
 }
 
 /// The matchers of one selector. A series matches if it satisfies all of them.

@@ -10,6 +10,7 @@ mod glob;
 mod literals;
 
 pub(crate) use glob::Glob;
+pub(crate) use literals::plain as plain_literals;
 
 use m3_metric::go_regex::{self, Anchor, Budget, Captures, Regex, RegexError, TooExpensive};
 use memchr::memmem::Finder;

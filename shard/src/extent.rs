@@ -6,9 +6,13 @@
 //! (`free_before`).
 //!
 //! All cores of a node share the extent of a namespace. It only grows until the next start.
+//! Through it they also find each other's [`SeriesFilter`].
 
+use crate::filter::SeriesFilter;
+use m3_io::CoreId;
 use m3_metric::Span;
 use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
 
 /// The time that a namespace's samples cover, on all cores, in nanoseconds since the epoch.
 #[derive(Debug)]
@@ -16,6 +20,8 @@ pub struct Extent {
     first_ns: AtomicI64,
     last_ns: AtomicI64,
     free_before_ns: AtomicI64,
+    /// By core. They are weak, so that none is used after its store has ceased to update it.
+    filters: OnceLock<Box<[OnceLock<Weak<SeriesFilter>>]>>,
 }
 
 impl Default for Extent {
@@ -24,6 +30,7 @@ impl Default for Extent {
             first_ns: AtomicI64::new(i64::MAX),
             last_ns: AtomicI64::new(i64::MIN),
             free_before_ns: AtomicI64::new(i64::MIN),
+            filters: OnceLock::new(),
         }
     }
 }
@@ -70,6 +77,18 @@ impl Extent {
 
     pub fn set_free_before(&self, limit_ns: i64) {
         self.free_before_ns.store(limit_ns, Ordering::Relaxed);
+    }
+
+    /// Lets the other cores read the filter of one of `core_count` cores.
+    pub(crate) fn publish_filter(&self, core: CoreId, core_count: u16, filter: &Arc<SeriesFilter>) {
+        let all = self.filters.get_or_init(|| (0..core_count).map(|_| OnceLock::new()).collect());
+        all[core.index()].get_or_init(|| Arc::downgrade(filter));
+    }
+
+    /// The filter of a core; `None` if the core may have any series.
+    #[must_use]
+    pub fn filter(&self, core: CoreId) -> Option<Arc<SeriesFilter>> {
+        self.filters.get()?[core.index()].get()?.upgrade()
     }
 }
 

@@ -12,8 +12,8 @@
 //! samples may carry start times ([`details`]). Exemplars are in memory and in the commit log only
 //! ([`exemplars`]). Replicas resolve conflicts by [`stamps`].
 //!
-//! Always holds: everything here belongs to one core. Nothing is shared or locked. Memory can be
-//! rebuilt from the commit log.
+//! Always holds: everything here belongs to one core, and nothing is locked. Other cores see only
+//! the [`extent`] and the [`filter`] of a namespace. Memory can be rebuilt from the commit log.
 
 pub mod arena;
 pub mod block;
@@ -26,6 +26,7 @@ pub mod compact;
 pub mod details;
 pub mod exemplars;
 pub mod extent;
+pub mod filter;
 pub mod flush;
 pub mod histograms;
 mod labels;

@@ -11,6 +11,7 @@ use crate::cells::Cells;
 use crate::commitlog::Payload;
 use crate::details::DetailRuns;
 use crate::extent::Extent;
+use crate::filter::FILTERED_FROM_CORES;
 use crate::histograms::Histograms;
 use crate::labels::LabelPicker;
 use crate::out_of_order::{FoldBuffers, OutOfOrder};
@@ -262,6 +263,7 @@ impl NamespaceStore {
             + self.eviction.as_ref().map_or(0, Eviction::memory_bytes)
             + self.order.memory_bytes()
             + self.volumes.memory_bytes()
+            + self.volumes.filter().memory_bytes()
     }
 
     /// An upper bound on the label bytes of `count` different series.
@@ -312,7 +314,14 @@ impl NamespaceStore {
         if let Some((first_ns, last_ns)) = self.extent.range_ns() {
             extent.add(first_ns, last_ns);
         }
+        if self.is_filtered() {
+            extent.publish_filter(self.core, self.shards.core_count, self.volumes.filter());
+        }
         self.extent = Arc::clone(extent);
+    }
+
+    const fn is_filtered(&self) -> bool {
+        self.shards.core_count >= FILTERED_FROM_CORES
     }
 
     /// The oldest instant that is served at `now_ns`.
@@ -493,6 +502,9 @@ impl NamespaceStore {
     fn insert_owned(&mut self, canonical: &[u8], shard: ShardId, kind: ValueKind) -> u32 {
         let ordinal = self.table.insert(canonical, shard, kind);
         self.index.insert(ordinal, canonical);
+        if self.is_filtered() {
+            self.volumes.filter().add(canonical);
+        }
         ordinal.0
     }
 

@@ -6,6 +6,7 @@
 
 use crate::block::DeletedSamples;
 use crate::block::{self, BlockError, BlockFile, BlockName, FinishedFile};
+use crate::filter::SeriesFilter;
 use crate::owner::{ShardMap, ShardRange};
 use crate::tombstones::{self, Tombstones};
 use m3_index::Postings;
@@ -222,6 +223,8 @@ pub struct Volumes {
     /// What was received since the start, by block. Dropped whenever samples may have been lost.
     receipts: BTreeMap<(i64, i64), Vec<Receipt>>,
     uses: Rc<Cell<u64>>,
+    /// Has the series of all files that were written from memory, and knows the time of the others.
+    filter: Arc<SeriesFilter>,
 }
 
 impl Volumes {
@@ -229,8 +232,12 @@ impl Volumes {
     #[must_use]
     pub fn new(blocks: &Path, namespace: NamespaceId) -> Self {
         let dir = block::directory(blocks, namespace).into();
-        let (visible, recent, corrupt, unaware, receipts, uses) = Default::default();
-        Self { dir, namespace, visible, recent, corrupt, unaware, receipts, uses }
+        let (visible, recent, corrupt, unaware, receipts, uses, filter) = Default::default();
+        Self { dir, namespace, visible, recent, corrupt, unaware, receipts, uses, filter }
+    }
+
+    pub(crate) const fn filter(&self) -> &Arc<SeriesFilter> {
+        &self.filter
     }
 
     /// Whether the namespace is a replica in a cluster ([`crate::stamps`]).
@@ -347,13 +354,18 @@ impl Volumes {
 
     /// Adds files that exist since before the start, or that came from another node.
     pub fn found(&mut self, files: Vec<FinishedFile>) {
+        files.iter().for_each(|file| self.filter.add_unknown(file.name.last_ns));
         let files = files.into_iter().map(|name| self.file(name)).collect();
         self.show(files);
     }
 
     /// Adds files that were found corrupt before the start.
     pub fn found_corrupt(&mut self, names: impl IntoIterator<Item = BlockName>) {
-        self.corrupt.extend(names);
+        for name in names {
+            // Only this core can warn of the file.
+            self.filter.add_unknown(name.last_ns);
+            self.corrupt.push(name);
+        }
         self.receipts.clear();
     }
 

@@ -113,3 +113,49 @@ fn a_request_takes_a_few_steps_for_each_core_however_many_there_are() {
         assert!(after <= before + Duration::from_millis(2));
     }
 }
+
+/// Writes a sample of the series `load{pod="POD"}` for each of `pods`.
+async fn write_pods(client: &mut Client, pods: std::ops::Range<u32>, ms: i64) {
+    let mut body = WriteRequestWriter::default();
+    for pod in pods {
+        body.push(&[("__name__", "load"), ("pod", &pod.to_string())], &[(ms, 1.0)]);
+    }
+    client.write(&[], &body.body()).await.expect("a response").assert_status(200);
+}
+
+/// The number of samples of one pod in the last hour, and of the cores that were asked for them.
+async fn query_pod(client: &mut Client, pod: u32) -> (String, usize) {
+    let path = format!("/api/v1/query?trace=1&query=count_over_time(load{{pod=\"{pod}\"}}[1h])");
+    let response = client.get(&path).await.expect("a response");
+    let count = response.json()["data"]["result"][0]["value"][1].as_str().unwrap_or("0").to_owned();
+    (count, response.text().matches("bytes from disk").count())
+}
+
+#[test]
+fn a_query_skips_the_cores_that_have_none_of_its_series() {
+    const PODS: u32 = 1_000;
+    const CORES: usize = 64;
+    Session::with(0, |session| {
+        let flush = &mut session.settings_mut().flush;
+        (flush.log_bytes_max, flush.look_every) = (1, Duration::from_millis(500));
+        session.run(CORES, |mut client| async move {
+            write_pods(&mut client, 0..PODS, m3_sim::now_ms()).await;
+            time::sleep(Duration::from_secs(2)).await;
+            for pod in 0..20 {
+                let (count, cores) = query_pod(&mut client, pod).await;
+                assert!(count == "1" && (1..=2).contains(&cores), "pod {pod}: {count}, {cores}");
+            }
+
+            assert_eq!(query_pod(&mut client, PODS).await, ("0".to_owned(), 1));
+            write_pods(&mut client, PODS..PODS + 1, m3_sim::now_ms()).await;
+            assert_eq!(query_pod(&mut client, PODS).await.0, "1");
+        });
+
+        // Now only block files have the series.
+        session.run(CORES, |mut client| async move {
+            for pod in 0..20 {
+                assert_eq!(query_pod(&mut client, pod).await, ("1".to_owned(), CORES), "pod {pod}");
+            }
+        });
+    });
+}

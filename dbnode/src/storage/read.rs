@@ -11,7 +11,7 @@ use crate::error::FetchError;
 use crate::query_memory::{QueryMemory, Reservation};
 use crate::read_range::{ReadRange, range_ns};
 use crate::recent::ReadKind;
-use crate::replica_merge::{RawSeries, RawSource};
+use crate::replica_merge::{RawSeries, RawSource, SecondReplica};
 use crate::request::{
     CoreRequest, EvaluateFragment, FragmentResponse, METRIC_NAMES_MAX, MetadataQuery,
     MetadataResponse, ReadDetails, ReadRaw, ReadSeries, SearchLabels, SeriesDetails, SeriesRead,
@@ -24,6 +24,7 @@ use m3_metric::sample::histogram_weight;
 use m3_metric::value::Series;
 use m3_metric::{Labels, Matcher};
 use m3_query::{FragmentEval, Partial, QueryError, Samples};
+use m3_shard::filter::{FILTERED_FROM_CORES, RequiredKeys};
 use m3_shard::{LabelPicker, NamespaceStore, PackedSeries};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -42,21 +43,71 @@ impl Reads {
         Self { state, scanner }
     }
 
-    pub async fn fragment(&self, pending: Box<CoreRequest<EvaluateFragment>>) {
-        let mut response = FragmentResponse {
-            matched: 0,
-            docs: 0,
-            with_samples: 0,
-            aggregated: 0,
-            resolutions_ms: Vec::new(),
-            bytes: 0,
-            metrics: Vec::new(),
-            warnings: Vec::new(),
-            trace: None,
-            change: self.state.last_change(),
-            held_bytes: 0,
-            partial: Err(FetchError::Timeout),
+    /// The responses of the other cores that have no series for a fragment.
+    #[must_use]
+    pub fn empty_fragments(
+        &self,
+        request: &EvaluateFragment,
+        second: Option<&SecondReplica>,
+    ) -> BTreeMap<CoreId, FragmentResponse> {
+        let fragment = &request.fragment;
+        let matchers = &fragment.selection.matchers;
+        let empty =
+            |change| FragmentResponse::new(change, Ok(FragmentEval::new(fragment).finish()));
+        self.empty_responses(&request.sources, matchers, ReadRange::of(fragment), second, empty)
+    }
+
+    /// The responses of the other cores that have no series for a read of whole series.
+    #[must_use]
+    pub fn empty_series(
+        &self,
+        request: &ReadSeries,
+        second: Option<&SecondReplica>,
+    ) -> BTreeMap<CoreId, Result<SeriesRead, FetchError>> {
+        let details = |_| ReadDetails { matched: 0, docs: 0, series: Vec::new() };
+        let empty = |_| {
+            let details = request.for_query.map(details);
+            Ok(SeriesRead { series: Vec::new(), warnings: Vec::new(), details })
         };
+        self.empty_responses(&request.sources, &request.matchers, request.reach(), second, empty)
+    }
+
+    /// Makes an `empty` response from the last change of each core whose filters exclude a match.
+    /// This core is never among them, so one adds the warnings and errors that concern all.
+    fn empty_responses<T>(
+        &self,
+        sources: &[Source],
+        matchers: &[Matcher],
+        reach: ReadRange,
+        second: Option<&SecondReplica>,
+        empty: impl Fn(u64) -> T,
+    ) -> BTreeMap<CoreId, T> {
+        let core_count = self.state.shared.shards.core_count;
+        let required = (core_count >= FILTERED_FROM_CORES).then(|| RequiredKeys::of(matchers));
+        let Some(required) = required.flatten() else { return BTreeMap::new() };
+
+        let store = self.state.store.borrow();
+        let may_match = |core: CoreId, source: &Source| {
+            let (from_ns, _) = reach.at(source.resolution_ms, i64::MIN);
+            let filter = store.namespace(source.namespace).and_then(|of| of.extent().filter(core));
+            filter.is_none_or(|filter| filter.may_match(&required, from_ns))
+                || second.is_some_and(|second| !second.of(core, source.namespace).is_empty())
+        };
+
+        let mut responses = BTreeMap::new();
+        for core in (0..core_count).map(CoreId).filter(|core| *core != self.state.core) {
+            // Before the filter, so that a series that is added later invalidates cached results.
+            let change = self.state.shared.changes.get(core);
+            if !sources.iter().any(|source| may_match(core, source)) {
+                responses.insert(core, empty(change));
+            }
+        }
+        responses
+    }
+
+    pub async fn fragment(&self, pending: Box<CoreRequest<EvaluateFragment>>) {
+        let mut response =
+            FragmentResponse::new(self.state.last_change(), Err(FetchError::Timeout));
         let namespaces = pending.request.sources.iter().map(|source| source.namespace);
         let evaluate = async || self.evaluate(&pending, &mut response).await;
         response.partial = self.scanner.retrying(namespaces, evaluate).await;

@@ -488,3 +488,49 @@ fn series_of_the_second_replica_count_for_the_limit() {
         }
     });
 }
+
+#[test]
+fn no_core_is_skipped_that_has_a_series_or_gets_one_from_the_second_replica() {
+    const CORES: u16 = 8;
+    run(async {
+        let namespaces = [namespace(0, None, false)];
+        let primary = Replica::start(CORES, &namespaces).await;
+        let second = Replica::start(1, &namespaces).await;
+        for pod in (0..20).map(|pod| pod.to_string()) {
+            let labels = Labels::from_pairs([("__name__", "m"), ("pod", &pod)]).unwrap();
+            let owner = primary.shards.core_of(primary.shards.shard_of(labels.as_bytes()));
+            let rows = [Row {
+                namespace: NamespaceId(0),
+                labels,
+                ts_ns: NOW_MS * 1_000_000,
+                bits: 0,
+                histogram: None,
+                details: Details::default(),
+            }];
+            let equal = |name, value| Matcher::new(MatchOp::Equal, name, value);
+            let request = ReadSeries {
+                sources: vec![Source::whole(&namespaces[0])],
+                matchers: vec![equal("__name__", "m"), equal("pod", &pod)],
+                start_ms: NOW_MS,
+                end_ms: NOW_MS,
+                series_max: u64::MAX,
+                cut: false,
+                samples_max: u64::MAX,
+                is_counted: true,
+                shards: None,
+                for_query: None,
+            };
+            let reads = &primary.cores[(owner.index() + 1) % usize::from(CORES)].node.reads;
+            let is_skipped = |second: Option<&SecondReplica>| {
+                reads.empty_series(&request, second).contains_key(&owner)
+            };
+
+            second.write(&rows).await;
+            let theirs = second.raw_for(&request.raw(), &primary).await;
+            assert!(is_skipped(None) && !is_skipped(Some(&theirs)), "pod {pod}");
+
+            primary.write(&rows).await;
+            assert!(!is_skipped(None), "pod {pod}");
+        }
+    });
+}

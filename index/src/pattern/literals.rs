@@ -16,7 +16,7 @@ type Literal = Box<[u8]>;
 /// The values of a pattern that is a plain list, `a|b` or `prefix(a|b)suffix`, with no escapes
 /// except of punctuation. Dashboards send such lists with thousands of values, for which the syntax
 /// tree would take milliseconds.
-pub(super) fn plain(pattern: &str) -> Option<Vec<Literal>> {
+pub(crate) fn plain(pattern: &str) -> Option<Vec<Literal>> {
     let is_word = |text: &str| {
         text.len() <= AFFIX_BYTES_MAX
             && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-:/".contains(&byte))

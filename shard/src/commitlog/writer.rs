@@ -75,7 +75,7 @@ impl Options {
 }
 
 /// The largest default of [`Options::segment_bytes`].
-pub const SEGMENT_BYTES: u64 = 64 << 20;
+const SEGMENT_BYTES: u64 = 64 << 20;
 /// The smallest one.
 const SEGMENT_BYTES_MIN: u64 = 8 << 20;
 /// What the open segments of all cores take together, within these limits.

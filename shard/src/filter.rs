@@ -1,0 +1,219 @@
+//! A Bloom filter of the series that one core has in one namespace. Other cores read it, and do not
+//! wake that core for a query that it has no series for (decision 0057).
+//!
+//! A key is a metric name together with one label. A label alone would not do: every core has some
+//! series of each metric, and some of each instance. Keys are never removed. The filter grows by
+//! levels, each four times as large as the one before.
+//!
+//! Invariant: a series that has a sample after `unknown_until_ns` on the core is in the filter.
+
+use foldhash::quality::FixedState;
+use m3_metric::Matcher;
+use m3_metric::labels::{METRIC_NAME, fields};
+use std::hash::BuildHasher;
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
+
+/// With fewer cores, a query that skips one saves less than the filter costs new series.
+pub const FILTERED_FROM_CORES: u16 = 3;
+/// The last level has 4 MiB. Beyond 2.8 million keys, the filter excludes ever fewer queries.
+const LEVELS: usize = 5;
+const FIRST_LEVEL_WORDS: usize = 2048;
+/// A level that is so full has one false positive in 200.
+const KEYS_PER_WORD: usize = 4;
+const BITS_PER_KEY: u32 = 4;
+/// A matcher with more combinations of metric name and value is not looked up.
+const KEYS_PER_MATCHER_MAX: usize = 64;
+
+/// The hash of a metric name and a label.
+#[derive(Clone, Copy, Debug)]
+struct Key(u64);
+
+impl Key {
+    fn new(metric: &MetricHasher, name: &[u8], value: &[u8]) -> Self {
+        Self(metric.0.hash_one((name, value)))
+    }
+
+    /// The word of a level that has the bits of the key.
+    fn word(self, level: &[AtomicU64]) -> &AtomicU64 {
+        &level[(self.0 >> 32) as usize & (level.len() - 1)]
+    }
+
+    fn bits(self) -> u64 {
+        (0..BITS_PER_KEY).fold(0, |bits, at| bits | 1 << (self.0 >> (6 * at) & 63))
+    }
+}
+
+/// Hashes the labels of the series of one metric.
+struct MetricHasher(FixedState);
+
+impl MetricHasher {
+    fn new(metric: &[u8]) -> Self {
+        Self(FixedState::with_seed(FixedState::default().hash_one(metric)))
+    }
+}
+
+/// What a selector requires of a filter: one key of each list.
+#[derive(Debug)]
+pub struct RequiredKeys(Vec<Vec<Key>>);
+
+impl RequiredKeys {
+    /// `None` unless the selector has a few literals for the metric name.
+    #[must_use]
+    pub fn of(matchers: &[Matcher]) -> Option<Self> {
+        let literals = |matcher: &Matcher| m3_index::required_values(matcher);
+        let metrics = matchers.iter().filter(|one| one.name == METRIC_NAME).find_map(literals)?;
+
+        let mut lists = Vec::new();
+        for matcher in matchers {
+            let Some(values) = literals(matcher) else { continue };
+            if metrics.len() * values.len() > KEYS_PER_MATCHER_MAX {
+                continue;
+            }
+            let mut keys = Vec::new();
+            for metric in &metrics {
+                let metric = MetricHasher::new(metric);
+                let name = matcher.name.as_bytes();
+                keys.extend(values.iter().map(|value| Key::new(&metric, name, value)));
+            }
+            lists.push(keys);
+        }
+        Some(Self(lists))
+    }
+}
+
+/// The filter of one core and namespace. Only that core changes it.
+#[derive(Debug)]
+pub struct SeriesFilter {
+    levels: [OnceLock<Box<[AtomicU64]>>; LEVELS],
+    key_count: AtomicUsize,
+    /// Up to this instant, block files may have series that were never in memory.
+    unknown_until_ns: AtomicI64,
+}
+
+impl Default for SeriesFilter {
+    fn default() -> Self {
+        Self {
+            levels: Default::default(),
+            key_count: AtomicUsize::new(0),
+            unknown_until_ns: AtomicI64::new(i64::MIN),
+        }
+    }
+}
+
+impl SeriesFilter {
+    /// Adds the series with these canonical labels.
+    pub(crate) fn add(&self, canonical: &[u8]) {
+        let is_metric = |name: &[u8]| name == METRIC_NAME.as_bytes();
+        let Some(metric) = fields(canonical).find(|field| is_metric(field.name)) else { return };
+        let metric = MetricHasher::new(metric.value);
+        for field in fields(canonical) {
+            let key = Key::new(&metric, field.name, field.value);
+            if !self.contains(key) {
+                self.insert(key);
+            }
+        }
+    }
+
+    /// Notes that samples until `last_ns` may belong to series that were not added.
+    pub(crate) fn add_unknown(&self, last_ns: i64) {
+        self.unknown_until_ns.fetch_max(last_ns, Ordering::Release);
+    }
+
+    /// False if no series that matches has a sample from `from_ns` on.
+    #[must_use]
+    pub fn may_match(&self, RequiredKeys(lists): &RequiredKeys, from_ns: i64) -> bool {
+        from_ns <= self.unknown_until_ns.load(Ordering::Acquire)
+            || lists.iter().all(|keys| keys.iter().any(|key| self.contains(*key)))
+    }
+
+    #[must_use]
+    pub fn memory_bytes(&self) -> u64 {
+        self.levels().map(|level| size_of_val(level) as u64).sum()
+    }
+
+    fn levels(&self) -> impl Iterator<Item = &[AtomicU64]> {
+        self.levels.iter().map_while(|level| Some(&**level.get()?))
+    }
+
+    fn contains(&self, key: Key) -> bool {
+        let bits = key.bits();
+        self.levels().any(|level| key.word(level).load(Ordering::Acquire) & bits == bits)
+    }
+
+    fn insert(&self, key: Key) {
+        let count = self.key_count.load(Ordering::Relaxed);
+        self.key_count.store(count + 1, Ordering::Relaxed);
+
+        let words = |number: usize| FIRST_LEVEL_WORDS << (2 * number);
+        let has_room = |last: &usize| count < (0..=*last).map(words).sum::<usize>() * KEYS_PER_WORD;
+        let number = (0..LEVELS).find(has_room).unwrap_or(LEVELS - 1);
+        let empty = || (0..words(number)).map(|_| AtomicU64::new(0)).collect();
+        let word = key.word(self.levels[number].get_or_init(empty));
+        word.store(word.load(Ordering::Relaxed) | key.bits(), Ordering::Release);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use m3_metric::{Labels, MatchOp};
+
+    fn add(filter: &SeriesFilter, metric: &str, pod: &str) {
+        filter.add(Labels::from_pairs([(METRIC_NAME, metric), ("pod", pod)]).unwrap().as_bytes());
+    }
+
+    fn may_match(filter: &SeriesFilter, matchers: &[(&str, MatchOp, &str)], from_ns: i64) -> bool {
+        let matchers = matchers.iter().map(|&(name, op, value)| Matcher::new(op, name, value));
+        let required = RequiredKeys::of(&matchers.collect::<Vec<_>>());
+        required.is_none_or(|required| filter.may_match(&required, from_ns))
+    }
+
+    #[test]
+    fn only_a_selector_that_cannot_match_is_excluded() {
+        use MatchOp::{Equal, NotEqual, NotRegex, Regex};
+        let filter = SeriesFilter::default();
+        add(&filter, "up", "a");
+        add(&filter, "load", "b");
+
+        let up = (METRIC_NAME, Equal, "up");
+        for (matchers, expected) in [
+            (&[up][..], true),
+            (&[(METRIC_NAME, Equal, "down")], false),
+            (&[(METRIC_NAME, NotEqual, "down")], true),
+            (&[(METRIC_NAME, Regex, "down|load"), ("pod", Equal, "b")], true),
+            (&[(METRIC_NAME, Regex, "u."), ("pod", Equal, "a")], true),
+            (&[("pod", Equal, "a")], true),
+            (&[up, ("pod", Equal, "a")], true),
+            (&[up, ("pod", Equal, "b")], false),
+            (&[up, ("pod", Regex, "(a|b)")], true),
+            (&[up, ("pod", Regex, "b|c")], false),
+            (&[up, ("pod", NotRegex, "b")], true),
+            (&[up, ("absent", Equal, "")], true),
+            (&[up, ("absent", Regex, "b|")], true),
+        ] {
+            assert_eq!(may_match(&filter, matchers, 0), expected, "{matchers:?}");
+        }
+
+        filter.add_unknown(10);
+        let down = [(METRIC_NAME, Equal, "down")];
+        assert_eq!([10, 11].map(|from_ns| may_match(&filter, &down, from_ns)), [true, false]);
+    }
+
+    #[test]
+    fn a_filter_that_has_grown_has_all_its_series_and_few_others() {
+        const SERIES: usize = 100_000;
+        let filter = SeriesFilter::default();
+        (0..SERIES).for_each(|pod| add(&filter, "up", &pod.to_string()));
+
+        let has = |pod: &usize| {
+            let pod = pod.to_string();
+            let matchers = [(METRIC_NAME, MatchOp::Equal, "up"), ("pod", MatchOp::Equal, &*pod)];
+            may_match(&filter, &matchers, 0)
+        };
+        assert_eq!((0..SERIES).filter(has).count(), SERIES);
+        let false_positives = (SERIES..2 * SERIES).filter(has).count();
+        assert!(false_positives < SERIES / 50, "{false_positives}");
+        assert!(filter.memory_bytes() < 4 * SERIES as u64);
+    }
+}
