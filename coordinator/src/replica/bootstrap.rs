@@ -15,11 +15,11 @@ use m3_cluster::topology::Replica as ShardReplica;
 use m3_dbnode::replica::{DigestRange, Period, SampleDigest, ShardDigests};
 use m3_metric::{NamespaceId, ShardSet};
 use m3_shard::ShardRange;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The first protocol version of nodes that forward writes.
-const FORWARDS_VERSION_MIN: u8 = 2;
+/// Nodes with an earlier protocol version may not know the request for their late windows.
+const LATE_WINDOWS_VERSION_MIN: u8 = 2;
 
 impl Replica {
     /// Has all cores of the node pull from all other owners, and sync what they got. Returns
@@ -123,13 +123,12 @@ impl Replica {
             let blocks = self.call(&core, ListBlocks { with_hidden: true }).await?.corrupt;
             corrupt.push((core.node.id, blocks));
         }
-        if backlog.is_everything && !self.forwarder.targets().is_empty() {
-            // Otherwise the loss of one disk after another would lose samples that a target lacks.
-            let forwards = |node: &&Arc<str>| {
-                cluster.links.peer(node).is_none_or(|peer| peer.version >= FORWARDS_VERSION_MIN)
+        if backlog.is_everything {
+            let exports = |node: &&Arc<str>| {
+                cluster.links.peer(node).is_none_or(|peer| peer.version >= LATE_WINDOWS_VERSION_MIN)
             };
-            let sources = owners.iter().map(|(node, _)| &node.id).filter(forwards).collect();
-            self.import_late(&BTreeSet::new(), sources).await?;
+            let sources = owners.iter().map(|(node, _)| &node.id).filter(exports).collect();
+            self.import_late(sources).await?;
         }
 
         let losses = Losses { me: &cluster.me.id, topology, shards: &own, of_peers: corrupt };

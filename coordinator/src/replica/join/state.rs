@@ -65,13 +65,12 @@ impl Replica {
         Ok(())
     }
 
-    /// Learns how far windows are computed and forwarded, and takes over the late ones of the
-    /// `leaving` nodes. These may be the only nodes that know either. Samples that wait to be
-    /// forwarded are taken over from all `sources`, since a target's outage may outlast them.
+    /// Learns how far windows are computed and forwarded, which only the `leaving` nodes may know,
+    /// and takes over the late samples of all `sources`.
     pub(super) async fn take_over_windows(
         &self,
         leaving: BTreeSet<&Arc<str>>,
-        mut sources: BTreeSet<&Arc<str>>,
+        sources: BTreeSet<&Arc<str>>,
     ) -> Result<(), ReplicaError> {
         let resolutions = self.node.catalog().downsampling.resolutions();
         for resolution in &resolutions {
@@ -81,27 +80,27 @@ impl Replica {
             }
         }
         self.forwarder.poll_all().await;
-        if self.forwarder.targets().is_empty() {
-            sources.retain(|node| !resolutions.is_empty() && leaving.contains(*node));
-        }
-        self.import_late(&leaving, sources).await
+        self.import_late(sources).await
     }
 
-    /// Takes over what `sources` have yet to forward, and the late windows of those in `leaving`.
+    /// Takes over the windows that `sources` have yet to recompute, and the samples that they have
+    /// yet to forward. Copied samples do not count as late, so otherwise the loss of the sources'
+    /// disks would leave those out for good.
     pub(in crate::replica) async fn import_late(
         &self,
-        leaving: &BTreeSet<&Arc<str>>,
         sources: BTreeSet<&Arc<str>>,
     ) -> Result<(), ReplicaError> {
+        let has_windows = !self.node.catalog().downsampling.resolutions().is_empty();
+        if !has_windows && self.forwarder.targets().is_empty() {
+            return Ok(());
+        }
+
         for node in sources {
             let late =
                 self.cluster.call(node, GetLateWindows {}, time::now().plus(RESPONDS_WITHIN));
             for record in late.await.map_err(CoordinatorError::from)?.records {
                 let malformed = RpcError::from(WireError::Malformed("late windows"));
-                let mut record = DirtyRecord::decode(&record).ok_or(malformed)?;
-                if !leaving.contains(node) {
-                    record = DirtyRecord { unsent: record.unsent, ..DirtyRecord::default() };
-                }
+                let record = DirtyRecord::decode(&record).ok_or(malformed)?;
                 if !self.node.windows.import_late(&record).await {
                     return Err(ReplicaError::storage("the late-windows file cannot be saved"));
                 }

@@ -55,6 +55,7 @@ pub(super) enum Scenario {
     FilesOfOpenWindows,
     StatsdTakeovers,
     DeletionAfterCrash,
+    LateSamplesAndLostDisks,
     Tier(windows::Schedule),
 }
 
@@ -92,12 +93,14 @@ const SCENARIOS: &[(Scenario, &[u8])] = &[
 ];
 
 /// The scripts of the seeds that downsample.
-const WINDOW_SCENARIOS: &[Scenario] = &[
-    Scenario::PrimaryMissesSamples,
-    Scenario::SyncAfterClosing,
-    Scenario::FilesOfOpenWindows,
-    Scenario::StatsdTakeovers,
-    Scenario::DeletionAfterCrash,
+const WINDOW_SCENARIOS: &[(Scenario, &[u8])] = &[
+    (Scenario::PrimaryMissesSamples, &[3]),
+    (Scenario::SyncAfterClosing, &[3]),
+    (Scenario::FilesOfOpenWindows, &[3]),
+    (Scenario::StatsdTakeovers, &[3]),
+    (Scenario::DeletionAfterCrash, &[3]),
+    (Scenario::LateSamplesAndLostDisks, &[1]),
+    (Scenario::LateSamplesAndLostDisks, &[3]),
 ];
 
 /// The shard sets of an aggregator tier.
@@ -170,7 +173,7 @@ impl Plan {
         let plan = match turn % 4 {
             0 => {
                 let scenario = WINDOW_SCENARIOS[(turn / 4) as usize % WINDOW_SCENARIOS.len()];
-                Self { write_timeout_ms: 4000, ..Self::scripted((scenario, &[3]), rng) }
+                Self { write_timeout_ms: 4000, ..Self::scripted(scenario, rng) }
             }
             1 => Self::with_moves(rng),
             2 if turn % 8 == 2 => {

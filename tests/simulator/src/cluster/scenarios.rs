@@ -60,6 +60,7 @@ pub(super) async fn play(sim: &Rc<Simulation>, scenario: Scenario) {
         Scenario::PrimaryMissesSamples => windows::scenarios::primary_misses_samples(stage).await,
         Scenario::SyncAfterClosing => windows::scenarios::sync_after_closing(stage).await,
         Scenario::DeletionAfterCrash => windows::scenarios::deletion_after_crash(stage).await,
+        Scenario::LateSamplesAndLostDisks => windows::scenarios::lost_disks(stage).await,
         Scenario::FilesOfOpenWindows => windows::scenarios::files_of_open_windows(stage).await,
         Scenario::StatsdTakeovers => statsd::takeovers(stage).await,
         Scenario::Tier(schedule) => Box::pin(schedule.play(stage)).await,

@@ -3,6 +3,7 @@
 //! `a`, `b` and `l` own all shards, and each is the primary of some. `n` only coordinates.
 
 use super::super::ledger::SampleRange;
+use super::super::moves::Operation;
 use super::super::stage::Stage;
 use super::super::{Simulation, until};
 use super::inputs::Values;
@@ -11,7 +12,7 @@ use super::{
     CLOSED_AFTER_MS, SERIES, check_closed, check_final, now_ms, put, send, send_deletion, values,
 };
 use m3_io::sim::Crash;
-use m3_io::spawn_join;
+use m3_io::{race, spawn_join};
 use std::rc::Rc;
 
 /// Waits until a window is about to close, and returns a new sample of every series in it.
@@ -101,4 +102,38 @@ pub(in crate::cluster) async fn deletion_after_crash(stage: &Stage) {
         }
         check_final(sim, n).await;
     }
+}
+
+/// Every replica that has stored some late samples loses its disk before their window is
+/// recomputed, one after the other. The only replica gets a second one first.
+pub(in crate::cluster) async fn lost_disks(stage: &Stage) {
+    let [a, b, l, n] = stage.nodes();
+    let sim = &stage.sim;
+    let sample_ms = now_ms() - 1;
+    put(sim, (0..SERIES).map(|series| (series, sample_ms))).await;
+    check_final(sim, n).await;
+    put(sim, (0..SERIES).map(|series| (series, sample_ms - 1))).await;
+
+    // Every deletion postpones recomputation, also one that matches no sample.
+    let postpone = async {
+        loop {
+            let range = SampleRange { series: 0..=0, times_ms: 0..=0 };
+            send_deletion(sim, n, range).await;
+            stage.wait(500).await;
+        }
+    };
+    let lose_disks = async {
+        let owners = if sim.plan.replicas == 1 { &[l][..] } else { &[a, b, l] };
+        if sim.plan.replicas == 1 {
+            stage.send(Operation::Raise { replicas: 2, joiner: Some(Rc::clone(n)) }).await;
+            stage.finish().await;
+        }
+        for owner in owners {
+            stage.wipe(owner).await;
+            stage.wait(1000).await;
+            until("a node does not bootstrap", async || owner.ready().await).await;
+        }
+    };
+    race(lose_disks, postpone).await;
+    check_final(sim, n).await;
 }
