@@ -39,6 +39,7 @@ pub mod replay;
 pub mod runs;
 pub mod select;
 pub mod series;
+pub mod series_map;
 pub mod stamps;
 pub mod store;
 pub mod table;

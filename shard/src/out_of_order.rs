@@ -13,7 +13,8 @@ use crate::blocks::Blocks;
 use crate::cells::Cells;
 use crate::codec::CorruptStream;
 use crate::runs::{Runs, prevailing};
-use crate::series::{ClosedStream, Cold, Hot, SeriesMap, State};
+use crate::series::{ClosedStream, Cold, Hot, State};
+use crate::series_map::SeriesMap;
 use std::ops::Range;
 
 /// A fold is considered whenever a series has a multiple of this many out-of-order samples.

@@ -30,12 +30,10 @@ use std::ops::Range;
 mod closed;
 mod delete;
 mod find;
-mod map;
 mod route;
 
 pub use closed::ClosedStream;
 pub use find::Search;
-pub use map::SeriesMap;
 pub use route::{AggregateMode, SampleRoute};
 
 const STAGE_BYTES: usize = 18;

@@ -7,13 +7,11 @@
 //! Always holds: a stamp is stored with its sample: in the same generation of memory, the same
 //! frame of the commit log, the same block file.
 
-use hashbrown::HashMap;
+use crate::series_map::SeriesMap;
 use m3_metric::Histogram;
 
 /// Stamps per page, which bounds the cost of an insertion.
 const PAGE_STAMPS: usize = 512;
-/// The approximate overhead per series.
-const SERIES_BYTES: usize = 128;
 
 /// The key by which samples with the same series and timestamp are compared.
 #[derive(Clone, Copy, Debug)]
@@ -84,7 +82,7 @@ impl DeletionScope {
 /// The stamps of one generation of samples.
 #[derive(Default)]
 pub(crate) struct Stamps {
-    by_series: HashMap<u32, Pages>,
+    by_series: SeriesMap<Pages>,
     count: usize,
 }
 
@@ -143,17 +141,18 @@ impl Pages {
 impl Stamps {
     /// Bytes of memory held, roughly.
     pub(crate) fn memory_bytes(&self) -> u64 {
-        (self.by_series.len() * SERIES_BYTES + self.count * size_of::<Stamp>() * 3 / 2) as u64
+        self.by_series.memory_bytes() + (self.count * size_of::<Stamp>() * 3 / 2) as u64
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
-        self.by_series.is_empty()
+    pub(crate) const fn is_empty(&self) -> bool {
+        self.count == 0
     }
 
     /// Keeps a stamp, in place of the one that its sample had.
     pub(crate) fn set(&mut self, series: u32, stamp: Stamp) {
         let empty = || Pages { earlier: Vec::new(), last: Vec::new(), newest_ns: i64::MIN };
-        self.count += usize::from(self.by_series.entry(series).or_insert_with(empty).set(stamp));
+        let pages = self.by_series.entry(series).get_or_insert_with(empty);
+        self.count += usize::from(pages.set(stamp));
     }
 
     /// The stamps of `series` in `from_ns..=to_ns`, in order of time.
@@ -163,7 +162,7 @@ impl Stamps {
         (from_ns, to_ns): (i64, i64),
     ) -> impl Iterator<Item = Stamp> + '_ {
         let pages =
-            self.by_series.get(&series).filter(|pages| pages.newest_ns >= from_ns).into_iter();
+            self.by_series.get(series).filter(|pages| pages.newest_ns >= from_ns).into_iter();
         pages
             .flat_map(move |pages| {
                 pages.earlier[pages.number_of(from_ns)..].iter().chain([&pages.last])
@@ -176,7 +175,7 @@ impl Stamps {
     /// Drops the stamps of `series` at whose times `is_gone` holds. Returns their size in bytes.
     pub(crate) fn remove(&mut self, series: u32, is_gone: impl Fn(i64) -> bool) -> u64 {
         let before = self.memory_bytes();
-        let Some(pages) = self.by_series.get_mut(&series) else { return 0 };
+        let Some(pages) = self.by_series.get_mut(series) else { return 0 };
         for page in pages.earlier.iter_mut().chain([&mut pages.last]) {
             self.count -= page.extract_if(.., |held| is_gone(held.ts_ns)).count();
         }
@@ -185,16 +184,19 @@ impl Stamps {
         if pages.last.is_empty() {
             match pages.earlier.pop() {
                 Some(page) => pages.last = page,
-                None => drop(self.by_series.remove(&series)),
+                None => drop(self.by_series.remove(series)),
             }
+        }
+        if self.is_empty() {
+            self.by_series.clear();
         }
         before - self.memory_bytes()
     }
 
     /// Moves the stamps of `series` to the series `to`, which has none.
     pub(crate) fn rename(&mut self, series: u32, to: u32) {
-        if let Some(pages) = self.by_series.remove(&series) {
-            self.by_series.insert(to, pages);
+        if let Some(pages) = self.by_series.remove(series) {
+            *self.by_series.entry(to) = Some(pages);
         }
     }
 }
