@@ -226,10 +226,9 @@ impl Link {
         let request = frame(request);
         let deadline = time::now().plus(CALL_TIMEOUT);
         let left = || deadline.since(time::now());
+        let mut unauthenticated = None;
         loop {
-            let Ok(channel) = timeout(left(), self.connected_soon()).await else {
-                return Err(self.unavailable());
-            };
+            let Ok(channel) = timeout(left(), self.connected_soon()).await else { break };
             let channel = channel?;
             let patience = if self.has_others.get() { MEMBER_TIMEOUT } else { CALL_TIMEOUT };
             let most = left().min(patience);
@@ -245,7 +244,10 @@ impl Link {
             let may_be_done = match &failure {
                 CallError::NotSent(_) => false,
                 CallError::Lost(_) => true,
-                CallError::Status(_, text) if is_among(text, &UNAUTHENTICATED_TEXTS) => false,
+                CallError::Status(_, text) if is_among(text, &UNAUTHENTICATED_TEXTS) => {
+                    unauthenticated = Some(failure.to_string());
+                    false
+                }
                 CallError::Status(code, text) if is_transient(*code) => !is_among(text, &UNCHANGED),
                 CallError::Status(_, text) => {
                     self.heard();
@@ -259,10 +261,16 @@ impl Link {
                 return Err(Error::InDoubt { reason: failure.to_string() });
             }
             if left() < PAUSE_MIN {
-                return Err(self.unavailable());
+                break;
             }
             sleep(PAUSE_MIN).await;
         }
+
+        // The deadline may have cut the last attempt short, which says nothing about the cause.
+        if let Some(reason) = unauthenticated {
+            self.set_reason(reason);
+        }
+        Err(self.unavailable())
     }
 
     /// Closes the connection, so that the next endpoint is tried.
