@@ -530,24 +530,33 @@ fn cpu_profile_is_recorded_under_load() {
     let times: Vec<i64> = (0..100).map(|at| 1_700_000_000_000 + at * 60_000).collect();
     write(&node, "busy", 500, &times);
     let download = || node.client().get("/debug/pprof/profile?seconds=2");
-    let file = std::thread::scope(|scope| {
-        let profile = scope.spawn(download);
-        let query = "quantile_over_time(0.5, busy[1h])";
-        while !profile.is_finished() {
-            // The result cache would leave nothing to profile.
-            let range = [("start", "1700003600"), ("end", "1700005900"), ("step", "20")];
-            let form: Vec<_> =
-                [("query", query), ("nocache", "1")].into_iter().chain(range).collect();
-            node.client().get(&format!("/api/v1/query_range?{}", encode_form(&form))).expect(200);
-        }
-        profile.join().unwrap().expect(200)
+    let record = || {
+        std::thread::scope(|scope| {
+            let profile = scope.spawn(download);
+            let query = "quantile_over_time(0.5, busy[1h])";
+            while !profile.is_finished() {
+                // The result cache would leave nothing to profile.
+                let range = [("start", "1700003600"), ("end", "1700005900"), ("step", "20")];
+                let form: Vec<_> =
+                    [("query", query), ("nocache", "1")].into_iter().chain(range).collect();
+                node.client()
+                    .get(&format!("/api/v1/query_range?{}", encode_form(&form)))
+                    .expect(200);
+            }
+            profile.join().unwrap().expect(200)
+        })
+    };
+
+    // A node that gets little CPU in those two seconds has too few samples for every function.
+    wait_until("one profile has the functions of queries and of storage", || {
+        let file = record();
+        assert_eq!(file.header("content-disposition"), Some("attachment; filename=\"cpu.prof\""));
+        let bytes = gunzip(&file.body);
+        let text = String::from_utf8_lossy(&bytes);
+        assert!(text.contains("nanoseconds"));
+        ["m3_query::", "window.rs", "m3_dbnode::storage"].iter().all(|part| text.contains(part))
     });
-    assert_eq!(file.header("content-disposition"), Some("attachment; filename=\"cpu.prof\""));
-    let bytes = gunzip(&file.body);
-    let text = String::from_utf8_lossy(&bytes);
-    for part in ["nanoseconds", "m3_query::", "window.rs", "m3_dbnode::storage"] {
-        assert!(text.contains(part), "{part} is not in {} bytes", bytes.len());
-    }
+
     for seconds in ["0", "x", "601", "-1"] {
         let why = node.client().get(&format!("/debug/pprof/profile?seconds={seconds}")).expect(400);
         assert!(why.text().contains("from 1 to 600"), "{}", why.text());
