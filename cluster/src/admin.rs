@@ -21,7 +21,7 @@ mod store;
 mod tier;
 mod topics;
 
-pub use candidates::{NodeReport, Probe, Probed};
+pub use candidates::{NodeReport, Probe, Probed, UnfinishedWindows};
 pub use databases::KEY as INFLUX_DATABASES_KEY;
 pub use owners::Owners;
 pub use restored::restore_registry;
@@ -346,9 +346,7 @@ impl Admin {
             | AdminRoute::PlacementCancel(service)
             | AdminRoute::PlacementUpdate(service)
             | AdminRoute::PlacementDeleteOne(service) => self.change_placement(call, service).await,
-            AdminRoute::PlacementDeleteAll(service) => {
-                placements::delete_all(call, service, self.is_cluster).await
-            }
+            AdminRoute::PlacementDeleteAll(service) => self.delete_placement(call, service).await,
             AdminRoute::TopicGet => topics::show(call).await,
             AdminRoute::TopicInit => topics::init(call).await,
             AdminRoute::TopicAdd => topics::add(call).await,

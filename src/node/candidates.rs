@@ -5,9 +5,11 @@
 
 use crate::api::CallHandler;
 use crate::cluster::status::Report;
-use m3_cluster::admin::{NodeReport, Probe, Probed};
+use m3_cluster::admin::{NodeReport, Probe, Probed, UnfinishedWindows};
 use m3_cluster::placement::Instance;
+use m3_coordinator::downsample::WindowEvaluator;
 use m3_coordinator::rpc::{self, GetReport, RpcError};
+use m3_metric::Timestamp;
 use m3_peer::{LinkError, Links, To};
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
@@ -22,6 +24,7 @@ pub(super) struct LinkProbe {
     pub(super) me: Arc<str>,
     /// Gives the report of this node.
     pub(super) calls: Weak<CallHandler>,
+    pub(super) windows: Rc<WindowEvaluator>,
 }
 
 impl LinkProbe {
@@ -47,7 +50,10 @@ impl LinkProbe {
 }
 
 impl Probe for LinkProbe {
-    fn probe<'a>(&'a self, instances: &'a [&'a Instance]) -> Probed<'a> {
+    fn probe<'a>(
+        &'a self,
+        instances: &'a [&'a Instance],
+    ) -> Probed<'a, Vec<Result<NodeReport, String>>> {
         Box::pin(async move {
             let links = self.links.separate();
             let others = instances.iter().filter(|one| *one.id != *self.me);
@@ -60,6 +66,13 @@ impl Probe for LinkProbe {
                 reports.push(self.report_of(&links, &one.id).await);
             }
             reports
+        })
+    }
+
+    fn unfinished_windows(&self, at_ns: i64) -> Probed<'_, Option<UnfinishedWindows>> {
+        Box::pin(async move {
+            let (resolution, end_ns) = self.windows.unfinished_on_storage(at_ns).await?;
+            Some(UnfinishedWindows { resolution, end: Timestamp(end_ns) })
         })
     }
 }

@@ -141,7 +141,8 @@ impl Core {
         let links = Links::new(me.clone(), options);
         if let Some(control_plane) = &self.control_plane {
             let (me, calls) = (Arc::clone(&node), Rc::downgrade(&self.calls));
-            let probe = LinkProbe { links: Rc::clone(&links), me, calls };
+            let windows = Rc::clone(&self.coordinator.windows);
+            let probe = LinkProbe { links: Rc::clone(&links), me, calls, windows };
             control_plane.admin.probe.get_or_init(|| Rc::new(probe));
         }
         let owns_address = || Arc::clone(&self.shared.owns_address);

@@ -7,6 +7,8 @@
 use std::collections::BTreeSet;
 use std::pin::Pin;
 
+use m3_metric::{Span, Timestamp};
+
 use super::{Admin, AdminError, Service};
 use crate::placement::{Instance, Placement};
 
@@ -23,14 +25,28 @@ pub struct NodeReport {
     pub has_samples: bool,
 }
 
-/// For each instance its report, or why there is no link to it.
-pub type Probed<'a> = Pin<Box<dyn Future<Output = Vec<Result<NodeReport, String>>> + 'a>>;
+/// The windows of one resolution that the storage nodes have yet to store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct UnfinishedWindows {
+    pub resolution: Span,
+    /// The end of the last one.
+    pub end: Timestamp,
+}
+
+/// What a [`Probe`] finds out from other nodes.
+pub type Probed<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
 /// Connects to instances.
 pub trait Probe {
     /// Checks that each instance responds at its endpoint, with its id and in this cluster. This
-    /// node may be among them.
-    fn probe<'a>(&'a self, instances: &'a [&'a Instance]) -> Probed<'a>;
+    /// node may be among them. Returns for each its report, or why there is no link to it.
+    fn probe<'a>(
+        &'a self,
+        instances: &'a [&'a Instance],
+    ) -> Probed<'a, Vec<Result<NodeReport, String>>>;
+
+    /// `None` if the storage nodes show that they have stored all windows that begin before `at_ns`.
+    fn unfinished_windows(&self, at_ns: i64) -> Probed<'_, Option<UnfinishedWindows>>;
 }
 
 /// Why an instance cannot take part in a change.
@@ -164,7 +180,7 @@ impl Admin {
         Ok(has_samples)
     }
 
-    fn joined_probe(&self) -> Result<&dyn Probe, AdminError> {
+    pub(super) fn joined_probe(&self) -> Result<&dyn Probe, AdminError> {
         let not_yet =
             || AdminError::new(503, "this node has not joined its cluster yet: try again");
         Ok(&**self.probe.get().ok_or_else(not_yet)?)

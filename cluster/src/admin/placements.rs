@@ -12,7 +12,7 @@ use super::clustered::{Assignment, check_size};
 use super::store::{
     keeps_changing, load_placement, placement_document, read_placement, store_placement,
 };
-use super::tier::{BadTier, check_one_placement, delete_tier, has_former_tier, has_tier};
+use super::tier::{BadTier, check_one_placement, has_former_tier, has_tier};
 use super::{Admin, AdminError, AdminReply, AdminResult, Call, Owners, Service};
 use crate::Error;
 use crate::documents::Scope;
@@ -155,47 +155,51 @@ pub(super) async fn show(call: Call<'_>, service: Service) -> AdminResult {
     Ok(reply(&read_placement(&key, &stored)?, stored.version))
 }
 
-/// `DELETE .../placement`. In a cluster, the same transaction records who holds the shards.
-pub(super) async fn delete_all(call: Call<'_>, service: Service, is_cluster: bool) -> AdminResult {
-    let key = call.scope.placement_key(service);
-    let mut attempts = 1..PLACEMENT_ATTEMPTS_MAX;
-    loop {
-        let stored = call.kv.get(&key).await?;
-        let is_aggregator = service == Service::M3aggregator;
-        let Some(stored) = stored else {
-            if is_aggregator && call.request.force && has_former_tier(call).await? {
-                return delete_tier(call, None, 0).await?.ok_or_else(keeps_changing);
-            }
-            return Err(AdminError::not_found("key not found"));
-        };
-        // A placement that cannot be read or used can still be deleted.
-        let placement = read_placement(&key, &stored).ok().filter(|found| found.check().is_ok());
-        let is_tier = is_aggregator && has_tier(call).await?;
-        let placement = placement.filter(|_| is_tier || (is_cluster && service == Service::M3db));
-        if let Some(placement) = &placement {
-            let moving = placement.moving_count();
-            if moving > 0 && !call.request.force {
-                return Err(AdminError::bad_request(format!(
-                    "{moving} shards are moving: wait for the moves to finish or cancel them, or \
+impl Admin {
+    /// `DELETE .../placement`. In a cluster, the same transaction records who holds the shards.
+    pub(super) async fn delete_placement(&self, call: Call<'_>, service: Service) -> AdminResult {
+        let key = call.scope.placement_key(service);
+        let mut attempts = 1..PLACEMENT_ATTEMPTS_MAX;
+        loop {
+            let stored = call.kv.get(&key).await?;
+            let is_aggregator = service == Service::M3aggregator;
+            let Some(stored) = stored else {
+                if is_aggregator && call.request.force && has_former_tier(call).await? {
+                    return self.delete_tier(call, None, 0).await?.ok_or_else(keeps_changing);
+                }
+                return Err(AdminError::not_found("key not found"));
+            };
+            // A placement that cannot be read or used can still be deleted.
+            let placement =
+                read_placement(&key, &stored).ok().filter(|found| found.check().is_ok());
+            let is_tier = is_aggregator && has_tier(call).await?;
+            let placement =
+                placement.filter(|_| is_tier || (self.is_cluster && service == Service::M3db));
+            if let Some(placement) = &placement {
+                let moving = placement.moving_count();
+                if moving > 0 && !call.request.force {
+                    return Err(AdminError::bad_request(format!(
+                        "{moving} shards are moving: wait for the moves to finish or cancel them, or \
                      add ?force=true"
-                )));
+                    )));
+                }
             }
-        }
-        let reply = if is_tier {
-            delete_tier(call, placement, stored.version).await?
-        } else {
-            let record = |owners: Owners| Change::set(Owners::key(call.scope), owners.encode());
-            let mut then = vec![Change::delete(key.as_str())];
-            then.extend(placement.as_ref().and_then(Owners::of).map(record));
-            let when = vec![Compare::version(key.as_str(), stored.version)];
-            let is_done = call.request.dry_run || call.kv.txn(when, then).await?.is_done;
-            is_done.then(AdminReply::deleted)
-        };
-        if let Some(reply) = reply {
-            return Ok(reply);
-        }
-        if attempts.next().is_none() {
-            return Err(keeps_changing());
+            let reply = if is_tier {
+                self.delete_tier(call, placement, stored.version).await?
+            } else {
+                let record = |owners: Owners| Change::set(Owners::key(call.scope), owners.encode());
+                let mut then = vec![Change::delete(key.as_str())];
+                then.extend(placement.as_ref().and_then(Owners::of).map(record));
+                let when = vec![Compare::version(key.as_str(), stored.version)];
+                let is_done = call.request.dry_run || call.kv.txn(when, then).await?.is_done;
+                is_done.then(AdminReply::deleted)
+            };
+            if let Some(reply) = reply {
+                return Ok(reply);
+            }
+            if attempts.next().is_none() {
+                return Err(keeps_changing());
+            }
         }
     }
 }

@@ -13,12 +13,11 @@ use m3_metric::{Span, Timestamp, go_duration};
 use serde_json::{Value, json};
 
 use super::store::{keeps_changing, load_placement, placement_document};
-use super::{Admin, AdminError, AdminReply, AdminResult, Call, Owners, Service};
+use super::{Admin, AdminError, AdminReply, AdminResult, Call, Owners, Service, UnfinishedWindows};
 use crate::Error;
 use crate::documents::{Scope, parse};
 use crate::kv::{Change, Compare, Versioned};
 use crate::limits::{PLACEMENT_ATTEMPTS_MAX, SHARD_SET_MEMBERS_MAX, SWITCH_AFTER_NS_MAX};
-use crate::namespace::Registry;
 use crate::placement::{Instance, Placement};
 
 /// How long all coordinators have to learn of a switch, unless the request says otherwise.
@@ -96,10 +95,11 @@ pub(super) enum BadTier {
     )]
     InBoth { id: String, service: Service },
     #[error(
-        "the tier has taken over at {at}, and the storage nodes emit the earlier windows until \
-         {until}: try again then, or add ?force=true to lose the open windows"
+        "the tier has taken over at {at}, and the storage nodes have yet to store their windows of \
+         {resolution} until {end}: try again once they have, or add ?force=true to lose the open \
+         windows"
     )]
-    TakingOver { at: Timestamp, until: Timestamp },
+    TakingOver { at: Timestamp, resolution: Span, end: Timestamp },
     #[error(
         "the deleted tier still emits the windows that begin before {at}: try again later. If its \
          aggregators are gone, delete it again with ?force=true"
@@ -165,23 +165,6 @@ fn switch_time(call: Call<'_>, given: &str) -> Result<i64, BadTier> {
     let after_ns = after_ns.ok().filter(|ns| (0..=SWITCH_AFTER_NS_MAX).contains(ns));
     let after_ns = after_ns.ok_or_else(|| BadTier::SwitchAfter { given: given.to_owned() })?;
     Ok(call.now_ns.saturating_add(after_ns))
-}
-
-/// Rejects the deletion of a tier while the storage nodes may have windows left from before it.
-async fn check_settled(call: Call<'_>, last: &TierSwitch) -> Result<(), AdminError> {
-    let namespaces = Registry::load_in(call.kv, call.scope).await?;
-    let resolutions = namespaces.iter().filter_map(|one| one.options.aggregated());
-    // The last window ends within its resolution, and then waits for late samples.
-    let emitted_ns = |(resolution_ns, _): (i64, bool)| {
-        let wait_ns = resolution_ns.saturating_mul(2).clamp(15 * NS_PER_S, 300 * NS_PER_S);
-        resolution_ns.saturating_add(wait_ns)
-    };
-    let until_ns = last.at_ns.saturating_add(resolutions.map(emitted_ns).max().unwrap_or(0));
-    if call.now_ns < until_ns {
-        let (at, until) = (Timestamp(last.at_ns), Timestamp(until_ns));
-        return Err(BadTier::TakingOver { at, until }.into());
-    }
-    Ok(())
 }
 
 /// Writes `switch` and the tier's placement, or deletes that, if the placement has `version`.
@@ -284,33 +267,49 @@ impl Admin {
         }
         Err(keeps_changing())
     }
-}
 
-/// Deletes the placement of the tier, which has `version`. With `force` its aggregators, or those
-/// of a tier that is deleted already, are not needed any more, and their open windows are lost.
-/// `None` if a placement has changed meanwhile.
-pub(super) async fn delete_tier(
-    call: Call<'_>,
-    tier: Option<Placement>,
-    version: u64,
-) -> Result<Option<AdminReply>, AdminError> {
-    let at_ns = switch_time(call, call.request.param("switchAfter").unwrap_or_default())?;
-    let Some(last) = load_switch(call).await? else { return Ok(None) };
-    let (at_ns, since_ns, former, deleted_ns) = if !last.to_tier {
-        (last.at_ns.min(call.now_ns), last.since_ns, None, last.deleted_ns)
-    } else if call.now_ns < last.at_ns {
-        // The storage nodes have had all samples so far.
-        (last.since_ns, last.since_ns, None, None)
-    } else if call.request.force {
-        (call.now_ns, last.at_ns, None, Some(call.now_ns))
-    } else {
-        check_settled(call, &last).await?;
-        (at_ns, last.at_ns, tier, Some(call.now_ns))
-    };
-    let switch = TierSwitch { at_ns, since_ns, to_tier: false, former, deleted_ns };
-    let storage = load_placement(call.kv, call.scope, Service::M3db).await?;
-    let is_done = call.request.dry_run || commit(call, &switch, (None, version), storage).await?;
-    Ok(is_done.then(|| with_switch(call, AdminReply::deleted(), &switch)))
+    /// Rejects the deletion of a tier while the storage nodes may have windows left from before it.
+    /// They would skip those, since a side has the windows of one time span only.
+    async fn check_taken_over(&self, last: &TierSwitch) -> Result<(), AdminError> {
+        if last.at_ns == last.since_ns {
+            return Ok(());
+        }
+        match self.joined_probe()?.unfinished_windows(last.at_ns).await {
+            Some(UnfinishedWindows { resolution, end }) => {
+                Err(BadTier::TakingOver { at: Timestamp(last.at_ns), resolution, end }.into())
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Deletes the placement of the tier, which has `version`. With `force` its aggregators, or those
+    /// of a tier that is deleted already, are not needed any more, and their open windows are lost.
+    /// `None` if a placement has changed meanwhile.
+    pub(super) async fn delete_tier(
+        &self,
+        call: Call<'_>,
+        tier: Option<Placement>,
+        version: u64,
+    ) -> Result<Option<AdminReply>, AdminError> {
+        let at_ns = switch_time(call, call.request.param("switchAfter").unwrap_or_default())?;
+        let Some(last) = load_switch(call).await? else { return Ok(None) };
+        let (at_ns, since_ns, former, deleted_ns) = if !last.to_tier {
+            (last.at_ns.min(call.now_ns), last.since_ns, None, last.deleted_ns)
+        } else if call.now_ns < last.at_ns {
+            // The storage nodes have had all samples so far.
+            (last.since_ns, last.since_ns, None, None)
+        } else if call.request.force {
+            (call.now_ns, last.at_ns, None, Some(call.now_ns))
+        } else {
+            self.check_taken_over(&last).await?;
+            (at_ns, last.at_ns, tier, Some(call.now_ns))
+        };
+        let switch = TierSwitch { at_ns, since_ns, to_tier: false, former, deleted_ns };
+        let storage = load_placement(call.kv, call.scope, Service::M3db).await?;
+        let is_done =
+            call.request.dry_run || commit(call, &switch, (None, version), storage).await?;
+        Ok(is_done.then(|| with_switch(call, AdminReply::deleted(), &switch)))
+    }
 }
 
 /// Adds `switchAt` to a response: the second in which the other side takes over; null if at once.

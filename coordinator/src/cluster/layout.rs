@@ -22,6 +22,15 @@ pub(crate) enum Side {
     Tier,
 }
 
+impl Side {
+    pub(crate) const fn other(self) -> Self {
+        match self {
+            Self::Storage => Self::Tier,
+            Self::Tier => Self::Storage,
+        }
+    }
+}
+
 /// A node, as of the last contact with it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Member {

@@ -104,7 +104,7 @@ impl Cluster {
         self.layout().map(|layout| self.others_in(&layout)).unwrap_or_default()
     }
 
-    pub(super) fn others_in(&self, layout: &Layout) -> Vec<Arc<str>> {
+    pub(crate) fn others_in(&self, layout: &Layout) -> Vec<Arc<str>> {
         layout.topology.storing().filter(|id| !self.is_me(id) && self.is_up(id)).cloned().collect()
     }
 }

@@ -35,15 +35,21 @@ impl Cluster {
         self.side == Side::Tier
     }
 
+    /// The side that this node belongs to.
+    pub(crate) const fn side(&self) -> Side {
+        self.side
+    }
+
     /// Uses other placements from now on; `None` for one that does not exist.
     pub fn set_topologies(&self, storage: Option<Topology>, tier: Option<Topology>) {
-        let (own, other, other_side) = match self.side {
-            Side::Storage => (storage, tier, Side::Tier),
-            Side::Tier => (tier, storage, Side::Storage),
+        let (own, other) = match self.side {
+            Side::Storage => (storage, tier),
+            Side::Tier => (tier, storage),
         };
         let is_named = |other: &Topology| other.instances().any(|id| self.is_me(id));
         self.has_wrong_role.set(other.as_ref().is_some_and(is_named));
-        self.other_layout.replace(other.map(|other| Rc::new(self.lay_out(other_side, other))));
+        self.other_layout
+            .replace(other.map(|other| Rc::new(self.lay_out(self.side.other(), other))));
         self.set_topology(own);
     }
 

@@ -27,6 +27,18 @@ impl WindowStatus {
     }
 }
 
+/// How far the nodes of one side have computed windows. Until one is computed, they begin where the
+/// first node heard of them: one that was down then must not make the cluster skip any.
+pub(super) fn joint_progress<'a>(
+    nodes: impl Iterator<Item = &'a WindowStatus> + Clone,
+    now_ns: i64,
+) -> Option<Progress> {
+    // Clocks that were ahead may have passed windows that are yet to come.
+    let all = nodes.map(|node| node.progress).filter(|progress| progress.until_ns <= now_ns);
+    let computed = all.clone().filter(|progress| progress.is_made).max_by_key(|one| one.until_ns);
+    computed.or_else(|| all.min_by_key(|one| one.until_ns))
+}
+
 /// The responses of the nodes.
 pub(crate) struct Poll {
     pub me: Arc<str>,
@@ -41,15 +53,9 @@ impl Poll {
         &self.nodes[&self.me]
     }
 
-    /// How far windows are computed. Until one is, they begin where the first node heard of them:
-    /// one that was down then must not make the cluster skip any.
+    /// How far windows are computed.
     pub(crate) fn progress(&self) -> Progress {
-        let all = self.nodes.values().map(|node| node.progress);
-        // Clocks that were ahead may have passed windows that are yet to come.
-        let all = all.filter(|progress| progress.until_ns <= self.now_ns);
-        let computed =
-            all.clone().filter(|progress| progress.is_made).max_by_key(|one| one.until_ns);
-        let known = computed.or_else(|| all.min_by_key(|one| one.until_ns));
+        let known = joint_progress(self.nodes.values(), self.now_ns);
         known.unwrap_or(Progress { until_ns: self.own().due_ns, is_made: false })
     }
 

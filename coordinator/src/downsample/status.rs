@@ -263,31 +263,45 @@ impl Schedule<'_> {
         Ok((poll.progress().until_ns < own.due_ns).then_some(poll))
     }
 
+    /// The status of each of the `nodes` that responds and has closed such a window.
+    pub(super) async fn statuses_of(
+        &self,
+        cluster: &Cluster,
+        nodes: Vec<Arc<str>>,
+    ) -> BTreeMap<Arc<str>, WindowStatus> {
+        let Self { resolution, target, .. } = *self;
+        let call = |node: Arc<str>| {
+            let links = Rc::clone(&cluster.links);
+            spawn_join(async move {
+                let to = To::node(&node);
+                let status = match target {
+                    Some(target) => {
+                        rpc::call(&links, to, GetTargetStatus { target }, POLL_WITHIN).await
+                    }
+                    None => {
+                        rpc::call(&links, to, GetWindowStatus { resolution }, POLL_WITHIN).await
+                    }
+                };
+                Some((node, status.ok()??))
+            })
+        };
+
+        let mut statuses = BTreeMap::new();
+        for pending in nodes.into_iter().map(call).collect::<Vec<_>>() {
+            statuses.extend(pending.await);
+        }
+        statuses
+    }
+
     /// Gets the status of all nodes, and adopts their progress.
     pub(crate) async fn poll(&self) -> Result<Poll, WindowsError> {
-        let Self { resolution, target, .. } = *self;
-        let (mut me, mut nodes) = (Arc::from(""), BTreeMap::new());
-        if let Some(cluster) = self.fetcher.cluster.get() {
-            let call = |node: Arc<str>| {
-                let links = Rc::clone(&cluster.links);
-                spawn_join(async move {
-                    let to = To::node(&node);
-                    let status = match target {
-                        Some(target) => {
-                            rpc::call(&links, to, GetTargetStatus { target }, POLL_WITHIN).await
-                        }
-                        None => {
-                            rpc::call(&links, to, GetWindowStatus { resolution }, POLL_WITHIN).await
-                        }
-                    };
-                    Some((node, status.ok()??))
-                })
-            };
-            for pending in cluster.others().into_iter().map(call).collect::<Vec<_>>() {
-                nodes.extend(pending.await);
+        let resolution = self.resolution;
+        let (me, mut nodes) = match self.fetcher.cluster.get() {
+            Some(cluster) => {
+                (Arc::clone(&cluster.me.id), self.statuses_of(cluster, cluster.others()).await)
             }
-            me = Arc::clone(&cluster.me.id);
-        }
+            None => Default::default(),
+        };
         nodes.insert(Arc::clone(&me), self.status().ok_or(WindowsError::NothingClosed)?);
         let poll = Poll { me, resolution, now_ns: self.fetcher.node.now_ns(), nodes };
         self.statuses.is_leader.set(poll.leader() == *poll.me);

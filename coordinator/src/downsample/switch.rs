@@ -1,42 +1,53 @@
-//! Running sums across a switch between the storage nodes and the aggregator tier (decision 0043).
+//! What one side needs to know of the other at a switch between the storage nodes and the
+//! aggregator tier (decision 0043).
 //!
 //! The first window of the new side continues from the sums that the former side has stored for
 //! its last one. So the new side waits for that window, and recomputes its own when that changes.
 
 use super::WindowEvaluator;
+use super::poll::joint_progress;
 use crate::cluster::Cluster;
+use crate::cluster::layout::Side;
 use crate::message::windows::WindowsError;
-use crate::rpc::{self, GetWindowStatus, WindowStatus};
 use m3_dbnode::catalog::last_window_end;
 use m3_dbnode::downsample::WindowJob;
 use m3_metric::Span;
-use m3_peer::To;
-use std::sync::Arc;
-use std::time::Duration;
-
-const RESPONDS_WITHIN: Duration = Duration::from_secs(3);
-
-/// The first node of the other side whose status is `wanted`, with that status.
-async fn find_status(
-    cluster: &Cluster,
-    resolution: Span,
-    is_wanted: impl Fn(&WindowStatus) -> bool,
-) -> Result<(Arc<str>, WindowStatus), WindowsError> {
-    for node in cluster.other_side() {
-        let request = GetWindowStatus { resolution };
-        let status = rpc::call(&cluster.links, To::node(&node), request, RESPONDS_WITHIN).await;
-        if let Some(status) = status.ok().flatten().filter(&is_wanted) {
-            return Ok((node, status));
-        }
-    }
-    Err(WindowsError::OtherSide)
-}
 
 impl WindowEvaluator {
     /// The cluster, if it has a tier and running sums.
     fn cluster_with_sums(&self) -> Option<&Cluster> {
         let cluster = self.cluster.get().filter(|cluster| cluster.tier_routing().is_some())?;
         self.node.catalog().downsampling.has_running_sums().then_some(cluster)
+    }
+
+    /// Whether the nodes of `side` show that they have stored the windows that end by `end_ns`.
+    async fn has_stored(
+        &self,
+        cluster: &Cluster,
+        side: Side,
+        resolution: Span,
+        end_ns: i64,
+    ) -> bool {
+        let others = cluster.layout_of(side).map(|layout| cluster.others_in(&layout));
+        let schedule = self.schedule(resolution);
+        let others = schedule.statuses_of(cluster, others.unwrap_or_default()).await;
+        let own = schedule.status().filter(|_| side == cluster.side());
+
+        let progress = joint_progress(others.values().chain(&own), self.node.now_ns());
+        progress.is_some_and(|progress| progress.until_ns >= end_ns)
+    }
+
+    /// The longest resolution for which the storage nodes may not have stored all windows that begin
+    /// before `at_ns`, with the end of the last of those. On core 0.
+    pub async fn unfinished_on_storage(&self, at_ns: i64) -> Option<(Span, i64)> {
+        let cluster = self.cluster.get()?;
+        for resolution in self.node.catalog().downsampling.resolutions().into_iter().rev() {
+            let end_ns = last_window_end(resolution, at_ns);
+            if !self.has_stored(cluster, Side::Storage, resolution, end_ns).await {
+                return Some((resolution, end_ns));
+            }
+        }
+        None
     }
 
     /// Fails if the first window of this side is among those from `from_ns` to `until_ns`, and the
@@ -49,8 +60,11 @@ impl WindowEvaluator {
         let Some(cluster) = self.cluster_with_sums() else { return Ok(()) };
         let starts = self.node.catalog().downsampling.window_starts.clone();
         let start_ns = last_window_end(resolution, starts.start);
-        if starts.end == i64::MAX && (from_ns..until_ns).contains(&start_ns) {
-            find_status(cluster, resolution, |other| other.progress.until_ns >= start_ns).await?;
+        let has_first = starts.end == i64::MAX && (from_ns..until_ns).contains(&start_ns);
+        if has_first
+            && !self.has_stored(cluster, cluster.side().other(), resolution, start_ns).await
+        {
+            return Err(WindowsError::OtherSide);
         }
         Ok(())
     }
@@ -60,8 +74,8 @@ impl WindowEvaluator {
     pub async fn is_handed_over(&self, resolution: Span, at_ns: i64) -> bool {
         let is_needed = self.node.catalog().downsampling.needs_handover();
         let Some(cluster) = self.cluster.get().filter(|_| is_needed) else { return true };
-        let start_ns = last_window_end(resolution, at_ns);
-        find_status(cluster, resolution, |other| other.progress.until_ns > start_ns).await.is_ok()
+        let end_ns = last_window_end(resolution, at_ns).saturating_add(resolution.0);
+        self.has_stored(cluster, Side::Storage, resolution, end_ns).await
     }
 
     /// The job for the new side, if `job` changes the last running sums of this one.
@@ -78,7 +92,8 @@ impl WindowEvaluator {
     /// The downsampling leader of the other side.
     pub(super) async fn other_leader(&self, resolution: Span) -> Result<String, WindowsError> {
         let cluster = self.cluster.get().ok_or(WindowsError::OtherSide)?;
-        let (node, status) = find_status(cluster, resolution, |_| true).await?;
+        let mut nodes = self.schedule(resolution).statuses_of(cluster, cluster.other_side()).await;
+        let (node, status) = nodes.pop_first().ok_or(WindowsError::OtherSide)?;
         Ok(status.best.map_or_else(|| node.to_string(), |best| best.node))
     }
 }

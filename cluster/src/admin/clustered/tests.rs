@@ -6,10 +6,11 @@ use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use m3_metric::{Span, Timestamp};
 use serde_json::{Value, json};
 
 use super::super::tests::{ready, request_of};
-use super::super::{Admin, NodeReport, Probe, Probed, Service};
+use super::super::{Admin, NodeReport, Probe, Probed, Service, UnfinishedWindows};
 use crate::documents::Scope;
 use crate::kv::Kv;
 use crate::kv::memory::MemoryKv;
@@ -25,12 +26,17 @@ struct Cluster {
     racing: RefCell<Option<Placement>>,
     /// Whether no node has stored a sample.
     is_empty: Cell<bool>,
+    /// Whether the storage nodes have stopped computing windows.
+    is_behind: Cell<bool>,
     /// The seconds that have passed.
     seconds: Cell<i64>,
 }
 
 impl Probe for Cluster {
-    fn probe<'a>(&'a self, instances: &'a [&'a Instance]) -> Probed<'a> {
+    fn probe<'a>(
+        &'a self,
+        instances: &'a [&'a Instance],
+    ) -> Probed<'a, Vec<Result<NodeReport, String>>> {
         self.racing.take().inspect(|placement| self.store(placement));
         let report = |one: &&Instance| {
             let version = self.odd.borrow().get(&*one.id).cloned().unwrap_or(Ok(2))?;
@@ -38,6 +44,11 @@ impl Probe for Cluster {
             Ok(NodeReport { version, is_aggregator, has_samples: !self.is_empty.get() })
         };
         Box::pin(std::future::ready(instances.iter().map(report).collect()))
+    }
+
+    fn unfinished_windows(&self, at_ns: i64) -> Probed<'_, Option<UnfinishedWindows>> {
+        let windows = UnfinishedWindows { resolution: Span::from_s(1), end: Timestamp(at_ns) };
+        Box::pin(std::future::ready(self.is_behind.get().then_some(windows)))
     }
 }
 

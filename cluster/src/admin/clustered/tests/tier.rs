@@ -99,12 +99,10 @@ fn every_switch_raises_the_storage_epoch_and_waits_for_the_last_one() {
     cluster.seconds.set(30);
     assert!(cluster.init_tier("AB", "0s").unwrap().cutover_ns > tier.cutover_ns);
     expect([at(10), at(30)], true, None);
-    let namespace = json!({ "type": "cluster", "namespaceName": "raw", "aggregatedNamespace":
-        { "name": "seconds", "resolution": "1s", "retentionTime": "72h" } });
-    let (path, body) = ("/api/v1/database/create", namespace.to_string());
-    cluster.request(&json!({ "method": "POST", "path": path, "body": body })).unwrap();
+    cluster.is_behind.set(true);
+    cluster.seconds.set(3600);
     let early = cluster.send_tier("DELETE", &Value::Null).unwrap_err();
-    assert!(early.starts_with("409 ") && early.contains("until 1970-01-01T00:00:46"), "{early}");
+    assert!(early.starts_with("409 ") && early.contains("1s until 1970-01-01T00:00:30"), "{early}");
     delete("?force=true");
-    expect([at(30); 2], false, None);
+    expect([at(30), at(3600)], false, None);
 }

@@ -7,7 +7,7 @@ use super::super::ledger::SampleRange;
 use super::super::network::Cuts;
 use super::super::plan::Tier;
 use super::super::stage::Stage;
-use super::super::{Simulation, tier, until};
+use super::super::{Simulation, admin, tier, until};
 use super::inputs::RESET_EVERY_S;
 use super::model::{LONG_S, SHORT_S};
 use super::{SERIES, body_of, check_closed, check_final, now_ms, put, send_deletion};
@@ -44,12 +44,9 @@ impl Schedule {
     }
 
     pub(in crate::cluster) async fn play(self, stage: &Stage) {
-        if matches!(self, Self::ComesAndGoes | Self::Lost) {
-            perhaps_move(stage).await;
-        }
         match self {
-            Self::ComesAndGoes => delete_tier(&stage.sim).await,
-            Self::Lost => lose_tier(&stage.sim).await,
+            Self::ComesAndGoes => delete_tier(stage).await,
+            Self::Lost => lose_tier(stage).await,
             Self::AloneAfterRestart => leave_alone(stage, false).await,
             Self::AloneAfterPartition => leave_alone(stage, true).await,
         }
@@ -84,18 +81,38 @@ async fn change_some(sim: &Simulation, from_ms: i64) {
     sim.pause(500, 2500).await;
 }
 
+/// Requests the deletion of the tier while the storage nodes are down, long after their last windows
+/// were due. Returns whether it was accepted. If so, those windows must still be stored.
+async fn delete_during_outage(sim: &Simulation, path: &str) -> bool {
+    let storage = sim.members();
+    for node in &storage {
+        sim.end_somehow(node).await;
+    }
+    sim.pause(SWITCHED_MS as u64, SWITCHED_MS as u64 + 5000).await;
+    let is_deleted = sim.one_of(&sim.tier_members()).delete(path).await.is_ok();
+
+    storage.iter().for_each(|node| sim.start(node));
+    until("the storage nodes do not return", async || admin::all_ready(sim).await).await;
+    is_deleted
+}
+
 /// The storage nodes must continue each counter from the value that only the tier got, also when
 /// they recompute their first windows after it is gone.
-async fn delete_tier(sim: &Simulation) {
+async fn delete_tier(stage: &Stage) {
+    let sim = &*stage.sim;
     let members = sim.tier_members();
     let tier_ms = sim.inputs.begin_ms.get() + SWITCHED_MS;
-    put_all(sim, now_ms() - 1).await;
     let path = format!("{}?switchAfter={}", tier::PLACEMENT, tier::switch_after(sim));
-    until("the tier is not deleted", async || {
-        change_some(sim, tier_ms).await;
-        sim.any_node().delete(&path).await
-    })
-    .await;
+    let is_deleted = sim.inputs.chance(500) && delete_during_outage(sim, &path).await;
+    perhaps_move(stage).await;
+    put_all(sim, now_ms() - 1).await;
+    if !is_deleted {
+        until("the tier is not deleted", async || {
+            change_some(sim, tier_ms).await;
+            sim.any_node().delete(&path).await
+        })
+        .await;
+    }
 
     let storage_ms = now_ms() + SWITCHED_MS;
     until("the deleted tier does not end", async || {
@@ -127,7 +144,9 @@ async fn delete_tier(sim: &Simulation) {
 
 /// The first values after the loss must not count in full. All counters are reset meanwhile, so the
 /// model has no increase for them either.
-async fn lose_tier(sim: &Simulation) {
+async fn lose_tier(stage: &Stage) {
+    let sim = &*stage.sim;
+    perhaps_move(stage).await;
     let wait_for = async |is_wanted: fn(i64) -> bool| {
         while !is_wanted(now_ms() / 1000 % RESET_EVERY_S) {
             sim.pause(200, 200).await;
