@@ -310,7 +310,8 @@ impl Reader {
         Ok(read.await.map_err(failed)?.0)
     }
 
-    /// Has each core of this node serve a request from its own samples and those of `others`.
+    /// The response of each core of this node to a request, from its own samples and those of
+    /// `others`. Cores whose response is known beforehand are not woken.
     async fn read_cores<R: Sharded>(
         &self,
         request: &R,
@@ -327,8 +328,12 @@ impl Reader {
             (core, request)
         });
         let work = send_each(&self.port, requests, limits, others);
-        let mut asked = self.if_intact(|| request.to_raw().periods(), work).await?.into_iter();
+        let asked = self.if_intact(|| request.to_raw().periods(), work).await?;
+        if known.is_empty() {
+            return Ok(asked);
+        }
 
+        let mut asked = asked.into_iter();
         let of_core = |core| known.remove(&core).or_else(|| asked.next());
         Ok(self.port.peers().map(of_core).map(|one| one.expect("each core responds")).collect())
     }

@@ -60,21 +60,20 @@ pub struct RequiredKeys(Vec<Vec<Key>>);
 impl RequiredKeys {
     /// `None` unless the selector has a few literals for the metric name.
     #[must_use]
-    pub fn of(matchers: &[Matcher]) -> Option<Self> {
-        let literals = |matcher: &Matcher| m3_index::required_values(matcher);
-        let metrics = matchers.iter().filter(|one| one.name == METRIC_NAME).find_map(literals)?;
+    pub fn of<'a>(matchers: &'a [Matcher]) -> Option<Self> {
+        let literals = |one: &'a Matcher| Some((&one.name, m3_index::required_values(one)?));
+        let literals: Vec<_> = matchers.iter().filter_map(literals).collect();
+        let (_, metrics) = literals.iter().find(|(name, _)| *name == METRIC_NAME)?;
 
         let mut lists = Vec::new();
-        for matcher in matchers {
-            let Some(values) = literals(matcher) else { continue };
+        for (name, values) in &literals {
             if metrics.len() * values.len() > KEYS_PER_MATCHER_MAX {
                 continue;
             }
             let mut keys = Vec::new();
-            for metric in &metrics {
+            for metric in metrics {
                 let metric = MetricHasher::new(metric);
-                let name = matcher.name.as_bytes();
-                keys.extend(values.iter().map(|value| Key::new(&metric, name, value)));
+                keys.extend(values.iter().map(|value| Key::new(&metric, name.as_bytes(), value)));
             }
             lists.push(keys);
         }
@@ -104,9 +103,7 @@ impl Default for SeriesFilter {
 impl SeriesFilter {
     /// Adds the series with these canonical labels.
     pub(crate) fn add(&self, canonical: &[u8]) {
-        let is_metric = |name: &[u8]| name == METRIC_NAME.as_bytes();
-        let Some(metric) = fields(canonical).find(|field| is_metric(field.name)) else { return };
-        let metric = MetricHasher::new(metric.value);
+        let metric = MetricHasher::new(m3_index::metric_name(canonical));
         for field in fields(canonical) {
             let key = Key::new(&metric, field.name, field.value);
             if !self.contains(key) {

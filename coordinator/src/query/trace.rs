@@ -49,7 +49,7 @@ impl TraceBuilder {
     ) {
         let each = fragments.iter().zip(results).map(|(what, one)| of_fragment(what, &one.traces));
         self.note_with(|| TraceSpan {
-            message: format!("fetch {} selectors from all cores", fragments.len()),
+            message: format!("fetch {} selectors from the cores", fragments.len()),
             took: Duration::ZERO,
             parts: each.chain(of_sites).collect(),
         });
