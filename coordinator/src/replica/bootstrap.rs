@@ -13,6 +13,7 @@ use crate::message::replica::{BootstrapScope, ReplicaError, ReplicaMessage, Unre
 use crate::rpc::ListBlocks;
 use m3_cluster::topology::Replica as ShardReplica;
 use m3_dbnode::replica::{DigestRange, Period, SampleDigest, ShardDigests};
+use m3_io::CoreId;
 use m3_metric::{NamespaceId, ShardSet};
 use m3_shard::ShardRange;
 use std::collections::BTreeMap;
@@ -123,7 +124,8 @@ impl Replica {
             let blocks = self.call(&core, ListBlocks { with_hidden: true }).await?.corrupt;
             corrupt.push((core.node.id, blocks));
         }
-        if backlog.is_everything {
+        // A job recomputes the series of all cores, whichever core has recorded it.
+        if backlog.is_everything && cluster.port.core() == CoreId::FIRST {
             let exports = |node: &&Arc<str>| {
                 cluster.links.peer(node).is_none_or(|peer| peer.version >= LATE_WINDOWS_VERSION_MIN)
             };
