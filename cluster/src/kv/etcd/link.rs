@@ -226,7 +226,7 @@ impl Link {
         let request = frame(request);
         let deadline = time::now().plus(CALL_TIMEOUT);
         let left = || deadline.since(time::now());
-        let mut unauthenticated = None;
+        let mut last_status = None;
         loop {
             let Ok(channel) = timeout(left(), self.connected_soon()).await else { break };
             let channel = channel?;
@@ -244,16 +244,16 @@ impl Link {
             let may_be_done = match &failure {
                 CallError::NotSent(_) => false,
                 CallError::Lost(_) => true,
-                CallError::Status(_, text) if is_among(text, &UNAUTHENTICATED_TEXTS) => {
-                    unauthenticated = Some(failure.to_string());
-                    false
-                }
+                CallError::Status(_, text) if is_among(text, &UNAUTHENTICATED_TEXTS) => false,
                 CallError::Status(code, text) if is_transient(*code) => !is_among(text, &UNCHANGED),
                 CallError::Status(_, text) => {
                     self.heard();
                     return Err(Error::Rejected { reason: text.clone() });
                 }
             };
+            if matches!(failure, CallError::Status(..)) {
+                last_status = Some(failure.to_string());
+            }
             self.set_reason(failure.to_string());
             // Another member may do better.
             channel.ended.close();
@@ -267,7 +267,7 @@ impl Link {
         }
 
         // The deadline may have cut the last attempt short, which says nothing about the cause.
-        if let Some(reason) = unauthenticated {
+        if let Some(reason) = last_status {
             self.set_reason(reason);
         }
         Err(self.unavailable())
