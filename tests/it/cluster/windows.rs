@@ -395,18 +395,20 @@ fn a_replica_catches_up_on_samples_from_before_and_after_a_rule_that_drops_them(
     three.nodes[2].take().unwrap().terminate();
     hits.write(&mut client, 100, WINDOWS);
     add_drop(&mut client, "__name__:hits");
+    // A write is retried until b has the rule too, and a would count each attempt.
+    let other = write_body(&[(&[("__name__", "other")], &[(now_ms(), 1.0)])]);
+    wait_until("a and b have the same rules", || client.remote_write(&other).status < 300);
     hits.write(&mut client, 500, WINDOWS);
     three.revive(2);
     let digests = |at| three.digests(at);
     wait_until("c has all that a has", || {
         let has_both =
-            three.node(2).metric("m3ring_repair_samples_total") >= hits.samples.len() as f64;
+            three.node(2).metric("m3ring_repair_samples_total") > hits.samples.len() as f64;
         has_both && digests(2) == digests(0)
     });
 
-    // A write that is retried, for instance while b adopts the rule, is counted again.
     let written = (PODS * WINDOWS) as f64;
-    assert!(three.node(0).metric("m3ring_downsample_dropped_samples_total") >= written);
+    assert_eq!(three.node(0).metric("m3ring_downsample_dropped_samples_total"), written);
     let path = format!(
         "/api/v1/query?query=sum(count_over_time(hits[1h]))&time={}",
         hits.begin_ms / 1000 + WINDOWS
