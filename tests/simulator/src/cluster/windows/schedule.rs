@@ -20,8 +20,9 @@ const SWITCHED_MS: i64 = (11 + LONG_S) * 1000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::cluster) enum Schedule {
-    /// A tier takes over from the storage nodes, and is deleted again.
-    ComesAndGoes,
+    /// A tier takes over from the storage nodes, and is deleted again. With an outage, those are down
+    /// when their last windows are due.
+    ComesAndGoes { has_outage: bool },
     /// The aggregators are lost, and the tier is deleted by force.
     Lost,
     /// A member of a pair is down, and starts after the other has crashed.
@@ -33,19 +34,23 @@ pub(in crate::cluster) enum Schedule {
 impl Schedule {
     /// Seeds take the schedules in turn.
     pub(in crate::cluster) const fn of_turn(turn: u64) -> (Self, Tier) {
+        let comes_and_goes = Self::ComesAndGoes { has_outage: turn.is_multiple_of(2) };
         let (schedule, members) = match turn % 5 {
-            0 => (Self::ComesAndGoes, 2),
+            0 => (comes_and_goes, 2),
             1 => (Self::AloneAfterRestart, 2),
             2 => (Self::Lost, 1),
             3 => (Self::AloneAfterPartition, 2),
-            _ => (Self::ComesAndGoes, 3),
+            _ => (comes_and_goes, 3),
         };
-        (schedule, Tier { sets: 1, members, is_late: matches!(schedule, Self::ComesAndGoes) })
+        (
+            schedule,
+            Tier { sets: 1, members, is_late: matches!(schedule, Self::ComesAndGoes { .. }) },
+        )
     }
 
     pub(in crate::cluster) async fn play(self, stage: &Stage) {
         match self {
-            Self::ComesAndGoes => delete_tier(stage).await,
+            Self::ComesAndGoes { has_outage } => delete_tier(stage, has_outage).await,
             Self::Lost => lose_tier(stage).await,
             Self::AloneAfterRestart => leave_alone(stage, false).await,
             Self::AloneAfterPartition => leave_alone(stage, true).await,
@@ -98,12 +103,12 @@ async fn delete_during_outage(sim: &Simulation, path: &str) -> bool {
 
 /// The storage nodes must continue each counter from the value that only the tier got, also when
 /// they recompute their first windows after it is gone.
-async fn delete_tier(stage: &Stage) {
+async fn delete_tier(stage: &Stage, has_outage: bool) {
     let sim = &*stage.sim;
     let members = sim.tier_members();
     let tier_ms = sim.inputs.begin_ms.get() + SWITCHED_MS;
     let path = format!("{}?switchAfter={}", tier::PLACEMENT, tier::switch_after(sim));
-    let is_deleted = sim.inputs.chance(500) && delete_during_outage(sim, &path).await;
+    let is_deleted = has_outage && delete_during_outage(sim, &path).await;
     perhaps_move(stage).await;
     put_all(sim, now_ms() - 1).await;
     if !is_deleted {
