@@ -268,6 +268,7 @@ fn shared(
             query: query.defaults(),
             labels: settings.config.labels,
             results: ResultCache::new(query.results_bytes_max),
+            routes: Arc::new(m3_coordinator::routes::Routes::new(core_count)),
             journal_ends: CoreCounters::new(core_count),
         }),
         storage,

@@ -26,6 +26,7 @@ pub mod remote;
 pub mod replica;
 pub mod request;
 pub mod result_cache;
+pub mod routes;
 pub mod rpc;
 pub mod search;
 mod serve;
@@ -52,7 +53,7 @@ use m3_dbnode::memory::Memory;
 use m3_io::file::{self, DiskSpace};
 use m3_io::mesh::Port;
 use m3_io::{CoreId, ReplyTo};
-use m3_metric::{FingerprintKey, WriteOutcome};
+use m3_metric::WriteOutcome;
 use message::Message;
 use queries::Queries;
 use remote::{RemoteStats, Remotes};
@@ -93,7 +94,6 @@ impl Coordinator {
         node: Rc<DbNode>,
         (port, shares): (Rc<Port<Message>>, Port<ShareJob>),
         shared: Arc<Shared>,
-        fingerprints: Arc<FingerprintKey>,
     ) -> Self {
         let (cluster, stats): (ClusterCell, Rc<_>) = Default::default();
         let fetcher = Rc::new(Fetcher {
@@ -104,8 +104,7 @@ impl Coordinator {
             remotes: OnceCell::new(),
         });
         let ports = (port.clone(), shares);
-        let writer =
-            Writer::new(node.clone(), ports, shared.clone(), fingerprints, cluster.clone());
+        let writer = Writer::new(node.clone(), ports, shared.clone(), cluster.clone());
         let writer = Rc::new(writer);
         let engine = Rc::new(QueryEngine::new(fetcher.clone(), Rc::clone(&stats)));
         let windows = Rc::new(WindowEvaluator::new(writer.clone(), fetcher.clone()));

@@ -17,6 +17,7 @@ use m3_metric::{LabelError, Labels};
 use m3_query::pattern::PatternError;
 use md5::{Digest, Md5};
 use std::borrow::Cow;
+use std::sync::atomic::{AtomicU64, Ordering};
 use template::{Pattern, Template};
 
 /// Rules in one list.
@@ -106,11 +107,15 @@ pub enum Effect {
     Dropped,
 }
 
+/// The last [`Rules::id`].
+static LAST_ID: AtomicU64 = AtomicU64::new(0);
+
 /// A list of valid rules. A clone has its own caches for matching, so each core takes one.
 #[derive(Clone, Debug, Default)]
 pub struct Rules {
     rules: Vec<Rule>,
     cost: u64,
+    id: u64,
 }
 
 #[derive(Clone, Debug)]
@@ -153,7 +158,13 @@ impl Rules {
         action.check(&config)?;
         self.rules.push(Rule { config, action, pattern });
         self.cost = cost;
+        self.id = LAST_ID.fetch_add(1, Ordering::Relaxed) + 1;
         Ok(())
+    }
+
+    /// A number that only clones of these rules have, on any core of the process.
+    pub(crate) const fn id(&self) -> u64 {
+        self.id
     }
 
     #[must_use]

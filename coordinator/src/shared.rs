@@ -1,6 +1,7 @@
 //! What the coordinators of a node's cores have in common.
 
 use crate::result_cache::ResultCache;
+use crate::routes::Routes;
 use m3_dbnode::shared::CoreCounters;
 use m3_metric::labels::LabelLimits;
 use std::sync::Arc;
@@ -15,6 +16,8 @@ pub struct Shared {
     pub query: QueryDefaults,
     /// The limits on the labels of new series.
     pub labels: LabelLimits,
+    /// Where the series that clients have sent are stored.
+    pub routes: Arc<Routes>,
     /// The cached results of range queries.
     pub results: ResultCache,
     /// The number after the last entry of each core's journal; 0 while it has none.

@@ -12,6 +12,7 @@ mod admit;
 mod dispatch;
 mod exemplars;
 mod inbox;
+mod known;
 mod quorum;
 mod resend;
 pub mod rewrite;
@@ -34,9 +35,7 @@ use m3_io::Drained;
 use m3_io::mesh::Port;
 use m3_io::time::{self, Monotonic};
 use m3_metric::fetch::StorageRestriction;
-use m3_metric::{
-    FingerprintKey, Labels, NamespaceId, Sample, Span, Timestamp, WriteBatch, WriteOutcome,
-};
+use m3_metric::{Labels, NamespaceId, Sample, Span, Timestamp, WriteBatch, WriteOutcome};
 use m3_shard::SampleValidator;
 use rewrite::Rewriter;
 use router::{Router, Share, Split};
@@ -60,7 +59,6 @@ pub struct Writer {
     port: Rc<Port<Message>>,
     shares: Port<ShareJob>,
     shared: Arc<Shared>,
-    fingerprints: Arc<FingerprintKey>,
     /// The layout until the node joins a cluster: this node, with all shards.
     standalone: Rc<Layout>,
     cluster: ClusterCell,
@@ -100,7 +98,6 @@ impl Writer {
         node: Rc<DbNode>,
         (port, shares): (Rc<Port<Message>>, Port<ShareJob>),
         shared: Arc<Shared>,
-        fingerprints: Arc<FingerprintKey>,
         cluster: ClusterCell,
     ) -> Self {
         let standalone = Rc::new(Layout::standalone(shared.storage.shards));
@@ -109,14 +106,13 @@ impl Writer {
             0 => usize::MAX,
             limit => (limit / OUTCOMES_MEMORY_PART) as usize / port.peers().len(),
         };
-        let rewriter = Rewriter::new(Arc::clone(&fingerprints), outcomes_bytes_max);
+        let rewriter = Rewriter::new(Arc::clone(&shared.routes.key), outcomes_bytes_max);
         Self {
             rewriter,
             node,
             port,
             shares,
             shared,
-            fingerprints,
             standalone,
             cluster,
             routers,
@@ -128,8 +124,8 @@ impl Writer {
     /// Applies these relabeling rules to the writes of clients from now on.
     pub fn set_relabeling(&self, rules: Rules) {
         self.rewriter.start_over(Some(rules));
-        // The routers know series by fingerprints that depend on the rules.
-        self.clear_routers();
+        // The fingerprints depend on the rules, so the known ones would not be found again.
+        self.clear_routes();
     }
 
     /// Admits a write as soon as there is memory for it. Returns the namespace that it goes to.
@@ -318,7 +314,8 @@ impl Writer {
         };
         let mut routers = self.routers.borrow_mut();
         let router = routers.entry((namespace, side)).or_insert_with(|| {
-            Router::new(Rc::clone(&layout), self.shared.labels, Arc::clone(&self.fingerprints))
+            let routes = Arc::clone(&self.shared.routes);
+            Router::new(namespace, Rc::clone(&layout), self.shared.labels, routes)
         });
         router.adopt(&layout);
         match naming {
@@ -379,11 +376,11 @@ impl Writer {
     /// Frees the routers of deleted namespaces. Their numbers are never used again.
     pub(crate) fn adopt_catalog(&self, catalog: &Catalog) {
         let exists = |id: &NamespaceId| catalog.namespaces.iter().any(|one| one.id == *id);
-        let has_side = |side: &Side| *side == Side::Storage || catalog.tier.is_some();
-        let mut routers = self.routers.borrow_mut();
-        routers.retain(|(id, _), _| exists(id));
+        self.shared
+            .routes
+            .clear(|of| !exists(&of.namespace) || of.is_tier && catalog.tier.is_none());
         // Writes to a deleted tier may still hold ordinals, so its router stays.
-        routers.iter_mut().filter(|((_, side), _)| !has_side(side)).for_each(|(_, of)| of.clear());
+        self.routers.borrow_mut().retain(|(id, _), _| exists(id));
         if catalog.tier.is_none() {
             self.rules.borrow_mut().clear();
         }
@@ -392,11 +389,11 @@ impl Writer {
     /// Forgets all routes, because routing a request panicked and may have left them inconsistent.
     pub fn forget_routes(&self) {
         self.rewriter.start_over(None);
-        self.clear_routers();
+        self.clear_routes();
     }
 
-    fn clear_routers(&self) {
-        self.routers.borrow_mut().values_mut().for_each(Router::clear);
+    fn clear_routes(&self) {
+        self.shared.routes.clear(|_| true);
         self.rules.borrow_mut().clear();
     }
 
@@ -407,8 +404,6 @@ impl Writer {
         let mut routers = self.routers.borrow_mut();
         let forget = |(_, router): (_, &mut Router)| {
             let Some((node, round)) = peer else {
-                // Entries of series that ended are freed only here.
-                router.clear();
                 self.rules.borrow_mut().clear();
                 return router.forget(router.layout().local_slot(*core), None);
             };
@@ -423,6 +418,8 @@ impl Writer {
         &self,
         namespace: NamespaceId,
     ) -> Result<(), CoordinatorError> {
+        // The entries of series that have ended are freed only here.
+        self.shared.routes.clear(|of| of.namespace == namespace);
         let request = StaleOrdinals { peer: None, core: self.port.core(), namespace };
         self.port.call_all(|reply| Message::ForgetOrdinals(request.clone(), reply)).await?;
         if let Some(cluster) = self.cluster.get() {

@@ -31,6 +31,26 @@ impl Fingerprint {
         Self([lower, self.0[1].wrapping_add(other.0[1]).wrapping_add(carry as u64)])
     }
 
+    /// A fingerprint that also depends on the length of the bytes, and so identifies them alone.
+    #[must_use]
+    #[inline(always)]
+    pub const fn with_len(self, len: u32) -> Self {
+        Self([self.0[0].wrapping_add(len as u64), self.0[1]])
+    }
+
+    #[must_use]
+    #[inline(always)]
+    pub const fn words(self) -> [u64; 2] {
+        self.0
+    }
+
+    /// The inverse of [`Self::words`].
+    #[must_use]
+    #[inline(always)]
+    pub const fn from_words(words: [u64; 2]) -> Self {
+        Self(words)
+    }
+
     /// Like `==`, by words. That would load both words at once, which stalls the processor if they
     /// were just computed and stored one by one.
     #[must_use]

@@ -11,8 +11,8 @@
 mod lookahead;
 mod region;
 
+pub use lookahead::FETCHED_AT_ONCE;
 pub(crate) use lookahead::Lookahead;
-pub use lookahead::{FETCHED_AT_ONCE, fetch_places};
 pub use region::OldRegion;
 
 use crate::labels::LabelStore;

@@ -36,7 +36,7 @@ use m3_io::mesh::Port;
 use m3_io::net::tls::CurrentTls;
 use m3_io::net::{Options, TcpListener, UdpReservation};
 use m3_io::{CoreId, Either, Gate, ReplyTo, Semaphore, race, spawn, time};
-use m3_metric::{Caller, FingerprintKey};
+use m3_metric::Caller;
 use m3_shard::commitlog::segment::Listing;
 use m3_shard::commitlog::{LogFailed, SegmentId, release};
 use m3_shard::replay::ReplayStats;
@@ -62,15 +62,14 @@ pub(super) async fn run(id: CoreId, plan: CorePlan) -> Result<(), StartError> {
         Err(error) => return give_up(&plan.port, error).await,
     };
     let port = Rc::new(plan.port);
-    let fingerprints = Arc::new(FingerprintKey::random());
-    let settings = api_settings(&plan.shared, &fingerprints);
+    let settings = api_settings(&plan.shared);
     let reader = BodyReader::new(&settings);
     let api = Rc::new(Api::new(settings));
     let node = Rc::new(begun.node);
     let shared = Arc::clone(&plan.shared);
     let ports = (Rc::new(plan.data), plan.shares);
     let queries = Arc::clone(&shared.queries);
-    let coordinator = Rc::new(Coordinator::new(Rc::clone(&node), ports, queries, fingerprints));
+    let coordinator = Rc::new(Coordinator::new(Rc::clone(&node), ports, queries));
     connect_sites(&coordinator, &shared.settings.config.sites);
     let (access, tls) = access_of(&plan.shared.settings, id);
     let of_calls = Arc::clone(&shared);
@@ -154,13 +153,13 @@ fn connect_sites(coordinator: &Rc<Coordinator>, sites: &SitesConfig) {
 }
 
 /// The settings of a core's HTTP routes.
-fn api_settings(shared: &Shared, fingerprints: &Arc<FingerprintKey>) -> ApiSettings {
+fn api_settings(shared: &Shared) -> ApiSettings {
     let config = &shared.settings.config;
     ApiSettings {
         query_timeout: config.query.timeout,
         body_decoded_bytes_max: config.body_decoded_bytes_max,
         budget: Arc::clone(shared.storage.memory.budget()),
-        fingerprints: Some(Arc::clone(fingerprints)),
+        fingerprints: Some(Arc::clone(&shared.queries.routes.key)),
         otlp: OtlpOptions {
             promotes_scopes: config.otlp_scopes,
             ..OtlpOptions::promoting(&config.otlp_promoted)

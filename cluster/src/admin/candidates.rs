@@ -45,7 +45,7 @@ pub trait Probe {
         instances: &'a [&'a Instance],
     ) -> Probed<'a, Vec<Result<NodeReport, String>>>;
 
-    /// `None` if the storage nodes show that they have stored all windows that begin before `at_ns`.
+    /// `None` if the storage nodes report all windows as stored that begin before `at_ns`.
     fn unfinished_windows(&self, at_ns: i64) -> Probed<'_, Option<UnfinishedWindows>>;
 }
 

@@ -179,8 +179,8 @@ impl Admin {
                 let moving = placement.moving_count();
                 if moving > 0 && !call.request.force {
                     return Err(AdminError::bad_request(format!(
-                        "{moving} shards are moving: wait for the moves to finish or cancel them, or \
-                     add ?force=true"
+                        "{moving} shards are moving: wait for the moves to finish or cancel them, \
+                         or add ?force=true"
                     )));
                 }
             }

@@ -282,9 +282,9 @@ impl Admin {
         }
     }
 
-    /// Deletes the placement of the tier, which has `version`. With `force` its aggregators, or those
-    /// of a tier that is deleted already, are not needed any more, and their open windows are lost.
-    /// `None` if a placement has changed meanwhile.
+    /// Deletes the placement of the tier, which has `version`. With `force` its aggregators, or
+    /// those of a tier that is deleted already, are not needed any more, and their open windows are
+    /// lost. `None` if a placement has changed meanwhile.
     pub(super) async fn delete_tier(
         &self,
         call: Call<'_>,

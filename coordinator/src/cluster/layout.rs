@@ -6,8 +6,10 @@
 
 use m3_cluster::topology::{ReadLevel, Topology};
 use m3_io::CoreId;
+use m3_metric::ShardId;
 use m3_metric::murmur3::murmur3_32;
 use m3_shard::ShardMap;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// In place of a slot or node: a shard has fewer replicas than others, or its node was never
@@ -51,6 +53,77 @@ pub(crate) struct Slot {
     pub core: CoreId,
 }
 
+/// The slots that store a series.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Route<'a> {
+    /// Series of one group have the same nodes, slots and quorum. Below [`Layout::group_count`].
+    pub group: usize,
+    nodes: &'a [u16],
+    /// For each member, the slot that would have the series.
+    slots_by_node: &'a [u16],
+}
+
+impl<'a> Route<'a> {
+    /// The route to the first `count` replicas. A constant lets the compiler unroll loops over it.
+    #[inline(always)]
+    pub(crate) fn first(self, count: usize) -> Self {
+        Self { nodes: &self.nodes[..count], ..self }
+    }
+
+    /// [`Layout::width`] slots, in the order of their nodes.
+    #[inline(always)]
+    pub(crate) fn slots(self) -> impl Iterator<Item = u16> + use<'a> {
+        let slot = move |node: &u16| self.slots_by_node.get(usize::from(*node)).copied();
+        self.nodes.iter().map(move |node| slot(node).unwrap_or(NOBODY))
+    }
+}
+
+/// Numbers values so that equal ones get the same number. Also returns the distinct values.
+fn classify<T: Ord + Clone>(values: impl Iterator<Item = T>) -> (Vec<u32>, Vec<T>) {
+    let mut numbers = BTreeMap::new();
+    let mut distinct = Vec::new();
+    let number = |value: T| {
+        *numbers.entry(value).or_insert_with_key(|value| {
+            distinct.push(value.clone());
+            distinct.len() as u32 - 1
+        })
+    };
+    (values.map(number).collect(), distinct)
+}
+
+/// The cores that have each local shard on all nodes. Shards with the same cores form a class.
+#[derive(Debug)]
+struct CoreClasses {
+    /// By local shard.
+    classes: Vec<u32>,
+    count: usize,
+    /// For each class, a slot of each member.
+    slots: Vec<u16>,
+}
+
+impl CoreClasses {
+    fn new(shards: ShardMap, members: &[Member], first_slots: &[u16]) -> Self {
+        // Most nodes have the same number of cores.
+        let (sizes, core_counts) = classify(members.iter().map(|member| member.cores));
+        let cores_of = |shard: u32| {
+            let core = |&core_count: &u16| {
+                (core_count > 0)
+                    .then(|| ShardMap { core_count, ..shards }.core_of(ShardId(shard)).0)
+            };
+            Vec::from_iter(core_counts.iter().map(core))
+        };
+        let (classes, distinct) = classify((0..shards.num_shards).map(cores_of));
+
+        let mut slots = Vec::with_capacity(distinct.len() * members.len());
+        for cores in &distinct {
+            for (size, first) in sizes.iter().zip(first_slots) {
+                slots.push(cores[*size as usize].map_or(NOBODY, |core| first + core));
+            }
+        }
+        Self { classes, count: distinct.len(), slots }
+    }
+}
+
 /// The cores of all nodes in a placement.
 #[derive(Debug)]
 pub(crate) struct Layout {
@@ -70,6 +143,10 @@ pub(crate) struct Layout {
     first_slots: Vec<u16>,
     /// The members that serve a shard, `width` for each shard.
     replicas: Vec<u16>,
+    /// For each shard, a number that it shares with those that have the same replicas and quorum.
+    replica_sets: Vec<u32>,
+    replica_set_count: usize,
+    cores: CoreClasses,
     /// How a node divides its series among its cores.
     shards: ShardMap,
 }
@@ -106,6 +183,13 @@ impl Layout {
             let replicas = topology.replicas(shard).iter();
             replicas.fold(hash, |hash, replica| murmur3_32(hash, replica.instance.as_bytes()))
         });
+
+        // A freeze may change the size of the quorum for only some shards of the same replicas.
+        let set_of =
+            |shard: u32| (&replicas[shard as usize * width..][..width], topology.owners(shard));
+        let (replica_sets, distinct) = classify((0..count).map(set_of));
+        let replica_set_count = distinct.len();
+        let cores = CoreClasses::new(shards, &members, &first_slots);
         let is_standalone = false;
         Self {
             side: Side::Storage,
@@ -117,6 +201,9 @@ impl Layout {
             is_standalone,
             first_slots,
             replicas,
+            replica_sets,
+            replica_set_count,
+            cores,
             shards,
         }
     }
@@ -149,18 +236,20 @@ impl Layout {
         self.shards.hash_of(labels)
     }
 
-    /// The slots that have the series whose id has this hash: [`Self::width`] of them, in the order
-    /// of their nodes.
-    pub(crate) fn slots_of(&self, hash: u32) -> impl Iterator<Item = u16> {
-        let own_shard = self.shards.shard_of_hash(hash);
-        self.replicas_of(hash).iter().map(move |node| {
-            let Some(member) = self.members.get(usize::from(*node)).filter(|one| one.cores > 0)
-            else {
-                return NOBODY;
-            };
-            let shards = ShardMap { core_count: member.cores, ..self.shards };
-            self.first_slots[usize::from(*node)] + shards.core_of(own_shard).0
-        })
+    /// The route of the series whose id has this hash.
+    #[inline(always)]
+    pub(crate) fn route(&self, hash: u32) -> Route<'_> {
+        let shard = self.shard_of(hash) as usize;
+        let class = self.cores.classes[self.shards.shard_of_hash(hash).0 as usize] as usize;
+        Route {
+            group: self.replica_sets[shard] as usize * self.cores.count + class,
+            nodes: &self.replicas[shard * self.width..][..self.width],
+            slots_by_node: &self.cores.slots[class * self.members.len()..][..self.members.len()],
+        }
+    }
+
+    pub(crate) const fn group_count(&self) -> usize {
+        self.replica_set_count * self.cores.count
     }
 
     /// The members that have the series whose id has this hash.

@@ -37,8 +37,8 @@ impl WindowEvaluator {
         progress.is_some_and(|progress| progress.until_ns >= end_ns)
     }
 
-    /// The longest resolution for which the storage nodes may not have stored all windows that begin
-    /// before `at_ns`, with the end of the last of those. On core 0.
+    /// The longest resolution for which the storage nodes may not have stored all windows that
+    /// begin before `at_ns`, with the end of the last of those. On core 0.
     pub async fn unfinished_on_storage(&self, at_ns: i64) -> Option<(Span, i64)> {
         let cluster = self.cluster.get()?;
         for resolution in self.node.catalog().downsampling.resolutions().into_iter().rev() {

@@ -2,20 +2,20 @@
 //! replica label of HA pairs, applies the relabeling rules, and sets the user's tenant labels.
 //!
 //! A series is evaluated once. Its outcome is kept by the fingerprint of what was sent
-//! (`outcomes`), mixed with the version of the rules and with the tenant labels. The router learns
+//! (`outcomes`), mixed with the id of the rules and with the tenant labels. The router learns
 //! the rewritten series under the same fingerprint, so a batch of known series needs no labels.
 //!
 //! A write has two steps, between which it may wait for an HA election: [`Rewrite`] finds the
 //! outcomes, and [`Rewritten::retain`] removes samples. Without rules and pairs it has neither.
 //!
-//! Always holds: a fingerprint stands for the same rewritten labels for as long as the core runs.
+//! Always holds: a fingerprint stands for the same rewritten labels on all cores of the process.
 
 mod marks;
 mod outcomes;
 
 pub use marks::{Removed, Rewritten, Sender};
 
-use super::router::known::NONE;
+use super::known::NONE;
 use crate::relabel::{RelabelError, Rules};
 use m3_io::time::{self, Monotonic};
 use m3_io::yield_now;
@@ -103,7 +103,6 @@ pub struct Rewriter {
 
 /// The settings since a change, and the outcomes by them. A write keeps to one version.
 struct Version {
-    number: u64,
     rules: Rules,
     may_merge: bool,
     pairs: Option<FindReplica>,
@@ -111,15 +110,15 @@ struct Version {
 }
 
 impl Version {
-    fn new(number: u64, rules: Rules, pairs: Option<FindReplica>) -> Rc<Self> {
+    fn new(rules: Rules, pairs: Option<FindReplica>) -> Rc<Self> {
         let may_merge = rules.may_merge();
-        Rc::new(Self { number, rules, may_merge, pairs, outcomes: RefCell::default() })
+        Rc::new(Self { rules, may_merge, pairs, outcomes: RefCell::default() })
     }
 }
 
 impl Rewriter {
     pub(super) fn new(key: Arc<FingerprintKey>, bytes_max: usize) -> Self {
-        let current = RefCell::new(Version::new(0, Rules::default(), None));
+        let current = RefCell::new(Version::new(Rules::default(), None));
         Self { key, bytes_max, current, stats: RefCell::default(), warned: Cell::new(None) }
     }
 
@@ -128,14 +127,13 @@ impl Rewriter {
         self.stats.borrow_mut().last_merge.take_if(|_| rules.is_some());
         self.current.replace_with(|old| {
             let rules = rules.unwrap_or_else(|| old.rules.clone());
-            Version::new(old.number + 1, rules, old.pairs.clone())
+            Version::new(rules, old.pairs.clone())
         });
     }
 
-    /// Recognizes the series of HA pairs from now on.
+    /// Recognizes the series of HA pairs from now on. `find` must be the same on all cores.
     pub fn set_pairs(&self, find: FindReplica) {
-        self.current
-            .replace_with(|old| Version::new(old.number + 1, old.rules.clone(), Some(find)));
+        self.current.replace_with(|old| Version::new(old.rules.clone(), Some(find)));
     }
 
     /// The rewriting of one write; `None` if its series stay as they are.
@@ -154,7 +152,7 @@ impl Rewriter {
         let tenant = tenant.finish();
         // Label bytes begin with neither of these.
         let first = [u8::from(has_pairs) + 1];
-        let context = [&first, &version.number.to_le_bytes()[..], tenant.as_bytes()].concat();
+        let context = [&first, &version.rules.id().to_le_bytes()[..], tenant.as_bytes()].concat();
         let prints = Relabeled::new(&self.key, &context);
         Some(Rewrite { rewriter: self, version: Rc::clone(&version), tenant, has_pairs, prints })
     }

@@ -1,51 +1,37 @@
 //! Finds the cores that store a series, and its ordinal on each, on the core that decoded the
 //! request. A request is routed once, however many replicas there are.
 //!
-//! A series is found by the fingerprint of its label bytes ([`known`]), because the bytes of all
-//! series exceed every CPU cache (decision 0011). A core that has reported the series' ordinal gets
-//! only ordinal and sample. The labels of a new series are validated, and hashed to find its shard.
+//! A series is found by the fingerprint of its label bytes, because the bytes of all series exceed
+//! every CPU cache (decision 0011). The routers of a node share their [`Routes`]. A core that
+//! has reported the series' ordinal gets only ordinal and sample. The labels of a new series are
+//! validated, and hashed to find its shard.
 //!
 //! A core's ordinals become invalid when its node restarts, and when it evicts series. Before an
-//! eviction it has all routers forget them, which begins its next *round*.
+//! eviction it clears the tables of its node, and begins its next *round* on the other nodes.
 //!
 //! Always holds: an ordinal was reported by its slot for a sample with exactly these label bytes,
 //! in the slot's current round.
 
-pub(super) mod known;
-
-use crate::cluster::layout::{Layout, NOBODY, Slot};
-use known::{KnownSeries, NONE};
+use crate::cluster::layout::{Layout, Route, Side, Slot};
+use crate::routes::{NONE, REJECTED, RouteTable, Routes, TableId, Tag};
 use m3_io::{Drained, Epoch};
 use m3_metric::labels::{LabelLimits, is_canonical};
 use m3_metric::{
-    Extra, Fingerprint, FingerprintKey, LabelError, Labels, Sample, Samples, SeriesRef, ShardSet,
+    Extra, Fingerprint, LabelError, Labels, NamespaceId, Sample, Samples, SeriesRef, ShardSet,
     WriteBatch, WriteOutcome,
 };
 use m3_shard::LearnedSeries;
 use m3_shard::table::FETCHED_AT_ONCE;
-use std::collections::HashMap;
 use std::rc::Rc;
-use std::sync::Arc;
-
-/// In place of an ordinal: the series was rejected, by its core or at the series limit.
-const REJECTED: u32 = NONE - 1;
-/// The number of rejected series at which a router starts over, if they are most of its entries. A
-/// client that is over the series limit may send new ones without end.
-const REJECTED_MAX: usize = 1 << 18;
-
-/// Where the samples of a series go.
-#[derive(Clone, Copy)]
-struct Route {
-    /// The ordinal on the group's first slot. It is inline, since that is the only one without
-    /// replication.
-    ordinal: u32,
-    group: u32,
-}
+use std::sync::{Arc, Weak};
 
 /// The state of the ordinals that one slot has reported.
 #[derive(Clone, Debug, Default)]
 struct SlotState {
+    /// Stays 0 for the cores of this node.
     round: u64,
+    /// The tag of the round in [`Router::tagged`], once it was needed.
+    tag: Option<Tag>,
     /// Held by the writes that have ordinals of the slot.
     epoch: Epoch,
     /// Earlier epochs that have not drained.
@@ -65,6 +51,7 @@ pub(super) struct Share {
     pub epoch: Epoch,
     /// Whether the slot's node is usable. Otherwise the share stays empty.
     is_usable: bool,
+    tag: Tag,
 }
 
 /// A sample for whose series the slot will report an ordinal.
@@ -72,11 +59,10 @@ pub(super) struct Share {
 pub(super) struct Unresolved {
     /// The position of the sample in its share.
     position: u32,
-    /// The router's entry; [`NONE`] if it has none.
+    /// The entry of the series; [`NONE`] if it has none.
     entry: u32,
-    /// `None` if the labels are too long for a fingerprint.
-    fingerprint: Option<Fingerprint>,
-    labels_len: u32,
+    /// The generation of the table with that entry.
+    generation: u64,
     /// Whether no replica has reported an ordinal for the series.
     is_new: bool,
 }
@@ -173,139 +159,124 @@ impl Split {
             let share = self.shares.get(usize::from(slot));
             share.is_some_and(|share| share.is_usable && share.samples.is_empty())
         };
-        self.hashes.retain(|hash| !self.layout.slots_of(*hash).any(is_emptied));
+        self.hashes.retain(|hash| !self.layout.route(*hash).slots().any(is_emptied));
     }
 
     pub(super) fn needs_buffer(&self) -> bool {
         self.shares.iter().any(Share::needs_buffer)
     }
+}
 
-    /// Adds a sample to a slot's share, unless its node is unusable. Without an ordinal the sample
+/// A split while samples are added to it.
+struct Splitter<'a> {
+    split: Split,
+    layout: &'a Layout,
+    /// A bit for each group of slots that has samples.
+    touched: Vec<u64>,
+    /// The last series' hash and route. On a single core all series have the same.
+    last: Option<(u32, Route<'a>)>,
+}
+
+impl<'a> Splitter<'a> {
+    fn new(split: Split, layout: &'a Layout) -> Self {
+        Self { split, layout, touched: vec![0; layout.group_count().div_ceil(64)], last: None }
+    }
+
+    /// The route of the series whose id has this hash, which the batch touches.
+    #[inline(always)]
+    fn route(&mut self, hash: u32) -> Route<'a> {
+        if let Some((_, route)) = self.last.filter(|(last, _)| *last == hash) {
+            return route;
+        }
+        let route = self.layout.route(hash);
+        let word = &mut self.touched[route.group / 64];
+        let bit = 1 << (route.group % 64);
+        if *word & bit == 0 {
+            *word |= bit;
+            self.split.hashes.push(hash);
+        }
+        self.last = Some((hash, route));
+        route
+    }
+
+    /// Whether no replica has reported an ordinal for an entry.
+    #[inline(always)]
+    fn is_new(&self, table: &RouteTable, entry: u32, route: Route<'_>) -> bool {
+        route.slots().enumerate().all(|(at, slot)| {
+            let share = self.split.shares.get(usize::from(slot));
+            share.is_none_or(|share| table.ordinal(entry, at, share.tag) >= REJECTED)
+        })
+    }
+
+    /// Gives a sample to each usable replica of its series. One that has not reported an ordinal
     /// needs `labeled`; `None` if that is missing.
     #[inline(always)]
-    fn push(
+    fn distribute(
         &mut self,
-        (slot, ordinal): (u16, u32),
+        table: &RouteTable,
+        (entry, route): (u32, Route<'_>),
         (sample, extra): (Sample, Option<&Extra>),
         labeled: Option<Unresolved>,
     ) -> Option<()> {
-        let Some(share) = self.shares.get_mut(usize::from(slot)).filter(|share| share.is_usable)
-        else {
-            return Some(());
-        };
-        let series = if ordinal < REJECTED {
-            SeriesRef::ordinal(ordinal)
-        } else {
-            share.unresolved.push(Unresolved { position: share.samples.len() as u32, ..labeled? });
-            sample.series
-        };
-        share.samples.push_with(Sample { series, ..sample }, extra);
+        for (at, slot) in route.slots().enumerate() {
+            let share = self.split.shares.get_mut(usize::from(slot));
+            let Some(share) = share.filter(|share| share.is_usable) else { continue };
+            let ordinal = table.ordinal(entry, at, share.tag);
+            let series = if ordinal < REJECTED {
+                SeriesRef::ordinal(ordinal)
+            } else {
+                let position = share.samples.len() as u32;
+                share.unresolved.push(Unresolved { position, ..labeled? });
+                sample.series
+            };
+            share.samples.push_with(Sample { series, ..sample }, extra);
+        }
+        Some(())
+    }
+
+    /// Distributes a batch by its fingerprints. `width` is that of the layout.
+    #[inline(always)]
+    fn distribute_known(
+        &mut self,
+        table: &RouteTable,
+        width: usize,
+        batch: &WriteBatch,
+    ) -> Option<()> {
+        assert_eq!(width, self.layout.width);
+        let mut entry = NONE;
+        for ((sample, extra), fingerprint) in batch.samples.iter().zip(&batch.fingerprints) {
+            entry = table.follow(entry, fingerprint.with_len(sample.series.labels_len()))?;
+            let route = self.route(table.hash(entry));
+            self.distribute(table, (entry, route.first(width)), (sample, extra), None)?;
+        }
         Some(())
     }
 }
 
-/// The distinct sets of slots that store series.
-#[derive(Default)]
-struct Groups {
-    /// The number of slots of a group, at least one.
-    width: usize,
-    /// `width` for each group.
-    slots: Vec<u16>,
-    /// The hash of one series of each group.
-    hashes: Vec<u32>,
-    by_key: HashMap<Vec<u16>, u32>,
-    /// Reused for every lookup.
-    key: Vec<u16>,
-}
-
-impl Groups {
-    fn new(layout: &Layout) -> Self {
-        Self { width: layout.width.max(1), ..Self::default() }
-    }
-
-    #[inline(always)]
-    fn slots(&self, group: u32) -> &[u16] {
-        &self.slots[group as usize * self.width..][..self.width]
-    }
-
-    /// The group of the series whose id has this hash.
-    fn of(&mut self, layout: &Layout, hash: u32) -> u32 {
-        // On a single core all series have the same hash.
-        if self.hashes.first() == Some(&hash) {
-            return 0;
-        }
-        self.key.clear();
-        self.key.extend(layout.slots_of(hash));
-        self.key.resize(self.width, NOBODY);
-        // The nodes are part of the key, since a node that was never reached has no slots.
-        self.key.extend_from_slice(layout.replicas_of(hash));
-        // So is the size of the quorum, which a freeze may change for only some of their shards.
-        self.key.push(layout.topology.owners(layout.shard_of(hash)) as u16);
-        if let Some(group) = self.by_key.get(&self.key) {
-            return *group;
-        }
-        let group = u32::try_from(self.hashes.len()).expect("groups are bounded");
-        self.slots.extend_from_slice(&self.key[..self.width]);
-        self.hashes.push(hash);
-        self.by_key.insert(self.key.clone(), group);
-        group
-    }
-}
-
-/// What a router has learned about series.
-#[derive(Default)]
-struct Entries {
-    known: KnownSeries<Route>,
-    /// For each entry, the ordinals on all slots of its group but the first.
-    more_ordinals: Vec<u32>,
-    /// For each entry, the hash of its id, to route it in the next layout. Empty on a standalone
-    /// node, whose layout never changes.
-    hashes: Vec<u32>,
-    /// The number of ordinals that are [`REJECTED`].
-    rejected: usize,
-}
-
-impl Entries {
-    /// The ordinal of an entry on slot number `at` of its group of `width` slots.
-    fn ordinal_mut(&mut self, entry: u32, at: usize, width: usize) -> &mut u32 {
-        match at.checked_sub(1) {
-            None => &mut self.known.value_mut(entry).ordinal,
-            Some(at) => &mut self.more_ordinals[entry as usize * (width - 1) + at],
-        }
-    }
-
-    /// Whether a slot other than the first has reported an ordinal for an entry.
-    fn has_more_ordinals(&self, entry: u32, width: usize) -> bool {
-        let ordinals = self.more_ordinals.iter().skip(entry as usize * (width - 1));
-        ordinals.take(width - 1).any(|ordinal| *ordinal < REJECTED)
-    }
-
-    fn set_ordinal(&mut self, entry: u32, at: usize, width: usize, ordinal: u32) {
-        let before = std::mem::replace(self.ordinal_mut(entry, at, width), ordinal);
-        self.rejected += usize::from(ordinal == REJECTED);
-        self.rejected -= usize::from(before == REJECTED);
-    }
-}
-
-/// The routes of one namespace's series, as far as one core has learned them.
+/// Routes one core's writes to one namespace and side.
 pub(super) struct Router {
+    namespace: NamespaceId,
     layout: Rc<Layout>,
     limits: LabelLimits,
-    key: Arc<FingerprintKey>,
-    entries: Entries,
-    groups: Groups,
+    routes: Arc<Routes>,
     slots: Vec<SlotState>,
+    /// The table that the tags of the slots are from.
+    tagged: Weak<RouteTable>,
     /// Epochs that have not drained, of slots that left the layout.
     draining: Vec<Drained>,
 }
 
 impl Router {
-    /// An empty router that rejects new series over `limits`.
-    pub(super) fn new(layout: Rc<Layout>, limits: LabelLimits, key: Arc<FingerprintKey>) -> Self {
-        let (entries, draining) = Default::default();
+    /// A router that rejects new series over `limits`.
+    pub(super) fn new(
+        namespace: NamespaceId,
+        layout: Rc<Layout>,
+        limits: LabelLimits,
+        routes: Arc<Routes>,
+    ) -> Self {
         // Clones would share one epoch.
         let slots = layout.slots.iter().map(|_| SlotState::default()).collect();
-        Self { groups: Groups::new(&layout), layout, limits, key, entries, slots, draining }
+        Self { namespace, layout, limits, routes, slots, tagged: Weak::new(), draining: Vec::new() }
     }
 
     pub(super) const fn layout(&self) -> &Rc<Layout> {
@@ -318,82 +289,111 @@ impl Router {
             return;
         }
         let before = std::mem::replace(&mut self.layout, Rc::clone(layout));
-        let slot_before = |slot: &Slot| {
-            let member = &layout.members[usize::from(slot.node)];
-            before.slot(&member.id, slot.core).filter(|_| before.members.contains(member))
-        };
-        let slots_before: Vec<Option<u16>> = layout.slots.iter().map(slot_before).collect();
         let mut states: Vec<_> = self.slots.drain(..).map(Some).collect();
-        let state = |slot: &Option<u16>| slot.and_then(|slot| states[usize::from(slot)].take());
-        self.slots = slots_before.iter().map(state).map(Option::unwrap_or_default).collect();
+        let state_before = |slot: &Slot| {
+            let member = &layout.members[usize::from(slot.node)];
+            let slot = before.slot(&member.id, slot.core)?;
+            states[usize::from(slot)].take_if(|_| before.members.contains(member))
+        };
+        self.slots = layout.slots.iter().map(state_before).map(Option::unwrap_or_default).collect();
+
         for mut state in states.into_iter().flatten() {
             self.draining.append(&mut state.draining);
             self.draining.push(state.epoch.end());
         }
-        let groups = std::mem::replace(&mut self.groups, Groups::new(layout));
-        if before.is_standalone {
-            return self.clear();
-        }
-        let mut more_ordinals = Vec::new();
-        for entry in 0..self.entries.known.len() as u32 {
-            let group = self.groups.of(layout, self.entries.hashes[entry as usize]);
-            let old_slots = groups.slots(self.entries.known.value_mut(entry).group);
-            let mut ordinals = self.groups.slots(group).iter().map(|slot| {
-                let before = slots_before.get(usize::from(*slot)).copied().flatten();
-                let at = old_slots.iter().position(|old| Some(*old) == before);
-                let ordinal = at.map(|at| *self.entries.ordinal_mut(entry, at, groups.width));
-                ordinal.filter(|ordinal| *ordinal != REJECTED).unwrap_or(NONE)
-            });
-            let ordinal = ordinals.next().expect("a group has a slot");
-            more_ordinals.extend(ordinals);
-            *self.entries.known.value_mut(entry) = Route { ordinal, group };
-        }
-        (self.entries.more_ordinals, self.entries.rejected) = (more_ordinals, 0);
     }
 
-    /// Forgets the ordinals of a slot and begins `round`, or else its next one. When all that is
-    /// returned has drained, no write in progress has any of them. That includes writes from before
-    /// an earlier call, and a slot that has left the layout.
+    /// Forgets the ordinals of a peer's slot from before `round`. Those of this node's cores have
+    /// no round, and go with [`Routes::clear`].
+    ///
+    /// When all that is returned has drained, no write in progress has any earlier ordinals. That
+    /// includes writes from before an earlier call, and a slot that has left the layout.
     pub(super) fn forget(&mut self, slot: Option<u16>, round: Option<u64>) -> Vec<Drained> {
         self.draining.retain(|epoch| !epoch.is_over());
         let Some(slot) = slot else { return self.draining.clone() };
         let state = &mut self.slots[usize::from(slot)];
-        state.round = round.unwrap_or(state.round + 1);
+        state.round = round.unwrap_or(state.round);
+        state.tag = None;
         state.draining.push(state.epoch.end());
         state.draining.retain(|epoch| !epoch.is_over());
-        for entry in 0..self.entries.known.len() as u32 {
-            let slots = self.groups.slots(self.entries.known.value_mut(entry).group);
-            if let Some(at) = slots.iter().position(|one| *one == slot) {
-                self.entries.set_ordinal(entry, at, slots.len(), NONE);
-            }
-        }
         [&self.draining[..], &state.draining].concat()
     }
 
-    /// Frees all entries. Ordinals of writes in progress stay valid.
-    pub(super) fn clear(&mut self) {
-        (self.entries, self.groups) = (Entries::default(), Groups::new(&self.layout));
+    fn table_id(&self) -> TableId {
+        TableId {
+            namespace: self.namespace,
+            is_tier: self.layout.side == Side::Tier,
+            is_single_core: self.layout.is_single_core(),
+        }
+    }
+
+    /// The current table.
+    fn table(&mut self) -> Arc<RouteTable> {
+        let table = self.routes.table(self.table_id(), self.layout.width);
+        // Within a generation too: a copy may lack a tag, and then other cores add another.
+        if !std::ptr::eq(self.tagged.as_ptr(), &*table) {
+            self.tagged = Arc::downgrade(&table);
+            self.slots.iter_mut().for_each(|state| state.tag = None);
+        }
+        table
+    }
+
+    /// Adds an entry after `previous`, if need be to a larger copy of the table. `None` while
+    /// another core makes that.
+    fn add(
+        &self,
+        table: &mut Arc<RouteTable>,
+        previous: u32,
+        key: Fingerprint,
+        hash: u32,
+    ) -> Option<u32> {
+        table.add(previous, key, hash).or_else(|| {
+            *table = self.routes.grow(self.table_id(), table, self.layout.width)?;
+            table.add(previous, key, hash)
+        })
+    }
+
+    /// The tag of a slot's current round. The cores of a node agree on it, since it is the entry
+    /// that the table has for that round, as if it were a series.
+    fn tag(&mut self, table: &mut Arc<RouteTable>, slot: usize) -> Tag {
+        if self.slots[slot].tag.is_none() {
+            let Slot { node, core } = self.layout.slots[slot];
+            let member = &self.layout.members[usize::from(node)];
+            let numbers = [member.incarnation, core.0.into(), self.slots[slot].round];
+            let name =
+                [numbers.map(u64::to_le_bytes).as_flattened(), member.id.as_bytes()].concat();
+
+            // No label bytes are so long.
+            let len = !(name.len() as u32);
+            let key = self.routes.key.fingerprint(&name).map(|key| key.with_len(len));
+            let entry = key
+                .and_then(|key| table.follow(NONE, key).or_else(|| self.add(table, NONE, key, 0)));
+            self.slots[slot].tag = entry.map(Tag::of_entry);
+        }
+        self.slots[slot].tag.unwrap_or(Tag::UNKNOWN)
     }
 
     /// Empty shares with room for `count` samples on each usable member.
-    fn begin(&self, count: usize, usable: Vec<bool>) -> Split {
-        let of_node = count * self.layout.width / self.layout.members.len().max(1);
-        let share = |(slot, state): (&Slot, &SlotState)| {
+    fn begin(&mut self, table: &mut Arc<RouteTable>, count: usize, usable: Vec<bool>) -> Split {
+        let layout = Rc::clone(&self.layout);
+        let of_node = count * layout.width / layout.members.len().max(1);
+        let share = |(number, slot): (usize, &Slot)| {
             let node = usize::from(slot.node);
-            let mean = of_node / usize::from(self.layout.members[node].cores);
+            let mean = of_node / usize::from(layout.members[node].cores);
             // A share is rarely further from the mean than four times its square root.
             let room = if usable[node] { count.min(mean + 4 * mean.isqrt() + 1) } else { 0 };
             Share {
                 samples: Samples::with_capacity(room),
                 unresolved: Vec::new(),
-                round: state.round,
-                epoch: state.epoch.clone(),
+                round: self.slots[number].round,
+                epoch: self.slots[number].epoch.clone(),
                 is_usable: usable[node],
+                tag: self.tag(table, number),
             }
         };
         Split {
-            layout: Rc::clone(&self.layout),
-            shares: self.layout.slots.iter().zip(&self.slots).map(share).collect(),
+            shares: layout.slots.iter().enumerate().map(share).collect(),
+            layout,
             usable,
             hashes: Vec::new(),
             accepted: 0,
@@ -402,156 +402,117 @@ impl Router {
         }
     }
 
-    fn hashes_of(&self, touched_groups: &[bool]) -> Vec<u32> {
-        let groups = self.groups.hashes.iter().zip(touched_groups);
-        groups.filter_map(|(hash, is_touched)| is_touched.then_some(*hash)).collect()
-    }
-
-    /// Gives a sample to each replica of its series; `None` as in [`Split::push`].
-    #[inline(always)]
-    fn distribute(
-        &self,
-        split: &mut Split,
-        width: usize,
-        (entry, route): (u32, Route),
-        sample: (Sample, Option<&Extra>),
-        labeled: Option<Unresolved>,
-    ) -> Option<()> {
-        let slots = &self.groups.slots;
-        let first = route.group as usize * width;
-        split.push((slots[first], route.ordinal), sample, labeled)?;
-        for at in 1..width {
-            // A series without an entry has no ordinals.
-            let ordinal = self.entries.more_ordinals.get(entry as usize * (width - 1) + at - 1);
-            split.push((slots[first + at], ordinal.copied().unwrap_or(NONE)), sample, labeled)?;
-        }
-        Some(())
-    }
-
     /// Splits a batch that has fingerprints and no label bytes; `None` if a usable replica has not
     /// reported the ordinal of one of its series.
     #[inline(never)]
     pub(super) fn split_known(&mut self, batch: &WriteBatch, usable: Vec<bool>) -> Option<Split> {
-        let split = self.begin(batch.samples.len(), usable);
-        // The loop is compiled once more for a single replica, where it needs far fewer registers.
-        match self.groups.width {
-            1 => self.distribute_known(split, 1, batch),
-            width => self.distribute_known(split, width, batch),
-        }
-    }
+        let mut table = self.table();
+        let split = self.begin(&mut table, batch.samples.len(), usable);
+        let mut splitter = Splitter::new(split, &self.layout);
 
-    #[inline(always)]
-    fn distribute_known(
-        &mut self,
-        mut split: Split,
-        width: usize,
-        batch: &WriteBatch,
-    ) -> Option<Split> {
-        let mut touched = vec![false; self.groups.hashes.len()];
-        let mut entry = NONE;
-        for ((sample, extra), fingerprint) in batch.samples.iter().zip(&batch.fingerprints) {
-            entry = self.entries.known.follow(entry, *fingerprint, sample.series.labels_len())?;
-            let route = *self.entries.known.get(entry)?;
-            touched[route.group as usize] = true;
-            self.distribute(&mut split, width, (entry, route), (sample, extra), None)?;
+        // The loop is compiled once more for a single replica, where it needs far fewer registers.
+        match self.layout.width {
+            1 => splitter.distribute_known(&table, 1, batch)?,
+            width => splitter.distribute_known(&table, width, batch)?,
         }
-        split.accepted = batch.samples.len() as u64;
-        split.histograms = batch.samples.histogram_count() as u64;
-        split.hashes = self.hashes_of(&touched);
-        Some(split)
+
+        let accepted = batch.samples.len() as u64;
+        Some(Split {
+            accepted,
+            histograms: batch.samples.histogram_count() as u64,
+            ..splitter.split
+        })
     }
 
     /// Splits a batch that has label bytes. Each share keeps the order of the samples.
     pub(super) fn split(&mut self, batch: &WriteBatch, usable: Vec<bool>) -> Split {
-        let Entries { known, rejected, .. } = &self.entries;
-        if known.is_full() || *rejected > REJECTED_MAX.max(known.len() * self.groups.width / 2) {
-            self.clear();
-        }
-        let mut split = self.begin(batch.samples.len(), usable);
-        let mut touched = vec![false; self.groups.hashes.len()];
+        let mut table = self.table();
+        let split = self.begin(&mut table, batch.samples.len(), usable);
+        let mut splitter = Splitter::new(split, &self.layout);
+
         let mut previous = NONE;
-        // A decoder that sets labels on all series names the fingerprints by which it will look
-        // them up next time. They do not match the samples any more if some were rejected.
-        let has_fingerprints = batch.fingerprints.len() == batch.samples.len();
-        let (mut fingerprints, mut count_before) = ([None; FETCHED_AT_ONCE], 0);
-        // Imports and backlogs have many samples of one series in a row, with the same label bytes.
-        let mut hashed = None;
+        let mut keys = [None; FETCHED_AT_ONCE];
+        let mut has_added = true;
         for (at, (sample, extra)) in batch.samples.iter().enumerate() {
             if at.is_multiple_of(FETCHED_AT_ONCE) {
-                let next = (at..).zip(&batch.samples.as_slice()[at..]);
-                for (fingerprint, (at, sample)) in fingerprints.iter_mut().zip(next) {
-                    *fingerprint = match hashed {
-                        _ if has_fingerprints => Some(batch.fingerprints[at]),
-                        Some((series, before)) if series == sample.series => before,
-                        _ => self.key.fingerprint(batch.labels_of(sample)),
-                    };
-                    hashed = Some((sample.series, *fingerprint));
-                }
+                self.compute_keys(batch, at, &mut keys);
                 // New series come in rows.
-                let known = &self.entries.known;
-                if std::mem::replace(&mut count_before, known.len()) < known.len() {
-                    known.fetch(fingerprints.iter().copied().flatten());
+                if std::mem::take(&mut has_added) {
+                    table.fetch(keys.iter().copied().flatten());
                 }
             }
-            let (labels, fingerprint) =
-                (batch.labels_of(&sample), fingerprints[at % FETCHED_AT_ONCE]);
-            let labels_len = if has_fingerprints { 0 } else { sample.series.labels_len() };
-            let known = &mut self.entries.known;
-            let found = fingerprint.and_then(|key| known.follow(previous, key, labels_len));
-            let (entry, route) = match found {
-                Some(entry) => (entry, *known.value_mut(entry)),
-                None => match self.add(previous, fingerprint.zip(Some(labels_len)), labels) {
-                    Ok(added) => {
-                        touched.resize(self.groups.hashes.len(), false);
-                        added
+
+            let key = keys[at % FETCHED_AT_ONCE];
+            let (entry, hash) = match key.and_then(|key| table.follow(previous, key)) {
+                Some(entry) => (entry, table.hash(entry)),
+                None => match self.hash_new(batch.labels_of(&sample)) {
+                    Ok(hash) => {
+                        has_added = true;
+                        let entry = key.and_then(|key| self.add(&mut table, previous, key, hash));
+                        (entry.unwrap_or(NONE), hash)
                     }
                     Err(why) => {
-                        split.rejected.reject_labels(why.to_string());
+                        splitter.split.rejected.reject_labels(why.to_string());
                         continue;
                     }
                 },
             };
             previous = entry;
-            touched[route.group as usize] = true;
-            split.accepted += 1;
-            split.histograms += u64::from(extra.is_some_and(|extra| extra.histogram.is_some()));
-            let width = self.groups.width;
-            let is_new = route.ordinal >= REJECTED && !self.entries.has_more_ordinals(entry, width);
-            let labeled = Unresolved { position: 0, entry, fingerprint, labels_len, is_new };
-            self.distribute(&mut split, width, (entry, route), (sample, extra), Some(labeled));
+
+            let route = splitter.route(hash);
+            let is_new = splitter.is_new(&table, entry, route);
+            let labeled = Unresolved { position: 0, entry, generation: table.generation, is_new };
+            splitter.distribute(&table, (entry, route), (sample, extra), Some(labeled));
+            splitter.split.accepted += 1;
+            splitter.split.histograms += u64::from(extra.is_some_and(|of| of.histogram.is_some()));
         }
-        split.hashes = self.hashes_of(&touched);
-        split
+        splitter.split
     }
 
-    /// Routes a new series, and adds an entry after `previous` if it has a fingerprint. Labels are
-    /// validated here, so that all replicas have a series or none has.
+    /// Replaces `keys`, which are those of the samples before number `first`, by those from it on.
+    /// Labels that are too long for a fingerprint have none.
+    #[inline(always)]
+    fn compute_keys(
+        &self,
+        batch: &WriteBatch,
+        first: usize,
+        keys: &mut [Option<Fingerprint>; FETCHED_AT_ONCE],
+    ) {
+        let samples = batch.samples.as_slice();
+        // A decoder that sets labels on all series names the fingerprints by which it will look
+        // them up next time. They do not match the samples any more if some were rejected.
+        let has_fingerprints = batch.fingerprints.len() == samples.len();
+        let mut last = keys[FETCHED_AT_ONCE - 1];
+        for (key, at) in keys.iter_mut().zip(first..samples.len()) {
+            let series = samples[at].series;
+            // Imports and backlogs have many samples of one series in a row.
+            let is_repeated = at > 0 && samples[at - 1].series == series;
+            if has_fingerprints {
+                last = Some(batch.fingerprints[at]);
+            } else if !is_repeated {
+                let fingerprint = self.routes.key.fingerprint(batch.labels_of(&samples[at]));
+                last = fingerprint.map(|fingerprint| fingerprint.with_len(series.labels_len()));
+            }
+            *key = last;
+        }
+    }
+
+    /// The hash of the id of a new series. Labels are validated here, so that all replicas have a
+    /// series or none has.
     #[cold]
-    fn add(
-        &mut self,
-        previous: u32,
-        key: Option<(Fingerprint, u32)>,
-        labels: &[u8],
-    ) -> Result<(u32, Route), LabelError> {
+    fn hash_new(&self, labels: &[u8]) -> Result<u32, LabelError> {
         // The only core needs no hash, and its store parses and validates the labels anyway.
-        let hash = if self.layout.is_single_core() {
-            0
-        } else {
-            let parsed = (!is_canonical(labels)).then(|| Labels::parse(labels)).transpose()?;
-            let canonical = parsed.as_ref().map_or(labels, Labels::as_bytes);
-            self.limits.check(canonical)?;
-            self.layout.hash_of(canonical)
-        };
-        let route = Route { ordinal: NONE, group: self.groups.of(&self.layout, hash) };
-        let Some((fingerprint, labels_len)) = key else { return Ok((NONE, route)) };
-        let Entries { known, more_ordinals, hashes, .. } = &mut self.entries;
-        more_ordinals.extend(std::iter::repeat_n(NONE, self.groups.width - 1));
-        hashes.extend((!self.layout.is_standalone).then_some(hash));
-        Ok((known.add(previous, fingerprint, labels_len, route), route))
+        if self.layout.is_single_core() {
+            return Ok(0);
+        }
+        let parsed = (!is_canonical(labels)).then(|| Labels::parse(labels)).transpose()?;
+        let canonical = parsed.as_ref().map_or(labels, Labels::as_bytes);
+        self.limits.check(canonical)?;
+        Ok(self.layout.hash_of(canonical))
     }
 
-    /// Records the ordinals that a slot reported in `round`, unless that round or the layout has
-    /// ended since the write was routed.
+    /// Records the ordinals that a slot reported in `round`, unless that round, the layout or the
+    /// table's generation has ended since the write was routed.
     pub(super) fn learn(
         &mut self,
         layout: &Rc<Layout>,
@@ -566,22 +527,28 @@ impl Router {
             // The slot's request to forget did not reach this core.
             drop(self.forget(Some(slot), Some(round)));
         }
+        let mut table = self.table();
+        let tag = self.tag(&mut table, usize::from(slot));
+        if tag == Tag::UNKNOWN {
+            return;
+        }
+
         // Both are in the order of the samples.
         let mut learned = learned.iter().peekable();
         let mut last = None;
-        for &Unresolved { position, entry, fingerprint, labels_len, .. } in unresolved {
+        for &Unresolved { position, entry, generation, .. } in unresolved {
             let reported = learned.next_if(|one| one.position == position).map(|one| one.series);
-            if last.replace((entry, reported)) == Some((entry, reported)) {
+            let is_repeated = last.replace((entry, reported)) == Some((entry, reported));
+            if is_repeated || entry == NONE || generation != table.generation {
                 continue;
             }
-            // The router may have started over, and given the entry to another series.
-            let route =
-                fingerprint.and_then(|key| self.entries.known.get_if(entry, key, labels_len));
-            let slots = route.map_or(&[][..], |route| self.groups.slots(route.group));
-            if let Some(at) = slots.iter().position(|one| *one == slot) {
-                let before = *self.entries.ordinal_mut(entry, at, slots.len());
-                let ordinal = reported.unwrap_or(before.min(REJECTED));
-                self.entries.set_ordinal(entry, at, slots.len(), ordinal);
+            let route = layout.route(table.hash(entry));
+            let in_use = |tag: Tag| {
+                let mut states = route.slots().filter_map(|slot| self.slots.get(usize::from(slot)));
+                states.any(|state| state.tag == Some(tag))
+            };
+            if let Some(at) = route.slots().position(|one| one == slot) {
+                table.set_ordinal(entry, (at, tag), reported, in_use);
             }
         }
     }

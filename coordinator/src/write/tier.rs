@@ -4,8 +4,8 @@
 //! it. A [`RuleCache`] matches each series once. Each side's part then goes through that side's
 //! router, so a cluster without a tier pays nothing for this.
 
+use super::known::{KnownSeries, NONE};
 use super::router::Split;
-use super::router::known::{KnownSeries, NONE};
 use super::{Routed, Writer};
 use crate::cluster::layout::Side;
 use m3_dbnode::catalog::{Catalog, TierRouting};
@@ -195,7 +195,7 @@ impl Writer {
             is_aggregate_only: to.origin == Origin::AggregateOnly,
             naming,
             limits: self.shared.labels,
-            key: &self.fingerprints,
+            key: &self.shared.routes.key,
         };
         let Parts { storage, tier, storage_aggregates, others } =
             self.rules.borrow_mut().divide(&by, batch)?;

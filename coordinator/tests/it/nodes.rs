@@ -23,7 +23,7 @@ use m3_io::runtime::run_here;
 use m3_io::{Gate, spawn, time};
 use m3_metric::labels::LabelLimits;
 use m3_metric::value::Value;
-use m3_metric::{FingerprintKey, Labels, NamespaceId, Timestamp, WriteBatch, WriteOutcome};
+use m3_metric::{Labels, NamespaceId, Timestamp, WriteBatch, WriteOutcome};
 use m3_peer::{Links, NodeIdentity, Options, PeerListener};
 use m3_shard::ShardMap;
 use m3_shard::owner::LOCAL_SHARDS;
@@ -113,6 +113,7 @@ fn shared() -> Shared {
         query,
         labels: LabelLimits::default(),
         results: ResultCache::new(1 << 20),
+        routes: Arc::new(m3_coordinator::routes::Routes::new(SHARDS.core_count)),
         journal_ends: CoreCounters::new(SHARDS.core_count),
     }
 }
@@ -173,7 +174,6 @@ impl Nodes {
         let port: Rc<Port<Message>> = Rc::new(mesh(1, 64).remove(0));
         let shares = mesh(1, 64).remove(0);
         let shared = Arc::new(shared());
-        let key = Arc::new(FingerprintKey::random());
         let (id, owns_address) = (name.into(), Arc::new(true.into()));
         let membership = Membership {
             id,
@@ -183,7 +183,7 @@ impl Nodes {
             owns_address,
             is_aggregator: false,
         };
-        let coordinator = Coordinator::new(Rc::clone(&node.core.node), (port, shares), shared, key);
+        let coordinator = Coordinator::new(Rc::clone(&node.core.node), (port, shares), shared);
         coordinator.join(membership);
         let coordinator = Rc::new(coordinator);
         coordinator.cluster().unwrap().set_topologies(Some(self.topology.clone()), None);

@@ -12,7 +12,7 @@ pub const FETCHED_AT_ONCE: usize = 16;
 
 /// Fetches the memory that finding or inserting these hashes touches. It is only slower if the
 /// table does not take its position from the low bits.
-pub fn fetch_places<T: Copy>(table: &HashTable<T>, hashes: impl Iterator<Item = u64> + Clone) {
+fn fetch_places<T: Copy>(table: &HashTable<T>, hashes: impl Iterator<Item = u64> + Clone) {
     let places = hashes.map(|hash| hash as usize & (table.num_buckets() - 1));
     // The control bytes first: the second pass branches on them.
     std::hint::black_box(places.clone().filter(|at| table.get_bucket(*at).is_some()).count());

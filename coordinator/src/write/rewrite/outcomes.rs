@@ -9,7 +9,7 @@
 //! are kept: scrapes repeat in a cycle, so replacing old ones would make every lookup fail.
 
 use super::Replica;
-use crate::write::router::known::KnownSeries;
+use crate::write::known::KnownSeries;
 use hashbrown::hash_map::Entry;
 use hashbrown::{HashMap, HashSet};
 use m3_io::time::Monotonic;

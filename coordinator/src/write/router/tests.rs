@@ -2,10 +2,12 @@
 //! of the record's series.
 
 mod replicas;
+mod sharing;
 
 use super::*;
+use crate::routes::REJECTED_MAX;
 use m3_io::CoreId;
-use m3_metric::{NamespaceId, Span, Timestamp};
+use m3_metric::{Span, Timestamp};
 use m3_shard::commitlog::Payload;
 use m3_shard::{NamespaceStore, ReadBuffer, ShardMap, StoreOptions};
 use m3_testing::Random;
@@ -20,10 +22,6 @@ fn shards(core_count: u16) -> ShardMap {
 
 fn layout(cores: u16) -> Rc<Layout> {
     Rc::new(Layout::standalone(shards(cores)))
-}
-
-fn key() -> Arc<FingerprintKey> {
-    Arc::new(FingerprintKey::random())
 }
 
 fn labels(number: usize, suffix: char) -> Labels {
@@ -41,7 +39,19 @@ fn batch(count: usize, suffix: char) -> WriteBatch {
 }
 
 fn router(cores: u16) -> Router {
-    Router::new(layout(cores), LabelLimits::default(), key())
+    Router::new(NamespaceId(0), layout(cores), LabelLimits::default(), Arc::new(Routes::new(cores)))
+}
+
+impl Router {
+    /// The router of another core of the same node.
+    fn sibling(&self) -> Self {
+        Self::new(self.namespace, Rc::clone(&self.layout), self.limits, Arc::clone(&self.routes))
+    }
+
+    /// The entries of the table, without those for the tags of slots.
+    fn series_count(&mut self) -> usize {
+        self.table().len().saturating_sub(self.slots.len())
+    }
 }
 
 fn learn(router: &mut Router, slot: u16, share: &Share, learned: &[LearnedSeries]) {
@@ -97,7 +107,8 @@ impl Cores {
     /// Writes a request as the coordinator does; returns how many samples were sent by ordinal.
     fn write(&mut self, batch: &WriteBatch) -> usize {
         let samples = batch.samples.as_slice().iter();
-        let fingerprints = samples.map(|one| self.router.key.fingerprint(batch.labels_of(one)));
+        let fingerprints =
+            samples.map(|one| self.router.routes.key.fingerprint(batch.labels_of(one)));
         let packed = fingerprints.collect::<Option<_>>().map(|fingerprints| WriteBatch {
             fingerprints,
             samples: batch.samples.clone(),
@@ -182,7 +193,7 @@ fn labels_in_any_order_are_one_series_and_long_ones_go_by_their_bytes() {
 #[test]
 fn what_is_no_labels_or_over_the_limits_is_rejected_and_not_remembered() {
     let limits = LabelLimits { value_bytes: 20, ..LabelLimits::default() };
-    let mut router = Router::new(layout(4), limits, key());
+    let mut router = Router { limits, ..router(4) };
     let mut request = batch(10, 'a');
     let long = Labels::from_pairs([("a", "x".repeat(21).as_str())]).unwrap();
     for bytes in [b"no labels at all, but bytes", long.as_bytes()] {
@@ -193,7 +204,7 @@ fn what_is_no_labels_or_over_the_limits_is_rejected_and_not_remembered() {
     assert_eq!((split.rejected.bad.count, split.rejected.malformed), (2, 2));
     assert!(split.rejected.bad.last.unwrap().contains("21"));
     assert_eq!(split.shares.iter().map(|share| share.samples.len()).sum::<usize>(), 10);
-    assert_eq!(router.entries.known.len(), 10);
+    assert_eq!(router.series_count(), 10);
 }
 
 #[test]
@@ -205,23 +216,26 @@ fn ordinals_reported_after_a_reset_are_ignored() {
     let reported = cores.stores[0].write(samples, &request.buffer, &mut Payload::default()).learned;
     assert!(reported.len() > 100);
     // As when the namespace is deleted between a message and its response.
-    let mut fresh = router(2);
-    learn(&mut fresh, 0, &shares[0], &reported);
-    assert_eq!(known(&fresh.split(&request, vec![true]).shares), 0);
+    let router = &mut cores.router;
+    router.routes.clear(|_| true);
+    learn(router, 0, &shares[0], &reported);
+    assert_eq!(known(&router.split(&request, vec![true]).shares), 0);
+
     // The entries exist again, but their numbers belong to other series.
-    let mut fresh = Router::new(layout(2), LabelLimits::default(), Arc::clone(&cores.router.key));
-    fresh.split(&batch(1000, 'b'), vec![true]);
-    learn(&mut fresh, 0, &shares[0], &reported);
-    assert_eq!(known(&fresh.split(&request, vec![true]).shares), 0);
+    router.routes.clear(|_| true);
+    let others = batch(1000, 'b');
+    router.split(&others, vec![true]);
+    learn(router, 0, &shares[0], &reported);
+    assert_eq!(known(&router.split(&others, vec![true]).shares), 0);
+
     // The entries are the same again, but the ordinals are from before all was forgotten.
-    cores.router.clear();
-    cores.router.forget(Some(0), None);
-    assert_eq!(known(&cores.router.split(&request, vec![true]).shares), 0);
-    learn(&mut cores.router, 0, &shares[0], &reported);
-    let shares = cores.router.split(&request, vec![true]).shares;
+    router.routes.clear(|_| true);
+    assert_eq!(known(&router.split(&request, vec![true]).shares), 0);
+    learn(router, 0, &shares[0], &reported);
+    let shares = router.split(&request, vec![true]).shares;
     assert_eq!(known(&shares), 0);
-    learn(&mut cores.router, 0, &shares[0], &reported);
-    assert_eq!(known(&cores.router.split(&request, vec![true]).shares), reported.len());
+    learn(router, 0, &shares[0], &reported);
+    assert_eq!(known(&router.split(&request, vec![true]).shares), reported.len());
 }
 
 /// An owner may not free anything while a write is in progress, however often it requests that.
@@ -255,7 +269,7 @@ fn evicted_series_are_learned_again() {
         let core = random.below(2_usize);
         let store = &mut cores.stores[core];
         if store.is_collected() {
-            drop(cores.router.forget(Some(core as u16), None));
+            cores.router.routes.clear(|_| true);
             drop(store.end_eviction());
         } else if random.below(3) == 0 {
             store.begin_eviction();
@@ -322,7 +336,7 @@ fn series_that_are_rejected_do_not_pile_up() {
         let mut payload = Payload::default();
         let reported = cores.stores[0].write(share.samples.whole(), &batch.buffer, &mut payload);
         learn(&mut cores.router, 0, &share, &reported.learned);
-        (reported.counts.accepted, cores.router.entries.known.len())
+        (reported.counts.accepted, cores.router.series_count())
     };
     // The same ones again and again are no reason to forget anything.
     let rejected = batch(10_000, 'b');
@@ -337,7 +351,7 @@ fn series_that_are_rejected_do_not_pile_up() {
 #[test]
 fn conflicts_are_found_in_any_order_of_series_and_times() {
     let mut random = Random::new("conflicts_are_found_in_any_order_of_series_and_times");
-    let router = router(1);
+    let mut router = router(1);
     for _ in 0..2_000 {
         let count: usize = random.below(7);
         let mut one = |_| (random.below(3_i64), random.below(3_u32), random.below(2_u64));
@@ -345,7 +359,7 @@ fn conflicts_are_found_in_any_order_of_series_and_times() {
         if random.below(2_u32) == 0 {
             sent.sort_by_key(|(ts_ns, ..)| *ts_ns);
         }
-        let mut share = router.begin(count, vec![true]).shares.remove(0);
+        let mut share = router.split(&WriteBatch::default(), vec![true]).shares.remove(0);
         for &(ts_ns, series, value_bits) in &sent {
             let (series, timestamp) = (SeriesRef::ordinal(series), Timestamp(ts_ns));
             share.samples.push(Sample { series, timestamp, value_bits });

@@ -6,7 +6,7 @@ use crate::cluster::layout::Member;
 use m3_cluster::placement::{Instance, Placement, PlacementKind};
 use m3_cluster::topology::Topology;
 use m3_io::CoreId;
-use m3_metric::{NamespaceId, Span, Timestamp};
+use m3_metric::{Span, Timestamp};
 use m3_shard::commitlog::Payload;
 use m3_shard::{NamespaceStore, ReadBuffer, ShardMap, StoreOptions};
 use m3_testing::Random;
@@ -78,12 +78,13 @@ impl Node {
     }
 }
 
-/// The nodes of a cluster, and the router of one core of it.
+/// The nodes of a cluster, and the routers of two cores of its coordinator.
 struct Nodes {
     topology: Topology,
     nodes: Vec<Node>,
+    /// The one that gets the next request.
     router: Router,
-    key: Arc<FingerprintKey>,
+    other: Router,
 }
 
 impl Nodes {
@@ -91,10 +92,10 @@ impl Nodes {
         let topology = topology(nodes, replicas);
         let nodes: Vec<_> =
             (0..nodes).map(|at| Node::start(NAMES[at], at as u64, 1 + at as u16 % 3)).collect();
-        let key = Arc::new(FingerprintKey::random());
         let layout = Rc::new(lay_out(&topology, &nodes));
-        let router = Router::new(layout, LabelLimits::default(), Arc::clone(&key));
-        Self { topology, nodes, router, key }
+        let router =
+            Router::new(NamespaceId(0), layout, LabelLimits::default(), Arc::new(Routes::new(2)));
+        Self { topology, nodes, other: router.sibling(), router }
     }
 
     /// As when the coordinator sees that nodes or the placement have changed.
@@ -107,7 +108,8 @@ impl Nodes {
     fn write(&mut self, batch: &WriteBatch) -> (usize, usize) {
         let is_up: Vec<bool> = self.nodes.iter().map(|node| node.is_up).collect();
         let samples = batch.samples.as_slice().iter();
-        let fingerprints = samples.map(|one| self.key.fingerprint(batch.labels_of(one)));
+        let fingerprints =
+            samples.map(|one| self.router.routes.key.fingerprint(batch.labels_of(one)));
         let packed = fingerprints.collect::<Option<_>>().map(|fingerprints| WriteBatch {
             fingerprints,
             samples: batch.samples.clone(),
@@ -212,14 +214,51 @@ fn ordinals_of_another_round_are_forgotten() {
     assert!(by_labels > 200 && by_ordinal == 3000 - by_labels, "{by_labels}");
     assert_eq!(nodes.write(&request), (3000, 0));
     // What it reported before is not learned any more.
-    let unresolved =
-        Unresolved { position: 0, entry: 0, fingerprint: None, labels_len: 0, is_new: true };
-    nodes.router.learn(
-        &layout,
-        (slot, 6),
-        &[unresolved],
-        &[LearnedSeries { position: 0, series: 5 }],
-    );
+    let table = nodes.router.table();
+    let entries = 0..table.len() as u32;
+    let unresolved = entries.clone().map(|entry| Unresolved {
+        position: entry,
+        entry,
+        generation: table.generation,
+        is_new: true,
+    });
+    let learned = entries.map(|position| LearnedSeries { position, series: 5 });
+    nodes.router.learn(&layout, (slot, 6), &Vec::from_iter(unresolved), &Vec::from_iter(learned));
+    let held = nodes.nodes[2].held();
+    assert_eq!(nodes.write(&request), (3000, 0));
+    assert_eq!(nodes.nodes[2].held(), held);
+}
+
+/// A core needs one response of each peer's core to learn its round.
+#[test]
+fn a_series_is_learned_once_for_all_cores() {
+    let mut nodes = Nodes::new(3, 3);
+    let request = batch(0..1000, NOW_NS);
+    nodes.write(&request);
+
+    std::mem::swap(&mut nodes.router, &mut nodes.other);
+    nodes.write(&batch(1000..1100, NOW_NS));
+    assert_eq!(nodes.write(&request), (3000, 0));
+}
+
+/// The replicas of a series change their order, and get one more.
+#[test]
+fn another_placement_costs_only_the_ordinals_of_new_replicas() {
+    let mut nodes = Nodes::new(4, 2);
+    let request = batch(0..1000, NOW_NS);
+    nodes.write(&request);
+    let before = std::mem::replace(&mut nodes.topology, topology(4, 3));
+    nodes.look();
+
+    let kept = (0..1000).map(|number| {
+        let shard = shards().hash_of(labels(number).as_bytes()) % 48;
+        let stays =
+            |id: &&&str| before.is_served_by(shard, id) && nodes.topology.is_served_by(shard, id);
+        NAMES.iter().filter(stays).count()
+    });
+    let kept: usize = kept.sum();
+    assert!(kept >= 1000, "{kept}");
+    assert_eq!(nodes.write(&request), (kept, 3000 - kept));
     assert_eq!(nodes.write(&request), (3000, 0));
 }
 
@@ -272,9 +311,12 @@ fn every_replica_has_its_samples_whatever_happens_to_nodes() {
                     nodes.look();
                     let node = &mut nodes.nodes[at];
                     node.rounds[core] += 1;
-                    let slot = nodes.router.layout.slot(&node.member.id, CoreId(core as u16));
-                    drop(nodes.router.forget(slot, Some(node.rounds[core])));
+                    for router in [&mut nodes.router, &mut nodes.other] {
+                        let slot = router.layout.slot(&node.member.id, CoreId(core as u16));
+                        drop(router.forget(slot, Some(node.rounds[core])));
+                    }
                 }
+                4 | 5 => std::mem::swap(&mut nodes.router, &mut nodes.other),
                 _ => {}
             }
             nodes.look();

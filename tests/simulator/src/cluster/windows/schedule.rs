@@ -20,8 +20,8 @@ const SWITCHED_MS: i64 = (11 + LONG_S) * 1000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::cluster) enum Schedule {
-    /// A tier takes over from the storage nodes, and is deleted again. With an outage, those are down
-    /// when their last windows are due.
+    /// A tier takes over from the storage nodes, and is deleted again. With an outage, those are
+    /// down when their last windows are due.
     ComesAndGoes { has_outage: bool },
     /// The aggregators are lost, and the tier is deleted by force.
     Lost,
@@ -86,8 +86,8 @@ async fn change_some(sim: &Simulation, from_ms: i64) {
     sim.pause(500, 2500).await;
 }
 
-/// Requests the deletion of the tier while the storage nodes are down, long after their last windows
-/// were due. Returns whether it was accepted. If so, those windows must still be stored.
+/// Requests the deletion of the tier while the storage nodes are down, long after their last
+/// windows were due. Returns whether it was accepted. If so, those windows must still be stored.
 async fn delete_during_outage(sim: &Simulation, path: &str) -> bool {
     let storage = sim.members();
     for node in &storage {

@@ -1,17 +1,16 @@
-//! The series of one namespace that clients have sent, with a value for each.
+//! The series that clients have sent to one core, with what its rules make of each.
 //!
 //! Every entry remembers its successor: the next sample belongs to it if its label bytes have the
 //! successor's length and fingerprint. Otherwise the fingerprint is looked up in a hash table.
 
 use hashbrown::HashTable;
 use m3_metric::Fingerprint;
-use m3_shard::table::fetch_places;
 
-/// Entries at which a router forgets everything and starts over. An entry takes 32 bytes and some
-/// more in the table, a tenth of what a core holds for a series.
+/// Entries at which the owner forgets everything and starts over. An entry takes 32 bytes and some
+/// more in the table.
 const ENTRIES_MAX: usize = 16 << 20;
 /// No entry.
-pub(in crate::write) const NONE: u32 = u32::MAX;
+pub(super) const NONE: u32 = u32::MAX;
 
 struct Entry<T> {
     fingerprint: Fingerprint,
@@ -32,7 +31,7 @@ impl<T> Entry<T> {
 }
 
 /// The series that clients have sent, with a `T` for each.
-pub(in crate::write) struct KnownSeries<T> {
+pub(super) struct KnownSeries<T> {
     entries: Vec<Entry<T>>,
     by_hash: HashTable<u32>,
 }
@@ -44,41 +43,30 @@ impl<T> Default for KnownSeries<T> {
 }
 
 impl<T> KnownSeries<T> {
-    pub(in crate::write) const fn len(&self) -> usize {
+    pub(super) const fn len(&self) -> usize {
         self.entries.len()
     }
 
-    /// Whether the router has to start over before it adds more.
-    pub(in crate::write) const fn is_full(&self) -> bool {
+    /// Whether the owner has to start over before it adds more.
+    pub(super) const fn is_full(&self) -> bool {
         self.entries.len() >= ENTRIES_MAX
     }
 
     /// The value of entry `at`; `None` if there is no such entry.
     #[inline(always)]
-    pub(in crate::write) fn get(&self, at: u32) -> Option<&T> {
+    pub(super) fn get(&self, at: u32) -> Option<&T> {
         self.entries.get(at as usize).map(|entry| &entry.value)
-    }
-
-    /// The value of entry `at`, if that entry still belongs to these label bytes.
-    pub(in crate::write) fn get_if(
-        &self,
-        at: u32,
-        fingerprint: Fingerprint,
-        labels_len: u32,
-    ) -> Option<&T> {
-        let entry = self.entries.get(at as usize)?;
-        entry.is_of(fingerprint, labels_len).then_some(&entry.value)
     }
 
     /// The value of entry `at`, which must exist.
     #[inline(always)]
-    pub(in crate::write) fn value_mut(&mut self, at: u32) -> &mut T {
+    pub(super) fn value_mut(&mut self, at: u32) -> &mut T {
         &mut self.entries[at as usize].value
     }
 
     /// The entry of the series that follows the one of entry `previous`, if it is known.
     #[inline(always)]
-    pub(in crate::write) fn follow(
+    pub(super) fn follow(
         &mut self,
         previous: u32,
         fingerprint: Fingerprint,
@@ -95,11 +83,6 @@ impl<T> KnownSeries<T> {
         Some(at)
     }
 
-    /// Prepares for series that are likely to be new.
-    pub(in crate::write) fn fetch(&self, all: impl Iterator<Item = Fingerprint> + Clone) {
-        fetch_places(&self.by_hash, all.map(Fingerprint::hash));
-    }
-
     #[cold]
     fn find(&self, fingerprint: Fingerprint, len: u32) -> Option<u32> {
         let same = |at: &u32| self.entries[*at as usize].is_of(fingerprint, len);
@@ -113,7 +96,7 @@ impl<T> KnownSeries<T> {
     }
 
     /// Adds an entry as the successor of entry `previous`.
-    pub(in crate::write) fn add(
+    pub(super) fn add(
         &mut self,
         previous: u32,
         fingerprint: Fingerprint,

@@ -1,0 +1,116 @@
+//! The current table of routes of each namespace and side, for all cores of a node.
+//!
+//! A core takes a table for one request at a time, so an idle core keeps no replaced table alive.
+
+mod table;
+
+pub(crate) use table::{NONE, REJECTED, RouteTable, Tag};
+
+use arc_swap::ArcSwap;
+use m3_metric::{FingerprintKey, NamespaceId};
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use table::PLACES_MAX;
+
+/// A table starts over at this many entries for each core of the node. On a coordinator nothing
+/// else frees those of series that have ended.
+const ENTRIES_PER_CORE_MAX: usize = 16 << 20;
+/// The number of rejected series at which a table starts over, if they are most of its entries. A
+/// client that is over the series limit may send new ones without end.
+pub(crate) const REJECTED_MAX: usize = 1 << 18;
+
+/// Which series a table is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct TableId {
+    pub namespace: NamespaceId,
+    /// Whether the routes lead to aggregators instead of storage nodes.
+    pub is_tier: bool,
+    /// Whether the layout is that of a single core, whose router does not hash the ids of series.
+    pub is_single_core: bool,
+}
+
+/// What the cores of a node have learned about the series that clients send.
+pub struct Routes {
+    /// The key of all fingerprints on the node.
+    pub key: Arc<FingerprintKey>,
+    tables: ArcSwap<BTreeMap<TableId, Arc<RouteTable>>>,
+    last_generation: AtomicU64,
+    entries_max: usize,
+}
+
+impl fmt::Debug for Routes {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Routes").finish_non_exhaustive()
+    }
+}
+
+impl Routes {
+    #[must_use]
+    pub fn new(cores: u16) -> Self {
+        Self {
+            key: Arc::new(FingerprintKey::random()),
+            tables: ArcSwap::default(),
+            last_generation: AtomicU64::new(0),
+            entries_max: (usize::from(cores) * ENTRIES_PER_CORE_MAX).min(PLACES_MAX / 4 * 3),
+        }
+    }
+
+    /// The current table, for a layout with `width` replicas. It may be narrower while another core
+    /// copies it.
+    pub(crate) fn table(&self, id: TableId, width: usize) -> Arc<RouteTable> {
+        let current = self.tables.load().get(&id).cloned();
+        match current {
+            Some(table) if !self.must_start_over(&table) => match table.width() < width {
+                true => self.grow(id, &table, width).unwrap_or(table),
+                false => table,
+            },
+            old => {
+                let generation = self.last_generation.fetch_add(1, Ordering::Relaxed) + 1;
+                let new = Arc::new(RouteTable::new(generation, width.max(1)));
+                self.replace(id, old.as_ref(), &new);
+                // Another core may have been faster.
+                self.tables.load().get(&id).cloned().unwrap_or(new)
+            }
+        }
+    }
+
+    fn must_start_over(&self, table: &RouteTable) -> bool {
+        table.len() >= self.entries_max
+            || table.rejected() > REJECTED_MAX.max(table.len() * table.width() / 2)
+    }
+
+    /// Replaces a table by a larger copy; `None` as in [`RouteTable::copy`].
+    pub(crate) fn grow(
+        &self,
+        id: TableId,
+        table: &Arc<RouteTable>,
+        width: usize,
+    ) -> Option<Arc<RouteTable>> {
+        let copy = Arc::new(table.copy(width)?);
+        self.replace(id, Some(table), &copy);
+        Some(copy)
+    }
+
+    /// Makes `new` the current table, if `old` still is.
+    fn replace(&self, id: TableId, old: Option<&Arc<RouteTable>>, new: &Arc<RouteTable>) {
+        self.tables.rcu(|tables| {
+            let mut tables = BTreeMap::clone(tables);
+            if tables.get(&id).map(Arc::as_ptr) == old.map(Arc::as_ptr) {
+                tables.insert(id, Arc::clone(new));
+            }
+            tables
+        });
+    }
+
+    /// Frees the tables for which `is_cleared` holds. Ordinals that are reported for writes in
+    /// progress are not learned, since the next table is of another generation.
+    pub(crate) fn clear(&self, is_cleared: impl Fn(TableId) -> bool) {
+        self.tables.rcu(|tables| {
+            let mut tables = BTreeMap::clone(tables);
+            tables.retain(|id, _| !is_cleared(*id));
+            tables
+        });
+    }
+}

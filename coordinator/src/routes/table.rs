@@ -1,0 +1,318 @@
+//! The series that the cores of a node have routed, with their ordinals on the replicas. All cores
+//! read a table and add to it, without locks (decision 0058).
+//!
+//! Every entry remembers its successor: the next sample belongs to it if it has the successor's
+//! key. Otherwise the key is looked up in a hash index.
+//!
+//! A table has a fixed capacity, and is replaced by a larger copy. What other cores add to it
+//! during the copy may be missing there, and is learned again.
+//!
+//! Always holds: the tables of one generation never use an entry's number for two keys.
+
+use m3_metric::Fingerprint;
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64};
+use zerocopy::FromZeros;
+
+/// In place of an entry or an ordinal.
+pub(crate) const NONE: u32 = u32::MAX;
+/// In place of an ordinal: the series was rejected, by its core or at the series limit.
+pub(crate) const REJECTED: u32 = NONE - 1;
+/// The size of the index of a new table, and of the largest.
+const PLACES_MIN: usize = 1 << 8;
+pub(super) const PLACES_MAX: usize = 1 << 29;
+
+/// Identifies one round of one slot within a generation. An ordinal counts only for the slot whose
+/// current tag it has, so nothing has to be removed when a round or a layout ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Tag(u32);
+
+impl Tag {
+    /// No ordinal has this tag.
+    pub(crate) const UNKNOWN: Self = Self(NONE);
+
+    /// The tag for which `entry` was added. Zero is that of an empty cell.
+    pub(crate) const fn of_entry(entry: u32) -> Self {
+        Self(entry + 1)
+    }
+}
+
+/// An ordinal with its tag, in one word so that they change together.
+#[derive(FromZeros)]
+struct Cell(AtomicU64);
+
+impl Cell {
+    #[inline(always)]
+    fn get(&self) -> (Tag, u32) {
+        let word = self.0.load(Relaxed);
+        (Tag((word >> 32) as u32), word as u32)
+    }
+
+    fn set(&self, (Tag(tag), ordinal): (Tag, u32)) {
+        self.0.store(u64::from(tag) << 32 | u64::from(ordinal), Relaxed);
+    }
+}
+
+#[derive(FromZeros)]
+struct Entry {
+    /// The second word is written last, and is zero in an unused entry.
+    key: [AtomicU64; 2],
+    next: AtomicU32,
+    /// The hash of the series' id, which gives its slots in any layout.
+    hash: AtomicU32,
+    /// The first cell is inline, since it is the only one without replication.
+    cell: Cell,
+}
+
+const _: () = assert!(size_of::<Entry>() == 32, "a node runs through all of them every scrape");
+
+impl Entry {
+    #[inline(always)]
+    fn key(&self) -> Fingerprint {
+        let last = self.key[1].load(Acquire);
+        Fingerprint::from_words([self.key[0].load(Relaxed), last])
+    }
+
+    fn fill(&self, key: Fingerprint, hash: u32, next: u32) {
+        let [first, last] = key.words();
+        self.next.store(next, Relaxed);
+        self.hash.store(hash, Relaxed);
+        self.key[0].store(first, Relaxed);
+        self.key[1].store(last, Release);
+    }
+}
+
+/// On a cache line of their own, since cores change them while others read the table's fields.
+#[derive(Default)]
+#[repr(align(64))]
+struct Counts {
+    /// The entries that were handed out. It may pass the capacity.
+    used: AtomicU32,
+    /// The cells with [`REJECTED`]. Cores that change a cell together may miscount.
+    rejected: AtomicI64,
+}
+
+/// The routes of one namespace on one side.
+pub(crate) struct RouteTable {
+    /// Shared by a table and its copies. Entries and tags mean nothing in other generations.
+    pub(crate) generation: u64,
+    entries: Box<[Entry]>,
+    /// The number of cells of an entry, at least one.
+    width: usize,
+    /// For each entry, all cells but the first.
+    more_cells: Box<[Cell]>,
+    /// The index, with linear probing. A place has the number of an entry plus one, and above that
+    /// as many bits of the key's hash as fit.
+    places: Box<[AtomicU32]>,
+    counts: Counts,
+    is_being_copied: AtomicBool,
+}
+
+/// Zeroed memory takes no pages until it is written.
+fn zeroed<T: FromZeros>(count: usize) -> Box<[T]> {
+    <[T]>::new_box_zeroed_with_elems(count).expect("there is memory for the routes")
+}
+
+impl RouteTable {
+    pub(crate) fn new(generation: u64, width: usize) -> Self {
+        Self::with_places(generation, width, PLACES_MIN)
+    }
+
+    fn with_places(generation: u64, width: usize, places: usize) -> Self {
+        assert!(width > 0 && places.is_power_of_two() && places <= PLACES_MAX);
+        let capacity = places / 4 * 3;
+        Self {
+            generation,
+            entries: zeroed(capacity),
+            width,
+            more_cells: zeroed(capacity * (width - 1)),
+            places: zeroed(places),
+            counts: Counts::default(),
+            is_being_copied: AtomicBool::new(false),
+        }
+    }
+
+    /// The number of entries.
+    pub(crate) fn len(&self) -> usize {
+        self.entries.len().min(self.counts.used.load(Relaxed) as usize)
+    }
+
+    pub(crate) const fn width(&self) -> usize {
+        self.width
+    }
+
+    /// About how many ordinals are [`REJECTED`].
+    pub(crate) fn rejected(&self) -> usize {
+        self.counts.rejected.load(Relaxed).try_into().unwrap_or(0)
+    }
+
+    /// The hash of the id of an entry's series.
+    #[inline(always)]
+    pub(crate) fn hash(&self, entry: u32) -> u32 {
+        self.entries[entry as usize].hash.load(Relaxed)
+    }
+
+    /// The entry with `key`, which is expected to follow entry `previous`.
+    #[inline(always)]
+    pub(crate) fn follow(&self, previous: u32, key: Fingerprint) -> Option<u32> {
+        let next = self.entries.get(previous as usize).map_or(NONE, |one| one.next.load(Relaxed));
+        if self.entries.get(next as usize).is_some_and(|guess| guess.key().is(key)) {
+            return Some(next);
+        }
+        let entry = self.find(key)?;
+        self.remember(previous, entry);
+        Some(entry)
+    }
+
+    fn remember(&self, previous: u32, next: u32) {
+        if let Some(previous) = self.entries.get(previous as usize) {
+            previous.next.store(next, Relaxed);
+        }
+    }
+
+    /// The bits of a place that have the number of its entry.
+    fn number_mask(&self) -> u32 {
+        (self.places.len() - 1) as u32
+    }
+
+    /// The places in which a key is looked for, and the bits of its hash that its place has.
+    fn probe(&self, key: Fingerprint) -> (impl Iterator<Item = &AtomicU32>, u32) {
+        let hash = key.hash();
+        let (before, after) = self.places.split_at((hash as u32 & self.number_mask()) as usize);
+        (after.iter().chain(before), (hash >> 32) as u32 & !self.number_mask())
+    }
+
+    /// The entry that an occupied place names, if it has `key`.
+    fn entry_in(&self, place: u32, key: Fingerprint, hash_bits: u32) -> Option<u32> {
+        let entry = (place & self.number_mask()) - 1;
+        let may_match = place & !self.number_mask() == hash_bits;
+        (may_match && self.entries[entry as usize].key().is(key)).then_some(entry)
+    }
+
+    #[cold]
+    fn find(&self, key: Fingerprint) -> Option<u32> {
+        let (places, hash_bits) = self.probe(key);
+        let mut occupied = places.map(|place| place.load(Acquire)).take_while(|place| *place != 0);
+        occupied.find_map(|place| self.entry_in(place, key, hash_bits))
+    }
+
+    /// Loads the places of keys that are likely to be new, so that their cache misses overlap.
+    pub(crate) fn fetch(&self, keys: impl Iterator<Item = Fingerprint>) {
+        let first_places = keys.filter_map(|key| self.probe(key).0.next());
+        std::hint::black_box(first_places.fold(0, |all, place| all | place.load(Relaxed)));
+    }
+
+    /// Adds an entry as the successor of entry `previous`. Cores that add the same key together get
+    /// the same entry. `None` if the table is full.
+    pub(crate) fn add(&self, previous: u32, key: Fingerprint, hash: u32) -> Option<u32> {
+        if self.len() == self.entries.len() {
+            return None;
+        }
+        let own = self.counts.used.fetch_add(1, Relaxed);
+        self.entries.get(own as usize)?.fill(key, hash, NONE);
+
+        let (mut places, hash_bits) = self.probe(key);
+        let claim = |place: &AtomicU32| {
+            let occupant = match place.load(Acquire) {
+                0 => place.compare_exchange(0, hash_bits | (own + 1), Release, Acquire).err(),
+                occupant => Some(occupant),
+            };
+            occupant.map_or(Some(own), |occupant| self.entry_in(occupant, key, hash_bits))
+        };
+        let entry = places.find_map(claim).expect("the index has more places than entries");
+        if entry != own {
+            // Otherwise a copy might prefer this entry to the one that gets the ordinals.
+            self.entries[own as usize].key[1].store(0, Relaxed);
+        }
+        self.remember(previous, entry);
+        Some(entry)
+    }
+
+    /// Cell number `at` of an entry.
+    #[inline(always)]
+    fn cell(&self, entry: u32, at: usize) -> Option<&Cell> {
+        match at.checked_sub(1) {
+            None => self.entries.get(entry as usize).map(|entry| &entry.cell),
+            Some(_) if at >= self.width => None,
+            Some(more) => self.more_cells.get(entry as usize * (self.width - 1) + more),
+        }
+    }
+
+    /// All cells of an entry, from number `at` on and then those before it.
+    fn cells_from(&self, entry: u32, at: usize) -> impl Iterator<Item = &Cell> + Clone {
+        (at..self.width).chain(0..at).filter_map(move |at| self.cell(entry, at))
+    }
+
+    /// The ordinal of an entry on the slot with `tag`, which is its replica number `at`; [`NONE`]
+    /// if there is no such ordinal or entry.
+    #[inline(always)]
+    pub(crate) fn ordinal(&self, entry: u32, at: usize, tag: Tag) -> u32 {
+        match self.cell(entry, at).map(Cell::get) {
+            Some((found, ordinal)) if found == tag => ordinal,
+            _ if self.width == 1 && at == 0 => NONE,
+            _ => self.ordinal_elsewhere(entry, tag),
+        }
+    }
+
+    /// The slot may have been another replica of the series in an earlier layout.
+    #[inline(never)]
+    fn ordinal_elsewhere(&self, entry: u32, tag: Tag) -> u32 {
+        let mut cells = self.cells_from(entry, 0).map(Cell::get);
+        cells.find(|(found, _)| *found == tag).map_or(NONE, |(_, ordinal)| ordinal)
+    }
+
+    /// Records what a slot has `reported` for an entry, as in [`Self::ordinal`]. Without a report
+    /// the series is rejected, unless it has an ordinal. Cells whose tags are `in_use` stay.
+    pub(crate) fn set_ordinal(
+        &self,
+        entry: u32,
+        (at, tag): (usize, Tag),
+        reported: Option<u32>,
+        in_use: impl Fn(Tag) -> bool,
+    ) {
+        assert_ne!(tag, Tag::UNKNOWN);
+        let mut cells = self.cells_from(entry, at);
+        let own = cells.clone().find(|cell| cell.get().0 == tag);
+        let Some(cell) = own.or_else(|| cells.find(|cell| !in_use(cell.get().0))) else { return };
+
+        let (tag_before, before) = cell.get();
+        let ordinal = reported.unwrap_or(if tag_before == tag { before } else { REJECTED });
+        cell.set((tag, ordinal));
+        let change = i64::from(ordinal == REJECTED) - i64::from(before == REJECTED);
+        if change != 0 {
+            self.counts.rejected.fetch_add(change, Relaxed);
+        }
+    }
+
+    /// A copy with at least `width` cells for each entry, and twice the capacity if this table is
+    /// full. `None` if another core makes the copy, or if the table cannot grow.
+    pub(crate) fn copy(&self, width: usize) -> Option<Self> {
+        let places = self.places.len() << usize::from(self.len() == self.entries.len());
+        if places > PLACES_MAX || self.is_being_copied.swap(true, Relaxed) {
+            return None;
+        }
+        // From now on other cores add nothing, so the copy can hand out the numbers that follow.
+        let capacity = self.entries.len() as u32;
+        let used = self.counts.used.swap(capacity, Relaxed).min(capacity);
+
+        let mut copy = Self::with_places(self.generation, width.max(self.width), places);
+        *copy.counts.used.get_mut() = used;
+        *copy.counts.rejected.get_mut() = self.counts.rejected.load(Relaxed);
+        for (number, entry) in (0..used).zip(&self.entries) {
+            let key = entry.key();
+            if key.words()[1] == 0 {
+                continue;
+            }
+            let hash = entry.hash.load(Relaxed);
+            copy.entries[number as usize].fill(key, hash, entry.next.load(Relaxed));
+            for (to, from) in copy.cells_from(number, 0).zip(self.cells_from(number, 0)) {
+                to.set(from.get());
+            }
+
+            let (mut places, hash_bits) = copy.probe(key);
+            let free = places.find(|place| place.load(Relaxed) == 0);
+            free.expect("a place is free").store(hash_bits | (number + 1), Relaxed);
+        }
+        Some(copy)
+    }
+}

@@ -1,0 +1,81 @@
+//! The routers of a node share what they learn, also while their threads run at the same time.
+
+use super::*;
+
+const CORES: u16 = 4;
+const SERIES: usize = 20_000;
+const SERIES_PER_REQUEST: usize = 100;
+
+/// Routes the series from number `first` on, whose owners report their numbers as ordinals. Returns
+/// how many were sent by ordinal.
+fn write(router: &mut Router, first: usize) -> usize {
+    let mut request = WriteBatch::default();
+    for number in first..first + SERIES_PER_REQUEST {
+        let series = request.series(&labels(number, 'a')).unwrap();
+        request.append(series, Timestamp(NOW_NS), number as f64);
+    }
+
+    let shares = router.split(&request, vec![true]).shares;
+    for (slot, share) in (0..).zip(&shares) {
+        let mut learned = Vec::new();
+        for (position, sample) in (0..).zip(share.samples.as_slice()) {
+            let number = f64::from_bits(sample.value_bits) as u32;
+            let labels = labels(number as usize, 'a');
+            assert_eq!(shards(CORES).core_of(shards(CORES).shard_of(labels.as_bytes())).0, slot);
+            match sample.series.to_ordinal() {
+                Some(ordinal) => assert_eq!(ordinal, number),
+                None => learned.push(LearnedSeries { position, series: number }),
+            }
+        }
+        learn(router, slot, share, &learned);
+    }
+    known(&shares)
+}
+
+fn write_all(router: &mut Router) -> usize {
+    (0..SERIES).step_by(SERIES_PER_REQUEST).map(|first| write(router, first)).sum()
+}
+
+#[test]
+fn a_series_is_learned_once_and_takes_one_entry() {
+    let mut first = router(CORES);
+    assert_eq!(write_all(&mut first), 0);
+    for _ in 1..CORES {
+        assert_eq!(write_all(&mut first.sibling()), SERIES);
+    }
+    assert_eq!(first.series_count(), SERIES);
+}
+
+#[test]
+fn an_idle_core_keeps_no_replaced_table() {
+    let mut idle = router(CORES);
+    write(&mut idle, 0);
+    let small = Arc::downgrade(&idle.table());
+    write_all(&mut idle.sibling());
+    assert_eq!(small.strong_count(), 0);
+    assert_eq!(write(&mut idle, 0), SERIES_PER_REQUEST);
+}
+
+/// The threads add the same series, while the table grows and is cleared.
+#[test]
+fn threads_never_get_the_ordinal_of_another_series() {
+    let routes = Arc::new(Routes::new(CORES));
+    let new_router =
+        || Router::new(NamespaceId(0), layout(CORES), LabelLimits::default(), Arc::clone(&routes));
+    std::thread::scope(|scope| {
+        for core in 0..CORES {
+            let routes = &routes;
+            scope.spawn(move || {
+                let mut router = new_router();
+                for _ in 0..3 {
+                    write_all(&mut router);
+                    routes.clear(|_| core == 0);
+                }
+            });
+        }
+    });
+
+    // What was lost in a copy is learned again.
+    write_all(&mut new_router());
+    assert_eq!(write_all(&mut new_router()), SERIES);
+}
