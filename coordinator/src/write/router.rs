@@ -353,24 +353,42 @@ impl Router {
         })
     }
 
-    /// The tag of a slot's current round. The cores of a node agree on it, since it is the entry
-    /// that the table has for that round, as if it were a series.
+    /// The entry that the table has for a round of a slot, as if it were a series.
+    fn round_entry(&self, table: &mut Arc<RouteTable>, slot: usize, round: u64) -> Option<u32> {
+        let Slot { node, core } = self.layout.slots[slot];
+        let member = &self.layout.members[usize::from(node)];
+        let numbers = [member.incarnation, core.0.into(), round].map(u64::to_le_bytes);
+        let name = [numbers.as_flattened(), member.id.as_bytes()].concat();
+
+        // No label bytes are so long.
+        let len = !(name.len() as u32);
+        let key = self.routes.key.fingerprint(&name)?.with_len(len);
+        table.follow(NONE, key).or_else(|| self.add(table, NONE, key, 0))
+    }
+
+    /// The tag of a slot's current round. The cores of a node agree on it, since it is the number
+    /// of that round's entry.
     fn tag(&mut self, table: &mut Arc<RouteTable>, slot: usize) -> Tag {
         if self.slots[slot].tag.is_none() {
-            let Slot { node, core } = self.layout.slots[slot];
-            let member = &self.layout.members[usize::from(node)];
-            let numbers = [member.incarnation, core.0.into(), self.slots[slot].round];
-            let name =
-                [numbers.map(u64::to_le_bytes).as_flattened(), member.id.as_bytes()].concat();
-
-            // No label bytes are so long.
-            let len = !(name.len() as u32);
-            let key = self.routes.key.fingerprint(&name).map(|key| key.with_len(len));
-            let entry = key
-                .and_then(|key| table.follow(NONE, key).or_else(|| self.add(table, NONE, key, 0)));
+            self.share_round(table, slot);
+            let entry = self.round_entry(table, slot, self.slots[slot].round);
             self.slots[slot].tag = entry.map(Tag::of_entry);
         }
         self.slots[slot].tag.unwrap_or(Tag::UNKNOWN)
+    }
+
+    /// Tells the other cores a slot's round, or takes theirs if this core knows none. The entry of
+    /// round 0 has it in place of an ordinal. If it is outdated, the slot rejects the write.
+    fn share_round(&mut self, table: &mut Arc<RouteTable>, slot: usize) {
+        let Some(entry) = self.round_entry(table, slot, 0) else { return };
+        let tag = Tag::of_entry(entry);
+        let shared = Some(table.ordinal(entry, 0, tag)).filter(|round| *round != NONE).unwrap_or(0);
+        let state = &mut self.slots[slot];
+        if state.round == 0 {
+            state.round = shared.into();
+        } else if (u64::from(shared) + 1..REJECTED.into()).contains(&state.round) {
+            table.set_ordinal(entry, (0, tag), Some(state.round as u32), |_| false);
+        }
     }
 
     /// Empty shares with room for `count` samples on each usable member.
@@ -382,13 +400,15 @@ impl Router {
             let mean = of_node / usize::from(layout.members[node].cores);
             // A share is rarely further from the mean than four times its square root.
             let room = if usable[node] { count.min(mean + 4 * mean.isqrt() + 1) } else { 0 };
+            // First, since it may set the round.
+            let tag = self.tag(table, number);
             Share {
                 samples: Samples::with_capacity(room),
                 unresolved: Vec::new(),
                 round: self.slots[number].round,
                 epoch: self.slots[number].epoch.clone(),
                 is_usable: usable[node],
-                tag: self.tag(table, number),
+                tag,
             }
         };
         Split {

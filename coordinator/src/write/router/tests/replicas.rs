@@ -115,11 +115,21 @@ impl Nodes {
             samples: batch.samples.clone(),
             ..WriteBatch::default()
         });
+        let had_round = Vec::from_iter(self.router.slots.iter().map(|state| state.round > 0));
         let known = packed.and_then(|batch| self.router.split_known(&batch, is_up.clone()));
         let split = known.unwrap_or_else(|| self.router.split(batch, is_up));
         assert_eq!(split.accepted as usize, batch.samples.len());
         let (mut by_ordinal, mut by_labels) = (0, 0);
         let layout = Rc::clone(&split.layout);
+        for ((number, slot), share) in (0..).zip(&layout.slots).zip(&split.shares) {
+            let round = self.nodes[usize::from(slot.node)].rounds[slot.core.index()];
+            // A round that was taken from another core may be outdated, which the slot reports.
+            if !had_round[usize::from(number)] && (1..round).contains(&share.round) {
+                drop(self.router.forget(Some(number), Some(round)));
+                return self.write(batch);
+            }
+        }
+
         for ((number, slot), share) in (0..).zip(&layout.slots).zip(&split.shares) {
             by_ordinal += share.samples.len() - share.unresolved.len();
             by_labels += share.unresolved.len();
@@ -229,7 +239,6 @@ fn ordinals_of_another_round_are_forgotten() {
     assert_eq!(nodes.nodes[2].held(), held);
 }
 
-/// A core needs one response of each peer's core to learn its round.
 #[test]
 fn a_series_is_learned_once_for_all_cores() {
     let mut nodes = Nodes::new(3, 3);
@@ -237,7 +246,6 @@ fn a_series_is_learned_once_for_all_cores() {
     nodes.write(&request);
 
     std::mem::swap(&mut nodes.router, &mut nodes.other);
-    nodes.write(&batch(1000..1100, NOW_NS));
     assert_eq!(nodes.write(&request), (3000, 0));
 }
 
