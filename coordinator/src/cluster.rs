@@ -115,7 +115,8 @@ pub struct Cluster {
     released_at: Cell<i64>,
     /// Nodes that lack samples which they had acknowledged.
     incomplete: RefCell<BTreeSet<Arc<str>>>,
-    /// When this core had others forget ordinals.
+    /// When this core had others forget ordinals. Never removed: if rounds began again, stale
+    /// ordinals would pass for valid ones.
     rounds: RefCell<BTreeMap<NamespaceId, Rounds>>,
 }
 
@@ -273,7 +274,5 @@ impl Cluster {
     /// Forgets what does not hold with a new catalog.
     pub(crate) fn adopt_catalog(&self, catalog: &Catalog) {
         self.peers.adopt_namespaces(catalog.namespaces_digest);
-        let is_there = |id: &NamespaceId| catalog.namespaces.iter().any(|n| n.id == *id);
-        self.rounds.borrow_mut().retain(|id, _| is_there(id));
     }
 }

@@ -373,9 +373,11 @@ impl Writer {
         result.rejected
     }
 
-    /// Frees the routers of deleted namespaces. Their numbers are never used again.
+    /// Frees the routers of namespaces that are no longer stored. Their numbers are never used
+    /// again. Hidden namespaces keep theirs, since an eviction waits for a router's writes.
     pub(crate) fn adopt_catalog(&self, catalog: &Catalog) {
-        let exists = |id: &NamespaceId| catalog.namespaces.iter().any(|one| one.id == *id);
+        let stored = catalog.storage();
+        let exists = |id: &NamespaceId| stored.iter().any(|(one, _)| one == id);
         self.shared
             .routes
             .clear(|of| !exists(&of.namespace) || of.is_tier && catalog.tier.is_none());

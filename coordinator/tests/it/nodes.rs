@@ -161,6 +161,21 @@ impl Nodes {
         Rc::clone(&self.node(name).process.borrow().as_ref().expect("it runs").coordinator)
     }
 
+    /// Flushes a node's samples, and evicts all its series from memory.
+    pub(crate) async fn evict_series(&self, name: &str) {
+        let node = &self.node(name).core.node;
+        node.flusher.set_old_logs_gone();
+        // Samples leave memory with the flush after their own.
+        node.flusher.flush().await.unwrap();
+        node.flusher.flush().await.unwrap();
+        node.flusher.request_cleanup();
+        node.flusher.flush_when_due().await.unwrap();
+
+        assert_eq!(node.flusher.evicted(), [NamespaceId(0)]);
+        self.coordinator(name).writer.invalidate_ordinals(NamespaceId(0)).await.unwrap();
+        node.end_eviction(NamespaceId(0)).await;
+    }
+
     pub(crate) fn is_up(&self, name: &str) -> bool {
         self.node(name).process.borrow().is_some()
     }

@@ -1,7 +1,9 @@
 //! Who has a sample when its write is acknowledged, and which errors senders get otherwise.
 
+use crate::core::namespace;
 use crate::nodes::{NAMES, Nodes, PLACEMENT_SHARDS, now_ms, run, topology};
 use m3_cluster::topology::ReadLevel;
+use m3_dbnode::catalog::Catalog;
 use m3_metric::NamespaceId;
 use m3_testing::Random;
 use std::collections::BTreeMap;
@@ -87,6 +89,29 @@ fn a_write_with_ordinals_that_were_given_up_is_sent_again() {
         replica.cluster().unwrap().set_topologies(None, None);
         replica.writer.invalidate_ordinals(NamespaceId(0)).await.unwrap();
         replica.cluster().unwrap().set_topologies(Some(topology(PLACEMENT_SHARDS, 1)), None);
+        let counts = nodes.write("a", 0..50, (now_ms + 1, 2.0)).await;
+        assert!(counts.is_whole(), "{counts:?}");
+        let at = (now_ms + 1000, ReadLevel::All);
+        assert_eq!(nodes.query("a", "sum(up)", at).await.unwrap().0, " 100");
+    });
+}
+
+/// The namespace of a rule's inputs is hidden, and so is a deleted one until it is restored.
+#[test]
+fn evicted_ordinals_of_a_hidden_namespace_stay_invalid_after_a_change_of_the_catalog() {
+    run(async {
+        let nodes = Nodes::start(1).await;
+        let now_ms = now_ms();
+        assert!(nodes.write("a", 0..50, (now_ms, 1.0)).await.is_whole());
+
+        // Without a placement, the replica tells no other node of the eviction.
+        let replica = nodes.coordinator("b");
+        replica.cluster().unwrap().set_topologies(None, None);
+        nodes.evict_series("b").await;
+        replica.cluster().unwrap().set_topologies(Some(topology(PLACEMENT_SHARDS, 1)), None);
+        let deleted = vec![namespace(0, None, true)];
+        replica.forget_deleted(&Catalog { deleted, ..Catalog::default() });
+
         let counts = nodes.write("a", 0..50, (now_ms + 1, 2.0)).await;
         assert!(counts.is_whole(), "{counts:?}");
         let at = (now_ms + 1000, ReadLevel::All);

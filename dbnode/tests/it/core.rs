@@ -79,7 +79,7 @@ impl Core {
             log_bytes_max: u64::MAX,
             series_per_log: u64::MAX,
             grown_log_bytes_max: u64::MAX,
-            look_every: PATIENCE,
+            look_every: Duration::from_millis(10),
             files_per_block_max: 8,
             tombstones_max: 8,
             unused_series_min: u32::MAX,
