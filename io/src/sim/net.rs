@@ -400,6 +400,8 @@ impl SimStream {
     fn poll_arrival(&self, cx: &Context<'_>) -> Poll<io::Result<Option<u64>>> {
         let mut pipe = self.incoming.borrow_mut();
         match (pipe.pieces.front(), pipe.read_end) {
+            // After a reset at this end, nothing that the other end has sent is waited for.
+            (_, Some(end)) if pipe.is_unread => Poll::Ready(end.read_error().map(|()| None)),
             (Some((when, _)), _) if *when != NEVER => Poll::Ready(Ok(Some(*when))),
             (None, Some(end)) => Poll::Ready(end.read_error().map(|()| None)),
             _ => {

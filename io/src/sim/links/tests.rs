@@ -207,6 +207,21 @@ fn a_partition_can_be_one_way() {
 }
 
 #[test]
+fn an_aborted_connection_does_not_wait_for_what_a_partition_holds_back() {
+    run_scenario(7, |world| async move {
+        let stream = TcpStream::connect(addr(A)).await.unwrap();
+        world.cut(A, CLIENT);
+        // The other end responds to the shutdown by closing.
+        stream.shutdown().unwrap();
+        stream.abort().unwrap();
+        time::sleep(ms(1000)).await;
+
+        let read = time::timeout(ms(5000), stream.read(Vec::with_capacity(10))).await;
+        assert!(read.is_ok_and(|(result, _)| result.is_err()));
+    });
+}
+
+#[test]
 fn a_broken_connection_has_delivered_any_part_of_what_was_sent() {
     let lengths = Rc::new(RefCell::new(std::collections::BTreeSet::new()));
     for seed in 0..200 {
