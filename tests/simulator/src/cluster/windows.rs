@@ -117,8 +117,13 @@ async fn send(sim: &Simulation, node: &Machine, values: &Values) -> Result<(), S
     } else {
         writers::send_body(sim, ledger, node, &mut node.client(), values, &body_of(values)).await
     };
+
+    let mut unacknowledged = sim.inputs.unacknowledged.borrow_mut();
     if sent.is_err() {
+        unacknowledged.extend(values);
         note_failed(sim, Change::Write(values.clone()));
+    } else {
+        unacknowledged.retain(|key, _| !values.contains_key(key));
     }
     sent
 }
@@ -180,6 +185,20 @@ async fn repeat_failed(sim: &Simulation, node: &Machine) -> Result<(), String> {
     }
     let left = sim.inputs.failed.borrow().len();
     if left == 0 { Ok(()) } else { Err(format!("{left} requests still fail")) }
+}
+
+/// The `found` samples that may have existed only on a disk that is lost, and are alone in their
+/// windows. Such a window keeps its value until the client repeats the failed request.
+fn possibly_lost(sim: &Simulation, found: &Values) -> Values {
+    if sim.machines.iter().all(|node| node.disks_lost.get() == 0) {
+        return Values::new();
+    }
+    let unacknowledged = sim.inputs.unacknowledged.borrow();
+    let window = |(series, ms): &SampleKey| (*series, ms.div_euclid(SHORT_S * 1000));
+    let found = Vec::from_iter(found.iter().map(|(key, value)| (*key, *value)));
+    let windows = found.chunk_by(|a, b| window(&a.0) == window(&b.0));
+    let has_failed = |(key, value): &(SampleKey, u64)| unacknowledged.get(key) == Some(value);
+    windows.filter(|samples| samples.iter().all(has_failed)).flatten().copied().collect()
 }
 
 /// Writes new samples, whatever their time, until they are acknowledged.
@@ -356,6 +375,8 @@ async fn compare_all(sim: &Simulation, node: &Machine) -> Result<u64, String> {
     }
     let (now, range) = (sim.inputs.ledger.borrow().now(), SampleRange::all_of(0..=SERIES - 1));
     sim.inputs.ledger.borrow().validate(now, &range, &found)?;
+    send(sim, node, &possibly_lost(sim, &found)).await?;
+
     let raw = raw(sim, node, Level::Majority).await?;
     // A failed request may have reached only one of storage and the tier.
     let mut keys = raw.keys().chain(found.keys()).filter(|_| sim.plan.tier.is_none());

@@ -31,6 +31,8 @@ pub(in crate::cluster) struct Inputs {
     sent: RefCell<BTreeMap<(u32, i64), Vec<Sample>>>,
     /// The failed requests, if these have to be repeated.
     pub(super) failed: RefCell<Vec<Change>>,
+    /// The samples whose last request has failed.
+    pub(super) unacknowledged: RefCell<Values>,
     /// A stream of its own, so that choices about downsampling do not shift the others.
     rng: RefCell<Rng>,
     /// By then all nodes have the rules. Older samples test what a new rule makes of them.
@@ -48,6 +50,7 @@ impl Inputs {
             ledger,
             sent: RefCell::default(),
             failed: RefCell::default(),
+            unacknowledged: RefCell::default(),
             rng: RefCell::new(Rng::new(seed.wrapping_add(0xa66))),
             begin_ms: Cell::new(0),
         }
