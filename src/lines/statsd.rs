@@ -5,13 +5,14 @@
 //! goes to that core on every owner, and one of them stores the interval (decision 0025).
 //!
 //! Suggested reading order: [`StatsdHandler`]; for clusters `owners`, `forward`, `intervals`,
-//! `owner`, `choice`, `settle`.
+//! `owner`, `poll`, `choice`, `settle`.
 
 mod choice;
 mod forward;
 mod intervals;
 mod owner;
 mod owners;
+mod poll;
 mod settle;
 mod sinks;
 

@@ -36,6 +36,12 @@ impl MetricSamples {
         self.base.is_some()
     }
 
+    /// Whether the samples are the total of a counter whose increments have no timestamps.
+    #[must_use]
+    pub fn is_total(&self) -> bool {
+        self.has_base() && self.kind == Kind::Counter
+    }
+
     /// Whether even a node that stored the previous interval has to look the base up.
     #[must_use]
     pub const fn lacks_base(&self) -> bool {

@@ -147,8 +147,8 @@ fields! { write_plain, read_plain:
     ReadPiece { offer, file, offset, len }
     AggregateStatsd { sender, stream, interval, idle, chunks }
     StatsdRejections { by_chunk }
-    GetStatsdStatus { stream, end_ns, partitions }
-    StatsdStatus { is_behind, partitions }
+    GetStatsdStatus { stream, end_ns, partitions; down }
+    StatsdStatus { is_behind, partitions; reached }
     ForwardSamples { target, read, samples, not_before_ns, omits_late }
     GetTargetStatus { target }
     LateSamplesRequest { target, job, end_ns, are_sent }

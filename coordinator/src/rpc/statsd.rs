@@ -23,13 +23,21 @@ messages! {
     StatsdRejections { by_chunk: Vec<RejectedSamples> = 1 }
 
     /// Return what the core has of one interval of some partitions.
-    GetStatsdStatus { stream: StatsdStream = 1, end_ns: i64 = 2, partitions: Vec<u8> = 3 }
+    GetStatsdStatus {
+        stream: StatsdStream = 1,
+        end_ns: i64 = 2,
+        partitions: Vec<u8> = 3,
+        /// The owners to which the sender has no link.
+        down: Vec<String> = 4,
+    }
 
     StatsdStatus {
         /// Whether an earlier interval is still to be stored.
         is_behind: bool = 1,
         /// In the order of the request.
         partitions: Vec<PartitionStatus> = 2,
+        /// The nodes that are down for the sender, and up for this one.
+        reached: Vec<String> = 3,
     }
 
     #[derive(Clone, Copy, Default)]

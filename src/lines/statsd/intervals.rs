@@ -6,7 +6,7 @@
 use super::owners::{PARTITIONS, partition_of};
 use super::sinks::{LocalSink, Route, RoutingSink, Settings};
 use m3_aggregator::untimed::Untimed;
-use m3_coordinator::rpc::{GetStatsdStatus, PartitionStatus, StatsdChunk, StatsdStatus};
+use m3_coordinator::rpc::{GetStatsdStatus, PartitionStatus, StatsdChunk};
 use m3_formats::statsd::{Sink, Values};
 use m3_metric::wire::WireError;
 use m3_metric::{RejectedSamples, Span};
@@ -129,7 +129,8 @@ impl Intervals {
         interval.map_or_else(|| self.settings.untimed(), |interval| interval.untimed)
     }
 
-    pub(super) fn status(&self, request: &GetStatsdStatus) -> StatsdStatus {
+    /// Whether an earlier interval is still to be stored, and the status of each partition.
+    pub(super) fn status(&self, request: &GetStatsdStatus) -> (bool, Vec<PartitionStatus>) {
         let end_ns = request.end_ns;
         let open = self.open.get(&end_ns);
         let will_close =
@@ -148,7 +149,7 @@ impl Intervals {
         };
         let is_behind = (self.is_settling && self.closed_ns < end_ns)
             || self.first_open().is_some_and(|(first_ns, _)| first_ns < end_ns);
-        StatsdStatus { is_behind, partitions: request.partitions.iter().map(of).collect() }
+        (is_behind, request.partitions.iter().map(of).collect())
     }
 }
 

@@ -105,13 +105,12 @@ impl Owner {
     }
 
     pub(super) fn status(&self, request: &GetStatsdStatus) -> StatsdStatus {
-        match self.streams.borrow().get(&request.stream) {
+        let (is_behind, partitions) = match self.streams.borrow().get(&request.stream) {
             Some(intervals) => intervals.borrow().status(request),
-            None => {
-                let partitions = vec![PartitionStatus::default(); request.partitions.len()];
-                StatsdStatus { is_behind: false, partitions }
-            }
-        }
+            None => (false, vec![PartitionStatus::default(); request.partitions.len()]),
+        };
+        let reached = request.down.iter().filter(|node| self.owners.is_up(node)).cloned().collect();
+        StatsdStatus { is_behind, partitions, reached }
     }
 
     /// Stores the open intervals that no other owner has, at shutdown.

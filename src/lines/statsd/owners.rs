@@ -115,6 +115,11 @@ impl Owners {
         Some(Slot { node: Arc::clone(node), core, cores })
     }
 
+    /// Whether this core has a link to another node.
+    pub(super) fn is_up(&self, node: &str) -> bool {
+        self.links.peer(node).is_some_and(|peer| peer.is_up)
+    }
+
     /// The address of another node's core, if the node is up and still has the same cores.
     pub(super) fn address<'a>(&self, slot: &'a Slot) -> Option<To<'a>> {
         let is_same = |peer: &PeerInfo| peer.is_up && peer.cores == slot.cores;

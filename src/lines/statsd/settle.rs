@@ -3,33 +3,33 @@
 //! All owners compute the samples. The chosen one (`choice`) continues its totals from memory if it
 //! stored the interval before, and otherwise from storage. So a takeover shows neither a reset nor
 //! a jump. It also leaves alone what storage has already, since it may have missed values.
+//!
+//! Two owners that store a contested interval may have different totals, and storage keeps the last
+//! write of each sample. So each reads the totals back after its write, and lowers those that exceed
+//! a later one. The owner that writes last sees the samples of both.
 
-use super::choice::{Ballot, Report, Step};
+use super::choice::{Ballot, Step};
 use super::intervals::{AGE_MAX, GRACE, Intervals};
-use super::owners::{Owners, PARTITIONS, Slot, partition_of};
+use super::owners::{Owners, PARTITIONS, partition_of};
+use super::poll::{HANDOVER, Poller, Reports};
 use super::sinks::{METRICS_PER_BATCH, Settings, add};
 use crate::lines::LineStore;
 use m3_aggregator::untimed::{MetricSamples, Untimed, ValueError};
 use m3_coordinator::message::windows::WindowsError;
-use m3_coordinator::rpc::{self, GetStatsdStatus};
 use m3_io::time::{self, Monotonic};
-use m3_io::{Pass, spawn_join, yield_now};
+use m3_io::{Pass, yield_now};
 use m3_metric::fetch::StorageRestriction;
 use m3_metric::{Labels, Span, Timestamp, WriteBatch, WriteOutcome, is_stale};
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Duration;
 
 const POLL_EVERY: Duration = Duration::from_millis(100);
-/// Less than the shortest interval, so that a stalled owner does not make the others fall behind.
-const RESPONSE_WITHIN: Duration = Duration::from_millis(700);
 const RETRY_AFTER: Duration = Duration::from_millis(250);
-/// An owner takes part in the intervals that begin this long after it lost a partition, since
-/// nodes adopt a placement at different times.
-const HANDOVER: Span = Span::from_s(10);
+/// How often totals are lowered after one interval. The other owner may be lowering them too.
+const CORRECTIONS_MAX: usize = 3;
 /// How far back the total of timestamped increments is looked for.
 const TIMESTAMPED_WITHIN: Span = Span::from_s(86_400);
 /// The series that are read at once: first for a few intervals, then for as long as they are kept.
@@ -40,8 +40,8 @@ const SERIES_PER_WRITE: usize = 10_000;
 
 /// The samples of each partition that is not settled yet.
 type Pending = BTreeMap<usize, Vec<MetricSamples>>;
-/// The other owners of each partition, and what they report.
-type Reports = BTreeMap<usize, Vec<(Arc<str>, Report)>>;
+/// The labels as they were sent, a time and a value.
+type Point<'a> = (&'a Labels, i64, f64);
 
 /// Stores the intervals of one stream.
 pub(super) struct StreamWriter {
@@ -51,8 +51,9 @@ pub(super) struct StreamWriter {
     intervals: Rc<RefCell<Intervals>>,
     /// Totals and gauges.
     kept: Untimed,
-    /// Since when some owners have not responded.
-    silent: BTreeMap<Arc<str>, Monotonic>,
+    poller: Poller,
+    /// The partitions whose last interval here was contested, so that storage may have other totals.
+    contested: BTreeSet<usize>,
     /// Its gate closes at shutdown.
     pass: Pass,
 }
@@ -65,9 +66,16 @@ impl StreamWriter {
         pass: Pass,
     ) -> Self {
         let settings = intervals.borrow().settings;
-        let (kept, storage) =
-            (settings.untimed(), settings.stream.policy.map(StorageRestriction::Aggregated));
-        Self { owners, store, storage, intervals, kept, silent: BTreeMap::new(), pass }
+        Self {
+            poller: Poller::new(Rc::clone(&owners), settings.stream),
+            owners,
+            store,
+            storage: settings.stream.policy.map(StorageRestriction::Aggregated),
+            intervals,
+            kept: settings.untimed(),
+            contested: BTreeSet::new(),
+            pass,
+        }
     }
 
     pub(super) fn has_metrics(&self) -> bool {
@@ -100,7 +108,8 @@ impl StreamWriter {
         pending.iter().for_each(|(partition, all)| series[*partition] = all.len() as u64);
         let begun = time::now();
         loop {
-            let reports = self.poll(&mut pending, begin_ns..end_ns).await;
+            self.leave_to_others(&mut pending, begin_ns);
+            let reports = self.poller.poll(pending.keys().copied(), &(begin_ns..end_ns)).await;
             let chosen = self.choose(&mut pending, &reports, begin_ns..end_ns, begun);
             if !chosen.is_empty() {
                 self.store_chosen(&mut pending, &chosen, begin_ns..time_ns).await;
@@ -128,66 +137,22 @@ impl StreamWriter {
         pending
     }
 
-    /// Asks the other owners of the pending partitions. Removes the partitions that are not this
-    /// node's to store.
-    async fn poll(&mut self, pending: &mut Pending, interval: Range<i64>) -> Reports {
-        let (mut reports, mut asked) = (Reports::new(), BTreeMap::<Slot, Vec<u8>>::new());
+    /// Removes the partitions that are not this node's to store.
+    fn leave_to_others(&self, pending: &mut Pending, begin_ns: i64) {
         pending.retain(|partition, _| {
-            let mut nodes = self.owners.nodes(*partition, interval.start - HANDOVER.0);
+            let nodes = self.owners.nodes(*partition, begin_ns - HANDOVER.0);
             let is_owner = nodes.contains(&self.owners.me);
-            nodes.retain(|node| *node != self.owners.me);
-            if !is_owner || (self.pass.gate().is_closed() && !nodes.is_empty()) {
-                let values = self.give_up(*partition);
-                if !is_owner && values > 0 {
-                    let why = "a node sends StatsD values by a stale placement; see that all \
-                        nodes reach etcd";
-                    self.store.lose(values, why);
-                }
-                return false;
+            if is_owner && (nodes.len() == 1 || !self.pass.gate().is_closed()) {
+                return true;
             }
-            for slot in nodes.iter().filter_map(|node| self.owners.slot(node, *partition)) {
-                asked.entry(slot).or_default().extend(u8::try_from(*partition));
+            let values = self.give_up(*partition);
+            if !is_owner && values > 0 {
+                let why = "a node sends StatsD values by a stale placement; see that all nodes \
+                    reach etcd";
+                self.store.lose(values, why);
             }
-            let unknown = |node| (node, Report::Silent { since: Duration::ZERO, is_up: false });
-            reports.insert(*partition, nodes.into_iter().map(unknown).collect());
-            true
+            false
         });
-        let stream = self.intervals.borrow().settings.stream;
-        let (end_ns, begun) = (interval.end, time::now());
-        let calls = asked.into_iter().map(|(slot, partitions)| {
-            let owners = Rc::clone(&self.owners);
-            spawn_join(async move {
-                let request = GetStatsdStatus { stream, end_ns, partitions: partitions.clone() };
-                let to = owners.address(&slot)?;
-                let status = rpc::call(&owners.links, to, request, RESPONSE_WITHIN).await.ok()?;
-                Some((slot.node, partitions, status))
-            })
-        });
-        for call in calls.collect::<Vec<_>>() {
-            let Some((node, partitions, response)) = call.await else { continue };
-            for (partition, status) in partitions.into_iter().zip(response.partitions) {
-                let others = reports.get_mut(&usize::from(partition)).into_iter().flatten();
-                for (_, report) in others.filter(|(other, _)| *other == node) {
-                    *report = Report::Status { status, is_behind: response.is_behind };
-                }
-            }
-        }
-        self.time_silence(&mut reports, begun);
-        reports
-    }
-
-    /// Fills in for how long the owners that did not respond to the poll at `begun` have not.
-    fn time_silence(&mut self, reports: &mut Reports, begun: Monotonic) {
-        let mut is_silent = BTreeMap::new();
-        for (node, report) in reports.values_mut().flatten() {
-            let has_failed = is_silent.entry(Arc::clone(node)).or_insert(false);
-            if let Report::Silent { since, is_up } = report {
-                *has_failed = true;
-                *since = begun.since(*self.silent.entry(Arc::clone(node)).or_insert(begun));
-                *is_up = self.owners.links.peer(node).is_some_and(|peer| peer.is_up);
-            }
-        }
-        self.silent.retain(|node, _| is_silent.get(node) != Some(&false));
     }
 
     /// Leaves the interval of a partition to others. Returns how many values it had.
@@ -200,39 +165,54 @@ impl StreamWriter {
     /// Removes the partitions that are stored. Returns those that this node is to store, and for
     /// each whether it takes over.
     fn choose(
-        &self,
+        &mut self,
         pending: &mut Pending,
         reports: &Reports,
         interval: Range<i64>,
         begun: Monotonic,
     ) -> Vec<(usize, bool)> {
-        let (mut intervals, mut chosen) = (self.intervals.borrow_mut(), Vec::new());
-        let overdue = Duration::from_nanos(self.overdue(interval.end).0.unsigned_abs());
-        for (partition, others) in reports {
-            let own = &mut intervals.partitions[*partition];
-            let ballot = Ballot {
-                partition: *partition as u32,
-                me: &self.owners.me,
-                own: *own,
-                others,
-                begin_ns: interval.start,
-                end_ns: interval.end,
-                waited: time::now().since(begun),
-                overdue,
-            };
-            match ballot.step() {
+        let mut chosen = Vec::new();
+        for partition in reports.keys() {
+            let ballot = self.ballot(*partition, reports, &interval, begun);
+            let step = ballot.step();
+            let is_contested = ballot.is_contested();
+
+            let own = &mut self.intervals.borrow_mut().partitions[*partition];
+            match step {
                 Step::Wait => {}
                 Step::Skip(stored_ns) => {
                     (own.stored_ns, own.is_writer) = (stored_ns, false);
                     pending.remove(partition);
                 }
-                step => {
+                Step::Continue | Step::TakeOver => {
                     own.is_writing = true;
-                    chosen.push((*partition, step == Step::TakeOver));
+                    let was_contested = self.contested.remove(partition);
+                    self.contested.extend(is_contested.then_some(*partition));
+                    chosen.push((*partition, step == Step::TakeOver || was_contested));
                 }
             }
         }
         chosen
+    }
+
+    /// This owner's view of a partition, for whose other owners it has waited since `begun`.
+    fn ballot<'a>(
+        &'a self,
+        partition: usize,
+        reports: &'a Reports,
+        interval: &Range<i64>,
+        begun: Monotonic,
+    ) -> Ballot<'a> {
+        Ballot {
+            partition: partition as u32,
+            me: &self.owners.me,
+            own: self.intervals.borrow().partitions[partition],
+            others: &reports[&partition],
+            begin_ns: interval.start,
+            end_ns: interval.end,
+            waited: time::now().since(begun),
+            overdue: Duration::from_nanos(self.overdue(interval.end).0.unsigned_abs()),
+        }
     }
 
     /// Stores the chosen partitions. They stay pending if storage cannot be read.
@@ -251,6 +231,9 @@ impl StreamWriter {
             }));
         }
         if let Err(why) = self.read_totals(&mut rows, interval.end).await {
+            // The next attempt must read them too.
+            let unread = chosen.iter().filter(|(_, takes_over)| *takes_over);
+            self.contested.extend(unread.map(|(partition, _)| partition));
             if self.may_retry(interval.end) {
                 for Row { partition, samples, .. } in rows {
                     pending.entry(partition).or_default().push(samples);
@@ -261,11 +244,27 @@ impl StreamWriter {
             let values = chosen.iter().map(|(partition, _)| self.give_up(*partition)).sum();
             return self.store.lose(values, &format!("StatsD totals cannot be read: {why}"));
         }
+
         for some in rows.chunks(SERIES_PER_WRITE) {
-            self.write(some, &interval).await;
+            let mut points = Vec::new();
+            for Row { samples: of, .. } in some.iter().filter(|row| !row.is_stored) {
+                let all = of.samples(interval.start);
+                points.extend(all.map(|(time_ns, value)| (&of.labels, time_ns, value)));
+            }
+            self.write(&points, interval.end).await;
         }
+
+        let stored_ns = self.intervals.borrow().closed_ns;
+        self.find_contested(chosen, interval.start..stored_ns).await;
+        let contested = rows.iter().filter(|row| self.contested.contains(&row.partition));
+        let totals = contested.map(|row| &row.samples).filter(|of| of.is_total());
+        let mut totals = Vec::from_iter(totals.map(|of| &of.labels));
+        totals.sort();
+        for some in totals.chunks(NEAR_SERIES_AT_ONCE) {
+            self.correct(some, &interval).await;
+        }
+
         let mut intervals = self.intervals.borrow_mut();
-        let stored_ns = intervals.closed_ns;
         for (partition, _) in chosen {
             let status = &mut intervals.partitions[*partition];
             (status.stored_ns, status.is_writer, status.is_writing) = (stored_ns, true, false);
@@ -273,6 +272,54 @@ impl StreamWriter {
         // Another owner has stored these, and its totals count.
         for row in rows.iter().filter(|row| row.is_stored) {
             intervals.partitions[row.partition].is_writer = false;
+        }
+    }
+
+    /// Polls again after a write, since another owner may have taken over during it.
+    async fn find_contested(&mut self, chosen: &[(usize, bool)], interval: Range<i64>) {
+        let partitions = chosen.iter().map(|(partition, _)| *partition);
+        let uncontested = partitions.filter(|partition| !self.contested.contains(partition));
+        let reports = self.poller.poll(uncontested, &interval).await;
+        for partition in reports.keys() {
+            if self.ballot(*partition, &reports, &interval, time::now()).is_contested() {
+                self.contested.insert(*partition);
+            }
+        }
+    }
+
+    /// Lowers the stored samples of `totals` that exceed a later one.
+    async fn correct(&self, totals: &[&Labels], interval: &Range<i64>) {
+        let Settings { interval: length, idle, .. } = self.intervals.borrow().settings;
+        let near_ns = length.0 * NEAR_INTERVALS;
+        // A total is looked for so far back, and starts with a zero one interval early.
+        let expiry = Span(idle.0.max(near_ns) - length.0);
+        let from_ns = interval.end.saturating_sub(AGE_MAX.0.max(near_ns));
+
+        let mut corrections = 0;
+        while corrections < CORRECTIONS_MAX {
+            let until_ns = self.store.coordinator.now_ns().saturating_add(GRACE.0);
+            let stored = match self.read(totals, (from_ns, until_ns)).await {
+                Ok(stored) => stored,
+                Err(_) if self.may_retry(interval.end) => {
+                    time::sleep(RETRY_AFTER).await;
+                    continue;
+                }
+                Err(why) => return tracing::warn!(%why, "StatsD totals cannot be checked"),
+            };
+
+            let mut lowered = Vec::new();
+            for (labels, points) in totals.iter().zip(&stored) {
+                let all = lower_to_later(points, expiry).into_iter();
+                lowered.extend(all.map(|(time_ns, value)| (*labels, time_ns, value)));
+            }
+            if lowered.is_empty() {
+                return;
+            }
+            let why = "owners that do not reach each other have stored different StatsD totals, \
+                and the lower ones count; check the network between the nodes";
+            self.store.lose(lowered.len() as u64, why);
+            self.write(&lowered, interval.end).await;
+            corrections += 1;
         }
     }
 
@@ -290,20 +337,12 @@ impl StreamWriter {
                 of.first_ns().saturating_sub(if is_far { far.max(near).0 } else { near.0 })
             };
             for some in unknown.chunks_mut(count) {
-                let rewriter = &self.store.coordinator.writer.rewriter;
-                // A total that relabeling drops now may have been stored before the rules changed.
-                let stored_as = |sent: &Labels| rewriter.stored_as(sent).unwrap_or(sent.clone());
-                let labels: Vec<_> =
-                    some.iter().map(|row| stored_as(&row.samples.labels)).collect();
+                let labels = Vec::from_iter(some.iter().map(|row| &row.samples.labels));
                 let from_ns = some.iter().map(|row| since_ns(&row.samples)).fold(end_ns, i64::min);
                 let now_ns = self.store.coordinator.now_ns();
                 let until_ns = some.iter().map(|row| row.samples.first_ns()).fold(now_ns, i64::max);
-                let windows = &self.store.coordinator.windows;
-                let read =
-                    windows.written_values(self.storage.as_ref(), &labels, (from_ns, until_ns));
-                let stored = read.await?;
-                for (row, labels) in some.iter_mut().zip(&labels) {
-                    let Some(points) = stored.get(labels) else { continue };
+                let stored = self.read(&labels, (from_ns, until_ns)).await?;
+                for (row, points) in some.iter_mut().zip(&stored) {
                     row.continue_from(points, &mut self.kept);
                 }
             }
@@ -312,23 +351,37 @@ impl StreamWriter {
         Ok(())
     }
 
-    /// Writes rows, and retries while too few replicas accept them.
-    async fn write(&self, rows: &[Row], interval: &Range<i64>) {
+    /// The stored samples of each series, with times in milliseconds.
+    async fn read(
+        &self,
+        sent: &[&Labels],
+        range_ns: (i64, i64),
+    ) -> Result<Vec<Vec<(i64, f64)>>, WindowsError> {
+        let coordinator = &self.store.coordinator;
+        // A total that relabeling drops now may have been stored before the rules changed.
+        let stored_as = |sent: &Labels| {
+            coordinator.writer.rewriter.stored_as(sent).unwrap_or_else(|| sent.clone())
+        };
+        let labels = Vec::from_iter(sent.iter().copied().map(stored_as));
+        let stored =
+            coordinator.windows.written_values(self.storage.as_ref(), &labels, range_ns).await?;
+        Ok(labels.iter().map(|labels| stored.get(labels).cloned().unwrap_or_default()).collect())
+    }
+
+    /// Writes samples, and retries while too few replicas accept them.
+    async fn write(&self, points: &[Point<'_>], end_ns: i64) {
+        if points.is_empty() {
+            return;
+        }
         loop {
             let mut batch = WriteBatch::default();
-            for row in rows.iter().filter(|row| !row.is_stored) {
-                let mut append = add(&mut batch);
-                for (time_ns, value) in row.samples.samples(interval.start) {
-                    append(&row.samples.labels, time_ns, value);
-                }
-            }
+            let mut append = add(&mut batch);
+            points.iter().for_each(|(labels, time_ns, value)| append(labels, *time_ns, *value));
+            drop(append);
             let count = batch.samples.len() as u64;
-            if count == 0 {
-                return;
-            }
             let outcome = self.store.write(self.storage.as_ref(), &mut batch).await;
             let is_transient = |of: &WriteOutcome| of.unavailable.count + of.retryable.count > 0;
-            if !outcome.as_ref().is_ok_and(is_transient) || !self.may_retry(interval.end) {
+            if !outcome.as_ref().is_ok_and(is_transient) || !self.may_retry(end_ns) {
                 return self.store.lose_unwritten(count, outcome);
             }
             time::sleep(RETRY_AFTER).await;
@@ -366,11 +419,52 @@ impl Row {
     }
 }
 
+/// The samples of a total that exceed a later one, with that value and their times in nanoseconds.
+/// After a gap of `expiry` the total may have started again.
+fn lower_to_later(points_ms: &[(i64, f64)], expiry: Span) -> Vec<(i64, f64)> {
+    let mut lowered = Vec::new();
+    let mut later_ns = i64::MAX;
+    let mut least = f64::INFINITY;
+    for (ms, value) in points_ms.iter().rev().filter(|(_, value)| value.is_finite()) {
+        let time_ns = Timestamp::from_ms_saturating(*ms).0;
+        if later_ns.saturating_sub(time_ns) >= expiry.0 || *value <= least {
+            least = *value;
+        } else {
+            lowered.push((time_ns, least));
+        }
+        later_ns = time_ns;
+    }
+    lowered
+}
+
 /// Calls `step` with an index and a count until it returns no next index, and yields in between.
 async fn in_steps(mut step: impl FnMut((usize, usize)) -> Option<usize>) {
     let mut from = 0;
     while let Some(next) = step((from, METRICS_PER_BATCH)) {
         from = next;
         yield_now().await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn lowered(points_s: &[(i64, f64)]) -> Vec<(i64, f64)> {
+        let points_ms = Vec::from_iter(points_s.iter().map(|(s, value)| (s * 1000, *value)));
+        let all = lower_to_later(&points_ms, Span::from_s(20)).into_iter().rev();
+        all.map(|(ns, value)| (ns / 1_000_000_000, value)).collect()
+    }
+
+    #[test]
+    fn totals_above_a_later_one_are_lowered_to_it() {
+        assert_eq!(lowered(&[(0, 0.0), (2, 9.0), (4, 9.0), (6, 30.0)]), []);
+        let totals = [(0, 9.0), (2, 25.0), (4, 21.0), (6, 19.0), (8, 30.0)];
+        assert_eq!(lowered(&totals), [(2, 19.0), (4, 19.0)]);
+    }
+
+    #[test]
+    fn a_total_that_has_expired_may_start_again() {
+        assert_eq!(lowered(&[(0, 9.0), (2, 25.0), (22, 0.0), (24, 3.0)]), []);
     }
 }

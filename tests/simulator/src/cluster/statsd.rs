@@ -71,9 +71,10 @@ pub(super) async fn totals(sim: &Simulation) -> Result<Totals, String> {
 }
 
 /// Each owner ends in turn while increments go to all nodes. Then all end between two increments,
-/// and only storage has the totals.
+/// and only storage has the totals. At last two owners store the same intervals.
 pub(super) async fn takeovers(stage: &Stage) {
-    let ([a, b, l, _], sim) = (stage.nodes(), &stage.sim);
+    let [a, b, l, _] = stage.nodes();
+    let sim = &stage.sim;
     let send_for = async |ms: i64| {
         let end_ms = now_ms() + ms;
         while now_ms() < end_ms {
@@ -103,4 +104,30 @@ pub(super) async fn takeovers(stage: &Stage) {
     stage.wait(5000).await;
     send_for(2000).await;
     wait_until_exact().await;
+
+    contest(stage).await;
+}
+
+/// Two owners that do not reach each other get different increments. The third makes a majority
+/// with either, and loses its own values by a crash. Then one of the two ends, and the other
+/// stores alone.
+async fn contest(stage: &Stage) {
+    let [a, b, l, _] = stage.nodes();
+    let sim = &stage.sim;
+    stage.cut(&[a], &[b]);
+    for ending in [a, b, a, b] {
+        stage.wait(6000).await;
+        for receiver in [a, b, a, b] {
+            increment(sim, receiver).await;
+        }
+        stage.wait(100).await;
+        stage.crash(l, Crash::Process).await;
+        sim.start_all();
+        stage.wait(6000).await;
+
+        stage.crash(ending, Crash::Process).await;
+        stage.wait(3000).await;
+        sim.start_all();
+    }
+    stage.heal(&[a], &[b]);
 }
