@@ -420,7 +420,8 @@ impl Writer {
         &self,
         namespace: NamespaceId,
     ) -> Result<(), CoordinatorError> {
-        // The entries of series that have ended are freed only here.
+        // The ordinals of this node's cores have no rounds, so this invalidates them. It also
+        // frees the entries of series that have ended, which nothing else does.
         self.shared.routes.clear(|of| of.namespace == namespace);
         let request = StaleOrdinals { peer: None, core: self.port.core(), namespace };
         self.port.call_all(|reply| Message::ForgetOrdinals(request.clone(), reply)).await?;

@@ -204,11 +204,13 @@ impl Cluster {
             BatchId { writer: self.me.incarnation ^ u64::from(self.port.core().0) << 48, number };
         let mut headers = vec![BatchHeader { id, others: Vec::new() }; layout.slots.len()];
         for hash in hashes {
-            let replicas = layout.replicas_of(*hash).iter().zip(layout.route(*hash).slots());
-            for (node, slot) in replicas.filter(|(node, _)| **node != NOBODY) {
+            let route = layout.route(*hash);
+            for (node, slot) in
+                route.nodes.iter().zip(route.slots()).filter(|(node, _)| **node != NOBODY)
+            {
                 let core = layout.slots.get(usize::from(slot)).map_or(CoreId::FIRST, |s| s.core);
                 let recipient = Recipient::new(&layout.members[usize::from(*node)], core);
-                for other in layout.route(*hash).slots().filter(|other| *other != slot) {
+                for other in route.slots().filter(|other| *other != slot) {
                     if let Some(header) = headers.get_mut(usize::from(other))
                         && !header.others.contains(&recipient)
                     {

@@ -58,7 +58,8 @@ pub(crate) struct Slot {
 pub(crate) struct Route<'a> {
     /// Series of one group have the same nodes, slots and quorum. Below [`Layout::group_count`].
     pub group: usize,
-    nodes: &'a [u16],
+    /// Indexes in [`Layout::members`], or [`NOBODY`].
+    pub nodes: &'a [u16],
     /// For each member, the slot that would have the series.
     slots_by_node: &'a [u16],
 }
@@ -250,11 +251,6 @@ impl Layout {
 
     pub(crate) const fn group_count(&self) -> usize {
         self.replica_set_count * self.cores.count
-    }
-
-    /// The members that have the series whose id has this hash.
-    pub(crate) fn replicas_of(&self, hash: u32) -> &[u16] {
-        &self.replicas[self.shard_of(hash) as usize * self.width..][..self.width]
     }
 
     /// The placement's shard of the series whose id has this hash.

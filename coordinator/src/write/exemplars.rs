@@ -83,7 +83,7 @@ impl Writer {
         let shards = self.shared.storage.shards;
         let mut by_replicas: BTreeMap<Vec<u16>, Vec<_>> = BTreeMap::new();
         for one in &request.exemplars {
-            let replicas = layout.replicas_of(shards.hash_of(one.series.as_bytes()));
+            let replicas = layout.route(shards.hash_of(one.series.as_bytes())).nodes;
             by_replicas.entry(replicas.to_vec()).or_default().push(one.clone());
         }
         let (mut stored, mut is_met) = (0, true);
