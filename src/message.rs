@@ -9,7 +9,9 @@ use crate::relabeling::RelabelingChange;
 use crate::telemetry::CoreStats;
 use m3_cluster::admin::{AdminReply, AdminRequest};
 use m3_coordinator::cluster::Heartbeat;
-use m3_coordinator::rpc::{AggregateStatsd, RpcError, StatsdRejections};
+use m3_coordinator::rpc::{
+    AggregateStatsd, GetStatsdStatus, RpcError, StatsdRejections, StatsdStatus,
+};
 use m3_coordinator::usage::Usage;
 use m3_dbnode::catalog::Catalog;
 use m3_dbnode::error::SnapshotError;
@@ -110,6 +112,8 @@ pub enum StatsdRequest {
     Values(Values),
     /// For an owner in a cluster.
     Aggregate(AggregateStatsd, ReplyTo<Result<StatsdRejections, RpcError>>),
+    /// A poll of another owner.
+    Status(GetStatsdStatus, ReplyTo<Result<StatsdStatus, RpcError>>),
 }
 
 /// What a core needs of the elections of HA pairs.

@@ -121,15 +121,20 @@ impl StatsdHandler {
         links: &Rc<Links>,
         rpcs: &mut Dispatcher,
     ) {
-        let cores = self.store.coordinator.cores().last().map_or(1, |last| last.0 + 1);
-        let owners = Rc::new(Owners::new(id, cores, Rc::clone(links)));
-        let (store, port) = (Rc::clone(&self.store), Rc::clone(&self.port));
-        let forwarder =
-            Rc::new(Forwarder::new(Rc::clone(&owners), (self.settings, incarnation), store, port));
+        let coordinator = Rc::clone(&self.store.coordinator);
+        let owners = Rc::new(Owners::new(id, coordinator, Rc::clone(links), Rc::clone(&self.port)));
+        let sender = incarnation.wrapping_add(self.port.core().0.into());
+        let store = Rc::clone(&self.store);
+        let forwarder = Rc::new(Forwarder::new(Rc::clone(&owners), self.settings, sender, store));
         let owner = Rc::new(Owner::new(Rc::clone(&owners), Rc::clone(&self.store)));
-        let Member { owner, .. } = self.member.get_or_init(|| Member { owners, forwarder, owner });
-        rpcs.on(owner, async |owner, request: AggregateStatsd, _| owner.aggregate(&request));
-        rpcs.on(owner, async |owner, request: GetStatsdStatus, _| Ok(owner.status(&request)));
+        let Member { owners, .. } = self.member.get_or_init(|| Member { owners, forwarder, owner });
+
+        rpcs.on(owners, async |owners, request: AggregateStatsd, _| {
+            owners.call_core(request.core, |reply| StatsdRequest::Aggregate(request, reply)).await
+        });
+        rpcs.on(owners, async |owners, request: GetStatsdStatus, _| {
+            owners.call_core(request.core, |reply| StatsdRequest::Status(request, reply)).await
+        });
     }
 
     /// Sends values to the owners of `view` from now on.
@@ -145,8 +150,12 @@ impl StatsdHandler {
             (StatsdRequest::Aggregate(request, reply), Some(member)) => {
                 reply.send(member.owner.aggregate(&request));
             }
+            (StatsdRequest::Status(request, reply), Some(member)) => {
+                reply.send(Ok(member.owner.status(&request)));
+            }
             // The sender repeats it, and this core joins in a moment.
             (StatsdRequest::Aggregate(_, reply), None) => reply.send(Err(RpcError::Canceled)),
+            (StatsdRequest::Status(_, reply), None) => reply.send(Err(RpcError::Canceled)),
         }
     }
 

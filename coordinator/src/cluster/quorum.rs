@@ -155,12 +155,15 @@ impl Cluster {
         self.heartbeats.borrow().get(node).is_some_and(|last| last.takes_node_writes)
     }
 
-    /// The link for a write to a core of another node. This core has one for all cores of a node
-    /// that hands writes on, and the links of this node's cores go to different ones.
+    /// The link for a write to a core of another node.
     pub(crate) fn write_link<'a>(&self, node: &'a Member, core: CoreId) -> To<'a> {
-        let shared = self.port.core().0 % node.cores;
-        let core = if self.takes_node_writes(&node.id) { shared } else { core.0 };
-        To::core(&node.id, core, node.incarnation)
+        To::core(&node.id, self.receiving_core(&node.id, node.cores, core).0, node.incarnation)
+    }
+
+    /// Which of a node's `cores` gets this core's writes for `core`. This core has one link for all
+    /// cores of a node that hands writes on, and this node's cores use different ones.
+    pub fn receiving_core(&self, node: &str, cores: u16, core: CoreId) -> CoreId {
+        if self.takes_node_writes(node) { CoreId(self.port.core().0 % cores) } else { core }
     }
 
     pub(crate) fn is_usable(&self, node: &str) -> bool {

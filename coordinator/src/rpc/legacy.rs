@@ -145,9 +145,9 @@ fields! { write_plain, read_plain:
     OfferFiles { block, part, shards }
     FileOffer { id, files, signature, digests }
     ReadPiece { offer, file, offset, len }
-    AggregateStatsd { sender, stream, interval, idle, chunks }
+    AggregateStatsd { sender, stream, interval, idle, chunks; core }
     StatsdRejections { by_chunk }
-    GetStatsdStatus { stream, end_ns, partitions; down }
+    GetStatsdStatus { stream, end_ns, partitions; down, core }
     StatsdStatus { is_behind, partitions; reached }
     ForwardSamples { target, read, samples, not_before_ns, omits_late }
     GetTargetStatus { target }

@@ -349,7 +349,8 @@ messages! {
         settings: Option<u32> = 6,
         /// How many changes the node's copy of etcd includes.
         change_count: Option<u64> = 7,
-        /// Whether the node knows [`NodeWrite`], and the `core` of [`AdmitSeries`].
+        /// Whether the node knows [`NodeWrite`], and the `core` of [`AdmitSeries`] and of StatsD
+        /// requests.
         takes_node_writes: bool = 8,
     }
 }

@@ -18,6 +18,8 @@ messages! {
         /// How long a metric without new values is kept.
         idle: Span = 4,
         chunks: Vec<Arc<StatsdChunk>> = 5,
+        /// The core that owns the metrics; `None` for the one that receives the request.
+        core: Option<u32> = 6,
     }
 
     StatsdRejections { by_chunk: Vec<RejectedSamples> = 1 }
@@ -29,6 +31,8 @@ messages! {
         partitions: Vec<u8> = 3,
         /// The owners to which the sender has no link.
         down: Vec<String> = 4,
+        /// As in [`AggregateStatsd`].
+        core: Option<u32> = 5,
     }
 
     StatsdStatus {

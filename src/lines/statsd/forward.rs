@@ -9,12 +9,11 @@
 use super::owners::{Owners, PARTITIONS, Slot, partition_of};
 use super::sinks::{Route, RoutingSink, Settings};
 use crate::lines::LineStore;
-use crate::message::{NodeMessage, StatsdRequest};
+use crate::message::StatsdRequest;
 use m3_coordinator::rpc::{self, AggregateStatsd, RpcError, StatsdChunk, StatsdRejections};
 use m3_formats::statsd::{Sink, Values};
-use m3_io::mesh::Port;
 use m3_io::time::{self, Monotonic};
-use m3_io::{CoreId, Notify, spawn};
+use m3_io::{Notify, spawn};
 use m3_metric::RejectedSamples;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -125,7 +124,6 @@ pub(super) struct Forwarder {
     settings: Settings,
     sender: u64,
     store: Rc<LineStore>,
-    port: Rc<Port<NodeMessage>>,
     routes: RefCell<Routes>,
     queues: RefCell<BTreeMap<Slot, Rc<Queue>>>,
     last_number: Cell<u64>,
@@ -134,16 +132,16 @@ pub(super) struct Forwarder {
 }
 
 impl Forwarder {
+    /// `sender` identifies this core in this incarnation.
     pub(super) fn new(
         owners: Rc<Owners>,
-        (settings, incarnation): (Settings, u64),
+        settings: Settings,
+        sender: u64,
         store: Rc<LineStore>,
-        port: Rc<Port<NodeMessage>>,
     ) -> Self {
-        let sender = incarnation.wrapping_add(port.core().0.into());
         let (routes, queues, last_number) = Default::default();
         let sent = Notify::new();
-        Self { owners, settings, sender, store, port, routes, queues, last_number, sent }
+        Self { owners, settings, sender, store, routes, queues, last_number, sent }
     }
 
     /// Queues the values that `decode` gives to its sink, for the interval that ends at `end_ns`.
@@ -267,8 +265,9 @@ impl Forwarder {
         let chunks = queue.next();
         let Settings { stream, interval, idle } = self.settings;
         let encoded = chunks.iter().map(|chunk| Arc::clone(&chunk.encoded)).collect();
+        let core = Some(queue.slot.core.into());
         let request =
-            AggregateStatsd { sender: self.sender, stream, interval, idle, chunks: encoded };
+            AggregateStatsd { sender: self.sender, stream, interval, idle, chunks: encoded, core };
         let by_chunk = match self.call(&queue.slot, request).await {
             Ok(response) => response.by_chunk,
             Err(error) => {
@@ -296,9 +295,11 @@ impl Forwarder {
         request: AggregateStatsd,
     ) -> Result<StatsdRejections, RpcError> {
         if slot.node == self.owners.me {
-            let message =
-                |reply| NodeMessage::Statsd(Box::new(StatsdRequest::Aggregate(request, reply)));
-            return self.port.call(CoreId(slot.core), message).await?;
+            let core = request.core;
+            return self
+                .owners
+                .call_core(core, |reply| StatsdRequest::Aggregate(request, reply))
+                .await;
         }
         let to = self.owners.address(slot).ok_or(RpcError::CoreCountChanged)?;
         rpc::call(&self.owners.links, to, request, RESPONSE_WITHIN).await

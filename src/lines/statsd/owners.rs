@@ -8,7 +8,12 @@
 //! included. So a change of the placement does not split an interval's values.
 
 use crate::cluster::ClusterView;
+use crate::message::{NodeMessage, StatsdRequest};
 use m3_cluster::topology::Topology;
+use m3_coordinator::Coordinator;
+use m3_coordinator::rpc::RpcError;
+use m3_io::mesh::Port;
+use m3_io::{CoreId, ReplyTo};
 use m3_metric::Span;
 use m3_metric::murmur3::murmur3_32;
 use m3_peer::{Links, PeerInfo, To};
@@ -41,7 +46,9 @@ pub(super) struct Slot {
 pub(super) struct Owners {
     pub me: Arc<str>,
     cores: u16,
+    coordinator: Rc<Coordinator>,
     pub links: Rc<Links>,
+    port: Rc<Port<NodeMessage>>,
     /// For each partition its nodes, and until when they owned it; `i64::MAX` if they still do.
     until_ns: RefCell<Vec<BTreeMap<Arc<str>, i64>>>,
     /// The present owners of any partition, with their numbers of cores when last checked.
@@ -51,9 +58,22 @@ pub(super) struct Owners {
 }
 
 impl Owners {
-    pub(super) fn new(me: Arc<str>, cores: u16, links: Rc<Links>) -> Self {
-        let until_ns = RefCell::new(vec![BTreeMap::new(); PARTITIONS]);
-        Self { me, cores, links, until_ns, nodes: RefCell::default(), changes: Cell::new(0) }
+    pub(super) fn new(
+        me: Arc<str>,
+        coordinator: Rc<Coordinator>,
+        links: Rc<Links>,
+        port: Rc<Port<NodeMessage>>,
+    ) -> Self {
+        Self {
+            me,
+            cores: coordinator.cores().last().map_or(1, |last| last.0 + 1),
+            coordinator,
+            links,
+            port,
+            until_ns: RefCell::new(vec![BTreeMap::new(); PARTITIONS]),
+            nodes: RefCell::default(),
+            changes: Cell::new(0),
+        }
     }
 
     /// Uses the placements of `view` from `now_ns` on.
@@ -120,10 +140,23 @@ impl Owners {
         self.links.peer(node).is_some_and(|peer| peer.is_up)
     }
 
-    /// The address of another node's core, if the node is up and still has the same cores.
+    /// The link for requests to a slot, if its node is up and still has the same cores.
     pub(super) fn address<'a>(&self, slot: &'a Slot) -> Option<To<'a>> {
         let is_same = |peer: &PeerInfo| peer.is_up && peer.cores == slot.cores;
         let peer = self.links.peer(&slot.node).filter(is_same)?;
-        Some(To::core(&slot.node, slot.core, peer.incarnation))
+        let core =
+            self.coordinator.cluster()?.receiving_core(&slot.node, slot.cores, CoreId(slot.core));
+        Some(To::core(&slot.node, core.0, peer.incarnation))
+    }
+
+    /// Has a core of this node serve a request; this core if none is named.
+    pub(super) async fn call_core<T: Send>(
+        &self,
+        core: Option<u32>,
+        request: impl FnOnce(ReplyTo<Result<T, RpcError>>) -> StatsdRequest,
+    ) -> Result<T, RpcError> {
+        let core = core.map_or(Some(self.port.core().0), |core| u16::try_from(core).ok());
+        let core = core.filter(|core| *core < self.cores).ok_or(RpcError::CoreCountChanged)?;
+        self.port.call(CoreId(core), |reply| NodeMessage::Statsd(Box::new(request(reply)))).await?
     }
 }

@@ -61,6 +61,7 @@ impl Poller {
                 end_ns: interval.end,
                 partitions: partitions.clone(),
                 down: down.iter().map(ToString::to_string).collect(),
+                core: Some(slot.core.into()),
             };
             spawn_join(async move {
                 let to = owners.address(&slot)?;

@@ -5,8 +5,8 @@
 //! a jump. It also leaves alone what storage has already, since it may have missed values.
 //!
 //! Two owners that store a contested interval may have different totals, and storage keeps the last
-//! write of each sample. So each reads the totals back after its write, and lowers those that exceed
-//! a later one. The owner that writes last sees the samples of both.
+//! write of each sample. So each reads the totals back after its write, and lowers those that
+//! exceed a later one. The owner that writes last sees the samples of both.
 
 use super::choice::{Ballot, Step};
 use super::intervals::{AGE_MAX, GRACE, Intervals};
@@ -52,7 +52,7 @@ pub(super) struct StreamWriter {
     /// Totals and gauges.
     kept: Untimed,
     poller: Poller,
-    /// The partitions whose last interval here was contested, so that storage may have other totals.
+    /// The partitions whose last interval here was contested, so storage may have other totals.
     contested: BTreeSet<usize>,
     /// Its gate closes at shutdown.
     pass: Pass,

@@ -210,3 +210,21 @@ fn metrics_are_exact_while_aggregators_fail() {
     });
     assert_eq!(totals.last(), Some(&7.0));
 }
+
+#[test]
+fn values_take_one_link_to_each_owner_however_many_workers_that_has() {
+    let Some((etcd, specs)) = prepare_many::<3>() else { return };
+    for (spec, count) in specs[1..].iter().zip([7, 4]) {
+        spec.configure(&format!("io: {{workers: {count}}}"));
+    }
+    let mut sender = Sender::default();
+    sender.listen(&specs, 0, "1s");
+    let cluster = TestCluster::start_some(etcd, specs, 3, 3, 16);
+    let links = || cluster.node(0).metric("m3ring_links{direction=\"out\"}");
+
+    // Until a node's first heartbeat, its cores get a link each.
+    cluster.wait_until_linked_at(&[0]);
+    sender.send(&cluster, &[0, 0]);
+    sender.wait_until_exact(&mut cluster.client(0), "the owners have several workers");
+    assert_eq!(links(), 4.0, "a main link and one for writes to each of two nodes");
+}
