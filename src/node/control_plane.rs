@@ -97,6 +97,7 @@ pub(super) struct ControlPlane {
     switch: RefCell<Option<TierSwitch>>,
     /// Set on an aggregator.
     inputs: Cell<Option<AggregatorInputs>>,
+    adoption: Cell<inputs::Adoption>,
     /// The downsampling progress.
     written: RefCell<WindowProgress>,
     /// Metric metadata.
@@ -202,6 +203,7 @@ impl ControlPlane {
                 retention: Span(config.input_retention.as_nanos() as i64),
                 since_ns: i64::MAX,
             })),
+            adoption: Cell::default(),
             is_behind: Cell::new(false),
             turn: Semaphore::new(1),
         };

@@ -320,8 +320,9 @@ impl Core {
         let (node, every) = (Rc::clone(&self.node), self.scrub_every);
         spawn(async move { node.scrubber.run(every).await });
         if let Some(control_plane) = &self.control_plane {
-            let (port, following) = (Rc::clone(&self.port), Rc::clone(control_plane));
-            spawn(async move { following.follow_cluster(&port).await });
+            let core = Rc::clone(self);
+            let following = Rc::clone(control_plane);
+            spawn(async move { following.follow_cluster(&core.port, &core.node).await });
             self.spawn_node_tasks(control_plane);
             self.lead(control_plane);
             spawn(Rc::clone(self).run_backups(Arc::clone(&self.shared)));
