@@ -55,7 +55,7 @@ impl PeerClocks {
     #[must_use]
     pub fn time(&self, own_ns: i64, now: impl FnOnce() -> Monotonic) -> ClusterTime {
         if self.0.is_empty() {
-            return ClusterTime { own_ns, medians_ns: [own_ns; 2] };
+            return ClusterTime::of_one_clock(own_ns);
         }
         let (now, mut votes, mut count) = (now(), [own_ns; VOTERS_MAX + 1], 1);
         for (_, reading) in self.0.iter().filter(|(_, one)| now.since(one.received) < VOTES_FOR) {
@@ -79,6 +79,12 @@ pub struct ClusterTime {
 }
 
 impl ClusterTime {
+    /// The time of a node that knows no other clock.
+    #[must_use]
+    pub const fn of_one_clock(own_ns: i64) -> Self {
+        Self { own_ns, medians_ns: [own_ns; 2] }
+    }
+
     /// The best estimate of the time.
     #[must_use]
     pub fn now_ns(self) -> i64 {

@@ -34,10 +34,13 @@ use m3_cluster::kv::file::FileKv;
 use m3_cluster::rules::{CompiledRules, CurrentRules};
 use m3_cluster::{Error, Kv, NamespaceMetadata, QueryLimits, Registry, Scope};
 use m3_coordinator::usage::{Usage, Uses};
+use m3_dbnode::DbNode;
 use m3_dbnode::catalog::{AggregatorInputs, Catalog, NUMBERS_KEY, NamespaceNumbers};
+use m3_dbnode::cluster_time::ClusterTime;
 use m3_dbnode::downsample::WindowProgress;
 use m3_dbnode::grace_period::GracePeriods;
 use m3_io::mesh::Port;
+use m3_io::time::Monotonic;
 use m3_io::{Permit, Semaphore, failpoint, file, panics, time};
 use m3_metric::murmur3::murmur3_32;
 use m3_metric::{NamespaceId, Span};
@@ -50,6 +53,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::pin::pin;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -97,7 +101,10 @@ pub(super) struct ControlPlane {
     switch: RefCell<Option<TierSwitch>>,
     /// Set on an aggregator.
     inputs: Cell<Option<AggregatorInputs>>,
-    adoption: Cell<inputs::Adoption>,
+    /// When this process adopted new rules; `None` while they are those from before the start.
+    rules_adopted_at: Cell<Option<Monotonic>>,
+    /// The storage of core 0, which has the other nodes' clocks. Set at the end of the startup.
+    node: Option<Rc<DbNode>>,
     /// The downsampling progress.
     written: RefCell<WindowProgress>,
     /// Metric metadata.
@@ -203,12 +210,25 @@ impl ControlPlane {
                 retention: Span(config.input_retention.as_nanos() as i64),
                 since_ns: i64::MAX,
             })),
-            adoption: Cell::default(),
+            rules_adopted_at: Cell::default(),
+            node: None,
             is_behind: Cell::new(false),
             turn: Semaphore::new(1),
         };
         control_plane.reload().await?;
         Ok(control_plane)
+    }
+
+    /// Takes the time from the clocks that `node` knows, from now on.
+    pub(super) fn with_time_of(self, node: &Rc<DbNode>) -> Self {
+        Self { node: Some(Rc::clone(node)), ..self }
+    }
+
+    /// The time for everything that is dated here, so that one wrong clock cannot move the switch
+    /// to or from a tier.
+    fn time(&self) -> ClusterTime {
+        let own = || ClusterTime::of_one_clock(time::wall_ns());
+        self.node.as_deref().map_or_else(own, DbNode::cluster_time)
     }
 
     /// The current namespaces and rules.
@@ -335,7 +355,7 @@ impl ControlPlane {
     /// a node that soon ends would begin later after its next start, and a window would be missing.
     async fn begin_windows(&self, resolutions: impl Iterator<Item = Span>) -> Result<(), Error> {
         let mut written = self.written.borrow().clone();
-        written.begin(&resolutions.collect(), time::wall_ns());
+        written.begin(&resolutions.collect(), self.time().now_ns());
         if written != *self.written.borrow() {
             self.kv.set(WRITTEN_KEY, written.encode()).await?;
             *self.written.borrow_mut() = written;
@@ -371,7 +391,7 @@ impl ControlPlane {
         let is_about_rules = matches!(request.route, AdminRoute::Rules(_));
         let handled = pin!(async {
             failpoint("admin", b"");
-            self.admin.handle(kv, request, time::wall_ns()).await
+            self.admin.handle(kv, request, self.time().now_ns()).await
         });
         let handled = panics::catch_future(handled);
         let reply =

@@ -66,6 +66,7 @@ pub(super) async fn run(id: CoreId, plan: CorePlan) -> Result<(), StartError> {
     let reader = BodyReader::new(&settings);
     let api = Rc::new(Api::new(settings));
     let node = Rc::new(begun.node);
+    let control_plane = begun.control_plane.map(|plane| Rc::new(plane.with_time_of(&node)));
     let shared = Arc::clone(&plan.shared);
     let ports = (Rc::new(plan.data), plan.shares);
     let queries = Arc::clone(&shared.queries);
@@ -89,7 +90,7 @@ pub(super) async fn run(id: CoreId, plan: CorePlan) -> Result<(), StartError> {
         shared,
         node_addr: plan.node_addr,
         member: OnceCell::new(),
-        control_plane: begun.control_plane.map(Rc::new),
+        control_plane,
         replay: RefCell::default(),
         at_barrier: RefCell::default(),
         missing: begun.missing,
@@ -322,7 +323,7 @@ impl Core {
         if let Some(control_plane) = &self.control_plane {
             let core = Rc::clone(self);
             let following = Rc::clone(control_plane);
-            spawn(async move { following.follow_cluster(&core.port, &core.node).await });
+            spawn(async move { following.follow_cluster(&core.port).await });
             self.spawn_node_tasks(control_plane);
             self.lead(control_plane);
             spawn(Rc::clone(self).run_backups(Arc::clone(&self.shared)));

@@ -11,7 +11,6 @@ use crate::telemetry::ClusterState;
 use m3_cluster::admin::{AdminReply, AdminRequest};
 use m3_cluster::kv::{Change, Kv};
 use m3_cluster::{Error, NamespaceMetadata, Registry, Scope, Service};
-use m3_dbnode::DbNode;
 use m3_dbnode::catalog::NamespaceNumbers;
 use m3_io::mesh::Port;
 use m3_io::{Either, race, time};
@@ -23,7 +22,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 impl ControlPlane {
     /// Follows the cluster's documents while the node runs; returns at once on a standalone node.
-    pub(in crate::node) async fn follow_cluster(&self, port: &Port<NodeMessage>, node: &DbNode) {
+    pub(in crate::node) async fn follow_cluster(&self, port: &Port<NodeMessage>) {
         let Some(cluster_store) = &self.cluster_store else { return };
         let Some(mut watch) = cluster_store.watch.take() else { return };
         let mut is_behind = true;
@@ -31,7 +30,7 @@ impl ControlPlane {
             if let Either::Left(event) = race(watch.next(), time::sleep(RETRY_AFTER)).await {
                 is_behind |= cluster_store.take(event);
             }
-            if self.read_clock(node.cluster_time().latest_ns()) {
+            if self.are_inputs_dated_too_early() {
                 self.is_behind.set(true);
                 is_behind = true;
             }

@@ -10,7 +10,7 @@
 use super::ControlPlane;
 use m3_cluster::{Error, Kv};
 use m3_dbnode::catalog::AggregatorInputs;
-use m3_io::time::{self, Monotonic};
+use m3_io::time;
 use m3_metric::Span;
 use m3_metric::murmur3::murmur3_32;
 use m3_metric::wire::Wire;
@@ -20,37 +20,22 @@ const SINCE_KEY: &str = "_m3ring/inputs-since";
 /// A time that is too early by less than this stays, since reads allow for a larger error.
 const TOLERANCE: Span = Span::from_s(10);
 
-/// When this process adopted new rules, by the last reading of the cluster's time.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Adoption {
-    /// `None` while the rules are those from before the start.
-    at: Option<Monotonic>,
-    read_at: Monotonic,
-    read_ns: i64,
-}
-
-impl Default for Adoption {
-    fn default() -> Self {
-        Self { at: None, read_at: time::now(), read_ns: time::wall_ns() }
-    }
-}
-
-impl Adoption {
-    /// The time of the adoption, if that is clearly after `known_ns`.
-    fn later_than(self, known_ns: Option<i64>) -> Option<i64> {
-        let after_reading_ns = self.at?.0.cast_signed() - self.read_at.0.cast_signed();
-        let adopted_ns = self.read_ns.saturating_add(after_reading_ns);
-        let is_later = |known_ns: i64| adopted_ns.saturating_sub(known_ns) > TOLERANCE.0;
-        known_ns.is_none_or(is_later).then_some(adopted_ns)
-    }
+/// `adopted_ns`, if no time is known or it is clearly after the known one.
+fn new_date(adopted_ns: i64, known_ns: Option<i64>) -> Option<i64> {
+    let is_later = |known_ns: i64| adopted_ns.saturating_sub(known_ns) > TOLERANCE.0;
+    known_ns.is_none_or(is_later).then_some(adopted_ns)
 }
 
 impl ControlPlane {
-    /// Notes the cluster's time. Returns whether it shows that the inputs are dated too early.
-    pub(super) fn read_clock(&self, now_ns: i64) -> bool {
-        let adoption = Adoption { read_at: time::now(), read_ns: now_ns, ..self.adoption.get() };
-        self.adoption.set(adoption);
-        self.inputs.get().is_some_and(|of| adoption.later_than(Some(of.since_ns)).is_some())
+    /// The time at which this process adopted new rules, if that should replace `known_ns`.
+    fn new_date(&self, known_ns: Option<i64>) -> Option<i64> {
+        let ago = time::now().since(self.rules_adopted_at.get()?);
+        new_date(self.time().latest_ns().saturating_sub(ago.as_nanos() as i64), known_ns)
+    }
+
+    /// Whether the cluster's time shows that the rules were adopted later than is recorded.
+    pub(super) fn are_inputs_dated_too_early(&self) -> bool {
+        self.inputs.get().is_some_and(|inputs| self.new_date(Some(inputs.since_ns)).is_some())
     }
 
     /// On an aggregator, records the time if the rules, their namespaces or the tier have changed.
@@ -66,10 +51,10 @@ impl ControlPlane {
             std::str::from_utf8(&stored.value).ok()?.strip_prefix(&prefix)?.parse().ok()
         });
         if known_ns.is_none() {
-            self.adoption.update(|adoption| Adoption { at: Some(time::now()), ..adoption });
+            self.rules_adopted_at.set(Some(time::now()));
         }
 
-        let new_ns = self.adoption.get().later_than(known_ns);
+        let new_ns = self.new_date(known_ns);
         if let Some(since_ns) = new_ns {
             self.kv.set(SINCE_KEY, format!("{prefix}{since_ns}").into_bytes()).await?;
         }
@@ -85,27 +70,11 @@ mod tests {
 
     const S: i64 = 1_000_000_000;
 
-    fn at(seconds: u64) -> Monotonic {
-        Monotonic(seconds * S.unsigned_abs())
-    }
-
     #[test]
-    fn rules_are_dated_by_the_last_reading_of_the_cluster_time() {
-        let adoption = Adoption { at: Some(at(101)), read_at: at(100), read_ns: 5000 * S };
-        assert_eq!(adoption.later_than(None), Some(5001 * S));
-    }
-
-    #[test]
-    fn a_date_from_a_clock_that_was_behind_is_corrected() {
-        let adoption = Adoption { at: Some(at(1)), read_at: at(3), read_ns: 5000 * S };
-        assert_eq!(adoption.later_than(Some(3596 * S)), Some(4998 * S));
-        assert_eq!(adoption.later_than(Some(4995 * S)), None);
-        assert_eq!(adoption.later_than(Some(9000 * S)), None);
-    }
-
-    #[test]
-    fn the_date_of_rules_from_before_the_start_stays() {
-        let adoption = Adoption { at: None, read_at: at(3), read_ns: 5000 * S };
-        assert_eq!(adoption.later_than(Some(1000 * S)), None);
+    fn a_date_is_only_corrected_to_a_clearly_later_one() {
+        assert_eq!(new_date(4998 * S, None), Some(4998 * S));
+        assert_eq!(new_date(4998 * S, Some(3596 * S)), Some(4998 * S));
+        assert_eq!(new_date(4998 * S, Some(4995 * S)), None);
+        assert_eq!(new_date(4998 * S, Some(9000 * S)), None);
     }
 }

@@ -90,11 +90,26 @@ pub(super) async fn misset_clock(sim: Rc<Simulation>) {
     let node = &Rc::clone(sim.one_of(&sim.all_nodes()));
     while sim.plan.has_wrong_clock && !sim.is_calm.get() {
         sim.pause(0, 2000).await;
-        let (offset, is_ahead) = (Duration::from_secs(1200 + sim.below(9000)), sim.chance(500));
-        shift_clock(&sim, Event::WrongClock, node, is_ahead, offset);
+        let offset = Duration::from_secs(1200 + sim.below(9000));
+        shift_clock(&sim, Event::WrongClock, node, sim.chance(500), offset);
         sim.pause(500, 8000).await;
         node.host().set_clock(Duration::ZERO);
     }
+}
+
+/// Runs `action` while the clocks of `nodes` are wrong by an hour.
+pub(super) async fn with_wrong_clocks<T>(
+    sim: &Simulation,
+    nodes: &[Rc<Machine>],
+    is_ahead: bool,
+    action: impl Future<Output = T>,
+) -> T {
+    for node in nodes {
+        shift_clock(sim, Event::WrongClock, node, is_ahead, Duration::from_secs(3600));
+    }
+    let result = action.await;
+    nodes.iter().for_each(|node| node.host().set_clock(Duration::ZERO));
+    result
 }
 
 fn jump(sim: &Simulation, node: &Machine, most_ms: i64) {

@@ -5,11 +5,11 @@
 
 use super::admin::instance;
 use super::machine::{Machine, name_of};
-use super::network::Cuts;
+use super::network::{Cuts, with_wrong_clocks};
 use super::{Event, Simulation, TIMEOUT, steps, until};
 use m3_io::sim::Crash;
 use m3_io::time;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -39,12 +39,28 @@ pub(super) async fn create(sim: &Simulation, has_samples: bool) {
         "replicationFactor": tier.members, "switchAfter": switch_after(sim) });
     until("there is no tier", async || {
         if sim.tier_members().is_empty() {
-            let created = sim.any_node().post(&format!("{PLACEMENT}/init"), &request).await?;
+            let created = init(sim, &request, tier.members.into()).await?;
             assert_eq!(created["switchAt"].is_null(), !has_samples, "{created}");
         }
         is_settled(sim).await
     })
     .await;
+}
+
+/// Requests the creation of a tier of the first `members` aggregators.
+async fn init(sim: &Simulation, request: &Value, members: usize) -> Result<Value, String> {
+    let path = format!("{PLACEMENT}/init");
+    if !sim.plan.has_wrong_clocks_at_switches() {
+        return sim.any_node().post(&path, request).await;
+    }
+
+    // An aggregator that believed its clock would take its inputs for complete since an hour.
+    with_wrong_clocks(sim, &sim.aggregators[..members], false, async {
+        let created = sim.any_node().post(&path, request).await;
+        sim.pause(3000, 3000).await;
+        created
+    })
+    .await
 }
 
 /// Mostly so short that some series have no sample between the request and the switch.
