@@ -263,7 +263,7 @@ fn lines(text: &mut Exposition, s: &Scrape<'_>) {
     let help = "Malformed carbon and StatsD lines. One per minute is logged.";
     let malformed = sum(|l| l.malformed + l.sockets.too_long + l.sockets.other_protocol);
     text.counter("m3ring_lines_malformed_total", help, malformed);
-    let help = "Carbon and StatsD samples that could not be stored.";
+    let help = "Carbon and StatsD samples that could not be stored, or totals that were lowered.";
     text.counter("m3ring_lines_lost_total", help, sum(|l| l.lost));
     let open = sum(|l| l.sockets.connections_opened) - sum(|l| l.sockets.connections_closed);
     text.gauge("m3ring_lines_connections", "Open carbon and StatsD connections.", open as f64);
