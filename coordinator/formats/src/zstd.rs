@@ -1,11 +1,10 @@
 //! Zstandard frames, in which vmagent sends remote writes.
 //!
-//! Always holds: memory grows with what a frame really holds, up to the limit; a declared size over
-//! the limit is rejected before anything is decompressed.
+//! Always holds: resident memory grows with what a frame really holds, up to the limit; a declared
+//! size over the limit is rejected before anything is decompressed.
 
 use crate::FormatError;
-use ruzstd::decoding::{BlockDecodingStrategy, FrameDecoder};
-use std::io::Read;
+use zstd_safe::{DCtx, DParameter, InBuffer, OutBuffer, ResetDirective};
 
 /// The first bytes of a frame.
 const MAGIC: [u8; 4] = 0xfd2f_b528_u32.to_le_bytes();
@@ -24,9 +23,17 @@ pub fn is_frame(body: &[u8]) -> bool {
     body.starts_with(&MAGIC)
 }
 
+/// A decoder that rejects frames whose window exceeds `window_bytes_max`, a power of two.
+pub(crate) fn decoder(window_bytes_max: u64) -> DCtx<'static> {
+    let mut decoder = DCtx::create();
+    let limit = DParameter::WindowLogMax(window_bytes_max.ilog2());
+    decoder.set_parameter(limit).expect("the format has windows of this size");
+    decoder
+}
+
 /// Decompresses bodies, one after the other, with the same window.
 #[derive(Default)]
-pub struct ZstdDecoder(Option<Box<FrameDecoder>>);
+pub struct ZstdDecoder(Option<DCtx<'static>>);
 
 impl std::fmt::Debug for ZstdDecoder {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -45,56 +52,66 @@ impl ZstdDecoder {
         limit: usize,
         out: &mut Vec<u8>,
     ) -> Result<(), FormatError> {
-        let decoder = self.0.get_or_insert_with(|| {
-            let mut decoder = FrameDecoder::new();
-            decoder.set_max_window_size(WINDOW_BYTES_MAX);
-            Box::new(decoder)
-        });
-        if body.is_empty() {
-            return Err(CORRUPT);
-        }
+        let decoder = self.0.get_or_insert_with(|| decoder(WINDOW_BYTES_MAX));
+        decoder.reset(ResetDirective::SessionOnly).expect("a frame can always be given up");
+        out.clear();
         let mut rest = body;
-        let mut filled = 0;
-        while !rest.is_empty() {
-            decoder.reset(&mut rest).map_err(|_| CORRUPT)?;
-            let declared = usize::try_from(decoder.content_size()).unwrap_or(usize::MAX);
-            let bytes = declared.saturating_add(filled);
-            if bytes > limit {
-                return Err(FormatError::ContentTooLarge { bytes: Some(bytes), limit });
-            }
-            while !decoder.is_finished() {
-                decoder
-                    .decode_blocks(&mut rest, BlockDecodingStrategy::UptoBlocks(1))
-                    .map_err(|_| CORRUPT)?;
-                filled = drain(decoder, out, filled, limit)?;
+        loop {
+            rest = append_frame(decoder, rest, limit, out)?;
+            if rest.is_empty() {
+                return Ok(());
             }
         }
-        out.truncate(filled);
-        Ok(())
     }
 }
 
-/// Appends the decompressed bytes after the first `filled` bytes of `out`; returns the new length.
-fn drain(
-    decoder: &mut FrameDecoder,
-    out: &mut Vec<u8>,
-    mut filled: usize,
+/// Appends the content of the first frame of `body` to `out`, and returns what follows that frame.
+fn append_frame<'a>(
+    decoder: &mut DCtx<'_>,
+    body: &'a [u8],
     limit: usize,
-) -> Result<usize, FormatError> {
-    while decoder.can_collect() > 0 {
-        let wanted = filled + decoder.can_collect();
-        if wanted > limit {
-            return Err(FormatError::ContentTooLarge { bytes: Some(wanted), limit });
+    out: &mut Vec<u8>,
+) -> Result<&'a [u8], FormatError> {
+    let check = |bytes: usize| match bytes > limit {
+        true => Err(FormatError::ContentTooLarge { bytes: Some(bytes), limit }),
+        false => Ok(()),
+    };
+    let declared = zstd_safe::get_frame_content_size(body).map_err(|_| CORRUPT)?.unwrap_or(0);
+    let declared = usize::try_from(declared).unwrap_or(usize::MAX);
+    check(declared.saturating_add(out.len()))?;
+    // With room for all of it, the decoder does not copy the content through its window.
+    out.reserve(declared);
+
+    let mut input = InBuffer::around(body);
+    loop {
+        let filled = out.len();
+        let mut output = OutBuffer::around_pos(out, filled);
+        let wanted = decoder.decompress_stream(&mut output, &mut input).map_err(|_| CORRUPT)?;
+        check(out.len())?;
+        if wanted == 0 {
+            return Ok(&body[input.pos()..]);
         }
-        if out.len() < wanted {
-            out.resize(wanted.max(filled * 2).max(GROW_BYTES).min(limit), 0);
-        }
-        match decoder.read(&mut out[filled..]) {
-            Ok(read) if read > 0 => filled += read,
-            _ => return Err(CORRUPT),
+        if out.len() == out.capacity() {
+            // One byte beyond the limit shows whether the content exceeds it.
+            out.reserve_exact(out.len().max(GROW_BYTES).min((limit - out.len()).saturating_add(1)));
+        } else if input.pos() == body.len() {
+            return Err(CORRUPT);
         }
     }
-    Ok(filled)
+}
+
+/// A frame with a checksum, and without its size.
+#[cfg(test)]
+pub(crate) fn compress(bytes: &[u8]) -> Vec<u8> {
+    use zstd_safe::CParameter::{ChecksumFlag, ContentSizeFlag};
+
+    let mut encoder = zstd_safe::CCtx::create();
+    for parameter in [ChecksumFlag(true), ContentSizeFlag(false)] {
+        encoder.set_parameter(parameter).unwrap();
+    }
+    let mut frame = Vec::with_capacity(zstd_safe::compress_bound(bytes.len()));
+    encoder.compress2(&mut frame, bytes).unwrap();
+    frame
 }
 
 #[cfg(test)]

@@ -5,15 +5,12 @@
 use super::record::State;
 use crate::{Encoding, zstd};
 use flate2::bufread::{MultiGzDecoder, ZlibDecoder};
-use ruzstd::decoding::{BlockDecodingStrategy, FrameDecoder};
 use std::io::{self, BufRead, Read};
+use zstd_safe::{DCtx, InBuffer, OutBuffer};
 
 const STEP_BYTES: usize = 64 << 10;
 /// Bytes that tell the compression.
 const MAGIC_BYTES: usize = 4;
-/// The most bytes of a zstd block with its header and the frame's checksum. The decoder cannot
-/// pause within one, so it runs only when so many have arrived.
-const ZSTD_BLOCK_BYTES_MAX: usize = (128 << 10) + 7;
 
 /// Bytes that have arrived. Reading beyond them fails with `WouldBlock`, after which the decoders
 /// of flate2 can go on.
@@ -180,65 +177,29 @@ fn is_skippable(bytes: &[u8]) -> bool {
 
 struct Zstd {
     input: Input,
-    decoder: FrameDecoder,
+    decoder: DCtx<'static>,
     is_in_frame: bool,
-    /// Bytes left of a skippable frame.
-    skip: usize,
 }
 
 impl Zstd {
     fn new(input: Input, window_bytes_max: u64) -> Self {
-        let mut decoder = FrameDecoder::new();
-        decoder.set_max_window_size(window_bytes_max);
-        Self { input, decoder, is_in_frame: false, skip: 0 }
+        Self { input, decoder: zstd::decoder(window_bytes_max), is_in_frame: false }
     }
 
     /// Does one step, which may yield no bytes. `None` at the end of the stream.
     fn read(&mut self, into: &mut [u8]) -> io::Result<Option<usize>> {
-        if self.is_in_frame {
-            if self.decoder.can_collect() > 0 {
-                return self.decoder.read(into).map(Some);
-            }
-            if self.decoder.is_finished() {
-                self.is_in_frame = false;
-                let stored = self.decoder.get_checksum_from_data();
-                if stored.is_some() && stored != self.decoder.get_calculated_checksum() {
-                    return Err(io::Error::other("its checksum does not match"));
-                }
-            }
+        if !self.is_in_frame && self.input.fill_buf()?.is_empty() {
+            return Ok(None);
         }
-        let waiting = self.input.waiting();
-        if waiting.len() < ZSTD_BLOCK_BYTES_MAX && !self.input.is_complete {
-            return Err(io::ErrorKind::WouldBlock.into());
-        }
-        let is_between_frames = !self.is_in_frame && self.skip == 0;
-        let result = if waiting.is_empty() {
-            return if is_between_frames {
-                Ok(None)
-            } else {
-                Err(io::ErrorKind::UnexpectedEof.into())
-            };
-        } else if self.skip > 0 {
-            let len = self.skip.min(waiting.len());
-            self.input.consume(len);
-            self.skip -= len;
-            Ok(())
-        } else if !is_between_frames {
-            let one = BlockDecodingStrategy::UptoBlocks(1);
-            self.decoder.decode_blocks(&mut self.input, one).map(drop)
-        } else if is_skippable(waiting) {
-            let mut header = [0; 8];
-            self.input.read_exact(&mut header)?;
-            self.skip = (u64::from_le_bytes(header) >> 32) as usize;
-            Ok(())
-        } else {
-            self.is_in_frame = true;
-            self.decoder.reset(&mut self.input)
-        };
-        match result {
-            Ok(()) => Ok(Some(0)),
-            Err(_) if self.input.waiting().is_empty() => Err(io::ErrorKind::UnexpectedEof.into()),
-            Err(error) => Err(io::Error::other(error.to_string())),
-        }
+
+        let mut input = InBuffer::around(self.input.waiting());
+        let mut output = OutBuffer::around(into);
+        let wanted = self.decoder.decompress_stream(&mut output, &mut input);
+        let wanted = wanted.map_err(|code| io::Error::other(zstd_safe::get_error_name(code)))?;
+        self.input.consume(input.pos());
+        self.is_in_frame = wanted > 0;
+
+        let is_starved = self.is_in_frame && output.pos() == 0 && self.input.fill_buf()?.is_empty();
+        if is_starved { Err(io::ErrorKind::UnexpectedEof.into()) } else { Ok(Some(output.pos())) }
     }
 }

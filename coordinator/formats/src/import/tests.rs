@@ -1,9 +1,9 @@
 //! Files of each format, whole and in pieces, intact and damaged.
 
 use super::*;
+use crate::zstd::compress as zstd_frame;
 use m3_metric::labels::iter_canonical;
 use m3_metric::{Histogram, is_stale};
-use ruzstd::encoding::{CompressionLevel, compress_to_vec};
 use std::io::Write;
 
 /// What a file holds.
@@ -60,11 +60,6 @@ fn gzip(bytes: &[u8]) -> Vec<u8> {
     let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
     encoder.write_all(bytes).expect("writing to a Vec succeeds");
     encoder.finish().expect("writing to a Vec succeeds")
-}
-
-/// A frame with a checksum.
-fn zstd_frame(bytes: &[u8]) -> Vec<u8> {
-    compress_to_vec(bytes, CompressionLevel::Fastest)
 }
 
 fn lines(count: usize) -> String {

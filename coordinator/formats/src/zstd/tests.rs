@@ -2,7 +2,6 @@
 
 use super::*;
 use crate::remote_write::WriteRequestWriter;
-use ruzstd::encoding::{CompressionLevel, compress_to_vec};
 
 /// A remote write of three series as `zstd FILE` writes it: the header has the size.
 const FRAME: &[u8] = b"\x28\xb5\x2f\xfd\x20\xde\xad\x02\x00\x74\x04\x0a\x48\x0a\x0e\x0a\x08\x5f\x5f\
@@ -42,7 +41,7 @@ fn one_decoder_reads_many_bodies() {
     let mut out = Vec::new();
     for len in [0, 1, 100_000, 3_000_000, 5] {
         let text: Vec<u8> = (0..len).map(|at: u32| (at.wrapping_mul(at) >> 9) as u8).collect();
-        let body = compress_to_vec(text.as_slice(), CompressionLevel::Fastest);
+        let body = compress(&text);
         decoder.decompress(&body, 4 << 20, &mut out).unwrap();
         assert!(out == text, "{len}");
         assert_eq!(decoder.decompress(&body[..body.len() - 1], 4 << 20, &mut out), Err(CORRUPT));
@@ -75,4 +74,9 @@ fn invalid_frames_are_corrupt() {
     for body in [&b""[..], b"x", b"\x28\xb5\x2f\xfd", b"\x28\xb5\x2f\xfd\x20\xde", &[0xff; 40]] {
         assert_eq!(run(body, 1 << 20), Err(CORRUPT), "{body:?}");
     }
+
+    let mut wrong_checksum = STREAMED.to_vec();
+    *wrong_checksum.last_mut().unwrap() ^= 1;
+    assert_eq!(run(&wrong_checksum, 1 << 20), Err(CORRUPT));
+    assert_eq!(run(&[FRAME, b"x"].concat(), 1 << 20), Err(CORRUPT));
 }
