@@ -3,6 +3,7 @@
 //! The decoders collect it besides the samples, for `/api/v1/metadata`.
 
 use crate::proto::{Reader, Value};
+use hashbrown::HashSet;
 use m3_metric::WriteBatch;
 pub use m3_metric::family::{FamilyMetadata, MetricType};
 use m3_metric::labels::{METRIC_NAME, read_label};
@@ -29,12 +30,18 @@ impl Families {
         self.0.last_mut()
     }
 
-    /// The metadata of a decompressed remote write 1.0, as far as it can be decoded.
+    /// The metadata of a decompressed remote write 1.0, as far as it can be decoded. vmagent sends
+    /// that of every scrape, so repeated entries are left out before they are decoded.
     pub fn of_remote_write(body: &[u8]) -> Self {
         let mut families = Self::default();
+        let mut seen = HashSet::new();
         let mut reader = Reader::new(body);
-        while let Ok(Some(field)) = reader.next() {
-            if let (3, Value::Bytes(metadata)) = (field.number, field.value) {
+        while seen.len() < FAMILIES_PER_REQUEST_MAX
+            && let Ok(Some(field)) = reader.next()
+        {
+            if let (3, Value::Bytes(metadata)) = (field.number, field.value)
+                && seen.insert(metadata)
+            {
                 families.read(metadata);
             }
         }

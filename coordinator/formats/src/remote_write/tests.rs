@@ -520,3 +520,20 @@ fn memory_is_reused() {
     let parsed = Labels::parse(batch.labels_of(&batch.samples.as_slice()[7])).unwrap();
     assert_eq!(parsed.get("n"), Some("7"));
 }
+
+#[test]
+fn metadata_that_every_scrape_repeats_does_not_displace_that_of_the_last_target() {
+    use crate::metadata::{FAMILIES_PER_REQUEST_MAX, Families};
+
+    let repeated = ["a", "b"].into_iter().cycle().take(2 * FAMILIES_PER_REQUEST_MAX);
+    let mut body = Vec::new();
+    for family in repeated.chain(["last"]) {
+        let mut entry = Vec::new();
+        put_bytes(&mut entry, 2, family.as_bytes());
+        put_bytes(&mut body, 3, &entry);
+    }
+
+    let families = Families::of_remote_write(&body);
+    let names = Vec::from_iter(families.as_slice().iter().map(|one| one.family.as_str()));
+    assert_eq!(names, ["a", "b", "last"]);
+}
