@@ -298,6 +298,30 @@ impl<'a> Iterator for Fields<'a> {
     }
 }
 
+/// Replaces the content of `out` by the label fields of `bytes`, in the order of their names.
+/// Checks no name or value, so the result is only for comparison with canonical bytes.
+///
+/// # Errors
+/// `Malformed` unless `bytes` are whole label fields, and no more than a series may have.
+pub fn sort_fields(mut bytes: &[u8], out: &mut Vec<u8>) -> Result<(), LabelError> {
+    const USUAL_LABELS: usize = 32;
+
+    let mut all = Vec::with_capacity(USUAL_LABELS);
+    while !bytes.is_empty() {
+        if all.len() == LABELS_PER_SERIES_MAX {
+            return Err(LabelError::Malformed("too many labels"));
+        }
+        let before = bytes;
+        let (name, _) = read_label(&mut bytes)?;
+        all.push((name, &before[..before.len() - bytes.len()]));
+    }
+    all.sort_unstable_by(|(a, _), (b, _)| compare_names(a, b));
+
+    out.clear();
+    all.iter().for_each(|(_, field)| out.extend_from_slice(field));
+    Ok(())
+}
+
 /// The order of two names. Their first bytes mostly decide, which saves a call.
 #[inline]
 #[must_use]

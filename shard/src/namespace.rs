@@ -106,6 +106,8 @@ pub struct NamespaceStore {
     lookups: LookupBudget,
     fold_buffers: FoldBuffers,
     scratch: Vec<u8>,
+    /// Whether a sender has not sorted its labels, as vmagent does not by default.
+    has_unsorted_labels: bool,
     /// Changes with each freeze; a series whose mark differs has not been touched since.
     is_odd: bool,
     /// Series below this ordinal were logged before the commit log's current generation.
@@ -180,6 +182,7 @@ impl NamespaceStore {
             lookups: LookupBudget::default(),
             fold_buffers: FoldBuffers::default(),
             scratch: Vec::new(),
+            has_unsorted_labels: false,
             is_odd: false,
             logged_before: 0,
             deferred: None,
@@ -456,6 +459,12 @@ impl NamespaceStore {
             self.stats.found.followed += 1;
             return Ok(series);
         }
+        if self.has_unsorted_labels
+            && let Some(series) = self.table.follow_unsorted(previous, bytes, &mut self.scratch)
+        {
+            self.stats.found.followed += 1;
+            return Ok(series);
+        }
         let hash = lookahead.hash(&self.table, rest, buffer);
         let series = if let Some(series) = self.table.find_hashed(bytes, hash) {
             self.stats.found.looked_up += 1;
@@ -474,6 +483,7 @@ impl NamespaceStore {
             return self.insert(bytes);
         }
         let parsed = Labels::parse(bytes).map_err(|e| SeriesRejection::Malformed(e.to_string()))?;
+        self.has_unsorted_labels = true;
         match self.table.find(parsed.as_bytes()) {
             Some(series) => Ok(series),
             None => self.insert(parsed.as_bytes()),

@@ -19,6 +19,7 @@ use crate::labels::LabelStore;
 use crate::series::{Cold, Hot, NO_SUCCESSOR};
 use foldhash::quality::RandomState;
 use hashbrown::HashTable;
+use m3_metric::labels::sort_fields;
 use m3_metric::{SeriesOrdinal, ShardId, ValueKind};
 use std::borrow::Cow;
 use std::hash::BuildHasher;
@@ -112,15 +113,32 @@ impl SeriesTable {
     #[inline]
     #[must_use]
     pub fn follow(&self, previous: u32, bytes: &[u8]) -> Option<u32> {
+        let (next, guess) = self.successor(previous, bytes.len())?;
+        self.labels.is(guess.label_place, bytes).then_some(next)
+    }
+
+    /// The successor of `previous`, if its labels are those of `bytes` in any order.
+    pub fn follow_unsorted(
+        &self,
+        previous: u32,
+        bytes: &[u8],
+        sorted: &mut Vec<u8>,
+    ) -> Option<u32> {
+        let (next, guess) = self.successor(previous, bytes.len())?;
+        sort_fields(bytes, sorted).ok()?;
+        self.labels.is(guess.label_place, sorted).then_some(next)
+    }
+
+    /// The successor of `previous`, if it has so many label bytes.
+    #[inline(always)]
+    fn successor(&self, previous: u32, label_len: usize) -> Option<(u32, &Hot)> {
         if previous == NO_SUCCESSOR {
             return None;
         }
         let next = self.hot(previous).next;
         // There is no such entry if the successor is unknown, or was evicted and freed.
         let guess = self.hot.get(next as usize / PIECE)?.get(next as usize % PIECE)?;
-        let hit =
-            guess.label_len as usize == bytes.len() && self.labels.is(guess.label_place, bytes);
-        hit.then_some(next)
+        (guess.label_len as usize == label_len).then_some((next, guess))
     }
 
     /// Remembers that `next` came after `previous`.

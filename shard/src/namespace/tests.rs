@@ -73,6 +73,30 @@ fn a_repeated_request_is_followed_not_looked_up() {
 }
 
 #[test]
+fn a_sender_that_does_not_sort_its_labels_is_followed_too() {
+    let mut store = store(ONE);
+    let mut write_unsorted = |names: [&str; 3], round: i64| {
+        let mut batch = WriteBatch::default();
+        for name in names {
+            let start = batch.buffer.len();
+            for pair in [("job", "test"), ("__name__", name)] {
+                batch.buffer.extend(Labels::from_pairs([pair]).unwrap().as_bytes());
+            }
+            let len = batch.buffer.len() - start;
+            let series = m3_metric::SeriesRef::labels(start as u32, len as u32);
+            batch.append(series, Timestamp(NOW + round * 1_000_000_000), 1.0);
+        }
+        assert_eq!(store_all(&mut store, &batch, &mut Payload::default()).counts.accepted, 3);
+    };
+    (0..10).for_each(|round| write_unsorted(["a", "b", "c"], round));
+    // Another series with as many label bytes must not be taken for the successor.
+    write_unsorted(["a", "x", "c"], 10);
+
+    assert_eq!(store.stats().found.followed, 18);
+    assert_eq!(["a", "b", "c", "x"].map(|name| read(&store, name).len()), [11, 10, 11, 1]);
+}
+
+#[test]
 fn any_order_any_repeats_the_last_write_wins() {
     let mut random = Random::or_seed("any_order_any_repeats", 7);
     let mut store = store(ONE);
