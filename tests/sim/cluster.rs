@@ -1,7 +1,7 @@
 //! A few seeds with several nodes. Many are run by `m3-sim --cluster --seeds COUNT`.
 
 use m3_sim::Event;
-use m3_sim::cluster::{run, run_with_site};
+use m3_sim::cluster::{count_requests, run, run_with_site};
 
 #[test]
 fn a_seed_of_a_cluster_is_the_same_run_each_time() {
@@ -30,4 +30,19 @@ fn a_seed_with_a_second_site_is_the_same_run_each_time() {
     assert_eq!(report, held());
     assert!(report.count(Event::SampleForwarded) > 20, "{report:?}");
     assert!(report.count(Event::CompleteResult) > 0, "{report:?}");
+}
+
+#[test]
+fn requests_between_nodes_do_not_grow_with_the_cores() {
+    let of_one_core = count_requests(3, 1);
+    println!("{of_one_core:?}");
+    assert_eq!(of_one_core.for_write, 2);
+    assert_eq!(count_requests(3, 64), of_one_core);
+}
+
+#[test]
+fn a_write_takes_one_request_for_each_of_many_nodes() {
+    let requests = count_requests(16, 2);
+    println!("{requests:?}");
+    assert_eq!(requests.for_write, 15);
 }

@@ -10,12 +10,13 @@
 //! `readers`, `network`, `outages` and `losses` (the faults), `changes` and `markers` (namespaces,
 //! rules and restores of etcd), `moves` and `steps` (shard moves), `scenarios`, `operations` and
 //! `stage` (the scripts), `windows`, `tier` and `statsd` (downsampling), `site` (a second data
-//! center), `settle` (the second phase), `machine`, `admin`, `etcd`.
+//! center), `settle` (the second phase), `machine`, `admin`, `etcd`, `counts` (costs).
 //!
 //! Always holds: a seed gives the same run each time. No address here is reached by a real socket.
 
 mod admin;
 mod changes;
+mod counts;
 mod etcd;
 mod ledger;
 mod losses;
@@ -38,6 +39,7 @@ mod windows;
 mod writers;
 
 use crate::{Event, Failure, Report, catch_failure, now_ms, seconds};
+pub use counts::{Requests, count_requests};
 use etcd::Etcd;
 use ledger::Ledger;
 use m3_io::sim::{Crash, Rng, World};

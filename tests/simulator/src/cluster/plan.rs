@@ -270,6 +270,22 @@ impl Plan {
         }
     }
 
+    /// Three replicas on `nodes` nodes, for a run that injects no fault.
+    pub(super) fn without_faults(nodes: u8, rng: &mut Rng) -> Self {
+        Self {
+            nodes,
+            members: nodes,
+            etcd_members: 1,
+            replicas: 3,
+            shards: 127,
+            write_timeout_ms: 2000,
+            has_repair: false,
+            has_corruption: false,
+            has_bad_etcd: false,
+            ..Self::without_moves(rng)
+        }
+    }
+
     fn without_moves(rng: &mut Rng) -> Self {
         let nodes = [3, 3, 3, 3, 4, 5][rng.index(6)];
         let (has_bad_network, skew_ms) = (rng.chance(600), [0, 0, 0, 300, 90_000][rng.index(5)]);
