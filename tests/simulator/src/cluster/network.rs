@@ -97,18 +97,15 @@ pub(super) async fn misset_clock(sim: Rc<Simulation>) {
     }
 }
 
-/// Runs `action` while the clocks of `nodes` are wrong by an hour.
-pub(super) async fn with_wrong_clocks<T>(
+/// Runs `action` while the clock of `node` is an hour behind.
+pub(super) async fn with_clock_behind<T>(
     sim: &Simulation,
-    nodes: &[Rc<Machine>],
-    is_ahead: bool,
+    node: &Machine,
     action: impl Future<Output = T>,
 ) -> T {
-    for node in nodes {
-        shift_clock(sim, Event::WrongClock, node, is_ahead, Duration::from_secs(3600));
-    }
+    shift_clock(sim, Event::WrongClock, node, false, Duration::from_secs(3600));
     let result = action.await;
-    nodes.iter().for_each(|node| node.host().set_clock(Duration::ZERO));
+    node.host().set_clock(Duration::ZERO);
     result
 }
 

@@ -355,11 +355,6 @@ impl Plan {
         self.tier.is_some_and(|tier| tier.is_late)
     }
 
-    /// Whether clocks are wrong just when windows begin, and when a tier is created and deleted.
-    pub(super) fn has_wrong_clocks_at_switches(&self) -> bool {
-        self.has_switch() && matches!(self.moves, Moves::Scripted(_))
-    }
-
     /// With three cores, a core's series are on two cores of a peer that has two.
     pub(super) fn cores_max(&self) -> u64 {
         if self.moves == Moves::Random && self.nodes == 3 { 3 } else { 2 }

@@ -5,7 +5,8 @@
 
 use super::admin::instance;
 use super::machine::{Machine, name_of};
-use super::network::{Cuts, with_wrong_clocks};
+use super::network::{Cuts, with_clock_behind};
+use super::plan::Moves;
 use super::{Event, Simulation, TIMEOUT, steps, until};
 use m3_io::sim::Crash;
 use m3_io::time;
@@ -39,7 +40,7 @@ pub(super) async fn create(sim: &Simulation, has_samples: bool) {
         "replicationFactor": tier.members, "switchAfter": switch_after(sim) });
     until("there is no tier", async || {
         if sim.tier_members().is_empty() {
-            let created = init(sim, &request, tier.members.into()).await?;
+            let created = init(sim, &request).await?;
             assert_eq!(created["switchAt"].is_null(), !has_samples, "{created}");
         }
         is_settled(sim).await
@@ -47,15 +48,15 @@ pub(super) async fn create(sim: &Simulation, has_samples: bool) {
     .await;
 }
 
-/// Requests the creation of a tier of the first `members` aggregators.
-async fn init(sim: &Simulation, request: &Value, members: usize) -> Result<Value, String> {
+/// Requests the creation of the tier.
+async fn init(sim: &Simulation, request: &Value) -> Result<Value, String> {
     let path = format!("{PLACEMENT}/init");
-    if !sim.plan.has_wrong_clocks_at_switches() {
+    if !sim.plan.has_switch() || !matches!(sim.plan.moves, Moves::Scripted(_)) {
         return sim.any_node().post(&path, request).await;
     }
 
-    // An aggregator that believed its clock would take its inputs for complete since an hour.
-    with_wrong_clocks(sim, &sim.aggregators[..members], false, async {
+    // An aggregator that believed its clock would assume that it has the last hour's inputs.
+    with_clock_behind(sim, &sim.aggregators[1], async {
         let created = sim.any_node().post(&path, request).await;
         sim.pause(3000, 3000).await;
         created

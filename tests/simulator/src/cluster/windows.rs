@@ -14,7 +14,6 @@ mod schedule;
 use super::admin::{self, NAMESPACES};
 use super::ledger::{AckCount, SampleRange};
 use super::machine::Machine;
-use super::network::with_wrong_clocks;
 use super::readers::{Level, list};
 use super::{EPOCH_MS, Event, Simulation, now_ms, seconds, tier, until, within, writers};
 use crate::ledger::SampleKey;
@@ -57,17 +56,12 @@ pub(super) async fn prepare(sim: &Simulation) {
     let kept = || (0..SERIES).filter(|series| has_early && model::is_kept(*series));
     put(sim, kept().map(|series| (series, early_ms))).await;
 
-    let create_all = async {
-        for length in [SHORT_S, LONG_S] {
-            let created = async || create(sim.any_node(), length).await;
-            until("there is no aggregated namespace", created).await;
-        }
-        // Nodes look once a second whether etcd has their rules.
-        sim.pause(1500, 1500).await;
-    };
-    let mut ahead = sim.members();
-    ahead.truncate(sim.plan.has_wrong_clocks_at_switches().into());
-    with_wrong_clocks(sim, &ahead, true, create_all).await;
+    for length in [SHORT_S, LONG_S] {
+        until("there is no aggregated namespace", async || create(sim.any_node(), length).await)
+            .await;
+    }
+    // Nodes look once a second whether etcd has their rules.
+    sim.pause(1500, 1500).await;
     until("the aggregated namespaces are not known", async || admin::all_ready(sim).await).await;
     let begin_ms = now_ms() + sim.plan.time_error_ms().min(1000);
     sim.inputs.begin_ms.set(begin_ms);

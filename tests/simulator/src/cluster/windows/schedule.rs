@@ -4,7 +4,7 @@
 //! so. Therefore each window must be exact in its first value, also with pairs.
 
 use super::super::ledger::SampleRange;
-use super::super::network::{Cuts, with_wrong_clocks};
+use super::super::network::{Cuts, with_clock_behind};
 use super::super::plan::Tier;
 use super::super::stage::Stage;
 use super::super::{Simulation, admin, tier, until};
@@ -12,7 +12,6 @@ use super::inputs::RESET_EVERY_S;
 use super::model::{LONG_S, SHORT_S};
 use super::{SERIES, body_of, check_closed, check_final, now_ms, put, send_deletion};
 use m3_io::sim::Crash;
-use std::slice;
 
 /// Long enough for a node to find that a peer is down, or back.
 const NOTICED_MS: u64 = 6000;
@@ -22,7 +21,7 @@ const SWITCHED_MS: i64 = (11 + LONG_S) * 1000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::cluster) enum Schedule {
     /// A tier takes over from the storage nodes, and is deleted again. With an outage, those are
-    /// down when their last windows are due. Some clocks are wrong at each switch.
+    /// down when their last windows are due. One clock is wrong at each switch.
     ComesAndGoes { has_outage: bool },
     /// The aggregators are lost, and the tier is deleted by force.
     Lost,
@@ -117,7 +116,7 @@ async fn delete_tier(stage: &Stage, has_outage: bool) {
             change_some(sim, tier_ms).await;
             // By this node's own clock the tier has not taken over yet, and could end at once.
             let node = sim.any_node();
-            with_wrong_clocks(sim, slice::from_ref(node), false, node.delete(&path)).await
+            with_clock_behind(sim, node, node.delete(&path)).await
         })
         .await;
     }
