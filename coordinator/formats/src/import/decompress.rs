@@ -6,7 +6,8 @@ use super::record::State;
 use crate::{Encoding, zstd};
 use flate2::bufread::{MultiGzDecoder, ZlibDecoder};
 use std::io::{self, BufRead, Read};
-use zstd_safe::{DCtx, InBuffer, OutBuffer};
+use zstd_safe::zstd_sys::ZSTD_ErrorCode::ZSTD_error_frameParameter_windowTooLarge;
+use zstd_safe::{DCtx, ErrorCode, InBuffer, OutBuffer};
 
 const STEP_BYTES: usize = 64 << 10;
 /// Bytes that tell the compression.
@@ -178,12 +179,24 @@ fn is_skippable(bytes: &[u8]) -> bool {
 struct Zstd {
     input: Input,
     decoder: DCtx<'static>,
+    window_bytes_max: u64,
     is_in_frame: bool,
 }
 
 impl Zstd {
     fn new(input: Input, window_bytes_max: u64) -> Self {
-        Self { input, decoder: zstd::decoder(window_bytes_max), is_in_frame: false }
+        let decoder = zstd::decoder(window_bytes_max);
+        Self { input, decoder, window_bytes_max, is_in_frame: false }
+    }
+
+    fn error(&self, code: ErrorCode) -> io::Error {
+        if !zstd_safe::is_error_kind(code, ZSTD_error_frameParameter_windowTooLarge) {
+            return io::Error::other(zstd_safe::get_error_name(code));
+        }
+        let limit_mib = self.window_bytes_max >> 20;
+        io::Error::other(format!(
+            "its window exceeds {limit_mib} MiB: compress it without --long and --ultra"
+        ))
     }
 
     /// Does one step, which may yield no bytes. `None` at the end of the stream.
@@ -195,7 +208,7 @@ impl Zstd {
         let mut input = InBuffer::around(self.input.waiting());
         let mut output = OutBuffer::around(into);
         let wanted = self.decoder.decompress_stream(&mut output, &mut input);
-        let wanted = wanted.map_err(|code| io::Error::other(zstd_safe::get_error_name(code)))?;
+        let wanted = wanted.map_err(|code| self.error(code))?;
         self.input.consume(input.pos());
         self.is_in_frame = wanted > 0;
 

@@ -169,6 +169,14 @@ fn every_truncation_and_a_changed_byte_of_a_compressed_file_is_an_error() {
 }
 
 #[test]
+fn a_zstd_window_beyond_the_limit_is_named() {
+    // An empty frame with a window of 128 MiB, as of `zstd --long`.
+    let file = b"\x28\xb5\x2f\xfd\x00\x88\x01\x00\x00";
+    let found = read_pieces(&Layout::JsonLines, file, 50, Limits::REQUEST);
+    assert_error(&found, &["its window exceeds 8 MiB", "without --long"]);
+}
+
+#[test]
 fn openmetrics_has_times_in_seconds() {
     let text = "# TYPE a counter\na_total{x=\"1 # \\\"\"} 1 4000000000\n\
                 a_total{x=\"1 # \\\"\"} +Inf 1700000000.123 # {id=\"7\"} 1\n\
