@@ -21,7 +21,7 @@ const SINCE_KEY: &str = "_m3ring/inputs-since";
 const TOLERANCE: Span = Span::from_s(10);
 
 /// `adopted_ns`, if no time is known or it is clearly after the known one.
-fn new_date(adopted_ns: i64, known_ns: Option<i64>) -> Option<i64> {
+fn if_later(adopted_ns: i64, known_ns: Option<i64>) -> Option<i64> {
     let is_later = |known_ns: i64| adopted_ns.saturating_sub(known_ns) > TOLERANCE.0;
     known_ns.is_none_or(is_later).then_some(adopted_ns)
 }
@@ -30,7 +30,7 @@ impl ControlPlane {
     /// The time at which this process adopted new rules, if that should replace `known_ns`.
     fn new_date(&self, known_ns: Option<i64>) -> Option<i64> {
         let ago = time::now().since(self.rules_adopted_at.get()?);
-        new_date(self.time().latest_ns().saturating_sub(ago.as_nanos() as i64), known_ns)
+        if_later(self.time().latest_ns().saturating_sub(ago.as_nanos() as i64), known_ns)
     }
 
     /// Whether the cluster's time shows that the rules were adopted later than is recorded.
@@ -72,9 +72,9 @@ mod tests {
 
     #[test]
     fn a_date_is_only_corrected_to_a_clearly_later_one() {
-        assert_eq!(new_date(4998 * S, None), Some(4998 * S));
-        assert_eq!(new_date(4998 * S, Some(3596 * S)), Some(4998 * S));
-        assert_eq!(new_date(4998 * S, Some(4995 * S)), None);
-        assert_eq!(new_date(4998 * S, Some(9000 * S)), None);
+        assert_eq!(if_later(4998 * S, None), Some(4998 * S));
+        assert_eq!(if_later(4998 * S, Some(3596 * S)), Some(4998 * S));
+        assert_eq!(if_later(4998 * S, Some(4995 * S)), None);
+        assert_eq!(if_later(4998 * S, Some(9000 * S)), None);
     }
 }
