@@ -22,6 +22,9 @@ use std::cmp::Ordering;
 use std::fmt;
 
 pub const METRIC_NAME: &str = "__name__";
+/// The most labels that [`sort_fields`] takes, so that it allocates nothing. VictoriaMetrics allows
+/// as many by default. [`Labels::parse`] sorts any number.
+pub const SORTED_FIELDS_MAX: usize = 40;
 
 /// Why label bytes do not identify a series. The messages are M3's where M3 has one.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -302,19 +305,18 @@ impl<'a> Iterator for Fields<'a> {
 /// Checks no name or value, so the result is only for comparison with canonical bytes.
 ///
 /// # Errors
-/// `Malformed` unless `bytes` are whole label fields, and no more than a series may have.
+/// `Malformed` unless `bytes` are whole label fields, and at most [`SORTED_FIELDS_MAX`].
 pub fn sort_fields(mut bytes: &[u8], out: &mut Vec<u8>) -> Result<(), LabelError> {
-    const USUAL_LABELS: usize = 32;
-
-    let mut all = Vec::with_capacity(USUAL_LABELS);
+    let mut all = [(&[][..], &[][..]); SORTED_FIELDS_MAX];
+    let mut count = 0;
     while !bytes.is_empty() {
-        if all.len() == LABELS_PER_SERIES_MAX {
-            return Err(LabelError::Malformed("too many labels"));
-        }
+        let place = all.get_mut(count).ok_or(LabelError::Malformed("too many labels"))?;
         let before = bytes;
         let (name, _) = read_label(&mut bytes)?;
-        all.push((name, &before[..before.len() - bytes.len()]));
+        *place = (name, &before[..before.len() - bytes.len()]);
+        count += 1;
     }
+    let all = &mut all[..count];
     all.sort_unstable_by(|(a, _), (b, _)| compare_names(a, b));
 
     out.clear();

@@ -2,8 +2,9 @@
 //!
 //! A sender repeats its series in the same order. So each series remembers its successor, and the
 //! next record's label bytes are compared with those of the guess. A hit walks no labels, computes
-//! no hash and does no lookup. After a miss the bytes are hashed and looked up in the table. They
-//! are parsed only if they are not there either.
+//! no hash and does no lookup. Labels that a sender has not sorted are sorted for a second
+//! comparison. After a miss the bytes are hashed and looked up in the table. They are parsed only
+//! if they are not there either.
 //!
 //! Always holds: only equal canonical bytes identify a series. A hash merely selects what to
 //! compare with. Ordinals are assigned in ascending order and never reused.

@@ -224,8 +224,8 @@ impl ControlPlane {
         Self { node: Some(Rc::clone(node)), ..self }
     }
 
-    /// The time for everything that is dated here, so that one wrong clock cannot move the switch
-    /// to or from a tier.
+    /// The time for admin requests, first windows and an aggregator's inputs, so that one wrong
+    /// clock cannot move the switch to or from a tier.
     fn time(&self) -> ClusterTime {
         let own = || ClusterTime::of_one_clock(time::wall_ns());
         self.node.as_deref().map_or_else(own, DbNode::cluster_time)

@@ -55,9 +55,15 @@ impl ZstdDecoder {
         let decoder = self.0.get_or_insert_with(|| decoder(WINDOW_BYTES_MAX));
         decoder.reset(ResetDirective::SessionOnly).expect("a frame can always be given up");
         out.clear();
+        let capacity = out.capacity();
         let mut rest = body;
         loop {
-            rest = append_frame(decoder, rest, limit, out)?;
+            // Callers take the capacity of a reused buffer for resident memory. That which a
+            // corrupt frame has declared is not.
+            rest = append_frame(decoder, rest, limit, out).inspect_err(|_| {
+                out.clear();
+                out.shrink_to(capacity);
+            })?;
             if rest.is_empty() {
                 return Ok(());
             }

@@ -20,8 +20,9 @@ const SINCE_KEY: &str = "_m3ring/inputs-since";
 /// A time that is too early by less than this stays, since reads allow for a larger error.
 const TOLERANCE: Span = Span::from_s(10);
 
-/// `adopted_ns`, if no time is known or it is clearly after the known one.
-fn if_later(adopted_ns: i64, known_ns: Option<i64>) -> Option<i64> {
+/// When this process adopted new rules, if it has and no time is known or that is clearly earlier.
+fn if_later(adopted_ns: Option<i64>, known_ns: Option<i64>) -> Option<i64> {
+    let adopted_ns = adopted_ns?;
     let is_later = |known_ns: i64| adopted_ns.saturating_sub(known_ns) > TOLERANCE.0;
     known_ns.is_none_or(is_later).then_some(adopted_ns)
 }
@@ -29,8 +30,8 @@ fn if_later(adopted_ns: i64, known_ns: Option<i64>) -> Option<i64> {
 impl ControlPlane {
     /// The time at which this process adopted new rules, if that should replace `known_ns`.
     fn new_date(&self, known_ns: Option<i64>) -> Option<i64> {
-        let ago = time::now().since(self.rules_adopted_at.get()?);
-        if_later(self.time().latest_ns().saturating_sub(ago.as_nanos() as i64), known_ns)
+        let ago_ns = self.rules_adopted_at.get().map(|at| time::now().since(at).as_nanos() as i64);
+        if_later(ago_ns.map(|ago_ns| self.time().latest_ns().saturating_sub(ago_ns)), known_ns)
     }
 
     /// Whether the cluster's time shows that the rules were adopted later than is recorded.
@@ -72,9 +73,10 @@ mod tests {
 
     #[test]
     fn a_date_is_only_corrected_to_a_clearly_later_one() {
-        assert_eq!(if_later(4998 * S, None), Some(4998 * S));
-        assert_eq!(if_later(4998 * S, Some(3596 * S)), Some(4998 * S));
-        assert_eq!(if_later(4998 * S, Some(4995 * S)), None);
-        assert_eq!(if_later(4998 * S, Some(9000 * S)), None);
+        assert_eq!(if_later(Some(4998 * S), None), Some(4998 * S));
+        assert_eq!(if_later(Some(4998 * S), Some(3596 * S)), Some(4998 * S));
+        assert_eq!(if_later(Some(4998 * S), Some(4995 * S)), None);
+        assert_eq!(if_later(Some(4998 * S), Some(9000 * S)), None);
+        assert_eq!(if_later(None, Some(3596 * S)), None, "rules from before a start keep theirs");
     }
 }

@@ -49,6 +49,15 @@ fn one_decoder_reads_many_bodies() {
 }
 
 #[test]
+fn a_corrupt_frame_does_not_leave_the_capacity_that_it_declares() {
+    // A single segment of 1 MiB, without any block.
+    let frame = b"\x28\xb5\x2f\xfd\xa0\x00\x00\x10\x00";
+    let mut out = Vec::with_capacity(100);
+    assert_eq!(ZstdDecoder::default().decompress(frame, 4 << 20, &mut out), Err(CORRUPT));
+    assert_eq!(out.capacity(), 100);
+}
+
+#[test]
 fn what_is_too_large_is_rejected() {
     let too_large = |bytes, limit| Err(FormatError::ContentTooLarge { bytes: Some(bytes), limit });
     assert_eq!(run(FRAME, 221), too_large(222, 221), "by its declared size");
