@@ -52,7 +52,7 @@ pub(crate) struct Dictionary {
     pairs: Slab<Pair>,
     table: Vec<HashTable<Slot>>,
     hasher: RandomState,
-    /// The labels of the last series, and their pairs.
+    /// The labels of the last series, and their pairs. The lists of these and their names are open.
     last_labels: Vec<u8>,
     last_pairs: Vec<u32>,
 }
@@ -73,36 +73,40 @@ impl Default for Dictionary {
 }
 
 impl Dictionary {
-    /// Adds series `ordinal` to the lists of its labels.
-    pub(crate) fn insert(&mut self, tails: &mut Tails, ordinal: u32, canonical: &[u8]) {
+    /// Adds the next series to the lists of its labels.
+    pub(crate) fn insert(&mut self, tails: &mut Tails, canonical: &[u8]) {
+        let ordinal = tails.ordinals().end;
         let mut previous = std::mem::take(&mut self.last_labels);
         let mut at = 0;
         for (kept, change) in changes(&previous, canonical) {
             at += kept;
             match change {
                 LabelChange::Remove => {
-                    self.last_pairs.remove(at);
+                    let pair = self.pairs.at_mut(self.last_pairs.remove(at));
+                    tails.close(&mut pair.list);
+                    tails.close(&mut self.names[pair.name as usize].present);
                     continue;
                 }
                 LabelChange::Insert { name, value } => {
                     let name = self.find_name(name).unwrap_or_else(|| self.new_name(name, ordinal));
+                    tails.open(&mut self.names[name as usize].present);
                     let pair = self.pair_of(name, value, ordinal);
                     self.last_pairs.insert(at, pair);
                 }
                 LabelChange::Replace { value } => {
-                    let name = self.pairs.at(self.last_pairs[at]).name;
+                    let replaced = self.pairs.at_mut(self.last_pairs[at]);
+                    tails.close(&mut replaced.list);
+                    let name = replaced.name;
                     self.last_pairs[at] = self.pair_of(name, value, ordinal);
                 }
             }
+            tails.open(&mut self.pairs.at_mut(self.last_pairs[at]).list);
             at += 1;
         }
+        tails.advance();
+
         canonical.clone_into(&mut previous);
         self.last_labels = previous;
-        for pair in &self.last_pairs {
-            let pair = self.pairs.at_mut(*pair);
-            tails.append(&mut pair.list, ordinal);
-            tails.append(&mut self.names[pair.name as usize].present, ordinal);
-        }
     }
 
     fn new_name(&mut self, text: &[u8], ordinal: u32) -> u32 {

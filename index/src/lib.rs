@@ -46,9 +46,6 @@ use std::ops::Range;
 pub struct Index {
     dictionary: Dictionary,
     tails: Tails,
-    first: u32,
-    /// One more than the last ordinal.
-    end: u32,
 }
 
 impl Index {
@@ -65,8 +62,7 @@ impl Index {
     #[must_use]
     pub fn starting_at(first: SeriesOrdinal) -> Self {
         assert!(first.0.is_multiple_of(1 << 16), "an index begins with a container of the bitmaps");
-        let tails = Tails::starting_at(first.0);
-        Self { tails, first: first.0, end: first.0, ..Self::default() }
+        Self { tails: Tails::starting_at(first.0), ..Self::default() }
     }
 
     /// Adds a series. Ordinals come densely from the index's first one, each once.
@@ -75,19 +71,19 @@ impl Index {
     /// If `ordinal` does not follow the last one, or `canonical_labels` is not a canonical block
     /// (see [`m3_metric::labels`]).
     pub fn insert(&mut self, ordinal: SeriesOrdinal, canonical_labels: &[u8]) {
-        assert_eq!(ordinal.0, self.end, "a series' ordinal follows that of the series before it");
-        self.end += 1;
-        self.dictionary.insert(&mut self.tails, ordinal.0, canonical_labels);
+        let next = self.ordinals().end;
+        assert_eq!(ordinal.0, next, "a series' ordinal follows that of the series before it");
+        self.dictionary.insert(&mut self.tails, canonical_labels);
     }
 
     #[must_use]
     pub fn series_count(&self) -> u64 {
-        u64::from(self.end - self.first)
+        self.ordinals().len() as u64
     }
 
     /// The ordinals of all series.
     const fn ordinals(&self) -> Range<u32> {
-        self.first..self.end
+        self.tails.ordinals()
     }
 
     /// Bytes of memory of the index: exact for texts and tables, estimated for bitmaps.

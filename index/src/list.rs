@@ -2,9 +2,10 @@
 //!
 //! A [`List`] is three words, stored with its label: the run of consecutive ordinals that is
 //! growing, and the number of a tail with all earlier runs. Senders write the series of a target
-//! together. So most appends only extend the growing run, and a label with one series has no tail.
+//! together, so most labels are those of the series before. Their run stays *open*: it ends with
+//! the index, and a new series does not touch it. A label with one series has no tail.
 //! A tail begins as runs in varints (two bytes for a typical scattered ordinal) and becomes a
-//! bitmap when it is long.
+//! bitmap when it is long, or sooner if that is not much larger: a search need not decode it.
 //!
 //! Always holds: runs ascend and neither touch nor overlap. The growing run is the last one.
 
@@ -16,7 +17,13 @@ use std::ops::Range;
 /// Most bytes of runs in a tail before it becomes a bitmap. Decoding that many takes about ten
 /// microseconds.
 const ENCODED_BYTES_MAX: usize = 4096;
+/// A tail with fewer bytes of runs decodes in about a microsecond, and stays as it is.
+const ENCODED_BYTES_MIN: usize = 256;
+/// A longer one becomes a bitmap if that takes at most so many times its memory.
+const BITMAP_GROWTH_MAX: usize = 3;
 const NO_TAIL: u32 = u32::MAX;
+/// In place of the end of an open run.
+const OPEN: u32 = u32::MAX;
 /// Bytes of a bitmap container without its ordinals, including the allocator's overhead.
 const CONTAINER_BYTES: usize = 56;
 /// A container with more ordinals has a bit for each of its 65,536.
@@ -37,6 +44,7 @@ enum Tail {
     Encoded {
         bytes: Vec<u8>,
         end: u32,
+        ordinals: u32,
     },
     Bitmap {
         bitmap: Box<RoaringBitmap>,
@@ -56,6 +64,8 @@ struct Window {
 pub(crate) struct Tails {
     /// The first ordinal of the index.
     first: u32,
+    /// One more than its last ordinal.
+    end: u32,
     slab: Slab<Tail>,
     owned_bytes: usize,
 }
@@ -78,40 +88,63 @@ impl List {
     pub(crate) fn before(ordinal: u32) -> Self {
         Self { start: ordinal, end: ordinal, tail: NO_TAIL }
     }
-
-    /// The ordinals, if they form a single run.
-    #[inline]
-    pub(crate) fn single_run(self) -> Option<Range<u32>> {
-        (self.tail == NO_TAIL).then_some(self.start..self.end)
-    }
 }
 
 impl Tails {
     /// For lists without ordinals before `first`.
     pub(crate) fn starting_at(first: u32) -> Self {
-        Self { first, ..Self::default() }
+        Self { first, end: first, ..Self::default() }
     }
 
-    /// Appends `ordinal`, which must be above every ordinal of the list.
+    /// The ordinals of the index.
+    pub(crate) const fn ordinals(&self) -> Range<u32> {
+        self.first..self.end
+    }
+
+    /// Adds the next ordinal to the index, and so to all open lists.
+    pub(crate) const fn advance(&mut self) {
+        self.end += 1;
+    }
+
+    /// Has a closed list include the ordinals from the next one on.
     #[inline]
-    pub(crate) fn append(&mut self, list: &mut List, ordinal: u32) {
-        if list.end != ordinal {
+    pub(crate) fn open(&mut self, list: &mut List) {
+        debug_assert_ne!(list.end, OPEN);
+        if list.end != self.end {
             let run = list.start..list.end;
             self.push_run(list, run);
-            list.start = ordinal;
+            list.start = self.end;
         }
-        list.end = ordinal + 1;
+        list.end = OPEN;
+    }
+
+    /// Ends an open list before the next ordinal.
+    #[inline]
+    pub(crate) fn close(&self, list: &mut List) {
+        debug_assert_eq!(list.end, OPEN);
+        list.end = self.end;
+    }
+
+    /// The ordinals of a list, if they form a single run.
+    #[inline]
+    pub(crate) fn single_run(&self, list: List) -> Option<Range<u32>> {
+        (list.tail == NO_TAIL).then(|| self.last_run(list))
+    }
+
+    #[inline]
+    fn last_run(&self, list: List) -> Range<u32> {
+        list.start..list.end.min(self.end)
     }
 
     fn push_run(&mut self, list: &mut List, run: Range<u32>) {
         if list.tail == NO_TAIL {
             let bytes = Vec::with_capacity(8);
             self.owned_bytes += bytes.capacity();
-            list.tail = self.slab.push(Tail::Encoded { bytes, end: self.first });
+            list.tail = self.slab.push(Tail::Encoded { bytes, end: self.first, ordinals: 0 });
         }
         let tail = self.slab.at_mut(list.tail);
         match tail {
-            Tail::Encoded { bytes, end } => {
+            Tail::Encoded { bytes, end, ordinals } => {
                 let before = bytes.capacity();
                 if bytes.len() + 16 > before {
                     // Grows by half, not double: there are many lists, and most stay short.
@@ -119,8 +152,9 @@ impl Tails {
                 }
                 encode_run(bytes, run.start - *end, run.end - run.start);
                 *end = run.end;
+                *ordinals += run.end - run.start;
                 self.owned_bytes += bytes.capacity() - before;
-                if bytes.len() > encoded_bytes_max(run.end - self.first) {
+                if is_better_as_bitmap(bytes.len(), *ordinals, run.end - self.first) {
                     self.owned_bytes -= bytes.capacity();
                     let runs = Runs { encoded: bytes, end: self.first, last: None };
                     let (bitmap, window, bytes) = bitmap_of(runs);
@@ -141,7 +175,7 @@ impl Tails {
     }
 
     pub(crate) fn parts(&self, list: List) -> ListParts<'_> {
-        let last = Some(list.start..list.end);
+        let last = Some(self.last_run(list));
         if list.tail == NO_TAIL {
             return ListParts { bitmap: None, runs: Runs { encoded: &[], end: 0, last } };
         }
@@ -192,10 +226,14 @@ impl Runs<'_> {
     }
 }
 
-/// Most bytes of runs in a tail that spans `ordinals`, before it becomes a bitmap. The bitmap's
-/// containers, one for each 65,536 ordinals, must be worth their memory.
-fn encoded_bytes_max(ordinals: u32) -> usize {
-    ENCODED_BYTES_MAX.max((ordinals >> 16) as usize * CONTAINER_BYTES / 2)
+/// Whether a tail should become a bitmap. Its `bytes` of runs have `ordinals` of the first `span`.
+/// The bitmap's containers, one for each 65,536 ordinals, must be worth their memory.
+#[inline]
+fn is_better_as_bitmap(bytes: usize, ordinals: u32, span: u32) -> bool {
+    let containers_bytes = (span >> 16) as usize * CONTAINER_BYTES;
+    let bitmap_bytes = containers_bytes + 2 * ordinals as usize;
+    let is_cheap = bytes > ENCODED_BYTES_MIN && bitmap_bytes <= bytes * BITMAP_GROWTH_MAX;
+    is_cheap || bytes > ENCODED_BYTES_MAX.max(containers_bytes / 2)
 }
 
 fn encode_run(bytes: &mut Vec<u8>, gap: u32, length: u32) {

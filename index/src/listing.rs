@@ -44,7 +44,7 @@ impl Index {
             Some(set) => {
                 let among = SeriesFilter::new(&set.0, self.ordinals());
                 let pairs = order.pairs().iter().map(|&pair| dictionary.pair(pair));
-                let met = pairs.filter(|pair| match pair.list.single_run() {
+                let met = pairs.filter(|pair| match self.tails.single_run(pair.list) {
                     Some(run) => among.meets_run(&run),
                     None => among.meets(self.tails.parts(pair.list)),
                 });

@@ -161,7 +161,9 @@ impl Index {
         let is_single = others.is_empty() && none.is_empty();
         let mut scan = |number: u32, first_fits: bool| {
             let pair = dictionary.pair(number);
-            if among.is_some_and(|among| among.surely_misses(pair.list)) {
+            if let Some(among) = among
+                && self.tails.single_run(pair.list).is_some_and(|run| !among.meets_run(&run))
+            {
                 return;
             }
             if !(first_fits && is_single) {

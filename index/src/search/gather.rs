@@ -3,7 +3,7 @@
 //! A union collects runs while they are few, and sets bits once they are many. Bitmaps are only
 //! referenced, so a union of one long list copies nothing.
 
-use crate::list::{List, ListParts, Runs, append_run};
+use crate::list::{ListParts, Runs, append_run};
 use roaring::{MultiOps, RoaringBitmap};
 use std::cell::{Cell, OnceCell};
 use std::ops::Range;
@@ -45,6 +45,8 @@ const RUN_BITS_MAX: u32 = 2048;
 const RUNS_WITHOUT_BITS_MAX: u32 = 256;
 /// Up to this many bitmaps are intersected one by one; more are united first.
 const BITMAPS_APART_MAX: usize = 4;
+/// Looking one series up in a bitmap costs about as much as uniting or intersecting so many.
+const SERIES_PER_LOOKUP: u64 = 16;
 
 impl<'a> UnionBuilder<'a> {
     /// A union for an index with the series `all`.
@@ -84,13 +86,7 @@ impl<'a> UnionBuilder<'a> {
         } else {
             RoaringBitmap::from_lsb0_bytes(self.all.start, &self.bits)
         };
-        let bitmaps = if self.bitmaps.len() > BITMAPS_APART_MAX {
-            let own = self.bitmaps.into_iter().chain([&own]).union();
-            return Union { own, bitmaps: Vec::new() };
-        } else {
-            self.bitmaps
-        };
-        Union { own, bitmaps }
+        Union { own, bitmaps: self.bitmaps }
     }
 }
 
@@ -100,18 +96,34 @@ impl Union<'_> {
     }
 
     /// The series that are both here and in `left`.
-    pub(crate) fn and(&self, left: &RoaringBitmap) -> RoaringBitmap {
-        self.bitmaps.iter().fold(&self.own & left, |all, bitmap| all | (*bitmap & left))
+    pub(crate) fn and(self, left: &RoaringBitmap) -> RoaringBitmap {
+        let lookups = left.len().saturating_mul(self.bitmaps.len() as u64);
+        if self.bitmaps.len() > 1 && lookups < self.len() / SERIES_PER_LOOKUP {
+            let all = || self.bitmaps.iter().copied().chain([&self.own]);
+            return left.iter().filter(|series| all().any(|one| one.contains(*series))).collect();
+        }
+
+        let Self { own, bitmaps } = self.with_few_bitmaps();
+        bitmaps.iter().fold(&own & left, |all, bitmap| all | (*bitmap & left))
     }
 
     /// Removes everything here from `left`.
-    pub(crate) fn take_from(&self, left: &mut RoaringBitmap) {
-        *left -= &self.own;
-        self.bitmaps.iter().for_each(|bitmap| *left -= *bitmap);
+    pub(crate) fn take_from(self, left: &mut RoaringBitmap) {
+        let Self { own, bitmaps } = self.with_few_bitmaps();
+        *left -= &own;
+        bitmaps.iter().for_each(|bitmap| *left -= *bitmap);
     }
 
     pub(crate) fn into_owned(self) -> RoaringBitmap {
-        self.bitmaps.into_iter().fold(self.own, |all, bitmap| all | bitmap)
+        let Self { own, bitmaps } = self.with_few_bitmaps();
+        bitmaps.into_iter().fold(own, |all, bitmap| all | bitmap)
+    }
+
+    fn with_few_bitmaps(self) -> Self {
+        if self.bitmaps.len() <= BITMAPS_APART_MAX {
+            return self;
+        }
+        Self { own: self.bitmaps.into_iter().chain([&self.own]).union(), bitmaps: Vec::new() }
     }
 }
 
@@ -132,12 +144,6 @@ impl<'a> SeriesFilter<'a> {
             set(&mut bits, self.span.start, *run.start()..run.end() + 1);
         }
         bits
-    }
-
-    /// A quick test: true only if no series of `list` is in the set.
-    #[inline]
-    pub(crate) fn surely_misses(&self, list: List) -> bool {
-        list.single_run().is_some_and(|run| !self.meets_run(&run))
     }
 
     /// Whether any series of the list is in the set.
