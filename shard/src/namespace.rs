@@ -568,11 +568,15 @@ impl NamespaceStore {
         if (every && !self.has_idle) || found.is_empty() {
             return found;
         }
+        // Most selections are far smaller than a block, and all in the newest one.
         let mut active = Postings::default();
-        for postings in self.active.range(first..=last).map(|(_, p)| p) {
-            active = active.or(postings);
+        for (_, of_block) in self.active.range(first..=last).rev() {
+            active = active.or(&found.and(of_block));
+            if active.len() == found.len() {
+                break;
+            }
         }
-        found.and(&active)
+        active
     }
 
     /// The number of blocks with samples that `from_ns..=to_ns` touches.
