@@ -14,6 +14,7 @@
 //! The replay yields often, and the store may accept writes meanwhile
 //! ([`crate::NamespaceStore::defer_writes`]).
 
+mod definitions;
 mod ordinals;
 mod segments;
 mod unused;
@@ -26,6 +27,7 @@ use crate::details::SeriesDetails;
 use crate::owner::ShardMap;
 use crate::series::SeriesSample;
 use crate::store::CoreStore;
+use definitions::{Definition, Definitions};
 use hashbrown::HashMap;
 use m3_io::file::{self, File};
 use m3_metric::labels::QUOTED_ID_VERSION;
@@ -127,6 +129,7 @@ pub async fn replay(
             store,
             stats: &mut stats,
             ordinals: HashMap::new(),
+            definitions: Definitions::default(),
             next_frame: 0,
             gap: false,
             same_shards: true,
@@ -184,6 +187,8 @@ struct LogReader<'a> {
     stats: &'a mut ReplayStats,
     /// For each namespace, the ordinals of this run by those in the log.
     ordinals: HashMap<NamespaceId, Ordinals>,
+    /// The series that were read and are not in the store yet.
+    definitions: Definitions,
     /// The expected number of the next frame.
     next_frame: u64,
     /// Whether corruption was reported since the last frame. It explains missing numbers.
@@ -392,7 +397,9 @@ impl LogReader<'_> {
             }
             self.stats.frames += 1;
             let unknown = self.unknown;
-            if let Err(BadEntry(what)) = self.apply(found.payload).await {
+            let applied = self.apply(found.payload).await;
+            self.add_defined_series();
+            if let Err(BadEntry(what)) = applied {
                 self.corruption(id, offset, found.bytes as u64, what);
             }
             if self.unknown > unknown {
@@ -419,17 +426,19 @@ impl LogReader<'_> {
                 m3_io::yield_now().await;
             }
             let stamp_ms = std::mem::take(&mut next_stamp_ms);
-            match last.expand(entry?)? {
+            let entry = last.expand(entry?)?;
+            let joins_definitions = matches!(
+                entry,
+                Entry::Series { namespace, .. } if self.definitions.has_room_for(namespace)
+            );
+            if !joins_definitions {
+                self.add_defined_series();
+            }
+            match entry {
                 Entry::Stamp { stamp_ms, .. } => next_stamp_ms = stamp_ms,
                 Entry::Series { namespace, series, shard, kind, labels, .. } => {
                     let shard = self.shard_of(shard, labels)?;
-                    let ours = match self.store.borrow_mut().namespace_mut(namespace) {
-                        Some(store) => store.replay_series(shard, kind, labels),
-                        None => None,
-                    };
-                    self.stats.series += u64::from(ours.is_some());
-                    let ordinals = self.ordinals.entry(namespace).or_default();
-                    ordinals.insert(series, ours.unwrap_or(NOT_OURS));
+                    self.definitions.push(namespace, Definition { series, shard, kind }, labels);
                 }
                 Entry::Samples { namespace, samples } => {
                     self.work = self.work.saturating_add(samples.remaining());
@@ -448,6 +457,23 @@ impl LogReader<'_> {
             }
         }
         Ok(())
+    }
+
+    fn add_defined_series(&mut self) {
+        let Some(namespace) = self.definitions.namespace() else { return };
+        let mut stores = self.store.borrow_mut();
+        let mut store = stores.namespace_mut(namespace);
+        if let Some(store) = &store {
+            store.warm_lookups(self.definitions.iter().map(|(_, labels)| labels));
+        }
+
+        let ordinals = self.ordinals.entry(namespace).or_default();
+        for (Definition { series, shard, kind }, labels) in self.definitions.iter() {
+            let ours = store.as_mut().and_then(|store| store.replay_series(shard, kind, labels));
+            self.stats.series += u64::from(ours.is_some());
+            ordinals.insert(series, ours.unwrap_or(NOT_OURS));
+        }
+        self.definitions.clear();
     }
 
     /// The shard of a series that was in `shard` when it was logged.

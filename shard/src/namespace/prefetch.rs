@@ -1,4 +1,4 @@
-//! Prefetches what a query or a flush is about to read into the CPU caches.
+//! Prefetches what a query, a flush or a replay is about to read into the CPU caches.
 //!
 //! Reading a series follows some five pointers, and waits for memory at each. Here each step is
 //! taken for several series in a row, so the CPU waits for all of them at once.
@@ -20,6 +20,11 @@ fn touch(bytes: &[u8]) -> u8 {
 }
 
 impl NamespaceStore {
+    /// Fetches what looking up some series by their labels reads first.
+    pub(crate) fn warm_lookups<'a>(&self, labels: impl Iterator<Item = &'a [u8]>) {
+        self.table.fetch(labels);
+    }
+
     /// Fetches the labels of some series, and the samples that a flush is about to copy.
     pub(super) fn warm_frozen(&self, all: &[u32]) {
         let (table, store) = (&self.table, self.table.label_store());

@@ -21,6 +21,23 @@ fn fetch_places<T: Copy>(table: &HashTable<T>, hashes: impl Iterator<Item = u64>
     }
 }
 
+impl SeriesTable {
+    /// Fetches the places of the first [`FETCHED_AT_ONCE`] label blocks, and returns their hashes.
+    pub(crate) fn fetch<'a>(
+        &self,
+        labels: impl Iterator<Item = &'a [u8]>,
+    ) -> [u32; FETCHED_AT_ONCE] {
+        let mut hashes = [0; FETCHED_AT_ONCE];
+        let mut count = 0;
+        for (hash, labels) in hashes.iter_mut().zip(labels) {
+            *hash = self.hash(labels);
+            count += 1;
+        }
+        fetch_places(&self.by_hash, hashes[..count].iter().copied().map(spread));
+        hashes
+    }
+}
+
 /// The hashes of the label bytes of some consecutive samples of one write.
 #[derive(Default)]
 pub(crate) struct Lookahead {
@@ -34,19 +51,16 @@ pub(crate) struct Lookahead {
 impl Lookahead {
     /// The hash of the label bytes of the first of `rest`, the remaining samples of the write.
     pub(crate) fn hash(&mut self, table: &SeriesTable, rest: &[Sample], buffer: &[u8]) -> u32 {
-        let hash_of = |sample: &Sample| table.hash(sample.series.labels_in(buffer));
         let left_before = std::mem::replace(&mut self.left_at_last, rest.len());
         if let Some(hash) = self.hashes.get(self.left_at_first.wrapping_sub(rest.len())) {
             return *hash;
         }
         // After a single miss, the next series most likely follows again.
         if left_before != rest.len() + 1 {
-            return hash_of(&rest[0]);
+            return table.hash(rest[0].series.labels_in(buffer));
         }
-        let hashes = &mut self.hashes[..rest.len().min(FETCHED_AT_ONCE)];
-        hashes.iter_mut().zip(rest).for_each(|(hash, sample)| *hash = hash_of(sample));
-        fetch_places(&table.by_hash, hashes.iter().copied().map(spread));
+        self.hashes = table.fetch(rest.iter().map(|sample| sample.series.labels_in(buffer)));
         self.left_at_first = rest.len();
-        hashes[0]
+        self.hashes[0]
     }
 }
