@@ -212,6 +212,12 @@ impl AdminReply {
         Self { status: 200, content_type: "", body: String::new(), changed: false }
     }
 
+    /// Appends a field to a body that is a JSON object with other fields, without parsing it.
+    fn with_field(self, name: &str, value: &Value) -> Self {
+        let fields = self.body.strip_suffix("}\n").expect("the body is an object");
+        Self { body: format!("{fields},\"{name}\":{value}}}\n"), ..self }
+    }
+
     fn changed(self, changed: bool) -> Self {
         Self { changed, ..self }
     }

@@ -28,7 +28,7 @@ pub use operations::Operation;
 
 use std::collections::BTreeMap;
 
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use crate::jsonpb::{self, BadDocument, Canonical};
 use crate::limits::{INSTANCES_MAX, SHARDS_MAX};
@@ -203,17 +203,6 @@ impl Shard {
                 .and_then(|id| u32::try_from(id).ok()),
         }
     }
-
-    fn to_canonical(&self) -> Value {
-        json!({
-            "id": self.id,
-            "state": self.state.name(),
-            "sourceId": self.source,
-            "cutoverNanos": self.cutover_ns.to_string(),
-            "cutoffNanos": self.cutoff_ns.to_string(),
-            "redirectToShardId": self.redirect,
-        })
-    }
 }
 
 impl Instance {
@@ -253,22 +242,6 @@ impl Instance {
         }
     }
 
-    fn to_canonical(&self) -> Value {
-        json!({
-            "id": self.id,
-            "isolationGroup": self.isolation_group,
-            "zone": self.zone,
-            "weight": self.weight,
-            "endpoint": self.endpoint,
-            "shards": self.shards.iter().map(Shard::to_canonical).collect::<Vec<_>>(),
-            "shardSetId": self.shard_set,
-            "hostname": self.hostname,
-            "port": self.port,
-            "metadata": { "debugPort": self.debug_port },
-            "subclusterId": self.subcluster,
-        })
-    }
-
     /// Whether the instance serves all its shards.
     fn is_available(&self) -> bool {
         self.shards.iter().all(|shard| shard.state == ShardState::Available)
@@ -303,24 +276,6 @@ impl Placement {
             is_subclustered: placement.flag("isSubclustered"),
             instances_per_subcluster: placement.int("instancesPerSubcluster"),
         }
-    }
-
-    /// The canonical document, every field in M3's order.
-    #[must_use]
-    pub fn to_json(&self) -> Value {
-        let instances: Map<String, Value> =
-            self.instances.iter().map(|(id, one)| (id.clone(), one.to_canonical())).collect();
-        json!({
-            "instances": instances,
-            "replicaFactor": self.replicas,
-            "numShards": self.shards,
-            "isSharded": self.is_sharded,
-            "cutoverTime": self.cutover_ns.to_string(),
-            "isMirrored": self.is_mirrored,
-            "maxShardSetId": self.shard_set_max,
-            "isSubclustered": self.is_subclustered,
-            "instancesPerSubcluster": self.instances_per_subcluster,
-        })
     }
 
     /// Whether `id` still has initializing shards without a source. It may mark these available at

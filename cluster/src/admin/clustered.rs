@@ -99,7 +99,7 @@ impl Admin {
 pub(super) fn check_size(placement: &Placement) -> Result<(), Error> {
     /// The digits of the cutover times of a joiner and a leaver.
     const GROWTH_BYTES: usize = 2 * 19;
-    let size = placement.to_json().to_string().len() + GROWTH_BYTES * placement.moving_count();
+    let size = placement.to_document().len() + GROWTH_BYTES * placement.moving_count();
     if size > VALUE_BYTES_MAX {
         let what = "bytes of the placement while these shards move";
         return Err(Error::TooLarge { what, size, max: VALUE_BYTES_MAX });

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::clustered::Assignment;
 use super::placements::absent;
 use super::restored::RestoredNamespaces;
-use super::store::{change_registry, load_placement, placement_document};
+use super::store::{change_registry, load_placement};
 use super::{Admin, AdminError, AdminReply, AdminResult, Call, Owners, Service};
 use crate::jsonpb::{self, Canonical};
 use crate::limits::SHARDS_MAX;
@@ -63,7 +63,7 @@ impl Admin {
             .await?;
         let document = json!({
             "namespace": registry_document(&registry),
-            "placement": placement_document(&placement, version),
+            "placement": { "placement": placement.to_json(), "version": version },
         });
         Ok(AdminReply::json(&document).changed(true))
     }

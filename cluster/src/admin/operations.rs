@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::clustered::check_size;
-use super::placements::{absent, instances, reply};
-use super::store::{load_placement, store_placement};
+use super::placements::{absent, instances};
+use super::store::{load_placement, placement_reply, store_placement};
 use super::tier::{check_one_placement, has_tier};
 use super::{Admin, AdminError, AdminRequest, AdminResult, AdminRoute, Call, Service};
 use crate::Error;
@@ -71,16 +71,16 @@ impl Admin {
                 next
             };
             if next == placement {
-                return Ok(reply(&next, version));
+                return Ok(placement_reply(&next, version));
             }
             if call.request.dry_run {
-                return Ok(reply(&next, version + 1));
+                return Ok(placement_reply(&next, version + 1));
             }
             match store_placement(call.kv, call.scope, service, version, &next).await {
                 Ok(version) => {
                     let (route, moving) = (call.request.route, next.moving_count());
                     tracing::info!(?route, version, moving, "the placement has changed");
-                    return Ok(reply(&next, version));
+                    return Ok(placement_reply(&next, version));
                 }
                 Err(Error::Conflict { .. }) if attempts.next().is_some() => {}
                 Err(error) => return Err(error.into()),

@@ -10,7 +10,8 @@ use serde_json::{Map, Value, json};
 
 use super::clustered::{Assignment, check_size};
 use super::store::{
-    keeps_changing, load_placement, placement_document, read_placement, store_placement,
+    document_reply, keeps_changing, load_placement, placement_reply, read_placement,
+    store_placement,
 };
 use super::tier::{BadTier, check_one_placement, has_former_tier, has_tier};
 use super::{Admin, AdminError, AdminReply, AdminResult, Call, Owners, Service};
@@ -24,10 +25,6 @@ use crate::placement::{INIT_REQUEST, Instance, Placement, SET_REQUEST};
 /// M3's error if there is no placement.
 pub(super) fn absent() -> AdminError {
     AdminError::not_found("placement does not exist")
-}
-
-pub(super) fn reply(placement: &Placement, version: u64) -> AdminReply {
-    AdminReply::json(&placement_document(placement, version))
 }
 
 pub(super) fn instances(request: &Map<String, Value>, field: &str) -> Vec<Instance> {
@@ -75,10 +72,10 @@ impl Admin {
         }
         let placement = self.first_version(call, service, placement, Assignment::Dealt).await?;
         if call.request.dry_run {
-            return Ok(reply(&placement, 0));
+            return Ok(placement_reply(&placement, 0));
         }
         let version = self.put_placement(call.kv, call.scope, service, 0, &placement).await?;
-        Ok(reply(&placement, version))
+        Ok(placement_reply(&placement, version))
     }
 
     /// `POST .../placement/set`: writes only if the request confirms it.
@@ -124,9 +121,7 @@ impl Admin {
         } else {
             current + 1
         };
-        let mut document = placement_document(&placement, version);
-        document["dryRun"] = json!(!is_confirmed);
-        Ok(AdminReply::json(&document))
+        Ok(placement_reply(&placement, version).with_field("dryRun", &json!(!is_confirmed)))
     }
 }
 
@@ -148,11 +143,9 @@ pub(super) async fn show(call: Call<'_>, service: Service) -> AdminResult {
     let stored = stored.ok_or_else(absent)?;
     // Clients poll this during a move, so a canonical document is not encoded again.
     if Placement::from_stored(&stored.value).is_some() {
-        let (text, version) = (String::from_utf8_lossy(&stored.value), stored.version);
-        let body = format!("{{\"placement\":{text},\"version\":{version}}}\n");
-        return Ok(AdminReply { body, ..AdminReply::json(&Value::Null) });
+        return Ok(document_reply(&String::from_utf8_lossy(&stored.value), stored.version));
     }
-    Ok(reply(&read_placement(&key, &stored)?, stored.version))
+    Ok(placement_reply(&read_placement(&key, &stored)?, stored.version))
 }
 
 impl Admin {

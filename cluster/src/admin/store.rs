@@ -1,8 +1,8 @@
 //! Loads and updates the admin documents in the KV store.
 
-use serde_json::{Value, json};
+use serde_json::Value;
 
-use super::{AdminError, AdminRequest};
+use super::{AdminError, AdminReply, AdminRequest};
 use crate::Error;
 use crate::documents::{Scope, Service, parse, unreadable};
 use crate::kv::{Kv, Versioned};
@@ -85,13 +85,19 @@ pub(super) async fn store_placement(
     version: u64,
     placement: &Placement,
 ) -> Result<u64, Error> {
-    let document = placement.to_json().to_string().into_bytes();
+    let document = placement.to_document().into_bytes();
     kv.compare_and_set(&scope.placement_key(service), version, document).await
 }
 
 /// The response of the placement endpoints.
-pub(super) fn placement_document(placement: &Placement, version: u64) -> Value {
-    json!({ "placement": placement.to_json(), "version": version })
+pub(super) fn placement_reply(placement: &Placement, version: u64) -> AdminReply {
+    document_reply(&placement.to_document(), version)
+}
+
+/// The same from the canonical document of a placement.
+pub(super) fn document_reply(document: &str, version: u64) -> AdminReply {
+    let body = format!("{{\"placement\":{document},\"version\":{version}}}\n");
+    AdminReply { body, ..AdminReply::json(&Value::Null) }
 }
 
 /// The error when every attempt to write a placement has lost against another change.

@@ -12,7 +12,7 @@ use m3_metric::time::NS_PER_S;
 use m3_metric::{Span, Timestamp, go_duration};
 use serde_json::{Value, json};
 
-use super::store::{keeps_changing, load_placement, placement_document};
+use super::store::{keeps_changing, load_placement, placement_reply};
 use super::{Admin, AdminError, AdminReply, AdminResult, Call, Owners, Service, UnfinishedWindows};
 use crate::Error;
 use crate::documents::{Scope, parse};
@@ -182,12 +182,12 @@ async fn commit(
         vec![Compare::version(&key, version), Compare::version(&storage_key, storage_version)];
     let mut then = vec![Change::set(TierSwitch::key(call.scope), switch.encode())];
     then.push(match tier {
-        Some(tier) => Change::set(key, tier.to_json().to_string()),
+        Some(tier) => Change::set(key, tier.to_document()),
         None => Change::delete(key),
     });
     if let Some((mut storage, _)) = storage {
         storage.next_epoch(call.now_ns);
-        then.push(Change::set(storage_key, storage.to_json().to_string()));
+        then.push(Change::set(storage_key, storage.to_document()));
     }
     let is_done = call.kv.txn(when, then).await?.is_done;
     if is_done {
@@ -255,9 +255,7 @@ impl Admin {
             let at_ns = if has_samples { at_ns.max(since_ns) } else { since_ns };
             let switch =
                 TierSwitch { at_ns, since_ns, to_tier: true, former: None, deleted_ns: None };
-            let created = |version| {
-                with_switch(call, AdminReply::json(&placement_document(&tier, version)), &switch)
-            };
+            let created = |version| with_switch(call, placement_reply(&tier, version), &switch);
             if call.request.dry_run {
                 return Ok(created(0));
             }
@@ -314,9 +312,7 @@ impl Admin {
 
 /// Adds `switchAt` to a response: the second in which the other side takes over; null if at once.
 fn with_switch(call: Call<'_>, reply: AdminReply, switch: &TierSwitch) -> AdminReply {
-    let mut document: Value = serde_json::from_str(&reply.body).expect("a response is JSON");
     let second_ns = switch.at_ns / NS_PER_S * NS_PER_S;
     let at = (switch.at_ns > call.now_ns).then(|| Timestamp(second_ns).to_string());
-    document["switchAt"] = json!(at);
-    AdminReply { body: format!("{document}\n"), ..reply }
+    reply.with_field("switchAt", &json!(at))
 }

@@ -134,7 +134,7 @@ impl Founding<'_> {
         let numbers = decode_numbers(NUMBERS_KEY, own.get(NUMBERS_KEY).await?.as_ref())?;
         let mut then = vec![
             Change::set(scope.own_key(NUMBERS), numbers.encode()),
-            Change::set(scope.placement_key(Service::M3db), self.placement.to_json().to_string()),
+            Change::set(scope.placement_key(Service::M3db), self.placement.to_document()),
         ];
         let registry = own.get(&local.namespaces_key()).await?;
         then.extend(registry.map(|stored| Change::set(scope.namespaces_key(), &*stored.value)));

@@ -91,7 +91,7 @@ impl ControlPlane {
             }
             let is_changed = step(&mut placement);
             if is_changed {
-                let document = placement.to_json().to_string().into_bytes();
+                let document = placement.to_document().into_bytes();
                 match etcd.compare_and_set(&key, stored.version, document).await {
                     Err(Error::Conflict { .. }) if attempts < CAS_ATTEMPTS_MAX => {
                         attempts += 1;
@@ -223,7 +223,7 @@ impl ClusterStore {
         let mut then = Vec::new();
         if placement.is_initializing(self.host_id()) {
             placement.mark_available(self.host_id());
-            then.push(Change::set(key.as_str(), placement.to_json().to_string()));
+            then.push(Change::set(key.as_str(), placement.to_document()));
         }
         let recorded = self.adopted.borrow().get(&owners_key).cloned();
         if self.service() == Service::M3db
