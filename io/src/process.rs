@@ -38,11 +38,17 @@ pub fn resident_bytes() -> u64 {
     resident.unwrap_or(0_u64).saturating_mul(rustix::param::page_size() as u64)
 }
 
-/// Disables transparent huge pages. They are faster, but a whole page stays resident while any of
-/// it is used.
-pub fn avoid_huge_pages() {
-    // Fails harmlessly on kernels without huge pages.
-    let _ = rustix::thread::disable_transparent_huge_pages(true);
+/// Allows or forbids transparent huge pages, and returns whether they were allowed before. They
+/// are faster, but a whole page stays resident while any of it is used.
+pub fn allow_huge_pages(is_allowed: bool) -> bool {
+    #[cfg(debug_assertions)]
+    if crate::sim::current().is_some() {
+        return false;
+    }
+    // Both fail harmlessly on kernels without huge pages.
+    let was_allowed = rustix::thread::transparent_huge_pages_are_disabled() == Ok(false);
+    let _ = rustix::thread::disable_transparent_huge_pages(!is_allowed);
+    was_allowed
 }
 
 /// Bytes of memory that this process may use: the lowest limit of its control groups, or the

@@ -57,6 +57,10 @@ pub(super) const DRAIN: Duration = Duration::from_millis(1200);
 pub(super) async fn run(id: CoreId, plan: CorePlan) -> Result<(), StartError> {
     plan.shared.settings.shares.apply();
     let is_standalone = !plan.shared.settings.config.discovery.is_cluster();
+    if id == CoreId::FIRST {
+        let storage = Arc::clone(&plan.shared.storage);
+        spawn(async move { storage.memory.use_huge_pages_when_large().await });
+    }
     let begun = match start::begin(id, &plan, is_standalone).await {
         Ok(begun) => begun,
         Err(error) => return give_up(&plan.port, error).await,
