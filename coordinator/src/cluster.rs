@@ -52,6 +52,10 @@ pub const NO_PLACEMENT: &str = "placement does not exist: create one with POST \
 pub(crate) const CLOCKS_DISAGREE: &str = "the clocks of the nodes that are up differ by more than a \
     minute, and no majority shows which is right: synchronize them (NTP)";
 
+/// How long a write of a later epoch waits for it. Otherwise its coordinator would pause, and send
+/// it again with all labels.
+const ADOPTION_WAIT_MAX: Duration = Duration::from_millis(100);
+
 /// The consistency levels and timeouts of reads and writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Levels {
@@ -183,6 +187,16 @@ impl Cluster {
     #[must_use]
     pub fn epoch(&self) -> i64 {
         self.epoch_of(self.side)
+    }
+
+    /// Waits a moment if another core has adopted a later epoch, as this one is about to.
+    pub(crate) async fn wait_for_epoch(&self, epoch: i64) {
+        let adopted = async {
+            while self.epoch() < epoch {
+                self.changed.notified().await;
+            }
+        };
+        let _ = time::timeout(ADOPTION_WAIT_MAX, adopted).await;
     }
 
     /// Rejects a request that was planned in another epoch than this core's.

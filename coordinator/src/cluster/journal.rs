@@ -226,6 +226,10 @@ impl Cluster {
     /// adds it to the journal. Must not be canceled.
     pub(crate) async fn store_share(&self, job: WriteJob, header: WriteHeader) -> WriteResponse {
         let WriteHeader { batch: BatchHeader { id, others }, owners, settings, epoch, .. } = header;
+        if self.epoch() < epoch {
+            Box::pin(self.wait_for_epoch(epoch)).await;
+        }
+
         let check = move |cluster: &Self| {
             cluster.check_placement(owners, epoch).map_err(|why| why.to_string())?;
             cluster.check_settings(settings).map_err(|why| why.to_string())
