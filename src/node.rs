@@ -270,6 +270,7 @@ fn shared(
             results: ResultCache::new(query.results_bytes_max),
             routes: Arc::new(m3_coordinator::routes::Routes::new(core_count)),
             journal_ends: CoreCounters::new(core_count),
+            journal_activity: Default::default(),
         }),
         storage,
         quarantine: Quarantine::load(&settings.config.data_dir),

@@ -17,6 +17,7 @@ mod fetch;
 pub mod forward;
 mod graphite;
 pub mod inventory;
+pub mod journal_activity;
 pub mod message;
 pub mod queries;
 mod query;

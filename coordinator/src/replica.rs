@@ -5,7 +5,8 @@
 //! to get samples from it, `pull`: compare a period by checksums, and store what only the peer has.
 //! There are four reasons to pull:
 //!
-//! - `catch_up`: the peer's journal lists a write that this core did not get.
+//! - `catch_up`: the peer's journal lists a write that this core did not get. `idle` saves the
+//!   polls of journals that have not changed.
 //! - `repair`: time has passed. This finds what no journal knows of.
 //! - `bootstrap`: the node has lost samples, or a block file is corrupt. `loss` decides whether
 //!   the peers had all of it.
@@ -19,6 +20,7 @@ mod catch_up;
 mod digest;
 mod files;
 mod forward;
+mod idle;
 mod join;
 mod loss;
 mod pull;
@@ -37,7 +39,7 @@ use crate::write::Writer;
 use m3_dbnode::DbNode;
 use m3_dbnode::storage::CorruptFile;
 use m3_io::time::Monotonic;
-use m3_io::{Semaphore, race, spawn, time};
+use m3_io::{CoreId, Semaphore, race, spawn, time};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -139,6 +141,9 @@ impl Replica {
         let mut written: (Vec<SavedPosition>, u32) = note.read().await.unwrap_or_default();
         peers.restore(&written);
         spawn(Rc::clone(&self).run_repair(repair));
+        if self.cluster.port.core() == CoreId::FIRST {
+            spawn(Rc::clone(&self).watch_journals());
+        }
         loop {
             for _ in 0..POLLS_PER_SAVE {
                 self.follow_new_peers();

@@ -117,6 +117,7 @@ table! {
     75: (CoreHeader, ListFiles) => FileList;
     76: (CoreHeader, OfferFiles) => Option<FileOffer>;
     77: (CoreHeader, ReadPiece) => FilePiece;
+    78: GetJournalState => JournalState;
     80: ListDeletions => DeletionList;
     // Downsampling.
     91: GetWindowStatus => Option<WindowStatus>;

@@ -37,7 +37,7 @@ impl Coordinator {
     /// Clears the query result cache whenever memory is scarce; never returns.
     pub async fn free_results(&self, every: Duration) {
         loop {
-            time::sleep(every).await;
+            time::tick(every).await;
             if self.shared.storage.memory.is_scarce() {
                 self.shared.results.clear();
             }

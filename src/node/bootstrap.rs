@@ -21,7 +21,7 @@ impl Core {
         }
         let mut knows_log = false;
         loop {
-            time::sleep(CHECK_EVERY).await;
+            time::tick(CHECK_EVERY).await;
             let Some(cluster) = self.coordinator.cluster() else { continue };
             if control_plane.has_lost() && cluster.owns_address() {
                 let is_recovered = self.bootstrap(&BootstrapScope::Everything).await;

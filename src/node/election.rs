@@ -180,7 +180,7 @@ impl Core {
         let ended = || async {
             let is_ineligible = async {
                 while self.eligible_in() == Some(shard_set) {
-                    time::sleep(CHECK_EVERY).await;
+                    time::tick(CHECK_EVERY).await;
                 }
             };
             race(race(candidacy.closed(), lease.lost().closed()), is_ineligible).await;
@@ -220,7 +220,7 @@ impl Core {
         let patience = FAILING_FOR * (1 << failed_terms.get().min(FAILING_DOUBLINGS_MAX));
         let mut well_at = time::now();
         while time::now().since(well_at) < patience {
-            time::sleep(CHECK_EVERY).await;
+            time::tick(CHECK_EVERY).await;
             if windows.statuses.standing() < Standing::Follower {
                 windows.statuses.set_standing(self.leader_standing());
             }
@@ -243,7 +243,7 @@ impl Core {
     async fn write_flush_times(&self, term: &Term<'_>) {
         let (mut written, mut next) = (FlushTimes::default(), None::<Monotonic>);
         loop {
-            time::sleep(CHECK_EVERY).await;
+            time::tick(CHECK_EVERY).await;
             let times = self.own_flush_times();
             let is_due = next.is_none_or(|at| time::now() >= at) || times.rules != written.rules;
             if !is_due || times == written {
@@ -293,7 +293,7 @@ impl Core {
             self.coordinator.windows.statuses.set_flush_times(latest);
             let shard_set = self.eligible_in();
             self.election.update(|of| (of.shard_set, of.flushed_ns) = (shard_set, flushed_ns));
-            time::sleep(CHECK_EVERY).await;
+            time::tick(CHECK_EVERY).await;
         }
     }
 

@@ -183,7 +183,7 @@ impl Core {
     async fn watch_identity(&self, control_plane: &ControlPlane) {
         let (id, mut failed) = (&self.shared.settings.config.host.id, 0_u32);
         loop {
-            time::sleep(CHECK_EVERY).await;
+            time::tick(CHECK_EVERY).await;
             let Some(topology) = control_plane.view().and_then(|view| view.own().cloned()) else {
                 continue;
             };

@@ -21,7 +21,7 @@ use m3_coordinator::rpc::{
     GetEtcdCopy, HeartbeatRequest, HeartbeatResponse, MetadataVersion, PutEtcdCopy, RpcError,
 };
 use m3_io::time::{self, Monotonic};
-use m3_io::{Either, race, spawn};
+use m3_io::{race, spawn};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -32,8 +32,10 @@ const HEARTBEAT_EVERY: Duration = Duration::from_secs(2);
 /// The interval for a node whose namespaces or rules differ, and while shards move: if etcd fails
 /// then, requests wait until the nodes have the same epoch.
 const DIFFERING_EVERY: Duration = Duration::from_millis(400);
-/// How often core 0 looks for nodes that have come up.
-const CHECK_EVERY: Duration = Duration::from_millis(40);
+/// The interval for a node that is up and has not responded since its start.
+const UNVERIFIED_EVERY: Duration = Duration::from_millis(40);
+/// How often core 0 looks for due heartbeats while all nodes have the usual interval.
+const CHECK_EVERY: Duration = Duration::from_millis(500);
 /// Settings that differ for longer than this are not merely a change in flight.
 const DIFFERS_FOR_MAX: Duration = Duration::from_secs(3);
 
@@ -51,17 +53,19 @@ struct PeerHeartbeats {
 }
 
 impl PeerHeartbeats {
-    /// Whether a heartbeat is due; `up` is the incarnation that its link has.
-    fn is_due(&self, up: Option<u64>, is_moving: bool) -> bool {
-        let pause = match self.differs_since {
-            _ if up.is_some() && up != self.responded.map(|(incarnation, _)| incarnation) => {
-                CHECK_EVERY
-            }
-            Some(_) => DIFFERING_EVERY,
-            None if is_moving => DIFFERING_EVERY,
-            None => HEARTBEAT_EVERY,
-        };
-        !self.is_in_flight && self.finished_at.is_none_or(|at| time::now().since(at) >= pause)
+    /// The time between two heartbeats; `up` is the incarnation that the node's link has.
+    fn interval(&self, up: Option<u64>, is_moving: bool) -> Duration {
+        if up.is_some() && up != self.responded.map(|(incarnation, _)| incarnation) {
+            UNVERIFIED_EVERY
+        } else if self.differs_since.is_some() || is_moving {
+            DIFFERING_EVERY
+        } else {
+            HEARTBEAT_EVERY
+        }
+    }
+
+    fn is_due(&self, interval: Duration) -> bool {
+        !self.is_in_flight && self.finished_at.is_none_or(|at| time::now().since(at) >= interval)
     }
 }
 
@@ -107,26 +111,36 @@ async fn exchange_documents(
 impl Core {
     /// Sends heartbeats until the node stops. Returns at once on all cores but the first.
     pub(super) async fn run_heartbeats(self: Rc<Self>) {
-        while self.control_plane.is_some() {
-            if let Some((others, member)) = self.calls.others().zip(self.member.get()) {
-                let nodes = &others.view.addresses;
-                member.heartbeats.0.borrow_mut().retain(|node, _| nodes.contains_key(node));
-                let sides = [&others.view.topology, &others.view.tier];
-                let is_moving = sides.into_iter().flatten().any(|of| !of.moves().is_empty());
-                for node in nodes.keys().filter(|node| **node != others.me) {
-                    let up = others.links.peer(node).filter(|link| link.is_up);
-                    if member.heartbeats.change(node, |peer| {
-                        peer.is_due(up.map(|link| link.incarnation), is_moving)
-                    }) {
-                        member.heartbeats.change(node, |peer| peer.is_in_flight = true);
-                        spawn(Rc::clone(&self).contact(Rc::clone(&others), Arc::clone(node)));
-                    }
-                }
-            }
-            if let Either::Left(()) = race(self.stop.closed(), time::sleep(CHECK_EVERY)).await {
-                return;
+        while self.control_plane.is_some() && !self.stop.is_closed() {
+            let Some((others, member)) = self.calls.others().zip(self.member.get()) else {
+                time::sleep(UNVERIFIED_EVERY).await;
+                continue;
+            };
+            let is_urgent = self.start_due_heartbeats(&others, &member.heartbeats);
+            let pause = time::tick(if is_urgent { UNVERIFIED_EVERY } else { CHECK_EVERY });
+            race(self.stop.closed(), race(others.links.connected(), pause)).await;
+        }
+    }
+
+    /// Returns whether some node has a shorter interval than usual.
+    fn start_due_heartbeats(self: &Rc<Self>, others: &Rc<OtherNodes>, all: &Heartbeats) -> bool {
+        let nodes = &others.view.addresses;
+        all.0.borrow_mut().retain(|node, _| nodes.contains_key(node));
+        let sides = [&others.view.topology, &others.view.tier];
+        let is_moving = sides.into_iter().flatten().any(|of| !of.moves().is_empty());
+
+        let mut is_urgent = false;
+        for node in nodes.keys().filter(|node| **node != others.me) {
+            let up = others.links.peer(node).filter(|link| link.is_up);
+            let peer = all.change(node, |peer| *peer);
+            let interval = peer.interval(up.map(|link| link.incarnation), is_moving);
+            is_urgent |= interval < HEARTBEAT_EVERY;
+            if peer.is_due(interval) {
+                all.change(node, |peer| peer.is_in_flight = true);
+                spawn(Rc::clone(self).contact(Rc::clone(others), Arc::clone(node)));
             }
         }
+        is_urgent
     }
 
     async fn contact(self: Rc<Self>, others: Rc<OtherNodes>, node: Arc<str>) {

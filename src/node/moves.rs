@@ -109,7 +109,7 @@ impl Core {
     async fn thaw(&self, control_plane: &ControlPlane) {
         let (id, mut seen) = (&self.shared.settings.config.host.id, BTreeMap::new());
         loop {
-            time::sleep(CHECK_EVERY).await;
+            time::tick(CHECK_EVERY).await;
             let Some(topology) = self.own_topology(control_plane) else { continue };
             let is_own = |one: &&Move| topology.holders(one.shard).any(|of| *of.instance == **id);
             let freezes = topology.moves().iter().filter(is_own).filter_map(|one| one.frozen_at);

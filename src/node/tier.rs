@@ -19,7 +19,7 @@ impl Core {
     /// Watches for the end of a deleted tier as long as the node runs.
     pub(super) async fn run_tier_retirement(&self, control_plane: &ControlPlane) {
         while self.shared.settings.config.role.has_shards() && !self.stop.is_closed() {
-            time::sleep(CHECK_EVERY).await;
+            time::tick(CHECK_EVERY).await;
             let Some((others, cluster)) = self.calls.others().zip(self.coordinator.cluster())
             else {
                 continue;

@@ -82,7 +82,7 @@ impl Core {
     async fn close_by_clock(&self, control_plane: &ControlPlane, has_closed: &Notify) {
         let (windows, mut closed) = (&self.coordinator.windows, BTreeMap::new());
         while !self.stop.is_closed() {
-            time::sleep(CHECK_EVERY).await;
+            time::tick(CHECK_EVERY).await;
             let mut resolutions = self.coordinator.catalog().downsampling.resolutions();
             resolutions.retain(|_| self.has_windows());
             windows.statuses.keep(&resolutions);
@@ -118,7 +118,7 @@ impl Core {
                 }
             }
             if !has_worked {
-                race(has_closed.notified(), time::sleep(2 * CHECK_EVERY)).await;
+                race(has_closed.notified(), time::tick(2 * CHECK_EVERY)).await;
             }
         }
     }
@@ -128,7 +128,7 @@ impl Core {
         while !self.stop.is_closed() {
             let computed = Box::pin(self.recompute_earliest(&mut backlog)).await;
             if !failures.note(computed, "closed windows are recomputed later") {
-                time::sleep(CHECK_EVERY).await;
+                time::tick(CHECK_EVERY).await;
             }
         }
     }

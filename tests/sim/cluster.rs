@@ -37,6 +37,7 @@ fn requests_between_nodes_do_not_grow_with_the_cores() {
     let of_one_core = count_requests(3, 1);
     println!("{of_one_core:?}");
     assert_eq!(of_one_core.for_write, 2);
+    assert!(of_one_core.per_idle_second <= 5, "two checks for each peer, and some heartbeats");
     assert_eq!(count_requests(3, 64), of_one_core);
 }
 

@@ -77,6 +77,8 @@ struct Shared {
     options: Options,
     tls: RefCell<Option<Connector>>,
     counts: Rc<Cell<LinkCounts>>,
+    /// Notified when a main link is established.
+    connected: Notify,
 }
 
 /// Another node.
@@ -152,8 +154,13 @@ impl Links {
     /// Links of this core to no node yet.
     #[must_use]
     pub fn new(me: NodeIdentity, options: Options) -> Rc<Self> {
-        let shared =
-            Rc::new(Shared { me, options, tls: RefCell::default(), counts: Rc::default() });
+        let shared = Rc::new(Shared {
+            me,
+            options,
+            tls: RefCell::default(),
+            counts: Rc::default(),
+            connected: Notify::new(),
+        });
         Rc::new(Self { shared, nodes: RefCell::default() })
     }
 
@@ -235,6 +242,11 @@ impl Links {
         for node in nodes {
             let _ = node.main.settled().await;
         }
+    }
+
+    /// Waits until the next main link is established.
+    pub async fn connected(&self) {
+        self.shared.connected.notified().await;
     }
 
     /// What is known of a node; `None` if it was never reached.
@@ -382,6 +394,7 @@ impl Node {
                 Ok((client, incoming)) => {
                     let begun = time::now();
                     self.main.set(State::Up(Rc::clone(&client)));
+                    self.shared.connected.notify_waiters();
                     let end = client.run(incoming).await;
                     self.note_end("", &end);
                     let was_short = time::now().since(begun) < options.retry_max;

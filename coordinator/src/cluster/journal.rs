@@ -8,6 +8,7 @@
 
 use crate::cluster::Cluster;
 use crate::cluster::layout::{Layout, Member, NOBODY};
+use crate::journal_activity::VISIBLE_AFTER;
 use crate::rpc::{BatchHeader, BatchId, JournalCursor, JournalEntry, Recipient, WriteHeader};
 use m3_cluster::topology::journal::{CatchUp, JournalExtent, JournalPosition};
 use m3_dbnode::replica::Period;
@@ -17,14 +18,11 @@ use m3_io::{CoreId, Epoch, Notify};
 use m3_metric::murmur3::murmur3_32;
 use std::cell::{Cell, RefCell};
 use std::collections::{HashSet, VecDeque, vec_deque};
-use std::time::Duration;
 
 /// The number of the first entry. Number 0 stands for all that was stored before the start.
 const FIRST_ENTRY: u64 = 1;
 /// The most entries of a core, some 10 MiB. A peer that needs earlier ones compares all blocks.
 const ENTRIES_MAX: usize = 1 << 16;
-/// Younger entries are hidden from catch-up: the reader's own share may be in flight.
-const VISIBLE_AFTER: Duration = Duration::from_secs(1);
 /// The most batches of one core in a digest read. A reader that needs more is far behind.
 const DIGEST_BATCHES_MAX: usize = 8192;
 

@@ -103,7 +103,7 @@ pub(crate) struct Peer {
     /// Everything before this position is synced here, or in the backlog.
     pub(crate) seen: Cell<Option<JournalPosition>>,
     pub(crate) backlog: RefCell<Backlog>,
-    /// Notified after each read of the journal.
+    /// Notified after each read of the journal, and each that an idle cluster makes needless.
     pub(crate) polled: Notify,
     /// Since when the core may lack something that the peer has; `None` if it does not.
     pub(crate) behind_since: Cell<Option<Monotonic>>,

@@ -26,14 +26,30 @@ impl Replica {
     /// Adds the writes that this core missed to the backlog of a peer; never returns.
     pub(super) async fn follow(&self, peer: &Peer) {
         let reader = Recipient::new(&self.cluster.me, self.cluster.port.core());
+        let activity = &self.cluster.shared.journal_activity;
+        // When the last poll began, unless it failed or the peer's state is about to change.
+        let mut polled_at = None;
         loop {
-            let request = ReadJournal { position: peer.seen.get(), reader, lists_all: false };
-            match self.call(&peer.core, request).await {
-                Ok(page) => self.add_to_backlog(peer, page),
-                Err(_) => peer.fall_behind(),
+            let now = time::now();
+            if polled_at.is_some_and(|polled_at| activity.is_idle(polled_at, now)) {
+                peer.polled.notify_waiters();
+            } else {
+                let has_read = self.poll(peer, reader).await;
+                polled_at = (has_read && !peer.is_catching_up.get()).then_some(now);
             }
             time::tick(POLL_EVERY).await;
         }
+    }
+
+    /// Reads the journal of a peer once. Returns whether that succeeded.
+    async fn poll(&self, peer: &Peer, reader: Recipient) -> bool {
+        let request = ReadJournal { position: peer.seen.get(), reader, lists_all: false };
+        let Ok(page) = self.call(&peer.core, request).await else {
+            peer.fall_behind();
+            return false;
+        };
+        self.add_to_backlog(peer, page);
+        true
     }
 
     fn add_to_backlog(&self, peer: &Peer, page: JournalPage) {

@@ -12,9 +12,10 @@ use crate::message::{DeleteJob, Message, StaleOrdinals};
 use crate::read::{Reader, Sharded};
 use crate::rpc::{
     AdmitSeries, CleanTombstones, CoreShare, DeleteSeries, Dispatcher, Empty, ForgetOrdinals,
-    GetChanges, GetLateWindows, GetTargetStatus, GetWindowStatus, LastChanges, LateSampleSets,
-    LateWindows, ListDeletions, NodeWrite, NodeWriteAcks, ReadDigest, ReadError, ReadHeader,
-    ReadResponse, ReadStatus, Recompute, RpcError, SeriesAdmitted, WriteAck, WriteHeader,
+    GetChanges, GetJournalState, GetLateWindows, GetTargetStatus, GetWindowStatus, LastChanges,
+    LateSampleSets, LateWindows, ListDeletions, NodeWrite, NodeWriteAcks, ReadDigest, ReadError,
+    ReadHeader, ReadResponse, ReadStatus, Recompute, RpcError, SeriesAdmitted, WriteAck,
+    WriteHeader,
 };
 use m3_dbnode::request::{
     EvaluateFragment, FindExemplars, ForwardSamples, LateSamplesRequest, ReadRaw, ReadSeries,
@@ -50,6 +51,7 @@ impl Replica {
         rpcs.on(self, Self::forget_ordinals);
         rpcs.on(self, Self::delete);
         rpcs.on(self, async |this, r, _| this.forward(r, ReplicaMessage::ReadJournal).await);
+        rpcs.on(self, async |this, GetJournalState {}, _| Ok(this.journal_state()));
         rpcs.on(self, async |this, r, _| this.forward(r, ReplicaMessage::ListBlocks).await);
         rpcs.on(self, async |this, r, _| this.forward(r, ReplicaMessage::GetChecksums).await);
         rpcs.on(self, async |this, r, _| this.forward(r, ReplicaMessage::PullSeries).await);

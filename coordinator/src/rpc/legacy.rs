@@ -140,6 +140,8 @@ fields! { write_plain, read_plain:
     SeriesAdmitted { admissions }
     NodeWrite { shares }
     NodeWriteAcks { acks }
+    GetJournalState {}
+    JournalState { incarnation, entries, epoch, settings }
     ListFiles {}
     FileList { groups }
     OfferFiles { block, part, shards }

@@ -152,6 +152,18 @@ messages! {
         is_catching_up: bool = 3,
     }
 
+    GetJournalState {}
+
+    /// While this stays the same, so does what the node responds to a [`ReadJournal`].
+    #[derive(Clone, Copy, PartialEq, Eq)]
+    JournalState {
+        incarnation: u64 = 1,
+        /// Grows with every entry in the journal of any core.
+        entries: u64 = 2,
+        epoch: i64 = 3,
+        settings: Option<u32> = 4,
+    }
+
     /// List the core's blocks.
     ListBlocks {
         /// Whether to list expired blocks and those of deleted namespaces too.

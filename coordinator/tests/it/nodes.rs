@@ -115,6 +115,7 @@ fn shared() -> Shared {
         results: ResultCache::new(1 << 20),
         routes: Arc::new(m3_coordinator::routes::Routes::new(SHARDS.core_count)),
         journal_ends: CoreCounters::new(SHARDS.core_count),
+        journal_activity: Default::default(),
     }
 }
 

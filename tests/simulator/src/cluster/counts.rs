@@ -1,5 +1,5 @@
-//! What a write and a query cost between the nodes of a large cluster without faults, in counts
-//! that hold on any machine (decision 0057).
+//! What a write, a query and idling cost between the nodes of a large cluster without faults, in
+//! counts that hold on any machine (decision 0057).
 
 use super::machine::Machine;
 use super::plan::Plan;
@@ -17,12 +17,15 @@ const METRICS_PORT: u16 = 7203;
 const SERIES: u32 = 1000;
 /// Heartbeats and catch-up add to the count of some attempts, so the lowest one is taken.
 const ATTEMPTS: u32 = 5;
+const IDLE_S: u64 = 5;
 
 /// The requests that a coordinator sends to other nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Requests {
     pub for_write: u64,
     pub for_query: u64,
+    /// Rounded down.
+    pub per_idle_second: u64,
 }
 
 /// Counts the requests in a cluster of `nodes` nodes with `cores` cores each, and three replicas.
@@ -57,7 +60,14 @@ async fn count(sim: &Simulation, cores: usize) -> Requests {
 
     let for_write = fewest_requests(sim, node, async || write(node).await).await;
     let for_query = fewest_requests(sim, node, async || query(node).await).await;
-    Requests { for_write, for_query }
+
+    // The cores poll the journals of their peers for some seconds after the last write.
+    sim.pause(5000, 5000).await;
+    let before = requests_sent(node).await;
+    sim.pause(IDLE_S * 1000, IDLE_S * 1000).await;
+    let per_idle_second = (requests_sent(node).await - before) / IDLE_S;
+
+    Requests { for_write, for_query, per_idle_second }
 }
 
 async fn fewest_requests(

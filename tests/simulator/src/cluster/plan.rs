@@ -282,6 +282,9 @@ impl Plan {
             has_repair: false,
             has_corruption: false,
             has_bad_etcd: false,
+            has_bad_network: false,
+            has_wrong_clock: false,
+            skew_ms: 0,
             ..Self::without_moves(rng)
         }
     }

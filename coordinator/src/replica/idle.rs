@@ -1,0 +1,72 @@
+//! Finds out when no journal of the cluster grows, so that the cores need not poll their peers.
+//!
+//! Core 0 sends one request to each node for all its journals. So the requests of an idle cluster
+//! grow with its nodes, and not with their cores (decision 0057).
+
+use super::{POLL_EVERY, Replica};
+use crate::cluster::layout::Member;
+use crate::journal_activity::VISIBLE_AFTER;
+use crate::rpc::{self, GetJournalState, JournalState};
+use m3_io::{spawn_join, time};
+use m3_peer::To;
+use std::rc::Rc;
+use std::sync::Arc;
+
+impl Replica {
+    /// On core 0: keeps the node's journal activity current; never returns.
+    pub(super) async fn watch_journals(self: Rc<Self>) {
+        let activity = &self.cluster.shared.journal_activity;
+        let mut own = None;
+        let mut others = None;
+        loop {
+            let begun = time::now();
+            let state = self.journal_state();
+            // A node that takes writes knows of a change without a request.
+            let is_busy = own.replace(state) != Some(state);
+            let states = if is_busy { None } else { self.other_journal_states().await };
+
+            if states.is_some() && states == others {
+                activity.note_no_change(begun);
+            } else {
+                activity.note_change(time::now());
+            }
+            others = states;
+            time::tick(POLL_EVERY).await;
+        }
+    }
+
+    pub(super) fn journal_state(&self) -> JournalState {
+        let cluster = &self.cluster;
+        JournalState {
+            incarnation: cluster.me.incarnation,
+            entries: cluster.shared.journal_ends.all().sum(),
+            epoch: cluster.epoch(),
+            settings: cluster.settings(),
+        }
+    }
+
+    /// `None` unless all other nodes that serve shards respond.
+    async fn other_journal_states(&self) -> Option<Vec<JournalState>> {
+        let layout = self.cluster.layout().filter(|layout| layout.topology.is_replicated())?;
+        let others = || layout.members.iter().filter(|member| !member.is_local);
+        // Release 2a93945 knows neither request.
+        let can_respond = |id| self.cluster.is_up(id) && self.cluster.takes_node_writes(id);
+        if !others().all(|member| can_respond(&member.id)) {
+            return None;
+        }
+
+        let request = |member: &Member| {
+            let links = Rc::clone(&self.cluster.links);
+            let id = Arc::clone(&member.id);
+            spawn_join(async move {
+                rpc::call(&links, To::node(&id), GetJournalState {}, VISIBLE_AFTER).await
+            })
+        };
+        let pending: Vec<_> = others().map(request).collect();
+        let mut states = Vec::with_capacity(pending.len());
+        for response in pending {
+            states.push(response.await.ok()?);
+        }
+        Some(states)
+    }
+}
