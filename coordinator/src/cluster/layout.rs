@@ -65,17 +65,32 @@ pub(crate) struct Route<'a> {
 }
 
 impl<'a> Route<'a> {
-    /// The route to the first `count` replicas. A constant lets the compiler unroll loops over it.
-    #[inline(always)]
-    pub(crate) fn first(self, count: usize) -> Self {
-        Self { nodes: &self.nodes[..count], ..self }
-    }
-
     /// [`Layout::width`] slots, in the order of their nodes.
     #[inline(always)]
     pub(crate) fn slots(self) -> impl Iterator<Item = u16> + use<'a> {
         let slot = move |node: &u16| self.slots_by_node.get(usize::from(*node)).copied();
         self.nodes.iter().map(move |node| slot(node).unwrap_or(NOBODY))
+    }
+}
+
+/// Takes remainders by two multiplications, since a division is a fifth of routing a sample.
+#[derive(Clone, Copy, Debug)]
+struct Divisor {
+    divisor: u32,
+    /// 2^64 over the divisor, rounded up and wrapped.
+    inverse: u64,
+}
+
+impl Divisor {
+    fn new(divisor: u32) -> Self {
+        let divisor = divisor.max(1);
+        Self { divisor, inverse: (u64::MAX / u64::from(divisor)).wrapping_add(1) }
+    }
+
+    #[inline(always)]
+    fn remainder_of(self, number: u32) -> u32 {
+        let fraction = self.inverse.wrapping_mul(number.into());
+        ((u128::from(fraction) * u128::from(self.divisor)) >> 64) as u32
     }
 }
 
@@ -97,7 +112,8 @@ fn classify<T: Ord + Clone>(values: impl Iterator<Item = T>) -> (Vec<u32>, Vec<T
 struct CoreClasses {
     /// By local shard.
     classes: Vec<u32>,
-    count: usize,
+    local_shards: Divisor,
+    count: u32,
     /// For each class, a slot of each member.
     slots: Vec<u16>,
 }
@@ -121,7 +137,14 @@ impl CoreClasses {
                 slots.push(cores[*size as usize].map_or(NOBODY, |core| first + core));
             }
         }
-        Self { classes, count: distinct.len(), slots }
+        let local_shards = Divisor::new(shards.num_shards);
+        Self { classes, local_shards, count: distinct.len() as u32, slots }
+    }
+
+    /// The class of the series whose id has this hash.
+    #[inline(always)]
+    fn class_of(&self, hash: u32) -> usize {
+        self.classes[self.local_shards.remainder_of(hash) as usize] as usize
     }
 }
 
@@ -140,6 +163,7 @@ pub(crate) struct Layout {
     pub width: usize,
     /// Whether this is the fixed layout of a node without a cluster.
     pub is_standalone: bool,
+    shard_count: Divisor,
     /// The first slot of each member.
     first_slots: Vec<u16>,
     /// The members that serve a shard, `width` for each shard.
@@ -200,6 +224,7 @@ impl Layout {
             slots,
             width,
             is_standalone,
+            shard_count: Divisor::new(count),
             first_slots,
             replicas,
             replica_sets,
@@ -241,21 +266,29 @@ impl Layout {
     #[inline(always)]
     pub(crate) fn route(&self, hash: u32) -> Route<'_> {
         let shard = self.shard_of(hash) as usize;
-        let class = self.cores.classes[self.shards.shard_of_hash(hash).0 as usize] as usize;
+        let class = self.cores.class_of(hash);
         Route {
-            group: self.replica_sets[shard] as usize * self.cores.count + class,
+            group: self.replica_sets[shard] as usize * self.cores.count as usize + class,
             nodes: &self.replicas[shard * self.width..][..self.width],
             slots_by_node: &self.cores.slots[class * self.members.len()..][..self.members.len()],
         }
     }
 
+    /// The only slot of that route in a layout of one member.
+    #[inline(always)]
+    pub(crate) fn only_slot(&self, hash: u32) -> u16 {
+        debug_assert_eq!(self.members.len(), 1);
+        self.cores.slots[self.cores.class_of(hash)]
+    }
+
     pub(crate) const fn group_count(&self) -> usize {
-        self.replica_set_count * self.cores.count
+        self.replica_set_count * self.cores.count as usize
     }
 
     /// The placement's shard of the series whose id has this hash.
+    #[inline(always)]
     pub(crate) fn shard_of(&self, hash: u32) -> u32 {
-        hash % self.topology.shard_count()
+        self.shard_count.remainder_of(hash)
     }
 
     /// The slot of a core; `None` if there is no such core.
@@ -267,5 +300,22 @@ impl Layout {
     /// The slot of a core of this node; `None` if the node has no shards.
     pub(crate) fn local_slot(&self, core: CoreId) -> Option<u16> {
         self.slot(&self.members.iter().find(|member| member.is_local)?.id, core)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Divisor;
+    use m3_testing::Random;
+
+    #[test]
+    fn remainders_are_those_of_a_division() {
+        let mut random = Random::new("remainders_are_those_of_a_division");
+        for divisor in (1..=2048).chain([65_535, 65_536, u32::MAX]) {
+            let edges = [0, divisor - 1, divisor, u32::MAX - 1, u32::MAX];
+            for number in edges.into_iter().chain((0..20).map(|_| random.next() as u32)) {
+                assert_eq!(Divisor::new(divisor).remainder_of(number), number % divisor);
+            }
+        }
     }
 }

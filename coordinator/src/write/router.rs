@@ -133,7 +133,8 @@ pub(super) struct Split {
     pub usable: Vec<bool>,
     /// By slot.
     pub shares: Vec<Share>,
-    /// The hash of one series for each set of slots that the batch touches.
+    /// The hash of one series for each set of slots that the batch touches. A standalone node
+    /// needs none, and may have none.
     pub hashes: Vec<u32>,
     /// The number of samples to store.
     pub accepted: u64,
@@ -173,21 +174,16 @@ struct Splitter<'a> {
     layout: &'a Layout,
     /// A bit for each group of slots that has samples.
     touched: Vec<u64>,
-    /// The last series' hash and route. On a single core all series have the same.
-    last: Option<(u32, Route<'a>)>,
 }
 
 impl<'a> Splitter<'a> {
     fn new(split: Split, layout: &'a Layout) -> Self {
-        Self { split, layout, touched: vec![0; layout.group_count().div_ceil(64)], last: None }
+        Self { split, layout, touched: vec![0; layout.group_count().div_ceil(64)] }
     }
 
     /// The route of the series whose id has this hash, which the batch touches.
     #[inline(always)]
     fn route(&mut self, hash: u32) -> Route<'a> {
-        if let Some((_, route)) = self.last.filter(|(last, _)| *last == hash) {
-            return route;
-        }
         let route = self.layout.route(hash);
         let word = &mut self.touched[route.group / 64];
         let bit = 1 << (route.group % 64);
@@ -195,7 +191,6 @@ impl<'a> Splitter<'a> {
             *word |= bit;
             self.split.hashes.push(hash);
         }
-        self.last = Some((hash, route));
         route
     }
 
@@ -234,20 +229,32 @@ impl<'a> Splitter<'a> {
         Some(())
     }
 
-    /// Distributes a batch by its fingerprints. `width` is that of the layout.
-    #[inline(always)]
-    fn distribute_known(
-        &mut self,
-        table: &RouteTable,
-        width: usize,
-        batch: &WriteBatch,
-    ) -> Option<()> {
-        assert_eq!(width, self.layout.width);
+    /// Distributes a batch by its fingerprints.
+    #[inline(never)]
+    fn distribute_known(&mut self, table: &RouteTable, batch: &WriteBatch) -> Option<()> {
         let mut entry = NONE;
         for ((sample, extra), fingerprint) in batch.samples.iter().zip(&batch.fingerprints) {
             entry = table.follow(entry, fingerprint.with_len(sample.series.labels_len()))?;
             let route = self.route(table.hash(entry));
-            self.distribute(table, (entry, route.first(width)), (sample, extra), None)?;
+            self.distribute(table, (entry, route), (sample, extra), None)?;
+        }
+        Some(())
+    }
+
+    /// The same on a standalone node. It has one replica and no quorum, which halves the work.
+    #[inline(never)]
+    fn distribute_known_locally(&mut self, table: &RouteTable, batch: &WriteBatch) -> Option<()> {
+        let shares = self.split.shares.as_mut_slice();
+        let mut entry = NONE;
+        for ((sample, extra), fingerprint) in batch.samples.iter().zip(&batch.fingerprints) {
+            entry = table.follow(entry, fingerprint.with_len(sample.series.labels_len()))?;
+            let share = &mut shares[usize::from(self.layout.only_slot(table.hash(entry)))];
+            let ordinal = table.ordinal(entry, 0, share.tag);
+            if ordinal >= REJECTED {
+                return None;
+            }
+            let series = SeriesRef::ordinal(ordinal);
+            share.samples.push_with(Sample { series, ..sample }, extra);
         }
         Some(())
     }
@@ -430,10 +437,10 @@ impl Router {
         let split = self.begin(&mut table, batch.samples.len(), usable);
         let mut splitter = Splitter::new(split, &self.layout);
 
-        // The loop is compiled once more for a single replica, where it needs far fewer registers.
-        match self.layout.width {
-            1 => splitter.distribute_known(&table, 1, batch)?,
-            width => splitter.distribute_known(&table, width, batch)?,
+        if self.layout.is_standalone {
+            splitter.distribute_known_locally(&table, batch)?;
+        } else {
+            splitter.distribute_known(&table, batch)?;
         }
 
         let accepted = batch.samples.len() as u64;
