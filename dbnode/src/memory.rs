@@ -6,8 +6,11 @@
 //! (`http::api`), responses while they are written. Writes that add series and queries that read
 //! samples allocate gradually, and recheck the limit every few milliseconds.
 
+mod huge_pages;
+
+pub use huge_pages::HugePages;
+
 use m3_io::budget::{Budget, MemoryReservation, WAIT_MAX};
-use m3_io::process;
 use m3_io::time::{self, Monotonic};
 use std::cell::Cell;
 use std::sync::Arc;
@@ -36,12 +39,6 @@ const SCARCE_PART: u64 = 8;
 const WAIT_PART: u64 = 16;
 /// The most room that is left for writes in progress.
 const WAIT_ROOM_MAX: u64 = 64 << 20;
-/// Below this limit, transparent huge pages would waste too much of it.
-const HUGE_PAGES_FROM_LIMIT: u64 = 1 << 30;
-/// A node with fewer resident bytes is as fast without them, and they would add half to its memory.
-const HUGE_PAGES_FROM_RESIDENT: u64 = 128 << 20;
-/// How often a small node checks whether it has grown to that.
-const SIZE_CHECKED_EVERY: Duration = Duration::from_millis(500);
 /// After writes were rejected, they are admitted again once 1/N of the limit is free. Otherwise a
 /// node at its limit would accept a few requests out of many whenever a little memory is freed.
 const FREE_AGAIN_PART: u64 = 32;
@@ -77,33 +74,19 @@ pub struct Memory {
     rejected_queries: AtomicU64,
     /// Whether a write was rejected and little memory has been freed since.
     writes_wait: AtomicBool,
-    /// Whether the node is to use huge pages once it has grown.
-    wants_huge_pages: bool,
+    pub huge_pages: HugePages,
 }
 
 impl Memory {
     /// A budget of `limit` bytes; 0 is no limit.
     #[must_use]
     pub fn new(limit: u64) -> Self {
-        let were_allowed = process::allow_huge_pages(false);
-        let wants_huge_pages = were_allowed && !(1..HUGE_PAGES_FROM_LIMIT).contains(&limit);
-        Self { wants_huge_pages, ..Self::within(Budget::new(limit)) }
+        Self { huge_pages: HugePages::defer(limit), ..Self::within(Budget::new(limit)) }
     }
 
     fn within(budget: Arc<Budget>) -> Self {
         let (rejected_queries, writes_wait) = Default::default();
-        Self { budget, rejected_queries, writes_wait, wants_huge_pages: false }
-    }
-
-    /// Allows huge pages as soon as the node is large enough to gain from them.
-    pub async fn use_huge_pages_when_large(&self) {
-        if !self.wants_huge_pages {
-            return;
-        }
-        while process::resident_bytes() < HUGE_PAGES_FROM_RESIDENT {
-            time::tick(SIZE_CHECKED_EVERY).await;
-        }
-        process::allow_huge_pages(true);
+        Self { budget, rejected_queries, writes_wait, huge_pages: HugePages::default() }
     }
 
     /// The budget, for reservations made before a request is dispatched.

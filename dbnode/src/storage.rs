@@ -261,6 +261,7 @@ impl DbNode {
         if samples.is_empty() {
             return WriteResponse::default();
         }
+        self.state.shared.memory.huge_pages.note_samples(samples.len() as u64);
         if self.state.replaying.get() {
             Box::pin(self.wait_unless_deferred(to.namespace, samples.len())).await;
         }

@@ -59,7 +59,7 @@ pub(super) async fn run(id: CoreId, plan: CorePlan) -> Result<(), StartError> {
     let is_standalone = !plan.shared.settings.config.discovery.is_cluster();
     if id == CoreId::FIRST {
         let storage = Arc::clone(&plan.shared.storage);
-        spawn(async move { storage.memory.use_huge_pages_when_large().await });
+        spawn(async move { storage.memory.huge_pages.watch().await });
     }
     let begun = match start::begin(id, &plan, is_standalone).await {
         Ok(begun) => begun,

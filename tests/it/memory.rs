@@ -1,7 +1,7 @@
 //! Backpressure: little memory makes senders wait instead of rejecting them, and samples that are
 //! sent twice cost none.
 
-use crate::harness::{Client, Node, PATIENCE, Random, now_ms, parse_exposition, until};
+use crate::harness::{Client, Node, PATIENCE, Random, now_ms, parse_exposition, until, wait_until};
 use crate::limits::start_with;
 use m3_formats::remote_write::WriteRequestWriter;
 use m3_io::budget::WAIT_MAX;
@@ -107,4 +107,23 @@ fn samples_sent_again_are_accepted_and_change_nothing() {
             assert_eq!(write(&mut client, value), value.to_string());
         }
     }
+}
+
+#[test]
+fn a_node_uses_huge_pages_only_when_it_is_busy() {
+    let may_use_huge_pages = |process: u32| {
+        let status = std::fs::read_to_string(format!("/proc/{process}/status")).unwrap();
+        status.contains("THP_enabled:\t1")
+    };
+    let node = start_with("memory: { limit: 4GiB }\n", &["--cores", "0"]);
+    let mut client = node.client();
+    client.write("few", &[(now_ms(), 1.0)]).expect(200);
+    assert!(!may_use_huge_pages(node.pid()));
+
+    let samples: Vec<_> = (0..50_000).map(|at| (now_ms() - 60_000 + at, 1.0)).collect();
+    let are_available = may_use_huge_pages(std::process::id());
+    wait_until("a busy node has huge pages if the system has", || {
+        client.write("many", &samples).expect(200);
+        may_use_huge_pages(node.pid()) == are_available
+    });
 }
