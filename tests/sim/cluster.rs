@@ -1,7 +1,7 @@
 //! A few seeds with several nodes. Many are run by `m3-sim --cluster --seeds COUNT`.
 
 use m3_sim::Event;
-use m3_sim::cluster::{count_requests, run, run_with_site};
+use m3_sim::cluster::{count_pulled_after_idling, count_requests, run, run_with_site};
 
 #[test]
 fn a_seed_of_a_cluster_is_the_same_run_each_time() {
@@ -46,4 +46,9 @@ fn a_write_takes_one_request_for_each_of_many_nodes() {
     let requests = count_requests(16, 2);
     println!("{requests:?}");
     assert_eq!(requests.for_write, 15);
+}
+
+#[test]
+fn a_replica_of_an_idle_cluster_catches_up_with_a_missed_write() {
+    assert_eq!(count_pulled_after_idling(), 1000);
 }

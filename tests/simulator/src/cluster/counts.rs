@@ -34,25 +34,55 @@ pub struct Requests {
 /// If a request fails, or a result is wrong.
 #[must_use]
 pub fn count_requests(nodes: u8, cores: usize) -> Requests {
-    let mut rng = Rng::new(0);
-    let plan = Plan::without_faults(nodes, &mut rng);
-    let world = World::with_hosts(0, plan.hosts());
-    world.enter(|| {
-        let sim = Simulation::new(&world, 0, plan, rng);
-        let requests = Rc::new(Cell::default());
-        let result = Rc::clone(&requests);
-        let counted = spawn_join(async move { result.set(count(&sim, cores).await) });
-        world.run(|| !counted.is_finished());
-        requests.get()
+    without_faults((nodes, nodes), cores, count)
+}
+
+/// How many samples a replica has pulled three seconds after it missed a write. The cluster was
+/// idle before, and the replica reaches all its peers.
+///
+/// # Panics
+/// If a request fails.
+#[must_use]
+pub fn count_pulled_after_idling() -> u64 {
+    without_faults((4, 3), 3, async |sim| {
+        let replica = &sim.machines[2];
+        let coordinator = &sim.machines[3];
+        sim.world.cut(coordinator.id, replica.id);
+        sim.pause(15_000, 15_000).await;
+
+        write(coordinator).await.unwrap_or_else(|why| panic!("{why}"));
+        sim.pause(3000, 3000).await;
+        metric(replica, "m3ring_repair_samples_total").await
     })
 }
 
-async fn count(sim: &Simulation, cores: usize) -> Requests {
-    for node in &sim.machines {
-        node.settings.borrow_mut().flush.log_bytes_max = 1 << 30;
-        node.start(cores);
-    }
-    admin::create(sim).await;
+/// Runs `test` in a new cluster. The nodes after the first `members` only coordinate.
+fn without_faults<T: Default + 'static>(
+    (nodes, members): (u8, u8),
+    cores: usize,
+    test: impl AsyncFnOnce(&Simulation) -> T + 'static,
+) -> T {
+    let mut rng = Rng::new(0);
+    let plan = Plan::without_faults(nodes, members, &mut rng);
+    let world = World::with_hosts(0, plan.hosts());
+    world.enter(|| {
+        let sim = Simulation::new(&world, 0, plan, rng);
+        let outcome = Rc::new(Cell::default());
+        let result = Rc::clone(&outcome);
+        let tested = spawn_join(async move {
+            for node in &sim.machines {
+                node.settings.borrow_mut().flush.log_bytes_max = 1 << 30;
+                node.start(cores);
+            }
+            admin::create(&sim).await;
+            result.set(test(&sim).await);
+        });
+        world.run(|| !tested.is_finished());
+        outcome.take()
+    })
+}
+
+async fn count(sim: &Simulation) -> Requests {
     let node = &sim.machines[0];
     until("the first write fails", async || write(node).await).await;
     // Digest reads begin when the nodes have read each other's journals.
@@ -87,9 +117,14 @@ async fn fewest_requests(
 }
 
 async fn requests_sent(node: &Machine) -> u64 {
+    metric(node, "m3ring_link_questions_total").await
+}
+
+/// The sum of a family of the node's own metrics.
+async fn metric(node: &Machine, family: &str) -> u64 {
     let mut client = Client::new(SocketAddr::new(node.id.ip(), METRICS_PORT));
     let page = client.get("/metrics").await.expect("the node responds").text();
-    let samples = page.lines().filter(|line| line.starts_with("m3ring_link_questions_total"));
+    let samples = page.lines().filter(|line| line.starts_with(family));
     let count = |line: &str| line.rsplit_once(' ')?.1.parse::<u64>().ok();
     samples.map(|line| count(line).expect("a sample has a count")).sum()
 }

@@ -270,11 +270,11 @@ impl Plan {
         }
     }
 
-    /// Three replicas on `nodes` nodes, for a run that injects no fault.
-    pub(super) fn without_faults(nodes: u8, rng: &mut Rng) -> Self {
+    /// Three replicas on `members` of `nodes` nodes, for a run that injects no fault.
+    pub(super) fn without_faults(nodes: u8, members: u8, rng: &mut Rng) -> Self {
         Self {
             nodes,
-            members: nodes,
+            members,
             etcd_members: 1,
             replicas: 3,
             shards: 127,
