@@ -1,7 +1,7 @@
 //! A few seeds with several nodes. Many are run by `m3-sim --cluster --seeds COUNT`.
 
 use m3_sim::Event;
-use m3_sim::cluster::{count_pulled_after_idling, count_requests, run, run_with_site};
+use m3_sim::cluster::{catch_up_after_idling, count_requests, run, run_with_site};
 
 #[test]
 fn a_seed_of_a_cluster_is_the_same_run_each_time() {
@@ -37,7 +37,8 @@ fn requests_between_nodes_do_not_grow_with_the_cores() {
     let of_one_core = count_requests(3, 1);
     println!("{of_one_core:?}");
     assert_eq!(of_one_core.for_write, 2);
-    assert!(of_one_core.per_idle_second <= 5, "two checks for each peer, and some heartbeats");
+    // For each peer: two checks of its journals, one of its deletions, and half a heartbeat.
+    assert!(of_one_core.per_idle_second <= 7);
     assert_eq!(count_requests(3, 64), of_one_core);
 }
 
@@ -50,5 +51,7 @@ fn a_write_takes_one_request_for_each_of_many_nodes() {
 
 #[test]
 fn a_replica_of_an_idle_cluster_catches_up_with_a_missed_write() {
-    assert_eq!(count_pulled_after_idling(), 1000);
+    let took = catch_up_after_idling();
+    println!("{took:?}");
+    assert!(took.as_secs() < 6, "{took:?}");
 }

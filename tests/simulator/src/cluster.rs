@@ -39,7 +39,7 @@ mod windows;
 mod writers;
 
 use crate::{Event, Failure, Report, catch_failure, now_ms, seconds};
-pub use counts::{Requests, count_pulled_after_idling, count_requests};
+pub use counts::{Requests, catch_up_after_idling, count_requests};
 use etcd::Etcd;
 use ledger::Ledger;
 use m3_io::sim::{Crash, Rng, World};

@@ -40,7 +40,7 @@ async fn create_database(sim: &Simulation, node: &Machine) -> Result<(), String>
         json!({ "id": name_of(node.id), "address": node.id.ip().to_string(), "port": NODE_PORT,
             "isolationGroup": name_of(node.id), "zone": "embedded" })
     };
-    let hosts: Vec<_> = sim.machines.iter().map(host).collect();
+    let hosts: Vec<_> = sim.machines[..sim.plan.members.into()].iter().map(host).collect();
     let request = json!({ "type": "cluster", "namespaceName": NAMESPACE, "retentionTime": "48h",
         "numShards": sim.plan.shards, "replicationFactor": sim.plan.replicas, "hosts": hosts });
     node.post("/api/v1/database/create", &request).await.map(drop)

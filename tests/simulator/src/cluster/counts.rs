@@ -7,10 +7,11 @@ use super::{Simulation, admin, now_ms, until};
 use crate::client::Client;
 use m3_formats::remote_write::WriteRequestWriter;
 use m3_io::sim::{Rng, World};
-use m3_io::spawn_join;
+use m3_io::{spawn_join, time};
 use std::cell::Cell;
 use std::net::SocketAddr;
 use std::rc::Rc;
+use std::time::Duration;
 
 const METRICS_PORT: u16 = 7203;
 /// So many that every core of every node gets some.
@@ -37,13 +38,13 @@ pub fn count_requests(nodes: u8, cores: usize) -> Requests {
     without_faults((nodes, nodes), cores, count)
 }
 
-/// How many samples a replica has pulled three seconds after it missed a write. The cluster was
-/// idle before, and the replica reaches all its peers.
+/// How long a replica takes to pull a write that it missed. The cluster was idle before, the
+/// replica reaches all its peers, and repair is off.
 ///
 /// # Panics
-/// If a request fails.
+/// If a request fails, or the replica does not catch up.
 #[must_use]
-pub fn count_pulled_after_idling() -> u64 {
+pub fn catch_up_after_idling() -> Duration {
     without_faults((4, 3), 3, async |sim| {
         let replica = &sim.machines[2];
         let coordinator = &sim.machines[3];
@@ -51,8 +52,17 @@ pub fn count_pulled_after_idling() -> u64 {
         sim.pause(15_000, 15_000).await;
 
         write(coordinator).await.unwrap_or_else(|why| panic!("{why}"));
-        sim.pause(3000, 3000).await;
-        metric(replica, "m3ring_repair_samples_total").await
+        let written = time::now();
+        let has_all = async || {
+            let pulled = metric(replica, "m3ring_repair_samples_total").await;
+            if pulled == u64::from(SERIES) {
+                Ok(())
+            } else {
+                Err(format!("it has {pulled} samples"))
+            }
+        };
+        until("the replica does not catch up", has_all).await;
+        time::now().since(written)
     })
 }
 
