@@ -104,6 +104,28 @@ fn searches_agree_with_a_scan_over_all_series() {
     }
 }
 
+#[test]
+fn a_few_series_are_found_among_many_long_lists() {
+    let series_of = |number: u32| {
+        let (host, metric) = (format!("h{}", number / 10), format!("m{}", number % 10));
+        labels(&[("__name__", &metric), ("host", &host)])
+    };
+    let series: Vec<Labels> = (0..10_000).map(series_of).collect();
+    let index = index(&series);
+
+    // The last host's series are in the growing runs, and the others in bitmaps.
+    for hosts in ["h0", "h500|h999", "h1.*"] {
+        for metrics in ["m1|m9", "m0|m2|m3|m5|m8|m9"] {
+            let matchers = [("host", hosts), ("__name__", metrics)];
+            let matchers = matchers.map(|(name, value)| Matcher::new(MatchOp::Regex, name, value));
+            let compiled = Matchers::compile(&matchers).unwrap();
+            let found = index.search(&compiled);
+            assert!(!found.is_empty());
+            assert_eq!(found, scan(0, &series, &compiled), "{matchers:?}");
+        }
+    }
+}
+
 /// Names and values listed for `found` must be those of its series.
 fn check_listing(index: &Index, first: u32, series: &[Labels], found: &Postings) {
     let mut names = BTreeSet::new();
