@@ -154,7 +154,7 @@ messages! {
 
     GetJournalState {}
 
-    /// While this stays the same, so does what the node responds to a [`ReadJournal`].
+    /// While this stays the same, the node's journals get no entries and it admits the same polls.
     #[derive(Clone, Copy, PartialEq, Eq)]
     JournalState {
         incarnation: u64 = 1,
