@@ -107,7 +107,8 @@ fn searches_agree_with_a_scan_over_all_series() {
 #[test]
 fn a_few_series_are_found_among_many_long_lists() {
     let series_of = |number: u32| {
-        let (host, metric) = (format!("h{}", number / 10), format!("m{}", number % 10));
+        let host = format!("h{}", number / 10);
+        let metric = format!("m{}", number % 10);
         labels(&[("__name__", &metric), ("host", &host)])
     };
     let series: Vec<Labels> = (0..10_000).map(series_of).collect();
