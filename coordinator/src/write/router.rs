@@ -95,6 +95,25 @@ impl Share {
         rejected
     }
 
+    /// Takes all samples of a batch, which the only core stores; `None` if an ordinal is unknown.
+    #[inline(never)]
+    fn take_known(&mut self, table: &RouteTable, batch: &WriteBatch) -> Option<()> {
+        assert_eq!(batch.fingerprints.len(), batch.samples.len());
+        let tag = self.tag;
+        self.samples = batch.samples.clone();
+
+        let mut entry = NONE;
+        for (sample, key) in self.samples.as_mut_slice().iter_mut().zip(&batch.fingerprints) {
+            entry = table.follow(entry, key.with_len(sample.series.labels_len()))?;
+            let ordinal = table.ordinal(entry, 0, tag);
+            if ordinal >= REJECTED {
+                return None;
+            }
+            sample.series = SeriesRef::ordinal(ordinal);
+        }
+        Some(())
+    }
+
     /// Whether two samples have the same ordinal and time, and may differ.
     pub(super) fn has_conflicts(&self) -> bool {
         let (samples, has_histograms) =
@@ -245,6 +264,10 @@ impl<'a> Splitter<'a> {
     #[inline(never)]
     fn distribute_known_locally(&mut self, table: &RouteTable, batch: &WriteBatch) -> Option<()> {
         let shares = self.split.shares.as_mut_slice();
+        if let [share] = shares {
+            return share.take_known(table, batch);
+        }
+
         let mut entry = NONE;
         for ((sample, extra), fingerprint) in batch.samples.iter().zip(&batch.fingerprints) {
             entry = table.follow(entry, fingerprint.with_len(sample.series.labels_len()))?;
