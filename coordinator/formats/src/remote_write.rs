@@ -1,29 +1,30 @@
 //! Remote write v1: from a snappy block to samples whose labels are not decoded yet.
 //!
-//! A body is a list of `TimeSeries` messages. Clients write a series' labels first and its sample
-//! last, so the tail of a message tells whether it is `labels..., one sample`: the label fields are
-//! then everything before it, and the sample points at them. That is [`Mode::Fast`].
+//! A body is a list of `TimeSeries` messages. Clients write a series' labels first and its samples
+//! last, so the tail of a message tells whether it is `labels..., samples...`: the label fields are
+//! then everything before them, and the samples point at them. That is [`Mode::Fast`].
 //!
 //! The tail alone cannot prove it: a message may end in bytes that look like a sample but are the
 //! end of a label. So the labels of the fast path are *unchecked*. Whoever looks up the series
 //! checks them: either the span's bytes equal those of a known series, which were once parsed as
 //! whole label fields, or they are parsed strictly. If the span is whole label fields, what follows
-//! it is the sample. If not, the body is read again in [`Mode::Strict`], which walks every field of
-//! every message.
+//! it are the samples. If not, the body is read again in [`Mode::Strict`], which walks every field
+//! of every message.
 //!
 //! A node that knows series by their fingerprints reads a body through a small window first
 //! (`remote_write/packed.rs`), and decompresses it only if some of it is new or unusual.
 //!
-//! Messages of another form (several samples, other orders, histograms, exemplars, unknown fields)
-//! are each parsed strictly at once. Labels that are not contiguous are copied to the end of the
-//! buffer, one after the other.
+//! Messages of another form (other orders, histograms, exemplars, unknown fields) are each parsed
+//! strictly at once. Labels that are not contiguous are copied to the end of the buffer, one after
+//! the other.
 //!
 //! Always holds: both modes give the same samples, in the same order, for every body whose fast
 //! samples have spans of whole label fields. Nothing is allocated per sample.
 //!
 //! Format: `prometheus.WriteRequest` (field 1 timeseries, 3 metadata), `TimeSeries` (1 labels,
 //! 2 samples, 3 exemplars, 4 histograms; M3's own 101, 102 and 1001 are skipped), `Sample`
-//! (1 value, 2 timestamp in milliseconds).
+//! (1 value, 2 timestamp in milliseconds). Samples and histograms may have the start timestamp of
+//! version 2, as another site forwards them.
 
 use crate::snappy::{self, declared_len};
 use crate::zstd::ZstdDecoder;
@@ -192,10 +193,47 @@ pub fn is_label_fields(span: &[u8]) -> bool {
     true
 }
 
-/// The one sample at the end of `frame`, if it ends as clients write it. Returns the bytes of label
-/// fields before it, its time, and its value.
-#[inline]
-fn split_tail(frame: &[u8]) -> Option<(usize, Timestamp, u64)> {
+/// The samples at the end of a series, as clients write them, and what precedes them.
+struct Tail<'a> {
+    /// The length of the label fields.
+    labels: usize,
+    /// The fields of all samples but the last. Backlogs and other sites send those.
+    earlier: &'a [u8],
+    timestamp: Timestamp,
+    value_bits: u64,
+}
+
+#[inline(always)]
+fn split_tail(frame: &[u8]) -> Option<Tail<'_>> {
+    let (last, timestamp, value_bits) = last_sample(frame)?;
+    let mut labels = last;
+    while let Some((before, ..)) = last_sample(&frame[..labels]) {
+        labels = before;
+    }
+    Some(Tail { labels, earlier: &frame[labels..last], timestamp, value_bits })
+}
+
+/// Takes a sample field with a time of six bytes, and with a value unless that is zero.
+#[inline(always)]
+fn take_usual_sample(rest: &mut &[u8]) -> Option<(Timestamp, u64)> {
+    let (value_bits, time) = match *rest {
+        [0x12, 16, 0x09, after @ ..] => {
+            let (value, time) = after.split_first_chunk()?;
+            (u64::from_le_bytes(*value), time)
+        }
+        [0x12, 7, time @ ..] => (0, time),
+        _ => return None,
+    };
+    let (time, after) = time.strip_prefix(&[0x10])?.split_first_chunk()?;
+    let timestamp = time_of(time)?;
+    *rest = after;
+    Some((timestamp, value_bits))
+}
+
+/// The one sample at the end of `frame`, if it ends as clients write it. Returns the number of
+/// bytes before it, its time, and its value.
+#[inline(always)]
+fn last_sample(frame: &[u8]) -> Option<(usize, Timestamp, u64)> {
     const FULL: usize = 18;
     const ZERO: usize = 9;
     let len = frame.len();

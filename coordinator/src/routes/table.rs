@@ -159,6 +159,11 @@ impl RouteTable {
         if self.entries.get(next as usize).is_some_and(|guess| guess.key().is(key)) {
             return Some(next);
         }
+        // Several samples of a series are not to replace the guess of the series after it.
+        if self.entries.get(previous as usize).is_some_and(|same| same.key().is(key)) {
+            return Some(previous);
+        }
+
         let entry = self.find(key)?;
         self.remember(previous, entry);
         Some(entry)

@@ -12,12 +12,17 @@
 //! Always holds: the result is the same as that of [`super::Mode::Fast`] for the same body.
 
 use super::window::{HISTORY, Window};
-use super::{CONTENT_GROWTH, KNOWN_CONTENT_BYTES_MAX, is_label_fields, series_at, split_tail};
+use super::{
+    CONTENT_GROWTH, KNOWN_CONTENT_BYTES_MAX, Tail, is_label_fields, series_at, split_tail,
+    take_usual_sample,
+};
 use crate::exemplar;
 use crate::histogram;
 use crate::proto::{Field, Reader, Value};
 use m3_metric::limits::LABEL_BLOCK_BYTES_MAX;
-use m3_metric::{FingerprintKey, STALE_NAN_BITS, Sample, Timestamp, WriteBatch, fingerprint};
+use m3_metric::{
+    Details, FingerprintKey, STALE_NAN_BITS, Sample, Timestamp, WriteBatch, fingerprint,
+};
 
 /// A longer series is left to the other decoder.
 const SERIES_BYTES_MAX: usize = HISTORY - 16;
@@ -76,13 +81,18 @@ impl Pass<'_> {
         while let Some((begin, len)) = header(&window[self.read..])? {
             let begin = self.read + begin;
             let Some(frame) = window.get(begin..begin + len) else { break };
-            if let Some((labels, timestamp, value_bits)) = split_tail(frame) {
+            if let Some(Tail { labels, mut earlier, timestamp, value_bits }) = split_tail(frame) {
+                let series = series_at(0, labels);
+                let fingerprint = self.key.fingerprint(&frame[..labels])?;
+                while let Some((timestamp, value_bits)) = take_usual_sample(&mut earlier) {
+                    batch.samples.push(Sample { series, timestamp, value_bits });
+                    batch.fingerprints.push(fingerprint);
+                }
                 if batch.samples.len() >= self.samples_max {
                     return None;
                 }
-                let series = series_at(0, labels);
                 batch.samples.push(Sample { series, timestamp, value_bits });
-                batch.fingerprints.push(self.key.fingerprint(&frame[..labels])?);
+                batch.fingerprints.push(fingerprint);
             } else {
                 others(frame, self.key, batch)?;
                 let is_full = batch.samples.len() > self.samples_max;
@@ -132,6 +142,7 @@ fn others(frame: &[u8], key: &FingerprintKey, batch: &mut WriteBatch) -> Option<
                 match sent.histogram.ok()? {
                     Some(histogram) => {
                         batch.append_histogram(series, timestamp, &histogram).then_some(())?;
+                        batch.samples.note_details(Details::begun(sent.start_ms));
                     }
                     None => {
                         batch.histogram_markers += 1;

@@ -1,6 +1,8 @@
 //! Walks a body field by field.
 
-use super::{Mode, is_label_fields, malformed, narrow, series_at, split_tail, time_of};
+use super::{
+    Mode, Tail, is_label_fields, malformed, narrow, series_at, split_tail, take_usual_sample,
+};
 use crate::exemplar;
 use crate::histogram::{self, HistogramSample};
 use crate::limits::too_many_samples;
@@ -9,7 +11,8 @@ use crate::{Contents, FormatError};
 use m3_metric::labels::read_label;
 use m3_metric::limits::LABEL_BLOCK_BYTES_MAX;
 use m3_metric::{
-    ExemplarBatch, HistogramError, HistogramRef, Labels, STALE_NAN_BITS, Sample, Samples, Timestamp,
+    Details, ExemplarBatch, HistogramError, HistogramRef, Labels, STALE_NAN_BITS, Sample, Samples,
+    Timestamp,
 };
 
 /// The state of a walk: a body and what was found in it.
@@ -94,12 +97,14 @@ impl Walk<'_> {
     #[inline]
     fn series(&mut self, start: usize, frame: &[u8], mode: Mode) -> Result<(), FormatError> {
         if mode == Mode::Fast
-            && let Some((labels, timestamp, value_bits)) = split_tail(frame)
-            // Longer than labels can be: many samples, or an attack whose bytes should not be
-            // hashed.
+            && let Some(Tail { labels, mut earlier, timestamp, value_bits }) = split_tail(frame)
+            // Bytes that are longer than labels can be should not be hashed.
             && labels <= LABEL_BLOCK_BYTES_MAX
         {
             let series = series_at(start, labels);
+            while let Some((timestamp, value_bits)) = take_usual_sample(&mut earlier) {
+                self.push(Sample { series, timestamp, value_bits })?;
+            }
             return self.push(Sample { series, timestamp, value_bits });
         }
         self.series_strictly(start, frame)
@@ -153,12 +158,13 @@ impl Walk<'_> {
         while let Some(field) = reader.next().map_err(|what| self.malformed(what))? {
             match (field.number, field.value) {
                 (2, Value::Bytes(sample)) => {
-                    let (ms, value_bits) = self.sample(sample)?;
+                    let (ms, value_bits, start_ms) = self.sample(sample)?;
                     self.claim_one()?;
                     match Timestamp::from_ms(ms) {
                         Some(timestamp) if labels <= LABEL_BLOCK_BYTES_MAX => {
                             let series = series_at(offset, labels);
                             self.samples.push(Sample { series, timestamp, value_bits });
+                            self.samples.note_details(Details::begun(start_ms));
                         }
                         _ => {
                             self.contents.rejected.count += 1;
@@ -190,7 +196,7 @@ impl Walk<'_> {
         offset: usize,
         labels: usize,
     ) -> Result<(), FormatError> {
-        let HistogramSample { ms, histogram, .. } =
+        let HistogramSample { ms, start_ms, histogram } =
             histogram::decode(message).map_err(|what| self.malformed(what))?;
         self.claim_one()?;
         let timestamp = Timestamp::from_ms(ms).filter(|_| labels <= LABEL_BLOCK_BYTES_MAX);
@@ -219,6 +225,7 @@ impl Walk<'_> {
         let place =
             HistogramRef { offset: narrow(self.body.len() + begin), len: narrow(bytes - begin) };
         self.samples.push_histogram(series_at(offset, labels), timestamp, place);
+        self.samples.note_details(Details::begun(start_ms));
         Ok(())
     }
 
@@ -263,40 +270,27 @@ impl Walk<'_> {
         Ok((self.body.len() + start, self.gathered.len() - start))
     }
 
-    fn sample(&self, sample: &[u8]) -> Result<(i64, u64), FormatError> {
-        let (mut ms, mut value_bits) = (0, 0);
+    /// The time, the value and the start timestamp of a sample.
+    fn sample(&self, sample: &[u8]) -> Result<(i64, u64, i64), FormatError> {
+        let mut ms = 0;
+        let mut value_bits = 0;
+        let mut start_ms = 0;
         let mut reader = Reader::new(sample);
         while let Some(field) = reader.next().map_err(|what| self.malformed(what))? {
             match (field.number, field.value) {
                 (1, Value::Fixed64(bits)) => value_bits = bits,
                 (2, Value::Varint(varint)) => ms = varint.cast_signed(),
+                (3, Value::Varint(varint)) => start_ms = varint.cast_signed(),
                 (1 | 2, _) => return Err(self.malformed("wrong wire type in a sample")),
                 _ => {}
             }
         }
-        Ok((ms, value_bits))
+        Ok((ms, value_bits, start_ms))
     }
 
     fn malformed(&self, what: &'static str) -> FormatError {
         malformed(what, self.at)
     }
-}
-
-/// Takes a sample field with a time of six bytes, and with a value unless that is zero.
-#[inline(always)]
-fn take_usual_sample(rest: &mut &[u8]) -> Option<(Timestamp, u64)> {
-    let (value_bits, time) = match *rest {
-        [0x12, 16, 0x09, after @ ..] => {
-            let (value, time) = after.split_first_chunk()?;
-            (u64::from_le_bytes(*value), time)
-        }
-        [0x12, 7, time @ ..] => (0, time),
-        _ => return None,
-    };
-    let (time, after) = time.strip_prefix(&[0x10])?.split_first_chunk()?;
-    let timestamp = time_of(time)?;
-    *rest = after;
-    Some((timestamp, value_bits))
 }
 
 /// The `len` bytes at `offset` of the body followed by the gathered bytes.

@@ -325,6 +325,18 @@ fn histograms_are_samples_with_content() {
 }
 
 #[test]
+fn several_samples_of_a_series_need_no_second_reading() {
+    let samples = [(TS, 0.0), (TS + 1, 2.5), (TS + 2, 0.0), (TS + 3, 0.0), (TS + 4, 1.0)];
+    let mut writer = WriteRequestWriter::default();
+    let message = writer.push(&[("a", "b")], &samples).message().to_vec();
+
+    let (fast, _) = decode(&message, Mode::Fast).unwrap();
+    let (strict, _) = decode(&message, Mode::Strict).unwrap();
+    assert_eq!(fast.samples.len(), 5);
+    assert_eq!(fast.samples.as_slice(), strict.samples.as_slice());
+}
+
+#[test]
 fn a_false_split_is_found_out() {
     // The value of the last label ends in bytes that look like a sample; the real sample precedes
     // it. The fast path cannot know, but its span is not label fields, which reveals it.
