@@ -5,8 +5,10 @@
 //! knows nothing of HTTP, endpoints or status codes.
 
 mod admin;
+mod audit;
 mod cluster;
 mod debug;
+mod deletions;
 mod error;
 mod exemplars;
 mod export;
@@ -19,6 +21,7 @@ pub mod handler;
 mod queries;
 mod read;
 mod relabel;
+mod remotes;
 mod replay;
 mod rules;
 mod snapshot;
@@ -34,11 +37,14 @@ use crate::families::ForwardedMetadata;
 use crate::ha::{PairLabels, Pairs};
 use crate::log;
 use crate::message::NodeMessage;
+use crate::problems::Problems;
 use crate::rejections::{Rejections, RejectionsByCause};
 use crate::relabeling::Relabeling;
+use crate::remotes::{Relay, SiteId};
 use crate::shared::Shared;
 use crate::telemetry::CoreStats;
 use crate::web_ui;
+use audit::Audit;
 use error::reject;
 use m3_coordinator::Coordinator;
 use m3_http::api::{ApiError, Call, Readiness, ReadyNamespace, Reply};
@@ -70,6 +76,11 @@ pub struct CallHandler {
     decode_queue: DecodeQueue,
     /// `None` unless HA pairs are enabled.
     pairs: Option<Pairs>,
+    audit: Rc<Audit>,
+    problems: Rc<Problems>,
+    /// The id of the node's site, which changes when it joins its cluster.
+    site: Rc<Cell<SiteId>>,
+    relay: Rc<Relay>,
     forwarded: ForwardedMetadata,
     rejections: Rejections,
     relabeling: RefCell<Relabeling>,
@@ -124,7 +135,16 @@ impl CallHandler {
         });
         let loaded = Arc::clone(&shared.settings.relabeling);
         coordinator.writer.set_relabeling(loaded.rules.clone());
+
+        let config = &shared.settings.config;
+        let problems = Rc::new(Problems::default());
+        let site = Rc::new(Cell::new(shared.standalone_site));
+        let relay = Relay::new(&config.sites.forwarding, &site, Rc::clone(&problems));
         Self {
+            audit: Rc::new(Audit::new(config, Rc::clone(&coordinator), Rc::clone(&problems))),
+            problems,
+            site,
+            relay: Rc::new(relay),
             relabeling: RefCell::new(Relabeling { loaded, error: None }),
             is_joining,
             is_replayed: Cell::new(false),
@@ -218,6 +238,7 @@ impl CallHandler {
                 self.admit_ready(true, true)?;
                 Ok(Reply::Text("m3ring is Ready.\n".to_owned()))
             }
+            Call::Bootstrapped { is_required } => self.bootstrapped(is_required),
             Call::ElectionStatus => Box::pin(self.election_status()).await,
             Call::Resign => Box::pin(self.resign()).await,
             Call::Metrics => Box::pin(self.metrics()).await,
@@ -234,6 +255,17 @@ impl CallHandler {
         message: impl FnOnce(ReplyTo<T>) -> NodeMessage,
     ) -> Result<T, ApiError> {
         self.port.call(CoreId::FIRST, message).await.map_err(|gone| reject(gone.into()))
+    }
+
+    /// Where this core notes mistakes in the set-up.
+    pub(crate) fn noted_problems(&self) -> &Problems {
+        &self.problems
+    }
+
+    /// The id of the node's site.
+    #[must_use]
+    pub const fn site(&self) -> &Rc<Cell<SiteId>> {
+        &self.site
     }
 
     /// The writes that this core rejected, by status.

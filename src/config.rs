@@ -25,6 +25,7 @@ mod role;
 mod rules;
 mod schema;
 mod settings;
+mod shared;
 mod sites;
 mod structured;
 mod values;
@@ -111,6 +112,8 @@ pub struct Config {
     pub http_listen: SocketAddr,
     pub metrics_listen: SocketAddr,
     pub aggregator_listen: Option<SocketAddr>,
+    /// Where a node with a coordinator serves the probes of M3DB's HTTP port.
+    pub probes_listen: Option<SocketAddr>,
     /// The CPUs that run a core; `None` means all that the process may use.
     pub cores: Option<Vec<usize>>,
     /// The number of cores; 0 means one for each CPU.
@@ -261,6 +264,7 @@ impl Default for Config {
             http_listen: any(7201),
             metrics_listen: any(7203),
             aggregator_listen: None,
+            probes_listen: None,
             cores: None,
             workers: 0,
             io_driver: DriverChoice::Auto,
@@ -465,6 +469,7 @@ impl Config {
         }
         sections.settle(&mut config)?;
         config.sites.settle();
+        config.sites.choose_proxies(env)?;
         // The API has all routes of that listener.
         config.sites.listen.take_if(|addr| addr.port() != 0 && *addr == config.http_listen);
         if config.discovery.is_cluster() {

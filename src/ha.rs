@@ -5,6 +5,9 @@
 //!
 //! A core judges a request by its own copy if one term contains all its samples. Otherwise it asks
 //! core 0, about twice in a failover timeout. Nothing is sent to the cores (decision 0053).
+//!
+//! Samples that an exporter dates far from the scrape are *outliers*. They are stored if their
+//! replica is elected for its present, and those in the future extend no term.
 
 pub mod arbiter;
 pub mod election;
@@ -157,20 +160,22 @@ impl Pairs {
         let latest = admission.accepted.end.min(admission.now + Span::from_ms(CLOCK_ERROR_MS_MAX));
         let seen: Vec<_> = senders.iter().map(|of| self.look_up(of, admission.now)).collect();
         let mut claims = Vec::new().into_iter();
-        if seen.iter().any(|(settled, _)| settled.is_none()) {
+        if seen.iter().any(|seen| seen.is_elected.is_none()) {
             let accepted = admission.accepted.start..latest;
-            claims = claims_of((senders, samples), accepted, admission.now).into_iter();
+            claims = claims_of((senders, &seen, samples), accepted, admission.now).into_iter();
         }
+
         let mut verdicts = Verdicts::default();
-        for (sender, (settled, is_steady)) in senders.iter().zip(seen) {
+        for (sender, seen) in senders.iter().zip(seen) {
             let mut elected = Vec::new();
-            match (settled, claims.next()) {
+            match (seen.is_elected, claims.next()) {
                 (Some(true), _) => elected.push(Timestamp(i64::MIN)..Timestamp(i64::MAX)),
-                (None, Some(mut times)) => {
-                    times.claim.is_steady = is_steady;
+                (None, Some(times)) => {
+                    let newest_ms = times.claim.samples_ms.map(|(_, newest_ms)| newest_ms);
                     let rejected = &mut verdicts.rejected;
                     elected =
                         self.claim(&sender.replica, times, admission, (&ask, rejected)).await?;
+                    self.add_outliers(&mut elected, &seen, newest_ms);
                     elected.iter_mut().for_each(|times| times.end = times.end.min(latest));
                     // These go on to be rejected as too old.
                     elected.push(Timestamp(i64::MIN)..admission.accepted.start);
@@ -182,17 +187,54 @@ impl Pairs {
         Ok(verdicts)
     }
 
-    /// Whether a sender is elected for all its samples, if this core knows, and whether its lag is
-    /// steady.
-    fn look_up(&self, sender: &Sender, now: Timestamp) -> (Option<bool>, bool) {
-        let (Replica { pair, name }, mut all) = (&*sender.replica, self.elections.borrow_mut());
-        let Some((election, lags)) = all.get_mut(pair) else { return (None, false) };
-        if name_bytes(&sender.replica) > NAME_BYTES_MAX {
-            return (None, false);
+    /// What this core knows of a sender.
+    fn look_up(&self, sender: &Sender, now: Timestamp) -> Seen {
+        let Replica { pair, name } = &*sender.replica;
+        let now_ms = now.to_ms();
+        let oldest_ms = sender.oldest.to_ms();
+        let newest_ms = sender.newest.to_ms();
+        let timeout_ms = self.timing.timeout_ms();
+        let has_current = oldest_ms <= now_ms + timeout_ms;
+        let mut seen = Seen { present_ms: has_current.then_some(now_ms), ..Seen::default() };
+
+        let mut all = self.elections.borrow_mut();
+        let known = all.get_mut(pair).filter(|_| name_bytes(&sender.replica) <= NAME_BYTES_MAX);
+        if let Some((election, lags)) = known {
+            let was_caught_up = lags.is_caught_up(name, now_ms, self.timing);
+            seen.is_steady = lags.observe(name, (newest_ms, now_ms), self.timing);
+            seen.is_caught_up = was_caught_up && lags.is_caught_up(name, now_ms, self.timing);
+            seen.is_elected = election.settles(name, (oldest_ms, newest_ms), self.timing);
+            if let Some(term) = election.terms.last().filter(|term| term.replica == *name) {
+                let present_ms = now_ms - term.clock.behind_ms().min(0);
+                let is_in_term = (term.from_ms..=term.until_ms).contains(&present_ms);
+                seen.present_ms = is_in_term.then_some(present_ms).or(seen.present_ms);
+            }
         }
-        let (oldest_ms, newest_ms) = (sender.oldest.to_ms(), sender.newest.to_ms());
-        let is_steady = lags.observe(name, (newest_ms, now.to_ms()), self.timing);
-        (election.settles(name, (oldest_ms, newest_ms), self.timing), is_steady)
+        seen.horizon_ms = seen.present_ms.map(|present_ms| present_ms + timeout_ms);
+        seen
+    }
+
+    /// Adds the times of outliers to those of a replica's terms, if it is elected for its present.
+    /// `newest_ms` is its newest sample that is no outlier.
+    fn add_outliers(
+        &self,
+        elected: &mut Vec<Range<Timestamp>>,
+        seen: &Seen,
+        newest_ms: Option<i64>,
+    ) {
+        let time = Timestamp::from_ms_saturating;
+        let Some(present_ms) = newest_ms.or(seen.present_ms) else { return };
+        let Some(term) = elected.iter().find(|term| term.contains(&time(present_ms))) else {
+            return;
+        };
+
+        // A replica without a backlog has scraped these within its term. The one before it had not
+        // got so far, or had them with the same timestamps.
+        let recent = time(present_ms - self.timing.timeout_ms());
+        if seen.is_caught_up && term.start <= recent {
+            elected.push(Timestamp(i64::MIN)..recent);
+        }
+        elected.extend(seen.horizon_ms.map(|ms| time(ms + 1)..Timestamp(i64::MAX)));
     }
 
     /// Has core 0 decide a claim. Returns the times for which the replica is elected.
@@ -254,7 +296,7 @@ fn name_bytes(Replica { pair, name }: &Replica) -> usize {
 }
 
 /// Labels as they are written in PromQL.
-fn selector<'a>(labels: impl Iterator<Item = (&'a str, &'a str)>) -> String {
+pub(crate) fn selector<'a>(labels: impl Iterator<Item = (&'a str, &'a str)>) -> String {
     let all: Vec<_> = labels.map(|(name, value)| format!("{name}={value:?}")).collect();
     format!("{{{}}}", all.join(", "))
 }
@@ -264,6 +306,21 @@ fn times_of(election: &Election, replica: &str) -> Vec<Range<Timestamp>> {
     let own = election.terms.iter().rev().filter(|term| term.replica == replica);
     let time = Timestamp::from_ms_saturating;
     own.map(|term| time(term.from_ms)..time(term.until_ms + 1)).collect()
+}
+
+/// What a core knows of a sender when its request arrives.
+#[derive(Default)]
+struct Seen {
+    /// Whether it is elected for all its samples, if that is known.
+    is_elected: Option<bool>,
+    /// Whether its lag has lasted.
+    is_steady: bool,
+    /// Whether this request and the one before have current samples.
+    is_caught_up: bool,
+    /// The time by its clock, unless all its samples are in the future and that is not known.
+    present_ms: Option<i64>,
+    /// Later samples are outliers.
+    horizon_ms: Option<i64>,
 }
 
 /// The samples of one sender in a request.
@@ -277,17 +334,22 @@ struct SenderTimes {
 
 /// The claim of each sender. Samples outside `accepted` claim nothing, since they are not stored.
 fn claims_of(
-    (senders, samples): (&[Sender], impl Iterator<Item = SampleTime>),
+    (senders, seen, samples): (&[Sender], &[Seen], impl Iterator<Item = SampleTime>),
     accepted: Range<Timestamp>,
     now: Timestamp,
 ) -> Vec<SenderTimes> {
-    let nothing = |sender: &Sender| {
+    let nothing = |(sender, seen): (&Sender, &Seen)| {
         let (replica, arrived_ms) = (sender.replica.name.clone(), now.to_ms());
-        let claim =
-            Claim { replica, samples_ms: None, marker_ms: None, arrived_ms, is_steady: false };
+        let claim = Claim {
+            replica,
+            samples_ms: None,
+            marker_ms: None,
+            arrived_ms,
+            is_steady: seen.is_steady,
+        };
         SenderTimes { claim, count: 0, ahead: (0, now) }
     };
-    let mut all: Vec<_> = senders.iter().map(nothing).collect();
+    let mut all: Vec<_> = senders.iter().zip(seen).map(nothing).collect();
     for (sender, time, is_marker) in samples.filter(|(_, time, _)| *time >= accepted.start) {
         let (SenderTimes { claim, count, ahead }, time_ms) = (&mut all[sender], time.to_ms());
         if time >= accepted.end {
@@ -295,6 +357,9 @@ fn claims_of(
             continue;
         }
         *count += 1;
+        if seen[sender].horizon_ms.is_some_and(|horizon_ms| time_ms > horizon_ms) {
+            continue;
+        }
         if is_marker {
             claim.marker_ms = claim.marker_ms.max(Some(time_ms));
         } else {

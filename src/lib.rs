@@ -22,6 +22,7 @@ pub mod log;
 pub mod message;
 pub mod missing;
 pub mod node;
+pub mod problems;
 pub mod quarantine;
 pub mod rejections;
 pub mod relabeling;

@@ -53,6 +53,8 @@ pub enum NodeMessage {
     Statsd(Box<StatsdRequest>),
     /// A request about HA pairs. To core 0, and only if they are enabled.
     Ha(Box<HaRequest>),
+    /// A request about the record of deletions. To core 0.
+    Deletions(Box<DeletionRequest>),
     /// No more lines will arrive: store what is buffered. From core 0 to all, once all have
     /// drained.
     FinishLines(ReplyTo<()>),
@@ -124,6 +126,26 @@ pub enum HaRequest {
     Elections(ReplyTo<Vec<Election>>),
 }
 
+/// A deletion, as the KV store has it (`cluster/FORMAT.md`).
+#[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Deletion {
+    /// Empty if the site took no part in forwarding then.
+    pub selectors: Vec<String>,
+    pub start_ms: i64,
+    /// Inclusive, and not after `at_ns`.
+    pub end_ms: i64,
+    pub at_ns: i64,
+}
+
+/// What a core needs of the deletions that forwarded samples are checked against.
+pub enum DeletionRequest {
+    /// Record one.
+    Record(Deletion, ReplyTo<()>),
+    /// Return those that cover samples from this millisecond on.
+    List(i64, ReplyTo<Vec<Deletion>>),
+}
+
 /// The wait for this node to adopt a change in etcd has timed out.
 #[derive(Debug, thiserror::Error)]
 #[error(
@@ -159,6 +181,7 @@ impl NodeMessage {
             Self::FindFamilies(..) => "find families",
             Self::Statsd(_) => "statsd",
             Self::Ha(_) => "HA pairs",
+            Self::Deletions(_) => "deletions",
             Self::FinishLines(_) => "finish lines",
             Self::Deleted(_) => "deleted",
             Self::Usage(_) => "usage",

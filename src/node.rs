@@ -44,6 +44,7 @@ use crate::data_dir;
 use crate::lines::LineAddresses;
 use crate::message::NodeMessage;
 use crate::quarantine::Quarantine;
+use crate::remotes::SiteId;
 use crate::settings::Settings;
 use crate::shared::Shared;
 use m3_coordinator::message::Message;
@@ -84,6 +85,7 @@ struct CorePlan {
     packets: Arc<Vec<UdpReservation>>,
     aggregator_addr: Option<SocketAddr>,
     sites_addr: Option<SocketAddr>,
+    probes_addr: Option<SocketAddr>,
     /// Where the other nodes of a cluster reach this one.
     node_addr: Option<SocketAddr>,
     /// Carries messages about the node itself.
@@ -165,6 +167,7 @@ pub fn start(settings: &Settings, announce: impl FnOnce(&Announcement)) -> Resul
     };
     let aggregator = reserve(settings.config.aggregator_listen)?;
     let sites = reserve(settings.config.sites.listen)?;
+    let probes = reserve(settings.config.probes_listen)?;
     let is_cluster = settings.config.discovery.is_cluster();
     let nodes =
         (is_cluster && settings.config.role.has_shards()).then_some(settings.config.node_listen);
@@ -175,9 +178,11 @@ pub fn start(settings: &Settings, announce: impl FnOnce(&Announcement)) -> Resul
     let shared = Arc::new(shared(settings, (core_count, incarnation), report.clone()));
     let (driver, api_addr, metrics_addr) = (&report, api.addr(), metrics.addr());
     let (mut reserved, packets, lines_addr) = reserve_lines(&settings.config, &mut patience)?;
-    let [aggregator_addr, sites_addr, node_addr] =
-        [&aggregator, &sites, &nodes].map(|reserved| reserved.as_ref().map(Reservation::addr));
-    reserved.extend([api, metrics].into_iter().chain(aggregator).chain(sites).chain(nodes));
+    let [aggregator_addr, sites_addr, probes_addr, node_addr] =
+        [&aggregator, &sites, &probes, &nodes]
+            .map(|reserved| reserved.as_ref().map(Reservation::addr));
+    reserved
+        .extend([Some(api), Some(metrics), aggregator, sites, probes, nodes].into_iter().flatten());
     announce(&Announcement {
         settings,
         driver,
@@ -203,6 +208,7 @@ pub fn start(settings: &Settings, announce: impl FnOnce(&Announcement)) -> Resul
         packets: Arc::clone(&packets),
         aggregator_addr,
         sites_addr,
+        probes_addr,
         node_addr,
         port,
         data,
@@ -259,6 +265,12 @@ fn shared(
     Shared {
         started: m3_io::time::now(),
         incarnation,
+        // Two sites may have the same names and paths, but do not start in the same nanosecond.
+        standalone_site: SiteId::of(&format!(
+            "{hostname:?} {} {}",
+            settings.config.http_listen,
+            m3_io::time::wall_ns()
+        )),
         owns_address: Arc::default(),
         settings: settings.clone(),
         hostname: String::from_utf8_lossy(&hostname).trim().to_owned(),

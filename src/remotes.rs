@@ -1,30 +1,64 @@
 //! The HTTP side of other sites: the remotes that reads fan out to, and the targets that writes are
 //! forwarded to. The coordinator decides what is sent; this module knows how.
 //!
-//! Suggested reading order: `endpoint` (addresses and headers), `credentials`, `target`; `site`,
-//! `response` (limits), `read`, `search`.
+//! Suggested reading order: `endpoint` (addresses and headers), `credentials`, `target`, `relay`;
+//! `site`, `profile`, `response` (limits), `read`, `search`.
 //!
 //! Always holds: a response is used only if it is complete, its memory is charged to its query as
 //! it arrives, and no error shows a secret. Every core has its own connections.
 
 mod credentials;
 mod endpoint;
+mod profile;
 mod read;
+mod relay;
 mod response;
 mod search;
 mod site;
 mod target;
 
 pub use credentials::CredentialsError;
+pub use profile::Profile;
+pub use relay::Relay;
+pub use search::selector_text;
+pub use site::RemoteCheck;
 
-use crate::config::{ForwardingConfig, RemoteConfig, ShadowConfig, SitesConfig, TargetConfig};
+use crate::config::{
+    ForwardingConfig, HaConfig, RemoteConfig, ShadowConfig, SitesConfig, TargetConfig,
+};
 use m3_coordinator::forward::{
     Backoff, ForwardSettings, ForwardTarget, Shadow, ShadowHash, TargetSettings,
 };
 use m3_coordinator::remote::{Filters, Remote, RemoteOptions, Remotes};
+use sha2::{Digest, Sha256};
 use site::HttpSite;
+use std::cell::Cell;
+use std::fmt;
 use std::rc::Rc;
 use target::HttpTarget;
+
+/// In the response to a forwarded write: the sites that the receiver's samples reach.
+pub const FORWARDS_TO: &str = "M3-Forwards-To";
+/// In the response to a forwarded write: how many samples are rejected. All others are stored.
+pub const SAMPLES_REJECTED: &str = "M3-Samples-Rejected";
+
+/// Identifies a cluster, or one run of a standalone node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct SiteId(pub u64);
+
+impl SiteId {
+    /// The id of the site that `unique` describes.
+    #[must_use]
+    pub fn of(unique: &str) -> Self {
+        Self(u64::from_be_bytes(*Sha256::digest(unique).first_chunk().expect("it has 32 bytes")))
+    }
+}
+
+impl fmt::Display for SiteId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:016x}", self.0)
+    }
+}
 
 /// A remote or a target whose credentials or certificates are unusable.
 #[derive(Debug, thiserror::Error)]
@@ -51,7 +85,7 @@ pub fn check_files(sites: &SitesConfig) -> Result<(), SiteError> {
 
 /// One core's remotes; `None` if reads need neither a remote nor a filter.
 #[must_use]
-pub fn remotes(sites: &SitesConfig) -> Option<Remotes> {
+pub fn remotes(sites: &SitesConfig, ha: &HaConfig) -> Option<Remotes> {
     let remote = |config: &RemoteConfig| {
         let options = RemoteOptions {
             name: config.name.clone(),
@@ -60,7 +94,7 @@ pub fn remotes(sites: &SitesConfig) -> Option<Remotes> {
             owns: config.owns.clone(),
             timeout: config.timeout,
         };
-        Remote::new(options, Box::new(HttpSite::new(config)))
+        Remote::new(options, Box::new(HttpSite::new(config, ha)))
     };
     let filters = sites.filters();
     let is_used = !sites.remotes.is_empty() || filters != Filters::default();
@@ -72,6 +106,8 @@ pub fn remotes(sites: &SitesConfig) -> Option<Remotes> {
 pub fn forward_settings(config: &ForwardingConfig) -> ForwardSettings {
     let target = |target: &TargetConfig| TargetSettings {
         name: target.name.clone(),
+        key: target.key.clone(),
+        is_unnamed: !target.is_named,
         url: target.url.to_string(),
         selector: target.selector.clone(),
         matchers: target.matchers.clone(),
@@ -80,6 +116,7 @@ pub fn forward_settings(config: &ForwardingConfig) -> ForwardSettings {
             Shadow { percent, hash }
         }),
         no_retry: target.no_retry,
+        has_partial_writes: target.has_partial_writes,
     };
     ForwardSettings {
         interval: config.interval,
@@ -95,7 +132,11 @@ pub fn forward_settings(config: &ForwardingConfig) -> ForwardSettings {
 
 /// One core's clients of the targets, in the order of the configuration.
 #[must_use]
-pub fn forward_clients(config: &ForwardingConfig) -> Vec<Rc<dyn ForwardTarget>> {
-    let client = |target| Rc::new(HttpTarget::new(target, config.timeout)) as Rc<dyn ForwardTarget>;
+pub fn forward_clients(
+    config: &ForwardingConfig,
+    site: &Rc<Cell<SiteId>>,
+) -> Vec<Rc<dyn ForwardTarget>> {
+    let client =
+        |target| Rc::new(HttpTarget::new(target, config.timeout, site)) as Rc<dyn ForwardTarget>;
     config.targets.iter().map(client).collect()
 }

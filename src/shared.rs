@@ -1,6 +1,7 @@
 //! The state that all cores of the node share.
 
 use crate::quarantine::Quarantine;
+use crate::remotes::SiteId;
 use crate::settings::Settings;
 use m3_io::driver::DriverReport;
 use m3_io::time::Monotonic;
@@ -17,6 +18,8 @@ pub struct Shared {
     pub incarnation: u64,
     /// Set while the node's address in the placement is known to lead to this process.
     pub owns_address: Arc<AtomicBool>,
+    /// The id of the node's site, unless it is in a cluster.
+    pub standalone_site: SiteId,
     /// The machine's name; may be empty.
     pub hostname: String,
     pub driver: DriverReport,

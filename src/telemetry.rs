@@ -11,6 +11,7 @@ mod m3msg;
 #[cfg(test)]
 mod reference;
 mod relabel;
+mod setup;
 mod sites;
 
 pub(crate) use cluster::lost_files;
@@ -20,6 +21,7 @@ use crate::backup::BackupStats;
 use crate::cluster::progress::Progress;
 use crate::cluster::sites::Sites;
 use crate::ha::HaStats;
+use crate::problems::{self, Problem};
 use crate::rejections::RejectionsByCause;
 use m3_cluster::topology::Topology;
 use m3_coordinator::cluster::HedgeCounts;
@@ -166,6 +168,15 @@ pub struct CoreStats {
     pub placement: Option<PlacementStats>,
     /// The counters of remotes and forwarding targets.
     pub sites: Sites,
+    pub problems: Vec<Problem>,
+    /// The cluster's id, and the digests of the settings that its nodes share; core 0 has them.
+    pub shared_settings: Option<(String, BTreeMap<String, u32>)>,
+}
+
+/// The problems of all cores, each once.
+#[must_use]
+pub fn problems_of(cores: &[CoreStats]) -> Vec<Problem> {
+    problems::merged(cores.iter().flat_map(|core| &core.problems))
 }
 
 /// The placement as a node has it.

@@ -326,7 +326,7 @@ impl Admin {
             );
             return Err(AdminError::new(413, message));
         }
-        let scope = store::scope_of(request)?;
+        let scope = store::scope_of(request, &self.scope)?;
         let reply = self.route(Call { kv, request, scope: &scope, now_ns }).await?;
         let is_news = reply.changed && scope == self.scope;
         Ok(reply.changed(is_news))

@@ -116,6 +116,12 @@ impl Scope {
         self.key(ELECTION_KIND, "ha/")
     }
 
+    /// The prefix of the deletions that forwarded samples are checked against.
+    #[must_use]
+    pub fn deletions_prefix(&self) -> String {
+        self.key("_deletions", "")
+    }
+
     fn election_key(&self, shard_set: Option<u32>, name: &str) -> String {
         match shard_set {
             Some(id) => self.key(ELECTION_KIND, &format!("shardset/{id}/{name}")),

@@ -16,7 +16,7 @@ use m3_io::mesh::Port;
 use m3_io::time::Monotonic;
 use m3_metric::fetch::StorageRestriction;
 use m3_metric::limits::QUERY_SERIES_MAX;
-use m3_metric::{Matcher, Span, Timestamp};
+use m3_metric::{Matcher, Span};
 use std::cell::{OnceCell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -120,6 +120,11 @@ impl Fetcher {
         SiteFanOut::plan((remotes, filter), &selectors, (limits, *deadline), storage, memory)
     }
 
+    /// Whether the reads of clients leave out this site's own series.
+    pub(crate) fn reads_only_remotes(&self) -> bool {
+        self.remotes.get().is_some_and(|all| all.filters.read == crate::remote::Filter::RemoteOnly)
+    }
+
     /// The reader for a request. The node's reads of its own data involve no peers.
     pub(crate) fn reader(&self, fetch: &FetchOptions) -> Reader {
         let cluster = self.cluster.get().filter(|_| !fetch.is_own).cloned();
@@ -156,8 +161,7 @@ impl Fetcher {
         if fetch.storage.is_empty() {
             let start_ms = fetch.related_from_ms.map_or(start_ms, |related| related.min(start_ms));
             let catalog = self.node.catalog();
-            let now_ms = Timestamp(catalog.newest_ns(self.node.now_ns())).to_ms();
-            return Ok(catalog.sources(start_ms, end_ms, now_ms));
+            return Ok(catalog.sources_with_samples(start_ms, end_ms, self.node.now_ns()));
         }
         let named = fetch.storage.iter().map(|storage| namespace(&self.node, Some(storage)));
         let mut sources = named

@@ -15,8 +15,9 @@ mod shadow;
 mod target;
 
 pub use batch::Encoding;
+pub use send::NAMELESS;
 pub use target::{
-    Backoff, ForwardSettings, ForwardTarget, SendError, Sending, Shadow, ShadowHash,
+    Backoff, ForwardSettings, ForwardTarget, Receiver, SendError, Sending, Shadow, ShadowHash,
     TargetSettings, TargetStats,
 };
 
@@ -31,7 +32,7 @@ use m3_dbnode::forward::{TargetId, target_id};
 use m3_dbnode::request::{CoreRequest, ForwardSamples};
 use m3_io::Gone;
 use m3_io::time::{self, Monotonic};
-use m3_metric::Span;
+use m3_metric::{Span, Timestamp};
 use send::Sender;
 use std::cell::{Cell, OnceCell};
 use std::collections::BTreeSet;
@@ -72,6 +73,12 @@ impl Target {
         &self.sender.settings.name
     }
 
+    /// Whether its id changes with its settings. It then continues a target that is gone.
+    #[must_use]
+    pub fn is_unnamed(&self) -> bool {
+        self.sender.settings.is_unnamed
+    }
+
     /// Sets the progress that the disk has. On core 0, before the first window is closed.
     pub fn start_from(&self, recorded: Progress) {
         self.recorded.set(Some(recorded));
@@ -98,7 +105,7 @@ impl Forwarder {
         let target = |(own, client): (&TargetSettings, _)| {
             let sender = Sender::new(own.clone(), client, encoding, settings.backoff, concurrency);
             Rc::new(Target {
-                id: target_id(&own.name),
+                id: target_id(&own.key),
                 sender: Rc::new(sender),
                 statuses: self.windows.statuses.with_same_standing(),
                 windows_at_once: Cell::new(1),
@@ -108,7 +115,9 @@ impl Forwarder {
         };
         let all = || settings.targets.iter().zip(clients).map(target).collect();
         let ids: Vec<_> = self.targets.get_or_init(all).iter().map(|target| target.id).collect();
-        self.fetcher.node.windows.set_targets(&ids, self.interval()).await;
+        let unnamed = self.targets().iter().filter(|target| target.is_unnamed());
+        let heirs: Vec<_> = unnamed.map(|target| target.id).collect();
+        self.fetcher.node.windows.set_targets(&ids, &heirs, self.interval()).await;
     }
 
     /// The targets, in the order of the configuration.
@@ -214,7 +223,8 @@ impl Forwarder {
         let (mut span_ns, mut count) = (last_ns.saturating_sub(from_ns).saturating_add(1), 0);
         while from_ns <= last_ns && from_ns < i64::MAX {
             let range_ns = (from_ns, last_ns.min(from_ns.saturating_add(span_ns - 1)));
-            let new = || Batch::new(sender.encoding, sender.settings.shadow);
+            let window_ms = request.omits_late.then(|| Timestamp(from_ns).to_ms());
+            let new = || Batch::new(sender.encoding, sender.settings.shadow, window_ms);
             let read =
                 node.windows.read_for_target(pending, (range_ns, span_ns > interval_ns), new);
             let Some((batch, omissions)) = read.await? else {

@@ -2,13 +2,18 @@
 //!
 //! `site` is what the node implements for each. `fan_out` sends the requests of one read, `merge`
 //! makes one series of those that several sites have, and [`wire`] encodes pushed-down fragments.
+//! `details` and `external` adapt remote read to m3ring and to Prometheus.
 
+pub(crate) mod details;
+mod external;
 pub(crate) mod fan_out;
 pub(crate) mod merge;
 mod site;
 pub mod wire;
 
 pub use crate::error::RemoteError;
+pub use external::ExternalLabels;
+pub use fan_out::any_of;
 pub use site::{
     RemoteCall, RemoteFuture, RemoteLimits, RemoteReply, RemoteSearch, RemoteSite, SearchTarget,
     SeriesQuery,

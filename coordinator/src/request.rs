@@ -59,6 +59,8 @@ pub struct FetchOptions {
     pub read_level: Option<ReadLevel>,
     /// Whether the node reads its own data for itself. The global query limits do not apply then.
     pub is_own: bool,
+    /// Whether the node checks what it has stored. That is no use of a metric.
+    pub is_check: bool,
     /// Whether other sites are asked too. A request from another site never fans out.
     pub fans_out: bool,
     /// Whether an aggregated sample counts only at its own time, a site that lacks the namespace
@@ -192,6 +194,8 @@ pub struct GraphiteRequest {
     pub step_ms: i64,
     /// M3's `aggregateNamespacesAllData`: a namespace that holds all metrics has every path.
     pub all_data: bool,
+    /// Whether series without samples in the range are nulls, as in graphite-web and unlike in M3.
+    pub lists_quiet_series: bool,
 }
 
 /// A search of labels or series.

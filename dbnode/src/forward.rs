@@ -196,6 +196,17 @@ impl LateSamples {
         self.interval_ns = Some(interval_ns);
     }
 
+    /// Gives the notes of the targets that are not among `ids` to the `heirs`.
+    pub(crate) fn pass_on(&mut self, ids: &[TargetId], heirs: &[TargetId]) {
+        let gone = self.targets.iter().filter(|(id, _)| !ids.contains(id));
+        let spans: Vec<_> = gone.flat_map(|(_, target)| target.recorded.iter()).collect();
+        for heir in heirs {
+            self.targets.entry(*heir).or_default();
+            let inherited: Vec<_> = spans.iter().map(|span| (*heir, *span)).collect();
+            self.restore(&inherited, (i64::MIN, i64::MAX));
+        }
+    }
+
     /// The time before which samples are late; `None` without targets.
     #[inline]
     pub(crate) fn closed_ns(&self) -> Option<i64> {

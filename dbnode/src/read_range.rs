@@ -6,7 +6,7 @@ use m3_query::resolution::VALID_FOR;
 
 /// Aggregated samples up to this many resolutions before a query's range may matter, since a window
 /// can need two of them ([`m3_query::resolution`]).
-const RESOLUTIONS_BEFORE: i64 = VALID_FOR + 1;
+pub const RESOLUTIONS_BEFORE: i64 = VALID_FOR + 1;
 
 /// The time range that a read needs, with margins for aggregated samples.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

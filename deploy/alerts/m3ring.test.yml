@@ -212,13 +212,22 @@ tests:
       - {series: 'm3ring_remote_requests_total{instance="ill",remote="us"}', values: '0+60x60'}
       - {series: 'm3ring_remote_failures_total{instance="ill",remote="us"}', values: '0+30x60'}
       - {series: 'm3ring_forwarding_rejected_samples_total{instance="ill",target="us"}', values: '0+1x60'}
+      - {series: 'm3ring_problems{instance="well",topic="sites"}', values: '0x20 1x10 0x28'}
+      - {series: 'm3ring_problems{instance="ill",topic="sites"}', values: '1x60'}
+      # A rolling restart changes one setting, and another one stays different.
+      - {series: 'm3ring_setting_digest{instance="well",cluster_id="a",setting="ha.enabled"}', values: '1x10 2x49'}
+      - {series: 'm3ring_setting_digest{instance="other",cluster_id="a",setting="ha.enabled"}', values: '1x25 2x34'}
+      - {series: 'm3ring_setting_digest{instance="well",cluster_id="a",setting="ha.pairsMax"}', values: '1x60'}
+      - {series: 'm3ring_setting_digest{instance="other",cluster_id="a",setting="ha.pairsMax"}', values: '2x60'}
       # The nodes of a cluster have the same lag, which fires one alert.
       - {series: 'm3ring_forwarding_lag_seconds{instance="ill",target="us"}', values: '25+60x60'}
       - {series: 'm3ring_forwarding_lag_seconds{instance="other",target="us"}', values: '25+60x60'}
     promql_expr_test:
-      - expr: group by (alertname, instance, remote, target) (count_over_time(ALERTS{alertstate="firing"}[1h]))
+      - expr: group by (alertname, instance, remote, target, setting) (count_over_time(ALERTS{alertstate="firing"}[1h]))
         eval_time: 1h
         exp_samples:
           - {labels: '{alertname="M3ringRemoteFails",instance="ill",remote="us"}', value: 1}
+          - {labels: '{alertname="M3ringSetupProblem",instance="ill"}', value: 1}
+          - {labels: '{alertname="M3ringSettingsDiffer",setting="ha.pairsMax"}', value: 1}
           - {labels: '{alertname="M3ringForwardingBehind",target="us"}', value: 1}
           - {labels: '{alertname="M3ringForwardingRejected",instance="ill",target="us"}', value: 1}

@@ -202,6 +202,25 @@ groups:
           description: "The server log lists each with its duration. Recording rules or a downsampled namespace make dashboard queries faster."
           runbook: docs/troubleshooting.md#slow-queries
 
+  - name: m3ring-setup
+    rules:
+      - alert: M3ringSetupProblem
+        expr: m3ring_problems > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has found a mistake in its set-up that changes results ({{ $labels.topic }})."
+          description: "The Node view and the server log say what is wrong and what to do."
+          runbook: docs/monitoring.md#problems
+      - alert: M3ringSettingsDiffer
+        expr: max by (cluster_id, setting) (m3ring_setting_digest) != min by (cluster_id, setting) (m3ring_setting_digest)
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "The nodes of a cluster have different values of {{ $labels.setting }}."
+          description: "Results depend on the node that gets a request. m3ring cluster status names the nodes with each value."
+          runbook: docs/monitoring.md#problems
+
   - name: m3ring-sites
     rules:
       - alert: M3ringRemoteFails

@@ -1,4 +1,4 @@
-# The configuration of each node in sites.yaml. SITE and OTHER come from there.
+# The configuration of each node in sites.yaml. OTHER comes from there.
 coordinator:
   rpc:
     remotes:
@@ -12,7 +12,6 @@ coordinator:
       targets:
         - name: ${OTHER}
           url: http://${OTHER}:7201/api/v1/write
-          selector: '{dc="${SITE}"}'
 db:
   filesystem:
     filePathPrefix: /var/lib/m3db

@@ -22,14 +22,14 @@ x-node: &node
 services:
   eu:
     <<: *node
-    environment: {SITE: eu, OTHER: us}
+    environment: {OTHER: us}
     ports: ["7201:7201"]
     volumes: ["eu_data:/var/lib/m3db", "./sites-node.yml:/etc/m3dbnode/m3dbnode.yml:ro"]
     # The name in Grafana's data source.
     networks: {default: {aliases: [m3ring]}}
   us:
     <<: *node
-    environment: {SITE: us, OTHER: eu}
+    environment: {OTHER: eu}
     ports: ["7301:7201"]
     volumes: ["us_data:/var/lib/m3db", "./sites-node.yml:/etc/m3dbnode/m3dbnode.yml:ro"]
 

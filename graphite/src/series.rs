@@ -173,10 +173,19 @@ impl Series {
         fn untagged(name: &str) -> &str {
             name.split_once(';').map_or(name, |(path, _)| path)
         }
-        match untagged(&self.name) {
-            path if is_plain(path) => path,
-            path => syntax::first_path(&self.name).map_or(path, untagged),
+        let whole = untagged(&self.name);
+        if is_plain(whole) {
+            return whole;
         }
+
+        // Parentheses in a stored path, as in `win.Disk(C).free`, are no call.
+        let parsed = syntax::first_path(&self.name).map_or(whole, untagged);
+        let is_stored = |stored: &&str| {
+            let continues = stored.strip_prefix(parsed).is_some_and(|rest| rest.starts_with('('));
+            let is_whole = *stored == whole && whole.contains('(') && !whole.ends_with(')');
+            is_whole || continues && self.name.contains(stored)
+        };
+        self.tags.get("name").filter(is_stored).unwrap_or(parsed)
     }
 
     /// The nodes and tags, joined by dots; a missing one is empty. It ends early once it is longer

@@ -14,9 +14,10 @@ pub use url::{Url, UrlError, escape};
 
 use crate::wire::response::{Progress, ResponseError, ResponseHead, ResponseReader};
 use m3_io::net::tls::Connector;
-use m3_io::net::{Rotation, TcpStream};
+use m3_io::net::{Rotation, TcpStream, secure};
 use m3_io::time::{self, Monotonic};
 use std::cell::RefCell;
+use std::fmt;
 use std::io;
 use std::time::Duration;
 
@@ -35,6 +36,8 @@ pub enum ClientError {
     Connect(io::Error),
     #[error("the connection failed: {0}")]
     Connection(io::Error),
+    #[error("the proxy {proxy} responded to CONNECT with status {status}")]
+    Proxy { proxy: String, status: u16 },
     #[error(transparent)]
     Response(#[from] ResponseError),
 }
@@ -51,19 +54,40 @@ pub struct ClientRequest<'a> {
     pub body: &'a [u8],
 }
 
+/// An HTTP proxy. It has no `Debug`, which would show its credentials.
+pub struct Proxy {
+    pub url: Url,
+    /// The value of `Proxy-Authorization`.
+    pub authorization: Option<String>,
+}
+
 /// The connections of one core to one server.
-#[derive(Debug)]
 pub struct Client {
     url: Url,
+    proxy: Option<Proxy>,
     rotation: RefCell<Rotation>,
     /// Each with the time when it became idle, the latest last.
     idle: RefCell<Vec<(TcpStream, Monotonic)>>,
 }
 
+impl Proxy {
+    /// The line with its credentials; empty without any.
+    fn header(&self) -> String {
+        let line = |value| format!("Proxy-Authorization: {value}\r\n");
+        self.authorization.as_ref().map(line).unwrap_or_default()
+    }
+}
+
+impl fmt::Debug for Client {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Client({})", self.url)
+    }
+}
+
 impl Client {
     #[must_use]
-    pub fn new(url: Url) -> Self {
-        Self { url, rotation: RefCell::default(), idle: RefCell::default() }
+    pub fn new(url: Url, proxy: Option<Proxy>) -> Self {
+        Self { url, proxy, rotation: RefCell::default(), idle: RefCell::default() }
     }
 
     #[must_use]
@@ -80,7 +104,7 @@ impl Client {
         connect_timeout: Duration,
     ) -> Result<ClientResponse<'_>, ClientError> {
         if let Some(stream) = self.take_idle() {
-            match self.exchange(stream, request).await {
+            match self.exchange(stream, self.encode(request)).await {
                 // The server may have closed the connection meanwhile, silently or with a 408.
                 Err(ClientError::Connection(_) | ClientError::Response(ResponseError::Missing)) => {
                 }
@@ -88,11 +112,39 @@ impl Client {
                 other => return other,
             }
         }
+        let stream = self.connect(tls.filter(|_| self.url.is_tls), connect_timeout).await?;
+        self.exchange(stream, self.encode(request)).await
+    }
+
+    /// Opens a connection. Through a proxy, one with TLS is a tunnel.
+    async fn connect(
+        &self,
+        tls: Option<&Connector>,
+        within: Duration,
+    ) -> Result<TcpStream, ClientError> {
+        let deadline = time::now().plus(within);
+        let to = self.url.address();
         let mut rotation = self.rotation.take();
-        let tls = tls.filter(|_| self.url.is_tls);
-        let connected = rotation.connect(self.url.address(), tls, connect_timeout).await;
+        let connected = match &self.proxy {
+            None => rotation.connect(to, tls, within).await,
+            Some(proxy) => rotation.connect(proxy.url.address(), None, within).await,
+        };
         self.rotation.replace(rotation);
-        self.exchange(connected.map_err(ClientError::Connect)?, request).await
+        let stream = connected.map_err(ClientError::Connect)?;
+        let Some(proxy) = self.proxy.as_ref().filter(|_| self.url.is_tls) else {
+            return Ok(stream);
+        };
+
+        let head = format!("CONNECT {to} HTTP/1.1\r\nHost: {to}\r\n{}\r\n", proxy.header());
+        let mut response = self.exchange(stream.clone(), head.into_bytes()).await?;
+        // The connection is not idle, whatever the response says about its body.
+        response.reader = ResponseReader::default();
+        let status = response.head.status;
+        if !(200..300).contains(&status) {
+            return Err(ClientError::Proxy { proxy: proxy.url.to_string(), status });
+        }
+        secure(&stream, to, tls, deadline).await.map_err(ClientError::Connect)?;
+        Ok(stream)
     }
 
     fn take_idle(&self) -> Option<TcpStream> {
@@ -104,9 +156,9 @@ impl Client {
     async fn exchange(
         &self,
         stream: TcpStream,
-        request: ClientRequest<'_>,
+        request: Vec<u8>,
     ) -> Result<ClientResponse<'_>, ClientError> {
-        let (written, _) = stream.write_all(self.encode(request)).await;
+        let (written, _) = stream.write_all(request).await;
         let mut response = ClientResponse {
             head: ResponseHead::default(),
             client: self,
@@ -125,7 +177,14 @@ impl Client {
 
     fn encode(&self, request: ClientRequest<'_>) -> Vec<u8> {
         let ClientRequest { method, path, headers, body } = request;
-        let mut head = format!("{method} {} HTTP/1.1\r\n", self.url.target(path));
+        let target = self.url.target(path);
+        let mut head = match self.proxy.as_ref().filter(|_| !self.url.is_tls) {
+            None => format!("{method} {target} HTTP/1.1\r\n"),
+            Some(proxy) => {
+                let server = self.url.authority();
+                format!("{method} http://{server}{target} HTTP/1.1\r\n{}", proxy.header())
+            }
+        };
         if !headers.iter().any(|(name, _)| name.eq_ignore_ascii_case("host")) {
             head.extend(["Host: ", self.url.authority(), "\r\n"]);
         }

@@ -23,7 +23,7 @@ use crate::error::IoError;
 use crate::runtime::core;
 use crate::{blocking, pool};
 
-pub use connect::{Rotation, connect};
+pub use connect::{Rotation, connect, secure};
 pub use polled::PolledStream;
 pub use tcp::{AcceptError, Detached, TcpListener, TcpStream};
 pub use udp::{DATAGRAM_BYTES_MAX, UdpReservation, UdpSocket, datagrams_dropped};

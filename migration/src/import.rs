@@ -6,10 +6,12 @@
 
 mod check;
 mod checkpoint;
+mod labels;
 mod target;
 mod writer;
 
 pub use checkpoint::Checkpoint;
+pub use labels::AddedLabels;
 pub use target::Target;
 
 use crate::{MigrationError, Part, Selection, Source};
@@ -112,8 +114,8 @@ impl Import<'_> {
                 }
             });
             let link = writer::Link { requests, responses };
-            let limit = (!is_forced).then_some(target);
-            let mut writer = Writer::new(selection, limit, link, checkpoint, observer);
+            let mut writer =
+                Writer::new(selection, (target, is_forced), link, checkpoint, observer);
             let result = writer.send(source, &parts, resumed.unwrap_or_default());
             *counts = writer.into_counts();
             result

@@ -92,11 +92,20 @@ impl Source for PrometheusSource {
         selection: &Selection<'_>,
         sink: &mut dyn Sink,
     ) -> Result<Vec<Part>, MigrationError> {
+        // Also without blocks, because the error then advises a snapshot.
+        if self.has_log("wbl") {
+            sink.warn(
+                "recent out-of-order samples are only in the log wbl. They are not imported, and a \
+                 snapshot lacks them too. To include them, use m3ring import remote-read, or wait \
+                 until Prometheus has written its next block",
+            );
+        }
+
         let mut blocks = without_replaced(open_blocks(self.block_dirs()?, sink)?);
-        // The WAL begins where the blocks end. Samples that came out of order can be older.
+        // The WAL begins where the blocks end.
         let end_ms = blocks.iter().map(|block| block.meta.times_ms.end).max();
         let wants_wal = end_ms.is_none_or(|end| *selection.times_ms.end() >= end);
-        if (wants_wal && self.has_log("wal")) || self.has_log("wbl") {
+        if wants_wal && self.has_log("wal") {
             sink.warn(&format!(
                 "the most recent samples, usually up to 3 hours, are only in the WAL and are not \
                  imported. To include them, {}",

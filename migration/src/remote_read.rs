@@ -236,6 +236,7 @@ impl RemoteReadSource {
             let why = "its stream has no length, so a cut would go unnoticed";
             return Err(Failure::new(Cause::UnusableStream, why).into());
         }
+        reader.keeps_reset_hints = head.headers.keys().any(|name| name.as_str().starts_with("m3-"));
         reader.read_stream(body.into_reader())
     }
 

@@ -70,6 +70,9 @@ pub trait Source {
         true
     }
 
+    /// Says with which step the node renders Graphite's series, for a source that has steps.
+    fn set_graphite_step(&mut self, _step_ms: i64) {}
+
     /// Reads the part with this index in [`Self::parts`].
     fn read(
         &mut self,

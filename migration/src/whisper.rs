@@ -17,7 +17,7 @@ use crate::source::{Part, Selection, Sink, Source};
 use hashbrown::HashMap;
 use m3_formats::carbon::labels_of;
 use m3_io::{blocking, helper};
-use m3_metric::Labels;
+use m3_metric::{Labels, Span};
 use sha2::{Digest, Sha256};
 use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
@@ -50,13 +50,15 @@ pub struct WhisperSource {
     tagged: HashMap<String, String>,
     /// The path of each part from the root.
     files: Vec<String>,
+    /// The step with which the node renders the series.
+    step_ms: Option<i64>,
 }
 
 impl WhisperSource {
     pub fn new(dir: &Path, options: WhisperOptions) -> Result<Self, MigrationError> {
         let names = options.tagged_names.as_deref().map(read_names).transpose()?;
         let tagged = names.into_iter().flatten().map(|name| (hash(&name), name)).collect();
-        Ok(Self { root: dir.to_owned(), options, tagged, files: Vec::new() })
+        Ok(Self { root: dir.to_owned(), options, tagged, files: Vec::new(), step_ms: None })
     }
 
     /// The labels of the series in `file`, or why it has none.
@@ -132,6 +134,10 @@ impl Walk<'_> {
 }
 
 impl Source for WhisperSource {
+    fn set_graphite_step(&mut self, step_ms: i64) {
+        self.step_ms = Some(step_ms);
+    }
+
     fn parts(
         &mut self,
         selection: &Selection<'_>,
@@ -169,6 +175,17 @@ impl Source for WhisperSource {
             bytes = gunzip(&name, &bytes)?;
         }
         let points = whisper_points(&name, &bytes, self.options.now_s)?;
+        if let Some((step_s, node_ms)) = file::step_s(&bytes).zip(self.step_ms)
+            && 1000 * step_s != node_ms
+        {
+            sink.warn(&format!(
+                "files have a step of {step_s}s, and the node renders them with {}, so functions \
+                 such as nonNegativeDerivative and scaleToSeconds give other results than \
+                 graphite-web. Set coordinator.carbon.step to {step_s}s, or import them into a \
+                 --namespace with that resolution",
+                Span::from_ms(node_ms)
+            ));
+        }
         drop(bytes);
         match self.labels(file) {
             Ok(labels) if !points.is_empty() => {

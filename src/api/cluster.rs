@@ -8,7 +8,8 @@ use crate::cluster::progress::{Meter, READ_EVERY, Reading};
 use crate::cluster::sites::Sites;
 use crate::cluster::status::{DownsamplingReport, NodeStatus, Repair, Report, Status};
 use crate::message::{NodeMessage, NotAccepted};
-use crate::telemetry::{PlacementStats, lost_files};
+use crate::remotes::SiteId;
+use crate::telemetry::{PlacementStats, lost_files, problems_of};
 use m3_coordinator::cluster::Cluster;
 use m3_coordinator::rpc::GetReport;
 use m3_http::api::{ApiError, Reply};
@@ -49,6 +50,7 @@ impl CallHandler {
             spawn(run_meter(Rc::clone(&self.port), Rc::downgrade(&meter)));
             self.meter.replace(Some(meter));
         }
+        self.site.set(SiteId::of(&others.view.id.to_string()));
         self.others.replace(Some(Rc::new(others)));
     }
 
@@ -94,10 +96,14 @@ impl CallHandler {
             let offset_s = report.as_ref().ok().map(|report| trip.clock_offset_s(report.clock_ns));
             nodes.push(NodeStatus::new(view, &node, report, offset_s));
         }
-        if view.addresses.contains_key(me) {
-            nodes.push(NodeStatus::new(view, me, Ok(self.report().await?), Some(0.0)));
+        let mut own = Some(self.report().await?);
+        if let Some(own) = own.take_if(|_| view.addresses.contains_key(me)) {
+            nodes.push(NodeStatus::new(view, me, Ok(own), Some(0.0)));
         }
-        Ok(Status::new(view, me, nodes, time::wall_ns()))
+
+        let mut status = Status::new(view, me, nodes, time::wall_ns());
+        status.compare_settings(own.as_ref());
+        Ok(status)
     }
 
     /// Whether the node leads its shard set, or the storage nodes, and whether it has all samples
@@ -119,6 +125,19 @@ impl CallHandler {
         let state = if is_leader { "leader" } else { "follower" };
         let flush = json!({ "electionState": state, "canLead": can_lead });
         Ok(json_reply(&json!({ "status": { "flushStatus": flush } })))
+    }
+
+    /// The probes of m3db-operator. It creates the placement once all pods are ready, so a node
+    /// that is in none counts as bootstrapped.
+    pub(super) fn bootstrapped(&self, is_required: bool) -> Result<Reply, ApiError> {
+        let is_placed = self.others().is_some_and(|of| of.view.addresses.contains_key(&of.me));
+        let problem = self.membership_problem().filter(|_| is_placed || self.is_joining.get());
+        match problem {
+            Some(why) if is_required => Err(not_ready(why)),
+            _ => Ok(json_reply(
+                &json!({ "ok": true, "status": "up", "bootstrapped": problem.is_none() }),
+            )),
+        }
     }
 
     pub(super) async fn resign(&self) -> Result<Reply, ApiError> {
@@ -178,7 +197,18 @@ impl CallHandler {
             },
             downsampling: DownsamplingReport::new(&first.windows, first.election.flushed_ns),
             sites: Sites::merged(cores.iter().map(|core| core.sites.clone())),
+            problems: problems_of(&cores),
+            setting_digests: first.shared_settings.clone().unwrap_or_default().1,
         })
+    }
+
+    /// The cluster's id and the digests of the settings that its nodes share; `None` on all cores
+    /// but the first.
+    pub(crate) fn shared_settings(&self) -> Option<(String, BTreeMap<String, u32>)> {
+        let others = self.others().filter(|_| self.port.core() == CoreId::FIRST)?;
+        let rules =
+            format!("{:?}", Vec::from_iter(self.relabeling.borrow().loaded.rules.configs()));
+        Some((others.view.id.to_string(), self.shared.settings.config.shared_digests(rules)))
     }
 
     /// Why the node is not a full member of its cluster; `None` if it is one.

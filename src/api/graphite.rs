@@ -203,7 +203,12 @@ impl CallHandler {
             fetch.require_exhaustive.get_or_insert(false);
         }
         let step_ms = step_ms.unwrap_or_else(|| in_ms(config.step));
-        let request = GraphiteRequest { fetch, step_ms, all_data: config.has_all_data };
+        let request = GraphiteRequest {
+            fetch,
+            step_ms,
+            all_data: config.has_all_data,
+            lists_quiet_series: call.is_at_root,
+        };
         let (body, notes) = self.coordinator.graphite.run(&request, work).await?;
         Ok(Reply::Graphite { content_type, body, notes: notes_of(notes) })
     }

@@ -1,26 +1,43 @@
 //! HA pairs in requests: the election in the write path, and `/api/v1/status/ha`.
 
 use super::{CallHandler, check_sees_all, not_ready};
+use crate::config::HaConfig;
 use crate::ha::arbiter::Request;
-use crate::ha::{Admission, HaStats, Pairs, status};
+use crate::ha::{Admission, HaStats, Pairs, Verdicts, status};
 use crate::message::{HaRequest, NodeMessage};
+use crate::problems::{Topic, texts};
+use crate::telemetry::problems_of;
+use m3_coordinator::remote::any_of;
 use m3_coordinator::rewrite::{Removed, Rewritten};
 use m3_dbnode::request::Destination;
 use m3_http::api::{ApiError, WriteCall};
-use m3_metric::{Caller, Timestamp, WriteBatch};
+use m3_metric::{Caller, MatchOp, Matcher, Timestamp, WriteBatch};
+
+/// Removes the samples of a rewritten batch that are not to be stored.
+pub(super) fn retain(
+    rewritten: Rewritten,
+    batch: &mut WriteBatch,
+    verdicts: Option<Verdicts>,
+) -> Removed {
+    let Some(verdicts) = verdicts else { return rewritten.retain(batch, None) };
+    let mut removed = rewritten.retain(batch, Some(&verdicts.elected));
+    removed.not_elected -= verdicts.rejected.count;
+    removed.rejected.bad += verdicts.rejected;
+    removed
+}
 
 impl CallHandler {
-    /// Removes the samples of a rewritten batch that are not to be stored. It runs each time that
-    /// a body is read, and calls `before_waiting` if it has to ask core 0.
+    /// For which times the senders of a rewritten batch are elected; `None` if it has none. It runs
+    /// each time that a body is read, and calls `before_waiting` if it has to ask core 0.
     pub(super) async fn elect(
         &self,
         (to, call): (Destination, &WriteCall),
-        rewritten: Rewritten,
-        batch: &mut WriteBatch,
+        rewritten: &Rewritten,
+        batch: &WriteBatch,
         before_waiting: impl Fn(),
-    ) -> Result<Removed, ApiError> {
+    ) -> Result<Option<Verdicts>, ApiError> {
         let Some(pairs) = self.pairs.as_ref().filter(|_| !rewritten.senders().is_empty()) else {
-            return Ok(rewritten.retain(batch, None));
+            return Ok(None);
         };
         let (now, catalog) = (Timestamp(self.coordinator.now_ns()), self.coordinator.catalog());
         let namespace = catalog.namespaces.iter().find(|known| known.id == to.namespace);
@@ -36,11 +53,23 @@ impl CallHandler {
             self.call_first_core(claim).await.ok()
         };
         let samples = (rewritten.senders(), rewritten.times(batch));
-        let verdicts = pairs.judge(samples, &admission, ask).await.map_err(not_ready)?;
-        let mut removed = rewritten.retain(batch, Some(&verdicts.elected));
-        removed.not_elected -= verdicts.rejected.count;
-        removed.rejected.bad += verdicts.rejected;
-        Ok(removed)
+        pairs.judge(samples, &admission, ask).await.map(Some).map_err(not_ready)
+    }
+
+    /// Lets a Prometheus read its own history. It adds its external labels to the matchers, and the
+    /// stored series have no replica label.
+    pub(super) fn allow_for_pairs(&self, mut matchers: Vec<Matcher>) -> Vec<Matcher> {
+        let config = &self.shared.settings.config.ha;
+        let is_one_of = |list: &str, matcher: &Matcher| {
+            matcher.op == MatchOp::Equal && HaConfig::names(list).any(|name| name == matcher.name)
+        };
+        if config.is_enabled && matchers.iter().any(|m| is_one_of(&config.cluster_labels, m)) {
+            for matcher in matchers.iter_mut().filter(|m| is_one_of(&config.replica_labels, m)) {
+                *matcher =
+                    Matcher::new(MatchOp::Regex, &matcher.name, any_of([&*matcher.value, ""]));
+            }
+        }
+        matchers
     }
 
     /// This core's counters of HA pairs.
@@ -57,7 +86,10 @@ impl CallHandler {
             Some(_) => self.call_first_core(list).await?,
             None => Vec::new(),
         };
-        let cores: Vec<_> = self.core_stats().await?.iter().map(|core| core.ha).collect();
-        Ok(status::describe(&self.shared.settings.config.ha, &cores, elections).to_string())
+        let cores = self.core_stats().await?;
+        let problems = texts(&problems_of(&cores), Topic::Ha);
+        let cores: Vec<_> = cores.iter().map(|core| core.ha).collect();
+        let config = &self.shared.settings.config.ha;
+        Ok(status::describe(config, &cores, elections, &problems).to_string())
     }
 }

@@ -11,8 +11,10 @@ mod import;
 use crate::access::{Access, Denied};
 use crate::api::status::rejections::WriteFailure;
 use crate::api::{CallHandler, HalfStored};
+use crate::remotes::{FORWARDS_TO, SAMPLES_REJECTED};
+use m3_formats::Format;
 use m3_http::api::route::{Admission, OriginCheck, import_kind};
-use m3_http::api::{Api, ApiError, Call, ErrorKind, Listener, Reply};
+use m3_http::api::{Api, ApiError, Call, ErrorKind, Listener, Reply, WriteCall};
 use m3_http::message::{Request, Response};
 use m3_http::reply::ReplyFormat;
 use m3_http::server::{BodyStream, Handler};
@@ -140,6 +142,19 @@ impl HttpHandler {
     }
 }
 
+/// Whether another site forwards a write. If its URL names the endpoint of another protocol, the
+/// errors are not about its samples.
+fn is_from_site(call: &WriteCall) -> bool {
+    call.options.forwarded_by.is_some() && call.format == Format::RemoteWrite
+}
+
+/// How many samples of a write are rejected, if some are and all others are stored.
+fn rejected_for_good(result: &Result<Reply, ApiError>) -> Option<u64> {
+    let Ok(Reply::Write(outcome) | Reply::Filtered(outcome, _)) = result else { return None };
+    let count = outcome.bad.count + outcome.exhausted.count;
+    (count > 0 && outcome.retryable_count() == 0).then_some(count)
+}
+
 fn internal(panicked: &Panicked) -> ApiError {
     ApiError::internal(panicked.to_string())
 }
@@ -184,18 +199,28 @@ impl Handler for HttpHandler {
             Err(panicked) => return ReplyFormat::plain(request).render(Err(internal(&panicked))),
         };
         let is_write = matches!(routed.call, Ok(Call::Write(_)));
+        let is_of_site = matches!(&routed.call, Ok(Call::Write(call)) if is_from_site(call));
         let result = match (quarantined, routed.call) {
             (Some(error), _) | (None, Err(error)) => Err(error),
             (None, Ok(call)) => self.run_call(call, request).await,
         };
         let failure = if is_write { WriteFailure::of(&result) } else { None };
+        let rejected = if is_of_site { rejected_for_good(&result) } else { None };
         let rendered = panics::catch(|| {
             failpoint("render", b"");
             routed.shape.render(result)
         });
-        let response = rendered.unwrap_or_else(|panicked| {
+        let mut response = rendered.unwrap_or_else(|panicked| {
             ReplyFormat::plain(request).render(Err(internal(&panicked)))
         });
+        if is_of_site {
+            response.push_header(FORWARDS_TO, self.calls.relay.header());
+        }
+        if let Some(count) = rejected {
+            // A site retries a 429 forever, so one series over the limit would block all others.
+            response.status = 400;
+            response.push_header(SAMPLES_REJECTED, count.to_string());
+        }
         if let Some(failure) = failure {
             self.calls.record_failure(failure, response.status, request);
         }

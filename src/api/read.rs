@@ -138,7 +138,11 @@ impl CallHandler {
     }
 
     pub(super) async fn delete_series(&self, call: MetadataCall) -> Result<Reply, ApiError> {
+        let deletion = self.deletion_of(&call);
         self.coordinator.deleter.delete_series(search_of(call)).await.map_err(reject)?;
+        if let Some(deletion) = deletion {
+            self.record_deletion(deletion).await?;
+        }
         Ok(Reply::Done)
     }
 
@@ -160,7 +164,9 @@ impl CallHandler {
             .into_iter()
             .map(|query| ReadRequest {
                 selection: match query.selection {
-                    api::Selection::Matchers(matchers) => Selection::Matchers(matchers),
+                    api::Selection::Matchers(matchers) => {
+                        Selection::Matchers(self.allow_for_pairs(matchers))
+                    }
                     api::Selection::Text(text) => Selection::Text(text),
                 },
                 start_ms: query.start_ms,
@@ -226,6 +232,7 @@ pub(super) fn fetch_of(options: QueryOptions) -> FetchOptions {
         require_exhaustive: limits.require_exhaustive,
         require_no_wait: limits.require_no_wait,
         is_own: false,
+        is_check: false,
         is_for_graphite: false,
         fans_out: !options.is_local,
     }

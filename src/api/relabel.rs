@@ -3,12 +3,14 @@
 use super::rules::SERIES_PER_TURN;
 use super::{CallHandler, check_sees_all};
 use crate::config::read_relabeling;
+use crate::problems::{Problem, Topic, texts};
 use crate::relabeling::RelabelingChange;
-use crate::telemetry::RelabelStats;
+use crate::telemetry::{RelabelStats, problems_of};
 use hashbrown::HashMap;
 use hashbrown::hash_map::Entry;
 use m3_coordinator::relabel::{Effect, Rules};
 use m3_coordinator::request::Selectors;
+use m3_coordinator::rewrite::MERGED;
 use m3_http::api::{ApiError, RelabelCall, Reply};
 use m3_io::time;
 use m3_metric::{Caller, Labels, MatchOp, Timestamp};
@@ -55,6 +57,18 @@ impl CallHandler {
         }
     }
 
+    /// This core's problems. A merge of series lasts until the rules change.
+    #[must_use]
+    pub fn problems(&self) -> Vec<Problem> {
+        let mut all = self.problems.current();
+        all.extend(self.coordinator.writer.rewriter.stats().last_merge.map(|merge| Problem {
+            topic: Topic::Relabeling,
+            subject: "merged".to_owned(),
+            text: format!("{MERGED}. An example is {}", merge.sent.quoted_id()),
+        }));
+        all
+    }
+
     pub(super) async fn relabel_status(&self, caller: &Caller) -> Result<String, ApiError> {
         check_sees_all(caller)?;
         let cores = self.core_stats().await?;
@@ -68,6 +82,7 @@ impl CallHandler {
             "rules": relabeling.loaded.rules.configs().len(),
             "loadedAt": file.map(|_| Timestamp(relabeling.loaded.loaded_ns).to_ms()),
             "error": relabeling.error,
+            "problems": texts(&problems_of(&cores), Topic::Relabeling),
             "seriesEvaluated": all().map(|of| of.evaluated).sum::<u64>(),
             "samplesDropped": all().map(|of| of.dropped).sum::<u64>(),
             "seriesMerged": all().map(|of| of.merged).sum::<u64>(),

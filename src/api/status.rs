@@ -91,7 +91,13 @@ impl CallHandler {
             StatusCall::Runtime => self.runtime(&mut json).await?,
             StatusCall::Flags => push_flags(&mut json, &self.shared.settings.config),
             StatusCall::Config => {
-                Object::begin(&mut json).text("yaml", &self.named_config().text()).end();
+                let sites = &self.shared.settings.config.sites;
+                let mut object = Object::begin(&mut json);
+                object.text("yaml", &self.named_config().text());
+                let mut site = Object::begin(object.key("site"));
+                site.text("id", &self.site.get().to_string()).plain("remotes", sites.remotes.len());
+                site.plain("targets", sites.forwarding.targets.len()).end();
+                object.end();
             }
             StatusCall::Features => push_features(&mut json),
             StatusCall::Blocks { storage } => {

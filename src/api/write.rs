@@ -1,9 +1,12 @@
 //! Write requests: decodes the body and passes its samples to the coordinator.
 
+use super::deletions::Deleted;
 use super::error::reject_write;
 use super::exemplars::StoredExemplars;
+use super::ha::retain;
 use super::{CallHandler, HalfStored, not_ready};
 use crate::message::NodeMessage;
+use crate::remotes::SiteId;
 use m3_coordinator::Routed;
 use m3_coordinator::rewrite::{Removed, Rewrite, Source};
 use m3_dbnode::request::{Destination, Origin, WriteResponse};
@@ -46,7 +49,9 @@ impl CallHandler {
             None if call.options.aggregate_only => Origin::AggregateOnly,
             None => Origin::Client,
         };
-        let is_forwarded = call.options.is_forwarded;
+        // Storage notes no sample with this flag for the targets of this site.
+        let is_forwarded = call.options.is_forwarded
+            && !Box::pin(self.relay.passes_on(call.options.forwarded_by.map(SiteId))).await;
         let to = Destination { is_forwarded, ..Destination::new(namespace, origin) };
         let (mut response, removed) = self.read_and_write(to, call, body).await?;
         if let Some(panicked) = response.panicked {
@@ -77,10 +82,8 @@ impl CallHandler {
         let tenant = call.user.as_deref().map_or(&[][..], |user| &user.labels);
         // Another site has stored these series, and they must have the same labels here. The header
         // is no way around the rules for a tenant.
-        if call.options.is_forwarded && tenant.is_empty() {
-            return None;
-        }
-        self.coordinator.writer.rewriter.begin(Source { tenant, has_pairs: true })
+        let skips_rules = call.options.is_forwarded && tenant.is_empty();
+        self.coordinator.writer.rewriter.begin(Source { tenant, has_pairs: true, skips_rules })
     }
 
     /// Reads the body in the cheapest way that suffices, and stores its samples.
@@ -90,6 +93,11 @@ impl CallHandler {
         call: &WriteCall,
         body: &[u8],
     ) -> Result<(WriteResponse, Removed), ApiError> {
+        let deleted = if call.options.is_forwarded {
+            Box::pin(self.deletions_for(call)).await?
+        } else {
+            Deleted::default()
+        };
         let turn = self.decode_queue.turn(body.len()).await;
         let rewrite = self.rewrite_of(call);
         let rewrite = rewrite.as_ref();
@@ -97,6 +105,7 @@ impl CallHandler {
         let needs_labels =
             call.options.is_import && self.coordinator.catalog().downsampling.is_used();
         if !needs_labels
+            && deleted.is_empty()
             && let Some(known) = self.read_known((to, call), body, rewrite, &turn).await?
         {
             turn.end();
@@ -113,7 +122,8 @@ impl CallHandler {
         }
         let mut read = self.decode(|| self.reader.read(call, body)).await?;
         turn.end();
-        let mut removed = self.rewrite_labeled((to, call), rewrite, &mut read.batch).await?;
+        let mut removed =
+            self.rewrite_labeled((to, call), rewrite, &deleted, &mut read.batch).await?;
         self.forward_families(&read.families, call.user.as_deref()).await;
         let exemplars_sent = read.outcome.exemplars_rejected;
         let exemplars = self.store_exemplars(to, &mut read.batch);
@@ -123,7 +133,7 @@ impl CallHandler {
             // Samples that were stored already are stored again, which changes nothing. Exemplars
             // have checked labels.
             let mut read = self.decode(|| self.reader.read_strictly(call, body)).await?;
-            removed = self.rewrite_labeled((to, call), rewrite, &mut read.batch).await?;
+            removed = self.rewrite_labeled((to, call), rewrite, &deleted, &mut read.batch).await?;
             response = self.write_body(to, call.format, read, &removed).await;
         }
         response.counts.note_exemplars(exemplars_sent, exemplars.count().await + removed.exemplars);
@@ -149,12 +159,18 @@ impl CallHandler {
             batch.map(|batch| (batch.exemplars.as_slice().len() as u64, Families::default(), batch))
         };
         let Some((exemplars_sent, families, mut batch)) = read else { return Ok(None) };
-        let removed = match rewrite.map(|rewrite| rewrite.known(&mut batch)) {
+        let removed = match rewrite.map(|rewrite| (rewrite, rewrite.known(&mut batch))) {
             None => Some(Removed::default()),
-            Some(Some(rewritten)) => {
-                Some(Box::pin(self.elect((to, call), rewritten, &mut batch, || turn.end())).await?)
+            Some((rewrite, Some(rewritten))) => {
+                if self.audit.needs_labels((to, rewrite), rewritten.senders()) {
+                    self.reader.recycle(batch);
+                    return Ok(None);
+                }
+                let elected = self.elect((to, call), &rewritten, &batch, || turn.end());
+                let elected = Box::pin(elected).await?;
+                Some(retain(rewritten, &mut batch, elected))
             }
-            Some(None) => None,
+            Some((_, None)) => None,
         };
         let writer = &self.coordinator.writer;
         let is_valid = removed.is_none() || writer.accepts_all(to, &batch);
@@ -184,13 +200,17 @@ impl CallHandler {
         &self,
         write @ (to, call): (Destination, &WriteCall),
         rewrite: Option<&Rewrite<'_>>,
+        deleted: &Deleted,
         batch: &mut WriteBatch,
     ) -> Result<Removed, ApiError> {
         let mut removed = Removed::default();
         if let Some(rewrite) = rewrite {
             let rewritten = Box::pin(rewrite.labeled(batch)).await;
-            removed = Box::pin(self.elect(write, rewritten, batch, || ())).await?;
+            let elected = Box::pin(self.elect(write, &rewritten, batch, || ())).await?;
+            self.audit.pick((to, rewrite), &rewritten, batch, elected.as_ref());
+            removed = retain(rewritten, batch, elected);
         }
+        removed.rejected.bad += deleted.check(batch, &self.problems);
         if call.options.is_import {
             removed.discarded = self.coordinator.writer.count_discarded(to, batch);
         }

@@ -497,7 +497,13 @@ pub(super) static FLAGS: &[Flag] = &[
     Flag {
         name: "label",
         value: "NAME=VALUE",
-        about: "Set this label on every series, such as an external label. May be repeated.",
+        about: "Set this label on every series, in place of its own value. May be repeated.",
+        commands: &["import"],
+    },
+    Flag {
+        name: "external-label",
+        value: "NAME=VALUE",
+        about: "Add this label to the series that lack it, as Prometheus does. May be repeated.",
         commands: &["import"],
     },
     Flag {

@@ -9,7 +9,7 @@ use super::commands::FLAGS;
 use super::selection::Selected;
 use super::{Outcome, client, env, print};
 use m3_http::client::escape;
-use m3_migration::import::{Checkpoint, Counts, Import, Target};
+use m3_migration::import::{AddedLabels, Checkpoint, Counts, Import, Target};
 use m3_migration::{MigrationError, Selection, Source};
 use std::error::Error;
 use std::path::{Path, PathBuf};
@@ -39,12 +39,24 @@ pub(super) fn run(invocation: &Invocation) -> Outcome {
         return Err(UsageError::UnknownKind { given: kind.clone(), known }.into());
     };
     check_flags(invocation, kind)?;
-    let (selected, query) = (Selected::parse(invocation)?, extra_labels(invocation)?);
+    let selected = Selected::parse(invocation)?;
+    let replacing = labels_of(invocation, "label")?;
+    let external = labels_of(invocation, "external-label")?;
     let mut source = open(invocation, name)?;
     let node = client::node(&invocation.config()?)?;
-    let target = Target::open(node, invocation.flag("namespace"), &query)?;
+    let mut target = Target::open(node, invocation.flag("namespace"), &extra_labels(&replacing))?;
+    target.labels = AddedLabels { replacing, external };
+    if let Some(step_ms) = target.graphite_step_ms {
+        source.set_graphite_step(step_ms);
+    }
+
+    let mut selectors = selected.selectors.clone();
+    if kind == "remote-read" && !selectors.is_empty() {
+        let external = others::external_labels(invocation, name)?;
+        selectors.iter_mut().for_each(|matchers| *matchers = external.for_read(matchers));
+    }
     let selection = Selection {
-        selectors: &selected.selectors,
+        selectors: &selectors,
         has_series: &|labels| selected.has_series(labels),
         times_ms: selected.times_ms.clone(),
     };
@@ -89,19 +101,30 @@ fn check_flags(invocation: &Invocation, kind: &str) -> Result<(), UsageError> {
     Ok(())
 }
 
-/// The parameters of a write that add the labels of `--label`.
-fn extra_labels(invocation: &Invocation) -> Result<String, UsageError> {
-    let parameter = |given: &str| match given.split_once('=') {
+/// The names and values that a flag gives.
+fn labels_of(
+    invocation: &Invocation,
+    flag: &'static str,
+) -> Result<Vec<(String, String)>, UsageError> {
+    let label = |given: &str| match given.split_once('=') {
         Some((name, value)) if !name.is_empty() && !value.is_empty() => {
-            Ok(format!("extra_label={}", escape(given)))
+            Ok((name.to_owned(), value.to_owned()))
         }
         _ => Err(UsageError::BadValue {
-            what: "--label".to_owned(),
+            what: format!("--{flag}"),
             given: given.to_owned(),
             expected: "NAME=VALUE, as in cluster=eu1",
         }),
     };
-    Ok(invocation.values("label").map(parameter).collect::<Result<Vec<_>, _>>()?.join("&"))
+    invocation.values(flag).map(label).collect()
+}
+
+/// The parameters of a write that set these labels.
+fn extra_labels(labels: &[(String, String)]) -> String {
+    let parameter = |(name, value): &(String, String)| {
+        format!("extra_label={}", escape(&format!("{name}={value}")))
+    };
+    labels.iter().map(parameter).collect::<Vec<_>>().join("&")
 }
 
 /// Where checkpoints are kept.

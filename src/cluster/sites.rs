@@ -3,7 +3,8 @@
 //! Every core counts its own requests. The status of a node, and that of a cluster, merges those of
 //! its parts by name. Times are Unix seconds.
 
-use m3_coordinator::forward::TargetStats;
+use crate::problems::{Problem, Topic};
+use m3_coordinator::forward::{NAMELESS, TargetStats};
 use m3_coordinator::remote::{ErrorBehavior, RemoteStats};
 use m3_metric::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -57,6 +58,10 @@ pub struct TargetStatus {
     pub samples: u64,
     pub rejected_samples: u64,
     pub last_rejection_at: Option<f64>,
+    /// Samples of which the target does not say whether it has stored them.
+    pub unconfirmed_samples: u64,
+    /// When it was last sent series without a metric name, which it may drop.
+    pub last_nameless_at: Option<f64>,
     pub requests: u64,
     pub retries: u64,
     pub sent_bytes: u64,
@@ -154,6 +159,8 @@ impl From<&TargetStats> for TargetStatus {
             samples: stats.samples,
             rejected_samples: stats.rejected_samples,
             last_rejection_at: stats.last_rejection_ns.map(seconds),
+            unconfirmed_samples: stats.unconfirmed_samples,
+            last_nameless_at: stats.last_nameless_ns.map(seconds),
             requests: stats.requests,
             retries: stats.retries,
             sent_bytes: stats.sent_bytes,
@@ -180,6 +187,18 @@ impl Sites {
             targets: targets.iter().map(Into::into).collect(),
             problems: Vec::new(),
         }
+    }
+
+    /// The targets that have lately been sent series which they may drop without saying so.
+    pub fn nameless_problems(&self, now_ns: i64) -> impl Iterator<Item = Problem> {
+        let is_recent = move |at: f64| seconds(now_ns) - at <= FAILURE_AGE_S_MAX;
+        let targets =
+            self.targets.iter().filter(move |of| of.last_nameless_at.is_some_and(is_recent));
+        targets.map(|TargetStatus { name, .. }| Problem {
+            topic: Topic::Sites,
+            subject: format!("nameless {name}"),
+            text: format!("the target {name} {NAMELESS}"),
+        })
     }
 
     #[must_use]
@@ -216,6 +235,8 @@ impl Sites {
         target.samples += other.samples;
         target.rejected_samples += other.rejected_samples;
         target.last_rejection_at = later(target.last_rejection_at, other.last_rejection_at);
+        target.unconfirmed_samples += other.unconfirmed_samples;
+        target.last_nameless_at = later(target.last_nameless_at, other.last_nameless_at);
         target.requests += other.requests;
         target.retries += other.retries;
         target.sent_bytes += other.sent_bytes;

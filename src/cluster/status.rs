@@ -10,6 +10,7 @@ pub use moves::MoveReport;
 use super::progress::Progress;
 use super::sites::Sites;
 use super::{ClusterView, loss_problem};
+use crate::problems::{self, Problem, Topic};
 use m3_cluster::Service;
 use m3_cluster::placement::ShardState;
 use m3_cluster::topology::Topology;
@@ -150,6 +151,11 @@ pub struct Report {
     /// The node's own requests to other sites.
     #[serde(skip_serializing_if = "Sites::is_empty")]
     pub sites: Sites,
+    /// Mistakes in the set-up that the node has detected.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub problems: Vec<Problem>,
+    /// A digest of each setting that must be the same on all nodes, by its key.
+    pub setting_digests: BTreeMap<String, u32>,
 }
 
 impl Report {
@@ -331,7 +337,37 @@ impl Status {
             .chain(self.downsampling.problems())
             .chain(self.moves.iter().filter_map(|one| one.problem.clone()))
             .chain(self.nodes.iter().flat_map(|node| self.problems_of(node)))
+            .chain(self.setup_problems())
             .collect()
+    }
+
+    /// What the nodes have detected, except about other sites, which have their own status.
+    fn setup_problems(&self) -> impl Iterator<Item = String> {
+        let reports = self.nodes.iter().filter_map(|node| node.report.as_ref());
+        let all = problems::merged(reports.flat_map(|report| &report.problems));
+        all.into_iter().filter(|one| one.topic != Topic::Sites).map(|one| one.text)
+    }
+
+    /// Adds a problem for each setting in which the nodes differ. `own` is the report of the node
+    /// that serves the request, if that has no shards.
+    pub fn compare_settings(&mut self, own: Option<&Report>) {
+        let reports = self.nodes.iter().filter_map(|node| Some((&node.id, node.report.as_ref()?)));
+        let mut nodes = BTreeMap::<&String, BTreeMap<u32, Vec<&str>>>::new();
+        for (id, report) in reports.chain(own.map(|own| (&self.seen_by, own))) {
+            for (key, digest) in &report.setting_digests {
+                nodes.entry(key).or_default().entry(*digest).or_default().push(id);
+            }
+        }
+
+        for (key, by_digest) in nodes.into_iter().filter(|(_, by_digest)| by_digest.len() > 1) {
+            let mut groups: Vec<_> = by_digest.values().map(|ids| ids.join(", ")).collect();
+            groups.sort();
+            self.problems.push(format!(
+                "the nodes have different settings for {key}, so results depend on the node: one \
+                 value on {}",
+                groups.join("; another on ")
+            ));
+        }
     }
 
     /// The problems of a node that responds.

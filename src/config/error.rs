@@ -65,6 +65,11 @@ pub enum ConfigError {
     )]
     HaLabels,
     #[error(
+        "{variable} names the proxy for {url}, and must be a URL with http://, as in \
+         http://proxy:3128. To reach that site directly, add its host to NO_PROXY"
+    )]
+    Proxy { variable: String, url: String },
+    #[error(
         "db.hostID.resolver is environment, but the variable {0:?} of db.hostID.envVarName is not set"
     )]
     HostVariable(String),

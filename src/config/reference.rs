@@ -76,6 +76,8 @@ left. |
 | `selector` | target | Only series that match are forwarded, as in `'{job=\"api\"}'`. |
 | `method` | target | The HTTP method; the default is `POST`. |
 | `noRetry` | target | With `true`, the samples of a failed request are dropped. |
+| `partialWrites` | target | With `true`, a rejected request is not sent again in parts, since \
+the target has stored its valid samples. |
 | `shadow` | target | Forwards a fixed share of the series: `percent` from 0 to 1, `hash` \
 `xxhash` or `murmur3`. |
 | `headers` | both | Headers of every request. |

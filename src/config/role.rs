@@ -155,6 +155,14 @@ impl Sections {
         if !role.coordinates() && !self.has_coordinator {
             config.http_listen = self.storage_listen()?;
             config.unsupported_keys.retain(|key| key != STORAGE_LISTEN);
+        } else if role.has_shards() && self.find(STORAGE_LISTEN).is_some() {
+            // An earlier release ignored any value, so a bad one stays a warning.
+            let taken = [config.http_listen, config.metrics_listen, config.node_listen];
+            let is_free = |addr: &SocketAddr| taken.iter().all(|one| one.port() != addr.port());
+            config.probes_listen = self.storage_listen().ok().filter(is_free);
+            if config.probes_listen.is_some() {
+                config.unsupported_keys.retain(|key| key != STORAGE_LISTEN);
+            }
         }
         Ok(())
     }

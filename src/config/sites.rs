@@ -21,7 +21,8 @@ use fields::Fields;
 use m3_coordinator::forward::ForwardSettings;
 use m3_coordinator::remote::{ErrorBehavior, Filter, Filters, Owns};
 use m3_http::client::Url;
-use m3_metric::Matcher;
+use m3_index::Matchers;
+use m3_metric::{Labels, Matcher};
 use m3_query::promql::parse_any_selector;
 use serde_json::{Value as Json, json};
 use std::net::SocketAddr;
@@ -38,7 +39,7 @@ pub(super) const FILTERS: &[&str] = &["allow_all", "local_only", "remote_only", 
 const REMOTE_KEYS_OF_M3: &[&str] = &["name", "remoteListenAddresses", "errorBehavior"];
 const REMOTE_KEYS: &[&str] = &["url", "remoteReadUrl", "owns", "timeout", "headers"];
 const TARGET_KEYS_OF_M3: &[&str] = &["url", "method", "headers", "noRetry", "shadow"];
-const TARGET_KEYS: &[&str] = &["name", "selector"];
+const TARGET_KEYS: &[&str] = &["name", "selector", "partialWrites"];
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct SitesConfig {
@@ -89,6 +90,10 @@ pub struct ForwardingConfig {
 #[derive(Clone, Debug, PartialEq)]
 pub struct TargetConfig {
     pub name: String,
+    /// What its progress is recorded under.
+    pub key: String,
+    /// Whether the name was given, and is not its URL.
+    pub is_named: bool,
     pub url: Url,
     pub method: String,
     /// The text of `matchers`; empty for all series.
@@ -96,6 +101,8 @@ pub struct TargetConfig {
     pub matchers: Vec<Matcher>,
     pub shadow: Option<ShadowConfig>,
     pub no_retry: bool,
+    /// Whether it stores the valid samples of a request that it rejects.
+    pub has_partial_writes: bool,
     pub connection: Connection,
 }
 
@@ -145,6 +152,46 @@ impl SitesConfig {
         matches!(filter(&self.write_filter), Filter::LocalOnly | Filter::AllowAll)
     }
 
+    /// The problems of targets whose selector leaves out what a remote at the same site owns, each
+    /// with its subject. If a writer fails over to this site, such samples are visible nowhere.
+    #[must_use]
+    pub fn unforwarded_owned(&self) -> Vec<(String, String)> {
+        let mut all = Vec::new();
+        for remote in &self.remotes {
+            let Some(Owns { label, values }) = &remote.owns else { continue };
+            let is_there = |target: &&TargetConfig| {
+                target.name == remote.name
+                    || remote.urls.iter().any(|url| url.address() == target.url.address())
+            };
+            let there: Vec<_> = self.forwarding.targets.iter().filter(is_there).collect();
+            let is_sent = |value: &str| there.iter().any(|target| target.selects(label, value));
+            let Some(value) = values.iter().find(|value| !there.is_empty() && !is_sent(value))
+            else {
+                continue;
+            };
+
+            let text = format!(
+                "the remote {} owns {label}={value:?}, but the selector of the target {} leaves \
+                 these series out. If their writer fails over to this site, no query shows its \
+                 samples later: remove the selector",
+                remote.name, there[0].name
+            );
+            all.push((format!("selector {}", remote.name), text));
+        }
+        all
+    }
+
+    /// Chooses the proxy of each URL by the environment, as backups do.
+    pub(super) fn choose_proxies(&mut self, env: m3_backup::Env<'_>) -> Result<(), ConfigError> {
+        for remote in &mut self.remotes {
+            remote.connection.choose_proxies(remote.urls.iter().chain(&remote.read_url), env)?;
+        }
+        for target in &mut self.forwarding.targets {
+            target.connection.choose_proxies(std::iter::once(&target.url), env)?;
+        }
+        Ok(())
+    }
+
     /// Applies the keys that concern all remotes, and the defaults that zero stands for.
     pub(super) fn settle(&mut self) {
         self.remotes.splice(..0, self.unnamed.take());
@@ -169,6 +216,16 @@ impl SitesConfig {
                 *given = default;
             }
         }
+    }
+}
+
+impl TargetConfig {
+    /// Whether the selector lets series with this value of a label through.
+    fn selects(&self, label: &str, value: &str) -> bool {
+        let of_label: Vec<_> = self.matchers.iter().filter(|m| m.name == label).cloned().collect();
+        let labels = Labels::from_pairs([(label, value)]).ok();
+        let compiled = Matchers::compile(&of_label).ok();
+        compiled.zip(labels).is_none_or(|(matchers, labels)| matchers.matches(labels.as_bytes()))
     }
 }
 
@@ -346,6 +403,17 @@ fn read_owns(fields: &Fields<'_>, before: &[RemoteConfig]) -> Result<Option<Owns
 pub(super) fn read_targets(config: &mut Config, key: &str, tree: &Tree) -> Result<(), ConfigError> {
     let (keys, warnings) = ((TARGET_KEYS_OF_M3, TARGET_KEYS), &mut config.unsupported_keys);
     let mut targets = read_entries((key, tree), keys, warnings, read_target)?;
+    // Targets with one URL are told apart by what they get, and not by their order.
+    let names: Vec<_> = targets.iter().map(|target| target.name.clone()).collect();
+    for target in &mut targets {
+        target.key.clone_from(&target.name);
+        if names.iter().filter(|name| **name == target.name).count() > 1 {
+            let TargetConfig { selector, shadow, connection, .. } = &*target;
+            let share = shadow.map(|shadow| (shadow.percent, shadow.is_murmur3));
+            target.key = format!("{} {selector} {share:?} {:?}", target.name, connection.headers);
+        }
+    }
+    make_unique(targets.iter_mut().map(|target| &mut target.key));
     make_unique(targets.iter_mut().map(|target| &mut target.name));
     config.sites.forwarding.targets = targets;
     Ok(())
@@ -368,11 +436,14 @@ fn read_target(fields: &Fields<'_>, before: &[TargetConfig]) -> Result<TargetCon
     })?;
     Ok(TargetConfig {
         name: name.map_or_else(|| url.to_string(), str::to_owned),
+        key: String::new(),
+        is_named: name.is_some(),
         method: method.unwrap_or("POST").to_owned(),
         selector: selector.unwrap_or_default().to_owned(),
         matchers: matchers.unwrap_or_default(),
         shadow: read_shadow(fields)?,
         no_retry: fields.flag("noRetry")?,
+        has_partial_writes: fields.flag("partialWrites")?,
         connection: Connection::read(fields, std::iter::once(&url))?,
         url,
     })
@@ -426,12 +497,13 @@ pub(super) fn print_targets(config: &Config) -> Option<String> {
             json!({ "percent": percent, "hash": if is_murmur3 { "murmur3" } else { "xxhash" } })
         });
         target.connection.print(json!({
-            "name": target.name,
+            "name": target.is_named.then_some(&target.name),
             "url": target.url.to_string(),
             "method": target.method,
             "selector": (!target.selector.is_empty()).then_some(&target.selector),
             "shadow": shadow,
             "noRetry": target.no_retry,
+            "partialWrites": target.has_partial_writes.then_some(true),
         }))
     }))
 }

@@ -124,8 +124,8 @@ pub(super) static STRUCTURED: &[Structured] = &[
     Structured {
         key: "coordinator.writeForwarding.promRemoteWrite.targets",
         about: "Remote write endpoints that stored samples are forwarded to.",
-        expected: "a list of {url, name, selector, method, noRetry, shadow, headers, basicAuth, \
-                   bearerToken, bearerTokenFile, tls}",
+        expected: "a list of {url, name, selector, method, noRetry, partialWrites, shadow, \
+                   headers, basicAuth, bearerToken, bearerTokenFile, tls}",
         read: sites::read_targets,
         print: sites::print_targets,
     },
@@ -142,7 +142,8 @@ pub(super) static STRUCTURED: &[Structured] = &[
     Structured {
         key: STORAGE_LISTEN,
         about: "HTTP listen address of a storage node without a coordinator section, which \
-                otherwise uses 0.0.0.0:9002. Other nodes ignore it.",
+                otherwise uses 0.0.0.0:9002. A cluster's node with that section serves only the \
+                probes of m3db-operator there.",
         expected: "an IP address and a port",
         read: |config, _, _| {
             // `role` reads the value, and withdraws this warning, once the role is known.

@@ -36,6 +36,11 @@ impl Timing {
         Self { timeout_ms: failover_timeout.as_millis() as i64 }
     }
 
+    #[must_use]
+    pub const fn timeout_ms(self) -> i64 {
+        self.timeout_ms
+    }
+
     /// The least time between the terms of two replicas. A scrape reads its values after its
     /// timestamp, so two scrapes that are closer may have read a counter in the other order.
     const fn gap_ms(self) -> i64 {
@@ -92,8 +97,17 @@ impl Clock {
 /// it is elected.
 #[derive(Debug, Default)]
 pub struct Lags {
-    /// A replica, its lag, and since when it has had that.
-    all: Vec<(String, i64, i64)>,
+    all: Vec<Lag>,
+}
+
+#[derive(Debug)]
+struct Lag {
+    replica: String,
+    lag_ms: i64,
+    /// Since when the replica has had that lag.
+    since_ms: i64,
+    /// When its last request arrived.
+    arrived_ms: i64,
 }
 
 impl Lags {
@@ -105,15 +119,26 @@ impl Lags {
         timing: Timing,
     ) -> bool {
         let lag_ms = arrived_ms - newest_ms;
-        let Some((_, known_ms, since_ms)) = self.all.iter_mut().find(|one| one.0 == replica) else {
+        let Some(known) = self.all.iter_mut().find(|one| one.replica == replica) else {
             self.all.truncate(OBSERVED_MAX - 1);
-            self.all.insert(0, (replica.to_owned(), lag_ms, arrived_ms));
+            let replica = replica.to_owned();
+            self.all.insert(0, Lag { replica, lag_ms, since_ms: arrived_ms, arrived_ms });
             return false;
         };
-        if !timing.are_alike(lag_ms, *known_ms) {
-            (*known_ms, *since_ms) = (lag_ms, arrived_ms);
+        if !timing.are_alike(lag_ms, known.lag_ms) {
+            (known.lag_ms, known.since_ms) = (lag_ms, arrived_ms);
         }
-        arrived_ms - *since_ms >= timing.steady_after_ms()
+        known.arrived_ms = arrived_ms;
+        arrived_ms - known.since_ms >= timing.steady_after_ms()
+    }
+
+    /// Whether a replica's last request was recent and had current samples, so that it has no
+    /// backlog at `now_ms`.
+    #[must_use]
+    pub fn is_caught_up(&self, replica: &str, now_ms: i64, timing: Timing) -> bool {
+        self.all.iter().find(|one| one.replica == replica).is_some_and(|known| {
+            now_ms - known.arrived_ms <= timing.timeout_ms && known.lag_ms <= timing.timeout_ms
+        })
     }
 }
 

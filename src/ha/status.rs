@@ -11,7 +11,12 @@ fn seconds(ms: i64) -> f64 {
 
 /// Describes the settings, the counters of all cores, and the elections, sorted by pair.
 #[must_use]
-pub fn describe(config: &HaConfig, cores: &[HaStats], mut elections: Vec<Election>) -> Value {
+pub fn describe(
+    config: &HaConfig,
+    cores: &[HaStats],
+    mut elections: Vec<Election>,
+    problems: &[String],
+) -> Value {
     elections.sort_by(|a, b| a.pair.cmp(&b.pair));
     let sum = |of: fn(&HaStats) -> u64| cores.iter().map(of).sum::<u64>();
     json!({
@@ -22,6 +27,7 @@ pub fn describe(config: &HaConfig, cores: &[HaStats], mut elections: Vec<Electio
         "storeAvailable": !cores.iter().any(|core| core.is_store_down),
         "deduplicatedSamples": sum(|core| core.deduplicated),
         "unpairedSamples": sum(|core| core.unpaired),
+        "problems": problems,
         "pairs": elections.iter().filter_map(describe_pair).collect::<Vec<_>>(),
     })
 }

@@ -6,6 +6,7 @@
 mod carbon;
 mod cluster_store;
 mod deleted;
+mod deletions;
 mod documents;
 mod error;
 mod follow;

@@ -13,7 +13,7 @@ use crate::api::CallHandler;
 use crate::api::handler::HttpHandler;
 use crate::backup::BackupStats;
 use crate::cluster::sites::Sites;
-use crate::config::SitesConfig;
+use crate::config::Config;
 use crate::families::Families;
 use crate::lines::Lines;
 use crate::message::NodeMessage;
@@ -75,7 +75,7 @@ pub(super) async fn run(id: CoreId, plan: CorePlan) -> Result<(), StartError> {
     let ports = (Rc::new(plan.data), plan.shares);
     let queries = Arc::clone(&shared.queries);
     let coordinator = Rc::new(Coordinator::new(Rc::clone(&node), ports, queries));
-    connect_sites(&coordinator, &shared.settings.config.sites);
+    connect_sites(&coordinator, &shared.settings.config);
     let (access, tls) = access_of(&plan.shared.settings, id);
     let of_calls = Arc::clone(&shared);
     let calls =
@@ -131,6 +131,9 @@ pub(super) async fn run(id: CoreId, plan: CorePlan) -> Result<(), StartError> {
         if let Some(addr) = plan.aggregator_addr {
             core.listen(addr, limits, &api, Listener::Aggregator, budget)?;
         }
+        if let Some(addr) = plan.probes_addr {
+            core.listen(addr, limits, &api, Listener::Probes, budget)?;
+        }
         core.watch_access(&plan.shared.settings);
         spawn(Rc::clone(&core).watch_relabeling());
         signals::stop_all(Rc::clone(&core.port));
@@ -151,8 +154,8 @@ async fn give_up(port: &Port<NodeMessage>, error: StartError) -> Result<(), Star
 }
 
 /// Gives a core's coordinator its clients of other sites.
-fn connect_sites(coordinator: &Rc<Coordinator>, sites: &SitesConfig) {
-    if let Some(remotes) = remotes::remotes(sites) {
+fn connect_sites(coordinator: &Rc<Coordinator>, config: &Config) {
+    if let Some(remotes) = remotes::remotes(&config.sites, &config.ha) {
         coordinator.set_remotes(remotes);
     }
 }
@@ -243,7 +246,9 @@ impl Core {
         let socket = socket.with_tls(self.tls.clone());
         let stats = match listener {
             Listener::Api | Listener::Sites => Rc::clone(&self.api_stats),
-            Listener::Metrics | Listener::Aggregator => Rc::clone(&self.metrics_stats),
+            Listener::Metrics | Listener::Aggregator | Listener::Probes => {
+                Rc::clone(&self.metrics_stats)
+            }
         };
         let (api, calls) = (Rc::clone(api), Rc::clone(&self.calls));
         let origins = OriginCheck::new(self.shared.settings.config.allowed_origins.clone(), addr);
@@ -402,6 +407,7 @@ impl Core {
         let core = Rc::clone(self);
         spawn(async move { core.watch_snapshots().await });
         spawn(Rc::clone(self).run_arbiter());
+        spawn(Rc::clone(&self.calls).check_remotes());
         let (core, of_losses) = (Rc::clone(self), Rc::clone(control_plane));
         spawn(async move { core.run_bootstrap(&of_losses).await });
     }
@@ -506,6 +512,7 @@ impl Core {
             }
             NodeMessage::Statsd(request) => self.lines.statsd.serve(*request),
             NodeMessage::Ha(request) => self.serve_ha(*request),
+            NodeMessage::Deletions(request) => self.serve_deletions(*request),
             NodeMessage::FinishLines(back) => {
                 let lines = Rc::clone(&self.lines);
                 spawn(async move {
@@ -634,6 +641,9 @@ impl Core {
             self.control_plane.as_ref().and_then(|of| of.cluster_state(is_full_member()));
         stats.sites =
             Sites::new(&self.coordinator.remote_stats(), &self.coordinator.forwarder.stats());
+        stats.problems = self.calls.problems();
+        stats.problems.extend(stats.sites.nameless_problems(time::wall_ns()));
+        stats.shared_settings = self.calls.shared_settings();
         stats.placement = self.calls.placement_stats();
         stats.access = self.access.as_ref().map(|access| access.stats()).unwrap_or_default();
         stats

@@ -4,15 +4,25 @@
 use super::control_plane::ControlPlane;
 use super::core::Core;
 use super::windows::{CHECK_EVERY, CLOSED_WITHIN, FailureLog, last_end};
+use crate::message::DeletionRequest;
 use crate::remotes::{forward_clients, forward_settings};
 use m3_coordinator::forward::{Encoding, Target};
-use m3_formats::remote_write::forward::{append_floats, append_histograms, compress, split};
+use m3_formats::remote_write::forward::{
+    append_begun, append_floats, append_histograms, compress, split, without_histograms,
+};
 use m3_io::{Either, Notify, race, spawn, time};
 use m3_metric::{Span, Timestamp};
 use std::rc::Rc;
 use std::time::Duration;
 
-const REMOTE_WRITE: Encoding = Encoding { append_floats, append_histograms, compress, split };
+const REMOTE_WRITE: Encoding = Encoding {
+    append_floats,
+    append_histograms,
+    append_begun,
+    without_histograms,
+    compress,
+    split,
+};
 /// How long a node that stops waits for its job, which would otherwise be sent again.
 const FINISH_WITHIN: Duration = Duration::from_secs(1);
 
@@ -20,7 +30,7 @@ impl Core {
     /// Sets this core's targets. Core 0 also starts the tasks.
     pub(super) async fn start_forwarding(self: &Rc<Self>) {
         let config = &self.shared.settings.config;
-        let mut clients = forward_clients(&config.sites.forwarding);
+        let mut clients = forward_clients(&config.sites.forwarding, self.calls.site());
         // An aggregator has only what rules need. The storage nodes forward.
         if config.role.is_aggregator() {
             clients.clear();
@@ -30,20 +40,41 @@ impl Core {
             .set_targets(&forward_settings(&config.sites.forwarding), clients, REMOTE_WRITE)
             .await;
         let Some(control_plane) = &self.control_plane else { return };
-        let ids: Vec<_> = forwarder.targets().iter().map(|target| target.id).collect();
         let now_ns = Span::from_ms(Timestamp(self.node.now_ns()).to_ms()).0;
         let closed = Rc::new(Notify::new());
-        let all = control_plane.begin_forwarding(&ids, now_ns).await;
+        let all = control_plane
+            .begin_forwarding(forwarder.targets(), now_ns, self.calls.noted_problems())
+            .await;
         for (target, recorded) in forwarder.targets().iter().zip(all) {
             target.start_from(recorded);
             let (core, plane) = (Rc::clone(self), Rc::clone(control_plane));
             let (target, closed) = (Rc::clone(target), Rc::clone(&closed));
             spawn(async move { core.forward_ended(&target, &plane, &closed).await });
         }
-        if !ids.is_empty() {
+        if !forwarder.targets().is_empty() {
             let core = Rc::clone(self);
             spawn(async move { core.close_for_targets(&closed).await });
         }
+    }
+
+    pub(super) fn serve_deletions(&self, request: DeletionRequest) {
+        let Some(plane) = self.control_plane.clone() else { return };
+        let has_targets = !self.shared.settings.config.sites.forwarding.targets.is_empty();
+        spawn(async move {
+            match request {
+                DeletionRequest::Record(deletion, back) => {
+                    plane.record_deletion(deletion, has_targets).await;
+                    back.send(());
+                }
+                DeletionRequest::List(from_ms, back) => {
+                    let (deletions, is_receiving) = plane.deletions_since(from_ms).await;
+                    back.send(deletions);
+                    if !is_receiving {
+                        plane.record_receiving().await;
+                    }
+                }
+            }
+        });
     }
 
     async fn close_for_targets(&self, has_closed: &Notify) {

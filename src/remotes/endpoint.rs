@@ -5,7 +5,7 @@
 
 use super::credentials::{CredentialsCache, CredentialsError, basic};
 use crate::config::Connection;
-use m3_http::client::{Client, ClientError, ClientRequest, ClientResponse, Url};
+use m3_http::client::{Client, ClientError, ClientRequest, ClientResponse, Proxy, Url};
 use m3_io::time::{self, Monotonic};
 use std::cell::Cell;
 use std::time::Duration;
@@ -59,8 +59,14 @@ impl Drop for Attempt<'_> {
 impl Endpoint {
     pub(super) fn new(urls: &[Url], connection: &Connection) -> Self {
         let is_tls = urls.iter().any(|url| url.is_tls);
+        let client = |url: &Url| {
+            let proxy = connection.proxies.iter().find(|(of, _)| of == url).map(|(_, proxy)| {
+                Proxy { url: proxy.clone(), authorization: proxy.login.as_deref().map(basic) }
+            });
+            Client::new(url.clone(), proxy)
+        };
         Self {
-            servers: urls.iter().cloned().map(Client::new).collect(),
+            servers: urls.iter().map(client).collect(),
             preferred: Cell::new(0),
             headers: connection.headers.clone(),
             credentials: CredentialsCache::new(connection.clone(), is_tls),

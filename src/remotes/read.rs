@@ -7,8 +7,8 @@ use super::endpoint::{Endpoint, one_line};
 use super::response::{self, BODY_BYTES_MAX, Response, is_unknown_endpoint, too_large};
 use m3_coordinator::remote::{RemoteCall, RemoteError, RemoteReply, SeriesQuery};
 use m3_formats::remote_read::response::{
-    Account, Frame, ResponseError, add_chunk, chunks_of, empty_series, messages, normalize,
-    sampled_series,
+    Account, Frame, ResponseError, add_chunk, chunks_of, empty_series, forget_reset_hints,
+    messages, normalize, sampled_series,
 };
 use m3_formats::remote_read::{Query, decompress, encode_request, encode_streamed_request};
 use m3_formats::snappy;
@@ -185,7 +185,11 @@ impl<'a> Decoder<'a> {
     async fn decode(&mut self, response: &mut Response<'_>) -> Result<(), ReadError> {
         let kind = response.content_type();
         if kind.starts_with("application/x-streamed-protobuf") {
-            return self.decode_stream(response).await;
+            self.decode_stream(response).await?;
+            if !response.is_of_m3() {
+                self.results.iter_mut().flatten().for_each(forget_reset_hints);
+            }
+            return Ok(());
         }
         if kind.starts_with("text/") || kind.starts_with("application/json") {
             let kind = one_line(kind);

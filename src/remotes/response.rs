@@ -102,6 +102,11 @@ impl Response<'_> {
         self.http.head.headers.get("content-type").unwrap_or_default()
     }
 
+    /// Whether the server is m3ring or M3, which have headers of their own.
+    pub(super) fn is_of_m3(&self) -> bool {
+        self.http.head.headers.iter().any(|(name, _)| name.to_ascii_lowercase().starts_with("m3-"))
+    }
+
     /// Whether HTTP cannot tell a complete body from a cut one.
     pub(super) const fn ends_with_connection(&self) -> bool {
         self.http.head.ends_with_connection

@@ -2,7 +2,9 @@
 
 use super::endpoint::{Endpoint, one_line};
 use super::response::{self, passed_on};
-use m3_coordinator::remote::{RemoteCall, RemoteError, RemoteReply, RemoteSearch, SearchTarget};
+use m3_coordinator::remote::{
+    ExternalLabels, RemoteCall, RemoteError, RemoteReply, RemoteSearch, SearchTarget,
+};
 use m3_dbnode::request::MetadataResponse;
 use m3_http::client::{ClientRequest, escape};
 use m3_metric::labels::METRIC_NAME;
@@ -50,7 +52,38 @@ pub(super) fn found_in(
     MetadataResponse::Names(names.into_iter().collect())
 }
 
+/// Searches a server as if it stored its `external` labels.
 pub(super) async fn search(
+    endpoint: &Endpoint,
+    (wanted, external): (&RemoteSearch, &ExternalLabels),
+    call: &RemoteCall,
+) -> Result<RemoteReply<MetadataResponse>, RemoteError> {
+    let selectors = wanted.selectors.iter().flat_map(|matchers| external.for_search(matchers));
+    let stored = RemoteSearch { selectors: selectors.collect(), ..wanted.clone() };
+    let mut reply = search_stored(endpoint, &stored, call).await?;
+
+    let mut added = external.0.iter().filter(|(_, value)| !value.is_empty());
+    match (&mut reply.value, &wanted.target) {
+        (MetadataResponse::Series(all), _) if !external.0.is_empty() => {
+            all.iter_mut().for_each(|labels| *labels = external.apply(labels));
+        }
+        (MetadataResponse::Names(names), SearchTarget::Names) if !names.is_empty() => {
+            names.extend(added.map(|(name, _)| name.clone()));
+        }
+        (MetadataResponse::Names(values), SearchTarget::Values(label)) => {
+            let Some((_, value)) = added.find(|(name, _)| *name == label) else { return Ok(reply) };
+            let mut selectors = some_selectors(&stored);
+            selectors.iter_mut().for_each(|one| one.extend(ExternalLabels::lacking(label)));
+            let lacking = RemoteSearch { selectors, target: SearchTarget::Names, ..stored };
+            let names = list::<String>(endpoint, (&lacking, &lacking.selectors), call).await?;
+            values.extend((!names.value.is_empty()).then(|| value.clone()));
+        }
+        _ => {}
+    }
+    Ok(reply)
+}
+
+async fn search_stored(
     endpoint: &Endpoint,
     search: &RemoteSearch,
     call: &RemoteCall,
@@ -121,7 +154,11 @@ async fn list<T: DeserializeOwned>(
         return Err(malformed(&error.unwrap_or(status)));
     }
     let mut reply = response.reply(data.unwrap_or_default());
-    reply.warnings.extend(passed_on(warnings.iter().flatten().map(String::as_str)));
+    let explained = warnings.iter().flatten().map(|text| match text.as_str() {
+        "not implemented" => "a Prometheus among the remotes cannot search its own remote_read",
+        other => other,
+    });
+    reply.warnings.extend(passed_on(explained));
     Ok(reply)
 }
 
@@ -130,7 +167,8 @@ fn form(search: &RemoteSearch, selectors: &[Vec<Matcher>]) -> String {
     let times = [("start", search.start_ms), ("end", search.end_ms)].into_iter();
     let times = times.filter(|(_, ms)| (TIME_MS_MIN + 1..TIME_MS_MAX).contains(ms));
     let times = times.map(|(name, ms)| format!("{name}={:.3}", ms as f64 / 1000.0));
-    let selectors = selectors.iter().map(|all| format!("match%5B%5D={}", escape(&selector(all))));
+    let selectors =
+        selectors.iter().map(|all| format!("match%5B%5D={}", escape(&selector_text(all))));
     times.chain(selectors).collect::<Vec<_>>().join("&")
 }
 
@@ -140,7 +178,9 @@ fn is_plain(name: &str) -> bool {
         && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
 }
 
-fn selector(matchers: &[Matcher]) -> String {
+/// A selector in the syntax of PromQL.
+#[must_use]
+pub fn selector_text(matchers: &[Matcher]) -> String {
     let text = |Matcher { op, name, value }: &Matcher| {
         let name = if is_plain(name) { name.clone() } else { quote(name) };
         format!("{name}{}{}", op.symbol(), quote(value))

@@ -70,6 +70,7 @@ pub(super) const SECTIONS: &[Section] = &[
     ("Downsampling", downsampling),
     ("Queries of other sites", sites::remotes),
     ("Write forwarding", sites::forwarding),
+    ("Set-up", super::setup::setup),
     ("Cluster membership", cluster::membership),
     ("Cluster leader election", cluster::election),
     ("Cluster placement and shard moves", cluster::moves),

@@ -36,6 +36,8 @@ pub(super) fn forwarding(text: &mut Exposition, s: &Scrape<'_>) {
     each("m3ring_forwarding_samples_total", help, |t| t.samples);
     let help = "Forwarded samples that a target has rejected. They are not sent again.";
     each("m3ring_forwarding_rejected_samples_total", help, |t| t.rejected_samples);
+    let help = "Forwarded samples of which a target does not say whether it has stored them.";
+    each("m3ring_forwarding_unconfirmed_samples_total", help, |t| t.unconfirmed_samples);
     let help = "Remote write requests to a forwarding target.";
     each("m3ring_forwarding_requests_total", help, |t| t.requests);
     let help = "Requests to a forwarding target that failed and were sent again.";

@@ -15,6 +15,7 @@ mod m3msg;
 pub mod machines;
 mod mistakes;
 mod moves;
+mod operator;
 mod placement_commands;
 mod readiness;
 mod restores;

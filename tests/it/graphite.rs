@@ -16,6 +16,7 @@ mod grafana;
 mod graphite_web;
 mod limits;
 mod m3_scenario;
+mod paths;
 mod storage;
 
 /// Where M3 has the Graphite endpoints. They are also at the root.

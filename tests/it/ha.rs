@@ -3,6 +3,7 @@
 //! Most tests write samples of an hour ago, so that nothing waits for the failover timeout.
 
 mod cluster;
+mod mistakes;
 
 use crate::access::{section, start, user};
 use crate::harness::{Client, Node, Response, assert_contains, now_ms, write_body};

@@ -8,9 +8,12 @@ mod clusters;
 pub mod compare;
 mod forwarding;
 mod hostile;
+mod layouts;
 mod link;
 mod m3_scenarios;
 mod prometheus;
+mod receivers;
+mod remotes;
 mod same_results;
 mod status;
 mod target;
@@ -20,7 +23,7 @@ pub mod workload;
 pub use link::{Link, LinkState};
 pub use target::Target;
 
-use crate::harness::{Client, Node, TempDir};
+use crate::harness::{Client, Node, TempDir, assert_contains, escape, wait_until};
 use crate::prometheus::free_addr;
 use serde_json::{Value as Json, json};
 use std::net::SocketAddr;
@@ -77,6 +80,24 @@ impl Site {
     /// The `data` of `/api/v1/status/sites`.
     pub fn status(&self) -> Json {
         self.client().get("/api/v1/status/sites").expect(200).json()["data"].take()
+    }
+
+    /// Waits until its status has a problem with these words, and checks that the log, the node's
+    /// status and the metrics have it too.
+    pub fn wait_for_problem(&self, words: &str) {
+        wait_until(words, || self.status()["problems"].to_string().contains(words));
+        self.node().wait_for_log(words);
+        let status = self.client().get("/api/v1/status/node").expect(200).json();
+        assert_contains(&status["data"]["problems"].to_string(), &[words]);
+        assert!(self.node().metric(r#"m3ring_problems{topic="sites"}"#) > 0.0);
+    }
+
+    /// How many samples a selector has at this site alone.
+    pub fn count(&self, selector: &str) -> f64 {
+        let query = format!("sum(count_over_time({selector}[1d])) or vector(0)");
+        let path = format!("/api/v1/query?query={}", escape(&query));
+        let result = self.client().send("GET", &path, &compare::NO_FANOUT, b"").expect(200).json();
+        result["data"]["result"][0]["value"][1].as_str().unwrap().parse().unwrap()
     }
 }
 

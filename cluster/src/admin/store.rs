@@ -10,14 +10,16 @@ use crate::limits::{CAS_ATTEMPTS_MAX, SCOPE_NAME_BYTES_MAX};
 use crate::namespace::Registry;
 use crate::placement::Placement;
 
-/// The scope that the request's headers name.
-pub(super) fn scope_of(request: &AdminRequest) -> Result<Scope, AdminError> {
+/// The scope that the request's headers name. The node's `own` environment may have a slash, as
+/// those of m3db-operator do.
+pub(super) fn scope_of(request: &AdminRequest, own: &Scope) -> Result<Scope, AdminError> {
     let headers = [
         ("Cluster-Environment-Name", &request.environment),
         ("Cluster-Zone-Name", &request.zone),
         ("Topic-Name", &request.topic),
     ];
-    for (header, name) in headers {
+    let is_own = request.environment == own.environment;
+    for (header, name) in headers.into_iter().skip(usize::from(is_own)) {
         // A slash in a name would reach into another scope's keys.
         let is_plain = !name.is_empty()
             && name.len() <= SCOPE_NAME_BYTES_MAX

@@ -53,8 +53,14 @@ pub async fn restore(source: RestoreSource, options: Options) -> Result<usize, E
     let etcd = EtcdKv::unwatched(options);
     let there = etcd.table("").await?;
     let is_ours = |key: &str| {
-        let other = key_part(key, 1).filter(|other| *other != environment).map(identity::key_of);
-        other.is_none_or(|other| copy.get(&other).is_none() && there.get(&other).is_none())
+        // The name of an environment may have a slash.
+        let first = key_part(key, 1).unwrap_or_default();
+        let both = format!("{first}/{}", key_part(key, 2).unwrap_or_default());
+        let has_cluster = |name: &&str| {
+            let key = identity::key_of(name);
+            copy.get(&key).is_some() || there.get(&key).is_some()
+        };
+        [both.as_str(), first].into_iter().find(has_cluster).is_none_or(|name| name == environment)
     };
     let found = there.get(&identity_key).and_then(|one| identity::parse(&identity_key, one).ok());
     let is_in_use = match found {

@@ -5,6 +5,7 @@
 use super::target::Shadow;
 use m3_dbnode::storage::SeriesSink;
 use m3_metric::Histogram;
+use m3_metric::labels::{METRIC_NAME, fields};
 use m3_query::Samples;
 
 /// A request ends once it has so many samples, or so many bytes before compression.
@@ -21,6 +22,10 @@ pub struct Encoding {
     /// Appends a series to a message: its label bytes, times in milliseconds and values.
     pub append_floats: fn(&mut Vec<u8>, &[u8], &[i64], &[f64]),
     pub append_histograms: fn(&mut Vec<u8>, &[u8], &[(i64, Histogram)]),
+    /// Appends a series of one sample with its time and start, and its float or histogram.
+    pub append_begun: fn(&mut Vec<u8>, &[u8], (i64, i64), (f64, Option<&Histogram>)),
+    /// A body without its histograms, and its number of floats.
+    pub without_histograms: fn(&[u8]) -> (Vec<u8>, u64),
     /// Makes a body of a message.
     pub compress: fn(&[u8]) -> Vec<u8>,
     /// The halves of a body with their numbers of samples, and whether they share a series.
@@ -30,6 +35,10 @@ pub struct Encoding {
 pub(super) struct Request {
     pub body: Vec<u8>,
     pub samples: u64,
+    /// How many of them are of series without a metric name.
+    pub nameless: u64,
+    /// The start of the windows that they are from; `None` for late samples.
+    pub window_ms: Option<i64>,
 }
 
 /// Requests that have to be sent one after the other.
@@ -43,6 +52,8 @@ pub(super) struct Batch {
     /// The open request, and its number of samples.
     message: Vec<u8>,
     samples: u64,
+    nameless: u64,
+    window_ms: Option<i64>,
     /// The requests that the open one has to follow.
     chain: Chain,
     chains: Vec<Chain>,
@@ -50,9 +61,23 @@ pub(super) struct Batch {
 }
 
 impl Batch {
-    pub(super) fn new(encoding: Encoding, shadow: Option<Shadow>) -> Self {
-        let (id, message, chain, chains) = Default::default();
-        Self { encoding, shadow, id, message, samples: 0, chain, chains, body_bytes: 0 }
+    pub(super) const fn new(
+        encoding: Encoding,
+        shadow: Option<Shadow>,
+        window_ms: Option<i64>,
+    ) -> Self {
+        Self {
+            encoding,
+            shadow,
+            id: Vec::new(),
+            message: Vec::new(),
+            samples: 0,
+            nameless: 0,
+            window_ms,
+            chain: Vec::new(),
+            chains: Vec::new(),
+            body_bytes: 0,
+        }
     }
 
     pub(super) fn finish(mut self) -> Vec<Chain> {
@@ -68,7 +93,12 @@ impl Batch {
         let body = (self.encoding.compress)(&self.message);
         self.message.clear();
         self.body_bytes += body.len();
-        self.chain.push(Request { body, samples: std::mem::take(&mut self.samples) });
+        self.chain.push(Request {
+            body,
+            samples: std::mem::take(&mut self.samples),
+            nameless: std::mem::take(&mut self.nameless),
+            window_ms: self.window_ms,
+        });
     }
 
     fn end_chain(&mut self) {
@@ -86,14 +116,27 @@ impl SeriesSink for Batch {
         if self.shadow.is_some_and(|shadow| !shadow.includes(labels, &mut self.id)) {
             return;
         }
-        let Samples { mut times_ms, mut values, mut histograms, .. } = *samples;
+        let Samples { mut times_ms, mut values, mut histograms, starts, .. } = *samples;
+        let is_nameless = !fields(labels).any(|label| label.name == METRIC_NAME.as_bytes());
         while !times_ms.is_empty() || !histograms.is_empty() {
             if self.is_full() {
                 self.end_request();
             }
             let is_next = |ms: &i64| histograms.first().is_none_or(|(other, _)| ms <= other);
             let mut count = times_ms.partition_point(is_next).min(FLOATS_AT_ONCE);
-            if count > 0 {
+            if !starts.is_empty() {
+                let histogram = histograms.first().filter(|_| count == 0);
+                let ms = histogram.map_or_else(|| times_ms[0], |(ms, _)| *ms);
+                let start = starts.binary_search_by_key(&ms, |(ms, _)| *ms);
+                let times = (ms, start.map_or(0, |at| starts[at].1));
+                let value = (values.first().copied().unwrap_or(0.0), histogram.map(|one| &one.1));
+                (self.encoding.append_begun)(&mut self.message, labels, times, value);
+                match histogram {
+                    Some(_) => histograms = &histograms[1..],
+                    None => (times_ms, values) = (&times_ms[1..], &values[1..]),
+                }
+                count = 1;
+            } else if count > 0 {
                 let append = self.encoding.append_floats;
                 append(&mut self.message, labels, &times_ms[..count], &values[..count]);
                 (times_ms, values) = (&times_ms[count..], &values[count..]);
@@ -104,6 +147,7 @@ impl SeriesSink for Batch {
                 histograms = &histograms[count..];
             }
             self.samples += count as u64;
+            self.nameless += if is_nameless { count as u64 } else { 0 };
         }
         if self.is_full() || !self.chain.is_empty() {
             self.end_chain();

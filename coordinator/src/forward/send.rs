@@ -2,10 +2,10 @@
 //!
 //! A failure that is not about the samples is retried. A request that the target rejects is sent
 //! again in halves, down to single samples, because Prometheus stores nothing of a request with one
-//! bad sample.
+//! bad sample. That does not apply to a target that is known to store the other samples.
 
 use super::batch::{Chain, Encoding, Request};
-use super::target::{Backoff, ForwardTarget, SendError, TargetSettings, TargetStats};
+use super::target::{Backoff, ForwardTarget, Receiver, SendError, TargetSettings, TargetStats};
 use m3_dbnode::error::FetchError;
 use m3_io::time::{self, Monotonic};
 use m3_io::{Either, Gate, Semaphore, race, spawn_join};
@@ -30,11 +30,29 @@ const CANCEL_CHECKED_EVERY: Duration = Duration::from_secs(1);
 /// The pause between two warnings of a core about one target.
 const WARN_EVERY: Duration = Duration::from_secs(60);
 
+/// What it means that a target other than m3ring is sent series without a metric name.
+pub const NAMELESS: &str = "is sent series without a metric name, such as Graphite's. Prometheus \
+    drops them and reports success, so they count as unconfirmed. To leave them out, give it the \
+    selector '{__name__!=\"\"}'";
+
 impl SendError {
     /// Whether the target objects to samples. Any other status is its own trouble or a mistake in
     /// the configuration.
-    const fn is_rejection(&self) -> bool {
-        matches!(self, Self::Status { status: 400 | 409 | 413 | 422, .. })
+    fn is_rejection(&self) -> bool {
+        matches!(self, Self::Status { status: 400 | 409 | 413 | 422, .. } | Self::Partial { .. })
+            || self.is_about_histograms()
+    }
+
+    /// Without its feature flag, Prometheus stores nothing of a request with a native histogram,
+    /// and only the text tells that from a failure that will pass.
+    fn is_about_histograms(&self) -> bool {
+        matches!(self, Self::Status { status: 400 | 500, text, .. }
+            if text.contains("native histograms are disabled"))
+    }
+
+    /// Whether Mimir has rejected samples. It has stored the others then.
+    fn is_of_mimir(&self) -> bool {
+        matches!(self, Self::Status { status: 400, text, .. } if text.contains("(err-mimir-"))
     }
 }
 
@@ -138,19 +156,34 @@ impl Sender {
                     stop.close();
                     return Some(error);
                 }
+                if error.is_about_histograms() && !self.settings.no_retry {
+                    let (body, samples) = (self.encoding.without_histograms)(&request.body);
+                    // Without any histogram in it, the request would be rejected forever.
+                    let samples = if samples < request.samples { samples } else { 0 };
+                    self.skip(request.samples - samples, &error);
+                    let nameless = request.nameless.min(samples);
+                    let rest =
+                        (samples > 0).then_some(Request { body, samples, nameless, ..request });
+                    let rest = Rc::clone(&self).send_chain(Vec::from_iter(rest), 1, stop.clone());
+                    match rest.await {
+                        None => continue,
+                        failure => return failure,
+                    }
+                }
+                if self.count_partial(&request, &error) {
+                    continue;
+                }
+
                 let may_split = !self.settings.no_retry && self.add_split_time(Duration::ZERO);
                 let halves = may_split.then(|| (self.encoding.split)(&request.body)).flatten();
                 let Some((halves, share_a_series)) = halves else {
-                    self.stats.borrow_mut().rejected_samples += request.samples;
-                    self.stats.borrow_mut().last_rejection_ns = Some(time::wall_ns());
-                    self.warn(
-                        &error,
-                        "a forwarding target has not accepted samples: skipping them",
-                    );
+                    self.skip(request.samples, &error);
                     continue;
                 };
                 let [first, second] = halves.map(|(body, samples)| {
-                    let half = vec![Request { body, samples }];
+                    // Where the series without a name are is not known, so this is an estimate.
+                    let nameless = request.nameless * samples / request.samples;
+                    let half = vec![Request { body, samples, nameless, ..request }];
                     Rc::clone(&self).send_chain(half, halvings + 1, stop.clone())
                 });
                 let (of_first, of_second) = if share_a_series || halvings >= CONCURRENT_HALVINGS {
@@ -167,6 +200,47 @@ impl Sender {
         })
     }
 
+    /// Counts samples that the target has rejected, and that are not sent again.
+    fn skip(&self, samples: u64, error: &SendError) {
+        self.stats.borrow_mut().rejected_samples += samples;
+        self.stats.borrow_mut().last_rejection_ns = Some(time::wall_ns());
+        self.warn(error, "a forwarding target has not accepted samples: skipping them");
+    }
+
+    /// Counts a rejected request if the target has stored its valid samples, and returns whether it
+    /// has.
+    fn count_partial(&self, request: &Request, error: &SendError) -> bool {
+        let is_partial = error.is_of_mimir() || self.settings.has_partial_writes;
+        match error {
+            SendError::Partial { rejected, .. } => {
+                let rejected = request.samples.min(*rejected);
+                self.stats.borrow_mut().samples += request.samples - rejected;
+                self.skip(rejected, error);
+            }
+            SendError::Status { status: 400 | 409 | 422, .. } if is_partial => {
+                self.stats.borrow_mut().unconfirmed_samples += request.samples - 1;
+                self.skip(1, error);
+            }
+            _ => return false,
+        }
+        true
+    }
+
+    fn count_accepted(&self, request: &Request, receiver: Receiver) {
+        let unconfirmed = if receiver == Receiver::Other { request.nameless } else { 0 };
+        let mut stats = self.stats.borrow_mut();
+        stats.samples += request.samples - unconfirmed;
+        stats.unconfirmed_samples += unconfirmed;
+        stats.sent_bytes += request.body.len() as u64;
+        stats.last_success_ns = Some(time::wall_ns());
+        if unconfirmed > 0 {
+            if stats.last_nameless_ns.is_none() {
+                tracing::warn!("the forwarding target {} {NAMELESS}", self.settings.name);
+            }
+            stats.last_nameless_ns = stats.last_success_ns;
+        }
+    }
+
     /// Counts time for sending halves, and returns whether more is left.
     fn add_split_time(&self, more: Duration) -> bool {
         let ((used, at), now) = (self.split_time.get(), time::now());
@@ -178,14 +252,15 @@ impl Sender {
     /// Tells a rejection of samples from a wrong URL, where any request gets a 400: an endpoint of
     /// remote write accepts a series without samples.
     async fn check_endpoint(&self, error: SendError) -> SendError {
-        if self.settings.no_retry || !error.is_rejection() {
+        let is_known = matches!(error, SendError::Partial { .. }) || error.is_about_histograms();
+        if self.settings.no_retry || !error.is_rejection() || is_known {
             return error;
         }
         let labels = Labels::from_pairs([(METRIC_NAME, "up")]).expect("this is a valid label");
         let mut message = Vec::new();
         (self.encoding.append_floats)(&mut message, labels.as_bytes(), &[], &[]);
-        match self.client.send(&(self.encoding.compress)(&message)).await {
-            Ok(()) => error,
+        match self.client.send(&(self.encoding.compress)(&message), None).await {
+            Ok(_) => error,
             Err(also) if also.is_rejection() => SendError::NoRemoteWrite(also.to_string()),
             Err(other) => other,
         }
@@ -198,17 +273,17 @@ impl Sender {
         loop {
             let begun = time::now();
             self.stats.borrow_mut().requests += 1;
-            let result = self.client.send(&request.body).await;
+            let result = self.client.send(&request.body, request.window_ms).await;
             if is_half {
                 let at_once = self.concurrency.min(1 << CONCURRENT_HALVINGS);
                 self.add_split_time(time::now().since(begun) / at_once);
             }
-            let Err(error) = result else {
-                let mut stats = self.stats.borrow_mut();
-                stats.samples += request.samples;
-                stats.sent_bytes += request.body.len() as u64;
-                stats.last_success_ns = Some(time::wall_ns());
-                return Ok(());
+            let error = match result {
+                Ok(receiver) => {
+                    self.count_accepted(request, receiver);
+                    return Ok(());
+                }
+                Err(error) => error,
             };
             let error = if is_half { error } else { self.check_endpoint(error).await };
             let is_final = self.settings.no_retry || error.is_rejection();

@@ -5,13 +5,22 @@ use std::pin::Pin;
 use std::time::Duration;
 
 /// The response to one request.
-pub type Sending<'a> = Pin<Box<dyn Future<Output = Result<(), SendError>> + 'a>>;
+pub type Sending<'a> = Pin<Box<dyn Future<Output = Result<Receiver, SendError>> + 'a>>;
+
+/// What kind of server has accepted a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Receiver {
+    M3ring,
+    /// It may drop series without a metric name, and still report success.
+    Other,
+}
 
 /// One core's client of a remote write endpoint.
 pub trait ForwardTarget {
     /// Makes one attempt, within the configured timeout, to send a compressed request of remote
-    /// write 1.0. Several may be in progress at once.
-    fn send<'a>(&'a self, body: &'a [u8]) -> Sending<'a>;
+    /// write 1.0. Several may be in progress at once. `window_ms` is where the windows begin that
+    /// the samples are from; late samples have none.
+    fn send<'a>(&'a self, body: &'a [u8], window_ms: Option<i64>) -> Sending<'a>;
 }
 
 /// Why a target has not accepted a request. No text contains a secret.
@@ -20,6 +29,9 @@ pub enum SendError {
     /// Its status is not 2xx. `text` is the beginning of its body.
     #[error("the target responded with status {status}: {text}")]
     Status { status: u16, text: String, retry_after: Option<Duration> },
+    /// It has stored all but so many samples.
+    #[error("the target rejected {rejected} samples: {text}")]
+    Partial { rejected: u64, text: String },
     /// The URL is not that of remote write, as this response shows.
     #[error("{0}; check that its url is that of remote write, as in http://HOST:7201/api/v1/write")]
     NoRemoteWrite(String),
@@ -57,8 +69,12 @@ pub struct Backoff {
 
 #[derive(Clone, Debug, Default)]
 pub struct TargetSettings {
-    /// Unique, and the same on all nodes: progress is recorded under it.
+    /// Unique.
     pub name: String,
+    /// Unique, and the same on all nodes: progress is recorded under it.
+    pub key: String,
+    /// Whether the key follows from settings that may be corrected, since there is no given name.
+    pub is_unnamed: bool,
     /// For operators, without credentials.
     pub url: String,
     /// The text of `matchers`, for operators.
@@ -68,6 +84,8 @@ pub struct TargetSettings {
     pub shadow: Option<Shadow>,
     /// Whether a request that fails is dropped.
     pub no_retry: bool,
+    /// Whether it stores the valid samples of a request that it rejects.
+    pub has_partial_writes: bool,
 }
 
 /// M3's choice of a fixed share of the series.
@@ -96,6 +114,10 @@ pub struct TargetStats {
     pub samples: u64,
     /// Samples that were skipped, because the target rejected them.
     pub rejected_samples: u64,
+    /// Samples of which the target does not say whether it has stored them.
+    pub unconfirmed_samples: u64,
+    /// When it was last sent series without a metric name, which it may drop.
+    pub last_nameless_ns: Option<i64>,
     pub last_rejection_ns: Option<i64>,
     pub requests: u64,
     /// Requests that failed and were sent again.

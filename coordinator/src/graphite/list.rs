@@ -23,6 +23,8 @@ use std::rc::Rc;
 pub(super) const SERIES_PER_YIELD: usize = 512;
 /// The memory of a listed series besides its labels.
 const SERIES_BYTES: usize = 64;
+/// How long before the range a series without samples in it may have its last one: 400 days.
+const QUIET_FOR_MS_MAX: i64 = 400 * 86_400_000;
 /// M3's entry of `M3-Results-Limited` for the limit of series, as another site sends it.
 const SERIES_LIMIT_TEXT: &str = "max_fetch_series_limit_applied";
 
@@ -75,9 +77,24 @@ impl<'a> Lister<'a> {
         let listing = match last.filter(|last| last.selection == *selection && last.range == range)
         {
             Some(last) => last,
-            None => Rc::new(self.list_first(selection, range, None).await?),
+            None => Rc::new(self.list_or_quiet(selection, range).await?),
         };
         self.last.set(Some(Rc::clone(&listing)));
+        Ok(listing)
+    }
+
+    /// graphite-web has nulls for a series without samples in the range. Finding those takes a
+    /// search of older blocks, so it is made only if the selection would have no series at all.
+    async fn list_or_quiet(&self, selection: &Selection, range: Range) -> Result<Listing> {
+        let listing = self.list_first(selection, (range, range), None).await?;
+        if !listing.parts.is_empty() || !self.session.request.lists_quiet_series {
+            return Ok(listing);
+        }
+
+        let older = Range { start_ms: range.start_ms.saturating_sub(QUIET_FOR_MS_MAX), ..range };
+        let mut listing = self.list_first(selection, (range, older), None).await?;
+        // An aggregation that is pushed down would have no group for them.
+        listing.parts.iter_mut().for_each(|part| part.is_exact = false);
         Ok(listing)
     }
 
@@ -90,7 +107,7 @@ impl<'a> Lister<'a> {
     ) -> Result<Vec<Labels>> {
         let series_max = self.session.fetcher.limits(&self.session.request.fetch).series;
         let wanted = Some(limit as u64).filter(|limit| *limit < series_max && is_exact(selection));
-        let listing = self.list_first(selection, range, wanted).await?;
+        let listing = self.list_first(selection, (range, range), wanted).await?;
         let mut series: Vec<_> = listing.parts.into_iter().flat_map(|part| part.series).collect();
         series.sort();
         series.truncate(limit);
@@ -175,15 +192,16 @@ impl<'a> Lister<'a> {
         Ok((ends.selectors((0..).take_while(is_node).count()), filter))
     }
 
-    /// Lists a selection. With `wanted`, that many series are enough.
+    /// Lists a selection for a read of `range`, by the series of the times `searched`. With
+    /// `wanted`, that many series are enough.
     async fn list_first(
         &self,
         selection: &Selection,
-        range: Range,
+        (range, searched): (Range, Range),
         wanted: Option<u64>,
     ) -> Result<Listing> {
         let session = self.session;
-        let (selectors, filter) = self.selectors(selection, range).await?;
+        let (selectors, filter) = self.selectors(selection, searched).await?;
         let (selection, held) = (selection.clone(), session.memory.hold());
         let mut listing =
             Listing { selection, range, parts: Vec::new(), filter, is_limited: false, held };
@@ -192,7 +210,7 @@ impl<'a> Lister<'a> {
             let (mut series, mut matching) = (Vec::new(), Vec::new());
             for matchers in selectors {
                 let (mut found, is_cut) =
-                    self.search_series(&matchers, &tier, range, wanted).await?;
+                    self.search_series(&matchers, &tier, searched, wanted).await?;
                 listing.is_limited |= is_cut;
                 bytes += found.iter().map(|one| one.as_bytes().len() + SERIES_BYTES).sum::<usize>();
                 listing.held.grow_to(bytes as u64).map_err(|cause| session.fail(cause))?;

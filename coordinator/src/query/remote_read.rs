@@ -6,9 +6,9 @@ use crate::CoordinatorError;
 use crate::fan_out::RequestLimits;
 use crate::fetch::{ReadContext, ReadKind};
 use crate::read::owners::Owners;
-use crate::remote::SeriesQuery;
 use crate::remote::fan_out::SiteFanOut;
 use crate::remote::merge::{DetailedSeries, merge};
+use crate::remote::{SeriesQuery, details};
 use crate::request::{FetchOptions, Limited, Notes, ReadOutput, ReadRequest, Selection};
 use crate::usage::names_of_series;
 use m3_dbnode::request::{METRIC_NAMES_MAX, QueryRead, ReadSeries};
@@ -29,6 +29,19 @@ pub(super) struct RawRead {
     /// Whether the series are taken for counters.
     pub is_counter: bool,
 }
+
+impl RawRead {
+    /// The query for another site.
+    pub(super) fn for_site(&self) -> SeriesQuery {
+        let mut query = self.query.clone();
+        query.matchers.push(details::marker(self.for_query));
+        query
+    }
+}
+
+/// The warning of a node that has nothing for another site, since it does not ask its own remotes.
+const ONLY_REMOTES: &str = "a site with coordinator.filter.read: remote_only was asked for its \
+    own series. Sites do not pass reads on: list its remotes in place of it";
 
 /// The series of each read, and the warnings.
 type RawOutput = (Vec<Vec<DetailedSeries>>, Notes);
@@ -54,7 +67,9 @@ impl QueryEngine {
         let fetch = context.fetch;
         let waits = self.fetcher.waits(fetch)?;
         let restriction = fetch.caller.restriction.as_ref();
-        let (mut outputs, mut reads) = (Vec::new(), Vec::new());
+        let mut outputs = Vec::new();
+        let mut reads = Vec::new();
+        let mut is_from_site = false;
         for ReadRequest { selection, start_ms, end_ms } in requests {
             let mut matchers = match selection {
                 Selection::Matchers(matchers) => matchers.clone(),
@@ -62,18 +77,32 @@ impl QueryEngine {
             };
             outputs.push(ReadOutput { matchers: matchers.clone(), series: Vec::new() });
             matchers.extend(restriction.into_iter().flat_map(|t| t.matchers.iter().cloned()));
-            let query = SeriesQuery { matchers, start_ms: *start_ms, end_ms: *end_ms };
-            reads.push(RawRead { query, for_query: None, is_counter: false });
+            let mut query = SeriesQuery { matchers, start_ms: *start_ms, end_ms: *end_ms };
+            let for_query = details::wanted_by(&query);
+            is_from_site |= query.matchers.extract_if(.., |m| details::is_marker(m)).count() > 0;
+            reads.push(RawRead { query, for_query, is_counter: false });
         }
+
+        // A Prometheus passes a site's read on to its own remotes, which may be that site.
         let selectors = reads.iter().map(|read| read.query.matchers.as_slice());
         let sites = self.fetcher.sites(ReadKind::Series, selectors, context);
+        let sites = sites.filter(|_| !is_from_site);
         let (found, mut notes) = self.read_raw(sites.as_ref(), &reads, context).await?;
         if let Some(sites) = sites {
             sites.finish(&mut notes);
         }
+        if is_from_site && self.fetcher.reads_only_remotes() {
+            notes.add_warning(ONLY_REMOTES.to_owned());
+        }
+
         let stats = notes.fetched.get_or_insert_default();
         for (output, series) in outputs.iter_mut().zip(found) {
+            let lists: Vec<_> = series.iter().flat_map(details::encode).collect();
             output.series = series.into_iter().map(|one| one.series).collect();
+            if !lists.is_empty() {
+                output.series.extend(lists);
+                output.series.sort_by(|a, b| a.labels.cmp(&b.labels));
+            }
             if let Some(strip) = restriction.map(|r| &r.strip).filter(|strip| !strip.is_empty()) {
                 for one in &mut output.series {
                     one.labels = one.labels.filtered(|name| !strip.iter().any(|s| s == name));
@@ -99,7 +128,7 @@ impl QueryEngine {
         context: &ReadContext<'_>,
     ) -> Result<RawOutput, CoordinatorError> {
         let Some(sites) = sites else { return self.read_local(reads, None, context).await };
-        let queries: Vec<_> = reads.iter().map(|read| read.query.clone()).collect();
+        let queries: Vec<_> = reads.iter().map(RawRead::for_site).collect();
         let gathered = Box::pin(sites.gather(
             async |part| self.read_local(reads, part, context).await,
             async |asked| sites.read(asked, &queries).await,
@@ -113,17 +142,23 @@ impl QueryEngine {
         }
         for (numbers, of_reads) in gathered.remote {
             for (at, series) in numbers.into_iter().zip(of_reads) {
-                found[at].extend(series.into_iter().map(DetailedSeries::from));
+                found[at].extend(series);
                 notes.fetched.get_or_insert_default().responses += 1;
             }
         }
+
+        let mut different = None;
         for (all, read) in found.iter_mut().zip(reads) {
             let mut turn = self.node.turns().begin().await;
             // The sort is stable, so the sources of a series stay in their order.
             all.sort_by(|a, b| a.series.labels.cmp(&b.series.labels));
             for one in std::mem::take(all) {
                 match all.last_mut().filter(|last| last.series.labels == one.series.labels) {
-                    Some(first) => merge(first, one.series, read.is_counter),
+                    Some(first) => {
+                        if merge(first, one, read.is_counter) && different.is_none() {
+                            different = Some(first.series.labels.quoted_id());
+                        }
+                    }
                     None => all.push(one),
                 }
                 if turn.is_over() {
@@ -131,6 +166,13 @@ impl QueryEngine {
                 }
             }
         }
+
+        notes.warnings.extend(different.map(|id| {
+            format!(
+                "sites have different counters with equal labels, such as {id}, and only one of \
+                 them counts: give the series of each site a label of their own"
+            )
+        }));
         Ok((found, notes))
     }
 
@@ -157,7 +199,7 @@ impl QueryEngine {
                     series_max: context.limits.series,
                     cut: !context.limits.exhaustive,
                     samples_max: self.shared.query.samples_max,
-                    is_counted: !fetch.is_own,
+                    is_counted: !fetch.is_own && !fetch.is_check,
                     shards: None,
                     for_query: read.for_query,
                 };
@@ -171,7 +213,7 @@ impl QueryEngine {
                 None if is_cut => notes.add_limited(Limited::Series),
                 _ => {}
             }
-            if !fetch.is_own {
+            if !fetch.is_own && !fetch.is_check {
                 let names = names_of_series(series.iter().map(|one| &one.series));
                 self.uses.borrow_mut().record([matchers.as_slice()].into_iter(), names);
             }

@@ -35,7 +35,8 @@ impl QueryEngine {
         let request = FragmentsRequest::decode(request).map_err(|error| {
             CoordinatorError::Invalid(format!("the body is no request for fragments: {error}"))
         })?;
-        let Some(request) = request else {
+        // The response to a remote read has the warning.
+        let Some(request) = request.filter(|_| !self.fetcher.reads_only_remotes()) else {
             return Ok((FragmentsResponse::declined(), Notes::default()));
         };
         let serve = async |deadline| self.serve_fragments(&request, fetch, deadline).await;
@@ -93,9 +94,8 @@ impl QueryEngine {
             if let Some(response) = push_down(sites, asked, &theirs, query).await? {
                 return Ok(response);
             }
-            let queries: Vec<_> = fragments.iter().map(|one| raw_read(one).query).collect();
-            let series = sites.read(asked, &queries).await?.into_iter();
-            let series = series.map(|all| all.into_iter().map(Into::into).collect()).collect();
+            let queries: Vec<_> = fragments.iter().map(|one| raw_read(one).for_site()).collect();
+            let series = sites.read(asked, &queries).await?;
             self.evaluate_series(&theirs, series, Notes::default(), context).await
         });
         let gathered = gathered.await?;

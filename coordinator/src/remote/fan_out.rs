@@ -6,7 +6,8 @@
 //!
 //! Invariant: of a site that fails, nothing is used.
 
-use super::merge::{add_samples, retain};
+use super::details;
+use super::merge::{DetailedSeries, add_samples, retain};
 use super::{
     ErrorBehavior, Filter, Remote, RemoteCall, RemoteError, RemoteLimits, RemoteReply, RemoteSite,
     Remotes, SeriesQuery,
@@ -256,7 +257,7 @@ impl<'a> SiteFanOut<'a> {
         &self,
         asked: &AskedSite<'_>,
         queries: &[SeriesQuery],
-    ) -> Result<Vec<Vec<Series>>, CoordinatorError> {
+    ) -> Result<Vec<Vec<DetailedSeries>>, CoordinatorError> {
         let mut queries: Vec<_> = asked.selectors.iter().map(|at| queries[*at].clone()).collect();
         queries.iter_mut().for_each(|query| query.matchers.extend(asked.part.clone()));
         let compiled = Matchers::compile_all(queries.iter().map(|query| &query.matchers))?;
@@ -269,9 +270,11 @@ impl<'a> SiteFanOut<'a> {
                     "{results} results of {queries} queries"
                 )));
             }
-            for ((series, query), matchers) in reply.value.iter_mut().zip(&queries).zip(&compiled) {
-                let kept = checked(std::mem::take(series), query, matchers).await;
-                *series = kept.map_err(|error| RemoteError::TooLarge(error.to_string()))?;
+            let mut value = Vec::new();
+            for ((pieces, query), matchers) in reply.value.into_iter().zip(&queries).zip(&compiled)
+            {
+                let kept = checked(pieces, query, matchers).await;
+                let series = kept.map_err(|error| RemoteError::TooLarge(error.to_string()))?;
                 // Prometheus does not know the header with the limit.
                 if series.len() as u64 >= series_max
                     && self.limits.require_exhaustive != Some(false)
@@ -282,12 +285,13 @@ impl<'a> SiteFanOut<'a> {
                         series.len()
                     )));
                 }
+                value.push(series);
             }
             // The body of a remote read has no place for warnings.
             let name = &asked.remote.options.name;
             let warning = |entry| format!("remote site {name}: results are limited: {entry}");
             reply.warnings.extend(reply.limited.iter().take(NOTES_MAX).map(warning));
-            Ok(reply)
+            Ok(RemoteReply { value, warnings: reply.warnings, limited: reply.limited })
         });
         let mut results = read.await?;
         for series in results.iter_mut().filter(|series| series.len() as u64 >= series_max) {
@@ -311,7 +315,8 @@ async fn checked(
     mut pieces: Vec<Series>,
     query: &SeriesQuery,
     matchers: &Matchers,
-) -> Result<Vec<Series>, TooExpensive> {
+) -> Result<Vec<DetailedSeries>, TooExpensive> {
+    let mut details = details::decode(&mut pieces);
     pieces.sort_by(|a, b| a.labels.cmp(&b.labels));
     let mut all: Vec<Series> = Vec::with_capacity(pieces.len());
     let budget = Budget::default();
@@ -319,7 +324,9 @@ async fn checked(
         if budget.end_slice() || (number + 1).is_multiple_of(SERIES_PER_YIELD) {
             yield_now().await;
         }
-        retain(&mut piece, |ms| (query.start_ms..=query.end_ms).contains(&ms));
+        let widened = details.get(&piece.labels).map(|of| details::times_of(query, of));
+        let (first_ms, last_ms) = widened.unwrap_or((query.start_ms, query.end_ms));
+        retain(&mut piece, |ms| (first_ms..=last_ms).contains(&ms));
         if piece.weight() == 0 || !matchers.matches_within(piece.labels.as_bytes(), &budget)? {
             continue;
         }
@@ -336,7 +343,12 @@ async fn checked(
             None => all.push(piece),
         }
     }
-    Ok(all)
+
+    let with_details = |series: Series| {
+        let details = details.remove(&series.labels).unwrap_or_default();
+        DetailedSeries { series, details }
+    };
+    Ok(all.into_iter().map(with_details).collect())
 }
 
 /// The matcher for the series that some remotes own, or for all others; `None` if they own none.
@@ -344,16 +356,20 @@ fn owned_by<'a>(remotes: impl IntoIterator<Item = &'a Remote>, is_owned: bool) -
     let owns: Vec<_> = remotes.into_iter().filter_map(|one| one.options.owns.as_ref()).collect();
     let label = &owns.first()?.label;
     let values: Vec<&String> = owns.iter().flat_map(|owns| &owns.values).collect();
-    // Prometheus matches its external labels by equality only.
+    // Of a Prometheus whose external labels are unknown, only equality finds them.
     if let [value] = values[..] {
         let op = if is_owned { MatchOp::Equal } else { MatchOp::NotEqual };
         return Some(Matcher::new(op, label, value));
     }
-    let escape = |c: char| r"\.+*?()|[]{}^$".contains(c).then_some('\\').into_iter().chain([c]);
-    let literals: Vec<String> =
-        values.iter().map(|value| value.chars().flat_map(escape).collect()).collect();
     let op = if is_owned { MatchOp::Regex } else { MatchOp::NotRegex };
-    Some(Matcher::new(op, label, literals.join("|")))
+    Some(Matcher::new(op, label, any_of(values.into_iter().map(String::as_str))))
+}
+
+/// The regular expression that matches exactly these values.
+pub fn any_of<'a>(values: impl IntoIterator<Item = &'a str>) -> String {
+    let escape = |c: char| r"\.+*?()|[]{}^$".contains(c).then_some('\\').into_iter().chain([c]);
+    let literals = values.into_iter().map(|value| value.chars().flat_map(escape).collect());
+    literals.collect::<Vec<String>>().join("|")
 }
 
 /// A text as an HTTP header may have it.

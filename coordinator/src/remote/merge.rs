@@ -2,17 +2,19 @@
 //!
 //! Sites may have copies of the same samples, or their own scrapes of one target. Interleaving the
 //! latter would show counter resets and count every stretch of time twice. So the first source
-//! counts from its first to its last sample, and a later one only before and after.
+//! counts wherever it has samples, and a later one only before, after and in its gaps.
 
 use m3_dbnode::request::SeriesDetails;
 use m3_metric::ResetHint;
 use m3_metric::sample::is_stale;
 use m3_metric::value::Series;
+use std::ops::RangeInclusive;
 
-/// The longest scrape interval that is assumed of a series, in milliseconds.
+/// The shortest and the longest scrape interval that is assumed of a series, in milliseconds.
+const INTERVAL_MIN_MS: i64 = 500;
 const INTERVAL_MAX_MS: i64 = 120_000;
 
-/// A series as queries need it. Only this site's samples have details.
+/// A series as queries need it.
 #[derive(Debug, Default)]
 pub(crate) struct DetailedSeries {
     pub series: Series,
@@ -29,53 +31,166 @@ impl From<Series> for DetailedSeries {
 type Live = (i64, f64);
 
 /// Adds the samples of a `later` source to `first`. If the series is read as a counter, a change of
-/// source is no reset.
-pub(crate) fn merge(first: &mut DetailedSeries, mut later: Series, is_counter: bool) {
-    let DetailedSeries { series, details } = first;
-    let (own, other) = (live_samples(series), live_samples(&later));
-    let (Some(&(first_ms, _)), Some(&(last_ms, _))) = (own.first(), own.last()) else {
-        return add_samples(series, later);
+/// source is no reset. Returns whether the sources have different counters under these labels.
+pub(crate) fn merge(first: &mut DetailedSeries, later: DetailedSeries, is_counter: bool) -> bool {
+    let DetailedSeries { series: mut later, details: later_details } = later;
+    let own = live_samples(&first.series);
+    let other = live_samples(&later);
+
+    let interval_ms = interval_of(&own, &other);
+    let is_continuous = |a: &Live, b: &Live| {
+        let step_ms = interval_ms.max(resolution_at(&first.details.resolutions, b.0));
+        let is_copy = has(&other, a) && has(&other, b);
+        let is_gap = b.0.saturating_sub(a.0) > step_ms.saturating_add(step_ms / 2);
+        !(is_gap || is_copy && has_between(&other, a.0, b.0))
     };
-    let after = other.partition_point(|(ms, _)| *ms <= last_ms);
-    let overlap = &other[other.partition_point(|(ms, _)| *ms < first_ms)..after];
-    let is_copy = overlap.last().is_some_and(|(ms, value)| {
-        own.binary_search_by_key(ms, |(ms, _)| *ms).is_ok_and(|at| own[at].1 == *value)
-    });
-    let is_own_scrape = !overlap.is_empty() && !is_copy;
+    let stretches: Vec<&[Live]> = own.chunk_by(is_continuous).collect();
+    let is_own_scrape = is_own_scrape(&stretches, &other);
+
     // The range of a read cuts off the first source's next sample, which is due within an interval.
     // That is no reason to change to another scrape.
-    let margin_ms = |pair: Option<&[Live; 2]>| match pair {
-        Some([(a, _), (b, _)]) if is_own_scrape => b.saturating_sub(*a).min(INTERVAL_MAX_MS) - 1,
-        _ => 0,
-    };
-    let from_ms = first_ms.saturating_sub(margin_ms(own.first_chunk()));
-    let mut until_ms = last_ms.saturating_add(margin_ms(own.last_chunk()));
-    if let Some(stale_ms) = times(series).filter(|ms| *ms > last_ms).min() {
-        until_ms = last_ms;
-        // The series has not ended if the other source has seen it since.
-        if other.get(after).is_some_and(|(ms, _)| *ms <= stale_ms) {
-            retain(series, |ms| ms <= last_ms);
-        }
-    }
-    retain(&mut later, |ms| !(from_ms..=until_ms).contains(&ms));
-    let before = other.iter().rev().map(|(ms, _)| *ms).find(|ms| *ms < from_ms);
-    let next = other[after..].iter().map(|(ms, _)| *ms).find(|ms| *ms > until_ms);
-    add_samples(series, later);
-    let resolutions = &mut details.resolutions;
-    if let Some(before_ms) = before.filter(|_| !resolutions.is_empty()) {
-        resolutions.insert(0, (before_ms, 0));
-    }
-    if let Some((until_ms, _)) = resolutions.last_mut().filter(|_| next.is_some()) {
-        *until_ms = last_ms.min(*until_ms);
-    }
+    let margin_ms = if is_own_scrape { interval_ms.min(INTERVAL_MAX_MS) - 1 } else { 0 };
+    let covered = cover(&mut first.series, (&stretches, &other), margin_ms);
+    retain(&mut later, |ms| {
+        let at = covered.partition_point(|range| *range.end() < ms);
+        covered.get(at).is_none_or(|range| !range.contains(&ms))
+    });
+
+    let added = live_samples(&later);
+    add_samples(&mut first.series, later);
+    add_details(first, &later_details, &added);
+
+    let are_different = is_counter && is_own_scrape && are_different_counters(&own, &other);
     if is_counter && is_own_scrape {
-        let changes = [before.map(|ms| (ms, first_ms)), next.map(|ms| (last_ms, ms))];
-        for change in changes.into_iter().flatten() {
-            if let Some(increase) = increase_between(&other, change) {
-                continue_counter(series, change, increase);
+        let all = live_samples(&first.series);
+        for [from, to] in all.array_windows() {
+            if has_time(&added, from.0) != has_time(&added, to.0)
+                && let Some(increase) = increase_between(&other, (from.0, to.0))
+            {
+                continue_counter(&mut first.series, (from.0, to.0), increase, are_different);
             }
         }
     }
+    are_different
+}
+
+/// Whether each sample of one source that can be compared is far from the other source's samples
+/// around it, by more than a wrong clock explains.
+fn are_different_counters(own: &[Live], other: &[Live]) -> bool {
+    let is_far = |(time_ms, value): &Live| {
+        let next = other.partition_point(|(ms, _)| ms < time_ms);
+        let around = other.get(next.checked_sub(2)?..next + 2)?;
+        let [low, high] = [around[0].1, around[3].1];
+        let slack = high - low;
+        let is_rising = around.is_sorted_by(|a, b| a.1 <= b.1);
+        is_rising.then(|| !(low - slack..=high + slack).contains(value))
+    };
+    let mut compared = own.iter().filter_map(is_far).peekable();
+    compared.peek().is_some() && compared.all(|is_far| is_far)
+}
+
+fn has_time(samples: &[Live], time_ms: i64) -> bool {
+    samples.binary_search_by_key(&time_ms, |(ms, _)| *ms).is_ok()
+}
+
+fn has(samples: &[Live], (time_ms, value): &Live) -> bool {
+    let found = samples.binary_search_by_key(time_ms, |(ms, _)| *ms);
+    found.is_ok_and(|at| samples[at].1.to_bits() == value.to_bits())
+}
+
+/// The time of the first sample after `time_ms`.
+fn next_ms(samples: &[Live], time_ms: i64) -> Option<i64> {
+    samples.get(samples.partition_point(|(ms, _)| *ms <= time_ms)).map(|(ms, _)| *ms)
+}
+
+fn has_between(samples: &[Live], after_ms: i64, before_ms: i64) -> bool {
+    next_ms(samples, after_ms).is_some_and(|ms| ms < before_ms)
+}
+
+/// The median of the times between samples.
+fn median_step_ms(samples: &[Live]) -> Option<i64> {
+    let steps = samples.array_windows().map(|[a, b]| b.0.saturating_sub(a.0));
+    let mut steps: Vec<i64> = steps.collect();
+    let middle = steps.len().checked_sub(1)? / 2;
+    Some(*steps.select_nth_unstable(middle).1)
+}
+
+/// The first source's scrape interval. Few samples say little about it, so the other source's
+/// interval limits it.
+fn interval_of(own: &[Live], other: &[Live]) -> i64 {
+    let other_ms = median_step_ms(other).unwrap_or(1);
+    median_step_ms(own).map_or(other_ms, |own_ms| own_ms.min(other_ms.max(INTERVAL_MAX_MS))).max(1)
+}
+
+/// Whether the other source has scraped the series at the same time as the first one, and has no
+/// copy of its samples.
+fn is_own_scrape(stretches: &[&[Live]], other: &[Live]) -> bool {
+    let interval_ms = median_step_ms(other).filter(|ms| *ms >= INTERVAL_MIN_MS).unwrap_or(0);
+    let reach_ms = interval_ms.min(INTERVAL_MAX_MS) * 3 / 4;
+    stretches.iter().any(|stretch| {
+        // A single sample overlaps a scrape that is closer to it than its own next sample.
+        let reach_ms = if stretch.len() == 1 && !has(other, &stretch[0]) { reach_ms } else { 0 };
+        let from_ms = stretch[0].0.saturating_sub(reach_ms);
+        let until_ms = stretch[stretch.len() - 1].0.saturating_add(reach_ms);
+        let last = other[..other.partition_point(|(ms, _)| *ms <= until_ms)].last();
+        last.is_some_and(|last| last.0 >= from_ms && !has(stretch, last))
+    })
+}
+
+/// The times for which the first source counts, ascending. Removes a stale marker after a stretch
+/// if the other source has seen the series since, because it has not ended then.
+fn cover(
+    series: &mut Series,
+    (stretches, other): (&[&[Live]], &[Live]),
+    margin_ms: i64,
+) -> Vec<RangeInclusive<i64>> {
+    let mut all_times: Vec<i64> = times(series).collect();
+    all_times.sort_unstable();
+
+    let mut covered = Vec::with_capacity(stretches.len());
+    let mut outdated = Vec::new();
+    for (at, stretch) in stretches.iter().enumerate() {
+        let last_ms = stretch[stretch.len() - 1].0;
+        let resumed_ms = stretches.get(at + 1).map_or(i64::MAX, |next| next[0].0);
+        let after = &all_times[all_times.partition_point(|ms| *ms <= last_ms)..];
+        let markers = &after[..after.partition_point(|ms| *ms < resumed_ms)];
+
+        let mut until_ms = last_ms.saturating_add(margin_ms).min(resumed_ms);
+        if let Some(stale_ms) = markers.first() {
+            until_ms = last_ms;
+            if next_ms(other, last_ms).is_some_and(|ms| ms <= *stale_ms) {
+                outdated.extend_from_slice(markers);
+            }
+        }
+        covered.push(stretch[0].0.saturating_sub(margin_ms)..=until_ms);
+    }
+    retain(series, |ms| outdated.binary_search(&ms).is_err());
+    covered
+}
+
+fn resolution_at(resolutions: &[(i64, i64)], time_ms: i64) -> i64 {
+    let at = resolutions.partition_point(|(until_ms, _)| *until_ms < time_ms);
+    resolutions.get(at).map_or(0, |(_, resolution_ms)| *resolution_ms)
+}
+
+/// Gives the `added` samples of a merged series the details that their source has of them.
+fn add_details(merged: &mut DetailedSeries, later: &SeriesDetails, added: &[Live]) {
+    let DetailedSeries { series, details } = merged;
+    details.starts.extend(later.starts.iter().filter(|(ms, _)| has_time(added, *ms)));
+    details.starts.sort_by_key(|(ms, _)| *ms);
+    if added.is_empty() || details.resolutions.is_empty() && later.resolutions.is_empty() {
+        return;
+    }
+
+    let mut resolutions: Vec<(i64, i64)> = Vec::new();
+    for (ms, _) in &series.points {
+        let source = if has_time(added, *ms) { later } else { &*details };
+        let resolution_ms = resolution_at(&source.resolutions, *ms);
+        resolutions.pop_if(|(_, last_ms)| *last_ms == resolution_ms);
+        resolutions.push((*ms, resolution_ms));
+    }
+    resolutions.pop_if(|(_, last_ms)| *last_ms == 0);
+    details.resolutions = resolutions;
 }
 
 /// Adds the samples of `more`. Of two at the same time, that of `more` stays.
@@ -111,18 +226,26 @@ fn live_samples(series: &Series) -> Vec<Live> {
     all
 }
 
-/// A counter's increase between two times, by the samples around them; `None` if it was reset.
+/// A counter's increase between two times, by the samples around them or nearest to them; `None` if
+/// it was reset.
 fn increase_between(samples: &[Live], (from_ms, to_ms): (i64, i64)) -> Option<f64> {
-    let begin = samples.partition_point(|(ms, _)| *ms <= from_ms).checked_sub(1)?;
-    let around = samples.get(begin..=samples.partition_point(|(ms, _)| *ms < to_ms))?;
-    let ((first_ms, first), (last_ms, last)) = (around.first()?, around.last()?);
-    let share = to_ms.abs_diff(from_ms) as f64 / last_ms.abs_diff(*first_ms) as f64;
-    around.is_sorted_by(|a, b| a.1 <= b.1).then_some((last - first) * share)
+    let last = samples.len().checked_sub(1).filter(|last| *last > 0)?;
+    let begin = samples.partition_point(|(ms, _)| *ms <= from_ms).saturating_sub(1).min(last - 1);
+    let end = samples.partition_point(|(ms, _)| *ms < to_ms).clamp(begin + 1, last);
+
+    let share = to_ms.abs_diff(from_ms) as f64 / samples[end].0.abs_diff(samples[begin].0) as f64;
+    let is_rising = samples[begin..=end].is_sorted_by(|a, b| a.1 <= b.1);
+    is_rising.then_some((samples[end].1 - samples[begin].1) * share)
 }
 
-/// Hides that a counter falls where its source changes: the samples from `to_ms` on are raised, up
-/// to their next reset.
-fn continue_counter(series: &mut Series, (from_ms, to_ms): (i64, i64), increase: f64) {
+/// Hides that a counter falls where its source changes, or jumps if the counters `are_different`:
+/// the samples from `to_ms` on are shifted, up to their next reset.
+fn continue_counter(
+    series: &mut Series,
+    (from_ms, to_ms): (i64, i64),
+    increase: f64,
+    are_different: bool,
+) {
     if let Ok(at) = series.histograms.binary_search_by_key(&to_ms, |(ms, _)| *ms) {
         let hint = &mut series.histograms[at].1.reset_hint;
         if *hint == ResetHint::Unknown {
@@ -132,7 +255,7 @@ fn continue_counter(series: &mut Series, (from_ms, to_ms): (i64, i64), increase:
     let find = |time_ms: i64| series.points.binary_search_by_key(&time_ms, |(ms, _)| *ms);
     let (Ok(from), Ok(to)) = (find(from_ms), find(to_ms)) else { return };
     let (before, mut previous) = (series.points[from].1, series.points[to].1);
-    if previous < before {
+    if previous < before || are_different {
         let offset = before + increase - previous;
         for (_, value) in series.points[to..].iter_mut().filter(|(_, value)| !is_stale(*value)) {
             if *value < previous {

@@ -37,6 +37,11 @@ const WARN_EVERY: Duration = Duration::from_secs(60);
 /// Bytes of rewritten labels in a batch, beyond twice what it has as it was sent.
 const ADDED_BYTES_MAX: usize = BODY_DECODED_BYTES_MAX;
 
+/// What a [`Merge`] means, and what to do about it.
+pub const MERGED: &str = "relabeling gives several series the same labels, or they differ only in \
+    ha.replicaLabels, so their samples mix and overwrite each other; keep a label that tells them \
+    apart, or drop all but one";
+
 /// One of the servers of an HA pair.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Replica {
@@ -56,6 +61,8 @@ pub struct Source<'a> {
     pub tenant: &'a [(String, String)],
     /// Whether the protocol is one of HA pairs.
     pub has_pairs: bool,
+    /// Whether the rules are left out, since another site has stored the series as they are.
+    pub skips_rules: bool,
 }
 
 /// The counters of one core.
@@ -141,7 +148,7 @@ impl Rewriter {
     pub fn begin(&self, source: Source<'_>) -> Option<Rewrite<'_>> {
         let version = self.current.borrow();
         let has_pairs = source.has_pairs && version.pairs.is_some();
-        if version.rules.is_empty() && !has_pairs {
+        if (version.rules.is_empty() || source.skips_rules) && !has_pairs {
             return None;
         }
         version.outcomes.borrow_mut().forget_if_unused(time::now());
@@ -150,11 +157,18 @@ impl Rewriter {
             tenant.set(name, value);
         }
         let tenant = tenant.finish();
-        // Label bytes begin with neither of these.
-        let first = [u8::from(has_pairs) + 1];
+        // Label bytes begin with none of these.
+        let first = [1 + u8::from(has_pairs) + 2 * u8::from(source.skips_rules)];
         let context = [&first, &version.rules.id().to_le_bytes()[..], tenant.as_bytes()].concat();
         let prints = Relabeled::new(&self.key, &context);
-        Some(Rewrite { rewriter: self, version: Rc::clone(&version), tenant, has_pairs, prints })
+        Some(Rewrite {
+            rewriter: self,
+            version: Rc::clone(&version),
+            tenant,
+            has_pairs,
+            skips_rules: source.skips_rules,
+            prints,
+        })
     }
 
     /// The labels under which a series without a user is stored; `None` if it is not stored.
@@ -189,8 +203,7 @@ impl Rewriter {
                 sent = %sent.quoted_id(),
                 stored = %stored.quoted_id(),
                 count = stats.merged,
-                "relabeling gives several series the same labels, so their samples mix and \
-                 overwrite each other; keep a label that tells them apart, or drop all but one"
+                "{MERGED}"
             );
         }
     }
@@ -202,6 +215,7 @@ pub struct Rewrite<'a> {
     version: Rc<Version>,
     tenant: Labels,
     has_pairs: bool,
+    skips_rules: bool,
     /// `None` if the tenant labels are too long for a fingerprint.
     prints: Option<Relabeled<'a>>,
 }
@@ -229,6 +243,12 @@ struct Series {
 }
 
 impl Rewrite<'_> {
+    /// Whether the rules can give different series the same labels.
+    #[must_use]
+    pub fn may_merge(&self) -> bool {
+        self.version.may_merge && !self.skips_rules
+    }
+
     /// Rewrites a batch that has fingerprints and no labels. `None` if a series is new; the batch
     /// is then of no use.
     #[inline(never)]
@@ -354,19 +374,31 @@ impl Rewrite<'_> {
         outcomes: &mut Outcomes,
         entry: &mut u32,
     ) -> Result<Outcome, Rejection> {
-        let Version { rules, may_merge, pairs, .. } = &*self.version;
+        let Version { rules, pairs, .. } = &*self.version;
         let sent = Labels::parse(bytes)?;
         self.rewriter.stats.borrow_mut().evaluated += 1;
         let find = pairs.as_ref().filter(|_| self.has_pairs);
         let (replica, unpaired) = find.and_then(|find| find(&sent, &self.tenant)).unzip();
         let input = unpaired.as_ref().unwrap_or(&sent);
-        let stored = rules.apply(input, &self.tenant);
+        let stored = if self.skips_rules {
+            Ok(Some(input.clone()))
+        } else {
+            rules.apply(input, &self.tenant)
+        };
         let stored = stored.map_err(|why| Rejection::Rules(input.clone(), why))?;
         let has_room = outcomes.make_room(self.rewriter.bytes_max);
-        if let Some(stored) = stored.as_ref().filter(|_| *may_merge && has_room)
-            && outcomes.is_new_merge(input, stored)
-        {
-            self.rewriter.note_merge(input, stored);
+        if let Some(stored) = stored.as_ref().filter(|_| has_room) {
+            if self.may_merge() && outcomes.is_new_merge(input, stored, "") {
+                self.rewriter.note_merge(input, stored);
+            }
+            // A replica that federates from a pair sends series that differ only in a second
+            // replica label.
+            let has_two_labels = || sent.iter().count() > input.iter().count() + 1;
+            if let Some(replica) = replica.as_ref().filter(|_| has_two_labels())
+                && outcomes.is_new_merge(&sent, stored, &replica.name)
+            {
+                self.rewriter.note_merge(&sent, stored);
+            }
         }
         let outcome = outcomes.intern((bytes, &sent), stored.as_ref(), replica);
         if let Some(print) = print.filter(|_| has_room) {

@@ -3,14 +3,12 @@
 
 use crate::Env;
 use crate::error::BackupError;
-use crate::proxy::proxy_for;
+use crate::proxy::{is_local, proxy_for};
 use crate::tls::TlsConnector;
 use m3_io::net::tls::client::Client;
 use rustls::crypto::CryptoProvider;
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use ureq::http::Uri;
 use ureq::tls::TlsConfig;
 use ureq::unversioned::resolver::DefaultResolver;
 use ureq::unversioned::transport::{ConnectProxyConnector, Connector, TcpConnector};
@@ -23,10 +21,6 @@ const CONNECT_MAX: Duration = Duration::from_secs(10);
 /// An agent for the server at `url`, through the proxy that the environment names for it. A server
 /// on this machine is reached directly.
 pub fn agent_for(url: &str, tls: Option<Client>, env: Env<'_>) -> Result<Agent, BackupError> {
-    let is_local = |url: &Uri| {
-        let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
-        host == "localhost" || host.parse().is_ok_and(|address: IpAddr| address.is_loopback())
-    };
     let remote = url.parse().ok().filter(|url| !is_local(url));
     let proxy = remote.map(|url| proxy_for(&url, env)).transpose()?.flatten();
     Ok(agent(tls, proxy, SILENCE_MAX))

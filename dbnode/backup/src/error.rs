@@ -189,6 +189,8 @@ pub enum FailureCause {
     Archived,
     /// The session of the credentials is over.
     Expired,
+    /// The node rejects the credentials, or their user lacks a permission.
+    Denied,
     /// Anything else.
     Other,
 }

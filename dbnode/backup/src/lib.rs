@@ -40,6 +40,7 @@ pub use catalog::{Backup, Catalog, OTHER_DIRECTORIES};
 pub use destination::{check_apart, check_destination};
 pub use error::{AwsConfigError, BackupError, DestinationError, FailureCause};
 pub use manifest::{Entry, FileId, Kind, Manifest, Origin};
+pub use proxy::proxy_variable;
 pub use prune::{BackupRetention, Pruned, prune, remove};
 pub use restore::{RESTORING, RestoreRequest, Restored, restore};
 pub use source::{TAKEN_BY, has_data};

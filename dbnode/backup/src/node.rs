@@ -247,13 +247,17 @@ impl Node {
         let (permission, failed) = (sent.permission, |why: String| self.failed(sent.wanted, &why));
         let text = response.body_mut().with_config().limit(RESPONSE_BYTES_MAX).read_to_string();
         let text = text.map_err(|error| failed(error.to_string()))?;
+        let denied = |why: String| {
+            let wanted = format!("{} ({})", sent.wanted, self.url);
+            BackupError::Storage { wanted, cause: FailureCause::Denied, why }
+        };
         match response.status().as_u16() {
-            401 => Err(failed(format!(
+            401 => Err(denied(format!(
                 "the node requires authentication: set M3RING_USER and M3RING_PASSWORD, or \
                  M3RING_TOKEN, of a user with the permission {permission} ({})",
                 text.trim()
             ))),
-            403 => Err(failed(format!(
+            403 => Err(denied(format!(
                 "the node denies access: {}. The command needs a user with the permission \
                  {permission}",
                 error_of(&text)

@@ -8,26 +8,42 @@ use std::net::IpAddr;
 use ureq::http::Uri;
 use ureq::{Proxy, ProxyProtocol};
 
-/// The proxy for requests to `url`, if any.
-pub(crate) fn proxy_for(url: &Uri, env: Env<'_>) -> Result<Option<Proxy>, BackupError> {
+/// The variable that names the proxy for requests to `url`, with its value. A server on this
+/// machine is reached directly.
+pub fn proxy_variable(url: &str, env: Env<'_>) -> Option<(String, String)> {
+    variable_for(&url.parse().ok().filter(|url| !is_local(url))?, env)
+}
+
+pub(crate) fn is_local(url: &Uri) -> bool {
+    let host = host_of(url);
+    host == "localhost" || host.parse().is_ok_and(|address: IpAddr| address.is_loopback())
+}
+
+fn host_of(url: &Uri) -> String {
+    url.host().unwrap_or_default().trim_matches(['[', ']']).to_lowercase()
+}
+
+fn variable_for(url: &Uri, env: Env<'_>) -> Option<(String, String)> {
     let either = |name: &str| {
         let found = |name: String| env(&name).map(|value| (name, value));
         found(name.to_owned()).or_else(|| found(name.to_uppercase()))
     };
     let is_https = url.scheme_str() == Some("https");
     let named = either(if is_https { "https_proxy" } else { "http_proxy" });
-    let Some((name, address)) = named.or_else(|| either("all_proxy")) else { return Ok(None) };
-    let host = url.host().unwrap_or_default().trim_matches(['[', ']']).to_lowercase();
+    let named = named.or_else(|| either("all_proxy"))?;
+    let host = host_of(url);
     let port = url.port_u16().unwrap_or(if is_https { 443 } else { 80 });
     let exceptions = either("no_proxy").map(|(_, list)| list.to_lowercase()).unwrap_or_default();
     let mut exceptions = exceptions.split([',', ' ']).filter(|entry| !entry.is_empty());
-    if exceptions.any(|entry| covers(entry, host.trim_end_matches('.'), port)) {
-        return Ok(None);
-    }
+    (!exceptions.any(|entry| covers(entry, host.trim_end_matches('.'), port))).then_some(named)
+}
+
+/// The proxy for requests to `url`, if any.
+pub(crate) fn proxy_for(url: &Uri, env: Env<'_>) -> Result<Option<Proxy>, BackupError> {
+    let Some((variable, address)) = variable_for(url, env) else { return Ok(None) };
     let is_http =
         |proxy: &Proxy| matches!(proxy.protocol(), ProxyProtocol::Http | ProxyProtocol::Https);
-    let wrong =
-        || AwsConfigError::BadProxy { variable: name.to_string(), host: host.to_string() }.into();
+    let wrong = || AwsConfigError::BadProxy { variable, host: host_of(url) }.into();
     Proxy::new(&address).ok().filter(is_http).map(Some).ok_or_else(wrong)
 }
 

@@ -95,6 +95,27 @@ impl Catalog {
         self.with_others(sources, start_ms, end_ms)
     }
 
+    /// As [`Self::sources`], with retentions that count from the newest sample. If the namespaces
+    /// chosen that way have nothing in the range, as after an import of old aggregated data, they
+    /// count from `clock_ns`.
+    #[must_use]
+    pub fn sources_with_samples(&self, start_ms: i64, end_ms: i64, clock_ns: i64) -> Vec<Source> {
+        let newest_ms = Timestamp(self.newest_ns(clock_ns)).to_ms();
+        let sources = self.sources(start_ms, end_ms, newest_ms);
+        if sources.iter().any(|source| self.has_samples(source.namespace, start_ms, end_ms)) {
+            return sources;
+        }
+
+        self.sources(start_ms, end_ms, Timestamp(clock_ns).to_ms())
+    }
+
+    fn has_samples(&self, namespace: NamespaceId, start_ms: i64, end_ms: i64) -> bool {
+        let range_ns = self.extents.get(&namespace).and_then(|extent| extent.range_ns());
+        range_ns.is_some_and(|(first_ns, last_ns)| {
+            Timestamp(first_ns).to_ms() <= end_ms && Timestamp(last_ns).to_ms() >= start_ms
+        })
+    }
+
     /// The aggregated namespaces that M3 reads for a Graphite query from `start_ms`. Each series
     /// comes from the first one that has it.
     ///
@@ -128,12 +149,7 @@ impl Catalog {
         let Some(at) = sources.iter().position(|source| source.namespace == raw) else {
             return sources;
         };
-        let has_samples = |n: &&Namespace| {
-            let range_ns = self.extents.get(&n.id).and_then(|extent| extent.range_ns());
-            range_ns.is_some_and(|(first_ns, last_ns)| {
-                Timestamp(first_ns).to_ms() <= end_ms && Timestamp(last_ns).to_ms() >= start_ms
-            })
-        };
+        let has_samples = |n: &&Namespace| self.has_samples(n.id, start_ms, end_ms);
         let others = self.namespaces.iter().filter(|n| n.resolution.is_none() && n.id != raw);
         let others = others.filter(has_samples).map(|n| Source { namespace: n.id, ..sources[at] });
         let others: Vec<_> = others.collect();

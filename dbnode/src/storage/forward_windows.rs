@@ -30,6 +30,8 @@ struct Chosen {
     times_ms: Vec<i64>,
     values: Vec<f64>,
     histograms: Vec<(i64, Histogram)>,
+    /// Also those of samples that are not chosen.
+    starts: Vec<(i64, i64)>,
 }
 
 impl Chosen {
@@ -40,9 +42,14 @@ impl Chosen {
         wanted: Option<Instants>,
         omitted: &[Instants],
     ) -> Samples<'a> {
+        let starts = all.details.iter().map(|(ms, details)| (*ms, details.start_ms));
+        self.starts.clear();
+        self.starts.extend(starts.filter(|(_, start_ms)| *start_ms != 0));
+        let starts = &self.starts;
+
         if wanted.is_none() && omitted.is_empty() {
             let floats = Samples::of_floats(&all.times_ms, &all.values);
-            return Samples { histograms: &all.histograms, ..floats };
+            return Samples { histograms: &all.histograms, starts, ..floats };
         }
         let is_chosen = |ms: i64| {
             let has = |range: &Instants| {
@@ -58,17 +65,21 @@ impl Chosen {
         }
         self.histograms.clear();
         self.histograms.extend(all.histograms.iter().filter(|(ms, _)| is_chosen(*ms)).cloned());
-        Samples { histograms: &self.histograms, ..Samples::of_floats(&self.times_ms, &self.values) }
+        let floats = Samples::of_floats(&self.times_ms, &self.values);
+        Samples { histograms: &self.histograms, starts, ..floats }
     }
 }
 
 impl WindowManager {
     /// Notes late samples for these targets from now on, and loads those of an earlier run.
-    pub async fn set_targets(&self, ids: &[TargetId], interval: Span) {
+    /// `heirs` also get the notes of targets that are gone.
+    pub async fn set_targets(&self, ids: &[TargetId], heirs: &[TargetId], interval: Span) {
         if !ids.is_empty() && !self.is_restored.get() {
             self.restore_late().await;
         }
-        self.late_samples.borrow_mut().set_targets(ids, interval.0);
+        let mut late = self.late_samples.borrow_mut();
+        late.pass_on(ids, heirs);
+        late.set_targets(ids, interval.0);
     }
 
     /// Closes the windows of forwarding that end by `until_ns`.
@@ -180,6 +191,7 @@ impl WindowManager {
         let reader = self.scanner.reader(namespace, &selectors, range_ns, scope, &mut budget);
         let (mut reader, _) = reader.await?;
         reader.read_for_query(false);
+        reader.want_details(true);
         let bytes_max = OUTPUT_BYTES + OUTPUT_BYTES_PER_SERIES * reader.selection.len();
         let (mut picker, mut chosen) = (LabelPicker::new(None), Chosen::default());
         let (mut omitted, mut omissions) = (Vec::new(), 0);

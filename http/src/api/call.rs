@@ -91,6 +91,8 @@ pub enum Call {
     Fragments(QueryOptions),
     /// Whether the process is alive. Returns [`Reply::Health`].
     Health,
+    /// A probe of M3DB. It fails unless the node is bootstrapped, if that `is_required`.
+    Bootstrapped { is_required: bool },
     /// Which namespaces are ready. Returns [`Reply::Ready`].
     Ready {
         /// Whether to check readiness for reads.
@@ -296,6 +298,11 @@ pub struct WriteOptions {
     pub aggregate_only: bool,
     /// `M3-Forwarded: true`: another site forwards the samples.
     pub is_forwarded: bool,
+    /// `M3-Forwarded-By`: the id of that site. A request with only this header asks where this
+    /// site forwards to.
+    pub forwarded_by: Option<u64>,
+    /// `M3-Forwarded-Window`: the samples arrived there on time, from this millisecond on.
+    pub window_ms: Option<i64>,
     /// `M3-Import: true`: the response also counts the samples that downsampling rules discard.
     pub is_import: bool,
 }

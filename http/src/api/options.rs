@@ -172,7 +172,16 @@ pub fn write_options(request: &Request) -> Result<WriteOptions, ApiError> {
     };
     let is_forwarded = request.headers.get("m3-forwarded") == Some("true");
     let is_import = request.headers.get("m3-import") == Some("true");
-    Ok(WriteOptions { storage: write_storage(request)?, aggregate_only, is_forwarded, is_import })
+    let forwarded_by = request.headers.get("m3-forwarded-by");
+    let window_ms = request.headers.get("m3-forwarded-window");
+    Ok(WriteOptions {
+        storage: write_storage(request)?,
+        aggregate_only,
+        is_forwarded,
+        forwarded_by: forwarded_by.and_then(|id| u64::from_str_radix(id, 16).ok()),
+        window_ms: window_ms.and_then(|ms| ms.parse().ok()),
+        is_import,
+    })
 }
 
 /// Which namespace a write goes to. M3 names the types differently here than for queries, and

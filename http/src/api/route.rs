@@ -48,6 +48,8 @@ pub enum Listener {
     Aggregator,
     /// Port 7202: reads of this site's data alone, for other sites.
     Sites,
+    /// Port 9002 of a node with a coordinator: the probes of M3DB.
+    Probes,
 }
 
 /// The router of one core.
@@ -310,6 +312,7 @@ impl Api {
         let data = |json: &str| Call::Immediate(Reply::Data(json.to_owned()));
         match kind {
             Kind::Health => Call::Health,
+            Kind::Bootstrapped { is_required } => Call::Bootstrapped { is_required },
             Kind::CleanTombstones => Call::CleanTombstones,
             Kind::AcceptLoss => Call::AcceptLoss,
             Kind::InfluxPing | Kind::NoStream => Call::Immediate(Reply::Done),

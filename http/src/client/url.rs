@@ -83,7 +83,8 @@ impl Url {
     }
 
     /// `HOST:PORT`.
-    pub(super) fn address(&self) -> &str {
+    #[must_use]
+    pub fn address(&self) -> &str {
         &self.address
     }
 

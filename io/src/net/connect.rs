@@ -81,7 +81,11 @@ fn left(deadline: Monotonic) -> Duration {
     deadline.since(time::now())
 }
 
-async fn secure(
+/// Encrypts a stream to `to` by `deadline`, if there is `tls`.
+///
+/// # Errors
+/// That of the handshake, which names `to`.
+pub async fn secure(
     stream: &TcpStream,
     to: &str,
     tls: Option<&Connector>,

@@ -1,6 +1,7 @@
 //! Reads a source without sending it: for a dry run, and to find samples that are too old for the
 //! node before an import starts.
 
+use super::labels::Labeler;
 use super::{Counts, Observer, Progress, SelectedPart, Target};
 use crate::{MigrationError, Selection, Sink, Source};
 use m3_metric::Histogram;
@@ -14,6 +15,7 @@ pub(super) struct Scan<'a> {
     target: &'a Target,
     observer: &'a mut dyn Observer,
     pub(super) counts: Counts,
+    labeler: Labeler<'a>,
     oldest_ms: i64,
     /// The name of the part that is read, and the fractions done at its start and at its end.
     part: (String, u64, Option<(f64, f64)>),
@@ -28,7 +30,16 @@ impl<'a> Scan<'a> {
     ) -> Self {
         let (counts, part) = Default::default();
         let oldest_ms = i64::MAX;
-        Self { selection, target, observer, counts, oldest_ms, part, shows_progress: true }
+        Self {
+            selection,
+            target,
+            observer,
+            counts,
+            labeler: Labeler::new(&target.labels),
+            oldest_ms,
+            part,
+            shows_progress: true,
+        }
     }
 
     /// Reads the parts for which `is_needed` holds, given whether a sample was too old so far.
@@ -81,10 +92,16 @@ impl<'a> Scan<'a> {
         (self.oldest_ms < self.target.oldest_ms).then(|| self.target.advice(oldest_ms))
     }
 
-    fn count(&mut self, labels: &[u8], times_ms: impl Iterator<Item = i64>) {
+    fn count(
+        &mut self,
+        labels: &[u8],
+        times_ms: impl Iterator<Item = i64>,
+    ) -> Result<(), MigrationError> {
         if !(self.selection.has_series)(labels) {
-            return;
+            return Ok(());
         }
+        self.labeler.apply(labels, self.observer)?;
+
         let (mut read, mut old, mut new) = (0, 0, 0);
         let newest_ms = self.target.newest_ms();
         for ms in times_ms.filter(|ms| self.selection.times_ms.contains(ms)) {
@@ -100,13 +117,13 @@ impl<'a> Scan<'a> {
                 self.counts.rejected.add(count, why);
             }
         }
+        Ok(())
     }
 }
 
 impl Sink for Scan<'_> {
     fn floats(&mut self, labels: &[u8], times_ms: &[i64], _: &[f64]) -> Result<(), MigrationError> {
-        self.count(labels, times_ms.iter().copied());
-        Ok(())
+        self.count(labels, times_ms.iter().copied())
     }
 
     fn histograms(
@@ -114,8 +131,7 @@ impl Sink for Scan<'_> {
         labels: &[u8],
         histograms: &[(i64, Histogram)],
     ) -> Result<(), MigrationError> {
-        self.count(labels, histograms.iter().map(|(ms, _)| *ms));
-        Ok(())
+        self.count(labels, histograms.iter().map(|(ms, _)| *ms))
     }
 
     fn reject(&mut self, samples: u64, why: &str) {

@@ -1,6 +1,6 @@
 //! The node that an import writes to: what its namespace accepts, and its write requests.
 
-use super::Counts;
+use super::{AddedLabels, Counts};
 use crate::MigrationError;
 use m3_backup::node::{Node, NodeRequest};
 use m3_formats::remote_write::forward::split;
@@ -39,6 +39,10 @@ pub struct Target {
     pub(super) oldest_ms: i64,
     /// How far ahead of its clock the node accepts samples.
     ahead_ms: i64,
+    /// The step with which the node renders the namespace's Graphite series, if it says.
+    pub graphite_step_ms: Option<i64>,
+    /// The labels that are added to each series.
+    pub labels: AddedLabels,
     /// Changes with anything that makes the node accept other samples, or lose those that it had.
     pub identity: String,
 }
@@ -83,6 +87,8 @@ impl Target {
             now_ms,
             oldest_ms: number(found, "oldestAccepted")?,
             ahead_ms: number(found, "newestAccepted")?.saturating_sub(now_ms),
+            graphite_step_ms: found["graphiteStepMs"].as_i64(),
+            labels: AddedLabels::default(),
             identity: format!("{directory} {} {retention_ms} {has_cold_writes}", found["id"]),
         })
     }

@@ -1,11 +1,12 @@
 //! Collects the selected samples into remote write requests, and records what the node has stored.
 
 use super::checkpoint::{Checkpoint, Position};
+use super::labels::Labeler;
 use super::{Counts, Observer, Progress, SelectedPart, Target};
 use crate::{MigrationError, Selection, Sink, Source};
 use m3_formats::remote_write::forward::{append_floats, append_histograms, compress_into};
 use m3_io::time::{self, Monotonic};
-use m3_metric::{Histogram, RejectedSamples};
+use m3_metric::{Histogram, Labels, RejectedSamples};
 use std::ops::Range;
 use std::sync::mpsc::{Receiver, SyncSender};
 use std::time::Duration;
@@ -42,6 +43,7 @@ pub(super) struct Writer<'a> {
     selection: &'a Selection<'a>,
     /// The target, if a sample that is too old for it ends the import.
     limit: Option<&'a Target>,
+    labeler: Labeler<'a>,
     link: Link,
     checkpoint: &'a Checkpoint,
     observer: &'a mut dyn Observer,
@@ -64,14 +66,15 @@ pub(super) struct Writer<'a> {
 impl<'a> Writer<'a> {
     pub(super) fn new(
         selection: &'a Selection<'a>,
-        limit: Option<&'a Target>,
+        (target, is_forced): (&'a Target, bool),
         link: Link,
         checkpoint: &'a Checkpoint,
         observer: &'a mut dyn Observer,
     ) -> Self {
         Self {
             selection,
-            limit,
+            limit: (!is_forced).then_some(target),
+            labeler: Labeler::new(&target.labels),
             link,
             checkpoint,
             observer,
@@ -185,11 +188,14 @@ impl<'a> Writer<'a> {
         labels: &[u8],
         (samples, at_once): (&[T], usize),
         time_ms: impl Fn(&T) -> i64,
-        append: impl Fn(&mut Vec<u8>, Range<usize>),
+        append: impl Fn(&mut Vec<u8>, &[u8], Range<usize>),
     ) -> Result<(), MigrationError> {
         if !(self.selection.has_series)(labels) {
             return Ok(());
         }
+        let changed = self.labeler.apply(labels, self.observer)?;
+        let labels = changed.as_ref().map_or(labels, Labels::as_bytes);
+
         let (wanted, mut at) = (self.selection.times_ms.clone(), 0);
         while at < samples.len() {
             let run = samples[at..].iter().take(at_once).map(&time_ms);
@@ -205,7 +211,7 @@ impl<'a> Writer<'a> {
             }
             self.open.sent += range.len() as u64;
             self.open.samples_of_part += range.len() as u64;
-            append(&mut self.message, range);
+            append(&mut self.message, labels, range);
             if self.message.len() >= MESSAGE_BYTES {
                 self.flush()?;
             }
@@ -221,7 +227,7 @@ impl Sink for Writer<'_> {
         times_ms: &[i64],
         values: &[f64],
     ) -> Result<(), MigrationError> {
-        let append = |message: &mut Vec<u8>, range: Range<usize>| {
+        let append = |message: &mut Vec<u8>, labels: &[u8], range: Range<usize>| {
             append_floats(message, labels, &times_ms[range.clone()], &values[range]);
         };
         self.add(labels, (times_ms, FLOATS_AT_ONCE), |ms| *ms, append)
@@ -232,7 +238,7 @@ impl Sink for Writer<'_> {
         labels: &[u8],
         histograms: &[(i64, Histogram)],
     ) -> Result<(), MigrationError> {
-        let append = |message: &mut Vec<u8>, range: Range<usize>| {
+        let append = |message: &mut Vec<u8>, labels: &[u8], range: Range<usize>| {
             append_histograms(message, labels, &histograms[range]);
         };
         self.add(labels, (histograms, HISTOGRAMS_AT_ONCE), |(ms, _)| *ms, append)

@@ -8,8 +8,8 @@ use crate::error::MigrationError;
 use crate::source::Sink;
 use m3_formats::remote_read::decompress;
 use m3_formats::remote_read::response::{
-    Account, Frame, ResponseError, Unlimited, add_chunk, chunks_of, empty_series, messages,
-    sampled_series,
+    Account, Frame, ResponseError, Unlimited, add_chunk, chunks_of, empty_series,
+    forget_reset_hints, messages, sampled_series,
 };
 use m3_metric::value::Series;
 use m3_metric::{HistogramError, LabelError, Labels};
@@ -82,11 +82,20 @@ pub struct ResponseReader<'a> {
     values: Vec<f64>,
     /// Whether the sink has had samples.
     pub(super) has_passed: bool,
+    /// Whether the chunks are of a server whose counter resets can be relied on.
+    pub(super) keeps_reset_hints: bool,
 }
 
 impl<'a> ResponseReader<'a> {
     pub fn new(sink: &'a mut dyn Sink, wanted_ms: Range<i64>) -> Self {
-        Self { sink, wanted_ms, times_ms: Vec::new(), values: Vec::new(), has_passed: false }
+        Self {
+            sink,
+            wanted_ms,
+            times_ms: Vec::new(),
+            values: Vec::new(),
+            has_passed: false,
+            keeps_reset_hints: true,
+        }
     }
 
     /// Reads a `ReadResponse`.
@@ -149,6 +158,9 @@ impl<'a> ResponseReader<'a> {
         for chunk in chunks_of(message) {
             let mut held = Held::default();
             add_chunk(chunk?, &mut series, &mut held)?;
+            if !self.keeps_reset_hints {
+                forget_reset_hints(&mut series);
+            }
             if let Some((samples, error)) = held.rejected {
                 self.sink.reject(samples, &error.to_string());
             }

@@ -18,6 +18,9 @@ const COMPRESSED: &[u8] = b"whisper_compressed";
 /// How far the clock of a sender may be ahead, in seconds. Later points age no others.
 const AHEAD_S_MAX: i64 = 600;
 
+/// The number of the aggregation `sum`.
+const SUM: u32 = 2;
+
 /// Where a file is corrupt, and why.
 type Corrupt = (usize, String);
 
@@ -59,11 +62,24 @@ pub fn whisper_points(
         };
         let is_wanted = |(time_s, _): &(i64, f64)| *time_s > stale_s && !is_in_finer(*time_s);
         let mut more: Vec<_> = archive.points().filter(is_wanted).collect();
+        if word(bytes, 0) == SUM {
+            // The finer archives may begin within a step, whose total includes their points.
+            for (time_s, total) in &mut more {
+                let later = &points[points.partition_point(|point| point.0 < *time_s)..];
+                let within = later.iter().take_while(|point| point.0 < *time_s + archive.step_s);
+                *total = within.fold(*total, |rest, point| rest - point.1);
+            }
+        }
         points.append(&mut more);
         points.sort_by_key(|point| point.0);
         finer_after_s = finer_after_s.min(stale_s);
     }
     Ok(points)
+}
+
+/// The step of the finest archive; `None` if the file is corrupt.
+pub(super) fn step_s(bytes: &[u8]) -> Option<i64> {
+    Some(archives(bytes).ok()?.first()?.step_s)
 }
 
 fn word(bytes: &[u8], index: usize) -> u32 {

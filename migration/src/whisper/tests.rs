@@ -116,3 +116,29 @@ fn files_are_named_as_carbon_names_them() {
         WhisperOptions { prefix: "a.b".into(), cleanup: true, ..WhisperOptions::default() };
     assert_eq!(import(&dir.join("a/b"), &options).0, ["a.b.c_d"]);
 }
+
+#[test]
+fn a_sum_counts_once_where_the_fine_archive_begins_within_a_coarse_step() {
+    // Each value is its step, so the total is the length of the time.
+    let mut bytes =
+        file(&[(10, 9, &[90, 80, 70, 60, 50, 40, 30, 20, 10]), (60, 5, &[180, 120, 60])]);
+    bytes[3] = 2;
+    let points = ages(&bytes, NOW_S);
+    assert_eq!(points[..3], [(180, 60), (120, 30), (90, 10)]);
+    assert_eq!(points.iter().map(|point| point.1).sum::<u32>(), 180);
+}
+
+#[test]
+fn a_step_other_than_that_of_the_node_is_pointed_out() {
+    let dir = TempDir::new("whisper");
+    helper::write_file(&dir.path().join("a.wsp"), &file(&[(60, 6, &[120, 60])])).unwrap();
+    let warnings = |step_ms| {
+        let options = WhisperOptions { now_s: NOW_S, ..WhisperOptions::default() };
+        let mut source = WhisperSource::new(dir.path(), options).unwrap();
+        source.set_graphite_step(step_ms);
+        read_all(&mut source, i64::MIN..=i64::MAX).unwrap().warnings.concat()
+    };
+
+    assert!(warnings(10_000).contains("Set coordinator.carbon.step to 60s"));
+    assert_eq!(warnings(60_000), "");
+}

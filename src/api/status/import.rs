@@ -18,6 +18,7 @@ impl CallHandler {
         let (catalog, now_ns) = (self.coordinator.catalog(), time::wall_ns());
         let mut object = Object::begin(json);
         object.plain("now", now_ns / NS_PER_MS).text("directory", &directory);
+        let carbon_step_ms = self.shared.settings.config.graphite.step.as_millis() as i64;
         push_list(object.key("namespaces"), &catalog.namespaces, |out, namespace| {
             let (options, mut object) = (namespace.options, Object::begin(out));
             let (accepted, retention_ns) = (options.accepted(now_ns), options.retention.0);
@@ -27,6 +28,8 @@ impl CallHandler {
                 let policy = StoragePolicy { resolution_ns: resolution.0, retention_ns };
                 object.text("storagePolicy", &policy.to_string());
             }
+            let step_ms = namespace.resolution.map_or(carbon_step_ms, |span| span.0 / NS_PER_MS);
+            object.plain("graphiteStepMs", step_ms);
             object.plain("retentionMs", retention_ns / NS_PER_MS);
             object.plain("coldWrites", options.window.is_none_or(|window| window.cold_writes));
             object.plain("oldestAccepted", accepted.start.to_ms());

@@ -3,11 +3,11 @@
 use super::rejections::push_rejections;
 use crate::api::{CallHandler, check_sees_all};
 use crate::message::{DeletedNamespace, NodeMessage};
-use crate::telemetry::{CoreStats, NamespaceStats};
+use crate::telemetry::{CoreStats, NamespaceStats, problems_of};
 use m3_dbnode::catalog::IMPLICIT_RETENTION;
 use m3_dbnode::namespace::Namespace;
 use m3_http::api::ApiError;
-use m3_http::reply::json::{Object, push_list};
+use m3_http::reply::json::{Object, push_list, push_string};
 use m3_io::{file, process, time};
 use m3_metric::time::{NS_PER_MS, NS_PER_S};
 use m3_metric::{Caller, NamespaceId};
@@ -57,6 +57,9 @@ impl CallHandler {
         memory.plain("promised", used.saturating_sub(resident)).end();
         push_pending(object.key("waiting"), &cores, &deleted, now_ms);
         push_rejections(object.key("refusals"), &cores);
+        push_list(object.key("problems"), &problems_of(&cores), |out, problem| {
+            push_string(out, &problem.text);
+        });
         object.end();
         Ok(())
     }

@@ -4,6 +4,8 @@ use crate::api::{CallHandler, check_sees_all};
 use crate::cluster::others::NodeResponse;
 use crate::cluster::sites::Sites;
 use crate::cluster::status::Report;
+use crate::problems::{Topic, merged, texts};
+use crate::telemetry::problems_of;
 use m3_coordinator::rpc::GetReport;
 use m3_http::api::ApiError;
 use m3_io::time;
@@ -14,16 +16,21 @@ impl CallHandler {
     /// errors, so the other nodes are asked too. One that does not respond is left out.
     pub(super) async fn sites_status(&self, caller: &Caller) -> Result<String, ApiError> {
         check_sees_all(caller)?;
-        let mut parts: Vec<_> = self.core_stats().await?.into_iter().map(|of| of.sites).collect();
+        let cores = self.core_stats().await?;
+        let mut found = problems_of(&cores);
+        let mut parts: Vec<_> = cores.into_iter().map(|of| of.sites).collect();
         if let Some(others) = self.others() {
             for NodeResponse { node, result, .. } in others.call_all(|| GetReport {}).await {
                 let report = result.and_then(|document| Report::decode(&node, &document.bytes));
-                parts.extend(report.map(|report| report.sites));
+                let Ok(report) = report else { continue };
+                parts.push(report.sites);
+                found.extend(report.problems);
             }
         }
         let mut sites = Sites::merged(parts);
         let interval = self.shared.settings.config.sites.forwarding.interval;
         sites.evaluate(interval, time::wall_ns());
+        sites.problems.extend(texts(&merged(&found), Topic::Sites));
         Ok(serde_json::to_string(&sites).expect("texts and numbers are JSON"))
     }
 }

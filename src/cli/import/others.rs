@@ -2,7 +2,9 @@
 
 use crate::cli::args::{Invocation, UsageError};
 use crate::cli::{client, env};
+use crate::remotes::Profile;
 use m3_backup::agent_for;
+use m3_coordinator::remote::ExternalLabels;
 use m3_io::time;
 use m3_metric::{Timestamp, promql_duration};
 use m3_migration::{
@@ -41,6 +43,32 @@ pub(super) fn remote_read(invocation: &Invocation, url: &str) -> Opened {
         given: step.to_owned(),
         expected: "a duration such as 30m or 1d",
     })?;
+    let headers = source_headers(invocation)?;
+    let agent = agent_for(url, client::tls_clients(SOURCE, None)?.pop(), &env)?;
+    let url = url.to_owned();
+    let now_ms = Timestamp(time::wall_ns()).to_ms();
+    let options = RemoteReadOptions { url, headers, step_ms, now_ms, pause: FIRST_PAUSE };
+    Ok(Box::new(RemoteReadSource::new(agent, options)?))
+}
+
+/// The external labels of the server at `url`; none unless it is a Prometheus that shows them.
+pub(super) fn external_labels(
+    invocation: &Invocation,
+    url: &str,
+) -> Result<ExternalLabels, Box<dyn Error>> {
+    let agent = agent_for(url, client::tls_clients(SOURCE, None)?.pop(), &env)?;
+    let root = url.trim_end_matches('/').trim_end_matches("/api/v1/read");
+    let mut request = agent.get(format!("{root}/api/v1/status/config"));
+    for (name, value) in source_headers(invocation)? {
+        request = request.header(name, value);
+    }
+
+    // The import itself reports a server that cannot be reached.
+    let body = request.call().and_then(|mut response| response.body_mut().read_to_vec());
+    Ok(Profile::parse(&body.unwrap_or_default()).external)
+}
+
+fn source_headers(invocation: &Invocation) -> Result<Vec<(String, String)>, UsageError> {
     let login = client::login(SOURCE).header();
     let mut headers = Vec::from_iter(login.map(|value| ("Authorization".to_owned(), value)));
     for header in invocation.values("source-header") {
@@ -50,8 +78,5 @@ pub(super) fn remote_read(invocation: &Invocation, url: &str) -> Opened {
         ))?;
         headers.push((name.trim().to_owned(), value.trim().to_owned()));
     }
-    let agent = agent_for(url, client::tls_clients(SOURCE, None)?.pop(), &env)?;
-    let (url, now_ms) = (url.to_owned(), Timestamp(time::wall_ns()).to_ms());
-    let options = RemoteReadOptions { url, headers, step_ms, now_ms, pause: FIRST_PAUSE };
-    Ok(Box::new(RemoteReadSource::new(agent, options)?))
+    Ok(headers)
 }

@@ -7,8 +7,8 @@ use super::{PlacementError, documents, is_aggregator, parse_instance, tier};
 use crate::cli::args::{Invocation, UsageError};
 use crate::cli::client::ClientError;
 use crate::cli::{Outcome, print, show};
-use m3_backup::BackupError;
 use m3_backup::node::NodeRequest;
+use m3_backup::{BackupError, FailureCause};
 use m3_cluster::namespace::block_size_for;
 use m3_cluster::placement::{Instance, REPLICAS_DEFAULT, SHARDS_DEFAULT};
 use m3_io::helper;
@@ -149,6 +149,9 @@ impl Retrying<'_> {
             match response.and_then(|response| self.api.node.accept(wanted, response)) {
                 Ok(text) => return Ok(Some(serde_json::from_str(&text).unwrap_or_default())),
                 Err(_) if status == Some(harmless) => return Ok(None),
+                Err(error @ BackupError::Storage { cause: FailureCause::Denied, .. }) => {
+                    return Err(error);
+                }
                 Err(error) if status.is_some_and(|status| status < 500) => return Err(error),
                 Err(error) if time::now() >= self.until => return Err(error),
                 Err(error) if !is_reported => print(&format!("retrying: {error}\n")),

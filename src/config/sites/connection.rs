@@ -23,6 +23,8 @@ pub struct Connection {
     pub headers: Vec<(String, String)>,
     pub login: Option<Login>,
     pub tls: ClientTls,
+    /// The URLs that are reached through a proxy, each with that.
+    pub proxies: Vec<(Url, Url)>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -79,7 +81,24 @@ impl Connection {
                 format!("{url} would get clear text: write it with https://, or remove tls");
             return Err(fields.error("tls", words));
         }
-        Ok(Self { headers, login, tls })
+        Ok(Self { headers, login, tls, proxies: Vec::new() })
+    }
+
+    pub(super) fn choose_proxies<'a>(
+        &mut self,
+        urls: impl Iterator<Item = &'a Url>,
+        env: m3_backup::Env<'_>,
+    ) -> Result<(), ConfigError> {
+        for url in urls {
+            let Some((variable, address)) = m3_backup::proxy_variable(&url.to_string(), env) else {
+                continue;
+            };
+            let scheme = if address.contains("://") { "" } else { "http://" };
+            let proxy = format!("{scheme}{address}").parse().ok().filter(|of: &Url| !of.is_tls);
+            let wrong = || ConfigError::Proxy { variable, url: url.to_string() };
+            self.proxies.push((url.clone(), proxy.ok_or_else(wrong)?));
+        }
+        Ok(())
     }
 
     /// Adds its keys to `entry`, without the secrets.

@@ -40,3 +40,18 @@ fn a_command_waits_for_the_rate_limit() {
     let error = status(&node, &[], &[]);
     assert!(error.contains(ADMITTED), "{error}");
 }
+
+#[test]
+fn placement_init_does_not_repeat_a_wrong_password() {
+    let hash = secrets::hash_password("right").unwrap();
+    let node = start(&format!("basic_auth_users:\n  alice: {hash}\n"), &["--cores", "0"]);
+
+    let mut command = Command::new(program());
+    command.args(["placement", "init", "a=127.0.0.1:9000", "--replicas", "1"]);
+    command.env_clear().env("M3RING_URL", format!("http://{}", node.api));
+    let output = command.env("M3RING_USER", "alice").env("M3RING_PASSWORD", "no").output().unwrap();
+
+    assert_eq!(output.status.code(), Some(1));
+    assert!(!String::from_utf8_lossy(&output.stdout).contains("retrying"), "{output:?}");
+    assert!(String::from_utf8_lossy(&output.stderr).contains("M3RING_PASSWORD"), "{output:?}");
+}

@@ -99,6 +99,8 @@ fn profiles_give_keys_regions_and_roles() {
     assert_eq!(signer_with(&home), "first eu-west-1");
     assert_eq!(signer_with(&with("role")), "assumed us-east-1 token-of-assumed");
     assert_eq!(signer_with(&with("process")), "printed us-east-1 token-of-printed");
+    let older_name = [&home[..], &[("AWS_DEFAULT_PROFILE", "process")]].concat();
+    assert_eq!(signer_with(&older_name), "printed us-east-1 token-of-printed");
     assert!(list(&with("other")).0.bad().contains("no profile other"));
 }
 

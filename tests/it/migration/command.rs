@@ -144,3 +144,45 @@ fn a_year_that_is_imported_twice_compacts_to_the_size_of_one_that_was_written_li
     assert!(bytes <= live_bytes + live_bytes / 100, "{bytes} and {live_bytes}");
     assert_eq!(total(&imported, "count", "a"), (SERIES * samples.len()) as f64);
 }
+
+#[test]
+fn a_label_merges_no_series_and_an_external_one_keeps_their_own() {
+    let node = Node::start(&["--cores", "0"]);
+    save(&node, "a", 2, &[(now_ms() - HOUR_MS, 1.0)]);
+    for mode in ["--dry-run", "--restart"] {
+        let (code, text) = run(&node, &["import", "jsonl", "a", "--label", "n=0", mode]);
+        assert_contains(&text, &["would merge it with another series", "--external-label"]);
+        assert_eq!(code, Some(1));
+    }
+
+    let flags = ["--external-label", "n=0", "--external-label", "dc=eu"];
+    assert_eq!(run(&node, &[&["import", "jsonl", "a"], &flags[..]].concat()).0, Some(0));
+    assert_eq!(total(&node, "count", "a{dc='eu',n=~'0|1'}"), 2.0);
+}
+
+#[test]
+fn imported_buckets_have_the_bounds_of_scraped_ones() {
+    let node = Node::start(&["--cores", "0"]);
+    let time_s = now_ms() / 1000 - 60;
+    let text = format!(
+        "# TYPE a histogram\na_bucket{{le=\"1\"}} 3 {time_s}\n# TYPE b gauge\nb{{le=\"1\"}} 3 {time_s}\n# EOF\n"
+    );
+    std::fs::write(node.dir().path().join("file"), text).unwrap();
+    assert_contains(&run(&node, &["import", "openmetrics", "file"]).1, &["as Prometheus 3 stores"]);
+    assert_eq!(
+        [total(&node, "sum", "a_bucket{le='1.0'}"), total(&node, "sum", "b{le='1'}")],
+        [3.0; 2]
+    );
+}
+
+#[test]
+fn a_series_without_a_label_is_not_merged_silently_with_one_that_has_it() {
+    let node = Node::start(&["--cores", "0"]);
+    let time_s = now_ms() / 1000 - 60;
+    let text = format!("j{{dc=\"a\"}} 1 {time_s}\nj 2 {time_s}\n# EOF\n");
+    std::fs::write(node.dir().path().join("file"), text).unwrap();
+    let import = |flag| run(&node, &["import", "openmetrics", "file", "--dry-run", flag, "dc=a"]);
+
+    assert_contains(&import("--label").1, &["would merge it with another series"]);
+    assert_contains(&import("--external-label").1, &["warning: --external-label merges"]);
+}

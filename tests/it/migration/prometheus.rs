@@ -4,6 +4,8 @@ use super::run;
 use crate::harness::{Client, Node, REMOTE_WRITE, TempDir, assert_contains, escape, peer};
 use crate::prometheus::{Prometheus, free_addr};
 use crate::streamed::{assert_same, body, query, read, without_hints};
+use m3_formats::remote_write::WriteRequestWriter;
+use m3_metric::Histogram;
 use m3_metric::value::Series;
 use m3_migration::{BlockWriter, Sink};
 use std::fs;
@@ -104,4 +106,29 @@ fn a_real_prometheus_opens_our_blocks() {
         let list = |client: &mut Client| client.get(&path).expect(200).json()["data"].clone();
         assert_eq!(list(&mut theirs.client), list(&mut ours), "{path}");
     }
+}
+
+#[test]
+fn the_reset_flag_of_a_chunk_does_not_count_after_a_late_sample() {
+    let Some(program) = peer("prometheus") else { return };
+    let counting = |samples: &[(i64, f64)]| {
+        let histogram = |count| Histogram { count, zero_count: count, ..Histogram::default() };
+        let samples = samples.iter().map(|(ago_s, n)| (NOW - 1000 * ago_s, histogram(*n)));
+        let mut body = WriteRequestWriter::default();
+        body.push_histograms(&[("__name__", "latency")], &samples.collect::<Vec<_>>());
+        body.body()
+    };
+    let addr = free_addr();
+    let mut prometheus = Prometheus::run_with(&program, addr, "", &OPTIONS);
+    let body = counting(&[(50, 100.0), (40, 110.0), (20, 20.0), (10, 30.0), (5, 5.0)]);
+    prometheus.client.send("POST", "/api/v1/write", &REMOTE_WRITE, &body).expect(204);
+
+    let node = Node::start(&["--cores", "0"]);
+    let url = format!("http://{addr}");
+    let [start, end] = [NOW / 1000 - 600, NOW / 1000].map(|time_s| time_s.to_string());
+    let (code, text) =
+        run(&node, &["import", "remote-read", &url, "--start", &start, "--end", &end]);
+    assert_eq!(code, Some(0), "{text}");
+    node.client().remote_write(&counting(&[(30, 10.0)])).expect(200);
+    assert_eq!(node.client().value("resets(latency[55s])", NOW), "2");
 }

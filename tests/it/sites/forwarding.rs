@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex};
 const BAD: f64 = -1.0;
 
 /// A site with two cores that forwards five times a second.
-fn site_with(targets: &[Json]) -> (Site, Json) {
+pub(super) fn site_with(targets: &[Json]) -> (Site, Json) {
     let (mut site, mut config) = (Site::new(), with_targets(targets));
     let forwarding = &mut config["coordinator"]["writeForwarding"]["promRemoteWrite"];
     forwarding["interval"] = json!("200ms");
@@ -25,13 +25,13 @@ fn site_with(targets: &[Json]) -> (Site, Json) {
     (site, config)
 }
 
-fn number(site: &Site, target: usize, key: &str) -> f64 {
+pub(super) fn number(site: &Site, target: usize, key: &str) -> f64 {
     site.status()["targets"][target][key].as_f64().unwrap()
 }
 
 /// Waits until a target was sent all that has been written. The job that passes the present may
 /// have begun before the last late sample, but the next one has not.
-fn wait_for_all(site: &Site, target: usize) {
+pub(super) fn wait_for_all(site: &Site, target: usize) {
     let mut until = now_ms() as f64 / 1000.0;
     for _ in 0..2 {
         wait_until("progress", || number(site, target, "forwardedUntil") > until);
@@ -39,7 +39,7 @@ fn wait_for_all(site: &Site, target: usize) {
     }
 }
 
-fn write_one(site: &Site, name: &str, ms: i64) -> (i64, f64) {
+pub(super) fn write_one(site: &Site, name: &str, ms: i64) -> (i64, f64) {
     site.client().write(name, &[(ms, 1.5)]).expect(200);
     (ms, 1.5)
 }
@@ -223,7 +223,7 @@ fn a_wrong_path_loses_nothing_and_a_right_one_skips_what_the_target_rejects() {
     let config = |path| json!({ "name": "t", "url": format!("http://{}{path}", receiver.addr) });
     let (mut site, _) = site_with(&[config("/api/v1/write")]);
     let mut written = Vec::new();
-    for path in ["/api/v1/prom/remote/read", "/write", "/"] {
+    for path in ["/api/v1/prom/remote/read", "/write", "/", "/api/v1/otlp/v1/metrics"] {
         site.start(&with_targets(&[config(path)]));
         written.push(write_one(&site, "m", now_ms()));
         let error = || site.status()["targets"][0]["lastError"].to_string();

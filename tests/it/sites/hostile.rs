@@ -57,9 +57,17 @@ impl Mock {
     }
 
     fn serve(&self, stream: &TcpStream) {
-        self.opened.fetch_add(1, SeqCst);
         let mut from = BufReader::new(stream);
-        while let Some(request) = Request::read(&mut from) {
+        let mut requests = std::iter::from_fn(|| Request::read(&mut from)).peekable();
+        // A node asks what a remote is, and checks its settings, on connections of their own.
+        if requests.peek().is_some_and(|first| first.is("GET", "/status/config")) {
+            let mut to = stream;
+            let _ = requests.try_for_each(|_| to.write_all(&rejection(404, "")));
+            return;
+        }
+
+        self.opened.fetch_add(1, SeqCst);
+        for request in requests {
             self.requests.lock().unwrap().push(request.clone());
             let behavior = Arc::clone(&self.behavior.lock().unwrap());
             if behavior(&request, stream).is_err() {

@@ -5,6 +5,8 @@ use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, Weak};
 use std::thread::spawn;
 
+const STATUS_REQUEST: &[u8; 25] = b"GET /api/v1/status/config";
+
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LinkState {
     #[default]
@@ -111,35 +113,52 @@ impl Shared {
     fn serve(&self, streams: [TcpStream; 2]) -> io::Result<()> {
         streams.iter().try_for_each(|stream| stream.set_nodelay(true))?;
         let streams = &Arc::new(streams);
+        // A node asks what a remote is, and checks its settings, on connections of their own.
+        let mut first = [0; STATUS_REQUEST.len()];
+        streams[0].peek(&mut first)?;
+        let is_counted = first != *STATUS_REQUEST;
+
         let mut state = self.lock();
         if state.link == LinkState::Cut {
             return Ok(());
         }
         state.connections.push(Arc::downgrade(streams));
-        state.callers += 1;
+        state.callers += usize::from(is_counted);
         drop(state);
         std::thread::scope(|scope| {
             scope.spawn(|| {
-                let _ = self.carry_responses(&streams[1], &streams[0]);
+                let _ = self.carry_responses(&streams[1], &streams[0], is_counted);
                 end(streams);
             });
-            let _ = self.carry_requests(&streams[0], &streams[1]);
+            let _ = self.carry_requests(&streams[0], &streams[1], is_counted);
             end(streams);
-            self.lock().callers -= 1;
+            self.lock().callers -= usize::from(is_counted);
         });
         Ok(())
     }
 
-    fn carry_requests(&self, mut from: &TcpStream, mut to: &TcpStream) -> io::Result<()> {
+    fn carry_requests(
+        &self,
+        mut from: &TcpStream,
+        mut to: &TcpStream,
+        is_counted: bool,
+    ) -> io::Result<()> {
         let mut chunk = vec![0; 64 << 10];
         while let len @ 1.. = from.read(&mut chunk)? {
-            self.lock().requests.extend_from_slice(&chunk[..len]);
+            if is_counted {
+                self.lock().requests.extend_from_slice(&chunk[..len]);
+            }
             to.write_all(&chunk[..len])?;
         }
         Ok(())
     }
 
-    fn carry_responses(&self, mut from: &TcpStream, mut to: &TcpStream) -> io::Result<()> {
+    fn carry_responses(
+        &self,
+        mut from: &TcpStream,
+        mut to: &TcpStream,
+        is_counted: bool,
+    ) -> io::Result<()> {
         let (mut chunk, mut carried) = (vec![0; 64 << 10], 0);
         while let len @ 1.. = from.read(&mut chunk)? {
             let is_held = |state: &mut State| state.link == LinkState::Silent;
@@ -148,7 +167,7 @@ impl Shared {
                 LinkState::CutAfter(bytes) => len.min(bytes.saturating_sub(carried)),
                 _ => len,
             };
-            state.response_bytes += allowed;
+            state.response_bytes += if is_counted { allowed } else { 0 };
             drop(state);
             to.write_all(&chunk[..allowed])?;
             if allowed < len {

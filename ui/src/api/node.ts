@@ -43,6 +43,8 @@ export interface NodeStatus {
   waiting: { flushBytes: number | null; windows: number; windowsBehindSeconds: number; deleted: Deleted[] }
   /** Rejected writes by HTTP status. */
   refusals: { status?: number; causes: Rejection[] }[]
+  /** Mistakes in the set-up that change results. */
+  problems: string[]
 }
 
 export async function nodeStatus(signal?: AbortSignal): Promise<NodeStatus> {

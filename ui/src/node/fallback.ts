@@ -50,5 +50,6 @@ export function statusOfMetrics(families: Families, nowMs: number): NodeStatus {
       })),
     },
     refusals: [{ causes: causes.filter(({ count }) => count > 0) }],
+    problems: [],
   }
 }

@@ -47,6 +47,11 @@ export function NodeView({ params }: ViewProps) {
             m3ring <b>{status.version}</b>, up for <b>{span(status.uptimeSeconds)}</b>, <b>{count(status.cores)}</b>{' '}
             {plural(status.cores, 'worker thread')}
           </p>
+          {status.problems.map((problem) => (
+            <Notice key={problem} tone="warn">
+              {problem}
+            </Notice>
+          ))}
           <div class="panels">
             <Disk status={status} />
             <Memory status={status} />

@@ -448,6 +448,10 @@ fn time_error(cell: &str, error: TimeError, options: &Options) -> RowError {
             format("unix_s"),
             format("custom:20060102")
         )),
+        TimeError::OtherUnit => Fault::unsuitable(format!(
+            "{cell} would be in 1970: say its real unit, as in {}",
+            format("unix_s")
+        )),
         TimeError::LikelySerial => Fault::unsuitable(format!(
             "the time {cell} may be a spreadsheet's count of days or a Unix time: use {} or {}",
             format("excel"),

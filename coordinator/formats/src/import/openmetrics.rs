@@ -16,12 +16,17 @@ const MS_FROM: i64 = 1_000_000_000_000;
 const NO_END: &str = "the last line is not \"# EOF\", with which OpenMetrics ends: if nothing is \
                       missing, append it";
 
+const NOTE_BOUNDS: &str = "values of le and quantile are written as Prometheus 3 stores them, as in \
+                           1.0 for 1; without # TYPE lines they stay as they are";
+
 #[derive(Default)]
 pub(super) struct Parser {
     labels: CommonLabels,
     /// The text of the last series and its label bytes. The next line usually has the same.
     text: String,
     series: Vec<u8>,
+    /// The label that has a number in the current family: `le` or `quantile`.
+    bound_label: Option<&'static str>,
     /// Whether no sample has followed the last `# EOF`. Files may be concatenated.
     is_ended: bool,
 }
@@ -35,7 +40,10 @@ impl Parser {
             let comment = line.strip_prefix('#').map(str::trim_ascii_start);
             self.is_ended = comment == Some("EOF");
             match comment {
-                Some(_) => Ok(()),
+                Some(comment) => {
+                    self.read_type(comment);
+                    Ok(())
+                }
                 // What is left of a sample's last number would look valid.
                 None if !has_end => Err(Fault::corrupt(NO_END)),
                 None => self.sample(line, rows),
@@ -47,6 +55,32 @@ impl Parser {
         if self.is_ended { Ok(()) } else { Err(Fault::corrupt(NO_END)) }
     }
 
+    fn read_type(&mut self, comment: &str) {
+        let Some(family) = comment.strip_prefix("TYPE ") else { return };
+        self.text.clear();
+        self.bound_label = match family.split_ascii_whitespace().last() {
+            Some("histogram") => Some("le"),
+            Some("summary") => Some("quantile"),
+            _ => None,
+        };
+    }
+
+    /// Writes the bound among the sealed labels as Prometheus 3 stores it.
+    fn normalize_bound(&mut self, rows: &mut Rows) {
+        let Some(label) = self.bound_label else { return };
+        let Some((_, given)) = self.labels.iter().find(|(name, _)| *name == label) else { return };
+        let Some(bound) = given.parse().ok().map(bound_text).filter(|text| text != given) else {
+            return;
+        };
+
+        let mut labels = CommonLabels::default();
+        for (name, value) in self.labels.iter() {
+            labels.push(name, if name == label { &bound } else { value });
+        }
+        self.labels = labels;
+        rows.note(NOTE_BOUNDS);
+    }
+
     fn sample(&mut self, line: &str, rows: &mut Rows) -> Result<(), Fault> {
         let is_value = |rest: &&str| rest.starts_with(' ') && !rest.trim_start().starts_with('{');
         let rest = match line.strip_prefix(&self.text).filter(is_value) {
@@ -54,6 +88,8 @@ impl Parser {
             None => {
                 self.text.clear();
                 let (text, rest) = read_series(&mut self.labels, line)?;
+                self.labels.seal().map_err(|why| Fault::rejected(1, &why))?;
+                self.normalize_bound(rows);
                 let written =
                     self.labels.seal().and_then(|()| self.labels.write(&[], &mut self.series));
                 written.map_err(|why| Fault::rejected(1, &why))?;
@@ -84,6 +120,20 @@ impl Parser {
     }
 }
 
+/// OpenMetrics' canonical number: Go's shortest `%g`, with `.0` after an integer.
+fn bound_text(bound: f64) -> String {
+    let scientific = format!("{bound:e}");
+    let Some((digits, exponent)) = scientific.split_once('e') else {
+        return scientific.replace("-inf", "-Inf").replace("inf", "+Inf");
+    };
+    match exponent.parse::<i32>().expect("an exponent is a number") {
+        _ if bound == 0.0 => "0.0".to_owned(),
+        -4..6 if bound.fract() == 0.0 => format!("{bound}.0"),
+        -4..6 => bound.to_string(),
+        exponent => format!("{digits}e{exponent:+03}"),
+    }
+}
+
 fn time_ns(text: &str) -> Option<i64> {
     let ns = match text.parse::<i64>() {
         Ok(ms) if ms >= MS_FROM => ms.checked_mul(NS_PER_MS)?,
@@ -91,4 +141,17 @@ fn time_ns(text: &str) -> Option<i64> {
         _ => time::parse_exact(text)?.0,
     };
     is_storable(ns.div_euclid(NS_PER_MS)).then_some(ns)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::bound_text;
+
+    #[test]
+    fn bounds_are_written_as_openmetrics_says() {
+        let canonical = "0.0 1.0 -1.0 0.25 0.0001 1e-05 100000.0 1e+06 1.048576e+06 +Inf -Inf NaN";
+        for text in canonical.split(' ') {
+            assert_eq!(bound_text(text.parse().unwrap()), text);
+        }
+    }
 }

@@ -10,7 +10,7 @@ use crate::proto::{Reader, Value, put_bytes};
 use m3_metric::labels::{LabelError, read_varint};
 use m3_metric::limits::LABEL_BLOCK_BYTES_MAX;
 use m3_metric::value::Series;
-use m3_metric::{Histogram, HistogramError, Labels, STALE_NAN_BITS};
+use m3_metric::{Histogram, HistogramError, Labels, ResetHint, STALE_NAN_BITS};
 
 /// Bytes of a frame that is read; Prometheus' client has about the same limit.
 pub const FRAME_READ_BYTES_MAX: usize = 50 << 20;
@@ -202,6 +202,16 @@ pub fn add_chunk<A: Account>(
         }
     }
     chunks::decode::decode(encoding, data, series, account)
+}
+
+/// Forgets the counter resets that the chunks of a Prometheus announce. A chunk's flag is about the
+/// chunk that preceded it when it was cut, and a late sample may have come between them since.
+pub fn forget_reset_hints(series: &mut Series) {
+    for (_, histogram) in &mut series.histograms {
+        if histogram.reset_hint != ResetHint::Gauge {
+            histogram.reset_hint = ResetHint::Unknown;
+        }
+    }
 }
 
 /// Leaves one sample for each time, in ascending order. The chunks of a server may overlap.

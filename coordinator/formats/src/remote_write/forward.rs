@@ -1,14 +1,18 @@
 //! Remote write requests made of stored series, whose label bytes are in this encoding already.
 
 use crate::histogram;
-use crate::proto::{Reader, Value, put_bytes};
+use crate::proto::{Reader, Value, put_bytes, put_fixed64, put_varint};
 use m3_metric::Histogram;
 use m3_metric::labels::write_varint;
 
 /// The fields of a `WriteRequest` and of a `TimeSeries`.
 const SERIES: u64 = 1;
 const LABEL: u64 = 1;
+const SAMPLE: u64 = 2;
 const HISTOGRAM: u64 = 4;
+/// The fields of start timestamps, as in version 2. Other receivers skip them.
+const SAMPLE_START: u64 = 3;
+const HISTOGRAM_START: u64 = 17;
 /// The bytes of a sample's field besides its timestamp.
 const SAMPLE_BYTES: usize = 12;
 
@@ -49,6 +53,46 @@ pub fn append_histograms(message: &mut Vec<u8>, labels: &[u8], histograms: &[(i6
         put_bytes(&mut series, HISTOGRAM, &one);
     }
     put_bytes(message, SERIES, &series);
+}
+
+/// Appends a series of one sample that has a start timestamp. It is a float unless there is a
+/// `histogram`.
+pub fn append_begun(
+    message: &mut Vec<u8>,
+    labels: &[u8],
+    (ms, start_ms): (i64, i64),
+    (value, histogram): (f64, Option<&Histogram>),
+) {
+    let mut series = labels.to_vec();
+    let mut sample = Vec::new();
+    if let Some(histogram) = histogram {
+        histogram::encode(ms, histogram, &mut sample);
+        put_varint(&mut sample, HISTOGRAM_START, start_ms.cast_unsigned());
+        put_bytes(&mut series, HISTOGRAM, &sample);
+    } else {
+        put_fixed64(&mut sample, 1, value.to_bits());
+        put_varint(&mut sample, 2, ms.cast_unsigned());
+        put_varint(&mut sample, SAMPLE_START, start_ms.cast_unsigned());
+        put_bytes(&mut series, SAMPLE, &sample);
+    }
+    put_bytes(message, SERIES, &series);
+}
+
+/// A body that was made here without its native histograms, and the number of its floats.
+#[must_use]
+pub fn without_histograms(body: &[u8]) -> (Vec<u8>, u64) {
+    let message = snap::raw::Decoder::new().decompress_vec(body).expect("the body was made here");
+    let mut kept = Vec::new();
+    let mut count = 0;
+    for (_, series, _) in fields(&message) {
+        // A series has either floats or histograms.
+        let floats = fields(series).filter(|(number, ..)| *number == SAMPLE).count() as u64;
+        if floats > 0 {
+            put_bytes(&mut kept, SERIES, series);
+            count += floats;
+        }
+    }
+    (compress(&kept), count)
 }
 
 /// The body of a request with this message.

@@ -18,7 +18,7 @@ fn histograms(counts: &[(i64, f64)]) -> Series {
 
 fn merged(first: Series, later: Series, is_counter: bool) -> Series {
     let mut first = first.into();
-    merge(&mut first, later, is_counter);
+    merge(&mut first, later.into(), is_counter);
     first.series
 }
 
@@ -113,6 +113,64 @@ fn a_change_of_source_is_no_reset_of_a_histogram() {
 fn samples_of_other_sites_are_not_taken_for_downsampled_ones() {
     let details = SeriesDetails { resolutions: vec![(i64::MAX, 10)], starts: Vec::new() };
     let mut first = DetailedSeries { series: floats(&[(20, 2.0), (30, 3.0)]), details };
-    merge(&mut first, floats(&[(1, 1.0), (2, 1.0), (41, 4.0)]), false);
+    merge(&mut first, floats(&[(1, 1.0), (2, 1.0), (41, 4.0)]).into(), false);
     assert_eq!(first.details.resolutions, [(2, 0), (30, 10)]);
+}
+
+/// A counter that grows by one a millisecond, read `early_ms` before each timestamp.
+fn scrapes(times: impl Iterator<Item = i64>, early_ms: i64) -> Vec<(i64, f64)> {
+    times.map(|ms| (ms, (1_000_000 + ms - early_ms) as f64)).collect()
+}
+
+#[test]
+fn a_gap_is_filled_from_the_other_source_without_a_reset_or_a_doubled_time() {
+    let mut random = Random::new("a_gap_is_filled_from_the_other_source");
+    for _ in 0..500 {
+        let from_ms = 15_000 * i64::from(1 + random.below(20));
+        let gap = from_ms..from_ms + 15_000 * i64::from(4 + random.below(40));
+        let first = scrapes((0..1_200_000).step_by(15_000).filter(|ms| !gap.contains(ms)), 0);
+        let offset_ms = i64::from(random.below(15_000));
+        let early_ms = i64::from(random.below(60_000)) - 30_000;
+        let later = scrapes((offset_ms..1_200_000).step_by(15_000), early_ms);
+
+        let found = points(&first, &later, true);
+        for [a, b] in found.array_windows() {
+            assert!((15_000..30_000).contains(&(b.0 - a.0)), "{gap:?} {offset_ms}: {a:?} {b:?}");
+            assert!(a.1 <= b.1, "{gap:?} {offset_ms} {early_ms}: {a:?} {b:?}");
+        }
+    }
+}
+
+#[test]
+fn a_copy_adds_every_sample_that_the_first_source_lacks() {
+    let whole = scrapes((0..150_000).step_by(15_000), 0);
+    let first: Vec<_> = whole.iter().copied().filter(|(ms, _)| *ms != 45_000).collect();
+    assert_eq!(points(&first, &whole, true), whole);
+}
+
+#[test]
+fn a_single_sample_at_the_start_of_a_range_is_no_reset() {
+    let later = scrapes((1000..60_000).step_by(15_000), 40_000);
+    let found = points(&scrapes([0].into_iter(), 0), &later, true);
+    assert_eq!(found, scrapes([0, 16_000, 31_000, 46_000].into_iter(), 0));
+}
+
+#[test]
+fn different_counters_with_equal_labels_are_noticed_and_do_not_jump() {
+    let counter = |from: f64, shift_ms: i64| {
+        let sample = |n: i32| (10_000 * i64::from(n) + shift_ms, from + f64::from(10 * n));
+        (0..30).map(sample).collect::<Vec<_>>()
+    };
+    let mut own = counter(1000.0, 0);
+    own.drain(10..14);
+
+    for (from, are_different) in [(900_000.0, true), (0.0, true), (1003.0, false)] {
+        let mut first = DetailedSeries::from(floats(&own));
+        assert_eq!(merge(&mut first, floats(&counter(from, 3000)).into(), true), are_different);
+
+        let points = first.series.points;
+        let increase = points[points.len() - 1].1 - points[0].1;
+        assert!(points.len() > own.len() && points.is_sorted_by(|a, b| a.1 <= b.1), "{points:?}");
+        assert!((increase - 290.0).abs() < 0.001, "{from}: {increase}");
+    }
 }

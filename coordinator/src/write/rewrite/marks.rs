@@ -174,6 +174,13 @@ impl Rewritten {
         })
     }
 
+    /// The sender of sample number `at`, if it has one; `None` if rules drop or reject the sample.
+    #[must_use]
+    pub fn sender_of_kept(&self, at: usize) -> Option<Option<usize>> {
+        let mark = self.marks[at];
+        (mark & !NO_SENDER == 0).then(|| sender_of(mark))
+    }
+
     /// Removes the samples and exemplars of `batch` that are dropped or rejected, and those of
     /// senders that are not elected. `elected` has each sender's times; all are if it is `None`.
     pub fn retain(

@@ -223,9 +223,11 @@ impl Outcomes {
         true
     }
 
-    /// Records that `sent` is stored as `stored`. Returns whether another series is too, once.
-    pub(super) fn is_new_merge(&mut self, sent: &Labels, stored: &Labels) -> bool {
-        let hash = |labels: &Labels| XxHash64::oneshot(0, labels.as_bytes());
+    /// Records that `sent` is stored as `stored`. Returns whether another series of the same
+    /// `replica` is too, once.
+    pub(super) fn is_new_merge(&mut self, sent: &Labels, stored: &Labels, replica: &str) -> bool {
+        let seed = XxHash64::oneshot(0, replica.as_bytes());
+        let hash = |labels: &Labels| XxHash64::oneshot(seed, labels.as_bytes());
         let sent = hash(sent);
         match self.first_sent.entry(hash(stored)) {
             Entry::Occupied(first) => *first.get() != sent && self.merged.insert(sent),

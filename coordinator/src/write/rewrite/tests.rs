@@ -89,7 +89,9 @@ fn batches_get_what_the_rules_give_however_little_is_kept() {
         let (rewriter, mut known_count) = (rewriter(bytes_max), 0);
         for _ in 0..60 {
             let numbers: Vec<u32> = (0..random.below(40)).map(|_| random.below(400)).collect();
-            let rewrite = rewriter.begin(Source { tenant: &[], has_pairs: true }).unwrap();
+            let rewrite = rewriter
+                .begin(Source { tenant: &[], has_pairs: true, skips_rules: false })
+                .unwrap();
             let (before, mut after) = (batch(&numbers), batch(&numbers));
             let rewritten = run_here(Driver::Epoll, rewrite.labeled(&mut after)).unwrap();
             let removed = retain(rewritten, &mut after);
@@ -129,7 +131,7 @@ fn outcomes_are_not_shared_by_tenants_protocols_or_versions() {
     let mut prints = Vec::new();
     for _ in 0..2 {
         for (tenant, has_pairs) in [(&[][..], true), (&tenant, true), (&[], false)] {
-            let rewrite = rewriter.begin(Source { tenant, has_pairs }).unwrap();
+            let rewrite = rewriter.begin(Source { tenant, has_pairs, skips_rules: false }).unwrap();
             assert!(
                 rewrite.known(&mut without_labels(batch(&[1]), &rewriter.key).unwrap()).is_none()
             );
@@ -167,7 +169,8 @@ fn a_full_memory_keeps_the_outcomes_that_it_has() {
     let rewriter = rewriter(40_000);
     let evaluated = [(); 2].map(|()| {
         let before = rewriter.stats().evaluated;
-        let rewrite = rewriter.begin(Source { tenant: &[], has_pairs: true }).unwrap();
+        let rewrite =
+            rewriter.begin(Source { tenant: &[], has_pairs: true, skips_rules: false }).unwrap();
         let mut batch = WriteBatch::default();
         for n in 0..600 {
             let labels = Labels::from_pairs([("__name__", "m"), ("other", &*n.to_string())]);

@@ -45,7 +45,8 @@ impl<'a> Settings<'a> {
         let credentials = file("AWS_SHARED_CREDENTIALS_FILE", "credentials");
         settings.files = Files { config, credentials };
         settings.profiles = Profiles::read(&settings.files)?;
-        settings.profile = settings.var("AWS_PROFILE").unwrap_or_else(|| "default".to_owned());
+        let named = settings.var("AWS_PROFILE").or_else(|| settings.var("AWS_DEFAULT_PROFILE"));
+        settings.profile = named.unwrap_or_else(|| "default".to_owned());
         Ok(settings)
     }
 

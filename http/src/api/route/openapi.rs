@@ -186,6 +186,7 @@ fn about(kind: Kind) -> Description {
         Kind::Snapshot => ("admin", "Creates a snapshot of all data.", &[HEAD]),
         Kind::SnapshotNamed => ("admin", "Removes a snapshot.", &[]),
         Kind::Health => ("status", "Shows the node's uptime.", &[]),
+        Kind::Bootstrapped { .. } => ("status", "The readiness probe of m3db-operator.", &[]),
         Kind::Ready => ("status", "Shows which namespaces are ready.", &[]),
         Kind::Alive => ("status", "Liveness check.", &[]),
         Kind::ReadyText => ("status", "Readiness check.", &[]),

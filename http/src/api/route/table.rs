@@ -55,6 +55,10 @@ pub(super) enum Kind {
     Fragments,
     Exemplars,
     Health,
+    /// A probe of M3DB, which fails unless the node is bootstrapped if that `is_required`.
+    Bootstrapped {
+        is_required: bool,
+    },
     Ready,
     Alive,
     ReadyText,
@@ -99,6 +103,7 @@ impl Kind {
         matches!(
             self,
             Self::Health
+                | Self::Bootstrapped { .. }
                 | Self::Ready
                 | Self::Alive
                 | Self::ReadyText
@@ -156,6 +161,7 @@ impl Kind {
             | Self::Metadata => true,
             Self::WebUi
             | Self::Health
+            | Self::Bootstrapped { .. }
             | Self::Ready
             | Self::Alive
             | Self::ReadyText
@@ -339,6 +345,7 @@ static TABLE: &[Entry] = &[
     entry("/api/v1/admin/cluster/accept_loss", POST, ADMIN, Kind::AcceptLoss),
     entry("/health", GET, OPEN, Kind::Health),
     entry("/ready", GET, OPEN, Kind::Ready),
+    entry(BOOTSTRAPPED, GET, OPEN, Kind::Bootstrapped { is_required: true }),
     entry("/-/healthy", GET, OPEN, Kind::Alive),
     entry("/-/ready", GET, OPEN, Kind::ReadyText),
     prefixed("/metrics", GET_POST, READ, Kind::Metrics),
@@ -478,6 +485,13 @@ static METRICS_TABLE: &[Entry] = &[
     entry("/-/ready", GET, OPEN, Kind::ReadyText),
 ];
 
+const BOOTSTRAPPED: &str = "/bootstrappedinplacementornoplacement";
+
+static PROBES_TABLE: &[Entry] = &[
+    entry("/health", GET, OPEN, Kind::Bootstrapped { is_required: false }),
+    entry(BOOTSTRAPPED, GET, OPEN, Kind::Bootstrapped { is_required: true }),
+];
+
 static AGGREGATOR_TABLE: &[Entry] = &[
     entry("/health", ANY, OPEN, Kind::Aggregator(aggregator::AggregatorEndpoint::Health)),
     entry("/status", ANY, READ, Kind::Aggregator(aggregator::AggregatorEndpoint::Status)),
@@ -512,6 +526,7 @@ pub(super) fn find(
         Listener::Api | Listener::Sites => TABLE,
         Listener::Metrics => METRICS_TABLE,
         Listener::Aggregator => AGGREGATOR_TABLE,
+        Listener::Probes => PROBES_TABLE,
     };
     let (engine, rest) = split_prefix(path);
     for entry in table.iter().filter(|entry| engine.is_none() || entry.prefixed) {

@@ -130,6 +130,12 @@ impl Api {
         now: Timestamp,
         shape: &mut ReplyFormat,
     ) -> Result<Call, ApiError> {
+        // Such a body would pass for an empty request.
+        if request.headers.get("x-prometheus-remote-write-version").is_some() {
+            return Err(ApiError::bad_data(
+                "this is the endpoint of OTLP: send remote write to /api/v1/write",
+            ));
+        }
         let format = match media_type(request) {
             "application/x-protobuf" => Format::Otlp,
             JSON => Format::OtlpJson,

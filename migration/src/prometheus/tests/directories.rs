@@ -103,4 +103,9 @@ fn samples_in_the_wal_are_pointed_out() {
     let [warning] = &warnings(ALL_TIMES)[..] else { panic!("one warning") };
     assert!(warning.contains("only in the WAL") && warning.contains("tsdb/snapshot"), "{warning}");
     assert!(warnings(0..=1).is_empty(), "the block has all that is wanted");
+
+    fs::create_dir(dir.path().join("wbl")).unwrap();
+    fs::write(dir.path().join("wbl/00000000"), "a record").unwrap();
+    let [warning] = &warnings(0..=1)[..] else { panic!("one warning") };
+    assert!(warning.contains("out-of-order") && warning.contains("a snapshot lacks"), "{warning}");
 }

@@ -5,7 +5,8 @@
 //!
 //! Always holds: a query counts all acknowledged samples of the site's own series, or it says that
 //! the site is missing and has none of them. In the end the site has every sample that the cluster
-//! has acknowledged.
+//! has acknowledged. The series of a writer that changes between the sites reads as if one node had
+//! received all of it.
 
 use super::ledger::{Ledger, SampleRange};
 use super::machine::{API_PORT, Machine};
@@ -25,17 +26,24 @@ use std::rc::Rc;
 use std::time::Duration;
 
 const SERIES: u32 = 12;
+const SCRAPE_INTERVAL_MS: i64 = 1000;
 const MISSING: &str = "remote_store_other_fetch_data_error";
 
 pub(super) struct Site {
     node: Rc<Machine>,
     /// The ledger of the site's own series.
     ledger: RefCell<Ledger>,
+    /// The acknowledged samples of the writer that changes between the sites.
+    roaming: RefCell<Vec<(i64, u64)>>,
 }
 
 impl Site {
     pub(super) fn new(world: &Rc<World>, host: HostId, settings: Settings) -> Self {
-        Self { node: Machine::new(world, host, settings), ledger: RefCell::new(Ledger::new(0)) }
+        Self {
+            node: Machine::new(world, host, settings),
+            ledger: RefCell::new(Ledger::new(0)),
+            roaming: RefCell::default(),
+        }
     }
 }
 
@@ -51,10 +59,14 @@ pub(super) fn remotes(site: HostId, node: HostId) -> Value {
     let url = format!("http://{}:{API_PORT}", site.ip());
     let mut remote =
         json!({ "name": "other", "url": url, "errorBehavior": "warn", "timeout": "1s" });
-    if node.0 % 2 == 1 {
+    if has_owns(node) {
         remote["owns"] = json!({ "dc": ["other"] });
     }
     json!({ "remotes": [remote] })
+}
+
+const fn has_owns(node: HostId) -> bool {
+    node.0 % 2 == 1
 }
 
 /// Starts the site, if the run has one, and the tasks that use and disturb it until the faults end.
@@ -63,7 +75,7 @@ pub(super) fn start(sim: &Rc<Simulation>) -> Vec<JoinHandle<()>> {
     site.node.start(1 + sim.below(2) as usize);
     let mut tasks = vec![repeat(sim, disturb)];
     if sim.plan.has_remote() {
-        tasks.extend([repeat(sim, write), repeat(sim, read)]);
+        tasks.extend([repeat(sim, write), repeat(sim, read), repeat(sim, roam)]);
     }
     tasks
 }
@@ -107,6 +119,53 @@ async fn write(sim: &Simulation, site: &Site) {
     let samples: BTreeMap<_, _> = (0..SERIES).map(sample).collect();
     let (client, body) = (&mut site.node.client(), body.body());
     let _ = writers::send_body(sim, &site.ledger, &site.node, client, &samples, &body).await;
+}
+
+/// Writes the next scrapes of a counter to one of the sites, and reads all of it.
+async fn roam(sim: &Simulation, site: &Site) {
+    let is_at_site = sim.chance(500);
+    for _ in 0..3 + sim.below(4) {
+        let last = site.roaming.borrow().last().copied();
+        let (ms, value) = last.map_or((now_ms(), 1), |(ms, value)| {
+            (ms + SCRAPE_INTERVAL_MS, value + 1 + sim.below(9))
+        });
+        let mut body = WriteRequestWriter::default();
+        push_sample(&mut body, &[("__name__", "roaming")], ms, value as f64);
+        let body = body.body();
+
+        loop {
+            sim.pause(50, 300).await;
+            let node = if is_at_site { &site.node } else { sim.any_node() };
+            if sim.is_calm.get() {
+                return;
+            }
+            if now_ms() >= ms && node.success(node.client().write(&[], &body).await).is_ok() {
+                break;
+            }
+        }
+        site.roaming.borrow_mut().push((ms, value));
+        read_roaming(sim, site, ms).await;
+    }
+}
+
+/// Fails the run if a node that merges raw series has other samples than were written by `end_ms`.
+async fn read_roaming(sim: &Simulation, site: &Site, end_ms: i64) {
+    let node = sim.any_node();
+    let path = format!("/api/v1/query?query=roaming[1h]&time={}", seconds(end_ms));
+    let Ok(response) = node.send("GET", &path, &[Level::Majority.header()], b"").await else {
+        return;
+    };
+    let response = response.json();
+    if has_owns(node.id) || list(&response["warnings"]).next().is_some() {
+        return;
+    }
+
+    let sample = |pair: &Value| {
+        let ms = (pair[0].as_f64()? * 1000.0).round() as i64;
+        Some((ms, pair[1].as_str()?.parse().ok()?))
+    };
+    let found: Vec<_> = list(&response["data"]["result"][0]["values"]).filter_map(sample).collect();
+    assert_eq!(found, *site.roaming.borrow(), "the series of both sites, at {node:?}");
 }
 
 /// Counts the samples of the site's own series through a node. Returns whether the site took part.

@@ -59,6 +59,8 @@ const TIME_DETAILS: [&str; 17] = [
 const NAME_COLUMNS: [&str; 4] = ["metric name", "metric", "name", "series"];
 /// The label that tells the columns of the wide form apart, if the user names their metric.
 const SERIES_LABEL: &str = "series";
+/// A column with fewer different numbers may be a label of the long form.
+const DISTINCT_NUMBERS_MIN: usize = 20;
 /// Names of columns in a note.
 const LISTED_MAX: usize = 8;
 
@@ -85,23 +87,29 @@ fn position(header: &Row, wanted: &str) -> Option<usize> {
 
 /// The columns that may be the time, by their names.
 pub(super) fn time_columns(header: &Row, options: &Options) -> Vec<usize> {
-    if let Some(wanted) = &options.time_column {
+    if let Some((wanted, _)) = given_time(header, options) {
         let is_name = |at: &usize| !is_time(header.get(*at), &options.time_format);
         return Vec::from_iter(position(header, wanted).filter(is_name));
     }
     if let Some(at) = header.cells().position(|name| name.starts_with("__timestamp__")) {
         return vec![at];
     }
-    let is_named = |at: &usize| {
-        let words = words(header.get(*at));
-        words.split(' ').any(|word| TIME_WORDS.contains(&word))
-            && words
-                .split(' ')
-                .all(|word| TIME_WORDS.contains(&word) || TIME_DETAILS.contains(&word))
-    };
     // With the wrong separator, `time;ms` would be one such name.
     let is_one = |at: &usize| !header.get(*at).contains([',', ';', '\t', '|']);
-    (0..header.len()).filter(is_one).filter(is_named).collect()
+    (0..header.len()).filter(is_one).filter(|at| is_time_name(header.get(*at))).collect()
+}
+
+fn is_time_name(name: &str) -> bool {
+    let words = words(name);
+    words.split(' ').any(|word| TIME_WORDS.contains(&word))
+        && words.split(' ').all(|word| TIME_WORDS.contains(&word) || TIME_DETAILS.contains(&word))
+}
+
+/// The time column that the user names, and that with the time of day after a comma.
+fn given_time<'a>(header: &Row, options: &'a Options) -> Option<(&'a str, Option<&'a str>)> {
+    let given = options.time_column.as_deref()?;
+    let both = given.split_once(',').filter(|_| position(header, given).is_none());
+    Some(both.map_or((given, None), |(date, clock)| (date, Some(clock.trim()))))
 }
 
 pub(super) fn read(
@@ -143,13 +151,12 @@ pub(super) fn read(
         }
     }
     let mut free = Free { names: &names, columns, options };
+    let has_time = |row: &&Row| row.get(time).contains(|c: char| c.is_ascii_digit());
+    let rows: Vec<_> = below.iter().filter(has_time).collect();
     let needs_name = match free.long()? {
-        Some(needs_name) => needs_name,
-        None => {
-            let has_time = |row: &&Row| row.get(time).contains(|c: char| c.is_ascii_digit());
-            free.wide(&below.iter().filter(has_time).collect::<Vec<_>>(), notes)?;
-            true
-        }
+        Some(needs_name) if guards_all => needs_name,
+        Some(needs_name) => free.check_labels(&rows, notes).map(|()| needs_name)?,
+        None => free.wide(&rows, notes).map(|()| true)?,
     };
     let label = |(column, name): (Option<Column>, &&str)| {
         column.unwrap_or_else(|| Column::Label(name.to_string()))
@@ -195,10 +202,27 @@ fn place_time(
     };
     columns[time] = Some(Column::Time);
     let is_day = |cell: &str| date::parse(cell).is_some() && !cell.contains(':');
-    if !having(&[time], &is_day).is_empty()
-        && let Some(clock) = having(&free, &date::is_clock).into_iter().find(|at| *at != time)
-    {
-        columns[clock] = Some(Column::Clock);
+    if let Some((_, Some(wanted))) = given_time(header, options) {
+        let missing = || format!("the header has no column {}", shown(wanted));
+        columns[position(header, wanted).filter(|at| *at != time).ok_or_else(missing)?] =
+            Some(Column::Clock);
+    } else if !having(&[time], &is_day).is_empty() {
+        let mut clocks = having(&free, &date::is_clock);
+        clocks.retain(|at| *at != time);
+        // A zone may follow the name.
+        let name = |at: usize| header.get(at).split(['(', '[']).next().unwrap_or_default();
+        match (clocks.iter().find(|at| is_time_name(name(**at))), clocks.first()) {
+            (Some(clock), _) => columns[*clock] = Some(Column::Clock),
+            (None, Some(other)) => {
+                return Err(format!(
+                    "the column {} could be the time of day or a duration: use {}, or {}",
+                    shown(header.get(*other)),
+                    options.hint("time-column", &format!("{},{}", time + 1, other + 1)),
+                    options.hint("skip-columns", &(other + 1).to_string()),
+                ));
+            }
+            (None, None) => {}
+        }
     }
     Ok(time)
 }
@@ -248,6 +272,44 @@ impl Free<'_> {
             ));
         }
         Ok(Some(metric.is_none()))
+    }
+
+    /// Checks that the labels of the long form are no further values or row numbers, which would
+    /// make a series of each row.
+    fn check_labels(&self, rows: &[&Row], notes: &mut Rows) -> Result<(), String> {
+        for (at, name) in self.names.iter().enumerate() {
+            if self.columns[at].is_some() || ["le", "quantile"].contains(name) {
+                continue;
+            }
+            let cells = rows.iter().map(|row| row.get(at).trim()).filter(|cell| !is_missing(cell));
+            let distinct: HashSet<_> = cells.collect();
+            let is_value = |cell: &&str| is_number(cell) && cell.parse::<Ipv4Addr>().is_err();
+            if distinct.len() < 2 || !distinct.iter().all(is_value) {
+                continue;
+            }
+
+            let number = (at + 1).to_string();
+            let advice = format!(
+                "use {} if it is a label, and otherwise {}; without a column \"value\", each \
+                 column of numbers is a series",
+                self.options.hint("label-columns", &number),
+                self.options.hint("skip-columns", &number),
+            );
+            if distinct.len() >= DISTINCT_NUMBERS_MIN.max(rows.len() * 9 / 10) {
+                return Err(format!(
+                    "the column {} has another number in each row: {advice}",
+                    shown(name)
+                ));
+            }
+            if distinct.len() == rows.len() || distinct.iter().any(|cell| cell.contains(['.', ',']))
+            {
+                notes.note(&format!(
+                    "the column {} has numbers and becomes a label: {advice}",
+                    shown(name)
+                ));
+            }
+        }
+        Ok(())
     }
 
     /// Reads the wide form, with these first rows.

@@ -233,3 +233,32 @@ fn a_zone_in_the_header_must_agree_with_the_option() {
     }
     assert_eq!(read("Time (CET)", berlin, "07-04 13:00").samples.len(), 1);
 }
+
+#[test]
+fn a_column_whose_meaning_is_in_doubt_is_an_error_that_names_the_option() {
+    let rows: String = (0..30).map(|n| format!("{},m,{n}.5,1\n", 1_772_625_600 + n)).collect();
+    let utc = ("timezone", "UTC");
+    for (flags, text, words) in [
+        (&[utc][..], "Date,m,Duration\n2026-03-04,1,12:00:00\n".to_owned(), "--time-column 1,3"),
+        (&[], format!("time,name,rtt,value\n{rows}"), "--skip-columns 3"),
+        (&[("time-format", "unix_ms")], "time,m\n1772625600,1\n".to_owned(), "unix_s"),
+    ] {
+        let errors = format!("{:?}", csv(flags, &text).errors);
+        assert!(errors.contains(words), "{text}: {errors}");
+    }
+
+    let named = csv(&[utc, ("time-column", "Date,Start")], "Date,m,Start\n2026-03-04,1,12:00:00\n");
+    assert_samples(&named, &["__name__=m NOON 1.0"]);
+}
+
+#[test]
+fn a_zone_in_the_header_that_is_not_understood_is_not_taken_for_utc() {
+    for name in
+        ["(GMT Daylight Time)(-60)", "Time (UTC+2h)", "Time (UTC\u{2212}5)", "Time (GMT+5.5)"]
+    {
+        let text = format!("\"{name}\",m\n2026-03-04 13:00:00,1\n");
+        let errors = format!("{:?}", csv(&[], &text).errors);
+        assert!(errors.contains("--timezone"), "{name}: {errors}");
+        assert_samples(&csv(&[("timezone", "Europe/Berlin")], &text), &["__name__=m NOON 1.0"]);
+    }
+}

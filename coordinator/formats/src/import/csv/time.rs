@@ -12,10 +12,15 @@ const DAY_MS: i64 = DAY_SECONDS * 1000;
 /// The seconds from 1989 to 2262. A number without a unit must be such a time in one of the units.
 /// That leaves out dates written as one number, such as 20260304 and 202603041200.
 const LIKELY_SECONDS: Range<i128> = 600_000_000..9_223_372_036;
+/// A likely time in too fine a unit is before this.
+const SECONDS_OF_1971: i128 = 365 * 86_400;
 /// The serial numbers of the days from 1982 to 2119.
 const LIKELY_SERIALS: Range<i128> = 30_000..80_000;
 /// The serial number of 1970-01-01.
 const SERIAL_OF_1970: i128 = 25_569;
+
+/// Words that make another zone of GMT.
+const SEASON_WORDS: [&str; 4] = ["daylight", "summer", "standard", "dst"];
 
 /// A time zone: how many milliseconds it is ahead of UTC at a time in milliseconds.
 #[derive(Clone)]
@@ -68,6 +73,12 @@ impl NamedZone {
                 return None;
             }
             let with_offset = date::parse_offset(&rest.replace(' ', ""));
+            // `UTC+2h` and Windows' `GMT Daylight Time` are not UTC.
+            let is_modified = rest.contains(|c: char| c.is_ascii_digit())
+                || SEASON_WORDS.iter().any(|season| rest.to_lowercase().contains(season));
+            if is_fixed && is_modified && with_offset.is_none() {
+                return None;
+            }
             let offset_s = with_offset.or_else(|| date::parse_offset(word))?;
             Some(Self { column: column.to_owned(), offset_s, is_fixed })
         })
@@ -135,6 +146,8 @@ pub(super) enum TimeError {
     Invalid,
     /// A number that is no likely time in any unit.
     NoUnit,
+    /// A number that is in 1970 in the given unit, and a likely time in a coarser one.
+    OtherUnit,
     LikelySerial,
     /// A number in scientific notation, of which a spreadsheet has dropped digits.
     Rounded,
@@ -168,7 +181,13 @@ pub(super) fn parse(
     let (local_ns, offset_s) = match (format, decimal(cell)) {
         (TimeFormat::Layout(layout), _) => local(date::parse_layout(layout, cell), order)?,
         (TimeFormat::Any, Some(number)) => (unix_ns(number)?, Some(0)),
-        (TimeFormat::Unix(unit), Some(number)) => (number * i128::from(*unit) / ONE, Some(0)),
+        (TimeFormat::Unix(unit), Some(number)) => {
+            let ns = number * i128::from(*unit) / ONE;
+            if ns / ONE < SECONDS_OF_1971 && unix_ns(number).is_ok() {
+                return Err(TimeError::OtherUnit);
+            }
+            (ns, Some(0))
+        }
         (TimeFormat::Serial, Some(number)) => (serial_ns(number), None),
         (TimeFormat::Any | TimeFormat::Unix(_), None)
             if cell.contains(['E', 'e']) && number::is_number(cell) =>

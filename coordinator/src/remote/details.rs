@@ -1,0 +1,104 @@
+//! What a site's remote read has beyond the protocol: that it comes from a site, and the start
+//! timestamps and resolutions that a query needs.
+//!
+//! Both are written in the protocol's own terms, so that any server accepts them, and a Prometheus
+//! passes them on to its own remotes. A request has a matcher that every series satisfies. In the
+//! response, a series with details is followed by series with one more label, which list them.
+
+use super::SeriesQuery;
+use super::merge::DetailedSeries;
+use m3_dbnode::read_range::{RESOLUTIONS_BEFORE, ReadRange, range_ns};
+use m3_dbnode::request::{QueryRead, SeriesDetails};
+use m3_metric::value::Series;
+use m3_metric::{Labels, MatchOp, Matcher};
+use m3_query::resolution::VALID_FOR;
+use std::collections::BTreeMap;
+
+/// The label of the request's matcher. Its value has words for what is wanted.
+const REQUEST_LABEL: &str = "__m3ring_fanout__";
+const SAMPLES: &str = "samples";
+const RESOLUTIONS: &str = "resolutions";
+const STARTS: &str = "starts";
+const AHEAD: &str = "ahead";
+/// The label of a series that lists [`RESOLUTIONS`] or [`STARTS`].
+const DETAIL_LABEL: &str = "__m3ring_details__";
+
+/// The matcher that marks a read of a site.
+pub(crate) fn marker(for_query: Option<QueryRead>) -> Matcher {
+    let mut words = vec![SAMPLES];
+    if let Some(QueryRead { reach, uses_starts }) = for_query {
+        words.push(RESOLUTIONS);
+        words.extend(uses_starts.then_some(STARTS));
+        words.extend((reach.resolutions_after > 0).then_some(AHEAD));
+    }
+    Matcher::new(MatchOp::NotEqual, REQUEST_LABEL, words.join(","))
+}
+
+/// Whether a read comes from a site, directly or through a Prometheus.
+pub(crate) fn is_marker(matcher: &Matcher) -> bool {
+    matcher.name == REQUEST_LABEL
+}
+
+/// Whether a query has a marker with this word.
+fn wants(query: &SeriesQuery, word: &str) -> bool {
+    let mut markers = query.matchers.iter().filter(|matcher| is_marker(matcher));
+    markers.any(|marker| marker.value.split(',').any(|one| one == word))
+}
+
+/// What the query of another site needs besides the samples of its range.
+pub(crate) fn wanted_by(query: &SeriesQuery) -> Option<QueryRead> {
+    let reach = ReadRange {
+        range_ns: range_ns(query.start_ms, query.end_ms),
+        resolutions_before: RESOLUTIONS_BEFORE,
+        resolutions_after: if wants(query, AHEAD) { VALID_FOR } else { 0 },
+    };
+    wants(query, RESOLUTIONS).then(|| QueryRead { reach, uses_starts: wants(query, STARTS) })
+}
+
+/// The times that a response may have of a series. A downsampled sample counts beyond its time.
+pub(crate) fn times_of(query: &SeriesQuery, details: &SeriesDetails) -> (i64, i64) {
+    let resolution_ms = details.resolutions.iter().map(|(_, ms)| *ms).max().unwrap_or(0);
+    let after = if wants(query, AHEAD) { VALID_FOR } else { 0 };
+    (
+        query.start_ms.saturating_sub(resolution_ms.saturating_mul(RESOLUTIONS_BEFORE)),
+        query.end_ms.saturating_add(resolution_ms.saturating_mul(after)),
+    )
+}
+
+/// The series that list the details of one.
+pub(crate) fn encode(DetailedSeries { series, details }: &DetailedSeries) -> Vec<Series> {
+    let last_ms = series.points.last().map_or(0, |(ms, _)| *ms);
+    let mut resolutions = details.resolutions.clone();
+    resolutions.iter_mut().for_each(|(until_ms, _)| *until_ms = last_ms.min(*until_ms));
+    resolutions.dedup_by_key(|(until_ms, _)| *until_ms);
+
+    let lists = [(RESOLUTIONS, &resolutions), (STARTS, &details.starts)];
+    let lists = lists.into_iter().filter(|(_, list)| list.iter().any(|(_, ms)| *ms != 0));
+    let encode = |(kind, list): (&str, &Vec<(i64, i64)>)| {
+        let mut labels = series.labels.to_builder();
+        labels.set(DETAIL_LABEL, kind);
+        let points = list.iter().map(|(time_ms, ms)| (*time_ms, *ms as f64)).collect();
+        Series { labels: labels.finish(), points, histograms: Vec::new() }
+    };
+    lists.map(encode).collect()
+}
+
+/// Removes the lists of details from a response, and returns them by the labels of their series.
+pub(crate) fn decode(pieces: &mut Vec<Series>) -> BTreeMap<Labels, SeriesDetails> {
+    let mut all = BTreeMap::<Labels, SeriesDetails>::new();
+    for list in pieces.extract_if(.., |piece| piece.labels.get(DETAIL_LABEL).is_some()) {
+        let details = all.entry(list.labels.filtered(|name| name != DETAIL_LABEL)).or_default();
+        let entries = list.points.iter().map(|(time_ms, ms)| (*time_ms, *ms as i64));
+        match list.labels.get(DETAIL_LABEL) {
+            Some(STARTS) => details.starts.extend(entries),
+            Some(RESOLUTIONS) => details.resolutions.extend(entries.filter(|(_, ms)| *ms >= 0)),
+            _ => {}
+        }
+    }
+
+    for list in all.values_mut().flat_map(|of| [&mut of.starts, &mut of.resolutions]) {
+        list.sort_unstable();
+        list.dedup_by_key(|(time_ms, _)| *time_ms);
+    }
+    all
+}

@@ -1,0 +1,82 @@
+//! The labels that an import adds to its series, and the check that they merge none.
+
+use super::Observer;
+use crate::MigrationError;
+use hashbrown::HashMap;
+use m3_metric::Labels;
+use std::hash::BuildHasher;
+
+#[derive(Clone, Debug, Default)]
+pub struct AddedLabels {
+    /// The node sets these, in place of a series' own values.
+    pub replacing: Vec<(String, String)>,
+    /// These are added to the series that lack them, as Prometheus' external labels are.
+    pub external: Vec<(String, String)>,
+}
+
+/// Adds the labels, and remembers what each series becomes.
+pub(super) struct Labeler<'a> {
+    added: &'a AddedLabels,
+    /// By the hash of a stored series, the first series that becomes it.
+    sources: HashMap<u64, Hashes>,
+}
+
+/// The hashes of a series' labels.
+#[derive(Clone, Copy)]
+struct Hashes {
+    /// As the source has them.
+    own: u64,
+    /// With the external labels.
+    sent: u64,
+}
+
+impl<'a> Labeler<'a> {
+    pub(super) fn new(added: &'a AddedLabels) -> Self {
+        Self { added, sources: HashMap::new() }
+    }
+
+    /// The labels to send in place of `canonical`, if they differ. Fails if the node would store
+    /// the series in one with an earlier series. Where only an external label does that, it is a
+    /// warning: a series may have been given that label at some time.
+    pub(super) fn apply(
+        &mut self,
+        canonical: &[u8],
+        observer: &mut dyn Observer,
+    ) -> Result<Option<Labels>, MigrationError> {
+        let AddedLabels { replacing, external } = self.added;
+        if replacing.is_empty() && external.is_empty() {
+            return Ok(None);
+        }
+
+        let own = Labels::from_canonical(canonical);
+        let mut sent = own.to_builder();
+        for (name, value) in external.iter().filter(|(name, _)| own.get(name).is_none()) {
+            sent.set(name, value);
+        }
+        let sent = sent.finish();
+
+        let is_replaced = |name: &str| replacing.iter().any(|(known, _)| known == name);
+        let stored = sent.filtered(|name| !is_replaced(name));
+        let hasher = self.sources.hasher();
+        let stored = hasher.hash_one(&stored);
+        let hashes = Hashes { own: hasher.hash_one(&own), sent: hasher.hash_one(&sent) };
+        let first = *self.sources.entry(stored).or_insert(hashes);
+
+        if first.sent != hashes.sent {
+            return Err(MigrationError::Unsuitable {
+                name: own.quoted_id(),
+                why: "--label would merge it with another series, which differs only in that \
+                      label. Use --external-label, which keeps a series' own value"
+                    .to_owned(),
+            });
+        }
+        if first.own != hashes.own {
+            observer.warn(&format!(
+                "--external-label merges {} with a series that differs only in having that label. \
+                 Of two samples at the same time, one is kept",
+                own.quoted_id()
+            ));
+        }
+        Ok((!external.is_empty()).then_some(sent))
+    }
+}

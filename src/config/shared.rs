@@ -1,0 +1,55 @@
+//! The settings that must be the same on the nodes of a cluster, since a sample or a query must get
+//! the same treatment from whichever node receives it. Namespaces and downsampling rules are not
+//! among them: nodes that differ in those do not use each other.
+
+use super::structured::STRUCTURED;
+use super::{Config, SETTINGS};
+use m3_metric::murmur3::murmur3_32;
+use std::collections::BTreeMap;
+
+/// The beginnings of the keys that concern the nodes which store samples.
+const OF_REPLICAS: &[&str] = &[
+    "coordinator.writeForwarding.promRemoteWrite.interval",
+    "coordinator.writeForwarding.promRemoteWrite.targets",
+];
+/// The beginnings of the keys that concern the nodes which take writes and queries.
+const OF_COORDINATORS: &[&str] = &[
+    "coordinator.carbon.step",
+    "coordinator.lookbackDuration",
+    "coordinator.query.defaultEngine",
+    "coordinator.query.dialect",
+    "coordinator.query.keepMetricNames",
+    "coordinator.query.prometheus.delayedNameRemoval",
+    "coordinator.query.prometheus.startTimestamps",
+    "coordinator.rpc.remotes",
+    "coordinator.statsd.cumulativeCounters",
+    "coordinator.statsd.flushInterval",
+    "coordinator.tagOptions.",
+    "ha.",
+    "limits.label",
+    "otlp.",
+];
+
+impl Config {
+    /// A digest of each such setting that this node's role uses, by its key. `rules` stands for
+    /// the relabeling rules. Secrets are not part of any.
+    #[must_use]
+    pub fn shared_digests(&self, rules: String) -> BTreeMap<String, u32> {
+        if self.role.is_aggregator() {
+            return BTreeMap::new();
+        }
+        let of_role = if self.role.coordinates() { OF_COORDINATORS } else { &[] };
+        let of_shards = if self.role.has_shards() { OF_REPLICAS } else { &[] };
+        let prefixes = [of_role, of_shards].concat();
+        let is_shared = |key: &str| prefixes.iter().any(|prefix| key.starts_with(prefix));
+
+        let plain = SETTINGS.iter().filter(|setting| is_shared(setting.names[0]));
+        let plain = plain.map(|setting| (setting.names[0], setting.value(self)));
+        let lists = STRUCTURED.iter().filter(|setting| is_shared(setting.key));
+        let lists = lists.map(|setting| (setting.key, (setting.print)(self).unwrap_or_default()));
+        let rules = self.role.coordinates().then_some(("relabel.configFile", rules));
+
+        let all = plain.chain(lists).chain(rules);
+        all.map(|(key, value)| (key.to_owned(), murmur3_32(0, value.as_bytes()))).collect()
+    }
+}

@@ -1,0 +1,107 @@
+//! Mistakes in a set-up that change results, and that no single response can report.
+//!
+//! Whatever detects one notes it here. It then shows in the log, in the status and the web UI, and
+//! in the metric `m3ring_problems`, until it is cleared or has not been noted for a while.
+
+use m3_io::time::{self, Monotonic};
+use serde::{Deserialize, Serialize};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// How long a problem shows after it was last noted.
+const SHOWN_FOR: Duration = Duration::from_secs(600);
+/// The problems that one core keeps of a topic. Further ones show when those are gone.
+const PROBLEMS_MAX: usize = 32;
+
+/// The feature that a problem is about.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Topic {
+    Sites,
+    Ha,
+    Relabeling,
+    /// One that a later release reports.
+    #[serde(other)]
+    Other,
+}
+
+impl Topic {
+    pub const ALL: [Self; 3] = [Self::Sites, Self::Ha, Self::Relabeling];
+
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Sites => "sites",
+            Self::Ha => "ha",
+            Self::Relabeling => "relabeling",
+            Self::Other => "other",
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Problem {
+    pub topic: Topic,
+    /// Identifies the problem within its topic, whatever example the text has.
+    pub subject: String,
+    /// What is wrong, and what to do.
+    pub text: String,
+}
+
+/// The problems that one core has detected.
+#[derive(Debug, Default)]
+pub struct Problems {
+    /// By topic and subject: the text, and when it was last noted.
+    all: RefCell<BTreeMap<(Topic, String), (String, Monotonic)>>,
+}
+
+impl Problems {
+    /// Notes that a problem exists, and logs it if it is new.
+    pub fn note(&self, topic: Topic, subject: &str, text: String) {
+        let now = time::now();
+        let mut all = self.all.borrow_mut();
+        all.retain(|_, (_, noted)| now.since(*noted) < SHOWN_FOR);
+
+        let key = (topic, subject.to_owned());
+        if !all.contains_key(&key) {
+            if all.keys().filter(|(of, _)| *of == topic).count() == PROBLEMS_MAX {
+                return;
+            }
+            tracing::warn!("{text}");
+        }
+        all.insert(key, (text, now));
+    }
+
+    /// Notes a problem, or without a `text` that it has ended.
+    pub fn set(&self, topic: Topic, subject: &str, text: Option<String>) {
+        match text {
+            Some(text) => self.note(topic, subject, text),
+            None => drop(self.all.borrow_mut().remove(&(topic, subject.to_owned()))),
+        }
+    }
+
+    #[must_use]
+    pub fn current(&self) -> Vec<Problem> {
+        let now = time::now();
+        let all = self.all.borrow();
+        let current = all.iter().filter(|(_, (_, noted))| now.since(*noted) < SHOWN_FOR);
+        let problem = |((topic, subject), (text, _)): (&(Topic, String), &(String, Monotonic))| {
+            Problem { topic: *topic, subject: subject.clone(), text: text.clone() }
+        };
+        current.map(problem).collect()
+    }
+}
+
+/// The problems of several cores or nodes, each once.
+pub fn merged<'a>(all: impl IntoIterator<Item = &'a Problem>) -> Vec<Problem> {
+    let distinct: BTreeMap<_, _> =
+        all.into_iter().map(|problem| ((problem.topic, &problem.subject), problem)).collect();
+    distinct.into_values().cloned().collect()
+}
+
+/// The texts of the problems of one topic.
+#[must_use]
+pub fn texts(all: &[Problem], topic: Topic) -> Vec<String> {
+    all.iter().filter(|one| one.topic == topic).map(|one| one.text.clone()).collect()
+}
