@@ -130,7 +130,7 @@ async fn roam(sim: &Simulation, site: &Site) {
             (ms + SCRAPE_INTERVAL_MS, value + 1 + sim.below(9))
         });
         let mut body = WriteRequestWriter::default();
-        push_sample(&mut body, &[("__name__", "roaming")], ms, value as f64);
+        body.push(&[("__name__", "roaming")], &[(ms, value as f64)]);
         let body = body.body();
 
         loop {
@@ -166,6 +166,18 @@ async fn read_roaming(sim: &Simulation, site: &Site, end_ms: i64) {
     };
     let found: Vec<_> = list(&response["data"]["result"][0]["values"]).filter_map(sample).collect();
     assert_eq!(found, *site.roaming.borrow(), "the series of both sites, at {node:?}");
+}
+
+/// How many samples of the writer that changes between the sites the cluster itself has.
+pub(super) async fn roaming_in_cluster(sim: &Simulation) -> Result<usize, String> {
+    if !sim.plan.has_remote() {
+        return Ok(0);
+    }
+
+    let path = format!("/api/v1/query?query=roaming[1h]&time={}", seconds(END_MS));
+    let headers = [Level::All.header(), ("M3-Fanout", "none")];
+    let response = sim.any_node().send("GET", &path, &headers, b"").await?.json();
+    Ok(list(&response["data"]["result"][0]["values"]).count())
 }
 
 /// Counts the samples of the site's own series through a node. Returns whether the site took part.
