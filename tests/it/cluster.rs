@@ -429,8 +429,8 @@ fn a_directory_belongs_to_one_node_of_one_cluster() {
 #[test]
 fn a_node_without_its_samples_is_not_read() {
     let Some(mut three) = TestCluster::start(3) else { return };
-    let now = now_ms();
     write_and_find([0, 1, 2].map(|at| three.client(at)));
+    let now = now_ms();
     three.kill(1);
     three.specs[1].wipe();
     three.revive(1);

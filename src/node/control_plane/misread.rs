@@ -109,6 +109,9 @@ async fn search_directory(config: &mut Config, misread: &Config) -> Result<bool,
             async |name: &str| Ok(own.get(&forwarded::key(target_id(name))).await?.is_some());
         let names = (&mut target.name, &*earlier.name);
         choose("the name of a forwarding target", names, warnings, has_progress).await?;
+        if target.is_named && target.name == earlier.name {
+            target.key.clone_from(&earlier.key);
+        }
     }
 
     let member = Membership::load(&own).await?;
