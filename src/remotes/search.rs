@@ -154,6 +154,7 @@ async fn list<T: DeserializeOwned>(
         return Err(malformed(&error.unwrap_or(status)));
     }
     let mut reply = response.reply(data.unwrap_or_default());
+    // Prometheus sends this bare warning from a label search if it has `remote_read`.
     let explained = warnings.iter().flatten().map(|text| match text.as_str() {
         "not implemented" => "a Prometheus among the remotes cannot search its own remote_read",
         other => other,
