@@ -95,9 +95,10 @@ impl Share {
         rejected
     }
 
-    /// Takes all samples of a batch, which the only core stores; `None` if an ordinal is unknown.
+    /// Takes all samples of a batch, for a slot that is replica number `at` of every series; `None`
+    /// if an ordinal is unknown.
     #[inline(never)]
-    fn take_known(&mut self, table: &RouteTable, batch: &WriteBatch) -> Option<()> {
+    fn take_known(&mut self, table: &RouteTable, batch: &WriteBatch, at: usize) -> Option<()> {
         assert_eq!(batch.fingerprints.len(), batch.samples.len());
         let tag = self.tag;
         self.samples = batch.samples.clone();
@@ -105,7 +106,7 @@ impl Share {
         let mut entry = NONE;
         for (sample, key) in self.samples.as_mut_slice().iter_mut().zip(&batch.fingerprints) {
             entry = table.follow(entry, key.with_len(sample.series.labels_len()))?;
-            let ordinal = table.ordinal(entry, 0, tag);
+            let ordinal = table.ordinal(entry, at, tag);
             if ordinal >= REJECTED {
                 return None;
             }
@@ -260,12 +261,29 @@ impl<'a> Splitter<'a> {
         Some(())
     }
 
+    /// The same if all series have the same slots, so that each of those gets the whole batch.
+    fn copy_known(&mut self, table: &RouteTable, batch: &WriteBatch) -> Option<()> {
+        let Some((sample, key)) = batch.samples.as_slice().iter().zip(&batch.fingerprints).next()
+        else {
+            return Some(());
+        };
+        let entry = table.follow(NONE, key.with_len(sample.series.labels_len()))?;
+
+        for (at, slot) in self.route(table.hash(entry)).slots().enumerate() {
+            let share = self.split.shares.get_mut(usize::from(slot));
+            if let Some(share) = share.filter(|share| share.is_usable) {
+                share.take_known(table, batch, at)?;
+            }
+        }
+        Some(())
+    }
+
     /// The same on a standalone node. It has one replica and no quorum, which halves the work.
     #[inline(never)]
     fn distribute_known_locally(&mut self, table: &RouteTable, batch: &WriteBatch) -> Option<()> {
         let shares = self.split.shares.as_mut_slice();
         if let [share] = shares {
-            return share.take_known(table, batch);
+            return share.take_known(table, batch, 0);
         }
 
         let mut entry = NONE;
@@ -462,6 +480,8 @@ impl Router {
 
         if self.layout.is_standalone {
             splitter.distribute_known_locally(&table, batch)?;
+        } else if self.layout.group_count() == 1 {
+            splitter.copy_known(&table, batch)?;
         } else {
             splitter.distribute_known(&table, batch)?;
         }
