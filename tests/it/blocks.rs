@@ -313,6 +313,8 @@ fn a_full_namespace_takes_new_series_when_old_ones_have_left() {
     let mut client = node.client();
     // These series exist before the namespace is full.
     write_until_flushed(&node, &[0], 1.0);
+    client.remote_write(&numbered_body("burst", 2500, &[(now_ms(), 1.0)])).expect(429);
+
     for wave in 0..WAVES {
         until("new series are accepted", PATIENCE, || match write_wave(&mut client, wave, COUNT) {
             200 => Some(()),
