@@ -30,6 +30,7 @@ fn a_seed_with_a_second_site_is_the_same_run_each_time() {
     assert_eq!(report, held());
     assert!(report.count(Event::SampleForwarded) > 20, "{report:?}");
     assert!(report.count(Event::CompleteResult) > 0, "{report:?}");
+    assert!(report.count(Event::ResultCompared) > 10, "{report:?}");
 }
 
 #[test]

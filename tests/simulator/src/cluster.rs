@@ -9,8 +9,8 @@
 //! Suggested reading order: `plan` (what a seed chooses), `ledger` (what must hold), `writers` and
 //! `readers`, `network`, `outages` and `losses` (the faults), `changes` and `markers` (namespaces,
 //! rules and restores of etcd), `moves` and `steps` (shard moves), `scenarios`, `operations` and
-//! `stage` (the scripts), `windows`, `tier` and `statsd` (downsampling), `site` (a second data
-//! center), `settle` (the second phase), `machine`, `admin`, `etcd`, `counts` (costs).
+//! `stage` (the scripts), `windows`, `tier` and `statsd` (downsampling), `site` and `roaming` (a
+//! second data center), `settle` (the second phase), `machine`, `admin`, `etcd`, `counts` (costs).
 //!
 //! Always holds: a seed gives the same run each time. No address here is reached by a real socket.
 
@@ -28,6 +28,7 @@ mod operations;
 mod outages;
 mod plan;
 mod readers;
+mod roaming;
 mod scenarios;
 mod settle;
 mod site;
@@ -76,7 +77,7 @@ fn run_seed(seed: u64, has_site: bool) -> Result<Report, Failure> {
         let mut rng = Rng::new(seed.wrapping_add(0xc105));
         let plan = Plan::choose(seed, &mut rng);
         let plan = if has_site { plan.with_site() } else { plan };
-        let world = World::with_hosts(seed, plan.hosts() + u8::from(has_site));
+        let world = World::with_hosts(seed, plan.hosts() + if has_site { site::HOSTS } else { 0 });
         world.enter(|| {
             let caught_before = m3_io::panics::caught();
             let sim = Rc::new(Simulation::new(&world, seed, plan, rng));
@@ -118,11 +119,10 @@ impl Simulation {
     fn new(world: &Rc<World>, seed: u64, plan: Plan, mut rng: Rng) -> Self {
         tracing::info!("{plan:?}");
         let etcd = Etcd::start(world, plan.etcd_hosts(), Rng::new(rng.next_u64()));
-        let machine = |host| Machine::new(world, host, plan.settings(host, &mut rng));
+        let mut machine = |host| Machine::new(world, host, plan.settings(host, &mut rng));
         let (aggregators, machines) =
-            plan.node_hosts().map(machine).partition(|node| plan.is_aggregator(node.id));
-        let site =
-            plan.site.map(|host| site::Site::new(world, host, plan.settings(host, &mut rng)));
+            plan.node_hosts().map(&mut machine).partition(|node| plan.is_aggregator(node.id));
+        let site = plan.site.map(|host| site::Site::new(host, machine));
         Self {
             world: Rc::clone(world),
             site,

@@ -42,6 +42,8 @@ pub enum Event {
     /// A query over both sites that reported no missing site, and one that did.
     CompleteResult,
     PartialResult,
+    /// A query over both sites that was compared with a node that has all samples.
+    ResultCompared,
     BlockFile,
     Start,
     Kill,

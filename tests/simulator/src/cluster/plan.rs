@@ -424,8 +424,13 @@ impl Plan {
 
     fn file(&self, host: HostId) -> String {
         let at = |host: HostId, port: u16| format!("{}:{port}", host.ip());
-        if self.site == Some(host) {
-            return json!({ "coordinator": { "listenAddress": at(host, API_PORT) } }).to_string();
+        if let Some(site) = self.site.filter(|site| host.0 >= site.0) {
+            let mut coordinator = json!({ "listenAddress": at(host, API_PORT) });
+            if host != site {
+                // The reference has the cluster's semantics, whose namespace is made by M3's API.
+                coordinator["query"] = json!({ "dialect": "m3" });
+            }
+            return json!({ "coordinator": coordinator }).to_string();
         }
         let endpoints: Vec<_> = self.etcd_hosts().map(|host| at(host, etcd::PORT)).collect();
         let mut file = json!({

@@ -118,7 +118,7 @@ async fn compare_samples(sim: &Simulation, stored: u64) -> Result<(), String> {
         markers += markers::find(sim.any_node(), target, Level::All).await?.0.len();
     }
     let raw = windows::raw(sim, sim.any_node(), Level::All).await?.len();
-    let read = all.len() + markers + raw + site::roaming_in_cluster(sim).await?;
+    let read = all.len() + markers + raw + super::roaming::count_in_cluster(sim).await?;
     if read as u64 != stored {
         return Err(format!("the digests are of {stored} samples, and {read} are read"));
     }

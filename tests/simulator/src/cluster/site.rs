@@ -5,44 +5,44 @@
 //!
 //! Always holds: a query counts all acknowledged samples of the site's own series, or it says that
 //! the site is missing and has none of them. In the end the site has every sample that the cluster
-//! has acknowledged. The series of a writer that changes between the sites reads as if one node had
-//! received all of it.
+//! has acknowledged. [`super::roaming`] has a writer that changes between the sites.
 
 use super::ledger::{Ledger, SampleRange};
 use super::machine::{API_PORT, Machine};
 use super::network::Cuts;
 use super::readers::{self, END_MS, Level, list};
+use super::roaming::{self, Roaming};
 use super::{Event, Simulation, now_ms, seconds, until, writers};
 use crate::clients::push_sample;
 use m3_formats::remote_write::WriteRequestWriter;
+use m3_io::sim::HostId;
 use m3_io::sim::links::NetworkFaults;
-use m3_io::sim::{HostId, World};
 use m3_io::{JoinHandle, spawn_join, time};
-use m3ring::settings::Settings;
 use serde_json::{Value, json};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+/// The hosts that a site adds to a run.
+pub(super) const HOSTS: u8 = 2;
 const SERIES: u32 = 12;
-const SCRAPE_INTERVAL_MS: i64 = 1000;
 const MISSING: &str = "remote_store_other_fetch_data_error";
 
 pub(super) struct Site {
     node: Rc<Machine>,
     /// The ledger of the site's own series.
     ledger: RefCell<Ledger>,
-    /// The acknowledged samples of the writer that changes between the sites.
-    roaming: RefCell<Vec<(i64, u64)>>,
+    roaming: Roaming,
 }
 
 impl Site {
-    pub(super) fn new(world: &Rc<World>, host: HostId, settings: Settings) -> Self {
+    /// The site on `host`, and the reference of the roaming writer on the next one.
+    pub(super) fn new(host: HostId, mut machine: impl FnMut(HostId) -> Rc<Machine>) -> Self {
         Self {
-            node: Machine::new(world, host, settings),
+            node: machine(host),
             ledger: RefCell::new(Ledger::new(0)),
-            roaming: RefCell::default(),
+            roaming: Roaming::new(machine(HostId(host.0 + 1))),
         }
     }
 }
@@ -50,7 +50,8 @@ impl Site {
 /// `coordinator.writeForwarding`
 pub(super) fn forwarding(site: HostId) -> Value {
     let url = format!("http://{}:{API_PORT}/api/v1/write", site.ip());
-    let target = json!({ "name": "other", "url": url, "selector": "{__name__=\"simulated\"}" });
+    let selector = format!("{{__name__=~\"simulated|{}\"}}", roaming::OWNED);
+    let target = json!({ "name": "other", "url": url, "selector": selector });
     json!({ "promRemoteWrite": { "targets": [target], "interval": "2s", "timeout": "3s" } })
 }
 
@@ -65,7 +66,7 @@ pub(super) fn remotes(site: HostId, node: HostId) -> Value {
     json!({ "remotes": [remote] })
 }
 
-const fn has_owns(node: HostId) -> bool {
+pub(super) const fn has_owns(node: HostId) -> bool {
     node.0 % 2 == 1
 }
 
@@ -75,6 +76,7 @@ pub(super) fn start(sim: &Rc<Simulation>) -> Vec<JoinHandle<()>> {
     site.node.start(1 + sim.below(2) as usize);
     let mut tasks = vec![repeat(sim, disturb)];
     if sim.plan.has_remote() {
+        site.roaming.start();
         tasks.extend([repeat(sim, write), repeat(sim, read), repeat(sim, roam)]);
     }
     tasks
@@ -121,63 +123,8 @@ async fn write(sim: &Simulation, site: &Site) {
     let _ = writers::send_body(sim, &site.ledger, &site.node, client, &samples, &body).await;
 }
 
-/// Writes the next scrapes of a counter to one of the sites, and reads all of it.
 async fn roam(sim: &Simulation, site: &Site) {
-    let is_at_site = sim.chance(500);
-    for _ in 0..3 + sim.below(4) {
-        let last = site.roaming.borrow().last().copied();
-        let (ms, value) = last.map_or((now_ms(), 1), |(ms, value)| {
-            (ms + SCRAPE_INTERVAL_MS, value + 1 + sim.below(9))
-        });
-        let mut body = WriteRequestWriter::default();
-        body.push(&[("__name__", "roaming")], &[(ms, value as f64)]);
-        let body = body.body();
-
-        loop {
-            sim.pause(50, 300).await;
-            let node = if is_at_site { &site.node } else { sim.any_node() };
-            if sim.is_calm.get() {
-                return;
-            }
-            if now_ms() >= ms && node.success(node.client().write(&[], &body).await).is_ok() {
-                break;
-            }
-        }
-        site.roaming.borrow_mut().push((ms, value));
-        read_roaming(sim, site, ms).await;
-    }
-}
-
-/// Fails the run if a node that merges raw series has other samples than were written by `end_ms`.
-async fn read_roaming(sim: &Simulation, site: &Site, end_ms: i64) {
-    let node = sim.any_node();
-    let path = format!("/api/v1/query?query=roaming[1h]&time={}", seconds(end_ms));
-    let Ok(response) = node.send("GET", &path, &[Level::Majority.header()], b"").await else {
-        return;
-    };
-    let response = response.json();
-    if has_owns(node.id) || list(&response["warnings"]).next().is_some() {
-        return;
-    }
-
-    let sample = |pair: &Value| {
-        let ms = (pair[0].as_f64()? * 1000.0).round() as i64;
-        Some((ms, pair[1].as_str()?.parse().ok()?))
-    };
-    let found: Vec<_> = list(&response["data"]["result"][0]["values"]).filter_map(sample).collect();
-    assert_eq!(found, *site.roaming.borrow(), "the series of both sites, at {node:?}");
-}
-
-/// How many samples of the writer that changes between the sites the cluster itself has.
-pub(super) async fn roaming_in_cluster(sim: &Simulation) -> Result<usize, String> {
-    if !sim.plan.has_remote() {
-        return Ok(0);
-    }
-
-    let path = format!("/api/v1/query?query=roaming[1h]&time={}", seconds(END_MS));
-    let headers = [Level::All.header(), ("M3-Fanout", "none")];
-    let response = sim.any_node().send("GET", &path, &headers, b"").await?.json();
-    Ok(list(&response["data"]["result"][0]["values"]).count())
+    site.roaming.write_some(sim, &site.node).await;
 }
 
 /// Counts the samples of the site's own series through a node. Returns whether the site took part.
@@ -241,6 +188,9 @@ pub(super) async fn check_final(sim: &Simulation, end_moves: impl Fn() -> Result
                 .ok_or(format!("{node:?} reports it missing"))
         })
         .await;
+    }
+    if sim.plan.has_remote() {
+        site.roaming.check_final(sim).await;
     }
     sim.end(&site.node, None).await;
 }
