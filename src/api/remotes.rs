@@ -8,7 +8,9 @@ use m3_coordinator::remote::{Owns, RemoteCall, RemoteLimits, RemoteSearch, Searc
 use m3_coordinator::request::{FetchOptions, SearchRequest, Selectors};
 use m3_io::time;
 use m3_metric::labels::METRIC_NAME;
+use m3_metric::time::TIME_MS_MIN;
 use m3_metric::{MatchOp, Matcher, Timestamp};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,6 +25,8 @@ const RECENT_MS: i64 = 3_600_000;
 const EMPTY_CHECKS_MAX: u32 = 5;
 /// The search for series without a label is costly, so only one in so many checks makes it.
 const UNLABELED_EVERY: u32 = 10;
+/// One in so many checks compares the series of all times, since a query may read those too.
+const ALL_TIMES_EVERY: u32 = 120;
 /// The values of a label that a problem names.
 const VALUES_SHOWN_MAX: usize = 5;
 
@@ -33,6 +37,10 @@ struct Checks {
     searchable: u32,
     /// Those in a row that have found no series.
     empty: u32,
+    /// Those that could have compared the series of all times.
+    comparable: u32,
+    /// The values that only the remote had of the label of `owns`, at the last such comparison.
+    only_theirs: Vec<String>,
 }
 
 impl Checks {
@@ -101,18 +109,22 @@ impl CallHandler {
         let owns = remote.owns.as_ref()?;
         let values = search(SearchTarget::Values(owns.label.clone()));
         let theirs = check.names(&profile, &values, &call).await?;
-        let request = SearchRequest {
-            selectors: Selectors::Texts(Vec::new()),
-            start_ms,
-            end_ms,
-            fetch: FetchOptions { timeout: CHECKED_WITHIN, ..FetchOptions::default() },
-        };
-        let ours =
-            self.coordinator.searcher.label_values(owns.label.clone(), request).await.ok()?;
+        let ours = self.own_values(&owns.label, &values).await?;
 
-        set("hidden", self.hidden_there((name, owns), is_empty, &theirs, &ours.names));
+        so_far.comparable += 1;
+        if so_far.comparable % ALL_TIMES_EVERY == 1 {
+            let values = RemoteSearch { start_ms: TIME_MS_MIN, ..values };
+            let ours = self.own_values(&owns.label, &values).await?;
+            so_far.only_theirs = check.names(&profile, &values, &call).await?;
+            so_far.only_theirs.retain(|value| !ours.contains(value));
+        }
+
+        let recent = theirs.iter().filter(|value| !ours.contains(value));
+        let only_theirs = recent.chain(&so_far.only_theirs).collect();
+        let lacks_label = theirs.is_empty() && !is_empty;
+        set("hidden", self.hidden_there((name, owns), lacks_label, only_theirs));
         let forwards = !self.shared.settings.config.sites.forwarding.targets.is_empty();
-        set("owned", hidden_here((name, owns), &profile, &ours.names).filter(|_| !forwards));
+        set("owned", hidden_here((name, owns), &profile, &ours).filter(|_| !forwards));
 
         // This site answers for series without the label that another one forwards to it.
         let may_have_copies = profile.site.is_some() && profile.may_send_copies;
@@ -136,15 +148,25 @@ impl CallHandler {
         Some(())
     }
 
+    /// The values that this site has of a label, in the time of `search`.
+    async fn own_values(&self, label: &str, search: &RemoteSearch) -> Option<Vec<String>> {
+        let request = SearchRequest {
+            selectors: Selectors::Texts(Vec::new()),
+            start_ms: search.start_ms,
+            end_ms: search.end_ms,
+            fetch: FetchOptions { timeout: CHECKED_WITHIN, ..FetchOptions::default() },
+        };
+        Some(self.coordinator.searcher.label_values(label.to_owned(), request).await.ok()?.names)
+    }
+
     /// The problem if a remote has series that no site is asked for.
     fn hidden_there(
         &self,
         (name, Owns { label, .. }): (&str, &Owns),
-        is_empty: bool,
-        theirs: &[String],
-        ours: &[String],
+        lacks_label: bool,
+        only_theirs: BTreeSet<&String>,
     ) -> Option<String> {
-        if theirs.is_empty() && !is_empty {
+        if lacks_label {
             return Some(format!(
                 "no series of the remote {name} has the label {label}, so queries leave all of \
                  them out: correct its owns"
@@ -154,7 +176,7 @@ impl CallHandler {
         let all = self.shared.settings.config.sites.remotes.iter();
         let owned: Vec<_> =
             all.filter_map(|of| of.owns.as_ref()).flat_map(|of| &of.values).collect();
-        let hidden = theirs.iter().filter(|value| !owned.contains(value) && !ours.contains(value));
+        let hidden = only_theirs.into_iter().filter(|value| !owned.contains(value));
         let hidden: Vec<_> = hidden.take(VALUES_SHOWN_MAX).collect();
         (!hidden.is_empty()).then(|| {
             format!(

@@ -6,6 +6,7 @@ use super::exemplars::StoredExemplars;
 use super::ha::retain;
 use super::{CallHandler, HalfStored, not_ready};
 use crate::message::NodeMessage;
+use crate::problems::Topic;
 use crate::remotes::SiteId;
 use m3_coordinator::Routed;
 use m3_coordinator::rewrite::{Removed, Rewrite, Source};
@@ -122,6 +123,14 @@ impl CallHandler {
         }
         let mut read = self.decode(|| self.reader.read(call, body)).await?;
         turn.end();
+        if let Some(labels) = self.reader.take_merged() {
+            let text = format!(
+                "extra_label, M3-Map-Tags-JSON or a user's labels replace a label that tells series \
+                 apart, so their samples mix in {}: set a label of another name",
+                labels.quoted_id()
+            );
+            self.problems.note(Topic::Relabeling, "replaced label", text);
+        }
         let mut removed =
             self.rewrite_labeled((to, call), rewrite, &deleted, &mut read.batch).await?;
         self.forward_families(&read.families, call.user.as_deref()).await;

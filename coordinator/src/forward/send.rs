@@ -157,7 +157,8 @@ impl Sender {
                     return Some(error);
                 }
                 if error.is_about_histograms() && !self.settings.no_retry {
-                    let (body, samples) = (self.encoding.without_histograms)(&request.body);
+                    let Encoding { without_histograms, .. } = self.encoding;
+                    let (body, samples) = without_histograms(&request.body);
                     // Without any histogram in it, the request would be rejected forever.
                     let samples = if samples < request.samples { samples } else { 0 };
                     self.skip(request.samples - samples, &error);

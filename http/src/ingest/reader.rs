@@ -30,7 +30,7 @@ use m3_formats::{
     remote_write2,
 };
 use m3_io::budget::{Budget, MemoryReservation};
-use m3_metric::{FingerprintKey, Relabeled, Sample, SeriesRef, WriteBatch, WriteOutcome};
+use m3_metric::{FingerprintKey, Labels, Relabeled, Sample, SeriesRef, WriteBatch, WriteOutcome};
 use pool::SpareBatches;
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -110,6 +110,7 @@ pub struct BodyReader {
     spare: SpareBatches,
     known: Backoff,
     names: Backoff,
+    merged: RefCell<Option<Labels>>,
 }
 
 impl BodyReader {
@@ -132,6 +133,7 @@ impl BodyReader {
             spare: SpareBatches::default(),
             known: Backoff::default(),
             names: Backoff::default(),
+            merged: RefCell::default(),
         }
     }
 
@@ -383,7 +385,14 @@ impl BodyReader {
         if !reservation.extend(bytes) {
             return Err(self.no_memory(batch.buffer.len()));
         }
-        map.apply(batch, self.decoded_bytes_max, self.relabeled(call))
+        let merged = map.apply(batch, self.decoded_bytes_max, self.relabeled(call))?;
+        self.merged.replace(merged);
+        Ok(())
+    }
+
+    /// A series into which the extra labels of the last body have merged several.
+    pub fn take_merged(&self) -> Option<Labels> {
+        self.merged.take()
     }
 
     /// Reserves the memory to decompress a remote write of `declared` bytes beyond what `batch` has

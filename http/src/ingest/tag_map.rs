@@ -3,8 +3,10 @@
 
 use crate::api::{ApiError, ErrorKind};
 use crate::message::{Headers, Params};
+use m3_metric::labels::read_label;
 use m3_metric::{LabelError, Labels, Relabeled, SeriesExemplar, SeriesRef, User, WriteBatch};
 use serde_json::Value as Json;
+use std::collections::BTreeMap;
 
 /// Labels that one header may set.
 const MAPPERS_MAX: usize = 64;
@@ -115,7 +117,8 @@ impl TagMap {
 
     /// Sets the labels on every sample of `batch`. Samples with invalid labels are left unchanged
     /// and rejected later. With `prints`, the batch gets the fingerprints of the series as they
-    /// were sent, for lookup on the next write.
+    /// were sent, for lookup on the next write. Returns a series into which the labels have merged
+    /// several, if there is one.
     ///
     /// # Errors
     /// The batch would need more than twice `bytes_max`.
@@ -124,7 +127,8 @@ impl TagMap {
         batch: &mut WriteBatch,
         bytes_max: usize,
         prints: Option<Relabeled<'_>>,
-    ) -> Result<(), ApiError> {
+    ) -> Result<Option<Labels>, ApiError> {
+        let merged = self.find_merge(batch);
         batch.fingerprints.clear();
         // The samples of one series are adjacent, so it is enough to remember the last span.
         let mut last: Option<(SeriesRef, SeriesRef)> = None;
@@ -145,7 +149,29 @@ impl TagMap {
             batch.samples.as_mut_slice()[at].series = mapped;
         }
         self.apply_to_exemplars(batch);
-        Ok(())
+        Ok(merged)
+    }
+
+    /// The labels that the map gives to more than one series of `batch`.
+    fn find_merge(&self, batch: &WriteBatch) -> Option<Labels> {
+        let runs = batch.samples.as_slice().chunk_by(|a, b| a.series == b.series);
+        let sent = runs.map(|run| batch.labels_of(&run[0]));
+
+        // Series merge only if one has a label that is replaced, which nearly no batch has.
+        let is_replaced = |mut bytes: &[u8]| {
+            let mut names = std::iter::from_fn(|| Some(read_label(&mut bytes).ok()?.0));
+            names.any(|own| self.0.iter().any(|(name, _)| name.as_bytes() == own))
+        };
+        if !sent.clone().any(is_replaced) {
+            return None;
+        }
+
+        let mut sources = BTreeMap::new();
+        sent.filter_map(|bytes| Labels::parse(bytes).ok()).find_map(|labels| {
+            let stored = self.set_on(&labels);
+            let first = sources.entry(stored.clone()).or_insert_with(|| labels.clone());
+            (*first != labels).then_some(stored)
+        })
     }
 
     /// Sets the labels on the exemplars of `batch`.

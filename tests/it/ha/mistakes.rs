@@ -114,6 +114,39 @@ fn a_pair_whose_replicas_write_to_two_sites_is_a_problem() {
 }
 
 #[test]
+fn two_servers_with_the_same_replica_label_are_a_problem() {
+    let node = Node::start(&ARGS);
+    let mut client = node.client();
+
+    let mut total = 0.0;
+    wait_until("the problem shows", || {
+        let at_ms = now_ms();
+        total += 100.0;
+        client.remote_write(&scrape("a", &[("m_total", at_ms, total + 3.0)]));
+        client.remote_write(&scrape("a", &[("m_total", at_ms + 1, total)]));
+        status(&mut client)["problems"].to_string().contains("have different replica labels")
+    });
+}
+
+#[test]
+fn an_extra_label_that_merges_series_is_a_problem() {
+    let node = Node::start(&["--cores", "0"]);
+    let at_ms = now_ms();
+    let body = write_body(&[
+        (&[("__name__", "m"), ("dc", "eu")], &[(at_ms - 1, 1.0)]),
+        (&[("__name__", "m"), ("dc", "us")], &[(at_ms, 2.0)]),
+        (&[("__name__", "m"), ("dc", "eu")], &[(at_ms + 1, 3.0)]),
+    ]);
+
+    for (label, problems) in [("site=a", 0.0), ("__name__=n", 0.0), ("dc=all", 1.0)] {
+        let path = format!("/api/v1/write?extra_label={label}");
+        node.client().send("POST", &path, &REMOTE_WRITE, &body).expect(200);
+        assert_eq!(node.metric(r#"m3ring_problems{topic="relabeling"}"#), problems, "{label}");
+    }
+    node.wait_for_log("replace a label that tells series apart");
+}
+
+#[test]
 fn the_status_of_a_cluster_names_a_setting_that_differs() {
     let Some((etcd, specs)) = prepare() else { return };
     specs[..2].iter().for_each(|spec| spec.configure("ha: {enabled: true}"));

@@ -6,6 +6,8 @@ use crate::harness::{
     DAY_MS, HOUR_MS, NAMESPACE, REMOTE_WRITE, assert_contains, now_ms, peer, write_body,
 };
 use crate::prometheus::{Prometheus, free_addr};
+use m3_formats::remote_write::WriteRequestWriter;
+use m3_metric::{Histogram, ResetHint};
 use serde_json::{Value as Json, json};
 
 fn write_up(site: &Site, labels: &[(&str, &str)]) {
@@ -90,6 +92,71 @@ fn a_remote_that_is_not_what_its_settings_say_is_a_problem() {
 }
 
 #[test]
+fn old_series_that_owns_hides_are_a_problem() {
+    let eu = Site::started(&json!({}));
+    write_up(&eu, &[("dc", "eu")]);
+    let old = [(now_ms() - DAY_MS, 1.0)];
+    let body = write_body(&[(&[("__name__", "up"), ("dc", "europe")], &old)]);
+    eu.client().remote_write(&body).expect(200);
+
+    let owns = json!({ "owns": { "dc": ["eu"] } });
+    let us = Site::started(&with_remotes(&[remote("eu", eu.addr, &owns)]));
+    us.wait_for_problem("europe");
+}
+
+#[test]
+fn reset_hints_survive_forwarding_and_remote_read() {
+    let copy = Site::started(&json!({}));
+    let origin = Site::started(&with_targets(&[target("copy", copy.addr, &json!({}))]));
+    let view = Site::started(&with_remotes(&[remote("origin", origin.addr, &json!({}))]));
+
+    // The counts rise, so only the hint shows the reset.
+    let end_ms = now_ms();
+    let hints = [ResetHint::Unknown, ResetHint::Reset, ResetHint::Unknown];
+    let sample = |(step, reset_hint): (i32, ResetHint)| {
+        let count = f64::from(step) * 10.0;
+        let positive = vec![(1, count)];
+        let histogram = Histogram { count, sum: count, positive, reset_hint, ..Default::default() };
+        (end_ms - 10_000 * i64::from(3 - step), histogram)
+    };
+    let mut body = WriteRequestWriter::default();
+    body.push_histograms(&[("__name__", "m")], &Vec::from_iter((1..).zip(hints).map(sample)));
+    origin.client().remote_write(&body.body()).expect(200);
+    wait_for_all(&origin, 0);
+
+    for site in [&origin, &copy, &view] {
+        assert_eq!(site.client().value("resets(m[1m])", end_ms), "1");
+    }
+}
+
+#[test]
+fn of_different_counters_with_equal_labels_one_counts_with_a_warning() {
+    let eu = Site::started(&json!({}));
+    let us = Site::started(&with_remotes(&[remote("eu", eu.addr, &json!({}))]));
+    let end_ms = now_ms();
+    let write = |site: &Site, name, offset_ms: i64, first: f64, per_scrape: f64| {
+        let sample = |scrape: i32| {
+            let time_ms = end_ms - offset_ms - 10_000 * i64::from(30 - scrape);
+            (time_ms, first + per_scrape * f64::from(scrape))
+        };
+        let samples = Vec::from_iter((0..=30).map(sample));
+        site.client().remote_write(&write_body(&[(&[("__name__", name)], &samples)])).expect(200);
+    };
+    write(&us, "different_total", 0, 1000.0, 10.0);
+    write(&eu, "different_total", 3000, 900_000.0, 50.0);
+    write(&us, "same_total", 0, 1000.0, 10.0);
+    write(&eu, "same_total", 3000, 997.0, 10.0);
+
+    for (name, is_warned) in [("different_total", true), ("same_total", false)] {
+        let query = format!("round(rate({name}[2m]), 0.01)");
+        let response = us.client().instant(&query, end_ms);
+        assert_eq!(response["data"]["result"][0]["value"][1], "1", "{response}");
+        let warnings = response["warnings"].to_string();
+        assert_eq!(warnings.contains("different counters with equal labels"), is_warned, "{name}");
+    }
+}
+
+#[test]
 fn a_remote_that_reads_only_its_own_remotes_says_so() {
     let leaf = Site::started(&json!({}));
     let only_remotes = json!({ "coordinator": { "filter": { "read": "remote_only" } } });
@@ -143,6 +210,7 @@ fn the_external_labels_of_a_prometheus_count_as_stored_ones() {
         assert_eq!(site.status()["remotes"][0]["requests"].as_u64().map(|n| n <= 6), Some(true));
         let jobs = client.get("/api/v1/label/job/values?match[]=%7Bdc%3D~%22e.%22%7D").json();
         assert_eq!(jobs["data"], json!(["own", "plain"]));
+        assert_contains(&jobs["warnings"].to_string(), &["cannot search its own remote_read"]);
     }
 
     write_up(&site, &[("__replica__", "p0"), ("cluster", "c"), ("dc", "eu")]);

@@ -191,6 +191,31 @@ fn known_series_go_to_replicas_by_ordinal() {
     }
 }
 
+#[test]
+fn nodes_of_one_core_that_have_every_shard_get_whole_batches_by_ordinal() {
+    let mut nodes = Nodes::new(3, 3);
+    nodes.nodes = (0..3).map(|at| Node::start(NAMES[at], 10 + at as u64, 1)).collect();
+    nodes.look();
+    assert_eq!(nodes.router.layout.group_count(), 1);
+
+    // The nodes learn the series in different orders, so their ordinals differ.
+    nodes.nodes[1].is_up = false;
+    assert_eq!(nodes.write(&batch(0..100, NOW_NS)), (0, 200));
+    assert_eq!(nodes.write(&batch(0..100, NOW_NS)), (200, 0));
+    nodes.nodes[1].is_up = true;
+    assert_eq!(nodes.write(&batch((0..100).rev(), NOW_NS)), (200, 100));
+
+    assert_eq!(nodes.write(&batch(0..100, NOW_NS + SECOND_NS)), (300, 0));
+    let times_ms = [NOW_NS, NOW_NS + SECOND_NS].map(|ns| Timestamp(ns).to_ms());
+    let series = |number: usize| {
+        let points = times_ms.map(|ms| (ms, (number as f64).to_bits()));
+        (labels(number).as_bytes().to_vec(), points.to_vec())
+    };
+    for node in &nodes.nodes {
+        assert_eq!(node.held(), (0..100).map(series).collect());
+    }
+}
+
 /// A node that starts again has other ordinals; those of the others stay.
 #[test]
 fn a_restart_costs_the_ordinals_of_one_node() {
