@@ -1,9 +1,9 @@
 //! The start-up message: one screen on standard error, before the log lines.
 
 use crate::node::Announcement;
-use crate::settings::Settings;
 use m3_metric::promql_duration::write_ms;
 use m3_shard::commitlog::Ack;
+use m3_state::settings::Settings;
 use std::fmt::from_fn;
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -19,10 +19,10 @@ mod secrets;
 mod selection;
 mod sites;
 
-use crate::access::secrets::SecretError;
-use crate::config::{Config, ConfigError};
-use crate::settings::SettingsError;
 use args::{Invocation, UsageError};
+use m3_access::secrets::SecretError;
+use m3_config::{Config, ConfigError};
+use m3_state::settings::SettingsError;
 use std::error::Error;
 use std::io;
 use std::path::Path;

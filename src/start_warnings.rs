@@ -1,11 +1,11 @@
 //! Startup warnings, each with its fix: limits that are too low, and unintended administrators.
 
-use crate::settings::Settings;
 use m3_http::ServerLimits;
 use m3_io::descriptors::DescriptorShares;
 use m3_io::driver::locked_bytes_wanted;
 use m3_io::rlimits::ResourceLimits;
 use m3_io::runtime::RING_ENTRIES_DEFAULT;
+use m3_state::settings::Settings;
 
 /// Connections above which no warning is given: many cores alone do not mean that so many are
 /// needed.
@@ -69,9 +69,9 @@ pub fn about_limits(
 #[cfg(test)]
 mod tests {
     use super::about_limits;
-    use crate::config::Config;
-    use crate::settings::Settings;
+    use m3_config::Config;
     use m3_io::rlimits::ResourceLimits;
+    use m3_state::settings::Settings;
 
     fn settings() -> Settings {
         Settings::from_config(&Config { cores: Some(vec![0, 1]), ..Config::default() }).unwrap()

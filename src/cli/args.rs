@@ -5,10 +5,10 @@
 
 use super::commands::{COMMANDS, Command, FLAGS, Flag, NODE};
 use super::{Outcome, env, help, node, show};
-use crate::config::{
+use crate::node::misread;
+use m3_config::{
     Config, ConfigError, FILE_BYTES_MAX, SETTINGS, Setting, Sources, nearest, without_hashes,
 };
-use crate::node::misread;
 use m3_io::blocking;
 use std::io::{self, ErrorKind};
 use std::path::Path;

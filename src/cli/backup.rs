@@ -8,14 +8,14 @@ mod report;
 
 use super::args::Invocation;
 use super::{Outcome, client, env, show};
-use crate::backup::{abandoned, backup_info, keep, store_snapshot};
-use crate::config::{Config, ConfigError};
 use m3_backup::origin::DirectoryId;
 use m3_backup::{Access, BackupReport, Catalog, RestoreRequest, Store, Throttle};
+use m3_config::{Config, ConfigError};
 use m3_dbnode::snapshots::{MANIFEST_FILE, SNAPSHOTS_DIR};
 use m3_io::blocking::LOCK_FILE;
 use m3_io::helper::{self, ReadLock};
 use m3_io::time;
+use m3_state::backup::{abandoned, backup_info, keep, store_snapshot};
 use std::error::Error;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -28,7 +28,7 @@ struct NoData(PathBuf);
 /// the first argument of every command here.
 fn prepare(invocation: &Invocation) -> Result<(Config, &str), ConfigError> {
     let config = invocation.config()?;
-    crate::log::start(&config);
+    m3_state::log::start(&config);
     Ok((config, &invocation.args[0]))
 }
 

@@ -3,16 +3,16 @@
 //! The node's own configuration is enough. `M3RING_*` environment variables override parts of it.
 
 use super::{env, health};
-use crate::access::{WebError, WebFile};
-use crate::cluster::sites::Sites;
-use crate::cluster::status::Status;
-use crate::config::Config;
-use crate::message::AcceptedLoss;
+use m3_access::{WebError, WebFile};
 use m3_backup::BackupError;
 use m3_backup::node::{Login, Node, NodeRequest};
+use m3_config::Config;
 use m3_io::blocking;
 use m3_io::net::tls::client::Client;
 use m3_io::net::tls::{Options, TlsError};
+use m3_state::message::AcceptedLoss;
+use m3_status::sites::Sites;
+use m3_status::status::Status;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 

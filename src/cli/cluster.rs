@@ -5,15 +5,13 @@ use super::args::Invocation;
 use super::format::{age, problems, progress, size, table, unix_time};
 use super::placement::instance_at;
 use super::{Outcome, client, print, show};
-use crate::cluster::status::{
-    Coverage, Downsampling, NodeStatus, ShardCounts, Side, State, Status,
-};
-use crate::config::LogLevel;
-use crate::log;
-use crate::message::AcceptedLoss;
 use crate::node::{FoundStep, found_cluster};
-use crate::settings::Settings;
 use m3_cluster::placement::SHARDS_DEFAULT;
+use m3_config::LogLevel;
+use m3_state::log;
+use m3_state::message::AcceptedLoss;
+use m3_state::settings::Settings;
+use m3_status::status::{Coverage, Downsampling, NodeStatus, ShardCounts, Side, State, Status};
 use std::fmt::Write as _;
 
 const COLUMNS: [&str; 12] = [

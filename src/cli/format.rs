@@ -1,8 +1,8 @@
 //! Tables, quantities and paragraphs, as commands print them.
 
-use crate::cluster::status::{MoveReport, Phase};
 use m3_metric::Timestamp;
 use m3_metric::time::NS_PER_S;
+use m3_status::status::{MoveReport, Phase};
 use std::fmt::Write as _;
 
 /// Aligns the cells of `rows` below `head`. A row may be shorter.

@@ -9,7 +9,7 @@
 
 use super::args::Invocation;
 use super::{Outcome, show};
-use crate::access::WebFile;
+use m3_access::WebFile;
 use m3_io::net::tls::Options;
 use m3_io::net::tls::client::{Client, is_client_rejected};
 use m3_io::time::{self, Monotonic};

@@ -2,7 +2,7 @@
 
 use super::commands::{COMMANDS, Command, Flag};
 use super::format::wrap;
-use crate::config::{Config, SETTINGS};
+use m3_config::{Config, SETTINGS};
 
 /// The width to which paragraphs are wrapped.
 const COLUMNS: usize = 100;

@@ -2,10 +2,11 @@
 
 use super::args::Invocation;
 use super::{Outcome, show};
-use crate::settings::Settings;
-use crate::{banner, data_dir, log, node, start_warnings};
+use crate::{banner, data_dir, node, start_warnings};
 use m3_io::rlimits::rings_are_locked_memory;
 use m3_io::{IoError, runtime};
+use m3_state::log;
+use m3_state::settings::Settings;
 
 #[derive(Debug, thiserror::Error)]
 enum StartError {

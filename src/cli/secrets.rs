@@ -3,7 +3,7 @@
 
 use super::args::Invocation;
 use super::{Outcome, show};
-use crate::access::secrets::{self, SecretError};
+use m3_access::secrets::{self, SecretError};
 
 pub(super) fn token(invocation: &Invocation) -> Outcome {
     let (token, line) = secrets::token(&invocation.args[0], &invocation.args[1..])?;

@@ -3,7 +3,7 @@
 use super::args::Invocation;
 use super::format::{age, problems, size, table, unix_time};
 use super::{Outcome, client, show};
-use crate::cluster::sites::{Health, RemoteStatus, SiteState, Sites, TargetStatus};
+use m3_status::sites::{Health, RemoteStatus, SiteState, Sites, TargetStatus};
 
 const REMOTE_COLUMNS: [&str; 8] =
     ["REMOTE", "STATE", "URL", "OWNS", "ON ERROR", "REQUESTS", "FAILURES", "RECEIVED"];

@@ -4,10 +4,10 @@
 //! So a node counts as a replica only when its address in the placement is known to lead to it:
 //! because its own probe arrived, or a heartbeat of another node did.
 
-use crate::cluster::address_problem;
 use m3_io::time::{self, Monotonic};
 use m3_io::{Gate, race, spawn};
 use m3_peer::PeerListener;
+use m3_status::address_problem;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;

@@ -2,9 +2,9 @@
 
 use super::control_plane::ControlPlane;
 use super::core::Core;
-use crate::message::{AcceptedLoss, NotAccepted};
 use m3_coordinator::message::replica::BootstrapScope;
 use m3_io::{ReplyTo, spawn, time};
+use m3_state::message::{AcceptedLoss, NotAccepted};
 use std::rc::Rc;
 use std::time::Duration;
 

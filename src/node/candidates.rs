@@ -3,14 +3,14 @@
 //! The handshake of a link already checks the node id and the cluster. The links are separate from
 //! those that the node uses, since a candidate is in no placement yet.
 
-use crate::api::CallHandler;
-use crate::cluster::status::Report;
+use m3_api::CallHandler;
 use m3_cluster::admin::{NodeReport, Probe, Probed, UnfinishedWindows};
 use m3_cluster::placement::Instance;
 use m3_coordinator::downsample::WindowEvaluator;
 use m3_coordinator::rpc::{self, GetReport, RpcError};
 use m3_metric::Timestamp;
 use m3_peer::{LinkError, Links, To};
+use m3_status::status::Report;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;

@@ -7,7 +7,7 @@
 //!
 //! Invariant: the marker is gone from the disk before the signs of a loss are.
 
-use crate::config::Config;
+use m3_config::Config;
 use m3_io::file;
 use m3_shard::commitlog::Ack;
 use serde_json::{Value, json};

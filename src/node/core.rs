@@ -8,21 +8,11 @@ use super::freeing::Freeing;
 use super::member::Member;
 use super::signals;
 use super::start::{self, Replay};
-use crate::access::{Access, Rules};
-use crate::api::CallHandler;
-use crate::api::handler::HttpHandler;
-use crate::backup::BackupStats;
-use crate::cluster::sites::Sites;
-use crate::config::Config;
-use crate::families::Families;
-use crate::lines::Lines;
-use crate::message::NodeMessage;
-use crate::relabeling::RelabelingChange;
-use crate::remotes;
-use crate::settings::Settings;
-use crate::shared::Shared;
-use crate::telemetry::CoreStats;
+use m3_access::{Access, Rules};
+use m3_api::CallHandler;
+use m3_api::handler::HttpHandler;
 use m3_cluster::admin::{AdminReply, AdminRequest, AdminRoute};
+use m3_config::Config;
 use m3_coordinator::Coordinator;
 use m3_dbnode::snapshots::SnapshotUsage;
 use m3_dbnode::storage::DbNode;
@@ -30,16 +20,25 @@ use m3_formats::otlp::Options as OtlpOptions;
 use m3_http::api::route::OriginCheck;
 use m3_http::api::{Api, ApiSettings, Listener};
 use m3_http::ingest::BodyReader;
-use m3_http::server::{self, ServerLimits, ServerStats};
+use m3_http::server::{ServerLimits, ServerStats};
 use m3_io::budget::Budget;
 use m3_io::mesh::Port;
 use m3_io::net::tls::CurrentTls;
 use m3_io::net::{Options, TcpListener, UdpReservation};
 use m3_io::{CoreId, Either, Gate, ReplyTo, Semaphore, race, spawn, time};
+use m3_listeners::Lines;
 use m3_metric::Caller;
 use m3_shard::commitlog::segment::Listing;
 use m3_shard::commitlog::{LogFailed, SegmentId, release};
 use m3_shard::replay::ReplayStats;
+use m3_state::backup::BackupStats;
+use m3_state::families::Families;
+use m3_state::message::NodeMessage;
+use m3_state::relabeling::RelabelingChange;
+use m3_state::settings::Settings;
+use m3_state::shared::Shared;
+use m3_state::telemetry::CoreStats;
+use m3_status::sites::Sites;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -155,7 +154,7 @@ async fn give_up(port: &Port<NodeMessage>, error: StartError) -> Result<(), Star
 
 /// Gives a core's coordinator its clients of other sites.
 fn connect_sites(coordinator: &Rc<Coordinator>, config: &Config) {
-    if let Some(remotes) = remotes::remotes(&config.sites, &config.ha) {
+    if let Some(remotes) = m3_remotes::remotes(&config.sites, &config.ha) {
         coordinator.set_remotes(remotes);
     }
 }
@@ -252,11 +251,11 @@ impl Core {
         };
         let (api, calls) = (Rc::clone(api), Rc::clone(&self.calls));
         let origins = OriginCheck::new(self.shared.settings.config.allowed_origins.clone(), addr);
-        let handler = Rc::new(HttpHandler::new(listener, api, calls, self.access.clone(), origins));
+        let handler = HttpHandler::new(listener, api, calls, self.access.clone(), origins);
         let pass = self.served.enter().ok_or(StartError::Closing)?;
         let (budget, stop) = (Arc::clone(budget), self.stop.clone());
         spawn(async move {
-            let served = server::serve(socket, limits, handler, stats, budget, stop).await;
+            let served = handler.serve(socket, limits, stats, budget, stop).await;
             drop(pass);
             if let Err(error) = served {
                 panic!("the listener on {addr} broke: {error}");

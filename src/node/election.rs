@@ -10,7 +10,6 @@
 
 use super::control_plane::ControlPlane;
 use super::core::Core;
-use crate::telemetry::ElectionStats;
 use m3_cluster::kv::cache::CachedKv;
 use m3_cluster::kv::election::{Leader, campaign, other_candidate};
 use m3_cluster::kv::{Change, Kv, Versioned};
@@ -19,6 +18,7 @@ use m3_coordinator::downsample::Standing;
 use m3_io::time::{self, Monotonic};
 use m3_io::{Either, Gate, ReplyTo, race, spawn};
 use m3_metric::Span;
+use m3_state::telemetry::ElectionStats;
 use serde::{Deserialize, Serialize};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};

@@ -4,8 +4,8 @@ use super::complete_marker::MarkerError;
 use super::control_plane::ControlError;
 use super::member::JoinError;
 use crate::data_dir::DataDirError;
-use crate::lines::ListenError;
 use m3_io::{CoreId, IoError};
+use m3_listeners::ListenError;
 use std::io;
 use std::path::PathBuf;
 

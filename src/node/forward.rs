@@ -4,14 +4,14 @@
 use super::control_plane::ControlPlane;
 use super::core::Core;
 use super::windows::{CHECK_EVERY, CLOSED_WITHIN, FailureLog, last_end};
-use crate::message::DeletionRequest;
-use crate::remotes::{forward_clients, forward_settings};
 use m3_coordinator::forward::{Encoding, Target};
 use m3_formats::remote_write::forward::{
     append_begun, append_floats, append_histograms, compress, split, without_histograms,
 };
 use m3_io::{Either, Notify, race, spawn, time};
 use m3_metric::{Span, Timestamp};
+use m3_remotes::{forward_clients, forward_settings};
+use m3_state::message::DeletionRequest;
 use std::rc::Rc;
 use std::time::Duration;
 

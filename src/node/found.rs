@@ -13,14 +13,14 @@ mod error;
 mod flush;
 
 use super::control_plane::founding::Founding;
-use crate::config::Config;
 use crate::data_dir;
-use crate::settings::Settings;
 use error::FoundError;
 use m3_cluster::placement::{Instance, Placement, PlacementKind};
+use m3_config::Config;
 use m3_io::driver::Driver;
 use m3_io::held::{HELD_WAIT_MAX, StartupWait};
 use m3_io::{IoError, blocking, helper, runtime};
+use m3_state::settings::Settings;
 use std::error::Error;
 use std::net::IpAddr;
 use std::os::unix::fs::MetadataExt as _;

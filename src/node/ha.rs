@@ -1,11 +1,11 @@
 //! Core 0's part in the elections of HA pairs: it connects the arbiter to cores and other nodes.
 
 use super::core::Core;
-use crate::ha::HaStats;
-use crate::ha::arbiter::{Arbiter, Decision, RETRY_EVERY, Request};
-use crate::message::HaRequest;
 use m3_coordinator::rpc::{ClaimHaTerm, Document, RpcError};
+use m3_ha::HaStats;
+use m3_ha::arbiter::{Arbiter, Decision, RETRY_EVERY, Request};
 use m3_io::{spawn, spawn_join, time};
+use m3_state::message::HaRequest;
 use std::rc::Rc;
 
 /// How many nodes are asked to record a claim that this one cannot.

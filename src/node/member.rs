@@ -8,12 +8,9 @@ use super::candidates::LinkProbe;
 use super::control_plane::ControlPlane;
 use super::core::{Core, DRAIN};
 use super::heartbeats::Heartbeats;
-use crate::access::Rules;
-use crate::cluster::ClusterView;
-use crate::cluster::others::OtherNodes;
-use crate::config::ClientConfig;
-use crate::message::NodeMessage;
+use m3_access::Rules;
 use m3_cluster::admin::{AdminReply, AdminRequest};
+use m3_config::ClientConfig;
 use m3_coordinator::cluster::{Levels, Membership};
 use m3_coordinator::rpc::{
     self, AwaitRevision, CancelQuery, ClaimHaTerm, Dispatcher, Document, Empty, GetEtcdCopy,
@@ -26,6 +23,9 @@ use m3_peer::{
     ClusterId, LinkCounts, LinkError, Links, ListenerCounts, NodeIdentity, Options, PeerListener,
     To,
 };
+use m3_state::message::NodeMessage;
+use m3_status::ClusterView;
+use m3_status::others::OtherNodes;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;

@@ -5,10 +5,10 @@
 use super::core::Core;
 use super::error::StartError;
 use super::start;
-use crate::message::NodeMessage;
 use m3_io::{CoreId, ReplyTo, time};
 use m3_shard::commitlog::segment::Listing;
 use m3_shard::replay::ReplayOptions;
+use m3_state::message::NodeMessage;
 
 impl Core {
     /// Replays the logs in `listing`, and returns when all cores have.

@@ -1,8 +1,8 @@
 //! Signals, which core 0 handles for the whole node.
 
-use crate::message::NodeMessage;
 use m3_io::mesh::Port;
 use m3_io::{CoreId, spawn};
+use m3_state::message::NodeMessage;
 use std::rc::Rc;
 
 /// On SIGTERM or SIGINT, hands downsampling over, has long logs flushed and then stops all cores:

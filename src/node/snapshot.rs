@@ -7,12 +7,12 @@
 
 use super::control_plane::ControlPlane;
 use super::core::Core;
-use crate::message::{NodeMessage, SnapshotFailure};
 use m3_backup::origin::{DirectoryId, ID_FILE, ID_FILE_BYTES_MAX};
 use m3_dbnode::error::SnapshotError;
 use m3_dbnode::snapshots::{self, FORMAT, Manifest, PendingSnapshot, SNAPSHOTS_MAX};
 use m3_dbnode::storage::SnapshotJob;
 use m3_io::{PendingReply, ReplyTo, file, oneshot, race, spawn, time};
+use m3_state::message::{NodeMessage, SnapshotFailure};
 use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::rc::Rc;

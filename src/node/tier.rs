@@ -4,13 +4,13 @@
 
 use super::control_plane::ControlPlane;
 use super::core::Core;
-use crate::cluster::others::OtherNodes;
-use crate::cluster::status::Report;
 use m3_coordinator::cluster::Cluster;
 use m3_coordinator::rpc::GetReport;
 use m3_dbnode::catalog::last_window_end;
 use m3_io::time;
 use m3_metric::Span;
+use m3_status::others::OtherNodes;
+use m3_status::status::Report;
 use std::time::Duration;
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);

@@ -4,8 +4,8 @@
 use crate::harness::{
     Client, Node, PATIENCE, POLL, Response, now_ms, until, wait_until, write_body,
 };
+use m3_access::secrets;
 use m3_testing::TempDir;
-use m3ring::access::secrets;
 use serde_json::Value as Json;
 use std::fs;
 use std::path::PathBuf;

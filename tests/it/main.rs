@@ -28,6 +28,7 @@ mod cache;
 mod cluster;
 mod commands;
 mod companions;
+mod config_files;
 mod crash;
 mod deletion;
 mod exemplars;

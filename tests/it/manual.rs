@@ -260,8 +260,7 @@ fn metrics_and_settings_have_the_names_that_the_manual_uses() {
         "db.httpNodeListenAddress",
         "global.external_labels",
     ];
-    let settings =
-        || m3ring::config::SETTINGS.iter().flat_map(|setting| setting.names).chain(&shaped);
+    let settings = || m3_config::SETTINGS.iter().flat_map(|setting| setting.names).chain(&shaped);
     let sections: BTreeSet<_> = settings().filter_map(|name| name.split('.').next()).collect();
     let mut wrong = Vec::new();
     for (path, text) in pages() {
@@ -479,4 +478,10 @@ fn the_namespace_of_the_retention_example_accepts_old_samples() {
     assert_eq!(count(&mut client), "5", "what was there before is in it");
     node.restart(&["--cores", "0"]);
     assert_eq!(count(&mut node.client()), "5");
+}
+
+#[test]
+fn the_reference_of_graphite_functions_is_up_to_date() {
+    let text = m3_graphite::functions::describe::reference();
+    m3_testing::generated::check_page("graphite-functions.md", &text);
 }

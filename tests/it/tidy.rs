@@ -42,6 +42,19 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("tests/support", &[]),
 ];
 
+/// The crates between the coordinator and the root, each with those of them that it may use. They
+/// may use all of [`DEPENDENCIES`].
+const NODE_DEPENDENCIES: &[(&str, &[&str])] = &[
+    ("config", &[]),
+    ("cluster/status", &[]),
+    ("coordinator/ha", &["config"]),
+    ("coordinator/remotes", &["config", "status"]),
+    ("api/access", &["config"]),
+    ("state", &["config", "status", "ha", "remotes", "access"]),
+    ("coordinator/listeners", &["config", "status", "state"]),
+    ("api", &["config", "status", "ha", "remotes", "access", "state"]),
+];
+
 fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
@@ -279,7 +292,12 @@ fn every_decision_is_listed() {
 #[test]
 fn crates_keep_their_order() {
     let mut broken = Vec::new();
-    for (name, allowed) in DEPENDENCIES {
+    let lower = DEPENDENCIES.iter().filter_map(|(folder, _)| folder.rsplit('/').next());
+    let lower: Vec<_> = lower.collect();
+    let of_lower = DEPENDENCIES.iter().map(|(name, allowed)| (name, allowed.to_vec()));
+    let of_node = NODE_DEPENDENCIES.iter().map(|(name, own)| (name, [own, &lower[..]].concat()));
+
+    for (name, allowed) in of_lower.chain(of_node) {
         let text = fs::read_to_string(root().join(name).join("Cargo.toml")).unwrap();
         let (section, _) = sections(&text);
         for dependency in section.get("dependencies").into_iter().flatten() {

@@ -1,7 +1,7 @@
 //! The kinds `jsonl`, `openmetrics` and `csv`.
 
 use crate::cli::args::Invocation;
-use crate::time_zone;
+use m3_api::time_zone;
 use m3_formats::import::{Layout, csv};
 use m3_migration::{Source, TextSource};
 use std::error::Error;

@@ -2,10 +2,10 @@
 
 use crate::cli::args::{Invocation, UsageError};
 use crate::cli::client::{self, ClientError};
-use crate::cluster::status::Status;
 use m3_backup::node::{Node, NodeRequest};
 use m3_cluster::Service;
 use m3_cluster::placement::Placement;
+use m3_status::status::Status;
 use serde_json::Value;
 use std::error::Error;
 

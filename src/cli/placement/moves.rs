@@ -1,8 +1,8 @@
 //! The shard moves in a placement, and their summary for the operator.
 
 use crate::cli::format::{size, table};
-use crate::cluster::status::Status;
 use m3_cluster::placement::{Instance, Placement, ShardState};
+use m3_status::status::Status;
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -9,20 +9,20 @@
 
 use super::error::{ControlError, EtcdOptionsError};
 use super::membership::Membership;
-use crate::cluster::{ClusterView, Documents};
-use crate::config::{Config, DiscoveryConfig, EtcdTls};
-use crate::message::{ADOPTED_WITHIN, NotAdopted};
 use crate::node::checkpoints::Checkpoints;
 use crate::node::complete_marker::CompleteMarker;
-use crate::shared::Shared;
 use m3_cluster::kv::cache::CachedKv;
 use m3_cluster::kv::etcd::{EtcdKv, Options};
 use m3_cluster::kv::{Change, ClusterId, Compare, Event, Kv, Versioned, Watch, identity};
 use m3_cluster::{Error, NamespaceMetadata, Registry, Scope, Service};
+use m3_config::{Config, DiscoveryConfig, EtcdTls};
 use m3_dbnode::catalog::NamespaceNumbers;
 use m3_io::net::tls::Connector;
 use m3_io::time::Monotonic;
 use m3_io::{Either, Notify, Semaphore, file, race, time};
+use m3_state::message::{ADOPTED_WITHIN, NotAdopted};
+use m3_state::shared::Shared;
+use m3_status::{ClusterView, Documents};
 use std::cell::{Cell, RefCell};
 use std::io;
 use std::path::{Path, PathBuf};

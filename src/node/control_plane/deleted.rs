@@ -3,7 +3,6 @@
 use super::ControlError;
 use super::cluster_store::ClusterStore;
 use super::{ControlPlane, GRACE_KEY, GRACE_SAVED_EVERY_MIN_MS, GRACE_SAVES, NUMBERS_KEY};
-use crate::message::{DeletedNamespace, NodeMessage};
 use m3_cluster::Kv;
 use m3_dbnode::catalog::{DeletionRecord, NamespaceNumbers};
 use m3_dbnode::storage::until;
@@ -12,6 +11,7 @@ use m3_io::mesh::Port;
 use m3_metric::{NamespaceId, Timestamp};
 use m3_shard::block::{self, BlockName};
 use m3_shard::volumes;
+use m3_state::message::{DeletedNamespace, NodeMessage};
 use std::io;
 
 impl ControlPlane {

@@ -4,9 +4,9 @@
 //! key says that the site has received forwarded samples, since no setting does.
 
 use super::ControlPlane;
-use crate::message::Deletion;
 use m3_cluster::{Error, Kv, Scope};
 use m3_io::time;
+use m3_state::message::Deletion;
 use std::time::Duration;
 
 /// The deletions that are kept.

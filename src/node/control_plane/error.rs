@@ -1,9 +1,9 @@
 //! Why the control plane cannot open its store, or apply or publish a change.
 
-use crate::message::NotAdopted;
 use crate::node::complete_marker::MarkerError;
 use m3_io::net::tls::TlsError;
 use m3_io::without_path;
+use m3_state::message::NotAdopted;
 use std::io;
 use std::path::PathBuf;
 

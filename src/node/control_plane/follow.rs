@@ -5,15 +5,15 @@ use super::ControlError;
 use super::cluster_store::{ClusterStore, numbers_of};
 use super::membership::Membership;
 use super::{ControlPlane, NUMBERS_KEY};
-use crate::cluster::{ClusterView, Documents, loss_problem};
-use crate::message::{ADOPTED_WITHIN, NodeMessage, NotAdopted};
-use crate::telemetry::ClusterState;
 use m3_cluster::admin::{AdminReply, AdminRequest};
 use m3_cluster::kv::{Change, Kv};
 use m3_cluster::{Error, NamespaceMetadata, Registry, Scope, Service};
 use m3_dbnode::catalog::NamespaceNumbers;
 use m3_io::mesh::Port;
 use m3_io::{Either, race, time};
+use m3_state::message::{ADOPTED_WITHIN, NodeMessage, NotAdopted};
+use m3_state::telemetry::ClusterState;
+use m3_status::{ClusterView, Documents, loss_problem};
 use std::sync::Arc;
 use std::time::Duration;
 

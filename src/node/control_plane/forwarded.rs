@@ -1,12 +1,12 @@
 //! The progress of each forwarding target, in the node's own KV store (`cluster/FORMAT.md`).
 
 use super::ControlPlane;
-use crate::problems::{Problems, Topic};
 use m3_cluster::Kv;
 use m3_coordinator::forward::Target;
 use m3_dbnode::downsample::Progress;
 use m3_dbnode::forward::TargetId;
 use m3_metric::Span;
+use m3_status::problems::{Problems, Topic};
 use std::rc::Rc;
 
 const PREFIX: &str = "_m3ring/forwarded/";

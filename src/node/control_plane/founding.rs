@@ -7,7 +7,6 @@
 use super::cluster_store::{NUMBERS, decode_numbers, options};
 use super::error::ControlError;
 use super::membership::Membership;
-use crate::config::Config;
 use crate::node::complete_marker::CompleteMarker;
 use m3_cluster::admin::{INFLUX_DATABASES_KEY, Owners, read_placement};
 use m3_cluster::kv::etcd::EtcdKv;
@@ -15,6 +14,7 @@ use m3_cluster::kv::file::FileKv;
 use m3_cluster::kv::{Change, ClusterId, Compare, identity};
 use m3_cluster::placement::Placement;
 use m3_cluster::{Error, Kv, Scope, Service};
+use m3_config::Config;
 use m3_dbnode::catalog::NUMBERS_KEY;
 use m3_shard::commitlog::Ack;
 

@@ -1,11 +1,11 @@
 //! Where the elections of HA pairs are kept (`cluster/FORMAT.md`).
 
 use super::cluster_store::ClusterStore;
-use crate::config::Config;
-use crate::ha::arbiter::{Arbiter, Store};
-use crate::ha::election::Timing;
 use m3_cluster::kv::file::FileKv;
 use m3_cluster::{Error, Scope};
+use m3_config::Config;
+use m3_ha::arbiter::{Arbiter, Store};
+use m3_ha::election::Timing;
 
 /// The arbiter of a node; `None` if HA pairs are off.
 pub(super) async fn open(

@@ -10,9 +10,9 @@
 use super::ControlError;
 use super::ControlPlane;
 use super::cluster_store::ClusterStore;
-use crate::message::NodeMessage;
 use crate::node::checkpoints::{Checkpoint, Checkpoints};
 use m3_io::mesh::Port;
+use m3_state::message::NodeMessage;
 
 impl ControlPlane {
     /// Rereads the marker after all cores have replayed, before any serves.

@@ -3,11 +3,11 @@
 use super::cluster_store::{NUMBERS, copy_path, options};
 use super::error::EtcdOptionsError;
 use super::membership::Membership;
-use crate::config::Config;
 use m3_cluster::kv::file::FileKv;
 use m3_cluster::kv::restore::{RestoreSource, restore};
 use m3_cluster::kv::{Change, ClusterId};
 use m3_cluster::{Error, Kv, Scope};
+use m3_config::Config;
 use m3_dbnode::catalog::NUMBERS_KEY;
 use m3_io::driver::Driver;
 use m3_io::{IoError, blocking, file, runtime};

@@ -6,7 +6,6 @@
 use super::ControlError;
 use super::ControlPlane;
 use super::cluster_store::ClusterStore;
-use crate::message::{ADOPTED_WITHIN, NodeMessage};
 use crate::node::checkpoints::Checkpoint;
 use m3_cluster::admin::{Owners, TierSwitch, read_placement};
 use m3_cluster::kv::cache::CachedKv;
@@ -17,6 +16,7 @@ use m3_cluster::{Error, Scope, Service};
 use m3_io::mesh::Port;
 use m3_io::race;
 use m3_io::time::{self, Monotonic};
+use m3_state::message::{ADOPTED_WITHIN, NodeMessage};
 use serde_json::json;
 use std::time::Duration;
 

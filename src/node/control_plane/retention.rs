@@ -3,7 +3,7 @@
 //! The value is not stored. A start without it keeps everything, and a shorter one only hides
 //! samples at first, as any retention does (decision 0026).
 
-use crate::config::Config;
+use m3_config::Config;
 use m3_dbnode::catalog::Catalog;
 use m3_metric::Span;
 use std::cell::Cell;

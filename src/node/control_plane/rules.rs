@@ -7,11 +7,11 @@
 use super::carbon::IngesterRules;
 use super::cluster_store::ClusterStore;
 use super::{ControlError, ControlPlane, WRITTEN_KEY};
-use crate::config::Config;
 use m3_aggregator::{Rules, RulesDocument};
 use m3_cluster::kv::{Change, Compare};
 use m3_cluster::rules::CurrentRules;
 use m3_cluster::{Error, Kv, Scope};
+use m3_config::Config;
 use m3_dbnode::downsample::{CarbonRules, Progress};
 use m3_formats::carbon;
 use m3_io::time;

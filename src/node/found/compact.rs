@@ -10,7 +10,6 @@
 
 use super::error::FoundError;
 use super::{FoundStep, Report, run};
-use crate::settings::Settings;
 use m3_io::idle::{Helper, Priority};
 use m3_io::{file, helper};
 use m3_metric::NamespaceId;
@@ -20,6 +19,7 @@ use m3_shard::owner::LOCAL_SHARDS;
 use m3_shard::tombstones::{self, Tombstone, Tombstones};
 use m3_shard::volumes::{BLOCKS_DIR, Volumes};
 use m3_shard::{ShardMap, ShardRange};
+use m3_state::settings::Settings;
 use std::io;
 use std::path::Path;
 use std::rc::Rc;

@@ -3,18 +3,18 @@
 //! The cores start as those of a standalone node do. Instead of listening they flush once and stop.
 
 use super::error::FoundError;
-use crate::lines::LineAddresses;
-use crate::message::NodeMessage;
 use crate::node::error::StartError;
 use crate::node::start::{self, Replay};
 use crate::node::{CorePlan, MESH_CAPACITY, shared};
-use crate::settings::Settings;
 use m3_io::mesh::mesh;
 use m3_io::{CoreId, blocking, driver, runtime, spawn};
+use m3_listeners::LineAddresses;
 use m3_shard::commitlog::segment::Listing;
 use m3_shard::commitlog::{SegmentId, release};
 use m3_shard::register;
 use m3_shard::volumes::BLOCKS_DIR;
+use m3_state::message::NodeMessage;
+use m3_state::settings::Settings;
 use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};

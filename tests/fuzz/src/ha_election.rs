@@ -1,7 +1,7 @@
 //! The election of an HA pair and a claim to it, each a line of JSON as other nodes send them.
 
-use m3ring::ha::arbiter::{Decision, Request};
-use m3ring::ha::election::{Election, Timing};
+use m3_ha::arbiter::{Decision, Request};
+use m3_ha::election::{Election, Timing};
 use std::time::Duration;
 
 /// A claim takes no time from another replica.

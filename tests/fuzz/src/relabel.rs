@@ -4,10 +4,10 @@
 //! tenant's, and is what the steps of a dry run add up to.
 
 use crate::yaml_config::{FILE, check};
+use m3_config::read_relabeling;
 use m3_coordinator::relabel::{Effect, Rules};
 use m3_metric::Labels;
 use m3_metric::labels::is_canonical;
-use m3ring::config::read_relabeling;
 use std::path::Path;
 
 const SERIES: &str = "__name__=http_requests_total,job=api,instance=a.example:9100,le=+Inf\n\

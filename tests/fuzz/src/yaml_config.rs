@@ -1,7 +1,7 @@
 //! Configuration files: the result is a configuration, or an error that names a line of the file.
 //! The configuration that the node prints gives the same configuration again.
 
-use m3ring::config::{Config, ConfigError, Location, Sources};
+use m3_config::{Config, ConfigError, Location, Sources};
 use std::io;
 use std::path::{Path, PathBuf};
 

@@ -2,7 +2,7 @@
 
 use super::{section, start, user};
 use crate::harness::{Node, program};
-use m3ring::access::secrets;
+use m3_access::secrets;
 use std::process::Command;
 
 /// The output of `m3ring cluster status` for a standalone node, once it is authenticated.

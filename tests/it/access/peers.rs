@@ -6,9 +6,9 @@ use crate::harness::{
     Node, PATIENCE, Program, Response, escape, now_ms, peer, program, read_response, until,
 };
 use crate::prometheus::{Prometheus, free_addr};
+use m3_access::secrets;
 use m3_io::net::tls::client::Client as TlsClient;
 use m3_testing::TempDir;
-use m3ring::access::secrets;
 use std::fs;
 use std::io::{BufReader, Write};
 use std::net::{SocketAddr, TcpStream};

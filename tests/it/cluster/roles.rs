@@ -5,7 +5,7 @@ use super::security::{create, write_until_accepted};
 use super::status::{describe_metric, wait_for_description};
 use super::{sample, value};
 use crate::harness::{Node, TempDir, now_ms, wait_until};
-use m3ring::config::Config;
+use m3_config::Config;
 use std::sync::Arc;
 
 const DB: &str = "db: {discovery: {type: m3db_cluster, m3dbCluster: {endpoints: ['127.0.0.1:1']}}}";

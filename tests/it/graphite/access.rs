@@ -40,7 +40,7 @@ fn a_tenant_sees_only_its_own_paths_and_tags() {
 /// A browser would add the password to a script request of any site.
 #[test]
 fn jsonp_is_rejected_with_a_password() {
-    let hash = m3ring::access::secrets::hash_password("b").unwrap();
+    let hash = m3_access::secrets::hash_password("b").unwrap();
     let node = start(&format!("basic_auth_users:\n  a: {hash}\n"), &["--cores", "0"]);
     // a:b
     let mut client = node.client().authorized("Basic YTpi");

@@ -24,12 +24,12 @@ pub mod session;
 pub mod windows;
 
 use clients::{Clients, snapshots};
+use m3_config::Config;
 use m3_io::descriptors::DescriptorShares;
 use m3_io::sim::{Crash, Direct, End, Faults, NodeEnded, Rng, World};
 use m3_io::time;
-use m3ring::config::Config;
+use m3_state::settings::Settings;
 use m3ring::node::{self, NodeError};
-use m3ring::settings::Settings;
 pub use report::{Event, Report};
 use std::cell::Cell;
 use std::ops::Range;

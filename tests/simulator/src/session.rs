@@ -7,7 +7,7 @@ use crate::client::Client;
 use crate::{run_node, settings};
 use m3_io::sim::{End, Rng, World};
 use m3_io::time;
-use m3ring::settings::Settings;
+use m3_state::settings::Settings;
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;

@@ -14,6 +14,7 @@
 #![allow(clippy::print_stdout, reason = "seeds and skipped tests are for people")]
 
 pub mod etcd;
+pub mod generated;
 pub mod outside;
 mod ports;
 mod random;

@@ -7,7 +7,7 @@ use super::machine::{API_PORT, NODE_PORT, name_of};
 use super::{etcd, site, statsd, windows};
 use m3_io::descriptors::DescriptorShares;
 use m3_io::sim::{HostId, Rng};
-use m3ring::settings::Settings;
+use m3_state::settings::Settings;
 use serde_json::json;
 use std::time::Duration;
 

@@ -1,0 +1,127 @@
+//! Admin calls, which are forwarded to core 0 because it owns the KV store.
+
+use super::CallHandler;
+use super::error::reject;
+use m3_cluster::Scope;
+use m3_cluster::admin::{
+    AdminRequest, AdminRoute as Route, RuleKind as ClusterKind, RulesRoute as Rules,
+    Service as ClusterService,
+};
+use m3_http::api::{
+    AdminCall, AdminRoute, ApiError, ErrorKind, Reply, RuleKind, RulesRoute, Service,
+};
+use m3_http::message::Method;
+use m3_state::message::NodeMessage;
+
+/// Memory that parsing takes for each value of a JSON document: the value itself, in a list that
+/// doubles, and the earlier lists.
+const VALUE_BYTES: usize = 256;
+
+/// An upper bound on the memory needed to parse `document`.
+fn parse_bytes_max(document: &[u8]) -> u64 {
+    let separators = document.iter().filter(|byte| matches!(byte, b',' | b'[' | b'{')).count();
+    (4 * document.len() + VALUE_BYTES * separators) as u64
+}
+
+impl CallHandler {
+    pub(super) async fn admin(&self, call: AdminCall) -> Result<Reply, ApiError> {
+        let admitted = self.shared.storage.memory.admit_document(parse_bytes_max(&call.body));
+        let _reservation = admitted.map_err(|no_memory| reject(no_memory.into()))?;
+        match call.route {
+            AdminRoute::RulesExplain => return self.explain_rules(&call),
+            AdminRoute::RulesDryRun => return self.try_rule(&call).await,
+            _ => {}
+        }
+        let request = request_of(call, self.shared.settings.config.discovery.scope())?;
+        let reply = self.call_first_core(|back| NodeMessage::Admin(request, back)).await?;
+        Ok(Reply::Admin {
+            status: reply.status,
+            content_type: reply.content_type,
+            body: reply.body.into_bytes(),
+        })
+    }
+}
+
+/// Converts a call into an admin request. Environment and zone default to the node's own.
+fn request_of(call: AdminCall, own: Scope) -> Result<AdminRequest, ApiError> {
+    let route = route_of(call.route, call.method).ok_or_else(|| {
+        ApiError::new(ErrorKind::Method, "this endpoint does not take this method")
+    })?;
+    let params = call.params.iter().map(|(n, v)| (n.to_owned(), v.to_owned())).collect();
+    Ok(AdminRequest {
+        id: call.id,
+        rule: call.rule,
+        params,
+        environment: call.environment.unwrap_or(own.environment),
+        zone: call.zone.unwrap_or(own.zone),
+        topic: call.topic,
+        dry_run: call.dry_run,
+        force: call.force,
+        body: call.body,
+        ..AdminRequest::new(route)
+    })
+}
+
+fn route_of(route: AdminRoute, method: Method) -> Option<Route> {
+    Some(match (route, method) {
+        (AdminRoute::DatabaseCreate, _) => Route::DatabaseCreate,
+        (AdminRoute::Namespace, Method::Get | Method::Head) => Route::NamespaceGet,
+        (AdminRoute::Namespace, Method::Post) => Route::NamespaceAdd,
+        (AdminRoute::Namespace, Method::Put) => Route::NamespaceUpdate,
+        (AdminRoute::NamespaceReady, _) => Route::NamespaceReady,
+        (AdminRoute::NamespaceNamed, _) => Route::NamespaceDelete,
+        (AdminRoute::Schema, Method::Delete) => Route::SchemaDelete,
+        (AdminRoute::Schema, _) => Route::SchemaAdd,
+        (AdminRoute::Placement(s), Method::Get | Method::Head) => Route::PlacementGet(service(s)),
+        (AdminRoute::Placement(s), Method::Post) => Route::PlacementAdd(service(s)),
+        (AdminRoute::Placement(s), Method::Delete) => Route::PlacementDeleteAll(service(s)),
+        (AdminRoute::PlacementInit(s), _) => Route::PlacementInit(service(s)),
+        (AdminRoute::PlacementRemove(s), _) => Route::PlacementRemove(service(s)),
+        (AdminRoute::PlacementReplace(s), _) => Route::PlacementReplace(service(s)),
+        (AdminRoute::PlacementReplication(s), _) => Route::PlacementReplication(service(s)),
+        (AdminRoute::PlacementCancel(s), _) => Route::PlacementCancel(service(s)),
+        (AdminRoute::PlacementUpdate(s), _) => Route::PlacementUpdate(service(s)),
+        (AdminRoute::PlacementSet(s), _) => Route::PlacementSet(service(s)),
+        (AdminRoute::PlacementInstance(s), _) => Route::PlacementDeleteOne(service(s)),
+        (AdminRoute::Topic, Method::Get | Method::Head) => Route::TopicGet,
+        (AdminRoute::Topic, Method::Post) => Route::TopicAdd,
+        (AdminRoute::Topic, Method::Put) => Route::TopicUpdate,
+        (AdminRoute::Topic, Method::Delete) => Route::TopicDelete,
+        (AdminRoute::TopicInit, _) => Route::TopicInit,
+        (AdminRoute::KvStore, _) => Route::KvStore,
+        (AdminRoute::InfluxCreate, _) => Route::InfluxCreate,
+        (AdminRoute::InfluxShow, _) => Route::InfluxShow,
+        (AdminRoute::Rules(route), method) => Route::Rules(rules_route(route, method)?),
+        (AdminRoute::Namespace | AdminRoute::Placement(_) | AdminRoute::Topic, _)
+        | (AdminRoute::RulesExplain | AdminRoute::RulesDryRun, _) => return None,
+    })
+}
+
+fn rules_route(route: RulesRoute, method: Method) -> Option<Rules> {
+    let of = |kind| match kind {
+        RuleKind::Mapping => ClusterKind::Mapping,
+        RuleKind::Rollup => ClusterKind::Rollup,
+    };
+    Some(match (route, method) {
+        (RulesRoute::Namespaces, Method::Get | Method::Head) => Rules::Namespaces,
+        (RulesRoute::Namespaces, _) => Rules::NamespaceAdd,
+        (RulesRoute::Namespace, Method::Get | Method::Head) => Rules::RuleSet,
+        (RulesRoute::Namespace, _) => Rules::NamespaceDelete,
+        (RulesRoute::Validate, _) => Rules::Validate,
+        (RulesRoute::Update, _) => Rules::Update,
+        (RulesRoute::Rules(kind), _) => Rules::Add(of(kind)),
+        (RulesRoute::Rule(kind), Method::Get | Method::Head) => Rules::Get(of(kind)),
+        (RulesRoute::Rule(kind), Method::Put) => Rules::Change(of(kind)),
+        (RulesRoute::Rule(kind), Method::Delete) => Rules::Delete(of(kind)),
+        (RulesRoute::History(kind), _) => Rules::History(of(kind)),
+        (RulesRoute::Rule(_), _) => return None,
+    })
+}
+
+const fn service(service: Service) -> ClusterService {
+    match service {
+        Service::M3db => ClusterService::M3db,
+        Service::M3aggregator => ClusterService::M3aggregator,
+        Service::M3coordinator => ClusterService::M3coordinator,
+    }
+}

@@ -1,0 +1,95 @@
+//! HA pairs in requests: the election in the write path, and `/api/v1/status/ha`.
+
+use super::{CallHandler, check_sees_all, not_ready};
+use m3_config::HaConfig;
+use m3_coordinator::remote::any_of;
+use m3_coordinator::rewrite::{Removed, Rewritten};
+use m3_dbnode::request::Destination;
+use m3_ha::arbiter::Request;
+use m3_ha::{Admission, HaStats, Pairs, Verdicts, status};
+use m3_http::api::{ApiError, WriteCall};
+use m3_metric::{Caller, MatchOp, Matcher, Timestamp, WriteBatch};
+use m3_state::message::{HaRequest, NodeMessage};
+use m3_state::telemetry::problems_of;
+use m3_status::problems::{Topic, texts};
+
+/// Removes the samples of a rewritten batch that are not to be stored.
+pub(super) fn retain(
+    rewritten: Rewritten,
+    batch: &mut WriteBatch,
+    verdicts: Option<Verdicts>,
+) -> Removed {
+    let Some(verdicts) = verdicts else { return rewritten.retain(batch, None) };
+    let mut removed = rewritten.retain(batch, Some(&verdicts.elected));
+    removed.not_elected -= verdicts.rejected.count;
+    removed.rejected.bad += verdicts.rejected;
+    removed
+}
+
+impl CallHandler {
+    /// For which times the senders of a rewritten batch are elected; `None` if it has none. It runs
+    /// each time that a body is read, and calls `before_waiting` if it has to ask core 0.
+    pub(super) async fn elect(
+        &self,
+        (to, call): (Destination, &WriteCall),
+        rewritten: &Rewritten,
+        batch: &WriteBatch,
+        before_waiting: impl Fn(),
+    ) -> Result<Option<Verdicts>, ApiError> {
+        let Some(pairs) = self.pairs.as_ref().filter(|_| !rewritten.senders().is_empty()) else {
+            return Ok(None);
+        };
+        let (now, catalog) = (Timestamp(self.coordinator.now_ns()), self.coordinator.catalog());
+        let namespace = catalog.namespaces.iter().find(|known| known.id == to.namespace);
+        let namespace = namespace.ok_or_else(|| not_ready("the namespace was just deleted"))?;
+        let admission = Admission {
+            tenant: call.user.as_deref().map_or(&[][..], |user| &user.labels),
+            now,
+            accepted: namespace.options.accepted(now.0),
+        };
+        let ask = async |request: Request| {
+            before_waiting();
+            let claim = |back| NodeMessage::Ha(Box::new(HaRequest::Claim(request, back)));
+            self.call_first_core(claim).await.ok()
+        };
+        let samples = (rewritten.senders(), rewritten.times(batch));
+        pairs.judge(samples, &admission, ask).await.map(Some).map_err(not_ready)
+    }
+
+    /// Lets a Prometheus read its own history. It adds its external labels to the matchers, and the
+    /// stored series have no replica label.
+    pub(super) fn allow_for_pairs(&self, mut matchers: Vec<Matcher>) -> Vec<Matcher> {
+        let config = &self.shared.settings.config.ha;
+        let is_one_of = |list: &str, matcher: &Matcher| {
+            matcher.op == MatchOp::Equal && HaConfig::names(list).any(|name| name == matcher.name)
+        };
+        if config.is_enabled && matchers.iter().any(|m| is_one_of(&config.cluster_labels, m)) {
+            for matcher in matchers.iter_mut().filter(|m| is_one_of(&config.replica_labels, m)) {
+                *matcher =
+                    Matcher::new(MatchOp::Regex, &matcher.name, any_of([&*matcher.value, ""]));
+            }
+        }
+        matchers
+    }
+
+    /// This core's counters of HA pairs.
+    #[must_use]
+    pub fn ha_stats(&self) -> HaStats {
+        self.pairs.as_ref().map(Pairs::stats).unwrap_or_default()
+    }
+
+    /// The status of HA pairs as JSON.
+    pub(super) async fn ha_status(&self, caller: &Caller) -> Result<String, ApiError> {
+        check_sees_all(caller)?;
+        let list = |back| NodeMessage::Ha(Box::new(HaRequest::Elections(back)));
+        let elections = match self.pairs {
+            Some(_) => self.call_first_core(list).await?,
+            None => Vec::new(),
+        };
+        let cores = self.core_stats().await?;
+        let problems = texts(&problems_of(&cores), Topic::Ha);
+        let cores: Vec<_> = cores.iter().map(|core| core.ha).collect();
+        let config = &self.shared.settings.config.ha;
+        Ok(status::describe(config, &cores, elections, &problems).to_string())
+    }
+}

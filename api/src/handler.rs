@@ -1,0 +1,245 @@
+//! The HTTP handler of one core: a request becomes a call, its result a response.
+//!
+//! A panic while handling a request fails only that request, with 500, because such work changes
+//! nothing that outlives it. Storing does, so a panic there exits the node ([`DbNode`]). The
+//! request's body is saved first, so that the node rejects it from then on ([`m3_state::quarantine`]).
+//!
+//! [`DbNode`]: m3_dbnode::storage::DbNode
+
+mod import;
+
+use crate::status::rejections::WriteFailure;
+use crate::{CallHandler, HalfStored};
+use m3_access::{Access, Denied};
+use m3_formats::Format;
+use m3_http::api::route::{Admission, OriginCheck, import_kind};
+use m3_http::api::{Api, ApiError, Call, ErrorKind, Listener, Reply, WriteCall};
+use m3_http::message::{Request, Response};
+use m3_http::reply::ReplyFormat;
+use m3_http::server::{self, BodyStream, Handler, ServerLimits, ServerStats};
+use m3_io::budget::Budget;
+use m3_io::net::{AcceptError, TcpListener};
+use m3_io::panics::{self, Panicked};
+use m3_io::{Either, Gate, failpoint, race};
+use m3_metric::{Timestamp, User};
+use m3_remotes::{FORWARDS_TO, SAMPLES_REJECTED};
+use std::pin::{Pin, pin};
+use std::rc::Rc;
+use std::sync::Arc;
+
+/// `Retry-After` seconds for a login that was rejected because too many were pending.
+const BUSY_RETRY_S: u32 = 1;
+
+/// The handler of one listener.
+pub struct HttpHandler {
+    listener: Listener,
+    api: Rc<Api>,
+    calls: Rc<CallHandler>,
+    /// `None` if there is no web configuration file.
+    access: Option<Rc<Access>>,
+    origins: OriginCheck,
+}
+
+impl HttpHandler {
+    pub fn new(
+        listener: Listener,
+        api: Rc<Api>,
+        calls: Rc<CallHandler>,
+        access: Option<Rc<Access>>,
+        origins: OriginCheck,
+    ) -> Self {
+        Self { listener, api, calls, access, origins }
+    }
+
+    /// Serves the connections of `socket` until `stop` closes. The future is boxed so that all
+    /// endpoints are compiled in this crate, and not in the one that awaits it.
+    #[inline(never)]
+    pub fn serve(
+        self,
+        socket: TcpListener,
+        limits: ServerLimits,
+        stats: Rc<ServerStats>,
+        budget: Arc<Budget>,
+        stop: Gate,
+    ) -> Pin<Box<dyn Future<Output = Result<(), AcceptError>>>> {
+        Box::pin(server::serve(socket, limits, Rc::new(self), stats, budget, stop))
+    }
+
+    /// Applies the rate limit, then authenticates and authorizes a request.
+    async fn authorize(&self, access: &Access, request: &mut Request) -> Result<(), ApiError> {
+        let wanted = Admission::wanted(self.listener, request);
+        if !wanted.is_some_and(Admission::is_probe) && !access.is_within_rate_limit() {
+            let words =
+                "too many requests: the rate_limit in the file of --web.config.file is exceeded";
+            return Err(ApiError::exhausted(words));
+        }
+        if !access.rules().config.has_users() {
+            return Ok(());
+        }
+        if wanted.is_some_and(Admission::is_open) {
+            request.user = Some(Arc::new(User::nobody()));
+            return Ok(());
+        }
+        if let Some(wanted) = wanted {
+            wanted.adopt_url_credentials(request);
+        }
+        let user = match access.cached_user(request) {
+            Some(user) => user,
+            None => Box::pin(access.log_in(request)).await.map_err(|denied| match denied {
+                Denied::Unknown => ApiError::new(
+                    ErrorKind::Unauthorized,
+                    "a user's name and password are needed (Authorization: Basic), or a token \
+                     (Authorization: Bearer); the request's credentials are missing or wrong",
+                ),
+                Denied::Busy => ApiError::unavailable(
+                    "too many logins are being checked: try again in a moment",
+                    BUSY_RETRY_S,
+                ),
+            })?,
+        };
+        request.user = Some(user);
+        wanted.map_or(Ok(()), |wanted| wanted.check(request))
+    }
+
+    async fn run_call(&self, call: Call, request: &Request) -> Result<Reply, ApiError> {
+        let is_cancelable = matches!(
+            call,
+            Call::Query(_)
+                | Call::QueryRange(_)
+                | Call::Graphite(_)
+                | Call::RemoteRead(_)
+                | Call::Export(_)
+                | Call::Fragments(_)
+        );
+        let is_write = matches!(call, Call::Write(_));
+        let handled = pin!(self.calls.handle(call, &request.body));
+        let handled = panics::catch_future(handled);
+        let result = if is_cancelable {
+            // A query is dropped when its client disconnects. A write continues.
+            match race(handled, request.client_gone()).await {
+                Either::Left(result) => result,
+                Either::Right(()) => {
+                    return Err(ApiError::new(ErrorKind::Canceled, "query was canceled"));
+                }
+            }
+        } else {
+            handled.await
+        };
+        if let Some(half_stored) = self.calls.half_stored.take() {
+            self.crash(half_stored, request).await;
+        }
+        result.unwrap_or_else(|panicked| {
+            if is_write {
+                // The panic may have left the routing cache inconsistent.
+                self.calls.coordinator.writer.forget_routes();
+            }
+            Err(internal(&panicked))
+        })
+    }
+
+    /// Quarantines the body and exits the node, after a panic while the request was stored.
+    async fn crash(&self, half_stored: HalfStored, request: &Request) -> ! {
+        let HalfStored(panicked) = half_stored;
+        self.calls.shared.quarantine.keep(request.body.clone(), &panicked).await;
+        panics::abort_on_panic(|| panic!("storing a request panicked: {}", panicked.text))
+    }
+
+    /// Rejects a write whose body has crashed the node before.
+    fn check_quarantine(&self, request: &Request) -> Result<(), ApiError> {
+        match self.calls.shared.quarantine.find(&request.body) {
+            None => Ok(()),
+            Some(file) => Err(ApiError::bad_data(format!(
+                "this body crashed the node when it was stored before, and is rejected since then. It \
+                 is saved as {} with the reason beside it: please report it. To try it again, move \
+                 both files away and restart the node",
+                file.display()
+            ))),
+        }
+    }
+}
+
+/// Whether another site forwards a write. If its URL names the endpoint of another protocol, the
+/// errors are not about its samples.
+fn is_from_site(call: &WriteCall) -> bool {
+    call.options.forwarded_by.is_some() && call.format == Format::RemoteWrite
+}
+
+/// How many samples of a write are rejected, if some are and all others are stored.
+fn rejected_for_good(result: &Result<Reply, ApiError>) -> Option<u64> {
+    let Ok(Reply::Write(outcome) | Reply::Filtered(outcome, _)) = result else { return None };
+    let count = outcome.bad.count + outcome.exhausted.count;
+    (count > 0 && outcome.retryable_count() == 0).then_some(count)
+}
+
+fn internal(panicked: &Panicked) -> ApiError {
+    ApiError::internal(panicked.to_string())
+}
+
+impl Handler for HttpHandler {
+    async fn admit(&self, request: &mut Request) -> Result<(), Response> {
+        let authorized = match &self.access {
+            Some(access) => self.authorize(access, request).await,
+            None => Ok(()),
+        };
+        let admitted = authorized.and_then(|()| self.origins.check(self.listener, request));
+        admitted.map_err(|error| Api::reject(self.listener, request, error))
+    }
+
+    fn complete(&self, response: &mut Response) {
+        let Some(access) = &self.access else { return };
+        for (name, value) in &access.rules().config.headers {
+            // The web UI's own headers, such as its content security policy, take precedence.
+            if response.header(name).is_none() {
+                response.push_header(name, value.clone());
+            }
+        }
+    }
+
+    fn streams_body(&self, request: &Request) -> bool {
+        import_kind(self.listener, request).is_some()
+    }
+
+    async fn handle_streamed(&self, request: &mut Request, body: &mut BodyStream<'_>) -> Response {
+        Box::pin(self.import(request, body)).await
+    }
+
+    async fn handle(&self, request: &mut Request) -> Response {
+        let now = Timestamp(self.calls.coordinator.now_ns());
+        let quarantined = self.check_quarantine(request).err();
+        let routed = panics::catch(|| {
+            failpoint("route", b"");
+            self.api.route(self.listener, request, now)
+        });
+        let routed = match routed {
+            Ok(routed) => routed,
+            Err(panicked) => return ReplyFormat::plain(request).render(Err(internal(&panicked))),
+        };
+        let is_write = matches!(routed.call, Ok(Call::Write(_)));
+        let is_of_site = matches!(&routed.call, Ok(Call::Write(call)) if is_from_site(call));
+        let result = match (quarantined, routed.call) {
+            (Some(error), _) | (None, Err(error)) => Err(error),
+            (None, Ok(call)) => self.run_call(call, request).await,
+        };
+        let failure = if is_write { WriteFailure::of(&result) } else { None };
+        let rejected = if is_of_site { rejected_for_good(&result) } else { None };
+        let rendered = panics::catch(|| {
+            failpoint("render", b"");
+            routed.shape.render(result)
+        });
+        let mut response = rendered.unwrap_or_else(|panicked| {
+            ReplyFormat::plain(request).render(Err(internal(&panicked)))
+        });
+        if is_of_site {
+            response.push_header(FORWARDS_TO, self.calls.relay.header());
+        }
+        if let Some(count) = rejected {
+            // A site retries a 429 forever, so one series over the limit would block all others.
+            response.status = 400;
+            response.push_header(SAMPLES_REJECTED, count.to_string());
+        }
+        if let Some(failure) = failure {
+            self.calls.record_failure(failure, response.status, request);
+        }
+        response
+    }
+}

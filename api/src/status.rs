@@ -1,0 +1,287 @@
+//! The endpoints under `/api/v1/status`, in Prometheus' JSON format.
+
+mod daily;
+mod import;
+mod overview;
+pub(super) mod rejections;
+mod sites;
+
+use super::error::reject;
+use super::{CallHandler, check_sees_all};
+use m3_config::{Config, SETTINGS};
+use m3_coordinator::inventory::{Cardinality, CardinalityRequest};
+use m3_coordinator::usage::Uses;
+use m3_dbnode::storage::inventory::FileSummary;
+use m3_http::api::{ApiError, Reply, StatusCall};
+use m3_http::reply::json::{Object, push_list, push_string};
+use m3_io::time;
+use m3_metric::promql_duration::write_ms;
+use m3_metric::{Timestamp, time::NS_PER_MS};
+use m3_query::promql::functions::FUNCTIONS;
+use m3_query::promql::{AggregateOp, BinaryOp};
+use m3_state::message::NodeMessage;
+use std::fmt::from_fn;
+
+/// Prometheus flags that clients read, each with the setting that it corresponds to.
+const FLAGS: [(&str, &str); 7] = [
+    ("query.lookback-delta", "coordinator.lookbackDuration"),
+    ("query.max-samples", "coordinator.query.prometheus.maxSamplesPerQuery"),
+    ("query.timeout", "coordinator.query.timeout"),
+    ("storage.tsdb.path", "dataDir"),
+    ("web.listen-address", "coordinator.listenAddress"),
+    ("log.format", "logging.encoding"),
+    ("log.level", "logging.level"),
+];
+/// Flags of Prometheus that are always on here.
+const FLAGS_ON: [&str; 3] =
+    ["web.enable-admin-api", "web.enable-otlp-receiver", "web.enable-remote-write-receiver"];
+
+/// The error of `status/tsdb` with a date.
+const DAILY_TIMEOUT: &str =
+    "counting the day's series timed out: narrow it with match[], or raise timeout";
+
+/// The external label of a node that has none configured.
+const NODE_LABEL: &str = "m3ring_node";
+
+/// Supported API features, by their names in Prometheus.
+const API_FEATURES: [&str; 12] = [
+    "admin",
+    "label_values_match",
+    "otlp_write_receiver",
+    "query_stats",
+    "query_warnings",
+    "remote_write_receiver",
+    "search",
+    "search_fuzz_alg_jarowinkler",
+    "search_fuzz_alg_subsequence",
+    "time_range_labels",
+    "time_range_series",
+    "exclude_alerts",
+];
+/// Supported PromQL features, by their names in Prometheus.
+const LANGUAGE_FEATURES: [&str; 16] = [
+    "at_modifier",
+    "bool",
+    "by",
+    "duration_expr",
+    "fill",
+    "fill_left",
+    "fill_right",
+    "group_left",
+    "group_right",
+    "ignoring",
+    "negative_offset",
+    "offset",
+    "on",
+    "per_query_lookback_delta",
+    "subqueries",
+    "without",
+];
+
+impl CallHandler {
+    pub(super) async fn status(&self, call: StatusCall) -> Result<Reply, ApiError> {
+        let mut json = String::new();
+        match call {
+            StatusCall::Node(caller) => self.overview(&caller, &mut json).await?,
+            StatusCall::Cluster(caller) => json = self.cluster_status(&caller).await?,
+            StatusCall::Sites(caller) => json = self.sites_status(&caller).await?,
+            StatusCall::Ha(caller) => json = self.ha_status(&caller).await?,
+            StatusCall::Import => self.import_status(&mut json).await,
+            StatusCall::Relabeling(caller) => json = self.relabel_status(&caller).await?,
+            StatusCall::Runtime => self.runtime(&mut json).await?,
+            StatusCall::Flags => push_flags(&mut json, &self.shared.settings.config),
+            StatusCall::Config => {
+                let sites = &self.shared.settings.config.sites;
+                let mut object = Object::begin(&mut json);
+                object.text("yaml", &self.named_config().text());
+                let mut site = Object::begin(object.key("site"));
+                site.text("id", &self.site.get().to_string()).plain("remotes", sites.remotes.len());
+                site.plain("targets", sites.forwarding.targets.len()).end();
+                object.end();
+            }
+            StatusCall::Features => push_features(&mut json),
+            StatusCall::Blocks { storage } => {
+                let files = self.coordinator.inventory.block_files(storage.as_ref()).await;
+                let files = files.map_err(reject)?;
+                let mut object = Object::begin(&mut json);
+                self.name_node(&mut object);
+                push_list(object.key("blocks"), &files, push_file);
+                object.end();
+            }
+            StatusCall::Series { selectors, focus, day, most, storage, timeout, caller } => {
+                check_sees_all(&caller)?;
+                let request = CardinalityRequest { storage, selectors, focus, most, timeout };
+                let found = match day {
+                    None => {
+                        self.coordinator.inventory.cardinality(request).await.map_err(reject)?
+                    }
+                    Some(day) => time::timeout(timeout, self.daily_cardinality(request, day))
+                        .await
+                        .map_err(|_| ApiError::timeout(DAILY_TIMEOUT))??,
+                };
+                let usage = self.call_first_core(NodeMessage::Usage).await?;
+                let mut object = Object::begin(&mut json);
+                self.name_node(&mut object);
+                push_cardinality(object, &found, &usage.uses);
+            }
+        }
+        Ok(Reply::Data(json))
+    }
+
+    /// The configuration as `status/config` shows it. Thanos' sidecar serves nothing without
+    /// external labels, so a node without any gets its host name as one.
+    fn named_config(&self) -> Config {
+        let mut config = self.shared.settings.config.clone();
+        if config.external_labels.is_empty() {
+            let names = [&self.shared.hostname, &config.host.id];
+            let name = names.into_iter().find(|name| !name.is_empty()).cloned();
+            config.external_labels.insert(NODE_LABEL.to_owned(), name.unwrap_or_default());
+        }
+        config
+    }
+
+    /// Appends Prometheus' runtime information. Fields that only apply to Go are empty.
+    pub(super) async fn runtime(&self, json: &mut String) -> Result<(), ApiError> {
+        let mut corrupt = 0;
+        for stats in self.core_stats().await? {
+            corrupt += stats.corrupt_files + stats.replay.corrupt.len() as u64;
+        }
+        let now = Timestamp(time::wall_ns());
+        let up = time::now().since(self.shared.started).as_nanos();
+        let started = Timestamp(now.0.saturating_sub(i64::try_from(up).unwrap_or(i64::MAX)));
+        let directory = std::env::current_dir().unwrap_or_default();
+        let retention_ms =
+            self.coordinator.catalog().unaggregated().options.retention.0 / NS_PER_MS;
+        let mut object = Object::begin(json);
+        object.text("startTime", &started.to_string());
+        object.text("CWD", &directory.display().to_string());
+        object.text("hostname", &self.shared.hostname).text("serverTime", &now.to_string());
+        object.plain("reloadConfigSuccess", true).text("lastConfigTime", &started.to_string());
+        object.plain("corruptionCount", corrupt).plain("goroutineCount", 0);
+        object.plain("GOMAXPROCS", self.coordinator.cores().len());
+        object.plain("GOMEMLIMIT", self.shared.storage.memory.limit());
+        object.text("GOGC", "").text("GODEBUG", "");
+        let retention = from_fn(|f| write_ms(f, retention_ms)).to_string();
+        object.text("storageRetention", &retention).end();
+        Ok(())
+    }
+}
+
+/// Writes Prometheus' lists, and the extra ones of `VictoriaMetrics`' cardinality explorer.
+fn push_cardinality(mut object: Object<'_>, found: &Cardinality, uses: &Uses) {
+    let mut head = Object::begin(object.key("headStats"));
+    let (first_ns, last_ns) = found.head.range_ns.unwrap_or_default();
+    head.plain("numSeries", found.head.series).plain("numLabelPairs", found.pair_count);
+    head.plain("chunkCount", found.head.chunks);
+    head.plain("minTime", first_ns / NS_PER_MS);
+    head.plain("maxTime", last_ns.min(time::wall_ns()) / NS_PER_MS).end();
+    push_list(object.key("seriesCountByMetricName"), &found.metrics, |out, (name, value)| {
+        let used = uses.of(name).unwrap_or_default();
+        let mut metric = Object::begin(out);
+        metric.text("name", name).plain("value", value).plain("requestsCount", used.count);
+        metric.plain("lastRequestTimestamp", used.last_s).end();
+    });
+    for (name, list) in [
+        ("labelValueCountByLabelName", &found.names_by_values),
+        ("memoryInBytesByLabelName", &found.names_by_bytes),
+        ("seriesCountByLabelValuePair", &found.pairs),
+        ("seriesCountByLabelName", &found.names_by_series),
+        ("seriesCountByFocusLabelValue", &found.focus),
+    ] {
+        push_list(object.key(name), list, |out, (name, value)| {
+            Object::begin(out).text("name", name).plain("value", value).end();
+        });
+    }
+    object.plain("totalSeries", found.head.series);
+    object.plain("totalLabelValuePairs", found.label_count).end();
+}
+
+fn push_flags(json: &mut String, config: &Config) {
+    let value = |name: &str| {
+        let setting = SETTINGS.iter().find(|setting| setting.names.contains(&name));
+        setting.map(|setting| setting.value(config)).unwrap_or_default()
+    };
+    let mut object = Object::begin(json);
+    for (flag, name) in FLAGS {
+        object.text(flag, &value(name));
+    }
+    for flag in FLAGS_ON {
+        object.text(flag, "true");
+    }
+    for setting in SETTINGS {
+        object.text(setting.names[0], &setting.value(config));
+    }
+    object.end();
+}
+
+fn push_features(json: &mut String) {
+    use AggregateOp as A;
+    use BinaryOp as B;
+    let aggregations = [
+        A::Sum,
+        A::Avg,
+        A::Count,
+        A::Min,
+        A::Max,
+        A::Group,
+        A::Stddev,
+        A::Stdvar,
+        A::Topk,
+        A::Bottomk,
+        A::Quantile,
+        A::CountValues,
+        A::Limitk,
+        A::LimitRatio,
+    ];
+    let operators = [
+        B::Add,
+        B::Sub,
+        B::Mul,
+        B::Div,
+        B::Mod,
+        B::Pow,
+        B::Atan2,
+        B::Eql,
+        B::Neq,
+        B::Gtr,
+        B::Lss,
+        B::Gte,
+        B::Lte,
+        B::And,
+        B::Or,
+        B::Unless,
+    ];
+    let names = aggregations.map(A::name).into_iter().chain(operators.map(B::symbol));
+    let names = names.chain(["=~", "!~", "@"]);
+    let push = |object: &mut Object<'_>, group: &str, names: &mut dyn Iterator<Item = &str>| {
+        let mut features = Object::begin(object.key(group));
+        names.for_each(|name| _ = features.plain(name, true));
+        features.end();
+    };
+    let mut object = Object::begin(json);
+    push(&mut object, "api", &mut API_FEATURES.into_iter());
+    push(&mut object, "promql", &mut LANGUAGE_FEATURES.into_iter());
+    push(&mut object, "promql_functions", &mut FUNCTIONS.iter().map(|function| function.name));
+    push(&mut object, "promql_operators", &mut names.into_iter());
+    object.end();
+}
+
+/// Writes a block file in the format of a Prometheus block.
+fn push_file(out: &mut String, file: &FileSummary) {
+    let (first_ns, last_ns) = file.range_ns;
+    let mut object = Object::begin(out);
+    object.text("ulid", &file.name);
+    // Prometheus' blocks end where the next begin.
+    object.plain("minTime", first_ns / NS_PER_MS).plain("maxTime", last_ns / NS_PER_MS + 1);
+    let mut stats = Object::begin(object.key("stats"));
+    stats.plain("numBytes", file.bytes);
+    if let Some((series, samples)) = file.held {
+        stats.plain("numSeries", series).plain("numSamples", samples);
+    }
+    stats.end();
+    let mut compaction = Object::begin(object.key("compaction"));
+    compaction.plain("level", u64::from(file.merges) + 1);
+    push_list(compaction.key("sources"), &[&file.name], |out, name| push_string(out, name));
+    compaction.end();
+    object.plain("version", 1).end();
+}

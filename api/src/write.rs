@@ -1,0 +1,343 @@
+//! Write requests: decodes the body and passes its samples to the coordinator.
+
+use super::deletions::Deleted;
+use super::error::reject_write;
+use super::exemplars::StoredExemplars;
+use super::ha::retain;
+use super::{CallHandler, HalfStored, not_ready};
+use m3_coordinator::Routed;
+use m3_coordinator::rewrite::{Removed, Rewrite, Source};
+use m3_dbnode::request::{Destination, Origin, WriteResponse};
+use m3_formats::Format;
+use m3_formats::metadata::Families;
+use m3_http::api::{ApiError, DroppedSamples, ErrorKind, Reply, WriteCall};
+use m3_http::ingest::Body;
+use m3_io::budget::WAIT_MAX;
+use m3_io::{CoreId, Gate, Pass, Permit, Semaphore, time};
+use m3_metric::{BadTimestamp, User, WriteBatch};
+use m3_remotes::SiteId;
+use m3_state::message::NodeMessage;
+use m3_status::problems::Topic;
+use std::cell::Cell;
+
+/// Bodies of at least this size count as large.
+const LARGE_BODY_BYTES: usize = 16 << 10;
+/// With this many large bodies in progress, they are decoded one at a time.
+const LARGE_BODIES_MANY: usize = 8;
+
+impl CallHandler {
+    /// Stores the samples of `body`.
+    pub(super) async fn write(&self, call: &WriteCall, body: &[u8]) -> Result<Reply, ApiError> {
+        if !self.accepts_writes {
+            // With this status a sender keeps its samples until its URL is corrected.
+            return Err(not_ready(
+                "coordinator.filter.write rejects writes on this node: send them to another one, \
+                 or set it to local_only",
+            ));
+        }
+        let begun = time::now();
+        let admitted = self.coordinator.writer.admit_write(call.options.storage.as_ref()).await;
+        let namespace = admitted.map_err(reject_write)?;
+        if call.options.aggregate_only && !self.coordinator.catalog().downsampling.is_used() {
+            return Err(ApiError::bad_data(
+                "M3-Write-Type: aggregate writes to aggregated namespaces only, and there is none; \
+                 create one, or leave the header out to store the samples as they are",
+            ));
+        }
+        let origin = match &call.options.storage {
+            // As in M3, a request that names its namespace bypasses the rules.
+            Some(_) => Origin::Direct,
+            None if call.options.aggregate_only => Origin::AggregateOnly,
+            None => Origin::Client,
+        };
+        // Storage notes no sample with this flag for the targets of this site.
+        let is_forwarded = call.options.is_forwarded
+            && !Box::pin(self.relay.passes_on(call.options.forwarded_by.map(SiteId))).await;
+        let to = Destination { is_forwarded, ..Destination::new(namespace, origin) };
+        let (mut response, removed) = self.read_and_write(to, call, body).await?;
+        if let Some(panicked) = response.panicked {
+            // The HTTP layer exits the node after this.
+            let error = ApiError::internal(panicked.to_string());
+            self.half_stored.set(Some(HalfStored(panicked)));
+            return Err(error);
+        }
+        self.note_removed(&removed);
+        // Removed samples count as written only for the sender.
+        let written = response.counts.accepted;
+        let dropped = DroppedSamples {
+            deduplicated: removed.not_elected,
+            relabeled: removed.dropped,
+            discarded: removed.discarded,
+        };
+        response.counts.accepted = written.saturating_sub(dropped.total());
+        self.coordinator.note_write(&response.counts, time::now().since(begun));
+        response.counts.accepted = written;
+        if dropped.total() > 0 {
+            return Ok(Reply::Filtered(response.counts, dropped));
+        }
+        Ok(Reply::Write(response.counts))
+    }
+
+    /// How the series of a write are rewritten; `None` if they stay as they are.
+    fn rewrite_of(&self, call: &WriteCall) -> Option<Rewrite<'_>> {
+        let tenant = call.user.as_deref().map_or(&[][..], |user| &user.labels);
+        // Another site has stored these series, and they must have the same labels here. The header
+        // is no way around the rules for a tenant.
+        let skips_rules = call.options.is_forwarded && tenant.is_empty();
+        self.coordinator.writer.rewriter.begin(Source { tenant, has_pairs: true, skips_rules })
+    }
+
+    /// Reads the body in the cheapest way that suffices, and stores its samples.
+    async fn read_and_write(
+        &self,
+        to: Destination,
+        call: &WriteCall,
+        body: &[u8],
+    ) -> Result<(WriteResponse, Removed), ApiError> {
+        let deleted = if call.options.is_forwarded {
+            Box::pin(self.deletions_for(call)).await?
+        } else {
+            Deleted::default()
+        };
+        let turn = self.decode_queue.turn(body.len()).await;
+        let rewrite = self.rewrite_of(call);
+        let rewrite = rewrite.as_ref();
+        // Matching the rules takes the labels.
+        let needs_labels =
+            call.options.is_import && self.coordinator.catalog().downsampling.is_used();
+        if !needs_labels
+            && deleted.is_empty()
+            && let Some(known) = self.read_known((to, call), body, rewrite, &turn).await?
+        {
+            turn.end();
+            let begun = time::now();
+            let mut response = self.coordinator.writer.dispatch(to, known.routed).await;
+            self.forward_families(&known.families, call.user.as_deref()).await;
+            known.removed.count_in(&mut response.counts);
+            response.counts.add_histogram_markers(known.histogram_markers);
+            let exemplars = known.exemplars.count().await + known.removed.exemplars;
+            response.counts.note_exemplars(known.exemplars_sent, exemplars);
+            if !self.coordinator.writer.needs_resend(&response, begun) {
+                return Ok((response, known.removed));
+            }
+        }
+        let mut read = self.decode(|| self.reader.read(call, body)).await?;
+        turn.end();
+        if let Some(labels) = self.reader.take_merged() {
+            let text = format!(
+                "extra_label, M3-Map-Tags-JSON or a user's labels replace a label that tells series \
+                 apart, so their samples mix in {}: set a label of another name",
+                labels.quoted_id()
+            );
+            self.problems.note(Topic::Relabeling, "replaced label", text);
+        }
+        let mut removed =
+            self.rewrite_labeled((to, call), rewrite, &deleted, &mut read.batch).await?;
+        self.forward_families(&read.families, call.user.as_deref()).await;
+        let exemplars_sent = read.outcome.exemplars_rejected;
+        let exemplars = self.store_exemplars(to, &mut read.batch);
+        let labels_unchecked = read.labels_unchecked;
+        let mut response = self.write_body(to, call.format, read, &removed).await;
+        if labels_unchecked && response.counts.malformed > 0 && response.panicked.is_none() {
+            // Samples that were stored already are stored again, which changes nothing. Exemplars
+            // have checked labels.
+            let mut read = self.decode(|| self.reader.read_strictly(call, body)).await?;
+            removed = self.rewrite_labeled((to, call), rewrite, &deleted, &mut read.batch).await?;
+            response = self.write_body(to, call.format, read, &removed).await;
+        }
+        response.counts.note_exemplars(exemplars_sent, exemplars.count().await + removed.exemplars);
+        Ok((response, removed))
+    }
+
+    /// Routes a body by fingerprints if all its series are known, so that no labels are decoded.
+    /// In an Influx, text or OTLP body, samples that overwrite each other rule this out, since
+    /// reporting them to the sender takes the labels.
+    async fn read_known(
+        &self,
+        (to, call): (Destination, &WriteCall),
+        body: &[u8],
+        rewrite: Option<&Rewrite<'_>>,
+        turn: &Turn,
+    ) -> Result<Option<RoutedBody>, ApiError> {
+        let has_names = !call.format.has_fingerprints();
+        let read = if has_names {
+            let read = self.reader.read_names(call, body);
+            read.map(|read| (read.outcome.exemplars_rejected, read.families, read.batch))
+        } else {
+            let batch = self.reader.read_known(call, body);
+            batch.map(|batch| (batch.exemplars.as_slice().len() as u64, Families::default(), batch))
+        };
+        let Some((exemplars_sent, families, mut batch)) = read else { return Ok(None) };
+        let removed = match rewrite.map(|rewrite| (rewrite, rewrite.known(&mut batch))) {
+            None => Some(Removed::default()),
+            Some((rewrite, Some(rewritten))) => {
+                if self.audit.needs_labels((to, rewrite), rewritten.senders()) {
+                    self.reader.recycle(batch);
+                    return Ok(None);
+                }
+                let elected = self.elect((to, call), &rewritten, &batch, || turn.end());
+                let elected = Box::pin(elected).await?;
+                Some(retain(rewritten, &mut batch, elected))
+            }
+            Some((_, None)) => None,
+        };
+        let writer = &self.coordinator.writer;
+        let is_valid = removed.is_none() || writer.accepts_all(to, &batch);
+        let routed = removed.filter(|_| is_valid).and_then(|removed| {
+            let routed = writer.route_known(to, &mut batch)?;
+            (!has_names || !routed.has_conflicts()).then_some((routed, removed))
+        });
+        if has_names {
+            self.reader.note_names(routed.is_some());
+        } else if is_valid {
+            self.reader.note_known(routed.is_some());
+        }
+        let known = routed.map(|(routed, removed)| RoutedBody {
+            routed,
+            removed,
+            families,
+            histogram_markers: batch.histogram_markers,
+            exemplars_sent,
+            exemplars: self.store_exemplars(to, &mut batch),
+        });
+        self.reader.recycle(batch);
+        Ok(known)
+    }
+
+    /// Rewrites the series of a batch with labels, and removes the samples that are not stored.
+    async fn rewrite_labeled(
+        &self,
+        write @ (to, call): (Destination, &WriteCall),
+        rewrite: Option<&Rewrite<'_>>,
+        deleted: &Deleted,
+        batch: &mut WriteBatch,
+    ) -> Result<Removed, ApiError> {
+        let mut removed = Removed::default();
+        if let Some(rewrite) = rewrite {
+            let rewritten = Box::pin(rewrite.labeled(batch)).await;
+            let elected = Box::pin(self.elect(write, &rewritten, batch, || ())).await?;
+            self.audit.pick((to, rewrite), &rewritten, batch, elected.as_ref());
+            removed = retain(rewritten, batch, elected);
+        }
+        removed.rejected.bad += deleted.check(batch, &self.problems);
+        if call.options.is_import {
+            removed.discarded = self.coordinator.writer.count_discarded(to, batch);
+        }
+        Ok(removed)
+    }
+
+    /// Counts what was removed from a write, once.
+    fn note_removed(&self, removed: &Removed) {
+        self.coordinator.writer.rewriter.note_removed(removed);
+        self.pairs.as_ref().inspect(|pairs| pairs.note(removed));
+    }
+
+    /// Decodes a body, as soon as there is memory for its content.
+    async fn decode(&self, read: impl Fn() -> Result<Body, ApiError>) -> Result<Body, ApiError> {
+        let until = time::now().plus(WAIT_MAX);
+        loop {
+            match read() {
+                Err(error) if error.kind == ErrorKind::Unavailable => {
+                    if !self.coordinator.writer.wait_for_memory(until).await {
+                        return Err(error);
+                    }
+                }
+                decoded => return decoded,
+            }
+        }
+    }
+
+    /// Sends a body's metric metadata to core 0, unless this core has sent it before.
+    async fn forward_families(&self, families: &Families, user: Option<&User>) {
+        if families.is_empty() {
+            return;
+        }
+        let labels = user.map_or(&[][..], |user| &user.labels);
+        let new = self.forwarded.filter(families.as_slice(), labels);
+        if !new.is_empty() {
+            // This fails only while the node stops; the client will send the metadata again.
+            let _ = self.port.send(CoreId::FIRST, NodeMessage::Families(new)).await;
+        }
+    }
+
+    /// Stores a decoded body. The counts include what its decoder rejected and what was `removed`.
+    async fn write_body(
+        &self,
+        to: Destination,
+        format: Format,
+        body: Body,
+        removed: &Removed,
+    ) -> WriteResponse {
+        let Body { batch, outcome: mut counts, points, .. } = body;
+        let histogram_markers = batch.histogram_markers;
+        // The next request reuses the batch's memory.
+        let recycle = |batch| self.reader.recycle(batch);
+        let mut response = if format.has_fingerprints() {
+            self.coordinator.writer.write_and_learn(to, batch, recycle).await
+        } else {
+            self.coordinator.writer.write(to, batch, recycle).await
+        };
+        let bad = &mut response.counts.bad;
+        if bad.count > 0 {
+            let are_newest = response.counts.bad_timestamp == Some(BadTimestamp::TooNew);
+            bad.count = points.rejected(bad.count, are_newest);
+        }
+        removed.count_in(&mut response.counts);
+        response.counts.add_histogram_markers(histogram_markers);
+        counts += response.counts;
+        WriteResponse { counts, ..response }
+    }
+}
+
+/// A decoded and routed body whose series are all known.
+struct RoutedBody {
+    routed: Routed,
+    removed: Removed,
+    families: Families,
+    histogram_markers: u64,
+    exemplars_sent: u64,
+    exemplars: StoredExemplars,
+}
+
+/// Decodes large bodies one at a time if there are many, and lets the sockets be polled before
+/// each. Small requests would otherwise wait for all of them.
+pub(super) struct DecodeQueue {
+    turns: Semaphore,
+    /// Requests with a large body that are in progress.
+    large: Gate,
+}
+
+/// A request's turn to be decoded.
+struct Turn {
+    /// Released when the body is decoded.
+    permit: Cell<Option<Permit>>,
+    /// Held until the response is ready.
+    _pass: Option<Pass>,
+}
+
+impl Turn {
+    /// Lets the next body be decoded.
+    fn end(&self) {
+        self.permit.set(None);
+    }
+}
+
+impl DecodeQueue {
+    pub(super) fn new() -> Self {
+        Self { turns: Semaphore::new(1), large: Gate::new() }
+    }
+
+    /// Waits until a body of `len` bytes may be decoded.
+    async fn turn(&self, len: usize) -> Turn {
+        if len < LARGE_BODY_BYTES {
+            return Turn { permit: Cell::new(None), _pass: None };
+        }
+        let pass = self.large.enter();
+        if self.large.inside() < LARGE_BODIES_MANY {
+            return Turn { permit: Cell::new(None), _pass: pass };
+        }
+        let permit = self.turns.acquire(1).await;
+        m3_io::yield_now().await;
+        Turn { permit: Cell::new(Some(permit)), _pass: pass }
+    }
+}

@@ -1,0 +1,169 @@
+//! Configuration errors and their locations.
+
+use m3_io::without_path;
+use std::fmt;
+use std::io;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+/// Where a setting was given.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Location {
+    /// In a file, at a line from 1.
+    File { file: PathBuf, line: u64 },
+    /// On the command line, as this flag.
+    Flag(String),
+}
+
+impl fmt::Display for Location {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::File { file, line } => write!(f, "{}:{line}", file.display()),
+            Self::Flag(flag) => f.write_str(flag),
+        }
+    }
+}
+
+/// An invalid configuration. A misplaced password hash can turn up as a key, as a value or in the
+/// parser's message, so those are printed [`without_hashes`].
+#[derive(Debug, thiserror::Error)]
+pub enum ConfigError {
+    #[error("cannot read {}: {}", .file.display(), without_path(.reason))]
+    Read { file: PathBuf, reason: io::Error },
+    #[error("{location}: not YAML: {}", without_hashes(.reason))]
+    Yaml { location: Location, reason: String },
+    #[error(
+        "{location}: the variable {name} is not set; set it, or give a default as in \
+         ${{{name}:default}}"
+    )]
+    Variable { location: Location, name: String },
+    #[error("{location}: unknown key {}; {}", without_hashes(.key), hint(.nearest.as_deref()))]
+    UnknownKey { location: Location, key: String, nearest: Option<String> },
+    /// A key that identifies the file as another program's.
+    #[error("{location}: unknown key {key}; this is {words}")]
+    NotOurs { location: Location, key: String, words: &'static str },
+    #[error("{location}: {} is {:?}, expected {}", without_hashes(.key), without_hashes(.value), without_hashes(.expected))]
+    BadValue { location: Location, key: String, value: String, expected: String },
+    /// An invalid rule, mapping or entry of the web configuration. `rule` names it.
+    #[error("{location}: {}: {}", without_hashes(.rule), without_hashes(.words))]
+    Rule { location: Location, rule: String, words: String },
+    #[error(
+        "the API and /metrics cannot both listen on {0}: give one of coordinator.listenAddress \
+         (--http.listen) and coordinator.metrics.prometheus.listenAddress (--metrics.listen) \
+         another port"
+    )]
+    SameAddress(SocketAddr),
+    #[error(
+        "retention (--retention) is for a standalone node. In a cluster all replicas need the same \
+         one, so it belongs to the namespace: create that with a retention and coldWritesEnabled, \
+         and set --query.dialect prometheus for Prometheus' semantics"
+    )]
+    RetentionInCluster,
+    #[error(
+        "ha.clusterLabels and ha.replicaLabels must each name at least one label, and no label may \
+         be in both"
+    )]
+    HaLabels,
+    #[error(
+        "{variable} names the proxy for {url}, and must be a URL with http://, as in \
+         http://proxy:3128. To reach that site directly, add its host to NO_PROXY"
+    )]
+    Proxy { variable: String, url: String },
+    #[error(
+        "db.hostID.resolver is environment, but the variable {0:?} of db.hostID.envVarName is not set"
+    )]
+    HostVariable(String),
+    #[error("the node has no name: db.hostID.resolver is {0}, and what it finds is empty")]
+    EmptyHostId(String),
+    #[error(
+        "the role is {0}, but the node belongs to no cluster: name its etcd in db.discovery, or \
+         leave the role out"
+    )]
+    RoleWithoutCluster(String),
+    #[error(
+        "db.discovery.config.service.zone is {zone:?}, but etcdClusters has only {zones:?}: add \
+         the etcd of this zone there"
+    )]
+    NoEtcdInZone { zone: String, zones: Vec<String> },
+    #[error(
+        "the node is to belong to a cluster, but no etcd is named: give its addresses as \
+         db.discovery.m3dbCluster.endpoints, as in [\"127.0.0.1:2379\"]"
+    )]
+    NoEtcd,
+    #[error(
+        "TLS to etcd is incomplete: give caCrtPath, and both crtPath and keyPath if etcd requires \
+         a client certificate"
+    )]
+    IncompleteEtcdTls,
+    #[error("the login to etcd is incomplete: give both auth.username and auth.passwordFile")]
+    IncompleteEtcdLogin,
+    #[error(
+        "the etcd endpoint {0} needs TLS, but no CA is given: set tls.caCrtPath beside the \
+         endpoints, for a public CA to the system's list, as in /etc/ssl/certs/ca-certificates.crt"
+    )]
+    EtcdWithoutCa(String),
+    #[error(
+        "the etcd endpoint {0} would get the password in clear text, although tls is set: write it \
+         with https://, or remove tls"
+    )]
+    EtcdClearText(String),
+}
+
+fn hint(nearest: Option<&str>) -> String {
+    nearest.map_or("m3ring config lists all keys".to_owned(), |key| format!("did you mean {key}?"))
+}
+
+/// Replaces password hashes in crypt's format: `$2y$10$…`, `$apr1$…$…`, `$6$…$…`.
+pub fn without_hashes(mut text: &str) -> String {
+    /// Bytes of the shortest such hash that is recognized, so that `$1$2$3` of a rule is not.
+    const HASH_BYTES_MIN: usize = 20;
+    let mut cleaned = String::with_capacity(text.len());
+    while let Some(start) = text.find('$') {
+        let (before, rest) = text.split_at(start);
+        let is_of_hash = |c: char| c.is_ascii_alphanumeric() || "$./+=".contains(c);
+        let (word, after) = rest.split_at(rest.find(|c| !is_of_hash(c)).unwrap_or(rest.len()));
+        let is_hash = word.len() >= HASH_BYTES_MIN && word.matches('$').count() >= 3;
+        cleaned.extend([before, if is_hash { "<hash>" } else { word }]);
+        text = after;
+    }
+    cleaned + text
+}
+
+/// The candidate that `given` is most likely a misspelling of.
+pub fn nearest<'a>(given: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
+    let given = given.to_ascii_lowercase();
+    let allowed = (given.chars().count() / 3).max(1);
+    candidates
+        .into_iter()
+        .map(|candidate| (distance(&given, &candidate.to_ascii_lowercase()), candidate))
+        .filter(|(distance, _)| *distance <= allowed)
+        .min_by_key(|(distance, _)| *distance)
+        .map(|(_, candidate)| candidate)
+}
+
+/// The edit distance, in which swapping two adjacent characters counts as one edit.
+fn distance(left: &str, right: &str) -> usize {
+    let left: Vec<char> = left.chars().collect();
+    let right: Vec<char> = right.chars().collect();
+    let mut rows = vec![vec![0; right.len() + 1]; left.len() + 1];
+    for (i, row) in rows.iter_mut().enumerate() {
+        row[0] = i;
+    }
+    for (j, cell) in rows[0].iter_mut().enumerate() {
+        *cell = j;
+    }
+    for i in 1..=left.len() {
+        for j in 1..=right.len() {
+            let differs = usize::from(left[i - 1] != right[j - 1]);
+            let mut best =
+                (rows[i - 1][j] + 1).min(rows[i][j - 1] + 1).min(rows[i - 1][j - 1] + differs);
+            let is_swap =
+                i > 1 && j > 1 && left[i - 1] == right[j - 2] && left[i - 2] == right[j - 1];
+            if is_swap {
+                best = best.min(rows[i - 2][j - 2] + 1);
+            }
+            rows[i][j] = best;
+        }
+    }
+    rows[left.len()][right.len()]
+}

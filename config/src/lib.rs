@@ -1,0 +1,545 @@
+//! A node's configuration: its fields, how it is loaded, and how it is validated.
+//!
+//! [`Config::load`] reads the YAML files in order (`yaml`: variables, line numbers), then the
+//! flags. `schema` looks up every key in the tables of known keys: `settings` for keys that have an
+//! effect, `foreign` for M3's keys that have none. `dump` prints the result as a file.
+//!
+//! Invariants: flags override files, later files override earlier ones, and files override
+//! defaults. An unknown key or a value out of bounds is an error that names the file, the line and
+//! what is expected. Loading reads files and variables only through its arguments.
+
+mod aggregator;
+mod backup;
+mod discovery;
+mod document;
+mod dump;
+mod error;
+mod foreign;
+mod graphite;
+mod ha;
+mod lines;
+mod m3msg;
+mod relabel;
+mod repair;
+mod role;
+mod rules;
+mod schema;
+mod settings;
+mod shared;
+mod sites;
+mod structured;
+mod values;
+pub mod watch;
+pub mod web;
+mod yaml;
+
+pub use backup::BackupConfig;
+pub use discovery::{ClientConfig, DiscoveryConfig, EtcdLogin, EtcdTls};
+pub use error::{ConfigError, Location};
+pub use error::{nearest, without_hashes};
+pub use graphite::{GraphiteConfig, GraphiteLimits};
+pub use ha::HaConfig;
+pub use lines::{CarbonConfig, StatsdConfig};
+pub use m3msg::M3msgConfig;
+pub use relabel::read as read_relabeling;
+pub use repair::RepairConfig;
+pub use role::Role;
+pub use rules::read_pasted as read_rules;
+pub use settings::{SETTINGS, Setting};
+pub use sites::{
+    ClientTls, Connection, ForwardingConfig, Login, RemoteConfig, Secret, ShadowConfig,
+    SitesConfig, TargetConfig,
+};
+pub use structured::STRUCTURED;
+pub use values::{LogFormat, LogLevel};
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use m3_aggregator::RulesDocument;
+use m3_coordinator::shared::{Dialect, QueryDefaults};
+use m3_dbnode::recent::RecentConfig;
+use m3_http::ServerLimits;
+use m3_http::api::route::AllowedOrigins;
+use m3_io::driver::DriverChoice;
+use m3_metric::labels::LabelLimits;
+use m3_metric::limits::{BODY_DECODED_BYTES_MAX, QUERY_SAMPLES_MAX};
+use m3_shard::commitlog::Ack;
+
+/// Default of [`Config::flush_bytes`]. In the worst case a start replays twice as much, which takes
+/// a few seconds.
+const FLUSH_BYTES: usize = 128 << 20;
+/// Default of [`Config::exemplars_max`], as in Prometheus.
+const EXEMPLARS_MAX: usize = 100_000;
+/// Default of [`Config::scrub_every`]: a week, as file systems do it.
+const SCRUB_EVERY: Duration = Duration::from_secs(7 * 24 * 3600);
+/// Default of [`Config::free_after`]: a day, which is time enough to notice a mistake.
+const FREE_AFTER: Duration = Duration::from_secs(24 * 3600);
+/// Default of [`Config::input_retention`]: a sender can deliver its backlog after a night's outage.
+const INPUT_RETENTION: Duration = Duration::from_secs(12 * 3600);
+/// Maximum size of one configuration file.
+pub const FILE_BYTES_MAX: usize = 1 << 20;
+
+/// Where a configuration comes from.
+#[derive(Debug, Default)]
+pub struct Sources {
+    /// The files of `-f`, in order.
+    pub files: Vec<PathBuf>,
+    /// The settings that flags give, in order.
+    pub flags: Vec<(&'static Setting, String)>,
+    /// The key prefixes of the settings that the command uses; `None` means all. Any other setting
+    /// keeps its default if its value has an unset variable, so that a command can use a node's
+    /// file without the node's environment.
+    pub needed: Option<&'static [&'static str]>,
+}
+
+impl Sources {
+    /// Whether the command works without the value of `key` in a file.
+    fn is_optional(&self, key: &str) -> bool {
+        let setting = Setting::of_key(key).or(Setting::of_key(&format!("coordinator.{key}")));
+        let (Some(setting), Some(needed)) = (setting, self.needed) else { return false };
+        // The role and the cluster decide what other settings mean.
+        let is_needed = setting.is_under(needed) || setting.is_under(&["role", "db.discovery"]);
+        !is_needed || self.flags.iter().any(|(flag, _)| flag.names == setting.names)
+    }
+}
+
+/// The configuration of a node. The table in `settings` has the key and help text of each field.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Config {
+    pub data_dir: PathBuf,
+    pub http_listen: SocketAddr,
+    pub metrics_listen: SocketAddr,
+    pub aggregator_listen: Option<SocketAddr>,
+    /// Where a node with a coordinator serves the probes of M3DB's HTTP port.
+    pub probes_listen: Option<SocketAddr>,
+    /// The CPUs that run a core; `None` means all that the process may use.
+    pub cores: Option<Vec<usize>>,
+    /// The number of cores; 0 means one for each CPU.
+    pub workers: usize,
+    pub io_driver: DriverChoice,
+    pub ack: Ack,
+    /// Whether a durable commit log may bypass the page cache.
+    pub direct: bool,
+    /// Size of a core's commit log at which its samples are flushed to block files.
+    pub flush_bytes: usize,
+    /// Period in which every block file is read once to detect corruption; zero disables it.
+    pub scrub_every: Duration,
+    /// Retention while no unaggregated namespace has been created; zero means forever.
+    pub retention: Duration,
+    /// How long expired data, deleted namespaces and shards that have moved away stay on disk.
+    pub free_after: Duration,
+    pub backup: BackupConfig,
+    pub log_format: LogFormat,
+    pub log_level: LogLevel,
+    pub web_config_file: Option<PathBuf>,
+    pub relabel_config_file: Option<PathBuf>,
+    /// Limits of the HTTP servers, per core.
+    pub http: ServerLimits,
+    /// The other origins whose pages may write and administer.
+    pub allowed_origins: AllowedOrigins,
+    pub body_decoded_bytes_max: usize,
+    /// Resident memory at which writes and queries are rejected; 0 derives it from the memory
+    /// available.
+    pub memory_limit: usize,
+    /// Maximum number of series per namespace; 0 means no limit.
+    pub series_per_namespace_max: u64,
+    pub exemplars_max: usize,
+    pub labels: LabelLimits,
+    /// Comma-separated OTLP resource attributes that become labels.
+    pub otlp_promoted: String,
+    /// Whether the scopes of OTLP metrics become labels of all series.
+    pub otlp_scopes: bool,
+    pub query: QueryConfig,
+    /// The downsampling rules. If `None`, the rules in the KV store apply.
+    pub rules: Option<RulesDocument>,
+    pub carbon: CarbonConfig,
+    pub graphite: GraphiteConfig,
+    pub statsd: StatsdConfig,
+    pub m3msg: M3msgConfig,
+    pub sites: SitesConfig,
+    pub host: HostId,
+    /// Labels that distinguish this node's series from those of other nodes.
+    pub external_labels: BTreeMap<String, String>,
+    pub role: Role,
+    /// How long an aggregator keeps the samples that it aggregates.
+    pub input_retention: Duration,
+    pub discovery: DiscoveryConfig,
+    /// Consistency levels and timeouts of a cluster.
+    pub client: ClientConfig,
+    pub repair: RepairConfig,
+    pub ha: HaConfig,
+    /// Where the other nodes of a cluster reach this one.
+    pub node_listen: SocketAddr,
+    /// Configured keys that have no meaning here: pools and tuning of M3's runtime.
+    pub ignored_keys: Vec<String>,
+    /// Configured keys for features that this version lacks.
+    pub unsupported_keys: Vec<String>,
+    /// Warnings about names that an earlier version misread, and under which data are stored.
+    pub misread_names: Vec<String>,
+    /// The files that were read, in order.
+    pub files: Vec<PathBuf>,
+}
+
+/// Limits and defaults of queries.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct QueryConfig {
+    pub dialect: Dialect,
+    /// Timeout of a query that does not set one.
+    pub timeout: Duration,
+    pub lookback: Duration,
+    pub samples_max: u64,
+    /// Whether metrics keep their names until a query's end.
+    pub delays_names: bool,
+    /// Whether the start timestamps of counters are kept, and used in queries.
+    pub uses_starts: bool,
+    /// Whether functions that keep the meaning of a value keep the metric's name.
+    pub keeps_metric_names: bool,
+    /// Maximum number of series that a query fetches; 0 means no limit, and `None` the default.
+    pub series_max: Option<u64>,
+    /// Maximum number of index documents (series times blocks) per query; 0 means no limit.
+    pub docs_max: u64,
+    /// The longest range that a query may fetch; zero means no limit.
+    pub range_max: Duration,
+    /// Whether a query over a limit is rejected rather than truncated.
+    pub require_exhaustive: bool,
+    /// Maximum size of one query's results; 0 means no limit.
+    pub memory_max: u64,
+    /// Maximum size of the results of all running queries; 0 means no limit.
+    pub memory_of_all_max: u64,
+    /// Size of the cache for range query results.
+    pub results_bytes_max: u64,
+    /// Limits on what all queries together read per period.
+    pub recent: RecentConfig,
+    /// Slow query threshold; zero means M3's default of one second.
+    pub slow_after: Duration,
+    pub slow_unlogged: bool,
+    /// Entries of the `M3-Metric-Stats` header.
+    pub metric_stats_max: u64,
+    /// Whether `/labels` needs `start` and `end`.
+    pub labels_need_range: bool,
+    /// Whether `/series` needs `start` and `end`.
+    pub series_need_range: bool,
+    /// The restriction of every query that has no `M3-Restrict-By-Tags-JSON` header.
+    pub restrict: Option<RestrictTags>,
+}
+
+/// A restriction of every query to some series.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RestrictTags {
+    /// A series must satisfy all of these matchers.
+    pub matchers: Vec<RestrictMatcher>,
+    /// Labels that are removed from results; `None` removes the labels of the matchers.
+    pub strip: Option<Vec<String>>,
+}
+
+/// One matcher of a restriction.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RestrictMatcher {
+    pub name: String,
+    /// M3's matcher type: `EQUAL NOTEQUAL REGEXP NOTREGEXP EXISTS NOTEXISTS`.
+    pub kind: String,
+    /// The value or regular expression.
+    pub value: String,
+}
+
+/// The node's ID in placements, and how it is resolved.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HostId {
+    pub id: String,
+    /// `config`, `hostname`, `environment` or `file`.
+    pub resolver: String,
+    /// The variable that holds the name, for `environment`.
+    pub variable: String,
+    /// The file that holds the name, for `file`.
+    pub file: String,
+}
+
+impl Default for Config {
+    fn default() -> Self {
+        let any = |port| SocketAddr::from((Ipv4Addr::UNSPECIFIED, port));
+        Self {
+            data_dir: PathBuf::from("./m3ring_data"),
+            http_listen: any(7201),
+            metrics_listen: any(7203),
+            aggregator_listen: None,
+            probes_listen: None,
+            cores: None,
+            workers: 0,
+            io_driver: DriverChoice::Auto,
+            ack: Ack::Durable,
+            direct: true,
+            flush_bytes: FLUSH_BYTES,
+            scrub_every: SCRUB_EVERY,
+            retention: Duration::ZERO,
+            free_after: FREE_AFTER,
+            backup: BackupConfig::default(),
+            log_format: LogFormat::Text,
+            log_level: LogLevel::Info,
+            web_config_file: None,
+            relabel_config_file: None,
+            http: ServerLimits::default(),
+            allowed_origins: AllowedOrigins::default(),
+            body_decoded_bytes_max: BODY_DECODED_BYTES_MAX,
+            memory_limit: 0,
+            series_per_namespace_max: 0,
+            exemplars_max: EXEMPLARS_MAX,
+            labels: LabelLimits::default(),
+            otlp_promoted: String::new(),
+            otlp_scopes: false,
+            query: QueryConfig::default(),
+            rules: None,
+            carbon: CarbonConfig::default(),
+            graphite: GraphiteConfig::default(),
+            m3msg: M3msgConfig::default(),
+            sites: SitesConfig::default(),
+            statsd: StatsdConfig::default(),
+            host: HostId::default(),
+            external_labels: BTreeMap::new(),
+            role: Role::default(),
+            input_retention: INPUT_RETENTION,
+            discovery: DiscoveryConfig::default(),
+            client: ClientConfig::default(),
+            repair: RepairConfig::default(),
+            ha: HaConfig::default(),
+            // Whoever reaches this port can read and write everything.
+            node_listen: SocketAddr::from((Ipv4Addr::LOCALHOST, 9000)),
+            ignored_keys: Vec::new(),
+            unsupported_keys: Vec::new(),
+            misread_names: Vec::new(),
+            files: Vec::new(),
+        }
+    }
+}
+
+/// The default slow query threshold, as in M3.
+const SLOW_AFTER: Duration = Duration::from_secs(1);
+
+impl Default for QueryConfig {
+    fn default() -> Self {
+        Self {
+            dialect: Dialect::Auto,
+            timeout: Duration::from_secs(30),
+            lookback: Duration::from_secs(300),
+            samples_max: QUERY_SAMPLES_MAX,
+            delays_names: false,
+            uses_starts: false,
+            keeps_metric_names: false,
+            series_max: None,
+            docs_max: 0,
+            range_max: Duration::ZERO,
+            require_exhaustive: true,
+            memory_max: 0,
+            memory_of_all_max: 0,
+            results_bytes_max: 32 << 20,
+            recent: RecentConfig::default(),
+            slow_after: SLOW_AFTER,
+            slow_unlogged: false,
+            metric_stats_max: 4,
+            labels_need_range: false,
+            series_need_range: false,
+            restrict: None,
+        }
+    }
+}
+
+impl QueryConfig {
+    /// The slow query threshold; `None` if slow queries are not logged.
+    #[must_use]
+    pub const fn logged_after(&self) -> Option<Duration> {
+        match self.slow_after {
+            _ if self.slow_unlogged => None,
+            Duration::ZERO => Some(SLOW_AFTER),
+            given => Some(given),
+        }
+    }
+
+    /// The defaults that the coordinator applies to queries.
+    #[must_use]
+    pub fn defaults(&self) -> QueryDefaults {
+        QueryDefaults {
+            dialect: self.dialect,
+            lookback_ms: self.lookback_ms(),
+            samples_max: self.samples_max,
+            delays_names: self.delays_names,
+            uses_starts: self.uses_starts,
+            keeps_metric_names: self.keeps_metric_names,
+            series_max: self.series_max,
+            docs_max: self.docs_max,
+            range_max_ms: in_ms(self.range_max),
+            require_exhaustive: self.require_exhaustive,
+            logged_after: self.logged_after(),
+        }
+    }
+
+    #[must_use]
+    pub fn lookback_ms(&self) -> i64 {
+        in_ms(self.lookback)
+    }
+}
+
+fn in_ms(span: Duration) -> i64 {
+    i64::try_from(span.as_millis()).unwrap_or(i64::MAX)
+}
+
+impl Default for HostId {
+    fn default() -> Self {
+        Self {
+            id: "m3db_local".to_string(),
+            resolver: "config".to_string(),
+            variable: String::new(),
+            file: String::new(),
+        }
+    }
+}
+
+impl Config {
+    /// The configuration as a YAML file, with a comment on each setting.
+    #[must_use]
+    pub fn text(&self) -> String {
+        dump::dump(self)
+    }
+
+    /// Loads and validates a configuration. `env` looks up variables, and `read_file` reads files.
+    pub fn load(
+        sources: &Sources,
+        env: impl Fn(&str) -> Option<String>,
+        read_file: impl Fn(&Path) -> io::Result<String>,
+    ) -> Result<Self, ConfigError> {
+        Ok(Self::load_with_misread(sources, env, read_file)?.0)
+    }
+
+    /// Like [`Config::load`]. If the files have words such as `no` or `010`, it also returns the
+    /// configuration as earlier versions read it, which took them for `false` and `10` everywhere.
+    pub fn load_with_misread(
+        sources: &Sources,
+        env: impl Fn(&str) -> Option<String>,
+        read_file: impl Fn(&Path) -> io::Result<String>,
+    ) -> Result<(Self, Option<Self>), ConfigError> {
+        let mut trees = Vec::new();
+        for path in &sources.files {
+            let text = read_file(path)
+                .map_err(|error| ConfigError::Read { file: path.clone(), reason: error })?;
+            trees.push(yaml::parse(path, &text, &env, &|key| sources.is_optional(key))?);
+        }
+        let config = Self::from_trees(trees.clone(), sources, &env, &read_file)?;
+
+        let mut differs = false;
+        trees.iter_mut().for_each(|tree| differs |= tree.make_canonical());
+        // If this fails, no earlier version has run with these files.
+        let misread = differs.then(|| Self::from_trees(trees, sources, &env, &read_file).ok());
+        Ok((config, misread.flatten()))
+    }
+
+    /// Applies the parsed files of `sources`, and then its flags.
+    fn from_trees(
+        trees: Vec<yaml::Tree>,
+        sources: &Sources,
+        env: &impl Fn(&str) -> Option<String>,
+        read_file: &impl Fn(&Path) -> io::Result<String>,
+    ) -> Result<Self, ConfigError> {
+        let mut config = Self { files: sources.files.clone(), ..Self::default() };
+        // Empty until a file sets it, because M3's long form alone implies a cluster.
+        config.discovery.kind.clear();
+        let mut sections = role::Sections::default();
+        for tree in trees {
+            schema::apply(&mut config, &tree)?;
+            sections.add_file(tree);
+        }
+        for (setting, value) in &sources.flags {
+            let location = Location::Flag(format!("--{}", setting.flag));
+            setting.set(&mut config, setting.names[0], value, location)?;
+            sections.add_flag(setting);
+        }
+        sections.find_cluster(&mut config)?;
+        let id_has_port = aggregator::apply(&sections, &mut config)?;
+        if !sources.is_optional("db.hostID.value") {
+            config.resolve_host(env, read_file)?;
+            if id_has_port {
+                let id = format!("{}:{}", config.host.id, config.node_listen.port());
+                config.host = HostId { id, ..HostId::default() };
+            }
+        }
+        if config.discovery.settle()? {
+            config.unsupported_keys.push("db.discovery.config.seedNodes".to_owned());
+        }
+        if config.m3msg.tls_mode == "enforced" && config.m3msg.listen.take().is_some() {
+            config.unsupported_keys.push("coordinator.ingest.m3msg.server.tls.mode".to_owned());
+        }
+        sections.settle(&mut config)?;
+        config.sites.settle();
+        config.sites.choose_proxies(env)?;
+        // The API has all routes of that listener.
+        config.sites.listen.take_if(|addr| addr.port() != 0 && *addr == config.http_listen);
+        if config.discovery.is_cluster() {
+            config.check_for_cluster()?;
+        }
+        config.ha.check()?;
+        if config.http_listen.port() != 0 && config.http_listen == config.metrics_listen {
+            return Err(ConfigError::SameAddress(config.http_listen));
+        }
+        Ok(config)
+    }
+
+    /// Rejects settings that a cluster cannot use.
+    fn check_for_cluster(&self) -> Result<(), ConfigError> {
+        if !self.retention.is_zero() {
+            // Replicas with different values would return different results.
+            return Err(ConfigError::RetentionInCluster);
+        }
+        Ok(())
+    }
+
+    /// Resolves the node's ID by `db.hostID.resolver`.
+    fn resolve_host(
+        &mut self,
+        env: &impl Fn(&str) -> Option<String>,
+        read_file: &impl Fn(&Path) -> io::Result<String>,
+    ) -> Result<(), ConfigError> {
+        let read = |path: &Path| match read_file(path) {
+            Ok(text) => Ok(text.trim().to_string()),
+            Err(reason) => Err(ConfigError::Read { file: path.to_path_buf(), reason }),
+        };
+        match self.host.resolver.as_str() {
+            "environment" => {
+                let name = &self.host.variable;
+                self.host.id = env(name).ok_or_else(|| ConfigError::HostVariable(name.clone()))?;
+            }
+            "hostname" => self.host.id = read(Path::new("/proc/sys/kernel/hostname"))?,
+            "file" => self.host.id = read(Path::new(&self.host.file))?,
+            _ => {}
+        }
+        if self.host.id.is_empty() {
+            return Err(ConfigError::EmptyHostId(self.host.resolver.clone()));
+        }
+        Ok(())
+    }
+
+    /// A log line that lists the configured keys which tune M3's runtime, if there are any.
+    #[must_use]
+    pub fn ignored_keys_line(&self) -> Option<String> {
+        list_keys("these keys tune M3's own runtime and do nothing here", &self.ignored_keys)
+    }
+
+    /// A log line that lists the configured keys of unsupported features, if there are any.
+    #[must_use]
+    pub fn unsupported_keys_line(&self) -> Option<String> {
+        list_keys("this version does not support these keys", &self.unsupported_keys)
+    }
+}
+
+fn list_keys(introduction: &str, keys: &[String]) -> Option<String> {
+    // An unknown key can have any character, and a line break would end the comment of a dump.
+    let listed = keys.join(", ").replace(|c: char| c.is_control() || c.is_whitespace(), " ");
+    (!keys.is_empty()).then(|| format!("{introduction}: {listed}"))
+}
+
+#[cfg(test)]
+mod reference;
+#[cfg(test)]
+mod spelling_tests;
+#[cfg(test)]
+mod testing;

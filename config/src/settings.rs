@@ -1,0 +1,513 @@
+//! The table of settings: keys, flag, type, bounds and help text.
+//!
+//! `--help`, `m3ring config` and `docs/configuration.md` are generated from it. The defaults are
+//! those of [`Config::default`].
+
+mod target;
+
+use std::time::Duration;
+
+use m3_metric::limits::{BODY_DECODED_BYTES_MAX, LABEL_LITERAL_BYTES_MAX, LABELS_PER_SERIES_MAX};
+
+use super::{Config, ConfigError, Location, discovery, repair, role, sites};
+use target::Target;
+
+const SECOND: Duration = Duration::from_secs(1);
+const MILLISECOND: Duration = Duration::from_millis(1);
+const MINUTE: Duration = Duration::from_secs(60);
+const TEN_MINUTES: Duration = Duration::from_secs(600);
+const DAY: Duration = Duration::from_secs(86_400);
+/// The longest retention, which is that of a node without one.
+const CENTURY: Duration = Duration::from_secs(100 * 365 * 86_400);
+/// About 292 years, the longest time nanoseconds in 64 bits express.
+const EVER: Duration = Duration::from_secs(9_223_372_036);
+
+#[derive(Debug)]
+pub struct Setting {
+    /// The preferred key, followed by aliases from M3 or earlier versions.
+    pub names: &'static [&'static str],
+    /// The flag without its dashes; empty if there is none.
+    pub flag: &'static str,
+    /// The help text. It must make sense without those of other settings.
+    pub about: &'static str,
+    target: Target,
+}
+
+impl Setting {
+    pub(super) fn of_key(key: &str) -> Option<&'static Self> {
+        SETTINGS.iter().find(|setting| setting.names.contains(&key))
+    }
+
+    /// Whether the preferred key begins with one of `prefixes`.
+    pub fn is_under(&self, prefixes: &[&str]) -> bool {
+        prefixes.iter().any(|prefix| self.names[0].starts_with(prefix))
+    }
+
+    /// Describes the valid values.
+    pub fn expected(&self) -> String {
+        self.target.expected()
+    }
+
+    /// Whether the value is a text, in which `no` and `010` are no boolean and no number.
+    pub(super) const fn is_text(&self) -> bool {
+        matches!(self.target, Target::Path(_) | Target::File(_) | Target::Text(_))
+    }
+
+    /// Whether a file may give the value as a YAML list.
+    pub(super) const fn takes_list(&self) -> bool {
+        matches!(self.target, Target::Cores(_) | Target::Hosts(_) | Target::Origins(_))
+    }
+
+    /// The placeholder for the flag's value in `--help`.
+    pub const fn placeholder(&self) -> &'static str {
+        match &self.target {
+            Target::Path(_) => "DIR",
+            Target::File(_) => "FILE",
+            Target::Address(_) | Target::Listener(_) => "ADDR",
+            Target::Policy(_) => "POLICY",
+            Target::Cores(_) => "LIST",
+            Target::Driver(_) => "auto|io_uring|epoll",
+            Target::Ack(_) => "durable|buffered",
+            Target::Dialect(_) => "auto|prometheus|m3",
+            Target::Format(_) => "text|json",
+            Target::Level(_) => "LEVEL",
+            Target::Flag(_) => "true|false",
+            Target::Duration(..) | Target::Shift(_) => "DURATION",
+            Target::Size(..) | Target::Rate(..) | Target::Bytes(_) => "BYTES",
+            Target::Count(..)
+            | Target::Number(..)
+            | Target::OptionalNumber(_)
+            | Target::Factor(..) => "NUMBER",
+            Target::Steps(_) | Target::OptionalSteps(_) => "STEPS",
+            Target::Hosts(_) => "HOST:PORT,...",
+            Target::Origins(_) => "ORIGIN,...",
+            Target::Text(_) | Target::OneOf(..) | Target::Only(_) => "TEXT",
+        }
+    }
+
+    /// The value of the setting in `config`, as it would be written in a file.
+    #[must_use]
+    pub fn value(&self, config: &Config) -> String {
+        self.target.print(&mut config.clone())
+    }
+
+    /// Parses `text` into `config`. An error calls the setting `key`, as the user wrote it.
+    pub(super) fn set(
+        &self,
+        config: &mut Config,
+        key: &str,
+        text: &str,
+        location: Location,
+    ) -> Result<(), ConfigError> {
+        let units = match self.target {
+            Target::Duration(..) => "; the units are ms, s, m, h, d, w and y",
+            _ => "",
+        };
+        self.target.set(config, text).ok_or_else(|| ConfigError::BadValue {
+            location,
+            key: key.to_owned(),
+            value: text.to_owned(),
+            expected: self.expected() + units,
+        })
+    }
+}
+
+/// Builds the table. An entry has its help text as a doc comment, its keys, an optional flag, and a
+/// variant of [`Target`] with the field of [`Config`] and the bounds.
+macro_rules! settings {
+    ($(
+        $(#[doc = $about:literal])+
+        $($name:literal)|+ $(, flag $flag:literal)? => $kind:ident $arguments:tt;
+    )+) => {
+        &[$(Setting {
+            names: &[$($name),+],
+            flag: concat!($($flag)?),
+            about: concat!($($about),+).trim_ascii_start(),
+            target: target!($kind $arguments),
+        }),+]
+    };
+}
+
+macro_rules! target {
+    (Only($value:literal)) => {
+        Target::Only($value)
+    };
+    ($kind:ident($($field:ident).+ $(, $bound:expr)*)) => {
+        Target::$kind(|config| &mut config.$($field).+ $(, $bound)*)
+    };
+}
+
+/// All settings, in the order of `--help`.
+pub static SETTINGS: &[Setting] = settings! {
+    /// The directory in which the node stores all its data.
+    "dataDir" | "db.filesystem.filePathPrefix", flag "data-dir" => Path(data_dir);
+    /// How long a standalone node keeps samples, as in 30d; 0s means forever. A namespace that is
+    /// created through the API has its own retention.
+    "retention", flag "retention" => Duration(retention, Duration::ZERO, CENTURY);
+    /// Listen address of the HTTP API and the web UI.
+    "coordinator.listenAddress", flag "http.listen" => Address(http_listen);
+    /// Listen address of the node's own /metrics.
+    "coordinator.metrics.prometheus.listenAddress"
+        | "db.metrics.prometheus.listenAddress", flag "metrics.listen" => Address(metrics_listen);
+    /// Listen address of the aggregator's /health, /status and /resign. M3 uses port 6001.
+    "m3aggregator.http.listenAddress", flag "aggregator.listen" => Listener(aggregator_listen);
+    /// File with users, permissions and TLS certificates, in the format of Prometheus' exporters.
+    /// Without it, authentication and TLS are off.
+    "web.configFile", flag "web.config.file" => File(web_config_file);
+    /// File with relabeling rules for all writes, in the format of Prometheus'
+    /// metric_relabel_configs. A change takes effect within seconds.
+    "relabel.configFile", flag "relabel.config.file" => File(relabel_config_file);
+    /// The CPUs to run on, one worker thread each: a list such as 0-3,8, not a count. The default
+    /// is all that the process may use, up to the CPU quota of its cgroup.
+    "io.cores", flag "cores" => Cores(cores);
+    /// The number of worker threads, which take the CPUs in turn; 0 is one for each CPU. More than
+    /// that are slower, and only show on a small machine what work a large one does.
+    "io.workers", flag "io.workers" => Count(workers, 0, 1024);
+    /// The I/O backend; auto uses io_uring if the kernel allows it, and epoll otherwise.
+    "io.driver", flag "io.driver" => Driver(io_driver);
+    /// When a write is acknowledged: durable after the commit log (WAL) is synced to disk; buffered
+    /// before that, so a crash can lose the latest writes.
+    "commitlog.ack" | "db.commitlog.ack", flag "commitlog.ack" => Ack(ack);
+    /// Whether a durable commit log uses direct I/O (O_DIRECT, O_DSYNC) on ext4, XFS, btrfs and
+    /// f2fs. Otherwise it is written through the page cache and synced.
+    "commitlog.direct" | "db.commitlog.direct", flag "commitlog.direct" => Flag(direct);
+    /// Size of a worker thread's commit log, not counting labels, at which its samples are flushed
+    /// to block files. It applies per million active series if the thread has more, as far as
+    /// `memory.limit` allows. A restart replays about ten million samples per second.
+    "commitlog.flushBytes", flag "commitlog.flushBytes" => Size(flush_bytes, 1 << 16, 1 << 40);
+    /// Period in which every block file is read once to detect corruption; 0s disables it.
+    "blocks.scrubEvery", flag "blocks.scrubEvery" => Duration(scrub_every, Duration::ZERO, EVER);
+    /// How long expired data, deleted namespaces and shards that have moved to other nodes stay on
+    /// disk. Until then a longer retention, a corrected clock or a namespace of the same name
+    /// recovers the first two. They are deleted earlier if the disk is nearly full; 0s deletes them
+    /// at once.
+    "blocks.freeAfter", flag "blocks.freeAfter" => Duration(free_after, Duration::ZERO, EVER);
+    /// Destination of scheduled backups: a directory or s3://BUCKET/PREFIX, with credentials found
+    /// as the AWS tools find them. Empty disables scheduled backups.
+    "backup.to" => Text(backup.to);
+    /// Interval between scheduled backups.
+    "backup.every" => Duration(backup.every, MINUTE, EVER);
+    /// Number of most recent backups that pruning keeps.
+    "backup.keep", flag "backup.keep" => Count(backup.keep, 1, 100_000);
+    /// Pruning keeps all backups younger than this, even beyond backup.keep.
+    "backup.keepFor", flag "backup.keepFor" => Duration(backup.keep_for, Duration::ZERO, EVER);
+    /// Read rate limit for backups of a running node, which protects write latency; 0 means no
+    /// limit.
+    "backup.bytesPerSecond", flag "backup.bytesPerSecond" =>
+        Rate(backup.bytes_per_second, 0, 1 << 40);
+    /// Format of the server log.
+    "logging.encoding"
+        | "coordinator.logging.encoding"
+        | "db.logging.encoding", flag "log.format" => Format(log_format);
+    /// The lowest severity that is logged.
+    "logging.level" | "coordinator.logging.level" | "db.logging.level", flag "log.level" =>
+        Level(log_level);
+    /// Resident memory at which writes wait and then get 503, and queries fail. 0 means 90% of the
+    /// cgroup's or the machine's memory, or a smaller share if that is below 1 GiB.
+    "memory.limit" => Size(memory_limit, 0, 1 << 50);
+    /// Limit on the estimated memory of all running queries' results; a query beyond it gets 429. 0
+    /// leaves only memory.limit.
+    "memory.queriesLimit" => Bytes(query.memory_of_all_max);
+    /// Size of the cache for range query results; 0 disables it.
+    "memory.queryCache" => Bytes(query.results_bytes_max);
+    /// Cardinality limit: the maximum number of series in memory per namespace. Samples of further
+    /// series are rejected with 429 (vmagent gets 400 or 409). 0 means no limit.
+    "limits.seriesPerNamespaceMax" => Number(series_per_namespace_max, 0, u64::MAX);
+    /// Number of most recent exemplars that the node keeps; 0 disables exemplars.
+    "limits.exemplarsMax" => Count(exemplars_max, 0, 100_000_000);
+    /// Maximum number of labels of a new series; more are rejected with 400.
+    "limits.labelsPerSeriesMax" => Count(labels.count, 1, LABELS_PER_SERIES_MAX);
+    /// Maximum length of a label name in a new series; a longer one is rejected with 400.
+    "limits.labelNameBytesMax" => Size(labels.name_bytes, 1, LABEL_LITERAL_BYTES_MAX);
+    /// Maximum length of a label value in a new series; a longer one is rejected with 400.
+    "limits.labelValueBytesMax" => Size(labels.value_bytes, 1, LABEL_LITERAL_BYTES_MAX);
+    /// Comma-separated OTLP resource attributes that become labels of all the resource's series.
+    "otlp.promoteResourceAttributes" => Text(otlp_promoted);
+    /// Whether every OTLP series gets its scope as labels. If false, only series that would
+    /// otherwise collide do.
+    "otlp.promoteScopeMetadata" => Flag(otlp_scopes);
+    /// Whether only one replica of each Prometheus HA pair is stored, without its replica label.
+    "ha.enabled", flag "ha.enabled" => Flag(ha.is_enabled);
+    /// Comma-separated labels that identify an HA pair. A series needs at least one of them.
+    "ha.clusterLabels", flag "ha.clusterLabels" => Text(ha.cluster_labels);
+    /// Comma-separated labels that name a replica of an HA pair. The first one that a series has
+    /// counts, and all are removed.
+    "ha.replicaLabels", flag "ha.replicaLabels" => Text(ha.replica_labels);
+    /// The longest silence of an HA pair's elected replica before another one may take over. It
+    /// should be at least twice the scrape interval.
+    "ha.failoverTimeout", flag "ha.failoverTimeout" =>
+        Duration(ha.failover_timeout, Duration::from_secs(1), DAY);
+    /// Maximum number of HA pairs of each user with labels, and of all other users together. The
+    /// samples of further pairs are rejected with 400.
+    "ha.pairsMax", flag "ha.pairsMax" => Count(ha.pairs_max, 1, 2000);
+    /// Origins whose web pages may write, delete and administer through a browser, besides the
+    /// node's own. Pages of every origin may read.
+    "http.allowedOrigins", flag "http.allowedOrigins" => Origins(allowed_origins);
+    /// Maximum size of a request line and its headers; a larger request gets 431.
+    "http.headBytesMax" => Size(http.head_bytes, 1 << 10, 1 << 20);
+    /// Maximum size of a request body before decompression; a larger one gets 413.
+    "http.bodyBytesMax" => Size(http.body_bytes, 1 << 10, 1 << 30);
+    /// Maximum size of a request body after decompression; a larger one gets 413.
+    "http.bodyDecodedBytesMax" => Size(body_decoded_bytes_max, 1 << 10, BODY_DECODED_BYTES_MAX);
+    /// Maximum number of HTTP connections per worker thread; a further one gets 503.
+    "http.connectionsMax" => Count(http.connections, 1, 1_000_000);
+    /// Time limit for a client to send a request line and its headers.
+    "http.headTimeout" => Duration(http.head_timeout, MILLISECOND, DAY);
+    /// Time limit for a client to send a request body of any size.
+    "http.bodyTimeout" => Duration(http.body_timeout, MILLISECOND, DAY);
+    /// Minimum average rate at which a client must send a request body; a slower one gets 408.
+    "http.bodyBytesPerSecondMin" => Rate(http.body_bytes_per_second, 1, 1 << 30);
+    /// How far a request body may fall behind http.bodyBytesPerSecondMin.
+    "http.bodyGrace" => Duration(http.body_grace, MILLISECOND, DAY);
+    /// How long an HTTP connection may be idle between requests.
+    "http.idleTimeout" => Duration(http.idle_timeout, MILLISECOND, DAY);
+    /// How long a client may stall while reading a response. The whole response must be read within
+    /// http.bodyTimeout.
+    "http.writeTimeout" => Duration(http.write_timeout, MILLISECOND, DAY);
+    /// How long a shutdown waits for requests in progress.
+    "http.drainTimeout" => Duration(http.drain_timeout, Duration::ZERO, DAY);
+    /// TCP and UDP listen address for the carbon (Graphite) plaintext protocol.
+    "coordinator.carbon.ingester.listenAddress" => Listener(carbon.listen);
+    /// TCP listen address for the carbon (Graphite) pickle protocol. Carbon itself uses port 2004.
+    "coordinator.carbon.ingester.pickleListenAddress" => Listener(carbon.pickle_listen);
+    /// Whether carbon paths with extra dots or invalid characters are cleaned up instead of
+    /// rejected.
+    "coordinator.carbon.ingester.rewrite.cleanup" => Flag(carbon.cleanup);
+    /// The step of Graphite queries over unaggregated data. Set it to the interval at which samples
+    /// are sent. An aggregated namespace has the step of its resolution.
+    "coordinator.carbon.step" => Duration(graphite.step, SECOND, DAY);
+    /// Whether every aggregated namespace has all Graphite series, so that a query reads only the
+    /// finest one that covers its range.
+    "coordinator.carbon.aggregateNamespacesAllData" => Flag(graphite.has_all_data);
+    /// Whether a backslash in a string of a Graphite target escapes any character, not only quotes.
+    "coordinator.carbon.compileEscapeAllNotOnlyQuotes" => Flag(graphite.engine.escape_all);
+    /// Whether Graphite's find lists a node that is both a leaf and a branch twice, instead of only
+    /// as a branch.
+    "coordinator.carbon.findResultsIncludeBothExpandableAndLeaf" => Flag(graphite.finds_both);
+    /// Whether a Graphite series begins with the step that contains from, instead of the next one.
+    "coordinator.carbon.renderPartialStart" => Flag(graphite.engine.render_partial_start);
+    /// Whether the number of steps of a Graphite series is rounded up instead of down.
+    "coordinator.carbon.renderPartialEnd" => Flag(graphite.engine.render_partial_end);
+    /// Whether a Graphite series of only nulls has its points in JSON, instead of an empty list.
+    "coordinator.carbon.renderSeriesAllNaNs" => Flag(graphite.renders_all_nulls);
+    /// Time that is added to the start of every Graphite fetch.
+    "coordinator.carbon.shiftTimeStart" => Shift(graphite.engine.shift_time_start_ms);
+    /// Time that is added to the end of every Graphite fetch.
+    "coordinator.carbon.shiftTimeEnd" => Shift(graphite.engine.shift_time_end_ms);
+    /// Steps that are added to the start of every Graphite fetch.
+    "coordinator.carbon.shiftStepsStart" => Steps(graphite.engine.shift_steps_start);
+    /// Steps that are added to the end of every Graphite fetch.
+    "coordinator.carbon.shiftStepsEnd" => Steps(graphite.engine.shift_steps_end);
+    /// Replaces shiftStepsStart if a Graphite fetch starts at a multiple of its step.
+    "coordinator.carbon.shiftStepsStartWhenAtResolutionBoundary" =>
+        OptionalSteps(graphite.engine.shift_steps_start_when_at_boundary);
+    /// Replaces shiftStepsEnd if a Graphite fetch ends at a multiple of its step.
+    "coordinator.carbon.shiftStepsEndWhenAtResolutionBoundary" =>
+        OptionalSteps(graphite.engine.shift_steps_end_when_at_boundary);
+    /// Replaces shiftStepsStart if only the end of a Graphite fetch is a multiple of its step.
+    "coordinator.carbon.shiftStepsStartWhenEndAtResolutionBoundary" =>
+        OptionalSteps(graphite.engine.shift_steps_start_when_end_at_boundary);
+    /// Replaces shiftStepsEnd if only the start of a Graphite fetch is a multiple of its step.
+    "coordinator.carbon.shiftStepsEndWhenStartAtResolutionBoundary" =>
+        OptionalSteps(graphite.engine.shift_steps_end_when_start_at_boundary);
+    /// TCP and UDP listen address for StatsD and DogStatsD. The usual port is 8125.
+    "coordinator.statsd.listenAddress" => Listener(statsd.listen);
+    /// Interval at which StatsD metrics are aggregated into samples.
+    "coordinator.statsd.flushInterval" => Duration(statsd.flush_every, SECOND, DAY);
+    /// Whether StatsD counters are cumulative, as rate() and increase() expect. If false, each
+    /// sample is the sum of one interval.
+    "coordinator.statsd.cumulativeCounters" => Flag(statsd.cumulative_counters);
+    /// How long an idle StatsD gauge or counter repeats its last value before it is reset; at least
+    /// three flush intervals.
+    "coordinator.statsd.expireAfter" => Duration(statsd.expire_after, SECOND, DAY);
+    /// Storage policy of the aggregated namespace for StatsD metrics. With none they go to the
+    /// unaggregated namespace, where downsampling rules apply.
+    "coordinator.statsd.policy" => Policy(statsd.policy);
+    /// TCP listen address for m3msg, in which M3's aggregators send their output. The usual port is
+    /// 7507.
+    "coordinator.ingest.m3msg.server.listenAddress" => Listener(m3msg.listen);
+    /// M3's TLS mode for the m3msg listener. It has no TLS, so it stays closed with enforced.
+    "coordinator.ingest.m3msg.server.tls.mode" => OneOf(m3msg.tls_mode, super::m3msg::TLS_MODES);
+    /// Whether the listener and the remotes of coordinator.rpc are used.
+    "coordinator.rpc.enabled" => Flag(sites.is_enabled);
+    /// Listen address for the reads of other sites, with the TLS and users of the HTTP API. It
+    /// serves only this site's data. M3 uses port 7202.
+    "coordinator.rpc.listenAddress" => Listener(sites.listen);
+    /// Whether a read fails or warns if a remote without its own errorBehavior fails. With auto it
+    /// fails for a remote that has a url, and warns for one in M3's form.
+    "coordinator.rpc.errorBehavior" => OneOf(sites.error_behavior, sites::BEHAVIORS);
+    /// Which sites are asked by queries, remote read, federation and series searches.
+    "coordinator.filter.read" => OneOf(sites.read_filter, sites::FILTERS);
+    /// Which sites are asked for label names and values.
+    "coordinator.filter.completeTags" => OneOf(sites.tags_filter, sites::FILTERS);
+    /// With remote_only or allow_none the HTTP API rejects writes. Writes never go to remotes.
+    "coordinator.filter.write" => OneOf(sites.write_filter, sites::FILTERS);
+    /// How often samples are forwarded to the targets, and how long they wait before that.
+    "coordinator.writeForwarding.promRemoteWrite.interval"
+        => Duration(sites.forwarding.interval, MILLISECOND.saturating_mul(100), TEN_MINUTES);
+    /// Timeout of one request to a forwarding target.
+    "coordinator.writeForwarding.promRemoteWrite.timeout"
+        => Duration(sites.forwarding.timeout, Duration::ZERO, DAY);
+    /// Maximum number of concurrent requests of a node to one forwarding target; with 0 the node
+    /// chooses.
+    "coordinator.writeForwarding.promRemoteWrite.maxConcurrency"
+        => Count(sites.forwarding.concurrency_max, 0, 1_000_000);
+    /// The pause before a failed request to a forwarding target is first repeated.
+    "coordinator.writeForwarding.promRemoteWrite.retry.initialBackoff"
+        => Duration(sites.forwarding.backoff_initial, Duration::ZERO, DAY);
+    /// The factor by which the pause grows with each further failure of a forwarding target.
+    "coordinator.writeForwarding.promRemoteWrite.retry.backoffFactor"
+        => Factor(sites.forwarding.backoff_factor, 1.0, 100.0);
+    /// The longest pause between two attempts to reach a forwarding target.
+    "coordinator.writeForwarding.promRemoteWrite.retry.maxBackoff"
+        => Duration(sites.forwarding.backoff_max, Duration::ZERO, DAY);
+    /// Timeout of a query that does not set its own.
+    "coordinator.query.timeout" => Duration(query.timeout, MILLISECOND, DAY);
+    /// Queries that take longer than this are logged as slow; 0s means 1s.
+    "coordinator.middleware.logging.threshold" => Duration(query.slow_after, Duration::ZERO, DAY);
+    /// Turns off the logging of slow queries.
+    "coordinator.middleware.logging.disabled" => Flag(query.slow_unlogged);
+    /// How far back an instant selector looks for a sample (Prometheus' lookback delta).
+    "coordinator.lookbackDuration" => Duration(query.lookback, SECOND, EVER);
+    /// Maximum number of samples that a query holds in memory at once.
+    "coordinator.query.prometheus.maxSamplesPerQuery" => Number(query.samples_max, 1, u64::MAX);
+    /// The PromQL semantics; auto uses M3's in namespaces that were created through the API, and
+    /// Prometheus' otherwise.
+    "coordinator.query.dialect", flag "query.dialect" => Dialect(query.dialect);
+    /// Whether functions that keep the meaning of a value, like max_over_time, keep the metric
+    /// name, as in VictoriaMetrics.
+    "coordinator.query.keepMetricNames", flag "query.keepMetricNames" =>
+        Flag(query.keeps_metric_names);
+    /// Whether functions keep metric names until the end of a query, for label_replace and by
+    /// (__name__).
+    "coordinator.query.prometheus.delayedNameRemoval" => Flag(query.delays_names);
+    /// Whether the start timestamps of counters are stored, and used by rate() and increase().
+    "coordinator.query.prometheus.startTimestamps" => Flag(query.uses_starts);
+    /// Maximum number of series that a query fetches; 0 means no limit. With none it is 100,000,
+    /// except for queries with an aggregation in Prometheus' dialect, which have no limit.
+    "coordinator.limits.perQuery.maxFetchedSeries" => OptionalNumber(query.series_max);
+    /// Maximum number of index documents (series times blocks) that a query matches; 0 means no
+    /// limit.
+    "coordinator.limits.perQuery.maxFetchedDocs" => Number(query.docs_max, 0, u64::MAX);
+    /// Maximum time range that a query fetches; 0s means no limit.
+    "coordinator.limits.perQuery.maxFetchedRange" =>
+        Duration(query.range_max, Duration::ZERO, EVER);
+    /// Whether a query over a limit is rejected. If false, it returns a partial result with a
+    /// warning.
+    "coordinator.limits.perQuery.requireExhaustive" => Flag(query.require_exhaustive);
+    /// Limit on the estimated memory of one query's results; 0 means no limit.
+    "coordinator.limits.perQuery.maxMemoryBytes" => Bytes(query.memory_max);
+    /// Maximum number of entries in the response header M3-Metric-Stats.
+    "coordinator.limits.perQuery.maxMetricMetadataStats" =>
+        Number(query.metric_stats_max, 0, 10_000);
+    /// Whether /api/v1/labels requires the parameters start and end.
+    "coordinator.query.requireLabelsEndpointStartEndTime" => Flag(query.labels_need_range);
+    /// Whether /api/v1/series requires the parameters start and end.
+    "coordinator.query.requireSeriesEndpointStartEndTime" => Flag(query.series_need_range);
+    /// The default query engine. Accepted for compatibility with M3.
+    "coordinator.query.defaultEngine" => Only("prometheus");
+    /// The label that holds the metric name. Accepted for compatibility with M3.
+    "coordinator.tagOptions.metricName" => Only("__name__");
+    /// The label that holds a histogram bucket's upper bound. Accepted for compatibility with M3.
+    "coordinator.tagOptions.bucketName" => Only("le");
+    /// Whether a series may have a label name twice. Accepted for compatibility with M3.
+    "coordinator.tagOptions.allowTagNameDuplicates" => Only("false");
+    /// Whether a series may have a label with an empty value. Accepted for compatibility with M3.
+    "coordinator.tagOptions.allowTagValueEmpty" => Only("false");
+    /// Maximum number of series blocks that all queries together match per lookback period; 0 means
+    /// no limit.
+    "db.limits.maxRecentlyQueriedSeriesBlocks.value" =>
+        Number(query.recent.blocks.value, 0, u64::MAX);
+    /// Period after which the count of series blocks that queries matched is reset.
+    "db.limits.maxRecentlyQueriedSeriesBlocks.lookback" =>
+        Duration(query.recent.blocks.lookback, MILLISECOND, EVER);
+    /// Maximum number of bytes that all queries together read from disk per lookback period; 0
+    /// means no limit.
+    "db.limits.maxRecentlyQueriedSeriesDiskBytesRead.value" => Bytes(query.recent.disk_bytes.value);
+    /// Period after which the count of bytes that queries read from disk is reset.
+    "db.limits.maxRecentlyQueriedSeriesDiskBytesRead.lookback" =>
+        Duration(query.recent.disk_bytes.lookback, MILLISECOND, EVER);
+    /// Maximum number of series that all queries together read per lookback period; 0 means no
+    /// limit.
+    "db.limits.maxRecentlyQueriedSeriesDiskRead.value" =>
+        Number(query.recent.series.value, 0, u64::MAX);
+    /// Period after which the count of series that queries read is reset.
+    "db.limits.maxRecentlyQueriedSeriesDiskRead.lookback" =>
+        Duration(query.recent.series.lookback, MILLISECOND, EVER);
+    /// Maximum number of label names and values that all queries together list per lookback period;
+    /// 0 means no limit.
+    "db.limits.maxRecentlyQueriedMetadata.value" =>
+        Number(query.recent.metadata.value, 0, u64::MAX);
+    /// Period after which the count of label names and values that queries listed is reset.
+    "db.limits.maxRecentlyQueriedMetadata.lookback" =>
+        Duration(query.recent.metadata.lookback, MILLISECOND, EVER);
+    /// The node's role in a cluster: storage holds shards, coordinator serves writes and queries,
+    /// all does both, and aggregator downsamples for the others. auto derives it from the sections
+    /// db and coordinator, or from M3's aggregator file.
+    "role", flag "role" => OneOf(role.word, role::WORDS);
+    /// How long an aggregator keeps its input samples, and at least three windows. Later samples
+    /// and deletions no longer change a window.
+    "aggregator.inputRetention" | "m3aggregator.aggregator.inputRetention" =>
+        Duration(input_retention, MINUTE, EVER);
+    /// Listen address for the other nodes of a cluster. Without tls_cluster_config, anyone who
+    /// reaches it can read and write. A standalone node does not listen on it, and only shows the
+    /// port in its placement.
+    "db.listenAddress" => Address(node_listen);
+    /// Whether the node is standalone (m3db_single_node) or part of a cluster with its placement
+    /// and namespaces in etcd (m3db_cluster). config selects M3's long form, db.discovery.config.
+    "db.discovery.type" =>
+        OneOf(discovery.kind, &[discovery::STANDALONE, discovery::CLUSTER, discovery::LONG]);
+    /// The cluster's environment. Clusters with different environments can share an etcd.
+    "db.discovery.m3dbCluster.env" | "db.discovery.config.service.env" =>
+        Text(discovery.environment);
+    /// The cluster's zone, which is the default for admin requests.
+    "db.discovery.m3dbCluster.zone" | "db.discovery.config.service.zone" => Text(discovery.zone);
+    /// The addresses of the etcd members.
+    "db.discovery.m3dbCluster.endpoints" => Hosts(discovery.endpoints);
+    /// The client certificate for TLS to etcd.
+    "db.discovery.m3dbCluster.tls.crtPath" => File(discovery.tls.certificate);
+    /// The private key of the client certificate for etcd.
+    "db.discovery.m3dbCluster.tls.keyPath" => File(discovery.tls.key);
+    /// The CA certificates that verify etcd's server certificate.
+    "db.discovery.m3dbCluster.tls.caCrtPath" => File(discovery.tls.authority);
+    /// The user name for authentication to etcd.
+    "db.discovery.m3dbCluster.auth.username" => Text(discovery.login.username);
+    /// The file with the password for authentication to etcd.
+    "db.discovery.m3dbCluster.auth.passwordFile" => File(discovery.login.password_file);
+    /// How many replicas of each shard must have synced a write before it is acknowledged.
+    "db.client.writeConsistencyLevel" =>
+        OneOf(client.write_level, &["none", "one", "majority", "all"]);
+    /// How many replicas of each shard a query reads. The unstrict levels accept fewer, with a
+    /// warning.
+    "db.client.readConsistencyLevel" => OneOf(
+        client.read_level,
+        &["none", "one", "unstrict_majority", "majority", "unstrict_all", "all"]
+    );
+    /// When a query also reads a second replica's samples: journal only if the first replica may
+    /// lack some, raw always.
+    "db.client.readMerge" => OneOf(client.read_merge, &["journal", "raw"]);
+    /// How long a write waits for the replicas on other nodes.
+    "db.client.writeTimeout" => Duration(client.write_timeout, MILLISECOND, DAY);
+    /// The longest that a query waits for a replica before it also reads other replicas.
+    "db.client.fetchTimeout" => Duration(client.fetch_timeout, MILLISECOND, DAY);
+    /// Whether replicas periodically compare all their blocks and repair differences. They catch up
+    /// on missed writes even without it.
+    "db.repair.enabled" => Flag(repair.is_enabled);
+    /// Whether repair fixes differences between replicas (default) or only counts them
+    /// (only_compare).
+    "db.repair.type" => OneOf(repair.kind, repair::TYPES);
+    /// Pause between two repair passes over all blocks; 0s means the default.
+    "db.repair.checkInterval" => Duration(repair.interval, Duration::ZERO, EVER);
+    /// The longest pause after repair has read a block from disk.
+    "db.repair.throttle" => Duration(repair.throttle, Duration::ZERO, EVER);
+    /// Rate limit for fetching missing data from other replicas; 0 means no limit.
+    "db.bootstrap.peers.streamBytesPerSecondMax" => Rate(repair.rate_max, 0, 1 << 40);
+    /// Where the node gets its ID, by which the placement names it.
+    "db.hostID.resolver" => OneOf(host.resolver, &["config", "hostname", "environment", "file"]);
+    /// The node's ID, if db.hostID.resolver is config.
+    "db.hostID.value" => Text(host.id);
+    /// The environment variable with the node's ID, if db.hostID.resolver is environment.
+    "db.hostID.envVarName" => Text(host.variable);
+    /// The file with the node's ID, if db.hostID.resolver is file.
+    "db.hostID.file.path" => Text(host.file);
+};

@@ -1,0 +1,204 @@
+//! What remotes and targets have in common: headers, credentials and TLS.
+
+use super::fields::Fields;
+use crate::ConfigError;
+use crate::yaml::Node;
+use m3_http::client::Url;
+use serde_json::{Value as Json, json};
+use std::fmt;
+use std::path::PathBuf;
+
+/// The keys of a [`Connection`], besides `headers`.
+pub(super) const KEYS: &[&str] = &["basicAuth", "bearerToken", "bearerTokenFile", "tls"];
+/// What a dump shows in place of a secret, as in Prometheus.
+const HIDDEN: &str = "<secret>";
+/// Headers that describe a request's body or its connection, and so are the client's to set.
+const RESERVED_HEADERS: [&str; 5] =
+    ["connection", "content-length", "expect", "transfer-encoding", "upgrade"];
+
+/// How requests to another site are sent.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct Connection {
+    /// Valid names and values. The values may be secrets.
+    pub headers: Vec<(String, String)>,
+    pub login: Option<Login>,
+    pub tls: ClientTls,
+    /// The URLs that are reached through a proxy, each with that.
+    pub proxies: Vec<(Url, Url)>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Login {
+    Basic { username: String, password: Secret },
+    Bearer(Secret),
+}
+
+#[derive(Clone, PartialEq, Eq)]
+pub enum Secret {
+    Text(String),
+    File(PathBuf),
+}
+
+/// The TLS settings for `https` URLs.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ClientTls {
+    /// `None` is the system's list.
+    pub ca_file: Option<PathBuf>,
+    /// The client's certificate and its key.
+    pub identity: Option<(PathBuf, PathBuf)>,
+    pub server_name: Option<String>,
+    pub skips_verification: bool,
+}
+
+impl fmt::Debug for Secret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(HIDDEN)
+    }
+}
+
+impl fmt::Debug for Connection {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.print(json!({})))
+    }
+}
+
+impl Connection {
+    /// Reads the keys of an entry whose requests go to `urls`.
+    pub(super) fn read<'a>(
+        fields: &Fields<'_>,
+        urls: impl Iterator<Item = &'a Url> + Clone,
+    ) -> Result<Self, ConfigError> {
+        let headers = read_headers(fields)?;
+        let login = read_login(fields)?;
+        let has_header = headers.iter().any(|(name, _)| name.eq_ignore_ascii_case("authorization"));
+        if login.is_some() && (has_header || urls.clone().any(|url| url.login.is_some())) {
+            let words = "it has credentials twice: remove those in the URL or in headers";
+            return Err(fields.error("", words));
+        }
+        let tls = read_tls(fields)?;
+        if let Some(url) = urls.clone().find(|url| !url.is_tls && tls != ClientTls::default()) {
+            let words =
+                format!("{url} would get clear text: write it with https://, or remove tls");
+            return Err(fields.error("tls", words));
+        }
+        Ok(Self { headers, login, tls, proxies: Vec::new() })
+    }
+
+    pub(super) fn choose_proxies<'a>(
+        &mut self,
+        urls: impl Iterator<Item = &'a Url>,
+        env: m3_backup::Env<'_>,
+    ) -> Result<(), ConfigError> {
+        for url in urls {
+            let Some((variable, address)) = m3_backup::proxy_variable(&url.to_string(), env) else {
+                continue;
+            };
+            let scheme = if address.contains("://") { "" } else { "http://" };
+            let proxy = format!("{scheme}{address}").parse().ok().filter(|of: &Url| !of.is_tls);
+            let wrong = || ConfigError::Proxy { variable, url: url.to_string() };
+            self.proxies.push((url.clone(), proxy.ok_or_else(wrong)?));
+        }
+        Ok(())
+    }
+
+    /// Adds its keys to `entry`, without the secrets.
+    pub(super) fn print(&self, mut entry: Json) -> Json {
+        let shown = |path: &PathBuf| path.display().to_string();
+        let keys = |secret: &Secret| match secret {
+            Secret::Text(_) => (Json::from(HIDDEN), Json::Null),
+            Secret::File(path) => (Json::Null, shown(path).into()),
+        };
+        match &self.login {
+            Some(Login::Basic { username, password }) => {
+                let (text, file) = keys(password);
+                entry["basicAuth"] =
+                    json!({ "username": username, "password": text, "passwordFile": file });
+            }
+            Some(Login::Bearer(token)) => {
+                (entry["bearerToken"], entry["bearerTokenFile"]) = keys(token);
+            }
+            None => {}
+        }
+        for (name, _) in &self.headers {
+            entry["headers"][name] = HIDDEN.into();
+        }
+        if self.tls != ClientTls::default() {
+            let ClientTls { ca_file, identity, server_name, skips_verification } = &self.tls;
+            entry["tls"] = json!({
+                "caFile": ca_file.as_ref().map(shown),
+                "certFile": identity.as_ref().map(|(certificate, _)| shown(certificate)),
+                "keyFile": identity.as_ref().map(|(_, key)| shown(key)),
+                "serverName": server_name,
+                "insecureSkipVerify": skips_verification,
+            });
+        }
+        entry
+    }
+}
+
+fn read_headers(fields: &Fields<'_>) -> Result<Vec<(String, String)>, ConfigError> {
+    let Some(tree) = fields.get("headers") else { return Ok(Vec::new()) };
+    let section = Fields::new(fields.key("headers"), tree)?;
+    let mut headers = Vec::new();
+    for entry in tree.entries() {
+        let name = &entry.key;
+        let is_of_token = |c: char| c.is_ascii_alphanumeric() || "!#$%&'*+-.^_`|~".contains(c);
+        if name.is_empty() || !name.chars().all(is_of_token) {
+            return Err(section.error("", "expected names and values, as in {X-Scope-OrgID: a}"));
+        }
+        let value = section.text(name)?.unwrap_or_default().trim();
+        if value.contains(char::is_control) {
+            return Err(section.error(name, "the value has a line break or a control character"));
+        }
+        // M3 accepts these, and does not send them either.
+        if !RESERVED_HEADERS.contains(&name.to_ascii_lowercase().as_str()) {
+            headers.push((name.clone(), value.to_owned()));
+        }
+    }
+    Ok(headers)
+}
+
+fn read_login(fields: &Fields<'_>) -> Result<Option<Login>, ConfigError> {
+    let token = read_secret(fields, "bearerToken", "bearerTokenFile")?;
+    let Some(basic) = fields.section("basicAuth", &["username", "password", "passwordFile"])?
+    else {
+        return Ok(token.map(Login::Bearer));
+    };
+    if token.is_some() {
+        return Err(basic.error("", "give either basicAuth or a bearer token"));
+    }
+    let username = basic.text("username")?.filter(|name| !name.contains(':'));
+    let username =
+        username.ok_or_else(|| basic.error("", "it needs a username without a colon"))?;
+    let password = read_secret(&basic, "password", "passwordFile")?;
+    let password = password.unwrap_or(Secret::Text(String::new()));
+    Ok(Some(Login::Basic { username: username.to_owned(), password }))
+}
+
+fn read_secret(fields: &Fields<'_>, key: &str, file: &str) -> Result<Option<Secret>, ConfigError> {
+    let Some(tree) = fields.get(key) else { return Ok(fields.file(file)?.map(Secret::File)) };
+    if fields.get(file).is_some() {
+        return Err(fields.error(key, format!("give either {key} or {file}")));
+    }
+    match &tree.node {
+        Node::Scalar(text) if !text.contains(char::is_control) => {
+            Ok(Some(Secret::Text(text.clone())))
+        }
+        _ => Err(fields.error(key, "expected one line of text in quotes")),
+    }
+}
+
+fn read_tls(fields: &Fields<'_>) -> Result<ClientTls, ConfigError> {
+    let known = ["caFile", "certFile", "keyFile", "serverName", "insecureSkipVerify"];
+    let Some(tls) = fields.section("tls", &known)? else { return Ok(ClientTls::default()) };
+    let (certificate, key) = (tls.file("certFile")?, tls.file("keyFile")?);
+    if certificate.is_some() != key.is_some() {
+        return Err(tls.error("", "a client certificate needs both certFile and keyFile"));
+    }
+    Ok(ClientTls {
+        ca_file: tls.file("caFile")?,
+        identity: certificate.zip(key),
+        server_name: tls.text("serverName")?.map(str::to_owned),
+        skips_verification: tls.flag("insecureSkipVerify")?,
+    })
+}

@@ -1,0 +1,112 @@
+//! Reads the keys of a remote or a target. Unlike those of `document`, its errors quote a value
+//! only where that cannot be a secret.
+
+use crate::ConfigError;
+use crate::error::nearest;
+use crate::schema::{bad_value, unknown_in};
+use crate::yaml::{Node, Tree};
+use m3_http::client::Url;
+use std::path::PathBuf;
+
+/// A map of the configuration. A key without a value, or with an empty text, counts as absent.
+pub(super) struct Fields<'a> {
+    /// The keys that lead to it.
+    path: String,
+    tree: &'a Tree,
+}
+
+impl<'a> Fields<'a> {
+    pub(super) fn new(path: String, tree: &'a Tree) -> Result<Self, ConfigError> {
+        let fields = Self { path, tree };
+        match tree.node {
+            Node::Map(_) | Node::Null => Ok(fields),
+            Node::Scalar(_) | Node::List(_) => Err(fields.error("", "expected keys with values")),
+        }
+    }
+
+    /// Rejects unknown keys. If `is_lenient`, it returns those that are no misspellings instead.
+    pub(super) fn check_keys(
+        &self,
+        known: &[&'static str],
+        is_lenient: bool,
+    ) -> Result<Vec<String>, ConfigError> {
+        let mut unknown = Vec::new();
+        for entry in self.tree.entries().iter().filter(|entry| !known.contains(&&*entry.key)) {
+            if !is_lenient || nearest(&entry.key, known.iter().copied()).is_some() {
+                return Err(unknown_in(&self.path, entry, known));
+            }
+            unknown.push(self.key(&entry.key));
+        }
+        Ok(unknown)
+    }
+
+    /// The full key of `name`; that of the map itself if it is empty.
+    pub(super) fn key(&self, name: &str) -> String {
+        if name.is_empty() { self.path.clone() } else { format!("{}.{name}", self.path) }
+    }
+
+    pub(super) fn error(&self, name: &str, words: impl Into<String>) -> ConfigError {
+        let location = self.tree.location_of(&[name], usize::MAX);
+        ConfigError::Rule { location, rule: self.key(name), words: words.into() }
+    }
+
+    pub(super) fn get(&self, name: &str) -> Option<&'a Tree> {
+        self.tree.child(&[name]).filter(|tree| match &tree.node {
+            Node::Null => false,
+            Node::Scalar(text) => !text.is_empty(),
+            Node::List(_) | Node::Map(_) => true,
+        })
+    }
+
+    pub(super) fn text(&self, name: &str) -> Result<Option<&'a str>, ConfigError> {
+        match self.get(name).map(|tree| &tree.node) {
+            None => Ok(None),
+            Some(Node::Scalar(text)) => Ok(Some(text.as_str())),
+            Some(_) => Err(self.error(name, "expected a text in quotes")),
+        }
+    }
+
+    /// A value that is no secret, so an error quotes it.
+    pub(super) fn parsed<T>(
+        &self,
+        name: &str,
+        expected: &str,
+        parse: impl Fn(&str) -> Option<T>,
+    ) -> Result<Option<T>, ConfigError> {
+        let Some(tree) = self.get(name) else { return Ok(None) };
+        parse(&tree.canonical()).map(Some).ok_or_else(|| bad_value(tree, &self.key(name), expected))
+    }
+
+    pub(super) fn flag(&self, name: &str) -> Result<bool, ConfigError> {
+        Ok(self.parsed(name, "true or false", |word| word.parse().ok())?.unwrap_or_default())
+    }
+
+    pub(super) fn file(&self, name: &str) -> Result<Option<PathBuf>, ConfigError> {
+        Ok(self.text(name)?.map(PathBuf::from))
+    }
+
+    pub(super) fn url(&self, name: &str) -> Result<Option<Url>, ConfigError> {
+        let parsed = self.text(name)?.map(str::parse::<Url>).transpose();
+        parsed.map_err(|error| self.error(name, error.to_string()))
+    }
+
+    pub(super) fn list(&self, name: &str) -> Result<&'a [Tree], ConfigError> {
+        match self.get(name).map(|tree| &tree.node) {
+            None => Ok(&[]),
+            Some(Node::List(items)) => Ok(items),
+            Some(_) => Err(self.error(name, "expected a list")),
+        }
+    }
+
+    /// A nested map with the keys `known`.
+    pub(super) fn section(
+        &self,
+        name: &str,
+        known: &[&'static str],
+    ) -> Result<Option<Self>, ConfigError> {
+        let Some(tree) = self.get(name) else { return Ok(None) };
+        let section = Self::new(self.key(name), tree)?;
+        section.check_keys(known, false)?;
+        Ok(Some(section))
+    }
+}

@@ -1,0 +1,270 @@
+//! The settings that need their own reader, mostly because their values are lists or maps.
+
+use super::dump::{json, quoted_always};
+use super::role::STORAGE_LISTEN;
+use super::schema::{bad_value, push_once, unknown_in};
+use super::yaml::{Entry, Node, Tree};
+use super::{
+    Config, ConfigError, RestrictMatcher, RestrictTags, document, graphite, lines, m3msg, rules,
+    sites,
+};
+use std::collections::BTreeMap;
+
+pub(super) const DEFAULTS: &str = "coordinator.statsd.defaults";
+/// The key is that of Prometheus' configuration.
+pub(super) const EXTERNAL_LABELS: &str = "global.external_labels";
+
+/// A setting with its own reader. It has no flag, and is not set by default.
+pub struct Structured {
+    pub key: &'static str,
+    pub(super) about: &'static str,
+    /// Describes the valid values.
+    pub(super) expected: &'static str,
+    /// Applies a value. The second argument is the key as it was written.
+    pub(super) read: fn(&mut Config, &str, &Tree) -> Result<(), ConfigError>,
+    /// The value as YAML; `None` if it is not set, or if loading converts it into other settings.
+    pub(super) print: fn(&Config) -> Option<String>,
+}
+
+pub static STRUCTURED: &[Structured] = &[
+    Structured {
+        key: "coordinator.downsample.rules",
+        about: "Downsampling rules. If this key is not set, the rules that were created through \
+                the API apply.",
+        expected: "a map with the lists mappingRules and rollupRules",
+        read: |config, key, tree| rules::read(key, tree).map(|rules| config.rules = Some(rules)),
+        print: |config| config.rules.as_ref().map(json),
+    },
+    Structured {
+        key: "coordinator.query.restrictTags",
+        about: "Label matchers that restrict every query without the header \
+                M3-Restrict-By-Tags-JSON, and the labels to remove from its results.",
+        expected: "a map with match, a list of {name, type, value}, and strip, a list of label \
+                   names",
+        read: |config, key, tree| read_restriction(&mut config.query.restrict, key, tree),
+        print: |config| config.query.restrict.as_ref().map(print_restriction),
+    },
+    Structured {
+        key: "coordinator.carbon.ingester.rules",
+        about: "Rules that choose the aggregation and the storage policies of carbon (Graphite) \
+                metrics by their paths.",
+        expected: "a list of {pattern or contains, aggregation, policies, continue}",
+        read: |config, key, tree| {
+            lines::read_rules(key, tree).map(|rules| config.carbon.rules = rules)
+        },
+        print: |config| (!config.carbon.rules.is_empty()).then(|| json(&config.carbon.rules)),
+    },
+    Structured {
+        key: graphite::LIMITS_FIND,
+        about: "Limits of Graphite's searches for paths and tags. Each replaces the one of \
+                coordinator.limits.perQuery.",
+        expected: graphite::LIMITS,
+        read: |config, _, tree| {
+            let limits = graphite::read_limits(config, graphite::LIMITS_FIND, tree);
+            config.graphite.find_limits = limits;
+            Ok(())
+        },
+        print: |config| config.graphite.find_limits.print(),
+    },
+    Structured {
+        key: graphite::LIMITS_RENDER,
+        about: "Limits of Graphite's render. Each replaces the one of coordinator.limits.perQuery.",
+        expected: graphite::LIMITS,
+        read: |config, _, tree| {
+            let limits = graphite::read_limits(config, graphite::LIMITS_RENDER, tree);
+            config.graphite.render_limits = limits;
+            Ok(())
+        },
+        print: |config| config.graphite.render_limits.print(),
+    },
+    Structured {
+        key: "coordinator.statsd.mappings",
+        about: "Mappings from StatsD metric names to Prometheus names and labels.",
+        expected: "a list of mappings in statsd_exporter's format",
+        read: |config, key, tree| lines::read_mappings(&mut config.statsd, key, tree),
+        print: |config| (!config.statsd.mappings.is_empty()).then(|| json(&config.statsd.mappings)),
+    },
+    Structured {
+        key: DEFAULTS,
+        about: "Defaults for coordinator.statsd.mappings.",
+        expected: "a map in statsd_exporter's format",
+        read: |config, key, tree| lines::read_defaults(&mut config.statsd, key, tree),
+        print: |Config { statsd, .. }| {
+            (statsd.defaults != Default::default()).then(|| json(&statsd.defaults))
+        },
+    },
+    Structured {
+        key: "coordinator.ingest.m3msg.handler.blackholePolicies",
+        about: "Storage policies whose m3msg messages are acknowledged without being stored.",
+        expected: m3msg::POLICIES,
+        read: |config, key, tree| {
+            m3msg::read_policies(key, tree).map(|all| config.m3msg.blackhole_policies = all)
+        },
+        print: |Config { m3msg, .. }| {
+            let all: Vec<_> = m3msg.blackhole_policies.iter().map(ToString::to_string).collect();
+            (!all.is_empty()).then(|| json(&all))
+        },
+    },
+    Structured {
+        key: "coordinator.rpc.remotes",
+        about: "Other sites that reads fan out to: m3ring, M3, or any server with Prometheus' \
+                remote read.",
+        expected: "a list of {name, url, remoteListenAddresses, remoteReadUrl, errorBehavior, \
+                   owns, timeout, headers, basicAuth, bearerToken, bearerTokenFile, tls}",
+        read: sites::read_remotes,
+        print: sites::print_remotes,
+    },
+    Structured {
+        key: "coordinator.rpc.remoteListenAddresses",
+        about: "M3's older form of one remote, which gets the name default.",
+        expected: "a list of hosts and ports, as in [eu:7202]",
+        read: sites::read_unnamed,
+        print: |_| None,
+    },
+    Structured {
+        key: "coordinator.writeForwarding.promRemoteWrite.targets",
+        about: "Remote write endpoints that stored samples are forwarded to.",
+        expected: "a list of {url, name, selector, method, noRetry, partialWrites, shadow, \
+                   headers, basicAuth, bearerToken, bearerTokenFile, tls}",
+        read: sites::read_targets,
+        print: sites::print_targets,
+    },
+    Structured {
+        key: EXTERNAL_LABELS,
+        about: "Labels that identify this node to Thanos' sidecar. If there are none, it gets \
+                m3ring_node with the host name.",
+        expected: "a map of label names to values, as in {cluster: a}",
+        read: |config, key, tree| {
+            read_labels(key, tree).map(|labels| config.external_labels = labels)
+        },
+        print: |_| None,
+    },
+    Structured {
+        key: STORAGE_LISTEN,
+        about: "HTTP listen address of a storage node without a coordinator section, which \
+                otherwise uses 0.0.0.0:9002. A cluster's node with that section serves only the \
+                probes of m3db-operator there.",
+        expected: "an IP address and a port",
+        read: |config, _, _| {
+            // `role` reads the value, and withdraws this warning, once the role is known.
+            push_once(&mut config.unsupported_keys, STORAGE_LISTEN);
+            Ok(())
+        },
+        print: |_| None,
+    },
+    Structured {
+        key: "db.discovery.config.service.etcdClusters",
+        about: "M3's long form of db.discovery.m3dbCluster. The node uses the etcd cluster of its \
+                own zone.",
+        expected: "a list of {zone, endpoints, tls, auth}",
+        read: |config, key, tree| {
+            config.discovery.clusters = document::read_items(key, rules::items(key, tree)?)?;
+            Ok(())
+        },
+        print: |_| None,
+    },
+    Structured {
+        key: "db.discovery.config.seedNodes.initialCluster",
+        about: "The nodes in which M3 embeds etcd. One entry means a standalone node; with more, \
+                etcd must be run separately.",
+        expected: "a list of {hostID, endpoint}",
+        read: |config, key, tree| {
+            rules::items(key, tree).map(|seeds| config.discovery.seeds = seeds.len())
+        },
+        print: |_| None,
+    },
+];
+
+const MATCHER_KINDS: [&str; 6] =
+    ["EQUAL", "NOTEQUAL", "REGEXP", "NOTREGEXP", "EXISTS", "NOTEXISTS"];
+
+fn read_labels(key: &str, tree: &Tree) -> Result<BTreeMap<String, String>, ConfigError> {
+    let entries = match &tree.node {
+        Node::Null => return Ok(BTreeMap::new()),
+        Node::Map(entries) => entries,
+        _ => return Err(bad_value(tree, key, "labels, as in {cluster: a}")),
+    };
+    let label = |entry: &Entry| match &entry.value.node {
+        Node::Scalar(value) => Ok((entry.key.clone(), value.clone())),
+        _ => Err(bad_value(&entry.value, &format!("{key}.{}", entry.key), "a text")),
+    };
+    entries.iter().map(label).collect()
+}
+
+fn read_restriction(
+    restriction: &mut Option<RestrictTags>,
+    key: &str,
+    tree: &Tree,
+) -> Result<(), ConfigError> {
+    let entries = match &tree.node {
+        Node::Null => return Ok(()),
+        Node::Map(entries) => entries,
+        _ => return Err(bad_value(tree, key, "the keys match and strip")),
+    };
+    let restriction = restriction.get_or_insert_default();
+    for entry in entries {
+        match (entry.key.as_str(), &entry.value.node) {
+            ("match", Node::List(items)) => {
+                let key = format!("{key}.match");
+                restriction.matchers =
+                    items.iter().map(|item| read_matcher(&key, item)).collect::<Result<_, _>>()?;
+            }
+            ("strip", Node::List(items)) => {
+                let name = |item: &Tree| {
+                    let wrong = || bad_value(item, &format!("{key}.strip"), "a label name");
+                    item.text().map(str::to_owned).ok_or_else(wrong)
+                };
+                restriction.strip = Some(items.iter().map(name).collect::<Result<_, _>>()?);
+            }
+            ("match" | "strip", Node::Null) => {}
+            ("match" | "strip", _) => {
+                let key = format!("{key}.{}", entry.key);
+                return Err(bad_value(&entry.value, &key, "a list"));
+            }
+            _ => return Err(unknown_in(key, entry, &["match", "strip"])),
+        }
+    }
+    Ok(())
+}
+
+fn read_matcher(key: &str, tree: &Tree) -> Result<RestrictMatcher, ConfigError> {
+    let expected = "a matcher with name, type and value";
+    let Node::Map(entries) = &tree.node else { return Err(bad_value(tree, key, expected)) };
+    let mut matcher = RestrictMatcher {
+        name: String::new(),
+        kind: MATCHER_KINDS[0].to_string(),
+        value: String::new(),
+    };
+    for entry in entries {
+        let Node::Scalar(text) = &entry.value.node else {
+            return Err(bad_value(&entry.value, &format!("{key}.{}", entry.key), "a text"));
+        };
+        match entry.key.as_str() {
+            "name" => matcher.name.clone_from(text),
+            "value" => matcher.value.clone_from(text),
+            "type" if MATCHER_KINDS.contains(&text.to_ascii_uppercase().as_str()) => {
+                matcher.kind = text.to_ascii_uppercase();
+            }
+            "type" => {
+                let words = format!("one of {}", MATCHER_KINDS.join(", "));
+                return Err(bad_value(&entry.value, &format!("{key}.type"), &words));
+            }
+            _ => return Err(unknown_in(key, entry, &["name", "type", "value"])),
+        }
+    }
+    if matcher.name.is_empty() {
+        return Err(bad_value(tree, key, expected));
+    }
+    Ok(matcher)
+}
+
+fn print_restriction(restriction: &RestrictTags) -> String {
+    let matchers = restriction.matchers.iter().map(|RestrictMatcher { name, kind, value }| {
+        format!("{{name: {}, type: {kind}, value: {}}}", quoted_always(name), quoted_always(value))
+    });
+    let strip = restriction.strip.as_ref().map(|labels| {
+        let labels: Vec<_> = labels.iter().map(|label| quoted_always(label)).collect();
+        format!(", strip: [{}]", labels.join(", "))
+    });
+    format!("{{match: [{}]{}}}", matchers.collect::<Vec<_>>().join(", "), strip.unwrap_or_default())
+}

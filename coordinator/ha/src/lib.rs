@@ -1,0 +1,371 @@
+//! HA pairs: of the Prometheus servers that scrape the same targets, one is stored at a time.
+//!
+//! Suggested reading order: [`election`] (the rules), [`PairLabels`] (which series belong to a
+//! pair), [`Pairs`] (each core's copy of the elections), [`arbiter`] (how core 0 changes them).
+//!
+//! A core judges a request by its own copy if one term contains all its samples. Otherwise it asks
+//! core 0, about twice in a failover timeout. Nothing is sent to the cores (decision 0053).
+//!
+//! Samples that an exporter dates far from the scrape are *outliers*. They are stored if their
+//! replica is elected for its present, and those in the future extend no term.
+
+pub mod arbiter;
+pub mod election;
+pub mod status;
+
+use arbiter::{Decision, PAIRS_MAX, Request};
+use election::{CLOCK_ERROR_MS_MAX, Claim, Election, Lags, Timing};
+use m3_config::HaConfig;
+use m3_coordinator::rewrite::{Removed, Replica, Sender};
+use m3_metric::{Labels, RejectedSamples, Span, Timestamp};
+use std::cell::{Cell, RefCell};
+use std::collections::HashMap;
+use std::ops::Range;
+
+/// Bytes of a pair's labels and a replica's name together. They are stored in the KV.
+const NAME_BYTES_MAX: usize = 1024;
+/// The label that tells the pairs of a sharded Prometheus apart. No series gets it.
+const SHARD_LABEL: &str = "__shard__";
+/// The Prometheus operator's label for the name of the pod.
+const OPERATOR_REPLICA_LABEL: &str = "prometheus_replica";
+
+/// The names of the labels that identify a pair and its replicas.
+#[derive(Debug)]
+pub struct PairLabels {
+    cluster: Vec<String>,
+    replica: Vec<String>,
+}
+
+impl PairLabels {
+    #[must_use]
+    pub fn new(config: &HaConfig) -> Self {
+        let names = |list| HaConfig::names(list).map(str::to_owned).collect();
+        Self { cluster: names(&config.cluster_labels), replica: names(&config.replica_labels) }
+    }
+
+    /// The replica that has sent a series for a user with the labels `tenant`, and the series
+    /// without its replica labels. `None` unless it has both kinds of labels.
+    #[must_use]
+    pub fn find(&self, series: &Labels, tenant: &Labels) -> Option<(Replica, Labels)> {
+        let (label, name) =
+            self.replica.iter().find_map(|label| Some((label, series.get(label)?)))?;
+        let is_in = |names: &[String], name: &str| names.iter().any(|one| one == name);
+        let cluster = series.filtered(|name| is_in(&self.cluster, name));
+        if cluster.is_empty() {
+            return None;
+        }
+        let mut pair = cluster.to_builder();
+        let shard = shard_of(name).filter(|_| label == OPERATOR_REPLICA_LABEL);
+        for (name, value) in tenant.iter().chain(shard.map(|shard| (SHARD_LABEL, shard))) {
+            pair.set(name, value);
+        }
+        let stored =
+            series.filtered(|name| !is_in(&self.replica, name) || tenant.get(name).is_some());
+        Some((Replica { pair: pair.finish(), name: name.to_owned() }, stored))
+    }
+}
+
+/// The shard in a pod name of the Prometheus operator, `prometheus-NAME-shard-SHARD-REPLICA`.
+/// Shards scrape different targets, but have the same `prometheus` label.
+fn shard_of(pod: &str) -> Option<&str> {
+    let (shard, replica) = pod.rsplit_once("-shard-")?.1.split_once('-')?;
+    [shard, replica].iter().all(|number| number.parse::<u32>().is_ok()).then_some(shard)
+}
+
+/// The counters of one core.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct HaStats {
+    /// Samples of replicas that were not elected for their time.
+    pub deduplicated: u64,
+    /// Samples that belong to no pair.
+    pub unpaired: u64,
+    /// How often this node has recorded a new leader; core 0 has it.
+    pub failovers: u64,
+    /// Whether this node cannot record elections; core 0 has it.
+    pub is_store_down: bool,
+}
+
+/// A sample of a batch: the position of its sender, its time, and whether it is a staleness marker.
+pub type SampleTime = (usize, Timestamp, bool);
+
+/// What a request may write.
+#[derive(Debug)]
+pub struct Admission<'a> {
+    /// The labels that confine its user.
+    pub tenant: &'a [(String, String)],
+    pub now: Timestamp,
+    /// The sample times that its namespace accepts.
+    pub accepted: Range<Timestamp>,
+}
+
+/// The samples of a request that are stored.
+#[derive(Debug, Default)]
+pub struct Verdicts {
+    /// For each sender, the times for which it is elected.
+    pub elected: Vec<Vec<Range<Timestamp>>>,
+    /// The samples that are neither stored nor duplicates.
+    pub rejected: RejectedSamples,
+}
+
+/// Why a request has to be sent again.
+#[derive(Debug, thiserror::Error)]
+pub enum Undecided {
+    #[error(
+        "the HA pair {0} has no elected replica yet, and an election cannot be recorded now; the \
+         node's log says why"
+    )]
+    NoElection(String),
+    #[error("the HA pair {0} may be about to fail over: try again in a moment")]
+    Postponed(String),
+    #[error("the node is stopping")]
+    Stopping,
+}
+
+/// One core's copy of the elections.
+#[derive(Debug)]
+pub struct Pairs {
+    timing: Timing,
+    /// Only recorded elections, which are never wrong.
+    elections: RefCell<HashMap<Labels, (Election, Lags)>>,
+    stats: Cell<HaStats>,
+}
+
+impl Pairs {
+    #[must_use]
+    pub fn new(config: &HaConfig) -> Self {
+        let (elections, stats) = Default::default();
+        Self { timing: Timing::new(config.failover_timeout), elections, stats }
+    }
+
+    #[must_use]
+    pub const fn stats(&self) -> HaStats {
+        self.stats.get()
+    }
+
+    /// Counts the samples of a request.
+    pub fn note(&self, removed: &Removed) {
+        let mut stats = self.stats.get();
+        stats.deduplicated += removed.not_elected;
+        stats.unpaired += removed.unpaired;
+        self.stats.set(stats);
+    }
+
+    /// Decides which samples of a request are stored. `ask` takes a claim to core 0.
+    pub async fn judge(
+        &self,
+        (senders, samples): (&[Sender], impl Iterator<Item = SampleTime>),
+        admission: &Admission<'_>,
+        ask: impl AsyncFn(Request) -> Option<Decision>,
+    ) -> Result<Verdicts, Undecided> {
+        let latest = admission.accepted.end.min(admission.now + Span::from_ms(CLOCK_ERROR_MS_MAX));
+        let seen: Vec<_> = senders.iter().map(|of| self.look_up(of, admission.now)).collect();
+        let mut claims = Vec::new().into_iter();
+        if seen.iter().any(|seen| seen.is_elected.is_none()) {
+            let accepted = admission.accepted.start..latest;
+            claims = claims_of((senders, &seen, samples), accepted, admission.now).into_iter();
+        }
+
+        let mut verdicts = Verdicts::default();
+        for (sender, seen) in senders.iter().zip(seen) {
+            let mut elected = Vec::new();
+            match (seen.is_elected, claims.next()) {
+                (Some(true), _) => elected.push(Timestamp(i64::MIN)..Timestamp(i64::MAX)),
+                (None, Some(times)) => {
+                    let newest_ms = times.claim.samples_ms.map(|(_, newest_ms)| newest_ms);
+                    let rejected = &mut verdicts.rejected;
+                    elected =
+                        self.claim(&sender.replica, times, admission, (&ask, rejected)).await?;
+                    self.add_outliers(&mut elected, &seen, newest_ms);
+                    elected.iter_mut().for_each(|times| times.end = times.end.min(latest));
+                    // These go on to be rejected as too old.
+                    elected.push(Timestamp(i64::MIN)..admission.accepted.start);
+                }
+                _ => {}
+            }
+            verdicts.elected.push(elected);
+        }
+        Ok(verdicts)
+    }
+
+    /// What this core knows of a sender.
+    fn look_up(&self, sender: &Sender, now: Timestamp) -> Seen {
+        let Replica { pair, name } = &*sender.replica;
+        let now_ms = now.to_ms();
+        let oldest_ms = sender.oldest.to_ms();
+        let newest_ms = sender.newest.to_ms();
+        let timeout_ms = self.timing.timeout_ms();
+        let has_current = oldest_ms <= now_ms + timeout_ms;
+        let mut seen = Seen { present_ms: has_current.then_some(now_ms), ..Seen::default() };
+
+        let mut all = self.elections.borrow_mut();
+        let known = all.get_mut(pair).filter(|_| name_bytes(&sender.replica) <= NAME_BYTES_MAX);
+        if let Some((election, lags)) = known {
+            let was_caught_up = lags.is_caught_up(name, now_ms, self.timing);
+            seen.is_steady = lags.observe(name, (newest_ms, now_ms), self.timing);
+            seen.is_caught_up = was_caught_up && lags.is_caught_up(name, now_ms, self.timing);
+            seen.is_elected = election.settles(name, (oldest_ms, newest_ms), self.timing);
+            if let Some(term) = election.terms.last().filter(|term| term.replica == *name) {
+                let present_ms = now_ms - term.clock.behind_ms().min(0);
+                let is_in_term = (term.from_ms..=term.until_ms).contains(&present_ms);
+                seen.present_ms = is_in_term.then_some(present_ms).or(seen.present_ms);
+            }
+        }
+        seen.horizon_ms = seen.present_ms.map(|present_ms| present_ms + timeout_ms);
+        seen
+    }
+
+    /// Adds the times of outliers to those of a replica's terms, if it is elected for its present.
+    /// `newest_ms` is its newest sample that is no outlier.
+    fn add_outliers(
+        &self,
+        elected: &mut Vec<Range<Timestamp>>,
+        seen: &Seen,
+        newest_ms: Option<i64>,
+    ) {
+        let time = Timestamp::from_ms_saturating;
+        let Some(present_ms) = newest_ms.or(seen.present_ms) else { return };
+        let Some(term) = elected.iter().find(|term| term.contains(&time(present_ms))) else {
+            return;
+        };
+
+        // A replica without a backlog has scraped these within its term. The one before it had not
+        // got so far, or had them with the same timestamps.
+        let recent = time(present_ms - self.timing.timeout_ms());
+        if seen.is_caught_up && term.start <= recent {
+            elected.push(Timestamp(i64::MIN)..recent);
+        }
+        elected.extend(seen.horizon_ms.map(|ms| time(ms + 1)..Timestamp(i64::MAX)));
+    }
+
+    /// Has core 0 decide a claim. Returns the times for which the replica is elected.
+    async fn claim(
+        &self,
+        replica @ Replica { pair, name }: &Replica,
+        SenderTimes { claim, count, ahead }: SenderTimes,
+        admission: &Admission<'_>,
+        (ask, rejected): (&impl AsyncFn(Request) -> Option<Decision>, &mut RejectedSamples),
+    ) -> Result<Vec<Range<Timestamp>>, Undecided> {
+        let bytes = name_bytes(replica);
+        if bytes > NAME_BYTES_MAX {
+            let why = format!(
+                "the labels of an HA pair and its replica have {bytes} bytes; the limit is \
+                 {NAME_BYTES_MAX}"
+            );
+            rejected.add(count + ahead.0, why);
+            return Ok(Vec::new());
+        }
+        let id = || selector(pair.iter());
+        if let (count @ 1.., newest) = ahead {
+            let ahead_s = (newest - admission.now).to_ms() / 1000;
+            let why = format!(
+                "samples of replica {name:?} of the HA pair {} are {ahead_s}s in the future: check \
+                 its clock",
+                id()
+            );
+            rejected.add(count, why);
+        }
+        if count == 0 {
+            return Ok(Vec::new());
+        }
+        let labels = pair.iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let request = Request { pair: labels.collect(), tenant: admission.tenant.to_vec(), claim };
+        let limit = match ask(request).await.ok_or(Undecided::Stopping)? {
+            Decision::Recorded(election) => {
+                let (elected, mut all) = (times_of(&election, name), self.elections.borrow_mut());
+                if all.len() >= 2 * PAIRS_MAX {
+                    all.clear();
+                }
+                all.entry(pair.clone()).or_default().0 = election;
+                return Ok(elected);
+            }
+            Decision::Unrecorded(Some(held)) => return Ok(times_of(&held, name)),
+            Decision::Unrecorded(None) => return Err(Undecided::NoElection(id())),
+            Decision::Postponed => return Err(Undecided::Postponed(id())),
+            Decision::UserHasTooMany(most) => format!("ha.pairsMax is {most}"),
+            Decision::TooMany => format!("all users together may have {PAIRS_MAX}"),
+        };
+        let why =
+            format!("too many HA pairs: {} is new, and {limit}; check ha.clusterLabels", id());
+        rejected.add(count, why);
+        Ok(Vec::new())
+    }
+}
+
+fn name_bytes(Replica { pair, name }: &Replica) -> usize {
+    pair.as_bytes().len() + name.len()
+}
+
+/// Labels as they are written in PromQL.
+pub fn selector<'a>(labels: impl Iterator<Item = (&'a str, &'a str)>) -> String {
+    let all: Vec<_> = labels.map(|(name, value)| format!("{name}={value:?}")).collect();
+    format!("{{{}}}", all.join(", "))
+}
+
+/// The sample times for which `replica` is elected, the latest first.
+fn times_of(election: &Election, replica: &str) -> Vec<Range<Timestamp>> {
+    let own = election.terms.iter().rev().filter(|term| term.replica == replica);
+    let time = Timestamp::from_ms_saturating;
+    own.map(|term| time(term.from_ms)..time(term.until_ms + 1)).collect()
+}
+
+/// What a core knows of a sender when its request arrives.
+#[derive(Default)]
+struct Seen {
+    /// Whether it is elected for all its samples, if that is known.
+    is_elected: Option<bool>,
+    /// Whether its lag has lasted.
+    is_steady: bool,
+    /// Whether this request and the one before have current samples.
+    is_caught_up: bool,
+    /// The time by its clock, unless all its samples are in the future and that is not known.
+    present_ms: Option<i64>,
+    /// Later samples are outliers.
+    horizon_ms: Option<i64>,
+}
+
+/// The samples of one sender in a request.
+struct SenderTimes {
+    claim: Claim,
+    /// How many samples the claim is for.
+    count: u64,
+    /// How many are too far in the future, and the newest of them.
+    ahead: (u64, Timestamp),
+}
+
+/// The claim of each sender. Samples outside `accepted` claim nothing, since they are not stored.
+fn claims_of(
+    (senders, seen, samples): (&[Sender], &[Seen], impl Iterator<Item = SampleTime>),
+    accepted: Range<Timestamp>,
+    now: Timestamp,
+) -> Vec<SenderTimes> {
+    let nothing = |(sender, seen): (&Sender, &Seen)| {
+        let (replica, arrived_ms) = (sender.replica.name.clone(), now.to_ms());
+        let claim = Claim {
+            replica,
+            samples_ms: None,
+            marker_ms: None,
+            arrived_ms,
+            is_steady: seen.is_steady,
+        };
+        SenderTimes { claim, count: 0, ahead: (0, now) }
+    };
+    let mut all: Vec<_> = senders.iter().zip(seen).map(nothing).collect();
+    for (sender, time, is_marker) in samples.filter(|(_, time, _)| *time >= accepted.start) {
+        let (SenderTimes { claim, count, ahead }, time_ms) = (&mut all[sender], time.to_ms());
+        if time >= accepted.end {
+            *ahead = (ahead.0 + 1, ahead.1.max(time));
+            continue;
+        }
+        *count += 1;
+        if seen[sender].horizon_ms.is_some_and(|horizon_ms| time_ms > horizon_ms) {
+            continue;
+        }
+        if is_marker {
+            claim.marker_ms = claim.marker_ms.max(Some(time_ms));
+        } else {
+            let (oldest, newest) = claim.samples_ms.unwrap_or((time_ms, time_ms));
+            claim.samples_ms = Some((oldest.min(time_ms), newest.max(time_ms)));
+        }
+    }
+    all
+}

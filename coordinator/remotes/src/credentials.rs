@@ -1,0 +1,182 @@
+//! The credentials and TLS settings of requests to another site, from the files that have them.
+//!
+//! The files are read again while they are in use, because tokens and certificates are rotated.
+//! If they are unusable then, the previous contents stay in effect.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use m3_config::{ClientTls, Connection, Login, Secret};
+use m3_io::net::tls::{Connector, TlsError};
+use m3_io::time::{self, Monotonic};
+use m3_io::{blocking, file, without_path};
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::time::Duration;
+
+/// How long the contents of the files are used before they are read again.
+const FRESH_FOR: Duration = Duration::from_secs(10);
+/// Bytes of a file with a secret or with certificates.
+const FILE_BYTES_MAX: u64 = 4 << 20;
+/// Where Debian, Red Hat, SUSE and Alpine keep the certificates of public CAs.
+const SYSTEM_CA_FILES: [&str; 4] = [
+    "/etc/ssl/certs/ca-certificates.crt",
+    "/etc/pki/tls/certs/ca-bundle.crt",
+    "/etc/ssl/ca-bundle.pem",
+    "/etc/ssl/cert.pem",
+];
+
+/// Why the credentials or the certificates for another site are unusable.
+#[derive(Debug, thiserror::Error)]
+pub enum CredentialsError {
+    #[error("cannot read {}: {}", .path.display(), without_path(.reason))]
+    File { path: PathBuf, reason: io::Error },
+    #[error("{} must have one line of text", .0.display())]
+    NotALine(PathBuf),
+    #[error("tls: {0}")]
+    Tls(#[from] TlsError),
+    #[error("this system has no list of CAs, such as {}: set tls.caFile", SYSTEM_CA_FILES[0])]
+    NoSystemCa,
+}
+
+/// The contents of files, by their paths.
+type Files = BTreeMap<PathBuf, Vec<u8>>;
+
+/// What a request needs.
+pub(super) struct Credentials {
+    /// The value of the header `Authorization`.
+    pub(super) authorization: Option<String>,
+    pub(super) tls: Option<Connector>,
+    files: Files,
+}
+
+/// The current credentials of one endpoint.
+pub(super) struct CredentialsCache {
+    connection: Connection,
+    is_tls: bool,
+    current: RefCell<Option<Rc<Credentials>>>,
+    read_at: Cell<Monotonic>,
+}
+
+impl CredentialsCache {
+    pub(super) fn new(connection: Connection, is_tls: bool) -> Self {
+        Self { connection, is_tls, current: RefCell::default(), read_at: Cell::new(time::now()) }
+    }
+
+    pub(super) async fn current(&self) -> Result<Rc<Credentials>, CredentialsError> {
+        let (known, now) = (self.current.borrow().clone(), time::now());
+        if let Some(known) = known.as_ref().filter(|_| now.since(self.read_at.get()) < FRESH_FOR) {
+            return Ok(Rc::clone(known));
+        }
+        self.read_at.set(now);
+        let loaded = match (self.read_files().await, &known) {
+            (Ok(files), Some(known)) if files == known.files => return Ok(Rc::clone(known)),
+            (files, _) => files.and_then(|files| load(&self.connection, self.is_tls, files)),
+        };
+        match (loaded.map(Rc::new), known) {
+            (Ok(loaded), _) => Ok(Rc::clone(self.current.borrow_mut().insert(loaded))),
+            (Err(error), Some(known)) => {
+                tracing::warn!(%error, "the previous credentials for another site stay in use");
+                Ok(known)
+            }
+            (Err(error), None) => Err(error),
+        }
+    }
+
+    async fn read_files(&self) -> Result<Files, CredentialsError> {
+        let mut files = Files::new();
+        for path in paths(&self.connection) {
+            let read = file::read_file(path, FILE_BYTES_MAX).await;
+            files.insert(path.clone(), read.map_err(|reason| unreadable(path, reason))?);
+        }
+        if self.is_tls && uses_system_ca(&self.connection.tls) {
+            for path in SYSTEM_CA_FILES {
+                if let Ok(certificates) = file::read_file(path, FILE_BYTES_MAX).await {
+                    files.insert(path.into(), certificates);
+                    break;
+                }
+            }
+        }
+        Ok(files)
+    }
+}
+
+/// Validates the files that `connection` names, before the cores start.
+pub(super) fn check(connection: &Connection) -> Result<(), CredentialsError> {
+    let mut files = Files::new();
+    for path in paths(connection) {
+        let read = blocking::read_file(path, FILE_BYTES_MAX);
+        files.insert(path.clone(), read.map_err(|reason| unreadable(path, reason))?);
+    }
+    // A missing list of the system only fails requests, since M3's files start without one.
+    let mut named = connection.clone();
+    named.tls.skips_verification |= uses_system_ca(&connection.tls);
+    load(&named, connection.tls != ClientTls::default(), files).map(drop)
+}
+
+fn unreadable(path: &Path, reason: io::Error) -> CredentialsError {
+    CredentialsError::File { path: path.to_owned(), reason }
+}
+
+const fn uses_system_ca(tls: &ClientTls) -> bool {
+    tls.ca_file.is_none() && !tls.skips_verification
+}
+
+/// The files that `connection` names.
+fn paths(connection: &Connection) -> Vec<&PathBuf> {
+    let secret = match &connection.login {
+        Some(
+            Login::Basic { password: Secret::File(path), .. } | Login::Bearer(Secret::File(path)),
+        ) => Some(path),
+        _ => None,
+    };
+    let ClientTls { ca_file, identity, .. } = &connection.tls;
+    let identity = identity.iter().flat_map(|(certificate, key)| [certificate, key]);
+    secret.into_iter().chain(ca_file).chain(identity).collect()
+}
+
+/// The value of `Authorization` for `user:password`.
+pub(super) fn basic(login: &str) -> String {
+    format!("Basic {}", STANDARD.encode(login))
+}
+
+/// Builds the credentials. `files` has all [`paths`] of `connection`.
+fn load(
+    connection: &Connection,
+    is_tls: bool,
+    files: Files,
+) -> Result<Credentials, CredentialsError> {
+    let text = |secret: &Secret| match secret {
+        Secret::Text(text) => Ok(text.clone()),
+        Secret::File(path) => std::str::from_utf8(&files[path])
+            .ok()
+            .map(|text| text.trim_end_matches(['\r', '\n']).to_owned())
+            .filter(|line| !line.is_empty() && !line.contains(char::is_control))
+            .ok_or_else(|| CredentialsError::NotALine(path.clone())),
+    };
+    let authorization = match &connection.login {
+        Some(Login::Basic { username, password }) => {
+            Some(basic(&format!("{username}:{}", text(password)?)))
+        }
+        Some(Login::Bearer(token)) => Some(format!("Bearer {}", text(token)?)),
+        None => None,
+    };
+    let tls = is_tls.then(|| connector(&connection.tls, &files)).transpose()?;
+    Ok(Credentials { authorization, tls, files })
+}
+
+fn connector(tls: &ClientTls, files: &Files) -> Result<Connector, CredentialsError> {
+    const PROTOCOLS: &[&str] = &["http/1.1"];
+    let shown = tls.identity.as_ref().map(|(chain, key)| (&files[chain][..], &files[key][..]));
+    let connector = match &tls.ca_file {
+        _ if tls.skips_verification => Connector::unverified(shown, PROTOCOLS),
+        Some(path) => Connector::new(&files[path], shown, PROTOCOLS),
+        None => {
+            let found = SYSTEM_CA_FILES.iter().find_map(|path| files.get(Path::new(path)));
+            Connector::new(found.ok_or(CredentialsError::NoSystemCa)?, shown, PROTOCOLS)
+        }
+    };
+    Ok(connector?.with_server_name(tls.server_name.as_deref()))
+}

@@ -1,0 +1,152 @@
+//! The servers of one remote or target, with the headers and credentials of all their requests.
+//!
+//! Requests go to one server until it fails, and then to the next. A server that was too slow for
+//! a request counts as failed, because one that hangs still accepts connections.
+
+use super::credentials::{CredentialsCache, CredentialsError, basic};
+use m3_config::Connection;
+use m3_http::client::{Client, ClientError, ClientRequest, ClientResponse, Proxy, Url};
+use m3_io::time::{self, Monotonic};
+use std::cell::Cell;
+use std::time::Duration;
+
+const USER_AGENT: &str = concat!("m3ring/", env!("CARGO_PKG_VERSION"));
+/// How long a server may take to accept a connection, with the TLS handshake.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Bytes of a body that are read if only its status matters, or the error that it explains.
+const SHORT_BODY_BYTES_MAX: usize = 16 << 10;
+/// How long such a body may take.
+const SHORT_BODY_TIMEOUT: Duration = Duration::from_secs(1);
+/// Characters of another server's error or warning that are passed on.
+const MESSAGE_CHARS_MAX: usize = 1024;
+
+/// Why no server has responded.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum EndpointError {
+    #[error(transparent)]
+    Credentials(#[from] CredentialsError),
+    #[error(transparent)]
+    Client(#[from] ClientError),
+}
+
+pub(super) struct Endpoint {
+    /// At least one.
+    servers: Vec<Client>,
+    /// The index of the server that is tried first.
+    preferred: Cell<usize>,
+    headers: Vec<(String, String)>,
+    credentials: CredentialsCache,
+}
+
+/// Prefers the next server, unless the attempt is marked as successful before it is dropped.
+struct Attempt<'a> {
+    endpoint: &'a Endpoint,
+    server: usize,
+    is_successful: bool,
+}
+
+impl Drop for Attempt<'_> {
+    fn drop(&mut self) {
+        let Endpoint { servers, preferred, .. } = self.endpoint;
+        if self.is_successful {
+            preferred.set(self.server);
+        } else if preferred.get() == self.server {
+            preferred.set((self.server + 1) % servers.len());
+        }
+    }
+}
+
+impl Endpoint {
+    pub(super) fn new(urls: &[Url], connection: &Connection) -> Self {
+        let is_tls = urls.iter().any(|url| url.is_tls);
+        let client = |url: &Url| {
+            let proxy = connection.proxies.iter().find(|(of, _)| of == url).map(|(_, proxy)| {
+                Proxy { url: proxy.clone(), authorization: proxy.login.as_deref().map(basic) }
+            });
+            Client::new(url.clone(), proxy)
+        };
+        Self {
+            servers: urls.iter().map(client).collect(),
+            preferred: Cell::new(0),
+            headers: connection.headers.clone(),
+            credentials: CredentialsCache::new(connection.clone(), is_tls),
+        }
+    }
+
+    /// Sends `request` to the first server that is available, and returns the head of its response.
+    /// `deadline` only divides the time for connecting: the caller enforces it.
+    pub(super) async fn send(
+        &self,
+        request: ClientRequest<'_>,
+        deadline: Monotonic,
+    ) -> Result<ClientResponse<'_>, EndpointError> {
+        let credentials = self.credentials.current().await?;
+        let (mut server, mut untried) = (self.preferred.get(), self.servers.len() as u32);
+        loop {
+            let client = &self.servers[server];
+            let login = client.url().login.as_deref().map(basic);
+            let authorization = credentials.authorization.as_deref().or(login.as_deref());
+            let headers = self.headers_of(request.headers, authorization);
+            let request = ClientRequest { headers: &headers, ..request };
+            let connect_timeout = (deadline.since(time::now()) / untried).min(CONNECT_TIMEOUT);
+            let mut attempt = Attempt { endpoint: self, server, is_successful: false };
+            let sent = client.send(request, credentials.tls.as_ref(), connect_timeout).await;
+            attempt.is_successful = sent.as_ref().is_ok_and(|sent| sent.head.status < 502);
+            untried -= 1;
+            if attempt.is_successful || untried == 0 {
+                return Ok(sent?);
+            }
+            server = (server + 1) % self.servers.len();
+        }
+    }
+
+    /// The headers of a request. Its own override the configured ones, and those the defaults.
+    fn headers_of<'a>(
+        &'a self,
+        own: &[(&'a str, &'a str)],
+        authorization: Option<&'a str>,
+    ) -> Vec<(&'a str, &'a str)> {
+        let configured = self.headers.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+        let defaults = authorization.map(|value| ("Authorization", value));
+        let mut headers = own.to_vec();
+        for header in configured.chain(defaults).chain([("User-Agent", USER_AGENT)]) {
+            if !headers.iter().any(|(name, _)| name.eq_ignore_ascii_case(header.0)) {
+                headers.push(header);
+            }
+        }
+        headers
+    }
+}
+
+/// The beginning of a body, as far as it arrives soon. If that is all of it, the connection can be
+/// reused.
+pub(super) async fn short_body(response: &mut ClientResponse<'_>) -> Vec<u8> {
+    let mut body = Vec::new();
+    let read = async {
+        while body.len() < SHORT_BODY_BYTES_MAX && response.read(&mut body).await.unwrap_or(false) {
+        }
+    };
+    // The status says enough without the body.
+    let _ = time::timeout(SHORT_BODY_TIMEOUT, read).await;
+    body
+}
+
+/// What a response whose status is not 2xx says about the error.
+pub(super) async fn error_message(response: &mut ClientResponse<'_>) -> String {
+    if (300..400).contains(&response.head.status) {
+        return "redirects are not followed: configure the URL that it leads to".to_owned();
+    }
+    let body = short_body(response).await;
+    let json = serde_json::from_slice::<serde_json::Value>(&body).unwrap_or_default();
+    let text = String::from_utf8_lossy(&body);
+    match one_line(json["error"].as_str().unwrap_or(&text)) {
+        message if message.is_empty() => "the response has no explanation".to_owned(),
+        message => message,
+    }
+}
+
+/// Makes another server's text fit for a log line or a header.
+pub(super) fn one_line(text: &str) -> String {
+    let chars = text.trim().chars().take(MESSAGE_CHARS_MAX);
+    chars.map(|c| if c.is_control() { ' ' } else { c }).collect()
+}

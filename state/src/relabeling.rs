@@ -1,0 +1,109 @@
+//! The file of relabeling rules: read at the start, and again by core 0 while the node runs.
+//!
+//! Series that are stored under the wrong labels cannot be renamed. So a file that is being
+//! written must not take effect: a change has to last for [`SETTLED_AFTER`], and an empty file does
+//! not remove the rules.
+
+use m3_config::watch::poll_file;
+use m3_config::{ConfigError, FILE_BYTES_MAX, read_relabeling};
+use m3_coordinator::relabel::Rules;
+use m3_io::{Gate, blocking, file, time};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+const SETTLED_AFTER: Duration = Duration::from_millis(200);
+
+/// Why the file of rules cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum RelabelFileError {
+    #[error("relabel.configFile: {0}")]
+    Io(#[from] std::io::Error),
+    #[error("{}: {source}", .path.display())]
+    NotUtf8 { path: PathBuf, source: std::str::Utf8Error },
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+    #[error("{} is empty; to remove all rules, write [] into it", .0.display())]
+    Empty(PathBuf),
+}
+
+/// The rules of a file.
+#[derive(Debug, Default)]
+pub struct LoadedRules {
+    pub text: String,
+    pub rules: Rules,
+    pub loaded_ns: i64,
+}
+
+/// The rules that are in force, and why the file as it is now is not.
+#[derive(Clone, Debug, Default)]
+pub struct Relabeling {
+    pub loaded: Arc<LoadedRules>,
+    pub error: Option<String>,
+}
+
+/// What core 0 tells all cores about the file.
+#[derive(Clone, Debug)]
+pub enum RelabelingChange {
+    Loaded(Arc<LoadedRules>),
+    Error(Option<String>),
+}
+
+impl LoadedRules {
+    /// Reads the file before the cores start.
+    pub fn open(path: &Path) -> Result<Self, RelabelFileError> {
+        let bytes = blocking::read_file(path, FILE_BYTES_MAX as u64)?;
+        Self::parse(path, &bytes, &Rules::default())
+    }
+
+    fn parse(path: &Path, bytes: &[u8], before: &Rules) -> Result<Self, RelabelFileError> {
+        let not_utf8 = |source| RelabelFileError::NotUtf8 { path: path.to_owned(), source };
+        let text = std::str::from_utf8(bytes).map_err(not_utf8)?;
+        let rules = match read_relabeling(path, text)? {
+            None if !before.is_empty() => return Err(RelabelFileError::Empty(path.to_owned())),
+            rules => rules.unwrap_or_default(),
+        };
+        Ok(Self { text: text.to_owned(), rules, loaded_ns: time::wall_ns() })
+    }
+
+    /// Polls the file that these rules are from until `stop` closes, and `send`s the changes.
+    pub async fn watch(
+        mut self: Arc<Self>,
+        path: &Path,
+        stop: &Gate,
+        send: impl AsyncFn(RelabelingChange),
+    ) {
+        let read = async || {
+            let bytes = file::read_file(path, FILE_BYTES_MAX as u64).await;
+            bytes.map_err(|error| RelabelFileError::from(error).to_string())
+        };
+        // The result is kept, since compiling a large file takes long even if it fails in the end.
+        let (mut seen, mut result) = (self.text.clone().into_bytes(), Ok(()));
+        let reload = async || {
+            let bytes = read().await?;
+            if bytes == seen {
+                return result.clone();
+            }
+            time::sleep(SETTLED_AFTER).await;
+            if read().await? != bytes {
+                return result.clone();
+            }
+            result = match Self::parse(path, &bytes, &self.rules) {
+                Ok(loaded) => {
+                    let (file, rules) = (path.display(), loaded.rules.configs().len());
+                    self = Arc::new(loaded);
+                    send(RelabelingChange::Loaded(Arc::clone(&self))).await;
+                    tracing::info!(%file, rules, "new relabeling rules are in force");
+                    Ok(())
+                }
+                Err(error) => Err(error.to_string()),
+            };
+            seen = bytes;
+            result.clone()
+        };
+        let report = async |error: Option<&str>| {
+            send(RelabelingChange::Error(error.map(str::to_owned))).await;
+        };
+        poll_file(path, stop, reload, report).await;
+    }
+}

@@ -1,0 +1,138 @@
+//! What a node starts with: its configuration, resolved for this machine.
+
+use crate::relabeling::{LoadedRules, RelabelFileError};
+use m3_access::{WebError, WebFile};
+use m3_config::{Config, RestrictTags};
+use m3_dbnode::storage::FlushOptions;
+use m3_io::cgroup::cpu_quota;
+use m3_io::descriptors::DescriptorShares;
+use m3_io::{rlimits, runtime};
+use m3_metric::fetch::TagRestriction;
+use m3_metric::{MatchOp, Matcher};
+use m3_remotes::SiteError;
+use std::hash::{BuildHasher, RandomState};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A flush begins at the latest when the commit logs of all cores reach 1/N of the memory limit.
+const FLUSH_MEMORY_PART: u64 = 8;
+
+/// Why a configuration cannot be used on this machine.
+#[derive(Debug, thiserror::Error)]
+pub enum SettingsError {
+    /// The destination of scheduled backups is unusable, or would be lost with the data directory.
+    #[error("backup.to: {0}")]
+    Backup(#[from] m3_backup::BackupError),
+    #[error("there is no CPU to run on: give a list with --cores")]
+    NoCpu,
+    #[error(transparent)]
+    Web(#[from] WebError),
+    #[error(transparent)]
+    Site(#[from] SiteError),
+    #[error(transparent)]
+    Relabel(#[from] RelabelFileError),
+}
+
+/// The validated settings of a node.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    pub config: Config,
+    /// The CPUs to run on, one core each.
+    pub cpus: Vec<usize>,
+    /// The files and connections that each core may have open.
+    pub shares: DescriptorShares,
+    /// Resident memory at which writes and queries are rejected.
+    pub memory_limit: u64,
+    /// The restriction of every query that has none of its own.
+    pub restriction: Option<TagRestriction>,
+    /// Users and TLS; `None` means no authentication and no TLS.
+    pub web: Option<WebFile>,
+    /// The relabeling rules at the start.
+    pub relabeling: Arc<LoadedRules>,
+    /// Bytes after which the next segment of the commit log begins.
+    pub segment_bytes: u64,
+    /// When a core flushes and compacts.
+    pub flush: FlushOptions,
+    /// How often a core drops what is older than its retention.
+    pub tick_every: Duration,
+    /// `hashing.seed`.
+    pub hash_seed: u32,
+}
+
+impl Settings {
+    /// The flush options, with a threshold that shrinks with the memory limit.
+    #[must_use]
+    pub fn flush_options(&self) -> FlushOptions {
+        // Samples take about as much space in memory as in the commit log. Memory holds the samples
+        // of two flushes, and more arrive while they are written.
+        let most = match self.memory_limit {
+            0 => u64::MAX,
+            limit => limit / FLUSH_MEMORY_PART / self.cpus.len().max(1) as u64,
+        };
+        let log_bytes_max = self.flush.log_bytes_max.min(most);
+        FlushOptions { log_bytes_max, grown_log_bytes_max: most, ..self.flush }
+    }
+
+    /// Resolves a configuration for this machine, and reads the files that it names.
+    pub fn from_config(config: &Config) -> Result<Self, SettingsError> {
+        if !config.backup.to.is_empty() {
+            m3_backup::check_destination(&config.data_dir, &config.backup.to)?;
+        }
+        m3_remotes::check_files(&config.sites)?;
+        let seed = RandomState::new().hash_one(());
+        let within_quota = || runtime::within_quota(&runtime::affinity(), cpu_quota(), seed);
+        let mut cpus = config.cores.clone().unwrap_or_else(within_quota);
+        if cpus.is_empty() {
+            return Err(SettingsError::NoCpu);
+        }
+        if config.workers > 0 {
+            cpus = cpus.into_iter().cycle().take(config.workers).collect();
+        }
+
+        let shares = DescriptorShares::new(rlimits::open_files(), cpus.len());
+        let relabeling = config.relabel_config_file.as_deref().map(LoadedRules::open);
+        Ok(Self {
+            segment_bytes: m3_shard::commitlog::writer::segment_bytes(cpus.len()),
+            cpus,
+            shares,
+            memory_limit: match config.memory_limit {
+                0 => m3_dbnode::memory::share_of(m3_io::process::memory_available()),
+                limit => limit as u64,
+            },
+            restriction: config.query.restrict.as_ref().map(restriction),
+            web: config.web_config_file.as_deref().map(WebFile::open).transpose()?,
+            relabeling: Arc::new(relabeling.transpose()?.unwrap_or_default()),
+            flush: FlushOptions {
+                log_bytes_max: config.flush_bytes as u64,
+                series_per_log: 1_000_000,
+                grown_log_bytes_max: u64::MAX,
+                look_every: Duration::from_millis(100),
+                files_per_block_max: 8,
+                tombstones_max: 32,
+                unused_series_min: 10_000,
+            },
+            tick_every: Duration::from_secs(10),
+            hash_seed: 0,
+            config: config.clone(),
+        })
+    }
+}
+
+fn restriction(configured: &RestrictTags) -> TagRestriction {
+    let matcher = |m: &m3_config::RestrictMatcher| {
+        let (op, value) = match m.kind.as_str() {
+            "EQUAL" => (MatchOp::Equal, m.value.as_str()),
+            "NOTEQUAL" => (MatchOp::NotEqual, m.value.as_str()),
+            "REGEXP" => (MatchOp::Regex, m.value.as_str()),
+            "NOTREGEXP" => (MatchOp::NotRegex, m.value.as_str()),
+            "EXISTS" => (MatchOp::NotEqual, ""),
+            "NOTEXISTS" => (MatchOp::Equal, ""),
+            other => unreachable!("loading has validated the matcher type {other}"),
+        };
+        Matcher::new(op, m.name.clone(), value)
+    };
+    let matchers = configured.matchers.iter().map(matcher).collect();
+    let matched = || configured.matchers.iter().map(|m| m.name.clone()).collect();
+    let strip = configured.strip.clone().unwrap_or_else(matched);
+    TagRestriction { matchers, strip }
+}

@@ -1,0 +1,32 @@
+//! The state that all cores of the node share.
+
+use crate::quarantine::Quarantine;
+use crate::settings::Settings;
+use m3_io::driver::DriverReport;
+use m3_io::time::Monotonic;
+use m3_remotes::SiteId;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+/// The state that all cores share. Most of it is fixed at startup.
+#[derive(Debug)]
+pub struct Shared {
+    /// When the cores were started.
+    pub started: Monotonic,
+    pub settings: Settings,
+    /// The incarnation ID: random at every start, so that other nodes notice a restart.
+    pub incarnation: u64,
+    /// Set while the node's address in the placement is known to lead to this process.
+    pub owns_address: Arc<AtomicBool>,
+    /// The id of the node's site, unless it is in a cluster.
+    pub standalone_site: SiteId,
+    /// The machine's name; may be empty.
+    pub hostname: String,
+    pub driver: DriverReport,
+    /// The state that the cores' stores share.
+    pub storage: Arc<m3_dbnode::Shared>,
+    /// The state that the cores' coordinators share.
+    pub queries: Arc<m3_coordinator::shared::Shared>,
+    /// Request bodies that have crashed the node and are rejected.
+    pub quarantine: Quarantine,
+}

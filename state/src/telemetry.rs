@@ -1,0 +1,266 @@
+//! The node's own metrics: every core's plain counters, collected at a scrape and rendered as text.
+//!
+//! Families that exist in M3's coordinator have M3's names; our own begin with `m3ring_`.
+//! Invariant: counters are plain fields of one core, and cores share nothing for counting.
+
+mod cluster;
+mod exposition;
+mod families;
+mod ha;
+mod m3msg;
+#[cfg(test)]
+mod reference;
+mod relabel;
+mod setup;
+mod sites;
+
+pub use cluster::lost_files;
+
+use crate::backup::BackupStats;
+use crate::rejections::RejectionsByCause;
+use m3_access::AccessStats;
+use m3_cluster::topology::Topology;
+use m3_coordinator::cluster::HedgeCounts;
+use m3_coordinator::downsample::WindowStats;
+use m3_coordinator::queries::QueryCounts;
+use m3_coordinator::replica::AntiEntropyStats;
+use m3_coordinator::rewrite::RewriteStats;
+use m3_coordinator::stats::CallStats;
+use m3_dbnode::downsample::DownsampleStats;
+use m3_dbnode::snapshots::SnapshotUsage;
+use m3_dbnode::storage::{DbNode, FlushStats};
+use m3_ha::HaStats;
+use m3_http::server::StatsSnapshot;
+use m3_io::time;
+use m3_lines::server::LineStatsSnapshot;
+use m3_metric::NamespaceId;
+use m3_peer::{LinkCounts, ListenerCounts};
+use m3_shard::WriteStats;
+use m3_shard::block::BlockName;
+use m3_shard::commitlog::writer::LogStats;
+use m3_shard::replay::ReplayStats;
+use m3_status::problems::{self, Problem};
+use m3_status::progress::Progress;
+use m3_status::sites::Sites;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+pub use families::render;
+
+/// The counters of one namespace on one core.
+#[derive(Clone, Debug)]
+pub struct NamespaceStats {
+    pub id: NamespaceId,
+    pub writes: WriteStats,
+    pub series: u64,
+    pub memory_bytes: u64,
+    /// Block files that this core reads.
+    pub files: u64,
+    pub file_bytes: u64,
+    /// Where the first block with samples begins, in memory or on disk.
+    pub first_ns: Option<i64>,
+    /// The timestamp of the oldest sample in memory.
+    pub oldest_in_memory_ns: Option<i64>,
+    /// The files of the oldest block within the retention.
+    pub oldest_files: Vec<BlockName>,
+    /// The number and size of the expired block files that this core will remove.
+    pub hidden: (u64, u64),
+}
+
+/// The counters of one core's line protocol listeners.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LinesStats {
+    pub sockets: LineStatsSnapshot,
+    /// Samples and values that were accepted.
+    pub taken: u64,
+    /// Samples that match no rule, and values that a mapping drops.
+    pub unwanted: u64,
+    /// Lines and messages that could not be read.
+    pub malformed: u64,
+    /// Samples that could not be stored.
+    pub lost: u64,
+    /// Packets that the kernel dropped because the node did not read them in time. Core 0 has the
+    /// total of all cores.
+    pub packets_dropped: u64,
+    pub m3msg: M3msgStats,
+}
+
+/// The counters of one core's m3msg listener.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct M3msgStats {
+    pub sockets: LineStatsSnapshot,
+    pub stored: u64,
+    /// Messages that can never be stored.
+    pub rejected: u64,
+    pub blackholed: u64,
+    /// Messages that the producer has to send again.
+    pub unacknowledged: u64,
+}
+
+/// The state of relabeling on one core.
+#[derive(Clone, Debug, Default)]
+pub struct RelabelStats {
+    pub rules: u64,
+    pub is_file_bad: bool,
+    pub rewrites: RewriteStats,
+}
+
+/// All counters of one core.
+#[derive(Clone, Debug, Default)]
+pub struct CoreStats {
+    /// How far windows are computed, and by whom; core 0 has it.
+    pub windows: WindowStats,
+    pub election: ElectionStats,
+    pub namespaces: Vec<NamespaceStats>,
+    pub log: LogStats,
+    pub replay: ReplayStats,
+    pub calls: CallStats,
+    /// Queries that run, and slow ones.
+    pub queries: QueryCounts,
+    /// Reads that were hedged to other replicas because one was slow.
+    pub hedges: HedgeCounts,
+    /// The API's server.
+    pub api: StatsSnapshot,
+    /// The servers for operators: that of the metrics and that of the aggregator.
+    pub metrics: StatsSnapshot,
+    pub lines: LinesStats,
+    pub ha: HaStats,
+    pub access: AccessStats,
+    pub relabeling: RelabelStats,
+    /// Tasks alive.
+    pub tasks: u64,
+    /// Messages waiting in the core's inbox.
+    pub backlog: u64,
+    /// Files that were missing at the start; core 0 has it.
+    pub missing: u64,
+    /// Shards that have moved away and are not freed yet, and the bytes of files with freed ones.
+    pub to_free: (u64, u64),
+    /// The counters of scheduled backups; core 0 has them.
+    pub backups: BackupStats,
+    /// The number and size of snapshots; core 0 has them.
+    pub snapshots: SnapshotUsage,
+    /// Requests whose work panicked.
+    pub panics: u64,
+    /// Bytes that retention has freed.
+    pub expired_bytes: u64,
+    /// Block files in which corruption was found.
+    pub corrupt_files: u64,
+    /// Bytes of block files that were read to detect corruption.
+    pub scrubbed_bytes: u64,
+    pub flushes: FlushStats,
+    pub downsampled: DownsampleStats,
+    /// Exemplars, and the bytes of memory they hold.
+    pub exemplars: (u64, u64),
+    /// Bytes of the commit log that wait for a flush.
+    pub unflushed_bytes: u64,
+    /// The anti-entropy counters; `None` on a standalone node.
+    pub anti_entropy: Option<AntiEntropyStats>,
+    /// Rejected writes by status.
+    pub rejections: BTreeMap<u16, RejectionsByCause>,
+    /// The counters of outgoing and incoming RPCs; `None` on a standalone node.
+    pub peers: Option<(LinkCounts, ListenerCounts)>,
+    /// The last heartbeat to each peer; core 0 has them.
+    pub heartbeats: Vec<HeartbeatStats>,
+    /// The node's membership state; core 0 has it.
+    pub cluster: Option<ClusterState>,
+    /// The placement, if there is one; core 0 has it.
+    pub placement: Option<PlacementStats>,
+    /// The counters of remotes and forwarding targets.
+    pub sites: Sites,
+    pub problems: Vec<Problem>,
+    /// The cluster's id, and the digests of the settings that its nodes share; core 0 has them.
+    pub shared_settings: Option<(String, BTreeMap<String, u32>)>,
+}
+
+/// The problems of all cores, each once.
+#[must_use]
+pub fn problems_of(cores: &[CoreStats]) -> Vec<Problem> {
+    problems::merged(cores.iter().flat_map(|core| &core.problems))
+}
+
+/// The placement as a node has it.
+#[derive(Clone, Debug)]
+pub struct PlacementStats {
+    /// The node's id.
+    pub me: Arc<str>,
+    pub topology: Topology,
+    /// `None` unless shards are moving to the node.
+    pub progress: Option<Progress>,
+}
+
+/// A node's state in its leader election.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ElectionStats {
+    /// `None` unless the node should be a candidate.
+    pub shard_set: Option<Option<u32>>,
+    pub is_leader: bool,
+    /// How often the node was elected.
+    pub terms: u64,
+    /// The latest flush time of its election in etcd.
+    pub flushed_ns: Option<i64>,
+}
+
+/// The result of the last heartbeat to a peer.
+#[derive(Clone, Debug)]
+pub struct HeartbeatStats {
+    pub node: Arc<str>,
+    /// How many seconds the peer's clock is ahead; `None` if it did not respond.
+    pub clock_offset_s: Option<f64>,
+}
+
+/// A node's membership state, and how current its view of etcd is.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ClusterState {
+    pub is_full_member: bool,
+    /// How long the watch on etcd has been failing; `None` if it works.
+    pub stale_for: Option<Duration>,
+    /// Whether etcd lacks changes that the node has.
+    pub is_rolled_back: bool,
+    /// Whether the node has lost samples that no other replica is known to have.
+    pub has_unrecovered_loss: bool,
+    /// The newest etcd revision that the node has applied.
+    pub revision: u64,
+}
+
+impl CoreStats {
+    /// Copies the counters of `node` and its coordinator.
+    #[must_use]
+    pub fn gather(node: &DbNode, calls: CallStats) -> Self {
+        let store = node.store();
+        let exemplars = store.exemplars();
+        let namespaces = store.namespaces().map(|store| {
+            let kept_from_ns = store.kept_from(time::wall_ns());
+            let kept = || store.volumes().all().filter(|name| name.last_ns >= kept_from_ns);
+            let start_ns = kept().map(|name| name.start_ns).min();
+            let head_start_ns = store.head().range_ns.map(|(first, _)| first);
+            NamespaceStats {
+                id: store.id(),
+                writes: store.stats(),
+                series: u64::from(store.series_count()),
+                memory_bytes: store.memory_bytes(),
+                files: store.volumes().all().count() as u64,
+                file_bytes: store.volumes().disk_bytes(),
+                first_ns: start_ns.into_iter().chain(head_start_ns).min(),
+                oldest_in_memory_ns: store.oldest_in_memory_ns(),
+                oldest_files: kept().filter(|n| Some(n.start_ns) == start_ns).copied().collect(),
+                hidden: node.retention.hidden(store.id()),
+            }
+        });
+        Self {
+            namespaces: namespaces.collect(),
+            log: node.log().stats(),
+            calls,
+            tasks: m3_io::task::live_tasks() as u64,
+            panics: m3_io::panics::caught(),
+            expired_bytes: node.retention.expired_bytes.get(),
+            corrupt_files: node.files.corrupt_files.get(),
+            scrubbed_bytes: node.scrubber.scrubbed_bytes.get(),
+            flushes: node.flusher.stats(),
+            downsampled: node.windows.downsampler().stats(time::wall_ns()),
+            unflushed_bytes: node.log().bytes_since_cut(),
+            exemplars: (exemplars.len() as u64, exemplars.memory_bytes() as u64),
+            ..Self::default()
+        }
+    }
+}

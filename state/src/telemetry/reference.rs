@@ -1,0 +1,49 @@
+//! Generates `docs/metrics.md` from the code that renders `/metrics`, and checks the help texts.
+
+use super::exposition::Exposition;
+use super::families::{NodeStats, SECTIONS, Scrape};
+use super::{CoreStats, PlacementStats};
+use m3_cluster::topology::Topology;
+use m3_io::file::DiskSpace;
+use m3_testing::generated::{check_help, check_page};
+
+const INTRODUCTION: &str = "\
+# Metrics reference
+
+A node serves these metrics at `/metrics` on port 7203. Metrics that M3's coordinator also has keep
+M3's names. Counters start at 0 when the node starts. Histograms also have the label `le`.
+Only the nodes of a cluster have the metrics of the Cluster sections.
+See [monitoring](monitoring.md) for alerts and dashboards.
+";
+
+#[test]
+fn the_metrics_reference_is_up_to_date() {
+    // Every optional value is present, so that every family is written.
+    let core = CoreStats {
+        anti_entropy: Some(Default::default()),
+        peers: Some(Default::default()),
+        cluster: Some(Default::default()),
+        placement: Some(PlacementStats {
+            me: "a".into(),
+            topology: Topology::standalone("a", 1),
+            progress: None,
+        }),
+        ..CoreStats::default()
+    };
+    let (catalog, space) = (Default::default(), Some(DiskSpace { total: 0, available: 0 }));
+    let scrape = Scrape { cores: &[core], catalog: &catalog, space, node: NodeStats::default() };
+    let mut page = INTRODUCTION.to_owned();
+    for (title, write) in SECTIONS {
+        let mut text = Exposition::default();
+        write(&mut text, &scrape);
+        assert!(!text.declared.is_empty(), "{title}");
+        page += &format!(
+            "\n## {title}\n\n| Metric | Type | Labels | Description |\n|---|---|---|---|\n"
+        );
+        for [name, kind, labels, help] in text.declared {
+            check_help(&name, &help);
+            page += &format!("| `{name}` | {kind} | {labels} | {help} |\n");
+        }
+    }
+    check_page("metrics.md", &page);
+}

@@ -1,0 +1,20 @@
+//! The metric families that show mistakes in a set-up.
+
+use super::exposition::{Exposition, GAUGE};
+use super::families::Scrape;
+use super::problems_of;
+use m3_status::problems::{Topic, texts};
+
+pub(super) fn setup(text: &mut Exposition, s: &Scrape<'_>) {
+    let problems = problems_of(s.cores);
+    let counts = Topic::ALL.map(|topic| (topic.name(), texts(&problems, topic).len() as u64));
+    let help = "Mistakes in the set-up that change results. The node's status and log have each.";
+    text.by(GAUGE, "m3ring_problems", "topic", help, &counts);
+
+    let shared = s.cores.iter().find_map(|core| core.shared_settings.as_ref());
+    let digests = shared.into_iter().flat_map(|(cluster, digests)| {
+        digests.iter().map(move |(name, digest)| ([cluster, name], f64::from(*digest)))
+    });
+    let help = "A digest of each setting that all nodes of a cluster must share.";
+    text.family(GAUGE, "m3ring_setting_digest", ["cluster_id", "setting"], help, digests);
+}
