@@ -10,15 +10,20 @@ use super::args::Invocation;
 use super::{Outcome, client, env, show};
 use m3_backup::origin::DirectoryId;
 use m3_backup::{Access, BackupReport, Catalog, RestoreRequest, Store, Throttle};
+use m3_client::Node;
 use m3_config::{Config, ConfigError};
 use m3_dbnode::snapshots::{MANIFEST_FILE, SNAPSHOTS_DIR};
 use m3_io::blocking::LOCK_FILE;
 use m3_io::helper::{self, ReadLock};
 use m3_io::time;
+use m3_objects::RequestError;
 use m3_state::backup::{abandoned, backup_info, keep, store_snapshot};
+use serde_json::Value;
 use std::error::Error;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+
+const SNAPSHOT_ENDPOINT: &str = "/api/v1/admin/tsdb/snapshot";
 
 #[derive(Debug, thiserror::Error)]
 #[error("there is nothing in {}: name the node's data directory with --data-dir", .0.display())]
@@ -112,14 +117,28 @@ fn take_running(config: &Config, store: &Store) -> Result<BackupReport, Box<dyn 
     let node = client::node(config)?;
     helper::give_way();
     for left in abandoned(config) {
-        if let Err(error) = node.remove_snapshot(&left) {
+        if let Err(error) = remove_snapshot(&node, &left) {
             tracing::warn!(%error, "cannot remove the snapshot of an earlier backup");
         }
     }
-    let name = node.snapshot()?;
+    let name = create_snapshot(&node)?;
     let taken = store_snapshot(config, store, &name);
-    if let Err(error) = node.remove_snapshot(&name) {
+    if let Err(error) = remove_snapshot(&node, &name) {
         tracing::warn!(%error, name, "a snapshot is left in the data directory");
     }
     Ok(taken?)
+}
+
+/// Creates a snapshot on the node and returns its name.
+fn create_snapshot(node: &Node) -> Result<String, RequestError> {
+    let wanted = "request a snapshot from the node";
+    let response = node.call("POST", SNAPSHOT_ENDPOINT, wanted)?;
+
+    let response: Value = serde_json::from_str(&response).unwrap_or_default();
+    let name = response["data"]["name"].as_str().filter(|name| m3_backup::is_name(name));
+    name.map(str::to_owned).ok_or_else(|| node.failed(wanted, "its response has no name"))
+}
+
+fn remove_snapshot(node: &Node, name: &str) -> Result<(), RequestError> {
+    node.call("DELETE", &format!("{SNAPSHOT_ENDPOINT}/{name}"), "remove the snapshot").map(drop)
 }

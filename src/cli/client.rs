@@ -4,12 +4,12 @@
 
 use super::{env, health};
 use m3_access::{WebError, WebFile};
-use m3_backup::BackupError;
-use m3_backup::node::{Login, Node, NodeRequest};
+use m3_client::{Login, Node, NodeRequest};
 use m3_config::Config;
 use m3_io::blocking;
 use m3_io::net::tls::client::Client;
 use m3_io::net::tls::{Options, TlsError};
+use m3_objects::RequestError;
 use m3_state::message::AcceptedLoss;
 use m3_status::sites::Sites;
 use m3_status::status::Status;
@@ -37,7 +37,7 @@ pub(super) enum ClientError {
     #[error("a certificate cannot be used: {0}")]
     Certificate(#[from] TlsError),
     #[error(transparent)]
-    Request(#[from] BackupError),
+    Request(#[from] RequestError),
     #[error("the node's response is not {what}: {reason}")]
     Malformed { what: &'static str, reason: String },
     #[error(

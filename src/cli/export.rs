@@ -5,7 +5,7 @@ use super::format::size;
 use super::import::view::View;
 use super::selection::Selected;
 use super::{Outcome, client, print};
-use m3_backup::node::NodeRequest;
+use m3_client::NodeRequest;
 use m3_http::client::escape;
 use m3_metric::{Permission, Timestamp};
 use m3_migration::MigrationError;

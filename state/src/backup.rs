@@ -4,13 +4,14 @@
 
 use m3_backup::origin::DirectoryId;
 use m3_backup::{
-    Access, BackupError, BackupInfo, BackupReport, BackupRetention, Catalog, Env,
-    OTHER_DIRECTORIES, Origin, Store, TAKEN_BY, Throttle,
+    Access, BackupError, BackupInfo, BackupReport, BackupRetention, Catalog, OTHER_DIRECTORIES,
+    Origin, Store, TAKEN_BY, Throttle,
 };
 use m3_config::{BackupConfig, Config};
 use m3_dbnode::snapshots::{MANIFEST_FILE, Manifest, SNAPSHOTS_DIR};
 use m3_io::helper::{self, ReadLock};
 use m3_io::{blocking, time};
+use m3_objects::Env;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -37,8 +37,10 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
         "coordinator",
         &["metric", "io", "index", "query", "graphite", "shard", "peer", "cluster", "dbnode"],
     ),
-    ("dbnode/backup", &["metric", "io", "shard"]),
-    ("migration", &["metric", "io", "formats", "backup"]),
+    ("objects", &["metric", "io"]),
+    ("api/client", &["metric", "io", "objects"]),
+    ("dbnode/backup", &["metric", "io", "objects", "shard"]),
+    ("migration", &["metric", "io", "formats", "client"]),
     ("tests/support", &[]),
 ];
 

@@ -6,10 +6,11 @@
 //!
 //! Always holds: the newest backup is chosen by default only if the choice is unambiguous.
 
-use crate::error::{BackupError, FailureCause};
+use crate::error::BackupError;
 use crate::manifest::{FileId, Kind, Manifest, Origin};
 use crate::origin::{DirectoryId, derived_id};
 use crate::store::Store;
+use m3_objects::FailureCause;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Write};
 

@@ -5,11 +5,9 @@
 use crate::error::{BackupError, DestinationError};
 use crate::source::NODE_DIRS;
 use m3_io::blocking;
+use m3_objects::S3_SCHEME;
 use m3_shard::volumes::BLOCKS_DIR;
 use std::path::{Component, Path, PathBuf};
-
-/// The scheme of a destination in a bucket.
-pub(crate) const S3_SCHEME: &str = "s3://";
 
 /// A destination, as it was written.
 #[derive(Debug, PartialEq, Eq)]

@@ -1,7 +1,7 @@
 //! Errors of backups and restores. Each message says what to do about it.
 
 use m3_io::IoError;
-use std::error::Error;
+use m3_objects::{FailureCause, RequestError};
 use std::io;
 use std::path::PathBuf;
 
@@ -10,9 +10,8 @@ use std::path::PathBuf;
 pub enum BackupError {
     #[error("{0}")]
     Io(#[from] io::Error),
-    /// The storage or the node rejected a request, or did not respond.
-    #[error("cannot {wanted}: {why}")]
-    Storage { wanted: String, cause: FailureCause, why: String },
+    #[error(transparent)]
+    Request(#[from] RequestError),
     #[error("another backup or prune is running in {place} ({holder}): retry when it has finished")]
     Busy { place: String, holder: String },
     /// A stored file fails its checks.
@@ -20,8 +19,6 @@ pub enum BackupError {
     Corrupt { file: String, why: String },
     #[error(transparent)]
     Destination(#[from] DestinationError),
-    #[error(transparent)]
-    Aws(#[from] AwsConfigError),
     #[error(transparent)]
     Lock(IoError),
     #[error("{} was removed, so another backup or prune may have begun: try again", .0.display())]
@@ -123,81 +120,9 @@ pub enum DestinationError {
     InconsistentListing(String),
 }
 
-/// Why the AWS variables and profiles are unusable.
-#[derive(Debug, thiserror::Error)]
-pub enum AwsConfigError {
-    #[error(
-        "there are no credentials for S3: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or \
-         AWS_PROFILE, or give the pod, task or instance a role. With an endpoint other than AWS, \
-         an instance's role needs AWS_EC2_METADATA_SERVICE_ENDPOINT"
-    )]
-    NoCredentials,
-    #[error("set both AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or neither")]
-    PartialKey,
-    #[error("the profile {0} needs both aws_access_key_id and aws_secret_access_key")]
-    PartialProfileKey(String),
-    #[error("AWS_WEB_IDENTITY_TOKEN_FILE is set: set AWS_ROLE_ARN to the role, too")]
-    NoRoleArn,
-    #[error(
-        "there is no profile {0} in ~/.aws/credentials (AWS_SHARED_CREDENTIALS_FILE) or \
-         ~/.aws/config (AWS_CONFIG_FILE): correct AWS_PROFILE or source_profile"
-    )]
-    UnknownProfile(String),
-    #[error("source_profile leads through more than {0} profiles, or forms a cycle")]
-    ProfileDepth(usize),
-    #[error(
-        "the profile {0} uses single sign-on, which is not supported: select a profile with \
-         credential_process = aws configure export-credentials --profile {0}"
-    )]
-    SingleSignOn(String),
-    #[error(
-        "the profile {0} has a role_arn, and no credentials to assume it with: give it one of \
-         source_profile, credential_source and web_identity_token_file that has some"
-    )]
-    RoleWithoutSource(String),
-    #[error(
-        "AWS_CONTAINER_CREDENTIALS_FULL_URI names {0} without TLS: use https, a loopback address, \
-         or the agent of ECS or EKS"
-    )]
-    InsecureContainerUri(String),
-    #[error("{variable} cannot be used: {source}")]
-    CaBundle { variable: &'static str, source: Box<dyn Error + Send + Sync> },
-    #[error("{0:?} is not a valid endpoint: write it as https://HOST:PORT")]
-    BadEndpoint(String),
-    #[error(
-        "{endpoint:?} with the bucket {bucket:?} is not a valid address: write AWS_ENDPOINT_URL as \
-         in https://s3.example.com:9000"
-    )]
-    BadBucketUrl { endpoint: String, bucket: String },
-    /// The message does not repeat the value, which may contain a password.
-    #[error(
-        "{variable} names no HTTP proxy: write it as http://HOST:PORT, or add {host} to NO_PROXY"
-    )]
-    BadProxy { variable: String, host: String },
-}
-
-/// The storage failures that callers distinguish.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum FailureCause {
-    /// The same request may succeed later.
-    Transient,
-    /// There is no such object.
-    Missing,
-    /// The bucket has reached its quota.
-    Full,
-    /// The object is in an archive tier, and cannot be read at once.
-    Archived,
-    /// The session of the credentials is over.
-    Expired,
-    /// The node rejects the credentials, or their user lacks a permission.
-    Denied,
-    /// Anything else.
-    Other,
-}
-
 impl BackupError {
     /// Whether the storage failed for this cause.
     pub(crate) fn is(&self, wanted: FailureCause) -> bool {
-        matches!(self, Self::Storage { cause, .. } if *cause == wanted)
+        matches!(self, Self::Request(error) if error.is(wanted))
     }
 }

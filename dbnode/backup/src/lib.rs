@@ -7,40 +7,31 @@
 //!
 //! [`take()`] makes a backup of a directory that does not change: a node's snapshot, or the data
 //! directory of a node that is stopped. [`verify()`] reads backups back, [`prune()`] removes old
-//! ones, [`restore()`] makes a data directory of one. [`node`] requests a snapshot from a running
-//! node. Each backup names its data directory ([`origin`]), and a [`Catalog`] groups the backups of
-//! a destination by that.
+//! ones, [`restore()`] makes a data directory of one. Each backup names its data directory
+//! ([`origin`]), and a [`Catalog`] groups the backups of a destination by that.
 //!
 //! Always holds: all of this blocks and belongs on helper threads. A process that changes a
 //! destination holds its lock. Everything read from a destination is validated: it may be corrupt,
 //! and others may write there.
 
-mod agent;
-mod aws;
 mod catalog;
 mod destination;
 mod error;
 mod identity;
 mod manifest;
-pub mod node;
 pub mod origin;
-mod proxy;
 mod prune;
-mod request;
 mod restore;
 mod source;
 pub mod store;
 mod take;
 mod throttle;
-mod tls;
 mod verify;
 
-pub use agent::agent_for;
 pub use catalog::{Backup, Catalog, OTHER_DIRECTORIES};
 pub use destination::{check_apart, check_destination};
-pub use error::{AwsConfigError, BackupError, DestinationError, FailureCause};
-pub use manifest::{Entry, FileId, Kind, Manifest, Origin};
-pub use proxy::proxy_variable;
+pub use error::{BackupError, DestinationError};
+pub use manifest::{Entry, FileId, Kind, Manifest, Origin, is_name};
 pub use prune::{BackupRetention, Pruned, prune, remove};
 pub use restore::{RESTORING, RestoreRequest, Restored, restore};
 pub use source::{TAKEN_BY, has_data};
@@ -48,6 +39,3 @@ pub use store::{Access, Store};
 pub use take::{BackupInfo, BackupReport, take};
 pub use throttle::Throttle;
 pub use verify::{Verified, verify};
-
-/// Looks up variables of the environment.
-pub type Env<'a> = &'a dyn Fn(&str) -> Option<String>;

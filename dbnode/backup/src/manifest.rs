@@ -263,7 +263,7 @@ pub(crate) fn is_inside(path: &str) -> bool {
 
 /// Whether `name` can be the name of a file or a backup.
 #[must_use]
-pub(crate) fn is_name(name: &str) -> bool {
+pub fn is_name(name: &str) -> bool {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
     !name.is_empty()
         && name.len() <= NAME_BYTES_MAX

@@ -5,18 +5,17 @@
 //! parts below only know names and bytes. Always holds: one process at a time changes a
 //! destination, and a manifest is there only if all of its files are.
 
-mod bucket;
 mod dir;
 mod lease;
 mod s3;
-mod upload;
 
-use crate::Env;
 use crate::destination::Destination;
-use crate::error::{BackupError, FailureCause};
+use crate::error::BackupError;
 use crate::manifest::{self, Entry, FileId, Manifest};
 use crate::throttle::Throttle;
 use dir::Dir;
+use m3_objects::Env;
+use m3_objects::FailureCause;
 use s3::S3;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

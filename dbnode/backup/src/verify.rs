@@ -1,12 +1,13 @@
 //! Reads stored files back and checks every checksum: all of them for `m3ring backup verify`, and
 //! a share of those that a new backup reuses.
 
-use crate::error::{BackupError, FailureCause};
+use crate::error::BackupError;
 use crate::identity::{Check, QUARANTINED, corrupt_block};
 use crate::manifest::{Entry, FileId};
 use crate::store::Store;
 use crate::throttle::Throttle;
 use m3_io::helper;
+use m3_objects::FailureCause;
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 

@@ -2,7 +2,7 @@
 
 use super::{AddedLabels, Counts};
 use crate::MigrationError;
-use m3_backup::node::{Node, NodeRequest};
+use m3_client::{Node, NodeRequest};
 use m3_formats::remote_write::forward::split;
 use m3_io::{helper, time};
 use m3_metric::time::NS_PER_MS;

@@ -2,13 +2,13 @@
 
 use crate::cli::args::{Invocation, UsageError};
 use crate::cli::{client, env};
-use m3_backup::agent_for;
 use m3_coordinator::remote::ExternalLabels;
 use m3_io::time;
 use m3_metric::{Timestamp, promql_duration};
 use m3_migration::{
     M3Source, RemoteReadOptions, RemoteReadSource, Source, WhisperOptions, WhisperSource,
 };
+use m3_objects::agent_for;
 use m3_remotes::Profile;
 use std::error::Error;
 use std::path::{Path, PathBuf};

@@ -2,7 +2,7 @@
 
 use crate::cli::args::{Invocation, UsageError};
 use crate::cli::client::{self, ClientError};
-use m3_backup::node::{Node, NodeRequest};
+use m3_client::{Node, NodeRequest};
 use m3_cluster::Service;
 use m3_cluster::placement::Placement;
 use m3_status::status::Status;

@@ -7,13 +7,13 @@ use super::{PlacementError, documents, is_aggregator, parse_instance, tier};
 use crate::cli::args::{Invocation, UsageError};
 use crate::cli::client::ClientError;
 use crate::cli::{Outcome, print, show};
-use m3_backup::node::NodeRequest;
-use m3_backup::{BackupError, FailureCause};
+use m3_client::NodeRequest;
 use m3_cluster::namespace::block_size_for;
 use m3_cluster::placement::{Instance, REPLICAS_DEFAULT, SHARDS_DEFAULT};
 use m3_io::helper;
 use m3_io::time::{self, Monotonic};
 use m3_metric::go_duration;
+use m3_objects::{FailureCause, RequestError};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -138,7 +138,7 @@ impl Retrying<'_> {
         route: &str,
         body: Option<Value>,
         wanted: &str,
-    ) -> Result<Option<Value>, BackupError> {
+    ) -> Result<Option<Value>, RequestError> {
         let (method, harmless) = if body.is_some() { ("POST", 409) } else { ("GET", 404) };
         let body = &body.map(|body| body.to_string()).unwrap_or_default();
         let request = NodeRequest::admin(method, route, body, wanted);
@@ -149,7 +149,7 @@ impl Retrying<'_> {
             match response.and_then(|response| self.api.node.accept(wanted, response)) {
                 Ok(text) => return Ok(Some(serde_json::from_str(&text).unwrap_or_default())),
                 Err(_) if status == Some(harmless) => return Ok(None),
-                Err(error @ BackupError::Storage { cause: FailureCause::Denied, .. }) => {
+                Err(error @ RequestError::Failed { cause: FailureCause::Denied, .. }) => {
                     return Err(error);
                 }
                 Err(error) if status.is_some_and(|status| status < 500) => return Err(error),

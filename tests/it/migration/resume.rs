@@ -1,7 +1,7 @@
 //! An import of a generated source that fails at chosen places, into a real node.
 
 use crate::harness::{DAY_MS, NAMESPACE, Node, assert_contains, now_ms};
-use m3_backup::node::Login;
+use m3_client::Login;
 use m3_metric::Labels;
 use m3_migration::import::{Checkpoint, Counts, Import, Observer, Progress, Target};
 use m3_migration::{MigrationError, Part, Selection, Sink, Source};
@@ -72,7 +72,7 @@ impl Observer for Quiet {
 }
 
 fn import(node: &Node, source: &mut Generated, is_forced: bool) -> Result<Counts, String> {
-    let client = m3_backup::node::Node::new(&format!("http://{}", node.api), vec![], Login::None);
+    let client = m3_client::Node::new(&format!("http://{}", node.api), vec![], Login::None);
     let target = &Target::open(client, None, "").unwrap();
     let times_ms = i64::MIN..=i64::MAX;
     let selection = &Selection { selectors: &[], has_series: &|_| true, times_ms };

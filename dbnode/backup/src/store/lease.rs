@@ -7,12 +7,13 @@
 //! Always holds: a lease is held until it expires or its process has certainly exited; an
 //! unreadable one counts as held. A holder whose lease is gone, or was not renewed in time, stops.
 
-use super::bucket::Bucket;
-use crate::error::{BackupError, DestinationError, FailureCause};
+use crate::error::{BackupError, DestinationError};
 use crate::manifest::Hex;
 use crate::origin::host_name;
 use m3_io::time::{self, Monotonic};
 use m3_io::{blocking, helper};
+use m3_objects::Bucket;
+use m3_objects::FailureCause;
 use std::sync::Mutex;
 use std::time::Duration;
 
@@ -71,7 +72,7 @@ impl Lease {
     }
 
     fn write(&self, bucket: &Bucket, until_ns: i64) -> Result<(), BackupError> {
-        bucket.put(&self.name, note(until_ns).as_bytes())
+        Ok(bucket.put(&self.name, note(until_ns).as_bytes())?)
     }
 
     /// Fails if another lease is held, and removes stale ones. Returns whether our own is listed.
@@ -127,7 +128,7 @@ impl Lease {
 
     fn check(&self, bucket: &Bucket, written: Instant) -> Result<(), BackupError> {
         match bucket.get(&self.name, NOTE_BYTES_MAX) {
-            Err(error) if !error.is(FailureCause::Missing) => Err(error),
+            Err(error) if !error.is(FailureCause::Missing) => Err(error.into()),
             Ok(_) if written.age() <= LOST_AFTER => Ok(()),
             _ => Err(BackupError::LeaseLost),
         }

@@ -3,16 +3,17 @@
 //! A file is sent in one request or, if it is larger than a part, in parts; it becomes visible only
 //! when complete. Long transfers renew the lease as they go.
 
-use super::bucket::Bucket;
 use super::lease::Lease;
-use super::upload::Upload;
 use super::{Access, Sink};
-use crate::Env;
-use crate::error::{BackupError, FailureCause};
+use crate::error::BackupError;
 use crate::identity::{Check, each_piece};
 use crate::manifest::Entry;
 use crate::throttle::Throttle;
 use m3_io::helper;
+use m3_objects::Bucket;
+use m3_objects::Env;
+use m3_objects::FailureCause;
+use m3_objects::Upload;
 use std::path::Path;
 use std::sync::OnceLock;
 
@@ -75,23 +76,23 @@ impl S3 {
 
     pub(super) fn get(&self, name: &str, bytes_max: u64) -> Result<Vec<u8>, BackupError> {
         self.keep_lock()?;
-        self.bucket.get(name, bytes_max)
+        Ok(self.bucket.get(name, bytes_max)?)
     }
 
     pub(super) fn put(&self, name: &str, bytes: &[u8]) -> Result<(), BackupError> {
         self.keep_lock()?;
-        self.bucket.put(name, bytes)
+        Ok(self.bucket.put(name, bytes)?)
     }
 
     pub(super) fn remove(&self, names: &[String]) -> Result<(), BackupError> {
         helper::each(THREADS, names, |name| {
             self.keep_lock()?;
-            self.bucket.remove(name)
+            Ok(self.bucket.remove(name)?)
         })
     }
 
     pub(super) fn remove_unlocked(&self, name: &str) -> Result<(), BackupError> {
-        self.bucket.remove(name)
+        Ok(self.bucket.remove(name)?)
     }
 
     pub(super) fn read(
@@ -121,14 +122,16 @@ impl S3 {
                 .put(name, &self.each_part(from, entry, throttle, u64::MAX, &mut |_| Ok(()))?);
         }
         let mut upload = Upload::begin(&self.bucket, name)?;
-        let rest = self.each_part(from, entry, throttle, part_bytes, &mut |part| upload.send(part));
-        let sent = rest.and_then(|rest| if rest.is_empty() { Ok(()) } else { upload.send(&rest) });
+        let rest =
+            self.each_part(from, entry, throttle, part_bytes, &mut |part| Ok(upload.send(part)?));
+        let sent =
+            rest.and_then(|rest| if rest.is_empty() { Ok(()) } else { Ok(upload.send(&rest)?) });
         // An attempt whose response was lost may have succeeded. The length would not tell, since
         // this may be the repair of a corrupt object.
         let done = sent.and_then(|()| {
             upload
                 .complete()
-                .or_else(|error| self.read_back(name, entry, throttle).map_err(|_| error))
+                .or_else(|error| self.read_back(name, entry, throttle).map_err(|_| error.into()))
         });
         done.inspect_err(|_| upload.abort())
     }

@@ -4,13 +4,10 @@
 //! upload carries its MD5, so that the storage rejects what was corrupted on the way; a bucket with
 //! Object Lock takes no upload without.
 
-use super::Sink;
 use crate::Env;
 use crate::aws::{Provider, Settings};
-use crate::destination::S3_SCHEME;
-use crate::error::{AwsConfigError, BackupError, FailureCause};
+use crate::error::{AwsConfigError, FailureCause, RequestError};
 use crate::request::{Failure, PAUSE_MIN, RETRIES, exchange, header, text_of, with_retries};
-use crate::throttle::PIECE_BYTES;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use m3_io::{helper, time};
@@ -24,6 +21,9 @@ use std::time::Duration;
 use ureq::http::Response;
 use ureq::{Agent, Body, BodyReader};
 
+pub const S3_SCHEME: &str = "s3://";
+/// The most bytes that a download hands on at once.
+const PIECE_BYTES: usize = 1 << 20;
 /// How long a request's signature is valid.
 const SIGNED_FOR: Duration = Duration::from_secs(15 * 60);
 
@@ -49,7 +49,7 @@ impl<'a> Signed<'a> {
 }
 
 #[derive(Debug)]
-pub(super) struct Bucket {
+pub struct Bucket {
     pub(super) actions: rusty_s3::Bucket,
     credentials: Provider,
     /// The prefix of all keys: empty, or a path that ends in a slash.
@@ -60,7 +60,7 @@ pub(super) struct Bucket {
 }
 
 impl Bucket {
-    pub(super) fn new(name: &str, prefix: &str, env: Env<'_>) -> Result<Self, BackupError> {
+    pub fn new(name: &str, prefix: &str, env: Env<'_>) -> Result<Self, RequestError> {
         let settings = Settings::read(env)?;
         // Certificates of AWS cover only one label before the endpoint's name, and few other
         // storages support virtual hosts at all.
@@ -90,12 +90,12 @@ impl Bucket {
     }
 
     /// The address of an object, for people.
-    pub(super) fn address(&self, name: &str) -> String {
+    pub fn address(&self, name: &str) -> String {
         format!("{S3_SCHEME}{}/{}", self.actions.name(), self.key(name))
     }
 
     /// The time by the storage's clock, on which all of its clients agree.
-    pub(super) fn now_ns(&self) -> i64 {
+    pub fn now_ns(&self) -> i64 {
         time::wall_ns().saturating_add(self.ahead_ns.load(Ordering::Relaxed))
     }
 
@@ -142,7 +142,7 @@ impl Bucket {
     }
 
     /// The objects in `folder`, with their names in it as their keys.
-    pub(super) fn list(&self, folder: &str) -> Result<Vec<ListObjectsContent>, BackupError> {
+    pub fn list(&self, folder: &str) -> Result<Vec<ListObjectsContent>, RequestError> {
         let folder = if folder.is_empty() { String::new() } else { format!("{folder}/") };
         let (prefix, wanted) = (self.key(&folder), format!("list {}", self.address(&folder)));
         let (mut found, mut next, mut tokens) = (Vec::new(), None::<String>, BTreeSet::new());
@@ -175,7 +175,7 @@ impl Bucket {
         }
     }
 
-    pub(super) fn get(&self, name: &str, bytes_max: u64) -> Result<Vec<u8>, BackupError> {
+    pub fn get(&self, name: &str, bytes_max: u64) -> Result<Vec<u8>, RequestError> {
         let (key, wanted) = (self.key(name), format!("read {}", self.address(name)));
         let read = |mut response: Response<Body>| {
             let bytes = response.body_mut().with_config().limit(bytes_max).read_to_vec();
@@ -188,14 +188,14 @@ impl Bucket {
         got.map_err(|failure| failure.into_error(&wanted))
     }
 
-    pub(super) fn put(&self, name: &str, bytes: &[u8]) -> Result<(), BackupError> {
+    pub fn put(&self, name: &str, bytes: &[u8]) -> Result<(), RequestError> {
         let (key, wanted) = (self.key(name), format!("write {}", self.address(name)));
         let sign =
             |by: Option<&Credentials>| Signed::with_body(self.actions.put_object(by, &key), bytes);
         self.send(&wanted, sign, |_| Ok(())).map_err(|failure| failure.into_error(&wanted))
     }
 
-    pub(super) fn remove(&self, name: &str) -> Result<(), BackupError> {
+    pub fn remove(&self, name: &str) -> Result<(), RequestError> {
         let (key, wanted) = (self.key(name), format!("remove {}", self.address(name)));
         let sign = |by: Option<&Credentials>| Signed::new(&self.actions.delete_object(by, &key));
         match self.send(&wanted, sign, |_| Ok(())) {
@@ -206,12 +206,12 @@ impl Bucket {
 
     /// Gives the `bytes` of an object to `take`. After a broken connection it resumes where
     /// it broke.
-    pub(super) fn download(
+    pub fn download<E: From<RequestError>>(
         &self,
         name: &str,
         bytes: u64,
-        take: Sink<'_>,
-    ) -> Result<(), BackupError> {
+        take: &mut dyn FnMut(&[u8]) -> Result<(), E>,
+    ) -> Result<(), E> {
         let (key, wanted) = (self.key(name), format!("read {}", self.address(name)));
         let (mut at, mut broken, mut piece) = (0, 0, vec![0; PIECE_BYTES]);
         while at < bytes {
@@ -230,7 +230,7 @@ impl Bucket {
             if at < bytes {
                 broken += 1;
                 if broken > RETRIES {
-                    return Err(Failure::transient(&why).into_error(&wanted));
+                    return Err(Failure::transient(&why).into_error(&wanted).into());
                 }
                 helper::sleep(PAUSE_MIN);
             }

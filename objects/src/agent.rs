@@ -1,8 +1,7 @@
-//! The HTTP client of backups: for S3-compatible storage, its credentials, and the node. Imports
-//! read other servers with it.
+//! The blocking HTTP client: for S3-compatible storage and its credentials, and for commands.
 
 use crate::Env;
-use crate::error::BackupError;
+use crate::error::RequestError;
 use crate::proxy::{is_local, proxy_for};
 use crate::tls::TlsConnector;
 use m3_io::net::tls::client::Client;
@@ -15,12 +14,12 @@ use ureq::unversioned::transport::{ConnectProxyConnector, Connector, TcpConnecto
 use ureq::{Agent, Proxy};
 
 /// The idle timeout of a connection.
-pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(60);
+pub const SILENCE_MAX: Duration = Duration::from_secs(60);
 const CONNECT_MAX: Duration = Duration::from_secs(10);
 
 /// An agent for the server at `url`, through the proxy that the environment names for it. A server
 /// on this machine is reached directly.
-pub fn agent_for(url: &str, tls: Option<Client>, env: Env<'_>) -> Result<Agent, BackupError> {
+pub fn agent_for(url: &str, tls: Option<Client>, env: Env<'_>) -> Result<Agent, RequestError> {
     let remote = url.parse().ok().filter(|url| !is_local(url));
     let proxy = remote.map(|url| proxy_for(&url, env)).transpose()?.flatten();
     Ok(agent(tls, proxy, SILENCE_MAX))
@@ -28,7 +27,7 @@ pub fn agent_for(url: &str, tls: Option<Client>, env: Env<'_>) -> Result<Agent, 
 
 /// An agent that times out after `silence_max` without a byte. Without `tls` it trusts the
 /// authorities that browsers trust.
-pub(crate) fn agent(tls: Option<Client>, proxy: Option<Proxy>, silence_max: Duration) -> Agent {
+pub fn agent(tls: Option<Client>, proxy: Option<Proxy>, silence_max: Duration) -> Agent {
     let built_in = TlsConfig::builder().unversioned_rustls_crypto_provider(Arc::new(provider()));
     let config = Agent::config_builder()
         .http_status_as_error(false)

@@ -7,7 +7,7 @@
 
 use super::profiles::{Files, Section};
 use super::settings::{Settings, parse_url};
-use crate::error::{AwsConfigError, BackupError};
+use crate::error::{AwsConfigError, RequestError};
 use rusty_s3::Credentials;
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -51,7 +51,7 @@ pub(super) struct Role {
 }
 
 impl Source {
-    pub(super) fn choose(settings: &Settings<'_>) -> Result<Self, BackupError> {
+    pub(super) fn choose(settings: &Settings<'_>) -> Result<Self, RequestError> {
         let links = [environment, web_identity, selected_profile, container, instance];
         let found = links.iter().find_map(|link| link(settings).transpose());
         found.unwrap_or_else(|| Err(AwsConfigError::NoCredentials.into()))
@@ -72,7 +72,7 @@ impl Source {
     }
 }
 
-type Link = Result<Option<Source>, BackupError>;
+type Link = Result<Option<Source>, RequestError>;
 
 /// A key of the parts that are set; `Err` if one of the two that it needs is missing.
 fn key(parts: [Option<String>; 3]) -> Result<Option<Credentials>, ()> {
@@ -87,7 +87,7 @@ fn key(parts: [Option<String>; 3]) -> Result<Option<Credentials>, ()> {
 }
 
 /// The static key of a profile.
-pub(super) fn profile_key(name: &str, of: &Section) -> Result<Option<Credentials>, BackupError> {
+pub(super) fn profile_key(name: &str, of: &Section) -> Result<Option<Credentials>, RequestError> {
     let parts = ["aws_access_key_id", "aws_secret_access_key", "aws_session_token"];
     key(parts.map(|part| of.get(part).cloned()))
         .map_err(|()| AwsConfigError::PartialProfileKey(name.to_owned()).into())
@@ -159,7 +159,7 @@ fn profile(settings: &Settings<'_>, name: &str, depth: usize) -> Link {
     }
 }
 
-fn host_of(url: &str) -> Result<String, BackupError> {
+fn host_of(url: &str) -> Result<String, RequestError> {
     Ok(parse_url(url)?.host().unwrap_or_default().trim_matches(['[', ']']).to_lowercase())
 }
 

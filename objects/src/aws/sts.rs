@@ -2,8 +2,7 @@
 
 use super::chain::Role;
 use super::settings::{Settings, parse_url};
-use crate::error::BackupError;
-use crate::manifest::Hex;
+use crate::error::RequestError;
 use crate::request::{Failure, exchange, text_of};
 use hmac::{Hmac, KeyInit, Mac};
 use m3_io::time;
@@ -29,7 +28,7 @@ pub(super) enum Identity<'a> {
 }
 
 impl Sts {
-    pub(super) fn new(settings: &Settings<'_>) -> Result<Self, BackupError> {
+    pub(super) fn new(settings: &Settings<'_>) -> Result<Self, RequestError> {
         let url = settings.endpoint("sts");
         Ok(Self { agent: settings.agent(&url)?, url: parse_url(&url)?, region: settings.region() })
     }
@@ -85,7 +84,7 @@ fn sign(
     headers: &[(&str, &str)],
     body: &str,
 ) -> String {
-    let hash = |text: &str| Hex(&Sha256::digest(text)).to_string();
+    let hash = |text: &str| hex(&Sha256::digest(text));
     let mac = |key: Vec<u8>, text: &str| {
         let mac = Hmac::<Sha256>::new_from_slice(&key).expect("HMAC takes keys of any length");
         mac.chain_update(text).finalize().into_bytes().to_vec()
@@ -100,8 +99,12 @@ fn sign(
     format!(
         "AWS4-HMAC-SHA256 Credential={}/{scope}, SignedHeaders={names}, Signature={}",
         key.key(),
-        Hex(&mac(signing_key, &signed))
+        hex(&mac(signing_key, &signed))
     )
+}
+
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 #[cfg(test)]

@@ -1,14 +1,10 @@
-//! Requests a snapshot from a running node: an immutable directory inside its data directory. Other
-//! commands read the node's status and change its placement through the same client.
+//! The blocking client through which commands call the HTTP API of a running node.
 
-use crate::agent::{SILENCE_MAX, agent};
-use crate::error::{BackupError, FailureCause};
-use crate::manifest::is_name;
-use crate::request::tls_error;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use m3_io::net::tls::client::Client;
 use m3_metric::Permission;
+use m3_objects::{FailureCause, RequestError, SILENCE_MAX, agent, tls_error};
 use serde_json::Value;
 use std::io::Read;
 use std::time::Duration;
@@ -16,7 +12,6 @@ use ureq::http::request::Builder;
 use ureq::http::{HeaderMap, Request, Response, Uri};
 use ureq::{Agent, AsSendBody, Body};
 
-const ROUTE: &str = "/api/v1/admin/tsdb/snapshot";
 /// How long a node may take for a snapshot.
 const SNAPSHOT_MAX: Duration = Duration::from_secs(600);
 /// How long a node may take for a status request.
@@ -128,37 +123,27 @@ impl Node {
         url.parse::<Uri>().is_ok_and(|url| matches!(url.scheme_str(), Some("http" | "https")))
     }
 
-    /// Creates a snapshot on the node and returns its name.
-    pub fn snapshot(&self) -> Result<String, BackupError> {
-        let response = self.call("POST", ROUTE, "request a snapshot from the node")?;
-        let response: Value = serde_json::from_str(&response).unwrap_or_default();
-        let name = response["data"]["name"].as_str().filter(|name| is_name(name));
-        let odd = || self.failed("request a snapshot from the node", "its response has no name");
-        name.map(str::to_owned).ok_or_else(odd)
-    }
-
-    pub fn remove_snapshot(&self, name: &str) -> Result<(), BackupError> {
-        self.call("DELETE", &format!("{ROUTE}/{name}"), "remove the snapshot").map(drop)
-    }
-
     /// The response of a read-only endpoint. `wanted` describes the request in errors.
-    pub fn read(&self, route: &str, wanted: &str) -> Result<String, BackupError> {
+    pub fn read(&self, route: &str, wanted: &str) -> Result<String, RequestError> {
         self.call("GET", route, wanted)
     }
 
-    fn failed(&self, wanted: &str, why: &str) -> BackupError {
+    /// An error that names this node.
+    #[must_use]
+    pub fn failed(&self, wanted: &str, why: &str) -> RequestError {
         let wanted = format!("{wanted} ({})", self.url);
-        BackupError::Storage { wanted, cause: FailureCause::Other, why: why.to_owned() }
+        RequestError::Failed { wanted, cause: FailureCause::Other, why: why.to_owned() }
     }
 
-    fn call(&self, method: &str, route: &str, wanted: &str) -> Result<String, BackupError> {
+    /// The response to a request without a body.
+    pub fn call(&self, method: &str, route: &str, wanted: &str) -> Result<String, RequestError> {
         let request = NodeRequest::admin(method, route, "", wanted);
         self.accept(wanted, self.exchange(request)?)
     }
 
     /// Returns the status and the text of the response. Fails if there is none, or if the node does
     /// not admit this client.
-    pub fn exchange(&self, request: NodeRequest<'_>) -> Result<(u16, String), BackupError> {
+    pub fn exchange(&self, request: NodeRequest<'_>) -> Result<(u16, String), RequestError> {
         self.exchange_with_headers(request).map(|(response, _)| response)
     }
 
@@ -166,13 +151,13 @@ impl Node {
     pub fn exchange_with_headers(
         &self,
         request: NodeRequest<'_>,
-    ) -> Result<((u16, String), HeaderMap), BackupError> {
+    ) -> Result<((u16, String), HeaderMap), RequestError> {
         self.read_text(request, self.send(request)?, RETRIES_MAX)
     }
 
     /// The body of a successful response, of any size, as it arrives; otherwise the node's error.
     /// Reading fails if the body breaks off.
-    pub fn stream(&self, request: NodeRequest<'_>) -> Result<impl Read + use<>, BackupError> {
+    pub fn stream(&self, request: NodeRequest<'_>) -> Result<impl Read + use<>, RequestError> {
         let mut retries = RETRIES_MAX;
         loop {
             let response = self.send(request)?;
@@ -190,7 +175,7 @@ impl Node {
     }
 
     /// The text of a successful response; otherwise the node's error.
-    pub fn accept(&self, wanted: &str, response: (u16, String)) -> Result<String, BackupError> {
+    pub fn accept(&self, wanted: &str, response: (u16, String)) -> Result<String, RequestError> {
         let (status, text) = response;
         if (200..300).contains(&status) {
             return Ok(text);
@@ -210,7 +195,7 @@ impl Node {
         self.agent.run(request.timeout_recv_response(Some(timeout)).build())
     }
 
-    fn send(&self, sent: NodeRequest<'_>) -> Result<Response<Body>, BackupError> {
+    fn send(&self, sent: NodeRequest<'_>) -> Result<Response<Body>, RequestError> {
         let NodeRequest { method, route, headers, body, wanted, .. } = sent;
         let failed = |why: String| self.failed(wanted, &why);
         let timeout = if method == "GET" { READ_MAX } else { SNAPSHOT_MAX };
@@ -243,13 +228,13 @@ impl Node {
         sent: NodeRequest<'_>,
         mut response: Response<Body>,
         retries: u32,
-    ) -> Result<((u16, String), HeaderMap), BackupError> {
+    ) -> Result<((u16, String), HeaderMap), RequestError> {
         let (permission, failed) = (sent.permission, |why: String| self.failed(sent.wanted, &why));
         let text = response.body_mut().with_config().limit(RESPONSE_BYTES_MAX).read_to_string();
         let text = text.map_err(|error| failed(error.to_string()))?;
         let denied = |why: String| {
             let wanted = format!("{} ({})", sent.wanted, self.url);
-            BackupError::Storage { wanted, cause: FailureCause::Denied, why }
+            RequestError::Failed { wanted, cause: FailureCause::Denied, why }
         };
         match response.status().as_u16() {
             401 => Err(denied(format!(

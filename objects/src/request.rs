@@ -1,7 +1,7 @@
 //! Requests to S3 and to the services that issue its credentials: retried where that may help, and
 //! otherwise explained.
 
-use crate::error::{BackupError, FailureCause};
+use crate::error::{FailureCause, RequestError};
 use m3_io::{helper, time};
 use m3_metric::Timestamp;
 use std::time::Duration;
@@ -59,13 +59,13 @@ impl Failure {
         ))
     }
 
-    pub(crate) fn into_error(self, wanted: &str) -> BackupError {
-        BackupError::Storage { wanted: wanted.to_owned(), cause: self.cause, why: self.why }
+    pub(crate) fn into_error(self, wanted: &str) -> RequestError {
+        RequestError::Failed { wanted: wanted.to_owned(), cause: self.cause, why: self.why }
     }
 }
 
 /// The TLS error behind a failed request, if there is one.
-pub(crate) fn tls_error(error: &ureq::Error) -> Option<&rustls::Error> {
+pub fn tls_error(error: &ureq::Error) -> Option<&rustls::Error> {
     match error {
         ureq::Error::Rustls(error) => Some(error),
         ureq::Error::Io(error) => error.get_ref()?.downcast_ref(),

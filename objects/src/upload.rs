@@ -1,13 +1,13 @@
 //! A multipart upload, which becomes visible only when all parts are sent.
 
-use super::bucket::{Bucket, Signed};
-use crate::error::BackupError;
+use crate::bucket::{Bucket, Signed};
+use crate::error::RequestError;
 use crate::request::{Failure, header, text_of, xml_text};
 use rusty_s3::Credentials;
 use ureq::Body;
 use ureq::http::Response;
 
-pub(super) struct Upload<'a> {
+pub struct Upload<'a> {
     bucket: &'a Bucket,
     key: String,
     wanted: String,
@@ -17,7 +17,7 @@ pub(super) struct Upload<'a> {
 }
 
 impl<'a> Upload<'a> {
-    pub(super) fn begin(bucket: &'a Bucket, name: &str) -> Result<Self, BackupError> {
+    pub fn begin(bucket: &'a Bucket, name: &str) -> Result<Self, RequestError> {
         let (key, wanted) = (bucket.key(name), format!("write {}", bucket.address(name)));
         let sign = |by: Option<&Credentials>| {
             Signed::with_body(bucket.actions.create_multipart_upload(by, &key), b"")
@@ -28,7 +28,7 @@ impl<'a> Upload<'a> {
         Ok(Self { bucket, key, wanted, id, tags: Vec::new() })
     }
 
-    pub(super) fn send(&mut self, part: &[u8]) -> Result<(), BackupError> {
+    pub fn send(&mut self, part: &[u8]) -> Result<(), RequestError> {
         let number = u16::try_from(self.tags.len() + 1).expect("parts are large enough");
         let sign = |by: Option<&Credentials>| {
             Signed::with_body(
@@ -47,7 +47,7 @@ impl<'a> Upload<'a> {
 
     /// Completes the upload. The storage sends the status 200 before it begins, so only the body
     /// says whether it succeeded.
-    pub(super) fn complete(&self) -> Result<(), BackupError> {
+    pub fn complete(&self) -> Result<(), RequestError> {
         let (actions, tags) = (&self.bucket.actions, || self.tags.iter().map(String::as_str));
         let body = actions.complete_multipart_upload(None, &self.key, &self.id, tags()).body();
         let sign = |by: Option<&Credentials>| {
@@ -66,7 +66,7 @@ impl<'a> Upload<'a> {
     }
 
     /// Frees the parts that were sent.
-    pub(super) fn abort(&self) {
+    pub fn abort(&self) {
         let sign = |by: Option<&Credentials>| {
             Signed::new(&self.bucket.actions.abort_multipart_upload(by, &self.key, &self.id))
         };

@@ -8,7 +8,7 @@ use super::profiles::Profiles;
 use super::settings::{Settings, parse_url};
 use super::sts::{Identity, Sts};
 use crate::agent::agent;
-use crate::error::BackupError;
+use crate::error::RequestError;
 use crate::request::{Failure, exchange, text_of, with_retries, xml_text};
 use m3_io::{blocking, helper, time};
 use rusty_s3::Credentials;
@@ -89,7 +89,7 @@ impl Session {
 
 impl Provider {
     /// Finds the source, and fetches the first credentials.
-    pub(crate) fn new(settings: &Settings<'_>) -> Result<Self, BackupError> {
+    pub(crate) fn new(settings: &Settings<'_>) -> Result<Self, RequestError> {
         let source = Source::choose(settings)?;
         let fetcher = Fetcher::new(settings, &source)?;
         let session = fetcher.fetch(&source).map_err(|mut failure| {
@@ -153,7 +153,7 @@ struct Fetcher {
 }
 
 impl Fetcher {
-    fn new(settings: &Settings<'_>, source: &Source) -> Result<Self, BackupError> {
+    fn new(settings: &Settings<'_>, source: &Source) -> Result<Self, RequestError> {
         let has_role = matches!(source, Source::WebIdentity(..) | Source::AssumedRole(..));
         let sts = has_role.then(|| Sts::new(settings)).transpose()?;
         let mut first = source;

@@ -1,6 +1,6 @@
 //! The shared files `~/.aws/config` and `~/.aws/credentials`.
 
-use crate::error::BackupError;
+use crate::error::RequestError;
 use m3_io::blocking;
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -24,7 +24,7 @@ pub(super) struct Profiles(BTreeMap<String, Section>);
 
 impl Profiles {
     /// Reads the files. Where both have a setting, that of the credentials file counts.
-    pub(super) fn read(files: &Files) -> Result<Self, BackupError> {
+    pub(super) fn read(files: &Files) -> Result<Self, RequestError> {
         let mut profiles = Self::default();
         for (file, is_config) in [(&files.config, true), (&files.credentials, false)] {
             let Some((path, is_named)) = file else { continue };

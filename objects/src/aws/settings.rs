@@ -3,7 +3,7 @@
 use super::profiles::{Files, Profiles, Section};
 use crate::Env;
 use crate::agent::{SILENCE_MAX, agent};
-use crate::error::{AwsConfigError, BackupError};
+use crate::error::{AwsConfigError, RequestError};
 use crate::proxy::proxy_for;
 use m3_io::blocking;
 use m3_io::net::tls::client::Client;
@@ -30,7 +30,7 @@ pub(crate) struct Settings<'a> {
 }
 
 impl<'a> Settings<'a> {
-    pub(crate) fn read(env: Env<'a>) -> Result<Self, BackupError> {
+    pub(crate) fn read(env: Env<'a>) -> Result<Self, RequestError> {
         let (files, profiles, profile) = Default::default();
         let mut settings = Self { env, files, profiles, profile };
         let home = settings.var("HOME").map(PathBuf::from);
@@ -92,14 +92,14 @@ impl<'a> Settings<'a> {
     }
 
     /// A client for requests to `url`, through the proxy that is configured for it.
-    pub(crate) fn agent(&self, url: &str) -> Result<Agent, BackupError> {
+    pub(crate) fn agent(&self, url: &str) -> Result<Agent, RequestError> {
         let url = parse_url(url)?;
         let proxy = proxy_for(&url, &|name| self.var(name))?;
         Ok(agent(self.tls_for(&url)?, proxy, SILENCE_MAX))
     }
 
     /// The trusted certificates for `url`; `None` means the built-in authorities.
-    pub(super) fn tls_for(&self, url: &Uri) -> Result<Option<Client>, BackupError> {
+    pub(super) fn tls_for(&self, url: &Uri) -> Result<Option<Client>, RequestError> {
         if url.scheme_str() != Some("https") {
             return Ok(None);
         }
@@ -124,7 +124,7 @@ impl<'a> Settings<'a> {
 }
 
 /// An address with `http` or `https`, and a host.
-pub(super) fn parse_url(text: &str) -> Result<Uri, BackupError> {
+pub(super) fn parse_url(text: &str) -> Result<Uri, RequestError> {
     let is_http = |url: &Uri| matches!(url.scheme_str(), Some("http" | "https"));
     text.parse()
         .ok()

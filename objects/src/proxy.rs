@@ -3,7 +3,7 @@
 //! ureq's own choice ignores the scheme of the request, and reads `NO_PROXY` more narrowly.
 
 use crate::Env;
-use crate::error::{AwsConfigError, BackupError};
+use crate::error::{AwsConfigError, RequestError};
 use std::net::IpAddr;
 use ureq::http::Uri;
 use ureq::{Proxy, ProxyProtocol};
@@ -39,7 +39,7 @@ fn variable_for(url: &Uri, env: Env<'_>) -> Option<(String, String)> {
 }
 
 /// The proxy for requests to `url`, if any.
-pub(crate) fn proxy_for(url: &Uri, env: Env<'_>) -> Result<Option<Proxy>, BackupError> {
+pub(crate) fn proxy_for(url: &Uri, env: Env<'_>) -> Result<Option<Proxy>, RequestError> {
     let Some((variable, address)) = variable_for(url, env) else { return Ok(None) };
     let is_http =
         |proxy: &Proxy| matches!(proxy.protocol(), ProxyProtocol::Http | ProxyProtocol::Https);
@@ -80,7 +80,7 @@ fn is_in_network(host: &str, network: &str, bits: &str) -> Option<bool> {
 mod tests {
     use super::*;
 
-    fn chosen(url: &str, variables: &[(&str, &str)]) -> Result<Option<String>, BackupError> {
+    fn chosen(url: &str, variables: &[(&str, &str)]) -> Result<Option<String>, RequestError> {
         let env = |name: &str| variables.iter().find(|one| one.0 == name).map(|one| one.1.into());
         Ok(proxy_for(&url.parse().unwrap(), &env)?.map(|proxy| proxy.host().to_owned()))
     }

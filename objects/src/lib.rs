@@ -1,0 +1,26 @@
+//! A client of S3-compatible object storage, and the HTTP client below it, which the commands use
+//! for other servers too.
+//!
+//! Suggested reading order: `bucket` and `upload` (objects), `request` (retries and failures),
+//! `aws` (settings and credentials), `agent`, `proxy` and `tls` (connections).
+//!
+//! Invariants: all of this blocks and belongs on helper threads. No message has a secret in it.
+
+mod agent;
+mod aws;
+mod bucket;
+mod error;
+mod proxy;
+mod request;
+mod tls;
+mod upload;
+
+pub use agent::{SILENCE_MAX, agent, agent_for};
+pub use bucket::{Bucket, S3_SCHEME};
+pub use error::{AwsConfigError, FailureCause, RequestError};
+pub use proxy::proxy_variable;
+pub use request::tls_error;
+pub use upload::Upload;
+
+/// Looks up variables of the environment.
+pub type Env<'a> = &'a dyn Fn(&str) -> Option<String>;
