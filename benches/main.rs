@@ -81,7 +81,8 @@ fn empty_store() -> NamespaceStore {
 
 /// The labels of series `index`: thirteen, as in a Kubernetes cluster.
 fn labels(index: usize) -> Labels {
-    let (target, metric) = (index / 500, index % 500);
+    let target = index / 500;
+    let metric = index % 500;
     let pairs = [
         ("__name__", format!("container_network_receive_{}_total", metric / 4)),
         ("cluster", "prod-eu-west-1".to_owned()),

@@ -89,7 +89,8 @@ fn text(announcement: &Announcement) -> String {
         }
     }
     if let Some(addr) = nodes {
-        let (config, id) = (&settings.config.discovery, &settings.config.host.id);
+        let config = &settings.config.discovery;
+        let id = &settings.config.host.id;
         let etcd = config.endpoints.join(", ");
         line(format!(
             "  nodes      {addr}   (this one is {id:?} of {}, etcd {etcd})",

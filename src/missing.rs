@@ -50,7 +50,8 @@ pub fn describe(missing: &[MissingData], catalog: &Catalog) -> Vec<String> {
         let named = catalog.namespaces.iter().find(|namespace| namespace.id == id);
         let name = named.map_or_else(|| format!("number {}", id.0), |found| found.name.clone());
         let [from, to] = [start_ns, last_ns].map(|ns| Timestamp(ns).second());
-        let (count, first) = (files.len(), files[0].file_name());
+        let count = files.len();
+        let first = files[0].file_name();
         format!(
             "namespace {name} lacks samples from {from} to {to}: {count} block files are missing, \
              the first is {first}"

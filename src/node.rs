@@ -176,7 +176,9 @@ pub fn start(settings: &Settings, announce: impl FnOnce(&Announcement)) -> Resul
     // A standalone node has no peers that need an incarnation.
     let incarnation = if is_cluster { new_incarnation()? } else { 0 };
     let shared = Arc::new(shared(settings, (core_count, incarnation), report.clone()));
-    let (driver, api_addr, metrics_addr) = (&report, api.addr(), metrics.addr());
+    let driver = &report;
+    let api_addr = api.addr();
+    let metrics_addr = metrics.addr();
     let (mut reserved, packets, lines_addr) = reserve_lines(&settings.config, &mut patience)?;
     let [aggregator_addr, sites_addr, probes_addr, node_addr] =
         [&aggregator, &sites, &probes, &nodes]
@@ -294,7 +296,8 @@ fn reserve_lines(
     config: &Config,
     patience: &mut StartupWait,
 ) -> Result<(Vec<Reservation>, Vec<UdpReservation>, LineAddresses), IoError> {
-    let (mut reserved, mut packets) = (Vec::new(), Vec::new());
+    let mut reserved = Vec::new();
+    let mut packets = Vec::new();
     let mut take = |addr: Option<SocketAddr>, has_packets| -> Result<_, IoError> {
         let Some(addr) = addr else { return Ok(None) };
         let reservation = patience.until_free(|| Reservation::take(addr))?;

@@ -257,7 +257,8 @@ fn distinct(rows: &[Row]) -> Vec<(Origin, Output)> {
         };
         let is_shared = rows.iter().any(shares);
         let own = if is_shared { with_aggregation(labels, *aggregation) } else { labels.clone() };
-        let (source, target) = (Source::Value(*aggregation), Target::Series(own));
+        let source = Source::Value(*aggregation);
+        let target = Target::Series(own);
         (*origin, Output { policy: *policy, source, transforms: Vec::new(), target })
     };
     rows.iter().map(output).collect()
@@ -307,7 +308,8 @@ fn pipeline(rule: &RollupRule, series: &Labels) -> (Source, Vec<Transform>, Roll
     }
     if transforms.contains(&Transform::Add) {
         // Only rollups store running sums, so the series gets a rollup of its own.
-        let (labels, aggregations) = (series.clone(), vec![Aggregation::Sum]);
+        let labels = series.clone();
+        let aggregations = vec![Aggregation::Sum];
         let transforms = std::mem::take(&mut transforms);
         rollups.insert(0, Rollup { labels, aggregations, transforms, next: None });
     }

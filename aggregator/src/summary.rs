@@ -46,8 +46,10 @@ impl Summary {
             return;
         }
         if self.count == 0 {
-            (self.min, self.max) = (value, value);
-            (self.last_ns, self.last) = (ts_ns, value);
+            self.min = value;
+            self.max = value;
+            self.last_ns = ts_ns;
+            self.last = value;
         } else {
             self.min = self.min.min(value);
             self.max = self.max.max(value);
@@ -94,7 +96,8 @@ impl Summary {
     #[inline]
     fn see_last(&mut self, ts_ns: i64, value: f64) {
         if ts_ns > self.last_ns || (ts_ns == self.last_ns && value > self.last) {
-            (self.last_ns, self.last) = (ts_ns, value);
+            self.last_ns = ts_ns;
+            self.last = value;
         }
     }
 

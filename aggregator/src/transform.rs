@@ -63,7 +63,8 @@ impl Transform {
                 let Some((before_ns, before)) = previous else {
                     return (self == Self::Increase && value >= 0.0).then_some(value);
                 };
-                let (increase, elapsed_ns) = (value - before, end_ns.saturating_sub(before_ns));
+                let increase = value - before;
+                let elapsed_ns = end_ns.saturating_sub(before_ns);
                 if elapsed_ns <= 0 || increase < 0.0 {
                     return None;
                 }

@@ -298,7 +298,8 @@ impl Untimed {
         else {
             return Ok(());
         };
-        let (before, is_first) = (timestamped.len(), !timestamped.is_changed());
+        let before = timestamped.len();
+        let is_first = !timestamped.is_changed();
         change(timestamped)?;
         self.timestamped =
             self.timestamped.saturating_add(timestamped.len()).saturating_sub(before);
@@ -375,7 +376,8 @@ impl Untimed {
         let metric =
             Metric { id, series: None, state, label_bytes, is_fresh: true, seen_ns: i64::MIN };
         self.metrics[place] = Some(metric);
-        let (metrics, hasher) = (&self.metrics, &self.hasher);
+        let metrics = &self.metrics;
+        let hasher = &self.hasher;
         self.places.insert_unique(hash, place, |place| {
             metrics[*place].as_ref().map_or(0, |metric| hasher.hash_one(metric.id.as_bytes()))
         });
@@ -416,7 +418,8 @@ impl Untimed {
         count: usize,
         mut each: impl FnMut(&Labels, i64, f64),
     ) -> Option<usize> {
-        let (begin_ns, end_ns) = (interval.start, interval.end);
+        let begin_ns = interval.start;
+        let end_ns = interval.end;
         let to = from.saturating_add(count).min(self.metrics.len());
         let has_room = self.has_room();
         for place in from..to {

@@ -66,7 +66,8 @@ fn states(transforms: &[Transform]) -> Vec<TransformState> {
 impl Node {
     fn new(resolution: Span) -> Self {
         let windows = Windows::new(resolution, 0);
-        let (members, rollup_states) = (Vec::new(), HashMap::new());
+        let members = Vec::new();
+        let rollup_states = HashMap::new();
         Self { windows, members, rollup_states, stored: Storage::new() }
     }
 

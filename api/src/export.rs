@@ -56,7 +56,8 @@ impl CallHandler {
             ApiError::bad_parameter("namespace", &why)
         })?;
         Ok(found.resolution.map_or(StorageRestriction::Unaggregated, |resolution| {
-            let (resolution_ns, retention_ns) = (resolution.0, found.options.retention.0);
+            let resolution_ns = resolution.0;
+            let retention_ns = found.options.retention.0;
             StorageRestriction::Aggregated(StoragePolicy { resolution_ns, retention_ns })
         }))
     }
@@ -73,7 +74,8 @@ impl CallHandler {
             ExportRequest { selectors, filters, start_ms, end_ms, keeps_days_apart, fetch };
         let export = self.coordinator.export(request).map_err(reject)?;
         let encoder = ExportEncoder::new(format, call.line_samples_max, call.skips_histograms);
-        let (content_type, mut first) = (encoder.content_type(), Vec::new());
+        let content_type = encoder.content_type();
+        let mut first = Vec::new();
         let mut body = Box::new(ExportBody { export, encoder });
         let has_more = body.fill(&mut first).await?;
         Ok(Reply::Stream { content_type, first, rest: has_more.then_some(body) })

@@ -15,7 +15,8 @@ impl CallHandler {
     pub(super) async fn federate(&self, call: MetadataCall) -> Result<Reply, ApiError> {
         let lookback_ms =
             call.options.lookback_ms.unwrap_or(self.shared.settings.config.query.lookback_ms());
-        let (start_ms, end_ms) = (call.end_ms.saturating_sub(lookback_ms), call.end_ms);
+        let start_ms = call.end_ms.saturating_sub(lookback_ms);
+        let end_ms = call.end_ms;
         let request = |text| ReadRequest { selection: Selection::Text(text), start_ms, end_ms };
         let requests: Vec<_> = call.selectors.into_iter().map(request).collect();
         let read = self.coordinator.engine.read(&requests, &fetch_of(call.options)).await;

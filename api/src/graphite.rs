@@ -71,7 +71,8 @@ impl CallHandler {
 
     /// Evaluates targets. Meanwhile they are listed as an active query and can be canceled.
     async fn render(&self, call: &GraphiteCall) -> Result<Reply, ApiError> {
-        let (params, config) = (Params(call), self.graphite_config());
+        let params = Params(call);
+        let config = self.graphite_config();
         let request = params.render()?;
         let format = params.render_format(&request.zone, config)?;
         let step_ms = params.storage_step_ms()?;
@@ -97,7 +98,8 @@ impl CallHandler {
     async fn find_nodes(&self, call: &GraphiteCall) -> Result<Reply, ApiError> {
         let params = Params(call);
         let (glob, format) = params.find(self.graphite_config())?;
-        let (range, leaves_only) = (params.search_range()?, params.flag("leavesOnly")?);
+        let range = params.search_range()?;
+        let leaves_only = params.flag("leavesOnly")?;
         let work = async |storage: &dyn Storage| {
             let mut nodes = match format {
                 FindFormat::Tree { .. } => find::find(storage, &glob, range).await?,
@@ -117,9 +119,11 @@ impl CallHandler {
         let queries = params.required("query")?;
         let globs: Vec<Glob> =
             queries.iter().map(|query| params::glob(query)).collect::<Result<_, _>>()?;
-        let (leaves_only, is_grouped) = (params.flag("leavesOnly")?, params.flag("groupByExpr")?);
+        let leaves_only = params.flag("leavesOnly")?;
+        let is_grouped = params.flag("groupByExpr")?;
         let expand = async |storage: &dyn Storage, range| {
-            let (mut by_glob, mut all) = (Map::new(), BTreeSet::new());
+            let mut by_glob = Map::new();
+            let mut all = BTreeSet::new();
             for glob in &globs {
                 let paths = find::expand(storage, glob, leaves_only, range).await?;
                 if is_grouped {
@@ -168,7 +172,8 @@ impl CallHandler {
         call: &GraphiteCall,
         search: impl AsyncFnOnce(&dyn Storage, Range) -> m3_graphite::Result<Value>,
     ) -> Result<Reply, ApiError> {
-        let (json, range) = (Params(call).json()?, Params(call).search_range()?);
+        let json = Params(call).json()?;
+        let range = Params(call).search_range()?;
         let work = async |storage: &dyn Storage| {
             let body = json.write(&search(storage, range).await?);
             storage.reserve(body.len())?;

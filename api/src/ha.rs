@@ -39,7 +39,8 @@ impl CallHandler {
         let Some(pairs) = self.pairs.as_ref().filter(|_| !rewritten.senders().is_empty()) else {
             return Ok(None);
         };
-        let (now, catalog) = (Timestamp(self.coordinator.now_ns()), self.coordinator.catalog());
+        let now = Timestamp(self.coordinator.now_ns());
+        let catalog = self.coordinator.catalog();
         let namespace = catalog.namespaces.iter().find(|known| known.id == to.namespace);
         let namespace = namespace.ok_or_else(|| not_ready("the namespace was just deleted"))?;
         let admission = Admission {

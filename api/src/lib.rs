@@ -116,7 +116,6 @@ impl CallHandler {
         shared: Arc<Shared>,
         reader: BodyReader,
     ) -> Self {
-        let (forwarded, rejections, stopping, half_stored) = Default::default();
         let decode_queue = DecodeQueue::new();
         let ha = &shared.settings.config.ha;
         let pairs = ha.is_enabled.then(|| {
@@ -160,10 +159,10 @@ impl CallHandler {
             reader,
             decode_queue,
             pairs,
-            forwarded,
-            rejections,
-            stopping,
-            half_stored,
+            forwarded: ForwardedMetadata::default(),
+            rejections: Rejections::default(),
+            stopping: Cell::default(),
+            half_stored: Cell::default(),
         }
     }
 

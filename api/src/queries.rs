@@ -52,7 +52,8 @@ impl CallHandler {
 
     /// Lists the running queries of all nodes, oldest first.
     pub(super) async fn active_queries(&self) -> Result<Reply, ApiError> {
-        let (mut all, mut warnings) = (self.local_active_queries().await?, Vec::new());
+        let mut all = self.local_active_queries().await?;
+        let mut warnings = Vec::new();
         if let Some(others) = self.others() {
             for peer in others.call_all(|| ListQueries {}).await {
                 match peer.result {

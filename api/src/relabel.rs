@@ -103,7 +103,8 @@ impl CallHandler {
         let given_rules = given_rules.map(Option::unwrap_or_default);
         let loaded = Arc::clone(&self.relabeling.borrow().loaded);
         let mut series = given_series(&call.series)?;
-        let (given, mut is_complete) = (series.len(), true);
+        let given = series.len();
+        let mut is_complete = true;
         if !call.selectors.is_empty() {
             let selectors = Selectors::Texts(call.selectors);
             let (found, is_whole) = self.live_series(selectors, call.caller).await?;
@@ -167,8 +168,16 @@ struct DryRun<'a> {
 
 impl<'a> DryRun<'a> {
     fn new(rules: &'a Rules, series: &'a [Labels]) -> Self {
-        let (counts, examples, first, merges) = Default::default();
-        Self { rules, series, counts, examples, first, merged: 0, merges, shown_bytes: 0 }
+        Self {
+            rules,
+            series,
+            counts: BTreeMap::default(),
+            examples: Vec::new(),
+            first: HashMap::default(),
+            merged: 0,
+            merges: Vec::new(),
+            shown_bytes: 0,
+        }
     }
 
     /// Applies the rules to series number `at`. One that `is_given` is always an example.
@@ -202,7 +211,8 @@ impl<'a> DryRun<'a> {
 
     /// The rules that have an effect on a series, numbered from 1.
     fn steps(&mut self, sent: &Labels) -> Vec<Value> {
-        let (rules, mut steps) = (self.rules, Vec::new());
+        let rules = self.rules;
+        let mut steps = Vec::new();
         rules.explain(sent, |at, effect| {
             if self.shown_bytes >= SHOWN_BYTES_MAX {
                 return;

@@ -22,7 +22,9 @@ pub(crate) fn run(criterion: &mut Criterion) {
     let now = Timestamp(0);
     let mut batch = WriteBatch::default();
     let mut group = criterion.benchmark_group("text and OTLP");
-    let (lines, page, export) = (lines(&series), page(&series), export(&series));
+    let lines = lines(&series);
+    let page = page(&series);
+    let export = export(&series);
     case(&mut group, "influx, ten fields a line", BATCH, || {
         let precision = influx::Precision::default();
         influx::decode(lines.as_bytes(), precision, now, limits, &mut batch).is_ok()
@@ -38,13 +40,15 @@ pub(crate) fn run(criterion: &mut Criterion) {
 }
 
 fn remote_write(criterion: &mut Criterion, key: &Arc<FingerprintKey>, all: &[Labels]) {
-    let (mut first, mut second) = (WriteRequestWriter::default(), Request2Writer::default());
+    let mut first = WriteRequestWriter::default();
+    let mut second = Request2Writer::default();
     for (index, labels) in all.iter().enumerate() {
         let pairs: Vec<_> = labels.iter().collect();
         first.push(&pairs, &[(NOW_MS, value(index, 0))]);
         second.push(&pairs, &[(NOW_MS, value(index, 0))]);
     }
-    let (first, second) = (first.body(), second.body());
+    let first = first.body();
+    let second = second.body();
     let limits = DecodeLimits::default();
     let mut batch = WriteBatch::default();
     let mut decoder = Decoder::new(limits);

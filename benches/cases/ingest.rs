@@ -96,7 +96,8 @@ fn store(criterion: &mut Criterion, decoder: &mut Decoder) {
     });
     let mut warm = empty_store();
     let mut payload = Payload::default();
-    let (mut round, mut spare) = (0, Vec::new());
+    let mut round = 0;
+    let mut spare = Vec::new();
     let mut samples = requests[0].samples.clone();
     case(&mut group, "a warm request", BATCH, || {
         let timestamp = Timestamp(now_ns + round * 15_000_000_000);
@@ -110,7 +111,8 @@ fn store(criterion: &mut Criterion, decoder: &mut Decoder) {
     let mut group = criterion.benchmark_group("the log's payload");
     case(&mut group, "make", BATCH, || {
         for (series, record) in (0..).zip(samples.as_slice()) {
-            let (ts_ns, bits) = (record.timestamp.0, record.value_bits);
+            let ts_ns = record.timestamp.0;
+            let bits = record.value_bits;
             payload.sample(SeriesSample { series, ts_ns, bits });
         }
         payload.end_section(NamespaceId(0));

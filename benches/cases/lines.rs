@@ -83,7 +83,8 @@ fn statsd(criterion: &mut Criterion) {
             format!("app.payments.{:x}.requests:{}|{kind}{tags}\n", mix(index as u64), index % 97)
         });
         let mut statsd = Statsd::new(Mappings::default());
-        let (mut metrics, mut next) = (Metrics::default(), parts.iter().cycle());
+        let mut metrics = Metrics::default();
+        let mut next = parts.iter().cycle();
         case(&mut group, name, PART, || {
             let mut counts = Counts::default();
             statsd.read_lines(next.next().expect("there are some"), &mut metrics, &mut counts);

@@ -46,7 +46,8 @@ async fn send_requests(rounds: u64, bytes: usize, at_once: u64) -> Duration {
     let listener = TcpListener::bind(any, Socket::default()).expect("there is a port");
     let links = Links::new(me("a", 1), Options::default());
     links.set_nodes([("b".into(), listener.local_addr().to_string())].into());
-    let (serving, stop) = (Rc::clone(&peer_listener), Gate::new());
+    let serving = Rc::clone(&peer_listener);
+    let stop = Gate::new();
     let stopping = stop.clone();
     let served = spawn_join(async move {
         let served = serving.listen(listener, Duration::from_secs(1), stopping).await;
@@ -57,7 +58,8 @@ async fn send_requests(rounds: u64, bytes: usize, at_once: u64) -> Duration {
     let done = Gate::new();
     let begun = time::now();
     for first in 0..at_once {
-        let (links, pass) = (Rc::clone(&links), done.enter());
+        let links = Rc::clone(&links);
+        let pass = done.enter();
         spawn(async move {
             for _ in (first..rounds).step_by(at_once as usize) {
                 let response = links.call(to, KIND, |_| vec![7; bytes], TIME_LEFT).await;

@@ -6,7 +6,8 @@ use m3_query::{Evaluation, FragmentEval, QueryParams, Samples, Step, promql};
 
 pub(crate) fn run(criterion: &mut Criterion) {
     let series = size(1000);
-    let (samples, step_ms) = (1440i64, 15_000i64);
+    let samples = 1440i64;
+    let step_ms = 15_000i64;
     let all: Vec<_> = (0..series).map(labels).collect();
     let times: Vec<i64> = (0..samples).map(|i| i * step_ms).collect();
     let values: Vec<f64> = (0..samples).map(|i| (i * 17) as f64).collect();

@@ -43,7 +43,8 @@ pub(crate) fn run(criterion: &mut Criterion) {
 /// Reads whole series, some of whose samples are in closed parts and some in open streams.
 fn read(criterion: &mut Criterion) {
     const NOW_NS: i64 = 1_800_000_000_000_000_000;
-    let (series, rounds) = (size(1000), size(1440));
+    let series = size(1000);
+    let rounds = size(1440);
     let mut store = empty_store();
     let mut batch = WriteBatch::default();
     for index in 0..series {

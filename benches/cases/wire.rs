@@ -65,17 +65,16 @@ fn store(criterion: &mut Criterion) {
 fn read(criterion: &mut Criterion) {
     const SAMPLES: usize = 240;
     let series = size(10_000);
-    let (sources, matchers, shards) = Default::default();
     let request = ReadSeries {
-        sources,
-        matchers,
+        sources: Default::default(),
+        matchers: Default::default(),
         start_ms: 0,
         end_ms: 0,
         series_max: 0,
         cut: false,
         samples_max: 0,
         is_counted: false,
-        shards,
+        shards: Default::default(),
         for_query: None,
     };
     let one = |index: usize| {

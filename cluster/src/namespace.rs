@@ -337,7 +337,8 @@ impl NamespaceOptions {
 
     /// M3 requires the two sizes to be equal, even if the index is disabled.
     fn check_index_size(&self) -> Result<(), BadNamespace> {
-        let (blocks, index) = (self.retention.block_size_ns, self.index.block_size_ns);
+        let blocks = self.retention.block_size_ns;
+        let index = self.index.block_size_ns;
         if blocks == index {
             return Ok(());
         }

@@ -356,7 +356,8 @@ fn check_shards(instance: &Instance, owners: &mut [u32]) -> Result<(), BadPlacem
         }
         before = Some(shard.id);
         let Some(owners) = owners.get_mut(shard.id as usize) else {
-            let (id, shards) = (instance.id.clone(), owners.len());
+            let id = instance.id.clone();
+            let shards = owners.len();
             return Err(BadPlacement::UnknownShard { id, shard: shard.id, shards });
         };
         if shard.state != ShardState::Leaving {

@@ -122,7 +122,8 @@ mod tests {
         let blocks = QueryLimit { most: 7, lookback: Span::from_s(3), ..QueryLimit::default() };
         let metadata =
             QueryLimit { is_forced: true, is_wait_forced: true, ..QueryLimit::default() };
-        let (blocks, metadata) = (Some(blocks), Some(metadata));
+        let blocks = Some(blocks);
+        let metadata = Some(metadata);
         assert_eq!(set.unwrap(), QueryLimits { blocks, metadata, ..QueryLimits::default() });
         assert_eq!(parse(b"{}").unwrap(), QueryLimits::default());
     }

@@ -127,7 +127,9 @@ pub fn setting_message(key: &str) -> Option<&'static MessageSchema> {
 
 /// A service as M3 writes it in its texts, e.g. `[name: a, env: default_env, zone: embedded]`.
 fn service_name(id: &Map<String, Value>) -> String {
-    let (name, environment, zone) = (id.text("name"), id.text("environment"), id.text("zone"));
+    let name = id.text("name");
+    let environment = id.text("environment");
+    let zone = id.text("zone");
     format!("[name: {name}, env: {environment}, zone: {zone}]")
 }
 

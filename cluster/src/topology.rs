@@ -151,7 +151,8 @@ impl Topology {
         placement.check()?;
         let ids: Vec<Arc<str>> = placement.instances.keys().map(|id| id.as_str().into()).collect();
         let mut by_shard = vec![Vec::<ShardCopy>::new(); placement.shards as usize];
-        let (mut gains, mut is_frozen) = (vec![0; by_shard.len()], vec![false; by_shard.len()]);
+        let mut gains = vec![0; by_shard.len()];
+        let mut is_frozen = vec![false; by_shard.len()];
         for (node, instance) in placement.instances.values().enumerate() {
             for shard in &instance.shards {
                 let at = shard.id as usize;
@@ -184,7 +185,8 @@ impl Topology {
         for (number, group) in (0..).zip(&groups) {
             group.nodes.iter().for_each(|node| nodes[*node].groups.push(number));
         }
-        let (epoch, moves) = (placement.cutover_ns, moves_of(placement, &ids, &by_shard));
+        let epoch = placement.cutover_ns;
+        let moves = moves_of(placement, &ids, &by_shard);
         let has_frozen = moves.iter().any(|one| one.frozen_at.is_some());
         Ok(Self {
             tables: Arc::new(Tables { nodes, groups, group_of, gains, epoch, moves, has_frozen }),
@@ -258,7 +260,8 @@ impl Topology {
     /// Whether the holders of `shard` for which `is_source` is true have, together, all that a
     /// joining replica needs: the leaving replica is among them, or the others are no quorum.
     pub fn is_enough(&self, shard: u32, is_source: impl Fn(&str) -> bool) -> bool {
-        let (mut holders, mut others) = (0, 0);
+        let mut holders = 0;
+        let mut others = 0;
         for replica in self.holders(shard) {
             let is_source = is_source(&replica.instance);
             if is_source && replica.state == ShardState::Leaving {

@@ -88,16 +88,15 @@ impl<'de> Deserialize<'de> for Ignored {
 
 impl Default for DiscoveryConfig {
     fn default() -> Self {
-        let (endpoints, tls, login, clusters, seeds) = Default::default();
         Self {
             kind: STANDALONE.to_owned(),
             environment: "default_env".to_owned(),
             zone: "embedded".to_owned(),
-            endpoints,
-            tls,
-            login,
-            clusters,
-            seeds,
+            endpoints: Vec::new(),
+            tls: Default::default(),
+            login: EtcdLogin::default(),
+            clusters: Vec::new(),
+            seeds: 0,
         }
     }
 }

@@ -49,7 +49,9 @@ pub(super) fn dump(config: &Config) -> String {
     for line in &config.misread_names {
         let _ = writeln!(text, "# Warning: {line}");
     }
-    let (mut root, mut last, defaults) = (Section::default(), String::new(), Config::default());
+    let mut root = Section::default();
+    let mut last = String::new();
+    let defaults = Config::default();
     for setting in SETTINGS {
         let expected = setting.expected();
         let default = value_of(setting, &defaults);

@@ -84,7 +84,8 @@ impl GraphiteLimits {
 /// Reads the limits below `key`. Anything else there causes a warning instead of an error, because
 /// existing files may have any.
 pub(super) fn read_limits(config: &mut Config, key: &str, tree: &Tree) -> GraphiteLimits {
-    let (mut limits, warnings) = (GraphiteLimits::default(), &mut config.unsupported_keys);
+    let mut limits = GraphiteLimits::default();
+    let warnings = &mut config.unsupported_keys;
     let is_map = |tree: &Tree| matches!(tree.node, Node::Map(_) | Node::Null);
     if !is_map(tree) {
         warn_of(warnings, key, &bad_value(tree, key, LIMITS));

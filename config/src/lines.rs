@@ -60,15 +60,14 @@ impl CarbonConfig {
 
 impl Default for StatsdConfig {
     fn default() -> Self {
-        let (listen, policy, mappings, defaults) = Default::default();
         Self {
-            listen,
+            listen: None,
             flush_every: Duration::from_secs(10),
             expire_after: Duration::from_secs(300),
             cumulative_counters: true,
-            policy,
-            mappings,
-            defaults,
+            policy: None,
+            mappings: Vec::new(),
+            defaults: DefaultsDocument::default(),
         }
     }
 }
@@ -81,7 +80,8 @@ impl StatsdConfig {
     }
 
     pub(super) fn check_mappings(&self) -> Result<Mappings, MappingError> {
-        let (defaults, mappings) = (self.defaults.clone(), self.mappings.clone());
+        let defaults = self.defaults.clone();
+        let mappings = self.mappings.clone();
         Mappings::new(&MappingsDocument { defaults, mappings })
     }
 }

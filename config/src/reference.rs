@@ -96,7 +96,8 @@ fn the_configuration_reference_is_up_to_date() {
     let mut rows = BTreeMap::new();
     let section = |key: &'static str| key.split_once('.').map_or("", |(first, _)| first);
     for setting in SETTINGS {
-        let (key, mut about) = (setting.names[0], setting.about.replace("__name__", "`__name__`"));
+        let key = setting.names[0];
+        let mut about = setting.about.replace("__name__", "`__name__`");
         check_help(key, setting.about);
         if let [_, aliases @ ..] = setting.names
             && !aliases.is_empty()
@@ -121,7 +122,8 @@ fn the_configuration_reference_is_up_to_date() {
         let row = format!("`{}` | {} | not set | {}", one.key, one.expected, one.about);
         rows.insert((section(one.key), one.key), row);
     }
-    let (mut page, mut current) = (INTRODUCTION.to_owned(), None);
+    let mut page = INTRODUCTION.to_owned();
+    let mut current = None;
     for ((section, _), row) in rows {
         if current.replace(section) != Some(section) {
             let title = if section.is_empty() { "General" } else { section };

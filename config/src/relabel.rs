@@ -49,7 +49,8 @@ fn read_rule(item: &Tree, name: &str) -> Result<RuleConfig, ConfigError> {
     };
     let mut rule = RuleConfig::default();
     for entry in entries {
-        let (key, value) = (entry.key.as_str(), &entry.value);
+        let key = entry.key.as_str();
+        let value = &entry.value;
         let text_of = |value: &Tree| match value.text() {
             Some(text) => Ok(text.to_owned()),
             None => Err(bad_value(value, key, "a text; put it in quotes if it begins with [ or {")),
@@ -86,7 +87,9 @@ fn invalid(entry: &Entry, rule: String, words: String) -> ConfigError {
 }
 
 fn bad_value(value: &Tree, key: &str, expected: &str) -> ConfigError {
-    let (location, key, expected) = (value.location(), key.to_owned(), expected.to_owned());
+    let location = value.location();
+    let key = key.to_owned();
+    let expected = expected.to_owned();
     ConfigError::BadValue { location, key, value: value.describe(), expected }
 }
 

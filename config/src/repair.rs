@@ -22,7 +22,8 @@ pub struct RepairConfig {
 impl Default for RepairConfig {
     /// M3's defaults, except that M3 has repair disabled.
     fn default() -> Self {
-        let (interval, throttle) = (Duration::from_secs(60), Duration::from_secs(90));
+        let interval = Duration::from_secs(60);
+        let throttle = Duration::from_secs(90);
         Self {
             is_enabled: true,
             kind: TYPES[0].to_owned(),

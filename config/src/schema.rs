@@ -89,7 +89,8 @@ pub(super) fn apply_in(
 
 /// Whether a file has the section `coordinator`, or keys of it at its top.
 pub(super) fn has_coordinator(tree: &Tree) -> bool {
-    let (entries, is_separate) = (tree.entries(), default_prefix(tree) == "coordinator.");
+    let entries = tree.entries();
+    let is_separate = default_prefix(tree) == "coordinator.";
     entries.iter().any(|entry| entry.key == "coordinator" || is_separate && !is_known(&entry.key))
 }
 

@@ -204,9 +204,11 @@ impl SitesConfig {
             }
         }
         if !self.is_enabled {
-            (self.listen, self.remotes) = (None, Vec::new());
+            self.listen = None;
+            self.remotes = Vec::new();
         }
-        let (given, default) = (&mut self.forwarding, Self::default().forwarding);
+        let given = &mut self.forwarding;
+        let default = Self::default().forwarding;
         for (given, default) in [
             (&mut given.timeout, default.timeout),
             (&mut given.backoff_initial, default.backoff_initial),
@@ -242,7 +244,8 @@ fn filter(word: &str) -> Filter {
 fn make_unique<'a>(names: impl Iterator<Item = &'a mut String>) {
     let mut seen: Vec<String> = Vec::new();
     for name in names {
-        let (given, mut number) = (name.clone(), 1);
+        let given = name.clone();
+        let mut number = 1;
         while seen.contains(name) {
             number += 1;
             *name = format!("{given}#{number}");
@@ -283,7 +286,8 @@ fn read_entries<T>(
 }
 
 pub(super) fn read_remotes(config: &mut Config, key: &str, tree: &Tree) -> Result<(), ConfigError> {
-    let (keys, warnings) = ((REMOTE_KEYS_OF_M3, REMOTE_KEYS), &mut config.unsupported_keys);
+    let keys = (REMOTE_KEYS_OF_M3, REMOTE_KEYS);
+    let warnings = &mut config.unsupported_keys;
     config.sites.remotes = read_entries((key, tree), keys, warnings, read_remote)?;
     Ok(())
 }
@@ -401,7 +405,8 @@ fn read_owns(fields: &Fields<'_>, before: &[RemoteConfig]) -> Result<Option<Owns
 }
 
 pub(super) fn read_targets(config: &mut Config, key: &str, tree: &Tree) -> Result<(), ConfigError> {
-    let (keys, warnings) = ((TARGET_KEYS_OF_M3, TARGET_KEYS), &mut config.unsupported_keys);
+    let keys = (TARGET_KEYS_OF_M3, TARGET_KEYS);
+    let warnings = &mut config.unsupported_keys;
     let mut targets = read_entries((key, tree), keys, warnings, read_target)?;
     // Targets with one URL are told apart by what they get, and not by their order.
     let names: Vec<_> = targets.iter().map(|target| target.name.clone()).collect();

@@ -97,7 +97,8 @@ impl WebConfig {
         // Hashes of passwords are full of `$`, so no variables are replaced.
         let tree = yaml::parse_verbatim(file, text)?;
         let mut config = Self::default();
-        let (mut passwords, mut users) = (Vec::new(), Vec::new());
+        let mut passwords = Vec::new();
+        let mut users = Vec::new();
         for entry in entries(&tree, "the file", "keys such as users")? {
             match entry.key.as_str() {
                 tls::SERVER => config.tls = tls::read(tls::SERVER, file, &entry.value)?,
@@ -162,7 +163,8 @@ impl fmt::Display for WebConfig {
         let count = |is_one: fn(&Account) -> bool| {
             self.accounts.iter().filter(|account| is_one(account)).count()
         };
-        let (all, tenants) = (self.accounts.len(), count(|one| one.user.is_tenant_restricted()));
+        let all = self.accounts.len();
+        let tenants = count(|one| one.user.is_tenant_restricted());
         match all {
             0 => f.write_str("no authentication: everybody may read, write and delete")?,
             1 => f.write_str("1 user")?,
@@ -258,7 +260,9 @@ fn read_users(tree: &Tree) -> Result<Vec<Named<Account>>, ConfigError> {
 }
 
 fn read_user(user: &Entry, key: &str) -> Result<Account, ConfigError> {
-    let (mut permissions, mut labels, mut tokens) = (None, Vec::new(), Vec::new());
+    let mut permissions = None;
+    let mut labels = Vec::new();
+    let mut tokens = Vec::new();
     for entry in entries(&user.value, key, "the keys rights, labels and tokens")? {
         let inner = format!("{key}.{}", entry.key);
         match entry.key.as_str() {
@@ -387,7 +391,8 @@ fn read_headers(tree: &Tree) -> Result<Vec<(&'static str, String)>, ConfigError>
 }
 
 fn read_rate(tree: &Tree) -> Result<Option<RateLimit>, ConfigError> {
-    let (mut interval, mut burst) = (Duration::ZERO, 0);
+    let mut interval = Duration::ZERO;
+    let mut burst = 0;
     for entry in entries(tree, "rate_limit", "the keys interval and burst")? {
         let key = format!("rate_limit.{}", entry.key);
         match entry.key.as_str() {

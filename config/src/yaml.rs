@@ -146,16 +146,20 @@ impl Tree {
     /// The location that the path `keys` leads to, skipping keys that do not exist. In the first
     /// list on the path it follows the item at index `entry`.
     pub(super) fn location_of(&self, keys: &[&str], entry: usize) -> Location {
-        let (mut tree, mut location, mut entry) = (self, self.location(), Some(entry));
+        let mut tree = self;
+        let mut location = self.location();
+        let mut entry = Some(entry);
         for key in keys {
             let Some(found) = tree.entries().iter().find(|entry| entry.key == *key) else {
                 continue;
             };
-            (tree, location) = (&found.value, found.location());
+            tree = &found.value;
+            location = found.location();
             if let Node::List(items) = &tree.node
                 && let Some(item) = entry.take().and_then(|entry| items.get(entry))
             {
-                (tree, location) = (item, item.location());
+                tree = item;
+                location = item.location();
             }
         }
         location
@@ -356,7 +360,8 @@ fn replace_variables(
     text: &str,
     env: &impl Fn(&str) -> Option<String>,
 ) -> Result<(String, Option<ConfigError>), ConfigError> {
-    let (mut replaced, mut unset) = (String::with_capacity(text.len()), None);
+    let mut replaced = String::with_capacity(text.len());
+    let mut unset = None;
     for (index, line) in text.split_inclusive('\n').enumerate() {
         let location = || Location::File { file: file.to_path_buf(), line: index as u64 + 1 };
         let mut rest = line;

@@ -132,7 +132,6 @@ impl Cluster {
     ) -> Self {
         let Membership { id, incarnation, links, levels, owns_address, is_aggregator } = membership;
         let cores = shared.storage.shards.core_count;
-        let (layout, other_layout, incomplete, rounds) = Default::default();
         Self {
             me: Member { id, incarnation, cores, is_local: true },
             journal: Journal::new(incarnation),
@@ -148,13 +147,13 @@ impl Cluster {
             port,
             shared,
             side: if is_aggregator { Side::Tier } else { Side::Storage },
-            layout,
-            other_layout,
+            layout: RefCell::default(),
+            other_layout: RefCell::default(),
             has_wrong_role: Cell::new(false),
             changed: Notify::new(),
             released_at: Cell::new(0),
-            incomplete,
-            rounds,
+            incomplete: RefCell::default(),
+            rounds: RefCell::default(),
         }
     }
 

@@ -58,9 +58,13 @@ pub struct Deleter {
 
 impl Deleter {
     pub(crate) fn new(fetcher: Rc<Fetcher>) -> Self {
-        let (node, port) = (Rc::clone(&fetcher.node), Rc::clone(&fetcher.port));
-        let (cluster, turn) = (Rc::clone(&fetcher.cluster), Semaphore::new(1));
-        let (purging, last_number, stuck) = (Semaphore::new(1), Cell::new(0), Cell::new(0));
+        let node = Rc::clone(&fetcher.node);
+        let port = Rc::clone(&fetcher.port);
+        let cluster = Rc::clone(&fetcher.cluster);
+        let turn = Semaphore::new(1);
+        let purging = Semaphore::new(1);
+        let last_number = Cell::new(0);
+        let stuck = Cell::new(0);
         Self { node, port, fetcher, cluster, turn, purging, last_number, stuck }
     }
 
@@ -189,7 +193,8 @@ impl Deleter {
                 before.len()
             )));
         }
-        let (mut begun, mut erasing) = (Vec::new(), Vec::new());
+        let mut begun = Vec::new();
+        let mut erasing = Vec::new();
         for core in self.port.peers() {
             let (begun_to, begins) = oneshot();
             let (go, may_go) = oneshot();

@@ -54,9 +54,18 @@ pub struct WindowEvaluator {
 
 impl WindowEvaluator {
     pub(crate) fn new(writer: Rc<Writer>, fetcher: Rc<Fetcher>) -> Self {
-        let (node, port) = (Rc::clone(&fetcher.node), Rc::clone(&fetcher.port));
-        let (cluster, (statuses, last_sums)) = (Rc::clone(&fetcher.cluster), Default::default());
-        Self { node, port, cluster, writer, fetcher, statuses, last_sums }
+        let node = Rc::clone(&fetcher.node);
+        let port = Rc::clone(&fetcher.port);
+        let cluster = Rc::clone(&fetcher.cluster);
+        Self {
+            node,
+            port,
+            cluster,
+            writer,
+            fetcher,
+            statuses: WindowStatuses::default(),
+            last_sums: LastSums::default(),
+        }
     }
 
     /// Has all cores close the windows of `resolution` that end by `until_ns`.
@@ -89,7 +98,8 @@ impl WindowEvaluator {
                 back.send(());
             }
             WindowsMessage::Sum(sum) => {
-                let (job, stamp_ms) = (Arc::clone(&sum.request.window_job), sum.request.stamp_ms);
+                let job = Arc::clone(&sum.request.window_job);
+                let stamp_ms = sum.request.stamp_ms;
                 let deliver = async |values| self.store_values(values, &job, stamp_ms).await;
                 let limits = sum.deadline().into();
                 let other_side = async |raw| self.read_other_side(raw, &limits).await;

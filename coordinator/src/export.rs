@@ -86,7 +86,8 @@ impl Export {
     /// until the next call.
     pub async fn next(&mut self) -> Result<Vec<Series>, CoordinatorError> {
         self.held.shrink_to(0);
-        let (mut batch, mut bytes) = (Vec::new(), 0);
+        let mut batch = Vec::new();
+        let mut bytes = 0;
         while bytes < BATCH_BYTES {
             let Some(piece) = self.pieces.next() else {
                 if self.keeps_days_apart && !batch.is_empty() || !self.begin_day().await? {
@@ -153,7 +154,8 @@ impl Export {
     async fn begin_day(&mut self) -> Result<bool, CoordinatorError> {
         let now_ms = Timestamp(self.reader.fetcher.node.now_ns()).to_ms();
         // The range doubles until it has samples, and is then halved down to their first day.
-        let (mut days, mut days_max) = (1, i64::MAX);
+        let mut days = 1;
+        let mut days_max = i64::MAX;
         while self.left_ms.0 <= self.left_ms.1 {
             let (start_ms, last_ms) = self.left_ms;
             days = days.min((now_ms - start_ms).abs() / DAY_MS / SEARCHED_PART).clamp(1, days_max);
@@ -197,7 +199,8 @@ impl PieceReader {
         &self,
         mut work: impl AsyncFnMut(&Owners, RequestLimits) -> Result<T, CoordinatorError>,
     ) -> Result<T, CoordinatorError> {
-        let (fetch, storage) = (&self.fetch, &self.fetcher.shared.storage);
+        let fetch = &self.fetch;
+        let storage = &self.fetcher.shared.storage;
         let deadline = fetch.deadline();
         loop {
             let attempt = self.fetcher.reader(fetch).with_owners(fetch, async |owners| {
@@ -230,9 +233,11 @@ impl PieceReader {
         want: &MetadataQuery,
     ) -> Result<(BTreeSet<String>, u64), CoordinatorError> {
         self.with_owners(async |owners, limits| {
-            let (mut all, mut cores) = (BTreeSet::new(), 0);
+            let mut all = BTreeSet::new();
+            let mut cores = 0;
             for Source { namespace, .. } in self.fetcher.sources(&self.fetch, (start_ms, end_ms))? {
-                let (selectors, want) = (self.selectors.clone(), want.clone());
+                let selectors = self.selectors.clone();
+                let want = want.clone();
                 let request = SearchLabels { namespace, selectors, start_ms, end_ms, want };
                 cores = 0;
                 for of_core in owners.read_nodes(request, limits.clone()).all().await? {
@@ -275,7 +280,8 @@ impl PieceReader {
                 // The response then says which limit is exceeded.
                 for_query: Some(QueryRead { reach, uses_starts: false }),
             };
-            let (mut series, mut all_matched) = (Vec::new(), 0);
+            let mut series = Vec::new();
+            let mut all_matched = 0;
             for of_core in owners.read_shards(request, None, limits).all().await? {
                 let mut read = match of_core {
                     Err(FetchError::Query(QueryError::TooManySamples)) => {

@@ -114,7 +114,8 @@ pub(crate) async fn send_each<R: ToOwner>(
     for (owner, request) in requests {
         let (reply, pending) = oneshot();
         let time_left = limits.deadline.since(time::now());
-        let (budget, second) = (limits.budget.clone(), second.cloned());
+        let budget = limits.budget.clone();
+        let second = second.cloned();
         let core_request = CoreRequest { request, time_left, budget, second, reply };
         port.send(owner, R::into_message(core_request)).await?;
         replies.push(pending);

@@ -90,7 +90,8 @@ impl Fetcher {
         fetch: &'a FetchOptions,
         deadline: Monotonic,
     ) -> ReadContext<'a> {
-        let (limits, memory) = (self.limits(fetch), self.shared.storage.queries_memory.begin());
+        let limits = self.limits(fetch);
+        let memory = self.shared.storage.queries_memory.begin();
         ReadContext { fetch, limits, deadline, memory, is_traced: false, raw: RefCell::default() }
     }
 
@@ -116,7 +117,8 @@ impl Fetcher {
             samples_max: self.shared.query.samples_max,
             may_lack_storage: fetch.is_for_graphite,
         };
-        let (selectors, storage) = (selectors.collect::<Vec<_>>(), &self.shared.storage);
+        let selectors = selectors.collect::<Vec<_>>();
+        let storage = &self.shared.storage;
         SiteFanOut::plan((remotes, filter), &selectors, (limits, *deadline), storage, memory)
     }
 

@@ -171,7 +171,8 @@ impl Forwarder {
     }
 
     fn schedule<'a>(&'a self, target: &'a Target) -> Schedule<'a> {
-        let (fetcher, statuses) = (&*self.fetcher, &target.statuses);
+        let fetcher = &*self.fetcher;
+        let statuses = &target.statuses;
         Schedule { fetcher, statuses, resolution: self.interval(), target: Some(target.id) }
     }
 
@@ -215,12 +216,14 @@ impl Forwarder {
 
     /// Sends this core's samples of a request, the earliest first.
     async fn send_samples(&self, pending: &CoreRequest<ForwardSamples>) -> Result<u64, FetchError> {
-        let (request, node, interval_ns) =
-            (&pending.request, &self.fetcher.node, self.interval().0);
+        let request = &pending.request;
+        let node = &self.fetcher.node;
+        let interval_ns = self.interval().0;
         let unknown = || FetchError::Limit("the node has no such forwarding target".to_owned());
         let sender = &self.target(request.target).ok_or_else(unknown)?.sender;
         let (mut from_ns, last_ns) = request.read.reach.range_ns;
-        let (mut span_ns, mut count) = (last_ns.saturating_sub(from_ns).saturating_add(1), 0);
+        let mut span_ns = last_ns.saturating_sub(from_ns).saturating_add(1);
+        let mut count = 0;
         while from_ns <= last_ns && from_ns < i64::MAX {
             let range_ns = (from_ns, last_ns.min(from_ns.saturating_add(span_ns - 1)));
             let window_ms = request.omits_late.then(|| Timestamp(from_ns).to_ms());

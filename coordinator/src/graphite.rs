@@ -66,7 +66,8 @@ impl Storage for NodeStorage<'_> {
     fn fetch<'a>(&'a self, fetch: &'a Fetch<'a>) -> LocalFuture<'a, Result<Fetched>> {
         Box::pin(async move {
             let listing = self.lister.list(fetch.selection, fetch.range).await?;
-            let (session, engine) = (self.session, self.engine);
+            let session = self.session;
+            let engine = self.engine;
             read::Read { session, engine, listing: &listing, fetch }.run().await
         })
     }

@@ -89,7 +89,8 @@ impl Inventory {
             if is_one_of_many { most.saturating_mul(4).saturating_add(100) } else { most };
         let deadline = time::now().plus(timeout);
         let count = |reply| {
-            let (series, focus) = (series.clone(), focus.clone());
+            let series = series.clone();
+            let focus = focus.clone();
             let job = CountJob { series, focus, pairs_max, is_one_of_many, deadline, reply };
             Message::Inventory(InventoryJob::Count(job))
         };
@@ -125,7 +126,8 @@ impl Inventory {
         let by = |of: fn(&(u64, u64)) -> u64| {
             largest(names.iter().map(|(name, counts)| (name.clone(), of(counts))), most)
         };
-        (all.names_by_values, all.names_by_bytes) = (by(|counts| counts.0), by(|counts| counts.1));
+        all.names_by_values = by(|counts| counts.0);
+        all.names_by_bytes = by(|counts| counts.1);
         Ok(all)
     }
 
@@ -145,7 +147,8 @@ impl Inventory {
             return Ok(Vec::new());
         }
         let message = |reply| {
-            let (series, pairs) = (series.clone(), named.clone());
+            let series = series.clone();
+            let pairs = named.clone();
             Message::Inventory(InventoryJob::CountPairs(PairsJob { series, pairs, reply }))
         };
         for of_core in self.port.call_all(message).await? {

@@ -96,7 +96,8 @@ impl Coordinator {
         (port, shares): (Rc<Port<Message>>, Port<ShareJob>),
         shared: Arc<Shared>,
     ) -> Self {
-        let (cluster, stats): (ClusterCell, Rc<_>) = Default::default();
+        let cluster = ClusterCell::default();
+        let stats = Rc::default();
         let fetcher = Rc::new(Fetcher {
             node: node.clone(),
             port: port.clone(),
@@ -142,7 +143,8 @@ impl Coordinator {
         let own = (Rc::clone(&self.node), Rc::clone(&self.port));
         let new = || Rc::new(Cluster::new(membership, own, Arc::clone(&self.shared)));
         let cluster = self.cluster.get_or_init(new);
-        let (writer, windows) = (Rc::clone(&self.writer), Rc::clone(&self.windows));
+        let writer = Rc::clone(&self.writer);
+        let windows = Rc::clone(&self.windows);
         let new = || Replica::new(Rc::clone(cluster), writer, windows, Rc::clone(&self.forwarder));
         self.replica.get_or_init(|| Rc::new(new()));
     }

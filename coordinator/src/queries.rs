@@ -111,8 +111,15 @@ pub struct Queries {
 impl Queries {
     #[must_use]
     pub fn new(core: CoreId, slow_after: Option<Duration>) -> Self {
-        let (slow, running, ended, ended_bytes) = Default::default();
-        Self { core, slow_after, next: Cell::new(1), slow, running, ended, ended_bytes }
+        Self {
+            core,
+            slow_after,
+            next: Cell::new(1),
+            slow: Default::default(),
+            running: Default::default(),
+            ended: RefCell::default(),
+            ended_bytes: Cell::default(),
+        }
     }
 
     /// Offsets the ids by `random`, so that those of other nodes differ.
@@ -290,8 +297,8 @@ mod tests {
     #[test]
     fn a_query_is_canceled_by_its_number() {
         let queries = Queries::new(CoreId(3), None);
-        let (one, other) =
-            (queries.begin(QueryDetails::default()), queries.begin(QueryDetails::default()));
+        let one = queries.begin(QueryDetails::default());
+        let other = queries.begin(QueryDetails::default());
         assert_eq!(core_of(one.id), Some(CoreId(3)));
         let cancel = |id| {
             let (back, mut pending) = oneshot();

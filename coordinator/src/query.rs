@@ -66,7 +66,8 @@ pub struct QueryEngine {
 
 impl QueryEngine {
     pub(crate) fn new(fetcher: Rc<Fetcher>, stats: Rc<RefCell<CallStats>>) -> Self {
-        let (node, shared) = (Rc::clone(&fetcher.node), Arc::clone(&fetcher.shared));
+        let node = Rc::clone(&fetcher.node);
+        let shared = Arc::clone(&fetcher.shared);
         Self { node, shared, fetcher, stats, uses: RefCell::default() }
     }
 
@@ -156,7 +157,8 @@ impl QueryEngine {
         let fragments = plan.fragments();
         let selectors = fragments.iter().map(|fragment| fragment.selection.matchers.as_slice());
         let sites = self.fetcher.sites(ReadKind::Series, selectors, &context);
-        let (has_other_sites, mut of_sites) = (sites.is_some(), Vec::new());
+        let has_other_sites = sites.is_some();
+        let mut of_sites = Vec::new();
         let (response, changes) = match sites {
             None => self.fetch_local(fragments, &context).await?,
             Some(sites) => {
@@ -281,7 +283,8 @@ impl QueryEngine {
         running: &mut Running<'_>,
         owners: &Owners,
     ) -> Result<FragmentsResponse, CoordinatorError> {
-        let (mut results, mut notes) = (Vec::new(), Notes::default());
+        let mut results = Vec::new();
+        let mut notes = Notes::default();
         if fragments.is_empty() {
             return Ok(FragmentsResponse { results, notes });
         }

@@ -245,7 +245,8 @@ impl Reader {
         series_max: Vec<u64>,
         limits: &RequestLimits,
     ) -> Result<NodeResults<R::Response>, ReadError> {
-        let (mut changes, mut others) = (Vec::new(), None);
+        let mut changes = Vec::new();
+        let mut others = None;
         let mut held = limits.budget.as_ref().map(QueryMemory::hold);
         if let Some(planned @ (cluster, _)) = self.planned() {
             if !series_max.is_empty() && series_max.len() != self.port.peers().len() {
@@ -347,7 +348,8 @@ impl Reader {
         deadline: Monotonic,
         changes: &mut Vec<Change>,
     ) -> Result<(Vec<RawSeries>, BTreeSet<Arc<str>>), ReadError> {
-        let (mut series, mut to_merge) = (Vec::new(), BTreeSet::new());
+        let mut series = Vec::new();
+        let mut to_merge = BTreeSet::new();
         for node in second {
             if let Some(periods) = request.digest_periods()
                 && !cluster.levels().always_merges
@@ -391,7 +393,8 @@ impl Reader {
         read: impl Future<Output = Result<T, Gone>>,
     ) -> Result<T, ReadError> {
         let Some((cluster, layout)) = self.planned() else { return Ok(read.await?) };
-        let (periods, epoch) = (periods(), layout.topology.epoch());
+        let periods = periods();
+        let epoch = layout.topology.epoch();
         let stale = |error| ReadError::node(&cluster.me.id, error);
         cluster.check_epoch(epoch).map_err(stale)?;
         cluster.check_intact(&periods).await?;
@@ -433,7 +436,8 @@ mod tests {
             set
         };
         for (few, other) in [(8, 1), (2, 64), (64, 12), (16, 7)] {
-            let (few, other) = (every(5, few), every(3, other));
+            let few = every(5, few);
+            let other = every(3, other);
             let both = intersection(&few, &other);
             for hash in (0..1000).chain(u32::MAX - 1000..=u32::MAX) {
                 let want = few.contains_hash(hash) && other.contains_hash(hash);

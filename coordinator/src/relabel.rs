@@ -301,14 +301,16 @@ impl Rule {
             Action::DropEqual => return Ok(draft.get(&config.target_label) != source),
             Action::Replace { target, value } => {
                 let Some(found) = pattern.find(&source, budget)? else { return Ok(true) };
-                let (name, value) = (target.expand(&found)?, value.expand(&found)?);
+                let name = target.expand(&found)?;
+                let value = value.expand(&found)?;
                 if !name.is_empty() {
                     draft.set(name, value)?;
                 }
                 return Ok(true);
             }
             Action::LabelMap { name: template } => {
-                let (mut copies, mut bytes) = (Vec::new(), 0);
+                let mut copies = Vec::new();
+                let mut bytes = 0;
                 for (name, value) in draft.iter() {
                     let Some(found) = pattern.find(name, budget)? else { continue };
                     let name = template.expand(&found)?;

@@ -112,9 +112,10 @@ impl Replica {
         windows: Rc<WindowEvaluator>,
         forwarder: Rc<Forwarder>,
     ) -> Self {
-        let (joiner, fetches, rate_max, beyond_repair, stats) = Default::default();
-        let (comparison, transfer) = (Semaphore::new(1), Semaphore::new(1));
-        let (reader, node) = (Reader::of(&cluster, None), Rc::clone(&cluster.node));
+        let comparison = Semaphore::new(1);
+        let transfer = Semaphore::new(1);
+        let reader = Reader::of(&cluster, None);
+        let node = Rc::clone(&cluster.node);
         Self {
             cluster,
             reader,
@@ -122,14 +123,14 @@ impl Replica {
             windows,
             forwarder,
             node,
-            joiner,
-            fetches,
-            rate_max,
+            joiner: Default::default(),
+            fetches: Default::default(),
+            rate_max: Cell::default(),
             paced_until: Cell::new(time::now()),
             comparison,
             transfer,
-            beyond_repair,
-            stats,
+            beyond_repair: RefCell::default(),
+            stats: RefCell::default(),
         }
     }
 
@@ -137,7 +138,8 @@ impl Replica {
     pub async fn run_anti_entropy(self: Rc<Self>, repair: RepairOptions) {
         self.rate_max.set(repair.rate_max);
         self.node.digests.restore().await;
-        let (note, peers) = (self.node.digests.state_file("positions"), &self.cluster.peers);
+        let note = self.node.digests.state_file("positions");
+        let peers = &self.cluster.peers;
         let mut written: (Vec<SavedPosition>, u32) = note.read().await.unwrap_or_default();
         peers.restore(&written);
         spawn(Rc::clone(&self).run_repair(repair));

@@ -275,7 +275,8 @@ impl Dispatcher {
         let start = move |mut incoming: IncomingRequest| {
             let server = server.upgrade();
             spawn(async move {
-                let (body, version) = (incoming.take_body(), incoming.version);
+                let body = incoming.take_body();
+                let version = incoming.version;
                 let request = R::decode(&(), version, &mut Reader::new(&body, DECODED_BYTES_MAX));
                 drop(body);
                 let response = match (server, request) {

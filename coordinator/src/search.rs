@@ -263,15 +263,20 @@ impl Searcher {
         (start_ms, end_ms): (i64, i64),
         context: &ReadContext<'_>,
     ) -> Result<(Vec<MetadataResponse>, Notes), CoordinatorError> {
-        let (fetch, deadline, mut notes) = (context.fetch, context.deadline, Notes::default());
+        let fetch = context.fetch;
+        let deadline = context.deadline;
+        let mut notes = Notes::default();
         let mut sources = Vec::new();
         let found = self.fetcher.reader(fetch).with_owners(fetch, async |owners| {
             // The whole range is searched in each namespace: that costs no samples, and the
             // unaggregated one knows series that are too new for the others.
             sources = self.fetcher.sources(fetch, (start_ms, end_ms))?;
-            let (mut pending, mut found) = (Vec::new(), Vec::new());
+            let mut pending = Vec::new();
+            let mut found = Vec::new();
             for Source { namespace, .. } in &sources {
-                let (namespace, selectors, want) = (*namespace, selectors.to_vec(), want.clone());
+                let namespace = *namespace;
+                let selectors = selectors.to_vec();
+                let want = want.clone();
                 let request = SearchLabels { namespace, selectors, start_ms, end_ms, want };
                 let read = owners.read_nodes(request, deadline.into());
                 pending.push(if pending.is_empty() { read } else { read.spawn() });

@@ -46,7 +46,8 @@ impl Coordinator {
 
     /// Handles a message without waiting: a core that empties its inbox must not wait for others.
     fn handle(self: &Rc<Self>, message: Message) {
-        let (node, coordinator) = (Rc::clone(&self.node), Rc::clone(self));
+        let node = Rc::clone(&self.node);
+        let coordinator = Rc::clone(self);
         match message {
             Message::Replica(message) => {
                 if let Some(replica) = self.replica().cloned() {

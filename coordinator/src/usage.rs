@@ -118,7 +118,8 @@ impl Uses {
 
     fn forget_oldest(&mut self) {
         let mut times: Vec<i64> = self.by_name.values().map(|known| known.last_s).collect();
-        let (part, half) = (times.len() / FORGOTTEN_PART, BYTES_MAX / 2);
+        let part = times.len() / FORGOTTEN_PART;
+        let half = BYTES_MAX / 2;
         let (_, until_s, _) = times.select_nth_unstable(part);
         let until_s = *until_s;
         let mut bytes = self.bytes;
@@ -168,7 +169,8 @@ mod tests {
 
     #[test]
     fn uses_are_added_up_and_survive_the_kv() {
-        let (mut one, mut other) = (Uses::default(), Uses::default());
+        let mut one = Uses::default();
+        let mut other = Uses::default();
         one.add("a", once(5));
         one.add("", once(9));
         other.add("a", once(3));

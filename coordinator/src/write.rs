@@ -101,7 +101,6 @@ impl Writer {
         cluster: ClusterCell,
     ) -> Self {
         let standalone = Rc::new(Layout::standalone(shared.storage.shards));
-        let (routers, rules, unlimited) = Default::default();
         let outcomes_bytes_max = match shared.storage.memory.limit() {
             0 => usize::MAX,
             limit => (limit / OUTCOMES_MEMORY_PART) as usize / port.peers().len(),
@@ -115,9 +114,9 @@ impl Writer {
             shared,
             standalone,
             cluster,
-            routers,
-            rules,
-            unlimited,
+            routers: RefCell::default(),
+            rules: RefCell::default(),
+            unlimited: RefCell::default(),
         }
     }
 

@@ -179,7 +179,8 @@ impl Catalog {
     /// The namespaces that each core's store is to have.
     #[must_use]
     pub fn storage(&self) -> Vec<(NamespaceId, StoreOptions)> {
-        let (config, of_inputs) = (&self.downsampling, self.downsampling.input_options());
+        let config = &self.downsampling;
+        let of_inputs = self.downsampling.input_options();
         let options =
             |n: &Namespace| if config.has_only_inputs(n.id) { of_inputs } else { n.options };
         let all = self.namespaces.iter().chain(&self.deleted);
@@ -218,7 +219,8 @@ fn holds_all(metadata: &NamespaceMetadata) -> bool {
 
 /// An unaggregated namespace that is not in the registry.
 fn unregistered(id: u32, name: &str, options: StoreOptions) -> Namespace {
-    let (id, name) = (NamespaceId(id), name.to_owned());
+    let id = NamespaceId(id);
+    let name = name.to_owned();
     Namespace { id, name, options, resolution: None, holds_all: false, registered: false }
 }
 

@@ -57,7 +57,9 @@ impl PeerClocks {
         if self.0.is_empty() {
             return ClusterTime::of_one_clock(own_ns);
         }
-        let (now, mut votes, mut count) = (now(), [own_ns; VOTERS_MAX + 1], 1);
+        let now = now();
+        let mut votes = [own_ns; VOTERS_MAX + 1];
+        let mut count = 1;
         for (_, reading) in self.0.iter().filter(|(_, one)| now.since(one.received) < VOTES_FOR) {
             let vote = reading.nearest_ns(own_ns, now);
             if vote.abs_diff(own_ns) > TOLERANCE.0.unsigned_abs() {
@@ -128,7 +130,8 @@ mod tests {
     fn time(own_s: i64, others_s: &[i64]) -> ClusterTime {
         let mut clocks = PeerClocks::default();
         for (node, wall_s) in others_s.iter().enumerate() {
-            let (sent, received) = (Monotonic(0), Monotonic(0));
+            let sent = Monotonic(0);
+            let received = Monotonic(0);
             clocks
                 .set(node.to_string().into(), ClockReading { wall_ns: wall_s * S, sent, received });
         }
@@ -160,7 +163,8 @@ mod tests {
 
     #[test]
     fn a_slow_response_is_no_offset() {
-        let (sent, received) = (Monotonic(10 * S as u64), Monotonic(12 * S as u64));
+        let sent = Monotonic(10 * S as u64);
+        let received = Monotonic(12 * S as u64);
         let offset_s = |wall_s: i64| {
             ClockReading { wall_ns: wall_s * S, sent, received }.nearest_ns(12 * S, received) / S
                 - 12

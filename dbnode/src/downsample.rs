@@ -176,7 +176,8 @@ impl Downsampler {
         }
         let key = |config: &Downsampling| (config.source, config.digest, config.is_used());
         if key(&self.config) != key(&config) {
-            (self.version, self.is_reviewed) = (self.version + 1, false);
+            self.version += 1;
+            self.is_reviewed = false;
             self.past_shares.clear();
             let has_rates = config.rules.reach() > Reach::Window;
             self.levels.iter_mut().for_each(|windows| windows.keep_previous(has_rates));

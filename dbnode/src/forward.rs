@@ -338,7 +338,9 @@ mod tests {
     #[test]
     fn a_sample_stays_noted_until_a_job_that_took_it_has_sent_it() {
         let mut random = Random::new("a_sample_stays_noted");
-        let (mut late, mut new, mut taken) = (opened(), Vec::new(), Vec::new());
+        let mut late = opened();
+        let mut taken = Vec::new();
+        let mut new = Vec::new();
         let mut job = 0;
         for _ in 0..3000 {
             let ts_ns = NOW - i64::from(random.below(10_000_u32)) * SECOND;

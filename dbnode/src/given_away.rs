@@ -101,7 +101,8 @@ impl ShardRecord {
             lost += u32::from(next == State::Unknown && *state != next);
             *state = next;
         }
-        (self.epoch, self.is_following) = (self.epoch.max(epoch), true);
+        self.epoch = self.epoch.max(epoch);
+        self.is_following = true;
         lost
     }
 

@@ -112,7 +112,8 @@ mod tests {
     fn freed_data_was_hidden_for_the_whole_grace_period() {
         let mut random = Random::new("what_goes_was_hidden");
         for _ in 0..50 {
-            let (mut holds, mut limits) = (GracePeriods::default(), Vec::new());
+            let mut holds = GracePeriods::default();
+            let mut limits = Vec::new();
             let mut limit = 1_000_000i64;
             for _ in 0..400 {
                 let step = random.below(3_600_000) as u64;

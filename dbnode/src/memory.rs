@@ -85,8 +85,12 @@ impl Memory {
     }
 
     fn within(budget: Arc<Budget>) -> Self {
-        let (rejected_queries, writes_wait) = Default::default();
-        Self { budget, rejected_queries, writes_wait, huge_pages: HugePages::default() }
+        Self {
+            budget,
+            rejected_queries: AtomicU64::default(),
+            writes_wait: AtomicBool::default(),
+            huge_pages: HugePages::default(),
+        }
     }
 
     /// The budget, for reservations made before a request is dispatched.
@@ -269,7 +273,8 @@ mod tests {
             let mut first = pin!(memory.admit_write());
             assert!(waits(first.as_mut()).await);
             drop(relief);
-            let (mut second, mut body) = (pin!(memory.admit_write()), memory.budget.nothing());
+            let mut second = pin!(memory.admit_write());
+            let mut body = memory.budget.nothing();
             let mut third = pin!(body.extend_soon(1));
             assert!(waits(first.as_mut()).await, "it began before the release ended");
             assert!(waits(second.as_mut()).await, "it began just after that");
@@ -301,7 +306,8 @@ mod tests {
     fn memory_is_scarce_while_a_large_body_waits() {
         let memory = Memory::within(Budget::reading(3200, || 1600));
         run(async {
-            let (_relief, mut body) = (memory.budget.relief(), memory.budget.nothing());
+            let _relief = memory.budget.relief();
+            let mut body = memory.budget.nothing();
             let mut write = pin!(body.extend_soon(2000));
             assert!(!memory.is_scarce());
             assert!(waits(write.as_mut()).await && memory.is_scarce());

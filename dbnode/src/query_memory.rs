@@ -41,8 +41,11 @@ impl QueriesMemory {
     /// Opens the account of a new query.
     #[must_use]
     pub fn begin(self: &Arc<Self>) -> Arc<QueryMemory> {
-        let (bytes, left) = Default::default();
-        Arc::new(QueryMemory { all: Arc::clone(self), bytes, left })
+        Arc::new(QueryMemory {
+            all: Arc::clone(self),
+            bytes: Default::default(),
+            left: AtomicU64::default(),
+        })
     }
 }
 
@@ -157,7 +160,8 @@ mod tests {
     fn parts_of_a_query_count_together_and_are_given_back() {
         let all = QueriesMemory::new(0, 4 * PIECE_BYTES);
         let query = all.begin();
-        let (mut one, mut other) = (query.hold(), query.hold());
+        let mut one = query.hold();
+        let mut other = query.hold();
         assert_eq!((one.grow_to(1), one.grow_to(PIECE_BYTES)), (Ok(()), Ok(())));
         assert_eq!(all.bytes(), PIECE_BYTES);
         assert_eq!(other.grow_to(3 * PIECE_BYTES), Ok(()));
@@ -173,7 +177,8 @@ mod tests {
     #[test]
     fn all_queries_share_the_nodes_limit() {
         let all = QueriesMemory::new(2 * PIECE_BYTES, 0);
-        let (mut one, mut other) = (all.begin().hold(), all.begin().hold());
+        let mut one = all.begin().hold();
+        let mut other = all.begin().hold();
         assert_eq!((one.grow_to(1), other.grow_to(1)), (Ok(()), Ok(())));
         assert!(matches!(other.grow_to(PIECE_BYTES + 1), Err(FetchError::Memory(_))));
         drop(other);

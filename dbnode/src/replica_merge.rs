@@ -66,7 +66,8 @@ impl SecondReplica {
         for (response, raw) in (0..).zip(&responses) {
             for (source, RawSource { namespace, series: packed, .. }) in (0..).zip(&raw.sources) {
                 series.extend(packed.iter().filter_map(|(at, one)| {
-                    let (hash, namespace) = (one.hash, *namespace);
+                    let hash = one.hash;
+                    let namespace = *namespace;
                     let core = shards.local_core(shards.shard_of_hash(hash))?;
                     Some(SeriesLocation { core, namespace, hash, response, source, at })
                 }));

@@ -197,7 +197,8 @@ impl PendingSnapshot {
 
     /// Makes everything durable, gives the snapshot its final name and returns that name.
     pub async fn finish(&self, manifest: Manifest) -> io::Result<String> {
-        let (name, dir) = (self.name.clone(), self.dir());
+        let name = self.name.clone();
+        let dir = self.dir();
         for namespace in &self.namespaces {
             file::sync_dir(block::directory(&dir.join(BLOCKS_DIR), *namespace)).await?;
         }

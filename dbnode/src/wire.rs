@@ -167,7 +167,8 @@ impl Wire for SeriesRead {
     }
 
     fn read(from: &mut Reader<'_>) -> Result<Self, WireError> {
-        let (series, warnings) = (series::read(from)?, read_appended(from)?);
+        let series = series::read(from)?;
+        let warnings = read_appended(from)?;
         Ok(Self { series, warnings, details: read_appended(from)? })
     }
 }

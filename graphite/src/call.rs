@@ -206,7 +206,8 @@ impl Call<'_> {
         mut change: impl FnMut(&mut Series) -> Result<()>,
     ) -> Result<SeriesList> {
         for series in &mut list.series {
-            let (bytes, points) = (series.bytes(), series.values.len());
+            let bytes = series.bytes();
+            let points = series.values.len();
             let held_bytes = self.evaluator.held_bytes();
             change(series)?;
             check(&NAME_BYTES, series.name.len())?;

@@ -11,7 +11,9 @@ use std::borrow::Cow;
 /// theirs. It has no steps if there are no grids.
 pub(crate) fn common_grid(mut grids: impl Iterator<Item = Grid>) -> Result<Grid> {
     let Some(first) = grids.next() else { return Grid::new(0, 1, 0) };
-    let (mut start_ms, mut end_ms, mut step_ms) = (first.start_ms, first.end_ms(), first.step_ms);
+    let mut start_ms = first.start_ms;
+    let mut end_ms = first.end_ms();
+    let mut step_ms = first.step_ms;
     for grid in grids {
         start_ms = start_ms.min(grid.start_ms);
         end_ms = end_ms.max(grid.end_ms());
@@ -84,7 +86,8 @@ pub(crate) fn downsample(series: &mut Series, max: usize) {
     let mut previous = 0;
     for number in 0..count.saturating_sub(2) {
         let (right_x, right_y) = center(values, bucket(number + 1));
-        let (left_x, left_y) = (previous as f64, values[previous]);
+        let left_x = previous as f64;
+        let left_y = values[previous];
         previous = if left_y.is_nan() || right_y.is_nan() {
             let average = Reducer::Average.reduce(&values[bucket(number)]);
             first_best(bucket(number), |index| -(average - values[index]).abs())

@@ -49,7 +49,8 @@ pub async fn find(storage: &dyn Storage, glob: &Glob, range: Range) -> Result<Ve
             [true, false].map(|is_leaf| Selection::Labels(vec![selector(glob, is_leaf)]));
         searches = vec![(leaves, label.clone(), true), (branches, label, false)];
     } else if glob.text() != "**" {
-        let (selection, first) = (Selection::Path(glob.clone()), prefix.matches('.').count());
+        let selection = Selection::Path(glob.clone());
+        let first = prefix.matches('.').count();
         for label in storage.label_names(&selection, range).await? {
             if node_number(&label).is_some_and(|index| index >= first) {
                 searches.push((selection.clone(), label, false));
@@ -209,7 +210,8 @@ impl<'a> Found<'a> {
     }
 
     async fn add(&mut self, text: String, is_leaf: bool) -> Result<()> {
-        let (before, bytes) = (self.all.len(), text.len() + ENTRY_BYTES);
+        let before = self.all.len();
+        let bytes = text.len() + ENTRY_BYTES;
         let kind = self.all.entry(text).or_default();
         *if is_leaf { &mut kind.is_leaf } else { &mut kind.is_branch } = true;
         if self.all.len() > before {

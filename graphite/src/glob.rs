@@ -101,7 +101,8 @@ impl Glob {
     pub fn parse_in_target(text: &str) -> Result<Self, GlobError> {
         match Self::parse(text) {
             Err(GlobError { problem: Problem::EmptyNode, .. }) => {
-                let (text, nodes) = (text.to_owned(), vec![Node::Literal(String::new())]);
+                let text = text.to_owned();
+                let nodes = vec![Node::Literal(String::new())];
                 Ok(Self { text, nodes, is_recursive: false, last_matches_empty: true })
             }
             result => result,
@@ -225,7 +226,8 @@ fn push_pattern(pattern: &mut String, token: &Token) {
 
 fn matches_empty(tokens: &[Token]) -> bool {
     // Whether an earlier alternative matches the empty text, and whether the current one does.
-    let (mut earlier, mut current) = (false, true);
+    let mut earlier = false;
+    let mut current = true;
     let mut outer = Vec::new();
     for token in tokens {
         (earlier, current) = match token {

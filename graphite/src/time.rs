@@ -112,7 +112,8 @@ fn in_range(ms: i64, text: &str) -> Result<i64, TimeError> {
 
 /// Adds up one or more terms. With `keeps_sign`, one without a sign has that of the one before.
 fn sum_of_terms(mut text: &str, keeps_sign: bool) -> Option<i64> {
-    let (mut sum, mut is_negative) = (0_i64, false);
+    let mut sum = 0_i64;
+    let mut is_negative = false;
     loop {
         let unsigned = text.strip_prefix(['+', '-']);
         if unsigned.is_some() || !keeps_sign {

@@ -148,7 +148,8 @@ impl Client {
     }
 
     fn take_idle(&self) -> Option<TcpStream> {
-        let (mut idle, now) = (self.idle.borrow_mut(), time::now());
+        let mut idle = self.idle.borrow_mut();
+        let now = time::now();
         idle.retain(|(_, since)| now.since(*since) < IDLE_MAX);
         std::iter::from_fn(|| idle.pop()).map(|(stream, _)| stream).find(|s| !s.is_peer_closed())
     }

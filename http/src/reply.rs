@@ -289,7 +289,8 @@ impl ReplyFormat {
         // M3 counts labels, and omits the first series past the limit and all after it.
         let counts: Vec<usize> = series.iter().map(|labels| labels.iter().count()).collect();
         let limit = self.metadata_limit();
-        let (mut shown, mut results) = (0, 0);
+        let mut shown = 0;
+        let mut results = 0;
         while shown < series.len() && results + counts[shown] <= limit {
             results += counts[shown];
             shown += 1;

@@ -74,7 +74,8 @@ mod tests {
         let mut index = Index::new();
         for series in 0..30_000_u32 {
             // Scattered, so that lists become runs and bitmaps.
-            let (code, id) = ((series * 7 % 11).to_string(), series.to_string());
+            let code = (series * 7 % 11).to_string();
+            let id = series.to_string();
             let pairs = [("__name__", "a"), ("code", &code), ("id", &id)];
             let labels = Labels::from_pairs(pairs).unwrap();
             index.insert(SeriesOrdinal(series), labels.as_bytes());

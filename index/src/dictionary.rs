@@ -113,7 +113,9 @@ impl Dictionary {
         let number = u32::try_from(self.names.len()).expect("fewer names than ordinals");
         let text = self.arena.push(text);
         self.names.push(Name { text, present: List::before(ordinal), order: RefCell::default() });
-        let (arena, names, hasher) = (&self.arena, &self.names, &self.hasher);
+        let arena = &self.arena;
+        let names = &self.names;
+        let hasher = &self.hasher;
         let hash = |&n: &u32| hasher.hash_one(arena.bytes(names[n as usize].text));
         self.name_table.insert_unique(hash(&number), number, hash);
         number

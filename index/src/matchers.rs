@@ -193,7 +193,8 @@ fn compile_regex(matcher: &Matcher) -> Result<Pattern, IndexError> {
 fn group(matchers: &[Compiled]) -> Option<Group> {
     let budget = Budget::unlimited();
     let absent_fits = matchers.iter().all(|m| m.pattern.is_match(b"", &budget) != Ok(m.negated));
-    let (mut all, mut none) = (Vec::new(), Vec::new());
+    let mut all = Vec::new();
+    let mut none = Vec::new();
     let mut present_fits = true;
     for Compiled { pattern, negated, .. } in matchers {
         let only_empty = matches!(pattern, Pattern::Literal(literal) if literal.is_empty());

@@ -112,7 +112,8 @@ impl LabelTable {
 
     fn write_label(&self, name: u32, number: u32, out: &mut Vec<u8>) -> Result<(), CorruptTable> {
         let name = &self.layout.names[name as usize];
-        let (start, name_len) = (out.len(), name.text.len());
+        let start = out.len();
+        let name_len = name.text.len();
         out.extend_from_slice(&[0x0a, 0, 0x0a, low_byte(name_len)]);
         append_short(out, &self.bytes[name.text.start..], name_len);
         out.extend_from_slice(&[0x12, 0]);

@@ -199,7 +199,8 @@ pub fn list_dir(path: impl AsRef<Path>) -> io::Result<Vec<DirEntry>> {
                 return Err(io::Error::new(io::ErrorKind::FileTooLarge, text));
             }
             let name = entry.file_name().to_string_lossy().into_owned();
-            let (len, is_dir) = (found.len(), found.is_dir());
+            let len = found.len();
+            let is_dir = found.is_dir();
             entries.push(DirEntry { name, len, is_dir, links: found.nlink(), inode: found.ino() });
         }
         entries.sort();

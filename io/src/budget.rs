@@ -173,7 +173,8 @@ impl Budget {
     /// The message for a client when the limit is reached; `what` is the consequence.
     #[must_use]
     pub fn rejection(&self, what: &str) -> String {
-        let (used, limit) = (self.used() >> 20, self.limit() >> 20);
+        let used = self.used() >> 20;
+        let limit = self.limit() >> 20;
         format!(
             "memory limit reached: {what}; {used} MiB are in use, memory.limit is {limit} MiB. \
              Raise memory.limit, shorten the retention or send fewer series"

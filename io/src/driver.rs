@@ -107,7 +107,9 @@ pub fn probe(choice: DriverChoice, cores: usize, entries: u32) -> Result<DriverR
     }
     let failure = match uring::probe(cores, entries) {
         Ok(Granted { cooperative, entries: ring_entries }) => {
-            let (driver, reason, remedy) = (Driver::IoUring, None, None);
+            let driver = Driver::IoUring;
+            let reason = None;
+            let remedy = None;
             return Ok(DriverReport { driver, cooperative, ring_entries, reason, remedy });
         }
         Err(failure) => failure,

@@ -31,7 +31,8 @@ impl Epoch {
     /// Starts a new epoch. The result resolves when the old one has no holders left.
     pub fn end(&mut self) -> Drained {
         let before = mem::take(self);
-        let (holders, waiting) = (Arc::downgrade(&before.0), Arc::clone(&before.0.waiting));
+        let holders = Arc::downgrade(&before.0);
+        let waiting = Arc::clone(&before.0.waiting);
         Drained { holders, waiting }
     }
 

@@ -16,7 +16,8 @@ pub(crate) fn is_among(releases: Range<Release>) -> bool {
 /// The numbers at the beginning of a release. A third one that is missing is 0.
 pub(crate) fn parse(text: &str) -> Option<Release> {
     let mut numbers = text.trim().split(|c: char| !c.is_ascii_digit()).map(str::parse::<u32>);
-    let (major, minor) = (numbers.next()?.ok()?, numbers.next()?.ok()?);
+    let major = numbers.next()?.ok()?;
+    let minor = numbers.next()?.ok()?;
     Some((major, minor, numbers.next().and_then(Result::ok).unwrap_or(0)))
 }
 

@@ -129,7 +129,8 @@ impl<M> Port<M> {
         &self,
         message: impl Fn(ReplyTo<T>) -> M,
     ) -> Result<Vec<T>, Gone> {
-        let (mut waiting, mut results) = (Vec::new(), Vec::new());
+        let mut waiting = Vec::new();
+        let mut results = Vec::new();
         let mut gone = Ok(());
         for core in self.peers() {
             let (reply_to, reply) = oneshot();

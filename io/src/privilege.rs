@@ -21,7 +21,8 @@ const CHOWN_BIT: u32 = 0;
 /// then drops every capability. Returns whether it was taken over. Must be called before there are
 /// threads. Does nothing as root.
 pub fn take_empty_dir(dir: &Path) -> io::Result<bool> {
-    let (user, group) = (rustix::process::geteuid(), rustix::process::getegid());
+    let user = rustix::process::geteuid();
+    let group = rustix::process::getegid();
     let held = capabilities(None)?;
     if user.is_root() || held.permitted.is_empty() {
         return Ok(false);

@@ -114,7 +114,8 @@ fn catch(work: impl FnOnce() -> Result<Profile, ProfileError>) -> Result<Profile
 
 #[expect(clippy::disallowed_methods, reason = "the thread is none of a core's")]
 fn profile(span: Duration, is_cancelled: impl Fn() -> bool) -> Result<Profile, ProfileError> {
-    let (begun, begun_ns) = (time::now(), time::wall_ns());
+    let begun = time::now();
+    let begun_ns = time::wall_ns();
     let mut stacks: HashMap<Vec<u64>, u64> = HashMap::new();
     let mut unwinder = Unwinder::new();
     let sampler = Sampler::start(PERIOD)?;
@@ -122,7 +123,8 @@ fn profile(span: Duration, is_cancelled: impl Fn() -> bool) -> Result<Profile, P
         thread::sleep(TAKEN_EVERY.min(span));
         sampler.take(|sample| *stacks.entry(unwinder.stack(sample)).or_default() += 1);
     }
-    let (took, lost) = (time::now().since(begun), sampler.stop());
+    let took = time::now().since(begun);
+    let lost = sampler.stop();
     let symbols = Symbols::load();
     let mut profile = Profile { begun_ns, took, lost, ..Profile::default() };
     let mut numbers = HashMap::new();

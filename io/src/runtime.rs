@@ -284,7 +284,8 @@ impl CorePlan {
 
     fn prepare(&self) -> Result<compio::runtime::Runtime, IoError> {
         let failed = |step| {
-            let (core, cpu) = (self.core.0, self.cpu);
+            let core = self.core.0;
+            let cpu = self.cpu;
             move |source| IoError::CoreStart { core, cpu, step, source }
         };
         match affinity::pin(self.cpu) {

@@ -243,7 +243,8 @@ impl World {
     pub(crate) fn reach(self: &Rc<Self>, name: &str) {
         let host = self.here();
         if let Some((how, after)) = host.reach(name) {
-            let (world, id) = (Rc::clone(self), host.id);
+            let world = Rc::clone(self);
+            let id = host.id;
             self.spawn(async move {
                 world.take_exactly(after).await;
                 world.host(id).crash(how);

@@ -68,7 +68,8 @@ where
     let (done, results) = mpsc::channel();
     let run = move || {
         runtime::run_cores(options, move |core| {
-            let (body, done) = (body.clone(), done.clone());
+            let body = body.clone();
+            let done = done.clone();
             Box::pin(async move {
                 let made = body(core).await;
                 let _ = done.send((core, made));

@@ -68,7 +68,8 @@ impl DateTime {
 impl std::fmt::Display for DateTime {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self { year, month, day, second, .. } = self;
-        let (hour, minute) = (self.hour(), self.minute());
+        let hour = self.hour();
+        let minute = self.minute();
         write!(f, "{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{:02}", second % 60)
     }
 }
@@ -103,17 +104,24 @@ mod tests {
     #[test]
     fn days_and_dates_follow_each_other() {
         // One step a day through five centuries with each kind of leap year, counted plainly.
-        let (mut year, mut month, mut day, mut yearday) = (1599, 12, 31, 365);
+        let mut year = 1599;
+        let mut month = 12;
+        let mut day = 31;
+        let mut yearday = 365;
         for days in days_since_1970(year, month, day)..=days_since_1970(2101, 1, 1) {
             let at = DateTime::from_days(days, 0);
             assert_eq!((at.year, at.month, at.day, at.yearday), (year, month, day, yearday));
             assert_eq!(days_since_1970(year, month, day), days);
-            (day, yearday) = (day + 1, yearday + 1);
+            day += 1;
+            yearday += 1;
             if day > days_in_month(year, month) {
-                (month, day) = (month + 1, 1);
+                month += 1;
+                day = 1;
             }
             if month > 12 {
-                (year, month, yearday) = (year + 1, 1, 1);
+                year += 1;
+                month = 1;
+                yearday = 1;
             }
         }
         assert_eq!(year, 2101);

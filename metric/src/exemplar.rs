@@ -27,7 +27,8 @@ impl Exemplar {
         timestamp: Timestamp,
         value: f64,
     ) -> Option<Self> {
-        let (mut labels, mut chars) = (LabelsBuilder::default(), 0_usize);
+        let mut labels = LabelsBuilder::default();
+        let mut chars = 0_usize;
         for (name, value) in pairs {
             chars = chars.saturating_add(name.chars().count() + value.chars().count());
             if name.is_empty() || chars > EXEMPLAR_CHARS_MAX {

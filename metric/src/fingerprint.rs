@@ -125,7 +125,8 @@ impl PartKey {
         if bytes.len() > BYTES_MAX {
             return None;
         }
-        let (mut left, mut right) = (initial, 0);
+        let mut left = initial;
+        let mut right = 0;
         let mut add = |bytes: &[u8; CHUNK], key: &[u64; 4]| {
             left = product(bytes, key, 0).wrapping_add(left);
             right = product(bytes, key, 2).wrapping_add(right);
@@ -175,7 +176,8 @@ impl<'a> Relabeled<'a> {
     #[inline]
     pub const fn of_sent(&self, sent: Fingerprint, len: u32) -> Fingerprint {
         let [left, right] = self.labels.0;
-        let (left, right) = (mixed(left ^ len as u64), mixed(right.wrapping_add(len as u64)));
+        let left = mixed(left ^ len as u64);
+        let right = mixed(right.wrapping_add(len as u64));
         Fingerprint([sent.0[0] ^ left, sent.0[1] ^ right])
     }
 }
@@ -229,7 +231,8 @@ mod tests {
     #[test]
     fn parts_differ_by_number_kind_and_length() {
         let key = FingerprintKey::random();
-        let (all, mut seen) = ([&b""[..], b"\0", b"up", b"up\0"], HashSet::new());
+        let all = [&b""[..], b"\0", b"up", b"up\0"];
+        let mut seen = HashSet::new();
         for (kind, first) in [0, 1].into_iter().flat_map(|kind| all.map(|bytes| (kind, bytes))) {
             let first = key.part::<0>(kind, first).unwrap();
             assert!(seen.insert(first));
@@ -262,7 +265,8 @@ mod tests {
             let of_team = Relabeled::new(&key, labels.as_bytes()).unwrap();
             // Of the first two the key's own fingerprints are equal.
             for sent in [&b"up"[..], b"up\0", b"down"] {
-                let (print, plain) = (of_team.fingerprint(sent), key.fingerprint(sent).unwrap());
+                let print = of_team.fingerprint(sent);
+                let plain = key.fingerprint(sent).unwrap();
                 assert_eq!(print, Some(of_team.of_sent(plain, sent.len() as u32)));
                 assert!(print != Some(plain) && seen.insert(print));
             }

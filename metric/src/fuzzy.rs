@@ -105,9 +105,11 @@ fn subsequence(text: &[char], name: &[char]) -> f64 {
 
 fn fit_from(begin: usize, text: &[char], name: &[char]) -> Option<f64> {
     let len = name.len() as f64;
-    let (mut score, mut found) = (0.0, 0);
+    let mut score = 0.0;
+    let mut found = 0;
     // The end of the run before.
-    let (mut at, mut end) = (begin, 0);
+    let mut at = begin;
+    let mut end = 0;
     while found < text.len() {
         at += name[at..].iter().position(|letter| *letter == text[found])?;
         let run = name[at..].iter().zip(&text[found..]).take_while(|(a, b)| a == b).count();

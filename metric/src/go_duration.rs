@@ -123,14 +123,16 @@ fn split_digits(text: &str) -> (&str, &str) {
 /// the others are ignored, and a float scales it. So a third of an hour in nineteen digits is
 /// twenty minutes, and not a nanosecond less.
 fn fraction_ns(digits: &str, unit_ns: u64) -> u64 {
-    let (mut value, mut scale) = (0u64, 1f64);
+    let mut value = 0u64;
+    let mut scale = 1f64;
     for digit in digits.bytes() {
         let longer = value
             .checked_mul(10)
             .and_then(|tens| tens.checked_add(u64::from(digit.saturating_sub(b'0'))))
             .filter(|longer| *longer <= UNSIGNED_MAX);
         let Some(longer) = longer else { break };
-        (value, scale) = (longer, scale * 10.0);
+        value = longer;
+        scale *= 10.0;
     }
     #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "less than a unit")]
     let ns = (value as f64 * (unit_ns as f64 / scale)) as u64;
@@ -155,7 +157,8 @@ pub(crate) fn write(f: &mut fmt::Formatter<'_>, ns: i64) -> fmt::Result {
         US..MS => write!(f, "{}\u{b5}s", with_fraction(ns, US)),
         MS..S => write!(f, "{}ms", with_fraction(ns, MS)),
         _ => {
-            let (hours, minutes) = (ns / HOUR, ns / MINUTE % 60);
+            let hours = ns / HOUR;
+            let minutes = ns / MINUTE % 60;
             if hours > 0 {
                 write!(f, "{hours}h")?;
             }

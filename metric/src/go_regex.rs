@@ -226,7 +226,8 @@ impl<'a> Translator<'a> {
             let Some((found, rest)) = self.rest.split_once('>') else {
                 return reject("invalid named capture", start);
             };
-            (name, self.rest) = (found, rest);
+            name = found;
+            self.rest = rest;
             if name.is_empty() || !name.bytes().all(|b| b == b'_' || b.is_ascii_alphanumeric()) {
                 return reject("invalid named capture", self.since(start));
             }
@@ -249,8 +250,10 @@ impl<'a> Translator<'a> {
 
     /// Takes the flags of the `(?i)` or `(?i:` at `start`, and its end.
     fn flags(&mut self, start: &'a str) -> Result<(), SyntaxError> {
-        let (mut on, mut off) = (String::new(), String::new());
-        let (mut is_off, mut is_complete) = (false, true);
+        let mut on = String::new();
+        let mut off = String::new();
+        let mut is_off = false;
+        let mut is_complete = true;
         while let Some(c) = self.take() {
             match c {
                 'i' | 'm' | 's' | 'U' => {

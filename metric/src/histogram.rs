@@ -232,11 +232,14 @@ impl Histogram {
                 float(bytes)
             }
         };
-        let (zero_threshold, sum) = (float(bytes)?, float(bytes)?);
-        let (zero_count, all) = (count(bytes)?, count(bytes)?);
+        let zero_threshold = float(bytes)?;
+        let sum = float(bytes)?;
+        let zero_count = count(bytes)?;
+        let all = count(bytes)?;
         let mut side = || {
             let len = length(bytes)?;
-            let (mut buckets, mut before) = (Vec::with_capacity(len), 0_i64);
+            let mut buckets = Vec::with_capacity(len);
+            let mut before = 0_i64;
             for _ in 0..len {
                 let step = read_varint(bytes).ok()?;
                 let step = (step >> 1).cast_signed() ^ -(step & 1).cast_signed();
@@ -245,7 +248,8 @@ impl Histogram {
             }
             Some(buckets)
         };
-        let (positive, negative) = (side()?, side()?);
+        let positive = side()?;
+        let negative = side()?;
         let bounds = (0..length(bytes)?).map(|_| float(bytes)).collect::<Option<_>>()?;
         Some(Self {
             schema: schema.cast_signed(),
@@ -336,7 +340,8 @@ mod tests {
         assert_eq!(wrong(|h| h.schema = SCHEMA_CUSTOM), Custom);
         assert_eq!(wrong(|h| h.bounds.push(1.0)), Order);
         let mut nan = latencies();
-        (nan.sum, nan.count) = (f64::NAN, 18.0);
+        nan.sum = f64::NAN;
+        nan.count = 18.0;
         assert!(again(&nan).is_ok(), "one observation is NaN");
         for cut in 0..20 {
             let mut bytes = Vec::new();

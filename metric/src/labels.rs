@@ -65,7 +65,8 @@ pub struct LabelLimits {
 
 impl Default for LabelLimits {
     fn default() -> Self {
-        let (name_bytes, value_bytes) = (LABEL_LITERAL_BYTES_MAX, LABEL_LITERAL_BYTES_MAX);
+        let name_bytes = LABEL_LITERAL_BYTES_MAX;
+        let value_bytes = LABEL_LITERAL_BYTES_MAX;
         Self { count: LABELS_PER_SERIES_MAX, name_bytes, value_bytes }
     }
 }
@@ -83,7 +84,8 @@ impl LabelLimits {
             let over_name = (name.len() > self.name_bytes).then_some(self.name_bytes);
             let over_value = (value.len() > self.value_bytes).then_some(self.value_bytes);
             if let Some(max) = over_name.or(over_value) {
-                let (name_bytes, value_bytes) = (name.len(), value.len());
+                let name_bytes = name.len();
+                let value_bytes = value.len();
                 return Err(LabelError::LiteralTooLong { name_bytes, value_bytes, max });
             }
         }
@@ -185,7 +187,9 @@ impl Labels {
     #[must_use]
     pub fn filtered(&self, mut keep: impl FnMut(&str) -> bool) -> Self {
         let mut out = Vec::with_capacity(self.0.len());
-        let (mut labels, mut kept_from, mut begin) = (self.iter(), 0, 0);
+        let mut labels = self.iter();
+        let mut kept_from = 0;
+        let mut begin = 0;
         while let Some((name, _)) = labels.next() {
             let end = self.0.len() - labels.rest.len();
             if !keep(name) {
@@ -231,7 +235,8 @@ impl Ord for Labels {
 #[inline]
 #[must_use]
 pub fn equal_labels_len(a: &[u8], b: &[u8]) -> usize {
-    let (equal, mut at) = (equal_bytes_len(a, b), 0);
+    let equal = equal_bytes_len(a, b);
+    let mut at = 0;
     while at < equal {
         let len = match a[at + 1] {
             len @ ..0x80 => 2 + usize::from(len),
@@ -250,7 +255,8 @@ pub fn equal_labels_len(a: &[u8], b: &[u8]) -> usize {
 #[must_use]
 pub fn equal_bytes_len(a: &[u8], b: &[u8]) -> usize {
     let len = a.len().min(b.len());
-    let (a, b) = (&a[..len], &b[..len]);
+    let a = &a[..len];
+    let b = &b[..len];
     let first_difference = |a: &[u8; 16], b: &[u8; 16]| {
         (u128::from_le_bytes(*a) ^ u128::from_le_bytes(*b)).trailing_zeros() as usize / 8
     };
@@ -364,11 +370,13 @@ impl<'a> Iterator for LabelsIter<'a> {
     fn next(&mut self) -> Option<Self::Item> {
         if let Some((name, value, rest)) = short_label(self.text.as_bytes()) {
             let (label, after) = self.text.split_at(self.text.len() - rest.len());
-            (self.rest, self.text) = (rest, after);
+            self.rest = rest;
+            self.text = after;
             return Some((&label[4..4 + name.len()], &label[label.len() - value.len()..]));
         }
         let field = fields(self.rest).next()?;
-        (self.rest, self.text) = (&self.rest[field.bytes.len()..], "");
+        self.rest = &self.rest[field.bytes.len()..];
+        self.text = "";
         Some((text(field.name), text(field.value)))
     }
 }
@@ -452,14 +460,17 @@ pub fn is_canonical(bytes: &[u8]) -> bool {
 
 /// In a block of ASCII every length takes one byte, and all is text.
 fn is_canonical_ascii(mut rest: &[u8]) -> bool {
-    let (mut previous, mut count): (&[u8], _) = (&[], 0);
+    let mut previous: &[u8] = &[];
+    let mut count = 0;
     while let Some((name, value, after)) = short_label(rest) {
         let between = [rest[4 + name.len()], rest[5 + name.len()]];
         let has_value = !value.is_empty() && between.map(usize::from) == [0x12, value.len()];
         if !has_value || compare_names(previous, name).is_ge() {
             return false;
         }
-        (previous, rest, count) = (name, after, count + 1);
+        previous = name;
+        rest = after;
+        count += 1;
     }
     rest.is_empty() && count > 0 && count <= LABELS_PER_SERIES_MAX
 }
@@ -545,7 +556,8 @@ pub fn read_label<'a>(rest: &mut &'a [u8]) -> Result<(&'a [u8], &'a [u8]), Label
     }
     *rest = &rest[1..];
     let mut inner = take(rest)?;
-    let (mut name, mut value): (&[u8], &[u8]) = (&[], &[]);
+    let mut name: &[u8] = &[];
+    let mut value: &[u8] = &[];
     while !inner.is_empty() {
         let tag = read_varint(&mut inner)?;
         match (tag >> 3, tag & 7) {

@@ -85,8 +85,13 @@ impl<V> Memo<V> {
     /// Remembers as many names as fit in `bytes_max`.
     #[must_use]
     pub fn new(bytes_max: usize) -> Self {
-        let (young, old) = Default::default();
-        Self { hasher: RandomState::default(), young, old, next: 0, bytes_max }
+        Self {
+            hasher: RandomState::default(),
+            young: Generation::default(),
+            old: Generation::default(),
+            next: 0,
+            bytes_max,
+        }
     }
 
     /// The number of names that are remembered.

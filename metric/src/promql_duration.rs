@@ -47,7 +47,9 @@ pub fn parse_ms(text: &str) -> Result<i64, BadDuration> {
         _ => {}
     }
     let malformed = || BadDuration::Malformed { text: text.to_owned() };
-    let (mut rest, mut total, mut units) = (text, 0i64, &UNITS[..]);
+    let mut rest = text;
+    let mut total = 0i64;
+    let mut units = &UNITS[..];
     while !rest.is_empty() {
         let (digits, after) = split_where(rest, |c| !c.is_ascii_digit());
         let value: u64 = digits.parse().map_err(|_| malformed())?;
@@ -90,7 +92,8 @@ pub fn write_ms(f: &mut fmt::Formatter<'_>, ms: i64) -> fmt::Result {
         return f.write_str("0s");
     }
     for (unit, unit_ms) in UNITS {
-        let (count, left) = (rest / unit_ms, rest % unit_ms);
+        let count = rest / unit_ms;
+        let left = rest % unit_ms;
         // 90d reads better than 12w6d: years and weeks only where nothing is left behind.
         if matches!(unit, "y" | "w") && left > 0 {
             continue;

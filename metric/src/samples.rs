@@ -376,7 +376,8 @@ impl<'a> Iterator for Iter<'a> {
         if let [placed, rest @ ..] = self.extras
             && placed.position == self.position
         {
-            (extra, self.extras) = (Some(&placed.extra), rest);
+            extra = Some(&placed.extra);
+            self.extras = rest;
         }
         self.position += 1;
         Some((sample, extra))

@@ -199,8 +199,10 @@ mod tests {
     #[test]
     fn every_operator_saturates_at_every_edge() {
         for (a, b) in EDGES.into_iter().flat_map(|a| EDGES.map(|b| (a, b))) {
-            let (wide_a, wide_b) = (i128::from(a), i128::from(b));
-            let (instant, span) = (Timestamp(a), Span(b));
+            let wide_a = i128::from(a);
+            let wide_b = i128::from(b);
+            let instant = Timestamp(a);
+            let span = Span(b);
             assert_eq!((instant + span).0, held(wide_a + wide_b), "{a} + {b}");
             assert_eq!((instant - span).0, held(wide_a - wide_b), "{a} - {b}");
             assert_eq!((instant - Timestamp(b)).0, held(wide_a - wide_b), "{a} - {b}");

@@ -91,7 +91,8 @@ impl SeriesCounter {
 fn copy_lines(mut stream: Stream<'_>, output: &mut Output) -> Result<ExportCounts, MigrationError> {
     // Quotes within labels are escaped, so these are found only where the labels end.
     let label_ends = ["},\"values\":[", "},\"histograms\":["].map(memmem::Finder::new);
-    let (mut series, mut samples) = (SeriesCounter::default(), 0);
+    let mut series = SeriesCounter::default();
+    let mut samples = 0;
     while let Some(line) = stream.line()? {
         let labels_len = label_ends.iter().find_map(|end| end.find(line));
         let found = labels_len.zip(memchr::memrchr(b'[', line));

@@ -145,7 +145,9 @@ fn selected_parts(
     source: &mut dyn Source,
     scan: &mut Scan<'_>,
 ) -> Result<Vec<SelectedPart>, MigrationError> {
-    let (selection, mut selected, mut size) = (scan.selection, Vec::new(), 0_u64);
+    let selection = scan.selection;
+    let mut selected = Vec::new();
+    let mut size = 0_u64;
     for (index, part) in source.parts(selection, scan)?.into_iter().enumerate() {
         let is_outside = part.times_ms.as_ref().is_some_and(|times| {
             times.end() < selection.times_ms.start() || times.start() > selection.times_ms.end()

@@ -115,7 +115,8 @@ impl M3Source {
         sink: &mut dyn Sink,
     ) -> Result<Vec<Volume>, MigrationError> {
         let dir = self.root.join(area).join(&self.namespace).join(shard.to_string());
-        let (mut complete, mut begun) = (BTreeMap::new(), BTreeMap::new());
+        let mut complete = BTreeMap::new();
+        let mut begun = BTreeMap::new();
         for entry in list(&dir)? {
             let Some((start_ns, number, kind)) = parse_name(&entry.name) else { continue };
             let is_complete = kind == "checkpoint" && entry.len > 0;
@@ -166,12 +167,14 @@ impl M3Source {
         selection: &Selection<'_>,
         sink: &mut dyn Sink,
     ) -> Result<(), MigrationError> {
-        let (mut count, mut oldest_ns) = (0_u64, i64::MAX);
+        let mut count = 0_u64;
+        let mut oldest_ns = i64::MAX;
         let mut note = |written_ns, time_ns| {
             if !stored.has(written_ns, time_ns)
                 && selection.times_ms.contains(&Timestamp(time_ns).to_ms())
             {
-                (count, oldest_ns) = (count + 1, oldest_ns.min(time_ns));
+                count += 1;
+                oldest_ns = oldest_ns.min(time_ns);
             }
         };
         let dir = self.root.join(COMMIT_LOGS);
@@ -229,8 +232,10 @@ impl Source for M3Source {
         }
         all.sort();
         self.volumes.clear();
-        let (mut parts, mut stored) = (Vec::new(), Stored::default());
-        let (first_ms, last_ms) = (*selection.times_ms.start(), *selection.times_ms.end());
+        let mut parts = Vec::new();
+        let mut stored = Stored::default();
+        let first_ms = *selection.times_ms.start();
+        let last_ms = *selection.times_ms.end();
         for volume in all.iter().filter(|volume| Timestamp(volume.start_ns).to_ms() <= last_ms) {
             let name = self.name(volume);
             let (set, _, data) = match self.open_set(volume) {

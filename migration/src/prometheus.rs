@@ -135,7 +135,9 @@ impl Source for PrometheusSource {
 /// The blocks with raw samples that are in use, with a warning for each kind of other block.
 fn open_blocks(dirs: Vec<PathBuf>, sink: &mut dyn Sink) -> Result<Vec<Block>, MigrationError> {
     let mut blocks = Vec::new();
-    let (mut marked, mut incomplete, mut downsampled) = (Vec::new(), Vec::new(), Vec::new());
+    let mut marked = Vec::new();
+    let mut incomplete = Vec::new();
+    let mut downsampled = Vec::new();
     for dir in dirs {
         let entries = list(&dir)?;
         if has(&entries, DELETION_MARK) {

@@ -201,7 +201,8 @@ impl RemoteReadSource {
                 Cause::UnknownPath => ". Name the URL of its remote read endpoint".to_owned(),
                 Cause::UnusableStream | Cause::Permanent => String::new(),
             };
-            let (url, range) = (&self.options.url, name(&(start..end)));
+            let url = &self.options.url;
+            let range = name(&(start..end));
             return Err(MigrationError::Request(format!(
                 "cannot read {range} from {url}: {why}{advice}"
             )));
@@ -270,7 +271,8 @@ impl Source for RemoteReadSource {
     ) -> Result<Vec<Part>, MigrationError> {
         let RemoteReadOptions { ref url, step_ms, now_ms, .. } = self.options;
         let unsuitable = |why| Err(MigrationError::Unsuitable { name: url.clone(), why });
-        let (start, end) = (*selection.times_ms.start(), now_ms.min(*selection.times_ms.end()) + 1);
+        let start = *selection.times_ms.start();
+        let end = now_ms.min(*selection.times_ms.end()) + 1;
         if start <= TIME_MS_MIN {
             return unsuitable(
                 "remote read cannot tell when the server's data begins: name a time with --start"

@@ -54,8 +54,10 @@ impl TextSource {
 
     fn read_from(&self, mut input: impl Read, sink: &mut dyn Sink) -> Result<(), MigrationError> {
         let mut reader = Reader::new(self.layout.clone(), Encoding::Identity, Limits::FILE);
-        let (mut rows, mut buffer) = (Rows::default(), vec![0; READ_BYTES]);
-        let (mut size, mut is_empty) = (0, true);
+        let mut rows = Rows::default();
+        let mut buffer = vec![0; READ_BYTES];
+        let mut size = 0;
+        let mut is_empty = true;
         loop {
             let state = match reader.read(&mut rows) {
                 Ok(state) => state,

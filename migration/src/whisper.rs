@@ -98,7 +98,8 @@ impl Walk<'_> {
         let dir = self.source.root.join(within);
         let entries = blocking::list_dir(&dir).map_err(io_error("list", &dir))?;
         for entry in entries.iter().filter(|entry| !entry.name.starts_with('.')) {
-            let (name, path) = (format!("{within}{}", entry.name), dir.join(&entry.name));
+            let name = format!("{within}{}", entry.name);
+            let path = dir.join(&entry.name);
             let found = match helper::metadata(&path) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {
                     self.sink.warn(&format!(
@@ -124,7 +125,9 @@ impl Walk<'_> {
                 }
                 // Other options can make another series of the same file.
                 let series = labels.map_or(0, |labels| crc32c::crc32c(labels.as_bytes()));
-                let (size, s, ns) = (found.len(), found.mtime(), found.mtime_nsec());
+                let size = found.len();
+                let s = found.mtime();
+                let ns = found.mtime_nsec();
                 let version = Some(format!("{size}-{s}.{ns}-{series:x}"));
                 self.parts.push(Part { name, version, size, times_ms: None });
             }
@@ -225,7 +228,9 @@ fn read_file(path: &Path) -> Result<Vec<u8>, MigrationError> {
 }
 
 fn gunzip(name: &str, compressed: &[u8]) -> Result<Vec<u8>, MigrationError> {
-    let (name, mut rest, mut bytes) = (name.to_owned(), compressed, Vec::new());
+    let name = name.to_owned();
+    let mut rest = compressed;
+    let mut bytes = Vec::new();
     let decoder = flate2::bufread::MultiGzDecoder::new(&mut rest);
     let read = decoder.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes);
     match read {

@@ -67,7 +67,8 @@ impl Bucket {
         let is_label = name.chars().all(|c| matches!(c, 'a'..='z' | '0'..='9' | '-'));
         let is_path = settings.custom_endpoint("s3").is_some() || !is_label;
         let style = if is_path { UrlStyle::Path } else { UrlStyle::VirtualHost };
-        let (endpoint, region) = (settings.endpoint("s3"), settings.region());
+        let endpoint = settings.endpoint("s3");
+        let region = settings.region();
         let at = |url| rusty_s3::Bucket::new(url, style, name.to_owned(), region).ok();
         let Some(actions) = endpoint.parse().ok().and_then(at) else {
             return Err(AwsConfigError::BadBucketUrl {
@@ -144,8 +145,11 @@ impl Bucket {
     /// The objects in `folder`, with their names in it as their keys.
     pub fn list(&self, folder: &str) -> Result<Vec<ListObjectsContent>, RequestError> {
         let folder = if folder.is_empty() { String::new() } else { format!("{folder}/") };
-        let (prefix, wanted) = (self.key(&folder), format!("list {}", self.address(&folder)));
-        let (mut found, mut next, mut tokens) = (Vec::new(), None::<String>, BTreeSet::new());
+        let prefix = self.key(&folder);
+        let wanted = format!("list {}", self.address(&folder));
+        let mut found = Vec::new();
+        let mut next = None::<String>;
+        let mut tokens = BTreeSet::new();
         loop {
             let sign = |credentials: Option<&Credentials>| {
                 let mut action = self.actions.list_objects_v2(credentials);
@@ -176,7 +180,8 @@ impl Bucket {
     }
 
     pub fn get(&self, name: &str, bytes_max: u64) -> Result<Vec<u8>, RequestError> {
-        let (key, wanted) = (self.key(name), format!("read {}", self.address(name)));
+        let key = self.key(name);
+        let wanted = format!("read {}", self.address(name));
         let read = |mut response: Response<Body>| {
             let bytes = response.body_mut().with_config().limit(bytes_max).read_to_vec();
             bytes.map_err(|error| match error {
@@ -189,14 +194,16 @@ impl Bucket {
     }
 
     pub fn put(&self, name: &str, bytes: &[u8]) -> Result<(), RequestError> {
-        let (key, wanted) = (self.key(name), format!("write {}", self.address(name)));
+        let key = self.key(name);
+        let wanted = format!("write {}", self.address(name));
         let sign =
             |by: Option<&Credentials>| Signed::with_body(self.actions.put_object(by, &key), bytes);
         self.send(&wanted, sign, |_| Ok(())).map_err(|failure| failure.into_error(&wanted))
     }
 
     pub fn remove(&self, name: &str) -> Result<(), RequestError> {
-        let (key, wanted) = (self.key(name), format!("remove {}", self.address(name)));
+        let key = self.key(name);
+        let wanted = format!("remove {}", self.address(name));
         let sign = |by: Option<&Credentials>| Signed::new(&self.actions.delete_object(by, &key));
         match self.send(&wanted, sign, |_| Ok(())) {
             Err(failure) if failure.cause == FailureCause::Missing => Ok(()),
@@ -212,8 +219,11 @@ impl Bucket {
         bytes: u64,
         take: &mut dyn FnMut(&[u8]) -> Result<(), E>,
     ) -> Result<(), E> {
-        let (key, wanted) = (self.key(name), format!("read {}", self.address(name)));
-        let (mut at, mut broken, mut piece) = (0, 0, vec![0; PIECE_BYTES]);
+        let key = self.key(name);
+        let wanted = format!("read {}", self.address(name));
+        let mut at = 0;
+        let mut broken = 0;
+        let mut piece = vec![0; PIECE_BYTES];
         while at < bytes {
             let body = self.open(&wanted, &key, at).map_err(|f| f.into_error(&wanted))?;
             let mut body = body.take(bytes - at);
@@ -221,7 +231,8 @@ impl Bucket {
                 match body.read(&mut piece) {
                     Ok(0) => break "the connection was closed early".to_owned(),
                     Ok(read) => {
-                        (at, broken) = (at + read as u64, 0);
+                        at += read as u64;
+                        broken = 0;
                         take(&piece[..read])?;
                     }
                     Err(error) => break error.to_string(),

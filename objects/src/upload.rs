@@ -18,7 +18,8 @@ pub struct Upload<'a> {
 
 impl<'a> Upload<'a> {
     pub fn begin(bucket: &'a Bucket, name: &str) -> Result<Self, RequestError> {
-        let (key, wanted) = (bucket.key(name), format!("write {}", bucket.address(name)));
+        let key = bucket.key(name);
+        let wanted = format!("write {}", bucket.address(name));
         let sign = |by: Option<&Credentials>| {
             Signed::with_body(bucket.actions.create_multipart_upload(by, &key), b"")
         };
@@ -48,7 +49,8 @@ impl<'a> Upload<'a> {
     /// Completes the upload. The storage sends the status 200 before it begins, so only the body
     /// says whether it succeeded.
     pub fn complete(&self) -> Result<(), RequestError> {
-        let (actions, tags) = (&self.bucket.actions, || self.tags.iter().map(String::as_str));
+        let actions = &self.bucket.actions;
+        let tags = || self.tags.iter().map(String::as_str);
         let body = actions.complete_multipart_upload(None, &self.key, &self.id, tags()).body();
         let sign = |by: Option<&Credentials>| {
             let action = actions.complete_multipart_upload(by, &self.key, &self.id, tags());

@@ -149,7 +149,8 @@ impl Side {
 
     fn start(options: Options) -> Result<Self, String> {
         let target = Target::parse(&options.url)?;
-        let (mut server, mut pid) = (None, options.pid.unwrap_or_default());
+        let mut server = None;
+        let mut pid = options.pid.unwrap_or_default();
         if !options.command.is_empty() {
             let mut started = Server::start(&options, &target)?;
             started.wait_ready(&target, &options.ready)?;
@@ -167,9 +168,11 @@ impl Side {
     /// Sends the requests of some rounds, all of which have to succeed.
     fn load(&self, bodies: &Bodies, rounds: Range<usize>) -> Result<(), String> {
         let Self { options, target, .. } = self;
-        let (mut connections, newest_ms) = (load::connect(options, target)?, AtomicI64::new(0));
+        let mut connections = load::connect(options, target)?;
+        let newest_ms = AtomicI64::new(0);
         let sent = load::send_rounds(options, bodies, &mut connections, rounds, 0.0, &newest_ms)?;
-        let (name, seconds) = (&options.name, options.seconds);
+        let name = &options.name;
+        let seconds = options.seconds;
         match sent.first_error {
             Some(error) => Err(format!("{name}: loading: {error}")),
             None if sent.unsent > 0 => {
@@ -234,7 +237,8 @@ pub(crate) fn load_us(sides: &[Side], before_s: &[f64], samples: u64) -> Result<
 fn load_all(options: &Options, sides: &[Side], bodies: &Bodies) -> Result<Vec<f64>, String> {
     let own = sides.iter().map(|side| pair::others(&sides[0].options, &side.options));
     let own = own.collect::<Result<Vec<_>, _>>()?;
-    let (before_s, last) = (cpu_of(sides)?, options.warm + options.rounds);
+    let before_s = cpu_of(sides)?;
+    let last = options.warm + options.rounds;
     for begin in (0..last).step_by(options.turn) {
         for (side, own) in sides.iter().zip(&own) {
             side.load(own.as_ref().unwrap_or(bodies), begin..last.min(begin + options.turn))?;
@@ -257,7 +261,8 @@ pub(crate) fn run(options: &Options) -> Result<Vec<Record>, String> {
     } else {
         load_us = load_all(options, &sides, &bodies)?;
     }
-    let (visible, mut figures) = (Instant::now() + VISIBLE_MAX, Vec::new());
+    let visible = Instant::now() + VISIBLE_MAX;
+    let mut figures = Vec::new();
     for query in queries_of(&options.section) {
         let path = path(&options.query_path, query, bodies.end_ms / 1000);
         let measured = measure(&mut sides, &path, visible);
@@ -342,14 +347,16 @@ pub(crate) fn records(
 /// Adds the medians of each query on two servers, and the geometric mean and the worst of their
 /// ratios.
 fn record_figures(record: &mut Record, figures: &[Figures], pair: [usize; 2]) {
-    let (mut by_query, mut ratios) = (Record::default(), Vec::new());
+    let mut by_query = Record::default();
+    let mut ratios = Vec::new();
     for Figures { query, by_side } in figures {
         let timed = pair.map(|at| &by_side[at]);
         let [Some(ms), Some(other_ms)] = timed.map(Timed::median_ms) else {
             by_query.raw(query, "null");
             continue;
         };
-        let (ratio, is_equal) = (ms / other_ms, timed.iter().all(|timed| timed.is_equal));
+        let ratio = ms / other_ms;
+        let is_equal = timed.iter().all(|timed| timed.is_equal);
         ratios.push(ratio);
         by_query.raw(query, &format!("[{ms:.3},{other_ms:.3},{ratio:.3},{is_equal}]"));
     }

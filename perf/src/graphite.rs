@@ -124,7 +124,8 @@ pub(crate) fn compare(options: &Options) -> Result<Vec<Record>, String> {
 fn path(options: &Options, query: &str) -> String {
     let until = end_s(options) - STEP_S / 2;
     let from = until - STEP_S * options.rounds as i64;
-    let (text, range) = (escape(query), format!("from={from}&until={until}"));
+    let text = escape(query);
+    let range = format!("from={from}&until={until}");
     if query.contains('(') {
         format!("/render?target={text}&{range}&format=json&noCache=1")
     } else {
@@ -134,7 +135,8 @@ fn path(options: &Options, query: &str) -> String {
 
 /// The CPU milliseconds in each server's turns, and whether its result is that of the first.
 fn measure(sides: &mut [Side], path: &str, end_s: i64) -> Result<Vec<Timed>, String> {
-    let (mut measured, mut expected) = (Vec::new(), None);
+    let mut measured = Vec::new();
+    let mut expected = None;
     for side in sides.iter_mut() {
         let first_ms = side.turn(&side.target.get(path))?;
         let result = rows(side.connection.body(), end_s)?;

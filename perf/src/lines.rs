@@ -41,7 +41,9 @@ impl LineSocket {
     }
 
     fn line(&self, text: &mut String, number: usize, round: usize) {
-        let (host, metric, value) = (number / 100, number % 100, (number * 7 + round) % 1000);
+        let host = number / 100;
+        let metric = number % 100;
+        let value = (number * 7 + round) % 1000;
         // Writing into a string cannot fail.
         let _ = match self {
             Self::Statsd(_) => {
@@ -95,7 +97,8 @@ pub(crate) fn run(options: &Options) -> Result<Record, String> {
     let mut time_s = now_s - FIRST_S;
     let in_round = packets.len() / rounds;
     // The server gets to know the series.
-    let (begun, mut sent) = (Instant::now(), 0);
+    let begun = Instant::now();
+    let mut sent = 0;
     for (count, lines) in &mut packets[..in_round] {
         socket.date(lines, time_s);
         socket.send(lines)?;
@@ -105,7 +108,9 @@ pub(crate) fn run(options: &Options) -> Result<Record, String> {
     std::thread::sleep(SETTLING);
 
     let before = Usage::of(pid)?;
-    let (begun, mut sent, mut at) = (Instant::now(), 0, 0);
+    let begun = Instant::now();
+    let mut sent = 0;
+    let mut at = 0;
     while begun.elapsed().as_secs() < options.seconds {
         if at % in_round == 0 {
             time_s += STEP_S;

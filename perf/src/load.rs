@@ -98,7 +98,8 @@ pub(crate) fn run(
         (sent, querying.join().map_err(|_| "the query thread panicked".to_owned()))
     });
     let wall_s = begun.elapsed().as_secs_f64();
-    let (totals, stats) = (totals?, stats??);
+    let totals = totals?;
+    let stats = stats??;
     let shares = Machine::now().since(&machine);
     settle()?;
     let after = usage()?;
@@ -118,7 +119,8 @@ pub(crate) fn run(
     }
     record_queries(&mut record, options, &stats, wall_s);
     if options.again {
-        let (begun, before) = (Instant::now(), usage()?);
+        let begun = Instant::now();
+        let before = usage()?;
         let rounds = options.warm..last;
         let again = send_rounds(options, bodies, &mut connections, rounds, 0.0, &newest_ms)?;
         record_again(&mut record, &again, begun.elapsed(), before.zip(usage()?));
@@ -145,7 +147,8 @@ pub(crate) fn query_only(
     let pid = options.pid.or(server.map(Server::pid));
     let usage = || pid.map(Usage::of).transpose();
     let before = usage()?;
-    let (newest_ms, is_done) = (AtomicI64::new(options.end_ms), AtomicBool::new(false));
+    let newest_ms = AtomicI64::new(options.end_ms);
+    let is_done = AtomicBool::new(false);
     let begun = Instant::now();
     let stats = queries::run(options, target, &newest_ms, &is_done)?;
     let wall_s = begun.elapsed().as_secs_f64();

@@ -299,7 +299,8 @@ impl Options {
                 ([_, _], Some(command)) if !command.is_empty() => (None, command.clone()),
                 _ => return Err(wrong()),
             };
-            let (name, url) = (parts[0].to_owned(), parts[1].to_owned());
+            let name = parts[0].to_owned();
+            let url = parts[1].to_owned();
             Ok(Self { name, url, pid, command, ..self.clone() })
         };
         self.servers.iter().map(side).collect()

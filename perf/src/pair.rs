@@ -62,7 +62,8 @@ impl Side {
     }
 
     fn turn(&mut self, bodies: &Bodies, rounds: Range<usize>) -> Result<(), String> {
-        let (before, machine) = (Usage::of(self.server.pid())?, Machine::now());
+        let before = Usage::of(self.server.pid())?;
+        let machine = Machine::now();
         let begun = Instant::now();
         let Self { options, connections, newest_ms, .. } = self;
         process::pin(options.cpu);
@@ -86,7 +87,8 @@ impl Side {
         record.count("warm_errors", self.warmed.errors).count("turns", self.turns.len() as u64);
         let shares = (self.idle_s / wall_s, self.waiting_s / wall_s);
         load::record_machine(&mut record, totals, *wall_s, shares);
-        let (ended, series) = (Usage::of(self.server.pid())?, bodies.identities);
+        let ended = Usage::of(self.server.pid())?;
+        let series = bodies.identities;
         load::record_server(&mut record, &self.began, &ended, totals.samples, *wall_s, series);
         if options.verify {
             let expected = self.warmed.samples + totals.samples;
@@ -101,7 +103,8 @@ impl Side {
 /// The requests for the second server, if they differ from the first one's: the path stands in each
 /// request, and so does the format.
 pub(crate) fn others(options: &Options, other: &Options) -> Result<Option<Bodies>, String> {
-    let (first, second) = (Target::parse(&options.url)?, Target::parse(&other.url)?);
+    let first = Target::parse(&options.url)?;
+    let second = Target::parse(&other.url)?;
     if other.format == options.format && first.path == second.path {
         return Ok(None);
     }

@@ -75,7 +75,8 @@ pub(crate) fn exact_cpu_s(pid: u32) -> Result<f64, String> {
 pub(crate) fn wait_until_quiet(pids: &[u32]) -> Result<(), String> {
     let read = || pids.iter().copied().map(exact_cpu_s).collect::<Result<Vec<_>, _>>();
     let begun = Instant::now();
-    let (mut busy, mut used_s) = (begun, read()?);
+    let mut busy = begun;
+    let mut used_s = read()?;
     // Only a server that was loaded for long has much left to do.
     let most_s = used_s.iter().copied().fold(0.0, f64::max);
     let quiet_for = QUIET_FOR.min(Duration::from_secs_f64(most_s));

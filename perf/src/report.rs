@@ -191,9 +191,11 @@ fn text<'a>(record: &'a Value, field: &str) -> &'a str {
 /// The loads of servers that were compared.
 fn loads(out: &mut String, records: &[Value]) {
     let row = |record: &Value| {
-        let (us, other_us) = (record["load_us"].as_f64()?, record["other_load_us"].as_f64()?);
+        let us = record["load_us"].as_f64()?;
+        let other_us = record["other_load_us"].as_f64()?;
         let [section, name, other] = ["section", "name", "other"].map(|field| text(record, field));
-        let (clients, ratio) = (&record["connections"], us / other_us);
+        let clients = &record["connections"];
+        let ratio = us / other_us;
         Some(format!(
             "| {section} | {clients} | {name} | {us:.3} | {other} | {other_us:.3} | {ratio:.3} |\n"
         ))
@@ -238,7 +240,8 @@ fn growth(out: &mut String, records: &[&Value]) {
         let same = records.iter().filter(|other| program(other) == program(record));
         let least = same.min_by_key(|other| other["series"].as_u64()).unwrap_or(record);
         if least["series"] != record["series"] {
-            let (name, times) = (text(record, "name"), cpu(record) / cpu(least));
+            let name = text(record, "name");
+            let times = cpu(record) / cpu(least);
             let _ = writeln!(
                 out,
                 "- {name}: {times:.2} times the CPU per sample at {}",
@@ -271,7 +274,8 @@ fn table(out: &mut String, title: &str, columns: &[Column], records: &[&Value]) 
         }
         let cells: Vec<_> = columns.iter().map(|column| cell(&runs, column)).collect();
         let durability = runs[0]["durability"].as_str().unwrap_or_default();
-        let (cells, complete) = (cells.join(" | "), complete(&runs));
+        let cells = cells.join(" | ");
+        let complete = complete(&runs);
         let _ = writeln!(out, "| {name} | {durability} | {cells} | {complete} |");
     }
     out.push('\n');

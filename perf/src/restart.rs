@@ -40,7 +40,8 @@ pub(crate) fn run(
     // Only one request is kept, to leave the memory to the server and the page cache. Sending it
     // again changes no count.
     let last = bodies.lanes.drain(..).next().and_then(|mut lane| lane.pop());
-    let (last, bodies) = (last.ok_or("there is nothing to send")?, &bodies);
+    let last = last.ok_or("there is nothing to send")?;
+    let bodies = &bodies;
     let loaded = Usage::of(server.pid())?;
     let stopping = Instant::now();
     if options.orderly {

@@ -79,7 +79,8 @@ pub(crate) fn run(options: &Options) -> Result<(), String> {
         ));
     }
     process::pin(options.cpu);
-    let (target, metrics) = (Target::parse(&options.url)?, Target::parse(&options.other_url)?);
+    let target = Target::parse(&options.url)?;
+    let metrics = Target::parse(&options.other_url)?;
     let mut model = Model::new(options);
     let mut lanes: Vec<Vec<Chunk>> = (0..options.connections).map(|_| Vec::new()).collect();
     for (at, first) in (0..options.series).step_by(options.batch).enumerate() {
@@ -88,18 +89,21 @@ pub(crate) fn run(options: &Options) -> Result<(), String> {
     }
     // Rounds begin just after a whole second, so that a query's range covers whole rounds.
     model.start_ms = sum(&scrape(&metrics)?, "m3ring_clock_seconds")? as i64 * 1000 + 1;
-    let (begun, newest_ms) = (Instant::now(), AtomicI64::new(model.start_ms));
+    let begun = Instant::now();
+    let newest_ms = AtomicI64::new(model.start_ms);
     let round = Duration::from_secs_f64(options.series as f64 / options.rate);
     let soak = Soak { options, target, metrics, pid, data_dir, model, begun, round, newest_ms };
 
     println!("| turn | {} | CPUs |", FIGURES.map(|figure| figure.0).join(" | "));
     println!("|{}", "---|".repeat(FIGURES.len() + 2));
-    let (mut rows, mut before) = (Vec::new(), String::new());
+    let mut rows = Vec::new();
+    let mut before = String::new();
     for turn in 0..turns {
         if turn == turns - turns / 3 {
             before = scrape(&soak.metrics)?;
         }
-        let (begun, cpu_s) = (Instant::now(), process::exact_cpu_s(pid)?);
+        let begun = Instant::now();
+        let cpu_s = process::exact_cpu_s(pid)?;
         let rounds = turn * options.turn..(turn + 1) * options.turn;
         let row = soak.turn(&mut lanes, rounds.clone())?;
         soak.count_samples(rounds.end)?;
@@ -108,7 +112,8 @@ pub(crate) fn run(options: &Options) -> Result<(), String> {
         println!("| {turn} | {} | {cpus:.2} |", cells.join(" | "));
         rows.push(row);
     }
-    let (after, mut failures) = (scrape(&soak.metrics)?, growths(&rows));
+    let after = scrape(&soak.metrics)?;
+    let mut failures = growths(&rows);
     for name in ACTIVITIES {
         if sum(&after, name)? <= sum(&before, name)? {
             failures.push(format!("{name} has not grown in the last third"));
@@ -126,7 +131,8 @@ impl Soak<'_> {
     /// Writes some rounds while dashboards query, and returns the [`FIGURES`].
     fn turn(&self, lanes: &mut [Vec<Chunk>], rounds: Range<usize>) -> Result<Vec<f64>, String> {
         let is_done = AtomicBool::new(false);
-        let (mut levels, mut writes) = (Vec::new(), Latencies::default());
+        let mut levels = Vec::new();
+        let mut writes = Latencies::default();
         let (written, queried) = std::thread::scope(|scope| {
             let querying =
                 scope.spawn(|| queries::run(self.options, &self.target, &self.newest_ms, &is_done));
@@ -145,7 +151,8 @@ impl Soak<'_> {
         for lane in written {
             writes.add(&lane?);
         }
-        let (queried, levels) = (queried?, levels.into_iter().collect::<Result<Vec<_>, _>>()?);
+        let queried = queried?;
+        let levels = levels.into_iter().collect::<Result<Vec<_>, _>>()?;
         if let Some(error) = queried.first_error {
             return Err(error);
         }
@@ -165,7 +172,9 @@ impl Soak<'_> {
     /// Sends the requests of a lane, spread over their rounds.
     fn write(&self, lane: &mut [Chunk], rounds: &Range<usize>) -> Result<Latencies, String> {
         let mut connection = Connection::open(&self.target)?;
-        let (mut latencies, mut message, count) = (Latencies::default(), Vec::new(), lane.len());
+        let mut latencies = Latencies::default();
+        let mut message = Vec::new();
+        let count = lane.len();
         for round in rounds.clone() {
             for (at, chunk) in lane.iter_mut().enumerate() {
                 let body = chunk.encode(&self.model, round, &mut message, &self.target);
@@ -197,7 +206,8 @@ impl Soak<'_> {
         let Self { options, target, model, .. } = self;
         let rounds = end.min(COUNTED_TURNS * options.turn);
         let query = format!("sum(count_over_time(up[{}ms]))", model.round_ms * rounds as i64);
-        let (mut connection, time_s) = (Connection::open(target)?, self.start_ms(end) / 1000);
+        let mut connection = Connection::open(target)?;
+        let time_s = self.start_ms(end) / 1000;
         let found = queries::number(&mut connection, options, target, &query, time_s)? as usize;
         match rounds * options.series / SERIES_PER_TARGET {
             expected if expected == found => Ok(()),

@@ -104,7 +104,8 @@ pub(crate) fn run(options: &Options) -> Result<Vec<Record>, String> {
     }
     let load_us = compare::load_us(&sides, &before_s, data.samples)?;
     sides.iter().try_for_each(|side| data.verify(side))?;
-    let (mut figures, mut confirmed) = (Vec::new(), Vec::new());
+    let mut figures = Vec::new();
+    let mut confirmed = Vec::new();
     if let Some(prometheus) = &mut prometheus {
         data.send_first_metric(prometheus)?;
     }
@@ -220,7 +221,8 @@ fn measure(
     let mut by_side: Vec<_> = are_same.iter().map(timed).collect();
     for _ in 0..TURNS {
         for (at, side) in sides.iter().enumerate().filter(|(at, _)| are_same[*at].is_some()) {
-            let (url, before_s) = (format!("http://{}", side.target.address), side.cpu_s()?);
+            let url = format!("http://{}", side.target.address);
+            let before_s = side.cpu_s()?;
             run_program(
                 options,
                 "tsbs_run_queries_victoriametrics",

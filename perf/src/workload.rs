@@ -107,7 +107,8 @@ impl Bodies {
     /// No requests; the times are as if they had been encoded.
     pub(crate) fn none(options: &Options) -> Self {
         let round_ms = model::ROUND_MS;
-        let (start_ms, end_ms) = (options.start_ms(round_ms), options.end_ms);
+        let start_ms = options.start_ms(round_ms);
+        let end_ms = options.end_ms;
         Self { round_ms, start_ms, end_ms, ..Self::default() }
     }
 

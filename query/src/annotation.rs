@@ -137,8 +137,10 @@ impl Annotations {
     /// Warnings and infos as texts with line and column in `query` (line 1 if the query is not
     /// known).
     pub(crate) fn texts(&self, query: Option<&str>) -> (Vec<String>, Vec<String>) {
-        let (mut warnings, mut infos) = (Vec::new(), Vec::new());
-        let (mut warnings_left, mut infos_left) = (0, 0);
+        let mut warnings = Vec::new();
+        let mut infos = Vec::new();
+        let mut warnings_left = 0;
+        let mut infos_left = 0;
         for ((kind, text), annotation) in &self.0 {
             let (texts, left, name) = match kind {
                 Kind::Warning => (&mut warnings, &mut warnings_left, "warning"),

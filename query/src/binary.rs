@@ -72,7 +72,8 @@ pub(crate) const fn changes_meaning(op: BinaryOp) -> bool {
 
 /// Starts an operation between two vectors.
 pub(crate) fn start(call: &BinaryCall, left: Vec<Row>, right: Vec<Row>) -> Start {
-    let (mut signatures, mut signature) = (Groups::default(), Vec::new());
+    let mut signatures = Groups::default();
+    let mut signature = Vec::new();
     let matching = Grouping::new(&call.matching.labels, !call.matching.on);
     let mut members: Vec<[Vec<usize>; 2]> = Vec::new();
     for (side, rows) in [&left, &right].into_iter().enumerate() {
@@ -244,7 +245,8 @@ impl ArithmeticTask {
             }
         }
         let Some((_, b, a, signature)) = found else { return Ok(()) };
-        let (a, b) = (label_set(&self.one[a].labels), label_set(&self.one[b].labels));
+        let a = label_set(&self.one[a].labels);
+        let b = label_set(&self.one[b].labels);
         let (first, second) = if a <= b { (a, b) } else { (b, a) };
         let side = if self.swapped { "left" } else { "right" };
         let group = label_set(&self.signatures[signature]);
@@ -429,7 +431,8 @@ impl ArithmeticTask {
                     continue;
                 }
                 if self.is_mixed {
-                    let (many, one) = (Sample::Float(fill), row.sample(step, value));
+                    let many = Sample::Float(fill);
+                    let one = row.sample(step, value);
                     self.combine_mixed(seen, out, step, &many, &one)?;
                     continue;
                 }

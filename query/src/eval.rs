@@ -179,8 +179,8 @@ impl Evaluation {
     fn leaf(&mut self, fragment: usize, repeat: Option<usize>, renamed: bool) -> Start {
         let planned = &self.plan.fragments[fragment];
         let samples_max = self.plan.params.samples_max;
-        let (marks, strips) =
-            (renamed && planned.options.keeps_names, !planned.work.strip.is_empty());
+        let marks = renamed && planned.options.keeps_names;
+        let strips = !planned.work.strip.is_empty();
         let merges = strips || renamed && !marks;
         let shape = LeafShape { merges, marks, repeat, samples_max };
         let pos = planned

@@ -125,7 +125,8 @@ impl ExtendedCall {
             [] => self.lookback_ms,
             _ => self.lookback_ms.max(reach_ms(resolutions, time, 1)),
         };
-        let (mut first, mut end) = (cursor.before, cursor.within);
+        let mut first = cursor.before;
+        let mut end = cursor.within;
         if let Some(before) = first.checked_sub(1).map(|before| times[before])
             && start_ms.saturating_sub(before) < reach(before)
         {
@@ -148,7 +149,8 @@ impl ExtendedCall {
     ) -> usize {
         let without_ends = without_ends(floats);
         let track = Track::new(without_ends.as_ref(), floats);
-        let (mut cursor, mut most) = (Cursor::default(), 0);
+        let mut cursor = Cursor::default();
+        let mut most = 0;
         let scans = track.falls || self.wanted == WindowOutput::Result(RangeFunction::Changes);
         portion.begin(track.times.len(), self.lookup.count);
         for step in 0..self.lookup.count {
@@ -230,7 +232,8 @@ impl<'a> Track<'a> {
     /// Interpolates linearly between sample `at` and the next one. A counter reset between them is
     /// taken to happen right after the first, to zero.
     fn between(&self, at: usize, time_ms: i64, is_counter: bool) -> f64 {
-        let (mut from, to) = (self.values[at], self.values[at + 1]);
+        let mut from = self.values[at];
+        let to = self.values[at + 1];
         if is_counter && to < from {
             from = 0.0;
         }
@@ -256,7 +259,8 @@ impl<'a> Track<'a> {
         edges: Edges,
         is_counter: bool,
     ) -> (f64, f64) {
-        let (first, last) = (at.start, at.end - 1);
+        let first = at.start;
+        let last = at.end - 1;
         let is_smoothed = edges == Edges::Smoothed;
         let left = if is_smoothed && self.times[first] < start_ms {
             self.between(first, start_ms, is_counter)

@@ -195,8 +195,14 @@ impl Fold {
     }
 
     pub(crate) fn new(op: AggregateOp, grouping: Grouping) -> Self {
-        let (groups, columns, histograms, group) = Default::default();
-        Self { op, grouping, groups, columns, histograms, group }
+        Self {
+            op,
+            grouping,
+            groups: Groups::default(),
+            columns: Vec::new(),
+            histograms: Box::default(),
+            group: Vec::new(),
+        }
     }
 
     /// The number of a group, whose column is created if necessary.
@@ -235,7 +241,8 @@ impl Fold {
     /// Folds the cells of a row whose labels derive from the block `canonical`, without building
     /// them. No cell may be a histogram, unless the operator only counts.
     pub(crate) fn add_cells(&mut self, canonical: &[u8], row: &Row) {
-        let (op, group) = (self.op, self.group_of(canonical));
+        let op = self.op;
+        let group = self.group_of(canonical);
         let cells = self.columns[group].cover(row.span()).iter_mut().zip(&row.values);
         let cells = cells.filter(|(_, v)| !is_absent(**v));
         match op {
@@ -448,9 +455,11 @@ fn merge_avg(cell: &mut Cell, from: Cell) {
             return;
         }
     }
-    let (a, b) = (as_mean(*cell), as_mean(from));
+    let a = as_mean(*cell);
+    let b = as_mean(from);
     let count = a.count + b.count;
-    let (share_a, share_b) = (a.count / count, b.count / count);
+    let share_a = a.count / count;
+    let share_b = b.count / count;
     let c = share_a * a.c + share_b * b.c;
     let (value, c) = add_compensated(share_b * b.value, share_a * a.value, c);
     *cell = Cell { value, c, count };

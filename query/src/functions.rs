@@ -169,7 +169,8 @@ impl VectorScalarTask {
     /// The operator on a row that may have histograms.
     fn apply_mixed(&mut self, index: usize) {
         let VectorScalarCall { op, return_bool, scalar_left, .. } = self.call;
-        let (scalar, notes) = (&self.scalar, &mut self.notes);
+        let scalar = &self.scalar;
+        let notes = &mut self.notes;
         self.rows[index].map_samples(|step, sample| {
             let other = Sample::Float(scalar.get(step).copied().unwrap_or(f64::NAN));
             let (left, right) = if scalar_left { (&other, &sample) } else { (&sample, &other) };

@@ -306,7 +306,8 @@ fn overlay(under: &mut Row, over: &Row) -> Result<(), QueryError> {
     let end = under.span().end.max(over.span().end);
     let mut values = Vec::with_capacity(end - first);
     for step in first..end {
-        let (a, b) = (under.at(step), over.at(step));
+        let a = under.at(step);
+        let b = over.at(step);
         values.push(match (is_absent(a), is_absent(b)) {
             (false, false) => return Err(QueryError::same_labelset()),
             (true, _) => b,

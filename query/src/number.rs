@@ -76,8 +76,8 @@ pub(crate) fn quantile(q: f64, values: &mut [f64]) -> f64 {
     let upper = (lower + 1.0).min(last);
     let weight = rank - rank.floor();
     #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "0 ..= last")]
-    let (lower, upper) = (lower as usize, upper as usize);
-    values[lower] * (1.0 - weight) + values[upper] * weight
+    let value_at = |position: f64| values[position as usize];
+    value_at(lower) * (1.0 - weight) + value_at(upper) * weight
 }
 
 /// Whether `a` and `b` differ by less than `epsilon` of their sum.

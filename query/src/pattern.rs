@@ -38,8 +38,10 @@ fn pattern_matches_empty(pattern: &str) -> Result<bool, PatternError> {
 /// empty text. `None` for any other pattern, which may be invalid.
 fn simple_matches_empty(pattern: &str) -> Option<bool> {
     // Whether an earlier alternative matches, and whether this one does so far.
-    let (mut any, mut this) = (false, true);
-    let (mut outside, mut dots) = (None, 0);
+    let mut any = false;
+    let mut this = true;
+    let mut outside = None;
+    let mut dots = 0;
     let mut bytes = pattern.bytes().peekable();
     while let Some(byte) = bytes.next() {
         match byte {

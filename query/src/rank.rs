@@ -72,7 +72,8 @@ impl Ranking {
         self.grouping.select(canonical, &mut self.group);
         let Some(group) = self.groups.find(&self.group) else { return self.k > 0 };
         let candidates = &self.candidates[group];
-        let (k, largest) = (self.k, self.largest);
+        let k = self.k;
+        let largest = self.largest;
         row.samples().any(|(step, value)| {
             let step = step.checked_sub(candidates.first);
             let list = step.and_then(|step| candidates.steps.get(step));
@@ -101,7 +102,8 @@ impl Ranking {
         let mut entered = false;
         for (step, value) in row.samples() {
             let list = self.candidates[group].at(step);
-            let (series, largest) = (&self.series, self.largest);
+            let series = &self.series;
+            let largest = self.largest;
             let key = &series[id as usize].1;
             let is_before = |(v, s): &(f64, u32)| {
                 let order = prefer(largest, *v, value);

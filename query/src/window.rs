@@ -251,7 +251,8 @@ pub(crate) fn walk(
                 kept.1.push(value);
             }
         }
-        (times, values) = (&kept.0, &kept.1);
+        times = &kept.0;
+        values = &kept.1;
     }
     let known;
     let (starts, overlaps): (&[SampleStart], &[usize]) = if scratch.starts.is_empty() {
@@ -336,8 +337,12 @@ impl Walker<'_> {
     }
 
     fn run(&mut self, annotations: &mut Annotations, row: &mut Row) -> Result<usize, QueryError> {
-        let (mut low, mut high, mut most, mut widest) = (0, 0, 0, 0);
-        let (mut passed_by_low, mut passed_by_high) = (0, 0);
+        let mut low = 0;
+        let mut high = 0;
+        let mut most = 0;
+        let mut widest = 0;
+        let mut passed_by_low = 0;
+        let mut passed_by_high = 0;
         let scans = self.call.function.scans();
         for step in 0..self.call.lookup.count {
             if self.scratch.portion.ends_at(step) {
@@ -361,7 +366,8 @@ impl Walker<'_> {
                 if scans {
                     self.scratch.portion.spend(high - first);
                 }
-                let (samples, is_widened) = (first..high, first < low);
+                let samples = first..high;
+                let is_widened = first < low;
                 let found = self.evaluate(step, end_ms, samples, is_widened, annotations)?;
                 if let Some(value) = found {
                     row.push(step, value);
@@ -447,7 +453,8 @@ impl Walker<'_> {
                 return Ok(predict_linear(window.times, values, eval_ms, ahead));
             }
             F::Smoothing => {
-                let (smoothing, trend) = (self.args[0].at(step), self.args[1].at(step));
+                let smoothing = self.args[0].at(step);
+                let trend = self.args[1].at(step);
                 return double_exponential_smoothing(values, smoothing, trend);
             }
             F::TimeOfFirst => seconds(window.times[0]),
@@ -508,7 +515,8 @@ impl Walker<'_> {
         if count < 2 && zero_ms.is_none() {
             return None;
         }
-        let (first, last) = (window.values[0], window.values[count - 1]);
+        let first = window.values[0];
+        let last = window.values[count - 1];
         let mut result = last - first;
         if counter {
             let all = self.values;
@@ -516,7 +524,8 @@ impl Walker<'_> {
                 result += all[at - 1];
             }
         }
-        let (first_ms, last_ms) = (window.times[0], window.times[count - 1]);
+        let first_ms = window.times[0];
+        let last_ms = window.times[count - 1];
         let sampled = Sampled { first_ms, last_ms, count };
         if let Some(zero_ms) = zero_ms {
             let mut factor = extrapolation_from(zero_ms, sampled, window.end_ms);
@@ -613,7 +622,11 @@ fn extrapolation(
 }
 
 fn variance(values: &[f64]) -> f64 {
-    let (mut count, mut mean, mut mean_c, mut aux, mut aux_c) = (0.0, 0.0, 0.0, 0.0, 0.0);
+    let mut count = 0.0;
+    let mut mean = 0.0;
+    let mut mean_c = 0.0;
+    let mut aux = 0.0;
+    let mut aux_c = 0.0;
     for &value in values {
         count += 1.0;
         let delta = value - (mean + mean_c);
@@ -630,10 +643,12 @@ fn changes(values: &[f64]) -> f64 {
 }
 
 fn time_of(window: &Window<'_>, better: impl Fn(f64, f64) -> bool) -> f64 {
-    let (mut best, mut at) = (window.values[0], window.times[0]);
+    let mut best = window.values[0];
+    let mut at = window.times[0];
     for (&time, &value) in window.times.iter().zip(window.values) {
         if better(value, best) || best.is_nan() {
-            (best, at) = (value, time);
+            best = value;
+            at = time;
         }
     }
     seconds(at)
@@ -646,7 +661,8 @@ fn instant_change(window: &Window<'_>, is_reset: Option<bool>) -> Option<f64> {
     if count < 2 {
         return None;
     }
-    let (before, last) = (window.values[count - 2], window.values[count - 1]);
+    let before = window.values[count - 2];
+    let last = window.values[count - 1];
     let interval = window.times[count - 1] - window.times[count - 2];
     if interval == 0 {
         return None;

@@ -143,7 +143,8 @@ mod tests {
     fn starts(blocks: &Blocks, minutes: std::ops::Range<i64>) -> Vec<i64> {
         let mut starts = Vec::new();
         for minute in minutes {
-            let (before, here) = (minute * MINUTE - 1, minute * MINUTE);
+            let before = minute * MINUTE - 1;
+            let here = minute * MINUTE;
             let step = blocks.number_of(here) - blocks.number_of(before);
             assert!((0..=1).contains(&step), "minute {minute}: a step of {step}");
             assert_eq!(blocks.number_of(here), blocks.number_of(here + MINUTE - 1));

@@ -98,7 +98,8 @@ impl Cells {
         let cell = self.at(tail);
         debug_assert_eq!(cell.used, used, "a series knows how full its last cell is");
         let Some(room) = cell.payload[usize::from(used)..].first_chunk_mut() else { return false };
-        (*room, cell.used) = (*bytes, used + len);
+        *room = *bytes;
+        cell.used = used + len;
         true
     }
 
@@ -132,7 +133,8 @@ impl Cells {
             if cell.next == NO_CELL || at < end {
                 break;
             }
-            (id, before) = (cell.next, end);
+            id = cell.next;
+            before = end;
         }
         (id, before)
     }

@@ -188,7 +188,10 @@ fn integer(bits: u64) -> Option<i64> {
 
 /// Appends the samples of a stream that follow on its `start` to `out`.
 pub fn encode_all(start: Start, rest: impl Iterator<Item = (i64, u64)>, out: &mut Vec<u8>) {
-    let (mut last_ts, mut last_bits, mut last_step, mut run) = (start.ts_ns, start.bits, 0u32, 0);
+    let mut last_ts = start.ts_ns;
+    let mut last_bits = start.bits;
+    let mut last_step = 0u32;
+    let mut run = 0;
     for (ts, bits) in rest {
         let step = ts.wrapping_sub(last_ts) / start.unit.ns();
         if step == i64::from(last_step) && bits == last_bits && run < u16::MAX {
@@ -201,7 +204,8 @@ pub fn encode_all(start: Start, rest: impl Iterator<Item = (i64, u64)>, out: &mu
             encode(last_step, step, last_bits, bits).append_to(out);
             last_step = u32::try_from(step).unwrap_or(0);
         }
-        (last_ts, last_bits) = (ts, bits);
+        last_ts = ts;
+        last_bits = bits;
     }
     if run > 0 {
         encode_run(run).append_to(out);
@@ -280,7 +284,8 @@ pub fn decode_counted(
     while !bytes.is_empty() {
         // A few bytes can encode very many samples, so the count is checked periodically.
         let piece = &bytes[..bytes.len().min(PIECE_BYTES)];
-        let (mut rest, mut samples) = (piece, 0);
+        let mut rest = piece;
+        let mut samples = 0;
         let mut counted = |ts, bits| {
             samples += 1;
             each(ts, bits);
@@ -336,7 +341,8 @@ impl StreamCursor {
     /// before a run that reaches `ts_ns`, because a run at the end may still grow.
     pub fn find(&mut self, mut rest: &[u8], ts_ns: i64) -> Result<Option<u64>, CorruptStream> {
         while self.decoder.ts < ts_ns && !rest.is_empty() {
-            let (mut next, mut after) = (self.decoder, rest);
+            let mut next = self.decoder;
+            let mut after = rest;
             if rest[0] & 7 == CLASS_RUN {
                 let count = Decoder::run(&mut after)?;
                 let step_ns = next.step.wrapping_mul(next.unit_ns);
@@ -353,7 +359,8 @@ impl StreamCursor {
                 }
             }
             self.at += rest.len() - after.len();
-            (self.decoder, rest) = (next, after);
+            self.decoder = next;
+            rest = after;
         }
         Ok((self.decoder.ts == ts_ns).then_some(self.decoder.bits))
     }
@@ -378,7 +385,8 @@ impl Decoder {
         // The value as an integer, if it is known to be one.
         let mut whole = None;
         while let Some(token) = bytes.first_chunk::<WINDOW>() {
-            let (time_class, class) = (token[0] & 7, usize::from(token[0] >> 3));
+            let time_class = token[0] & 7;
+            let class = usize::from(token[0] >> 3);
             if time_class == CLASS_RUN && class < 31 {
                 for _ in 0..class {
                     ts = ts.wrapping_add(step.wrapping_mul(unit_ns));
@@ -388,7 +396,8 @@ impl Decoder {
                 continue;
             }
             let Some(step_bytes) = STEP_BYTES.get(usize::from(time_class)) else { break };
-            let (step_bytes, value_at) = (u32::from(*step_bytes), usize::from(1 + step_bytes));
+            let value_at = usize::from(1 + step_bytes);
+            let step_bytes = u32::from(*step_bytes);
             let changed = step + signed(word(token, 1), step_bytes);
             if u32::try_from(changed).is_err() {
                 break;

@@ -230,7 +230,8 @@ impl Merger {
         }
         let mut batch = Batch { rows: vec![Vec::new(); self.tables.len()], ..Batch::default() };
         while batch.series.len() < SERIES_AT_ONCE {
-            let (begin, places) = (batch.labels.len(), batch.places.len());
+            let begin = batch.labels.len();
+            let places = batch.places.len();
             let mut first: Option<&[u8]> = None;
             for file in 0..self.tables.len() {
                 let Some(row) = self.row(file) else { continue };
@@ -282,7 +283,8 @@ impl Merger {
 
     /// Merges the samples of a batch, which `loaded` has by file.
     fn add(&mut self, batch: &Batch, loaded: &[LoadedRows]) -> Result<(), BlockError> {
-        let (mut runs, mut place) = (Runs::default(), Runs::default());
+        let mut runs = Runs::default();
+        let mut place = Runs::default();
         runs.want_details(true);
         let labels: Vec<_> = batch.series.iter().map(|(at, _)| &batch.labels[at.clone()]).collect();
         let hashed = labels.iter().copied().zip(LabelsHash::of_each(&labels));
@@ -297,8 +299,10 @@ impl Merger {
             }
             runs.settle();
             if !runs.times().is_empty() {
-                let (times, values) = (runs.times(), runs.values());
-                let (histograms, details) = (runs.histograms(), runs.details());
+                let times = runs.times();
+                let values = runs.values();
+                let histograms = runs.histograms();
+                let details = runs.details();
                 self.builder.push_with(labels, times, values, histograms, details);
             }
         }

@@ -251,7 +251,8 @@ impl Exemplars {
     #[must_use]
     pub fn log_piece(&self, numbers: &Range<u64>, bytes_max: u64) -> (Range<u64>, u64) {
         let begin = numbers.start.max(self.first);
-        let (mut end, mut bytes) = (begin, 0);
+        let mut end = begin;
+        let mut bytes = 0;
         while end < numbers.end
             && let Some(held) = self.get(end)
         {

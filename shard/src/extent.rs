@@ -99,7 +99,8 @@ mod tests {
 
     #[test]
     fn the_clock_alone_hides_nothing() {
-        let (extent, day) = (Extent::default(), Span::from_s(86_400));
+        let extent = Extent::default();
+        let day = Span::from_s(86_400);
         assert_eq!(extent.kept_from(10 * day.0, day), 9 * day.0, "nothing is stored");
         extent.add(3 * day.0, 5 * day.0);
         extent.add(4 * day.0, 4 * day.0 + 1);

@@ -76,7 +76,8 @@ impl Flusher {
         let (blocks, dir, content) = {
             let store = store.borrow();
             let store = store.namespace(namespace).ok_or(FlushError::Deleted)?;
-            let (blocks, dir) = (store.blocks().clone(), store.volumes().dir().clone());
+            let blocks = store.blocks().clone();
+            let dir = store.volumes().dir().clone();
             (blocks, dir, store.frozen_content())
         };
         let part = ShardRange::of_core(self.core, self.shards.core_count);

@@ -130,7 +130,8 @@ impl LabelStore {
     #[inline(always)]
     fn ranges(&self, labels: LabelRef) -> impl Iterator<Item = (&[u8], &[u8])> {
         let (base, mut rest) = record(&self.arena, labels.place);
-        let (base, mut left) = (record(&self.arena, LabelOffset(base)).1, labels.len as usize);
+        let base = record(&self.arena, LabelOffset(base)).1;
+        let mut left = labels.len as usize;
         std::iter::from_fn(move || {
             let head = rest.first_chunk::<6>().filter(|_| left > 0)?;
             let number = |at: usize| usize::from(u16::from_le_bytes([head[at], head[at + 1]]));
@@ -205,7 +206,8 @@ fn write_record(canonical: &[u8], place: LabelOffset, base: &[u8], record: &mut 
     }
     record.clear();
     record.extend_from_slice(&place.0.to_le_bytes());
-    let (mut rest, mut base_rest) = (canonical, base);
+    let mut rest = canonical;
+    let mut base_rest = base;
     while !rest.is_empty() {
         let own;
         (own, base_rest) = next_in_common(rest, base_rest);
@@ -214,14 +216,16 @@ fn write_record(canonical: &[u8], place: LabelOffset, base: &[u8], record: &mut 
             record.extend_from_slice(&(number as u16).to_le_bytes());
         }
         record.extend_from_slice(&rest[..own]);
-        (rest, base_rest) = (&rest[own + shared..], &base_rest[shared..]);
+        rest = &rest[own + shared..];
+        base_rest = &base_rest[shared..];
     }
     record.len() <= canonical.len() * 2 / 3
 }
 
 /// The bytes of `labels` before the first label that `base` has too, and the base from there on.
 fn next_in_common<'a>(labels: &[u8], mut base: &'a [u8]) -> (usize, &'a [u8]) {
-    let (mut own, mut others) = (0, fields(base));
+    let mut own = 0;
+    let mut others = fields(base);
     let mut other = others.next();
     for label in fields(labels) {
         while let Some(one) = other {
@@ -232,7 +236,8 @@ fn next_in_common<'a>(labels: &[u8], mut base: &'a [u8]) -> (usize, &'a [u8]) {
             if order.is_eq() && one.value == label.value {
                 return (own, base);
             }
-            (base, other) = (&base[one.bytes.len()..], others.next());
+            base = &base[one.bytes.len()..];
+            other = others.next();
             if order.is_eq() {
                 break;
             }

@@ -357,8 +357,10 @@ impl NamespaceStore {
     fn log_labels(&mut self, series: u32, payload: &mut Payload) {
         let (hot, cold) = self.table.entry(series);
         hot.set_logged();
-        let (shard, kind) = (cold.shard.0, cold.kind);
-        let (labels, before) = (self.table.labels(series), payload.len());
+        let shard = cold.shard.0;
+        let kind = cold.kind;
+        let labels = self.table.labels(series);
+        let before = payload.len();
         payload.series(self.id, series, shard, kind, &labels);
         let bytes = payload.len() - before;
         if series < self.logged_before {
@@ -425,7 +427,8 @@ impl NamespaceStore {
     fn fold_if_due(&mut self, series: u32) {
         let late = &mut self.late[State::Current as usize];
         if late.is_fold_due(series, self.table.cold(series).parts(State::Current)) {
-            let (entry, buffers) = (self.table.entry(series), &mut self.fold_buffers);
+            let entry = self.table.entry(series);
+            let buffers = &mut self.fold_buffers;
             let folded = late.fold(series, entry, &mut self.cells, &self.blocks, buffers);
             self.stats.broken_streams += u64::from(folded.is_err());
             self.searches.remove(series);
@@ -560,7 +563,8 @@ impl NamespaceStore {
     #[must_use]
     pub fn search(&self, matchers: &Matchers, from_ns: i64, to_ns: i64) -> Postings {
         let found = self.search_all_time(matchers);
-        let (first, last) = (self.blocks.number_of(from_ns), self.blocks.number_of(to_ns));
+        let first = self.blocks.number_of(from_ns);
+        let last = self.blocks.number_of(to_ns);
         if first > last {
             return Postings::default();
         }
@@ -582,7 +586,8 @@ impl NamespaceStore {
     /// The number of blocks with samples that `from_ns..=to_ns` touches.
     #[must_use]
     pub fn blocks_within(&self, from_ns: i64, to_ns: i64) -> u64 {
-        let (first, last) = (self.blocks.number_of(from_ns), self.blocks.number_of(to_ns));
+        let first = self.blocks.number_of(from_ns);
+        let last = self.blocks.number_of(to_ns);
         if first > last {
             return 0;
         }
@@ -595,7 +600,8 @@ impl NamespaceStore {
     /// Whether there are samples in every block that `from_ns..=to_ns` touches.
     #[must_use]
     pub fn has_all_blocks(&self, from_ns: i64, to_ns: i64) -> bool {
-        let (first, last) = (self.blocks.number_of(from_ns), self.blocks.number_of(to_ns));
+        let first = self.blocks.number_of(from_ns);
+        let last = self.blocks.number_of(to_ns);
         let wanted = i64::from(last).saturating_sub(i64::from(first)).saturating_add(1);
         self.blocks_within(from_ns, to_ns) as i64 >= wanted
     }

@@ -104,7 +104,8 @@ impl PendingSamples {
 
     fn sort(&mut self) {
         settle(&mut self.samples);
-        (self.sorted, self.scanned) = (self.samples.len() as u32, 0);
+        self.sorted = self.samples.len() as u32;
+        self.scanned = 0;
     }
 
     /// Returns whether any sample is left.
@@ -227,7 +228,8 @@ impl OutOfOrder {
             hot.overwrite(ts_ns, bits);
         }
         while let Some(&(first_ns, _)) = rest.first() {
-            let (block, last_ns) = (blocks.number_of(first_ns), blocks.bounds(first_ns).1);
+            let block = blocks.number_of(first_ns);
+            let last_ns = blocks.bounds(first_ns).1;
             let of_block = &rest[..rest.partition_point(|(ts_ns, _)| *ts_ns <= last_ns)];
             let streams = cold.parts(State::Current);
             let (replaced, count) = next_group(streams, of_block);

@@ -193,7 +193,8 @@ mod tests {
             for shard in 0..LOCAL_SHARDS {
                 loads[usize::from(core(shards(core_count), shard).0)] += 1;
             }
-            let (least, most) = (loads.iter().min().unwrap(), loads.iter().max().unwrap());
+            let least = loads.iter().min().unwrap();
+            let most = loads.iter().max().unwrap();
             assert!(most - least <= 1, "{core_count} cores: {least} to {most}");
         }
     }

@@ -187,7 +187,8 @@ impl<'a> PackedEntry<'a> {
 
 fn write_stream(samples: &Runs, out: &mut Vec<u8>) {
     let times = samples.times();
-    let (first, last) = (times[0], times[times.len() - 1]);
+    let first = times[0];
+    let last = times[times.len() - 1];
     let is_whole = |ts_ns: &i64| Unit::Millisecond.holds(*ts_ns);
     // A longer step would not fit, and nanoseconds may wrap around.
     let is_short = last.checked_sub(first).is_some();

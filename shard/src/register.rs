@@ -71,7 +71,8 @@ pub struct NeededSegments {
 pub fn all_of(segments: &[SegmentId]) -> BTreeMap<LogId, NeededSegments> {
     let logs = segments.chunk_by(|a, b| (a.epoch, a.core) == (b.epoch, b.core));
     let needed = |log: &[SegmentId]| {
-        let (first, last) = (log.first()?, log.last()?);
+        let first = log.first()?;
+        let last = log.last()?;
         let is_whole = (last.seq - first.seq) as usize + 1 == log.len();
         let needed = NeededSegments { from: first.seq, until: last.seq + 1, since_ns: 0 };
         is_whole.then_some(((first.epoch, first.core), needed))

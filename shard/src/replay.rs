@@ -60,8 +60,10 @@ pub struct LogCorruption {
 
 impl fmt::Display for LogCorruption {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (file, offset, bytes, what) =
-            (self.file.display(), self.offset, self.bytes, &self.what);
+        let file = self.file.display();
+        let offset = self.offset;
+        let bytes = self.bytes;
+        let what = &self.what;
         write!(f, "{file} at offset {offset}: {what}; {bytes} bytes are not served")
     }
 }
@@ -332,7 +334,8 @@ impl LogReader<'_> {
                     self.ordinals.clear();
                 }
                 if header.first_frame > self.next_frame && !self.gap {
-                    let (next, first) = (self.next_frame, header.first_frame);
+                    let next = self.next_frame;
+                    let first = header.first_frame;
                     let what = format!("frames {next} to {} are missing before it", first - 1);
                     self.corruption(id, 0, 0, &what);
                 }
@@ -418,7 +421,8 @@ impl LogReader<'_> {
     }
 
     async fn apply(&mut self, payload: &[u8]) -> Result<(), BadEntry> {
-        let (mut next_stamp_ms, mut last) = (0, LastSeries::default());
+        let mut next_stamp_ms = 0;
+        let mut last = LastSeries::default();
         for entry in Entries(payload) {
             self.work = self.work.saturating_add(SAMPLES_PER_ENTRY);
             if self.work >= SAMPLES_AT_ONCE {

@@ -243,13 +243,15 @@ impl Runs {
         let (times, values) = &mut self.merged;
         times.clear();
         values.clear();
-        let (mut old, mut new) = (from, begin);
+        let mut old = from;
+        let mut new = begin;
         while old < begin || new < self.times.len() {
             let has_both = old < begin && new < self.times.len();
             if has_both && self.times[old] == self.times[new] {
                 times.push(self.times[new]);
                 values.push(prevailing(self.values[old], self.values[new]));
-                (old, new) = (old + 1, new + 1);
+                old += 1;
+                new += 1;
                 continue;
             }
             let is_old = new == self.times.len() || has_both && self.times[old] < self.times[new];

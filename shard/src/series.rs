@@ -301,7 +301,8 @@ impl Hot {
         if let Some(first) = first {
             cold.head = first;
         }
-        (self.tail, self.tail_len) = (tail, cells.len_of(tail));
+        self.tail = tail;
+        self.tail_len = cells.len_of(tail);
     }
 
     #[inline(never)]
@@ -408,8 +409,16 @@ impl Cold {
     /// The initial state of a new series in `shard` with values of `kind`.
     #[must_use]
     pub fn new(shard: ShardId, kind: ValueKind) -> Self {
-        let (hash, parts) = Default::default();
-        Self { shard, kind, hash, open_start: (0, 0), head: NO_CELL, parts, flushed: 0, frozen: 0 }
+        Self {
+            shard,
+            kind,
+            hash: Cell::default(),
+            open_start: (0, 0),
+            head: NO_CELL,
+            parts: Vec::new(),
+            flushed: 0,
+            frozen: 0,
+        }
     }
 
     /// The blocks of the closed streams.
@@ -434,7 +443,8 @@ impl Cold {
     /// The closed streams in this state.
     #[must_use]
     pub fn parts(&self, state: State) -> &[ClosedStream] {
-        let (flushed, frozen) = (self.flushed as usize, self.frozen as usize);
+        let flushed = self.flushed as usize;
+        let frozen = self.frozen as usize;
         match state {
             State::Flushed => &self.parts[..flushed],
             State::Frozen => &self.parts[flushed..frozen],
@@ -487,7 +497,8 @@ impl Cold {
 
     /// Drops closed streams that end before `limit_ns` and returns their size in bytes.
     pub fn expire(&mut self, limit_ns: i64) -> u64 {
-        let (flushed, frozen) = (self.flushed as usize, self.frozen as usize);
+        let flushed = self.flushed as usize;
+        let frozen = self.frozen as usize;
         let mut freed = 0;
         let mut at = 0;
         self.parts.retain(|part| {

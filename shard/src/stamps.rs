@@ -210,7 +210,8 @@ mod tests {
     #[test]
     fn pages_hold_what_a_map_does() {
         let mut random = Random::new("pages_hold_what_a_map_does");
-        let (mut stamps, mut wanted) = (Stamps::default(), BTreeMap::new());
+        let mut stamps = Stamps::default();
+        let mut wanted = BTreeMap::new();
         for stamp_ms in 1..8_000 {
             // Half of them are appended, as in a backlog.
             let ts_ns: i64 = if stamp_ms % 2 == 0 { stamp_ms } else { random.below(stamp_ms) };

@@ -35,7 +35,6 @@ impl CoreStore {
     #[must_use]
     pub fn new(core: CoreId, shards: ShardMap, blocks_dir: PathBuf) -> Self {
         let label_limits = LabelLimits::default();
-        let (namespaces, exemplars) = Default::default();
         let series_max = u32::MAX;
         Self {
             core,
@@ -43,8 +42,8 @@ impl CoreStore {
             series_max,
             label_limits,
             blocks_dir,
-            namespaces,
-            exemplars,
+            namespaces: BTreeMap::default(),
+            exemplars: Exemplars::default(),
             is_replica: false,
         }
     }
@@ -97,7 +96,8 @@ impl CoreStore {
             match self.namespaces.get_mut(&id) {
                 Some(store) => store.set_options(options),
                 None => {
-                    let (shards, core) = (self.shards, self.core);
+                    let shards = self.shards;
+                    let core = self.core;
                     let mut store =
                         NamespaceStore::in_dir(id, options, shards, core, &self.blocks_dir);
                     store.set_series_max(self.series_max);
@@ -145,14 +145,16 @@ impl CoreStore {
     /// # Errors
     /// If a directory or the tombstones cannot be read, or a file cannot be removed.
     pub async fn find_volumes(&mut self) -> io::Result<u32> {
-        let (core, shards) = (self.core, self.shards);
+        let core = self.core;
+        let shards = self.shards;
         let mut last_epoch = 0;
         for store in self.namespaces.values_mut() {
             let dir = Rc::clone(store.volumes().dir());
             if !file::exists(&dir).await? {
                 continue;
             }
-            let (mut found, mut corrupt) = (Vec::new(), Vec::new());
+            let mut found = Vec::new();
+            let mut corrupt = Vec::new();
             for entry in file::list_dir(&dir).await? {
                 if let Some(name) = BlockName::parse(&entry.name) {
                     last_epoch = last_epoch.max(name.volume.epoch);
@@ -218,7 +220,8 @@ impl CoreStore {
     /// their lists. With `is_held` only what is past the grace period ([`Extent::free_before`]).
     /// Returns the bytes of samples freed, and the files that this core removes.
     pub fn expire(&mut self, now_ns: i64, is_held: bool) -> (u64, Vec<Rc<VolumeFile>>) {
-        let (mut bytes, mut expired) = (0, Vec::new());
+        let mut bytes = 0;
+        let mut expired = Vec::new();
         for store in self.namespaces.values_mut() {
             let held_ns = if is_held { store.extent().free_before() } else { i64::MAX };
             let limit_ns = store.kept_from(now_ns).min(held_ns);
@@ -226,7 +229,8 @@ impl CoreStore {
             bytes += store.expire(limit_ns);
             expired.extend(store.volumes_mut().expire(limit_ns));
         }
-        let (core, shards) = (self.core, self.shards);
+        let core = self.core;
+        let shards = self.shards;
         expired.retain(|file| file.name.part.is_kept_by(core, shards));
         (bytes, expired)
     }
@@ -239,10 +243,12 @@ impl CoreStore {
         mut bytes: u64,
         may_go: impl Fn(&NamespaceFile) -> bool,
     ) -> Vec<Rc<VolumeFile>> {
-        let (core, shards) = (self.core, self.shards);
+        let core = self.core;
+        let shards = self.shards;
         let mut taken = Vec::new();
         for store in self.namespaces.values_mut() {
-            let (id, limit_ns) = (store.id(), store.kept_from(now_ns));
+            let id = store.id();
+            let limit_ns = store.kept_from(now_ns);
             let may_go =
                 |name: &BlockName| name.part.is_kept_by(core, shards) && may_go(&(id, *name));
             let files = store.volumes_mut().take_oldest(limit_ns, bytes, may_go);

@@ -106,7 +106,8 @@ impl SeriesTable {
     /// Hot and cold state of `series`, mutable.
     #[inline]
     pub fn entry(&mut self, series: u32) -> (&mut Hot, &mut Cold) {
-        let (piece, at) = (series as usize / PIECE, series as usize % PIECE);
+        let piece = series as usize / PIECE;
+        let at = series as usize % PIECE;
         (&mut self.hot[piece][at], &mut self.cold[piece][at])
     }
 

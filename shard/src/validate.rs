@@ -54,7 +54,8 @@ impl SampleValidator {
         let mut rejected = WriteOutcome::default();
         // Only the last rejection gets a message: formatting all would take longer than storing the
         // samples.
-        let (mut out_of_window, mut last) = (0, None);
+        let mut out_of_window = 0;
+        let mut last = None;
         let WriteBatch { samples, buffer, .. } = batch;
         samples.retain(|sample, extra| {
             if self.is_aggregate_only && extra.is_some_and(|extra| extra.histogram.is_some()) {

@@ -232,8 +232,17 @@ impl Volumes {
     #[must_use]
     pub fn new(blocks: &Path, namespace: NamespaceId) -> Self {
         let dir = block::directory(blocks, namespace).into();
-        let (visible, recent, corrupt, unaware, receipts, uses, filter) = Default::default();
-        Self { dir, namespace, visible, recent, corrupt, unaware, receipts, uses, filter }
+        Self {
+            dir,
+            namespace,
+            visible: VolumeList::default(),
+            recent: Vec::new(),
+            corrupt: Vec::new(),
+            unaware: Vec::new(),
+            receipts: BTreeMap::default(),
+            uses: Rc::default(),
+            filter: Arc::default(),
+        }
     }
 
     pub(crate) const fn filter(&self) -> &Arc<SeriesFilter> {
@@ -335,20 +344,20 @@ impl Volumes {
     }
 
     fn file(&self, FinishedFile { name, bytes }: FinishedFile) -> Rc<VolumeFile> {
-        let (dir, namespace) = (Rc::clone(&self.dir), self.namespace);
-        let (open, used, is_corrupt, purged, deleted) = Default::default();
+        let dir = Rc::clone(&self.dir);
+        let namespace = self.namespace;
         let uses = Rc::clone(&self.uses);
         Rc::new(VolumeFile {
             name,
             bytes,
             dir,
             namespace,
-            open,
-            used,
+            open: RefCell::default(),
+            used: Cell::default(),
             uses,
-            is_corrupt,
-            purged,
-            deleted,
+            is_corrupt: Cell::default(),
+            purged: Default::default(),
+            deleted: RefCell::default(),
         })
     }
 

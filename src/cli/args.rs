@@ -65,8 +65,10 @@ pub(super) struct Invocation {
 
 impl Invocation {
     pub(super) fn parse(args: impl IntoIterator<Item = String>) -> Result<Self, UsageError> {
-        let (mut words, mut switches) = (Vec::new(), Vec::new());
-        let (mut sources, mut given) = (Sources::default(), Vec::new());
+        let mut words = Vec::new();
+        let mut switches = Vec::new();
+        let mut sources = Sources::default();
+        let mut given = Vec::new();
         let mut args = args.into_iter();
         while let Some(arg) = args.next() {
             if !arg.starts_with('-') || arg == "-" {

@@ -58,7 +58,8 @@ pub(super) fn verify(invocation: &Invocation) -> Outcome {
 }
 
 pub(super) fn prune(invocation: &Invocation) -> Outcome {
-    let ((config, to), named) = (prepare(invocation)?, invocation.optional(1));
+    let (config, to) = prepare(invocation)?;
+    let named = invocation.optional(1);
     let store = Store::open(to, Access::Remove, &env)?;
     let catalog = Catalog::read(&store)?;
     let has_data = named.is_none() && m3_backup::has_data(&config.data_dir)?;
@@ -78,9 +79,11 @@ pub(super) fn remove(invocation: &Invocation) -> Outcome {
 pub(super) fn restore(invocation: &Invocation) -> Outcome {
     let (config, from) = prepare(invocation)?;
     let store = Store::open(from, Access::Read, &env)?;
-    let (dir, only) = (&config.data_dir, invocation.flag("namespace"));
+    let dir = &config.data_dir;
+    let only = invocation.flag("namespace");
     m3_backup::check_apart(dir, from)?;
-    let (name, accepts_partial) = (invocation.optional(1), invocation.has("partial"));
+    let name = invocation.optional(1);
+    let accepts_partial = invocation.has("partial");
     let wanted = RestoreRequest { name, is_selective: only.is_some(), accepts_partial };
     let choose = |dir: &Path| Ok(namespace::choose(dir, only.unwrap_or_default())?);
     show(&report::restored(&m3_backup::restore(&store, wanted, dir, choose)?, dir, only))
@@ -102,7 +105,8 @@ fn take(config: &Config, to: &str) -> Result<BackupReport, Box<dyn Error>> {
         Err(error) if error.kind() == ErrorKind::NotFound => None,
         taken => taken?,
     };
-    let (store, path) = (Store::open(to, Access::Change, &env)?, dir.canonicalize()?);
+    let store = Store::open(to, Access::Change, &env)?;
+    let path = dir.canonicalize()?;
     // A backup job may still name the directory that the node was moved from.
     tracing::info!("no node runs on {}: its files are backed up as they are", path.display());
     // A manual snapshot is backed up under the identity of the data directory that contains it.

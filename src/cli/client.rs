@@ -128,7 +128,9 @@ pub(super) fn tls_clients(
             .map(|path| blocking::read_file(path, PEM_BYTES_MAX))
             .transpose()
     };
-    let (ca, cert, key) = (read("CA_FILE")?, read("CERT_FILE")?, read("KEY_FILE")?);
+    let ca = read("CA_FILE")?;
+    let cert = read("CERT_FILE")?;
+    let key = read("KEY_FILE")?;
     let signers = ca.as_deref().or(own.map(|own| &own.certificates[..]));
     let clients = match (signers, cert, key) {
         (None, None, None) => Vec::new(),

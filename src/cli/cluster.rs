@@ -61,8 +61,8 @@ pub(super) fn found(invocation: &Invocation) -> Outcome {
     }
     log::start(&config);
     let _ = m3_io::rlimits::raise();
-    let (etcd, environment) =
-        (config.discovery.endpoints.join(", "), &config.discovery.environment);
+    let etcd = config.discovery.endpoints.join(", ");
+    let environment = &config.discovery.environment;
     let report = |step| {
         let line = match step {
             FoundStep::Checked => {

@@ -75,7 +75,8 @@ fn check(
     path: &'static str,
     tls: Option<&Options>,
 ) -> Result<Healthy, HealthError> {
-    let (addr, deadline) = (local_address(listen), time::now().plus(TIMEOUT));
+    let addr = local_address(listen);
+    let deadline = time::now().plus(TIMEOUT);
     let plain = || status_line(addr, path, None, deadline);
     let secured = || {
         let client = Client::for_probe(tls).map_err(io::Error::other)?;

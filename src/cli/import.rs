@@ -33,7 +33,8 @@ const KINDS: &[(&str, Open)] = &[
 const MODES: [&str; 3] = ["dry-run", "force", "restart"];
 
 pub(super) fn run(invocation: &Invocation) -> Outcome {
-    let (kind, name) = (&invocation.args[0], &invocation.args[1]);
+    let kind = &invocation.args[0];
+    let name = &invocation.args[1];
     let Some((_, open)) = KINDS.iter().find(|(known, _)| known == kind) else {
         let known = KINDS.iter().map(|(known, _)| *known).collect();
         return Err(UsageError::UnknownKind { given: kind.clone(), known }.into());
@@ -60,7 +61,8 @@ pub(super) fn run(invocation: &Invocation) -> Outcome {
         has_series: &|labels| selected.has_series(labels),
         times_ms: selected.times_ms.clone(),
     };
-    let (mut view, mut counts) = (View::new(), Counts::default());
+    let mut view = View::new();
+    let mut counts = Counts::default();
     let import = Import {
         source: source.as_mut(),
         selection: &selection,
@@ -136,7 +138,8 @@ fn state_dir() -> PathBuf {
 
 /// Everything that decides which samples an import sends, and where they are stored.
 fn identity(invocation: &Invocation, target: &Target) -> String {
-    let (kind, name) = (&invocation.args[0], &invocation.args[1]);
+    let kind = &invocation.args[0];
+    let name = &invocation.args[1];
     let source = Path::new(name).canonicalize().unwrap_or_else(|_| name.into());
     let flags: Vec<_> = invocation.flags().filter(|(name, _)| !MODES.contains(name)).collect();
     // A user's labels are added to the series. The text is only stored as a hash.

@@ -315,7 +315,8 @@ pub(super) fn show(invocation: &Invocation) -> Outcome {
 }
 
 pub(super) fn add(invocation: &Invocation) -> Outcome {
-    let (weight, replicas) = (invocation.count("weight")?, invocation.count("replicas")?);
+    let weight = invocation.count("weight")?;
+    let replicas = invocation.count("replicas")?;
     let parsed = invocation.args.iter().map(|one| parse_instance(one, invocation.flag("group")));
     let parsed: Vec<_> = parsed.collect::<Result<_, _>>()?;
     if parsed.is_empty() && replicas.is_none() {
@@ -357,7 +358,8 @@ pub(super) fn add(invocation: &Invocation) -> Outcome {
 }
 
 pub(super) fn replace(invocation: &Invocation) -> Outcome {
-    let (old, new) = (&invocation.args[0], &invocation.args[1]);
+    let old = &invocation.args[0];
+    let new = &invocation.args[1];
     let weight = invocation.count("weight")?;
     // Mistakes in the arguments are reported without a node.
     parse_instance(new, None)?;
@@ -378,7 +380,8 @@ pub(super) fn replace(invocation: &Invocation) -> Outcome {
 pub(super) fn remove(invocation: &Invocation) -> Outcome {
     let mut session = Session::open(invocation)?;
     session.check_ids()?;
-    let (ids, Placement { instances, replicas, .. }) = (&invocation.args, &session.placement);
+    let ids = &invocation.args;
+    let Placement { instances, replicas, .. } = &session.placement;
     let together = json!({ "instanceIds": ids });
     if session.api.is_tier() {
         return session.change("/remove", together);
@@ -412,7 +415,8 @@ pub(super) fn cancel(invocation: &Invocation) -> Outcome {
 }
 
 pub(super) fn update(invocation: &Invocation) -> Outcome {
-    let (id, weight) = (&invocation.args[0], invocation.count("weight")?);
+    let id = &invocation.args[0];
+    let weight = invocation.count("weight")?;
     let group = invocation.flag("group");
     let endpoint = invocation.flag("endpoint").map(|at| instance_at(id, at)).transpose()?;
     if weight.is_none() && group.is_none() && endpoint.is_none() {

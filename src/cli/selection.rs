@@ -19,7 +19,8 @@ pub(super) struct Selected {
 impl Selected {
     /// Reads `--match`, `--start` and `--end`.
     pub(super) fn parse(invocation: &Invocation) -> Result<Self, UsageError> {
-        let (mut selectors, mut compiled) = (Vec::new(), Vec::new());
+        let mut selectors = Vec::new();
+        let mut compiled = Vec::new();
         for given in invocation.values("match") {
             let bad = |why: String| UsageError::BadSelector { given: given.to_owned(), why };
             let matchers = parse_any_selector(given).map_err(|error| bad(error.to_string()))?;

@@ -51,8 +51,10 @@ impl AddressCheck {
             self.is_own.store(false, Ordering::Relaxed);
             self.heartbeats_count_from.set(time::now().plus(LINKS_MOVE_WITHIN));
         }
-        let (listener, is_own) = (Rc::clone(listener), Arc::clone(&self.is_own));
-        let (problem, address) = (address_problem(id, address), address.to_owned());
+        let listener = Rc::clone(listener);
+        let is_own = Arc::clone(&self.is_own);
+        let problem = address_problem(id, address);
+        let address = address.to_owned();
         let probes = async move {
             let mut count = 0_u32;
             while !is_own.load(Ordering::Relaxed) {

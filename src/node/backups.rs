@@ -53,7 +53,8 @@ impl Core {
         if config.backup.to.is_empty() {
             return;
         }
-        let (every, of_last) = (config.backup.every, Arc::clone(&config));
+        let every = config.backup.every;
+        let of_last = Arc::clone(&config);
         let found =
             on_helper_thread(move || (backup::last(&of_last, &env), backup::abandoned(&of_last)));
         let (last_ns, abandoned) = found.await.unwrap_or_default();
@@ -74,14 +75,16 @@ impl Core {
                         tracing::warn!("{warning}");
                     }
                     let BackupReport { name, files, new_bytes, .. } = taken;
-                    let (to, took) = (&config.backup.to, time::now().since(begun));
+                    let to = &config.backup.to;
+                    let took = time::now().since(begun);
                     tracing::info!(name, to, files, new_bytes, ?took, "a backup is made");
                     stats.last_ns = taken_ns;
                     stats.bytes += new_bytes;
                     wait = until_due(taken_ns, every);
                 }
                 Err(error) => {
-                    let (to, error) = (&config.backup.to, error.to_string());
+                    let to = &config.backup.to;
+                    let error = error.to_string();
                     tracing::warn!(to, error, "the backup failed and will be retried");
                     stats.failures += 1;
                     wait = RETRY_AFTER.min(every);
@@ -101,7 +104,8 @@ impl Core {
         let (back, taken) = oneshot();
         self.create_snapshot(false, back);
         let name = taken.await.map_err(|_| ScheduledBackupError::Stopping)??;
-        let (of_thread, snapshot) = (Arc::clone(config), name.clone());
+        let of_thread = Arc::clone(config);
+        let snapshot = name.clone();
         let stored =
             on_helper_thread(move || backup::store_scheduled(&of_thread, &snapshot, &env)).await;
         self.remove_for_backup(name).await;

@@ -414,7 +414,8 @@ impl ControlPlane {
     /// Removes the block files of deleted namespaces. A core may still be writing some; these are
     /// removed after the next change or start.
     pub(super) fn remove_deleted(&self, catalog: &Arc<Catalog>) {
-        let (below, catalog) = (catalog.numbers_below, Arc::clone(catalog));
+        let below = catalog.numbers_below;
+        let catalog = Arc::clone(catalog);
         let blocks_dir = self.blocks_dir.clone();
         m3_io::spawn(async move {
             let is_kept = |id: NamespaceId| catalog.storage().iter().any(|(kept, _)| *kept == id);

@@ -249,11 +249,13 @@ impl Core {
                 Rc::clone(&self.metrics_stats)
             }
         };
-        let (api, calls) = (Rc::clone(api), Rc::clone(&self.calls));
+        let api = Rc::clone(api);
+        let calls = Rc::clone(&self.calls);
         let origins = OriginCheck::new(self.shared.settings.config.allowed_origins.clone(), addr);
         let handler = HttpHandler::new(listener, api, calls, self.access.clone(), origins);
         let pass = self.served.enter().ok_or(StartError::Closing)?;
-        let (budget, stop) = (Arc::clone(budget), self.stop.clone());
+        let budget = Arc::clone(budget);
+        let stop = self.stop.clone();
         spawn(async move {
             let served = handler.serve(socket, limits, stats, budget, stop).await;
             drop(pass);
@@ -316,7 +318,8 @@ impl Core {
     /// Starts everything that needs all samples in memory.
     fn spawn_tasks(self: &Rc<Self>) {
         self.calls.set_replayed();
-        let (node, every) = (Rc::clone(&self.node), self.tick_every);
+        let node = Rc::clone(&self.node);
+        let every = self.tick_every;
         spawn(async move { node.retention.run(every).await });
         let node = Rc::clone(&self.node);
         spawn(async move { node.retention.free_when_short().await });
@@ -326,7 +329,8 @@ impl Core {
         spawn(async move { node.compactor.run().await });
         let node = Rc::clone(&self.node);
         spawn(async move { node.windows.review_series().await });
-        let (node, every) = (Rc::clone(&self.node), self.scrub_every);
+        let node = Rc::clone(&self.node);
+        let every = self.scrub_every;
         spawn(async move { node.scrubber.run(every).await });
         if let Some(control_plane) = &self.control_plane {
             let core = Rc::clone(self);
@@ -381,33 +385,42 @@ impl Core {
 
     /// Spawns the tasks that run once per node, on core 0.
     fn spawn_node_tasks(self: &Rc<Self>, control_plane: &Rc<ControlPlane>) {
-        let (coordinator, every) = (Rc::clone(&self.coordinator), self.tick_every);
+        let coordinator = Rc::clone(&self.coordinator);
+        let every = self.tick_every;
         spawn(async move { coordinator.free_results(every).await });
         if self.shared.settings.config.discovery.is_cluster() {
             let coordinator = Rc::clone(&self.coordinator);
             spawn(async move { coordinator.deleter.take_deletions_always().await });
-            let (core, plane) = (Rc::clone(self), Rc::clone(control_plane));
+            let core = Rc::clone(self);
+            let plane = Rc::clone(control_plane);
             spawn(async move { core.run_moves(&plane).await });
-            let (core, plane) = (Rc::clone(self), Rc::clone(control_plane));
+            let core = Rc::clone(self);
+            let plane = Rc::clone(control_plane);
             spawn(async move { core.run_freeing(&plane).await });
-            let (core, plane) = (Rc::clone(self), Rc::clone(control_plane));
+            let core = Rc::clone(self);
+            let plane = Rc::clone(control_plane);
             spawn(async move { core.run_tier_retirement(&plane).await });
-            let (core, plane) = (Rc::clone(self), Rc::clone(control_plane));
+            let core = Rc::clone(self);
+            let plane = Rc::clone(control_plane);
             spawn(async move { core.run_election(&plane).await });
             let publishing = Rc::clone(control_plane);
             spawn(async move { publishing.run_publisher().await });
-            let (core, plane) = (Rc::clone(self), Rc::clone(control_plane));
+            let core = Rc::clone(self);
+            let plane = Rc::clone(control_plane);
             spawn(async move { plane.run_checkpoints(&core.port, || core.lacks_replica()).await });
         }
-        let (core, of_usage) = (Rc::clone(self), Rc::clone(control_plane));
+        let core = Rc::clone(self);
+        let of_usage = Rc::clone(control_plane);
         spawn(async move { core.run_usage_saver(of_usage).await });
-        let (core, of_grace) = (Rc::clone(self), Rc::clone(control_plane));
+        let core = Rc::clone(self);
+        let of_grace = Rc::clone(control_plane);
         spawn(async move { core.run_grace_periods(&of_grace).await });
         let core = Rc::clone(self);
         spawn(async move { core.watch_snapshots().await });
         spawn(Rc::clone(self).run_arbiter());
         spawn(Rc::clone(&self.calls).check_remotes());
-        let (core, of_losses) = (Rc::clone(self), Rc::clone(control_plane));
+        let core = Rc::clone(self);
+        let of_losses = Rc::clone(control_plane);
         spawn(async move { core.run_bootstrap(&of_losses).await });
     }
 
@@ -463,7 +476,8 @@ impl Core {
         let core = Rc::clone(self);
         spawn(async move {
             let options = core.node.log().options();
-            let (dir, epoch) = (options.dir.clone(), options.epoch);
+            let dir = options.dir.clone();
+            let epoch = options.epoch;
             let corrupt = core.flushed.take().1;
             let _no_snapshot = core.node.files.hold_snapshots().await;
             if let Err(error) = release::old_logs(&dir, epoch, &corrupt).await {
@@ -482,7 +496,8 @@ impl Core {
         if !control_plane.add_families(add) {
             return;
         }
-        let (stop, pass) = (self.stop.clone(), self.served.enter());
+        let stop = self.stop.clone();
+        let pass = self.served.enter();
         spawn(async move {
             race(stop.closed(), time::sleep(FAMILIES_SAVED_AFTER)).await;
             control_plane.save_families().await;
@@ -580,7 +595,8 @@ impl Core {
         self.calls.set_stopping();
         self.stop.close();
         self.served.close();
-        let (served, lines) = (self.served.clone(), Rc::clone(&self.lines));
+        let served = self.served.clone();
+        let lines = Rc::clone(&self.lines);
         spawn(async move {
             served.drained().await;
             lines.statsd.drain().await;

@@ -132,7 +132,8 @@ impl Core {
     /// `None` while the node is in no placement.
     fn electorate(&self) -> Option<Electorate> {
         let (others, cluster) = self.calls.others().zip(self.coordinator.cluster())?;
-        let (view, me) = (&others.view, &*others.me);
+        let view = &others.view;
+        let me = &*others.me;
         let shard_set = view.shard_sets.get(me).copied();
         let all = view.shard_sets.values().map(|id| shard_set.and(Some(*id)));
         let is_complete = view.own()?.is_holder(me) && !view.incomplete.contains(me);
@@ -160,7 +161,8 @@ impl Core {
         scope: &Scope,
         shard_set: Option<u32>,
     ) -> Result<(), Error> {
-        let (kv, candidacy) = (store.etcd().uncounted(), Gate::new());
+        let kv = store.etcd().uncounted();
+        let candidacy = Gate::new();
         let _pass = candidacy.enter();
         self.election.candidacy.replace(candidacy.clone());
         let name = scope.election_name(shard_set);
@@ -216,7 +218,8 @@ impl Core {
 
     /// Keeps the leader's standing up to date. Returns when its jobs have failed for too long.
     async fn watch_term(&self) {
-        let (windows, failed_terms) = (&self.coordinator.windows, &self.election.failed_terms);
+        let windows = &self.coordinator.windows;
+        let failed_terms = &self.election.failed_terms;
         let patience = FAILING_FOR * (1 << failed_terms.get().min(FAILING_DOUBLINGS_MAX));
         let mut well_at = time::now();
         while time::now().since(well_at) < patience {
@@ -241,7 +244,8 @@ impl Core {
 
     /// Writes the flush times when they have changed, with pauses. Never returns.
     async fn write_flush_times(&self, term: &Term<'_>) {
-        let (mut written, mut next) = (FlushTimes::default(), None::<Monotonic>);
+        let mut written = FlushTimes::default();
+        let mut next = None::<Monotonic>;
         loop {
             time::tick(CHECK_EVERY).await;
             let times = self.own_flush_times();
@@ -269,8 +273,10 @@ impl Core {
         // A cluster that is restored from backups lacks the windows that etcd knows of.
         let mut void = BTreeMap::<Option<u32>, Versioned>::new();
         loop {
-            let (electorate, catalog) = (self.electorate(), self.coordinator.catalog());
-            let (mut latest, mut flushed_ns) = (BTreeMap::<Span, i64>::new(), None);
+            let electorate = self.electorate();
+            let catalog = self.coordinator.catalog();
+            let mut latest = BTreeMap::<Span, i64>::new();
+            let mut flushed_ns = None;
             for (of, id) in electorate.iter().flat_map(|of| of.all.iter().map(move |id| (of, id))) {
                 let Ok(Some(stored)) = store.get(&scope.flush_times_key(*id)).await else {
                     continue;

@@ -47,8 +47,10 @@ impl Core {
             .await;
         for (target, recorded) in forwarder.targets().iter().zip(all) {
             target.start_from(recorded);
-            let (core, plane) = (Rc::clone(self), Rc::clone(control_plane));
-            let (target, closed) = (Rc::clone(target), Rc::clone(&closed));
+            let core = Rc::clone(self);
+            let plane = Rc::clone(control_plane);
+            let target = Rc::clone(target);
+            let closed = Rc::clone(&closed);
             spawn(async move { core.forward_ended(&target, &plane, &closed).await });
         }
         if !forwarder.targets().is_empty() {
@@ -78,7 +80,8 @@ impl Core {
     }
 
     async fn close_for_targets(&self, has_closed: &Notify) {
-        let (forwarder, mut closed) = (&self.coordinator.forwarder, (i64::MIN, i64::MIN));
+        let forwarder = &self.coordinator.forwarder;
+        let mut closed = (i64::MIN, i64::MIN);
         let interval = forwarder.interval();
         let pause = CHECK_EVERY.min(Duration::from_nanos(interval.0.unsigned_abs() / 8));
         while !self.stop.is_closed() {
@@ -97,7 +100,8 @@ impl Core {
     }
 
     async fn forward_ended(&self, target: &Target, plane: &ControlPlane, has_closed: &Notify) {
-        let (forwarder, mut failures) = (&self.coordinator.forwarder, FailureLog::default());
+        let forwarder = &self.coordinator.forwarder;
+        let mut failures = FailureLog::default();
         let failed = format!("forwarding to {} failed and will be retried", target.name());
         let mut recorded = None;
         if !self.calls.replayed().await {

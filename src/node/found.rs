@@ -56,10 +56,12 @@ pub(crate) fn found_cluster(
     (instance, shards): (Instance, u32),
     report: Report<'_>,
 ) -> Result<String, Box<dyn Error>> {
-    let (config, dir) = (&settings.config, &settings.config.data_dir);
+    let config = &settings.config;
+    let dir = &settings.config.data_dir;
     check_config(config)?;
     check_endpoint(config, &instance)?;
-    let (id, endpoint) = (instance.id.clone(), instance.endpoint.clone());
+    let id = instance.id.clone();
+    let endpoint = instance.endpoint.clone();
     let mut placement = Placement::init(PlacementKind::Sharded, vec![instance], shards.into(), 1)?;
     placement.mark_available(&id);
     check_directory(dir)?;
@@ -116,7 +118,8 @@ fn check_config(config: &Config) -> Result<(), FoundError> {
 /// Rejects an endpoint at which other nodes could not reach this one. A node that listens only on
 /// the loopback is meant for a cluster on one machine.
 fn check_endpoint(config: &Config, instance: &Instance) -> Result<(), FoundError> {
-    let (endpoint, listen) = (instance.endpoint.clone(), config.node_listen);
+    let endpoint = instance.endpoint.clone();
+    let listen = config.node_listen;
     let ip = instance.hostname.parse::<IpAddr>().ok();
     let is_loopback = ip.is_some_and(|ip| ip.is_loopback()) || instance.hostname == "localhost";
     if ip.is_some_and(|ip| ip.is_unspecified()) {

@@ -37,8 +37,12 @@ impl Freeing {
     /// Call this after all cores have replayed their logs.
     pub(super) fn new(node: &DbNode) -> Self {
         let had_data = node.store().namespaces().any(|store| !store.extent().is_empty());
-        let (record, saved) = Default::default();
-        Self { had_data, record, saved, retry_at: Cell::new(time::now()) }
+        Self {
+            had_data,
+            record: RefCell::default(),
+            saved: RefCell::default(),
+            retry_at: Cell::new(time::now()),
+        }
     }
 
     /// How many shards have moved to other nodes and are not freed yet.
@@ -89,7 +93,8 @@ impl Core {
     /// knows that this process is the instance that has its id, or that there is none.
     pub(super) async fn free_shards(&self, control_plane: &ControlPlane, topology: &Topology) {
         let freeing = &self.freeing;
-        let (count, epoch) = (topology.shard_count(), topology.epoch());
+        let count = topology.shard_count();
+        let epoch = topology.epoch();
         if let Err(error) = freeing.load(control_plane, count, epoch > 0).await {
             return tracing::warn!(%error, "cannot read which shards the node has");
         }
@@ -111,7 +116,8 @@ impl Core {
                 own.map_or(Role::None, |own| if own.holds() { Role::Holds } else { Role::Copies });
             (role, topology.cutover(shard))
         };
-        let (before, uptime_ms) = (self.freeing.waiting(), control_plane.uptime_ms());
+        let before = self.freeing.waiting();
+        let uptime_ms = control_plane.uptime_ms();
         let lost = self.freeing.with(|record| record.observe(topology.epoch(), uptime_ms, placed));
         // A tier that is created again needs none of the inputs of the one before.
         if lost > 0 && !config.role.is_aggregator() {
@@ -132,13 +138,15 @@ impl Core {
     }
 
     async fn free_due(&self, control_plane: &ControlPlane) {
-        let (freeing, deleter) = (&self.freeing, &self.coordinator.deleter);
+        let freeing = &self.freeing;
+        let deleter = &self.coordinator.deleter;
         if freeing.with(|record| record.has_dropped()) && deleter.is_cleaned_up().await {
             freeing.with(ShardRecord::set_cleaned_up);
         }
         let space = file::disk_space(&self.node.log().options().dir).await;
         let is_disk_short = space.is_ok_and(|space| lacking_bytes(space) > 0);
-        let (uptime_ms, free_after_ms) = (control_plane.uptime_ms(), control_plane.free_after_ms());
+        let uptime_ms = control_plane.uptime_ms();
+        let free_after_ms = control_plane.free_after_ms();
         let due = freeing.with(|record| record.due(uptime_ms, free_after_ms, is_disk_short));
         if due.is_empty() {
             return;
@@ -181,7 +189,8 @@ impl Core {
     /// If another process acts as this instance, a move copies that one's data. This one must not
     /// free its own when the instance has left the placement. Never returns.
     async fn watch_identity(&self, control_plane: &ControlPlane) {
-        let (id, mut failed) = (&self.shared.settings.config.host.id, 0_u32);
+        let id = &self.shared.settings.config.host.id;
+        let mut failed = 0_u32;
         loop {
             time::tick(CHECK_EVERY).await;
             let Some(topology) = control_plane.view().and_then(|view| view.own().cloned()) else {
@@ -190,7 +199,8 @@ impl Core {
             let is_proven = self.coordinator.cluster().is_some_and(|of| of.owns_address());
             let is_in_doubt = !is_proven && topology.is_holder(id);
             failed = if is_in_doubt { failed.saturating_add(1) } else { 0 };
-            let (count, has_moves) = (topology.shard_count(), topology.epoch() > 0);
+            let count = topology.shard_count();
+            let has_moves = topology.epoch() > 0;
             if failed >= CHECKS_UNTIL_DISTRUST
                 && self.freeing.load(control_plane, count, has_moves).await.is_ok()
             {

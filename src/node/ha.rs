@@ -20,7 +20,8 @@ impl Core {
     pub(super) fn ha_stats(&self) -> HaStats {
         let mut stats = self.calls.ha_stats();
         if let Some(arbiter) = self.arbiter() {
-            (stats.failovers, stats.is_store_down) = (arbiter.failovers(), arbiter.is_down());
+            stats.failovers = arbiter.failovers();
+            stats.is_store_down = arbiter.is_down();
         }
         stats
     }

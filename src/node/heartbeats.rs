@@ -199,7 +199,8 @@ impl Core {
         let differs_since = differs.then(|| before.differs_since.unwrap_or_else(time::now));
         let incarnation = response.version.incarnation;
         heartbeats.change(node, |peer| {
-            (peer.responded, peer.differs_since) = (Some((incarnation, offset_s)), differs_since);
+            peer.responded = Some((incarnation, offset_s));
+            peer.differs_since = differs_since;
         });
         let has_other_settings =
             differs_since.is_some_and(|since| time::now().since(since) > DIFFERS_FOR_MAX);
@@ -260,7 +261,8 @@ impl Core {
         let checked = control_plane.check_checkpoint(request.seen, from, Some(&self.port)).await;
         checked.inspect_err(|why| tracing::warn!(%why, "a rollback cannot be recorded")).ok()?;
         self.take_families(request.families);
-        let (version, checkpoints) = (self.metadata_version()?, control_plane.checkpoints());
+        let version = self.metadata_version()?;
+        let checkpoints = control_plane.checkpoints();
         Some(HeartbeatResponse {
             families: self.families_if(!request.is_brief && request.has != Some(version)),
             clock_ns: time::wall_ns(),

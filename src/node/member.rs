@@ -119,7 +119,8 @@ impl Core {
             cluster.set_incomplete(view.incomplete.clone());
             cluster.set_topologies(view.topology.clone(), view.tier.clone());
         }
-        let (me, links) = (config.host.id.as_str().into(), Rc::clone(&member.links));
+        let me = config.host.id.as_str().into();
+        let links = Rc::clone(&member.links);
         self.calls.set_others(OtherNodes { me, view: view.clone(), links });
         self.calls.set_membership(view.waits_for.clone());
         Ok(())
@@ -140,7 +141,8 @@ impl Core {
         let options = Options::default();
         let links = Links::new(me.clone(), options);
         if let Some(control_plane) = &self.control_plane {
-            let (me, calls) = (Arc::clone(&node), Rc::downgrade(&self.calls));
+            let me = Arc::clone(&node);
+            let calls = Rc::downgrade(&self.calls);
             let windows = Rc::clone(&self.coordinator.windows);
             let probe = LinkProbe { links: Rc::clone(&links), me, calls, windows };
             control_plane.admin.probe.get_or_init(|| Rc::new(probe));
@@ -196,7 +198,8 @@ impl Core {
         let reused = SocketOptions { reuse_port: true, ..SocketOptions::default() };
         let socket = TcpListener::bind(addr, reused)?;
         let pass = self.served.enter().ok_or(JoinError::Closing)?;
-        let (serving, stop) = (Rc::clone(listener), self.stop.clone());
+        let serving = Rc::clone(listener);
+        let stop = self.stop.clone();
         spawn(async move {
             let served = serving.listen(socket, DRAIN, stop).await;
             drop(pass);

@@ -73,10 +73,12 @@ impl Core {
                 None => control_plane.wait_for_change(CHECK_EVERY).await,
             }
         };
-        let (id, next_freeze) = (&self.shared.settings.config.host.id, time::now());
+        let id = &self.shared.settings.config.host.id;
+        let next_freeze = time::now();
         let mut joining =
             Joining { core: self, control_plane, replica, id, frozen_since: None, next_freeze };
-        let (mut pause, mut logged) = (RETRY_AFTER, None);
+        let mut pause = RETRY_AFTER;
+        let mut logged = None;
         loop {
             let Some(topology) = self.own_topology(control_plane) else {
                 control_plane.wait_for_change(CHECK_EVERY / 10).await;
@@ -101,13 +103,15 @@ impl Core {
                 Ok(false) if is_current => control_plane.wait_for_change(CHECK_EVERY).await,
                 _ => {}
             }
-            (pause, logged) = (RETRY_AFTER, None);
+            pause = RETRY_AFTER;
+            logged = None;
         }
     }
 
     /// Takes back the freezes of this node's shards that last too long; never returns.
     async fn thaw(&self, control_plane: &ControlPlane) {
-        let (id, mut seen) = (&self.shared.settings.config.host.id, BTreeMap::new());
+        let id = &self.shared.settings.config.host.id;
+        let mut seen = BTreeMap::new();
         loop {
             time::tick(CHECK_EVERY).await;
             let Some(topology) = self.own_topology(control_plane) else { continue };
@@ -139,7 +143,8 @@ impl Joining<'_> {
         }
         self.replica.set_joining(moves.iter().map(|one| one.shard).collect());
         let none = || ShardSet::new(topology.shard_count());
-        let (mut frozen, mut copied) = (none(), none());
+        let mut frozen = none();
+        let mut copied = none();
         for one in &moves {
             if one.frozen_at.is_some() { &mut frozen } else { &mut copied }.insert(one.shard);
         }
@@ -161,7 +166,8 @@ impl Joining<'_> {
         if ready.is_empty() || time::now() < self.next_freeze {
             return Ok(ready.is_empty());
         }
-        let (begun, now_ns) = (time::now(), self.core.node.now_ns());
+        let begun = time::now();
+        let now_ns = self.core.node.now_ns();
         let freeze = |placement: &mut Placement| placement.freeze(self.id, &ready, now_ns);
         let is_frozen = self.control_plane.change_placement(freeze).await?;
         if is_frozen {
@@ -173,7 +179,8 @@ impl Joining<'_> {
 
     /// Runs the last round of the `frozen` shards, and becomes their owner. Returns whether it did.
     async fn finish(&self, topology: &Topology, frozen: &ShardSet) -> Result<bool, StepError> {
-        let (control_plane, node) = (self.control_plane, &self.core.node);
+        let control_plane = self.control_plane;
+        let node = &self.core.node;
         self.core.keep_shards(control_plane, frozen, true).await?;
         let shards = self.replica.pull_frozen(topology.epoch()).await?;
         if !control_plane.is_complete() && !topology.is_holder(self.id) {

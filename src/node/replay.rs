@@ -17,7 +17,8 @@ impl Core {
         options: &ReplayOptions,
         listing: &Listing,
     ) -> Result<(), StartError> {
-        let (id, begun) = (self.port.core(), time::now());
+        let id = self.port.core();
+        let begun = time::now();
         let stats = self.node.replay(options, listing).await;
         let stats = stats.map_err(|error| StartError::Replay(id, error))?;
         start::report(id, &stats, time::now().since(begun));

@@ -152,8 +152,10 @@ impl Core {
         let stopping = |_| SnapshotFailure::Stopping;
         let mut parts = Vec::new();
         for core in self.port.peers() {
-            let ((held_to, held), (go, may_go)) = (oneshot(), oneshot());
-            let ((linked_to, linked), (end, is_over)) = (oneshot(), oneshot());
+            let (held_to, held) = oneshot();
+            let (go, may_go) = oneshot();
+            let (linked_to, linked) = oneshot();
+            let (end, is_over) = oneshot();
             let job = SnapshotJob {
                 dir: unfinished.dir(),
                 has_log,

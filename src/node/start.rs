@@ -234,7 +234,8 @@ async fn prepare(plan: &CorePlan, catalog: &Catalog, defers: bool) -> Result<Pre
     }
     catalog.apply(&mut store);
     store.exemplars_mut().set_count_max(exemplars_per_core(&plan.shared));
-    let (begun, config) = (time::now(), &plan.shared.settings.config);
+    let begun = time::now();
+    let config = &plan.shared.settings.config;
     let options = ReplayOptions {
         dir: plan.log_dir.clone(),
         core: id.0,

@@ -65,9 +65,12 @@ impl Core {
         let plane = Rc::clone(control_plane);
         spawn(async move { plane.share_configured().await });
         let closed = Rc::new(Notify::new());
-        let (core, plane, notify) = (Rc::clone(self), Rc::clone(control_plane), Rc::clone(&closed));
+        let core = Rc::clone(self);
+        let plane = Rc::clone(control_plane);
+        let notify = Rc::clone(&closed);
         spawn(async move { core.close_by_clock(&plane, &notify).await });
-        let (core, plane) = (Rc::clone(self), Rc::clone(control_plane));
+        let core = Rc::clone(self);
+        let plane = Rc::clone(control_plane);
         spawn(async move { core.compute_ended(&plane, &closed).await });
         let core = Rc::clone(self);
         spawn(async move { core.recompute_changed().await });
@@ -80,7 +83,8 @@ impl Core {
     }
 
     async fn close_by_clock(&self, control_plane: &ControlPlane, has_closed: &Notify) {
-        let (windows, mut closed) = (&self.coordinator.windows, BTreeMap::new());
+        let windows = &self.coordinator.windows;
+        let mut closed = BTreeMap::new();
         while !self.stop.is_closed() {
             time::tick(CHECK_EVERY).await;
             let mut resolutions = self.coordinator.catalog().downsampling.resolutions();
@@ -106,7 +110,8 @@ impl Core {
     }
 
     async fn compute_ended(&self, control_plane: &ControlPlane, has_closed: &Notify) {
-        let (windows, mut failures) = (&self.coordinator.windows, FailureLog::default());
+        let windows = &self.coordinator.windows;
+        let mut failures = FailureLog::default();
         while !self.stop.is_closed() {
             let mut has_worked = false;
             for resolution in self.coordinator.catalog().downsampling.resolutions() {
@@ -124,7 +129,8 @@ impl Core {
     }
 
     async fn recompute_changed(&self) {
-        let (mut backlog, mut failures) = (Backlog::default(), FailureLog::default());
+        let mut backlog = Backlog::default();
+        let mut failures = FailureLog::default();
         while !self.stop.is_closed() {
             let computed = Box::pin(self.recompute_earliest(&mut backlog)).await;
             if !failures.note(computed, "closed windows are recomputed later") {

@@ -118,7 +118,8 @@ pub fn store_scheduled(
     match pruned {
         Ok(done) if done.removed.is_empty() && done.notes.is_empty() => {}
         Ok(done) => {
-            let (removed, notes) = (done.removed.join(", "), done.notes.join("; "));
+            let removed = done.removed.join(", ");
+            let notes = done.notes.join("; ");
             tracing::info!(removed, notes, "old backups are removed");
         }
         Err(error) => tracing::warn!(%error, "cannot remove old backups"),

@@ -256,7 +256,8 @@ mod tests {
 
     #[test]
     fn nodes_agree_on_the_newest_entries() {
-        let (mut one, mut other) = (Families::default(), Families::default());
+        let mut one = Families::default();
+        let mut other = Families::default();
         let copy = |of: &Families| Families::decode(&of.encode()).unwrap();
         let helps = |of: &Families| -> HashSet<String> {
             of.by_name["a"].iter().map(|entry| entry.help.clone()).collect()

@@ -78,7 +78,8 @@ impl LoadedRules {
             bytes.map_err(|error| RelabelFileError::from(error).to_string())
         };
         // The result is kept, since compiling a large file takes long even if it fails in the end.
-        let (mut seen, mut result) = (self.text.clone().into_bytes(), Ok(()));
+        let mut seen = self.text.clone().into_bytes();
+        let mut result = Ok(());
         let reload = async || {
             let bytes = read().await?;
             if bytes == seen {
@@ -90,7 +91,8 @@ impl LoadedRules {
             }
             result = match Self::parse(path, &bytes, &self.rules) {
                 Ok(loaded) => {
-                    let (file, rules) = (path.display(), loaded.rules.configs().len());
+                    let file = path.display();
+                    let rules = loaded.rules.configs().len();
                     self = Arc::new(loaded);
                     send(RelabelingChange::Loaded(Arc::clone(&self))).await;
                     tracing::info!(%file, rules, "new relabeling rules are in force");

@@ -235,7 +235,8 @@ fn failed_logins_are_counted_and_throttled_but_valid_ones_are_not() {
 
 #[test]
 fn the_web_configuration_is_reloaded_without_a_restart() {
-    let (old, new) = (user("old", "rights: [read]"), user("new", "rights: [read]"));
+    let old = user("old", "rights: [read]");
+    let new = user("new", "rights: [read]");
     let node = start(&section(&[&old]), &["--cores", "0,1"]);
     let file = node.dir().path().join("web.yml");
     let status = |user: &User| node.client().authorized(&user.proof).get("/api/v1/labels").status;
@@ -300,7 +301,8 @@ fn a_user_who_is_removed_from_users_does_not_become_an_administrator() {
 #[test]
 fn probes_are_exempt_from_the_rate_limit() {
     let node = start("rate_limit: {interval: 1h, burst: 2}\n", &["--cores", "0"]);
-    let (mut api, mut metrics) = (node.client(), Client::new(node.metrics));
+    let mut api = node.client();
+    let mut metrics = Client::new(node.metrics);
     for expected in [200, 200, 429, 429] {
         for path in ["/health", "/ready", "/-/healthy", "/-/ready", "/ping"] {
             assert!(api.get(path).status < 300, "{path}");

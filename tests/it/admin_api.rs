@@ -201,7 +201,9 @@ fn rules_change_while_samples_arrive() {
     let write = || {
         let sample = [(now_ms(), 1.0)];
         let series = |pod| [("__name__", "requests"), ("app", "api"), ("pod", pod)];
-        let (one, two, three) = (series("1"), series("2"), series("3"));
+        let one = series("1");
+        let two = series("2");
+        let three = series("3");
         let body = write_body(&[(&one, &sample), (&two, &sample), (&three, &sample)]);
         node.client().remote_write(&body).expect(200);
     };

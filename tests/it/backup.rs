@@ -212,7 +212,8 @@ fn a_stopped_node_is_backed_up_twice_and_restored() {
     assert!(second.0 > first.0);
     assert!(node.terminate().0.success());
     let three = backup();
-    let (new, all) = (three.number("bytes are new"), three.number("bytes, of"));
+    let new = three.number("bytes are new");
+    let all = three.number("bytes, of");
     assert!(new > 0 && new < all, "{three:?}");
 
     let names = m3ring(&["backup", "list", text(&to)]).good();
@@ -244,7 +245,8 @@ fn a_flipped_byte_in_any_stored_file_is_found() {
     let (dir, _) = stopped(500);
     let mut random = Random::new("a_flipped_byte");
     let place = TempDir::new("backups");
-    let (to, data) = (text(place.path()), dir.path().join("data"));
+    let to = text(place.path());
+    let data = dir.path().join("data");
     m3ring(&["backup", to, "--data-dir", text(&data)]).good();
     let stored = files(place.path());
     let stored = stored.iter().filter(|path| path.file_name().unwrap() != "LOCK");
@@ -277,7 +279,8 @@ fn a_flipped_byte_in_any_stored_file_is_found() {
 fn an_interrupted_restore_is_not_taken_for_a_whole_one() {
     let (dir, expected) = stopped(500);
     let place = TempDir::new("backups");
-    let (to, data) = (text(place.path()), dir.path().join("data"));
+    let to = text(place.path());
+    let data = dir.path().join("data");
     m3ring(&["backup", to, "--data-dir", text(&data)]).good();
     // The last block file cannot be restored, so what is there looks like a node's directory.
     let blocks = files(&place.path().join("files"));
@@ -302,7 +305,8 @@ fn an_interrupted_restore_is_not_taken_for_a_whole_one() {
 fn pruning_leaves_what_kept_backups_need() {
     let (dir, _) = stopped(500);
     let place = TempDir::new("backups");
-    let (to, data) = (text(place.path()), dir.path().join("data"));
+    let to = text(place.path());
+    let data = dir.path().join("data");
     let backup = || m3ring(&["backup", to, "--data-dir", text(&data)]).good();
     let prune = |keep: &str, age: &str| {
         m3ring(&["backup", "prune", to, "--backup.keep", keep, "--backup.keepFor", age])
@@ -344,7 +348,8 @@ fn one_namespace_is_restored_without_the_others() {
     let expected = content(&node);
     assert!(node.terminate().0.success());
     let place = TempDir::new("backups");
-    let (to, data) = (text(place.path()), node.dir().path().join("data"));
+    let to = text(place.path());
+    let data = node.dir().path().join("data");
     m3ring(&["backup", to, "--data-dir", text(&data)]).good();
     let restored = Arc::new(TempDir::new("restored"));
     let data = restored.path().join("data");

@@ -45,8 +45,11 @@ fn write_noise(client: &mut Client, first_ms: i64, round: i64) {
 pub fn write_until_flushed(node: &Node, days: &[i64], count: f64) -> u64 {
     let mut client = node.client();
     let flushes = || node.metric("m3ring_flushes_total");
-    let (mut seen, first_ms) = (flushes(), now_ms() - 3_600_000);
-    let (wanted, mut rounds, mut rounds_at_flush) = (seen + count, 0, 0);
+    let mut seen = flushes();
+    let first_ms = now_ms() - 3_600_000;
+    let wanted = seen + count;
+    let mut rounds = 0;
+    let mut rounds_at_flush = 0;
     wait_until("the node flushes", || {
         days.iter().for_each(|day| write_noise(&mut client, first_ms - day * DAY_MS, rounds));
         rounds += 1;
@@ -57,7 +60,8 @@ pub fn write_until_flushed(node: &Node, days: &[i64], count: f64) -> u64 {
         }
         let now = flushes();
         if now > seen {
-            (seen, rounds_at_flush) = (now, rounds);
+            seen = now;
+            rounds_at_flush = rounds;
         }
         seen >= wanted
     });

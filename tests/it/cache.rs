@@ -19,14 +19,16 @@ const PANELS: [&str; 6] = [
 
 fn write(client: &mut Client, series: usize, times: impl Iterator<Item = i64>) {
     let mut writer = WriteRequestWriter::default();
-    let (id, job) = (series.to_string(), ["a", "b"][series % 2]);
+    let id = series.to_string();
+    let job = ["a", "b"][series % 2];
     let samples: Vec<_> = times.map(|ms| (ms, (ms / 1000 % 1000 * series as i64) as f64)).collect();
     writer.push(&[("__name__", "panel"), ("id", &id), ("job", job)], &samples);
     client.remote_write(&writer.body()).expect(200);
 }
 
 fn query_range(client: &mut Client, query: &str, end_ms: i64, more: &str) -> Value {
-    let (start, end) = ((end_ms - 1_800_000) / 1000, end_ms / 1000);
+    let start = (end_ms - 1_800_000) / 1000;
+    let end = end_ms / 1000;
     let form = [("query", query), ("start", &start.to_string()), ("end", &end.to_string())];
     let path = format!("/api/v1/query_range?{}&step=15{more}", encode_form(&form));
     client.get(&path).expect(200).json()
@@ -56,7 +58,8 @@ fn dashboards_show_what_is_stored() {
                 write(&mut client, random.below(12), [late].into_iter());
             }
             1 => {
-                let (id, start) = (random.below(8), end / 1000 - random.below(2_000_i64));
+                let id = random.below(8);
+                let start = end / 1000 - random.below(2_000_i64);
                 let selector = format!("panel{{id=\"{id}\"}}");
                 let form = [("match[]", selector), ("start", start.to_string())];
                 let form = form.each_ref().map(|(name, value)| (*name, value.as_str()));
@@ -69,10 +72,8 @@ fn dashboards_show_what_is_stored() {
             (0..8).for_each(|series| write(&mut client, series, [end].into_iter()));
         }
         for query in PANELS {
-            let (kept, new) = (
-                query_range(&mut client, query, end, ""),
-                query_range(&mut client, query, end, "&nocache=1"),
-            );
+            let kept = query_range(&mut client, query, end, "");
+            let new = query_range(&mut client, query, end, "&nocache=1");
             assert_eq!(kept, new, "round {round}: {query}");
         }
     }

@@ -153,7 +153,8 @@ fn ready_waits_for_a_placement_that_the_node_has_not_heard_of() {
     let Some((etcd, specs)) = prepare() else { return };
     let nodes = specs.each_ref().map(|spec| Some(spec.start()));
     let three = TestCluster { etcd, specs, nodes };
-    let (late, mut client) = (three.node(1).pid(), three.client(1));
+    let late = three.node(1).pid();
+    let mut client = three.client(1);
     client.get("/health").expect(200);
     // The node gets the request and the news of etcd at the same moment.
     signal(late, "STOP");
@@ -196,12 +197,14 @@ fn no_write_is_lost_while_each_node_is_killed() {
     let mut writers: Vec<Writer> = (0..WRITERS).map(|id| Writer::new(id, &mut random)).collect();
     let mut total = WriterStats::default();
     for round in 0..kills {
-        let (victim, generation) = (round % 3, round as u32);
+        let victim = round % 3;
+        let generation = round as u32;
         let what = format!("round {round}, node {} was killed", three.specs[victim].id);
         let stop = AtomicBool::new(false);
         let progress = Progress::of(&mut writers);
         let sent: Vec<WriterStats> = std::thread::scope(|scope| {
-            let (apis, stop) = (&apis, &stop);
+            let apis = &apis;
+            let stop = &stop;
             let running: Vec<_> = writers
                 .iter_mut()
                 .map(|one| scope.spawn(move || one.run_among(apis, generation, REJECTED_MAX, stop)))

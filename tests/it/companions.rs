@@ -30,7 +30,8 @@ fn count(client: &mut Client, query: &str, ms: i64) -> usize {
 #[test]
 fn vmagent_sends_its_queue_under_the_name_of_another_encoding() {
     let node = Node::start(&["--cores", "0,1"]);
-    let (client, ms) = (&mut node.client(), now_ms());
+    let client = &mut node.client();
+    let ms = now_ms();
     for (number, encoding) in ["snappy", "zstd", "snappy", "zstd"].into_iter().enumerate() {
         let name = format!("queued_{number}");
         let mut writer = WriteRequestWriter::default();
@@ -45,7 +46,8 @@ fn vmagent_sends_its_queue_under_the_name_of_another_encoding() {
 #[test]
 fn vmagent_keeps_zstd_if_a_part_is_rejected() {
     let node = Node::start(&[]);
-    let (client, ms) = (&mut node.client(), now_ms());
+    let client = &mut node.client();
+    let ms = now_ms();
     let mut partly = WriteRequestWriter::default();
     partly.push(&[("__name__", "good")], &[(ms, 1.0)]);
     partly.push(&[("__name__", "bad"), ("a", "1"), ("a", "2")], &[(ms, 1.0)]);
@@ -63,7 +65,8 @@ fn vmagent_keeps_zstd_if_a_part_is_rejected() {
 #[test]
 fn remote_writes_are_protobuf() {
     let node = Node::start(&[]);
-    let (client, body) = (&mut node.client(), write_body(&[(&[("a", "b")], &[(now_ms(), 1.0)])]));
+    let client = &mut node.client();
+    let body = write_body(&[(&[("a", "b")], &[(now_ms(), 1.0)])]);
     for other in ["application/json", "text/plain; charset=utf-8", "application/x-ndjson"] {
         let response = client.send("POST", WRITE, &[("Content-Type", other)], &body).expect(415);
         assert!(response.text().contains("application/x-protobuf"), "{}", response.text());
@@ -77,7 +80,8 @@ fn remote_writes_are_protobuf() {
 #[test]
 fn labels_without_a_value_do_not_exist() {
     let node = Node::start(&["--cores", "0,1"]);
-    let (client, ms) = (&mut node.client(), now_ms());
+    let client = &mut node.client();
+    let ms = now_ms();
     let plain = [("__name__", "up"), ("job", "a")];
     let padded = [("__name__", "up"), ("empty", ""), ("job", "a"), ("zone", "")];
     for (round, labels) in [&padded[..], &plain, &padded, &padded].into_iter().enumerate() {
@@ -97,7 +101,8 @@ fn labels_without_a_value_do_not_exist() {
 #[test]
 fn the_end_of_a_histogram_counts_as_histogram() {
     let node = Node::start(&["--cores", "0,1"]);
-    let (client, ms) = (&mut node.client(), now_ms());
+    let client = &mut node.client();
+    let ms = now_ms();
     // The series are new, then known, then known with their table of texts.
     for round in 0..4 {
         let mut marker = Vec::new();
@@ -118,10 +123,12 @@ fn the_end_of_a_histogram_counts_as_histogram() {
 #[test]
 fn vmalert_finds_the_state_of_its_alerts() {
     let node = Node::start(&["--cores", "0,1"]);
-    let (client, ms) = (&mut node.client(), now_ms());
+    let client = &mut node.client();
+    let ms = now_ms();
     let since = (ms / 1000 - 1800) as f64;
     let of = |name| [("__name__", "ALERTS_FOR_STATE"), ("alertgroup", "g"), ("alertname", name)];
-    let (firing, resolved) = (of("firing"), of("resolved"));
+    let firing = of("firing");
+    let resolved = of("resolved");
     let old = (ms - 1_200_000, since);
     client
         .remote_write(&write_body(&[
@@ -177,7 +184,9 @@ fn queries_fail_with_the_codes_of_prometheus() {
     let node = Node::start(&[]);
     let client = &mut node.client();
     let labels = |value| [("__name__", "twice"), ("a", value)];
-    let (one, two, sample) = (labels("1"), labels("2"), [(now_ms(), 1.0)]);
+    let one = labels("1");
+    let two = labels("2");
+    let sample = [(now_ms(), 1.0)];
     client.remote_write(&write_body(&[(&one, &sample), (&two, &sample)])).expect(200);
     for (query, more, status, kind) in [
         ("twice +", ("a", "b"), 400, "bad_data"),

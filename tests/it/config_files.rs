@@ -384,7 +384,8 @@ fn an_invalid_flag_value_is_named() {
 #[test]
 fn the_dump_has_every_key_and_readable_bounds() {
     let dump = Config::default().text();
-    let (mut path, mut keys) = (Vec::new(), Vec::new());
+    let mut path = Vec::new();
+    let mut keys = Vec::new();
     for line in dump.lines() {
         // Keys that are not set are commented out.
         let name = line.trim_start_matches([' ', '#']).split(':').next().unwrap();

@@ -36,7 +36,8 @@ fn kill_minus_nine_loses_nothing_that_was_acknowledged() {
     let mut ledger = Ledger::default();
     let mut writers: Vec<Writer> = (0..WRITERS).map(|id| Writer::new(id, &mut random)).collect();
     let mut touched = BTreeSet::new();
-    let (mut deaths, mut starting) = (0, Duration::ZERO);
+    let mut deaths = 0;
+    let mut starting = Duration::ZERO;
     for cycle in 0..=cycles {
         let driver = if cycle % 3 == 1 { "epoll" } else { "auto" };
         let cores = if cycle % 4 < 2 { &one } else { &two };

@@ -39,7 +39,8 @@ fn deleted_series_are_gone_from_memory_and_files_and_stay_so() {
     let response = client.send("POST", &format!("{DELETE}?match[]=gone{{n=\"3\"}}"), &[], b"");
     assert!(response.expect(204).body.is_empty());
     // Half of another series, by a form and PUT.
-    let (start, end) = (from_ms as f64 / 1e3, (from_ms + 99_000) as f64 / 1e3);
+    let start = from_ms as f64 / 1e3;
+    let end = (from_ms + 99_000) as f64 / 1e3;
     let path = format!("{DELETE}?match[]=gone{{n=\"4\"}}&start={start}&end={end}");
     client.send("PUT", &path, &[], b"").expect(204);
     let check = |client: &mut Client, when: &str| {

@@ -199,9 +199,11 @@ fn late_exemplars_of_a_collector_are_kept() {
 #[test]
 fn exemplars_of_out_of_order_samples_are_kept() {
     let mut node = Node::start(&["--cores", "0,1"]);
-    let (mut client, now) = (node.client(), now_ms());
+    let mut client = node.client();
+    let now = now_ms();
     for (age_ms, trace) in [(0, "c"), (3_600_000, "a"), (60_000, "b"), (3_600_000, "a")] {
-        let (ms, labels) = (now - age_ms, [("__name__", "latency"), ("n", "1")]);
+        let ms = now - age_ms;
+        let labels = [("__name__", "latency"), ("n", "1")];
         let mut writer = WriteRequestWriter::default();
         writer.push(&labels, &[(ms, 1.0)]).push_exemplars(&labels, &[exemplar(ms, 0.5, trace)]);
         client.remote_write(&writer.body()).expect(200);

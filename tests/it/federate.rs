@@ -83,7 +83,8 @@ fn a_real_prometheus_gets_the_histograms() {
         found[0]["value"][1] == "7"
     });
     for name in ["whole{job=\"j\"}", "float"] {
-        let (theirs, ours) = (result(theirs, name), result(&mut ours, name));
+        let theirs = result(theirs, name);
+        let ours = result(&mut ours, name);
         assert_eq!(theirs[0]["metric"], ours[0]["metric"], "{name}");
         assert!(ours[0]["histogram"][1]["count"].is_string(), "{ours}");
         assert_eq!(theirs[0]["histogram"][1], ours[0]["histogram"][1], "{name}");

@@ -62,7 +62,8 @@ pub fn lines_of(path: &str, points: impl IntoIterator<Item = (i64, f64)>) -> Str
 pub fn send_lines(node: &Node, lines: &str) {
     let count = |name: &str| node.metric(&format!("m3ring_lines_{name}_total"));
     let failed = || count("lost") + count("malformed");
-    let (taken_before, failed_before) = (count("taken"), failed());
+    let taken_before = count("taken");
+    let failed_before = failed();
     send(listener_addr(node, "carbon"), lines.as_bytes());
     let taken = taken_before + lines.lines().count() as f64;
     wait_until("the lines are stored", || count("taken") >= taken || failed() > failed_before);
@@ -83,7 +84,8 @@ pub fn try_render(
     (from, until): (i64, i64),
     more: &[(&str, &str)],
 ) -> Response {
-    let (from, until) = (from.to_string(), until.to_string());
+    let from = from.to_string();
+    let until = until.to_string();
     let form = [&[("target", target), ("from", &from), ("until", &until)], more].concat();
     client.post_form(&format!("{GRAPHITE}/render"), &form)
 }

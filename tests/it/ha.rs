@@ -65,7 +65,8 @@ fn series(client: &mut Client) -> Vec<String> {
 
 #[test]
 fn one_replica_is_stored_at_a_time_on_all_cores_and_across_restarts() {
-    let (mut node, times) = (Node::start(&ARGS), Times::new());
+    let mut node = Node::start(&ARGS);
+    let times = Times::new();
     // Each new connection may reach another core.
     for second in (0..=200).step_by(10) {
         times.write(&mut node.client(), "a", second..=second).expect(200);
@@ -103,7 +104,8 @@ fn one_replica_is_stored_at_a_time_on_all_cores_and_across_restarts() {
 #[test]
 fn each_series_of_a_request_is_judged_by_its_own_labels() {
     let node = Node::start(&ARGS);
-    let (mut client, times) = (node.client(), Times::new());
+    let mut client = node.client();
+    let times = Times::new();
     let pod = |name| [("__name__", "m"), ("prometheus", "mon/k8s"), ("prometheus_replica", name)];
     let all = [
         &labels("c", "a")[..],
@@ -143,7 +145,8 @@ fn each_series_of_a_request_is_judged_by_its_own_labels() {
 #[test]
 fn the_standby_is_told_that_its_samples_are_written() {
     let node = Node::start(&ARGS);
-    let (mut client, times) = (node.client(), Times::new());
+    let mut client = node.client();
+    let times = Times::new();
     for second in 0..3 {
         for (replica, status) in [("a", 204), ("b", 202)] {
             let mut writer = Request2Writer::default();
@@ -180,7 +183,8 @@ fn an_import_says_what_is_dropped() {
 #[test]
 fn staleness_markers_count_only_in_their_replicas_own_term() {
     let node = Node::start(&ARGS);
-    let (mut client, times) = (node.client(), Times::new());
+    let mut client = node.client();
+    let times = Times::new();
     let mark = |replica, second| {
         let marker = [(times.ms(second), f64::from_bits(STALE_NAN_BITS))];
         node.client().remote_write(&write_body(&[(&labels("c", replica), &marker)]))
@@ -201,7 +205,8 @@ fn staleness_markers_count_only_in_their_replicas_own_term() {
 #[test]
 fn a_replica_whose_clock_is_ahead_does_not_take_over() {
     let node = Node::start(&[&ARGS[..], &["--ha.failoverTimeout", "2m"]].concat());
-    let (mut client, now) = (node.client(), Times(now_ms() / 1000));
+    let mut client = node.client();
+    let now = Times(now_ms() / 1000);
     let response = now.write(&mut client, "b", 3600..=3600).expect(400);
     assert_contains(&response.text(), &["in the future: check its clock"]);
     now.write(&mut client, "a", 0..=0).expect(200);
@@ -223,7 +228,8 @@ fn each_user_has_its_own_elections_and_its_own_limit() {
         times.write(&mut y, "a", second..=second).expect(202);
     }
     let write = |client: &mut Client, clusters: [&str; 2]| {
-        let (labels, samples) = (clusters.map(|name| labels(name, "a")), [(times.ms(9), 1.0)]);
+        let labels = clusters.map(|name| labels(name, "a"));
+        let samples = [(times.ms(9), 1.0)];
         client.remote_write(&write_body(&labels.each_ref().map(|of| (&of[..], &samples[..]))))
     };
     let response = write(&mut x, ["d", "e"]).expect(400);
@@ -238,7 +244,8 @@ fn each_user_has_its_own_elections_and_its_own_limit() {
 #[test]
 fn replica_labels_stay_unless_pairs_are_enabled() {
     let node = Node::start(&["--cores", "0"]);
-    let (mut client, times) = (node.client(), Times::new());
+    let mut client = node.client();
+    let times = Times::new();
     for replica in ["a", "b"] {
         times.write(&mut client, replica, 0..=0).expect(200);
     }

@@ -175,7 +175,8 @@ impl Node {
     pub fn stop(&mut self, name: &str) -> (ExitStatus, Duration) {
         signal(self.pid(), name);
         const STEP: Duration = Duration::from_millis(10);
-        let (begun, mut slept) = (Instant::now(), Duration::ZERO);
+        let begun = Instant::now();
+        let mut slept = Duration::ZERO;
         loop {
             if let Some(status) = self.child.try_wait().unwrap() {
                 return (status, slept);

@@ -123,7 +123,8 @@ fn histograms_are_kept_like_floats() {
     check(&mut node.client(), &sent, "written over, after kill -9");
     write_until_flushed(&node, &[0], 2.0);
     check(&mut node.client(), &sent, "in several files");
-    let (from, to) = (at(10), at(20));
+    let from = at(10);
+    let to = at(20);
     let path = format!(
         "/api/v1/admin/tsdb/delete_series?match[]=latency{{n=~%220|1%22}}&start={}&end={}",
         from as f64 / 1e3,
@@ -233,7 +234,8 @@ fn a_histogram_overwrites_a_float_of_a_series_that_is_new_to_the_rules() {
 #[test]
 fn histograms_are_queried() {
     let node = Node::start(&["--cores", "0,1"]);
-    let (mut client, mut sent) = (node.client(), vec![BTreeMap::new(); SERIES]);
+    let mut client = node.client();
+    let mut sent = vec![BTreeMap::new(); SERIES];
     let begin = now_ms() - 600_000;
     for round in 0..10 {
         write_round(&mut client, &mut sent, round, begin + i64::from(round) * 15_000);

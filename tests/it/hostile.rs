@@ -154,8 +154,10 @@ struct Observations {
 
 impl Healthy {
     fn begin(addr: SocketAddr, may_be_rejected: bool) -> Self {
-        let (stop, shared) = (Arc::new(AtomicBool::new(false)), Arc::new(Observations::default()));
-        let (stopped, noticed) = (Arc::clone(&stop), Arc::clone(&shared));
+        let stop = Arc::new(AtomicBool::new(false));
+        let shared = Arc::new(Observations::default());
+        let stopped = Arc::clone(&stop);
+        let noticed = Arc::clone(&shared);
         let thread = std::thread::spawn(move || {
             let mut client = Client::new(addr);
             let mut round = 0;
@@ -306,7 +308,8 @@ impl Arena {
         sleep(BASELINE);
         let before = (self.healthy.take(), self.node.resident_mib());
         self.node.forget_peak();
-        let (begun, cpu_wait) = (Instant::now(), self.node.cpu_wait());
+        let begun = Instant::now();
+        let cpu_wait = self.node.cpu_wait();
         let got = attack(self);
         let attacked = begun.elapsed();
         let during = self.healthy.take();

@@ -261,7 +261,8 @@ fn every_endpoint_that_reads_forms_reads_multipart() {
     let (node, ms) = node_with("a", 3);
     let mut client = node.client();
     let at = seconds(ms).to_string();
-    let (start, end) = ((seconds(ms) - 60.0).to_string(), (seconds(ms) + 60.0).to_string());
+    let start = (seconds(ms) - 60.0).to_string();
+    let end = (seconds(ms) + 60.0).to_string();
     let ends = [("start", start.as_str()), ("end", end.as_str())];
     let headers = [("Content-Type", "multipart/form-data; boundary=----x7")];
     let form = |fields: &[(&str, &str)]| {

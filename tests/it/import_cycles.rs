@@ -58,7 +58,8 @@ fn imports() -> BTreeMap<String, Imports> {
     for (path, text) in files("rs") {
         let parts: Vec<_> = path.iter().map(|part| part.to_string_lossy().into_owned()).collect();
         let Some(src) = parts.iter().position(|part| part == "src") else { continue };
-        let (home, inside) = (parts[..src.max(1)].join("/"), &parts[src + 1..]);
+        let home = parts[..src.max(1)].join("/");
+        let inside = &parts[src + 1..];
         let is_test = inside.iter().any(|part| part.starts_with("test"));
         let module = Path::new(&inside[0]).file_stem().unwrap().to_string_lossy().into_owned();
         if is_test || ["lib", "main"].contains(&module.as_str()) {
@@ -79,7 +80,8 @@ fn imports() -> BTreeMap<String, Imports> {
 
 /// Everything that `from` imports, directly or through others.
 fn reached(imports: &Imports, from: &str) -> BTreeSet<String> {
-    let (mut reached, mut open) = (BTreeSet::new(), vec![from.to_owned()]);
+    let mut reached = BTreeSet::new();
+    let mut open = vec![from.to_owned()];
     while let Some(module) = open.pop() {
         for next in imports.get(&module).into_iter().flatten() {
             if next != &module && imports.contains_key(next) && reached.insert(next.clone()) {

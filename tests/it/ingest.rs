@@ -399,7 +399,8 @@ fn a_text_exposition_is_imported() {
 fn known_series_get_the_same_responses_as_new_ones() {
     for cores in ["0", "0,1"] {
         let node = Node::start(&["--cores", cores]);
-        let (mut client, begin_ms) = (node.client(), now_ms() - 10_000);
+        let mut client = node.client();
+        let begin_ms = now_ms() - 10_000;
         let page = |client: &mut Client, page: String| {
             client.send("POST", "/api/v1/import/prometheus", &[], page.as_bytes()).expect(204)
         };

@@ -284,8 +284,14 @@ pub struct Writer {
 
 impl Writer {
     pub fn new(id: u32, random: &mut Random) -> Self {
-        let (series, sent, unacked, acked) = Default::default();
-        Self { id, random: Random::from_seed(random.next()), series, sent, unacked, acked }
+        Self {
+            id,
+            random: Random::from_seed(random.next()),
+            series: Default::default(),
+            sent: BTreeMap::default(),
+            unacked: Vec::new(),
+            acked: Default::default(),
+        }
     }
 
     /// Writes to `addr` until a request is not successful.
@@ -337,7 +343,8 @@ impl Writer {
         while !stop.load(Ordering::Relaxed) {
             first += 1;
             let request = self.request(generation);
-            let (body, begun) = (self.body(&request), Instant::now());
+            let body = self.body(&request);
+            let begun = Instant::now();
             for attempt in 0.. {
                 let at = (first + attempt) % clients.len();
                 let response = clients[at].try_remote_write(&body);

@@ -83,7 +83,8 @@ fn only_memory_and_time_bound_an_aggregation_unless_a_limit_is_set() {
 #[test]
 fn a_full_namespace_does_not_block_vmagent() {
     let node = start_with("limits: { seriesPerNamespaceMax: 3 }\n", &["--cores", "0"]);
-    let (mut client, now) = (node.client(), now_ms());
+    let mut client = node.client();
+    let now = now_ms();
     let mut writer = WriteRequestWriter::default();
     for n in ["1", "2", "3", "4"] {
         writer.push(&[("__name__", "many"), ("n", n)], &[(now, 1.0)]);
@@ -193,11 +194,13 @@ fn a_flood_of_series_ends_at_the_memory_limit_and_the_node_survives() {
     }
     let stored = rejected.expect("the limit is reached") * 2000;
     // A flush may free a little, and then no more: trying again does not help for ever.
-    let (mut in_a_row, mut more) = (0, 0);
+    let mut in_a_row = 0;
+    let mut more = 0;
     while in_a_row < 50 {
         let response = client.remote_write(&series("more", more * 2000, 2000, now));
         if response.status == 200 {
-            (in_a_row, more) = (0, more + 1);
+            in_a_row = 0;
+            more += 1;
             assert!(more * 2000 < stored, "more series are taken than there was room for");
             continue;
         }

@@ -26,7 +26,8 @@ pub fn send(to: SocketAddr, bytes: &[u8]) {
 /// Sends packets in small bursts, each after the node has taken the last one: the kernel drops what
 /// a stalled node leaves. `sent` counts those of all senders.
 fn send_packets(node: &Node, name: &str, sent: &AtomicU32, packets: impl Iterator<Item = String>) {
-    let (socket, to) = (UdpSocket::bind("127.0.0.1:0").unwrap(), listener_addr(node, name));
+    let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
+    let to = listener_addr(node, name);
     for (number, packet) in packets.enumerate() {
         socket.send_to(packet.as_bytes(), to).unwrap();
         let all = f64::from(sent.fetch_add(1, Ordering::SeqCst) + 1);
@@ -67,10 +68,12 @@ fn carbon_comes_in_over_tcp_and_udp_and_pickled() {
                   [{resolution: 1m, retention: 40d}]}\n        \
                   - {pattern: .*, policies: [{resolution: 1m, retention: 40d}]}\n";
     let node = start_with(config, &["--cores", "0,1"]);
-    let (carbon, now) = (listener_addr(&node, "carbon"), now_ms() / 1000);
+    let carbon = listener_addr(&node, "carbon");
+    let now = now_ms() / 1000;
     let sent = AtomicU32::new(0);
     thread::scope(|scope| {
-        let (node, sent) = (&node, &sent);
+        let node = &node;
+        let sent = &sent;
         for sender in 0..4 {
             scope.spawn(move || {
                 let line = |n: i64| format!("tcp.s{sender}.n{} {n} {}\n", n % 100, now - n / 100);
@@ -121,7 +124,8 @@ fn statsd_metrics_of_all_senders_are_added_up_also_those_just_before_a_stop() {
     let statsd = listener_addr(&node, "statsd");
     let sent = AtomicU32::new(0);
     thread::scope(|scope| {
-        let (node, sent) = (&node, &sent);
+        let node = &node;
+        let sent = &sent;
         for sender in 0..8 {
             scope.spawn(move || {
                 let packet = |n: i64| format!("app.web.jobs:1|c\napp.web.jobs:1:2|c|#n:{}", n % 5);

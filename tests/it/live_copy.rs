@@ -30,7 +30,8 @@ fn a_copy_of_a_running_node_is_complete_or_reports_what_it_lacks() {
     let counter = Counter::new();
     let flushes = || flushes(&node);
     let api = node.api;
-    let (mut reported, mut complete) = (0, 0);
+    let mut reported = 0;
+    let mut complete = 0;
     std::thread::scope(|scope| {
         scope.spawn(|| counter.run(api));
         // The writer ends with the node, also if something is wrong here.

@@ -231,7 +231,8 @@ impl Replay {
                 && is_meant
                 && response.header(name) != Some(value)
             {
-                let (ours, body) = (response.header(name), response.text());
+                let ours = response.header(name);
+                let body = response.text();
                 return Err(format!("{name}: {ours:?}, not {value:?}: {body}"));
             }
         }

@@ -168,8 +168,8 @@ fn namespace_options_are_taken_or_rejected() {
         let body = namespace("n", &options);
         fixture.check(&[("POST /api/v1/services/m3db/namespace", NONE, &body, status, &part)]);
     }
-    let (post, put) =
-        ("POST /api/v1/services/m3db/namespace", "PUT /api/v1/services/m3db/namespace");
+    let post = "POST /api/v1/services/m3db/namespace";
+    let put = "PUT /api/v1/services/m3db/namespace";
     let delete = "DELETE /api/v1/services/m3db/schema";
     let rejected = "unable to validate update request: ";
     fixture.check(&[

@@ -90,7 +90,8 @@ pub fn stored(node: &Node, policy: &str, query: &str, time_ms: i64) -> serde_jso
 
 #[test]
 fn acknowledged_messages_survive_a_kill() {
-    let (mut node, now) = (start(""), now_ms());
+    let mut node = start("");
+    let now = now_ms();
     let acknowledged = Producer::connect(&node).send(&numbered(5000, "10s:2d", now));
     assert_eq!(acknowledged, (0..5000).collect());
     node.kill();
@@ -120,7 +121,8 @@ fn frames_that_an_m3aggregator_sent_are_decoded() {
 
 #[test]
 fn ids_become_the_labels_that_m3_stores() {
-    let (node, now) = (start(""), now_ms());
+    let node = start("");
+    let now = now_ms();
     let path = [("__g0__", "a"), ("__g1__", "b"), ("__option_id_scheme__", "graphite")];
     let mut messages = vec![
         message(1, "10s:2d", &path, now),
@@ -145,8 +147,10 @@ fn ids_become_the_labels_that_m3_stores() {
 
 #[test]
 fn messages_that_can_never_be_stored_are_acknowledged_and_counted() {
-    let (node, now) = (start("limits: {seriesPerNamespaceMax: 100}\n"), now_ms());
-    let (tags, mut producer) = ([("__name__", "good")], Producer::connect(&node));
+    let node = start("limits: {seriesPerNamespaceMax: 100}\n");
+    let now = now_ms();
+    let tags = [("__name__", "good")];
+    let mut producer = Producer::connect(&node);
     let mut prefixed = message(1, "10s:2d", &tags, now);
     prefixed.metric_id.splice(..0, *b"stats.gauges.");
     let mut cut = message(2, "10s:2d", &tags, now);
@@ -181,7 +185,8 @@ fn messages_that_can_never_be_stored_are_acknowledged_and_counted() {
 
 #[test]
 fn messages_are_not_acknowledged_until_their_namespace_exists() {
-    let (node, now) = (start(""), now_ms());
+    let node = start("");
+    let now = now_ms();
     let mut producer = Producer::connect(&node);
     let tags = [("__name__", "waiting")];
     // More policies than the node decodes at once.

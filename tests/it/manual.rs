@@ -100,8 +100,10 @@ impl Reader {
     }
 
     fn shell(&self, script: &str) -> Output {
-        let (dir, data) = (self.dir.path(), self.node.dir().path().join("data"));
-        let (api, metrics) = (self.node.api, self.node.metrics);
+        let dir = self.dir.path();
+        let data = self.node.dir().path().join("data");
+        let api = self.node.api;
+        let metrics = self.node.metrics;
         // A wrapper that gives the binary this node's addresses and data directory.
         let installed = format!(
             "#!/bin/sh\ncase \"$*\" in *--data-dir*) ;; *) set -- \"$@\" --data-dir {} ;; esac\n\
@@ -416,7 +418,9 @@ fn a_dry_run_accepts_rules_copied_from_the_configuration() {
     let labels = |pod| {
         [("__name__", "http_requests_total"), ("code", "200"), ("pod", pod), ("service", "shop")]
     };
-    let (one, two, sample) = (labels("1"), labels("2"), [(now_ms(), 1.0)]);
+    let one = labels("1");
+    let two = labels("2");
+    let sample = [(now_ms(), 1.0)];
     let debug = [("__name__", "debug_x")];
     let body = write_body(&[(&one, &sample), (&two, &sample), (&debug, &sample)]);
     client.remote_write(&body).expect(200);

@@ -50,7 +50,8 @@ fn writes_beyond_the_memory_limit_wait_and_are_not_rejected() {
     let rejected = Mutex::new(Vec::new());
     thread::scope(|scope| {
         for sender in 0..SENDERS {
-            let (mut client, rejected) = (node.client(), &rejected);
+            let mut client = node.client();
+            let rejected = &rejected;
             scope.spawn(move || {
                 for body in (0..REQUESTS).map(|number| body(sender, number, first_ms)) {
                     until("the write is accepted", PATIENCE, || {
@@ -91,7 +92,8 @@ fn samples_sent_again_are_accepted_and_change_nothing() {
         let first_ms = end_ms - 6 * SAMPLES * 100;
         let bodies: Vec<_> = (0..6).map(|number| body(0, number, first_ms)).collect();
         bodies.iter().for_each(|body| drop(client.remote_write(body).expect(200)));
-        let (before, held) = (logged(&node), node.resident_mib());
+        let before = logged(&node);
+        let held = node.resident_mib();
         for body in bodies.iter().chain(bodies.iter().rev()) {
             client.remote_write(body).expect(200);
         }

@@ -14,7 +14,8 @@ use std::process::{Command, Stdio};
 
 /// A command of the binary that reaches `node`, and runs in the directory above its data.
 pub fn command(node: &Node, args: &[&str]) -> Command {
-    let (mut command, dir) = (Command::new(program()), node.dir().path());
+    let mut command = Command::new(program());
+    let dir = node.dir().path();
     command.args(args).current_dir(dir).stdin(Stdio::null());
     command.env("M3RING_URL", format!("http://{}", node.api)).env("XDG_STATE_HOME", dir);
     command

@@ -217,7 +217,8 @@ fn equal_results(
     let mut without_result = Vec::new();
     for query in QUERIES.iter().chain(INSTANT_QUERIES) {
         let query = fill(query, eval_ms, fraction_ms);
-        let (one, other) = (instant(theirs, &query, eval_ms), instant(ours, &query, eval_ms));
+        let one = instant(theirs, &query, eval_ms);
+        let other = instant(ours, &query, eval_ms);
         if let Err(why) = same(&one.json(), &other.json()) {
             failures.push(format!("{query}: {why}"));
         }
@@ -228,8 +229,8 @@ fn equal_results(
     for query in QUERIES {
         for step in ["1s", "5s"] {
             let query = fill(query, eval_ms, fraction_ms);
-            let (one, other) =
-                (range(theirs, &query, eval_ms, step), range(ours, &query, eval_ms, step));
+            let one = range(theirs, &query, eval_ms, step);
+            let other = range(ours, &query, eval_ms, step);
             if let Err(why) = same(&one.json(), &other.json()) {
                 failures.push(format!("{query} every {step}: {why}"));
             }
@@ -267,7 +268,8 @@ fn instant(client: &mut Client, query: &str, eval_ms: i64) -> Response {
 }
 
 fn range(client: &mut Client, query: &str, end_ms: i64, step: &str) -> Response {
-    let (start, end) = (seconds(end_ms - RANGE_MS), seconds(end_ms));
+    let start = seconds(end_ms - RANGE_MS);
+    let end = seconds(end_ms);
     let form = [("query", query), ("start", &start), ("end", &end), ("step", step)];
     client.post_form("/api/v1/query_range", &form)
 }

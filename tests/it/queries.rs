@@ -83,7 +83,8 @@ pub fn same(one: &Value, other: &Value) -> Result<(), String> {
         let is_same = one["errorType"] == other["errorType"] && one["error"] == other["error"];
         return if is_same { Ok(()) } else { Err(format!("no success: {one} {other}")) };
     }
-    let (one, other) = (&one["data"], &other["data"]);
+    let one = &one["data"];
+    let other = &other["data"];
     if one["resultType"] != other["resultType"] {
         return Err(format!("{} and {}", one["resultType"], other["resultType"]));
     }
@@ -95,9 +96,11 @@ pub fn same(one: &Value, other: &Value) -> Result<(), String> {
         series.sort_by_key(|one| one["metric"].to_string());
         series
     };
-    let (one, other) = (sorted(one), sorted(other));
+    let one = sorted(one);
+    let other = sorted(other);
     let names = |list: &[Value]| list.iter().map(|s| s["metric"].to_string()).collect::<Vec<_>>();
-    let (left, right) = (names(&one), names(&other));
+    let left = names(&one);
+    let right = names(&other);
     if left != right {
         let only: Vec<_> = left.iter().filter(|n| !right.contains(n)).collect();
         let added: Vec<_> = right.iter().filter(|n| !left.contains(n)).collect();
@@ -115,7 +118,8 @@ fn same_samples(one: &Value, other: &Value) -> Result<(), String> {
         return same_sample(&one["value"], &other["value"]);
     }
     let list = |series: &Value| series["values"].as_array().cloned().unwrap_or_default();
-    let (one, other) = (list(one), list(other));
+    let one = list(one);
+    let other = list(other);
     if one.len() != other.len() {
         return Err(format!("{} samples and {}: {one:?} {other:?}", one.len(), other.len()));
     }
@@ -128,7 +132,8 @@ fn same_sample(one: &Value, other: &Value) -> Result<(), String> {
         return differ();
     }
     let text = |sample: &Value| sample[1].as_str().unwrap().to_owned();
-    let (left, right) = (text(one), text(other));
+    let left = text(one);
+    let right = text(other);
     let numbers = (left.parse::<f64>(), right.parse::<f64>());
     let is_same = match numbers {
         _ if left == right => true,

@@ -49,7 +49,8 @@ fn recorded_by_prometheus() {
 fn times_in_every_notation() {
     let node = Node::start(&["--cores", "0"]);
     let mut client = node.client();
-    let (ms, labels) = (1_767_229_200_250, [("__name__", "noted")]);
+    let ms = 1_767_229_200_250;
+    let labels = [("__name__", "noted")];
     client.remote_write(&write_body(&[(&labels[..], &[(ms, 7.5)][..])])).expect(200);
     for time in [
         "1767229200.25",
@@ -73,7 +74,8 @@ fn times_in_every_notation() {
         assert_eq!(samples.to_string(), "[[1767229200.25,\"7.5\"]]", "{time}");
     }
     for step in ["0.5", "500ms", "5e-1"] {
-        let (start, end) = ("2026-01-01T01:00:00.25Z", "1767229201.25");
+        let start = "2026-01-01T01:00:00.25Z";
+        let end = "1767229201.25";
         let form = [("query", "noted"), ("start", start), ("end", end), ("step", step)];
         let [get, post] = get_and_post(&mut client, "/api/v1/query_range", &form);
         same_bodies(&get, &post).unwrap_or_else(|why| panic!("{step}: {why}"));
@@ -157,7 +159,9 @@ fn number(text: &Value) -> f64 {
 /// Sends all queries; returns how many results are as recorded, and the differences of the others.
 fn play(node: &Node, records: &[Value], how: &str) -> (usize, Vec<String>) {
     let mut client = node.client();
-    let (mut passed, mut other_words, mut failures) = (0, 0, Vec::new());
+    let mut passed = 0;
+    let mut other_words = 0;
+    let mut failures = Vec::new();
     for (at, record) in records.iter().enumerate() {
         let kind = record["kind"].as_str().unwrap();
         let path = format!("{}/api/v1/{kind}", PREFIXES[at % PREFIXES.len()]);
@@ -197,13 +201,15 @@ fn same_bodies(get: &Response, post: &Response) -> Result<(), String> {
     if get.status == post.status && get.body == post.body {
         return Ok(());
     }
-    let (one, other) = (get.text(), post.text());
+    let one = get.text();
+    let other = post.text();
     Err(format!("GET {} {one}\n    POST {} {other}", get.status, post.status))
 }
 
 /// Whether the node responded as recorded; for an error, whether in the same words.
 fn compare(record: &Value, response: &Response) -> Result<bool, String> {
-    let (theirs, ours) = (&record["answer"], response.json());
+    let theirs = &record["answer"];
+    let ours = response.json();
     if theirs["status"] == "error" {
         let status = if theirs["errorType"] == "execution" { 422 } else { 400 };
         if response.status != status || ours["status"] != "error" {
@@ -230,7 +236,8 @@ fn compare(record: &Value, response: &Response) -> Result<bool, String> {
             texts.sort_by_key(ToString::to_string);
             texts
         };
-        let (theirs, ours) = (texts(theirs), texts(&ours));
+        let theirs = texts(theirs);
+        let ours = texts(&ours);
         if theirs != ours {
             return Err(format!("{name} {ours:?} instead of {theirs:?}"));
         }
@@ -244,7 +251,8 @@ fn same_data(query: &str, theirs: &Value, ours: &Value) -> Result<(), String> {
     if kind != &ours["resultType"] {
         return Err(format!("{} instead of {kind}", ours["resultType"]));
     }
-    let (theirs, ours) = (&theirs["result"], &ours["result"]);
+    let theirs = &theirs["result"];
+    let ours = &ours["result"];
     if kind == "string" || kind == "scalar" {
         let is_same = if kind == "string" { theirs == ours } else { same_sample(theirs, ours) };
         return if is_same { Ok(()) } else { Err(format!("{ours} instead of {theirs}")) };
@@ -254,7 +262,8 @@ fn same_data(query: &str, theirs: &Value, ours: &Value) -> Result<(), String> {
             let list = list.as_array().unwrap().iter();
             list.map(|one| one["value"].clone()).collect::<Vec<_>>()
         };
-        let (theirs, ours) = (values(theirs), values(ours));
+        let theirs = values(theirs);
+        let ours = values(ours);
         if !theirs.iter().zip(&ours).all(|(one, other)| same_sample(one, other)) {
             return Err(format!("{ours:?} instead of {theirs:?}, in this order"));
         }
@@ -267,7 +276,8 @@ fn same_data(query: &str, theirs: &Value, ours: &Value) -> Result<(), String> {
         }
         list
     };
-    let (theirs, ours) = (series(theirs), series(ours));
+    let theirs = series(theirs);
+    let ours = series(ours);
     if theirs.len() != ours.len() {
         let only = theirs.iter().find(|t| !ours.iter().any(|o| o["metric"] == t["metric"]));
         let missing = only.map_or_else(String::new, |one| format!(", without {}", one["metric"]));
@@ -281,7 +291,8 @@ fn same_data(query: &str, theirs: &Value, ours: &Value) -> Result<(), String> {
             Some(values) => values.clone(),
             None => vec![series["value"].clone()],
         };
-        let (one, other) = (list(theirs), list(ours));
+        let one = list(theirs);
+        let other = list(ours);
         let differing = one.iter().zip(&other).find(|(one, other)| !same_sample(one, other));
         let at = &theirs["metric"];
         if let Some((one, other)) = differing {
@@ -295,7 +306,8 @@ fn same_data(query: &str, theirs: &Value, ours: &Value) -> Result<(), String> {
 }
 
 fn same_sample(theirs: &Value, ours: &Value) -> bool {
-    let (one, other) = (number(&theirs[1]), number(&ours[1]));
+    let one = number(&theirs[1]);
+    let other = number(&ours[1]);
     let is_close = (one - other).abs() <= 1e-9 * one.abs().max(other.abs());
     let is_same = one == other || one.is_nan() && other.is_nan() || is_close && one.is_finite();
     theirs[0].as_f64() == ours[0].as_f64() && is_same

@@ -114,7 +114,8 @@ fn every_protocol_of_http_is_relabeled_once_for_each_series() {
     for cores in ["0", "0,1"] {
         let node = start(RULES, "{}", cores);
         // One connection, so that one core has all requests.
-        let (mut client, ms) = (node.client(), now_ms() - 60_000);
+        let mut client = node.client();
+        let ms = now_ms() - 60_000;
         let names = ["v1", "v2", "text", "influx_f", "otlp", "json"];
         for name in names {
             // Later rounds are read without labels.
@@ -138,7 +139,8 @@ fn carbon_statsd_and_m3msg_are_relabeled() {
          - {{source_labels: [__g0__], regex: (.+), target_label: __g0__, replacement: dc_$1}}"
     );
     let node = start(&rules, &config, "0,1");
-    let (mut client, ms) = (node.client(), now_ms());
+    let mut client = node.client();
+    let ms = now_ms();
     let lines = format!("junk.a 1 {0}\nweb.a 1 {0}\n", ms / 1000);
     send(listener_addr(&node, "carbon"), lines.as_bytes());
     send(listener_addr(&node, "statsd"), b"depth:1|g|#old:x,keep:no\ndepth:2|g|#old:y\n");
@@ -161,7 +163,8 @@ fn carbon_statsd_and_m3msg_are_relabeled() {
 
 #[test]
 fn an_import_is_relabeled() {
-    let (node, ms) = (start(RULES, "{}", "0,1"), now_ms() - 60_000);
+    let node = start(RULES, "{}", "0,1");
+    let ms = now_ms() - 60_000;
     let mut block = BlockWriter::create(&node.dir().path().join("tsdb"), ms..ms + 10).unwrap();
     for keep in ["no", "yes"] {
         let labels = Labels::from_pairs([("__name__", "up"), ("keep", keep), ("old", "x")]);
@@ -178,7 +181,8 @@ fn an_import_is_relabeled() {
 #[test]
 fn histograms_and_exemplars_follow_their_series() {
     let node = start(RULES, "{}", "0,1");
-    let (mut client, ms) = (node.client(), now_ms() - 60_000);
+    let mut client = node.client();
+    let ms = now_ms() - 60_000;
     let histogram = Histogram { count: 1.0, positive: vec![(1, 1.0)], ..Histogram::default() };
     for ms in ms..ms + 4 {
         let mut writer = WriteRequestWriter::default();
@@ -245,7 +249,8 @@ fn limits_apply_to_the_results_and_invalid_ones_are_rejected() {
 - {source_labels: [n], regex: '..+', action: drop}
 - {source_labels: [bad], regex: .+, target_label: __name__, replacement: ''}";
     let node = start(rules, "limits: {seriesPerNamespaceMax: 11}", "0");
-    let (mut client, samples) = (node.client(), [(now_ms(), 1.0)]);
+    let mut client = node.client();
+    let samples = [(now_ms(), 1.0)];
     client.remote_write(&numbered_body("up", 500, &samples)).expect(200);
     let body = write_body(&[
         (&[("__name__", "a"), ("bad", "1")], &samples),
@@ -261,7 +266,8 @@ fn limits_apply_to_the_results_and_invalid_ones_are_rejected() {
 #[test]
 fn merged_series_get_a_warning() {
     let node = start("- {regex: n, action: labeldrop}", "{}", "0");
-    let (mut client, ms) = (node.client(), now_ms());
+    let mut client = node.client();
+    let ms = now_ms();
     for ms in ms - 3..ms {
         client.remote_write(&numbered_body("up", 3, &[(ms, 1.0)])).expect(200);
     }
@@ -276,7 +282,8 @@ fn merged_series_get_a_warning() {
 #[test]
 fn a_changed_file_takes_effect_and_a_bad_one_does_not() {
     let node = start("- {target_label: v, replacement: 1}", "{}", "0,1");
-    let (mut client, mut ms) = (node.client(), now_ms() - 60_000);
+    let mut client = node.client();
+    let mut ms = now_ms() - 60_000;
     let mut write = |client: &mut Client| {
         for _ in 0..4 {
             ms += 1;
@@ -327,7 +334,8 @@ fn a_bad_file_fails_the_check_and_the_start() {
 #[test]
 fn a_dry_run_explains_given_and_stored_series() {
     let node = start(RULES, "{}", "0,1");
-    let (mut client, path) = (node.client(), "/api/v1/relabel/dry-run");
+    let mut client = node.client();
+    let path = "/api/v1/relabel/dry-run";
     let series = escape("up{old=\"x\"}\nup{keep=\"no\"}\nup");
     let run = client.get(&format!("{path}?series={series}")).expect(200).json()["data"].take();
     let wanted = json!({

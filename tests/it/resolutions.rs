@@ -106,7 +106,9 @@ fn range(
     query: &str,
     (start, end, step): (i64, i64, i64),
 ) -> Response {
-    let (start, end, step) = (seconds(start), seconds(end), seconds(step));
+    let start = seconds(start);
+    let end = seconds(end);
+    let step = seconds(step);
     let form = encode_form(&[("query", query), ("start", &start), ("end", &end), ("step", &step)]);
     client.send("GET", &format!("/api/v1/query_range?{form}"), headers, b"").expect(200)
 }

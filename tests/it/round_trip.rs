@@ -76,7 +76,8 @@ fn check_in_every_state(mut node: Node, held: &mut Written) {
 fn a_capture_of_real_exporters_comes_back() {
     let Some(capture) = shared_text("data/capture.jsonl.zst") else { return };
     let node = Node::start(&flushing("0,1"));
-    let (mut client, mut held) = (node.client(), Written::new());
+    let mut client = node.client();
+    let mut held = Written::new();
     let scrapes = setting("M3RING_KEPT_SCRAPES", 120) as usize;
     let mut known: BTreeMap<String, Labels> = BTreeMap::new();
     let mut shift_ms = None;
@@ -104,7 +105,8 @@ fn a_capture_of_real_exporters_comes_back() {
 fn values_of_every_kind_come_back() {
     let mut random = Random::new("values_of_every_kind_come_back");
     let node = Node::start(&flushing("0,1"));
-    let (mut client, mut held) = (node.client(), Written::new());
+    let mut client = node.client();
+    let mut held = Written::new();
     let labels: Vec<_> = (0..40)
         .map(|n| Labels::from_pairs([("__name__", "kind"), ("n", &format!("{n}"))]).unwrap())
         .collect();
@@ -134,7 +136,8 @@ fn values_of_every_kind_come_back() {
 #[test]
 fn a_year_in_blocks_lies_beside_a_day_in_memory() {
     let mut node = Node::start(&flushing("0,1"));
-    let (mut client, mut held) = (node.client(), Written::new());
+    let mut client = node.client();
+    let mut held = Written::new();
     let labels: Vec<_> = (0..20)
         .map(|n| Labels::from_pairs([("__name__", "year"), ("n", &format!("{n}"))]).unwrap())
         .collect();

@@ -60,7 +60,8 @@ fn prometheus_scripts_through_storage() {
 }
 
 fn read_all(folder: &std::path::Path) -> (Vec<(State, Starts)>, Vec<Evaluation>) {
-    let (mut states, mut evaluations) = (Vec::new(), Vec::new());
+    let mut states = Vec::new();
+    let mut evaluations = Vec::new();
     for path in scripts_in(folder) {
         let file = path.file_name().unwrap().to_string_lossy().into_owned();
         states.push(<(State, Starts)>::default());
@@ -74,7 +75,8 @@ fn read_all(folder: &std::path::Path) -> (Vec<(State, Starts)>, Vec<Evaluation>)
                     states.push(state);
                 }
                 Command::Eval(eval) => {
-                    let (file, state) = (file.clone(), states.len() - 1);
+                    let file = file.clone();
+                    let state = states.len() - 1;
                     evaluations.push(Evaluation { file, eval, state });
                 }
             }
@@ -97,7 +99,8 @@ fn write(client: &mut Client, states: &[(State, Starts)]) {
         let mut with_starts = Request2Writer::default();
         for (labels, samples, starts) in chunk {
             let labels: Vec<_> = labels.iter().collect();
-            let (mut floats, mut histograms) = (Vec::new(), Vec::new());
+            let mut floats = Vec::new();
+            let mut histograms = Vec::new();
             for (ms, sample) in *samples {
                 match sample {
                     Sample::Float(value) => floats.push((*ms, *value)),
@@ -123,7 +126,8 @@ fn write(client: &mut Client, states: &[(State, Starts)]) {
 }
 
 fn play(node: &Node, evaluations: &[Evaluation], delays_names: bool, how: &str) {
-    let (mut client, mut passed) = (node.client(), 0);
+    let mut client = node.client();
+    let mut passed = 0;
     let mut failures = Vec::new();
     for evaluation in evaluations {
         let Evaluation { file, eval, state } = evaluation;
@@ -142,7 +146,9 @@ fn play(node: &Node, evaluations: &[Evaluation], delays_names: bool, how: &str) 
 
 /// Repeats each range query as a refreshing dashboard does, with and without the query cache.
 fn check_cached_results(node: &Node, evaluations: &[Evaluation]) {
-    let (mut client, mut compared, mut failures) = (node.client(), 0, Vec::new());
+    let mut client = node.client();
+    let mut compared = 0;
+    let mut failures = Vec::new();
     for Evaluation { file, eval, state, .. } in evaluations {
         let Some(step_ms) = eval.step_ms else { continue };
         let middle_ms = eval.start_ms + (eval.end_ms - eval.start_ms) / step_ms / 2 * step_ms;
@@ -152,7 +158,8 @@ fn check_cached_results(node: &Node, evaluations: &[Evaluation]) {
             (eval.start_ms + step_ms, eval.end_ms + step_ms),
             (eval.start_ms, middle_ms),
         ] {
-            let (query, step_ms) = (eval.query.clone(), eval.step_ms);
+            let query = eval.query.clone();
+            let step_ms = eval.step_ms;
             let range = Eval { query, start_ms, end_ms, step_ms, ..Eval::default() };
             let [kept, new] = [false, true].map(|is_new| {
                 let mut response = evaluate(&mut client, &range, *state, is_new);
@@ -214,7 +221,8 @@ fn check(eval: &Eval, response: &Json, delays_names: bool) -> Result<(), String>
         texts.map(|text| text.as_str().unwrap().to_owned()).collect()
     };
     eval.check_notes(&notes("warnings"), &notes("infos"), delays_names)?;
-    let (kind, result) = (&response["data"]["resultType"], &response["data"]["result"]);
+    let kind = &response["data"]["resultType"];
+    let result = &response["data"]["result"];
     let is_right = match kind.as_str().unwrap() {
         "string" => result[1].as_str() == eval.text.as_deref(),
         "scalar" => eval.number.is_some_and(|number| close(number, float(&result[1]), EPSILON)),

@@ -28,8 +28,11 @@ pub struct Counter {
 
 impl Counter {
     pub fn new() -> Self {
-        let (sent, acked) = Default::default();
-        Self { begin_ms: now_ms() - 7_200_000, sent, acked }
+        Self {
+            begin_ms: now_ms() - 7_200_000,
+            sent: AtomicU64::default(),
+            acked: AtomicU64::default(),
+        }
     }
 
     /// Writes until the node is gone.

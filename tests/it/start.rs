@@ -18,7 +18,8 @@ fn run(args: &[&str]) -> (std::process::Output, String, String) {
         .output()
         .expect("the node's program can be run");
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    let (stdout, stderr) = (text(&output.stdout), text(&output.stderr));
+    let stdout = text(&output.stdout);
+    let stderr = text(&output.stderr);
     (output, stdout, stderr)
 }
 
@@ -85,7 +86,8 @@ fn a_port_that_is_taken_is_named() {
     let addr = taken.local_addr().unwrap().to_string();
     // Not even another node shares one, although cores of one node do.
     let node = Node::start(&["--cores", "0"]);
-    let (api, metrics) = (node.api.to_string(), node.metrics.to_string());
+    let api = node.api.to_string();
+    let metrics = node.metrics.to_string();
     let cases = [
         ("--http.listen", &addr),
         ("--metrics.listen", &addr),

@@ -76,7 +76,8 @@ fn a_counter_reset_is_detected_by_its_start_timestamp() {
 #[test]
 fn without_the_option_starts_change_nothing() {
     let node = Node::start(&["--cores", "0,1"]);
-    let (mut client, first_ms) = (node.client(), now_ms() - 60 * MINUTE_MS);
+    let mut client = node.client();
+    let first_ms = now_ms() - 60 * MINUTE_MS;
     (0..9).for_each(|round| write(&mut client, first_ms, round));
     let at_ms = first_ms + 8 * MINUTE_MS;
     assert_eq!(common_value(&mut client, "resets(jobs_total[2h])", at_ms), Some(0.0));
@@ -86,7 +87,8 @@ fn without_the_option_starts_change_nothing() {
 #[test]
 fn otlp_brings_starts() {
     let node = start_with(CONFIG, &[]);
-    let (mut client, ms) = (node.client(), now_ms());
+    let mut client = node.client();
+    let ms = now_ms();
     let point = json!({"asInt": "7", "timeUnixNano": format!("{ms}000000"),
         "startTimeUnixNano": format!("{}000000", ms - 5000)});
     let sum = json!({"aggregationTemporality": 2, "isMonotonic": true, "dataPoints": [point]});

@@ -114,7 +114,8 @@ fn syntax_as_prometheus_and_m3_show_it() {
 fn write(node: &Node, metric: &str, count: usize, times: &[i64]) {
     let mut writer = WriteRequestWriter::default();
     for number in 0..count {
-        let (id, job) = (number.to_string(), ["a", "b"][number % 2]);
+        let id = number.to_string();
+        let job = ["a", "b"][number % 2];
         let samples: Vec<_> = times.iter().map(|ms| (*ms, number as f64)).collect();
         writer.push(&[("__name__", metric), ("id", &id), ("job", job)], &samples);
     }
@@ -239,7 +240,8 @@ fn cardinality_of_a_day_covers_memory_and_block_files() {
         ("limit", "3"),
     ];
     let [mut of_day, mut in_memory] = [Some(days[0]), None].map(|day| status(day, &form));
-    (of_day["headStats"], in_memory["headStats"]) = (Value::Null, Value::Null);
+    of_day["headStats"] = Value::Null;
+    in_memory["headStats"] = Value::Null;
     assert_eq!(of_day, in_memory);
 }
 
@@ -496,7 +498,8 @@ fn unused_metrics_are_listed() {
         assert!(response["statsCollectedRecordsTotal"].is_u64(), "{response}");
         let records = response["records"].as_array().unwrap().clone();
         let pair = |one: &Value| {
-            let (count, last) = (&one["queryRequestsCount"], &one["lastRequestTimestamp"]);
+            let count = &one["queryRequestsCount"];
+            let last = &one["lastRequestTimestamp"];
             assert_eq!(count == 0, last == 0, "{one}");
             (one["metricName"].as_str().unwrap().to_owned(), count.as_u64().unwrap())
         };

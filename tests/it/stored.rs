@@ -56,7 +56,8 @@ fn commits_with(name: &str) -> Vec<PathBuf> {
 /// Unpacks an archive without the first `strip` names of its paths. `None` if a program for that is
 /// missing.
 fn unpack(archive: &Path, strip: usize, into: &Path) -> Option<()> {
-    let (tar, zstd) = (peer("tar")?, peer("zstd")?);
+    let tar = peer("tar")?;
+    let zstd = peer("zstd")?;
     fs::create_dir_all(into).unwrap();
     let strip = format!("--strip-components={strip}");
     let args = [strip.as_str(), "--no-same-owner", "-x", "-f"];

@@ -76,9 +76,11 @@ impl Xor {
     fn next(&mut self, bits: &mut Bits<'_>) -> f64 {
         if bits.take(1) == 1 {
             if bits.take(1) == 1 {
-                let (leading, length) = (bits.take(5) as u32, bits.take(6) as u32);
+                let leading = bits.take(5) as u32;
+                let length = bits.take(6) as u32;
                 let length = if length == 0 { 64 } else { length };
-                (self.1, self.2) = (leading, 64 - leading - length);
+                self.1 = leading;
+                self.2 = 64 - leading - length;
             }
             self.0 ^= bits.take(64 - self.1 - self.2) << self.2;
         }
@@ -251,7 +253,8 @@ fn decode_independently(mut stream: &[u8], queries: usize) -> Vec<Vec<Series>> {
         let (message, rest) = rest.split_at(len);
         stream = rest;
         assert_eq!(u32::from_be_bytes(*sum), checksum(message));
-        let (mut query, mut series) = (0, None);
+        let mut query = 0;
+        let mut series = None;
         for field in fields(message) {
             match field {
                 (1, Value::Bytes(bytes)) => assert!(series.replace(bytes).is_none(), "one series"),
@@ -259,7 +262,8 @@ fn decode_independently(mut stream: &[u8], queries: usize) -> Vec<Vec<Series>> {
                 other => panic!("{other:?}"),
             }
         }
-        let (mut labels, mut found) = (Vec::new(), Series::default());
+        let mut labels = Vec::new();
+        let mut found = Series::default();
         for field in fields(series.unwrap()) {
             match field {
                 (1, Value::Bytes(label)) => {
@@ -285,7 +289,9 @@ fn decode_independently(mut stream: &[u8], queries: usize) -> Vec<Vec<Series>> {
 }
 
 fn add_chunk(series: &mut Series, chunk: &[u8]) {
-    let (mut times, mut kind, mut data) = ([0, 0], 0, &[][..]);
+    let mut times = [0, 0];
+    let mut kind = 0;
+    let mut data = &[][..];
     for field in fields(chunk) {
         match field {
             (number @ (1 | 2), Value::Varint(ms)) => times[number as usize - 1] = ms as i64,
@@ -337,7 +343,8 @@ pub(crate) fn assert_same(found: &[Vec<Series>], want: &[Vec<Series>], what: &st
         let names = |list: &[Series]| list.iter().map(|s| s.labels.clone()).collect::<Vec<_>>();
         assert_eq!(names(found), names(want), "{what}");
         for (found, want) in found.iter().zip(want) {
-            let (found, want) = (kept(found), kept(want));
+            let found = kept(found);
+            let want = kept(want);
             assert_eq!((&found.0, &found.1), (&want.0, &want.1), "{what}");
             assert_eq!(found.2.len(), want.2.len(), "{what}: histograms of {:?}", want.0);
             for (found, want) in found.2.iter().zip(&want.2) {
@@ -353,7 +360,8 @@ fn any_series(random: &mut Random, name: &str) -> Series {
         Series { labels: Labels::from_pairs([("__name__", name)]).unwrap(), ..Series::default() };
     let mut ms = random.next() as i64 >> 22;
     let mut histogram = any_histogram(random);
-    let (mut value, mut is_histogram) = (0.0, false);
+    let mut value = 0.0;
+    let mut is_histogram = false;
     for _ in 0..random.below(700) {
         ms += 1 + match random.below(4) {
             0 => random.below(1_i64 << 40),
@@ -393,7 +401,8 @@ fn any_histogram(random: &mut Random) -> Histogram {
         };
         (0..count).map(bucket).collect::<Vec<_>>()
     };
-    let (positive, negative) = (side(-100), side(3));
+    let positive = side(-100);
+    let negative = side(3);
     let is_custom = random.below(4) == 0;
     let hints = [ResetHint::Unknown, ResetHint::Reset, ResetHint::NoReset, ResetHint::Gauge];
     let exponential = Histogram {
@@ -516,7 +525,8 @@ fn chunks_hold_what_samples_hold() {
     assert_eq!((chunks[0][0].points.len(), chunks[2][0].histograms.len()), (300, 300));
     assert_same(&chunks, &samples, "chunks and samples");
     // The JSON form has histograms, too.
-    let (start, end) = ((now - 3_600_000) / 1000, now / 1000 + 1);
+    let start = (now - 3_600_000) / 1000;
+    let end = now / 1000 + 1;
     let path = "/api/v1/prom/remote/read?format=json&query=histogram_gauge";
     let json = client.get(&format!("{path}&start={start}&end={end}")).expect(200).json();
     let series = &json["queries"][0]["series"][0];

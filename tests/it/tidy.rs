@@ -117,6 +117,21 @@ fn files_and_lines_are_short() {
     none(&broken);
 }
 
+/// A tuple is taken apart where it arrives as one. It is not made only to save a line.
+#[test]
+fn a_let_has_one_binding() {
+    let nested = r"(?:[^();]|\((?:[^();]|\((?:[^();]|\([^();]*\))*\))*\))*";
+    let packed = format!(r"(?m)^ *let \([^=;]*=\s+(?:\({nested}\)|Default::default\(\));");
+    let packed = regex::Regex::new(&packed).unwrap();
+
+    let mut broken = Vec::new();
+    for (path, text) in files("rs") {
+        let found = packed.find_iter(&text);
+        broken.extend(found.map(|one| format!("{}: {}", path.display(), one.as_str().trim())));
+    }
+    none(&broken);
+}
+
 #[test]
 fn nothing_is_left_for_later() {
     // Assembled here, so that this file does not contain them.
@@ -164,7 +179,8 @@ fn the_evaluation_knows_no_language() {
         let is_comment = line.trim_start().starts_with("//");
         !is_comment && line.split(|c: char| c != '_' && !c.is_alphanumeric()).any(|w| w == "promql")
     };
-    let (mut broken, mut seen) = (Vec::new(), 0);
+    let mut broken = Vec::new();
+    let mut seen = 0;
     for (path, text) in files("rs").into_iter().filter(|(path, _)| is_evaluation(path)) {
         seen += 1;
         let lines = text.lines().enumerate().filter(|(_, line)| names_it(line));

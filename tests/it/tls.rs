@@ -157,7 +157,8 @@ fn write_and_read(
     stop: &AtomicBool,
     done: &AtomicU64,
 ) -> Duration {
-    let (mut rounds, mut slowest) = (0, Duration::ZERO);
+    let mut rounds = 0;
+    let mut slowest = Duration::ZERO;
     let mut kept = connect(client, addr);
     while !stop.load(Ordering::Relaxed) {
         rounds += 1;
@@ -179,7 +180,8 @@ fn write_and_read(
 
 /// Runs `attack` while an ordinary client is served, whose count of rounds it gets.
 fn beside(name: &str, client: &Client, node: &Node, attack: impl FnOnce(&AtomicU64)) {
-    let (stop, before) = (AtomicBool::new(false), node.resident_mib());
+    let stop = AtomicBool::new(false);
+    let before = node.resident_mib();
     node.forget_peak();
     let rounds = AtomicU64::new(0);
     let slowest = std::thread::scope(|scope| {
@@ -189,7 +191,8 @@ fn beside(name: &str, client: &Client, node: &Node, attack: impl FnOnce(&AtomicU
         drop(end);
         healthy.join().unwrap()
     });
-    let (peak, rounds) = (node.peak_mib(), rounds.into_inner());
+    let peak = node.peak_mib();
+    let rounds = rounds.into_inner();
     println!("HOSTILE | {name} | {before} -> {peak} MiB | {rounds} rounds, slowest {slowest:?} |");
     assert!(peak < before + 256, "{name}: {peak} MiB, {before} were before");
 }
@@ -198,8 +201,10 @@ fn beside(name: &str, client: &Client, node: &Node, attack: impl FnOnce(&AtomicU
 fn handshakes_that_never_end_keep_nobody_out() {
     let dir = Arc::new(TempDir::new("tls"));
     certify(&dir);
-    let (node, client) = (start(&dir, ""), trusted(&dir));
-    let (addr, hello) = (node.api, client_hello(&client));
+    let node = start(&dir, "");
+    let client = trusted(&dir);
+    let addr = node.api;
+    let hello = client_hello(&client);
     let begin = |bytes: &[u8]| {
         let mut stream = TcpStream::connect(addr).unwrap();
         let _ = stream.write_all(bytes);

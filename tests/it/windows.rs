@@ -86,7 +86,8 @@ fn windows_are_right_after_kill_minus_nine() {
     let mut node = start_with(RULES, &FLUSH);
     let args = [&["-f", "m3ring.yml"][..], &FLUSH].concat();
     create(&node);
-    let (mut plain, mut calm) = (Windows::new(), Windows::new());
+    let mut plain = Windows::new();
+    let mut calm = Windows::new();
     let mut value = 0.0;
     for round in 0..=setting("M3RING_WINDOW_KILLS", 4) {
         // Any round but the first may be empty.
@@ -94,7 +95,9 @@ fn windows_are_right_after_kill_minus_nine() {
             value += 1.0;
             let ms = now_ms();
             let noisy = |number| [("__name__", "noisy"), ("group", "a"), ("number", number)];
-            let (one, two, sample) = (noisy("1"), noisy("2"), [(ms, value)]);
+            let one = noisy("1");
+            let two = noisy("2");
+            let sample = [(ms, value)];
             let body = write_body(&[
                 (&[("__name__", "plain")], &sample),
                 (&one, &sample),
@@ -121,9 +124,11 @@ fn windows_are_right_after_kill_minus_nine() {
 fn every_protocol_follows_the_rules() {
     let node = start_with(RULES, &[]);
     create(&node);
-    let (client, ms) = (&mut node.client(), now_ms());
+    let client = &mut node.client();
+    let ms = now_ms();
     let json = |name: &str| {
-        let (time, tags) = (ms as f64 / 1000.0, json!({"__name__": name, "group": "json"}));
+        let time = ms as f64 / 1000.0;
+        let tags = json!({"__name__": name, "group": "json"});
         json!({"tags": tags, "timestamp": time.to_string(), "value": 1}).to_string()
     };
     for name in ["noisy", "plain"] {
@@ -155,7 +160,8 @@ fn write_late(
         let samples = |value: fn(i64) -> f64| -> Vec<(i64, f64)> {
             seconds.clone().map(|at| ((begin_s + at) * 1000, value(at))).collect()
         };
-        let (states, counts) = (samples(|at| at as f64), samples(|at| (at * 2) as f64));
+        let states = samples(|at| at as f64);
+        let counts = samples(|at| (at * 2) as f64);
         let labels = |metric| [("__name__", metric), ("group", "a"), ("number", name.as_str())];
         let body = write_body(&[
             (&[("__name__", "plain"), ("number", &name)], &states),

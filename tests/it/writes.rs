@@ -61,7 +61,8 @@ fn two_thousand_series_on_one_core_and_on_two() {
         let ms = now_ms();
         let mut writer = WriteRequestWriter::default();
         for number in 0..2_000 {
-            let (instance, path) = (format!("host-{}", number % 40), format!("/{}", number / 40));
+            let instance = format!("host-{}", number % 40);
+            let path = format!("/{}", number / 40);
             let labels = [
                 ("__name__", "http_requests_total"),
                 ("instance", instance.as_str()),
@@ -311,7 +312,8 @@ fn options_change_while_samples_come_and_are_read() {
         write(&mut node.client(), begin - minute * MINUTE_MS);
         rounds += 1;
     }
-    let (acknowledged, is_over) = (AtomicI64::new(rounds), AtomicBool::new(false));
+    let acknowledged = AtomicI64::new(rounds);
+    let is_over = AtomicBool::new(false);
     let total = |client: &mut Client| -> i64 {
         let query = "sum(count_over_time(load[6h]))";
         value(client, query, now_ms() + 1000).unwrap().parse().unwrap()
@@ -319,7 +321,8 @@ fn options_change_while_samples_come_and_are_read() {
     std::thread::scope(|scope| {
         let _end = SetOnDrop(&is_over);
         scope.spawn(|| {
-            let (mut client, mut last) = (node.client(), begin);
+            let mut client = node.client();
+            let mut last = begin;
             while !is_over.load(Ordering::SeqCst) {
                 last = now_ms().max(last + 1);
                 write(&mut client, last);

@@ -46,7 +46,8 @@ fn history_survives_a_clock_that_is_ahead() {
             let now_ms = EPOCH_NS / 1_000_000;
             let ahead = Duration::from_secs(45 * 86_400);
             session.settings_mut().flush.log_bytes_max = if seed == 1 { 1 << 40 } else { 1 << 10 };
-            let (world, wanted) = (session.world().clone(), all.clone());
+            let world = session.world().clone();
+            let wanted = all.clone();
             session.run(cores, |mut client| async move {
                 let path = "/api/v1/services/m3db/namespace";
                 client.post(path, NAMESPACE.as_bytes()).await.unwrap().assert_status(200);

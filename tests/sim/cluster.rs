@@ -9,7 +9,8 @@ fn a_seed_of_a_cluster_is_the_same_run_each_time() {
     // A cluster that rejects everything would lose nothing.
     let usual = [(Event::SampleAcked, 20), (Event::SampleCompared, 200)];
     // Without moves, with random ones, with a script of faults around one, and with downsampling.
-    let (moves, windows) = (Some((Event::Finish, 0)), Some((Event::WindowCompared, 100)));
+    let moves = Some((Event::Finish, 0));
+    let windows = Some((Event::WindowCompared, 100));
     for (first, own) in [(4, None), (1, None), (3, moves), (22, windows)] {
         // Any new task changes the schedules, and with them how much a seed exercises. Every eighth
         // seed is of the same kind.

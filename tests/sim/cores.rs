@@ -22,11 +22,13 @@ const REQUEST_EVERY: Duration = Duration::from_micros(200);
 
 /// Sends some rounds, each at its time or as soon as the one before is acknowledged.
 async fn send(sender: u32, mut client: Client, rounds: std::ops::Range<u32>) -> Client {
-    let (begun, name) = (time::now(), sender.to_string());
+    let begun = time::now();
+    let name = sender.to_string();
     for (turn, round) in (0..).zip(rounds) {
         let due = begun.plus(REQUEST_EVERY * (turn * SENDERS + sender));
         time::sleep(due.since(time::now())).await;
-        let (mut body, ms) = (WriteRequestWriter::default(), m3_sim::now_ms());
+        let mut body = WriteRequestWriter::default();
+        let ms = m3_sim::now_ms();
         for series in 0..SERIES {
             let labels = [("__name__", "up"), ("n", &series.to_string()), ("sender", &name)];
             body.push(&labels, &[(ms, f64::from(series * round))]);
@@ -79,11 +81,13 @@ fn work_of(cores: usize) -> Work {
     let work = Rc::new(Cell::new(Work::default()));
     Session::with(0, |session| {
         let settings = session.settings_mut();
-        (settings.segment_bytes, settings.flush.log_bytes_max) = (1 << 20, 1 << 40);
-        (settings.flush.look_every, settings.tick_every) =
-            (Duration::from_secs(1), Duration::from_secs(1));
+        settings.segment_bytes = 1 << 20;
+        settings.flush.log_bytes_max = 1 << 40;
+        settings.flush.look_every = Duration::from_secs(1);
+        settings.tick_every = Duration::from_secs(1);
         settings.config.scrub_every = Duration::from_secs(3600);
-        let (world, work) = (Rc::clone(session.world()), Rc::clone(&work));
+        let world = Rc::clone(session.world());
+        let work = Rc::clone(&work);
         session.run(cores, |mut reader| async move {
             let clients = (0..SENDERS).map(|_| client(7201)).collect();
             let clients = send_all(clients, 0..WARM_ROUNDS).await;
@@ -137,7 +141,8 @@ fn a_query_skips_the_cores_that_have_none_of_its_series() {
     const CORES: usize = 64;
     Session::with(0, |session| {
         let flush = &mut session.settings_mut().flush;
-        (flush.log_bytes_max, flush.look_every) = (1, Duration::from_millis(500));
+        flush.log_bytes_max = 1;
+        flush.look_every = Duration::from_millis(500);
         session.run(CORES, |mut client| async move {
             write_pods(&mut client, 0..PODS, m3_sim::now_ms()).await;
             time::sleep(Duration::from_secs(2)).await;

@@ -15,13 +15,15 @@ fn flushes_in(rounds: i64, series_per_log: u64, every_ms: i64, churns: bool) -> 
     let flushes = Rc::new(Cell::new(0));
     Session::with(1, |session| {
         let options = &mut session.settings_mut().flush;
-        (options.log_bytes_max, options.series_per_log) = (8 << 10, series_per_log);
+        options.log_bytes_max = 8 << 10;
+        options.series_per_log = series_per_log;
         options.look_every = Duration::from_millis(10);
         let flushes = Rc::clone(&flushes);
         session.run(1, |mut client| async move {
             let end_ms = m3_sim::now_ms();
             for round in 0..rounds {
-                let (mut body, ms) = (WriteRequestWriter::default(), (round - rounds) * every_ms);
+                let mut body = WriteRequestWriter::default();
+                let ms = (round - rounds) * every_ms;
                 for series in 0..SERIES {
                     let number = (series + if churns { round * SERIES } else { 0 }).to_string();
                     let sample = (end_ms + ms, (series * round) as f64);
@@ -43,15 +45,16 @@ fn flushes_in(rounds: i64, series_per_log: u64, every_ms: i64, churns: bool) -> 
 
 #[test]
 fn more_active_series_wait_for_a_longer_log() {
-    let (usual, grown) = (flushes_in(60, 400, 15_000, false), flushes_in(60, 100, 15_000, false));
+    let usual = flushes_in(60, 400, 15_000, false);
+    let grown = flushes_in(60, 100, 15_000, false);
     assert!(usual >= 8 && (2..=usual / 3).contains(&grown), "{usual} and {grown}");
 }
 
 /// Otherwise they would fill the memory, and defer the flush that evicts them ever longer.
 #[test]
 fn series_that_have_ended_defer_no_flush() {
-    let (usual, with_limit) =
-        (flushes_in(60, u64::MAX, 600_000, true), flushes_in(60, 400, 600_000, true));
+    let usual = flushes_in(60, u64::MAX, 600_000, true);
+    let with_limit = flushes_in(60, 400, 600_000, true);
     assert!(with_limit >= usual * 9 / 10 && usual >= 10, "{usual} and {with_limit}");
 }
 

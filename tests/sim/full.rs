@@ -45,7 +45,8 @@ fn a_full_disk_rejects_writes_and_nothing_else_until_there_is_space() {
             session.settings_mut().flush.log_bytes_max = 1 << 40;
             let world = Rc::clone(session.world());
             let sent = Rc::new(Cell::new(0));
-            let (disk, last) = (Rc::clone(&world), Rc::clone(&sent));
+            let disk = Rc::clone(&world);
+            let last = Rc::clone(&sent);
             session.run(cores, |mut client| async move {
                 assert_eq!(write(&mut client, 0).await.status, 200);
                 disk.fill_disk(Some(100));

@@ -76,7 +76,8 @@ fn writes_during_the_replay_win_and_survive_a_second_end() {
             session.settings_mut().segment_bytes = 16 << 10;
             session.settings_mut().flush.log_bytes_max = 1 << 40;
             let first_ms = Rc::new(Cell::new(0));
-            let (first, world) = (Rc::clone(&first_ms), Rc::clone(session.world()));
+            let first = Rc::clone(&first_ms);
+            let world = Rc::clone(session.world());
             session.run_node(cores(0), |mut client| async move {
                 first.set((m3_sim::now_ms() / 1000 - 600) * 1000);
                 for round in 0..ROUNDS {
@@ -88,7 +89,8 @@ fn writes_during_the_replay_win_and_survive_a_second_end() {
                 client.post(&path, b"").await.expect("the node responds").assert_status(204);
                 world.crash(Crash::Process);
             });
-            let (first_ms, world) = (first_ms.get(), Rc::clone(session.world()));
+            let first_ms = first_ms.get();
+            let world = Rc::clone(session.world());
             // The replay waits where it seals the first of the old logs.
             world.stall_syncs(|path| path.to_string_lossy().contains("/00000001-"));
             session.run_from("/health", cores(1), |mut client| async move {

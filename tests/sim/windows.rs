@@ -26,7 +26,8 @@ fn samples(series: &Json) -> Samples {
 fn expected(stored: &str, sent: &SeriesMap, namespace: &str) -> SeriesMap {
     let mut expected = SeriesMap::new();
     for series in lines(stored).filter(|series| series["namespace"] == namespace) {
-        let (labels, mut samples) = (pairs(&series["labels"]), samples(&series));
+        let labels = pairs(&series["labels"]);
+        let mut samples = samples(&series);
         let name = labels["__name__"].as_str();
         if namespace == "1m:24h" && name == "queue_size_by_zone" {
             // The last window was still open when M3 was queried: the sum of the last values.
@@ -116,14 +117,16 @@ fn a_deletion_keeps_the_running_sum_of_other_samples() {
         let mut kept = sent.clone();
         kept.retain(|(second, _)| !range.contains(second));
         let sums = random::running_sum(&random::windows(&kept, 10, |all| all.iter().sum()));
-        let (policy, expected) = (Some(("10s", "6h")), [(total.clone(), sums)].into());
+        let policy = Some(("10s", "6h"));
+        let expected = [(total.clone(), sums)].into();
         let raw = [(input.clone(), kept)].into();
         let namespaces = vec![
             Namespace { policy: None, holds_all: false, expected: raw },
             Namespace { policy, holds_all: false, expected },
         ];
         println!("deleted: {range:?}");
-        let (sent, deleted) = ([(input.clone(), sent.clone())].into(), Some((101, "m", range)));
+        let sent = [(input.clone(), sent.clone())].into();
+        let deleted = Some((101, "m", range));
         let rules = rules.clone();
         Scenario { rules, namespaces, sent, held_back: (0..0, 0), deleted }.play(1, false);
     }

@@ -106,7 +106,8 @@ impl Untimed {
         mut each: impl FnMut(&Labels, MetricSamples),
     ) -> Option<usize> {
         let to = from.saturating_add(count).min(self.metrics.len());
-        let (has_room, keep) = (self.has_room(), self.timestamped_kept());
+        let has_room = self.has_room();
+        let keep = self.timestamped_kept();
         let is_total = self.counters == Counters::Total;
         for place in from..to {
             let is_new = self.metrics[place].as_ref().is_some_and(|it| it.seen_ns == i64::MIN);
@@ -173,7 +174,9 @@ impl Untimed {
             let Some(metric) = &mut self.metrics[place] else { continue };
             let State::Timer(timer) = &mut metric.state else { continue };
             timer.flush(&mut |labels: &Labels, value| {
-                let (labels, samples, kind) = (labels.clone(), vec![(end_ns, value)], Kind::Timer);
+                let labels = labels.clone();
+                let samples = vec![(end_ns, value)];
+                let kind = Kind::Timer;
                 let of = MetricSamples { labels, samples, base: None, is_new: true, kind, place };
                 each(&metric.id, of);
             });
@@ -187,7 +190,8 @@ impl Untimed {
         if !of.has_base() || !stored.is_finite() {
             return;
         }
-        (of.base, of.is_new) = (Some(stored), false);
+        of.base = Some(stored);
+        of.is_new = false;
         let state = self.metrics.get_mut(of.place).and_then(Option::as_mut).map(|it| &mut it.state);
         if let (Some(State::Counter(value, _) | State::Gauge(value, _)), [(_, change)]) =
             (state, of.samples.as_slice())

@@ -26,7 +26,8 @@ fn name(labels: &Labels, time_ns: i64, end_s: i64) -> String {
 
 /// The samples of the ten seconds before `s`.
 fn flush(untimed: &mut Untimed, s: i64) -> Vec<(String, f64)> {
-    let (mut samples, mut next) = (Vec::new(), Some(0));
+    let mut samples = Vec::new();
+    let mut next = Some(0);
     let end = Span::from_s(s);
     let interval = (end - Span::from_s(10)).0..end.0;
     while let Some(from) = next {
@@ -39,7 +40,8 @@ fn flush(untimed: &mut Untimed, s: i64) -> Vec<(String, f64)> {
 
 /// The samples of timestamped values.
 fn flush_timestamped(untimed: &mut Untimed) -> Vec<(String, f64)> {
-    let (mut samples, mut has_more) = (Vec::new(), true);
+    let mut samples = Vec::new();
+    let mut has_more = true;
     while has_more {
         has_more = untimed.flush_timestamped(1, |labels, time_ns, value| {
             samples.push((name(labels, time_ns, 0), value));
@@ -56,7 +58,8 @@ fn rows(rows: &[(&str, f64)]) -> Vec<(String, f64)> {
 #[test]
 fn sums_restart_and_gauges_stay() {
     let mut untimed = sums(Limits::default());
-    let (hits, load) = (id("hits"), id("load"));
+    let hits = id("hits");
+    let load = id("load");
     for value in [1.0, 10.0] {
         untimed.counter(hits.as_bytes(), value).unwrap();
     }
@@ -144,7 +147,8 @@ fn gauges_with_timestamps_are_not_repeated() {
 fn values_with_timestamps_are_limited_together() {
     let mut untimed =
         Untimed::new(Limits { timestamped: 40, ..Limits::default() }, Counters::Total);
-    let (views, load) = (id("views"), id("load"));
+    let views = id("views");
+    let load = id("load");
     let mut taken = 0;
     while untimed.counter_at(views.as_bytes(), 1000 + taken, 1.0).is_ok() {
         taken += 1;
@@ -280,7 +284,9 @@ fn close(
     (mut interval, s): (Untimed, i64),
     rebase: impl Fn(&mut Untimed, &mut MetricSamples),
 ) -> Vec<(String, f64)> {
-    let (end, everything, mut all) = (Span::from_s(s), (0, usize::MAX), Vec::new());
+    let end = Span::from_s(s);
+    let everything = (0, usize::MAX);
+    let mut all = Vec::new();
     let reject = |why: ValueError| panic!("{why}");
     kept.adopt(&interval, everything, reject);
     kept.close((&mut interval, end.0), everything, reject, |_, of| all.push(of));
@@ -296,7 +302,8 @@ fn close(
 }
 
 fn add_every_kind(untimed: &mut Untimed, s: i64) {
-    let (shared, time_ns) = (id("shared"), Span::from_s(s).0);
+    let shared = id("shared");
+    let time_ns = Span::from_s(s).0;
     let shared = shared.as_bytes();
     untimed.set(shared, &s.to_le_bytes()).unwrap();
     untimed.gauge(shared, 2.0, s != 20).unwrap();
@@ -310,7 +317,8 @@ fn add_every_kind(untimed: &mut Untimed, s: i64) {
 fn separate_intervals_give_the_samples_of_one_aggregator() {
     for counters in [Counters::Total, Counters::Sum] {
         let new = || Untimed::new(Limits { idle: Span::from_s(30), ..Limits::default() }, counters);
-        let (mut alone, mut kept) = (new(), new());
+        let mut alone = new();
+        let mut kept = new();
         for s in (10..120).step_by(10) {
             let mut interval = new();
             if [10, 20, 30, 50, 110].contains(&s) {
@@ -330,7 +338,8 @@ fn separate_intervals_give_the_samples_of_one_aggregator() {
 
 #[test]
 fn rebased_totals_and_gauges_continue_without_a_zero() {
-    let (mut kept, mut interval) = (Untimed::default(), Untimed::default());
+    let mut kept = Untimed::default();
+    let mut interval = Untimed::default();
     interval.counter(id("hits").as_bytes(), 3.0).unwrap();
     interval.counter_at(id("dated").as_bytes(), Span::from_s(10).0, 4.0).unwrap();
     interval.gauge(id("changed").as_bytes(), -1.0, true).unwrap();

@@ -16,7 +16,8 @@ fn windows() -> Windows {
 
 /// The ends in seconds and the sums of the closed windows from the one that ends at `first_s`.
 fn sums(windows: &Windows, first_s: i64) -> Result<Vec<(i64, f64)>, InDoubt> {
-    let (mut found, range) = (Vec::new(), (first_s * S, windows.closed_ns()));
+    let mut found = Vec::new();
+    let range = (first_s * S, windows.closed_ns());
     windows.has_closed(range.0, range.1).then_some(()).ok_or(InDoubt)?;
     windows.between(SLOT, range, &mut found)?;
     Ok(found.iter().map(|(end_ns, one)| (end_ns / S, one.value(Sum).unwrap())).collect())
@@ -98,14 +99,17 @@ fn too_many_windows_are_in_doubt_and_not_lost() {
 #[test]
 fn a_summary_is_correct_or_in_doubt() {
     let mut random = Random::new("a_summary_is_correct_or_in_doubt");
-    let (mut windows, mut stored, mut trusted) = (windows(), BTreeMap::new(), 0);
+    let mut windows = windows();
+    let mut stored = BTreeMap::new();
+    let mut trusted = 0;
     let slots = [0, 1, 17, 39, 70].map(Slot);
     for round in 20..4_000 {
         let now = round * 3 * S;
         for slot in slots {
             let late = if random.below(12) == 0 { random.below(60) * S } else { 0 };
             if random.below(3) == 0 {
-                let (ts, value) = (now - late, random.of(&[1.0, 2.0, f64::NAN]));
+                let ts = now - late;
+                let value = random.of(&[1.0, 2.0, f64::NAN]);
                 let _ = windows.observe(slot, ts, value);
                 stored.insert((slot, ts), value);
             }

@@ -70,7 +70,8 @@ impl Passwords {
         }
         // Wakes the waiting requests, even if this one is canceled.
         let _ending = CheckGuard { passwords: self, digest, check: &check };
-        let (password, hash) = (password.to_vec(), hash.to_owned());
+        let password = password.to_vec();
+        let hash = hash.to_owned();
         let checked = helper.run(move || bcrypt::verify(password, &hash).unwrap_or(false)).await;
         check.outcome.set(checked.map_err(|_gone| Busy));
         check.outcome.get()

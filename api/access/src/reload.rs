@@ -58,7 +58,8 @@ pub(super) fn check(before: &WebConfig, next: &WebConfig) -> Result<(), ReloadEr
 
 fn lost_by_tls(before: &TlsConfig, next: Option<&TlsConfig>) -> Option<&'static str> {
     let Some(next) = next else { return Some("is gone, which would turn TLS off") };
-    let (old, new) = (before.client_auth(), next.client_auth());
+    let old = before.client_auth();
+    let new = next.client_auth();
     if old.is_required() && !new.is_required() {
         Some("would no longer require client certificates")
     } else if old.is_required() && old.is_verified() && !new.is_verified() {
@@ -71,7 +72,9 @@ fn lost_by_tls(before: &TlsConfig, next: Option<&TlsConfig>) -> Option<&'static 
 }
 
 fn check_user(before: &Account, next: &Account) -> Result<(), ReloadError> {
-    let (old, new, name) = (&before.user, &next.user, &next.user.name);
+    let old = &before.user;
+    let new = &next.user;
+    let name = &next.user.name;
     if !next.is_listed && (old.permissions != Permissions::ALL || old.is_tenant_restricted()) {
         return Err(ReloadError::Unlisted(name.clone()));
     }

@@ -113,7 +113,8 @@ impl WebFile {
     /// Reads all files; `None` if nothing has changed.
     async fn reload_if_changed(&self) -> Result<Option<Loaded>, WebError> {
         let read = async |path: &Path| file::read_file(path, FILE_BYTES_MAX as u64).await;
-        let (text, before) = (read(&self.path).await?, &self.loaded);
+        let text = read(&self.path).await?;
+        let before = &self.loaded;
         let changed = (text != before.text).then(|| parse(&self.path, &text)).transpose()?;
         let mut contents = Vec::new();
         for path in files(changed.as_ref().unwrap_or(&before.rules.config)) {

@@ -229,7 +229,8 @@ impl Node {
         mut response: Response<Body>,
         retries: u32,
     ) -> Result<((u16, String), HeaderMap), RequestError> {
-        let (permission, failed) = (sent.permission, |why: String| self.failed(sent.wanted, &why));
+        let permission = sent.permission;
+        let failed = |why: String| self.failed(sent.wanted, &why);
         let text = response.body_mut().with_config().limit(RESPONSE_BYTES_MAX).read_to_string();
         let text = text.map_err(|error| failed(error.to_string()))?;
         let denied = |why: String| {

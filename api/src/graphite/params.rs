@@ -103,7 +103,8 @@ impl<'a> Params<'a> {
             };
             self.parse(name, parse).map(|ms| ms.unwrap_or(open_ms))
         };
-        let (start_ms, end_ms) = (bound("from", TIME_MS_MIN)?, bound("until", TIME_MS_MAX)?);
+        let start_ms = bound("from", TIME_MS_MIN)?;
+        let end_ms = bound("until", TIME_MS_MAX)?;
         if start_ms > end_ms {
             return Err(reversed_range());
         }
@@ -199,7 +200,8 @@ impl<'a> Params<'a> {
     /// The glob of a find, and the format of its response.
     pub(super) fn find(self, config: &GraphiteConfig) -> Result<(Glob, FindFormat), ApiError> {
         let mut query = self.required("query")?.swap_remove(0);
-        let (json, wildcards) = (self.json()?, self.flag("wildcards")?);
+        let json = self.json()?;
+        let wildcards = self.flag("wildcards")?;
         let position =
             self.parse("position", |text| text.parse().or(Err("write a whole number")))?;
         let has_variants = self.flag("automatic_variants")?;

@@ -121,7 +121,8 @@ impl HttpHandler {
         let piece_bytes = PIECE_BYTES_MAX.min(config.body_decoded_bytes_max);
         let mut buffers = self.reserve(BUFFER_BYTES).await?;
         // What was read before a failure is stored too, so that the client can go on from there.
-        let (mut rows, mut ended) = (Rows::default(), Ok(()));
+        let mut rows = Rows::default();
+        let mut ended = Ok(());
         loop {
             let wanted = reader.memory_wanted() as u64;
             let for_line = self.reserve(wanted.saturating_sub(BUFFER_BYTES)).await?;

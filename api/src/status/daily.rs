@@ -55,10 +55,12 @@ impl CallHandler {
             names.extend(found.await.map_err(reject)?.names);
         }
         let budget = self.shared.storage.memory.budget();
-        let (mut reserved, mut counts, mut all) =
-            (budget.nothing(), Counts::new(), Cardinality::default());
+        let mut reserved = budget.nothing();
+        let mut counts = Counts::new();
+        let mut all = Cardinality::default();
         for name in names {
-            let (name, mut series) = (Matcher::new(MatchOp::Equal, METRIC_NAME, name), Vec::new());
+            let name = Matcher::new(MatchOp::Equal, METRIC_NAME, name);
+            let mut series = Vec::new();
             for matchers in &selectors {
                 let matchers = matchers.iter().chain([&name]).cloned().collect();
                 let found = self.coordinator.searcher.series(search(matchers)).await;

@@ -15,13 +15,16 @@ impl CallHandler {
             Ok(reply) => reply.await.unwrap_or_default(),
             Err(_) => String::new(),
         };
-        let (catalog, now_ns) = (self.coordinator.catalog(), time::wall_ns());
+        let catalog = self.coordinator.catalog();
+        let now_ns = time::wall_ns();
         let mut object = Object::begin(json);
         object.plain("now", now_ns / NS_PER_MS).text("directory", &directory);
         let carbon_step_ms = self.shared.settings.config.graphite.step.as_millis() as i64;
         push_list(object.key("namespaces"), &catalog.namespaces, |out, namespace| {
-            let (options, mut object) = (namespace.options, Object::begin(out));
-            let (accepted, retention_ns) = (options.accepted(now_ns), options.retention.0);
+            let options = namespace.options;
+            let mut object = Object::begin(out);
+            let accepted = options.accepted(now_ns);
+            let retention_ns = options.retention.0;
             object.text("name", &namespace.name).plain("id", namespace.id.0);
             object.plain("implicit", !namespace.registered);
             if let Some(resolution) = namespace.resolution {

@@ -115,7 +115,8 @@ fn in_a_process(runtime: &str, pattern: Pattern, size: Size) -> Result<String, S
     let Some(status) = ended else {
         return Err(format!("stuck; ended after {} s", TIMEOUT.as_secs()));
     };
-    let (mut figures, mut errors) = (String::new(), String::new());
+    let mut figures = String::new();
+    let mut errors = String::new();
     let read = |pipe: Option<&mut dyn Read>, text: &mut String| {
         pipe.map(|pipe| pipe.read_to_string(text)).transpose().is_ok()
     };

@@ -130,7 +130,8 @@ impl Handshake<'_> {
             return Err(FrameError::Unexpected(message.kind).into());
         }
         let welcome = Welcome::decode(&message.body)?;
-        let (me, it) = (self.me, &welcome.me);
+        let me = self.me;
+        let it = &welcome.me;
         if it.cluster != me.cluster {
             return Err(HandshakeError::OtherCluster { me: me.clone(), peer: welcome.me });
         }
@@ -232,7 +233,8 @@ impl ClientLink {
         body: Vec<u8>,
         until: Monotonic,
     ) -> Result<Vec<u8>, CallError> {
-        let (bytes, max) = (body.len(), self.welcome.request_bytes_max);
+        let bytes = body.len();
+        let max = self.welcome.request_bytes_max;
         if bytes as u64 > max {
             return Err(CallError::TooLong { bytes, max: max as usize });
         }

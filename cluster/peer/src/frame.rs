@@ -145,7 +145,8 @@ impl Head {
         if u32::from_le_bytes(bytes_at(bytes, 28)) != crc32c::crc32c(&bytes[..28]) {
             return Err(FrameError::HeadChecksum);
         }
-        let (version, kind) = (bytes[4], Kind(bytes[5]));
+        let version = bytes[4];
+        let kind = Kind(bytes[5]);
         if version != spoken {
             return Err(FrameError::Version { found: version, spoken });
         }

@@ -235,7 +235,8 @@ impl FieldReader<'_> {
     fn me(&mut self) -> Result<NodeIdentity, FrameError> {
         let incarnation = u64::from_le_bytes(self.take()?);
         let cores = u16::from_le_bytes(self.take()?);
-        let (cluster, node) = (ClusterId(self.name()?), self.name()?);
+        let cluster = ClusterId(self.name()?);
+        let node = self.name()?;
         if cores == 0 {
             return Err(FrameError::Malformed("a node without cores"));
         }

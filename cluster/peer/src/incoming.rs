@@ -56,7 +56,8 @@ impl Incoming {
 
     /// From now on frames have `version`, and bodies at most `body_bytes_max`.
     pub fn agree(&mut self, version: u8, body_bytes_max: usize) {
-        (self.version, self.body_bytes_max) = (version, body_bytes_max);
+        self.version = version;
+        self.body_bytes_max = body_bytes_max;
     }
 
     /// The buffer to read into. To be taken when [`Self::next`] has nothing more, and given back.

@@ -263,8 +263,10 @@ impl Links {
         let node = self.node(node)?;
         match time::timeout(time_left, node.link(None)).await {
             Ok(met) => met.map(|client| {
-                let (incarnation, cores) = (client.other().incarnation, client.other().cores);
-                let (version, since) = (client.version(), node.main.since.get());
+                let incarnation = client.other().incarnation;
+                let cores = client.other().cores;
+                let version = client.version();
+                let since = node.main.since.get();
                 PeerInfo { incarnation, cores, version, is_up: true, since }
             }),
             Err(_) => Err(LinkError::Timeout { node: Arc::clone(&node.name), after: time_left }),
@@ -353,7 +355,8 @@ impl Node {
         let node = Arc::clone(&self.name);
         match failure {
             CallError::NotSent(end) => {
-                let (since, down_for) = (time::now(), Duration::ZERO);
+                let since = time::now();
+                let down_for = Duration::ZERO;
                 LinkError::Down { node, since, down_for, why: end.to_string().into() }
             }
             CallError::Lost(end) => LinkError::Lost { node, why: end.to_string().into() },
@@ -365,7 +368,8 @@ impl Node {
 
     fn down(&self, link: &Link, why: Arc<str>) -> LinkError {
         let since = link.since.get();
-        let (node, down_for) = (Arc::clone(&self.name), time::now().since(since));
+        let node = Arc::clone(&self.name);
+        let down_for = time::now().since(since);
         LinkError::Down { node, since, down_for, why }
     }
 
@@ -453,7 +457,8 @@ impl Node {
         &self,
         wanted: TargetCore,
     ) -> Result<(Rc<ClientLink>, Incoming), HandshakeError> {
-        let (shared, address) = (&self.shared, &self.address);
+        let shared = &self.shared;
+        let address = &self.address;
         let tls = shared.tls.borrow().clone();
         let host = address.rsplit_once(':').map_or(&**address, |(host, _)| host);
         let call = Handshake {

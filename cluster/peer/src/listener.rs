@@ -245,7 +245,8 @@ impl PeerListener {
             return Err(FrameError::Unexpected(message.kind).into());
         }
         let hello = Hello::decode(&message.body)?;
-        let (me, it) = (&self.me, &hello.me);
+        let me = &self.me;
+        let it = &hello.me;
         if it.cluster != me.cluster {
             return Err(HandshakeError::OtherCluster { me: me.clone(), peer: hello.me });
         }
@@ -254,9 +255,11 @@ impl PeerListener {
         {
             return Err(HandshakeError::NoSuchCore { me: me.clone(), core });
         }
-        let (ours, theirs) = (self.options.versions(), hello.versions.clone());
+        let ours = self.options.versions();
+        let theirs = hello.versions.clone();
         let Some(version) = common(&ours, &theirs) else {
-            let (me, peer) = (Arc::clone(&me.node), hello.me.node);
+            let me = Arc::clone(&me.node);
+            let peer = hello.me.node;
             return Err(HandshakeError::NoCommonVersion { me, ours, peer, theirs });
         };
         Ok((hello, version))
@@ -307,7 +310,8 @@ impl Server for PeerListener {
     }
 
     async fn reject(&self, stream: TcpStream) {
-        let (node, max) = (&self.me.node, self.options.accepted_max);
+        let node = &self.me.node;
+        let max = self.options.accepted_max;
         let text = format!("a core of node {node} has the {max} links it accepts (accepted_max)");
         Connection::start(stream, &self.options).end(EndReason::Stopped(text.into()));
     }

@@ -40,7 +40,8 @@ impl Outgoing {
     /// Begins with handshake messages.
     #[must_use]
     pub fn new() -> Self {
-        let (whole, long) = (VecDeque::new(), VecDeque::new());
+        let whole = VecDeque::new();
+        let long = VecDeque::new();
         Self { version: GREETING_VERSION, whole, long, sent: 0, bytes: 0 }
     }
 

@@ -37,7 +37,8 @@ pub struct IncomingRequest {
 
 impl fmt::Debug for IncomingRequest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (kind, bytes) = (self.kind, self.body.len());
+        let kind = self.kind;
+        let bytes = self.body.len();
         write!(f, "Request {{ kind: {kind}, {bytes} bytes, from: {} }}", self.from)
     }
 }
@@ -235,7 +236,8 @@ impl ServerLink {
         let time_left = Duration::from_millis(time_left_ms.into());
         let until = time::now().plus(time_left);
         let reply = ReplyHandle { link: Rc::clone(self), number, until, is_ended: false };
-        let (from, version) = (Arc::clone(&self.from), self.version);
+        let from = Arc::clone(&self.from);
+        let version = self.version;
         Ok(IncomingRequest { kind: kind.0, body, time_left, from, version, reply })
     }
 

@@ -42,7 +42,8 @@ fn concurrent_requests_get_their_own_responses() {
         for requests in requests {
             requests.await;
         }
-        let (ours, theirs) = (links.counts(), peer.server.counts());
+        let ours = links.counts();
+        let theirs = peer.server.counts();
         assert_eq!((ours.requests, ours.responses, ours.in_progress), (200, 200, 0));
         assert_eq!((theirs.requests, theirs.in_progress, theirs.up), (200, 0, 2));
         assert!(ours.held_bytes < 1 << 20, "{} bytes are held", ours.held_bytes);
@@ -181,7 +182,8 @@ fn a_node_that_stops_finishes_what_it_has_begun() {
     everywhere(|_| async {
         let peer = TestNode::start("b", Options::default());
         let links = links_to(&[&peer]);
-        let (client, body) = (Rc::clone(&links), vec![5; 1000]);
+        let client = Rc::clone(&links);
+        let body = vec![5; 1000];
         let requests =
             spawn_join(
                 async move { client.call(To::node("b"), harness::SLOW, |_| body, LONG).await },

@@ -127,13 +127,15 @@ impl Admin {
             let (host, port) = one.endpoint.rsplit_once(':').unwrap_or_default();
             let is_wildcard = is_new(one) && ["0.0.0.0", "[::]"].contains(&host);
             if host.is_empty() || is_wildcard || port.parse::<u16>().is_err() {
-                let (id, endpoint) = (one.id.clone(), one.endpoint.clone());
+                let id = one.id.clone();
+                let endpoint = one.endpoint.clone();
                 return Err(AdminError::bad_request(BadCandidate::Endpoint { id, endpoint }));
             }
         }
         let is_tier = service == Service::M3aggregator;
         for (one, result) in instances.iter().zip(self.joined_probe()?.probe(&instances).await) {
-            let (id, endpoint) = (one.id.clone(), one.endpoint.clone());
+            let id = one.id.clone();
+            let endpoint = one.endpoint.clone();
             return Err(AdminError::bad_request(match result {
                 Ok(node) if is_tier && !node.is_aggregator => {
                     BadCandidate::IsStorage { id, endpoint }
@@ -162,7 +164,8 @@ impl Admin {
         let instances: Vec<&Instance> = storage.instances.values().collect();
         let mut has_samples = false;
         for (one, result) in instances.iter().zip(self.joined_probe()?.probe(&instances).await) {
-            let (id, endpoint) = (one.id.clone(), one.endpoint.clone());
+            let id = one.id.clone();
+            let endpoint = one.endpoint.clone();
             match result {
                 Ok(node) if node.version >= VERSION_MIN => has_samples |= node.has_samples,
                 Ok(NodeReport { version, .. }) => {

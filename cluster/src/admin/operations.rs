@@ -54,7 +54,8 @@ impl Admin {
             Operation::Update(changed) if !force => changed.as_slice(),
             _ => &[],
         };
-        let (mut attempts, mut probed) = (1..PLACEMENT_ATTEMPTS_MAX, BTreeSet::new());
+        let mut attempts = 1..PLACEMENT_ATTEMPTS_MAX;
+        let mut probed = BTreeSet::new();
         loop {
             let (placement, version) =
                 load_placement(call.kv, call.scope, service).await?.ok_or_else(absent)?;
@@ -78,7 +79,8 @@ impl Admin {
             }
             match store_placement(call.kv, call.scope, service, version, &next).await {
                 Ok(version) => {
-                    let (route, moving) = (call.request.route, next.moving_count());
+                    let route = call.request.route;
+                    let moving = next.moving_count();
                     tracing::info!(?route, version, moving, "the placement has changed");
                     return Ok(placement_reply(&next, version));
                 }

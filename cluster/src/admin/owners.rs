@@ -32,7 +32,8 @@ impl Owners {
     pub fn of(placement: &Placement) -> Option<Self> {
         let mut by_instance = shards_of(placement, Shard::is_held);
         by_instance.retain(|_, shards| !shards.is_empty());
-        let (shard_count, replicas) = (placement.shards.into(), placement.replicas.into());
+        let shard_count = placement.shards.into();
+        let replicas = placement.replicas.into();
         let epoch = placement.cutover_ns;
         (!by_instance.is_empty()).then_some(Self { shard_count, replicas, epoch, by_instance })
     }

@@ -205,7 +205,9 @@ impl RulesRequest<'_> {
         let (mut document, version) = self.store.load(self.namespace).await?;
         document.remove::<R>(self.rule, self.now_ms)?;
         self.save(&mut document, version).await?;
-        let (kind, rule, namespace) = (R::KIND, self.rule, self.namespace);
+        let kind = R::KIND;
+        let rule = self.rule;
+        let namespace = self.namespace;
         Ok(message_reply(format!("Deleted {kind}: {rule} in namespace {namespace}")).changed(true))
     }
 

@@ -189,7 +189,8 @@ fn judge(line: &Value, reply: &AdminReply) -> Option<String> {
 #[test]
 fn responses_match_recorded_m3_responses() {
     let kv = MemoryKv::default();
-    let (mut played, mut wrong) = (0, Vec::new());
+    let mut played = 0;
+    let mut wrong = Vec::new();
     for file in [
         include_str!("../../tests-data/1-walk.jsonl"),
         include_str!("../../tests-data/2-admin.jsonl"),

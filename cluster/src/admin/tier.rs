@@ -48,7 +48,8 @@ impl TierSwitch {
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let former = self.former.as_ref().map(Placement::to_json);
-        let (at, since) = (self.at_ns.to_string(), self.since_ns.to_string());
+        let at = self.at_ns.to_string();
+        let since = self.since_ns.to_string();
         let mut document =
             json!({ "atNanos": at, "sinceNanos": since, "toTier": self.to_tier, "former": former });
         if let Some(deleted_ns) = self.deleted_ns {
@@ -229,7 +230,8 @@ impl Admin {
         mut tier: Placement,
         switch_after: &str,
     ) -> AdminResult {
-        let (service, at_ns) = (Service::M3aggregator, switch_time(call, switch_after)?);
+        let service = Service::M3aggregator;
+        let at_ns = switch_time(call, switch_after)?;
         if tier.replicas > SHARD_SET_MEMBERS_MAX {
             return Err(BadTier::Members { replicas: tier.replicas }.into());
         }

@@ -114,7 +114,8 @@ impl SettingUpdate {
                 let flag = if value.is_null() { Some(false) } else { value.as_bool() };
                 update.is_committed = flag.ok_or_else(|| expected("true or false"))?;
             } else if name.eq_ignore_ascii_case("value") {
-                (update.value, is_value_given) = (value, true);
+                update.value = value;
+                is_value_given = true;
             }
         }
         if !is_value_given {

@@ -84,7 +84,8 @@ impl CachedKv {
             None => Content::unknown(),
         };
         let etcd = EtcdKv::with_content(options, content);
-        let (content, turn) = (Rc::clone(etcd.content()), Semaphore::new(1));
+        let content = Rc::clone(etcd.content());
+        let turn = Semaphore::new(1);
         let saved = Rc::new(DiskCopy { path, content, written, turn });
         spawn(Rc::clone(&saved).follow(etcd.stop()));
         Ok(Self { etcd, saved })

@@ -83,7 +83,8 @@ impl Options {
             let reason = "at least one endpoint is needed";
             return Err(Error::BadEndpoint { given: String::new(), reason });
         }
-        let (environment, user) = (identity::ENVIRONMENT.to_owned(), None);
+        let environment = identity::ENVIRONMENT.to_owned();
+        let user = None;
         Ok(Self { endpoints, environment, user, tls: None, cluster: None, writer: None })
     }
 }
@@ -203,14 +204,22 @@ impl EtcdKv {
     }
 
     fn new(options: Options, content: Rc<Content>) -> Self {
-        let (environment, known) = (options.environment.clone(), Cell::new(options.cluster));
+        let environment = options.environment.clone();
+        let known = Cell::new(options.cluster);
         let counter = options.writer.as_ref().map(|name| history::counter_key(&environment, name));
         let link = Rc::new(Link::new(options));
         let handle = Rc::new(Handle(link.stop.clone()));
-        let (other, is_rolled_back, imported) = Default::default();
         spawn(Rc::clone(&link).keep());
-        let client =
-            Client { link, content, environment, known, other, is_rolled_back, imported, counter };
+        let client = Client {
+            link,
+            content,
+            environment,
+            known,
+            other: Cell::default(),
+            is_rolled_back: Cell::default(),
+            imported: Notify::default(),
+            counter,
+        };
         Self { client: Rc::new(client), is_counted: true, _handle: handle }
     }
 
@@ -228,7 +237,8 @@ impl EtcdKv {
     /// Adopts `table` as the copy if it has all of the copy's changes and more. Returns whether it
     /// did.
     pub(super) fn advance(&self, table: Table) -> bool {
-        let (own, theirs) = (self.history(), History::of(&table, &self.client.environment));
+        let own = self.history();
+        let theirs = History::of(&table, &self.client.environment);
         let is_newer = theirs.includes(&own) && theirs.count() > own.count();
         if is_newer {
             self.content().replace(table);
@@ -249,7 +259,8 @@ impl EtcdKv {
     /// Rejects an etcd that was emptied or rolled back, also before the watch has noticed it. A
     /// change there would start a second history, and its documents are outdated.
     pub async fn check_history(&self) -> Result<(), Error> {
-        let (environment, own) = (&self.client.environment, self.history());
+        let environment = &self.client.environment;
+        let own = self.history();
         if let Some(known) = self.known() {
             identity::find(self, environment, Some(known)).await?;
         }

@@ -43,7 +43,8 @@ impl RestoreSource {
 /// [`Error::OtherCluster`] if etcd holds another cluster with a placement, or this cluster with all
 /// its changes.
 pub async fn restore(source: RestoreSource, options: Options) -> Result<usize, Error> {
-    let (RestoreSource(copy), environment) = (source, options.environment.clone());
+    let RestoreSource(copy) = source;
+    let environment = options.environment.clone();
     let identity_key = identity::key_of(&environment);
     let identity = copy.get(&identity_key).ok_or_else(|| Error::BadDocument {
         key: identity_key.clone(),

@@ -56,7 +56,8 @@ pub struct Watch {
 
 impl Watch {
     pub(super) fn new(content: &Rc<Content>, prefix: &str) -> Self {
-        let (content, prefix) = (Rc::clone(content), prefix.to_owned());
+        let content = Rc::clone(content);
+        let prefix = prefix.to_owned();
         Self { content, prefix, reported: BTreeMap::new(), is_begun: false, is_stale: false }
     }
 
@@ -79,7 +80,8 @@ impl Watch {
         let is_resynced = !self.is_begun || (self.is_stale && since.is_none());
         let changes = self.difference();
         if is_resynced {
-            (self.is_begun, self.is_stale) = (true, false);
+            self.is_begun = true;
+            self.is_stale = false;
             return Some(Event::Resynced(changes));
         }
         if !changes.is_empty() {
@@ -134,7 +136,8 @@ pub(super) struct Content {
 impl Content {
     /// Content that is known from the start.
     pub(super) fn new(table: Table) -> Rc<Self> {
-        let (table, is_known) = (RefCell::new(table), Cell::new(true));
+        let table = RefCell::new(table);
+        let is_known = Cell::new(true);
         Rc::new(Self { table, is_known, stale_since: Cell::new(None), changes: Notify::new() })
     }
 

@@ -43,7 +43,8 @@ impl Placement {
     }
 
     fn dealing_order(&self) -> Vec<u32> {
-        let (mut shards, ranges) = (Vec::from_iter(0..self.shards), Ranges::of(self.shards));
+        let mut shards = Vec::from_iter(0..self.shards);
+        let ranges = Ranges::of(self.shards);
         shards.sort_by_key(|shard| ranges.position(*shard));
         shards
     }

@@ -20,7 +20,9 @@ pub(super) fn set_id(set: u32) -> String {
 
 /// A shard set as an instance without shards.
 fn set_of(member: &Instance) -> Instance {
-    let (id, weight, shard_set) = (set_id(member.shard_set), member.weight, member.shard_set);
+    let id = set_id(member.shard_set);
+    let weight = member.weight;
+    let shard_set = member.shard_set;
     Instance { isolation_group: id.clone(), id, weight, shard_set, ..Instance::default() }
 }
 
@@ -205,7 +207,8 @@ impl Placement {
     /// Adds `added` as new shard sets, whose ids follow the highest that was ever used.
     pub(super) fn add_sets(&mut self, added: &[Instance]) -> Result<(), BadChange> {
         self.check_not_moving()?;
-        let (instances, replicas) = (by_id(added.to_vec())?, self.replicas);
+        let instances = by_id(added.to_vec())?;
+        let replicas = self.replicas;
         let groups = Self { instances, replicas, ..Self::default() }.shard_sets();
         let groups = groups.map_err(|error| match error {
             BadPlacement::TooFewGroups => BadChange::NoWholeSet { replicas },
@@ -254,7 +257,8 @@ impl Placement {
     ) -> Result<(), BadChange> {
         let leaving = BTreeSet::from_iter(leaving);
         if candidates.len() < leaving.len() {
-            let (leaving, candidates) = (leaving.len(), candidates.len());
+            let leaving = leaving.len();
+            let candidates = candidates.len();
             return Err(BadChange::TooFewCandidates { leaving, candidates });
         }
         for id in leaving {
@@ -311,7 +315,9 @@ impl Placement {
     pub(super) fn cancel_in_sets(&mut self, ids: &[String]) -> Result<(), BadChange> {
         let named: BTreeSet<u32> = ids.iter().map(|id| self.instances[id].shard_set).collect();
         let is_named = |one: &Instance| named.is_empty() || named.contains(&one.shard_set);
-        let (mut canceled, mut is_late, mut joiners) = (Vec::new(), false, BTreeSet::new());
+        let mut canceled = Vec::new();
+        let mut is_late = false;
+        let mut joiners = BTreeSet::new();
         for (shard, replicas) in (0..).zip(by_shard(self)) {
             let found = self.move_of(shard).filter(|(from, to)| is_named(from) || is_named(to));
             let Some((from, to)) = found else { continue };

@@ -45,7 +45,8 @@ impl Placement {
         let own = self.instances.get_mut(id).into_iter().flat_map(|one| &mut one.shards);
         for shard in own.filter(|shard| shard.is_joining() && shard.frozen_at().is_none()) {
             if shards.contains(&shard.id) {
-                (shard.cutover_ns, self.cutover_ns) = (epoch, epoch);
+                shard.cutover_ns = epoch;
+                self.cutover_ns = epoch;
             }
         }
         self.cutover_ns == epoch
@@ -55,10 +56,12 @@ impl Placement {
     /// that has another freeze or none stays as it is. An instance goes with its last shard.
     /// In a mirrored placement the next replica of the shard begins to move to the same set.
     pub fn finish(&mut self, id: &str, shards: &[(u32, i64)], now_ns: i64) -> bool {
-        let (epoch, mut sources) = (self.epoch_after(now_ns), Vec::new());
+        let epoch = self.epoch_after(now_ns);
+        let mut sources = Vec::new();
         for shard in self.instances.get_mut(id).into_iter().flat_map(|one| &mut one.shards) {
             if shard.frozen_at().is_some_and(|at| shards.contains(&(shard.id, at))) {
-                (shard.state, shard.cutover_ns) = (ShardState::Available, epoch);
+                shard.state = ShardState::Available;
+                shard.cutover_ns = epoch;
                 sources.push((std::mem::take(&mut shard.source), shard.id));
                 self.cutover_ns = epoch;
             }
@@ -79,10 +82,12 @@ impl Placement {
 
     /// Takes back the freeze of the epoch `frozen_at`, so that the leaving replicas serve again.
     pub fn thaw(&mut self, frozen_at: i64, now_ns: i64) -> bool {
-        let (epoch, mut thawed) = (self.epoch_after(now_ns), Vec::new());
+        let epoch = self.epoch_after(now_ns);
+        let mut thawed = Vec::new();
         for shard in self.instances.values_mut().flat_map(|one| &mut one.shards) {
             if shard.frozen_at() == Some(frozen_at) {
-                (shard.cutover_ns, self.cutover_ns) = (0, epoch);
+                shard.cutover_ns = 0;
+                self.cutover_ns = epoch;
                 thawed.push(shard.id);
             }
         }

@@ -221,7 +221,8 @@ impl Placement {
         candidates: &[Instance],
     ) -> Result<(), BadChange> {
         self.insert_empty(candidates)?;
-        let (mut plan, staying) = (Plan::new(self), self.staying(leaving));
+        let mut plan = Plan::new(self);
+        let staying = self.staying(leaving);
         // A candidate also takes over the copies in progress.
         plan.empty(leaving, if candidates.is_empty() { &staying } else { &[] })?;
         plan.distribute(&ids(candidates));
@@ -238,15 +239,18 @@ impl Placement {
         for given in changed {
             let Some(one) = self.instances.get_mut(&given.id) else { continue };
             if given.weight != 0 && given.weight != one.weight {
-                (one.weight, is_uneven) = (given.weight, true);
+                one.weight = given.weight;
+                is_uneven = true;
             }
             if !given.isolation_group.is_empty() && given.isolation_group != one.isolation_group {
-                (one.isolation_group, is_uneven) = (given.isolation_group.clone(), true);
+                one.isolation_group = given.isolation_group.clone();
+                is_uneven = true;
             }
             if !given.endpoint.is_empty() && given.endpoint != one.endpoint {
                 one.endpoint.clone_from(&given.endpoint);
                 if let Some((host, port)) = given.endpoint.rsplit_once(':') {
-                    (one.hostname, one.port) = (host.to_owned(), port.parse().unwrap_or(one.port));
+                    one.hostname = host.to_owned();
+                    one.port = port.parse().unwrap_or(one.port);
                 }
             }
         }
@@ -254,7 +258,8 @@ impl Placement {
     }
 
     fn rebalance(&mut self) -> Result<(), BadChange> {
-        let (mut plan, staying) = (Plan::new(self), self.staying(&[]));
+        let mut plan = Plan::new(self);
+        let staying = self.staying(&[]);
         let groups: BTreeSet<&str> =
             staying.iter().map(|id| self.instances[id].isolation_group.as_str()).collect();
         if groups.len() < self.replicas as usize {

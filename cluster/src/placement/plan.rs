@@ -161,7 +161,8 @@ impl Plan {
 
     /// Enters a slot in the lists of its owner.
     fn list(&mut self, shard: u32, at: usize) {
-        let (slot, range) = (self.slots[shard as usize][at], self.ranges.of_shard(shard));
+        let slot = self.slots[shard as usize][at];
+        let range = self.ranges.of_shard(shard);
         let node = &mut self.nodes[slot.owner];
         let is_held = slot.origin == Origin::Held(slot.owner);
         (if is_held { &mut node.held } else { &mut node.awaited })[range].push(shard);
@@ -170,14 +171,16 @@ impl Plan {
     }
 
     fn give(&mut self, (shard, at): (u32, usize), taker: usize) {
-        let (slot, range) = (&mut self.slots[shard as usize][at], self.ranges.of_shard(shard));
+        let slot = &mut self.slots[shard as usize][at];
+        let range = self.ranges.of_shard(shard);
         let node = &mut self.nodes[slot.owner];
         let is_held = slot.origin == Origin::Held(slot.owner);
         let list = &mut (if is_held { &mut node.held } else { &mut node.awaited })[range];
         list.remove(list.iter().position(|listed| *listed == shard).expect("every slot is listed"));
         node.held_count -= usize::from(is_held);
         node.spread.add(range, -1);
-        (slot.owner, slot.is_displaced) = (taker, true);
+        slot.owner = taker;
+        slot.is_displaced = true;
         self.list(shard, at);
     }
 
@@ -266,8 +269,8 @@ impl Plan {
     ) -> bool {
         let mut has_changed = false;
         while let Some(taker) = self.least_loaded(&takers) {
-            let (cost, gain) =
-                (self.nodes[taker].cost(), |giver: &usize| self.nodes[*giver].gain());
+            let cost = self.nodes[taker].cost();
+            let gain = |giver: &usize| self.nodes[*giver].gain();
             let can_give = |giver: &usize| {
                 self.nodes[*giver].spread.total() > 1 && compare(gain(giver), cost).is_gt()
             };
@@ -322,7 +325,8 @@ impl Plan {
         leaving: &[String],
         staying: &[String],
     ) -> Result<(), BadChange> {
-        let (leaving, staying) = (self.numbers(leaving), self.numbers(staying));
+        let leaving = self.numbers(leaving);
+        let staying = self.numbers(staying);
         for slot in self.select(|slot| leaving.contains(&slot.owner)) {
             if let Origin::Held(holder) = self.slots[slot.0 as usize][slot.1].origin
                 && staying.contains(&holder)
@@ -385,7 +389,8 @@ impl Plan {
             _ => false,
         };
         let is_copy = |slot: &Slot| matches!(slot.origin, Origin::Copied(_));
-        let (canceled, copies) = (self.select(concerns), self.select(is_copy).len());
+        let canceled = self.select(concerns);
+        let copies = self.select(is_copy).len();
         let canceled_copies = self.select(|slot| is_copy(slot) && concerns(slot)).len();
         let shards = self.slots.len();
         if canceled_copies > 0 && copies < shards {

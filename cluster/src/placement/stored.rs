@@ -172,7 +172,8 @@ mod tests {
 
     #[test]
     fn a_canonical_document_is_read_as_any_other() {
-        let (state, source) = (ShardState::Leaving, "b\"".to_owned());
+        let state = ShardState::Leaving;
+        let source = "b\"".to_owned();
         let shard = Shard { id: 1, state, source, cutover_ns: 2, cutoff_ns: 3, redirect: Some(4) };
         let shards = vec![Shard::initializing(0), shard];
         let local = Instance::local("a", 5);

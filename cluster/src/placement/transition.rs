@@ -23,7 +23,8 @@ impl Placement {
             if let Some((one, its)) = joiner
                 && !find(self, &its.source, shard).is_some_and(Shard::is_held)
             {
-                let (id, from) = (one.id.clone(), its.source.clone());
+                let id = one.id.clone();
+                let from = its.source.clone();
                 return Err(BadChange::SourceLacksShard { id, shard, from });
             }
             let mut owners: Vec<&Instance> = Vec::new();
@@ -52,7 +53,8 @@ impl Placement {
             return Err(BadChange::OtherKind);
         }
         if requested.cutover_ns < self.cutover_ns {
-            let (epoch, requested) = (self.cutover_ns, requested.cutover_ns);
+            let epoch = self.cutover_ns;
+            let requested = requested.cutover_ns;
             return Err(BadChange::LowerEpoch { epoch, requested });
         }
         all(&requested).try_for_each(|(one, shard)| self.check_replica(&one.id, shard))?;
@@ -64,7 +66,8 @@ impl Placement {
         // With all holders kept, a lower factor takes back a raise or drops a replica that has
         // never served.
         if requested.replicas < self.replicas && self.moving_count() < self.shards as usize {
-            let (replicas, requested) = (self.replicas, requested.replicas.into());
+            let replicas = self.replicas;
+            let requested = requested.replicas.into();
             return Err(BadChange::LowerFactor { replicas, requested });
         }
         requested.check_moves(self)?;
@@ -150,7 +153,8 @@ fn check_groups(
     for (a, b) in owners.iter().zip(owners.iter().skip(1)) {
         let did_share = || group_before(a).is_some() && group_before(a) == group_before(b);
         if a.isolation_group == b.isolation_group && !did_share() {
-            let (ids, group) = ([a.id.clone(), b.id.clone()], a.isolation_group.clone());
+            let ids = [a.id.clone(), b.id.clone()];
+            let group = a.isolation_group.clone();
             return Err(BadChange::SameGroup { shard, ids, group });
         }
     }

@@ -123,7 +123,8 @@ impl Document {
     }
 
     fn no_rule<R: Rule>(&self, id: &str) -> AdminError {
-        let (kind, namespace) = (R::KIND, &self.namespace);
+        let kind = R::KIND;
+        let namespace = &self.namespace;
         AdminError::not_found(format!("{kind}: {id} doesn't exist in Namespace: {namespace}"))
     }
 

@@ -96,7 +96,8 @@ pub fn add_namespaces(
         stored.push(json!({ "namespace": unaggregated, "storagePolicy": null, "rule": null }));
     }
     for output in explanation["outputs"].as_array().into_iter().flatten() {
-        let (policy, rule) = (&output["storagePolicy"], &output["rule"]["name"]);
+        let policy = &output["storagePolicy"];
+        let rule = &output["rule"]["name"];
         let namespace = policy.as_str().and_then(&name_of);
         let entry = json!({ "namespace": namespace, "storagePolicy": policy, "rule": rule });
         if !stored.contains(&entry) {
@@ -150,7 +151,8 @@ impl DryRun {
     pub fn new(rules: &Rules, policies: &Policies) -> Result<Self, AdminError> {
         let mapping = rules.mapping.iter().map(|rule| (&rule.filter, &rule.policies));
         let rollup = rules.rollup.iter().map(|rule| (&rule.filter, &rule.policies));
-        let (mut filters, mut wanted) = (Vec::new(), Vec::new());
+        let mut filters = Vec::new();
+        let mut wanted = Vec::new();
         for (filter, policies) in mapping.chain(rollup) {
             if !filters.contains(filter) {
                 filters.push(filter.clone());
@@ -170,7 +172,8 @@ impl DryRun {
         let missing = wanted.iter().filter(|policy| !policies.all.contains(policy));
         let problems =
             missing.map(|policy| format!("no aggregated namespace has {policy}: create it first"));
-        let (mapping, rollup) = (&rules.mapping, &rules.rollup);
+        let mapping = &rules.mapping;
+        let rollup = &rules.rollup;
         Ok(Self {
             filters,
             problems: problems.collect(),

@@ -149,7 +149,8 @@ impl Acks {
         for group in &self.topology.nodes()[number].groups {
             let serving = self.topology.groups()[*group as usize].serving_count();
             let tally = &mut self.tallies[*group as usize];
-            let (was_open, was_lost) = (tally.is_open(), tally.is_lost(serving));
+            let was_open = tally.is_open();
+            let was_lost = tally.is_lost(serving);
             tally.failed -= u32::from(has_failed);
             tally.acked += u32::from(is_acked);
             tally.failed += u32::from(!is_acked);

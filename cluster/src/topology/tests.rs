@@ -25,7 +25,8 @@ pub(super) fn move_shard(placement: &mut Placement, shard: u32, from: &str, to: 
     let shards = &mut placement.instances.get_mut(from).unwrap().shards;
     let moved = shards.iter_mut().find(|found| found.id == shard).unwrap();
     moved.state = ShardState::Leaving;
-    let (state, source) = (ShardState::Initializing, from.to_owned());
+    let state = ShardState::Initializing;
+    let source = from.to_owned();
     let copy = Shard { state, source, ..moved.clone() };
     let taker = placement.instances.entry(to.to_owned());
     let taker = taker.or_insert_with(|| Instance::local(to, 9000));

@@ -139,8 +139,10 @@ impl ClusterView {
         if let Err(why) = view.read_tier(scope, documents, before) {
             tracing::error!(%why, "the tier's placement cannot be used; the one before it stays");
             if let Some(before) = before {
-                (view.tier, view.tier_epoch) = (before.tier.clone(), before.tier_epoch);
-                (view.switch, view.shard_sets) = (before.switch, before.shard_sets.clone());
+                view.tier = before.tier.clone();
+                view.tier_epoch = before.tier_epoch;
+                view.switch = before.switch;
+                view.shard_sets = before.shard_sets.clone();
                 view.keep_addresses(before, before.tier.as_ref());
             }
         }
@@ -152,7 +154,8 @@ impl ClusterView {
         let key = scope.placement_key(Service::M3db);
         let Some(stored) = documents.get(&key) else { return Ok(()) };
         let topology = self.add_placement(&read_placement(&key, stored)?, self.epoch)?;
-        (self.epoch, self.topology) = (topology.epoch(), Some(topology));
+        self.epoch = topology.epoch();
+        self.topology = Some(topology);
         Ok(())
     }
 
@@ -179,7 +182,8 @@ impl ClusterView {
         let topology = self.add_placement(&placement, same.map_or(0, |same| same.tier_epoch))?;
         let set = |one: &Instance| (Arc::from(one.id.as_str()), one.shard_set);
         self.shard_sets = placement.instances.values().map(set).collect();
-        (self.tier_epoch, self.tier) = (topology.epoch(), Some(topology));
+        self.tier_epoch = topology.epoch();
+        self.tier = Some(topology);
         Ok(())
     }
 

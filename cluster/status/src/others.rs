@@ -57,7 +57,8 @@ impl OtherNodes {
         node: &Arc<str>,
         request: R,
     ) -> impl Future<Output = NodeResponse<R::Response>> + use<R> {
-        let (links, node) = (Rc::clone(&self.links), Arc::clone(node));
+        let links = Rc::clone(&self.links);
+        let node = Arc::clone(node);
         async move {
             let sent = time::now();
             let result = rpc::call(&links, To::node(&node), request, TIMEOUT).await;

@@ -116,7 +116,8 @@ impl Meter {
             let is_ready = matches!(reading.phase, MovePhase::Waiting | MovePhase::Frozen);
             self.has_caught_up = !has_advanced && (self.has_caught_up || is_ready);
         } else {
-            (self.bytes_before, self.advanced) = (reading.bytes(), Some(now));
+            self.bytes_before = reading.bytes();
+            self.advanced = Some(now);
         }
         if self.recent.len() == READINGS_MAX {
             self.recent.pop_front();

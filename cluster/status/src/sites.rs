@@ -110,7 +110,8 @@ impl Health {
 
     fn merge(&mut self, other: Self) {
         if other.last_error_at > self.last_error_at {
-            (self.last_error, self.last_error_at) = (other.last_error, other.last_error_at);
+            self.last_error = other.last_error;
+            self.last_error_at = other.last_error_at;
         }
         self.last_success_at = later(self.last_success_at, other.last_success_at);
     }

@@ -195,7 +195,8 @@ impl Case {
 
     fn lose(&self, me: &mut Replica) {
         let known = me.journal.known;
-        (me.synced, me.acked) = (0, 0);
+        me.synced = 0;
+        me.acked = 0;
         self.start(me);
         if self.has(SeededBug::NamesOutliveLoss) {
             me.journal.known = known;
@@ -211,7 +212,8 @@ impl Model for Case {
     type Step = (usize, Action);
 
     fn first(&self) -> State {
-        let (journal, positions) = (Journal::new(0, 1), [None; NODES]);
+        let journal = Journal::new(0, 1);
+        let positions = [None; NODES];
         let empty =
             Replica { stored: 0, synced: 0, open: 0, acked: 0, journal, positions, round: None };
         State { replicas: [empty; NODES], budget: self.budget }
@@ -233,7 +235,8 @@ impl Model for Case {
 
     fn after(&self, state: &State, (node, action): Self::Step) -> Option<State> {
         let mut next = *state;
-        let (me, budget) = (&mut next.replicas[node], &mut next.budget);
+        let me = &mut next.replicas[node];
+        let budget = &mut next.budget;
         match action {
             Action::Arrive { batch } => {
                 only_if(me.journal.entries[batch].is_none())?;

@@ -96,7 +96,8 @@ impl Case {
     fn placement(self) -> Placement {
         let instance =
             |node| Instance { isolation_group: id(node).into(), ..Instance::local(id(node), 9000) };
-        let (kind, instances) = (PlacementKind::Sharded, (0..self.nodes).map(instance).collect());
+        let kind = PlacementKind::Sharded;
+        let instances = (0..self.nodes).map(instance).collect();
         let mut placement =
             Placement::init(kind, instances, SHARDS.into(), self.replicas.into()).unwrap();
         let available = if self.stage == Stage::New { 1 } else { self.nodes };
@@ -138,7 +139,8 @@ impl Case {
             let all = placement.instances.values();
             all.filter(|one| one.shards.iter().any(serves)).map(|one| number(&one.id)).collect()
         });
-        let (serving, readers) = (serving.collect(), self.readers(&topology));
+        let serving = serving.collect();
+        let readers = self.readers(&topology);
         Counting { case: self, topology, serving, readers }
     }
 }
@@ -245,7 +247,8 @@ impl Model for Counting {
 fn a_verdict_is_what_a_count_by_shard_says() {
     let nodes_max = if crate::wants_larger_cases() { 6 } else { 4 };
     let sizes = (1..=nodes_max).flat_map(|nodes| (1..=nodes).map(move |of| (nodes, of)));
-    let (mut cases, mut states) = (0, 0);
+    let mut cases = 0;
+    let mut states = 0;
     for (nodes, replicas) in sizes {
         for stage in [Stage::New, Stage::Served, Stage::Moving] {
             for level in WriteLevel::ALL {
@@ -271,7 +274,8 @@ fn every_seeded_bug_is_found() {
         (SeededBug::NoTimeout, 0b001, STUCK),
         (SeededBug::ReadsOneReplica, 0b001, MISSED),
     ] {
-        let (stage, level) = (Stage::Moving, WriteLevel::Majority);
+        let stage = Stage::Moving;
+        let level = WriteLevel::Majority;
         let case = Case { nodes: 4, replicas: 3, stage, level, touched, bug: Some(bug) };
         assert_found(bug, &case.model(), violation);
     }

@@ -164,8 +164,8 @@ struct Round {
 impl State {
     /// What tells the nodes A and B apart, for the most part.
     const fn by_node(&self) -> u128 {
-        let (Self { epochs: [a, b, l, n, m], write, read, round, .. }, done) =
-            (self, &self.bootstrapped);
+        let Self { epochs: [a, b, l, n, m], write, read, round, .. } = self;
+        let done = &self.bootstrapped;
         u128::from_le_bytes([
             *a,
             *b,
@@ -190,7 +190,8 @@ impl State {
         self.epochs.swap(A as usize, B as usize);
         self.bootstrapped.swap(A as usize, B as usize);
         let [a, b, l, n, m] = &mut self.bootstrapped;
-        let (write, read) = (&mut self.write, &mut self.read);
+        let write = &mut self.write;
+        let read = &mut self.read;
         let sets: &mut [&mut Members] = &mut [
             &mut self.has_sample,
             &mut self.complete,
@@ -291,7 +292,8 @@ impl Model for Moves {
     }
 
     fn work(&self) -> Vec<Step> {
-        let (nodes, joiners) = (self.case.nodes(), self.case.joiners());
+        let nodes = self.case.nodes();
+        let joiners = self.case.joiners();
         let adopters = nodes.except(self.case.stale.into_iter().collect());
         let incomplete = if self.case.has(SeededBug::NoFreeze) { joiners } else { self.losers() };
         let mut steps = vec![Step::Freeze, Step::Finish];

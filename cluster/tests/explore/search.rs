@@ -93,7 +93,8 @@ fn search<M: Model>(model: &M) -> Result<usize, SearchResult<M::Step>> {
         for (place, step) in steps.iter().enumerate() {
             let Some(next) = model.after(&state, *step) else { continue };
             let number = *numbers.entry(Rc::new(next)).or_insert_with_key(|next| {
-                let (state, reached_by) = (Rc::clone(next), Some((at, *step)));
+                let state = Rc::clone(next);
+                let reached_by = Some((at, *step));
                 visits.push(Visit { state, reached_by, worked_from: vec![] });
                 visits.len() - 1
             });

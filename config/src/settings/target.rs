@@ -89,7 +89,8 @@ impl Target {
             }
             Self::Duration(_, _, CENTURY) => "a duration with a unit, up to 100 years".to_string(),
             Self::Duration(_, min, max) => {
-                let (min, max) = (print_duration(*min), print_duration(*max));
+                let min = print_duration(*min);
+                let max = print_duration(*max);
                 format!("a duration with a unit, from {min} to {max}")
             }
             Self::Shift(_) => "a duration with a unit, as in 30s or -1m".to_string(),
@@ -98,7 +99,8 @@ impl Target {
                 format!("a whole number from -{STEPS_MAX} to {STEPS_MAX}, or {NONE}")
             }
             Self::Size(_, min, max) => {
-                let (min, max) = (print_size(*min as u64), print_size(*max as u64));
+                let min = print_size(*min as u64);
+                let max = print_size(*max as u64);
                 format!("a size from {min} to {max}")
             }
             Self::Bytes(_) => "a size, as in 64MiB".to_string(),

@@ -192,7 +192,8 @@ fn read_secret(fields: &Fields<'_>, key: &str, file: &str) -> Result<Option<Secr
 fn read_tls(fields: &Fields<'_>) -> Result<ClientTls, ConfigError> {
     let known = ["caFile", "certFile", "keyFile", "serverName", "insecureSkipVerify"];
     let Some(tls) = fields.section("tls", &known)? else { return Ok(ClientTls::default()) };
-    let (certificate, key) = (tls.file("certFile")?, tls.file("keyFile")?);
+    let certificate = tls.file("certFile")?;
+    let key = tls.file("keyFile")?;
     if certificate.is_some() != key.is_some() {
         return Err(tls.error("", "a client certificate needs both certFile and keyFile"));
     }

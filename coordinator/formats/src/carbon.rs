@@ -198,7 +198,9 @@ impl Carbon {
         value: f64,
         out: &mut Samples,
     ) -> Result<usize, SampleError> {
-        let (rules, clean, cleanup) = (&self.rules, &mut self.clean, self.cleanup);
+        let rules = &self.rules;
+        let clean = &mut self.clean;
+        let cleanup = self.cleanup;
         let known = self.known.get(path, || {
             let (path, tags) = path::cut_tags(path);
             let path = if cleanup { path::clean(path, clean) } else { path };

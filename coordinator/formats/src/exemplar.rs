@@ -39,7 +39,8 @@ pub(crate) fn read_with<'a>(
     message: &[u8],
     pairs: impl IntoIterator<Item = (&'a str, &'a str)>,
 ) -> Option<Exemplar> {
-    let (mut value, mut ms) = (0.0, 0);
+    let mut value = 0.0;
+    let mut ms = 0;
     let mut reader = Reader::new(message);
     while let Some(field) = reader.next().ok()? {
         match (field.number, field.value) {
@@ -52,7 +53,8 @@ pub(crate) fn read_with<'a>(
 }
 
 fn pair(label: &[u8]) -> Option<(&str, &str)> {
-    let (mut name, mut value) = ("", "");
+    let mut name = "";
+    let mut value = "";
     let mut reader = Reader::new(label);
     while let Some(field) = reader.next().ok()? {
         match (field.number, field.value) {

@@ -82,7 +82,8 @@ pub fn push_seconds(out: &mut String, ms: i64) {
 pub fn push_times(out: &mut Vec<u8>, points: &[(i64, f64)]) {
     const LOW: i64 = 100_000_000;
     // From 2001 to 2286 a time has 13 digits, and the first five change about once a day.
-    let (mut base_ms, mut text) = (i64::MIN, [b','; 14]);
+    let mut base_ms = i64::MIN;
+    let mut text = [b','; 14];
     out.reserve(text.len() * points.len());
     for (ms, _) in points {
         let low = ms.wrapping_sub(base_ms).cast_unsigned();

@@ -39,14 +39,18 @@ struct Side {
 /// Decodes a `Histogram` message. Fails only if the protobuf is malformed.
 pub fn decode(message: &[u8]) -> Result<HistogramSample, &'static str> {
     let mut histogram = Histogram::default();
-    let (mut ms, mut start_ms, mut schema, mut is_float) = (0, 0, 0, false);
+    let mut ms = 0;
+    let mut start_ms = 0;
+    let mut schema = 0;
+    let mut is_float = false;
     let [mut positive, mut negative] = [Side::default(), Side::default()];
     let mut reader = Reader::new(message);
     while let Some(field) = reader.next()? {
         match (field.number, field.value) {
             (1, Value::Varint(count)) => histogram.count = count as f64,
             (2, Value::Fixed64(bits)) => {
-                (histogram.count, is_float) = (f64::from_bits(bits), true);
+                histogram.count = f64::from_bits(bits);
+                is_float = true;
             }
             (3, Value::Fixed64(bits)) => histogram.sum = f64::from_bits(bits),
             (4, Value::Varint(varint)) => schema = unzigzag(varint),
@@ -98,7 +102,8 @@ fn push<T>(list: &mut Vec<T>, element: T) {
 }
 
 fn span_of(bytes: &[u8]) -> Result<(i64, u64), &'static str> {
-    let (mut offset, mut length) = (0, 0);
+    let mut offset = 0;
+    let mut length = 0;
     let mut reader = Reader::new(bytes);
     while let Some(field) = reader.next()? {
         match (field.number, field.value) {

@@ -207,7 +207,8 @@ impl Reader {
 
     /// Parses the next record, if it is complete.
     fn parse(&mut self, rows: &mut Rows) -> Result<(), ReadError> {
-        let (text, is_last) = (&self.text[self.start..], self.is_complete);
+        let text = &self.text[self.start..];
+        let is_last = self.is_complete;
         let (step, limit) = match &mut self.parser {
             Parser::JsonLines(parser) => (parser.read(text, is_last, rows), usize::MAX),
             Parser::Native(parser) => (parser.read(text, is_last, rows), usize::MAX),
@@ -291,7 +292,8 @@ impl Reader {
     fn error(&self, Fault { kind, why }: Fault) -> ReadError {
         let unit = if matches!(self.parser, Parser::Native(_)) { "block" } else { "line" };
         let is_decoded = self.decompressor.is_compressed() || self.charset.is_converted();
-        let (number, offset) = (self.number, self.offset);
+        let number = self.number;
+        let offset = self.offset;
         ReadError { kind, unit, number, offset, is_decoded, is_unfinished: false, why }
     }
 }

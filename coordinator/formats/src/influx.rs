@@ -109,7 +109,8 @@ impl Contents {
     fn reject(&mut self, line: &str, number: u64, why: &str) {
         self.rejected.count = self.rejected.count.saturating_add(1);
         self.rejected.last.get_or_insert_with(|| {
-            let (line, why) = (shorten(line), shorten(why));
+            let line = shorten(line);
+            let why = shorten(why);
             format!("unable to parse '{line}': {why} (line {number})")
         });
     }
@@ -132,11 +133,13 @@ pub fn decode<'a>(
     let now = Timestamp(now.0.saturating_sub(now.0.checked_rem_euclid(precision.ns).unwrap_or(0)));
     let mut reader = LineReader { precision, now, ..LineReader::default() };
     let mut contents = Contents::default();
-    let (mut rest, mut number) = (body, 1_u64);
+    let mut rest = body;
+    let mut number = 1_u64;
     let mut plain = sink.key_without_labels().map(|key| PlainLines::new(key, precision, now));
     while !rest.is_empty() {
         if let Some(after) = plain.as_mut().and_then(|plain| plain.read(rest, &mut sink)) {
-            (rest, number) = (after, number.saturating_add(1));
+            rest = after;
+            number = number.saturating_add(1);
             continue;
         }
         let stop = memchr::memchr2(b'\n', b'"', rest).unwrap_or(rest.len());
@@ -188,7 +191,10 @@ fn shorten(text: &str) -> Cow<'_, str> {
 /// Where the line at the front of `body` ends: at a newline that is not inside quoted text.
 fn line_end(body: &[u8]) -> usize {
     let plain = memchr::memchr(b'\n', body).unwrap_or(body.len());
-    let (mut is_fields, mut is_text, mut is_escaped, mut before) = (false, false, false, 0);
+    let mut is_fields = false;
+    let mut is_text = false;
+    let mut is_escaped = false;
+    let mut before = 0;
     for (at, &byte) in body.iter().enumerate() {
         match byte {
             b'\n' if !is_text => return at,

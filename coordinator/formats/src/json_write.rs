@@ -46,7 +46,8 @@ pub enum JsonWriteError {
 /// Decodes `body` and adds its sample to `batch`.
 pub fn decode(body: &[u8], batch: &mut WriteBatch) -> Result<(), FormatError> {
     if body.len() > JSON_WRITE_BYTES_MAX {
-        let (bytes, hint) = (body.len(), "it holds one sample");
+        let bytes = body.len();
+        let hint = "it holds one sample";
         return Err(FormatError::JsonTooLarge { bytes, limit: JSON_WRITE_BYTES_MAX, hint });
     }
     Ok(read(body, batch)?)

@@ -49,7 +49,8 @@ impl Contents {
     /// The outcome so far: no exemplar is stored yet.
     #[must_use]
     pub fn outcome(&self) -> WriteOutcome {
-        let (bad, exemplars_rejected) = (self.rejected.clone(), self.exemplars);
+        let bad = self.rejected.clone();
+        let exemplars_rejected = self.exemplars;
         WriteOutcome { bad, exemplars_rejected, ..WriteOutcome::default() }
     }
 }

@@ -83,7 +83,8 @@ impl Messages {
     /// Decodes the frames at the start of `frames` and removes them from it. It stops at an
     /// incomplete frame, and when it has seen [`POLICIES_MAX`] policies.
     pub fn read(frames: &mut &[u8]) -> Self {
-        let (mut out, mut labels) = (Self::default(), Vec::new());
+        let mut out = Self::default();
+        let mut labels = Vec::new();
         while out.batches.len() < POLICIES_MAX
             && let Some(frame) = next_frame(frames)
         {
@@ -139,7 +140,8 @@ pub fn write_ack(out: &mut Vec<u8>, ids: &[MessageId]) {
     if ids.is_empty() {
         return;
     }
-    let (mut ack, mut metadata) = (Vec::new(), Vec::new());
+    let mut ack = Vec::new();
+    let mut metadata = Vec::new();
     for id in ids {
         metadata.clear();
         put_varint(&mut metadata, 1, id.shard);
@@ -198,7 +200,8 @@ const WRONG_TYPE: &str = "a field has the wrong wire type";
 
 /// The fields 1 to `N` of a message. Of a repeated one the last counts.
 fn fields<const N: usize>(message: &[u8]) -> Result<[Option<Value<'_>>; N], &'static str> {
-    let (mut found, mut reader) = ([None; N], Reader::new(message));
+    let mut found = [None; N];
+    let mut reader = Reader::new(message);
     while let Some(field) = reader.next()? {
         let at = usize::try_from(field.number.saturating_sub(1)).ok();
         if let Some(slot) = at.and_then(|at| found.get_mut(at)) {
@@ -230,7 +233,8 @@ fn read_id(id: &[u8], labels: &mut Vec<u8>) -> Result<(), MessageError> {
     let mut rest = id.strip_prefix(&TAGS_MAGIC).ok_or(MessageError::NotTags)?;
     let mut has_aggregation = false;
     for _ in 0..read_u16(&mut rest)? {
-        let (name, value) = (read_text(&mut rest)?, read_text(&mut rest)?);
+        let name = read_text(&mut rest)?;
+        let value = read_text(&mut rest)?;
         has_aggregation |= name == AGGREGATION_LABEL;
         if name != ID_SCHEME_TAG {
             write_label(labels, name, value);

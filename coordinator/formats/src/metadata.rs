@@ -50,7 +50,10 @@ impl Families {
 
     /// Adds an encoded `MetricMetadata`.
     fn read(&mut self, metadata: &[u8]) {
-        let (mut kind, mut family, mut help, mut unit) = (0, "", "", "");
+        let mut kind = 0;
+        let mut family = "";
+        let mut help = "";
+        let mut unit = "";
         let mut reader = Reader::new(metadata);
         let text = |bytes| std::str::from_utf8(bytes).unwrap_or_default();
         while let Ok(Some(field)) = reader.next() {

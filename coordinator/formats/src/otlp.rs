@@ -283,7 +283,9 @@ impl Export<'_> {
     }
 
     fn metric(&mut self, frame: &[u8]) -> Result<(), FormatError> {
-        let (mut name, mut help, mut unit) = ("", "", "");
+        let mut name = "";
+        let mut help = "";
+        let mut unit = "";
         let text = |bytes| std::str::from_utf8(bytes).map_err(|_| malformed("a name is not UTF-8"));
         for field in messages(frame) {
             match field? {
@@ -318,7 +320,10 @@ impl Export<'_> {
                 entry.help = shorten(help).to_owned();
                 entry.unit = names::unit(unit);
             }
-            let (mut plain, mut histogram, mut exponential, mut summary) = Default::default();
+            let mut plain = Default::default();
+            let mut histogram = Default::default();
+            let mut exponential = Default::default();
+            let mut summary = Default::default();
             for field in messages(data.frame) {
                 let (1, point) = field? else { continue };
                 let before = self.sink.mark();

@@ -99,7 +99,8 @@ impl PointTimes {
         if are_newest {
             sorted.reverse();
         }
-        let (mut left, mut points) = (samples, 0_u64);
+        let mut left = samples;
+        let mut points = 0_u64;
         for at in sorted {
             if left == 0 {
                 break;

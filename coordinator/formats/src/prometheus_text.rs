@@ -50,7 +50,9 @@ pub fn decode<'a>(
     let mut sink = Sink::new(batch, limits);
     check_len(body, limits)?;
     let mut parser = Parser { now, ..Parser::default() };
-    let (mut rest, mut number, mut is_ended) = (body, 0_u64, false);
+    let mut rest = body;
+    let mut number = 0_u64;
+    let mut is_ended = false;
     while !rest.is_empty() {
         let (line, after) = rest.split_at(memchr::memchr(b'\n', rest).unwrap_or(rest.len()));
         rest = after.get(1..).unwrap_or_default();

@@ -113,7 +113,8 @@ pub fn decompress(body: &[u8], limit: usize) -> Result<Vec<u8>, FormatError> {
 }
 
 fn decode_query(bytes: &[u8]) -> Result<Query, FormatError> {
-    let (mut start_ms, mut end_ms) = (0, 0);
+    let mut start_ms = 0;
+    let mut end_ms = 0;
     let mut matchers = Vec::new();
     let mut reader = Reader::new(bytes);
     let hold = |varint: u64| varint.cast_signed().clamp(TIME_MS_MIN, TIME_MS_MAX);
@@ -230,7 +231,8 @@ pub fn encode_response<'a>(results: impl IntoIterator<Item = &'a [Series]>) -> V
 
 /// The fields with the histograms of a series.
 fn histograms_of(series: &Series) -> Vec<u8> {
-    let (mut out, mut message) = (Vec::new(), Vec::new());
+    let mut out = Vec::new();
+    let mut message = Vec::new();
     for (ms, histogram) in &series.histograms {
         message.clear();
         histogram::encode(*ms, histogram, &mut message);
@@ -256,7 +258,8 @@ pub fn decode_response(body: &[u8], limit: usize) -> Result<Vec<Vec<Series>>, Fo
     };
     let results: Result<_, _> = messages(&body, 1).map(|result| series_of(result?)).collect();
     results.map_err(|error: ResponseError| {
-        let (message, why) = ("remote read response", error.to_string().into());
+        let message = "remote read response";
+        let why = error.to_string().into();
         FormatError::Message { message, why, at: None }
     })
 }

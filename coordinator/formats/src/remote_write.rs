@@ -96,7 +96,8 @@ impl Decoder {
         let varint = body.iter().take(5).position(|byte| *byte < 0x80);
         let declared = declared_len(body, self.limits.decoded_bytes);
         let (Some(last), Ok(declared)) = (varint, declared) else { return false };
-        let (elements, most) = (&body[last + 1..], self.limits.samples);
+        let elements = &body[last + 1..];
+        let most = self.limits.samples;
         let read = self.packed.read(elements, declared, most, key, batch);
         if read.is_none() {
             batch.clear();

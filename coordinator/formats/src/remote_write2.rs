@@ -301,7 +301,8 @@ impl Walk<'_, '_> {
         match sent.histogram {
             Ok(Some(histogram)) => {
                 let has_room = self.batch.append_histogram(series, timestamp, &histogram);
-                let (bytes, limit) = (self.batch.buffer.len(), self.limits.decoded_bytes);
+                let bytes = self.batch.buffer.len();
+                let limit = self.limits.decoded_bytes;
                 if !has_room || bytes > limit {
                     return Err(RequestError::Full(FormatError::ContentTooLarge {
                         bytes: Some(bytes),
@@ -356,7 +357,9 @@ impl Walk<'_, '_> {
     }
 
     fn metadata(&mut self, metadata: &[u8], refs: &[u8]) -> Result<(), &'static str> {
-        let (mut kind, mut help, mut unit) = (0, "", "");
+        let mut kind = 0;
+        let mut help = "";
+        let mut unit = "";
         let mut reader = Reader::new(metadata);
         while let Some(field) = reader.next()? {
             match (field.number, field.value) {

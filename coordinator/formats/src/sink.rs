@@ -23,7 +23,8 @@ use std::ops::Range;
 
 /// Rejects a body over the limit before it is read.
 pub(crate) const fn check_len(body: &[u8], limits: DecodeLimits) -> Result<(), FormatError> {
-    let (bytes, limit) = (body.len(), limits.decoded_bytes);
+    let bytes = body.len();
+    let limit = limits.decoded_bytes;
     if bytes > limit { Err(FormatError::BodyTooLarge { bytes, limit }) } else { Ok(()) }
 }
 
@@ -96,8 +97,16 @@ impl<'a> Sink<'a> {
     pub(crate) fn new(output: impl Into<Output<'a>>, limits: DecodeLimits) -> Self {
         let Output { batch, naming } = output.into();
         batch.clear();
-        let (block, sent, own_labels, named_bytes) = Default::default();
-        Self { batch, limits, block, details: Details::NONE, naming, sent, own_labels, named_bytes }
+        Self {
+            batch,
+            limits,
+            block: Vec::new(),
+            details: Details::NONE,
+            naming,
+            sent: None,
+            own_labels: Vec::new(),
+            named_bytes: 0,
+        }
     }
 
     /// Whether the common labels of a sample are needed.
@@ -345,7 +354,8 @@ impl CommonLabels {
         }
         sorted.clear();
         for label in labels {
-            let (from, to) = (label.start, sorted.len());
+            let from = label.start;
+            let to = sorted.len();
             sorted.extend_from_slice(&encoded[from..label.value.end]);
             let moved = |at: usize| at.saturating_sub(from).saturating_add(to);
             *label = Label {
@@ -362,7 +372,8 @@ impl CommonLabels {
     /// sorted by name.
     pub(crate) fn write(&self, own: &[(&str, &str)], out: &mut Vec<u8>) -> Result<(), LabelError> {
         out.clear();
-        let (mut copied, mut replaced) = (0, 0_usize);
+        let mut copied = 0;
+        let mut replaced = 0_usize;
         let mut rest = self.labels.as_slice();
         let name_of = |label: &Label| &self.encoded[label.name.clone()];
         for (name, value) in own {
@@ -372,11 +383,13 @@ impl CommonLabels {
             let end = before.last().map_or(copied, |label| label.value.end);
             out.extend_from_slice(&self.encoded[copied..end]);
             write_label(out, name, value);
-            (copied, rest) = (end, after);
+            copied = end;
+            rest = after;
             if let [same, after @ ..] = rest
                 && name_of(same) == name.as_bytes()
             {
-                (copied, rest) = (same.value.end, after);
+                copied = same.value.end;
+                rest = after;
                 replaced = replaced.saturating_add(1);
             }
         }

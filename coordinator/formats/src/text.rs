@@ -9,7 +9,8 @@ pub(crate) const fn is_label_byte(byte: u8) -> bool {
 #[inline]
 pub(crate) const fn is_metric_byte(byte: u8) -> bool {
     const TABLE: [bool; 256] = {
-        let (mut table, mut byte) = ([false; 256], 0);
+        let mut table = [false; 256];
+        let mut byte = 0;
         while byte < 0x80 {
             table[byte as usize] = is_label_byte(byte) || byte == b':';
             byte += 1;

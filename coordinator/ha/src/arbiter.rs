@@ -122,18 +122,17 @@ pub struct Arbiter {
 impl Arbiter {
     #[must_use]
     pub fn new(store: Store, timing: Timing, user_pairs_max: usize) -> Self {
-        let (pairs, full, is_down, back_since, are_others_down, failovers) = Default::default();
         Self {
             store,
             timing,
             user_pairs_max,
-            pairs,
+            pairs: RefCell::default(),
             adding: Semaphore::new(1),
-            full,
-            is_down,
-            back_since,
-            are_others_down,
-            failovers,
+            full: RefCell::default(),
+            is_down: Cell::default(),
+            back_since: Cell::default(),
+            are_others_down: Cell::default(),
+            failovers: Cell::default(),
         }
     }
 
@@ -175,8 +174,13 @@ impl Arbiter {
         let digest = Sha256::digest(serde_json::to_vec(labels).expect("texts are JSON"));
         let hash = u128::from_be_bytes(*digest.first_chunk().expect("a digest has 32 bytes"));
         let key: Arc<str> = format!("{}{hash:032x}", self.store.prefix).into();
-        let (known, overrun) = Default::default();
-        let new = || Rc::new(Pair { turn: Semaphore::new(1), known, overrun });
+        let new = || {
+            Rc::new(Pair {
+                turn: Semaphore::new(1),
+                known: RefCell::default(),
+                overrun: RefCell::default(),
+            })
+        };
         let pair = Rc::clone(self.pairs.borrow_mut().entry(Arc::clone(&key)).or_insert_with(new));
         (key, pair)
     }
@@ -306,7 +310,8 @@ impl Arbiter {
             if self.store.kv.txn(when, vec![Change::set(key, next.encode())]).await?.is_done {
                 if next.leader() != before.leader() {
                     self.failovers.set(self.failovers.get() + u64::from(is_challenger));
-                    let (replica, pair) = (&claim.replica, &next.pair);
+                    let replica = &claim.replica;
+                    let pair = &next.pair;
                     tracing::info!(?pair, ?replica, "elected a replica of an HA pair");
                 }
                 pair.known.replace(Some(next.clone()));
@@ -337,7 +342,8 @@ impl Arbiter {
         let Some((key, version, _)) = oldest.filter(|(.., election)| is_silent(election)) else {
             return Ok(Some(full));
         };
-        let (when, then) = (Compare::version(key.as_str(), *version), Change::delete(key.as_str()));
+        let when = Compare::version(key.as_str(), *version);
+        let then = Change::delete(key.as_str());
         Ok((!self.store.kv.txn(vec![when], vec![then]).await?.is_done).then_some(full))
     }
 

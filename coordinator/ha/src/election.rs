@@ -126,7 +126,8 @@ impl Lags {
             return false;
         };
         if !timing.are_alike(lag_ms, known.lag_ms) {
-            (known.lag_ms, known.since_ms) = (lag_ms, arrived_ms);
+            known.lag_ms = lag_ms;
+            known.since_ms = arrived_ms;
         }
         known.arrived_ms = arrived_ms;
         arrived_ms - known.since_ms >= timing.steady_after_ms()
@@ -295,7 +296,8 @@ impl Election {
 
     /// Gives the claim what it needs of the free time before term number `at`.
     fn fill(&mut self, at: usize, claim: &Claim, (oldest, newest): (i64, i64), timing: Timing) {
-        let (before, after) = (at.checked_sub(1).map(|at| &self.terms[at]), self.terms.get(at));
+        let before = at.checked_sub(1).map(|at| &self.terms[at]);
+        let after = self.terms.get(at);
         let is_own = |term: &&Term| term.replica == claim.replica;
         let continued =
             before.filter(is_own).filter(|term| oldest - term.until_ms <= timing.pause_ms_max());
@@ -320,12 +322,15 @@ impl Election {
         };
         let mut replaced = at..at;
         if let Some(before) = continued {
-            (term.from_ms, replaced.start) = (before.from_ms, at - 1);
+            term.from_ms = before.from_ms;
+            replaced.start = at - 1;
         }
         if let Some(after) = after.filter(is_own)
             && after.from_ms - term.until_ms <= timing.pause_ms_max()
         {
-            (term.until_ms, term.clock, replaced.end) = (after.until_ms, after.clock, at + 1);
+            term.until_ms = after.until_ms;
+            term.clock = after.clock;
+            replaced.end = at + 1;
         }
         self.terms.splice(replaced, [term]);
     }

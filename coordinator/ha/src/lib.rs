@@ -133,8 +133,11 @@ pub struct Pairs {
 impl Pairs {
     #[must_use]
     pub fn new(config: &HaConfig) -> Self {
-        let (elections, stats) = Default::default();
-        Self { timing: Timing::new(config.failover_timeout), elections, stats }
+        Self {
+            timing: Timing::new(config.failover_timeout),
+            elections: RefCell::default(),
+            stats: Cell::default(),
+        }
     }
 
     #[must_use]
@@ -271,7 +274,8 @@ impl Pairs {
         let request = Request { pair: labels.collect(), tenant: admission.tenant.to_vec(), claim };
         let limit = match ask(request).await.ok_or(Undecided::Stopping)? {
             Decision::Recorded(election) => {
-                let (elected, mut all) = (times_of(&election, name), self.elections.borrow_mut());
+                let elected = times_of(&election, name);
+                let mut all = self.elections.borrow_mut();
                 if all.len() >= 2 * PAIRS_MAX {
                     all.clear();
                 }
@@ -339,7 +343,8 @@ fn claims_of(
     now: Timestamp,
 ) -> Vec<SenderTimes> {
     let nothing = |(sender, seen): (&Sender, &Seen)| {
-        let (replica, arrived_ms) = (sender.replica.name.clone(), now.to_ms());
+        let replica = sender.replica.name.clone();
+        let arrived_ms = now.to_ms();
         let claim = Claim {
             replica,
             samples_ms: None,
@@ -351,7 +356,8 @@ fn claims_of(
     };
     let mut all: Vec<_> = senders.iter().zip(seen).map(nothing).collect();
     for (sender, time, is_marker) in samples.filter(|(_, time, _)| *time >= accepted.start) {
-        let (SenderTimes { claim, count, ahead }, time_ms) = (&mut all[sender], time.to_ms());
+        let SenderTimes { claim, count, ahead } = &mut all[sender];
+        let time_ms = time.to_ms();
         if time >= accepted.end {
             *ahead = (ahead.0 + 1, ahead.1.max(time));
             continue;

@@ -121,7 +121,9 @@ impl Lines {
         if let Some(addr) = at.statsd {
             open.connections(addr, statsd_lines, &self.statsd)?;
             open.packets(addr, &self.statsd)?;
-            let (statsd, stop, pass) = (Rc::clone(&self.statsd), stop.clone(), open.pass()?);
+            let statsd = Rc::clone(&self.statsd);
+            let stop = stop.clone();
+            let pass = open.pass()?;
             spawn(async move {
                 statsd.flush_always(&stop).await;
                 drop(pass);
@@ -167,8 +169,11 @@ impl Listeners<'_> {
     ) -> Result<(), ListenError> {
         let options = Options { reuse_port: true, ..Options::default() };
         let listener = TcpListener::bind(addr, options)?;
-        let (pass, limits) = (self.pass()?, LineLimits::default());
-        let (handler, stats, stop) = (Rc::clone(handler), Rc::clone(self.stats), self.stop.clone());
+        let pass = self.pass()?;
+        let limits = LineLimits::default();
+        let handler = Rc::clone(handler);
+        let stats = Rc::clone(self.stats);
+        let stop = self.stop.clone();
         spawn(async move {
             let served =
                 server::serve_connections(listener, framing, limits, handler, stats, stop).await;
@@ -183,8 +188,11 @@ impl Listeners<'_> {
     fn packets<H: Handler>(&self, addr: SocketAddr, handler: &Rc<H>) -> Result<(), ListenError> {
         let options = Options { reuse_port: true, ..Options::default() };
         let socket = UdpSocket::bind(addr, options)?;
-        let (pass, limits) = (self.pass()?, LineLimits::default());
-        let (handler, stats, stop) = (Rc::clone(handler), Rc::clone(self.stats), self.stop.clone());
+        let pass = self.pass()?;
+        let limits = LineLimits::default();
+        let handler = Rc::clone(handler);
+        let stats = Rc::clone(self.stats);
+        let stop = self.stop.clone();
         spawn(async move {
             let served = server::serve_packets(socket, limits, handler, stats, stop).await;
             drop(pass);
@@ -220,7 +228,8 @@ impl LineStore {
         }
         self.count(|counts| counts.malformed += skipped.count);
         if is_due(&self.malformed_logged) {
-            let (line, count) = (skipped.example.unwrap_or_default(), self.counts.get().malformed);
+            let line = skipped.example.unwrap_or_default();
+            let count = self.counts.get().malformed;
             tracing::warn!(protocol, %line, count, "rejected a malformed line; count is the total so far");
         }
     }

@@ -85,7 +85,8 @@ impl M3msgHandler {
     fn reject(&self, count: u64, why: Option<String>) {
         self.counts.borrow_mut().rejected += count;
         if count > 0 && is_due(&self.rejected_logged) {
-            let (why, count) = (why.unwrap_or_default(), self.counts.borrow().rejected);
+            let why = why.unwrap_or_default();
+            let count = self.counts.borrow().rejected;
             tracing::warn!(
                 %why,
                 count,

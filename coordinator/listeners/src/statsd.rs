@@ -256,7 +256,8 @@ impl StatsdHandler {
         let interval = begin_ns.max(self.opened_ns).min(end_ns)..end_ns;
         // All values are taken before any is stored, because storing may wait while values of the
         // next interval arrive.
-        let (mut batches, mut next) = (Vec::new(), Some(0));
+        let mut batches = Vec::new();
+        let mut next = Some(0);
         while let Some(from) = next {
             let mut batch = WriteBatch::default();
             let sink = add(&mut batch);
@@ -268,7 +269,8 @@ impl StatsdHandler {
     }
 
     async fn store_timestamped(&self) {
-        let (mut batches, mut has_more) = (Vec::new(), true);
+        let mut batches = Vec::new();
+        let mut has_more = true;
         while has_more {
             let mut batch = WriteBatch::default();
             has_more =
@@ -301,7 +303,8 @@ impl Handler for StatsdHandler {
         others.resize_with(coordinator.cores().len(), Values::default);
         {
             let mut untimed = self.untimed.borrow_mut();
-            let (own, core) = (LocalSink::new(&mut untimed), coordinator.core().index());
+            let own = LocalSink::new(&mut untimed);
+            let core = coordinator.core().index();
             let mut sink = RoutingSink(ByCore { own, core, others: &mut others });
             self.reader.borrow_mut().read_lines(part, &mut sink, &mut counts);
             self.store.lose_rejected(&sink.0.own.rejected);

@@ -66,7 +66,8 @@ impl CredentialsCache {
     }
 
     pub(super) async fn current(&self) -> Result<Rc<Credentials>, CredentialsError> {
-        let (known, now) = (self.current.borrow().clone(), time::now());
+        let known = self.current.borrow().clone();
+        let now = time::now();
         if let Some(known) = known.as_ref().filter(|_| now.since(self.read_at.get()) < FRESH_FOR) {
             return Ok(Rc::clone(known));
         }

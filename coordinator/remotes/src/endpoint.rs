@@ -81,7 +81,8 @@ impl Endpoint {
         deadline: Monotonic,
     ) -> Result<ClientResponse<'_>, EndpointError> {
         let credentials = self.credentials.current().await?;
-        let (mut server, mut untried) = (self.preferred.get(), self.servers.len() as u32);
+        let mut server = self.preferred.get();
+        let mut untried = self.servers.len() as u32;
         loop {
             let client = &self.servers[server];
             let login = client.url().login.as_deref().map(basic);

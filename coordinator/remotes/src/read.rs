@@ -119,7 +119,8 @@ impl RemoteReader {
         body: &[u8],
         call: &'a RemoteCall,
     ) -> Result<Response<'a>, RemoteError> {
-        let (mut at, mut untried) = (self.path.get(), self.paths.len());
+        let mut at = self.path.get();
+        let mut untried = self.paths.len();
         loop {
             let path = self.paths[at];
             let request = ClientRequest { method: "POST", path, headers: HEADERS, body };

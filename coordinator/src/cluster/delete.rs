@@ -58,8 +58,8 @@ impl DeleteJob {
     ) -> Result<(), CoordinatorError> {
         let mut count = self.selectors.len();
         if count <= count_max {
-            let (before, gone_ns) =
-                (node.deleter.tombstones(namespace), node.retention.gone_before(namespace));
+            let before = node.deleter.tombstones(namespace);
+            let gone_ns = node.retention.gone_before(namespace);
             let after = with_deletions(&before, 0, &self.deletions(namespace), gone_ns);
             count = after.iter().filter(|one| one.is_deletion()).count();
         }
@@ -153,10 +153,14 @@ impl Cluster {
         acks: Acks,
     ) -> Verdict {
         let is_open = matches!(acks.verdict(), Verdict::Waiting);
-        let (acks, decided) = (Rc::new(RefCell::new(acks)), Gate::new());
+        let acks = Rc::new(RefCell::new(acks));
+        let decided = Gate::new();
         for node in nodes {
-            let (cluster, job, acks) = (Rc::clone(self), job.clone(), Rc::clone(&acks));
-            let (pass, decided) = (decided.enter(), decided.clone());
+            let cluster = Rc::clone(self);
+            let job = job.clone();
+            let acks = Rc::clone(&acks);
+            let pass = decided.enter();
+            let decided = decided.clone();
             spawn(async move {
                 let verdict = match cluster.delete_on(&node, job, sender).await {
                     Ok(Empty {}) => acks.borrow_mut().ack(&node),
@@ -221,7 +225,8 @@ impl Cluster {
         let layouts: Vec<_> = self.layouts().collect();
         let nodes = layouts.iter().flat_map(|layout| layout.topology.storing());
         let pending = nodes.filter(|id| !self.is_me(id)).map(|id| {
-            let (cluster, node) = (Rc::clone(self), Arc::clone(id));
+            let cluster = Rc::clone(self);
+            let node = Arc::clone(id);
             spawn_join(async move {
                 if !cluster.is_up(&node) {
                     return Err(CoordinatorError::Unavailable(format!(

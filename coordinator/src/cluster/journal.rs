@@ -78,7 +78,8 @@ impl Journal {
     }
 
     fn add(&self, entry: JournalEntry, others: Vec<Recipient>, at: Monotonic) {
-        let (mut records, mut batches) = (self.records.borrow_mut(), self.batches.borrow_mut());
+        let mut records = self.records.borrow_mut();
+        let mut batches = self.batches.borrow_mut();
         if records.len() == ENTRIES_MAX {
             self.first.update(|first| first + 1);
             if let Some(batch) = records.pop_front().and_then(|oldest| oldest.entry.batch) {
@@ -285,7 +286,8 @@ mod tests {
 
     #[test]
     fn a_reader_sees_the_batches_that_it_should_have() {
-        let (journal, begun) = (Journal::new(7), time::now());
+        let journal = Journal::new(7);
+        let begun = time::now();
         let (position, entries) = journal.since(None, READER, begun);
         assert_eq!(entries, None, "nobody knows what was stored before the start");
         let other_core = Recipient { core: 1, ..READER };
@@ -303,7 +305,8 @@ mod tests {
 
     #[test]
     fn a_reader_learns_that_its_entries_are_forgotten() {
-        let (journal, begun) = (Journal::new(7), time::now());
+        let journal = Journal::new(7);
+        let begun = time::now();
         let (position, _) = journal.since(None, READER, begun);
         (0..=ENTRIES_MAX as u64).for_each(|at| journal.add(stored(at), vec![READER], begun));
         assert_eq!(journal.since(Some(position), READER, begun.plus(VISIBLE_AFTER)).1, None);

@@ -189,7 +189,8 @@ impl Layout {
         ids.sort_unstable();
         ids.dedup();
         let members: Vec<Member> = ids.iter().map(|id| member(id)).collect();
-        let (mut slots, mut first_slots) = (Vec::new(), Vec::new());
+        let mut slots = Vec::new();
+        let mut first_slots = Vec::new();
         for (node, member) in (0_u16..).zip(&members) {
             first_slots.push(u16::try_from(slots.len()).unwrap_or(NOBODY));
             slots.extend((0..member.cores).map(|core| Slot { node, core: CoreId(core) }));

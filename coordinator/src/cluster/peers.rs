@@ -197,7 +197,8 @@ impl Peers {
         });
         self.layout.replace(Some(layout));
         self.cursors.take();
-        let (mut all, saved) = (self.all.borrow_mut(), self.saved.borrow());
+        let mut all = self.all.borrow_mut();
+        let saved = self.saved.borrow();
         all.extract_if(.., |peer| !cores.contains(&peer.core))
             .for_each(|peer| peer.removed.close());
         cores.retain(|core| all.iter().all(|peer| peer.core != *core));
@@ -247,7 +248,8 @@ impl Peers {
     /// The positions to write to disk, with what they are valid for. A node that was not reached
     /// since the start keeps its saved positions.
     pub(crate) fn save(&self) -> (Vec<SavedPosition>, u32) {
-        let (all, mut saved) = (self.all(), self.saved.borrow_mut());
+        let all = self.all();
+        let mut saved = self.saved.borrow_mut();
         let current = all.iter().filter_map(|peer| {
             let PeerCore { node, part, shards, .. } = peer.core.clone();
             let position = peer.position.get()?;
@@ -293,7 +295,9 @@ impl Cluster {
         for (node, shards) in nodes {
             let parts = (0..node.cores).map(|core| ShardRange::of_core(CoreId(core), node.cores));
             let core = |part| {
-                let (node, shards, epoch) = (node.clone(), Arc::clone(shards), Cell::new(epoch));
+                let node = node.clone();
+                let shards = Arc::clone(shards);
+                let epoch = Cell::new(epoch);
                 PeerCore { node, part, shards, epoch, is_move: false }
             };
             cores.extend(parts.filter(|part| part.overlaps(self.node.digests.part())).map(core));
@@ -336,7 +340,8 @@ mod tests {
     fn a_backlog_has_every_missed_period_once_in_little_memory() {
         let mut random = Random::new("a_backlog_has_every_missed_period");
         for minutes in [100, 10_000, 1_000_000_i64] {
-            let (mut backlog, mut missed) = (Backlog::default(), Vec::new());
+            let mut backlog = Backlog::default();
+            let mut missed = Vec::new();
             for _ in 0..random.below(600_u32) {
                 let first_ns = Span::from_s(60 * random.below(minutes)).0;
                 let last_ns = first_ns + Span::from_s(random.below(900)).0;

@@ -73,8 +73,10 @@ impl<'a> Retries<'a> {
     /// For a request that may take `timeout`. No retry begins after a quarter of it, or after three
     /// quarters if it waits for another epoch.
     pub(crate) fn new(cluster: &'a Cluster, timeout: Duration) -> Self {
-        let (now, epoch) = (time::now(), cluster.epochs());
-        let (until, last) = (now.plus(timeout / 4), now.plus(timeout / 4 * 3));
+        let now = time::now();
+        let epoch = cluster.epochs();
+        let until = now.plus(timeout / 4);
+        let last = now.plus(timeout / 4 * 3);
         Self { cluster, timeout, epoch, until, last, done: 0, has_met_stale: false }
     }
 
@@ -104,7 +106,8 @@ impl<'a> Retries<'a> {
         }
         let now = time::now();
         self.until = self.last.min(now.plus(self.timeout / 4));
-        (self.epoch, self.done) = (self.cluster.epochs(), 0);
+        self.epoch = self.cluster.epochs();
+        self.done = 0;
         now < self.last
     }
 }
@@ -245,7 +248,8 @@ impl Cluster {
     /// Whether this node's clock agrees with most others.
     pub fn check_clock(&self) -> Result<(), WrongClock> {
         let Some(Span(ahead_ns)) = self.node.cluster_time().own_error() else { return Ok(()) };
-        let (node, seconds) = (Arc::clone(&self.me.id), ahead_ns.unsigned_abs() / 1_000_000_000);
+        let node = Arc::clone(&self.me.id);
+        let seconds = ahead_ns.unsigned_abs() / 1_000_000_000;
         let side = if ahead_ns > 0 { "ahead of" } else { "behind" };
         Err(WrongClock { node, seconds, side })
     }

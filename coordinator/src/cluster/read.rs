@@ -91,7 +91,8 @@ impl Cluster {
         series_max: Vec<u64>,
         limits: &RequestLimits,
     ) -> Result<NodeResults<R::Response>, ReadError> {
-        let (owners, epoch) = (layout.owners, layout.topology.epoch());
+        let owners = layout.owners;
+        let epoch = layout.topology.epoch();
         let second = second.iter().map(ToString::to_string).collect();
         let header = ReadHeader { second, series_max, owners, settings: self.settings(), epoch };
         let response = self.call(node, (header, request), limits.deadline).await?;

@@ -32,8 +32,7 @@ pub(super) struct Rounds {
 
 impl Default for Rounds {
     fn default() -> Self {
-        let (epoch, forgotten) = Default::default();
-        Self { number: 1, first: 1, epoch, forgotten }
+        Self { number: 1, first: 1, epoch: Epoch::default(), forgotten: Vec::new() }
     }
 }
 
@@ -80,8 +79,8 @@ impl Cluster {
             .layouts()
             .flat_map(|layout| self.others_in(&layout))
             .map(|node| {
-                let (cluster, request) =
-                    (Rc::clone(self), ForgetOrdinals { core, namespace, round });
+                let cluster = Rc::clone(self);
+                let request = ForgetOrdinals { core, namespace, round };
                 spawn_join(async move {
                     let call = rpc::call(&cluster.links, To::node(&node), request, FORGET_WITHIN);
                     if let Err(error) = call.await {

@@ -98,7 +98,8 @@ impl WindowEvaluator {
             let Recomputed { until_ns, computed_ns } =
                 match self.cluster.get().filter(|cluster| !cluster.is_me(&leader)) {
                     Some(cluster) => {
-                        let (to, request) = (To::node(&leader), Recompute { job });
+                        let to = To::node(&leader);
+                        let request = Recompute { job };
                         rpc::call(&cluster.links, to, request, RECOMPUTE_WITHIN).await?
                     }
                     None => self.recompute_as_leader(job).await?,

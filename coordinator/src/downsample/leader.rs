@@ -94,7 +94,8 @@ impl<'a> Leader<'a> {
     ) -> Result<Option<Self>, WindowsError> {
         let turn = Turn::claim(evaluator.schedule(resolution)).await?;
         Ok(turn.map(|turn| {
-            let (catalog, computed_ns) = (evaluator.node.catalog(), turn.poll.progress().until_ns);
+            let catalog = evaluator.node.catalog();
+            let computed_ns = turn.poll.progress().until_ns;
             Self { evaluator, catalog, turn, computed_ns }
         }))
     }
@@ -109,7 +110,8 @@ impl<'a> Leader<'a> {
         if !self.is_behind() {
             return Ok(());
         }
-        let (resolution, due_ns) = (self.turn.poll.resolution, self.turn.poll.own().due_ns);
+        let resolution = self.turn.poll.resolution;
+        let due_ns = self.turn.poll.own().due_ns;
         self.evaluator.check_former_side(resolution, (self.computed_ns, due_ns)).await?;
         let computed = self.compute_some(WindowJob {
             resolution,
@@ -134,7 +136,8 @@ impl<'a> Leader<'a> {
         mut window_job: WindowJob,
     ) -> Result<i64, WindowsError> {
         let resolution = window_job.resolution;
-        let (wanted_ns, now_ns) = (window_job.first_ns, self.evaluator.node.now_ns());
+        let wanted_ns = window_job.first_ns;
+        let now_ns = self.evaluator.node.now_ns();
         window_job.keep_to(&self.catalog.downsampling, now_ns);
         let starts = &self.catalog.downsampling.window_starts;
         let is_cut = !window_job.is_recompute
@@ -160,8 +163,8 @@ impl<'a> Leader<'a> {
         // further.
         self.turn.check_majority(until_ns)?;
         if window_job.first_ns <= window_job.reach_ns {
-            let (computed, backoff) =
-                (self.compute(Arc::new(window_job)).await, &self.evaluator.statuses.backoff);
+            let computed = self.compute(Arc::new(window_job)).await;
+            let backoff = &self.evaluator.statuses.backoff;
             backoff.set(match computed {
                 Ok(()) => backoff.get().saturating_sub(1),
                 Err(WindowsError::NoMajority { .. }) => backoff.get(),
@@ -219,7 +222,8 @@ impl<'a> Leader<'a> {
             let request =
                 SumWindows { window_job: Arc::clone(window_job), look, read, rules, stamp_ms };
             // Primaries that have made both passes must not be asked again.
-            let (mut far, mut far_shards) = (Cover::default(), ShardSet::new(shards.of()));
+            let mut far = Cover::default();
+            let mut far_shards = ShardSet::new(shards.of());
             for slice in self.turn.slices(&shards, range_ns, self.halvings()) {
                 let limits = (window_job.reach_ns, SUM_WITHIN);
                 for (of_part, cores) in self.turn.read(&request, &slice, limits).await? {

@@ -17,7 +17,8 @@ const SLOW_NS: i64 = 60 * 1_000_000_000;
 
 impl WindowStatus {
     pub(crate) const fn new(progress: Progress) -> Self {
-        let (closed_ns, due_ns) = (i64::MIN, i64::MIN);
+        let closed_ns = i64::MIN;
+        let due_ns = i64::MIN;
         Self { closed_ns, due_ns, progress, rules: 0, rank: 0, is_busy: false, best: None }
     }
 
@@ -170,7 +171,8 @@ mod tests {
         use m3_cluster::placement::{Instance, Placement, Shard, ShardState};
         use m3_cluster::topology::{ReadLevel, read_plan};
         let instance = |id: &str| {
-            let (state, source) = (ShardState::Available, String::new);
+            let state = ShardState::Available;
+            let source = String::new;
             let shard = |id| Shard {
                 id,
                 state,
@@ -179,7 +181,8 @@ mod tests {
                 cutoff_ns: 0,
                 redirect: None,
             };
-            let (shards, isolation_group) = ((0..6).map(shard).collect(), id.to_owned());
+            let shards = (0..6).map(shard).collect();
+            let isolation_group = id.to_owned();
             (id.to_owned(), Instance { shards, isolation_group, ..Instance::local(id, 9000) })
         };
         let instances = ["a", "b", "c"].map(instance).into();
@@ -204,7 +207,8 @@ mod tests {
 
     #[test]
     fn a_node_is_read_when_it_has_closed_the_window_and_has_the_same_rules() {
-        let (a, c) = (WindowStatus { closed_ns: 8, ..well() }, WindowStatus { rules: 1, ..well() });
+        let a = WindowStatus { closed_ns: 8, ..well() };
+        let c = WindowStatus { rules: 1, ..well() };
         let poll = poll(Some(a), well(), c);
         let read = |until_ns| ["a", "b", "c", "d"].map(|node| poll.may_read(node, until_ns));
         assert_eq!((read(8), read(9)), ([true, true, false, false], [false, true, false, false]));

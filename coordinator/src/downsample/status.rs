@@ -87,9 +87,17 @@ pub struct WindowStatuses {
 
 impl Default for WindowStatuses {
     fn default() -> Self {
-        let (levels, closed_at, flush_times, is_leader, backoff) = Default::default();
-        let (standing, turn) = (Rc::new(Cell::new(Standing::Follower)), Semaphore::new(1));
-        Self { levels, closed_at, flush_times, standing, is_leader, turn, backoff }
+        let standing = Rc::new(Cell::new(Standing::Follower));
+        let turn = Semaphore::new(1);
+        Self {
+            levels: RefCell::default(),
+            closed_at: Cell::default(),
+            flush_times: RefCell::default(),
+            standing,
+            is_leader: Default::default(),
+            turn,
+            backoff: Cell::default(),
+        }
     }
 }
 
@@ -104,7 +112,8 @@ impl WindowStatuses {
     pub fn set_closed(&self, resolution: Span, closed_ns: i64, due_ns: i64, recorded: Progress) {
         let mut levels = self.levels.borrow_mut();
         let own = levels.entry(resolution).or_insert_with(|| WindowStatus::new(recorded));
-        (own.closed_ns, own.due_ns) = (closed_ns, due_ns);
+        own.closed_ns = closed_ns;
+        own.due_ns = due_ns;
         self.closed_at.set(Some(time::now()));
     }
 
@@ -228,7 +237,8 @@ impl Schedule<'_> {
         }
         own.rank = own.rank.saturating_add(self.statuses.standing() as u32);
         if self.statuses.closed_at.get().is_some_and(|at| time::now().since(at) > CLOSE_WITHIN) {
-            (own.rank, own.is_busy) = (HUNG_RANK, false);
+            own.rank = HUNG_RANK;
+            own.is_busy = false;
         }
         if let Some(&until_ns) = self.statuses.flush_times.borrow().get(&self.resolution)
             && until_ns <= self.fetcher.node.now_ns()
@@ -306,7 +316,8 @@ impl Schedule<'_> {
         let poll = Poll { me, resolution, now_ns: self.fetcher.node.now_ns(), nodes };
         self.statuses.is_leader.set(poll.leader() == *poll.me);
         self.statuses.change(resolution, |own| {
-            (own.progress, own.best) = (poll.progress(), Some(poll.best()));
+            own.progress = poll.progress();
+            own.best = Some(poll.best());
         });
         Ok(poll)
     }

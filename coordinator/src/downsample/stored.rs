@@ -57,8 +57,8 @@ impl WindowEvaluator {
         let mut rest = shares.as_slice();
         while !rest.is_empty() {
             let (some, later) = rest.split_at(at_once(rest));
-            let (combiner, mut values) =
-                (RollupCombiner::new(&what, job, some), Default::default());
+            let combiner = RollupCombiner::new(&what, job, some);
+            let mut values = Default::default();
             self.read_sums(combiner.wanted(&sums), job, &mut sums).await?;
             combiner.finish(&mut sums, &mut values);
             self.store_values(values, job, stamp_ms).await?;
@@ -243,7 +243,8 @@ fn stored_as(share: &RollupShare) -> &[u8] {
 
 /// How many of the sorted `shares` are put together next: all or none of each stored rollup.
 fn at_once(shares: &[RollupShare]) -> usize {
-    let (mut count, mut parts) = (0, 0);
+    let mut count = 0;
+    let mut parts = 0;
     for same in shares.chunk_by(|a, b| stored_as(a) == stored_as(b)) {
         count += same.len();
         parts += same.iter().map(|share| share.windows.len()).sum::<usize>();

@@ -72,7 +72,8 @@ impl<'a> Turn<'a> {
         R: Sharded + Request<Response = Result<T, FetchError>>,
         T: 'static,
     {
-        let (schedule, mut done) = (self.busy.schedule, Vec::new());
+        let schedule = self.busy.schedule;
+        let mut done = Vec::new();
         let mut plan = self.plan(shards, until_ns)?;
         let epoch = || schedule.fetcher.cluster.get().map(|cluster| cluster.epoch());
         loop {
@@ -118,7 +119,9 @@ impl<'a> Turn<'a> {
         let fetcher = self.busy.schedule.fetcher;
         let reader = Reader { layout, ..fetcher.reader(&FetchOptions::default()) };
         let start = |part: ReadPart| {
-            let (reader, request, limits) = (reader.clone(), request.clone(), deadline.into());
+            let reader = reader.clone();
+            let request = request.clone();
+            let limits = deadline.into();
             let shards = Arc::clone(&part.shards);
             let read = async move { reader.read_part(part, request, Vec::new(), &limits).await };
             (shards, spawn_join(read))
@@ -148,7 +151,8 @@ impl<'a> Turn<'a> {
     /// missing for good.
     fn plan(&self, shards: &ShardSet, until_ns: i64) -> Result<Plan, WindowsError> {
         let Some(cluster) = self.busy.schedule.fetcher.cluster.get() else {
-            let (primary, shards) = (Arc::clone(&self.poll.me), Arc::new(shards.clone()));
+            let primary = Arc::clone(&self.poll.me);
+            let shards = Arc::new(shards.clone());
             return Ok((None, vec![ReadPart { primary, second: Vec::new(), shards }]));
         };
         let layout = cluster.placed_layout()?;
@@ -185,7 +189,8 @@ impl<'a> Turn<'a> {
         halvings: u32,
     ) -> Vec<ShardSet> {
         let fetcher = self.busy.schedule.fetcher;
-        let (of, namespace) = (shards.of(), fetcher.node.catalog().unaggregated().id);
+        let of = shards.of();
+        let namespace = fetcher.node.catalog().unaggregated().id;
         let series = fetcher.node.store().namespace(namespace).map_or(0, |n| n.series_count());
         let minutes = to_ns.abs_diff(from_ns) / 60_000_000_000;
         let series = u64::from(series) * fetcher.port.peers().len() as u64;

@@ -18,7 +18,8 @@ impl WindowEvaluator {
         series: &[Labels],
         range_ns: (i64, i64),
     ) -> Result<BTreeMap<Labels, Vec<(i64, f64)>>, WindowsError> {
-        let (target, catalog) = (namespace(&self.node, storage)?.id, self.node.catalog());
+        let target = namespace(&self.node, storage)?.id;
+        let catalog = self.node.catalog();
         let in_storage = (Side::Storage, ReadLevel::Majority);
         let mut places = vec![(in_storage, target)];
         if storage.is_none() && catalog.downsampling.is_used() {

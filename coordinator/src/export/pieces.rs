@@ -134,8 +134,13 @@ pub(super) struct Pieces {
 
 impl Default for Pieces {
     fn default() -> Self {
-        let (groups, parts) = Default::default();
-        Self { groups, selectors: 0, parts, core_samples: 0, series_samples: SERIES_SAMPLES }
+        Self {
+            groups: Vec::new(),
+            selectors: 0,
+            parts: Vec::new(),
+            core_samples: 0,
+            series_samples: SERIES_SAMPLES,
+        }
     }
 }
 
@@ -257,7 +262,8 @@ mod tests {
         let mut pieces = Pieces::default();
         pieces.begin((0, LAST_MS), names.into_iter().collect(), 1, 1);
         while let Some(piece) = pieces.next() {
-            let (limits, shards) = (pieces.limits(&piece), piece.shards());
+            let limits = pieces.limits(&piece);
+            let shards = piece.shards();
             let matchers = Matchers::compile(&[piece.names_matcher()]).unwrap();
             let is_in = |one: &&mut Scraped| {
                 shards.as_ref().is_none_or(|shards| shards.contains_hash(one.hash))
@@ -290,11 +296,13 @@ mod tests {
             let core = map.core_of(map.shard_of_hash(hash));
             by_class[(hash % CLASSES_MAX) as usize][core.index()] += 1;
         }
-        let (mut pieces, mut reads) = (Pieces::default(), 0);
+        let mut pieces = Pieces::default();
+        let mut reads = 0;
         pieces.begin((0, LAST_MS), ["m".to_owned()].into(), 1, 16);
         while let Some(piece) = pieces.next().filter(|piece| piece.names == ["m"]) {
             reads += 1;
-            let (limits, shards) = (pieces.limits(&piece), piece.shards());
+            let limits = pieces.limits(&piece);
+            let shards = piece.shards();
             let is_in = |class: &u32| shards.as_ref().is_none_or(|set| set.contains_hash(*class));
             let classes: Vec<_> = (0..CLASSES_MAX).filter(is_in).collect();
             let on = |core: usize| classes.iter().map(|at| by_class[*at as usize][core]).sum();

@@ -139,7 +139,8 @@ impl SeriesSink for Batch {
             } else if count > 0 {
                 let append = self.encoding.append_floats;
                 append(&mut self.message, labels, &times_ms[..count], &values[..count]);
-                (times_ms, values) = (&times_ms[count..], &values[count..]);
+                times_ms = &times_ms[count..];
+                values = &values[count..];
             } else {
                 let is_next = |(ms, _): &(i64, _)| times_ms.first().is_none_or(|other| ms < other);
                 count = histograms.partition_point(is_next).min(HISTOGRAMS_AT_ONCE);

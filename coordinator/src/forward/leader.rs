@@ -79,7 +79,8 @@ impl Forwarder {
             return Ok(false);
         }
         let Some(mut turn) = Turn::claim(schedule).await? else { return Ok(false) };
-        let (from_ns, due_ns) = (turn.poll.progress().until_ns, turn.poll.own().due_ns);
+        let from_ns = turn.poll.progress().until_ns;
+        let due_ns = turn.poll.own().due_ns;
         if from_ns >= due_ns {
             return Ok(false);
         }
@@ -114,16 +115,19 @@ impl Job<'_> {
     /// Sends the late samples before `from_ns`, and the first windows from there to `due_ns`.
     /// Returns the end of the last one.
     async fn run(&mut self, from_ns: i64, due_ns: i64) -> Result<i64, WindowsError> {
-        let (node, interval_ns) = (&self.forwarder.fetcher.node, self.forwarder.interval().0);
+        let node = &self.forwarder.fetcher.node;
+        let interval_ns = self.forwarder.interval().0;
         let kept_ns = node.kept_from(node.catalog().unaggregated().id);
-        let (first_ns, windows) = (from_ns.max(kept_ns), self.target.windows_at_once.get());
+        let first_ns = from_ns.max(kept_ns);
+        let windows = self.target.windows_at_once.get();
         let end_ns = first_ns - first_ns.rem_euclid(interval_ns) + windows * interval_ns;
         let until_ns = end_ns.min(due_ns);
         self.turn.check_majority(until_ns)?;
         self.send_late(from_ns, false).await?;
         // Sites that forward to each other read a window at about the same time. If one sent it at
         // once, the other would read those samples too, and send them back.
-        let (not_before_ns, begun) = (until_ns + interval_ns + interval_ns / 4, time::now());
+        let not_before_ns = until_ns + interval_ns + interval_ns / 4;
+        let begun = time::now();
         let every = (first_ns < until_ns).then_some((first_ns, until_ns - 1));
         let omissions =
             self.send(SampleSet { every, series: Vec::new() }, Some(not_before_ns)).await?;
@@ -153,7 +157,8 @@ impl Job<'_> {
         if let Some((node, error)) = silent.pop() {
             return Err(WindowsError::NodeFailed { node, why: error.to_string() });
         }
-        let (notes, mut dropped_at) = (LateNotes::union(sets), time::now());
+        let notes = LateNotes::union(sets);
+        let mut dropped_at = time::now();
         for set in notes.sets_before(end_ns) {
             let Some((_, last_ns)) = set.range_ns() else { continue };
             self.send(set, None).await?;
@@ -174,11 +179,14 @@ impl Job<'_> {
     ) -> Result<(Vec<SampleSet>, Vec<(Arc<str>, RpcError)>), WindowsError> {
         let request =
             LateSamplesRequest { target: self.target.id, job: self.number, end_ns, are_sent };
-        let (fetcher, poll, mut pending) = (&self.forwarder.fetcher, &self.turn.poll, Vec::new());
+        let fetcher = &self.forwarder.fetcher;
+        let poll = &self.turn.poll;
+        let mut pending = Vec::new();
         if let Some(cluster) = fetcher.cluster.get() {
             for (node, _) in poll.nodes.iter().filter(|(id, one)| **id != poll.me && !one.is_hung())
             {
-                let (links, node) = (Rc::clone(&cluster.links), Arc::clone(node));
+                let links = Rc::clone(&cluster.links);
+                let node = Arc::clone(node);
                 pending.push(spawn_join(async move {
                     let response = rpc::call(&links, To::node(&node), request, LATE_WITHIN).await;
                     response.map_err(|error| (node, error))
@@ -186,7 +194,8 @@ impl Job<'_> {
             }
         }
         let own = fetcher.port.call_all(|back| ForwardMessage::Late(request, back).into()).await?;
-        let (mut sets, mut failed) = (Vec::from_iter(own.into_iter().flatten()), Vec::new());
+        let mut sets = Vec::from_iter(own.into_iter().flatten());
+        let mut failed = Vec::new();
         for response in pending {
             match response.await {
                 Ok(late) => sets.extend(late.sets),
@@ -218,9 +227,10 @@ impl Job<'_> {
             has_details: false,
             shards: None,
         };
-        let (target, samples) = (self.target.id, Arc::new(samples));
-        let (not_before_ns, omits_late) =
-            (windows_at_ns.unwrap_or(i64::MIN), windows_at_ns.is_some());
+        let target = self.target.id;
+        let samples = Arc::new(samples);
+        let not_before_ns = windows_at_ns.unwrap_or(i64::MIN);
+        let omits_late = windows_at_ns.is_some();
         let request = ForwardSamples { target, read, samples, not_before_ns, omits_late };
         let mut omissions = 0;
         for slice in self.turn.slices(&shards, range_ns, 0) {

@@ -244,7 +244,8 @@ impl Sender {
 
     /// Counts time for sending halves, and returns whether more is left.
     fn add_split_time(&self, more: Duration) -> bool {
-        let ((used, at), now) = (self.split_time.get(), time::now());
+        let (used, at) = self.split_time.get();
+        let now = time::now();
         let used = used.saturating_sub(now.since(at) / 2) + more;
         self.split_time.set((used, now));
         used < SPLIT_FOR / 2
@@ -270,7 +271,8 @@ impl Sender {
     /// Sends a request until it is accepted or rejected, or has failed for too long.
     async fn send(&self, request: &Request, is_half: bool) -> Result<(), SendError> {
         let _slot = self.slots.acquire(1).await;
-        let (first_at, mut pause) = (time::now(), self.backoff.initial);
+        let first_at = time::now();
+        let mut pause = self.backoff.initial;
         loop {
             let begun = time::now();
             self.stats.borrow_mut().requests += 1;

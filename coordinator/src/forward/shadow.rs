@@ -38,14 +38,17 @@ fn murmur3_64(bytes: &[u8]) -> u64 {
         hash = (hash ^ (hash >> 33)).wrapping_mul(0xc4ce_b9fe_1a85_ec53);
         hash ^ (hash >> 33)
     };
-    let ((blocks, tail), mut a, mut b) = (bytes.as_chunks::<16>(), 0_u64, 0_u64);
+    let (blocks, tail) = bytes.as_chunks::<16>();
+    let mut a = 0_u64;
+    let mut b = 0_u64;
     for (low, high) in blocks.iter().copied().map(scramble) {
         a = (a ^ low).rotate_left(27).wrapping_add(b).wrapping_mul(5).wrapping_add(0x52dc_e729);
         b = (b ^ high).rotate_left(31).wrapping_add(a).wrapping_mul(5).wrapping_add(0x3849_5ab5);
     }
     let mut last = [0; 16];
     last[..tail.len()].copy_from_slice(tail);
-    let ((low, high), len) = (scramble(last), bytes.len() as u64);
+    let (low, high) = scramble(last);
+    let len = bytes.len() as u64;
     b ^= high ^ len;
     a = (a ^ low ^ len).wrapping_add(b);
     finalize(a).wrapping_add(finalize(b.wrapping_add(a)))

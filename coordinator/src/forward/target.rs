@@ -53,7 +53,8 @@ pub struct ForwardSettings {
 
 impl Default for ForwardSettings {
     fn default() -> Self {
-        let (initial, max) = (Duration::from_millis(500), Duration::from_secs(15));
+        let initial = Duration::from_millis(500);
+        let max = Duration::from_secs(15);
         let backoff = Backoff { initial, factor: 2.0, max };
         Self { interval: Duration::from_secs(10), concurrency_max: 0, backoff, targets: Vec::new() }
     }

@@ -145,7 +145,9 @@ impl<'a> Lister<'a> {
         label: Option<&str>,
         range: Range,
     ) -> Result<Vec<String>> {
-        let (session, mut texts, mut is_limited) = (self.session, Vec::new(), false);
+        let session = self.session;
+        let mut texts = Vec::new();
+        let mut is_limited = false;
         for Part { tier, selectors } in tiers::divide(session, selectors, range)? {
             for matchers in selectors {
                 let request = search_of(matchers, range, session.options(&tier.storage));
@@ -202,12 +204,14 @@ impl<'a> Lister<'a> {
     ) -> Result<Listing> {
         let session = self.session;
         let (selectors, filter) = self.selectors(selection, searched).await?;
-        let (selection, held) = (selection.clone(), session.memory.hold());
+        let selection = selection.clone();
+        let held = session.memory.hold();
         let mut listing =
             Listing { selection, range, parts: Vec::new(), filter, is_limited: false, held };
         let mut bytes = 0;
         for Part { tier, selectors } in tiers::divide(session, selectors, range)? {
-            let (mut series, mut matching) = (Vec::new(), Vec::new());
+            let mut series = Vec::new();
+            let mut matching = Vec::new();
             for matchers in selectors {
                 let (mut found, is_cut) =
                     self.search_series(&matchers, &tier, searched, wanted).await?;
@@ -220,7 +224,8 @@ impl<'a> Lister<'a> {
             let matched = series.len();
             let series = self.keep_new(&mut listing, &tier, series).await?;
             if !series.is_empty() {
-                let (selectors, is_exact) = (matching, series.len() == matched);
+                let selectors = matching;
+                let is_exact = series.len() == matched;
                 let part =
                     ListedPart { tier, selectors, series, is_exact, is_also_unaggregated: false };
                 listing.parts.push(part);
@@ -244,7 +249,8 @@ impl<'a> Lister<'a> {
             Some(session.fetcher.limits(&fetch).series).filter(|most| *most < u64::MAX);
         fetch.series_max = wanted.map(|wanted| wanted.max(1)).or(series_max);
         if wanted.is_some() {
-            (fetch.require_exhaustive, fetch.docs_max) = (Some(false), None);
+            fetch.require_exhaustive = Some(false);
+            fetch.docs_max = None;
         }
         let found = self.searcher.series(search_of(matchers.to_vec(), range, fetch)).await;
         let mut found = found.map_err(|cause| session.fail(cause))?;

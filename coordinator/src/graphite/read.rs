@@ -60,7 +60,8 @@ impl Read<'_> {
         {
             return Ok(Fetched::Groups(groups));
         }
-        let (mut rows, mut held) = (Vec::new(), self.hold());
+        let mut rows = Vec::new();
+        let mut held = self.hold();
         for part in &self.listing.parts {
             let grid = (self.fetch.grid)(part.tier.step_ms)?;
             if self.fetch.output == Output::Labels || grid.count == 0 {
@@ -186,7 +187,9 @@ impl Read<'_> {
         Grid { start_ms, step_ms, count }: Grid,
         groups: Option<(GroupOp, Vec<String>)>,
     ) -> Result<(Option<Vec<StepRow>>, bool)> {
-        let (session, mut partials, mut is_limited) = (self.session, Vec::new(), false);
+        let session = self.session;
+        let mut partials = Vec::new();
+        let mut is_limited = false;
         for matchers in part.selectors.iter().cloned() {
             let query = StepQuery { matchers, start_ms, step_ms, count, groups: groups.clone() };
             let options = session.options(storage);

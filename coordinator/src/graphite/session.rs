@@ -38,9 +38,18 @@ impl<'a> Session<'a> {
         let memory = fetcher.shared.storage.queries_memory.begin();
         let mut turn = fetcher.node.turns().begin().await;
         turn.end();
-        let (held, turn) = (RefCell::new((memory.hold(), 0)), Cell::new(Some(turn)));
-        let (notes, failure) = Default::default();
-        Self { fetcher, request, deadline, memory, held, turn, notes, failure }
+        let held = RefCell::new((memory.hold(), 0));
+        let turn = Cell::new(Some(turn));
+        Self {
+            fetcher,
+            request,
+            deadline,
+            memory,
+            held,
+            turn,
+            notes: RefCell::default(),
+            failure: Cell::default(),
+        }
     }
 
     pub(super) fn finish<T>(

@@ -27,7 +27,8 @@ pub(super) struct Part {
 
 /// The tiers of paths, the best first; at least one.
 pub(super) fn of_paths(session: &Session<'_>, range: Range) -> Result<Vec<Tier>> {
-    let (fetch, node) = (&session.request.fetch, &session.fetcher.node);
+    let fetch = &session.request.fetch;
+    let node = &session.fetcher.node;
     let mut named = fetch.storage.clone();
     named.sort_by_key(|storage| match storage {
         StorageRestriction::Aggregated(policy) => policy.resolution_ns,
@@ -67,7 +68,8 @@ pub(super) fn divide(
     range: Range,
 ) -> Result<Vec<Part>> {
     let tiers = of_paths(session, range)?;
-    let (mut paths, mut others) = (Vec::new(), Vec::new());
+    let mut paths = Vec::new();
+    let mut others = Vec::new();
     if tiers.len() == 1 || !session.request.fetch.storage.is_empty() {
         paths = selectors;
     } else {

@@ -41,8 +41,10 @@ impl QueryEngine {
             && cache.has_room(series)
         {
             let series = joined(series, (request.start_ms, end_ms), &[]);
-            let (infos, fetched) = (output.notes.infos.clone(), output.notes.fetched.clone());
-            let (start_ms, changes) = (request.start_ms, output.cost.changes.clone());
+            let infos = output.notes.infos.clone();
+            let fetched = output.notes.fetched.clone();
+            let start_ms = request.start_ms;
+            let changes = output.cost.changes.clone();
             cache.keep(key, CachedResult { start_ms, end_ms, series, infos, fetched, changes });
         }
         Ok(output)
@@ -70,7 +72,8 @@ impl QueryEngine {
         } else {
             let metrics = kept.fetched.iter().flat_map(|fetched| names_of_stats(&fetched.metrics));
             self.uses.borrow_mut().record(std::iter::empty(), metrics);
-            let (mut notes, mut cost) = (Notes::default(), QueryCost::default());
+            let mut notes = Notes::default();
+            let mut cost = QueryCost::default();
             if !kept.changes.is_empty() {
                 let changes = self
                     .fetcher
@@ -157,7 +160,8 @@ fn key(request: &QueryRequest, epoch: i64) -> Option<(Key, i64)> {
     last_ms.checked_add(step_ms.checked_mul(2)?)?;
     let phase_ms = start_ms.rem_euclid(step_ms);
     let text = text.clone();
-    let (caller, timeout) = (fetch.caller.clone(), Duration::ZERO);
+    let caller = fetch.caller.clone();
+    let timeout = Duration::ZERO;
     let fetch = FetchOptions { timeout, caller: Caller::default(), ..fetch.clone() };
     let fetch = format!("{fetch:?}");
     Some((Key { text, step_ms, phase_ms, steps, caller, fetch, epoch }, last_ms))
@@ -167,7 +171,8 @@ fn key(request: &QueryRequest, epoch: i64) -> Option<(Key, i64)> {
 /// functions that return the range or step. A text that only looks so is not cached either.
 fn depends_on_range(text: &str) -> bool {
     // A comment may stand between a name and its parenthesis.
-    let (text, is_called) = (text.to_ascii_lowercase(), |rest: &str| rest.starts_with(['(', '#']));
+    let text = text.to_ascii_lowercase();
+    let is_called = |rest: &str| rest.starts_with(['(', '#']);
     let calls = |name: &str| {
         text.match_indices(name).any(|(at, _)| is_called(text[at + name.len()..].trim_start()))
     };

@@ -184,8 +184,11 @@ impl QueryEngine {
         context: &ReadContext<'_>,
     ) -> Result<RawOutput, CoordinatorError> {
         let fetch = context.fetch;
-        let (mut found, mut notes) = (Vec::new(), Notes::default());
-        let (mut all_sources, mut missing, mut unmet) = (Vec::new(), BTreeSet::new(), None);
+        let mut found = Vec::new();
+        let mut notes = Notes::default();
+        let mut all_sources = Vec::new();
+        let mut missing = BTreeSet::new();
+        let mut unmet = None;
         for read in reads {
             let SeriesQuery { matchers, start_ms, end_ms } = &read.query;
             let output = self.fetcher.reader(fetch).with_owners(fetch, async |owners| {
@@ -237,11 +240,15 @@ impl QueryEngine {
         context: &ReadContext<'_>,
         owners: &Owners,
     ) -> Result<(Vec<DetailedSeries>, bool, Vec<String>), CoordinatorError> {
-        let (limits, is_for_query) = (&context.limits, request.for_query.is_some());
+        let limits = &context.limits;
+        let is_for_query = request.for_query.is_some();
         let budget = is_for_query.then(|| Arc::clone(&context.memory));
         let read =
             owners.read_shards(request, None, RequestLimits { deadline: context.deadline, budget });
-        let (mut series, mut warnings, mut matched, mut docs) = (Vec::new(), Vec::new(), 0, 0);
+        let mut series = Vec::new();
+        let mut warnings = Vec::new();
+        let mut matched = 0;
+        let mut docs = 0;
         for of_core in read.all().await? {
             let mut of_core = of_core?;
             let details = of_core.details.unwrap_or_default();

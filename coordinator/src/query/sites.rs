@@ -120,14 +120,17 @@ impl QueryEngine {
         mut notes: Notes,
         context: &ReadContext<'_>,
     ) -> Result<FragmentsResponse, CoordinatorError> {
-        let (mut results, mut times_ms, mut values) = (Vec::new(), Vec::new(), Vec::new());
+        let mut results = Vec::new();
+        let mut times_ms = Vec::new();
+        let mut values = Vec::new();
         for (fragment, series) in fragments.iter().zip(series) {
             notes.count_series(&series);
             if let Some(range_ms) = fragment.range_ms() {
                 let resolutions = series.iter().flat_map(|one| &one.details.resolutions);
                 warn_of_resolution(&mut notes, range_ms, resolutions.map(|(_, ms)| *ms));
             }
-            let (mut evaluation, mut held) = (FragmentEval::new(fragment), context.memory.hold());
+            let mut evaluation = FragmentEval::new(fragment);
+            let mut held = context.memory.hold();
             let mut turn = self.node.turns().begin().await;
             for DetailedSeries { series, details } in series {
                 times_ms.clear();
@@ -181,7 +184,8 @@ async fn push_down(
     let evaluated = sites.call(asked, "evaluate fragments", async |site, call| {
         let body = site.evaluate(&request.encode(), call).await?.value;
         let mut response = decode_within_memory(fragments, &body, call)?;
-        let (mut warnings, mut limited) = (Vec::new(), Vec::new());
+        let mut warnings = Vec::new();
+        let mut limited = Vec::new();
         if let Some(FragmentsResponse { results, notes }) = &mut response {
             // Texts are checked like those of any other response.
             warnings = std::mem::take(&mut notes.warnings);
@@ -240,8 +244,10 @@ fn restricted<'a>(
 fn raw_read(fragment: &Fragment) -> RawRead {
     let selection = &fragment.selection;
     let end_ms = selection.end_ms.saturating_sub(i64::from(selection.open_end));
-    let (matchers, start_ms) = (selection.matchers.clone(), selection.start_ms);
-    let (reach, uses_starts) = (ReadRange::of(fragment), fragment.uses_starts());
+    let matchers = selection.matchers.clone();
+    let start_ms = selection.start_ms;
+    let reach = ReadRange::of(fragment);
+    let uses_starts = fragment.uses_starts();
     RawRead {
         query: SeriesQuery { matchers, start_ms, end_ms },
         for_query: Some(QueryRead { reach, uses_starts }),

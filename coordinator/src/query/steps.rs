@@ -14,7 +14,8 @@ impl QueryEngine {
         query: StepQuery,
         context: &ReadContext<'_>,
     ) -> Result<(Vec<Partial>, Notes), CoordinatorError> {
-        let (fetch, samples_max) = (context.fetch, self.shared.query.samples_max);
+        let fetch = context.fetch;
+        let samples_max = self.shared.query.samples_max;
         let mut plan = query.plan(samples_max);
         if let Some(restriction) = &fetch.caller.restriction {
             plan.restrict(&restriction.matchers, &restriction.strip);

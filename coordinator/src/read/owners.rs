@@ -80,8 +80,8 @@ impl Reader {
             let plan = plan?;
             let unmet = (plan.not_met > 0).then_some(UnmetLevel { level, shards: plan.not_met });
             let epoch = layout.topology.epoch();
-            let (reader, parts) =
-                (Self { layout: Some(layout), ..self.clone() }, plan.parts.into());
+            let reader = Self { layout: Some(layout), ..self.clone() };
+            let parts = plan.parts.into();
             let namespaces = cluster.node.catalog().namespaces_digest;
             match work(&Owners { reader, parts, level, failed: failed.clone() }).await {
                 // The nodes are not at fault, and the next plan may need all of them.
@@ -140,7 +140,8 @@ impl Owners {
         request: R,
         limits: RequestLimits,
     ) -> Pending<R::Response> {
-        let (owners, reader) = (self.clone(), self.reader.clone());
+        let owners = self.clone();
+        let reader = self.reader.clone();
         let read = async move |part: ReadPart| {
             reader.read_node((&part.primary, &part.second), &request, &limits).await
         };
@@ -200,7 +201,8 @@ impl<T: Send + 'static> Pending<T> {
     /// Begins the read now, in a task of its own. That is a noticeable cost for a small query, so
     /// it is only for reads that are awaited after another one.
     pub(crate) fn spawn(self) -> Self {
-        let ((reply, result), gate) = (oneshot(), Gate::new());
+        let (reply, result) = oneshot();
+        let gate = Gate::new();
         let guard = CancelOnDrop(gate.clone());
         spawn(async move {
             if let Either::Left(result) = race(self.0, gate.closed()).await {
@@ -252,7 +254,9 @@ impl<R: Sharded> Hedged for ByShards<R> {
         part: ReadPart,
         is_substitute: bool,
     ) -> Result<Self::Response, ReadError> {
-        let (reader, mut limits, mut node) = (&self.owners.reader, self.limits.clone(), None);
+        let reader = &self.owners.reader;
+        let mut limits = self.limits.clone();
+        let mut node = None;
         if is_substitute && reader.remote(&part.primary).is_none() {
             // Like another node's result, it counts against the query's memory only once it is
             // taken.

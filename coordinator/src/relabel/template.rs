@@ -69,7 +69,8 @@ impl Pattern {
     }
 
     pub(super) fn template(&self, mut rest: &str) -> Template {
-        let (mut parts, mut text) = (Vec::new(), String::new());
+        let mut parts = Vec::new();
+        let mut text = String::new();
         while let Some((before, after)) = rest.split_once('$') {
             text.push_str(before);
             let Some(reference) = REFERENCE.find(after) else {

@@ -136,7 +136,8 @@ impl<'a> SiteFanOut<'a> {
         if asks_local && asked.is_empty() {
             return None;
         }
-        let (memory, report) = (Arc::clone(memory), RefCell::default());
+        let memory = Arc::clone(memory);
+        let report = RefCell::default();
         Some(Self { storage, limits, memory, asks_local, asked, report })
     }
 
@@ -219,7 +220,8 @@ impl<'a> SiteFanOut<'a> {
         what: &str,
         request: impl AsyncFnOnce(&dyn RemoteSite, &RemoteCall) -> Outcome<T>,
     ) -> Result<T, CoordinatorError> {
-        let (remote, begun) = (asked.remote, time::now());
+        let remote = asked.remote;
+        let begun = time::now();
         // A response that grows too large must not make the work of other sites fail. So it has an
         // account of its own until it is complete.
         let account = self.storage.queries_memory.begin().hold();
@@ -227,7 +229,8 @@ impl<'a> SiteFanOut<'a> {
         let call = RemoteCall::new(asked.deadline, self.limits.clone(), account, budget);
         remote.stats.borrow_mut().requests += 1;
         let reply = time::timeout(asked.deadline.since(begun), request(&*remote.site, &call)).await;
-        let (received_bytes, held_bytes) = (call.received_bytes(), call.held_bytes());
+        let received_bytes = call.received_bytes();
+        let held_bytes = call.held_bytes();
         drop(call);
         let reply = reply.unwrap_or(Err(RemoteError::Timeout)).and_then(|reply| {
             let mut held = self.memory.hold();
@@ -265,7 +268,8 @@ impl<'a> SiteFanOut<'a> {
         let read = self.call(asked, "read raw series", async |site, call| {
             let mut reply = site.read(&queries, call).await?;
             if reply.value.len() != queries.len() {
-                let (results, queries) = (reply.value.len(), queries.len());
+                let results = reply.value.len();
+                let queries = queries.len();
                 return Err(RemoteError::Malformed(format!(
                     "{results} results of {queries} queries"
                 )));

@@ -254,7 +254,8 @@ fn continue_counter(
     }
     let find = |time_ms: i64| series.points.binary_search_by_key(&time_ms, |(ms, _)| *ms);
     let (Ok(from), Ok(to)) = (find(from_ms), find(to_ms)) else { return };
-    let (before, mut previous) = (series.points[from].1, series.points[to].1);
+    let before = series.points[from].1;
+    let mut previous = series.points[to].1;
     if previous < before || are_different {
         let offset = before + increase - previous;
         for (_, value) in series.points[to..].iter_mut().filter(|(_, value)| !is_stale(*value)) {

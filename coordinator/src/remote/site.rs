@@ -122,8 +122,14 @@ impl RemoteCall {
         held: Reservation,
         node_memory: Arc<Budget>,
     ) -> Self {
-        let (received_bytes, held_bytes) = Default::default();
-        Self { deadline, limits, received_bytes, held_bytes, held: held.into(), node_memory }
+        Self {
+            deadline,
+            limits,
+            received_bytes: Cell::default(),
+            held_bytes: Cell::default(),
+            held: held.into(),
+            node_memory,
+        }
     }
 
     /// Counts bytes that arrived from the network.

@@ -36,7 +36,8 @@ impl Replica {
 
         let beyond_repair: Vec<_> = of_cores.into_iter().flat_map(|core| core.files).collect();
         for &file in files {
-            let (name, is_complete) = (file.name.corrupt_name(), !beyond_repair.contains(&file));
+            let name = file.name.corrupt_name();
+            let is_complete = !beyond_repair.contains(&file);
             let restored = |reply| ReplicaMessage::Restored { file, is_complete, reply };
             port.call_all(|reply| Message::Replica(restored(reply))).await?;
             if is_complete {

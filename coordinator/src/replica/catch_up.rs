@@ -94,7 +94,9 @@ impl Replica {
             if is_new && peer.is_catching_up.get() && peer.behind() < PATIENCE {
                 continue;
             }
-            let (backlog, seen, begun) = (peer.backlog.take(), peer.seen.get(), time::now());
+            let backlog = peer.backlog.take();
+            let seen = peer.seen.get();
+            let begun = time::now();
             if !backlog.is_empty() {
                 peer.fall_behind();
                 let mut pause = POLL_EVERY;

@@ -26,8 +26,8 @@ impl Replica {
     /// A node that may not be read returns `None` here, and gives the reason when its samples are
     /// requested.
     pub(super) async fn read_digest(&self, request: ReadDigest) -> Option<JournalDigest> {
-        let (ReadDigest { owners, periods, cursors, settings, epoch }, cluster) =
-            (request, &self.cluster);
+        let ReadDigest { owners, periods, cursors, settings, epoch } = request;
+        let cluster = &self.cluster;
         // These checks come before the journals, which list what was restored until then.
         self.check_readable(owners, epoch, settings).ok()?;
         cluster.check_intact(&periods).await.ok()?;

@@ -44,9 +44,15 @@ pub(super) struct Fetches {
 
 impl Default for Fetches {
     fn default() -> Self {
-        let (blocks, block_done, bytes_left) = Default::default();
-        let (groups, restoring) = (Semaphore::new(GROUPS_AT_ONCE), Semaphore::new(1));
-        Self { blocks, block_done, groups, restoring, bytes_left }
+        let groups = Semaphore::new(GROUPS_AT_ONCE);
+        let restoring = Semaphore::new(1);
+        Self {
+            blocks: RefCell::default(),
+            block_done: Notify::default(),
+            groups,
+            restoring,
+            bytes_left: Cell::default(),
+        }
     }
 }
 
@@ -94,7 +100,8 @@ impl Replica {
             }
         }
         for planned in plan {
-            let (from, group) = (planned.from, planned.group);
+            let from = planned.from;
+            let group = planned.group;
             let wanted = Arc::new(self.lacking_shards(from, &group).await?);
             if !wanted.is_empty() {
                 let job = Box::new((source_of(from), group, wanted));
@@ -113,7 +120,8 @@ impl Replica {
     /// The groups of a peer that may have series of this core.
     async fn list_groups(&self, from: &PeerCore) -> Result<Vec<FileGroup>, ReplicaError> {
         let mut groups = self.call(from, ListFiles {}).await?.groups;
-        let (core, shards) = (self.cluster.port.core(), self.cluster.shared.storage.shards);
+        let core = self.cluster.port.core();
+        let shards = self.cluster.shared.storage.shards;
         groups.retain(|group| group.part.concerns(core, shards));
         Ok(groups)
     }
@@ -136,7 +144,8 @@ impl Replica {
             let is_own = self.cores_of(&group).0 == self.cluster.port.core() && !has_listed(&group);
             let new = self.node.transfers.not_received(from.node.incarnation, &group, &from.shards);
             let count = if is_own { new.iter().filter(is_first).count() as u64 } else { 0 };
-            let (bytes, left) = (group.bytes / held * count, &self.fetches.bytes_left);
+            let bytes = group.bytes / held * count;
+            let left = &self.fetches.bytes_left;
             left.update(|left| left.wrapping_add(bytes));
             Planned { from, group, bytes, left }
         };
@@ -149,7 +158,8 @@ impl Replica {
         from: &PeerCore,
         group: &FileGroup,
     ) -> Result<ShardSet, ReplicaError> {
-        let (transfers, period) = (&self.node.transfers, group.block);
+        let transfers = &self.node.transfers;
+        let period = group.block;
         let mut lacking = ShardSet::new(from.shards.of());
         if self.node.store().namespace(period.namespace).is_none() {
             return Ok(lacking);
@@ -187,7 +197,8 @@ impl Replica {
             let Some(received) = self.receive_group(&source, &group, wanted).await? else {
                 return Ok(());
             };
-            let (files, (first, last)) = (Arc::new((source, received)), self.cores_of(&group));
+            let files = Arc::new((source, received));
+            let (first, last) = self.cores_of(&group);
             for core in (first.0..=last.0).rev() {
                 let install = |reply| ReplicaMessage::InstallFiles(Arc::clone(&files), reply);
                 self.cluster.port.call(CoreId(core), |to| Message::Replica(install(to))).await?;
@@ -211,16 +222,19 @@ impl Replica {
             return Ok(None);
         }
         let _turn = self.fetches.groups.acquire(1).await;
-        let (from, shards) = (Rc::new(peer_of(source)), Arc::new(wanted));
+        let from = Rc::new(peer_of(source));
+        let shards = Arc::new(wanted);
         let bytes = group.bytes.min(PIECES_IN_FLIGHT as u64 * PIECE_BYTES_MAX);
         let _reserved = self.reserve(bytes)?;
         let request =
             OfferFiles { block: group.block, part: group.part, shards: Arc::clone(&shards) };
         let Some(offer) = self.call(&from, request).await? else { return Ok(None) };
-        let (mut requests, mut in_flight) = (pieces(&offer, self.piece_bytes()), VecDeque::new());
+        let mut requests = pieces(&offer, self.piece_bytes());
+        let mut in_flight = VecDeque::new();
         let next = async || {
             for request in requests.by_ref().take(PIECES_IN_FLIGHT - in_flight.len()) {
-                let (this, from) = (Rc::clone(self), Rc::clone(&from));
+                let this = Rc::clone(self);
+                let from = Rc::clone(&from);
                 in_flight
                     .push_back(spawn_join(async move { this.read_piece(&from, request).await }));
             }
@@ -268,7 +282,8 @@ impl Replica {
         &self,
         from: &PeerCore,
     ) -> Result<BTreeSet<Period>, ReplicaError> {
-        let (transfers, source) = (&self.node.transfers, from.node.incarnation);
+        let transfers = &self.node.transfers;
+        let source = from.node.incarnation;
         if !transfers.has_received_from(source) {
             return Ok(BTreeSet::new());
         }

@@ -28,7 +28,8 @@ impl Replica {
     where
         (CoreHeader, Q): Rpc,
     {
-        let (settings, epoch) = (self.cluster.settings(), peer.epoch.get());
+        let settings = self.cluster.settings();
+        let epoch = peer.epoch.get();
         let header = CoreHeader { core: peer.part, settings, epoch, is_move: peer.is_move };
         let to = To { incarnation: Some(peer.node.incarnation), ..To::node(&peer.node.id) };
         rpc::call(&self.cluster.links, to, (header, request), SCAN_WITHIN).await

@@ -104,7 +104,8 @@ impl Replica {
         self.update_moves(|status| {
             status.shards = shards.len() as u32;
             if shards.is_empty() {
-                (status.phase, status.problem) = (MovePhase::Idle, None);
+                status.phase = MovePhase::Idle;
+                status.problem = None;
             }
         });
         let now = (shards, self.node.catalog().namespaces_digest);
@@ -149,7 +150,8 @@ impl Replica {
     /// may be finished, each with the epoch of its freeze.
     pub async fn pull_frozen(self: &Rc<Self>, epoch: i64) -> Result<Vec<(u32, i64)>, ReplicaError> {
         self.cluster.check_epoch(epoch)?;
-        let (layout, attempt) = (self.cluster.placed_layout()?, self.joiner.attempt.get());
+        let layout = self.cluster.placed_layout()?;
+        let attempt = self.joiner.attempt.get();
         let (mut plan, mut problem) = self.plan_moves(&layout, true);
         self.update_moves(|status| status.phase = MovePhase::Frozen);
         let sources = self.sources_of(&layout, &plan);
@@ -185,8 +187,10 @@ impl Replica {
         layout: &'a Layout,
         is_frozen: bool,
     ) -> (Plan<'a>, Option<ReplicaError>) {
-        let (topology, failures) = (&layout.topology, self.joiner.failures.borrow());
-        let (mut plan, mut problem) = (Plan::new(), None);
+        let topology = &layout.topology;
+        let failures = self.joiner.failures.borrow();
+        let mut plan = Plan::new();
+        let mut problem = None;
         let moves = topology.moves().iter().filter(|one| self.cluster.is_me(&one.to));
         for one in moves.filter(|one| one.frozen_at.is_some() == is_frozen) {
             let holders = topology.holders(one.shard).map(|replica| &replica.instance);
@@ -235,9 +239,11 @@ impl Replica {
         (sources, is_files): (Sources, bool),
         (plan, problem): (&mut Plan<'_>, &mut Option<ReplicaError>),
     ) -> Result<(), ReplicaError> {
-        let (epoch, attempt) = (layout.topology.epoch(), self.joiner.attempt.get());
+        let epoch = layout.topology.epoch();
+        let attempt = self.joiner.attempt.get();
         let start = |(node, shards): (Member, Arc<ShardSet>)| {
-            let (source, incarnation) = (Arc::clone(&node.id), node.incarnation);
+            let source = Arc::clone(&node.id);
+            let incarnation = node.incarnation;
             let step = JoinStep { source, incarnation, shards, epoch, attempt, is_files };
             let port = Rc::clone(&self.cluster.port);
             let message =
@@ -245,7 +251,8 @@ impl Replica {
             let run = async move { port.call_all(message).await?.into_iter().collect() };
             (node.id, spawn_join(run))
         };
-        let (mut failed, mut passing) = (BTreeSet::new(), None);
+        let mut failed = BTreeSet::new();
+        let mut passing = None;
         for (node, pending) in sources.into_iter().map(start).collect::<Vec<_>>() {
             let result: Result<(), ReplicaError> = pending.await;
             let mut failures = self.joiner.failures.borrow_mut();

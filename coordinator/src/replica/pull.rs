@@ -199,7 +199,8 @@ impl Replica {
 /// Divides some of `count` shards into slices. Small shards share one. A large shard is cut as a
 /// placement with a multiple of the shards would cut it.
 fn slices(sums: &ShardDigests, count: u32) -> impl Iterator<Item = ShardSet> {
-    let (mut shared, mut room) = (Vec::<ShardSet>::new(), 0);
+    let mut shared = Vec::<ShardSet>::new();
+    let mut room = 0;
     for (shard, sum) in sums.iter().filter(|(_, sum)| sum.bytes <= SLICE_BYTES) {
         if sum.bytes >= room {
             shared.push(ShardSet::new(count));

@@ -27,7 +27,8 @@ fn parts_are_the_whole() {
         };
         let lifetimes: Vec<_> =
             (0..random.below(9_usize)).map(|_| incarnation(&mut random)).collect();
-        let (mut start, mut end) = (0, 50);
+        let mut start = 0;
+        let mut end = 50;
         let mut kept = CachedResult {
             end_ms: end,
             series: result(&lifetimes, start, end),
@@ -36,7 +37,8 @@ fn parts_are_the_whole() {
         while end < 300 {
             let later = random.below(40_i64);
             let settled = end + random.below(later + 1);
-            (start, end) = (start + later, end + later);
+            start += later;
+            end += later;
             if start > kept.end_ms {
                 break;
             }
@@ -51,7 +53,9 @@ fn parts_are_the_whole() {
 }
 
 fn key(text: &str) -> Key {
-    let (text, caller, fetch) = (text.to_owned(), Caller::default(), String::new());
+    let text = text.to_owned();
+    let caller = Caller::default();
+    let fetch = String::new();
     Key { text, step_ms: 1, phase_ms: 0, steps: 100, caller, fetch, epoch: 0 }
 }
 
@@ -92,7 +96,8 @@ fn the_earliest_response_of_an_owner_counts() {
 #[test]
 fn results_from_before_a_change_do_not_mix_with_later_ones() {
     let cache = ResultCache::new(1 << 20);
-    let (before, after) = (changes([3, 7]), changes([3, 8]));
+    let before = changes([3, 7]);
+    let after = changes([3, 8]);
     keep(&cache, "a", &before, 1);
     let taken = cache.take(&key("a"), &after);
     assert!(taken.is_none(), "a query since the change must not add to it");

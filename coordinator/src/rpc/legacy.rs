@@ -200,7 +200,8 @@ v1!(
         request.shards.write(out);
     },
     |from| {
-        let (sources, fragment) = (Wire::read(from)?, from.inner(Wire::read)?);
+        let sources = Wire::read(from)?;
+        let fragment = from.inner(Wire::read)?;
         let ((series_max, (cut, is_traced)), shards) = Wire::read(from)?;
         Self { sources, fragment, series_max, cut, is_traced, shards }
     }
@@ -215,7 +216,8 @@ v1!(
         (request.rules, request.stamp_ms).write(out);
     },
     |from| {
-        let ((window_job, look), read) = (Wire::read(from)?, V1::read_v1(from)?);
+        let (window_job, look) = Wire::read(from)?;
+        let read = V1::read_v1(from)?;
         Self { window_job, look, read, rules: Wire::read(from)?, stamp_ms: Wire::read(from)? }
     }
 );

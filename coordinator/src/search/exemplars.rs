@@ -30,14 +30,17 @@ impl Searcher {
         if selectors.is_empty() {
             return Ok(ExemplarsOutput { series: Vec::new(), notes });
         }
-        let (deadline, mut sources) = (fetch.deadline(), Vec::new());
+        let deadline = fetch.deadline();
+        let mut sources = Vec::new();
         let read = self.fetcher.reader(fetch).with_owners(fetch, async |owners| {
             let named = vec![Source::whole(&namespace(&self.node, fetch.storage.first())?)];
             sources = self.node.catalog().with_others(named, *start_ms, *end_ms);
             let mut found = Vec::new();
             for Source { namespace, .. } in &sources {
-                let (namespace, selectors) = (*namespace, selectors.clone());
-                let (start_ms, end_ms) = (*start_ms, *end_ms);
+                let namespace = *namespace;
+                let selectors = selectors.clone();
+                let start_ms = *start_ms;
+                let end_ms = *end_ms;
                 let request = FindExemplars { namespace, selectors, start_ms, end_ms };
                 for of_core in owners.read_nodes(request, deadline.into()).all().await? {
                     found.append(&mut of_core?);

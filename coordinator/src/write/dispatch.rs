@@ -103,7 +103,8 @@ impl Writer {
         split: Split,
         buffer: &Arc<Vec<u8>>,
     ) -> WriteResponse {
-        let (layout, levels) = (Rc::clone(&split.layout), cluster.levels());
+        let layout = Rc::clone(&split.layout);
+        let levels = cluster.levels();
         // Running sums continue from what a majority has, whatever level clients write at.
         let level = match to.origin {
             Origin::Windows => WriteLevel::Majority,
@@ -123,8 +124,9 @@ impl Writer {
         let quorum = Quorum::new(acks, (split.accepted, split.histograms), reply);
         let quorum = Rc::new(RefCell::new(quorum));
         let deadline = time::now().plus(levels.write_timeout);
-        let (owners, epoch, settings) =
-            (layout.owners, layout.topology.epoch(), cluster.settings());
+        let owners = layout.owners;
+        let epoch = layout.topology.epoch();
+        let settings = cluster.settings();
         let Destination { is_forwarded, is_only_copy, .. } = to;
         let header = |batch| WriteHeader {
             round: 0,
@@ -144,8 +146,10 @@ impl Writer {
         }
         let writes = layout.members.iter().zip(writes);
         for (member, write) in writes.filter(|(_, write)| !write.shares.is_empty()) {
-            let (writer, cluster) = (Rc::clone(self), Rc::clone(cluster));
-            let (member, quorum) = (member.clone(), Rc::clone(&quorum));
+            let writer = Rc::clone(self);
+            let cluster = Rc::clone(cluster);
+            let member = member.clone();
+            let quorum = Rc::clone(&quorum);
             spawn(async move {
                 let mut response = if member.is_local {
                     writer.write_local(write).await
@@ -327,7 +331,8 @@ fn by_replica(
     buffer: &Arc<Vec<u8>>,
 ) -> Vec<ReplicaWrite> {
     let empty = |_| {
-        let (layout, buffer) = (Rc::clone(&layout), Arc::clone(buffer));
+        let layout = Rc::clone(&layout);
+        let buffer = Arc::clone(buffer);
         ReplicaWrite { to, layout, shares: Vec::new(), buffer }
     };
     let mut writes: Vec<_> = layout.members.iter().map(empty).collect();

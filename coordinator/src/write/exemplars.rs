@@ -79,14 +79,17 @@ impl Writer {
         deadline: Monotonic,
     ) -> (u64, bool) {
         let Some(layout) = cluster.layout_of(Side::Storage) else { return (0, false) };
-        let (namespace, late, epoch) = (request.namespace, request.late, layout.topology.epoch());
+        let namespace = request.namespace;
+        let late = request.late;
+        let epoch = layout.topology.epoch();
         let shards = self.shared.storage.shards;
         let mut by_replicas: BTreeMap<Vec<u16>, Vec<_>> = BTreeMap::new();
         for one in &request.exemplars {
             let replicas = layout.route(shards.hash_of(one.series.as_bytes())).nodes;
             by_replicas.entry(replicas.to_vec()).or_default().push(one.clone());
         }
-        let (mut stored, mut is_met) = (0, true);
+        let mut stored = 0;
+        let mut is_met = true;
         for (replicas, exemplars) in by_replicas {
             let request = StoreExemplars { namespace, late, exemplars, epoch };
             let members = replicas.iter().filter(|node| **node != NOBODY);

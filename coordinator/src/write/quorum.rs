@@ -42,15 +42,14 @@ impl Quorum {
     ) -> Self {
         let counts = WriteOutcome { accepted, histograms, ..WriteOutcome::default() };
         let success = WriteResponse { counts, ..WriteResponse::default() };
-        let (acks_with_full, over_limit, is_memory_short) = Default::default();
         let reply = Some(reply);
         let bad = Default::default();
         let mut quorum = Self {
             acks,
-            acks_with_full,
-            over_limit,
+            acks_with_full: None,
+            over_limit: RejectedSamples::default(),
             bad,
-            is_memory_short,
+            is_memory_short: false,
             awaited: 0,
             success,
             reply,

@@ -47,7 +47,8 @@ impl Writer {
         now_ns: i64,
     ) -> WriteResponse {
         let mut response = self.write_with_retries(cluster, to, batch).await;
-        let (begun, mut stamp_ms) = (time::now(), None);
+        let begun = time::now();
+        let mut stamp_ms = None;
         for _ in 0..RESTAMPS_MAX {
             let Some(winner_ms) = needs_stamp_above(to, &response) else { break };
             let higher_ms = Timestamp(now_ns).to_ms().max(winner_ms.saturating_add(1));
@@ -113,7 +114,8 @@ fn needs_stamp_above(to: Destination, response: &WriteResponse) -> Option<i64> {
 
 /// Gives all samples one stamp, and keeps the last of those with the same series and time.
 fn restamp(batch: &mut WriteBatch, stamp_ms: i64) {
-    let (all, mut seen) = (batch.samples.as_slice(), HashSet::new());
+    let all = batch.samples.as_slice();
+    let mut seen = HashSet::new();
     let is_last = |sample: &Sample| seen.insert((batch.labels_of(sample), sample.timestamp));
     let are_last: Vec<bool> = all.iter().rev().map(is_last).collect();
     let mut kept = Samples::with_capacity(all.len());

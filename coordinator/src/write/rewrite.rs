@@ -193,7 +193,8 @@ impl Rewriter {
     }
 
     fn note_merge(&self, sent: &Labels, stored: &Labels) {
-        let (mut stats, now) = (self.stats.borrow_mut(), time::now());
+        let mut stats = self.stats.borrow_mut();
+        let now = time::now();
         stats.merged += 1;
         let at_ns = time::wall_ns();
         stats.last_merge = Some(Merge { sent: sent.clone(), stored: stored.clone(), at_ns });
@@ -254,11 +255,14 @@ impl Rewrite<'_> {
     #[inline(never)]
     pub fn known(&self, batch: &mut WriteBatch) -> Option<Rewritten> {
         let prints = self.prints?;
-        let (mut marks, mut entry) = (Marks::new(batch.samples.len()), NONE);
+        let mut marks = Marks::new(batch.samples.len());
+        let mut entry = NONE;
         let mut outcomes = self.version.outcomes.borrow_mut();
         let samples = batch.samples.as_mut_slice();
         // Samples are marked in runs with the same fate; most requests are one run.
-        let (mut run_start, mut run_fate, mut mark) = (0, None, 0);
+        let mut run_start = 0;
+        let mut run_fate = None;
+        let mut mark = 0;
         for (at, print) in (0..samples.len()).zip(&mut batch.fingerprints) {
             *print = prints.of_sent(*print, samples[at].series.labels_len());
             // The length that was sent is part of the fingerprint now.
@@ -267,7 +271,9 @@ impl Rewrite<'_> {
             let fate = Some((outcome.replica, outcome.is_dropped()));
             if fate != run_fate {
                 marks.push(mark, &samples[run_start..at]);
-                (run_start, run_fate, mark) = (at, fate, marks.of(outcome, &outcomes));
+                run_start = at;
+                run_fate = fate;
+                mark = marks.of(outcome, &outcomes);
             }
         }
         marks.push(mark, &samples[run_start..]);
@@ -350,9 +356,11 @@ impl Rewrite<'_> {
 
     /// Rewrites the series of exemplars, which have their labels in any batch.
     fn exemplars(&self, batch: &mut WriteBatch, marks: &mut Marks) {
-        let (outcomes, mut block) = (&mut *self.version.outcomes.borrow_mut(), Vec::new());
+        let outcomes = &mut *self.version.outcomes.borrow_mut();
+        let mut block = Vec::new();
         for mut one in batch.exemplars.take() {
-            let (bytes, mut entry) = (one.series.as_bytes(), NONE);
+            let bytes = one.series.as_bytes();
+            let mut entry = NONE;
             let print = self.prints.and_then(|prints| prints.fingerprint(bytes));
             let known = print.and_then(|print| outcomes.follow(&mut entry, print));
             let outcome = known.or_else(|| self.learn(bytes, print, outcomes, &mut entry).ok());

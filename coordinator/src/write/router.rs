@@ -117,8 +117,8 @@ impl Share {
 
     /// Whether two samples have the same ordinal and time, and may differ.
     pub(super) fn has_conflicts(&self) -> bool {
-        let (samples, has_histograms) =
-            (self.samples.as_slice(), self.samples.histogram_count() > 0);
+        let samples = self.samples.as_slice();
+        let has_histograms = self.samples.histogram_count() > 0;
         let key = |sample: &Sample| (sample.series.to_ordinal(), sample.timestamp);
         let has_conflicts = |samples: &[Sample]| {
             // Ordinals were assigned in the order in which the series are sent.

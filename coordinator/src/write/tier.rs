@@ -135,7 +135,9 @@ impl RuleCache {
         let count = batch.samples.len();
         let fingerprints =
             if batch.fingerprints.len() == count { &batch.fingerprints[..] } else { &[] };
-        let (mut parts, mut entry, mut not_aggregated) = (Parts::default(), NONE, 0);
+        let mut parts = Parts::default();
+        let mut entry = NONE;
+        let mut not_aggregated = 0;
         for (at, (sample, extra)) in batch.samples.iter().enumerate() {
             let found;
             (entry, found) = self.find(by, batch, (at, entry))?;
@@ -206,7 +208,8 @@ impl Writer {
             batch.buffer = part.buffer;
             split
         };
-        let (split, of_tier) = (split_part(Side::Storage, storage)?, split_part(Side::Tier, tier)?);
+        let split = split_part(Side::Storage, storage)?;
+        let of_tier = split_part(Side::Tier, tier)?;
         // Storage nodes apply no rules to samples for which they have no windows.
         let storage_origin = if storage_aggregates { to.origin } else { Origin::Direct };
         let tier = Some(Box::new(TierSplit { split: of_tier, storage_origin, others }));
@@ -221,7 +224,8 @@ impl Writer {
         buffer: Arc<Vec<u8>>,
     ) -> WriteResponse {
         let TierSplit { split, storage_origin, others } = tier;
-        let (writer, for_tier) = (Rc::clone(self), Arc::clone(&buffer));
+        let writer = Rc::clone(self);
+        let for_tier = Arc::clone(&buffer);
         let is_only_copy = to.origin == Origin::AggregateOnly;
         let to_tier = Destination { origin: Origin::Client, is_only_copy, ..to };
         let pending =
@@ -242,7 +246,8 @@ impl Writer {
             rejected.last = rejected.last.take().map(|why| format!("aggregator tier: {why}"));
         }
         total.counts += counts;
-        (total.panicked, total.superseded_by) = (panicked, total.superseded_by.max(superseded_by));
+        total.panicked = panicked;
+        total.superseded_by = total.superseded_by.max(superseded_by);
         total
     }
 }

@@ -190,7 +190,8 @@ impl Nodes {
         let port: Rc<Port<Message>> = Rc::new(mesh(1, 64).remove(0));
         let shares = mesh(1, 64).remove(0);
         let shared = Arc::new(shared());
-        let (id, owns_address) = (name.into(), Arc::new(true.into()));
+        let id = name.into();
+        let owns_address = Arc::new(true.into());
         let membership = Membership {
             id,
             incarnation,
@@ -213,8 +214,10 @@ impl Nodes {
         );
         let listener = TcpListener::bind(node.addr.get(), net::Options::default()).unwrap();
         node.addr.set(listener.local_addr());
-        let (stop, ended) = (Gate::new(), Gate::new());
-        let (stopping, end) = (stop.clone(), ended.clone());
+        let stop = Gate::new();
+        let ended = Gate::new();
+        let stopping = stop.clone();
+        let end = ended.clone();
         spawn(async move {
             peer_listener.listen(listener, Duration::ZERO, stopping).await.unwrap();
             end.close();
@@ -243,7 +246,9 @@ impl Nodes {
                 for (name, peer) in
                     NAMES.iter().filter_map(|id| Some((id, process.links.peer(id)?)))
                 {
-                    let (sent, wall_ns, received) = (time::now(), time::wall_ns(), time::now());
+                    let sent = time::now();
+                    let wall_ns = time::wall_ns();
+                    let received = time::now();
                     let clock = ClockReading { wall_ns, sent, received };
                     let heartbeat = Heartbeat {
                         incarnation: peer.incarnation,

@@ -132,7 +132,8 @@ fn searches_raw_reads_and_exemplars_see_all_nodes() {
             series: labels(number),
             exemplar: Exemplar::new([], Timestamp::from_ms_saturating(now_ms), 1.0).unwrap(),
         });
-        let (exemplars, coordinator) = (exemplars.collect(), nodes.coordinator("a"));
+        let exemplars = exemplars.collect();
+        let coordinator = nodes.coordinator("a");
         let stored = coordinator.writer.write_exemplars(
             NamespaceId(0),
             LateExemplarPolicy::Accept,
@@ -225,7 +226,8 @@ fn a_correction_counts_though_a_replica_missed_it() {
 fn a_cluster_remembers_a_limited_number_of_deletions() {
     run(async {
         let nodes = Nodes::start(3).await;
-        let (coordinator, now_ms) = (nodes.coordinator("a"), now_ms());
+        let coordinator = nodes.coordinator("a");
+        let now_ms = now_ms();
         let selectors = Selectors::Texts((0..1000).map(|number| format!("m{number}")).collect());
         coordinator
             .deleter

@@ -83,7 +83,8 @@ fn ordinals_that_a_node_gives_up_are_used_by_nobody() {
 #[test]
 fn a_write_with_ordinals_that_were_given_up_is_sent_again() {
     run(async {
-        let (nodes, now_ms) = (Nodes::start(1).await, now_ms());
+        let nodes = Nodes::start(1).await;
+        let now_ms = now_ms();
         assert!(nodes.write("a", 0..50, (now_ms, 1.0)).await.is_whole());
         let replica = nodes.coordinator("b");
         replica.cluster().unwrap().set_topologies(None, None);
@@ -168,7 +169,8 @@ fn no_acknowledged_sample_is_lost_while_one_node_at_a_time_is_away() {
 #[test]
 fn a_coordinator_with_another_placement_is_rejected() {
     run(async {
-        let (nodes, now) = (Nodes::start(2).await, now_ms());
+        let nodes = Nodes::start(2).await;
+        let now = now_ms();
         nodes.coordinator("a").cluster().unwrap().set_topologies(Some(topology(7, 2)), None);
         let rejected = nodes.write("a", 0..50, (now, 1.0)).await;
         assert!(rejected.retryable.last.unwrap().contains("stale placement"));
@@ -179,7 +181,8 @@ fn a_coordinator_with_another_placement_is_rejected() {
 #[test]
 fn nodes_of_different_protocol_versions_work_together() {
     run(async {
-        let (nodes, now_ms) = (Nodes::start(3).await, now_ms());
+        let nodes = Nodes::start(3).await;
+        let now_ms = now_ms();
         // A rolling downgrade, then a rolling upgrade.
         let steps = [1, 2].into_iter().flat_map(|version| NAMES.map(|name| (name, version)));
         for (step, (name, version)) in (1..).zip(steps) {

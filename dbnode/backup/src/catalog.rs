@@ -199,7 +199,8 @@ impl Catalog {
         named: Option<&str>,
         own: Option<Option<&str>>,
     ) -> Result<String, BackupError> {
-        let (place, heads) = (&self.place, self.heads());
+        let place = &self.place;
+        let heads = self.heads();
         let chosen = match (named.or(own.flatten()), &heads[..]) {
             (_, []) => Some(UNKNOWN),
             (Some(id), _) if heads.iter().any(|head| head.directory == id) => Some(id),

@@ -67,7 +67,8 @@ pub(crate) fn identify_bytes(
     path: &str,
     throttle: &Throttle,
 ) -> Result<Entry, BackupError> {
-    let (mut hash, mut bytes) = (Sha256::new(), 0);
+    let mut hash = Sha256::new();
+    let mut bytes = 0;
     each_piece(&mut source, throttle, |piece| {
         hash.update(piece);
         bytes += piece.len() as u64;
@@ -146,7 +147,8 @@ impl<'a> Check<'a> {
     /// Ends the file.
     pub(crate) fn finish(mut self) -> Result<(), BackupError> {
         if self.bytes != self.entry.bytes {
-            let (has, wanted) = (self.bytes, self.entry.bytes);
+            let has = self.bytes;
+            let wanted = self.entry.bytes;
             return Err(self.corrupt(format!("it has {has} bytes instead of {wanted}")));
         }
         let what = std::mem::replace(&mut self.what, Checked::Bytes(Sha256::new()));

@@ -197,7 +197,8 @@ impl Manifest {
                 max: VERSION,
             });
         }
-        let (mut manifest, mut paths) = (Self::default(), BTreeSet::new());
+        let mut manifest = Self::default();
+        let mut paths = BTreeSet::new();
         match body.lines().skip(1).find(|line| manifest.read_line(line, &mut paths).is_none()) {
             Some(line) => Err(corrupt(&format!("it has an invalid line {line:?}"))),
             None => Ok(manifest),
@@ -207,7 +208,8 @@ impl Manifest {
     /// Recovers the readable lines of a corrupt manifest. Each file's line has the hash of the
     /// file, so a changed line is noticed when the file is read.
     pub(crate) fn salvage(bytes: &[u8]) -> Self {
-        let (mut manifest, mut paths) = (Self::default(), BTreeSet::new());
+        let mut manifest = Self::default();
+        let mut paths = BTreeSet::new();
         for line in String::from_utf8_lossy(bytes).lines() {
             manifest.read_line(line, &mut paths);
         }

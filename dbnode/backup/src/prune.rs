@@ -48,7 +48,9 @@ pub fn prune(
     let own = catalog.of(directory);
     let young_ns = now_ns.saturating_sub(i64::try_from(keep.age.as_nanos()).unwrap_or(i64::MAX));
     let mut lost = corrupt_blocks(store, own.last().copied())?;
-    let (mut removed, mut notes, mut complete) = (Vec::new(), Vec::new(), 0);
+    let mut removed = Vec::new();
+    let mut notes = Vec::new();
+    let mut complete = 0;
     for backup in own.iter().rev() {
         let is_young = !keep.age.is_zero() && backup.taken_ns >= young_ns;
         let is_wanted = complete < keep.count.max(1) || is_young;
@@ -119,7 +121,8 @@ fn take_intact(
 /// # Errors
 /// Nothing is removed if a manifest has a later version, because its files are unknown.
 pub(crate) fn sweep(store: &Store) -> Result<(usize, u64), BackupError> {
-    let (mut files, mut bytes) = (0, 0);
+    let mut files = 0;
+    let mut bytes = 0;
     let (mut names, mut unused) = find_unused(store)?;
     // A full bucket cannot store the lock. Files are removed one by one, largest first, until it
     // can; each removal first checks that no other process has the lock or has added a backup.

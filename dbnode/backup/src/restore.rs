@@ -126,7 +126,8 @@ pub fn restore(
     helper::remove(&dir.join(RESTORING))?;
     sync_dir(dir)?;
     let intact = || all().filter(|file| corrupt.iter().all(|(bad, _)| bad.path != file.path));
-    let (files, bytes) = (intact().count(), intact().map(|file| file.bytes).sum());
+    let files = intact().count();
+    let bytes = intact().map(|file| file.bytes).sum();
     Ok(Restored { name, taken_ns: manifest.taken_ns, files, bytes, losses, may_need_chown })
 }
 

@@ -160,7 +160,8 @@ impl Store {
 
     /// `name`, if there is such a backup.
     pub(crate) fn find(&self, name: &str) -> Result<String, BackupError> {
-        let (all, place) = (self.backups()?, &self.place);
+        let all = self.backups()?;
+        let place = &self.place;
         let newest = all.last().ok_or_else(|| BackupError::NoBackup(place.to_owned()))?;
         if all.iter().any(|found| found == name) {
             return Ok(name.to_owned());
@@ -251,7 +252,8 @@ impl Store {
         if ids.is_empty() {
             return Ok(());
         }
-        let (mut left, stored) = (self.suspects()?, self.files()?);
+        let mut left = self.suspects()?;
+        let stored = self.files()?;
         left.retain(|id| !ids.contains(id) && stored.contains_key(id));
         self.set_suspects(&left)
     }

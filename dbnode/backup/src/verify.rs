@@ -188,7 +188,8 @@ mod tests {
         };
         let files: Vec<_> = (1..=100).map(file).collect();
         let bytes = files.iter().map(|file| file.bytes).sum::<u64>().div_ceil(RECHECK_ROUNDS);
-        let (mut after, mut seen) = (Some(file(50).id), BTreeSet::new());
+        let mut after = Some(file(50).id);
+        let mut seen = BTreeSet::new();
         for _ in 0..RECHECK_ROUNDS {
             let share = next_share(files.clone(), after, bytes);
             assert!(share.len() < files.len() / 3);

@@ -54,8 +54,14 @@ pub struct DeletionRecord {
 
 impl Default for NamespaceNumbers {
     fn default() -> Self {
-        let (inputs, by_name, kinds, deleted) = Default::default();
-        Self { next: 1, implicit: Some(0), inputs, by_name, kinds, deleted }
+        Self {
+            next: 1,
+            implicit: Some(0),
+            inputs: Default::default(),
+            by_name: BTreeMap::default(),
+            kinds: BTreeMap::default(),
+            deleted: Vec::new(),
+        }
     }
 }
 
@@ -169,7 +175,8 @@ impl NamespaceNumbers {
             line(format_args!("kind {number} {} {}", kind.word(), kind.block.0));
         }
         for DeletionRecord { name, number, kind, inputs, since_ms } in &self.deleted {
-            let (word, block_ns) = (kind.word(), kind.block.0);
+            let word = kind.word();
+            let block_ns = kind.block.0;
             line(format_args!("deleted {number} {word} {block_ns} {since_ms} {name}"));
             if let Some(inputs) = inputs {
                 line(format_args!("deleted-inputs {inputs} {number}"));

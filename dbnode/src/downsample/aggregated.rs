@@ -88,7 +88,8 @@ impl Downsampler {
         };
         let transforms = output.transforms.as_slice().into();
         let level = u8::try_from(level).expect("there are few levels");
-        let (reach, source) = (output.reach(), output.source);
+        let reach = output.reach();
+        let source = output.source;
         Some(WatchedOutput { level, reach, namespace, source, to, transforms })
     }
 
@@ -102,7 +103,8 @@ impl Downsampler {
         };
         let aggregated =
             self.aggregated[slot as usize].as_mut().expect("the slot has just been found");
-        (aggregated.is_dropped, aggregated.version) = (!plan.keep_raw, self.version);
+        aggregated.is_dropped = !plan.keep_raw;
+        aggregated.version = self.version;
         let old = std::mem::replace(&mut aggregated.outputs, outputs.into());
         self.release(&old);
         slot

@@ -160,7 +160,8 @@ impl Downsampler {
         let known = self.by_labels.get(&self.identity(labels));
         let known = known.and_then(|slot| self.aggregated(*slot));
         if let Some(known) = known.filter(|known| known.version == self.version) {
-            let (outputs, is_dropped) = (&known.outputs[..], known.is_dropped);
+            let outputs = &known.outputs[..];
+            let is_dropped = known.is_dropped;
             let series = Current { labels, outputs, is_dropped, is_complete: false };
             return work(series, &self.targets);
         }
@@ -241,7 +242,8 @@ impl WindowBuilder<'_> {
 
     /// Computes all outputs of a series from [`Self::windows`].
     pub(super) fn add(&mut self, series: Current<'_>, targets: &Targets, out: &mut WindowValues) {
-        let (changed, level) = (self.changed.remove(series.labels), self.level);
+        let changed = self.changed.remove(series.labels);
+        let level = self.level;
         let kept_ns = if series.is_dropped { self.job.inputs_first_ns } else { i64::MIN };
         for output in series.outputs.iter().filter(|output| output.level == level) {
             match &output.to {
@@ -266,7 +268,8 @@ impl WindowBuilder<'_> {
         kept_ns: i64,
         out: &mut WindowValues,
     ) {
-        let (job, namespace) = (self.job, output.namespace);
+        let job = self.job;
+        let namespace = output.namespace;
         let (Lookback::Near, Source::Value(aggregation)) = (self.look, output.source) else {
             return;
         };

@@ -76,7 +76,8 @@ impl Downsampler {
     /// left.
     pub fn retire(&mut self, resolution: Span) -> bool {
         let Some(level) = self.level_of(resolution) else { return false };
-        let (windows, aggregated) = (&mut self.levels[level], &mut self.aggregated);
+        let windows = &mut self.levels[level];
+        let aggregated = &mut self.aggregated;
         let until_ns = windows.closed_ns().saturating_sub(CLOSED_KEPT.0);
         self.past_shares.retain(|past| {
             usize::from(past.level) != level || past.last_ns + resolution.0 > until_ns
@@ -132,11 +133,14 @@ impl Downsampler {
         shards: Option<&Arc<ShardSet>>,
         shares: &[RollupShare],
     ) {
-        let (job, level, changes) = (builder.job, builder.level, builder.changes);
+        let job = builder.job;
+        let level = builder.level;
+        let changes = builder.changes;
         if !job.is_recompute && job.is_every && self.config.rules.has_rates_of_rollups() {
             let shares = shares.iter().filter(|share| share.rollup.has_rates()).cloned().collect();
             self.past_shares.retain(|past| past.level != level || past.shards.as_ref() != shards);
-            let (shards, last_ns) = (shards.cloned(), job.reach_ns);
+            let shards = shards.cloned();
+            let last_ns = job.reach_ns;
             self.past_shares.push(PastShares { level, shards, last_ns, changes, shares });
         }
     }
@@ -150,11 +154,13 @@ impl Downsampler {
         out: &mut WindowValues,
     ) -> Result<bool, InDoubt> {
         self.has_summaries(builder).then_some(()).ok_or(InDoubt)?;
-        let (job, level) = (builder.job, builder.level);
+        let job = builder.job;
+        let level = builder.level;
         let windows = &self.levels[usize::from(level)];
         let shards = shards.filter(|shards| !shards.is_all());
         let since_ns = job.first_ns - remembered_ns(job.resolution.0);
-        let (slots, mut count) = (self.aggregated.len() as u32, 0);
+        let slots = self.aggregated.len() as u32;
+        let mut count = 0;
         let some = builder.next_slot..slots.min(builder.next_slot + SLOTS_AT_ONCE);
         builder.next_slot = some.end;
         for slot in some {
@@ -186,7 +192,8 @@ impl Downsampler {
             let labels = needs_labels.then(|| self.labels_of(series, store));
             let Some(labels) = labels.unwrap_or_else(|| Some(Default::default())) else { continue };
             if found.is_ok() {
-                let (outputs, is_dropped) = (&series.outputs[..], series.is_dropped);
+                let outputs = &series.outputs[..];
+                let is_dropped = series.is_dropped;
                 let current = Current { labels: &labels, outputs, is_dropped, is_complete: true };
                 builder.add(current, &self.targets, out);
                 count += 1;

@@ -57,7 +57,8 @@ impl Downsampler {
         now_ns: i64,
         payload: &mut Payload,
     ) {
-        let (mut here, mut inputs) = (Samples::default(), Samples::default());
+        let mut here = Samples::default();
+        let mut inputs = Samples::default();
         let kept = self.config.inputs.and_then(|inputs| Some(store.namespace(inputs)?.options()));
         let inputs_from_ns = kept.map(|kept| now_ns.saturating_sub(kept.retention.0));
         let closed_ns = self.closed_until();
@@ -73,7 +74,8 @@ impl Downsampler {
                 continue;
             }
             self.stats.dropped += 1;
-            let (ts_ns, bits) = (sample.timestamp.0, sample.value_bits);
+            let ts_ns = sample.timestamp.0;
+            let bits = sample.value_bits;
             let input = self.input_of(store, series);
             if let (Input::Series(_), true) = (&input, ts_ns < closed_ns)
                 && let Some(entry) = self.by_ordinal.get(series)
@@ -183,7 +185,8 @@ impl Downsampler {
             while levels != 0 {
                 let number = levels.trailing_zeros();
                 levels &= levels - 1;
-                let (windows, slot) = (&mut self.levels[number as usize], Slot(entry.slot));
+                let windows = &mut self.levels[number as usize];
+                let slot = Slot(entry.slot);
                 let observed = match are_stored {
                     true => windows.observe(slot, sample.ts_ns, f64::from_bits(sample.bits)),
                     false => windows.mark_dirty(slot, sample.ts_ns),

@@ -231,7 +231,7 @@ impl DirtyWindows {
             if *level != key.level || !is_inside {
                 continue;
             }
-            let (new, extent) = (*extent, extent);
+            let new = *extent;
             // The part after this range stays.
             extent.first_ns = next_ns;
             let range = taken.get_or_insert_with(|| DirtyRange {
@@ -320,7 +320,8 @@ impl DirtyWindows {
 
     /// Forgets a slot that is about to be freed or reused.
     pub(super) fn forget(&mut self, slot: u32) {
-        let (word, bit) = (slot as usize / 64, 1 << (slot % 64));
+        let word = slot as usize / 64;
+        let bit = 1 << (slot % 64);
         // Many slots are freed at a time, and few of them are dirty.
         let Some(word) = self.slots.get_mut(word).filter(|word| **word & bit != 0) else { return };
         *word &= !bit;

@@ -81,9 +81,11 @@ impl Downsampler {
     pub fn mark_all_dirty(&mut self, from_ns: i64, to_ns: i64) {
         let reach = self.config.rules.reach();
         for level in 0..self.levels.len() {
-            let (own, number) = (&self.levels[level], level as u8);
+            let own = &self.levels[level];
+            let number = level as u8;
             let resolution_ns = own.resolution().0;
-            let (first_ns, last_ns) = (own.end_of(from_ns), own.end_of(to_ns.saturating_sub(1)));
+            let first_ns = own.end_of(from_ns);
+            let last_ns = own.end_of(to_ns.saturating_sub(1));
             // Later windows have not been computed yet.
             let last_ns = last_ns.min(own.closed_ns());
             if first_ns <= last_ns {
@@ -113,7 +115,8 @@ impl Downsampler {
             let WindowRun { first_ns, last_ns, has_losses, .. } = *extent;
             Some(ChangedSeries { labels, first_ns, last_ns, has_losses })
         });
-        let (whole, is_every) = (Some(taken.whole), taken.every.is_some());
+        let whole = Some(taken.whole);
+        let is_every = taken.every.is_some();
         Some(DirtyChanges { whole, is_every, changed: changed.collect() })
     }
 

@@ -110,7 +110,8 @@ impl Downsampler {
         let losses = self.late.losses(self.resolution_ns()).into_iter();
         let losses =
             losses.filter_map(|(slot, span)| Some((span, self.series_labels(slot, store)?)));
-        let (spans, losses) = (spans.iter().collect(), losses.collect());
+        let spans = spans.iter().collect();
+        let losses = losses.collect();
         (DirtyRecord { spans, losses, unsent: Vec::new() }, number)
     }
 
@@ -146,7 +147,8 @@ impl Downsampler {
         self.changes += 1;
         let levels = self.aggregated(slot).map_or(0, super::AggregatedSeries::levels);
         for level in (0..self.levels.len()).filter(|level| levels & 1 << level != 0) {
-            let (windows, level) = (&self.levels[level], level as u8);
+            let windows = &self.levels[level];
+            let level = level as u8;
             let resolution_ns = windows.resolution().0;
             // Include the previous window, whose value is deleted too if it is at `from_ns`.
             let first_ns = windows.end_of(from_ns.saturating_sub(1));
@@ -164,10 +166,12 @@ impl Downsampler {
             let Some(slot) = self.slot_for(same[0].series.labels_in(buffer)) else { continue };
             let levels = self.aggregated(slot).map_or(0, super::AggregatedSeries::levels);
             for level in (0..self.levels.len()).filter(|level| levels & 1 << level != 0) {
-                let (mut from_ns, mut to_ns) = (i64::MAX, i64::MIN);
+                let mut from_ns = i64::MAX;
+                let mut to_ns = i64::MIN;
                 for ts_ns in same.iter().map(|sample| sample.timestamp.0) {
                     if self.levels[level].mark_dirty(Slot(slot), ts_ns) == Observed::Later {
-                        (from_ns, to_ns) = (from_ns.min(ts_ns), to_ns.max(ts_ns));
+                        from_ns = from_ns.min(ts_ns);
+                        to_ns = to_ns.max(ts_ns);
                     }
                 }
                 if from_ns <= to_ns {

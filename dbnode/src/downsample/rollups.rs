@@ -50,7 +50,8 @@ impl<'a> RollupCombiner<'a> {
     /// `shares` must include everything that feeds their stored rollups.
     #[must_use]
     pub fn new(config: &Downsampling, job: &'a WindowJob, shares: &'a [RollupShare]) -> Self {
-        let (mut combiner, mut indexes) = (Self { job, rollups: Vec::new() }, Indexes::default());
+        let mut combiner = Self { job, rollups: Vec::new() };
+        let mut indexes = Indexes::default();
         for RollupShare { policy, rollup, windows } in shares {
             let at = combiner.index_of(config, (*policy, rollup), &mut indexes);
             for (end_ns, part) in windows {

@@ -31,7 +31,8 @@ impl Spans {
         to_ns = to_ns.saturating_add((-to_ns).rem_euclid(grid_ns));
         // Absorb the spans that touch the new one.
         while let Some((begin_ns, end_ns)) = self.0.range(..=to_ns).next_back() {
-            let (begin_ns, end_ns) = (*begin_ns, *end_ns);
+            let begin_ns = *begin_ns;
+            let end_ns = *end_ns;
             if end_ns < from_ns {
                 break;
             }
@@ -70,7 +71,8 @@ mod tests {
     fn spans_cover_what_was_added() {
         let mut random = Random::or_seed("spans_cover_what_was_added", 1);
         for _ in 0..200 {
-            let (mut spans, mut added) = (Spans::default(), Vec::new());
+            let mut spans = Spans::default();
+            let mut added = Vec::new();
             for _ in 0..40 {
                 let from = random.below(3000) as i64 * GRID_NS / 7 - 400 * GRID_NS;
                 let to = from + 1 + random.below(20) as i64 * GRID_NS / 3;

@@ -40,7 +40,8 @@ impl Targets {
             self.all[*number as usize].iter_mut().for_each(|known| known.users += 1);
             return *number;
         }
-        let (has_rates, key) = (key.rollup.has_rates(), Rc::new(key));
+        let has_rates = key.rollup.has_rates();
+        let key = Rc::new(key);
         let number = self.free.pop().unwrap_or_else(|| {
             self.all.push(None);
             u32::try_from(self.all.len() - 1).expect("there are fewer than series")

@@ -75,7 +75,8 @@ fn combine(
     out: &mut WindowValues,
     values: &mut Values,
 ) {
-    let (combiner, mut sums) = (RollupCombiner::new(config, job, shares), StoredSums::default());
+    let combiner = RollupCombiner::new(config, job, shares);
+    let mut sums = StoredSums::default();
     for (namespace, all) in combiner.wanted(&sums) {
         for series in all.into_iter().map(|labels| (namespace, labels)) {
             let last = values.get(&series).and_then(|all| all.range(..job.first_ns).last());
@@ -98,7 +99,8 @@ impl Node {
         let mut store = CoreStore::new(CoreId(0), SHARDS, "blocks".into());
         let options = namespace(SOURCE, None).options;
         store.set_namespaces(&[(SOURCE, options), (AGGREGATED, options), (INPUTS, options)]);
-        let (downsampler, payload) = (Downsampler::new(SHARDS), Payload::default());
+        let downsampler = Downsampler::new(SHARDS);
+        let payload = Payload::default();
         let mut node = Self {
             store,
             downsampler,
@@ -162,10 +164,11 @@ impl Node {
 
     /// Runs a job as a standalone node does.
     fn run(&mut self, job: &WindowJob) -> WindowValues {
-        let (mut out, config) = (WindowValues::default(), Arc::clone(self.downsampler.config()));
+        let mut out = WindowValues::default();
+        let config = Arc::clone(self.downsampler.config());
         let mut builder = self.downsampler.begin_job(job).unwrap();
-        let (past, mut selector) =
-            (self.downsampler.use_cache(&mut builder, None), job.selector(&config));
+        let past = self.downsampler.use_cache(&mut builder, None);
+        let mut selector = job.selector(&config);
         if past.is_some() {
             while self.downsampler.add_cached(&mut builder, (&self.store, None), &mut out).unwrap()
             {
@@ -222,7 +225,8 @@ impl Node {
         for store in [SOURCE, INPUTS].map(|namespace| self.store.namespace(namespace).unwrap()) {
             for series in store.search(&matchers, from_ns, to_ns).iter().filter(|one| serves(one.0))
             {
-                let (mut buffer, labels) = (ReadBuffer::default(), store.labels(series));
+                let mut buffer = ReadBuffer::default();
+                let labels = store.labels(series);
                 store.read(series, from_ns, to_ns, &mut buffer).unwrap();
                 let samples = buffer.runs.times().iter().zip(buffer.runs.values());
                 let samples: Vec<_> = samples.map(|(ts_ns, value)| (*ts_ns, *value)).collect();
@@ -241,12 +245,13 @@ impl Node {
     fn recompute(&mut self, minutes: i64) -> (Vec<Row>, Vec<(String, i64)>) {
         let closed_ns = BEGIN + minutes * MINUTE;
         let now_ns = closed_ns + 3600 * MINUTE;
-        let (mut made, mut lost) = (Vec::new(), Vec::new());
+        let mut made = Vec::new();
+        let mut lost = Vec::new();
         while let Some(range) = self.downsampler.waiting(now_ns).due {
             let DirtyChanges { whole, is_every, changed } =
                 self.downsampler.take_late(range, &self.store, now_ns).unwrap();
-            let (whole, until_ns) =
-                (whole.unwrap(), closed_ns.min(range.0 + WINDOWS_AT_ONCE * MINUTE));
+            let whole = whole.unwrap();
+            let until_ns = closed_ns.min(range.0 + WINDOWS_AT_ONCE * MINUTE);
             let minute = |end_ns: i64| (end_ns.min(until_ns) - BEGIN) / MINUTE;
             let windows = job((whole.first_ns - BEGIN) / MINUTE, minute(whole.last_ns));
             let reach_ns = whole.reach_ns.min(until_ns);
@@ -653,9 +658,16 @@ fn rollups_that_nobody_contributes_to_give_their_numbers_back() {
     let mut targets = Targets::default();
     let key = |name| {
         let labels = Labels::from_pairs([("__name__", name)]).unwrap();
-        let (aggregations, transforms, next) = Default::default();
         let policy = StoragePolicy { resolution_ns: MINUTE, retention_ns: MINUTE };
-        targets::RollupKey { policy, rollup: Rollup { labels, aggregations, transforms, next } }
+        targets::RollupKey {
+            policy,
+            rollup: Rollup {
+                labels,
+                aggregations: Default::default(),
+                transforms: Default::default(),
+                next: Default::default(),
+            },
+        }
     };
     assert_eq!([targets.claim(key("a")), targets.claim(key("b"))], [0, 1]);
     assert_eq!(targets.claim(key("a")), 0);

@@ -20,7 +20,8 @@ impl WindowValues {
     pub fn store(&mut self, namespace: NamespaceId, labels: &[u8], ts_ns: i64, value: f64) {
         let batch = self.stored.entry(namespace).or_default();
         let series = batch.series_of_block(labels).expect("values are stored in small batches");
-        let (timestamp, value_bits) = (Timestamp(ts_ns), value.to_bits());
+        let timestamp = Timestamp(ts_ns);
+        let value_bits = value.to_bits();
         batch.samples.push(Sample { series, timestamp, value_bits });
         self.count += 1;
     }

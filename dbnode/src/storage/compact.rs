@@ -145,7 +145,8 @@ impl Compactor {
         {
             return Ok(None);
         }
-        let (helper, shards) = (&self.helper, self.state.shared.shards);
+        let helper = &self.helper;
+        let shards = self.state.shared.shards;
         compact::merge(helper, shards, namespace, dir, &list, files).await
     }
 

@@ -61,7 +61,8 @@ impl Digests {
             self.scanner.reader_for(purpose, namespace, &[&[]], range_ns, scope, &mut budget);
         let (mut reader, _corrupt) = reader.await?;
         reader.want_details(true);
-        let (local, mut made) = (self.state.shared.shards, T::default());
+        let local = self.state.shared.shards;
+        let mut made = T::default();
         for at in 0..reader.selection.len() {
             if !reader.gather(at, &mut budget).await? {
                 break;

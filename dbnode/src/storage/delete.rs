@@ -363,7 +363,8 @@ impl Deleter {
         let entries = file::list_dir(&dir).await?;
         let store = self.state.store.borrow();
         let Some(store) = store.namespace(namespace) else { return Ok(true) };
-        let (core, shards) = (self.state.core, self.state.shared.shards);
+        let core = self.state.core;
+        let shards = self.state.shared.shards;
         let ours = entries.iter().filter_map(|entry| BlockName::parse(&entry.name));
         let mut ours = ours.filter(|name| name.part.is_kept_by(core, shards));
         Ok(ours.all(|name| store.volumes().all().any(|known| *known == name)))

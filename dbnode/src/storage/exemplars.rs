@@ -96,7 +96,8 @@ impl Exemplars {
             compiled.iter().any(|matchers| matchers.matches_within(labels, &work) == Ok(true))
         };
         let mut budget = self.scanner.read_budget(pending.deadline()).await;
-        let (mut found, mut last) = (Vec::new(), None);
+        let mut found = Vec::new();
+        let mut last = None;
         loop {
             {
                 let store = self.state.store.borrow();

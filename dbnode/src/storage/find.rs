@@ -90,7 +90,9 @@ impl Scanner {
 
     pub(super) async fn read_budget(&self, deadline: Monotonic) -> ReadBudget<'_> {
         let turn = self.turns.begin().await;
-        let (series, samples, checks_memory) = (0, 0, true);
+        let series = 0;
+        let samples = 0;
+        let checks_memory = true;
         ReadBudget {
             scanner: self,
             deadline,
@@ -135,7 +137,8 @@ impl Scanner {
             let loss = self.state.loss_warning.borrow().clone();
             let warnings = corrupt.map(missing).chain(loss).collect();
             let volumes = volumes.list();
-            let (files, moves) = (Vec::new(), store.moves());
+            let files = Vec::new();
+            let moves = store.moves();
             (Matches { memory, files, volumes, warnings, moves }, unchecked, from_ns)
         };
         let labels_of = |series, labels: &mut Vec<u8>| {
@@ -218,7 +221,8 @@ impl Scanner {
         shards: Option<&ShardSet>,
         budget: &mut ReadBudget<'_>,
     ) -> Result<Postings, FetchError> {
-        let (local, core) = (self.state.shared.shards, self.state.store.borrow().core());
+        let local = self.state.shared.shards;
+        let core = self.state.store.borrow().core();
         let mut ours = Vec::new();
         for (at, row) in rows.iter().enumerate() {
             let hash = file.hash(row.0, local).map_err(|_| FetchError::Undecodable)?;
@@ -471,7 +475,8 @@ impl<'a> ReadBudget<'a> {
         if self.series < SERIES_PER_LOOK && self.samples < SAMPLES_PER_LOOK {
             return Ok(());
         }
-        (self.series, self.samples) = (0, 0);
+        self.series = 0;
+        self.samples = 0;
         self.look().await
     }
 

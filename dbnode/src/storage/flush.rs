@@ -282,7 +282,8 @@ impl FlushManager {
                 // The next log generation redefines all series, so renumbering them now costs
                 // nothing. An unreleased log may have samples of series that have none in memory,
                 // and deleting those requires the series to exist.
-                let (may_evict, (wanted, _)) = (self.is_log_released.get(), self.cleanups.get());
+                let may_evict = self.is_log_released.get();
+                let (wanted, _) = self.cleanups.get();
                 if may_evict {
                     self.evict_series(self.is_cleanup_pending()).await;
                 }
@@ -316,7 +317,8 @@ impl FlushManager {
     /// Before shutdown, waits for a long commit log to be flushed. The node keeps serving during a
     /// flush, which it cannot do while it replays the log at the next startup.
     pub async fn shorten_log(&self) {
-        let (before, until) = (self.stats.get(), time::now().plus(STOP_WAIT_MAX));
+        let before = self.stats.get();
+        let until = time::now().plus(STOP_WAIT_MAX);
         let should_stop = || {
             let stats = self.stats.get();
             // The first flush of a run does not release the log.
@@ -390,7 +392,8 @@ impl FlushManager {
         if bytes < log_bytes_max {
             return false;
         }
-        let (mut active, mut new_label_bytes) = (0, 0);
+        let mut active = 0;
+        let mut new_label_bytes = 0;
         for series in self.state.store.borrow().namespaces().map(NamespaceStore::active_series) {
             active += series.count;
             new_label_bytes += series.new_label_bytes;
@@ -513,13 +516,15 @@ impl FlushManager {
         };
         let since_ns = self.begun_ns.get();
         let needed = |SegmentId { epoch, core, seq }| {
-            let (from, until) = (seq + 1, seq + 1);
+            let from = seq + 1;
+            let until = seq + 1;
             ((epoch, core), Some(NeededSegments { from, until, since_ns }))
         };
         let files = written.iter().flat_map(|(namespace, files)| {
             files.iter().map(|file| (*namespace, file.name)).collect::<Vec<_>>()
         });
-        let (new, logs) = (files.collect(), last.into_iter().map(needed).collect());
+        let new = files.collect();
+        let logs = last.into_iter().map(needed).collect();
         self.files.register.note(RegisterChange { gone: Vec::new(), new, logs }).await;
         Ok(())
     }

@@ -124,7 +124,8 @@ impl WindowManager {
         learned: &[LearnedSeries],
     ) {
         let Some((mut late, closed_ns)) = self.late_for_targets(to, samples) else { return };
-        let (now_ns, mut learned) = (self.state.now_ns(), learned.iter().peekable());
+        let now_ns = self.state.now_ns();
+        let mut learned = learned.iter().peekable();
         for (position, sample) in (0..).zip(samples) {
             let named = learned.next_if(|one| one.position == position).map(|one| one.series);
             let series = named.or(sample.series.to_ordinal()).map(SeriesOrdinal);
@@ -193,8 +194,10 @@ impl WindowManager {
         reader.read_for_query(false);
         reader.want_details(true);
         let bytes_max = OUTPUT_BYTES + OUTPUT_BYTES_PER_SERIES * reader.selection.len();
-        let (mut picker, mut chosen) = (LabelPicker::new(None), Chosen::default());
-        let (mut omitted, mut omissions) = (Vec::new(), 0);
+        let mut picker = LabelPicker::new(None);
+        let mut chosen = Chosen::default();
+        let mut omitted = Vec::new();
+        let mut omissions = 0;
         for at in 0..reader.selection.len() {
             if !reader.read(at, &mut budget).await? {
                 break;

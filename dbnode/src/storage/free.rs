@@ -61,7 +61,8 @@ impl Deleter {
         shards: &ShardSet,
         serves: &impl Fn() -> bool,
     ) -> Result<(), DeleteError> {
-        let (all, map) = (Matchers::compile(&[])?, self.state.shared.shards);
+        let all = Matchers::compile(&[])?;
+        let map = self.state.shared.shards;
         // As long as the list is held, the ordinals stay valid.
         let search = |of: &mut NamespaceStore| (of.search_all_time(&all), of.volumes().list());
         let Some((found, _list)) = self.state.with(namespace, search) else { return Ok(()) };
@@ -90,11 +91,14 @@ impl Deleter {
         let map = self.state.shared.shards;
         let is_leaving = |labels: &[u8]| shards.contains_hash(map.hash_of(labels));
         for namespace in self.state.namespaces() {
-            let (mut leaving, mut found, mut last) = (BTreeSet::new(), Vec::new(), None);
+            let mut leaving = BTreeSet::new();
+            let mut found = Vec::new();
+            let mut last = None;
             loop {
                 {
                     let store = self.state.store.borrow();
-                    let (place, ever) = ((last.as_ref(), SERIES_AT_ONCE), (i64::MIN, i64::MAX));
+                    let place = (last.as_ref(), SERIES_AT_ONCE);
+                    let ever = (i64::MIN, i64::MAX);
                     last = store.exemplars().find(namespace, place, ever, is_leaving, &mut found);
                 }
                 leaving.extend(found.drain(..).map(|one| one.series));
@@ -117,7 +121,8 @@ impl Deleter {
             true => i64::MIN,
             false => self.state.kept_from(namespace).saturating_add(EXPIRES_SOON.0),
         };
-        let (mut purged, mut tried) = (PurgeResult::nothing(), BTreeSet::new());
+        let mut purged = PurgeResult::nothing();
+        let mut tried = BTreeSet::new();
         let until = time::now().plus(REWRITE_FOR);
         loop {
             let _turn = self.compactor.lock.acquire(1).await;

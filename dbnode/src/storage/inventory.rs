@@ -231,7 +231,8 @@ impl Reads {
     ) -> Result<Option<LabelCounts>, FetchError> {
         let mut counts = LabelCounts::default();
         let [mut metrics, mut pairs, mut focus] = [(); 3].map(|()| TopPairs::new(job.pairs_max));
-        let (mut among, mut next) = (None, 0);
+        let mut among = None;
+        let mut next = 0;
         loop {
             {
                 let store = self.state.store.borrow();
@@ -264,7 +265,8 @@ impl Reads {
             next += PAIRS_PER_LOOK;
             budget.look().await?;
         }
-        (counts.metrics, counts.pairs) = (metrics.take(), pairs.take());
+        counts.metrics = metrics.take();
+        counts.pairs = pairs.take();
         counts.focus = focus.take();
         Ok(Some(counts))
     }

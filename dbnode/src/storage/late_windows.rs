@@ -29,7 +29,8 @@ impl WindowManager {
         match request {
             LateRequest::Look => {}
             LateRequest::Take(start_ns, resolution) => {
-                let (range, store) = ((start_ns, resolution), self.state.store.borrow());
+                let range = (start_ns, resolution);
+                let store = self.state.store.borrow();
                 taken = self.downsampler.borrow_mut().take_late(range, &store, now_ns);
             }
             LateRequest::End(resolution, made) => {
@@ -176,7 +177,8 @@ impl WindowManager {
 
     /// Adds the dirty windows of a file.
     fn add_record(&self, record: &DirtyRecord) {
-        let (now_ns, source) = (self.state.now_ns(), self.state.catalog().unaggregated().id);
+        let now_ns = self.state.now_ns();
+        let source = self.state.catalog().unaggregated().id;
         self.downsampler.borrow_mut().restore_late(record, now_ns);
         let within = (self.state.kept_from(source), now_ns.saturating_add(CLOCK_BEHIND_MAX.0));
         self.late_samples.borrow_mut().restore(&record.unsent, within);

@@ -81,7 +81,8 @@ impl Scanner {
         scope: Scope<'a>,
         mut budget: ReadBudget<'a>,
     ) -> Result<SeriesReader<'a>, FetchError> {
-        let (mut parts, mut warnings) = (Vec::with_capacity(sources.len()), Vec::new());
+        let mut parts = Vec::with_capacity(sources.len());
+        let mut warnings = Vec::new();
         for source in sources {
             let theirs = scope.second.map_or(i64::MIN, |second| second.serves_from_ms(source));
             let from_ms = self.serves_from_ms(source, sources).max(theirs);
@@ -89,15 +90,24 @@ impl Scanner {
             let (reader, missing) =
                 self.reader(source.namespace, selectors, range_ns, scope, &mut budget).await?;
             warnings.extend(missing);
-            let (resolution_ms, numbers) = (source.resolution_ms, Vec::new());
+            let resolution_ms = source.resolution_ms;
+            let numbers = Vec::new();
             parts.push(NamespacePart { reader, resolution_ms, numbers, next: 0, is_present: true });
         }
         let len = match parts.as_slice() {
             [part] => part.reader.selection.len(),
             _ => self.unite(&mut parts, &mut budget).await?,
         };
-        let (resolutions, merged, starts, choice) = Default::default();
-        Ok(SeriesReader { budget, parts, len, warnings, resolutions, merged, starts, choice })
+        Ok(SeriesReader {
+            budget,
+            parts,
+            len,
+            warnings,
+            resolutions: Vec::new(),
+            merged: ReadBuffer::default(),
+            starts: Vec::new(),
+            choice: ChosenRuns::default(),
+        })
     }
 
     /// The time from which a namespace is read. The unaggregated namespace only adds the newest
@@ -290,7 +300,8 @@ impl SeriesReader<'_> {
         }
         let mut pieces = self.choice.pieces.iter().peekable();
         while let Some(SampleRun { part, samples }) = pieces.next() {
-            let (buffer, resolution_ms) = (&parts[*part].reader.buffer, parts[*part].resolution_ms);
+            let buffer = &parts[*part].reader.buffer;
+            let resolution_ms = parts[*part].resolution_ms;
             let times = &buffer.times_ms[samples.clone()];
             self.merged.times_ms.extend_from_slice(times);
             self.merged.values.extend_from_slice(&buffer.values[samples.clone()]);
@@ -316,7 +327,8 @@ impl SeriesReader<'_> {
             _ => &self.merged,
         };
         let ReadBuffer { times_ms, values, histograms, .. } = buffer;
-        let (starts, resolutions) = (&self.starts, &self.resolutions);
+        let starts = &self.starts;
+        let resolutions = &self.resolutions;
         Samples { times_ms, values, histograms, starts, resolutions }
     }
 
@@ -395,7 +407,8 @@ impl ChosenRuns {
         self.pieces.clear();
         let coarse = times(part);
         // The next coarser sample, and the time of the newest finer one before it.
-        let (mut next, mut newest) = (0, None);
+        let mut next = 0;
+        let mut newest = None;
         // An unaggregated sample is only displaced by one with the same timestamp.
         let covered_ms = resolution_ms.max(1);
         let is_free = |time: i64, newest: Option<i64>| {
@@ -488,7 +501,9 @@ mod tests {
                 let all = (0..40).map(|number| i64::from(number * every));
                 all.filter(|_| random.below(10) < most).collect()
             };
-            let (fine, middle, coarse) = (times(1, 3), times(5, 5), times(15, 9));
+            let fine = times(1, 3);
+            let middle = times(5, 5);
+            let coarse = times(15, 9);
             let parts = [(0, fine.as_slice()), (5, &middle), (15, &coarse)];
             let mut wanted: Vec<(i64, usize)> = Vec::new();
             for (part, (resolution, times)) in parts.iter().enumerate() {

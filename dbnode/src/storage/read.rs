@@ -128,7 +128,8 @@ impl Reads {
         let mut budget = self.scanner.read_budget(pending.deadline()).await;
         trace.note_turn();
         budget.cancel_if(&is_canceled);
-        let (sources, selectors) = (&request.sources, [fragment.selection.matchers.as_slice()]);
+        let sources = &request.sources;
+        let selectors = [fragment.selection.matchers.as_slice()];
         let scope = Scope { shards: request.shards.as_deref(), second: pending.second.as_deref() };
         let series = self.scanner.series(sources, &selectors, reach, scope, budget);
         let mut series = series.await?;
@@ -137,7 +138,9 @@ impl Reads {
         response.warnings = std::mem::take(&mut series.warnings);
         response.warnings.extend(scope.second.iter().flat_map(|second| second.warnings()).cloned());
         response.matched = series.len() as u64;
-        (response.with_samples, response.aggregated, response.bytes) = (0, 0, 0);
+        response.with_samples = 0;
+        response.aggregated = 0;
+        response.bytes = 0;
         response.docs = self.docs(sources, &series, reach.range_ns);
         if response.matched > request.series_max && !request.cut {
             return Err(FetchError::TooManySeries);
@@ -335,7 +338,8 @@ impl Reads {
             self.count_series(docs, matched.min(job.series_max))?;
         }
         let mut out = Vec::new();
-        let (mut samples, mut label_bytes) = (0, 0);
+        let mut samples = 0;
+        let mut label_bytes = 0;
         for at in 0..matched.min(job.series_max) as usize {
             if !series.read(at).await? {
                 break;
@@ -366,7 +370,8 @@ impl Reads {
                 held.grow_to(label_bytes + 16 * samples)?;
             }
             if let Some(details) = &mut details {
-                let (starts, resolutions) = (starts.to_vec(), resolutions.to_vec());
+                let starts = starts.to_vec();
+                let resolutions = resolutions.to_vec();
                 details.series.push(SeriesDetails { starts, resolutions });
             }
             let points = times_ms.iter().copied().zip(values.iter().copied());
@@ -392,7 +397,8 @@ impl Reads {
         budget.cancel_if(&is_canceled);
         let selectors = [request.matchers.as_slice()];
         let scope = Scope { shards: request.shards.as_deref(), second: None };
-        let (mut response, mut bytes) = (RawSeries::default(), 0);
+        let mut response = RawSeries::default();
+        let mut bytes = 0;
         for source in &request.sources {
             let from_ms = self.scanner.serves_from_ms(source, &request.sources);
             let range_ns = request.reach.at(source.resolution_ms, from_ms);

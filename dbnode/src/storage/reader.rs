@@ -50,7 +50,8 @@ impl NamespaceReader<'_> {
     /// Lets later reads skip what query evaluation does not need.
     pub(super) const fn read_for_query(&mut self, wants_newest: bool) {
         if self.theirs.is_empty() && self.tombstones.is_none() {
-            (self.buffer.wants_newest, self.buffer.skips_stamps) = (wants_newest, true);
+            self.buffer.wants_newest = wants_newest;
+            self.buffer.skips_stamps = true;
         }
     }
 
@@ -133,7 +134,8 @@ impl Scanner {
         let theirs = PeerSeries::new(scope, self.state.store.borrow().core(), namespace);
         let selection = self.select(namespace, found, &theirs, budget).await?;
         let range_ns = (from_ns.max(self.visible_from(namespace, purpose)), to_ns);
-        let (loaded, buffer) = ((0..0, LoadedSamples::default()), ReadBuffer::default());
+        let loaded = (0..0, LoadedSamples::default());
+        let buffer = ReadBuffer::default();
         let reader = NamespaceReader {
             state: &self.state,
             namespace,
@@ -157,7 +159,8 @@ impl Scanner {
         mut budget: ReadBudget<'_>,
         each: &mut impl FnMut(&[u8], &ReadBuffer),
     ) -> Result<(), FetchError> {
-        let (selectors, scope) = ([matchers], Scope::default());
+        let selectors = [matchers];
+        let scope = Scope::default();
         let reader = self.reader(namespace, &selectors, range_ns, scope, &mut budget);
         let (mut reader, _) = reader.await?;
         for at in 0..reader.selection.len() {

@@ -16,7 +16,8 @@ const CLOSE_EVERY: Duration = Duration::from_secs(1);
 impl DbNode {
     /// Releases open block files and the free memory of the core's threads; never returns.
     pub async fn release_when_scarce(&self) {
-        let (memory, mut closed_at) = (&self.state.shared.memory, time::now());
+        let memory = &self.state.shared.memory;
+        let mut closed_at = time::now();
         loop {
             self.flusher.next_look(LOOK_EVERY).await;
             if !memory.is_scarce() {

@@ -171,8 +171,10 @@ impl Retention {
         };
         let HiddenFiles { files, bytes, range_ns } = *hidden;
         let [from, to] = [range_ns.0, range_ns.1].map(|ns| Timestamp(ns).second().to_string());
-        let (retention, free_after) = (namespace.options.retention, self.state.shared.free_after);
-        let (name, core) = (&namespace.name, self.state.core.0);
+        let retention = namespace.options.retention;
+        let free_after = self.state.shared.free_after;
+        let name = &namespace.name;
+        let core = self.state.core.0;
         if free_after.is_zero() {
             tracing::info!(
                 namespace = name, core, %retention, files, bytes, from, to,

@@ -61,7 +61,8 @@ impl Scrubber {
     /// The files that this core owns in all namespaces, with their sizes. Returns names rather than
     /// handles, because a held handle keeps a compacted file from being removed.
     fn own_files(&self) -> Vec<(NamespaceId, BlockName, u64)> {
-        let (core, shards) = (self.state.core, self.state.shared.shards);
+        let core = self.state.core;
+        let shards = self.state.shared.shards;
         let store = self.state.store.borrow();
         let all = store.namespaces().flat_map(|store| {
             let files = store.volumes().list();

@@ -86,7 +86,8 @@ impl Snapshotter {
     }
 
     async fn link_files(&self, dir: &Path, split: Option<Split>) -> Result<(), SnapshotError> {
-        let (mut segments, mut files) = (Vec::new(), BTreeSet::new());
+        let mut segments = Vec::new();
+        let mut files = BTreeSet::new();
         if let Some(split) = split {
             let last = self.state.log.split_off(split).await?;
             segments = self.link_log(dir, last).await?;

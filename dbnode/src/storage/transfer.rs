@@ -70,9 +70,17 @@ impl Transfers {
         compactor: Rc<Compactor>,
         windows: Rc<WindowManager>,
     ) -> Self {
-        let (offers, last_offer) = Default::default();
         let received_until_ns = Cell::new(i64::MIN);
-        Self { state, files, flusher, compactor, windows, offers, last_offer, received_until_ns }
+        Self {
+            state,
+            files,
+            flusher,
+            compactor,
+            windows,
+            offers: Rc::default(),
+            last_offer: Cell::default(),
+            received_until_ns,
+        }
     }
 
     fn own_part(&self) -> ShardRange {

@@ -56,7 +56,8 @@ impl WindowManager {
         let config = &catalog.downsampling;
         let builder = self.downsampler.borrow_mut().begin_job(window_job);
         let mut builder = builder.filter(|_| config.digest == *rules).ok_or_else(other_rules)?;
-        let (shards, second) = (read.shards.as_ref(), pending.second.as_deref());
+        let shards = read.shards.as_ref();
+        let second = pending.second.as_deref();
         let is_alone = *look == Lookback::Both && !second.is_some_and(SecondReplica::has_samples);
         let mut past = None;
         if is_alone && !second.is_some_and(|second| self.lacks_deletions_of(second)) {
@@ -138,8 +139,8 @@ impl WindowManager {
     ) -> Result<bool, FetchError> {
         let is_canceled = || pending.reply.is_abandoned();
         let mut budget = self.budget_for(pending, &is_canceled).await;
-        let (shards, mut values) =
-            (pending.request.read.shards.as_deref(), WindowValues::default());
+        let shards = pending.request.read.shards.as_deref();
+        let mut values = WindowValues::default();
         loop {
             let added = self.with_downsampler(|downsampler| {
                 downsampler.add_cached(builder, (&self.state.store.borrow(), shards), &mut values)
@@ -163,13 +164,15 @@ impl WindowManager {
         builder: &mut WindowBuilder<'_>,
         deliver: &mut impl AsyncFnMut(WindowValues) -> Result<(), E>,
     ) -> Result<(), FetchError> {
-        let (read, is_canceled) = (&pending.request.read, || pending.reply.is_abandoned());
+        let read = &pending.request.read;
+        let is_canceled = || pending.reply.is_abandoned();
         let budget = self.budget_for(pending, &is_canceled).await;
         let scope = Scope { shards: read.shards.as_deref(), second };
         let selectors = [matchers];
         let mut series =
             self.scanner.series(&read.sources, &selectors, range_ns.into(), scope, budget).await?;
-        let (mut samples, mut values) = (Vec::new(), WindowValues::default());
+        let mut samples = Vec::new();
+        let mut values = WindowValues::default();
         for at in 0..series.len() {
             let is_needed = {
                 let store = self.state.store.borrow();

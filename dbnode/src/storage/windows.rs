@@ -37,9 +37,17 @@ impl WindowManager {
         let mut downsampler = Downsampler::new(state.shared.shards);
         downsampler.set(Arc::clone(&state.catalog.borrow().downsampling), time::wall_ns());
         let downsampler = RefCell::new(downsampler);
-        let ((late_samples, is_restored), late_file_lock) = (Default::default(), Semaphore::new(1));
+        let late_file_lock = Semaphore::new(1);
         let late_writes = Gate::new();
-        Self { state, scanner, downsampler, late_samples, is_restored, late_file_lock, late_writes }
+        Self {
+            state,
+            scanner,
+            downsampler,
+            late_samples: RefCell::default(),
+            is_restored: Cell::default(),
+            late_file_lock,
+            late_writes,
+        }
     }
 
     #[must_use]
@@ -94,7 +102,8 @@ impl WindowManager {
 
     /// A time after which the core has no sample in a namespace; `None` if it has none at all.
     async fn newest_ns(&self, namespace: NamespaceId) -> Option<i64> {
-        let (last_block_ns, now_ns) = (self.last_block_ns(namespace)?, self.state.now_ns());
+        let last_block_ns = self.last_block_ns(namespace)?;
+        let now_ns = self.state.now_ns();
         let mut budget = self.scanner.read_budget(time::now().plus(READ_MAX)).await;
         budget.ignore_memory_limit();
         let mut newest_ns = now_ns.min(last_block_ns);

@@ -25,7 +25,8 @@ fn writes_have_the_core_between_two_slices_of_many_queries() {
         let turns = QueryTurns::default();
         let queries: Vec<_> = (0..4)
             .map(|_| {
-                let (turns, slices) = (turns.clone(), Rc::clone(&slices));
+                let turns = turns.clone();
+                let slices = Rc::clone(&slices);
                 spawn_join(async move {
                     let mut turn = turns.begin().await;
                     for _ in 0..10 {
@@ -38,7 +39,8 @@ fn writes_have_the_core_between_two_slices_of_many_queries() {
                 })
             })
             .collect();
-        let (written, recorded) = (Rc::clone(&writes), Rc::clone(&slices));
+        let written = Rc::clone(&writes);
+        let recorded = Rc::clone(&slices);
         let write = spawn_join(async move {
             while recorded.borrow().len() < 40 {
                 written.borrow_mut().push(time::now());
@@ -50,7 +52,8 @@ fn writes_have_the_core_between_two_slices_of_many_queries() {
             query.await;
         }
         write.await;
-        let (slices, writes) = (slices.borrow(), writes.borrow());
+        let slices = slices.borrow();
+        let writes = writes.borrow();
         assert_eq!(slices.len(), 40);
         for two in slices.windows(2) {
             let between = two[0].1..two[1].0;

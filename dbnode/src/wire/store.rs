@@ -58,10 +58,15 @@ impl Wire for StoreSamples {
     fn write(&self, out: &mut Vec<u8>) {
         self.to.write(out);
         let mut coded = Payload::default();
-        let (mut named, mut extras) = (MarkWriter::default(), MarkWriter::default());
-        let (mut used, mut name, mut start_ms) = (Vec::new(), None, 0_i64);
-        let (mut stamps, mut stamp_ms) = (MarkWriter::default(), 0_i64);
-        let (mut series, mut has_labels) = (u32::MAX, false);
+        let mut named = MarkWriter::default();
+        let mut extras = MarkWriter::default();
+        let mut used = Vec::new();
+        let mut name = None;
+        let mut start_ms = 0_i64;
+        let mut stamps = MarkWriter::default();
+        let mut stamp_ms = 0_i64;
+        let mut series = u32::MAX;
+        let mut has_labels = false;
         coded.samples(self.samples.as_slice().iter().map(|sample| {
             let ordinal = sample.series.to_ordinal();
             has_labels |= ordinal.is_none();
@@ -103,10 +108,12 @@ impl Wire for StoreSamples {
     fn read(from: &mut Reader<'_>) -> Result<Self, WireError> {
         let to = Wire::read(from)?;
         let coded = from.bytes()?;
-        let (named, extras) = (Marks::new(from.bytes()?)?, Marks::new(from.bytes()?)?);
+        let named = Marks::new(from.bytes()?)?;
+        let extras = Marks::new(from.bytes()?)?;
         let used = from.bytes()?;
         from.reserve(used.len())?;
-        let (stamps, details) = (Marks::new(from.bytes()?)?, Details::NONE);
+        let stamps = Marks::new(from.bytes()?)?;
+        let details = Details::NONE;
         let mut side = SideData { named, extras, stamps, used, consumed: 0, name: None, details };
         let mut samples = Samples::default();
         match Entries(coded).next() {
@@ -160,7 +167,8 @@ impl SideData<'_> {
         let mut all = Vec::with_capacity(coded.remaining() as usize);
         for sample in coded.by_ref().take(unmarked) {
             let SeriesSample { series, ts_ns, bits: value_bits } = sample.map_err(malformed)?;
-            let (series, timestamp) = (SeriesRef::ordinal(series), Timestamp(ts_ns));
+            let series = SeriesRef::ordinal(series);
+            let timestamp = Timestamp(ts_ns);
             all.push(Sample { series, timestamp, value_bits });
         }
         let mut samples = Samples::from(all);
@@ -218,7 +226,8 @@ impl SideData<'_> {
 
     /// The offset and the length of the next `len` bytes of the buffer.
     fn place(&mut self, len: usize) -> Result<(u32, u32), WireError> {
-        let (offset, end) = (self.consumed, self.consumed.checked_add(len));
+        let offset = self.consumed;
+        let end = self.consumed.checked_add(len);
         let end = end.filter(|end| *end <= self.used.len());
         self.consumed = end.ok_or(WireError::Malformed("labels past the end"))?;
         let place = (u32::try_from(offset), u32::try_from(len));

@@ -48,7 +48,8 @@ fn time_ms(random: &mut Random) -> i64 {
 }
 
 pub(super) fn labels(random: &mut Random) -> Labels {
-    let (i, job) = (random.below(1000).to_string(), text(random) + "x");
+    let i = random.below(1000).to_string();
+    let job = text(random) + "x";
     Labels::from_pairs([("__name__", "m_total"), ("i", &i), ("job", &job)]).unwrap()
 }
 
@@ -147,8 +148,14 @@ fn partial(request: &EvaluateFragment, random: &mut Random) -> Partial {
 
 fn steps(random: &mut Random) -> Box<FragmentSteps> {
     let mut time = || Duration::from_nanos(number(random));
-    let (waited, searched, read, evaluated) = (time(), time(), time(), time());
-    let (series, samples, files, disk_bytes) = (1, number(random), 3, number(random));
+    let waited = time();
+    let searched = time();
+    let read = time();
+    let evaluated = time();
+    let series = 1;
+    let samples = number(random);
+    let files = 3;
+    let disk_bytes = number(random);
     Box::new(FragmentSteps {
         waited,
         searched,
@@ -170,8 +177,10 @@ fn fragment_result(request: &EvaluateFragment, random: &mut Random) -> FragmentR
         resolutions_ms: some(random, time_ms),
         bytes: number(random),
         metrics: some(random, |random| {
-            let (no_samples, with_samples) = (number(random), number(random));
-            let (aggregated, unaggregated) = (number(random), number(random));
+            let no_samples = number(random);
+            let with_samples = number(random);
+            let aggregated = number(random);
+            let unaggregated = number(random);
             let stats = MetricStats { no_samples, with_samples, aggregated, unaggregated };
             (text(random), stats)
         }),
@@ -219,8 +228,7 @@ fn series_read(random: &mut Random) -> SeriesRead {
 }
 
 fn series(random: &mut Random) -> Series {
-    let (labels, mut series) = (labels(random), Series::default());
-    series.labels = labels;
+    let mut series = Series { labels: labels(random), ..Series::default() };
     let mut time_ms = 1_800_000_000_000;
     for _ in 0..random.below(2000) {
         time_ms += random.of(&[15_000, 15_000, 15_001, 60_000]);
@@ -252,7 +260,8 @@ fn read_raw(random: &mut Random) -> ReadRaw {
 
 fn raw_series(random: &mut Random) -> RawSeries {
     let one = |random: &mut Random| {
-        let (mut series, mut runs) = (PackedSeries::default(), Runs::default());
+        let mut series = PackedSeries::default();
+        let mut runs = Runs::default();
         for _ in 0..random.below(4) {
             runs.clear();
             let end = random.below(100);
@@ -266,7 +275,8 @@ fn raw_series(random: &mut Random) -> RawSeries {
     let deletion = |random: &mut Random| {
         let [from_ns, to_ns, stamp_ms] = [(); 3].map(|()| time_ms(random));
         let cover = m3_shard::stamps::DeletionScope { from_ns, to_ns, stamp_ms };
-        let (namespace, matchers) = (NamespaceId(1), some(random, matcher));
+        let namespace = NamespaceId(1);
+        let matchers = some(random, matcher);
         m3_shard::tombstones::Deletion { namespace, matchers, cover }
     };
     let deletions = some(random, deletion);
@@ -310,7 +320,8 @@ fn series_exemplars(random: &mut Random) -> SeriesExemplars {
 
 fn store_exemplars(random: &mut Random) -> StoreExemplars {
     let one = |random: &mut Random| {
-        let (series, exemplar) = (labels(random), exemplar(random));
+        let series = labels(random);
+        let exemplar = exemplar(random);
         SeriesExemplar { series, exemplar }
     };
     StoreExemplars {
@@ -341,7 +352,8 @@ fn send<R: DataRequest + Debug>(request: &R, result: &R::Response) -> Encoded {
     let bytes = bytes_of(|out| request.write(out));
     let there = R::read(&mut Reader::new(&bytes, MEMORY_MAX)).unwrap();
     assert_eq!(format!("{there:?}"), format!("{request:?}"));
-    let (name, result) = (type_name::<R>(), bytes_of(|out| R::write_result(result, out)));
+    let name = type_name::<R>();
+    let result = bytes_of(|out| R::write_result(result, out));
     Encoded { name, request: bytes, result, again }
 }
 
@@ -383,7 +395,8 @@ fn newer_messages_may_be_longer() {
     let mut random = Random::new("newer_messages_may_be_longer");
     for _ in 0..300 {
         let Encoded { name, mut request, mut result, again } = sent(&mut random);
-        let (short, short_result) = (request.clone(), result.clone());
+        let short = request.clone();
+        let short_result = result.clone();
         for message in [&mut request, &mut result] {
             (0..=random.below(20)).for_each(|_| message.push(random.below(256_u32) as u8));
         }
@@ -428,7 +441,8 @@ fn a_request_may_lack_fields_or_have_unknown_ones() {
     message!(Newer { scalars = 3, kept = 1, list = 4, option = 500 });
 
     let mut random = Random::new("a_request_may_lack_fields_or_have_unknown_ones");
-    let (kept, list) = (text(&mut random), vec![matcher(&mut random)]);
+    let kept = text(&mut random);
+    let list = vec![matcher(&mut random)];
     let scalars = ((true, -1), (0.5, Duration::MAX));
     let newer = Newer { scalars, kept: kept.clone(), list, option: Some(7) };
     let bytes = bytes_of(|out| (newer, true).write(out));
@@ -459,7 +473,8 @@ fn a_field_may_be_longer() {
 #[test]
 fn corrupt_messages_do_no_harm() {
     let mut random = Random::new("corrupt_messages_do_no_harm");
-    let (mut rejected, mut accepted) = (0, 0);
+    let mut rejected = 0;
+    let mut accepted = 0;
     for _ in 0..20_000 {
         let Encoded { name, mut request, mut result, again } = sent(&mut random);
         let bytes = if random.below(2) == 0 { &mut request } else { &mut result };
@@ -546,7 +561,8 @@ fn messages_never_change() {
     let buffer = series.as_bytes().to_vec();
     let named = SeriesRef::labels(0, buffer.len() as u32);
     for (ns, series) in (0..).zip([SeriesRef::ordinal(5), SeriesRef::ordinal(6), named]) {
-        let (timestamp, value_bits) = (Timestamp(1_000_000 * ns), (ns as f64 / 4.0).to_bits());
+        let timestamp = Timestamp(1_000_000 * ns);
+        let value_bits = (ns as f64 / 4.0).to_bits();
         samples.push(Sample { series, timestamp, value_bits });
     }
     samples.note_details(Details::begun(77));

@@ -35,9 +35,11 @@ pub(crate) struct Core {
 /// A namespace that keeps everything, for samples as they are sent or with a resolution.
 #[must_use]
 pub(crate) fn namespace(id: u32, resolution: Option<Span>, holds_all: bool) -> Namespace {
-    let (retention, block) = (Span::from_s(48 * 3600), Span::from_s(3600));
+    let retention = Span::from_s(48 * 3600);
+    let block = Span::from_s(3600);
     let options = StoreOptions { retention, block, window: None };
-    let (id, name) = (NamespaceId(id), format!("n{id}"));
+    let name = format!("n{id}");
+    let id = NamespaceId(id);
     Namespace { id, name, options, resolution, holds_all, registered: true }
 }
 
@@ -52,7 +54,8 @@ pub(crate) fn catalog(namespaces: &[Namespace]) -> Arc<Catalog> {
 impl Core {
     pub(crate) async fn start(shards: ShardMap, core: u16, catalog: &Arc<Catalog>) -> Self {
         let dir = TempDir::in_memory("replicas");
-        let (log_dir, blocks_dir) = (dir.path().join("log"), dir.path().join("blocks"));
+        let log_dir = dir.path().join("log");
+        let blocks_dir = dir.path().join("blocks");
         std::fs::create_dir_all(&log_dir).expect("the directory is ours");
         let id = CoreId(core);
         let mut store = CoreStore::new(id, shards, blocks_dir);
@@ -117,7 +120,8 @@ impl Core {
         send: impl AsyncFnOnce(&DbNode, CoreRequest<R>),
     ) -> R::Response {
         let (reply, response) = oneshot();
-        let (second, budget) = (second.cloned(), None);
+        let second = second.cloned();
+        let budget = None;
         let pending = CoreRequest { request, time_left: PATIENCE, budget, second, reply };
         send(&self.node, pending).await;
         response.await.expect("it responds")

@@ -93,8 +93,8 @@ impl Giver {
 fn freed_shards_are_hidden_and_what_comes_back_is_not() {
     run_here(Driver::Epoll, async {
         let giver = Giver::start(&mut Random::new("freed_shards_are_hidden")).await;
-        let (node, [leaving, staying]) =
-            (&giver.core.node, [giver.leaving.len(), giver.staying.len()]);
+        let node = &giver.core.node;
+        let [leaving, staying] = [giver.leaving.len(), giver.staying.len()];
         // The samples are only in a file, in a file and in memory, and only in memory.
         for hours_ago in [2, 1] {
             giver.write_all(hours_ago).await;

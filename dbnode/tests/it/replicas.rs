@@ -56,7 +56,8 @@ struct Outcome {
 impl Replica {
     async fn start(core_count: u16, namespaces: &[Namespace]) -> Self {
         let shards = ShardMap { num_shards: LOCAL_SHARDS, core_count, hash_seed: 7 };
-        let (mut cores, catalog) = (Vec::new(), catalog(namespaces));
+        let mut cores = Vec::new();
+        let catalog = catalog(namespaces);
         for core in 0..core_count {
             cores.push(Core::start(shards, core, &catalog).await);
         }
@@ -68,7 +69,8 @@ impl Replica {
         for row in rows {
             let core = self.shards.core_of(self.shards.shard_of(row.labels.as_bytes()));
             let batch = batches.entry((core.index(), row.namespace)).or_default();
-            let (series, timestamp) = (batch.series(&row.labels).unwrap(), Timestamp(row.ts_ns));
+            let series = batch.series(&row.labels).unwrap();
+            let timestamp = Timestamp(row.ts_ns);
             match row.histogram {
                 Some(count) => {
                     assert!(batch.append_histogram(series, timestamp, &histogram(count)));
@@ -227,7 +229,8 @@ fn text_of(value: Value) -> String {
 }
 
 fn histogram(count: u64) -> Histogram {
-    let (all, half) = (count as f64, (count / 2) as f64);
+    let all = count as f64;
+    let half = (count / 2) as f64;
     let positive = if count < 2 { vec![(3, all)] } else { vec![(1, half), (3, all - half)] };
     Histogram { count: all, sum: all * 1.5, positive, ..Histogram::default() }
 }
@@ -239,10 +242,12 @@ fn rows(random: &mut Random) -> Vec<Row> {
     for (namespace, step_ms) in [(0, 30_000), (1, 95_000), (2, MINUTE_MS)] {
         for number in 0..14 {
             let name = ["m", "m", "n", "h"][number % 4];
-            let (job, pod) = ((number % 3).to_string(), number.to_string());
+            let job = (number % 3).to_string();
+            let pod = number.to_string();
             let pairs = [("__name__", name), ("job", &job), ("pod", &pod)];
             let labels = Labels::from_pairs(pairs).unwrap();
-            let (mut count, mut ms) = (random.below(1000_u64), NOW_MS - SPAN_MS);
+            let mut count = random.below(1000_u64);
+            let mut ms = NOW_MS - SPAN_MS;
             ms -= ms % step_ms;
             while ms < NOW_MS {
                 count += random.below(9);

@@ -124,7 +124,8 @@ pub(super) fn bind(expr: &Expr, lookup: Lookup) -> Result<Value> {
                 .ok_or_else(|| Error::UnknownFunction { position, name: excerpt(&call.name) })?;
             let mut written = Vec::with_capacity(call.args.len());
             for syntax::Argument { name, value } in &call.args {
-                let (position, value) = (value.position, bind(value, lookup)?);
+                let position = value.position;
+                let value = bind(value, lookup)?;
                 written.push(Written { name: name.as_deref(), position, value });
             }
             Value::Series(bind_call(function, position, written)?)
@@ -143,21 +144,25 @@ pub(super) fn bind_call(
     for (index, Written { name, position, value }) in written.into_iter().enumerate() {
         let slot = match name {
             Some(name) => params.iter().position(|param| param.name == name).ok_or_else(|| {
-                let (name, signature) = (excerpt(name), function.signature());
+                let name = excerpt(name);
+                let signature = function.signature();
                 Error::UnknownParameter { position, name, signature }
             }),
             None => ((index < params.len()).then_some(index))
                 .or_else(|| params.iter().position(|param| param.is_multiple))
                 .ok_or_else(|| Error::ExtraArgument { position, signature: function.signature() }),
         }?;
-        let (param, argument) = (&params[slot], &mut arguments[slot]);
+        let param = &params[slot];
+        let argument = &mut arguments[slot];
         if matches!(value, Value::None) && !param.is_required {
             continue;
         }
         if !argument.is_given {
-            (argument.position, argument.is_given) = (position, true);
+            argument.position = position;
+            argument.is_given = true;
         } else if !param.is_multiple {
-            let (parameter, signature) = (param.name, function.signature());
+            let parameter = param.name;
+            let signature = function.signature();
             return Err(Error::RepeatedArgument { position, parameter, signature });
         }
         argument.values.push(convert(value, param).map_err(|value| Error::InvalidArgument {
@@ -173,7 +178,8 @@ pub(super) fn bind_call(
     }
     for (param, argument) in params.iter().zip(&mut arguments).filter(|(_, it)| !it.is_given) {
         if param.is_required {
-            let (parameter, signature) = (param.name, function.signature());
+            let parameter = param.name;
+            let signature = function.signature();
             return Err(Error::MissingArgument { position, parameter, signature });
         }
         argument.values.extend(param.default.map(|default| match default {

@@ -92,7 +92,8 @@ impl<'a> Evaluator<'a> {
         let Value::Series(operand) = compile().map_err(|error| error.in_target(target))? else {
             unreachable!("a target is a path or a call");
         };
-        let (mut bytes, mut work) = (0, 0);
+        let mut bytes = 0;
+        let mut work = 0;
         operand.for_each_source(&mut |source| {
             let mut cache = self.cache.borrow_mut();
             cache.entry(source.text.clone()).or_default().count += 1 + usize::from(is_generated);

@@ -123,10 +123,12 @@ struct Shape {
 impl Shape {
     /// Returns the number of nodes.
     fn add(&mut self, labels: &Labels) -> usize {
-        let (mut nodes, mut end) = (0, 0);
+        let mut nodes = 0;
+        let mut end = 0;
         for (label, value) in labels.iter() {
             if let Some(number) = node_number(label) {
-                (nodes, end) = (nodes + 1, end.max(number.saturating_add(1)));
+                nodes += 1;
+                end = end.max(number.saturating_add(1));
                 self.has_odd_path |= !is_plain(value) || value.contains('.');
             } else if label == METRIC_NAME {
                 self.has_odd_path |= !is_plain(value);
@@ -135,7 +137,8 @@ impl Shape {
             }
         }
         self.has_odd_path |= nodes != end;
-        (self.nodes_min, self.nodes_max) = (self.nodes_min.min(nodes), self.nodes_max.max(nodes));
+        self.nodes_min = self.nodes_min.min(nodes);
+        self.nodes_max = self.nodes_max.max(nodes);
         nodes
     }
 }

@@ -107,6 +107,7 @@ fn downsampling_keeps_the_ends_and_the_peaks() {
         assert_eq!(memory.show("a"), expected);
     }
     assert_eq!(memory.render("a").unwrap()[0].step_ms, 150_000);
-    (memory.request.max_data_points, memory.request.averages_points) = (Some(5), true);
+    memory.request.max_data_points = Some(5);
+    memory.request.averages_points = true;
     assert_eq!(memory.show("a"), "a: 4 2 -2.5 2 2.333333");
 }

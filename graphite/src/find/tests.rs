@@ -42,7 +42,8 @@ fn expand_returns_the_prefixes_of_paths_that_match() {
     };
     for _ in 0..100 {
         let paths: Vec<_> = (0..20).map(|_| draw(&["a", "b", "c"])).collect();
-        let (tree, glob) = (tree(&paths), Glob::parse(&draw(&["a", "*", "*", "{b,c}"])).unwrap());
+        let tree = tree(&paths);
+        let glob = Glob::parse(&draw(&["a", "*", "*", "{b,c}"])).unwrap();
         let regex = glob.regex().unwrap();
         for leaves_only in [true, false] {
             let branches = paths.iter().filter(|_| !leaves_only);

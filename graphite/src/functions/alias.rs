@@ -198,7 +198,8 @@ async fn alias_query(call: &Call<'_>) -> Result<SeriesList> {
 }
 
 fn substr(call: &Call<'_>, name: &str) -> Result<String> {
-    let (left, right) = (name.rfind('(').map_or(0, |at| at + 1), name.find(')'));
+    let left = name.rfind('(').map_or(0, |at| at + 1);
+    let right = name.find(')');
     let path = name.get(left..right.unwrap_or(name.len())).unwrap_or("");
     let nodes = split_nodes(call, path)?;
     let [start, stop] = ["start", "stop"].map(|parameter| match call.integer(parameter) {

@@ -244,7 +244,8 @@ async fn unique(call: &Call<'_>) -> Result<SeriesList> {
 /// Tells for a value whether it is outside the percentiles `n` and 100 - `n` of `values`.
 fn outside(values: &[f64], n: f64) -> impl Fn(f64) -> bool + use<> {
     let n = n.max(100.0 - n);
-    let (low, high) = (percentile(values, 100.0 - n, false), percentile(values, n, false));
+    let low = percentile(values, 100.0 - n, false);
+    let high = percentile(values, n, false);
     move |value| value <= low || value >= high
 }
 
@@ -264,7 +265,8 @@ async fn average_outside_percentile(call: &Call<'_>) -> Result<SeriesList> {
 async fn remove_between_percentile(call: &Call<'_>) -> Result<SeriesList> {
     /// Gathering a value and selecting two percentiles, in points.
     const WORK_PER_VALUE: usize = 10;
-    let (list, n) = (call.input().await?, call.float("n"));
+    let list = call.input().await?;
+    let n = call.float("n");
     let mut is_kept = vec![false; list.series.len()];
     let mut column = Vec::with_capacity(list.series.len());
     for step in 0..list.series.iter().map(|series| series.values.len()).max().unwrap_or(0) {
@@ -281,7 +283,8 @@ async fn remove_between_percentile(call: &Call<'_>) -> Result<SeriesList> {
 }
 
 async fn use_series_above(call: &Call<'_>) -> Result<SeriesList> {
-    let (search, replace) = (call.text("search"), call.text("replace"));
+    let search = call.text("search");
+    let replace = call.text("replace");
     let mut found = Vec::new();
     for series in compare(call, Reducer::Max, "value", f64::gt).await?.series {
         check(&NAME_BYTES, series.name.matches(search).count().saturating_mul(replace.len()))?;

@@ -114,14 +114,19 @@ impl Model {
         call.reserve(length * size_of::<(f64, f64)>())?;
         let mut season = vec![(0.0, 0.0); length];
         let first = self.history_ms.and(series.values.first().copied());
-        let (mut level, mut trend, mut next) = (f64::NAN, 0.0, first.unwrap_or(f64::NAN));
+        let mut level = f64::NAN;
+        let mut trend = 0.0;
+        let mut next = first.unwrap_or(f64::NAN);
         let mut position = 0;
         replace(series, |value| {
-            let (prediction, here) = (next, position);
+            let prediction = next;
+            let here = position;
             position = if here + 1 == length { 0 } else { here + 1 };
             let (seasonal, deviation) = mem::take(&mut season[here]);
             if value.is_nan() {
-                (level, trend, next) = (f64::NAN, 0.0, f64::NAN);
+                level = f64::NAN;
+                trend = 0.0;
+                next = f64::NAN;
                 return new(value, prediction, 0.0);
             }
             let last_level = if level.is_nan() { value } else { level };
@@ -176,7 +181,8 @@ async fn bands(call: &Call<'_>, name: impl Fn(&mut Series, &str)) -> Result<Seri
         list.series.extend([series.clone(), series]);
     }
     let [lower, upper] = ["holtWintersConfidenceLower", "holtWintersConfidenceUpper"];
-    let (delta, mut is_upper) = (call.float("delta"), true);
+    let delta = call.float("delta");
+    let mut is_upper = true;
     call.map(list, |series| {
         is_upper = !is_upper;
         name(series, if is_upper { upper } else { lower });
@@ -204,11 +210,13 @@ async fn confidence_area(call: &Call<'_>) -> Result<SeriesList> {
 
 async fn aberration(call: &Call<'_>) -> Result<SeriesList> {
     let (model, list) = Model::with_input(call).await?;
-    let (naming, delta) = (Naming::plain(call.name()), call.float("delta"));
+    let naming = Naming::plain(call.name());
+    let delta = call.float("delta");
     call.map(list, |series| {
         naming.apply(series);
         model.run(call, series, |value, prediction, deviation| {
-            let (lower, upper) = (prediction - delta * deviation, prediction + delta * deviation);
+            let lower = prediction - delta * deviation;
+            let upper = prediction + delta * deviation;
             match value {
                 _ if value > upper => value - upper,
                 _ if value < lower => value - lower,
@@ -238,11 +246,13 @@ impl Line {
         };
         let count = Some(points().count()).filter(|count| *count > 1)? as f64;
         let (x_sum, y_sum) = points().fold((0.0, 0.0), |sums, (x, y)| (sums.0 + x, sums.1 + y));
-        let (offset, value) = (x_sum / count, y_sum / count);
+        let offset = x_sum / count;
+        let value = y_sum / count;
         let (xy, xx) = points().fold((0.0, 0.0), |(xy, xx), (x, y)| {
             (xy + (x - offset) * (y - value), xx + (x - offset) * (x - offset))
         });
-        let (start_ms, step_ms) = (series.start_ms, series.step_ms as f64);
+        let start_ms = series.start_ms;
+        let step_ms = series.step_ms as f64;
         Some(Self { start_ms, step_ms, offset, value, slope_per_step: xy / xx })
     }
 
@@ -286,7 +296,8 @@ async fn linear_regression(call: &Call<'_>) -> Result<SeriesList> {
     let naming = Naming::new(call.name(), format!(", {times}")).tag("linearRegressions", times);
     let mut lines = lines.into_iter().flatten();
     call.map(list, |series| {
-        let (line, grid) = (lines.next().expect("each remaining series has one"), series.grid());
+        let line = lines.next().expect("each remaining series has one");
+        let grid = series.grid();
         for (index, value) in series.values.iter_mut().enumerate() {
             *value = line.at(grid.time_ms(index));
         }

@@ -103,7 +103,8 @@ async fn area_between(call: &Call<'_>) -> Result<SeriesList> {
     };
     upper.tags.set("areaBetween", 1);
     upper.name = format!("areaBetween({})", upper.path_expression);
-    (lower.name, lower.tags) = (upper.name.clone(), upper.tags.clone());
+    lower.name = upper.name.clone();
+    lower.tags = upper.tags.clone();
     Ok(list)
 }
 

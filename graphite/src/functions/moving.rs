@@ -200,7 +200,8 @@ fn window_points(series: &Series, window_ms: i64) -> usize {
 
 async fn moving(call: &Call<'_>, function: &str, reducer: Reducer) -> Result<SeriesList> {
     let size = Size::new(call)?;
-    let (naming, factor) = (size.naming(call, function), call.x_files_factor("xFilesFactor"));
+    let naming = size.naming(call, function);
+    let factor = call.x_files_factor("xFilesFactor");
     let (mut list, window_ms) = extended_input(call, size).await?;
     let mut reserved_bytes = 0;
     for series in &mut list.series {
@@ -240,7 +241,8 @@ async fn moving_window(call: &Call<'_>) -> Result<SeriesList> {
 
 async fn exponential(call: &Call<'_>) -> Result<SeriesList> {
     let size = Size::new(call)?;
-    let (naming, round) = (size.naming(call, call.name()), rounding(6));
+    let naming = size.naming(call, call.name());
+    let round = rounding(6);
     let weight = match size {
         Size::Points(points) => 2.0 / (points + 1) as f64,
         Size::Milliseconds(ms) => 2.0 / (ms / 1_000 + 1) as f64,

@@ -101,7 +101,8 @@ async fn time_stack(call: &Call<'_>) -> Result<SeriesList> {
     let unit_ms = time::parse_interval(terms)
         .map_err(|_| call.invalid("timeShiftUnit", Kind::Interval.expected()))?;
     let unit_ms = if sign == "-" { -unit_ms } else { unit_ms };
-    let (start, end) = (call.integer("timeShiftStart"), call.integer("timeShiftEnd"));
+    let start = call.integer("timeShiftStart");
+    let end = call.integer("timeShiftEnd");
     check(&FETCHES, end.saturating_sub(start).max(0) as usize)?;
     let mut all = SeriesList { series: Vec::new(), is_sorted: true };
     for multiple in start..end {
@@ -124,7 +125,8 @@ async fn time_stack(call: &Call<'_>) -> Result<SeriesList> {
 }
 
 async fn time_slice(call: &Call<'_>) -> Result<SeriesList> {
-    let (start_ms, end_ms) = (time_ms(call, "startSliceAt")?, time_ms(call, "endSliceAt")?);
+    let start_ms = time_ms(call, "startSliceAt")?;
+    let end_ms = time_ms(call, "endSliceAt")?;
     let [start, end] = ["startSliceAt", "endSliceAt"].map(|name| quote(call.text(name)));
     let naming = Naming::new("timeSlice", format!(", {start}, {end}"))
         .tag("timeSliceStart", start_ms / 1_000)

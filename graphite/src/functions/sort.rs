@@ -167,7 +167,8 @@ pub(super) fn statistic(reducer: Reducer, values: &[f64]) -> f64 {
     if reducer != Reducer::Stddev {
         return reducer.reduce(values);
     }
-    let (average, count) = (Reducer::Average.reduce(values), Reducer::Count.reduce(values));
+    let average = Reducer::Average.reduce(values);
+    let count = Reducer::Count.reduce(values);
     let present = values.iter().filter(|value| !value.is_nan());
     let squares: f64 = present.map(|value| (value - average) * (value - average)).sum();
     if count == 1.0 { 0.0 } else { (squares / (count - 1.0)).sqrt() }

@@ -106,7 +106,8 @@ fn regroup(call: &Call<'_>, series: &mut Series, grid: Grid, reducer: Reducer) -
         let offset_ms = grid.time_ms(step).saturating_sub(series.start_ms);
         series.values.len().min(intervals(offset_ms, series.step_ms) as usize)
     };
-    let (factor, total) = (series.x_files_factor, (grid.step_ms / series.step_ms).max(1) as usize);
+    let factor = series.x_files_factor;
+    let total = (grid.step_ms / series.step_ms).max(1) as usize;
     let mut results = call.nulls(grid.count)?;
     let mut start = first_point(0);
     for (step, result) in results.iter_mut().enumerate() {
@@ -117,7 +118,9 @@ fn regroup(call: &Call<'_>, series: &mut Series, grid: Grid, reducer: Reducer) -
             *result = reducer.reduce(values);
         }
     }
-    (series.start_ms, series.step_ms, series.values) = (grid.start_ms, grid.step_ms, results);
+    series.start_ms = grid.start_ms;
+    series.step_ms = grid.step_ms;
+    series.values = results;
     Ok(())
 }
 
@@ -178,7 +181,8 @@ async fn summarize(call: &Call<'_>) -> Result<SeriesList> {
 
 /// The start of the range, moved back as the argument `alignTo` says.
 fn aligned_start_ms(call: &Call<'_>) -> Result<i64> {
-    let (zone, start_ms) = (&call.request().zone, call.range.start_ms);
+    let zone = &call.request().zone;
+    let start_ms = call.range.start_ms;
     let text = call.text("alignTo");
     // The parameter once was a boolean, which graphite-web now ignores. Editors put it in quotes.
     let is_boolean = ["true", "false"].iter().any(|word| text.eq_ignore_ascii_case(word));
@@ -225,7 +229,8 @@ async fn hitcount(call: &Call<'_>) -> Result<SeriesList> {
         let mut totals = call.nulls(intervals(duration_ms, interval_ms) as usize)?;
         // The first interval starts early, so that the last one ends with the series.
         let lead_ms = (-duration_ms).rem_euclid(interval_ms);
-        let (mut index, mut room_ms) = (0, interval_ms - lead_ms);
+        let mut index = 0;
+        let mut room_ms = interval_ms - lead_ms;
         for rate in &series.values {
             let mut rest_ms = series.step_ms;
             while let Some(total) = totals.get_mut(index).filter(|_| rest_ms > 0) {
@@ -234,14 +239,17 @@ async fn hitcount(call: &Call<'_>) -> Result<SeriesList> {
                     let hits = rate * (part_ms as f64 / 1_000.0);
                     *total = if total.is_nan() { hits } else { *total + hits };
                 }
-                (rest_ms, room_ms) = (rest_ms - part_ms, room_ms - part_ms);
+                rest_ms -= part_ms;
+                room_ms -= part_ms;
                 if room_ms == 0 {
-                    (index, room_ms) = (index + 1, interval_ms);
+                    index += 1;
+                    room_ms = interval_ms;
                 }
             }
         }
         series.start_ms = series.start_ms.saturating_sub(lead_ms);
-        (series.step_ms, series.values) = (interval_ms, totals);
+        series.step_ms = interval_ms;
+        series.values = totals;
         naming.apply(series);
         Ok(())
     })
@@ -252,8 +260,10 @@ async fn hitcount(call: &Call<'_>) -> Result<SeriesList> {
 /// distance and has nulls on both sides.
 fn period(values: &[f64]) -> Option<(usize, usize)> {
     let mut present = (0..values.len()).filter(|index| !values[*index].is_nan());
-    let (first, second) = (present.next()?, present.next()?);
-    let (distance, third) = (second - first, 2 * second - first);
+    let first = present.next()?;
+    let second = present.next()?;
+    let distance = second - first;
+    let third = 2 * second - first;
     let &[before, value, after] = values.get(third - 1..third + 2)? else { return None };
     (before.is_nan() && !value.is_nan() && after.is_nan()).then_some((first, distance))
 }

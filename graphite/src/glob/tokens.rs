@@ -39,7 +39,9 @@ pub(super) fn tokenize(text: &str) -> Result<Vec<Token>, GlobError> {
     let mut characters = text.chars().zip(1..).peekable();
     let mut tokens = Vec::with_capacity(text.len());
     let mut open_braces = Vec::new();
-    let (mut nodes, mut wildcards, mut dot_in_braces) = (1, 0, None);
+    let mut nodes = 1;
+    let mut wildcards = 0;
+    let mut dot_in_braces = None;
     while let Some((character, position)) = characters.next() {
         let token = match next_token(character, position, &mut characters)? {
             Token::Dot if !open_braces.is_empty() => Token::DotInBraces,

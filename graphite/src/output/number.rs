@@ -42,7 +42,8 @@ pub(super) fn push_rounded(out: &mut Vec<u8>, value: f64) {
         rest > 0.5
     });
     if millionths == 1_000_000 {
-        (whole, millionths) = (whole + 1, 0);
+        whole += 1;
+        millionths = 0;
     }
     if value < 0.0 {
         out.push(b'-');

@@ -50,7 +50,8 @@ fn rounding_is_that_of_printf() {
         _ => f64::from_bits(random.below(0x7ff << 52)),
     });
     for value in edges.into_iter().chain(drawn) {
-        let (mut rounded, mut exact) = (Vec::new(), Vec::new());
+        let mut rounded = Vec::new();
+        let mut exact = Vec::new();
         number::push_rounded(&mut rounded, value);
         number::push_exact(&mut exact, -value);
         assert!(rounded.len().max(exact.len()) <= number::NUMBER_BYTES_MAX, "{value}");
@@ -128,7 +129,8 @@ fn formats_of_find() {
         serde_json::from_slice::<Value>(&body).unwrap()
     };
     let tree = |text: &str, leaf: i32| {
-        let (id, branch) = (format!("a.{text}"), 1 - leaf);
+        let id = format!("a.{text}");
+        let branch = 1 - leaf;
         json!({"id": id, "text": text, "leaf": leaf, "expandable": branch, "allowChildren": branch})
     };
     for pretty in [false, true] {

@@ -24,7 +24,8 @@ pub(super) fn name_before(text: &str, symbol: char) -> Option<&str> {
 
 /// The word at the start of `text`, which may be empty.
 pub(super) fn word(text: &str) -> &str {
-    let (mut depth, mut is_escaped) = (0_usize, false);
+    let mut depth = 0_usize;
+    let mut is_escaped = false;
     for (index, byte) in text.bytes().enumerate() {
         match byte {
             _ if is_escaped => is_escaped = false,
@@ -74,7 +75,8 @@ pub(super) fn split_string(text: &str, quote: u8) -> Option<(&str, &str)> {
 /// Functions such as `aliasSub` produce names that are not valid targets, so nothing is checked.
 #[must_use]
 pub fn first_path(name: &str) -> Option<&str> {
-    let (mut rest, mut is_in_call) = (name, false);
+    let mut rest = name;
+    let mut is_in_call = false;
     loop {
         let word = word(rest);
         rest = match *rest.as_bytes().first()? {

@@ -26,7 +26,8 @@ fn strings(texts: &str) -> Vec<String> {
 #[test]
 fn expressions_select_as_in_graphite_web() {
     let used = ["disk.used;dc=a;host=h1", "disk.used;dc=b;host=h12"];
-    let (free, reads) = ("disk.free;dc=a;host=h1", "disk_reads;dc=b;exported_name=sda");
+    let free = "disk.free;dc=a;host=h1";
+    let reads = "disk_reads;dc=b;exported_name=sda";
     let memory = memory();
     for (expressions, expected) in [
         ("name=disk.used", &used[..]),

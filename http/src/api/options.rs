@@ -244,7 +244,8 @@ fn within_m3_s_limit(length: Duration) -> Result<Duration, ApiError> {
         return Ok(length);
     }
     let span = |length: Duration| Span(i64::try_from(length.as_nanos()).unwrap_or(i64::MAX));
-    let (length, max) = (span(length), span(TIMEOUT_MAX));
+    let length = span(length);
+    let max = span(TIMEOUT_MAX);
     Err(bad_timeout(&format!("{length} greater than max {max}")))
 }
 
@@ -474,7 +475,8 @@ fn related_queries(request: &Request) -> Result<Option<i64>, ApiError> {
             let parsed = parse_exact(text);
             parsed.ok_or_else(|| invalid(format!("Cannot parse {text} to time in pair {pair}")))
         };
-        let (start, end) = (time(start)?, time(end)?);
+        let start = time(start)?;
+        let end = time(end)?;
         if start > end {
             return Err(invalid(format!("startTime after endTime in pair {pair}")));
         }
@@ -531,7 +533,8 @@ fn tag_restriction(request: &Request) -> Result<Option<TagRestriction>, ApiError
 
 fn tag_matcher(item: &Json) -> Result<Matcher, ApiError> {
     let field = |name: &str| item.get(name).and_then(Json::as_str).unwrap_or_default();
-    let (name, value) = (field("name"), field("value"));
+    let name = field("name");
+    let value = field("value");
     let (op, value) = match field("type") {
         "EQUAL" => (MatchOp::Equal, value),
         "NOTEQUAL" => (MatchOp::NotEqual, value),

@@ -269,7 +269,8 @@ impl Api {
         pinned: Option<EngineName>,
         limit: LimitParam,
     ) -> Result<QueryOptions, ApiError> {
-        let (caller, default) = (self.caller(request), self.settings.query_timeout);
+        let caller = self.caller(request);
+        let default = self.settings.query_timeout;
         let mut options = query_options(request, caller, pinned, default, limit)?;
         options.limits.metric_stats.get_or_insert(self.settings.metric_stats_max);
         Ok(options)

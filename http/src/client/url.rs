@@ -71,7 +71,9 @@ impl FromStr for Url {
             return Err(UrlError::Host);
         }
         let address = format!("{host}:{}", port.ok_or(UrlError::Port)?);
-        let (authority, path, query) = (authority.into(), path.into(), query.into());
+        let authority = authority.into();
+        let path = path.into();
+        let query = query.into();
         Ok(Self { is_tls, login, authority, address, path, query })
     }
 }

@@ -222,7 +222,8 @@ impl BodyReader {
         naming: Naming<'_>,
     ) -> Result<ValidatedBody, ApiError> {
         self.plain(call, body, |body, limits, batch| {
-            let (now, to) = (call.now, Output { batch, naming });
+            let now = call.now;
+            let to = Output { batch, naming };
             let read = match call.format {
                 Format::Influx(precision) => {
                     let bad = influx::decode(body, precision, now, limits, to)?.rejected;

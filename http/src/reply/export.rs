@@ -47,8 +47,15 @@ impl ExportEncoder {
             }
             _ => {}
         }
-        let (series, written) = Default::default();
-        Self { format, line_samples_max, skips_histograms, series, written, is_first: true, text }
+        Self {
+            format,
+            line_samples_max,
+            skips_histograms,
+            series: VecDeque::default(),
+            written: Default::default(),
+            is_first: true,
+            text,
+        }
     }
 
     #[must_use]
@@ -185,7 +192,8 @@ impl ExportEncoder {
     ) -> (usize, usize) {
         let points = &points[..points.len().min(self.line_samples_max)];
         let most = (self.line_samples_max - points.len()).min(LINE_HISTOGRAMS_MAX);
-        let (text, histograms) = (&mut self.text, &histograms[..histograms.len().min(most)]);
+        let text = &mut self.text;
+        let histograms = &histograms[..histograms.len().min(most)];
         text.extend((!std::mem::take(&mut self.is_first)).then_some(','));
         text.push_str("{\"metric\":");
         push_labels(text, &series.labels);
@@ -200,7 +208,8 @@ impl ExportEncoder {
 
     /// Writes a line for each sample, up to a chunk, and returns how many.
     fn push_rows(&mut self, series: &Series, points: &[(i64, f64)]) -> usize {
-        let (text, mut name) = (&mut self.text, String::new());
+        let text = &mut self.text;
+        let mut name = String::new();
         match &mut self.format {
             ExportFormat::Csv(writer) => writer.set_series(&series.labels),
             _ => push_series(&mut name, &series.labels),
@@ -240,7 +249,8 @@ fn push_value(text: &mut String, value: f64) {
 /// Ends a line with some of `histograms`, and returns how many.
 fn push_histogram_line(text: &mut String, histograms: &[(i64, Histogram)]) -> usize {
     text.push_str(",\"histograms\":[");
-    let (begin, mut count) = (text.len(), 0);
+    let begin = text.len();
+    let mut count = 0;
     while count < histograms.len() && text.len() - begin < LINE_HISTOGRAM_BYTES {
         text.extend((count > 0).then_some(','));
         push_histogram(text, &histograms[count].1);

@@ -210,8 +210,8 @@ mod tests {
             sample(&[("__name__", "b.c"), ("d.e", "z")], 2.5),
             sample(&[("job", "nameless")], 3.0),
         ];
-        let (text, any) =
-            (Exposition::default(), Exposition { takes_any_name: true, ..Exposition::default() });
+        let text = Exposition::default();
+        let any = Exposition { takes_any_name: true, ..Exposition::default() };
         let wanted = "# TYPE a untyped\na{instance=\"x\",job=\"\\\"\\\\\\n\"} 1 1500\n\
                       a{job=\"y\",instance=\"\"} +Inf 1500\n# TYPE b_c untyped\n\
                       b_c{d_e=\"z\",instance=\"\"} 2.5 1500\n";

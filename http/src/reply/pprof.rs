@@ -108,7 +108,8 @@ impl Writer {
     }
 
     fn function(&mut self, name: &str, file: &str) -> u64 {
-        let (name, filename) = (self.text(name), self.text(file));
+        let name = self.text(name);
+        let filename = self.text(file);
         let next = self.functions.len() as u64 + 1;
         let id = *self.functions.entry((name, filename)).or_insert(next);
         if id == next {
@@ -161,7 +162,8 @@ pub fn of_amounts((kind, unit): (&str, &str), now_ns: i64, amounts: &[(String, u
     let mut writer = Writer::new();
     let kind = writer.kind(kind, unit);
     for (number, (name, amount)) in amounts.iter().enumerate() {
-        let (id, function_id) = (number as u64 + 1, writer.function(name, ""));
+        let id = number as u64 + 1;
+        let function_id = writer.function(name, "");
         let line = vec![Line { function_id, line: 0 }];
         writer.file.location.push(Location { id, address: 0, line });
         let value = vec![i64::try_from(*amount).unwrap_or(i64::MAX)];

@@ -122,7 +122,8 @@ fn choose(lengths: impl Iterator<Item = usize>, limits: &FetchLimits) -> Returne
         None | Some(0) => usize::MAX,
         Some(limit) => usize::try_from(limit).unwrap_or(usize::MAX),
     };
-    let (series_max, samples_max) = (bound(limits.returned_series), bound(limits.returned_samples));
+    let series_max = bound(limits.returned_series);
+    let samples_max = bound(limits.returned_samples);
     let mut returned = ReturnedCounts::default();
     for length in lengths {
         returned.total += 1;

@@ -12,7 +12,8 @@ const DATE: [u8; 4] = [0, 0, 0x21, 0];
 #[must_use]
 pub fn archive(files: &[(&str, Vec<u8>)]) -> Vec<u8> {
     let size = |bytes: usize| u32::try_from(bytes).expect("an archive is small").to_le_bytes();
-    let (mut out, mut directory) = (Vec::new(), Vec::new());
+    let mut out = Vec::new();
+    let mut directory = Vec::new();
     for (name, content) in files {
         let mut crc = Crc::new();
         crc.update(content);
@@ -33,7 +34,8 @@ pub fn archive(files: &[(&str, Vec<u8>)]) -> Vec<u8> {
         out.extend(name.as_bytes());
         out.extend(content);
     }
-    let (start, count) = (size(out.len()), size(files.len()));
+    let start = size(out.len());
+    let count = size(files.len());
     out.extend(&directory);
     out.extend(b"PK\x05\x06\0\0\0\0");
     out.extend([&count[..2], &count[..2]].concat());

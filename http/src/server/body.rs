@@ -48,7 +48,9 @@ impl<'a> BodyStream<'a> {
             Framing::Length(len) => Rest::Bytes(len),
             Framing::Chunked => Rest::Chunks(Chunked::default()),
         };
-        let (expects_continue, piece, waited) = (head.expects_continue, Vec::new(), Duration::ZERO);
+        let expects_continue = head.expects_continue;
+        let piece = Vec::new();
+        let waited = Duration::ZERO;
         Self { stream, inbound, limits, stats, rest, expects_continue, piece, received: 0, waited }
     }
 
@@ -95,7 +97,8 @@ impl<'a> BodyStream<'a> {
         let span = allowed.saturating_sub(self.waited).min(self.limits.body_timeout);
         let mut buffer = std::mem::take(self.inbound);
         buffer.reserve(READ_BYTES);
-        let (stream, begun) = (self.stream, time::now());
+        let stream = self.stream;
+        let begun = time::now();
         let expects_continue = std::mem::take(&mut self.expects_continue);
         let read = async {
             if expects_continue {

@@ -68,7 +68,9 @@ fn grow(
 /// Extracts the method and path from an incomplete head, to recognize a write.
 fn begun_request(head: &[u8]) -> Request {
     let mut words = head.splitn(3, |byte| *byte == b' ');
-    let (method, target, rest) = (words.next(), words.next(), words.next());
+    let method = words.next();
+    let target = words.next();
+    let rest = words.next();
     let target = target.filter(|_| method == Some(b"POST") && rest.is_some());
     let path = target.and_then(|target| target.split(|byte| *byte == b'?').next());
     let path = String::from_utf8_lossy(path.unwrap_or_default()).into_owned();
@@ -188,7 +190,9 @@ impl<H: Handler> Connection<'_, H> {
             drop(deflated);
         }
         let keep_alive = head.keep_alive && !self.shared.stop.is_closed();
-        let (route, status, method) = (response.route, response.status, self.request.method);
+        let route = response.route;
+        let status = response.status;
+        let method = self.request.method;
         let sent = self.send(response, method, keep_alive, head.is_1_1).await;
         self.shared.stats.note_response(route, status, time::now().since(begun));
         sent?;
@@ -231,7 +235,8 @@ impl<H: Handler> Connection<'_, H> {
             caught(pin!(self.read_body(head))).await?;
             return Ok(error_response);
         }
-        let (route, status) = (error_response.route, error_response.status);
+        let route = error_response.route;
+        let status = error_response.status;
         self.shared.stats.note_response(route, status, time::now().since(begun));
         Err(CloseReason::Last(error_response))
     }
@@ -460,7 +465,8 @@ impl<H: Handler> Connection<'_, H> {
         if grow(body, room, SMALL_BODY_BYTES, reservation) {
             return Ok(Duration::ZERO);
         }
-        let (waiting_since, whole) = (time::now(), (body.len() + room) as u64);
+        let waiting_since = time::now();
+        let whole = (body.len() + room) as u64;
         if write_format(&self.request).is_none() || !reservation.extend_soon(whole).await {
             return Err(self.no_memory(&self.request, "body", body.len()));
         }

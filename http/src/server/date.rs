@@ -26,8 +26,12 @@ fn line(second: i64) -> String {
     const MONTHS: [&str; 12] =
         ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
     let at = DateTime::from_seconds(second);
-    let (weekday, month) = (DAYS[at.weekday as usize], MONTHS[at.month as usize - 1]);
-    let (day, year, hour, minute) = (at.day, at.year, at.hour(), at.minute());
+    let weekday = DAYS[at.weekday as usize];
+    let month = MONTHS[at.month as usize - 1];
+    let day = at.day;
+    let year = at.year;
+    let hour = at.hour();
+    let minute = at.minute();
     let second = at.second % 60;
     format!("Date: {weekday}, {day:02} {month} {year:04} {hour:02}:{minute:02}:{second:02} GMT\r\n")
 }

@@ -22,7 +22,8 @@ pub(super) async fn deflate_response(response: &mut Response) {
     if response.body.len() <= COMPRESS_BYTES_MIN || response.header("content-encoding").is_some() {
         return;
     }
-    let (mut gzip, mut compressed) = (Gzip::fast(), Vec::new());
+    let mut gzip = Gzip::fast();
+    let mut compressed = Vec::new();
     let Some(()) = gzip.push(&response.body, &mut compressed, true).await else { return };
     gzip.stream.reset();
     SPARE.set(Some(gzip.stream));
@@ -41,7 +42,8 @@ pub(super) fn push_headers(response: &mut Response) {
 /// Compresses a static file at the best level, yielding to other tasks between slices. `None` if
 /// that fails.
 pub async fn pack(file: &[u8]) -> Option<Vec<u8>> {
-    let (stream, mut out) = (Compress::new(Compression::best(), false), Vec::new());
+    let stream = Compress::new(Compression::best(), false);
+    let mut out = Vec::new();
     Gzip { stream, crc: Crc::new() }.push(file, &mut out, true).await.map(|()| out)
 }
 

@@ -70,7 +70,8 @@ pub struct StatsSnapshot {
 impl ServerStats {
     #[must_use]
     pub fn snapshot(&self) -> StatsSnapshot {
-        let (totals, connections) = (self.totals.get(), self.connections.counts());
+        let totals = self.totals.get();
+        let connections = self.connections.counts();
         StatsSnapshot {
             connections_opened: connections.opened,
             connections_open: connections.opened - connections.closed,

@@ -150,7 +150,8 @@ impl<'a> PartReader<'a> {
                     continue;
                 }
             }
-            let (head, value) = (&part[..head_len], &part[head_len..value_end]);
+            let head = &part[..head_len];
+            let value = &part[head_len..value_end];
             return Ok(Some(FormPart { head, value }));
         }
     }

@@ -110,7 +110,8 @@ impl ResponseReader {
                 }
                 Err(_) => return Err(ResponseError::Malformed("the status line or a header")),
             };
-            let (status, is_1_1) = (parsed.code.unwrap_or_default(), parsed.version == Some(1));
+            let status = parsed.code.unwrap_or_default();
+            let is_1_1 = parsed.version == Some(1);
             let mut headers = Headers::default();
             parsed.headers.iter().for_each(|header| headers.push(header.name, header.value));
             self.input.drain(..len);
@@ -238,7 +239,8 @@ struct Gzip {
 
 impl Gzip {
     fn new() -> Self {
-        let (stream, piece) = (Decompress::new_gzip(15), vec![0; PIECE_BYTES_MAX]);
+        let stream = Decompress::new_gzip(15);
+        let piece = vec![0; PIECE_BYTES_MAX];
         Self { stream, input: Vec::new(), piece, is_complete: false }
     }
 

@@ -188,7 +188,8 @@ fn edges(run: &Range<u32>) -> (u8, u8) {
 #[inline]
 fn set(bits: &mut [u8], origin: u32, run: Range<u32>) {
     let run = run.start - origin..run.end - origin;
-    let (first, last) = (run.start as usize / 8, (run.end - 1) as usize / 8);
+    let first = run.start as usize / 8;
+    let last = (run.end - 1) as usize / 8;
     let (low, high) = edges(&run);
     if first == last {
         bits[first] |= low & high;

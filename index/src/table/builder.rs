@@ -184,13 +184,17 @@ impl TableBuilder {
     fn number_labels(&mut self, canonical: &[u8]) {
         let mut labels = std::mem::take(&mut self.labels);
         labels.clear();
-        let (mut rest, mut place, mut offset) = (canonical, 0, 0);
+        let mut rest = canonical;
+        let mut place = 0;
+        let mut offset = 0;
         loop {
             let mut equal = equal_bytes_len(rest, &self.last_bytes[offset..]);
             while let Some(label) = self.last_labels.get(place).filter(|label| label.len <= equal) {
                 labels.push(*label);
-                (rest, equal) = (&rest[label.len..], equal - label.len);
-                (place, offset) = (place + 1, offset + label.len);
+                rest = &rest[label.len..];
+                equal -= label.len;
+                place += 1;
+                offset += label.len;
             }
             if rest.is_empty() {
                 break;
@@ -351,7 +355,8 @@ impl TableBuilder {
     }
 
     fn write_parts(&self, head: &mut Vec<u8>) {
-        let (mut last, mut groups) = (0, 0);
+        let mut last = 0;
+        let mut groups = 0;
         for &(metric, group) in &self.parts {
             let back = u64::from(groups - group);
             groups += u32::from(back == 0);
@@ -419,8 +424,10 @@ impl Form {
         list.dedup();
         list.sort_unstable();
         list.dedup();
-        let (base, last) = (list[0], list[list.len() - 1]);
-        let (near, listed) = (width_of(last - base), width_of(count(list.len() - 1)));
+        let base = list[0];
+        let last = list[list.len() - 1];
+        let near = width_of(last - base);
+        let listed = width_of(count(list.len() - 1));
         let near_bytes = packed_bytes(numbers.len(), near);
         let listed_bytes =
             packed_bytes(list.len(), width_of(values)) + packed_bytes(numbers.len(), listed);

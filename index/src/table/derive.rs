@@ -108,7 +108,8 @@ impl Finder {
             None if places.len() == MAPS_PER_PAIR => return None,
             None => {
                 let numbers = vec![UNKNOWN; values as usize + 1];
-                let (source, target) = (source.name, target.name);
+                let source = source.name;
+                let target = target.name;
                 self.maps.push(Map { source, target, numbers, saved_bytes: 0 });
                 places.push(self.maps.len() - 1);
                 self.maps.len() - 1

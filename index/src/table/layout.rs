@@ -154,7 +154,8 @@ impl Layout {
             if name == METRIC_NAME.as_bytes() {
                 self.metric = u32::try_from(self.names.len()).ok();
             }
-            let (count, len) = (reader.up_to(self.rows)?, reader.len()?);
+            let count = reader.up_to(self.rows)?;
+            let len = reader.len()?;
             let offsets = Packed { at: 0, width: offset_width(len) };
             let block_len = block_len(count, self.rows);
             self.names.push(Name { text, texts: Texts { count, block_len, offsets, at: 0, len } });
@@ -176,7 +177,8 @@ impl Layout {
     fn read_maps(&mut self, reader: &mut Reader<'_>) -> Result<(), CorruptTable> {
         for _ in 0..reader.count()? {
             let last = Self::last(self.names.len())?;
-            let (source, target) = (reader.up_to(last)?, reader.up_to(last)?);
+            let source = reader.up_to(last)?;
+            let target = reader.up_to(last)?;
             let numbers = Packed { at: 0, width: self.width(target) };
             self.maps.push(Map { source, target, numbers });
         }
@@ -249,7 +251,9 @@ impl Layout {
 
     fn read_parts(&mut self, reader: &mut Reader<'_>) -> Result<(), CorruptTable> {
         let metrics = self.metric.map_or(0, |name| self.names[name as usize].texts.count);
-        let (mut start, mut metric, mut groups) = (0_u32, 0, 0_u32);
+        let mut start = 0_u32;
+        let mut metric = 0;
+        let mut groups = 0_u32;
         while start < self.rows {
             let head = reader.number()?;
             metric = if head & 1 == 0 { metric + 1 } else { reader.up_to(metrics)? };

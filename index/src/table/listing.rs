@@ -65,7 +65,8 @@ impl LabelTable {
     /// The numbers of the values that the rows have, and how many they are.
     fn numbers_among(&self, name: u32, among: &Postings) -> (Numbers, u32) {
         let all = self.layout.names[name as usize].texts.count;
-        let (mut seen, mut count) = (Numbers::new(all), 0);
+        let mut seen = Numbers::new(all);
+        let mut count = 0;
         let mut completes = |number| {
             count += u32::from((1..=all).contains(&number) && seen.insert(number));
             count == all

@@ -22,7 +22,8 @@ pub(super) fn pack<N: Into<u64>>(
     width: u32,
     numbers: impl IntoIterator<Item = N>,
 ) {
-    let (mut bits, mut filled) = (0_u64, 0);
+    let mut bits = 0_u64;
+    let mut filled = 0;
     for number in numbers {
         bits |= number.into() << filled;
         filled += width;

@@ -46,14 +46,16 @@ impl LabelTable {
         if group.rows < ROWS_MIN {
             return None;
         }
-        let (all, key) = (&self.runs.0, (group.columns.start, column.name));
+        let all = &self.runs.0;
+        let key = (group.columns.start, column.name);
         let runs = &all[all.binary_search_by_key(&key, |runs| runs.key).ok()?];
         let ends = runs.ends.get_or_init(|| self.find_run_ends(group.rows, column));
         (!ends.is_empty()).then_some(ends)
     }
 
     fn find_run_ends(&self, rows: u32, column: &Column) -> Box<[u32]> {
-        let (mut ends, mut before) = (Vec::new(), self.number(column, 0));
+        let mut ends = Vec::new();
+        let mut before = self.number(column, 0);
         for row in 1..rows {
             let number = self.number(column, row);
             if std::mem::replace(&mut before, number) != number {

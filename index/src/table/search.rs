@@ -159,7 +159,8 @@ impl LabelTable {
     ) -> Numbers {
         let texts = &self.layout.names[name as usize].texts;
         let (all, none, absent) = parts_of(condition);
-        let (mut seen, mut fits) = (Numbers::new(texts.count), Numbers::new(texts.count));
+        let mut seen = Numbers::new(texts.count);
+        let mut fits = Numbers::new(texts.count);
         let mut value = Vec::new();
         let mut check = |number: u32| {
             if number == 0 || !seen.insert(number) {
@@ -197,7 +198,8 @@ impl LabelTable {
         if budget.check().is_err() {
             return;
         }
-        let (texts, bytes) = (&self.layout.names[name as usize].texts, &self.bytes);
+        let texts = &self.layout.names[name as usize].texts;
+        let bytes = &self.bytes;
         match pattern.reach() {
             Candidates::Literals(literals) => {
                 for literal in literals {
@@ -299,7 +301,8 @@ impl LabelTable {
     ) -> bool {
         let Some(ends) = self.run_ends(group, column) else { return false };
         // The rows from `unfit` up to `start` do not fit.
-        let (mut unfit, mut start) = (0, 0);
+        let mut unfit = 0;
+        let mut start = 0;
         for &end in ends {
             if fits.numbers.contains(self.number(column, start)) {
                 clear(words, unfit, start);
@@ -379,8 +382,10 @@ fn clear(words: &mut [u64], start: u32, end: u32) {
     if start == end {
         return;
     }
-    let (first, last) = (start as usize / 64, (end - 1) as usize / 64);
-    let (from_start, up_to_end) = (u64::MAX << (start % 64), u64::MAX >> (63 - (end - 1) % 64));
+    let first = start as usize / 64;
+    let last = (end - 1) as usize / 64;
+    let from_start = u64::MAX << (start % 64);
+    let up_to_end = u64::MAX >> (63 - (end - 1) % 64);
     if first == last {
         words[first] &= !(from_start & up_to_end);
     } else {

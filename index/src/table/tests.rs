@@ -82,7 +82,8 @@ fn random_matcher(random: &mut Random) -> Matcher {
 
 /// The table must give the same results as the index.
 fn check(random: &mut Random, series: &[Labels], searches: usize) {
-    let (index, table) = (index(series), LabelTable::parse(build(series)).unwrap());
+    let index = index(series);
+    let table = LabelTable::parse(build(series)).unwrap();
     assert_eq!(table.row_count() as usize, series.len());
     let mut out = Vec::new();
     for (labels, row) in series.iter().zip(0..) {

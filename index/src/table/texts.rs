@@ -25,7 +25,8 @@ pub(super) fn write_texts<'a>(
     texts: impl IntoIterator<Item = &'a [u8]>,
     block_len: usize,
 ) -> Vec<usize> {
-    let (start, mut offsets) = (out.len(), Vec::new());
+    let start = out.len();
+    let mut offsets = Vec::new();
     let mut before: &[u8] = &[];
     for (number, text) in texts.into_iter().enumerate() {
         let shared = if number.is_multiple_of(block_len) {
@@ -149,7 +150,8 @@ impl Texts {
         if number > self.count {
             return None;
         }
-        let (start, place) = (out.len(), number.checked_sub(1)? as usize);
+        let start = out.len();
+        let place = number.checked_sub(1)? as usize;
         let mut block = self.block(bytes, place / self.block_len);
         for _ in 0..=place % self.block_len {
             block.next()?.replace(out, start);
@@ -185,7 +187,8 @@ impl Texts {
 
     /// The last block that may contain the first value from `text` on.
     fn block_of(&self, bytes: &[u8], text: &[u8]) -> usize {
-        let (mut low, mut high) = (0, self.blocks());
+        let mut low = 0;
+        let mut high = self.blocks();
         while low < high {
             let middle = usize::midpoint(low, high);
             let first = self.block(bytes, middle).next().unwrap_or_default();

@@ -10,7 +10,8 @@ use std::time::{Duration, Instant};
 /// Series of Kubernetes pods in the order of scrapes: 13 labels, 40 series per pod, and one label
 /// (`id`) that is unique to each series.
 pub(crate) fn block(number: u32, random: &mut Random) -> Vec<u8> {
-    let (pod, metric) = (number / 40, number % 40);
+    let pod = number / 40;
+    let metric = number % 40;
     let pairs = [
         ("__name__", format!("container_network_metric_{:03}_total", metric + 40 * (pod % 12))),
         ("cluster", "production-eu-west-1".to_owned()),
@@ -70,7 +71,8 @@ fn measure() {
         chunks.push(start.elapsed() / u32::try_from(chunk.len()).unwrap());
     }
     chunks.sort_unstable();
-    let (best, median) = (chunks[chunks.len() / 20], chunks[chunks.len() / 2]);
+    let best = chunks[chunks.len() / 20];
+    let median = chunks[chunks.len() / 2];
     let grown = resident_kb().saturating_sub(resident) * 1024;
     eprintln!(
         "{count} series: {best:?} to {median:?}/insert (5 % and median of thousands, clock included), slowest {slowest:?}, \

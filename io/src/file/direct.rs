@@ -95,7 +95,8 @@ impl File {
     /// The operating system's error; how much was written is then unknown. See [`is_unsupported`].
     pub async fn write_blocks_at(&self, blocks: Blocks, offset: u64) -> (io::Result<()>, Blocks) {
         let Blocks { mut memory, begin } = blocks;
-        let (mut at, mut retries) = (begin, 0);
+        let mut at = begin;
+        let mut retries = 0;
         while at < memory.len() {
             let (result, back) = self.write_part(memory, at, offset + (at - begin) as u64).await;
             memory = back;

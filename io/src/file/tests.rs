@@ -255,7 +255,8 @@ fn disk_space_is_reported() {
 fn what_is_read_ahead_is_the_whole_file_whatever_the_memory_held() {
     on_each(|_| async {
         let dir = TempDir::new("io");
-        let (path, mut memory) = (dir.path().join("log"), Blocks::default());
+        let path = dir.path().join("log");
+        let mut memory = Blocks::default();
         for len in [3 * BLOCK_BYTES + 5, BLOCK_BYTES, 0, 1, 3 << 20] {
             let bytes: Vec<u8> = (0..len).map(|at| (at % 251 + len) as u8).collect();
             replace_file(&path, bytes.clone()).await.unwrap();

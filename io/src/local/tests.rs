@@ -38,12 +38,15 @@ fn everyone_waiting_is_woken() {
 fn permits_limit_concurrency_in_fifo_order() {
     on_each(|_| async {
         let permits = Semaphore::new(3);
-        let (running, most) = (Rc::new(Cell::new(0)), Rc::new(Cell::new(0)));
+        let running = Rc::new(Cell::new(0));
+        let most = Rc::new(Cell::new(0));
         let order = Rc::new(RefCell::new(Vec::new()));
         let mut handles = Vec::new();
         for (id, count) in [1usize, 2, 3, 1, 99, 1].into_iter().enumerate() {
-            let (permits, order) = (permits.clone(), Rc::clone(&order));
-            let (running, most) = (Rc::clone(&running), Rc::clone(&most));
+            let permits = permits.clone();
+            let order = Rc::clone(&order);
+            let running = Rc::clone(&running);
+            let most = Rc::clone(&most);
             handles.push(spawn_join(async move {
                 let permit = permits.acquire(count).await;
                 order.borrow_mut().push(id);

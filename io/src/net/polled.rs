@@ -34,7 +34,8 @@ pub struct PolledStream {
 impl PolledStream {
     /// Takes a stream that nobody else reads or writes.
     pub fn new(stream: TcpStream) -> Self {
-        let (read, spare) = (Vec::new(), Vec::new());
+        let read = Vec::new();
+        let spare = Vec::new();
         Self { stream, reading: None, read, taken: 0, writing: None, spare }
     }
 
@@ -42,7 +43,8 @@ impl PolledStream {
     fn poll_sent(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         if let Some(writing) = &mut self.writing {
             let (written, buffer) = ready!(writing.as_mut().poll(cx));
-            (self.writing, self.spare) = (None, buffer);
+            self.writing = None;
+            self.spare = buffer;
             written?;
         }
         Poll::Ready(Ok(()))
@@ -72,7 +74,9 @@ impl AsyncRead for PolledStream {
                 Box::pin(async move { stream.read(buffer).await })
             });
             let (read, buffer) = ready!(reading.as_mut().poll(cx));
-            (this.reading, this.read, this.taken) = (None, buffer, 0);
+            this.reading = None;
+            this.read = buffer;
+            this.taken = 0;
             read?;
         }
         let rest = &this.read[this.taken..];

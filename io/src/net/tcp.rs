@@ -77,7 +77,8 @@ impl TcpListener {
         #[cfg(debug_assertions)]
         if let Some(world) = crate::sim::current() {
             let (sim, addr) = crate::sim::SimListener::bind(&world, addr, options.reuse_port)?;
-            let (backend, tls) = (ListenerBackend::Sim(sim), CurrentTls::default());
+            let backend = ListenerBackend::Sim(sim);
+            let tls = CurrentTls::default();
             return Ok(TcpListener { backend, addr, tls });
         }
         let listen = || {
@@ -88,7 +89,8 @@ impl TcpListener {
             socket.listen(i32::try_from(options.backlog).unwrap_or(i32::MAX))?;
             let inner = compio::net::TcpListener::from_std(socket.into())?;
             let addr = inner.local_addr()?;
-            let (backend, tls) = (ListenerBackend::Real(inner), CurrentTls::default());
+            let backend = ListenerBackend::Real(inner);
+            let tls = CurrentTls::default();
             Ok(TcpListener { backend, addr, tls })
         };
         listen().map_err(bind_error(addr))
@@ -283,8 +285,12 @@ const PEER_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 impl TcpStream {
     fn new(backend: StreamBackend, place: Option<ConnectionSlot>) -> Self {
-        let (abandoned, is_quiet, idle) = (Cell::new(false), Cell::new(true), RefCell::default());
-        let (tls, is_awaited, is_kept) = (OnceCell::new(), Cell::new(false), Cell::new(false));
+        let abandoned = Cell::new(false);
+        let is_quiet = Cell::new(true);
+        let idle = RefCell::default();
+        let tls = OnceCell::new();
+        let is_awaited = Cell::new(false);
+        let is_kept = Cell::new(false);
         let shared = Shared { backend, abandoned, is_quiet, idle, is_kept, place, tls, is_awaited };
         TcpStream { shared: Rc::new(shared) }
     }

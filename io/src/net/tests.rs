@@ -29,7 +29,8 @@ fn a_read_appends_behind_what_the_buffer_holds_and_never_grows_it() {
         client.write_all(b"hello world".to_vec()).await.0.unwrap();
         let mut buf = Vec::with_capacity(16);
         buf.extend_from_slice(b"POST ");
-        let (room, at) = (buf.capacity(), buf.as_ptr());
+        let room = buf.capacity();
+        let at = buf.as_ptr();
         while buf.len() < 16 {
             let (got, back) = server.read(buf).await;
             buf = back;
@@ -310,7 +311,8 @@ fn a_busy_peer_does_not_starve_other_tasks() {
     on_each(|_| async {
         let (client, server) = pair().await;
         let stop = Rc::new(std::cell::Cell::new(false));
-        let (feeding, reading) = (Rc::clone(&stop), Rc::clone(&stop));
+        let feeding = Rc::clone(&stop);
+        let reading = Rc::clone(&stop);
         spawn(async move {
             let mut buf = vec![1u8; 65536];
             while !feeding.get() {
@@ -348,10 +350,8 @@ fn a_busy_peer_does_not_starve_other_tasks() {
 #[test]
 fn datagrams_arrive_with_their_sender() {
     on_each(|_| async {
-        let (a, b) = (
-            UdpSocket::bind(loopback(), Options::default()).unwrap(),
-            UdpSocket::bind(loopback(), Options::default()).unwrap(),
-        );
+        let a = UdpSocket::bind(loopback(), Options::default()).unwrap();
+        let b = UdpSocket::bind(loopback(), Options::default()).unwrap();
         let (sent, _) = a.send_to(b"stat:1|c".to_vec(), b.local_addr()).await;
         assert_eq!(sent.unwrap(), 8);
         let mut buf = Vec::with_capacity(100);
@@ -365,10 +365,8 @@ fn datagrams_arrive_with_their_sender() {
 #[test]
 fn datagrams_that_wait_are_taken_together() {
     on_each(|_| async {
-        let (a, b) = (
-            UdpSocket::bind(loopback(), Options::default()).unwrap(),
-            UdpSocket::bind(loopback(), Options::default()).unwrap(),
-        );
+        let a = UdpSocket::bind(loopback(), Options::default()).unwrap();
+        let b = UdpSocket::bind(loopback(), Options::default()).unwrap();
         let taken = UdpReservation::take(b.local_addr()).unwrap_err();
         assert!(matches!(taken, IoError::AddressInUse { .. }), "{taken}");
         for number in 0..100 {
@@ -378,7 +376,8 @@ fn datagrams_that_wait_are_taken_together() {
         a.send_to(vec![b'x'; 60_000], b.local_addr()).await.0.unwrap();
         let (none, _) = b.recv_many(Vec::with_capacity(DATAGRAM_BYTES_MAX), b'\n').await;
         assert_eq!(none.unwrap_err().kind(), io::ErrorKind::InvalidInput);
-        let (mut count, mut all) = (0, Vec::new());
+        let mut count = 0;
+        let mut all = Vec::new();
         let mut calls = 0;
         while count < 102 {
             let buf = Vec::with_capacity(4 * DATAGRAM_BYTES_MAX);

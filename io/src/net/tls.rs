@@ -61,7 +61,8 @@ impl fmt::Debug for Acceptor {
 impl Acceptor {
     /// Parses certificates and keys. Later changes of their files have no effect.
     pub fn new(options: Options) -> Result<Self, TlsError> {
-        let (versions, provider) = (options.versions()?, Arc::new(options.provider()?));
+        let versions = options.versions()?;
+        let provider = Arc::new(options.provider()?);
         let chain = certificates_of("cert", &options.certificates)?;
         let own = chain[0].clone();
         let key = key_of(&options.key)?;

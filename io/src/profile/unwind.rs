@@ -84,7 +84,8 @@ impl Unwinder {
         if let Some(known) = self.rules.get(&instruction) {
             return *known;
         }
-        let (low, high) = (|module: &&Module| module.range.0, |module: &&Module| module.range.1);
+        let low = |module: &&Module| module.range.0;
+        let high = |module: &&Module| module.range.1;
         let is_here = |module: &&Module| (low(module)..high(module)).contains(&instruction);
         let module = self.modules.iter().find(is_here);
         let rules = module.and_then(|module| module.rules(instruction, &mut self.context));

@@ -16,7 +16,8 @@ const HANDLED: [libc::c_int; 3] = [libc::SIGTERM, libc::SIGINT, libc::SIGHUP];
 pub(super) fn without_signals<T>(spawn: impl FnOnce() -> T) -> T {
     // SAFETY: a mask may be all zeros, and all pointers are to masks on this stack.
     let before = unsafe {
-        let (mut blocked, mut before) = (std::mem::zeroed(), std::mem::zeroed());
+        let mut blocked = std::mem::zeroed();
+        let mut before = std::mem::zeroed();
         libc::sigemptyset(&mut blocked);
         for signal in HANDLED {
             libc::sigaddset(&mut blocked, signal);

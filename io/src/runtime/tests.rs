@@ -232,7 +232,9 @@ fn measure_starving(report: &DriverReport, slices: &'static [Duration]) -> Vec<S
     let (sender, receiver) = mpsc::channel();
     let receiver = Arc::new(Mutex::new(receiver));
     let seen = on_two(report, move |core| {
-        let (ports, sender, receiver) = (ports.clone(), sender.clone(), Arc::clone(&receiver));
+        let ports = ports.clone();
+        let sender = sender.clone();
+        let receiver = Arc::clone(&receiver);
         Box::pin(async move {
             let port = ports.take(core);
             if core == CoreId(0) {

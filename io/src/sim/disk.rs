@@ -166,7 +166,8 @@ impl Disk {
 
     pub(super) fn rename(&mut self, from: &Path, to: &Path) -> io::Result<()> {
         let entry = self.find(from)?;
-        let ((from_dir, from_name), (to_dir, to_name)) = (split(from)?, split(to)?);
+        let (from_dir, from_name) = split(from)?;
+        let (to_dir, to_name) = split(to)?;
         if entry == Entry::Dir {
             if from_dir != to_dir || self.find(to).is_ok() {
                 return Err(os(libc::ENOTEMPTY));

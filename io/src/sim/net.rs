@@ -288,7 +288,8 @@ impl SimStream {
         let ip = if here == there { addr.ip() } else { here.ip() };
         let local = net.choose_port(SocketAddr::new(ip, 0));
         let pipe = |from, to| Rc::new(RefCell::new(Pipe { from, to, ..Pipe::default() }));
-        let (to, from) = (pipe(here, there), pipe(there, here));
+        let to = pipe(here, there);
+        let from = pipe(there, here);
         let end = |incoming: &Rc<_>, outgoing: &Rc<_>, local, peer| SimStream {
             world: Rc::clone(&world),
             incoming: Rc::clone(incoming),

@@ -78,7 +78,8 @@ impl Pipe {
     pub(super) fn end(&mut self, how: Ending) {
         if how == Ending::Reset {
             self.discard();
-            (self.read_end, self.write_end) = (Some(how), Some(how));
+            self.read_end = Some(how);
+            self.write_end = Some(how);
         } else {
             self.read_end.get_or_insert(how);
             self.write_end.get_or_insert(how);

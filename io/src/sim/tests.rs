@@ -60,7 +60,8 @@ fn a_full_disk_takes_what_needs_no_space_and_more_when_a_file_is_gone() {
     let world = World::new(3);
     let is_done = Rc::new(Cell::new(false));
     world.enter(|| {
-        let (disk, done) = (Rc::clone(&world), Rc::clone(&is_done));
+        let disk = Rc::clone(&world);
+        let done = Rc::clone(&is_done);
         world.spawn(async move {
             let file = File::create_new("/held").await.unwrap();
             file.allocate(1000).await.unwrap();
@@ -316,10 +317,11 @@ fn a_replacement_that_failed_late_is_in_doubt_and_one_that_failed_early_changed_
         let world = World::new(seed);
         let outcome = Rc::new(Cell::new(3));
         world.enter(|| {
-            let (report, failing) =
-                (AssertCore(Rc::clone(&outcome)), AssertCore(Rc::clone(&world)));
+            let report = AssertCore(Rc::clone(&outcome));
+            let failing = AssertCore(Rc::clone(&world));
             let body = move |_: CoreId| -> std::pin::Pin<Box<dyn Future<Output = ()>>> {
-                let (report, failing) = (report.clone(), failing.clone());
+                let report = report.clone();
+                let failing = failing.clone();
                 Box::pin(async move {
                     file::replace_file("/kv", b"old".to_vec()).await.unwrap();
                     failing.0.set_faults(Faults { write: 200, sync: 300, ..Faults::default() });
@@ -417,7 +419,8 @@ fn datagrams(seed: u64, count: u8, len: usize) -> Vec<u8> {
     world.enter(|| {
         let socket = UdpSocket::bind(addr(), Options::default()).unwrap();
         assert!(UdpReservation::take(addr()).is_err());
-        let (all, done) = (Rc::clone(&got), Rc::clone(&is_done));
+        let all = Rc::clone(&got);
+        let done = Rc::clone(&is_done);
         world.spawn(async move {
             let reading = async {
                 loop {

@@ -84,7 +84,8 @@ impl CostEstimator<'_> {
         match byte {
             b'(' => {
                 self.open.push(self.sum);
-                (self.sum, self.last) = (0, 0);
+                self.sum = 0;
+                self.last = 0;
             }
             b')' => {
                 let group = self.sum.max(1);

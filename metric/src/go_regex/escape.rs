@@ -67,7 +67,8 @@ impl<'a> Translator<'a> {
     fn hex(&mut self) -> Option<u32> {
         if !self.take_text("{") {
             // Go reads both places before it looks at the first.
-            let (high, low) = (self.take(), self.take());
+            let high = self.take();
+            let low = self.take();
             return Some(high?.to_digit(16)? * 16 + low?.to_digit(16)?);
         }
         let mut code = None;

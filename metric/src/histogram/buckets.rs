@@ -111,7 +111,8 @@ fn exponential_bound(index: i32, schema: i8) -> f64 {
         // Infinity is the bound of the bucket after the one that holds the largest number.
         return if exponent == 1024 { f64::MAX } else { scaled(1.0, exponent) };
     }
-    let (whole, part) = (index >> schema, index & ((1 << schema) - 1));
+    let whole = index >> schema;
+    let part = index & ((1 << schema) - 1);
     let part = part << (8 - schema);
     let mut fraction = if part & 128 == 0 { 0.5 } else { 0.707_106_781_186_547_5 };
     for (at, root) in ROOTS.iter().enumerate() {

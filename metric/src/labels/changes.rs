@@ -33,11 +33,14 @@ pub fn changes<'a>(
         if equal == old.len() && equal == new.len() {
             return None;
         }
-        let (mut at, mut kept) = (0, 0);
+        let mut at = 0;
+        let mut kept = 0;
         while let Some(end) = label_end(old, at).filter(|end| *end <= equal) {
-            (at, kept) = (end, kept + 1);
+            at = end;
+            kept += 1;
         }
-        (old, new) = (&old[at..], &new[at..]);
+        old = &old[at..];
+        new = &new[at..];
         let (before, Some(Field { name, value, bytes })) = (fields(old).next(), fields(new).next())
         else {
             old = &old[label_end(old, 0)?..];
@@ -157,7 +160,8 @@ mod tests {
     #[test]
     fn the_changes_turn_one_series_into_the_next() {
         let mut random = Random::or_seed("the_changes_turn_one_series_into_the_next", 1);
-        let (mut old, mut edited) = (Labels::default(), Vec::new());
+        let mut old = Labels::default();
+        let mut edited = Vec::new();
         for _ in 0..5_000 {
             let new = labels(&mut random);
             let mut editor = LabelEditor::new(old.as_bytes(), &mut edited);
@@ -177,14 +181,16 @@ mod tests {
     fn any_changes_are_rejected_or_give_canonical_labels() {
         let mut random = Random::or_seed("any_changes_are_rejected_or_give_canonical_labels", 1);
         let texts: [&[u8]; 8] = [b"", b"\xff", b"_", b"a", b"aa", b"b", b"le", b"z"];
-        let (mut edited, mut accepted) = (Vec::new(), 0);
+        let mut edited = Vec::new();
+        let mut accepted = 0;
         for _ in 0..20_000 {
             let old = labels(&mut random);
             let mut editor = LabelEditor::new(old.as_bytes(), &mut edited);
             let applied = (0..random.below(5)).try_for_each(|_| {
-                let (name, value) = (random.of(&texts), random.of(&texts));
-                let (insert, replace) =
-                    (LabelChange::Insert { name, value }, LabelChange::Replace { value });
+                let name = random.of(&texts);
+                let value = random.of(&texts);
+                let insert = LabelChange::Insert { name, value };
+                let replace = LabelChange::Replace { value };
                 let change = random.of(&[LabelChange::Remove, insert, replace]);
                 editor.apply(random.below(3), change)
             });

@@ -50,20 +50,25 @@ pub fn id_hash(seed: u32, canonical: &[u8]) -> u32 {
 /// Writes the id to `buffer` if it fits, all labels are short, and nothing needs an escape.
 #[inline]
 fn usual_id<'a>(mut rest: &[u8], buffer: &'a mut [u8; USUAL_ID_BYTES]) -> Option<&'a [u8]> {
-    let (mut end, mut quotes) = (0, 0_u16);
+    let mut end = 0;
+    let mut quotes = 0_u16;
     while !rest.is_empty() {
         let (name, value, after) = short_label(rest)?;
         // The two bytes between name and value are copied with them, and overwritten.
-        let (from, len) = (&rest[4..], name.len() + 2 + value.len());
+        let from = &rest[4..];
+        let len = name.len() + 2 + value.len();
         let to = buffer.get_mut(end..)?.first_chunk_mut::<{ 1 + 128 }>()?;
         match from.first_chunk::<COPIED_BYTES>() {
             Some(bytes) if len <= COPIED_BYTES => to[1..=COPIED_BYTES].copy_from_slice(bytes),
             _ => to[1..=len].copy_from_slice(&from[..len]),
         }
         (to[0], to[1 + name.len()], to[2 + name.len()], to[1 + len]) = (b',', b'=', b'"', b'"');
-        (end, quotes, rest) = (end + len + 2, quotes + 2, after);
+        end = end + len + 2;
+        quotes += 2;
+        rest = after;
     }
-    (buffer[0], *buffer.get_mut(end.max(1))?) = (b'{', b'}');
+    buffer[0] = b'{';
+    *buffer.get_mut(end.max(1))? = b'}';
     let id = &buffer[..=end.max(1)];
     // Counted in bytes, which a vector has most of.
     let count = |odd: u8, byte: &u8| odd.wrapping_add(u8::from(is_odd(*byte)));

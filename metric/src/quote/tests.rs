@@ -98,7 +98,8 @@ fn quotes_and_ids_are_those_of_go_and_m3() {
 /// the planes that no version of Unicode has filled yet, only some.
 #[test]
 fn every_character_is_quoted_as_go_and_m3_quote_it() {
-    let (mut texts, mut ids) = (String::new(), String::new());
+    let mut texts = String::new();
+    let mut ids = String::new();
     let parts = ['\0'..='\u{3ffff}', '\u{e0000}'..='\u{e0fff}', '\u{10ff00}'..=char::MAX];
     for c in parts.into_iter().flatten() {
         let text = c.to_string();

@@ -70,7 +70,8 @@ fn a_part_ends_before_it_has_too_many_histograms() {
 
 #[test]
 fn a_series_is_named_by_its_labels_or_its_ordinal() {
-    let (by_labels, by_ordinal) = (SeriesRef::labels(1, 2), SeriesRef::ordinal(7));
+    let by_labels = SeriesRef::labels(1, 2);
+    let by_ordinal = SeriesRef::ordinal(7);
     assert_eq!((by_labels.labels_in(b"abcd"), by_labels.to_ordinal()), (&b"bc"[..], None));
     assert_eq!((by_ordinal.labels_in(b"abcd"), by_ordinal.to_ordinal()), (&b""[..], Some(7)));
     assert_eq!((by_labels.labels_len(), by_ordinal.labels_len()), (2, 0));

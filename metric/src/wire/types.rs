@@ -96,7 +96,8 @@ impl Wire for Histogram {
     fn read(from: &mut Reader<'_>) -> Result<Self, WireError> {
         let layout = read_layout(from)?;
         let (zero_count, (count, sum)) = Wire::read(from)?;
-        let (positive, negative) = (read_side(&layout, from)?, read_side(&layout, from)?);
+        let positive = read_side(&layout, from)?;
+        let negative = read_side(&layout, from)?;
         Ok(Self { zero_count, count, sum, positive, negative, ..layout })
     }
 }

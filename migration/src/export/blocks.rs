@@ -38,9 +38,11 @@ pub(super) fn write(stream: Stream<'_>, dir: &Path) -> Result<ExportCounts, Migr
     drop(Waiting(dir.join(WAITING)));
     blocking::create_dir_all(dir).map_err(failed)?;
     let waiting = Waiting(dir.join(WAITING));
-    let (mut series_counter, mut written) = (SeriesCounter::default(), Vec::new());
+    let mut series_counter = SeriesCounter::default();
+    let mut written = Vec::new();
     let mut open: Option<(i64, BlockWriter)> = None;
-    let (mut times_ms, mut values) = (Vec::new(), Vec::new());
+    let mut times_ms = Vec::new();
+    let mut values = Vec::new();
     stream.each_series(|message| {
         let series = decode(message)?;
         let first_ms = series.points.first().map(|(ms, _)| *ms);

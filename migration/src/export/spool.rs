@@ -41,7 +41,8 @@ impl Spool {
         let partial = path.with_file_name(name + PARTIAL);
         let file = Source::open(&partial).map_err(failed)?;
         helper::remove(&partial).map_err(failed)?;
-        let (mut last, mut offset) = (HashMap::new(), 0);
+        let mut last = HashMap::new();
+        let mut offset = 0;
         stream.each_series(|message| {
             let labels = empty_series(message, &mut Unlimited).map_err(malformed)?.labels;
             let head = [last.insert(labels, offset).unwrap_or(NO_RECORD), message.len() as u64];
@@ -71,7 +72,8 @@ impl Spool {
             let [previous, len] = head.map(u64::from_le_bytes);
             records.push((std::mem::replace(&mut last, previous) + HEAD_BYTES as u64, len));
         }
-        let (mut message, mut part) = (Vec::new(), Series::default());
+        let mut message = Vec::new();
+        let mut part = Series::default();
         for (offset, len) in records.into_iter().rev() {
             message.resize(len as usize, 0);
             self.file.read_exact_at(&mut message, offset).map_err(failed)?;

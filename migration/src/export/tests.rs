@@ -36,7 +36,8 @@ fn frames() -> Vec<u8> {
         points: points.to_vec(),
         histograms: Vec::new(),
     };
-    let (b, a) = ([("A", "007"), ("__name__", "b")], [("__name__", "a")]);
+    let b = [("A", "007"), ("__name__", "b")];
+    let a = [("__name__", "a")];
     streamed::encode([vec![
         series(&b, &[(1000, 1.0), (3000, 3.0)]),
         series(&[("__g0__", "=x")], &[(0, 0.5)]),

@@ -21,7 +21,8 @@ pub(super) fn write_csv(spool: &Spool, out: &mut Output) -> Result<ExportCounts,
         return Err(MigrationError::Unsuitable { name: format!("the label {name}"), why });
     }
     let names = [METRIC_NAME].into_iter().chain(names).map(str::to_owned);
-    let (mut writer, mut row) = (CsvWriter::for_spreadsheet(names), String::new());
+    let mut writer = CsvWriter::for_spreadsheet(names);
+    let mut row = String::new();
     writer.push_header(&mut row);
     out.write(row.as_bytes())?;
     let mut counts = ExportCounts::default();
@@ -47,12 +48,14 @@ pub(super) fn write_open_metrics(
     spool: &Spool,
     out: &mut Output,
 ) -> Result<ExportCounts, MigrationError> {
-    let (mut counts, mut line) = (ExportCounts::default(), String::new());
+    let mut counts = ExportCounts::default();
+    let mut line = String::new();
     for (labels, last) in &spool.series {
         line.clear();
         push_series(&mut line, labels);
         line.push(' ');
-        let (name_len, before) = (line.len(), counts.samples);
+        let name_len = line.len();
+        let before = counts.samples;
         let has_name = labels.get(METRIC_NAME).is_some();
         spool.read(*last, |part| {
             counts.omitted_histograms += part.histograms.len() as u64;

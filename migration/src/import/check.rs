@@ -28,16 +28,15 @@ impl<'a> Scan<'a> {
         target: &'a Target,
         observer: &'a mut dyn Observer,
     ) -> Self {
-        let (counts, part) = Default::default();
         let oldest_ms = i64::MAX;
         Self {
             selection,
             target,
             observer,
-            counts,
+            counts: Counts::default(),
             labeler: Labeler::new(&target.labels),
             oldest_ms,
-            part,
+            part: Default::default(),
             shows_progress: true,
         }
     }
@@ -68,7 +67,8 @@ impl<'a> Scan<'a> {
         source: &mut dyn Source,
         parts: &[SelectedPart],
     ) -> Result<(), MigrationError> {
-        let (limit_ms, start_ms) = (self.target.oldest_ms, *self.selection.times_ms.start());
+        let limit_ms = self.target.oldest_ms;
+        let start_ms = *self.selection.times_ms.start();
         let may_be_too_old = |selected: &SelectedPart| {
             // Without a limit after 1970 it is not worth reading a file twice.
             let first_ms = selected.part.times_ms.as_ref().map_or(0, |times| *times.start());
@@ -102,7 +102,9 @@ impl<'a> Scan<'a> {
         }
         self.labeler.apply(labels, self.observer)?;
 
-        let (mut read, mut old, mut new) = (0, 0, 0);
+        let mut read = 0;
+        let mut old = 0;
+        let mut new = 0;
         let newest_ms = self.target.newest_ms();
         for ms in times_ms.filter(|ms| self.selection.times_ms.contains(ms)) {
             self.oldest_ms = self.oldest_ms.min(ms);

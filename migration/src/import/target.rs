@@ -70,12 +70,15 @@ impl Target {
             |one: &&Value| name.map_or(one["storagePolicy"].is_null(), |name| one["name"] == name);
         let Some(found) = all.iter().find(is_wanted) else {
             let names: Vec<_> = all.iter().filter_map(|one| one["name"].as_str()).collect();
-            let (name, names) = (name.unwrap_or_default(), names.join(", "));
+            let name = name.unwrap_or_default();
+            let names = names.join(", ");
             return Err(failed(format!("the node has no namespace {name:?}; it has {names}")));
         };
         let number = |of: &Value, key: &str| of[key].as_i64().ok_or_else(malformed);
-        let (now_ms, retention_ms) = (number(status, "now")?, number(found, "retentionMs")?);
-        let (has_cold_writes, directory) = (found["coldWrites"] == true, &status["directory"]);
+        let now_ms = number(status, "now")?;
+        let retention_ms = number(found, "retentionMs")?;
+        let has_cold_writes = found["coldWrites"] == true;
+        let directory = &status["directory"];
         Ok(Self {
             node,
             route: [WRITE_ROUTE, query].join(if query.is_empty() { "" } else { "?" }),
@@ -101,7 +104,8 @@ impl Target {
     /// Says why a sample at `oldest_ms` is rejected, and how to change that.
     pub(super) fn advice(&self, oldest_ms: i64) -> String {
         let shown = |ms: i64| Timestamp(ms.saturating_mul(NS_PER_MS));
-        let (name, age_ms) = (&self.namespace, self.now_ms.saturating_sub(oldest_ms));
+        let name = &self.namespace;
+        let age_ms = self.now_ms.saturating_sub(oldest_ms);
         let days = age_ms / DAY_MS + 2;
         let mut text = format!(
             "the source has samples from {}, and the namespace {name} rejects those before {}.",
@@ -148,7 +152,8 @@ impl Target {
         }
         let request = NodeRequest::new("POST", &self.route, Permission::Write, wanted);
         let request = NodeRequest { headers: &headers, body, ..request };
-        let (begun, [mut pause, pause_max]) = (time::now(), RETRY_AFTER);
+        let begun = time::now();
+        let [mut pause, pause_max] = RETRY_AFTER;
         let (response, headers) = loop {
             let response = self.node.exchange_with_headers(request);
             let patience = match response {

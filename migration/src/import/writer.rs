@@ -100,7 +100,9 @@ impl<'a> Writer<'a> {
     ) -> Result<(), MigrationError> {
         let first = start.part;
         self.is_ordered = source.is_ordered();
-        (self.parts, self.to_skip, self.done) = (parts, start.samples, start);
+        self.parts = parts;
+        self.to_skip = start.samples;
+        self.done = start;
         let read = parts.iter().enumerate().skip(first).try_for_each(|(at, selected)| {
             (self.open.part, self.open.samples_of_part) = (at, self.to_skip);
             if !self.is_ordered {
@@ -153,7 +155,8 @@ impl<'a> Writer<'a> {
             self.done.counts += response.inspect_err(|_| self.has_failed = true)?;
         }
         let Position { part, samples, counts } = &mut self.done;
-        (*part, *samples) = (batch.part, batch.samples_of_part);
+        *part = batch.part;
+        *samples = batch.samples_of_part;
         counts.read += batch.rejected.count;
         counts.rejected += batch.rejected;
         if self.saved.is_none_or(|saved| time::now().since(saved) >= SAVE_EVERY) {
@@ -196,7 +199,8 @@ impl<'a> Writer<'a> {
         let changed = self.labeler.apply(labels, self.observer)?;
         let labels = changed.as_ref().map_or(labels, Labels::as_bytes);
 
-        let (wanted, mut at) = (self.selection.times_ms.clone(), 0);
+        let wanted = self.selection.times_ms.clone();
+        let mut at = 0;
         while at < samples.len() {
             let run = samples[at..].iter().take(at_once).map(&time_ms);
             let run = run.take_while(|ms| wanted.contains(ms));
@@ -259,7 +263,8 @@ impl Sink for Writer<'_> {
     fn progress(&mut self, size: u64) {
         // Skipping is fast, and would make the time left look short.
         if let Some(selected) = self.parts.get(self.open.part).filter(|_| self.to_skip == 0) {
-            let (part, done) = (&selected.part.name, selected.done(size));
+            let part = &selected.part.name;
+            let done = selected.done(size);
             self.observer.progress(Progress { part, done, counts: &self.done.counts });
         }
     }

@@ -21,14 +21,17 @@ pub fn scan_commit_log(
     namespace: &str,
     mut each: impl FnMut(i64, i64),
 ) -> Result<(), MigrationError> {
-    let (mut head, mut pending, mut series) = (Vec::new(), Vec::new(), HashSet::new());
+    let mut head = Vec::new();
+    let mut pending = Vec::new();
+    let mut series = HashSet::new();
     let mut offset = 0;
     while file.bytes() - offset >= HEAD_BYTES {
         head.clear();
         append(file, (offset, HEAD_BYTES), &mut head)?;
         let [len, of_len, of_content] =
             [0, 1, 2].map(|at| u32::from_le_bytes(head.as_chunks().0[at]));
-        let (len, before) = (u64::from(len), pending.len());
+        let len = u64::from(len);
+        let before = pending.len();
         if checksum(&head[..4]) != of_len || len.max(before as u64) > CHUNK_BYTES_MAX {
             return Err(corrupt(file, offset, "a chunk has a wrong length"));
         }

@@ -124,7 +124,9 @@ impl FileSet {
         if self.each_entry(index, |_, _| Ok(()))? != self.index_checksum {
             return Err(corrupt(index, 0, "its checksum is not the one in the digest file"));
         }
-        let (mut labels, mut stream, mut samples) = Default::default();
+        let mut labels = Default::default();
+        let mut stream = Default::default();
+        let mut samples = Default::default();
         let mut done_bytes = 0_u64;
         self.each_entry(index, |entry, offset| {
             done_bytes = done_bytes.saturating_add(entry.len);
@@ -194,7 +196,10 @@ impl FileSet {
         mut each: impl FnMut(IndexEntry<'_>, u64) -> Result<(), MigrationError>,
     ) -> Result<u32, MigrationError> {
         // `buffer[at..]` is what has been read of the file from `offset` on.
-        let (mut buffer, mut at, mut offset, mut sum) = (Vec::new(), 0, 0, 1);
+        let mut buffer = Vec::new();
+        let mut at = 0;
+        let mut offset = 0;
+        let mut sum = 1;
         let mut left = self.info.series;
         while left > 0 {
             let mut records = Records::new(&buffer[at..]);
@@ -204,7 +209,9 @@ impl FileSet {
                 Ok(entry) => {
                     each(entry, offset)?;
                     let len = records.position();
-                    (at, offset, left) = (at + len, offset + len as u64, left - 1);
+                    at += len;
+                    offset += len as u64;
+                    left -= 1;
                 }
                 Err(ENDS_EARLY) if unread > 0 && pending < ENTRY_BYTES_MAX => {
                     buffer.drain(..std::mem::take(&mut at));

@@ -74,8 +74,10 @@ impl<'a> Records<'a> {
 
     pub(super) fn info(&mut self) -> Result<Info, &'static str> {
         let fields = self.begin(INFO, 6)?;
-        let (start_ns, length_ns) = (self.integer()?, self.integer()?);
-        let (series, major_version) = (self.integer()?, self.integer()?);
+        let start_ns = self.integer()?;
+        let length_ns = self.integer()?;
+        let series = self.integer()?;
+        let major_version = self.integer()?;
         // The sizes of the summaries and of the Bloom filter.
         self.skip(2)?;
         let snapshot_ns = if fields >= 8 { self.integer()? } else { 0 };
@@ -87,7 +89,8 @@ impl<'a> Records<'a> {
         let fields = self.begin(INDEX_ENTRY, 5)?;
         self.skip(1)?;
         let id = self.bytes()?;
-        let (len, offset) = (self.integer()?.cast_unsigned(), self.integer()?.cast_unsigned());
+        let len = self.integer()?.cast_unsigned();
+        let offset = self.integer()?.cast_unsigned();
         let of_data = self.integer()?;
         let tags = if fields >= 6 { self.bytes()? } else { &[] };
         if fields >= 7 {
@@ -107,8 +110,10 @@ impl<'a> Records<'a> {
             return Ok(None);
         }
         self.begin(LOG_ENTRY, 7)?;
-        let (series, written_ns) = (self.integer()?, self.integer()?);
-        let (described, time_ns) = (self.bytes()?, self.integer()?);
+        let series = self.integer()?;
+        let written_ns = self.integer()?;
+        let described = self.bytes()?;
+        let time_ns = self.integer()?;
         let mut namespace = None;
         if !described.is_empty() {
             let mut described = Self::new(described);

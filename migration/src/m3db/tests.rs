@@ -25,7 +25,8 @@ fn write(path: &Path, bytes: &[u8]) {
 
 fn copy(from: &Path, to: &Path) {
     for entry in list(from).expect("the fixture exists") {
-        let (from, to) = (from.join(&entry.name), to.join(&entry.name));
+        let from = from.join(&entry.name);
+        let to = to.join(&entry.name);
         if entry.is_dir { copy(&from, &to) } else { write(&to, &read(from)) }
     }
 }
@@ -152,7 +153,8 @@ fn every_cut_and_every_changed_byte_is_an_error_with_the_file_and_the_offset() {
     let whole = file_set();
     for (kind, bytes) in whole.iter().enumerate() {
         for at in 0..bytes.len() {
-            let (mut cut, mut changed) = (whole.clone(), whole.clone());
+            let mut cut = whole.clone();
+            let mut changed = whole.clone();
             cut[kind].truncate(at);
             changed[kind][at] ^= 1 << (at % 8);
             for files in [cut, changed] {
@@ -172,7 +174,8 @@ fn every_cut_and_every_changed_byte_is_an_error_with_the_file_and_the_offset() {
 /// A file set with valid checksums in the first format, whose entries have no tags.
 fn first_format(series: &[(&[u8], &[u8])]) -> [Vec<u8>; 5] {
     let number = |number: usize| [&[0xcf][..], &(number as u64).to_be_bytes()].concat();
-    let (mut index, mut data) = (Vec::new(), Vec::new());
+    let mut index = Vec::new();
+    let mut data = Vec::new();
     for (id, stream) in series {
         index.extend([1, 0x92, 5, 0x95, 0, 0xc4, id.len() as u8].iter().chain(*id));
         index.extend([stream.len(), data.len(), checksum(stream) as usize].map(number).concat());

@@ -57,7 +57,8 @@ impl Block {
         let mut index = Index::open(&self.dir)?;
         let mut segments = Segments::new(&self.dir);
         let external: Vec<_> = self.meta.external_labels().collect();
-        let (mut entry, mut piece) = (Entry::default(), Piece::default());
+        let mut entry = Entry::default();
+        let mut piece = Piece::default();
         let (first_ms, last_ms) = selection.times_ms.clone().into_inner();
         let mut series_read = 0;
         while index.next(&mut entry)? {

@@ -65,7 +65,8 @@ impl<'a> Segments<'a> {
         series: &mut Series,
         decoded: &mut Decoded,
     ) -> Result<(), MigrationError> {
-        let (segment, at) = (reference >> 32, u64::from(reference as u32));
+        let segment = reference >> 32;
+        let at = u64::from(reference as u32);
         let file = match &mut self.open {
             Some((open, file)) if *open == segment => file,
             other => {

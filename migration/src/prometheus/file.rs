@@ -41,7 +41,8 @@ impl Input {
 
     /// Checks the magic number, and returns the version that follows it.
     pub(super) fn version(&mut self, magic: u32, last: u8) -> Result<u8, MigrationError> {
-        let (found, version) = (self.u32(0)?, self.bytes(4, 1)?[0]);
+        let found = self.u32(0)?;
+        let version = self.bytes(4, 1)?[0];
         if found != magic {
             return Err(self.corrupt(0, format!("it begins with {found:#010x}, not {magic:#010x}")));
         }

@@ -113,7 +113,8 @@ impl Index {
         let at = file.len.saturating_sub(CONTENTS_BYTES + CHECKSUM_BYTES);
         file.verify(at..at + CONTENTS_BYTES, "the table of contents at the end")?;
         let contents = file.bytes(at, CONTENTS_BYTES)?;
-        let (symbols_at, table_at) = (big_endian(&contents[..8]), big_endian(&contents[40..]));
+        let symbols_at = big_endian(&contents[..8]);
+        let table_at = big_endian(&contents[40..]);
         let symbols = Symbols::read(&mut file, symbols_at, version)?;
         let list_at = all_postings_at(&mut file, table_at)?;
         let (count, ids) = section(&mut file, list_at, "the postings list of all series")?;
@@ -185,7 +186,9 @@ fn read_entry(mut bytes: &[u8], symbols: &Symbols, entry: &mut Entry) -> Result<
     entry.chunks.clear();
     let mut before = ChunkMeta::default();
     for number in 0..next()? {
-        let (gap, length, reference) = (next()?, next()?, next()?);
+        let gap = next()?;
+        let length = next()?;
+        let reference = next()?;
         let (min_ms, reference) = if number == 0 {
             (unzigzag(gap), reference)
         } else {

@@ -63,7 +63,8 @@ impl Meta {
         if times_ms.start > times_ms.end {
             return Err(("maxTime", "after \"minTime\""));
         }
-        let (compaction, thanos) = (&json["compaction"], &json["thanos"]);
+        let compaction = &json["compaction"];
+        let thanos = &json["thanos"];
         let list = |key| compaction[key].as_array().into_iter().flatten();
         let parents = list("parents").map(|parent| ulid_of(&parent["ulid"]));
         let sources = list("sources").map(ulid_of).collect::<Option<Vec<_>>>();

@@ -75,7 +75,8 @@ fn read_selected(
     times_ms: RangeInclusive<i64>,
 ) -> Result<Kept, MigrationError> {
     let selection = Selection { selectors: &[], has_series, times_ms };
-    let (mut source, mut kept) = (PrometheusSource::new(dir), Kept::default());
+    let mut source = PrometheusSource::new(dir);
+    let mut kept = Kept::default();
     for part in 0..source.parts(&selection, &mut kept)?.len() {
         source.read(part, &selection, &mut kept)?;
     }
@@ -181,14 +182,16 @@ fn every_encoding_of_prometheus_3_is_read() {
 fn what_is_written_in_any_order_is_read_again() {
     let mut random = Random::new("what_is_written_in_any_order_is_read_again");
     for round in 0..8 {
-        let (dir, mut expected) = (TempDir::in_memory("tsdb"), Kept::default());
+        let dir = TempDir::in_memory("tsdb");
+        let mut expected = Kept::default();
         let span = random.of(&[50_i64, 5_000, 1 << 40]);
         let mut writer = BlockWriter::create(dir.path(), -span..span + 900).unwrap();
         for _ in 0..1 + random.below(40) {
             let number = random.below(12).to_string();
             let long = "é\n\"".repeat(random.of(&[1, 60]));
             let labels = labels(&[("__name__", "a"), (&number, &long), ("n", &number)]);
-            let (begin, step) = (random.below(2 * span) - span, random.of(&[0, 1, 3]));
+            let begin = random.below(2 * span) - span;
+            let step = random.of(&[0, 1, 3]);
             let mut times: Vec<_> = (0..=random.below(300_i64)).map(|i| begin + i * step).collect();
             times.rotate_left(random.of(&[0, 0, 1]));
             let kind = random.of(&["float", "float", "counter", "custom", "gauge"]);

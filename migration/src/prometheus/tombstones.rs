@@ -47,7 +47,8 @@ impl Tombstones {
             return Err(unsuitable(&file.path, why));
         }
         file.version(MAGIC, 1)?;
-        let (mut at, end) = (HEADER_BYTES, (file.len - CHECKSUM_BYTES).max(HEADER_BYTES));
+        let mut at = HEADER_BYTES;
+        let end = (file.len - CHECKSUM_BYTES).max(HEADER_BYTES);
         let checksum = file.verify(at..end, "the list of tombstones")?;
         let mut all = Vec::new();
         while at < end {

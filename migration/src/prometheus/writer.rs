@@ -107,7 +107,8 @@ impl BlockWriter {
         }
         helper::remove(&scratch.path).map_err(io_error("remove", &scratch.path))?;
         let SegmentWriter { file, samples, chunks, bytes, min_ms, max_ms, .. } = segments;
-        let (series, bytes) = (series.len() as u64, bytes + file.finish()? + index.finish()?);
+        let series = series.len() as u64;
+        let bytes = bytes + file.finish()? + index.finish()?;
         // The times are those of the samples: Prometheus takes no sample before its newest block's
         // end.
         let json = serde_json::json!({
@@ -136,10 +137,12 @@ impl BlockWriter {
     fn add(&mut self, labels: &[u8], mut series: Series) -> Result<(), MigrationError> {
         keep_last(&mut series.points);
         keep_last(&mut series.histograms);
-        let (mut body, mut times) = (Vec::new(), None);
+        let mut body = Vec::new();
+        let mut times = None;
         for chunk in chunks(&series) {
             times = Some((times.map_or(chunk.min_ms, |(min_ms, _)| min_ms), chunk.max_ms));
-            let (min, max) = (chunk.min_ms.cast_unsigned(), chunk.max_ms.cast_unsigned());
+            let min = chunk.min_ms.cast_unsigned();
+            let max = chunk.max_ms.cast_unsigned();
             let head = [min, max, chunk.encoding as u64, chunk.data.len() as u64];
             body.extend_from_slice(head.map(u64::to_be_bytes).as_flattened());
             body.extend_from_slice(&chunk.data);
@@ -243,7 +246,8 @@ fn copy_series(
         return piece.each_chunk(scratch, |times, kind, data| segments.add(times, kind, data));
     }
     pieces.sort_unstable_by_key(|piece| piece.min_ms);
-    let (mut rest, mut series) = (pieces.as_mut_slice(), Series::default());
+    let mut rest = pieces.as_mut_slice();
+    let mut series = Series::default();
     while let Some(first) = rest.first() {
         let mut max_ms = first.max_ms;
         let overlaps = |piece: &&Piece| {
@@ -274,7 +278,8 @@ fn merge(
     series: &mut Series,
 ) -> Result<(), MigrationError> {
     pieces.sort_unstable_by_key(|piece| piece.chunks.start);
-    let (path, mut samples) = (scratch.path.clone(), Vec::new());
+    let path = scratch.path.clone();
+    let mut samples = Vec::new();
     for piece in pieces {
         let mut one = Series::default();
         piece.each_chunk(scratch, |_, encoding, data| {
@@ -345,9 +350,11 @@ impl<'a> SegmentWriter<'a> {
             let next = Self::create_file(self.block, self.segment)?;
             self.bytes += std::mem::replace(&mut self.file, next).finish()?;
         }
-        let ((min_ms, max_ms), reference) = (times, self.segment << 32 | self.file.len());
+        let (min_ms, max_ms) = times;
+        let reference = self.segment << 32 | self.file.len();
         self.of_series.push(ChunkMeta { min_ms, max_ms, reference });
-        (self.min_ms, self.max_ms) = (self.min_ms.min(min_ms), self.max_ms.max(max_ms));
+        self.min_ms = self.min_ms.min(min_ms);
+        self.max_ms = self.max_ms.max(max_ms);
         self.samples += big_endian(&data[..2]);
         self.chunks += 1;
         self.file.write(&self.record)

@@ -61,7 +61,8 @@ fn respond(status: u16, headers: &str, body: &[u8]) -> Vec<u8> {
 }
 
 fn receive(stream: &TcpStream, number: usize) -> Option<Seen> {
-    let (mut reader, mut head) = (BufReader::new(stream), String::new());
+    let mut reader = BufReader::new(stream);
+    let mut head = String::new();
     while reader.read_line(&mut head).ok()? > 2 {}
     let mut body = vec![0; head.split_once("content-length: ")?.1.lines().next()?.parse().ok()?];
     reader.read_exact(&mut body).ok()?;
@@ -72,7 +73,8 @@ fn receive(stream: &TcpStream, number: usize) -> Option<Seen> {
 fn source(url: &str, tenant: &str) -> Result<RemoteReadSource, MigrationError> {
     let agent = Agent::config_builder().http_status_as_error(false).proxy(None).max_redirects(0);
     let headers = vec![("X-Scope-OrgID".to_owned(), tenant.to_owned())];
-    let (url, now_ms) = (url.to_owned(), START_MS + SETTLED_AFTER_MS + 2 * STEP_MS);
+    let url = url.to_owned();
+    let now_ms = START_MS + SETTLED_AFTER_MS + 2 * STEP_MS;
     let options =
         RemoteReadOptions { url, headers, step_ms: STEP_MS, now_ms, pause: Duration::ZERO };
     RemoteReadSource::new(agent.build().new_agent(), options)

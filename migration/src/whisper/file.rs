@@ -93,7 +93,8 @@ fn archives(bytes: &[u8]) -> Result<Vec<Archive<'_>>, Corrupt> {
         bytes.get(offset..end).ok_or_else(|| (bytes.len(), why()))
     };
     let header = part("its header", 0, HEADER_BYTES)?;
-    let (aggregation, count) = (word(header, 0), word(header, 3) as usize);
+    let aggregation = word(header, 0);
+    let count = word(header, 3) as usize;
     if !(1..=8).contains(&aggregation) {
         return Err((0, format!("whisper has no aggregation with the number {aggregation}")));
     } else if !(0.0..=1.0).contains(&f32::from_bits(word(header, 2))) {
@@ -106,7 +107,8 @@ fn archives(bytes: &[u8]) -> Result<Vec<Archive<'_>>, Corrupt> {
     let mut end = HEADER_BYTES + descriptions.len();
     for (index, description) in descriptions.chunks(SLOT_BYTES).enumerate() {
         let [offset, step_s, slots] = [0, 1, 2].map(|at| word(description, at));
-        let (offset, step_s) = (offset as usize, i64::from(step_s));
+        let offset = offset as usize;
+        let step_s = i64::from(step_s);
         // Each step is a multiple of the one before, which also bounds the number of archives.
         let is_coarser = |last: &Archive<'_>| step_s > last.step_s && step_s % last.step_s == 0;
         if offset != end || slots == 0 || step_s == 0 || !archives.last().is_none_or(is_coarser) {

@@ -64,7 +64,8 @@ fn a_truncated_or_corrupt_file_is_named_with_the_offset() {
     let bytes = file(&[(10, 6, &[20, 10]), (60, 5, &[60])]);
     let error = |bytes: &[u8]| whisper_points("a.wsp", bytes, NOW_S).unwrap_err().to_string();
     for len in 0..bytes.len() {
-        let (error, offset) = (error(&bytes[..len]), format!("at offset {len}:"));
+        let error = error(&bytes[..len]);
+        let offset = format!("at offset {len}:");
         assert!(error.starts_with("a.wsp") && error.contains(&offset), "{error}");
     }
     for (changed, offset) in [(0, 0), (8, 8), (19, 16), (35, 28), (54, 52)] {

@@ -39,7 +39,8 @@ impl Profiles {
     }
 
     fn add(&mut self, text: &str, is_config: bool) {
-        let (mut section, mut parent) = (String::new(), None);
+        let mut section = String::new();
+        let mut parent = None;
         for raw in text.trim_start_matches('\u{feff}').lines() {
             let line = without_comment(raw).trim();
             if let Some((name, _)) = line.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
@@ -49,7 +50,8 @@ impl Profiles {
                 self.0.entry(section.clone()).or_default();
                 parent = None;
             } else if let Some((key, value)) = line.split_once('=') {
-                let (mut key, value) = (key.trim().to_lowercase(), value.trim());
+                let mut key = key.trim().to_lowercase();
+                let value = value.trim();
                 match &parent {
                     Some(parent) if raw.starts_with([' ', '\t']) => key = format!("{parent}.{key}"),
                     _ => parent = value.is_empty().then(|| key.clone()),

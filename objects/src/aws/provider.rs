@@ -64,7 +64,8 @@ impl Session {
         let field = |name: &str| field(name).filter(|value| !value.is_empty());
         let lacks = |name: &str| Failure::permanent(&format!("its response has no valid {name}"));
         let needed = |name: &str| field(name).ok_or_else(|| lacks(name));
-        let (id, secret) = (needed("AccessKeyId")?, needed("SecretAccessKey")?);
+        let id = needed("AccessKeyId")?;
+        let secret = needed("SecretAccessKey")?;
         let credentials = match field("SessionToken").or_else(|| field("Token")) {
             Some(token) => Credentials::new_with_token(id, secret, token),
             None => Credentials::new(id, secret),
@@ -207,8 +208,8 @@ impl Fetcher {
     /// Uses version 2 of the instance metadata service, which needs a token with every request.
     fn of_instance(&self, url: &str) -> Result<Session, Failure> {
         let fetch_text = |method: &str, path: &str, header: (&str, &str)| {
-            let (url, body) =
-                (format!("{url}/latest/{path}"), (method == "PUT").then_some(&[][..]));
+            let url = format!("{url}/latest/{path}");
+            let body = (method == "PUT").then_some(&[][..]);
             text_of(exchange(&self.metadata, method, &url, &[header], body)?)
         };
         let token =
@@ -234,7 +235,8 @@ fn run(command: &str) -> Result<String, Failure> {
     let failed = |error: std::io::Error| Failure::permanent(&error);
     let mut shell = Command::new("sh");
     shell.args(["-c", command]).stdin(Stdio::null()).stdout(Stdio::piped());
-    let (mut child, begun) = (shell.spawn().map_err(failed)?, time::now());
+    let mut child = shell.spawn().map_err(failed)?;
+    let begun = time::now();
     while child.try_wait().map_err(failed)?.is_none() {
         if time::now().since(begun) > PROCESS_MAX {
             child.kill().and_then(|()| child.wait()).map_err(failed)?;

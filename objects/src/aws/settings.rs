@@ -31,8 +31,12 @@ pub(crate) struct Settings<'a> {
 
 impl<'a> Settings<'a> {
     pub(crate) fn read(env: Env<'a>) -> Result<Self, RequestError> {
-        let (files, profiles, profile) = Default::default();
-        let mut settings = Self { env, files, profiles, profile };
+        let mut settings = Self {
+            env,
+            files: Files::default(),
+            profiles: Profiles::default(),
+            profile: String::new(),
+        };
         let home = settings.var("HOME").map(PathBuf::from);
         let file = |variable: &str, name: &str| match settings.var(variable) {
             Some(path) => match path.strip_prefix("~/").zip(home.as_ref()) {

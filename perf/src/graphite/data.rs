@@ -30,7 +30,9 @@ impl DataSet {
     /// decimals, and change in every step.
     pub(crate) fn generate(series: usize, steps: usize) -> Self {
         let path = |number: usize| {
-            let (host, group, metric) = (number / 100, GROUPS[number / 10 % 10], number % 10);
+            let host = number / 100;
+            let group = GROUPS[number / 10 % 10];
+            let metric = number % 10;
             (format!("servers.dc{}.host{host:05}.{group}.m{metric}", host % 10), number % COLUMNS)
         };
         let value = |column: usize, step: usize| {
@@ -102,7 +104,8 @@ impl DataSet {
         const AVERAGE: u32 = 1;
         const HEADER_BYTES: u32 = 28;
         const POINT_BYTES: u32 = 12;
-        let (points, step_s) = ((values.len() + SPARE_STEPS) as u32, STEP_S as u32);
+        let points = (values.len() + SPARE_STEPS) as u32;
+        let step_s = STEP_S as u32;
         // Aggregation, retention, xFilesFactor, archives; the archive's offset, step and points.
         let header = [AVERAGE, points * step_s, 0, 1, HEADER_BYTES, step_s, points];
         let mut bytes: Vec<u8> = header.into_iter().flat_map(u32::to_be_bytes).collect();

@@ -75,7 +75,8 @@ fn encode_chunk(
     rounds: usize,
     target: &Target,
 ) -> (Vec<Body>, Facts) {
-    let (mut chunk, mut message) = (Chunk::new(model, indices), Vec::new());
+    let mut chunk = Chunk::new(model, indices);
+    let mut message = Vec::new();
     let bodies = (0..rounds).map(|round| chunk.encode(model, round, &mut message, target));
     (bodies.collect(), chunk.facts)
 }
@@ -89,7 +90,8 @@ pub(crate) struct Chunk {
 
 impl Chunk {
     pub(crate) fn new(model: &Model, indices: std::ops::Range<usize>) -> Self {
-        let (first, facts) = (indices.start, Facts::default());
+        let first = indices.start;
+        let facts = Facts::default();
         Self { first, series: indices.map(|index| fresh(model, index, 0)).collect(), facts }
     }
 

@@ -16,7 +16,8 @@ pub(crate) fn cut(line: &str) -> Option<(&str, &str)> {
 
 /// Bytes up to and including the brace that closes the labels, ignoring braces in quotes.
 fn closing(labels: &str) -> Option<usize> {
-    let (mut is_quoted, mut is_escaped) = (false, false);
+    let mut is_quoted = false;
+    let mut is_escaped = false;
     for (at, byte) in labels.bytes().enumerate() {
         match byte {
             _ if is_escaped => is_escaped = false,

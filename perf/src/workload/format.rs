@@ -92,7 +92,8 @@ impl Bodies {
             return Ok(());
         }
         let mut decoder = Decoder::new(DecodeLimits::default());
-        let (mut batch, mut bytes) = (WriteBatch::default(), 0);
+        let mut batch = WriteBatch::default();
+        let mut bytes = 0;
         for body in self.lanes.iter_mut().flatten() {
             let read = decoder.decompress(body.message(), &mut batch);
             let read = read.and_then(|len| decoder.split(len, &mut batch, Mode::Strict));
@@ -114,7 +115,8 @@ impl Bodies {
 fn sample<'a>(batch: &'a WriteBatch, record: &m3_metric::Sample) -> Sample<'a> {
     let text = |bytes| std::str::from_utf8(bytes).expect("we made these labels");
     let mut rest = batch.labels_of(record);
-    let (mut name, mut labels) = ("", Vec::new());
+    let mut name = "";
+    let mut labels = Vec::new();
     while let Ok((label, value)) = read_label(&mut rest) {
         match text(label) {
             "__name__" => name = text(value),

@@ -144,7 +144,8 @@ impl Capture {
         let (back, front): (Labels, Labels) =
             sorted.into_iter().partition(|(name, _)| name.as_str() > "instance");
         let labels = (front.len() + back.len() + 1) as u64;
-        let (front, back) = (fields(&front), fields(&back));
+        let front = fields(&front);
+        let back = fields(&back);
         self.series.push(SeriesTemplate { front, back, labels, is_histogram, last: None });
         self.by_text.insert((job, text.to_owned()), self.series.len() - 1);
         Ok(self.series.len() - 1)

@@ -77,7 +77,8 @@ fn sample(round: u32, batch: &WriteBatch, record: &m3_metric::Sample) -> Sample 
 fn the_same_options_give_the_same_bytes() {
     for shape in [Shape::Cluster, Shape::Plain] {
         let options = Options { shape, churn: 10.0, late: 5.0, ..options() };
-        let (one, two) = (encode(&options), encode(&options));
+        let one = encode(&options);
+        let two = encode(&options);
         assert!(one.lanes == two.lanes && one.facts == two.facts);
         let other = encode(&Options { seed: 1, ..options });
         assert!(one.lanes != other.lanes);
@@ -104,7 +105,8 @@ fn bodies_decode_to_the_requested_workload() {
         let labels = bodies.facts.mean(bodies.facts.labels);
         assert!((labels - 13.0).abs() < 0.3, "{labels} labels");
         let times = samples.iter().map(|s| s.2);
-        let (first, last) = (times.clone().min().unwrap(), times.max().unwrap());
+        let first = times.clone().min().unwrap();
+        let last = times.max().unwrap();
         assert!(bodies.start_ms <= first && last < bodies.end_ms && bodies.end_ms == END_MS);
     }
 }
@@ -187,8 +189,9 @@ fn histograms_are_cumulative_and_a_real_share() {
 fn the_noisy_shape_has_the_series_of_a_cluster_with_other_samples() {
     let noisy = encode(&Options { shape: Shape::Noisy, ..options() });
     assert_eq!(noisy.facts.unchanged, 0);
-    let (mut newest, mut scrapes, mut intervals) =
-        (HashMap::new(), HashMap::new(), BTreeSet::new());
+    let mut newest = HashMap::new();
+    let mut scrapes = HashMap::new();
+    let mut intervals = BTreeSet::new();
     let cluster = decode(&encode(&options())).into_iter().flatten();
     for ((round, labels, ms, value), other) in decode(&noisy).into_iter().flatten().zip(cluster) {
         assert_eq!(labels, other.1);
@@ -248,7 +251,8 @@ fn late_samples_are_older_than_what_came_before() {
     let bodies = encode(&Options { late: 10.0, rounds: 12, ..options() });
     let mut newest: HashMap<_, i64> = HashMap::new();
     let mut times = BTreeSet::new();
-    let (mut late, mut all) = (0, 0);
+    let mut late = 0;
+    let mut all = 0;
     for (_, labels, ms, _) in decode(&bodies).into_iter().flatten() {
         assert!(times.insert((labels.clone(), ms)), "a time stands twice");
         let before = newest.entry(labels).or_insert(ms);

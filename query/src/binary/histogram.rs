@@ -18,7 +18,8 @@ pub(crate) fn combine(
     let result = match (left, right) {
         (Sample::Float(_), Sample::Float(_)) if op.is_trim() => Err(Note::FloatAndFloat),
         (Sample::Float(left), Sample::Float(right)) => {
-            let (left, right) = (*left, *right);
+            let left = *left;
+            let right = *right;
             return Some((Sample::Float(compute(op, left, right)), holds(op, left, right)));
         }
         (Sample::Float(factor), Sample::Histogram(histogram)) => match op {

@@ -50,8 +50,16 @@ pub(super) struct LeafTask {
 
 impl LeafTask {
     pub(super) fn new(shape: LeafShape, pos: Pos, folds: VecDeque<Fold>, rows: Vec<Row>) -> Self {
-        let (runs, heads, sorted) = Default::default();
-        Self { shape, pos, folds, rows, runs, heads, sorted, pieces_done: 0 }
+        Self {
+            shape,
+            pos,
+            folds,
+            rows,
+            runs: Vec::new(),
+            heads: BinaryHeap::default(),
+            sorted: Vec::new(),
+            pieces_done: 0,
+        }
     }
 
     /// Merges some groups of the second fold into the first, or else makes rows of some of those.

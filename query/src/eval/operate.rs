@@ -23,7 +23,9 @@ impl Evaluation {
     /// Starts a node whose inputs are evaluated.
     pub(super) fn begin(&mut self, at: usize) -> Result<Start, QueryError> {
         let node = &self.plan.nodes[at];
-        let (op, args, grid) = (node.op.clone(), node.args.clone(), node.grid);
+        let op = node.op.clone();
+        let args = node.args.clone();
+        let grid = node.grid;
         let counting = node.counting;
         let source_grid = args.first().map_or(grid, |a| self.plan.nodes[*a].grid);
         let mut inputs = args.iter().map(|a| self.take(*a)).collect::<Vec<_>>().into_iter();
@@ -59,11 +61,12 @@ impl Evaluation {
                 done(Data::Scalar(pairs.map(|(a, b)| pick(a, b)).collect()))
             }
             Op::VectorScalar(call) => {
-                let (left, right) = (next(), next());
-                let is_swapped = call.scalar_left;
-                let (vector, scalar) = if is_swapped { (right, left) } else { (left, right) };
-                let (rows, scalar) = (vector.into_rows(), scalar.into_scalar());
-                Start::task(VectorScalarTask::new(call, rows, scalar))
+                let mut sides = [next(), next()];
+                if call.scalar_left {
+                    sides.reverse();
+                }
+                let [vector, scalar] = sides;
+                Start::task(VectorScalarTask::new(call, vector.into_rows(), scalar.into_scalar()))
             }
             Op::Binary(call) => binary::start(&call, next().into_rows(), next().into_rows()),
             Op::Aggregate(call) => {
@@ -98,8 +101,8 @@ impl Evaluation {
             }
             Op::Label(change) => Start::task(LabelTask { change, rows: next().into_rows() }),
             Op::Info(call) => {
-                let (rows, infos) = (next().into_rows(), next().into_rows());
-                Start::task(InfoTask::new(call, rows, infos))
+                let rows = next().into_rows();
+                Start::task(InfoTask::new(call, rows, next().into_rows()))
             }
             Op::Histogram(call) => {
                 let mut inputs: Vec<Data> = inputs.collect();
@@ -182,7 +185,8 @@ fn sort(mut rows: Vec<Row>, descending: bool) -> Data {
     rows.iter_mut().for_each(Row::keep_floats);
     rows.retain(|row| !row.is_empty());
     rows.sort_by(|a, b| {
-        let (a, b) = (a.at(0), b.at(0));
+        let a = a.at(0);
+        let b = b.at(0);
         if a.is_nan() || b.is_nan() || descending { nan_first(b, a) } else { nan_first(a, b) }
     });
     Data::Matrix(rows)

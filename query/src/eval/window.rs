@@ -98,8 +98,10 @@ impl WindowTask {
     fn count_windows(&self, counts: &mut StepCounts) {
         let is_read = matches!(self.source, Source::Raw(_));
         let mut found = StepCounts::default();
-        let (times, histograms) = (&self.times, &self.histograms);
-        let (counting, windows) = (self.counting, self.call.windows());
+        let times = &self.times;
+        let histograms = &self.histograms;
+        let counting = self.counting;
+        let windows = self.call.windows();
         found.add_windows(counting, windows, times.len(), |at| times[at], |_| 1);
         let weight = |at: usize| histograms[at].1.weight().max(1) as u64;
         found.add_windows(counting, windows, histograms.len(), |at| histograms[at].0, weight);

@@ -42,10 +42,13 @@ impl ExtendedCall {
         portion: &mut Portion,
         mut emit: impl FnMut(usize, Sample),
     ) -> (usize, Notes) {
-        let (without_ends, resolutions) = (without_ends(floats), floats.resolutions);
+        let without_ends = without_ends(floats);
+        let resolutions = floats.resolutions;
         let all = Mixed::new(Track::new(without_ends.as_ref(), floats), histograms);
-        let (mut of_floats, mut of_histograms) = (Cursor::default(), Cursor::default());
-        let (mut most, mut notes) = (0, Notes::default());
+        let mut of_floats = Cursor::default();
+        let mut of_histograms = Cursor::default();
+        let mut most = 0;
+        let mut notes = Notes::default();
         let weight = histograms.iter().map(|(_, h)| h.weight()).sum::<usize>();
         portion.begin(floats.times.len() + weight, self.lookup.count);
         for step in 0..self.lookup.count {
@@ -152,7 +155,8 @@ impl ExtendedCall {
         notes: &mut Notes,
     ) -> Result<Option<Histogram>, Incompatible> {
         let Interval { start_ms, end_ms } = window;
-        let ((first_ms, first), (last_ms, _)) = (histograms[0], histograms[histograms.len() - 1]);
+        let (first_ms, first) = histograms[0];
+        let (last_ms, _) = histograms[histograms.len() - 1];
         if last_ms <= start_ms || first_ms > end_ms {
             return Ok(None);
         }
@@ -185,7 +189,8 @@ impl ExtendedCall {
                     let added = sum.add(before, 1.0)?;
                     notes.add_if(added.is_reconciled, Note::ReconciledInSum);
                 }
-                (before, is_known) = (current, false);
+                before = current;
+                is_known = false;
             }
         }
         if function == RangeFunction::Rate {
@@ -203,8 +208,8 @@ impl ExtendedCall {
         is_counter: bool,
         notes: &mut Notes,
     ) -> Result<(Histogram, Histogram), Incompatible> {
-        let ((first_ms, first), (last_ms, last)) =
-            (histograms[0], histograms[histograms.len() - 1]);
+        let (first_ms, first) = histograms[0];
+        let (last_ms, last) = histograms[histograms.len() - 1];
         let left = if self.edges == Edges::Smoothed && first_ms < start_ms {
             between(histograms[0], histograms[1], start_ms, is_counter, notes)?
         } else {

@@ -6,7 +6,8 @@ use m3_testing::Random;
 const LOOKBACK_MS: i64 = 50;
 
 fn call(function: RangeFunction, edges: Edges, range_ms: i64, lookup: Grid) -> ExtendedCall {
-    let (wanted, pos) = (WindowOutput::Result(function), Pos::default());
+    let wanted = WindowOutput::Result(function);
+    let pos = Pos::default();
     ExtendedCall { wanted, edges, range_ms, lookback_ms: LOOKBACK_MS, lookup, pos }
 }
 
@@ -36,7 +37,8 @@ fn defined(call: &ExtendedCall, samples: &[(i64, f64)], step: usize) -> Option<f
     let Interval { start_ms, end_ms } = call.window(step);
     let seen = (start_ms - LOOKBACK_MS + 1)..=(end_ms + call.after_ms());
     let seen: Vec<_> = samples.iter().copied().filter(|(time, _)| seen.contains(time)).collect();
-    let (first, last) = (seen.first()?.0, seen.last()?.0);
+    let first = seen.first()?.0;
+    let last = seen.last()?.0;
     if last <= start_ms || first > end_ms {
         return None;
     }
@@ -55,7 +57,9 @@ fn a_difference_is_that_of_the_edges() {
     let mut random = Random::or_seed("a_difference_is_that_of_the_edges", 7);
     let mut found = 0;
     for _ in 0..2_000 {
-        let (mut times, mut values, mut at) = (Vec::new(), Vec::new(), 0);
+        let mut times = Vec::new();
+        let mut values = Vec::new();
+        let mut at = 0;
         for _ in 0..random.below(40) {
             at += 1 + random.below(70);
             times.push(at);

@@ -101,8 +101,8 @@ impl HistogramCells {
         }
         let (notes, metric) = Wire::read(from)?;
         let incompatible_metrics: Vec<String> = Wire::read(from)?;
-        let (cells, incompatible_metrics) =
-            (cells.into_iter().collect(), incompatible_metrics.into_iter().collect());
+        let cells = cells.into_iter().collect();
+        let incompatible_metrics = incompatible_metrics.into_iter().collect();
         Ok(Self { cells, notes, metric, incompatible_metrics, ..Self::default() })
     }
 
@@ -159,7 +159,8 @@ impl Fold {
 
     /// Merges one histogram of another core or computes one result. Returns the numbers touched.
     pub(crate) fn settle_one(&mut self) -> usize {
-        let (mean, cells) = (self.op == AggregateOp::Avg, &mut self.histograms);
+        let mean = self.op == AggregateOp::Avg;
+        let cells = &mut self.histograms;
         let weight = |many: &Option<Accumulator>| many.as_ref().map_or(1, Accumulator::weight);
         if let Some((at, more)) = cells.others.pop() {
             let touched = weight(&more);

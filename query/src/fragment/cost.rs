@@ -57,7 +57,8 @@ pub(super) const fn windows_of(work: &SeriesWork) -> Option<Windows> {
     match work {
         SeriesWork::Range { call, .. } => Some(call.windows()),
         SeriesWork::Extended(call) if matches!(call.wanted, WindowOutput::Result(_)) => {
-            let (before_ms, after_ms) = (call.before_ms(), call.after_ms());
+            let before_ms = call.before_ms();
+            let after_ms = call.after_ms();
             Some(Windows { lookup: call.lookup, before_ms, after_ms })
         }
         _ => None,
@@ -114,12 +115,15 @@ impl StepCounts {
             return;
         }
         let sum = |range: std::ops::Range<usize>| range.map(&weight).sum::<u64>();
-        let (mut low, mut high, mut held) = (0, 0, 0_u64);
+        let mut low = 0;
+        let mut high = 0;
+        let mut held = 0_u64;
         for step in 0..windows.lookup.count {
             let time_ms = windows.lookup.time(step);
             let start_ms = time_ms.saturating_sub(windows.before_ms);
             let end_ms = time_ms.saturating_add(windows.after_ms);
-            let (low_before, high_before) = (low, high);
+            let low_before = low;
+            let high_before = high;
             high += (high..len).take_while(|at| times(*at) <= end_ms).count();
             low += (low..high).take_while(|at| times(*at) <= start_ms).count();
             let entered = sum(high_before.max(low)..high);
@@ -132,7 +136,8 @@ impl StepCounts {
 
     /// Counts what a fragment uses of a series' floats; `row` is its result.
     pub(super) fn add_floats(&mut self, fragment: &Fragment, row: &Row, floats: Floats<'_>) {
-        let (work, counting) = (&fragment.work.series, fragment.options.counting);
+        let work = &fragment.work.series;
+        let counting = fragment.options.counting;
         if let Some(windows) = windows_of(work) {
             let weight = |at: usize| u64::from(!is_stale(floats.values[at]));
             let times = |at: usize| floats.times[at];

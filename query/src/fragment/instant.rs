@@ -56,7 +56,9 @@ impl Instants {
         times.clone_into(&mut self.times);
         resolutions.clone_into(&mut self.resolutions);
         self.taken.clear();
-        let (mut next, mut passed, mut next_time) = (0, 0, lookup.start_ms);
+        let mut next = 0;
+        let mut passed = 0;
+        let mut next_time = lookup.start_ms;
         for step in 0..lookup.count {
             let time = next_time;
             next_time = time.saturating_add(lookup.step_ms);

@@ -27,7 +27,8 @@ impl FragmentEval {
             totals = without_buckets(samples.histograms);
             samples.histograms = &totals;
         }
-        let (floats, histograms) = (samples.floats(), samples.histograms);
+        let floats = samples.floats();
+        let histograms = samples.histograms;
         let metric = metric_of(canonical);
         let mut window_most = 0;
         let mut row = self.next_row();
@@ -173,7 +174,8 @@ fn newest(
     let floats = Floats { times: &times, values: &ends, resolutions };
     Instants::default().select(lookup, lookback_ms, floats, &mut found, time_of);
     // A histogram that is the newest at several steps is copied once.
-    let (mut at, mut last) = (0, None);
+    let mut at = 0;
+    let mut last = None;
     for (step, time_ms) in found.samples() {
         #[allow(clippy::cast_possible_truncation, reason = "see above")]
         let time_ms = time_ms as i64;

@@ -107,7 +107,8 @@ fn series_that_a_restriction_makes_equal_are_one_or_rejected() {
             panic!("no matrix")
         };
         assert_eq!(all.len(), 1, "{text}");
-        let (first, last) = (all[0].points[0].0, all[0].points.last().unwrap().0);
+        let first = all[0].points[0].0;
+        let last = all[0].points.last().unwrap().0;
         assert_eq!((first, last >= 720_000), (600_000, true), "{text}");
     }
     for text in ["m", "-m", "topk(1, m)", "m * 2"] {

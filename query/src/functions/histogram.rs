@@ -99,7 +99,9 @@ impl HistogramTask {
         for native in &mut natives {
             native.twin = groups.find(native.labels.as_bytes());
         }
-        let (out, buckets, native_out) = (Vec::new(), Vec::new(), Vec::new());
+        let out = Vec::new();
+        let buckets = Vec::new();
+        let native_out = Vec::new();
         let notes = BTreeMap::new();
         let mut task = Self {
             call,
@@ -212,7 +214,8 @@ impl Pieces for HistogramTask {
                 continue;
             }
             if self.call.function == HistogramFunction::Fraction {
-                let (lower, upper) = (self.arg(0, step), self.arg(1, step));
+                let lower = self.arg(0, step);
+                let upper = self.arg(1, step);
                 self.out[group].push(step, fraction(lower, upper, &self.buckets));
                 continue;
             }

@@ -103,7 +103,8 @@ fn runs(text: &str) -> impl Iterator<Item = &str> {
 /// An order in which runs of digits are compared as numbers. Prometheus' comparison treats some
 /// different texts as equal, or each as less than the other; here their bytes decide.
 pub(crate) fn natural(a: &str, b: &str) -> Ordering {
-    let (mut left, mut right) = (runs(a), runs(b));
+    let mut left = runs(a);
+    let mut right = runs(b);
     loop {
         let order = match (left.next(), right.next()) {
             (None, None) => return a.cmp(b),

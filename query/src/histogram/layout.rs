@@ -32,7 +32,8 @@ impl Sum {
             return;
         }
         loop {
-            let (ours, theirs) = (self.shape.zero_threshold, other.shape.zero_threshold);
+            let ours = self.shape.zero_threshold;
+            let theirs = other.shape.zero_threshold;
             // A bucket that contains the wider threshold is absorbed whole, which moves the
             // threshold.
             if ours < theirs {

@@ -60,7 +60,8 @@ pub(crate) fn quantile(q: f64, histogram: &Histogram) -> (f64, Option<QuantileNo
 
 /// The bucket in which the cumulative count reaches `rank`, and that count.
 fn find(buckets: impl Iterator<Item = Bucket>, rank: f64) -> (Bucket, f64) {
-    let (mut last, mut seen) = (Bucket::default(), 0.0);
+    let mut last = Bucket::default();
+    let mut seen = 0.0;
     for bucket in buckets.filter(|bucket| bucket.count != 0.0) {
         seen += bucket.count;
         last = bucket;
@@ -87,7 +88,8 @@ fn at_share(histogram: &Histogram, bucket: Bucket, share: f64) -> f64 {
     if histogram.is_custom() || (lower <= 0.0 && upper >= 0.0) {
         return lower + (upper - lower) * share;
     }
-    let (low, high) = (lower.abs().log2(), upper.abs().log2());
+    let low = lower.abs().log2();
+    let high = upper.abs().log2();
     if lower > 0.0 {
         (low + (high - low) * share).exp2()
     } else {
@@ -101,7 +103,9 @@ pub(super) fn share_below(bucket: &Bucket, value: f64, is_linear: bool) -> f64 {
     if is_linear {
         return (value - lower) / (upper - lower);
     }
-    let (low, high, at) = (lower.abs().log2(), upper.abs().log2(), value.abs().log2());
+    let low = lower.abs().log2();
+    let high = upper.abs().log2();
+    let at = value.abs().log2();
     if value > 0.0 { (at - low) / (high - low) } else { 1.0 - (at - high) / (low - high) }
 }
 
@@ -151,7 +155,8 @@ fn below(histogram: &Histogram, value: f64) -> Option<f64> {
 /// The variance, as if all observations were in the middle of their buckets.
 pub(crate) fn variance(histogram: &Histogram) -> f64 {
     let mean = histogram.sum / histogram.count;
-    let (mut sum, mut lost) = (0.0, 0.0);
+    let mut sum = 0.0;
+    let mut lost = 0.0;
     for Bucket { lower, upper, count, .. } in histogram.buckets().filter(|b| b.count != 0.0) {
         let middle = if histogram.is_custom() {
             f64::midpoint(upper, lower)

@@ -80,7 +80,8 @@ impl Wire for Sum {
     fn read(from: &mut Reader<'_>) -> Result<Self, WireError> {
         let shape = read_layout(from)?;
         let (zero_count, (count, sum)) = Wire::read(from)?;
-        let (positive, negative) = (read_side(&shape, from)?, read_side(&shape, from)?);
+        let positive = read_side(&shape, from)?;
+        let negative = read_side(&shape, from)?;
         Ok(Self { shape, zero_count, count, sum, positive, negative })
     }
 }
@@ -130,7 +131,8 @@ impl Sum {
     /// A sum with a gauge is a gauge, and one with an unknown hint has an unknown hint.
     fn take_hint(&mut self, other: ResetHint) -> bool {
         use ResetHint::{Gauge, Unknown};
-        let (ours, is_equal) = (self.shape.reset_hint, self.shape.reset_hint == other);
+        let ours = self.shape.reset_hint;
+        let is_equal = self.shape.reset_hint == other;
         self.shape.reset_hint = match (ours, other) {
             _ if is_equal => ours,
             (Gauge, _) | (_, Gauge) => Gauge,
@@ -151,7 +153,8 @@ impl Sum {
             for ((_, number), (_, count)) in side.iter_mut().zip(&other[..same]) {
                 number.add(count * factor);
             }
-            let (len, mut at) = (side.len(), same);
+            let len = side.len();
+            let mut at = same;
             for (index, count) in &other[same..] {
                 while at < len && side[at].0 < *index {
                     at += 1;
@@ -257,7 +260,8 @@ impl Accumulator {
     /// Switches from a sum to a running mean if adding `other`, which stands for `more` histograms,
     /// would overflow. Returns whether it is a mean, which is then scaled to make room for `other`.
     fn make_room(&mut self, other: &Histogram, more: f64) -> bool {
-        let (count, sum) = (self.sum.count.total(), self.sum.sum.total());
+        let count = self.sum.count.total();
+        let sum = self.sum.sum.total();
         let fits = |sum: f64| !sum.is_infinite();
         if !self.is_mean && fits(count + other.count) && fits(sum + other.sum) {
             return false;
@@ -279,7 +283,8 @@ impl Accumulator {
     pub(crate) fn merge(&mut self, other: Self, mean: bool) -> Result<bool, Incompatible> {
         self.has_reset |= other.has_reset;
         self.has_no_reset |= other.has_no_reset;
-        let (len, was_mean) = (other.len, other.is_mean);
+        let len = other.len;
+        let was_mean = other.is_mean;
         if was_mean {
             self.become_mean();
         }

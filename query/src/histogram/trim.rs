@@ -22,7 +22,8 @@ pub(crate) fn trim(histogram: &Histogram, value: f64, below: bool) -> Histogram 
         });
         kept.filter(|(_, count)| *count != 0.0).collect()
     };
-    let (positive, negative) = (side(&histogram.positive, true), side(&histogram.negative, false));
+    let positive = side(&histogram.positive, true);
+    let negative = side(&histogram.negative, false);
     let mut zero_count = histogram.zero_count;
     if zero_count > 0.0 {
         let mut zero = histogram.zero_bucket();

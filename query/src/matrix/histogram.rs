@@ -151,7 +151,8 @@ impl Row {
                 self.push_sample(step, sample);
             }
         }
-        (self.labels, self.drops_name) = (before.labels, before.drops_name);
+        self.labels = before.labels;
+        self.drops_name = before.drops_name;
     }
 
     /// Replaces the existing sample at `step` with a histogram.

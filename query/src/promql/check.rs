@@ -93,7 +93,8 @@ impl Checker<'_> {
             let other =
                 names.map(|m| &m.value).find(|&value| own.take_if(|n| *n == value).is_none());
             if let Some(other) = other {
-                let (name, other) = (name.quoted(), other.quoted());
+                let name = name.quoted();
+                let other = other.quoted();
                 let message = format!("metric name must not be set twice: {name} or {other}");
                 return self.fail(pos, message);
             }
@@ -134,7 +135,8 @@ impl Checker<'_> {
     }
 
     fn mismatch(&self, pos: Pos, wanted: ValueType, place: &str, got: ValueType) -> Checked<()> {
-        let (wanted, got) = (wanted.name(), got.name());
+        let wanted = wanted.name();
+        let got = got.name();
         self.fail(pos, format!("expected type {wanted} in {place}, got {got}"))
     }
 

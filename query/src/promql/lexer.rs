@@ -351,7 +351,8 @@ impl<'a> Lexer<'a> {
         }
         self.accept(b".");
         self.accept(digits);
-        let (mut dot, mut exponent) = (false, false);
+        let mut dot = false;
+        let mut exponent = false;
         while let Some(next) = self.peek_byte() {
             let is_digit = digits.contains(&next);
             match next {

@@ -275,7 +275,8 @@ impl Planner {
         }
         match &expr.kind {
             ExprKind::Vector(selector) if selector.edges == Some(Edges::Smoothed) => {
-                let (edges, wanted) = (Edges::Smoothed, WindowOutput::Value);
+                let edges = Edges::Smoothed;
+                let wanted = WindowOutput::Value;
                 self.extended_leaf(selector, edges, expr.pos, wanted, 0, grid).map(Some)
             }
             ExprKind::Vector(selector) => {

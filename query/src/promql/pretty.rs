@@ -82,7 +82,8 @@ fn lay_out(out: &mut String, expr: &Expr, level: usize, indented: bool) {
         ExprKind::Subquery { .. } if fits(expr) => push(out, expr),
         ExprKind::Subquery { expr, range, step, offset, at } => {
             lay_out(out, expr, level, indented);
-            let (step, offset) = (step.as_ref(), offset.as_ref());
+            let step = step.as_ref();
+            let offset = offset.as_ref();
             push(out, from_fn(|f| write_subquery_end(f, range, step, *at, offset)));
         }
         ExprKind::Unary { negative, expr } => {

@@ -27,9 +27,14 @@ impl Bounds {
         self.call = Some(*call);
         times.clone_into(&mut self.times);
         self.samples.clear();
-        let (mut low, mut high, mut most, mut first_step) = (0, 0, 0, 0);
-        let (mut passed_by_low, mut passed_by_high) = (0, 0);
-        let (mut next_ms, reach_ms) = (call.lookup.start_ms, call.reach_ms());
+        let mut low = 0;
+        let mut high = 0;
+        let mut most = 0;
+        let mut first_step = 0;
+        let mut passed_by_low = 0;
+        let mut passed_by_high = 0;
+        let mut next_ms = call.lookup.start_ms;
+        let reach_ms = call.reach_ms();
         let wanted = call.function.samples_min();
         for step in 0..call.lookup.count {
             let end_ms = next_ms;
@@ -48,7 +53,8 @@ impl Bounds {
             }
         }
         while self.samples.pop_if(|(low, high)| *high - *low < wanted).is_some() {}
-        (self.most, self.first_step) = (most, first_step);
+        self.most = most;
+        self.first_step = first_step;
         true
     }
 }
@@ -93,7 +99,9 @@ mod tests {
             let jitter = random.of(&[1, 3, 10]);
             let times: Vec<i64> =
                 (0..random.below(60)).map(|at| at * 10 + random.below(jitter)).collect();
-            let (mut at, mut passed, step) = (0, 0, random.of(&[0, 3, 10, 40, 170]));
+            let mut at = 0;
+            let mut passed = 0;
+            let step = random.of(&[0, 3, 10, 40, 170]);
             for time in (0..40).map(|number| number * step - 19) {
                 at = first_after(time, &times, at, &mut passed);
                 assert_eq!(at, times.partition_point(|one| *one <= time), "{time} in {times:?}");

@@ -41,8 +41,10 @@ impl Factors {
             self.0.extend((0..bounds.len().min(MANY)).map(|at| {
                 let sampled = sampled[at] / 1000.0;
                 let between = sampled / intervals[at];
-                let (limit, half) = (between * 1.1, between / 2.0);
-                let (to_start, to_end) = (to_start[at] / 1000.0, to_end[at] / 1000.0);
+                let limit = between * 1.1;
+                let half = between / 2.0;
+                let to_start = to_start[at] / 1000.0;
+                let to_end = to_end[at] / 1000.0;
                 let to_start = if to_start >= limit { half } else { to_start };
                 let to_end = if to_end >= limit { half } else { to_end };
                 let factor = (sampled + to_start + to_end) / sampled;
@@ -105,7 +107,8 @@ impl Walker<'_> {
             row.values[at] = self.one_difference(row.first + at, *low, *high);
             at += 1;
         }
-        (self.scratch.bounds, self.scratch.factors) = (windows, factors);
+        self.scratch.bounds = windows;
+        self.scratch.factors = factors;
         self.scratch.bounds.most
     }
 
@@ -140,7 +143,8 @@ impl Walker<'_> {
 
     #[cold]
     fn one_difference(&mut self, step: usize, low: usize, high: usize) -> f64 {
-        let (times, values) = (&self.times[low..high], &self.values[low..high]);
+        let times = &self.times[low..high];
+        let values = &self.values[low..high];
         let end_ms = self.call.lookup.time(step);
         let start_ms = end_ms.saturating_sub(self.call.range_ms);
         let window = Window { times, values, start_ms, end_ms, is_widened: false };

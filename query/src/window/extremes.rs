@@ -42,7 +42,9 @@ fn extreme_after<const IS_MAX: bool>(best: f64, values: &[f64]) -> f64 {
 impl Extremes {
     /// Begins another series.
     pub(super) const fn clear(&mut self) {
-        (self.pivot, self.end, self.number) = (0, 0, 0);
+        self.pivot = 0;
+        self.end = 0;
+        self.number = 0;
     }
 
     /// The extreme of `values[low..high]`, which is not empty.
@@ -60,7 +62,9 @@ impl Extremes {
                     if if IS_MAX { value >= best } else { value <= best } { value } else { best };
                 best
             }));
-            (self.pivot, self.end, self.later) = (high, high, none::<IS_MAX>());
+            self.pivot = high;
+            self.end = high;
+            self.later = none::<IS_MAX>();
         }
         self.later = extreme_after::<IS_MAX>(self.later, &values[self.end..high]);
         self.end = high;
@@ -119,14 +123,18 @@ mod tests {
             let kinds = &all[..1 + random.below(all.len())];
             let values: Vec<f64> = (0..200).map(|_| random.of(kinds)).collect();
             let [mut a, mut b, mut c, mut d] = [(); 4].map(|()| Extremes::default());
-            let (mut low, mut high, advance) = (0, 1, random.of(&[2, 5, 40]));
+            let mut low = 0;
+            let mut high = 1;
+            let advance = random.of(&[2, 5, 40]);
             while high <= values.len() {
                 let scan = |is_beyond: fn(f64, f64) -> bool| {
                     let next =
                         |best: f64, v| if is_beyond(v, best) || best.is_nan() { v } else { best };
                     values[low..high].iter().copied().reduce(next).unwrap().to_bits()
                 };
-                let (max, min, window) = (scan(|a, b| a > b), scan(|a, b| a < b), (low, high));
+                let max = scan(|a, b| a > b);
+                let min = scan(|a, b| a < b);
+                let window = (low, high);
                 assert_eq!(a.of_overlapping::<true>(&values, window).to_bits(), max);
                 assert_eq!(b.of_separate::<true>(&values, window).to_bits(), max);
                 assert_eq!(c.of_overlapping::<false>(&values, window).to_bits(), min);

@@ -54,7 +54,8 @@ pub(crate) fn walk_mixed(
         resets[at + 1] |= pair[1].is_reset_after(pair[0]);
     }
     let mut notes = Notes::default();
-    let (mut of_floats, mut of_histograms) = (0..0, 0..0);
+    let mut of_floats = 0..0;
+    let mut of_histograms = 0..0;
     let weight = histograms.iter().map(|(_, h)| h.weight()).sum::<usize>();
     scratch.portion.begin(times.len() + weight, call.lookup.count);
     for step in 0..call.lookup.count {

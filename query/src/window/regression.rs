@@ -11,7 +11,10 @@ fn line(times: &[i64], values: &[f64], intercept_ms: i64) -> (f64, f64) {
     if constant {
         return if first.is_infinite() { (f64::NAN, f64::NAN) } else { (0.0, first) };
     }
-    let (mut x, mut y, mut xy, mut xx) = ((0.0, 0.0), (0.0, 0.0), (0.0, 0.0), (0.0, 0.0));
+    let mut x = (0.0, 0.0);
+    let mut y = (0.0, 0.0);
+    let mut xy = (0.0, 0.0);
+    let mut xx = (0.0, 0.0);
     for (&time, &value) in times.iter().zip(values) {
         let at = seconds(time.saturating_sub(intercept_ms));
         x = add_compensated(at, x.0, x.1);
@@ -20,7 +23,10 @@ fn line(times: &[i64], values: &[f64], intercept_ms: i64) -> (f64, f64) {
         xx = add_compensated(at * at, xx.0, xx.1);
     }
     let n = float(values.len());
-    let (x, y, xy, xx) = (x.0 + x.1, y.0 + y.1, xy.0 + xy.1, xx.0 + xx.1);
+    let x = x.0 + x.1;
+    let y = y.0 + y.1;
+    let xy = xy.0 + xy.1;
+    let xx = xx.0 + xx.1;
     let slope = (xy - x * y / n) / (xx - x * x / n);
     (slope, y / n - slope * x / n)
 }
@@ -60,14 +66,16 @@ pub(super) fn double_exponential_smoothing(
     if values.len() < 2 {
         return Ok(None);
     }
-    let (mut before, mut level) = (0.0, values[0]);
+    let mut before = 0.0;
+    let mut level = values[0];
     let mut slope = values[1] - values[0];
     for (i, &value) in values.iter().enumerate().skip(1) {
         if i > 1 {
             slope = trend * (level - before) + (1.0 - trend) * slope;
         }
         let next = smoothing * value + (1.0 - smoothing) * (level + slope);
-        (before, level) = (level, next);
+        before = level;
+        level = next;
     }
     Ok(Some(level))
 }

@@ -22,7 +22,8 @@ impl Walker<'_> {
     /// Like [`Self::run`], if the call [`Self::is_simple`].
     pub(super) fn run_simple(&mut self, row: &mut Row) -> usize {
         self.scratch.bounds.update(self.call, self.times);
-        let (bounds, extremes) = (&self.scratch.bounds, &mut self.scratch.extremes);
+        let bounds = &self.scratch.bounds;
+        let extremes = &mut self.scratch.extremes;
         let values = self.values;
         match (self.call.function, self.call.has_separate_windows()) {
             (F::Max, true) => fill(bounds, row, |of| extremes.of_separate::<true>(values, of)),

@@ -32,13 +32,16 @@ impl Sums {
 
     /// Adds up a series. There are no sums if they are not finite.
     pub(super) fn prepare(&mut self, values: &[f64]) {
-        let (mut sum, mut rest, mut largest) = (0.0_f64, 0.0, 0.0_f64);
+        let mut sum = 0.0_f64;
+        let mut rest = 0.0;
+        let mut largest = 0.0_f64;
         self.before.clear();
         self.before.resize(values.len() + 1, (0.0, 0.0));
         for (sums, values) in self.before[1..].chunks_mut(LOOSE).zip(values.chunks(LOOSE)) {
             for (to, value) in sums.iter_mut().zip(values) {
                 let (next, lost) = exact_sum(sum, *value);
-                (sum, rest) = (next, rest + lost);
+                sum = next;
+                rest += lost;
                 largest = if sum.abs() > largest { sum.abs() } else { largest };
                 *to = (sum, rest);
             }
@@ -53,7 +56,8 @@ impl Sums {
     /// The sum of the samples `low..high`, and its rounding error.
     #[inline]
     pub(super) fn between(&self, low: usize, high: usize) -> Option<(f64, f64)> {
-        let (from, to) = (self.before.get(low)?, self.before.get(high)?);
+        let from = self.before.get(low)?;
+        let to = self.before.get(high)?;
         let (sum, lost) = exact_sum(to.0, -from.0);
         let (sum, rest) = exact_sum(sum, lost + (to.1 - from.1));
         (sum.abs() >= self.least).then_some((sum, rest))
@@ -73,13 +77,15 @@ pub(super) fn average(values: &[f64]) -> f64 {
     if let Some((total, rest)) = sum_in_lanes(values) {
         return total / float(values.len()) + rest / float(values.len());
     }
-    let (mut total, mut c) = (values[0], 0.0);
+    let mut total = values[0];
+    let mut c = 0.0;
     for (i, &value) in values.iter().enumerate().skip(1) {
         let (next, next_c) = add_compensated(value, total, c);
         if next.is_infinite() {
             return running_mean(&values[i..], total / float(i), c / float(i), i);
         }
-        (total, c) = (next, next_c);
+        total = next;
+        c = next_c;
     }
     let count = float(values.len());
     total / count + c / count
@@ -102,17 +108,21 @@ fn sum_in_lanes(values: &[f64]) -> Option<(f64, f64)> {
         return None;
     }
     let (chunks, last) = values.as_chunks::<LANES>();
-    let (mut sums, mut rests) = ([0.0; LANES], [0.0; LANES]);
+    let mut sums = [0.0; LANES];
+    let mut rests = [0.0; LANES];
     for chunk in chunks {
         for ((sum, rest), value) in sums.iter_mut().zip(&mut rests).zip(chunk) {
             let (next, lost) = exact_sum(*sum, *value);
-            (*sum, *rest) = (next, *rest + lost);
+            *sum = next;
+            *rest += lost;
         }
     }
-    let (mut sum, mut rest) = (0.0, rests.iter().sum::<f64>());
+    let mut sum = 0.0;
+    let mut rest = rests.iter().sum::<f64>();
     for value in sums.iter().chain(last) {
         let (next, lost) = exact_sum(sum, *value);
-        (sum, rest) = (next, rest + lost);
+        sum = next;
+        rest += lost;
     }
     (sum + rest).is_finite().then_some((sum, rest))
 }
@@ -133,7 +143,8 @@ mod tests {
     #[test]
     fn sums_are_those_of_the_samples() {
         let mut random = Random::or_seed("sums_are_those_of_the_samples", 3);
-        let (mut sums, mut found) = (Sums::default(), 0);
+        let mut sums = Sums::default();
+        let mut found = 0;
         for _ in 0..500 {
             let scale = 10_f64.powi(random.below(40_i32) - 20);
             let mut value = || match random.below(40) {

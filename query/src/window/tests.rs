@@ -26,7 +26,8 @@ fn counters_that_share_their_times_have_their_own_rates() {
     let lookup = Grid::new(-50_000, 2_000_000, 20_000);
     for _ in 0..150 {
         let function = random.of(&[F::Rate, F::Increase, F::Delta]);
-        let (range_ms, edge_ms) = (random.of(&[20_000, 60_000, 300_000]), random.below(2));
+        let range_ms = random.of(&[20_000, 60_000, 300_000]);
+        let edge_ms = random.below(2);
         let call =
             RangeCall { function, range_ms, edge_ms, lookup, eval: lookup, pos: Pos::default() };
         for _ in 0..4 {
@@ -76,7 +77,9 @@ fn moving_windows_equal_single_windows() {
         F::TimeOfMax,
     ] {
         for _ in 0..40 {
-            let (mut times, mut values, mut at) = (Vec::new(), Vec::new(), 0);
+            let mut times = Vec::new();
+            let mut values = Vec::new();
+            let mut at = 0;
             for _ in 0..random.below(60) {
                 at += 1 + random.below(40);
                 times.push(at);

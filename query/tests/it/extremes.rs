@@ -71,8 +71,10 @@ fn times(choice: &mut Random) -> Times {
     if choice.below(2) == 0 {
         return Times::Instant(choice.of(&ends));
     }
-    let (one, other) = (choice.of(&ends), choice.of(&ends));
-    let (start_ms, end_ms) = (one.min(other), one.max(other));
+    let one = choice.of(&ends);
+    let other = choice.of(&ends);
+    let start_ms = one.min(other);
+    let end_ms = one.max(other);
     // As many steps as the API allows, or fewer.
     let step_ms = ((end_ms - start_ms) / choice.of(&[1, 7, 200])).max(1);
     Times::Range { start_ms, end_ms, step_ms }
@@ -109,7 +111,8 @@ fn no_request_causes_a_panic() {
         all.push(text.to_owned());
     }
     assert!(all.len() > 200);
-    let (mut succeeded, mut rejected) = (0, 0);
+    let mut succeeded = 0;
+    let mut rejected = 0;
     for round in 0..setting("M3RING_EXTREMES", 4000) {
         let text = stretched(&all[choice.below(all.len())], &mut choice);
         let times = times(&mut choice);

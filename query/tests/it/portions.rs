@@ -94,7 +94,8 @@ fn assert_equal_to_short_queries(store: &Store, text: &str) {
         all.pop().unwrap_or_default()
     };
     let whole = evaluate_range(0, COUNT);
-    let (mut points, mut histograms) = (Vec::new(), Vec::new());
+    let mut points = Vec::new();
+    let mut histograms = Vec::new();
     for part in (0..COUNT).step_by(50).map(|from| evaluate_range(from, from + 50)) {
         points.extend(part.points);
         histograms.extend(part.histograms);
@@ -156,7 +157,8 @@ fn many_groups_are_charged_for_and_merged_with_pauses() {
             eval.finish()
         };
         let partials = vec![vec![of_core("a"), of_core("b")]];
-        let (mut evaluation, mut pauses) = (Evaluation::new(plan, partials), 0);
+        let mut evaluation = Evaluation::new(plan, partials);
+        let mut pauses = 0;
         let output = loop {
             match evaluation.step() {
                 Step::Yield => pauses += 1,

@@ -148,7 +148,8 @@ fn same(a: &Points, b: &Points) -> bool {
 
 /// Runs all `expressions` as range queries and compares; returns how many succeeded and failed.
 fn check(store: &Store, expressions: &[String]) -> (usize, usize) {
-    let (mut succeeded, mut rejected) = (0, 0);
+    let mut succeeded = 0;
+    let mut rejected = 0;
     let times = Times::Range { start_ms: 0, end_ms: STEPS * STEP_MS, step_ms: STEP_MS };
     for text in expressions {
         for closed_windows in [false, true] {

@@ -189,7 +189,8 @@ fn load(line: &str, body: &[&str]) -> Command {
     let mut words = line.split_whitespace();
     let with_native = words.next() == Some("load_with_nhcb");
     let step_ms = promql_duration::parse_ms(words.next().unwrap()).unwrap();
-    let (mut series, mut starts) = (Vec::new(), Vec::new());
+    let mut series = Vec::new();
+    let mut starts = Vec::new();
     for line in body {
         match line.split_once("@st") {
             Some((labels, offsets)) => {
@@ -209,7 +210,8 @@ fn expand_offset(word: &str) -> Vec<Option<i64>> {
     }
     let (body, times) = word.split_once('x').unwrap_or((word, "0"));
     let (first, step) = body.split_at(body[1..].find(['+', '-']).map_or(body.len(), |at| at + 1));
-    let (mut offset_ms, step_ms) = (signed_offset(first), signed_offset(step));
+    let mut offset_ms = signed_offset(first);
+    let step_ms = signed_offset(step);
     let next = std::iter::repeat_with(|| {
         let now = offset_ms;
         offset_ms += step_ms;
@@ -391,12 +393,14 @@ fn description(line: &str) -> (Labels, Vec<Item>) {
 fn expand_histogram(word: &str, items: &mut Vec<Item>) {
     let (first, rest) = word[2..].split_once("}}").unwrap();
     let (first, mut is_hinted) = parse(first);
-    let (mut step, mut factor) = (None, 1.0);
+    let mut step = None;
+    let mut factor = 1.0;
     let mut times = rest;
     if let Some(more) = rest.strip_prefix(['+', '-']) {
         let (more, rest) = more.strip_prefix("{{").unwrap().split_once("}}").unwrap();
         let (more, hinted) = parse(more);
-        (step, is_hinted) = (Some(more), hinted);
+        step = Some(more);
+        is_hinted = hinted;
         times = rest;
     }
     if rest.starts_with('-') {

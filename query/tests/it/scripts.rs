@@ -73,12 +73,16 @@ fn prometheus_scripts() {
 fn run(path: &Path, modes: &[bool], failures: &mut Vec<String>) -> Counts {
     let text = std::fs::read_to_string(path).unwrap();
     let name = path.file_name().unwrap().to_string_lossy();
-    let (mut state, mut starts, mut store) = (State::new(), Starts::new(), Store::default());
+    let mut state = State::new();
+    let mut starts = Starts::new();
+    let mut store = Store::default();
     let mut counts = Counts::default();
     for command in read(&text) {
         match command {
             Command::Clear => {
-                (state, starts, store) = (State::new(), Starts::new(), Store::default());
+                state = State::new();
+                starts = Starts::new();
+                store = Store::default();
             }
             Command::Load { step_ms, series, with_native, starts: given } => {
                 load(&mut state, step_ms, &series, with_native);
@@ -173,7 +177,8 @@ fn check_as_range(
         elements.sort_by(|a, b| a.labels.cmp(&b.labels));
         Value::Vector(elements)
     };
-    let (middle, ours) = (sorted(middle.collect()), sorted(ours));
+    let middle = sorted(middle.collect());
+    let ours = sorted(ours);
     if same(&middle, &ours, EPSILON) {
         Ok(())
     } else {

@@ -227,7 +227,8 @@ impl Timelines {
             if let Some(at) = timeline.decoded_at {
                 return decoded_ns[at as usize..].starts_with(times_ns);
             }
-            let (at, encoded) = (decoded_ns.len(), &bytes[timeline.bytes.clone()]);
+            let at = decoded_ns.len();
+            let encoded = &bytes[timeline.bytes.clone()];
             let is_same = column::times::decode(encoded, timeline.count, decoded_ns).is_ok()
                 && decoded_ns[at..] == *times_ns;
             if is_same && decoded_ns.len() <= DECODED_TIMES_MAX {

@@ -183,7 +183,6 @@ impl BlockFile {
             digest: Digest(u128::from_le_bytes(footer.digest)),
         };
         let labels = Arc::new(labels);
-        let (hashes, is_corrupt, is_gone) = Default::default();
         Ok(Self {
             file,
             identity,
@@ -195,9 +194,9 @@ impl BlockFile {
             content,
             stamp_ms_max,
             shards,
-            hashes,
-            is_corrupt,
-            is_gone,
+            hashes: RefCell::default(),
+            is_corrupt: Cell::default(),
+            is_gone: Cell::default(),
             ordinals: RefCell::default(),
         })
     }
@@ -263,7 +262,8 @@ impl BlockFile {
         if part == ShardRange::ALL {
             return Postings::range(0..self.summary.series);
         }
-        let (places, mut found) = (self.shards.places(part), Vec::new());
+        let places = self.shards.places(part);
+        let mut found = Vec::new();
         for row in 0..self.summary.series {
             // A series without labels is unreadable in any shard.
             let hash = self.hash(row, self.shards).unwrap_or_default();
@@ -399,7 +399,8 @@ impl BlockFile {
         let places = Vec::with_capacity(ranges.len());
         let mut pieces = Pieces { places, bytes: Vec::with_capacity(len as usize) };
         for near in ranges.chunk_by(|a, b| b.start <= a.end + GAP_BYTES) {
-            let (begin, end) = (near[0].start, near[near.len() - 1].end);
+            let begin = near[0].start;
+            let end = near[near.len() - 1].end;
             let read = pages::read(&self.file, self.identity, begin..end).await?;
             for Range { start, end } in near {
                 pieces.places.push((*start, pieces.bytes.len()));

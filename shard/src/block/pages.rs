@@ -99,7 +99,8 @@ async fn read_once(
         return Ok(Vec::new());
     }
     let payload = PAYLOAD_BYTES as u64;
-    let (first, last) = (range.start / payload, (range.end - 1) / payload);
+    let first = range.start / payload;
+    let last = (range.end - 1) / payload;
     let count = usize::try_from(last - first + 1).map_err(|_| BlockError::corrupt(first))?;
     let bytes = count.checked_mul(PAGE_BYTES).ok_or_else(|| BlockError::corrupt(first))?;
     let (read, pages) =

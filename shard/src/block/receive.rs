@@ -68,10 +68,12 @@ async fn receive_one<E: From<BlockError>>(
     next: &mut impl AsyncFnMut() -> Result<Vec<u8>, E>,
 ) -> Result<i64, E> {
     let identities = [from.name, name].map(|name| name.identity(namespace));
-    let (mut at, mut synced) = (0, 0);
+    let mut at = 0;
+    let mut synced = 0;
     loop {
         let mut bytes = next().await?;
-        let (page, len) = (at / PIECE_ALIGN, bytes.len() as u64);
+        let page = at / PIECE_ALIGN;
+        let len = bytes.len() as u64;
         if len == 0 || !len.is_multiple_of(PIECE_ALIGN) || len > from.bytes - at {
             return Err(BlockError::corrupt(page).into());
         }
@@ -120,8 +122,10 @@ fn rename_header(payload: &mut [u8], name: &BlockName) -> Result<(), BlockError>
     if (header.start_ns.get(), header.last_ns.get()) != (name.start_ns, name.last_ns) {
         return Err(BlockError::Unknown("it is of another block"));
     }
-    (header.core, header.cores) = (name.part.number.into(), name.part.of.into());
-    (header.epoch, header.number) = (name.volume.epoch.into(), name.volume.number.into());
+    header.core = name.part.number.into();
+    header.cores = name.part.of.into();
+    header.epoch = name.volume.epoch.into();
+    header.number = name.volume.number.into();
     header.merges = name.volume.merges.into();
     Ok(())
 }

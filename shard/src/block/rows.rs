@@ -34,7 +34,8 @@ impl Timeline {
         let mut at = place.start;
         for _ in 0..count {
             let [len, count, first, span] = [(); 4].map(|()| read_varint(&mut bytes).ok());
-            let (len, count) = (len.ok_or(BROKEN)?, count.ok_or(BROKEN)?);
+            let len = len.ok_or(BROKEN)?;
+            let count = count.ok_or(BROKEN)?;
             let end = at.checked_add(len).filter(|end| *end <= place.end).ok_or(BROKEN)?;
             let first_ns = block_start_ns.wrapping_add(first.ok_or(BROKEN)?.cast_signed());
             let last_ns = first_ns.wrapping_add(span.ok_or(BROKEN)?.cast_signed());
@@ -82,14 +83,16 @@ impl Rows {
         let possible = (count as usize).min(bytes.len() / 2);
         let mut marks = Vec::with_capacity(possible / ROWS_PER_MARK as usize + 1);
         let mut rest = bytes.as_slice();
-        let (mut at, mut timeline) = (place.start, 0);
+        let mut at = place.start;
+        let mut timeline = 0;
         for row in 0..count {
             if row % ROWS_PER_MARK == 0 {
                 let entry = u32::try_from(bytes.len() - rest.len()).map_err(|_| BROKEN)?;
                 marks.push((entry, at, timeline));
             }
             let entry = read_row(&mut rest, at, timeline).ok_or(BROKEN)?;
-            (at, timeline) = (entry.bytes.end, entry.timeline);
+            at = entry.bytes.end;
+            timeline = entry.timeline;
             if at > place.end || timeline as usize >= timelines {
                 return Err(BROKEN);
             }
@@ -112,7 +115,8 @@ impl Rows {
         let mut rest = &self.bytes[entry as usize..];
         for _ in known..row {
             let before = read_row(&mut rest, at, timeline)?;
-            (at, timeline) = (before.bytes.end, before.timeline);
+            at = before.bytes.end;
+            timeline = before.timeline;
         }
         let entry = u32::try_from(self.bytes.len() - rest.len()).ok()?;
         self.last.set((row, (entry, at, timeline)));

@@ -110,7 +110,8 @@ fn all_of(series: &[Series]) -> Vec<(Vec<u8>, Samples)> {
 
 /// Times of a target: on schedule, with gaps, or as they happen. Some targets share theirs.
 fn random_times(random: &mut Random) -> Vec<i64> {
-    let (kind, step) = (random.below(4), random.of(&[1, 15, 60]));
+    let kind = random.below(4);
+    let step = random.of(&[1, 15, 60]);
     let begin = START_NS + random.below(BLOCK_NS / 2);
     let mut ts = begin / SECOND_NS * SECOND_NS;
     let mut times = Vec::new();
@@ -132,7 +133,8 @@ fn random_times(random: &mut Random) -> Vec<i64> {
 fn random_values(random: &mut Random, count: usize) -> Vec<f64> {
     let odd = [0x7ff0_0000_0000_0002, f64::NAN.to_bits(), 1, u64::MAX].map(f64::from_bits);
     let odd = [odd.as_slice(), &[-0.0, f64::INFINITY, f64::NEG_INFINITY, f64::MIN, 0.1]].concat();
-    let (kind, odd_every) = (random.below(5), random.of(&[2, 30, 5000]));
+    let kind = random.below(5);
+    let odd_every = random.of(&[2, 30, 5000]);
     let mut total = 0.0;
     let value = |_| {
         total += f64::from(random.below(1000_u32));
@@ -151,7 +153,8 @@ fn random_series(random: &mut Random, count: usize) -> Vec<Series> {
     let scrapes: Vec<Vec<i64>> = (0..4).map(|_| random_times(random)).collect();
     let mut all: Vec<Series> = (0..count)
         .map(|number| {
-            let (metric, number) = (format!("m{}", number % 7), format!("{number}"));
+            let metric = format!("m{}", number % 7);
+            let number = format!("{number}");
             let job = random.of(&["a", "b", ""]);
             let pairs = [("__name__", metric.as_str()), ("job", job), ("n", &number)];
             let labels = Labels::from_pairs(pairs.into_iter().filter(|(_, v)| !v.is_empty()));
@@ -173,7 +176,8 @@ fn samples_round_trip_bit_for_bit() {
         let dir = TempDir::new("block");
         let mut random = Random::new("samples_round_trip_bit_for_bit");
         for (number, count) in (0..).zip([1, 2, 33, 300, 1000]) {
-            let (name, series) = (name(number), random_series(&mut random, count));
+            let name = name(number);
+            let series = random_series(&mut random, count);
             let summary = write(dir.path(), &name, &series);
             assert_eq!(read_all(dir.path(), NAMESPACE, &name).await.unwrap(), all_of(&series));
             let file = BlockFile::open(dir.path(), NAMESPACE, &name).await.unwrap();

@@ -50,14 +50,19 @@ struct Table {
 
 static TABLE: Table = {
     let none = [Signed::of(0); 256];
-    let (len, value_at, xor_factor) = ([[0; 256]; 2], [0; 256], [0; 256]);
+    let len = [[0; 256]; 2];
+    let value_at = [0; 256];
+    let xor_factor = [0; 256];
     let mut table = Table { len, value_at, step: none, difference: none, xor_factor };
     let mut control = 0;
     while control < 128 {
-        let (time_class, class) = (control & 7, control >> 3);
+        let time_class = control & 7;
+        let class = control >> 3;
         if time_class < STEP_BYTES.len() && class != 7 {
-            let (step_bytes, value_bytes) = (STEP_BYTES[time_class], VALUE_BYTES[class]);
-            let (len, is_xor) = (1 + step_bytes + value_bytes, class >= VALUE_XOR as usize);
+            let step_bytes = STEP_BYTES[time_class];
+            let value_bytes = VALUE_BYTES[class];
+            let len = 1 + step_bytes + value_bytes;
+            let is_xor = class >= VALUE_XOR as usize;
             table.value_at[control] = 1 + step_bytes;
             table.step[control] = Signed::of(step_bytes);
             if is_xor {
@@ -88,7 +93,8 @@ pub(crate) fn to_fixed(start: Start, tokens: &[u8]) -> Option<Vec<u8>> {
     }
     // A sample takes a byte at least, unless times and values are both on a line.
     let most = tokens.len().min(fixed::SAMPLES_MAX);
-    let (mut times, mut values) = (Vec::with_capacity(most), Vec::with_capacity(most));
+    let mut times = Vec::with_capacity(most);
+    let mut values = Vec::with_capacity(most);
     let stream = [tokens, &[END; WINDOW]].concat();
     let out = (&mut times, &mut values);
     Chunk::default().read(start, &stream, (i64::MIN, i64::MAX), most, out).ok()?;
@@ -161,7 +167,8 @@ impl Chunk {
         self.len = 0;
         self.push(start.ts_ns, start.bits);
         while rest.len() > WINDOW && last.ts < range_ns.1 {
-            let (before, bits) = (rest.len(), last.bits);
+            let before = rest.len();
+            let bits = last.bits;
             rest = match integer(bits) {
                 Some(whole) => self.usual_tokens::<true>(&mut last, whole, rest),
                 None => self.usual_tokens::<false>(&mut last, bits as i64, rest),
@@ -198,14 +205,16 @@ impl Chunk {
         mut rest: &'a [u8],
     ) -> &'a [u8] {
         let float = |value: i64| if IS_WHOLE { value as f64 } else { f64::from_bits(value as u64) };
-        let (Decoder { unit_ns, mut ts, mut step, .. }, mut at) = (*last, self.len);
+        let Decoder { unit_ns, mut ts, mut step, .. } = *last;
+        let mut at = self.len;
         while at < CHUNK
             && let Some(token) = rest.first_chunk::<WINDOW>()
         {
             let control = usize::from(token[0]);
             let len = usize::from(TABLE.len[usize::from(IS_WHOLE)][control]);
             if !(1..=WINDOW).contains(&len) {
-                let (count, step_ns) = (control >> 3, step.wrapping_mul(unit_ns));
+                let count = control >> 3;
+                let step_ns = step.wrapping_mul(unit_ns);
                 if token[0] & 7 != CLASS_RUN || count > SHORT_RUN {
                     break;
                 }
@@ -216,7 +225,8 @@ impl Chunk {
                 }
                 self.values[at..at + SHORT_RUN].fill(float(value));
                 ts = ts.wrapping_add(step_ns.wrapping_mul(count as i64));
-                (at, rest) = (at + count, &rest[1..]);
+                at += count;
+                rest = &rest[1..];
                 continue;
             }
             let changed = step.wrapping_add(TABLE.step[control].read(word(token, 1)));
@@ -232,9 +242,11 @@ impl Chunk {
                 value ^ part.wrapping_mul(TABLE.xor_factor[control]) as i64
             };
             (self.times[at], self.values[at]) = (ts, float(value));
-            (at, rest) = (at + 1, &rest[len..]);
+            at += 1;
+            rest = &rest[len..];
         }
-        (*last, self.len) = (Decoder { unit_ns, ts, step, bits: float(value).to_bits() }, at);
+        *last = Decoder { unit_ns, ts, step, bits: float(value).to_bits() };
+        self.len = at;
         rest
     }
 
@@ -258,7 +270,8 @@ fn long_run(
     (from_ns, to_ns): (i64, i64),
     out: &mut Out<'_>,
 ) -> Result<(), CorruptStream> {
-    let (ts, count) = (last.ts, i64::from(count));
+    let ts = last.ts;
+    let count = i64::from(count);
     let step_ns = last.step.checked_mul(last.unit_ns).filter(|ns| *ns > 0).ok_or(CorruptStream)?;
     let time = |number: i64| ts.wrapping_add(step_ns.wrapping_mul(number));
     let until = |limit_ns: i64| match limit_ns {

@@ -99,14 +99,18 @@ struct Line {
 
 impl Line {
     fn through(numbers: &[i64], scale: i64) -> Self {
-        let (first, steps) = (numbers[0], numbers.len() as i64 - 1);
+        let first = numbers[0];
+        let steps = numbers.len() as i64 - 1;
         let rise = numbers[numbers.len() - 1].wrapping_sub(first) / scale;
         // Rounded, since the jitter of the last scrape must not change the interval.
         let slope = (rise.saturating_add(steps / 2).div_euclid(steps)).wrapping_mul(scale);
-        let (mut on_line, mut least, mut most) = (first, 0, 0);
+        let mut on_line = first;
+        let mut least = 0;
+        let mut most = 0;
         for number in numbers {
             let distance = number.wrapping_sub(on_line);
-            (least, most) = (distance.min(least), distance.max(most));
+            least = distance.min(least);
+            most = distance.max(most);
             on_line = on_line.wrapping_add(slope);
         }
         let largest = most.abs_diff(least) / scale as u64;
@@ -277,7 +281,8 @@ impl<'a> FixedStream<'a> {
     pub(super) fn append(&self, (from_ns, to_ns): (i64, i64), (times, values): Out<'_>) {
         let begin = from_ns.checked_sub(1).map_or(0, |before| self.count_until(before));
         let range = begin..self.count_until(to_ns).max(begin);
-        let (unit_ns, shift) = (self.times.line.scale, self.values.line.scale.trailing_zeros());
+        let unit_ns = self.times.line.scale;
+        let shift = self.values.line.scale.trailing_zeros();
         let time = |on_line: i64, units: u64| {
             on_line.wrapping_add(units.wrapping_mul(u64::from(unit_ns as u32)) as i64)
         };

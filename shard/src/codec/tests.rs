@@ -6,12 +6,15 @@ use m3_testing::Random;
 fn round_trip(samples: &[(i64, u64)], unit: Unit) {
     let (first, rest) = samples.split_first().unwrap();
     let mut stream = Vec::new();
-    let (mut last_ts, mut last_step, mut last_bits) = (first.0, 0u32, first.1);
+    let mut last_ts = first.0;
+    let mut last_step = 0u32;
+    let mut last_bits = first.1;
     for &(ts, bits) in rest {
         let step = (ts - last_ts) / unit.ns();
         encode(last_step, step, last_bits, bits).append_to(&mut stream);
         last_step = u32::try_from(step).unwrap_or(0);
-        (last_ts, last_bits) = (ts, bits);
+        last_ts = ts;
+        last_bits = bits;
     }
     let mut seen = Vec::new();
     let start = Start { ts_ns: first.0, bits: first.1, unit };
@@ -25,7 +28,8 @@ fn columns(
     stream: &[u8],
     range_ns: (i64, i64),
 ) -> Result<Vec<(i64, u64)>, CorruptStream> {
-    let (mut times, mut values) = (Vec::new(), Vec::new());
+    let mut times = Vec::new();
+    let mut values = Vec::new();
     ColumnDecoder::default().read_closed(start, stream, range_ns, (&mut times, &mut values))?;
     assert_eq!(times.len(), values.len());
     Ok(times.into_iter().zip(values.into_iter().map(f64::to_bits)).collect())
@@ -37,8 +41,11 @@ fn columns_have_the_samples_of_any_range() {
     for _ in 0..1_000 {
         let unit = random.of(&[Unit::Millisecond, Unit::Nanosecond]);
         let usual = random.of(&[1, 15_000, i64::from(u32::MAX) - 3]);
-        let (mut ts, mut value, mut samples) = (-40_000 * unit.ns(), 0.0_f64, Vec::new());
-        let (fraction, run_max) = (random.of(&[1.0, 0.5, 0.1]), random.of(&[1, 3, 12, 200]));
+        let mut ts = -40_000 * unit.ns();
+        let mut value = 0.0_f64;
+        let mut samples = Vec::new();
+        let fraction = random.of(&[1.0, 0.5, 0.1]);
+        let run_max = random.of(&[1, 3, 12, 200]);
         while samples.len() < 500 {
             let step = usual + random.of(&[0, 0, 1, 7, 300, 70_000]);
             value += fraction * random.of(&[0.0, 1.0, -200.0, 1e5, -1e9, 1e14]);
@@ -47,7 +54,8 @@ fn columns_have_the_samples_of_any_range() {
                 samples.push((ts, value.to_bits()));
             }
         }
-        let (start, mut stream) = (Start { ts_ns: samples[0].0, bits: samples[0].1, unit }, vec![]);
+        let start = Start { ts_ns: samples[0].0, bits: samples[0].1, unit };
+        let mut stream = vec![];
         encode_all(start, samples[1..].iter().copied(), &mut stream);
         assert_eq!(columns(start, &stream, (i64::MIN, i64::MAX)).unwrap(), samples);
         let [from, to] = [(); 2].map(|()| random.of(&samples).0 + random.of(&[-1, 0, 1]));
@@ -124,7 +132,8 @@ fn a_token_is_written_at_any_offset_and_keeps_the_bytes_before_it() {
         let token = random.of(&[token, token, encode_run(3), encode_run(300)]);
         sizes.insert(token.size());
         for at in 0..=18 - token.size() {
-            let (mut written, mut want) = ([0xa5; 18], vec![0xa5; at]);
+            let mut written = [0xa5; 18];
+            let mut want = vec![0xa5; at];
             token.write(&mut written, at);
             token.append_to(&mut want);
             assert_eq!(written[..want.len()], want);
@@ -174,10 +183,14 @@ fn a_stream_of_fixed_width_has_the_samples_of_its_tokens() {
         [f64::NAN, f64::from_bits(0x7ff0_0000_0000_0002), -0.0, f64::INFINITY, f64::MIN, 9e15];
     for _ in 0..3_000 {
         let unit = random.of(&[Unit::Millisecond, Unit::Nanosecond]);
-        let (usual, jitter) = (random.of(&[1, 15_000, 1 << 27]), random.of(&[1, 3, 700, 1 << 25]));
-        let (scale, spread) = (random.of(&[1.0, 4096.0, 0.5, 0.1]), random.of(&[1, 9, 1 << 30]));
-        let (mut value, drift) = (random.of(&[0.0, -7.0, 1e12, 3e15]), random.of(&[0, spread / 2]));
-        let (mut ts, mut samples) = (random.of(&[-40_000, 1 << 40]) * unit.ns(), Vec::new());
+        let usual = random.of(&[1, 15_000, 1 << 27]);
+        let jitter = random.of(&[1, 3, 700, 1 << 25]);
+        let scale = random.of(&[1.0, 4096.0, 0.5, 0.1]);
+        let spread = random.of(&[1, 9, 1 << 30]);
+        let mut value = random.of(&[0.0, -7.0, 1e12, 3e15]);
+        let drift = random.of(&[0, spread / 2]);
+        let mut ts = random.of(&[-40_000, 1 << 40]) * unit.ns();
+        let mut samples = Vec::new();
         let odd_one = random.below(1_200);
         for at in 0..2 + random.below(400) {
             ts += (usual + random.below(jitter)) * unit.ns();
@@ -200,7 +213,8 @@ fn a_stream_of_fixed_width_has_the_samples_of_its_tokens() {
             0 => random.of(&[i64::MIN, i64::MAX]),
             _ => random.of(&samples).0 + random.of(&[-1, 0, 1]),
         };
-        let (from, to) = (limit(), limit());
+        let from = limit();
+        let to = limit();
         let found = FixedStream::parse(start, &stream).unwrap().find(from);
         assert_eq!(found, samples.iter().find(|(ts, _)| *ts == from).map(|(_, bits)| *bits));
         samples.retain(|(ts, _)| (from..=to).contains(ts));

@@ -64,7 +64,8 @@ pub(super) fn exponent(bits: &[u64]) -> Option<u8> {
         if best.is_some_and(|(least, _)| digits_cost >= least) {
             break;
         }
-        let (mut count, mut distance_bits) = (0, 0);
+        let mut count = 0;
+        let mut distance_bits = 0;
         for &value in bits.iter().step_by(step) {
             if let Some((_, distance)) = split(value, power) {
                 count += 1;

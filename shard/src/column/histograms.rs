@@ -253,7 +253,8 @@ impl Predictor {
             _ => 0,
         };
         let is_alike = self.is_like(histogram);
-        let (sum, before) = (histogram.sum, self.histogram.sum);
+        let sum = histogram.sum;
+        let before = self.histogram.sum;
         let is_integer_sum = is_integer(sum) && is_integer(before);
         let is_count_apart = histogram.count.to_bits() != count_of(histogram).to_bits();
         if is_alike {
@@ -286,9 +287,11 @@ impl Predictor {
         let Histogram { positive, negative, .. } = &mut self.histogram;
         positive.clone_from(&histogram.positive);
         negative.clone_from(&histogram.negative);
-        (self.histogram.sum, self.histogram.count) = (sum, histogram.count);
+        self.histogram.sum = sum;
+        self.histogram.count = histogram.count;
         self.histogram.zero_count = histogram.zero_count;
-        (self.ts_ns, self.step_ns) = (ts_ns, step_ns);
+        self.ts_ns = ts_ns;
+        self.step_ns = step_ns;
     }
 
     /// Replaces the histogram by the next one.
@@ -390,7 +393,8 @@ impl<'a> Bits<'a> {
 
     /// The next `count` bits, at most 64.
     fn take(&mut self, count: usize) -> Result<u64, CorruptColumn> {
-        let (byte, shift) = (self.at / 8, self.at % 8);
+        let byte = self.at / 8;
+        let shift = self.at % 8;
         self.skip(count)?;
         let low = u128::from(word(self.bytes, byte));
         let high = if shift + count > 64 { u128::from(word(self.bytes, byte + 8)) } else { 0 };

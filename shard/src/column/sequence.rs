@@ -120,7 +120,9 @@ pub(super) fn encode(numbers: &[i64], is_schedule: bool, out: &mut Vec<u8>) {
 
 fn encode_within<const LEN: usize>(numbers: &[i64], is_schedule: bool, out: &mut Vec<u8>) {
     let count = numbers.len();
-    let (mut steps, mut turns, mut lags);
+    let mut steps;
+    let mut turns;
+    let mut lags;
     let mut ways = [Predicted { predictor: ZERO, numbers }; 4];
     let mut known = 1;
     let mut slope = 0;
@@ -145,11 +147,13 @@ fn encode_within<const LEN: usize>(numbers: &[i64], is_schedule: bool, out: &mut
     }
     // An odd stride avoids aliasing with events that recur every minute.
     let step = (count / SAMPLE_LEN) | 1;
-    let (mut best, mut plan) = (&ways[0], ways[0].plan(step));
+    let mut best = &ways[0];
+    let mut plan = ways[0].plan(step);
     for way in &ways[1..known] {
         let other = way.plan(step);
         if other.cost_bits < plan.cost_bits {
-            (best, plan) = (way, other);
+            best = way;
+            plan = other;
         }
     }
     if step > 1 {

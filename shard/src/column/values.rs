@@ -104,7 +104,8 @@ struct Decimals {
 impl Decimals {
     fn of(bits: &[u64], exponent: u8) -> Self {
         let power = power(exponent).expect("the exponent was chosen among those with a power");
-        let (mut mantissas, mut distances) = (vec![0; bits.len()], vec![0; bits.len()]);
+        let mut mantissas = vec![0; bits.len()];
+        let mut distances = vec![0; bits.len()];
         let mut apart = Vec::new();
         let mut distance_max = 0;
         let first = bits.iter().find_map(|&value| decimal::split(value, power));
@@ -155,7 +156,8 @@ impl Decimals {
 fn take_unit(mantissas: &mut [i64], apart: &mut Vec<usize>) -> (u64, i64) {
     let mut unit = unit_of(mantissas);
     let later = &mantissas[mantissas.len() / 2..];
-    let (later_unit, later) = (unit_of(later), later[0]);
+    let later_unit = unit_of(later);
+    let later = later[0];
     if later_unit / unit >= UNIT_GAIN_MIN {
         let is_odd = |mantissa: i64| mantissa.wrapping_sub(later) % later_unit != 0;
         let odd_max = mantissas.len() / 64 + 1;
@@ -313,7 +315,8 @@ fn put_apart(
     if apart > count {
         return Err(CorruptColumn);
     }
-    let (mut places, mut numbers) = ([0; PAGE_LEN], [0; PAGE_LEN]);
+    let mut places = [0; PAGE_LEN];
+    let mut numbers = [0; PAGE_LEN];
     sequence::decode(source, &mut places[..apart])?;
     sequence::decode(source, &mut numbers[..apart])?;
     for (&place, &number) in places[..apart].iter().zip(&numbers) {

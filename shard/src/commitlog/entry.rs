@@ -63,8 +63,15 @@ pub struct Payload {
 impl Default for Payload {
     fn default() -> Self {
         let bytes = vec![0; FRAME_HEADER_BYTES];
-        let (section, last_labels, edits) = Default::default();
-        Self { bytes, section, section_count: 0, last: None, stamp_ms: 0, last_labels, edits }
+        Self {
+            bytes,
+            section: Vec::new(),
+            section_count: 0,
+            last: None,
+            stamp_ms: 0,
+            last_labels: Vec::new(),
+            edits: Vec::new(),
+        }
     }
 }
 
@@ -140,7 +147,8 @@ impl Payload {
     /// Like [`Self::sample`] for each, and faster.
     #[inline]
     pub fn samples(&mut self, all: impl ExactSizeIterator<Item = SeriesSample>) {
-        let (mut last, mut at) = (self.last.unwrap_or(BEFORE_FIRST), self.section.len());
+        let mut last = self.last.unwrap_or(BEFORE_FIRST);
+        let mut at = self.section.len();
         self.section_count += u32::try_from(all.len()).expect("a request's samples are bounded");
         self.section.resize(at + all.len() * USUAL_SAMPLE_BYTES, 0);
         for sample in all {
@@ -271,12 +279,16 @@ impl Payload {
 #[inline(always)]
 fn write_sample(sample: SeriesSample, last: SeriesSample, room: &mut [u8; SAMPLE_ROOM]) -> usize {
     let (class, value) = value_class(sample.bits, last.bits);
-    let (mut flags, mut at) = (NEXT_SERIES | SAME_TIME, 1);
+    let mut flags = NEXT_SERIES | SAME_TIME;
+    let mut at = 1;
     let mut put = |mut number: u64| {
         while number >= 0x80 {
-            (room[at], number, at) = (number as u8 | 0x80, number >> 7, at + 1);
+            room[at] = number as u8 | 0x80;
+            number >>= 7;
+            at += 1;
         }
-        (room[at], at) = (number as u8, at + 1);
+        room[at] = number as u8;
+        at += 1;
     };
     if sample.series != last.series.wrapping_add(1) {
         flags ^= NEXT_SERIES;
@@ -435,7 +447,8 @@ fn read_entry<'a>(rest: &mut &'a [u8]) -> Result<Entry<'a>, BadEntry> {
             let (bits, tail) = rest.split_first_chunk().ok_or(BadEntry("value past end"))?;
             *rest = tail;
             let value_bits = u64::from_le_bytes(*bits);
-            let (series, labels) = (labels(rest)?, labels(rest)?);
+            let series = labels(rest)?;
+            let labels = labels(rest)?;
             let exemplar = Exemplar { timestamp, value_bits, labels };
             Ok(Entry::Exemplar { namespace, exemplar: SeriesExemplar { series, exemplar } })
         }
@@ -512,7 +525,8 @@ impl Samples<'_> {
 
     #[inline(always)]
     fn read_value(&mut self, class: u8) -> Result<u64, BadEntry> {
-        let (count, word) = (VALUE_BYTES[usize::from(class & 7)], word(self.bytes, 0));
+        let count = VALUE_BYTES[usize::from(class & 7)];
+        let word = word(self.bytes, 0);
         self.bytes = self.bytes.get(usize::from(count)..).ok_or(BadEntry("value past end"))?;
         let unused = (64 - 8 * u32::from(count)) % 64;
         let integer = ((((word << unused) as i64) >> unused) as f64).to_bits();

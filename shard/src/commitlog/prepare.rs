@@ -91,7 +91,8 @@ pub(super) async fn reserve(
 /// other cores.) A file that is hard-linked into a snapshot is removed instead, because reuse would
 /// overwrite the snapshot.
 async fn reusable(options: &Options) -> io::Result<Vec<(DirEntry, bool)>> {
-    let (mut written, mut reserved) = (Vec::new(), Vec::new());
+    let mut written = Vec::new();
+    let mut reserved = Vec::new();
     for entry in file::list_dir(&options.dir).await? {
         let was_segment = match segment::parse_name(&entry.name) {
             Some(Name::Free(_)) => true,
@@ -253,7 +254,8 @@ impl Shortage {
 
 /// Classifies an `error` that left the commit log without the space or file it needs for `purpose`.
 pub(super) async fn explain(options: &Options, purpose: &str, error: &io::Error) -> LogFull {
-    let (dir, purpose) = (options.dir.clone(), purpose.to_owned());
+    let dir = options.dir.clone();
+    let purpose = purpose.to_owned();
     let shortage = Shortage { dir, purpose, error: error.to_string(), free_bytes: None };
     if are_exhausted(error) {
         return LogFull::Descriptors(Arc::new(shortage));

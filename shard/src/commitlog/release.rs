@@ -49,7 +49,8 @@ pub async fn old_logs(dir: &Path, epoch: u32, corrupt: &[SegmentId]) -> io::Resu
             let mut disposal = Disposal::Free;
             if corrupt.iter().any(|id| is_of_log(id, &last)) {
                 disposal = Disposal::Corrupt;
-                let (name, files) = (segment::released_name(last, disposal), log.len());
+                let name = segment::released_name(last, disposal);
+                let files = log.len();
                 tracing::warn!(
                     name,
                     files,

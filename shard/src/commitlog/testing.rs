@@ -253,8 +253,8 @@ impl Cores {
             store.set_namespaces(&[(NAMESPACE, *old.options())]);
             let new = store.namespace_mut(NAMESPACE).unwrap();
             for series in 0..old.series_count() {
-                let (shard, labels) =
-                    (old.shard(SeriesOrdinal(series)), old.labels(SeriesOrdinal(series)));
+                let shard = old.shard(SeriesOrdinal(series));
+                let labels = old.labels(SeriesOrdinal(series));
                 let found = new.replay_series(shard, ValueKind::Float, &labels);
                 assert_eq!(found, Some(series));
             }

@@ -281,7 +281,8 @@ impl CommitLog {
 
     pub(super) fn disable_direct(&self) {
         if self.0.direct.replace(false) {
-            let (core, dir) = (self.0.options.core, self.0.options.dir.display());
+            let core = self.0.options.core;
+            let dir = self.0.options.dir.display();
             tracing::info!(core, %dir, "no direct I/O: the commit log uses the page cache");
         }
     }

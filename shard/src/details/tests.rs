@@ -22,7 +22,8 @@ fn each_sample_has_the_details_that_were_written_last() {
         let of = |ts| last(ts).map_or(Details::NONE, |run| run.details);
         let wanted: Vec<Details> = times.iter().map(of).collect();
         assert_eq!(all, wanted, "{runs:?}");
-        let (mut packed, mut again) = (Vec::new(), Vec::new());
+        let mut packed = Vec::new();
+        let mut again = Vec::new();
         runs_of(&times, &all, |run| packed.push(run));
         assign(&packed, &times, &mut again);
         assert_eq!(again, all);

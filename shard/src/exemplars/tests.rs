@@ -21,7 +21,8 @@ fn keeping(count: usize) -> Exemplars {
 
 /// Names of series, each with the times of its exemplars.
 fn all(exemplars: &Exemplars, range_ns: (i64, i64)) -> Vec<(String, Vec<i64>)> {
-    let (mut found, mut last) = (Vec::new(), None);
+    let mut found = Vec::new();
+    let mut last = None;
     loop {
         last = exemplars.find(HERE, (last.as_ref(), 2), range_ns, |_| true, &mut found);
         if last.is_none() {

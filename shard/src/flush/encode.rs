@@ -46,8 +46,10 @@ impl Encoder {
 
     pub(super) fn add(mut self, mut batch: FrozenBatch) -> Result<Encoded, CorruptStream> {
         batch.decode(|labels, samples| {
-            let (mut times, mut values) = (samples.times(), samples.values());
-            let (mut histograms, mut details) = (samples.histograms(), samples.details());
+            let mut times = samples.times();
+            let mut values = samples.values();
+            let mut histograms = samples.histograms();
+            let mut details = samples.details();
             while let Some(first) = times.first() {
                 let (start_ns, last_ns) = self.blocks.bounds(*first);
                 let count = times.partition_point(|ts| *ts <= last_ns);
@@ -56,10 +58,13 @@ impl Encoder {
                 let (contents, later) = histograms.split_at(of_block);
                 // There are as many as samples, or none.
                 let (first_details, more) = details.split_at(count.min(details.len()));
-                let (first_times, first_values) = (&times[..count], &values[..count]);
+                let first_times = &times[..count];
+                let first_values = &values[..count];
                 builder.push_with(labels, first_times, first_values, contents, first_details);
-                (times, values) = (&times[count..], &values[count..]);
-                (histograms, details) = (later, more);
+                times = &times[count..];
+                values = &values[count..];
+                histograms = later;
+                details = more;
             }
         })?;
         let full = self.builders.values_mut().filter(|(_, b)| b.ready_bytes() >= WRITE_BYTES);

@@ -79,12 +79,14 @@ async fn sort(
     namespace: NamespaceId,
     mut series: Vec<u32>,
 ) -> Option<Vec<u32>> {
-    let (mut metrics, mut labels) = (BTreeMap::<Vec<u8>, Vec<u32>>::new(), LabelList::default());
+    let mut metrics = BTreeMap::<Vec<u8>, Vec<u32>>::new();
+    let mut labels = LabelList::default();
     for some in series.chunks(SERIES_AT_ONCE) {
         with(store, namespace, |store| labels.load(store, some))?;
         let names: Vec<_> = labels.iter().map(metric_name).zip(some.iter().copied()).collect();
         for same in names.chunk_by(|a, b| a.0 == b.0) {
-            let (name, series) = (same[0].0, same.iter().map(|(_, series)| *series));
+            let name = same[0].0;
+            let series = same.iter().map(|(_, series)| *series);
             match metrics.get_mut(name) {
                 Some(known) => known.extend(series),
                 None => _ = metrics.insert(name.to_vec(), series.collect()),
@@ -190,7 +192,8 @@ async fn merge(
                 let (before, after) = a.split_at(count_while(a, is_before));
                 out.extend_from_slice(before);
                 out.push(*next);
-                (a, b) = (later, after);
+                a = later;
+                b = after;
             }
         })?;
         yield_now().await;
@@ -203,9 +206,11 @@ async fn merge(
 /// Like `partition_point`, with galloping: neighbors mostly stay together, and each comparison is a
 /// cache miss.
 fn count_while(sorted: &[u32], is_before: impl Fn(&u32) -> bool) -> usize {
-    let (mut known, mut step) = (0, 1);
+    let mut known = 0;
+    let mut step = 1;
     while sorted.get(known + step - 1).is_some_and(&is_before) {
-        (known, step) = (known + step, 2 * step);
+        known += step;
+        step *= 2;
     }
     known + sorted[known..sorted.len().min(known + step - 1)].partition_point(is_before)
 }

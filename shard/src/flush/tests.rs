@@ -60,7 +60,8 @@ fn write_from(
 ) {
     let mut batch = WriteBatch::default();
     for _ in 0..random.below(150) {
-        let (name, job) = (format!("m{}", random.below(2)), format!("{}", first + random.below(4)));
+        let name = format!("m{}", random.below(2));
+        let job = format!("{}", first + random.below(4));
         let labels = Labels::from_pairs([("__name__", name.as_str()), ("job", &job)]).unwrap();
         let ago = match random.below(10) {
             0..3 => random.below(10 * 60),
@@ -103,7 +104,8 @@ fn details_of(labels: &[u8], ms: i64) -> Details {
 const HISTOGRAM: u64 = 0x7ffc_4a11 << 32;
 
 fn histogram(number: u64) -> Histogram {
-    let (buckets, count) = (number % 5, number as f64);
+    let buckets = number % 5;
+    let count = number as f64;
     let positive: Vec<_> = (0..buckets).map(|at| (at as i32, count)).collect();
     Histogram { count: buckets as f64 * count, sum: count, positive, ..Histogram::default() }
 }
@@ -203,7 +205,8 @@ fn decode(
     loaded: &LoadedSamples,
     range_ns: (i64, i64),
 ) -> SampleMap {
-    let (mut held, mut buffer) = (SampleMap::new(), ReadBuffer::default());
+    let mut held = SampleMap::new();
+    let mut buffer = ReadBuffer::default();
     buffer.runs.want_details(true);
     for at in 0..selection.len() {
         selection.read(store, at, loaded, range_ns, &mut buffer).unwrap();

@@ -39,7 +39,8 @@ fn the_last_histogram_of_a_timestamp_wins() {
         histograms.push(7, ts_ns, &histogram(number));
         wanted.insert(ts_ns, f64::from(number));
         if random.below(500) == 0 {
-            let (from, to) = (front - random.below(300), front - random.below(50));
+            let from = front - random.below(300);
+            let to = front - random.below(50);
             histograms.delete(7, |ts| (from..=to).contains(&ts)).unwrap();
             wanted.retain(|ts_ns, _| *ts_ns < from || *ts_ns > to);
         }
@@ -100,7 +101,8 @@ impl Store {
 #[test]
 fn floats_and_histograms_replace_each_other() {
     let mut store = Store::new();
-    let (ms, ns) = (NOW_NS / 1_000_000, NOW_NS);
+    let ms = NOW_NS / 1_000_000;
+    let ns = NOW_NS;
     for what in [Err(1), Ok(2.0), Err(3), Err(4), Ok(5.0), Ok(6.0), Err(4)] {
         assert!(store.write(ns, what) > 0, "it is in the log");
         assert_eq!(store.read(), [(ms, what)]);

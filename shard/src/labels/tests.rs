@@ -81,7 +81,8 @@ fn targets_that_take_turns_need_a_third_of_their_label_bytes() {
             store.push(&series_of_pod(pod, number));
         }
     }
-    let (memory, labels) = (store.memory_bytes(), store.label_bytes());
+    let memory = store.memory_bytes();
+    let labels = store.label_bytes();
     assert!(memory < labels * 2 / 5, "{memory} of {labels}");
 }
 
@@ -114,7 +115,8 @@ fn picked_labels_are_those_of_each_series() {
         let wanted = |labels: &[u8]| {
             Labels::from_canonical(labels).filtered(|name| names.iter().any(|one| one == name))
         };
-        let (mut some, mut every) = (LabelPicker::new(Some(names.clone())), LabelPicker::new(None));
+        let mut some = LabelPicker::new(Some(names.clone()));
+        let mut every = LabelPicker::new(None);
         for ((store, labels), stored) in all.iter().zip(&stored) {
             assert_eq!(wanted(some.pick(&stores[*store], *stored)), wanted(labels), "{names:?}");
             assert_eq!(every.pick(&stores[*store], *stored), labels);

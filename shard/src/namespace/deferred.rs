@@ -95,9 +95,11 @@ impl NamespaceStore {
         buffer: &[u8],
         payload: &mut Payload,
     ) -> StoreOutcome {
-        let (mut written, mut write) = (StoreOutcome::default(), DeferredWrite::default());
+        let mut written = StoreOutcome::default();
+        let mut write = DeferredWrite::default();
         write.floats.reserve_exact(samples.len());
-        let (mut previous, mut lookahead) = (NO_SUCCESSOR, Lookahead::default());
+        let mut previous = NO_SUCCESSOR;
+        let mut lookahead = Lookahead::default();
         for (position, (sample, extra)) in (0u32..).zip(samples.iter()) {
             let rest = &samples.as_slice()[position as usize..];
             let series = match sample.series.to_ordinal() {

@@ -44,7 +44,8 @@ impl LookupBudget {
             self.unchecked += 1;
             return false;
         }
-        (self.left, self.unchecked) = (self.left.saturating_sub(1), 0);
+        self.left = self.left.saturating_sub(1);
+        self.unchecked = 0;
         true
     }
 
@@ -79,8 +80,10 @@ impl NamespaceStore {
     /// The winning value in memory of `series` at `ts_ns`, and its generation. The series must have
     /// applied the last freeze.
     pub(super) fn held(&mut self, series: u32, ts_ns: i64) -> Option<(State, u64)> {
-        let (hot, cold) = (self.table.hot(series), self.table.cold(series));
-        let (mut search, mut held) = (self.searches.get(series).copied(), None);
+        let hot = self.table.hot(series);
+        let cold = self.table.cold(series);
+        let mut search = self.searches.get(series).copied();
+        let mut held = None;
         for state in State::ALL.into_iter().rev() {
             let late = self.late[state as usize].find(series, ts_ns);
             let found = late.map_or_else(

@@ -139,7 +139,8 @@ impl NamespaceStore {
         let successor = self.table.hot(series).next;
         let ordinal = self.table.relocate(series);
         self.index.insert(SeriesOrdinal(ordinal), &self.table.labels(ordinal));
-        let (hot, cold) = (self.table.hot(ordinal), self.table.cold(ordinal));
+        let hot = self.table.hot(ordinal);
+        let cold = self.table.cold(ordinal);
         let late = self.late.iter().flat_map(|late| late.times(series));
         let late = late.map(|ts_ns| self.blocks.number_of(ts_ns));
         let mut last = None;
@@ -168,7 +169,8 @@ impl NamespaceStore {
         }
         let labels = self.table.labels(series).into_owned();
         let ordinal = self.table.find(&labels).unwrap_or_else(|| {
-            let (shard, kind) = (self.table.cold(series).shard, self.table.cold(series).kind);
+            let shard = self.table.cold(series).shard;
+            let kind = self.table.cold(series).kind;
             self.insert_owned(&labels, shard, kind)
         });
         self.table.came_back(series, ordinal);

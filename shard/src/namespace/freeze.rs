@@ -60,7 +60,8 @@ impl NamespaceStore {
         self.details[State::Current as usize].clear();
         self.stamps.rotate_left(1);
         self.stamps[State::Current as usize] = Stamps::default();
-        (self.logged_before, self.repeated_label_bytes) = (self.table.ordinals().end, 0);
+        self.logged_before = self.table.ordinals().end;
+        self.repeated_label_bytes = 0;
         self.saved_label_bytes = 0;
         debug_assert!(
             self.late[State::Current as usize].count() == 0,
@@ -105,7 +106,8 @@ impl NamespaceStore {
         if hot.is_behind(self.is_odd) {
             hot.freeze(cold, &mut self.cells);
         }
-        let (streams, late) = (out.streams.len(), out.late.len());
+        let streams = out.streams.len();
+        let late = out.late.len();
         for part in cold.parts(State::Frozen) {
             let begin = out.bytes.len();
             out.bytes.extend_from_slice(part.bytes());

@@ -39,7 +39,8 @@ impl NamespaceStore {
     /// Estimates the series that still get samples.
     #[must_use]
     pub fn active_series(&self) -> ActiveSeries {
-        let (all, count) = (u64::from(self.series_count()), self.table.active_count());
+        let all = u64::from(self.series_count());
+        let count = self.table.active_count();
         let new = u64::from(self.ordinals().end.saturating_sub(self.logged_before)).min(all);
         let active_new = new.saturating_sub(all.saturating_sub(count));
         ActiveSeries { count, new_label_bytes: self.label_bytes() / all.max(1) * active_new }
@@ -75,7 +76,8 @@ impl NamespaceStore {
 
     /// The first instant whose block has at least this number.
     fn block_start(&self, number: i32) -> i64 {
-        let (mut low, mut high) = (i64::MIN, i64::MAX);
+        let mut low = i64::MIN;
+        let mut high = i64::MAX;
         while low < high {
             // Rounded down, also before 1970.
             let middle = low.wrapping_add_unsigned(high.abs_diff(low) / 2);

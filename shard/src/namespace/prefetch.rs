@@ -27,13 +27,13 @@ impl NamespaceStore {
 
     /// Fetches the labels of some series, and the samples that a flush is about to copy.
     pub(super) fn warm_frozen(&self, all: &[u32]) {
-        let (table, store) = (&self.table, self.table.label_store());
-        let (mut read, mut cells) = (0, [NO_CELL; WARMED_AT_ONCE]);
+        let table = &self.table;
+        let store = self.table.label_store();
+        let mut read = 0;
+        let mut cells = [NO_CELL; WARMED_AT_ONCE];
         for (series, cell) in all.iter().zip(&mut cells) {
-            let (head, is_behind) = (
-                table.cold(*series).head_until(i64::MAX),
-                table.hot(*series).is_behind(self.is_odd),
-            );
+            let head = table.cold(*series).head_until(i64::MAX);
+            let is_behind = table.hot(*series).is_behind(self.is_odd);
             // Otherwise the open stream began after the freeze.
             *cell = select_unpredictable(is_behind, head, NO_CELL);
         }

@@ -154,7 +154,8 @@ impl NamespaceStore {
         range_ns: (i64, i64),
         runs: &mut Runs,
     ) -> Result<(), CorruptStream> {
-        let (hot, cold) = (self.table.hot(series), self.table.cold(series));
+        let hot = self.table.hot(series);
+        let cold = self.table.cold(series);
         for state in State::ALL {
             for held_as in held_as(state, hot.is_behind(self.is_odd)) {
                 // From the end, since most queries are about the last hour.

@@ -207,7 +207,8 @@ fn what_belongs_to_another_core_is_left_to_it() {
     let names: Vec<String> = (0..100).map(|i| format!("m{i}")).collect();
     let samples: Vec<_> = names.iter().map(|n| (n.as_str(), NOW, 1.0)).collect();
     let outcome = write(&mut store, &samples);
-    let (accepted, elsewhere) = (outcome.counts.accepted, outcome.counts.retryable.count);
+    let accepted = outcome.counts.accepted;
+    let elsewhere = outcome.counts.retryable.count;
     assert_eq!(accepted + elsewhere, 100);
     assert!(accepted > 20 && elsewhere > 20);
     assert_eq!(u64::from(store.series_count()), accepted);
@@ -266,7 +267,8 @@ fn repeated_option_changes_do_not_change_results() {
         let by_name = [Matcher::new(MatchOp::Equal, "__name__", *name)];
         let matchers = Matchers::compile(&by_name).unwrap();
         for (ms, bits) in samples {
-            let (from, to) = (ms * 1_000_000, ms * 1_000_000 + 999_999);
+            let from = ms * 1_000_000;
+            let to = ms * 1_000_000 + 999_999;
             let found: Vec<_> = store.search(&matchers, from, to).iter().collect();
             assert_eq!(found.len(), 1, "series {name} at {ms}");
             store.read(found[0], from, to, &mut buffer).unwrap();
@@ -321,8 +323,10 @@ fn samples_sent_again_are_neither_lost_nor_kept_twice() {
     let mut known = 0;
     for _ in 0..60 {
         let mut store = store(ONE);
-        let (mut files, mut wanted) = (Map::new(), Samples::new());
-        let (mut front, mut sent) = (NOW - 10_000 * STEP, Vec::new());
+        let mut files = Map::new();
+        let mut wanted = Samples::new();
+        let mut front = NOW - 10_000 * STEP;
+        let mut sent = Vec::new();
         // Long runs, short ones, and hardly any.
         let values = [1, 2, 50][random.below(3)];
         for _ in 0..random.below(3_000) {
@@ -363,7 +367,8 @@ fn a_last_value_that_comes_back_is_stored_whatever_was_flushed() {
     let mut random = Random::new("a_last_value_that_comes_back");
     let fold_count = crate::out_of_order::FOLD_COUNT as i64;
     for _ in 0..100 {
-        let (mut store, mut files) = (store(ONE), Map::new());
+        let mut store = store(ONE);
+        let mut files = Map::new();
         let mut wanted = 0.0;
         write(&mut store, &[("a", NOW, wanted)]);
         for step in 0..20 {
@@ -397,7 +402,8 @@ fn duplicates_cost_no_memory_and_are_not_logged() {
     };
     let mut store = store(ONE);
     (0..1_000).for_each(|at| drop(write(&mut store, &round(at))));
-    let (held, duplicates) = (store.memory_bytes(), store.stats().duplicate);
+    let held = store.memory_bytes();
+    let duplicates = store.stats().duplicate;
     for at in (0..1_000).chain([3, 999, 998, 0]) {
         let request = request(&round(at));
         let mut payload = Payload::default();
@@ -416,7 +422,8 @@ fn requests_in_any_order_are_stored_once() {
     let mut random = Random::new("requests_in_any_order_are_stored_once");
     for (length, disorder) in [(1, 2), (10, 8), (25, 200), (1, 5_000), (700, 4)] {
         let mut store = store(ONE);
-        let (mut files, mut wanted) = (Map::new(), Samples::new());
+        let mut files = Map::new();
+        let mut wanted = Samples::new();
         let mut order: Vec<i64> = (0..5_000 / length).collect();
         order.sort_by_cached_key(|number| number + random.below(disorder));
         for at in 0..order.len() {

@@ -52,7 +52,8 @@ impl TimeRejection {
     pub fn text(&self, id: &impl fmt::Display) -> String {
         let side = if self.past { "past" } else { "future" };
         let out = if self.retention { " and out of retention" } else { "" };
-        let (ts, limit) = (self.timestamp, self.limit);
+        let ts = self.timestamp;
+        let limit = self.limit;
         let by = (limit - ts).abs();
         let remedy = match (self.past, self.retention) {
             (true, false) => {
@@ -83,7 +84,8 @@ impl StoreOptions {
         let now = Timestamp(now_ns);
         let kept = now - self.retention;
         let Some(window) = self.window else { return kept..now + FUTURE_MAX };
-        let (past, future) = ((now - window.past).second(), (now + window.future).second());
+        let past = (now - window.past).second();
+        let future = (now + window.future).second();
         if window.cold_writes {
             past.min(kept)..future.max(now + window.future_retention)
         } else {

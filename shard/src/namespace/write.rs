@@ -58,7 +58,8 @@ impl NamespaceStore {
         self.lookups.begin_write();
         let mut written = StoreOutcome::default();
         let mut with_extra = Vec::new();
-        let (mut previous, mut followed) = (NO_SUCCESSOR, 0);
+        let mut previous = NO_SUCCESSOR;
+        let mut followed = 0;
         // The last label bytes that were found. An import has many samples for each.
         let mut found = (SeriesRef::ordinal(0), 0);
         let mut lookahead = Lookahead::default();
@@ -87,7 +88,8 @@ impl NamespaceStore {
             previous = series;
             if IS_REPLICA {
                 // Compiled twice, so that the usual sample has no steps for histograms and stamps.
-                let (joining, written) = (&mut joining, &mut written);
+                let joining = &mut joining;
+                let written = &mut written;
                 match extra {
                     None => self.write_joined(series, (sample, None), joining, written, payload),
                     Some(_) => {
@@ -138,7 +140,8 @@ impl NamespaceStore {
             return false;
         }
         written.counts.accepted += 1;
-        let (ts_ns, bits) = (sample.timestamp.0, sample.value_bits);
+        let ts_ns = sample.timestamp.0;
+        let bits = sample.value_bits;
         if self.append(series, ts_ns, bits) {
             let sample = SeriesSample { series, ts_ns, bits };
             if route == SampleRoute::Watched {

@@ -13,7 +13,8 @@ fn streams(count: i64) -> Vec<ClosedStream> {
 /// How many out-of-order samples, which are spread over the first `spanned` of 1,000 streams, a
 /// series takes before they should be folded.
 fn until_folded(spanned: i64) -> usize {
-    let (mut late, streams) = (OutOfOrder::default(), streams(1_000));
+    let mut late = OutOfOrder::default();
+    let streams = streams(1_000);
     let is_due = |n: &usize| {
         late.push(7, 0, *n as i64 % 2 * (spanned - 1) * 100, 0).may_fold
             && late.is_fold_due(7, &streams)
@@ -44,7 +45,8 @@ fn a_fold_rewrites_only_streams_that_a_sample_falls_into() {
 #[test]
 fn a_lookup_finds_the_last_value_whether_the_list_is_sorted_or_not() {
     let mut random = Random::new("a_lookup_finds_the_last_value");
-    let (mut late, mut wanted) = (OutOfOrder::default(), BTreeMap::new());
+    let mut late = OutOfOrder::default();
+    let mut wanted = BTreeMap::new();
     for bits in 0..5_000_u64 {
         let ts_ns = if bits % 500 < 100 { bits as i64 } else { random.below(bits as i64) };
         late.push(7, 0, ts_ns, bits);

@@ -17,7 +17,8 @@ fn samples(random: &mut Random) -> Runs {
         0 => i64::MIN,
         _ => unit * 100_000_000,
     };
-    let (mut value, has_histograms) = (0.0, random.below(3) == 0);
+    let mut value = 0.0;
+    let has_histograms = random.below(3) == 0;
     let mut starts = Vec::new();
     for _ in 0..random.below(400) {
         ts += unit * if random.below(5) == 0 { 1 + random.below(1000) } else { 1 };

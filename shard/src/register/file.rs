@@ -44,9 +44,14 @@ impl RegisterFile {
     /// them in `dir` and in `block_dirs`.
     pub async fn begin(dir: &Path, register: Register, block_dirs: &[Rc<Path>]) -> Self {
         let path = path_of(dir, register.owner.core);
-        let (end, end_max) = Default::default();
         let register = RefCell::new(register);
-        let begun = Self { path, register, writing: Semaphore::new(1), end, end_max };
+        let begun = Self {
+            path,
+            register,
+            writing: Semaphore::new(1),
+            end: Cell::default(),
+            end_max: Cell::default(),
+        };
         let written = async {
             for dir in block_dirs {
                 if file::exists(dir).await? {

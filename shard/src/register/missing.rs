@@ -37,7 +37,8 @@ impl fmt::Display for MissingData {
         match self {
             Self::File(namespace, name) => {
                 let [from, to] = [name.start_ns, name.last_ns].map(|ns| Timestamp(ns).second());
-                let (number, name) = (namespace.0, name.file_name());
+                let number = namespace.0;
+                let name = name.file_name();
                 write!(f, "namespace number {number} lacks samples from {from} to {to}: no {name}")
             }
             Self::Log { log: (epoch, core), segments: (first, last), since_ns } => {
@@ -231,7 +232,8 @@ impl Checker<'_> {
             return Vec::new();
         }
         let lacking = history.register.logs.iter().filter_map(|(log, needed)| {
-            let (log, since_ns) = (*log, needed.since_ns);
+            let log = *log;
+            let since_ns = needed.since_ns;
             let segments = self.lacking(log, *needed)?;
             Some(MissingData::Log { log, segments, since_ns })
         });

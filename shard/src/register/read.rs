@@ -78,7 +78,8 @@ fn decode_owner(bytes: &[u8]) -> Result<RegisterOwner, BadRegister> {
         (number(header, end)? == crc32c::crc32c(&header[..end])).then_some(())?;
         let [core, core_count] =
             [20, 22].map(|at| u16::from_le_bytes([header[at], header[at + 1]]));
-        let (epoch, volume_epoch) = (number(header, 12)?, number(header, 16)?);
+        let epoch = number(header, 12)?;
+        let volume_epoch = number(header, 16)?;
         Some((number(header, 8)?, RegisterOwner { epoch, volume_epoch, core, core_count }))
     };
     match read() {
@@ -91,7 +92,8 @@ fn decode_owner(bytes: &[u8]) -> Result<RegisterOwner, BadRegister> {
 /// The record at `at` and where the next one begins.
 fn decode_record(bytes: &[u8], at: usize) -> Option<(RegisterChange, usize)> {
     let record = bytes.get(at..)?.strip_prefix(&RECORD_MAGIC)?;
-    let (len, crc) = (number(record, 0)?, number(record, 4)?);
+    let len = number(record, 0)?;
+    let crc = number(record, 4)?;
     let body = record.get(8..)?.get(..usize::try_from(len).ok()?)?;
     (checksum(len, body) == crc).then_some(())?;
     let end = (at + RECORD_HEADER_BYTES + body.len()).next_multiple_of(ALIGN);

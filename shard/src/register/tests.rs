@@ -58,7 +58,9 @@ fn a_corrupt_register_decodes_to_an_earlier_state_or_fails() {
     let mut random = Random::new("harmed_register");
     let changes: Vec<_> =
         (0..20).map(|n| RegisterChange { new: vec![file(n, 9, 0)], ..merge() }).collect();
-    let (mut bytes, mut states, mut now) = (register().encode(), vec![register()], register());
+    let mut bytes = register().encode();
+    let mut states = vec![register()];
+    let mut now = register();
     for change in &changes {
         bytes.extend(encode_change(change));
         now.apply(change);

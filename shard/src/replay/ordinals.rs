@@ -63,7 +63,8 @@ mod tests {
     #[test]
     fn numbers_from_anywhere_are_found_again() {
         let mut random = Random::or_seed("numbers_from_anywhere_are_found_again", 1);
-        let (mut ordinals, mut wanted) = (Ordinals::default(), BTreeMap::new());
+        let mut ordinals = Ordinals::default();
+        let mut wanted = BTreeMap::new();
         let starts = [0, 1 << 16, 3_000_000_000, u32::MAX - 100];
         for ours in 0..20_000 {
             let series = random.of(&starts) + random.below(100) as u32;

@@ -25,8 +25,7 @@ pub(super) struct Segments<'a> {
 
 impl<'a> Segments<'a> {
     pub(super) fn new(dir: &'a Path, all: &'a [SegmentId], is_direct: bool) -> Self {
-        let (ahead, direct, cached) = Default::default();
-        Self { dir, all, is_direct, ahead, direct, cached }
+        Self { dir, all, is_direct, ahead: None, direct: Blocks::default(), cached: Vec::new() }
     }
 
     /// The bytes of segment number `at`, which is the first one or follows the one before.

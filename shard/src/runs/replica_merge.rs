@@ -121,7 +121,8 @@ impl Runs {
 
     #[cold]
     fn push_joined(&mut self, ours: &Self, theirs: &Self) {
-        let (mut ours, mut theirs) = (ours.wholes().peekable(), theirs.wholes().peekable());
+        let mut ours = ours.wholes().peekable();
+        let mut theirs = theirs.wholes().peekable();
         while let (Some(a), Some(b)) = (ours.peek().copied(), theirs.peek().copied()) {
             let next = match a.ts_ns.cmp(&b.ts_ns) {
                 Ordering::Less => a,

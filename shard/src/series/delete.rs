@@ -41,7 +41,8 @@ impl Cold {
         if self.parts.iter().all(is_apart) {
             return Ok(());
         }
-        let (flushed, frozen) = (self.flushed as usize, self.frozen as usize);
+        let flushed = self.flushed as usize;
+        let frozen = self.frozen as usize;
         let mut kept = Vec::with_capacity(self.parts.len());
         for (at, part) in self.parts.iter().enumerate() {
             if is_apart(part) {

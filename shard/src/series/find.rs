@@ -36,7 +36,8 @@ impl Search {
     ) -> Self {
         let is_same = |before: &Self| (before.state, before.start_ns) == (state, start.ts_ns);
         let before = before.filter(|before| is_same(before) && before.place.leads_to(ts_ns));
-        let (start_ns, place) = (start.ts_ns, StreamCursor::behind(start));
+        let start_ns = start.ts_ns;
+        let place = StreamCursor::behind(start);
         before.unwrap_or(Self { state, start_ns, place, cell: (head, 0) })
     }
 }

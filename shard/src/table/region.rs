@@ -30,7 +30,8 @@ impl SeriesTable {
     pub fn relocate(&mut self, series: u32) -> u32 {
         let old = *self.hot(series);
         let labels = self.labels(series).into_owned();
-        let (hash, place) = (self.hash(&labels), self.labels.push(&labels).place);
+        let hash = self.hash(&labels);
+        let place = self.labels.push(&labels).place;
         // The successor is known already if it was moved before.
         let next = match old.next {
             NO_SUCCESSOR => NO_SUCCESSOR,

@@ -20,7 +20,10 @@ fn batch_validation_agrees_with_the_per_sample_check() {
     let mut random = Random::or_seed("what_is_taken", 3);
     for _ in 0..3_000 {
         let mut span = || Span::from_s([0, 1, 600, 7200, 86_400, 1 << 33][random.below(6)]);
-        let (retention, past, future, future_retention) = (span(), span(), span(), span());
+        let retention = span();
+        let past = span();
+        let future = span();
+        let future_retention = span();
         let cold_writes = random.below(2) == 0;
         let window = Window { past, future, cold_writes, future_retention };
         let window = (random.below(4) > 0).then_some(window);

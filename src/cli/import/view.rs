@@ -30,7 +30,8 @@ impl View {
     pub(in crate::cli) fn new() -> Self {
         let is_terminal = std::io::stderr().is_terminal();
         let pause = if is_terminal { DRAW_EVERY } else { PRINT_EVERY[0] };
-        let (shown, warnings) = (time::now(), HashSet::new());
+        let shown = time::now();
+        let warnings = HashSet::new();
         Self { is_terminal, is_drawn: false, shown, pause, first: None, warnings }
     }
 
@@ -75,7 +76,8 @@ impl Observer for View {
     }
 
     fn progress(&mut self, progress: Progress<'_>) {
-        let (now, read) = (time::now(), progress.counts.read);
+        let now = time::now();
+        let read = progress.counts.read;
         let (begun, done_before, read_before) =
             *self.first.get_or_insert((now, progress.done.unwrap_or(0.0), read));
         let seconds = now.since(begun).as_secs_f64();

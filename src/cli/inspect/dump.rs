@@ -31,7 +31,9 @@ async fn dump_block(block: &BlockPath, out: &mut dyn Write) -> Result<(), Inspec
         return Err(InspectError::NoFile(block.path.clone()));
     };
     let rows: Vec<u32> = (0..open.summary().series).collect();
-    let (mut runs, mut labels, mut histograms) = (Runs::default(), Vec::new(), Vec::new());
+    let mut runs = Runs::default();
+    let mut labels = Vec::new();
+    let mut histograms = Vec::new();
     for rows in rows.chunks(ROWS_AT_ONCE) {
         let loaded = open.load(rows, (i64::MIN, i64::MAX)).await.map_err(failed)?;
         for row in rows {
@@ -106,7 +108,8 @@ fn content(histogram: &Histogram) -> String {
 
 /// Formats a timestamp as seconds since the epoch, without rounding.
 fn seconds(ts_ns: i64) -> String {
-    let (sign, ns) = (if ts_ns < 0 { "-" } else { "" }, ts_ns.unsigned_abs());
+    let sign = if ts_ns < 0 { "-" } else { "" };
+    let ns = ts_ns.unsigned_abs();
     let text = format!("{sign}{}.{:09}", ns / 1_000_000_000, ns % 1_000_000_000);
     text.trim_end_matches('0').trim_end_matches('.').to_owned()
 }
@@ -153,14 +156,17 @@ fn dump_entry(entry: &Entry<'_>, out: &mut dyn Write) -> io::Result<()> {
         Entry::Details { namespace, all } => {
             for SeriesDetails { series, ts_ns, details } in all {
                 let start_ns = details.start_ms.saturating_mul(1_000_000);
-                let (at, start) = (seconds(*ts_ns), seconds(start_ns));
+                let at = seconds(*ts_ns);
+                let start = seconds(start_ns);
                 writeln!(out, "namespace {} series {series} start {start} {at}", namespace.0)?;
             }
             Ok(())
         }
         Entry::Exemplar { namespace, exemplar: SeriesExemplar { series: of, exemplar } } => {
-            let (value, at) = (number(exemplar.value()), seconds(exemplar.timestamp.0));
-            let (of, own) = (series(of.as_bytes()), series(exemplar.labels.as_bytes()));
+            let value = number(exemplar.value());
+            let at = seconds(exemplar.timestamp.0);
+            let of = series(of.as_bytes());
+            let own = series(exemplar.labels.as_bytes());
             writeln!(out, "namespace {} exemplar {own} {value} {at} of {of}", namespace.0)
         }
         Entry::Deletion { namespace, range_ns, series } => {

@@ -34,7 +34,8 @@ pub(super) async fn list(dir: &Path, out: &mut dyn Write) -> Result<(), InspectE
         let each = tombstones::read(&dir, namespace.id).await?;
         let deletions = each.iter().filter(|one| one.is_deletion()).count();
         for shards in each.iter().filter_map(|one| one.shards.as_ref()) {
-            let (count, of) = (shards.len(), shards.of());
+            let count = shards.len();
+            let of = shards.of();
             writeln!(out, "  {count} of {of} shards are freed, but may still be in block files")?;
         }
         if deletions > 0 {

@@ -26,7 +26,8 @@ pub(super) async fn all(dir: &Path, out: &mut dyn Write) -> Result<bool, Inspect
         Err(error) => problems.push(error.to_string()),
     }
     problems.iter().try_for_each(|problem| writeln!(out, "{problem}"))?;
-    let (mut files, mut found) = (0u64, 0u64);
+    let mut files = 0u64;
+    let mut found = 0u64;
     let blocks = blocks(dir).await?.into_iter().map(DataFile::Block);
     let segments = segments(dir).await?.into_iter().map(|(path, id)| DataFile::Segment(path, id));
     for file in blocks.chain(segments) {

@@ -30,7 +30,8 @@ impl Moves {
         for (to, instance) in &placement.instances {
             for shard in &instance.shards {
                 if shard.state == ShardState::Initializing && !shard.source.is_empty() {
-                    let (from, to) = (shard.source.clone(), to.clone());
+                    let from = shard.source.clone();
+                    let to = to.clone();
                     moves.insert(Move { from, to, shard: shard.id });
                 }
             }

@@ -44,9 +44,12 @@ pub(super) fn follow(api: &Api, mut pending: Moves) -> Result<(Placement, usize)
         "Ctrl-C does not stop the moves; m3ring placement cancel{} does.\n",
         api.flag()
     ));
-    let (begun, mut targets) = (time::now(), pending.targets());
+    let begun = time::now();
+    let mut targets = pending.targets();
     let mut view = View::new();
-    let (mut canceled, mut responded, mut pause) = (0, begun, POLL_EVERY[0]);
+    let mut canceled = 0;
+    let mut responded = begun;
+    let mut pause = POLL_EVERY[0];
     loop {
         match api.placement().and_then(|placement| Ok((placement, api.status()?))) {
             Ok((placement, mut status)) => {

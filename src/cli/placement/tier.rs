@@ -134,7 +134,8 @@ fn wait_until_available(api: &Api) -> Result<Placement, Box<dyn std::error::Erro
 }
 
 pub(in crate::cli) fn delete(invocation: &Invocation) -> Outcome {
-    let (api, after) = (Api::new(invocation)?, switch_after(invocation)?);
+    let api = Api::new(invocation)?;
+    let after = switch_after(invocation)?;
     if !api.is_tier() {
         let why = "only the aggregator tier can be deleted: give --service m3aggregator";
         return Err(UsageError::Combination(why).into());

@@ -307,7 +307,8 @@ impl ClusterStore {
         &self,
         change: impl Fn(&[NamespaceMetadata], &mut NamespaceNumbers),
     ) -> Result<(), Error> {
-        let (registry_key, numbers_key) = (self.scope.namespaces_key(), self.numbers_key());
+        let registry_key = self.scope.namespaces_key();
+        let numbers_key = self.numbers_key();
         for _ in 0..ATTEMPTS_MAX {
             let registry = self.etcd().get(&registry_key).await?;
             let found = self.etcd().get(&numbers_key).await?;
@@ -347,7 +348,8 @@ pub(super) async fn options(
     let endpoints: Vec<String> = discovery.endpoints.iter().map(endpoint).collect();
     let mut options = Options::new(&endpoints)?;
     options.environment.clone_from(&discovery.environment);
-    (options.tls, options.cluster) = (tls, cluster);
+    options.tls = tls;
+    options.cluster = cluster;
     if let Some(path) = &discovery.login.password_file {
         options.user = Some((discovery.login.username.clone(), password(path).await?));
     }

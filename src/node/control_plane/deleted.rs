@@ -26,8 +26,8 @@ impl ControlPlane {
 
     /// The deleted namespaces whose data are on disk.
     pub(in crate::node) fn deleted(&self) -> Vec<DeletedNamespace> {
-        let (uptime_ms, free_after_ms) =
-            (self.grace_periods.borrow().uptime_ms(), self.free_after_ms());
+        let uptime_ms = self.grace_periods.borrow().uptime_ms();
+        let free_after_ms = self.free_after_ms();
         let left_ms =
             |since_ms: u64| free_after_ms.saturating_sub(uptime_ms.saturating_sub(since_ms));
         let numbers = self.numbers.borrow();
@@ -204,7 +204,9 @@ impl ControlPlane {
     /// their blocks, if it has any.
     async fn size(&self, namespace: NamespaceId) -> io::Result<(u64, u64, Option<[i64; 2]>)> {
         let dir = block::directory(&self.blocks_dir, namespace);
-        let (mut files, mut bytes, mut range) = (0, 0, None);
+        let mut files = 0;
+        let mut bytes = 0;
+        let mut range = None;
         if file::exists(&dir).await? {
             for entry in file::list_dir(&dir).await? {
                 let Some(name) = BlockName::parse(&entry.name) else { continue };

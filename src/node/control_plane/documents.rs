@@ -25,7 +25,8 @@ const BYTES_MAX: u64 = 1 << 20;
 fn documents(registered: &[NamespaceMetadata], numbers: &NamespaceNumbers) -> BTreeMap<u32, Value> {
     let document = |number: u32, state: &str, more: Value| {
         let mut document = json!({ "version": VERSION, "number": number, "state": state });
-        let (all, more) = (document.as_object_mut(), more.as_object());
+        let all = document.as_object_mut();
+        let more = more.as_object();
         if let Some((all, more)) = all.zip(more) {
             all.extend(more.clone());
         }
@@ -42,7 +43,8 @@ fn documents(registered: &[NamespaceMetadata], numbers: &NamespaceNumbers) -> BT
     all.extend(numbers.inputs.map(inputs));
     for deleted in &numbers.deleted {
         let DeletionRecord { name, number, kind, .. } = deleted;
-        let (is_aggregated, block_ns) = (kind.is_aggregated, kind.block.0);
+        let is_aggregated = kind.is_aggregated;
+        let block_ns = kind.block.0;
         let more = json!({ "name": name, "aggregated": is_aggregated, "blockSizeNanos": block_ns });
         all.extend([document(*number, "deleted", more)]);
         all.extend(deleted.inputs.map(|number| inputs((number, deleted.number))));

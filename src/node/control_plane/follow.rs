@@ -126,7 +126,8 @@ impl ControlPlane {
         mut numbers: NamespaceNumbers,
         registered: &[NamespaceMetadata],
     ) -> Result<Option<NamespaceNumbers>, ControlError> {
-        let (own, uptime_ms) = (self.numbers.borrow(), self.grace_periods.borrow().uptime_ms());
+        let own = self.numbers.borrow();
+        let uptime_ms = self.grace_periods.borrow().uptime_ms();
         if numbers.next < own.next {
             return Err(ControlError::OlderNumbers { in_etcd: numbers.next, own: own.next });
         }
@@ -157,8 +158,8 @@ impl ControlPlane {
         numbers: &NamespaceNumbers,
     ) -> Result<bool, Error> {
         let _turn = self.turn.acquire(1).await;
-        let (theirs, ours) =
-            (cluster_store.scope.setting_key(""), Scope::default().setting_key(""));
+        let theirs = cluster_store.scope.setting_key("");
+        let ours = Scope::default().setting_key("");
         let mut known: std::collections::BTreeMap<_, _> =
             self.kv.list(&ours).await?.into_iter().collect();
         let mut changes = Vec::new();
@@ -272,7 +273,8 @@ impl ControlPlane {
     pub(in crate::node) fn cluster_state(&self, is_full_member: bool) -> Option<ClusterState> {
         let cluster_store = self.cluster_store.as_ref()?;
         let stale_for = cluster_store.stale_since.get().map(|since| time::now().since(since));
-        let (is_rolled_back, revision) = (cluster_store.is_rolled_back(), cluster_store.revision());
+        let is_rolled_back = cluster_store.is_rolled_back();
+        let revision = cluster_store.revision();
         let has_unrecovered_loss = cluster_store.membership.borrow().has_unrecovered_loss;
         Some(ClusterState {
             is_full_member,
@@ -331,7 +333,8 @@ impl ClusterStore {
     /// Logs a change of this node's state in the cluster.
     fn log_state_change(&self, before: Option<&ClusterView>, now: &ClusterView) {
         let is_news = before.is_none_or(|before| before.waits_for != now.waits_for);
-        let (id, node) = (now.id, self.host_id());
+        let id = now.id;
+        let node = self.host_id();
         if now.has_unrecovered_loss && before.is_none_or(|before| !before.has_unrecovered_loss) {
             tracing::error!(%id, "{}", loss_problem(node));
         }

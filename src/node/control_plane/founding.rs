@@ -81,7 +81,8 @@ impl Founding<'_> {
         own: &FileKv,
         etcd: &EtcdKv,
     ) -> Result<Vec<Compare>, FoundingError> {
-        let (scope, id) = (self.config.discovery.scope(), &self.config.host.id);
+        let scope = self.config.discovery.scope();
+        let id = &self.config.host.id;
         let cluster = identity::find(etcd, &scope.environment, None).await?;
         let begun = own.get(FOUNDING_KEY).await?;
         let is_begun = cluster
@@ -127,8 +128,10 @@ impl Founding<'_> {
     /// Writes the documents and the placement to etcd, and makes the directory a complete member.
     /// Returns whether a registered namespace takes the unaggregated samples.
     pub(in crate::node) async fn finish(&self, cluster: ClusterId) -> Result<bool, FoundingError> {
-        let (own, etcd) = (self.open_own().await?, self.connect(Some(cluster)).await?);
-        let (local, scope) = (Scope::default(), self.config.discovery.scope());
+        let own = self.open_own().await?;
+        let etcd = self.connect(Some(cluster)).await?;
+        let local = Scope::default();
+        let scope = self.config.discovery.scope();
         let when = self.check_unused(&own, &etcd).await?;
         copy_documents(&own, &etcd, &scope).await?;
         let numbers = decode_numbers(NUMBERS_KEY, own.get(NUMBERS_KEY).await?.as_ref())?;

@@ -50,7 +50,8 @@ pub fn restore_kv(config: &Config) -> Result<String, RestoreKvError> {
     if !config.discovery.is_cluster() {
         return Err(RestoreKvError::NoEtcd);
     }
-    let (path, etcd) = (copy_path(config), config.discovery.endpoints.join(", "));
+    let path = copy_path(config);
+    let etcd = config.discovery.endpoints.join(", ");
     let work = async {
         let (source, advice) = match file::exists(&path).await {
             Ok(false) => (read_settings(config).await?, NO_PLACEMENT),
@@ -73,7 +74,8 @@ pub fn restore_kv(config: &Config) -> Result<String, RestoreKvError> {
 /// The namespaces and rules in a data directory without a copy of etcd, such as one from a backup
 /// of an earlier release.
 async fn read_settings(config: &Config) -> Result<RestoreSource, RestoreKvError> {
-    let (path, scope) = (config.data_dir.join("kv").join("store.kv"), config.discovery.scope());
+    let path = config.data_dir.join("kv").join("store.kv");
+    let scope = config.discovery.scope();
     let read = async {
         if !file::exists(&path).await.unwrap_or(true) {
             return Ok(None);

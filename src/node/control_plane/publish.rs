@@ -78,8 +78,8 @@ impl ControlPlane {
         step: impl Fn(&mut Placement) -> bool,
     ) -> Result<bool, ControlError> {
         let Some(cluster_store) = &self.cluster_store else { return Ok(false) };
-        let (etcd, key) =
-            (cluster_store.etcd(), cluster_store.scope.placement_key(cluster_store.service()));
+        let etcd = cluster_store.etcd();
+        let key = cluster_store.scope.placement_key(cluster_store.service());
         let mut attempts = 0;
         loop {
             let Some(stored) = etcd.get(&key).await? else { return Ok(false) };
@@ -115,7 +115,8 @@ impl ControlPlane {
         is_handed_over: bool,
     ) -> Result<(), Error> {
         let Some(cluster_store) = &self.cluster_store else { return Ok(()) };
-        let (etcd, key) = (cluster_store.etcd(), TierSwitch::key(&cluster_store.scope));
+        let etcd = cluster_store.etcd();
+        let key = TierSwitch::key(&cluster_store.scope);
         let Some(stored) = etcd.get(&key).await? else { return Ok(()) };
         let mut switch = TierSwitch::decode(&key, &stored)?;
         if switch.at_ns == at_ns && switch.former.take().is_some() {
@@ -156,7 +157,8 @@ impl ControlPlane {
             }
         };
         let publish = async {
-            let (mut published, mut pause) = (None::<Monotonic>, Duration::ZERO);
+            let mut published = None::<Monotonic>;
+            let mut pause = Duration::ZERO;
             loop {
                 let since = published.map(|at| time::now().since(at));
                 if since.is_some_and(|since| since > QUIET) {
@@ -189,7 +191,8 @@ impl ControlPlane {
         // The checkpoint of a former directory shows that there is something to restore.
         let own = self.checkpoints().and_then(|all| all.own()).filter(|_| !self.has_lost());
         let own = own.ok_or(ControlError::NoCheckpoint)?;
-        let (key, document) = (cluster_store.checkpoint_key(), json!(own).to_string().into_bytes());
+        let key = cluster_store.checkpoint_key();
+        let document = json!(own).to_string().into_bytes();
         cluster_store.etcd().uncounted().set(&key, document).await?;
         Ok(())
     }
@@ -208,7 +211,8 @@ impl ClusterStore {
 
     /// The adopted placement of this node's side, and its version.
     fn placement(&self) -> Result<Option<(Placement, u64)>, Error> {
-        let (key, adopted) = (self.scope.placement_key(self.service()), self.adopted.borrow());
+        let key = self.scope.placement_key(self.service());
+        let adopted = self.adopted.borrow();
         // A placement of m3aggregator may be none of a tier.
         let is_used = self.view.borrow().as_ref().is_some_and(|view| view.own().is_some());
         let is_used = is_used || self.service() == Service::M3db;
@@ -218,8 +222,8 @@ impl ClusterStore {
 
     /// Marks this node's shards available that have no data yet, and records who owns shards.
     async fn publish_shards(&self, mut placement: Placement, version: u64) -> Result<(), Error> {
-        let (key, owners_key) =
-            (self.scope.placement_key(self.service()), Owners::key(&self.scope));
+        let owners_key = Owners::key(&self.scope);
+        let key = self.scope.placement_key(self.service());
         let mut then = Vec::new();
         if placement.is_initializing(self.host_id()) {
             placement.mark_available(self.host_id());
@@ -244,8 +248,8 @@ impl ClusterStore {
     /// Publishes in etcd whether this node lacks samples, according to the cores' view.
     async fn publish_loss(&self) -> Result<(), Error> {
         let key = format!("{}{}", self.scope.incomplete_prefix(), self.host_id());
-        let (etcd, is_published) =
-            (self.etcd().uncounted(), self.adopted.borrow().contains_key(&key));
+        let etcd = self.etcd().uncounted();
+        let is_published = self.adopted.borrow().contains_key(&key);
         match (self.is_incomplete_in_view(), is_published) {
             (true, false) => {
                 let why = json!({ "reason": "the data directory was empty, damaged or restored" });

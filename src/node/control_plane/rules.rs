@@ -90,8 +90,14 @@ impl Configured {
 
 impl<T> Section<T> {
     fn new(key: &'static str, read: fn(&Value) -> Option<T>, own: Option<Value>) -> Self {
-        let (in_etcd, is_shared, is_outside) = Default::default();
-        Self { key, read, own, in_etcd, is_shared, is_outside }
+        Self {
+            key,
+            read,
+            own,
+            in_etcd: RefCell::default(),
+            is_shared: Cell::default(),
+            is_outside: Cell::default(),
+        }
     }
 
     fn document(&self) -> Option<Value> {
@@ -118,7 +124,9 @@ impl<T> Section<T> {
             return Ok(());
         };
         let document: Value = serde_json::from_slice(&stored.value).unwrap_or_default();
-        let (key, node, rules) = (self.key, &document["node"], &document["rules"]);
+        let key = self.key;
+        let node = &document["node"];
+        let rules = &document["rules"];
         if (self.read)(rules).is_none() {
             tracing::error!(key, %node, "this release cannot read the rules of another node");
             return Ok(());
@@ -153,7 +161,8 @@ impl<T> Section<T> {
             return Ok(());
         }
 
-        let (key, node) = (self.setting(&cluster_store.scope), cluster_store.host_id());
+        let key = self.setting(&cluster_store.scope);
+        let node = cluster_store.host_id();
         let stored = cluster_store.etcd().get(&key).await?;
         let found =
             stored.as_ref().and_then(|one| serde_json::from_slice::<Value>(&one.value).ok());

@@ -56,7 +56,8 @@ pub(super) fn compact_blocks(
     }
     let shards =
         ShardMap { num_shards: LOCAL_SHARDS, core_count: 1, hash_seed: settings.hash_seed };
-    let (next, done) = (AtomicUsize::new(0), AtomicU64::new(0));
+    let next = AtomicUsize::new(0);
+    let done = AtomicU64::new(0);
     let take_turns = async |encoder: Helper| {
         while let Some(group) = groups.get(next.fetch_add(1, Ordering::Relaxed)) {
             if let Err(reason) = group.replace(&blocks, &encoder, shards).await {
@@ -134,7 +135,8 @@ async fn find_groups(
 /// Divides files into the smallest groups such that no two groups share both a time and a shard.
 fn overlapping(mut files: Vec<FinishedFile>) -> Vec<Vec<FinishedFile>> {
     files.sort_by_key(|file| file.name);
-    let (mut ended, mut open) = (Vec::new(), Vec::<Vec<FinishedFile>>::new());
+    let mut ended = Vec::new();
+    let mut open = Vec::<Vec<FinishedFile>>::new();
     for file in files {
         let BlockName { start_ns, part, .. } = file.name;
         let reaches = |other: &FinishedFile| other.name.last_ns >= start_ns;
@@ -164,7 +166,8 @@ impl Group {
         let tombstones = Tombstones::new(Arc::clone(&self.tombstones)).map_err(io::Error::other)?;
         volumes.set_tombstones(Rc::new(tombstones));
         volumes.found(self.files.clone());
-        let (list, dir) = (volumes.list(), &**volumes.dir());
+        let list = volumes.list();
+        let dir = &**volumes.dir();
         if let [only] = &list[..]
             && list.deleted(only, &*only.open().await?).await.is_empty()
         {

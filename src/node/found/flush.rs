@@ -77,7 +77,8 @@ pub(super) fn flush_logs(settings: &Settings) -> Result<Flushed, FoundError> {
     let of_cores = Arc::clone(&results);
     let cores = runtime::start_cores(options, move |id| {
         let plan = plans.lock().expect("no core panicked")[id.index()].take();
-        let (plan, results) = (plan.expect("each core starts once"), Arc::clone(&of_cores));
+        let plan = plan.expect("each core starts once");
+        let results = Arc::clone(&of_cores);
         Box::pin(async move {
             let result = Box::pin(flush_core(id, &plan)).await;
             results.lock().expect("no core panicked").push(result);

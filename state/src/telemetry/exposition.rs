@@ -88,7 +88,8 @@ impl Exposition {
     ) {
         self.head("histogram", name, &labels, help);
         let bounds = LATENCY_BOUNDS_S.iter().map(f64::to_string).chain(["+Inf".to_owned()]);
-        let (bounds, buckets) = (bounds.collect::<Vec<_>>(), format!("{name}_bucket"));
+        let bounds = bounds.collect::<Vec<_>>();
+        let buckets = format!("{name}_bucket");
         for (texts, latency) in series {
             let own: Vec<_> = labels.into_iter().zip(texts).collect();
             let mut count = 0;

@@ -101,7 +101,8 @@ pub fn render(
         cache_hits: cache.found,
         cache_misses: cache.missed,
     };
-    let (mut text, scrape) = (Exposition::default(), Scrape { cores, catalog, space, node });
+    let mut text = Exposition::default();
+    let scrape = Scrape { cores, catalog, space, node };
     SECTIONS.iter().for_each(|(_, write)| write(&mut text, &scrape));
     text.out
 }
@@ -109,7 +110,8 @@ pub fn render(
 fn process(text: &mut Exposition, s: &Scrape<'_>) {
     let revision = option_env!("M3RING_REVISION").unwrap_or("unknown");
     let build = [(["unknown", env!("CARGO_PKG_VERSION"), revision], 1.0)];
-    let (labels, help) = (["branch", "build_version", "revision"], "The node's version; always 1.");
+    let labels = ["branch", "build_version", "revision"];
+    let help = "The node's version; always 1.";
     text.family(GAUGE, "coordinator_build_information", labels, help, build);
     text.gauge("m3ring_uptime_seconds", "Seconds since the node started.", s.node.uptime_s);
     let help = "The machine's clock as Unix time. The timestamps of samples are validated against \
@@ -151,7 +153,8 @@ fn latency(s: &Scrape<'_>, of: fn(&CoreStats) -> &Latency) -> [([&'static str; 0
 fn writes(text: &mut Exposition, s: &Scrape<'_>) {
     let help = "Samples that were stored and acknowledged.";
     text.counter("coordinator_write_success", help, s.sum(|c| c.calls.samples));
-    let (bad, retryable) = (s.sum(|c| c.calls.samples_bad), s.sum(|c| c.calls.samples_retryable));
+    let bad = s.sum(|c| c.calls.samples_bad);
+    let retryable = s.sum(|c| c.calls.samples_retryable);
     let help = "Samples that were not stored, by type: bad_request or retryable.";
     let errors = [("bad_request", bad), ("retryable", retryable)];
     text.by(COUNTER, "coordinator_write_errors", "type", help, &errors);
@@ -176,7 +179,8 @@ fn queries(text: &mut Exposition, s: &Scrape<'_>) {
     text.gauge("m3ring_queries_running", "Running queries.", s.sum(|c| c.queries.running) as f64);
     let help = "Queries that took longer than coordinator.middleware.logging.threshold.";
     text.counter("m3ring_slow_queries_total", help, s.sum(|c| c.queries.slow));
-    let (help, seconds) = ("Query duration in seconds.", latency(s, |c| &c.calls.query_latency));
+    let help = "Query duration in seconds.";
+    let seconds = latency(s, |c| &c.calls.query_latency);
     text.histogram("coordinator_engine_all_duration_seconds", [], help, seconds);
     let per_limit = |of: fn(&ReadTotal) -> u64| {
         s.node.reads.iter().map(move |total| ([total.name], of(total) as f64))

@@ -30,7 +30,8 @@ fn the_metrics_reference_is_up_to_date() {
         }),
         ..CoreStats::default()
     };
-    let (catalog, space) = (Default::default(), Some(DiskSpace { total: 0, available: 0 }));
+    let catalog = Default::default();
+    let space = Some(DiskSpace { total: 0, available: 0 });
     let scrape = Scrape { cores: &[core], catalog: &catalog, space, node: NodeStats::default() };
     let mut page = INTRODUCTION.to_owned();
     for (title, write) in SECTIONS {

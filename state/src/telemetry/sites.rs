@@ -23,7 +23,8 @@ pub(super) fn remotes(text: &mut Exposition, s: &Scrape<'_>) {
 }
 
 pub(super) fn forwarding(text: &mut Exposition, s: &Scrape<'_>) {
-    let (targets, now_ns) = (sites(s).targets, m3_io::time::wall_ns());
+    let targets = sites(s).targets;
+    let now_ns = m3_io::time::wall_ns();
     let lags = targets.iter().filter_map(|target| Some(([&target.name], target.lag_s(now_ns)?)));
     let help = "Forwarding lag: a target has been sent all samples that are older, except late \
                 ones.";

@@ -83,7 +83,8 @@ fn fragments() {
         let times: Vec<i64> = (0..20).map(|n| 500_000 + n * 20_000).collect();
         let values: Vec<f64> = (0..20).map(|n| f64::from(n * 7 % 50)).collect();
         let histogram = |ms: &i64| {
-            let (count, positive) = (3.0, vec![(1, 1.0), (4, 2.0)]);
+            let count = 3.0;
+            let positive = vec![(1, 1.0), (4, 2.0)];
             (*ms, Histogram { count, sum: 0.5, positive, ..Histogram::default() })
         };
         let histograms: Vec<_> = times.iter().map(histogram).collect();
@@ -293,7 +294,9 @@ fn programs() {
     let series: &[u8] = &[0, 0, 0, 1, 0, 2];
     let samples: &[u8] = &[2, 0, 10, 4, 2, 1, 0, 5, 2, 2, 10, 6, 2, 0, 10, 7];
     let late: &[u8] = &[2, 0, 200, 9, 2, 0, 0, 8];
-    let (frame, seal, restart): (&[u8], &[u8], &[u8]) = (&[6], &[8], &[15]);
+    let frame: &[u8] = &[6];
+    let seal: &[u8] = &[8];
+    let restart: &[u8] = &[15];
     put("program_plain", &[series, samples, frame, samples, late, frame]);
     put("program_two_segments", &[series, samples, seal, samples, frame]);
     put("program_sealed", &[series, samples, seal]);
@@ -383,8 +386,8 @@ fn blocks() {
     put("parts_with_more_series_than_bytes", 1, &many[1..]);
     put("labels", 2, &stream[number(&footer[8..16])..number(&footer[16..24])]);
     for (name, count) in [("few", 5), ("two_pages", 600)] {
-        let (mut column, times_ns): (_, Vec<i64>) =
-            ((count as u16).to_le_bytes().to_vec(), seconds(count, 15));
+        let mut column = (count as u16).to_le_bytes().to_vec();
+        let times_ns: Vec<i64> = seconds(count, 15);
         times::encode(&times_ns, &mut column);
         put(&format!("times_{name}"), 3, &column);
         column.truncate(2);

@@ -20,7 +20,8 @@ pub fn run(data: &[u8]) {
     for line in data.split(|byte| *byte == b'\n').take(REQUESTS_MAX) {
         let Some((&letter, rest)) = line.split_first() else { continue };
         let Some(request) = request(letter, rest) else { continue };
-        let (route, dry_run) = (request.route, request.dry_run);
+        let route = request.route;
+        let dry_run = request.dry_run;
         let before = everything(&kv);
         let reply = ready(handle(&kv, request, NOW));
         check(&reply);

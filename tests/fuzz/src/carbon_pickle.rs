@@ -10,7 +10,8 @@ pub fn run(data: &[u8]) {
     let message = [&len.to_be_bytes(), data].concat();
     for stream in [&message, data] {
         let mut carbon = Carbon::new(Rules::default(), false);
-        let (mut first, mut second) = (Samples::default(), Samples::default());
+        let mut first = Samples::default();
+        let mut second = Samples::default();
         carbon.read_pickles(stream, Timestamp(0), &mut first);
         carbon.read_pickles(stream, Timestamp(0), &mut second);
         let batch = &first.batches[0];

@@ -34,7 +34,8 @@ pub fn run(data: &[u8]) {
 
 fn read(data: &[u8], cut: Cut, limit: usize) -> Read {
     let mut chunked = Chunked::default();
-    let (mut out, mut at) = (Vec::new(), 0);
+    let mut out = Vec::new();
+    let mut at = 0;
     for end in cut.ends(data.len()) {
         let (taken, done) = chunked.feed(&data[at..end], &mut out, limit)?;
         assert!(out.len() <= limit, "a body within its limit");

@@ -21,7 +21,8 @@ impl Cut {
     #[must_use]
     pub fn ends(self, len: usize) -> Vec<usize> {
         let mut ends = Vec::new();
-        let (mut at, mut state) = (0, 0);
+        let mut at = 0;
+        let mut state = 0;
         while at < len {
             at += match self {
                 Self::Whole => len,

@@ -50,7 +50,8 @@ pub(crate) fn is_empty(batch: &WriteBatch) {
 /// it took all of a body.
 pub(crate) fn check_names(data: &[u8], decode: impl Fn(&[u8], Output<'_>) -> bool) {
     static KEY: LazyLock<FingerprintKey> = LazyLock::new(FingerprintKey::random);
-    let (mut known, mut batch) = (HashMap::new(), WriteBatch::default());
+    let mut known = HashMap::new();
+    let mut batch = WriteBatch::default();
     let mut at = data.iter().map(|byte| usize::from(*byte)).sum::<usize>();
     let mut body = data.to_vec();
     for _ in 0..data.len().min(3) {

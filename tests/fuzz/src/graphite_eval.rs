@@ -27,7 +27,8 @@ pub fn run(data: &[u8]) {
         averages_points: variant % 8 > 3,
         ..Request::default()
     };
-    let (store, settings) = (Store::default(), Settings::default());
+    let store = Store::default();
+    let settings = Settings::default();
     let result = finish(render(&store, &settings, &request));
     let again = finish(render(&Store::default(), &settings, &request));
     assert!(summary(&result) == summary(&again), "{target} has two results");

@@ -71,7 +71,8 @@ fn framing(head: &Head, request: &Request) {
         let named = request.headers.iter().filter(|(name, _)| name.eq_ignore_ascii_case(wanted));
         named.map(|(_, value)| value.to_owned()).collect()
     };
-    let (lengths, codings) = (all("content-length"), all("transfer-encoding"));
+    let lengths = all("content-length");
+    let codings = all("transfer-encoding");
     assert!(!head.is_1_1 || all("host").len() == 1);
     assert!(lengths.len() + codings.len() <= 1, "two ends of one body");
     match head.framing {

@@ -28,7 +28,9 @@ pub fn run(data: &[u8]) {
 
 /// The response, and how many bytes were pushed until it was complete.
 fn read(data: &[u8], cut: Cut) -> Result<(Response, usize), ResponseError> {
-    let (mut reader, mut ends, mut at) = (ResponseReader::default(), cut.ends(data.len()), 0);
+    let mut reader = ResponseReader::default();
+    let mut ends = cut.ends(data.len());
+    let mut at = 0;
     ends.push(data.len());
     ends.reverse();
     let mut push = |reader: &mut ResponseReader| {
@@ -52,6 +54,7 @@ fn read(data: &[u8], cut: Cut) -> Result<(Response, usize), ResponseError> {
     }
     assert!(!(head.ends_with_connection && reader.is_reusable()));
     let headers = head.headers.iter().map(|(name, value)| (name.into(), value.into())).collect();
-    let (status, ends_with_connection) = (head.status, head.ends_with_connection);
+    let status = head.status;
+    let ends_with_connection = head.ends_with_connection;
     Ok((Response { status, headers, body, ends_with_connection }, at))
 }

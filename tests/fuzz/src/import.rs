@@ -59,8 +59,10 @@ fn check(layout: &Layout, data: &[u8]) {
 /// The floats and the errors of a file; `None` if it is too long.
 fn read(layout: &Layout, data: &[u8], cut: Cut) -> Option<(Vec<Sample>, Vec<ReadError>)> {
     let mut reader = Reader::new(layout.clone(), Encoding::Identity, LIMITS);
-    let (mut rows, mut errors) = (Rows::default(), Vec::new());
-    let (mut ends, mut start) = (cut.ends(data.len()).into_iter(), 0);
+    let mut rows = Rows::default();
+    let mut errors = Vec::new();
+    let mut ends = cut.ends(data.len()).into_iter();
+    let mut start = 0;
     for _ in 0..STEPS_MAX {
         match reader.read(&mut rows) {
             _ if rows.is_full() => break,
@@ -85,7 +87,8 @@ fn samples(rows: &Rows) -> Vec<Sample> {
         assert!(labels::is_canonical(series), "{}", series.escape_ascii());
         read.extend(times_ms.iter().zip(values).map(|(ms, v)| (series.to_vec(), *ms, v.to_bits())));
     }
-    let (mut decoder, mut batch) = (Decoder::new(DecodeLimits::default()), WriteBatch::default());
+    let mut decoder = Decoder::new(DecodeLimits::default());
+    let mut batch = WriteBatch::default();
     let mut written = Vec::new();
     for body in rows.remote_writes(256) {
         let len = decoder.decompress(&body, &mut batch).expect("a snappy block");

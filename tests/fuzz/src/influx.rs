@@ -29,7 +29,8 @@ pub fn run(data: &[u8]) {
         // Text in quotes may hold the end of a line.
         return;
     }
-    let (mut parts, mut rejected) = (Vec::new(), 0);
+    let mut parts = Vec::new();
+    let mut rejected = 0;
     for line in data.split(|byte| *byte == b'\n') {
         let (samples, contents) = read(line).expect("a part of what is within the limits");
         parts.extend(samples);

@@ -66,10 +66,12 @@ pub fn metric_id(tags: &[(&str, &str)]) -> Vec<u8> {
 /// The messages that an `Ack` without its length prefix names.
 #[must_use]
 pub fn read_ack(ack: &[u8]) -> Vec<MessageId> {
-    let (mut ids, mut all) = (Vec::new(), Reader::new(ack));
+    let mut ids = Vec::new();
+    let mut all = Reader::new(ack);
     while let Some(field) = all.next().expect("an Ack is protobuf") {
         let (1, Value::Bytes(metadata)) = (field.number, field.value) else { panic!("{field:?}") };
-        let (mut id, mut fields) = (MessageId::default(), Reader::new(metadata));
+        let mut id = MessageId::default();
+        let mut fields = Reader::new(metadata);
         while let Some(field) = fields.next().expect("a Metadata is protobuf") {
             match (field.number, field.value) {
                 (1, Value::Varint(shard)) => id.shard = shard,
@@ -84,7 +86,8 @@ pub fn read_ack(ack: &[u8]) -> Vec<MessageId> {
 
 /// The valid messages of a stream, sorted, and the number of the others.
 fn read(mut stream: &[u8]) -> (Vec<Message>, usize) {
-    let (mut valid, mut invalid) = (Vec::new(), 0);
+    let mut valid = Vec::new();
+    let mut invalid = 0;
     loop {
         let before = stream.len();
         let messages = Messages::read(&mut stream);
@@ -104,7 +107,8 @@ fn read(mut stream: &[u8]) -> (Vec<Message>, usize) {
                 let block = one.batch.labels_of(sample);
                 assert!(labels::is_canonical(block));
                 let metric_id = metric_id(&labels::iter_canonical(block).collect::<Vec<_>>());
-                let (time_ns, value_bits) = (sample.timestamp.0, sample.value_bits);
+                let time_ns = sample.timestamp.0;
+                let value_bits = sample.value_bits;
                 valid.push(Message { id: *id, policy: one.policy, metric_id, time_ns, value_bits });
             }
         }
@@ -114,17 +118,21 @@ fn read(mut stream: &[u8]) -> (Vec<Message>, usize) {
 /// Reads `data` as a stream, as one message, and as the id of a metric.
 pub fn run(data: &[u8]) {
     let policy = StoragePolicy { resolution_ns: 1, retention_ns: 2 };
-    let (id, metric_id) = (MessageId::default(), data.to_vec());
+    let id = MessageId::default();
+    let metric_id = data.to_vec();
     let with_id = Message { id, policy, metric_id, time_ns: 3, value_bits: 4 }.frame();
     for stream in [data, &framed(data), &with_id] {
         let (valid, invalid) = read(stream);
-        let (mut rest, mut one_by_one, mut frames) = (stream, Vec::new(), 0);
+        let mut rest = stream;
+        let mut one_by_one = Vec::new();
+        let mut frames = 0;
         while let Some(prefix) = rest.first_chunk()
             && let Some((frame, after)) =
                 rest.split_at_checked(4 + u32::from_be_bytes(*prefix) as usize)
         {
             one_by_one.extend(read(frame).0);
-            (rest, frames) = (after, frames + 1);
+            rest = after;
+            frames += 1;
         }
         one_by_one.sort();
         assert_eq!((&one_by_one, valid.len() + invalid), (&valid, frames));

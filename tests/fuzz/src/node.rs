@@ -95,7 +95,8 @@ impl Model {
             }
             "q" | "r" => {
                 let path = if verb == "q" { "query" } else { "query_range" };
-                let (query, parameters) = (escape(field(0), b""), escape(field(1), SEPARATORS));
+                let query = escape(field(0), b"");
+                let parameters = escape(field(1), SEPARATORS);
                 let target = format!("/api/v1/{path}?query={query}&{parameters}");
                 self.send("GET", &target, b"").await;
             }
@@ -176,7 +177,9 @@ impl Model {
 /// Whether a sample at `ms` is stored; `None` near the limits.
 fn is_stored(ms: i64, now: i64) -> Option<bool> {
     let age = i128::from(now) - i128::from(ms);
-    let (kept, ahead, margin) = (i128::from(KEPT_MS), i128::from(AHEAD_MS), i128::from(MARGIN_MS));
+    let kept = i128::from(KEPT_MS);
+    let ahead = i128::from(AHEAD_MS);
+    let margin = i128::from(MARGIN_MS);
     if (age - kept).abs() < margin || (age + ahead).abs() < margin {
         return None;
     }

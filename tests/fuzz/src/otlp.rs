@@ -23,7 +23,8 @@ pub fn run(data: &[u8]) {
     if data.starts_with(b"{") {
         return;
     }
-    let (mut parts, mut sum) = (Vec::new(), 0);
+    let mut parts = Vec::new();
+    let mut sum = 0;
     let mut reader = Reader::new(data);
     while let Some(field) = reader.next().expect("the request was read") {
         let Field { number: 1, value: Value::Bytes(resource) } = field else { continue };

@@ -39,7 +39,8 @@ fn greetings(data: &[u8]) {
 
 /// Frames with the kinds, flags, numbers and lengths that `data` says, and true checksums.
 fn frames(data: &[u8]) -> Vec<u8> {
-    let (mut out, mut rest) = (Vec::new(), data);
+    let mut out = Vec::new();
+    let mut rest = data;
     while let Some(([kind, flags, number, length], after)) =
         rest.split_first_chunk::<RECORD_BYTES>()
     {
@@ -78,7 +79,8 @@ fn check(bytes: &[u8]) {
 fn read(bytes: &[u8], cut: Cut) -> Read {
     let mut incoming = Incoming::new();
     incoming.agree(VERSION, BODY_BYTES_MAX);
-    let (mut found, mut at) = (Vec::new(), 0);
+    let mut found = Vec::new();
+    let mut at = 0;
     for end in cut.ends(bytes.len()) {
         while at < end {
             let mut buffer = incoming.buffer();

@@ -36,9 +36,11 @@ fn write_line(page: &mut String, (labels, ns, bits): &Sample) {
     for (name, value) in iter_canonical(labels) {
         let _ = write!(page, "{}={},", quoted(name), quoted(value));
     }
-    let (sign, ns) = (if *ns < 0 { "-" } else { "" }, ns.unsigned_abs());
+    let sign = if *ns < 0 { "-" } else { "" };
+    let ns = ns.unsigned_abs();
     let value = f64::from_bits(*bits);
-    let (seconds, rest) = (ns / 1_000_000_000, ns % 1_000_000_000);
+    let seconds = ns / 1_000_000_000;
+    let rest = ns % 1_000_000_000;
     let _ = writeln!(page, "}} {value:?} {sign}{seconds}.{rest:09}");
 }
 

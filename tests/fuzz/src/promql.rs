@@ -25,7 +25,8 @@ fn check_tree(text: &str, mut expr: Expr) {
         parse(&written).unwrap_or_else(|error| panic!("{text:?} is written {written:?}: {error}"));
     strip(&mut again, &written);
     // Compared as text, since NaN is not equal to itself.
-    let (first, second) = (format!("{expr:?}"), format!("{again:?}"));
+    let first = format!("{expr:?}");
+    let second = format!("{again:?}");
     assert_eq!(first, second, "{text:?} is written {written:?}");
     assert_eq!(again.to_string(), written);
 }

@@ -93,7 +93,8 @@ fn histogram(layout: i32, k: i64) -> Histogram {
     };
     if layout == 1 {
         histogram.reset_hint = ResetHint::Gauge;
-        (histogram.count, histogram.sum) = (f64::MAX, -1e308);
+        histogram.count = f64::MAX;
+        histogram.sum = -1e308;
     }
     if layout == 2 && k % 29 != 0 {
         histogram = Histogram {
@@ -171,7 +172,8 @@ fn check(output: &QueryOutput, params: &QueryParams) {
                 assert!(one.points.windows(2).all(|two| two[0].0 < two[1].0), "times ascend");
                 let within = params.start_ms..=params.end_ms;
                 assert!(params.instant || one.points.iter().all(|(ms, _)| within.contains(ms)));
-                let (points, histograms) = (&one.points, &one.histograms);
+                let points = &one.points;
+                let histograms = &one.histograms;
                 assert!(histograms.windows(2).all(|two| two[0].0 < two[1].0), "times ascend");
                 let has_float = |ms: &i64| points.binary_search_by_key(ms, |point| point.0).is_ok();
                 assert!(!histograms.iter().any(|(ms, _)| has_float(ms)), "two samples at a time");

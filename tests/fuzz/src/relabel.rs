@@ -29,7 +29,8 @@ pub fn run(data: &[u8]) {
 }
 
 fn relabel(rules: &Rules, sent: &Labels) {
-    let (mut stepped, mut is_dropped) = (sent.to_builder(), false);
+    let mut stepped = sent.to_builder();
+    let mut is_dropped = false;
     rules.explain(sent, |_, effect| match effect {
         Effect::Set(changes) => {
             for (name, value) in changes {

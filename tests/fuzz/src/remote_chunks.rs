@@ -31,7 +31,9 @@ pub fn run(data: &[u8]) {
     check(data);
     check(&frame(data));
     let Some((first, rest)) = data.split_first() else { return };
-    let (mut chunk, mut series, mut message) = (Vec::new(), Vec::new(), Vec::new());
+    let mut chunk = Vec::new();
+    let mut series = Vec::new();
+    let mut message = Vec::new();
     put_varint(&mut chunk, 3, u64::from(first % 7));
     put_bytes(&mut chunk, 4, rest);
     put_bytes(&mut series, 2, &chunk);
@@ -48,7 +50,8 @@ fn frame(message: &[u8]) -> Vec<u8> {
 /// The series of a complete stream in their order, each with its query. Consecutive pieces of one
 /// series are joined. Fails if they take more than `bytes_max` of memory.
 pub fn decode(mut stream: &[u8], bytes_max: usize) -> Result<Vec<(u64, Series)>, ResponseError> {
-    let (mut all, mut allowance) = (Vec::<(u64, Series)>::new(), Allowance(bytes_max, 0));
+    let mut all = Vec::<(u64, Series)>::new();
+    let mut allowance = Allowance(bytes_max, 0);
     while let Some(frame) = Frame::take(&mut stream)? {
         for message in frame.series() {
             let message = message?;
@@ -88,8 +91,10 @@ fn check(stream: &[u8]) {
 fn samples_of(series: &Series) -> Vec<(i64, Vec<u8>)> {
     let points = series.points.iter().map(|(ms, value)| (*ms, value.to_le_bytes().to_vec()));
     let histograms = series.histograms.iter().map(|(ms, histogram)| {
-        let (zero_threshold, reset_hint) = (histogram.zero_threshold + 0.0, ResetHint::Unknown);
-        let (count, zero_count) = (histogram.count + 0.0, histogram.zero_count + 0.0);
+        let zero_threshold = histogram.zero_threshold + 0.0;
+        let reset_hint = ResetHint::Unknown;
+        let count = histogram.count + 0.0;
+        let zero_count = histogram.zero_count + 0.0;
         let bounds = histogram.bounds.iter().map(|bound| bound + 0.0).collect();
         let plain = Histogram {
             zero_threshold,

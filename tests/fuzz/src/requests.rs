@@ -19,7 +19,8 @@ pub struct Exchange {
 
 impl Exchange {
     pub fn new<R: Rpc>(version: u8, request: &R, response: &R::Response) -> Self {
-        let (request, response) = (request.encode(version), response.encode(version));
+        let request = request.encode(version);
+        let response = response.encode(version);
         Self { kind: R::KIND, version, request, response }
     }
 
@@ -35,7 +36,8 @@ impl Exchange {
                 let byte = |at| u8::from_str_radix(&hex[2 * at..][..2], 16).expect("hex digits");
                 (0..hex.len() / 2).map(byte).collect()
             };
-            let (request, response) = (bytes(words[3]), bytes(words[4]));
+            let request = bytes(words[3]);
+            let response = bytes(words[4]);
             (words[0], Self { kind: number(1), version: number(2), request, response })
         })
     }

@@ -35,7 +35,8 @@ pub fn run(data: &[u8]) {
 }
 
 fn check(rules: &Rules, set: &RuleSet, labels: &Labels) {
-    let (plan, explanation) = (set.plan(labels), set.explain(labels));
+    let plan = set.plan(labels);
+    let explanation = set.explain(labels);
     assert_eq!(plan.keep_raw, explanation.raw_dropped_by.is_none(), "{labels:?}");
     let explained = |output: &Output| explanation.outputs.iter().any(|o| o.output == *output);
     assert!(plan.outputs.iter().all(explained), "{labels:?}: {plan:?}");

@@ -63,15 +63,18 @@ fn mappings() -> Mappings {
 
 pub fn run(data: &[u8]) {
     let mut statsd = Statsd::new(mappings());
-    let (mut together, mut counts) = (Calls::default(), Counts::default());
+    let mut together = Calls::default();
+    let mut counts = Counts::default();
     statsd.read_lines(data, &mut together, &mut counts);
-    let (mut apart, mut sum) = (Calls::default(), Counts::default());
+    let mut apart = Calls::default();
+    let mut sum = Counts::default();
     // The second time the names are known.
     for line in data.split_inclusive(|byte| *byte == b'\n') {
         statsd.read_lines(line, &mut apart, &mut sum);
     }
     assert_eq!((&together, &counts), (&apart, &sum));
-    let (mut values, mut replayed) = (Values::default(), Calls::default());
+    let mut values = Values::default();
+    let mut replayed = Calls::default();
     statsd.read_lines(data, &mut values, &mut Counts::default());
     let mut encoded = values.into_bytes();
     Values::give_encoded(&encoded, &mut replayed).expect("they were encoded here");

@@ -37,7 +37,8 @@ pub fn tombstones(data: &[u8]) {
     read_with("tombstones", data);
     let found = read_with("tombstones", &[b"\x01\x30\xba\x30\x01", &checked(data)[..]].concat());
     let Some(found) = found else { return };
-    let (mut rest, mut expected) = (data, vec![0, 1, 2, 3]);
+    let mut rest = data;
+    let mut expected = vec![0, 1, 2, 3];
     while !rest.is_empty() {
         let [id, min, max] = [(); 3].map(|()| read_varint(&mut rest).expect("the file was read"));
         let [min, max] = [min, max].map(|ms| (ms >> 1).cast_signed() ^ -(ms & 1).cast_signed());
@@ -85,14 +86,16 @@ fn index_file(version: u8, count: u8, symbols: &[u8], series: &[u8]) -> Vec<u8> 
 fn read_with(name: &str, bytes: &[u8]) -> Option<Vec<i64>> {
     let dir = TempDir::in_memory("fuzz");
     fs::create_dir(dir.path().join("chunks")).expect("a directory in memory");
-    let (index, segment) = (index_file(2, 2, SYMBOLS, SERIES), segment_file(CHUNK));
+    let index = index_file(2, 2, SYMBOLS, SERIES);
+    let segment = segment_file(CHUNK);
     let valid = [("meta.json", META.as_bytes()), ("index", &index), ("chunks/000001", &segment)];
     for (name, bytes) in valid.into_iter().chain([(name, bytes)]) {
         fs::write(dir.path().join(name), bytes).expect("a file in memory");
     }
     let has_series = |labels: &[u8]| Labels::from_canonical(labels).get("skipped").is_none();
     let all = Selection { selectors: &[], has_series: &has_series, times_ms: i64::MIN..=i64::MAX };
-    let (mut source, mut times) = (PrometheusSource::new(dir.path()), Times(Vec::new()));
+    let mut source = PrometheusSource::new(dir.path());
+    let mut times = Times(Vec::new());
     let read = source.parts(&all, &mut times).and_then(|parts| {
         (0..parts.len()).try_for_each(|part| source.read(part, &all, &mut times))
     });

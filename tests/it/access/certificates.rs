@@ -139,7 +139,8 @@ fn unsupported_keys_and_certificates_are_explained() {
 
 #[test]
 fn cluster_status_needs_only_the_configuration_and_a_token() {
-    let (dir, reader) = (certified(), super::user("reader", "rights: [read]"));
+    let dir = certified();
+    let reader = super::user("reader", "rights: [read]");
     let users = super::section(&[&reader]);
     write_file(&dir, &format!("{TLS}{CLIENTS}  client_allowed_sans: [grafana]\n{users}"));
     let node = Node::start_in(&dir, &ARGS);

@@ -18,14 +18,16 @@ pub(super) fn status(node: &Node, flags: &[&str], variables: &[(&str, &str)]) ->
 
 #[test]
 fn credentials_may_have_the_line_end_of_their_file() {
-    let (hash, reader) = (secrets::hash_password("a b ").unwrap(), user("r", "rights: [read]"));
+    let hash = secrets::hash_password("a b ").unwrap();
+    let reader = user("r", "rights: [read]");
     let text = format!("basic_auth_users:\n  alice: {hash}\n{}", section(&[&reader]));
     let node = start(&text, &["--cores", "0"]);
     let token = reader.proof.strip_prefix("Bearer ").unwrap();
     for end in ["\n", "\r\n"] {
         let error = status(&node, &[], &[("M3RING_TOKEN", &format!("{token}{end}"))]);
         assert!(error.contains(ADMITTED), "{error}");
-        let (name, password) = (format!("alice{end}"), format!("a b {end}"));
+        let name = format!("alice{end}");
+        let password = format!("a b {end}");
         let error = status(&node, &[], &[("M3RING_USER", &name), ("M3RING_PASSWORD", &password)]);
         assert!(error.contains(ADMITTED), "{error}");
     }

@@ -223,7 +223,8 @@ fn generate(random: &mut Random, path: &str, method: &str, operation: &Json, ms:
     }
     let mut fields = Vec::new();
     for param in operation["parameters"].as_array().unwrap() {
-        let (name, kind) = (param["name"].as_str().unwrap(), &param["schema"]["type"]);
+        let name = param["name"].as_str().unwrap();
+        let kind = &param["schema"]["type"];
         // Required parameters are nearly always present.
         let is_needed = ["query", "match[]", "start", "end", "step", "time", "label"]
             .contains(&name)
@@ -234,7 +235,8 @@ fn generate(random: &mut Random, path: &str, method: &str, operation: &Json, ms:
     }
     let pairs: Vec<_> = fields.iter().map(|(name, value)| (*name, value.as_str())).collect();
     let form = encode_form(&pairs);
-    let (mut headers, mut body) = (Vec::new(), Vec::new());
+    let mut headers = Vec::new();
+    let mut body = Vec::new();
     if random.below(3) == 0 {
         headers.push(("M3-Restrict-By-Tags-JSON", random.of(RESTRICTIONS).to_owned()));
     }
@@ -319,7 +321,8 @@ fn a_tenant_cannot_reach_the_data_of_another() {
     let rights = "rights: [read, write, admin]";
     let [a, b] = ["a", "b"].map(|team| user(team, &format!("{rights}, labels: {{team: {team}}}")));
     // The second node never hears of the other user's samples.
-    let (mut real, mut reference) = (side(&a, &b), side(&a, &b));
+    let mut real = side(&a, &b);
+    let mut reference = side(&a, &b);
     let ms = now_ms() / 60_000 * 60_000 - 60_000;
     write_all(&mut real.theirs, THEIRS, ms);
     write_all(&mut real.ours, OURS, ms);
@@ -347,9 +350,11 @@ fn a_tenant_cannot_reach_the_data_of_another() {
         }
         requests
     };
-    let (mut compared, mut full) = (0, 0);
+    let mut compared = 0;
+    let mut full = 0;
     for permission in PERMISSIONS {
-        let (mut requests, mut rounds) = (generate_for(permission), 1);
+        let mut requests = generate_for(permission);
+        let mut rounds = 1;
         while let Some(request) = requests.pop_front() {
             let text = text_of(&request.send(&mut real.ours));
             assert!(!THEIRS.is_in(&text), "{request:?}\n{text}");
@@ -362,7 +367,8 @@ fn a_tenant_cannot_reach_the_data_of_another() {
             }
             // How many of a round's reads find samples depends on the seed.
             if requests.is_empty() && full <= 40 && rounds < ROUNDS_MAX && permission == "read" {
-                (requests, rounds) = (generate_for(permission), rounds + 1);
+                requests = generate_for(permission);
+                rounds += 1;
                 requests.retain(|request| request.is_comparable);
             }
         }

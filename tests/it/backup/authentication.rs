@@ -37,7 +37,8 @@ fn a_backup_of_a_secured_node_needs_the_admin_permission() {
     let file = dir.path().join("web.yml");
     let tls = "tls_server_config: {cert_file: cert.pem, key_file: key.pem}\nusers:\n";
     fs::write(&file, tls).unwrap();
-    let (admin, reader) = (token(&file, "operator", "admin"), token(&file, "reader", "read"));
+    let admin = token(&file, "operator", "admin");
+    let reader = token(&file, "reader", "read");
     let node = Node::start_in(&dir, &["--cores", "0", "--web.config.file", text(&file)]);
 
     let data = dir.path().join("data");
@@ -88,7 +89,8 @@ fn a_node_that_wants_client_certificates_is_backed_up() {
         let key = rcgen::KeyPair::generate().unwrap();
         fs::write(path(&format!("{name}-ca.pem")), params.self_signed(&key).unwrap().pem())
             .unwrap();
-        let (issuer, key) = (rcgen::Issuer::new(params, key), rcgen::KeyPair::generate().unwrap());
+        let issuer = rcgen::Issuer::new(params, key);
+        let key = rcgen::KeyPair::generate().unwrap();
         let leaf = rcgen::CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
         fs::write(path(&format!("{name}.pem")), leaf.signed_by(&key, &issuer).unwrap().pem())
             .unwrap();
@@ -96,7 +98,9 @@ fn a_node_that_wants_client_certificates_is_backed_up() {
     };
     authority("node");
     authority("client");
-    let (file, to, data) = (path("web.yml"), path("backups"), path("data"));
+    let file = path("web.yml");
+    let to = path("backups");
+    let data = path("data");
     let tls = "tls_server_config: {cert_file: node.pem, key_file: node.key, client_ca_file: \
                client-ca.pem, client_auth_type: RequireAndVerifyClientCert}\n";
     fs::write(&file, tls).unwrap();

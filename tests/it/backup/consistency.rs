@@ -52,7 +52,8 @@ impl Clients {
             let mut body = WriteRequestWriter::default();
             for series in 0..SERIES {
                 let sample = |n| (self.begin_ms + n * STEP_MS, Self::value(writer, series, n));
-                let (series, writer) = (series.to_string(), writer.to_string());
+                let series = series.to_string();
+                let writer = writer.to_string();
                 let labels = [("__name__", "moments"), ("series", &series), ("writer", &writer)];
                 body.push(&labels, &(first..first + BATCH).map(sample).collect::<Vec<_>>());
             }
@@ -83,7 +84,8 @@ impl Clients {
         for series in &found {
             let mut numbers = iter_canonical(series.labels.as_bytes()).skip(1);
             let mut number = || numbers.next().unwrap().1.parse::<usize>().unwrap();
-            let (of, writer) = (number(), number());
+            let of = number();
+            let writer = number();
             for (number, point) in (0..).zip(&series.points) {
                 let expected = (self.begin_ms + number * STEP_MS, Self::value(writer, of, number));
                 assert_eq!(*point, expected, "{what}: writer {writer}, series {of}");
@@ -93,7 +95,8 @@ impl Clients {
         for writer in 0..WRITERS {
             for of in 0..SERIES {
                 let has = all.get(&(writer, of)).copied().unwrap_or(0);
-                let (must, may) = (must[writer], may[writer]);
+                let must = must[writer];
+                let may = may[writer];
                 assert!(
                     (must..=may).contains(&has),
                     "{what}: writer {writer}, series {of} has {has} samples; {must} were \
@@ -142,14 +145,16 @@ fn a_backup_is_consistent_whatever_is_killed() {
     let args = ["--cores", "0,1", "--commitlog.flushBytes", "256KiB", "--http.listen", &api];
     let mut node = Node::start(&args);
     let place = TempDir::new("moments");
-    let (to, data) = (place.path(), node.dir().path().join("data"));
+    let to = place.path();
+    let data = node.dir().path().join("data");
     let clients = Clients {
         begin_ms: now_ms() - 7_200_000,
         api: node.api,
         is_over: AtomicBool::new(false),
         counts: Default::default(),
     };
-    let (mut made, mut samples) = (0, 0);
+    let mut made = 0;
+    let mut samples = 0;
     std::thread::scope(|scope| {
         let clients = &clients;
         let _end = SetOnDrop(&clients.is_over);
@@ -161,7 +166,8 @@ fn a_backup_is_consistent_whatever_is_killed() {
             if trouble == Fault::NodeDead {
                 node.kill();
             }
-            let (before, must) = (names(to), clients.acked());
+            let before = names(to);
+            let must = clients.acked();
             let mut backup =
                 command(&["backup", text(to), "--data-dir", text(&data), "--http.listen", &api]);
             let backup = backup.stdout(Stdio::piped()).stderr(Stdio::piped());

@@ -54,7 +54,8 @@ fn the_next_backup_repairs_the_stored_files() {
 fn corruption_on_the_node_does_not_reach_or_push_out_the_stored_copy() {
     let (dir, expected) = stopped(500);
     let place = TempDir::new("backups");
-    let (to, data) = (text(place.path()), dir.path().join("data"));
+    let to = text(place.path());
+    let data = dir.path().join("data");
     let backup = || back_up(to, &dir);
     backup().good();
     let (block, _) = stored(to).into_iter().find(|(path, _)| path.ends_with(".block")).unwrap();
@@ -115,7 +116,8 @@ fn a_partial_restore_saves_what_is_intact_whichever_file_is_corrupt() {
 fn a_backup_that_cannot_be_restored_does_not_count_as_kept() {
     let (dir, _) = stopped(100);
     let place = TempDir::new("backups");
-    let (to, data) = (text(place.path()), dir.path().join("data"));
+    let to = text(place.path());
+    let data = dir.path().join("data");
     let backup = |note: &str| {
         fs::write(data.join("note.txt"), note).unwrap();
         back_up(to, &dir).good();

@@ -44,7 +44,8 @@ fn signer(request: &Request) -> String {
 
 /// Lists backups with these variables. Also returns the [`signer`] of the last request, if any.
 fn list(variables: &[(&str, &str)]) -> (CommandOutput, String) {
-    let (bucket, last) = (Bucket::start(), Arc::new(Mutex::new(String::new())));
+    let bucket = Bucket::start();
+    let last = Arc::new(Mutex::new(String::new()));
     let noted = Arc::clone(&last);
     bucket.intercept(move |_, request| {
         *noted.lock().unwrap() = signer(request);
@@ -156,8 +157,10 @@ fn credentials_are_renewed_before_they_expire_and_when_they_are_rejected() {
     let (node, _) = stopped(100);
     let data = node.path().join("data");
     for (first_ms, is_rejected) in [(4000, false), (HOUR_MS, true)] {
-        let (file, issued) = (save(&node, "token", "0\n"), Arc::new(AtomicU64::new(0)));
-        let (rotated, counted) = (file.clone(), Arc::clone(&issued));
+        let file = save(&node, "token", "0\n");
+        let issued = Arc::new(AtomicU64::new(0));
+        let rotated = file.clone();
+        let counted = Arc::clone(&issued);
         let service = serve(move |request| {
             let before = counted.load(Ordering::SeqCst);
             if request.headers["authorization"] != before.to_string() {

@@ -28,7 +28,8 @@ fn own_user(dir: &TempDir) -> u32 {
 fn linked_folders_are_backed_up_and_restored_into() {
     let (dir, expected) = stopped(500);
     let place = TempDir::new("backups");
-    let (to, data) = (text(place.path()), dir.path().join("data"));
+    let to = text(place.path());
+    let data = dir.path().join("data");
     let disk = dir.path().join("disk");
     fs::rename(data.join("commitlog"), &disk).unwrap();
     symlink(&disk, data.join("commitlog")).unwrap();
@@ -39,7 +40,8 @@ fn linked_folders_are_backed_up_and_restored_into() {
     assert!(inside.contains("inside the data directory"), "{inside}");
 
     let restored = Arc::new(TempDir::new("restored"));
-    let (into, fast) = (restored.path().join("data"), restored.path().join("fast"));
+    let into = restored.path().join("data");
+    let fast = restored.path().join("fast");
     [&into, &fast].into_iter().try_for_each(fs::create_dir).unwrap();
     symlink(&fast, into.join("commitlog")).unwrap();
     m3ring(&["restore", to, "--data-dir", text(&into)]).good();
@@ -74,7 +76,8 @@ fn stray_files_at_the_destination_are_no_backups() {
 #[test]
 fn a_schedule_with_a_bad_destination_is_rejected() {
     let dir = Arc::new(TempDir::new("schedule"));
-    let (data, file) = (dir.path().join("data"), dir.path().join("m3ring.yml"));
+    let data = dir.path().join("data");
+    let file = dir.path().join("m3ring.yml");
     for to in [text(&data.join("backups")), "gs://bucket/x", "~/backups"] {
         fs::write(&file, format!("backup: {{to: '{to}'}}\n")).unwrap();
         let outcome = m3ring(&["--check", "-f", text(&file), "--data-dir", text(&data)]).bad();
@@ -91,7 +94,8 @@ fn backups_and_restores_are_private_and_belong_to_the_owner_of_their_directory()
     let path = |name: &str| dir.path().join(name);
     let owner = if own_user(&dir) == 0 { NOBODY } else { own_user(&dir) };
     for (name, exists) in [("prepared", true), ("new", false)] {
-        let (to, into) = (path(&format!("{name}-backups")), path(&format!("{name}-data")));
+        let to = path(&format!("{name}-backups"));
+        let into = path(&format!("{name}-data"));
         for top in [&to, &into].into_iter().filter(|_| exists) {
             fs::create_dir(top).unwrap();
             set_mode(top, 0o755);
@@ -120,8 +124,10 @@ fn backups_and_restores_are_private_and_belong_to_the_owner_of_their_directory()
 fn reading_the_data_directory_is_enough() {
     let mut node = Node::start(&FLUSHING);
     fill(&node, 0, 100);
-    let (expected, dir) = (content(&node), Arc::clone(node.dir()));
-    let (data, to) = (dir.path().join("data"), dir.path().join("backups"));
+    let expected = content(&node);
+    let dir = Arc::clone(node.dir());
+    let data = dir.path().join("data");
+    let to = dir.path().join("backups");
     fs::create_dir(&to).unwrap();
     set_mode(&to, 0o777);
     set_mode(dir.path(), 0o755);
@@ -147,7 +153,8 @@ fn reading_the_data_directory_is_enough() {
 fn a_snapshot_that_another_backup_reads_is_not_removed() {
     let node = Node::start(&FLUSHING);
     let place = TempDir::new("backups");
-    let (data, api) = (node.dir().path().join("data"), node.api.to_string());
+    let data = node.dir().path().join("data");
+    let api = node.api.to_string();
     let made = node.client().post_form("/api/v1/admin/tsdb/snapshot", &[]).expect(200).json();
     let snapshot = data.join("snapshots").join(made["data"]["name"].as_str().unwrap());
     // No process here has this id, as for one in another container.

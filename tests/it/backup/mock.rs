@@ -39,7 +39,8 @@ impl Request {
         };
         let headers: BTreeMap<_, _> = lines.map_while(header).collect();
         let mut words = first.split(' ');
-        let (method, url) = (words.next()?.to_owned(), words.next()?);
+        let method = words.next()?.to_owned();
+        let url = words.next()?;
         let (path, query) = url.split_once('?').unwrap_or((url, ""));
         let mut body = vec![0; headers.get("content-length").map_or(0, |n| n.parse().unwrap())];
         from.read_exact(&mut body).ok()?;
@@ -83,7 +84,8 @@ impl Reply {
 /// Serves until the tests end. Returns the address.
 pub fn serve(handle: impl Fn(&Request) -> Reply + Send + Sync + 'static) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let (address, handle) = (listener.local_addr().unwrap(), Arc::new(handle));
+    let address = listener.local_addr().unwrap();
+    let handle = Arc::new(handle);
     std::thread::spawn(move || {
         for stream in listener.incoming().flatten() {
             let handle = Arc::clone(&handle);
@@ -110,7 +112,8 @@ impl Objects {
     /// Does what S3 does.
     pub(super) fn act(&self, request: &Request) -> Reply {
         let key = request.path.trim_start_matches("/bucket").trim_start_matches('/').to_owned();
-        let (mut objects, mut parts) = (self.whole.lock().unwrap(), self.parts.lock().unwrap());
+        let mut objects = self.whole.lock().unwrap();
+        let mut parts = self.parts.lock().unwrap();
         match (&*request.method, request.param("uploadId"), request.param("partNumber")) {
             ("POST", None, _) => return Reply::ok("<Result><UploadId>1</UploadId></Result>"),
             ("PUT", Some(_), Some(number)) => {
@@ -172,7 +175,8 @@ impl Bucket {
     pub(super) fn start() -> Self {
         let objects = Arc::new(Objects::default());
         let hook: Arc<Mutex<Hook>> = Arc::new(Mutex::new(Arc::new(|_, _| None)));
-        let (held, hooked) = (Arc::clone(&objects), Arc::clone(&hook));
+        let held = Arc::clone(&objects);
+        let hooked = Arc::clone(&hook);
         let endpoint = serve(move |request| {
             let hook = Arc::clone(&hooked.lock().unwrap());
             hook(&held, request).unwrap_or_else(|| held.act(request))

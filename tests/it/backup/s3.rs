@@ -240,7 +240,8 @@ fn a_full_bucket_is_pruned_unless_somebody_has_the_lock() {
     prune().bad();
     reject(507, "XMinioStorageFull");
     assert!(backup().bad().contains("m3ring backup prune"));
-    let (name, note) = ("node/lock/0123456789abcdef", "until 9000000000000000000\n");
+    let name = "node/lock/0123456789abcdef";
+    let note = "until 9000000000000000000\n";
     bucket.objects.whole.lock().unwrap().insert(name.into(), note.into());
     assert!(prune().bad().contains("is running in"));
     bucket.objects.whole.lock().unwrap().remove(name);

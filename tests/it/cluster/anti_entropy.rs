@@ -180,7 +180,9 @@ fn corrupt_files_are_repaired_and_no_result_is_wrong() {
         let whole = replicas.wait_until_equal();
         for hit in [&[(1, 1..6)][..], &[(0, 6..11), (1, 11..16), (2, 16..21)]] {
             hit.iter().for_each(|(at, blocks)| replicas.corrupt(*at, blocks.clone(), &mut random));
-            let (begun, mut correct, mut rejected) = (Instant::now(), 0, 0);
+            let begun = Instant::now();
+            let mut correct = 0;
+            let mut rejected = 0;
             wait_until("all is repaired", || {
                 let is_repaired = |at: usize| {
                     let count = replicas.count(at);

@@ -16,7 +16,8 @@ fn only_a_node_of_this_cluster_with_the_given_id_can_be_added() {
     let Some((etcd, specs)) = prepare_many::<4>() else { return };
     let Some(other_etcd) = Etcd::start("other") else { return };
     let mut cluster = TestCluster::start_some(etcd, specs, 3, 3, 7);
-    let (before, new) = (cluster.placement(0), cluster.specs[3].instance());
+    let before = cluster.placement(0);
+    let new = cluster.specs[3].instance();
     assert_rejected(&cluster, &new, "instance d does not respond at 127.0.0.1:");
 
     let stranger = NodeSpec::new("e", &other_etcd);

@@ -63,7 +63,8 @@ fn until_equal(three: &TestCluster, [one, other]: [usize; 2]) {
 fn a_correction_that_a_node_missed_counts_everywhere() {
     let Some(mut three) = TestCluster::start(3) else { return };
     // Ahead of the clock, so that it is punctual however slow the machine is.
-    let (then, soon) = (now_ms() - 300_000, now_ms() + 60_000);
+    let then = now_ms() - 300_000;
+    let soon = now_ms() + 60_000;
     write(&three, 2, "late", then, 7.0);
     write(&three, 2, "punctual", soon, 7.0);
     three.kill(2);
@@ -114,7 +115,8 @@ fn the_last_write_wins_as_on_a_standalone_node() {
 #[test]
 fn what_is_deleted_while_a_node_is_down_does_not_come_back() {
     let Some(mut three) = TestCluster::start(3) else { return };
-    let (now, then) = (now_ms(), now_ms() - 400_000);
+    let now = now_ms();
+    let then = now_ms() - 400_000;
     for (name, time_ms) in [("gone", then), ("gone", now), ("again", then), ("kept", then)] {
         write(&three, 2, name, time_ms, 7.0);
     }

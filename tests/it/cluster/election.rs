@@ -168,7 +168,8 @@ fn each_shard_set_has_a_leader_and_that_of_the_first_leads_the_tier() {
         let is_led = of_tier["leader"] == of_tier["shardSets"][0]["leader"];
         (has_time(0) && has_time(1) && is_led && status["problems"] == json!([])).then_some(status)
     });
-    let (of_tier, nodes) = (&status["downsampling"], &status["nodes"]);
+    let of_tier = &status["downsampling"];
+    let nodes = &status["nodes"];
     assert_eq!([&of_tier["side"], &of_tier["resolutions"][0]["resolution"]], ["tier", "1s"]);
     let set = &of_tier["shardSets"][1];
     assert_eq!(json!([set["id"], set["members"]]), json!([2, ["d", "e"]]));

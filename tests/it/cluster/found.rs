@@ -99,7 +99,8 @@ fn totals(client: &mut Client, time_ms: i64) -> Vec<[Json; 2]> {
 #[test]
 fn one_node_becomes_three_with_all_its_data() {
     let Some((etcd, specs)) = prepare() else { return };
-    let (now, mut sums) = (now_ms(), Sums::default());
+    let now = now_ms();
+    let mut sums = Sums::default();
     let mut node = fill_standalone(&specs[0], now - 5 * HOUR_MS);
     let mut client = node.client();
     create_seconds(&mut client);
@@ -188,7 +189,8 @@ fn running_sums_continue_in_a_founded_cluster() {
 fn mistakes_are_explained_and_change_nothing() {
     let Some((mut etcd, [a, b, _])) = prepare() else { return };
     fails(&a, "cluster found", 1, &["has no data of a standalone node"]);
-    let (mut node, now) = (Node::start_in(&a.dir, &["--cores", "0"]), now_ms());
+    let mut node = Node::start_in(&a.dir, &["--cores", "0"]);
+    let now = now_ms();
     write(&mut node.client(), "kept", now, 1.0);
     fails(&a, "cluster found", 1, &["is running on", "stop it first"]);
     node.kill();

@@ -76,7 +76,8 @@ fn a_node_frees_the_shards_that_it_gave_away_and_takes_them_back() {
     wait_until("the new node is accepted", || cluster.change(0, "", &add).status == 200);
     cluster.wait_for_moves(0);
     wait_until_freed(cluster.node(0));
-    let (after, left) = (file_bytes(&cluster.specs[0]), series(cluster.node(0)));
+    let after = file_bytes(&cluster.specs[0]);
+    let left = series(cluster.node(0));
     println!("{before} bytes became {after}, and {SERIES} series {left}");
     assert!(after < before * 4 / 5, "{before} bytes became {after}");
     assert!(left > 0.0 && left < f64::from(SERIES) * 0.7, "{left} series");

@@ -11,7 +11,8 @@ fn messages_are_acknowledged_only_with_a_quorum() {
     specs[0].configure(CONFIG);
     let mut three = TestCluster::start_with_cold_writes(etcd, specs);
     add_namespace_of(&mut three.client(0), "tens", (48, "2h"), Some(("10s", false)));
-    let (mut producer, now) = (Producer::connect(three.node(0)), now_ms());
+    let mut producer = Producer::connect(three.node(0));
+    let now = now_ms();
     let first = numbered(100, "10s:2d", now - 10_000);
     wait_until("all are acknowledged", || producer.send(&first).len() == 100);
 

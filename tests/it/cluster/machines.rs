@@ -59,7 +59,8 @@ impl NodeSpec {
 
     /// Makes the node reach etcd at these addresses from its next start on.
     pub fn use_etcd(&self, endpoints: &[String]) {
-        let (id, port) = (self.id, self.ports[0]);
+        let id = self.id;
+        let port = self.ports[0];
         let file = format!(
             "db:\n  hostID: {{resolver: config, value: {id}}}\n  listenAddress: 127.0.0.1:{port}\n  \
              discovery:\n    type: m3db_cluster\n    m3dbCluster: {{endpoints: [\"{}\"]}}\n",
@@ -127,7 +128,8 @@ impl NodeSpec {
 
     /// The node as an instance of a placement, in an isolation group of its own.
     pub fn instance(&self) -> Json {
-        let (id, port) = (self.id, self.host()["port"].take());
+        let id = self.id;
+        let port = self.host()["port"].take();
         json!({ "id": id, "isolation_group": id, "zone": "embedded", "weight": 1,
             "endpoint": format!("127.0.0.1:{port}"), "hostname": id, "port": port })
     }
@@ -260,7 +262,8 @@ impl<const N: usize> TestCluster<N> {
     /// [`Self::wait_until_linked`] for some of the nodes.
     #[track_caller]
     pub fn wait_until_linked_at(&self, nodes: &[usize]) {
-        let (path, all) = ("/api/v1/query?query=nothing", [("M3-Read-Consistency-Level", "all")]);
+        let path = "/api/v1/query?query=nothing";
+        let all = [("M3-Read-Consistency-Level", "all")];
         wait_until("all nodes reach each other", || {
             nodes.iter().all(|at| self.client(*at).send("GET", path, &all, b"").status == 200)
         });
@@ -304,7 +307,9 @@ impl<const N: usize> TestCluster<N> {
     #[track_caller]
     pub fn change_tier(&self, method: &str, endpoint: &str, body: &Json) {
         let members = || self.tier().map(|tier| tier.instances.into_keys().collect::<Vec<_>>());
-        let (path, before, mut last) = (format!("{TIER}{endpoint}"), members(), String::new());
+        let path = format!("{TIER}{endpoint}");
+        let before = members();
+        let mut last = String::new();
         let json = [("Content-Type", "application/json")];
         wait_until("the change of the tier is accepted", || {
             let response = self.client(0).send(method, &path, &json, body.to_string().as_bytes());

@@ -35,7 +35,8 @@ impl Running {
     #[track_caller]
     fn end(mut self, code: i32) -> (String, String) {
         wait_until("the command has ended", || self.has_ended());
-        let (stdout, stderr) = (self.stdout(), self.stderr.text());
+        let stdout = self.stdout();
+        let stderr = self.stderr.text();
         println!("{stdout}{stderr}");
         assert_eq!(self.child.wait().unwrap().code(), Some(code));
         (stdout, stderr)
@@ -145,7 +146,8 @@ fn mistakes_are_explained_and_change_nothing() {
     cluster.kill(4);
     let [a, b, _, d, e] = &cluster.specs;
     let before = cluster.placement(0);
-    let (d_at, e_at) = (named(d), named(e));
+    let d_at = named(d);
+    let e_at = named(e);
     for (line, code, words) in [
         ("add".to_owned(), 64, "give ID=HOST:PORT"),
         ("add d".to_owned(), 64, "expected ID=HOST:PORT"),

@@ -21,7 +21,8 @@ fn a_node_without_a_quorum_is_not_ready() {
 #[test]
 fn a_rolling_restart_that_waits_for_ready_fails_no_request() {
     let Some(mut three) = TestCluster::start(3) else { return };
-    let (now, mut written) = (now_ms(), 0.0);
+    let now = now_ms();
+    let mut written = 0.0;
     for at in [0, 1, 2, 0] {
         three.nodes[at].take().unwrap().terminate();
         // At once, so that the node which was restarted before is needed.

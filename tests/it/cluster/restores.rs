@@ -74,7 +74,9 @@ fn a_new_coordinator_founds_no_cluster_in_an_emptied_etcd() {
 
 /// Types the commands of the manual. `then` changes the restored directories.
 fn restore_from_backups(then: impl Fn(&NodeSpec)) -> Option<(TestCluster, i64, String)> {
-    let (mut three, backups, now) = (TestCluster::start(3)?, TempDir::new("backups"), now_ms());
+    let mut three = TestCluster::start(3)?;
+    let backups = TempDir::new("backups");
+    let now = now_ms();
     write(&three, 0, "kept", now, 7.0);
     let [.., procedure] = super::blocks("bash")[..] else { panic!("the page has no commands") };
     let [backup, restore, kv_restore] = procedure.lines().collect::<Vec<_>>()[..] else {

@@ -142,7 +142,8 @@ fn the_commands_of_the_manual_grow_and_shrink_a_cluster() {
 fn the_commands_of_the_manual_run_a_tier_that_loses_no_window() {
     let Some(mut reader) = Reader::start(CLUSTER, AGGREGATORS, now_ms()) else { return };
     reader.wait_for("the aggregators will compute the windows from now on", || {});
-    let (mut client, mut seconds) = (reader.client("7201"), BTreeSet::new());
+    let mut client = reader.client("7201");
+    let mut seconds = BTreeSet::new();
     let output = reader.wait_for("the page has ended", || {
         let now = now_ms();
         let body = write_body(&[(&[("__name__", "tick")], &[(now, 1.0)])]);

@@ -54,7 +54,8 @@ pub fn command(spec: &NodeSpec, words: &[&str]) -> Output {
 #[test]
 fn only_nodes_with_a_certificate_of_the_cluster_take_part() {
     let Some((_etcd, specs)) = prepare() else { return };
-    let (ours, other) = (authority(), authority());
+    let ours = authority();
+    let other = authority();
     for (spec, signer) in specs.iter().zip([&ours, &ours, &other]) {
         spec.configure("web: {configFile: web.yml}");
         write(spec, "ca.pem", &ours.pem());

@@ -54,7 +54,8 @@ impl Sender {
     /// Waits until every metric has all values. No total has ever fallen or been too high.
     #[track_caller]
     fn wait_until_exact(&self, client: &mut Client, case: &str) {
-        let (begun, sent) = (Instant::now(), f64::from(self.sent));
+        let begun = Instant::now();
+        let sent = f64::from(self.sent);
         loop {
             let mut found = Vec::<f64>::new();
             for name in ["jobs", "queue"] {
@@ -78,7 +79,8 @@ impl Sender {
 
 /// The values of each series of the last hour; none if the query fails.
 fn series(client: &mut Client, selector: &str, headers: &[(&str, &str)]) -> Vec<Vec<f64>> {
-    let (query, time) = (format!("{selector}[1h]"), (now_ms() / 1000 + 60).to_string());
+    let query = format!("{selector}[1h]");
+    let time = (now_ms() / 1000 + 60).to_string();
     let path = format!("/api/v1/query?{}", encode_form(&[("query", &query), ("time", &time)]));
     let headers = [headers, &[("M3-Read-Consistency-Level", "majority")]].concat();
     let response = client.send("GET", &path, &headers, b"").json();
@@ -129,7 +131,8 @@ fn fail_owners<const N: usize>(
 
 fn replace<const N: usize>(cluster: &mut TestCluster<N>, leaving: usize, joining: usize) {
     cluster.revive(joining);
-    let (id, candidate) = (cluster.specs[leaving].id, cluster.specs[joining].instance());
+    let id = cluster.specs[leaving].id;
+    let candidate = cluster.specs[joining].instance();
     let request = json!({ "leavingInstanceIDs": [id], "candidates": [candidate] });
     wait_until("the node is replaced", || cluster.change(0, "/replace", &request).status == 200);
 }

@@ -180,7 +180,8 @@ fn status_endpoints_cover_all_nodes_or_name_their_node() {
     three.client(0).remote_write(&numbered_body("long", 3000, &samples)).expect(200);
     let term = |days| format!("count_over_time(count(mad_over_time(long[{days}d]))[1h:1s])");
     let slow = (9..69).map(term).collect::<Vec<_>>().join(" + ");
-    let (mut client, later_s) = (three.client(0), (now_ms() / 1000 + 6 * 86_400).to_string());
+    let mut client = three.client(0);
+    let later_s = (now_ms() / 1000 + 6 * 86_400).to_string();
     std::thread::scope(|scope| {
         let form = [("query", &*slow), ("time", &*later_s), ("timeout", "10m")];
         let request = scope.spawn(move || client.post_form("/api/v1/query", &form));

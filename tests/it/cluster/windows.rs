@@ -384,7 +384,8 @@ fn a_replica_catches_up_on_samples_from_before_and_after_a_rule_that_drops_them(
     let Some((etcd, specs)) = prepare() else { return };
     specs.iter().for_each(|spec| spec.configure("db: {repair: {enabled: false}}"));
     let mut three = TestCluster::start_at(etcd, specs, 3);
-    let (mut client, mut hits) = (three.client(0), Hits::new());
+    let mut client = three.client(0);
+    let mut hits = Hits::new();
     add_mapping(&mut client);
     create_aggregated(&three, false, 1);
     until("c has a position in the others' journals", PATIENCE, || {

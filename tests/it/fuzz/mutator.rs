@@ -101,8 +101,10 @@ impl Mutator {
     }
 
     fn change(&mut self, data: &mut Vec<u8>, seeds: &[Vec<u8>]) {
-        let (a, b) = (self.below(data.len() + 1), self.below(data.len() + 1));
-        let (from, to) = (a.min(b), a.max(b));
+        let a = self.below(data.len() + 1);
+        let b = self.below(data.len() + 1);
+        let from = a.min(b);
+        let to = a.max(b);
         match self.below(8) {
             0 if from < data.len() => data[from] ^= 1 << self.below(8),
             1 if from < data.len() => data[from] = self.next() as u8,
@@ -114,7 +116,8 @@ impl Mutator {
             4 if from > data.len() / 2 => data.truncate(from),
             5 => {
                 let other = &seeds[self.below(seeds.len())];
-                let (c, d) = (self.below(other.len() + 1), self.below(other.len() + 1));
+                let c = self.below(other.len() + 1);
+                let d = self.below(other.len() + 1);
                 data.splice(from..to.min(from + 8), other[c.min(d)..c.max(d)].iter().copied());
             }
             6 => {

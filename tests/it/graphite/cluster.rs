@@ -42,7 +42,8 @@ fn a_cluster_gives_the_results_of_one_node() {
     let Some((etcd, specs)) = prepare() else { return };
     let mut cluster = TestCluster::start_with_cold_writes(etcd, specs);
     let (series, range) = random_tree(&mut Random::new("a_cluster_gives_the_results_of_one_node"));
-    let (whole, body) = (site_with(&series), body_of(&series));
+    let whole = site_with(&series);
+    let body = body_of(&series);
     wait_until("the write is accepted", || cluster.client(0).remote_write(&body).status == 200);
     compare(&mut cluster.client(1), &whole, range);
     cluster.wait_until_linked();
@@ -54,7 +55,9 @@ fn a_cluster_gives_the_results_of_one_node() {
 fn two_sites_give_the_results_of_one_node() {
     let (series, range) = random_tree(&mut Random::new("two_sites_give_the_results_of_one_node"));
     let (eu, us): (Vec<_>, Vec<_>) = series.iter().cloned().partition(|one| one.0.ends_with("eu"));
-    let (whole, mut own, other) = (site_with(&series), site_with(&eu), site_with(&us));
+    let whole = site_with(&series);
+    let mut own = site_with(&eu);
+    let other = site_with(&us);
     for (options, endpoint) in
         [(json!({ "owns": { "dc": ["us"] } }), "fragment"), (json!({}), "read")]
     {

@@ -14,7 +14,8 @@ struct Grafana {
 impl Grafana {
     /// A query over the last hour. The backend sends Unix seconds.
     fn query(&mut self, target: &str, max_data_points: &str) -> Json {
-        let (from, until) = ((self.now - 3600).to_string(), self.now.to_string());
+        let from = (self.now - 3600).to_string();
+        let until = self.now.to_string();
         let form = [
             ("format", "json"),
             ("from", &from),
@@ -67,7 +68,8 @@ impl Grafana {
     }
 
     fn completes_tags(&mut self) {
-        let (tags, values) = ("/tags/autoComplete/tags", "/tags/autoComplete/values");
+        let values = "/tags/autoComplete/values";
+        let tags = "/tags/autoComplete/tags";
         assert_eq!(self.get(tags, &[("limit", "5000")]), json!(["dc", "host", "name"]));
         assert_eq!(self.get(tags, &[("expr", "dc=eu"), ("tagPrefix", "h")]), json!(["host"]));
         assert_eq!(self.get(values, &[("tag", "dc"), ("limit", "10000")]), json!(["eu", "us"]));
@@ -98,7 +100,8 @@ impl Grafana {
 
 #[test]
 fn the_requests_of_grafanas_data_source_work() {
-    let (node, now) = (start(), now_rounded(10));
+    let node = start();
+    let now = now_rounded(10);
     let series = [
         ("servers.a.load", 1.0),
         ("servers.b.load", 2.0),

@@ -65,7 +65,8 @@ fn generated_targets_agree_with_graphite_web() {
 
 /// At the root, values have all their digits.
 fn render(client: &mut Client, target: &str, (from, until): (i64, i64)) -> Result<String, String> {
-    let (from, until) = (from.to_string(), until.to_string());
+    let from = from.to_string();
+    let until = until.to_string();
     let form = [("target", target), ("from", &from), ("until", &until), ("format", "json")];
     let response = client.post_form("/render", &form);
     if response.status == 200 { Ok(response.text()) } else { Err(response.text()) }

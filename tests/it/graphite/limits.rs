@@ -30,7 +30,8 @@ fn expensive_requests_hit_a_named_limit_in_bounded_memory() {
     let paths = paths.chain(["few.a".to_owned()]);
     send_lines(&node, &paths.map(|path| lines_of(&path, [(now - 60, 1.0)])).collect::<String>());
     let mut client = node.client();
-    let (hour, year) = ((now - 3600, now), (now - 365 * DAY_S, now));
+    let hour = (now - 3600, now);
+    let year = (now - 365 * DAY_S, now);
 
     let series_limit = "M3-Limit-Max-Series";
     for (target, range, words) in [

@@ -42,7 +42,8 @@ pub fn random_tree(random: &mut Random) -> (Vec<Stored>, (i64, i64)) {
     let until = now_rounded(10) - 60;
     let from = until - 10 * STEPS;
     let series = (0..48).map(|number| {
-        let (branch, host) = (["a", "b", "odd"][number % 3], number / 3 % 8);
+        let branch = ["a", "b", "odd"][number % 3];
+        let host = number / 3 % 8;
         let deeper = if number % 7 == 0 { ".x" } else { "" };
         let dc = ["eu", "us"][host % 2];
         let mut samples = Vec::new();
@@ -80,7 +81,8 @@ pub fn body_of(series: &[Stored]) -> Vec<u8> {
 pub fn store(client: &mut Client, policy: Option<&str>, name: &str, points: &[(i64, f64)]) {
     let samples = points.iter().map(|(seconds, value)| (seconds * 1000, *value)).collect();
     let headers = policy.map(|is| [("M3-Metrics-Type", "aggregated"), ("M3-Storage-Policy", is)]);
-    let (headers, body) = (headers.as_slice().concat(), body_of(&[(name.to_owned(), samples)]));
+    let headers = headers.as_slice().concat();
+    let body = body_of(&[(name.to_owned(), samples)]);
     client.send("POST", "/api/v1/prom/remote/write", &headers, &body).expect(200);
 }
 
@@ -100,7 +102,8 @@ pub fn assert_same(found: &Json, wanted: &Json, target: &str) {
             Some((a, b)) => (a - b).abs() <= 1e-9 * b.abs().max(1.0),
             None => a == b,
         };
-        let (own, other) = (values(found), values(wanted));
+        let own = values(found);
+        let other = values(wanted);
         let is_same = own.len() == other.len() && own.into_iter().zip(other).all(is_close);
         assert!(is_same && found["tags"] == wanted["tags"], "{target}:\n{found}\n{wanted}");
     }
@@ -118,15 +121,18 @@ pub fn render_with(
     (from, until): (i64, i64),
     headers: &[(&str, &str)],
 ) -> Response {
-    let (from, until) = (from.to_string(), until.to_string());
+    let from = from.to_string();
+    let until = until.to_string();
     let form = [("target", target), ("from", &from), ("until", &until), ("format", "json")];
     client.send("GET", &format!("/render?{}", encode_form(&form)), headers, b"")
 }
 
 #[test]
 fn a_step_has_its_last_sample_and_pushdown_changes_no_result() {
-    let (node, mut random) = (start(), Random::new("a_step_has_its_last_sample"));
-    let (client, (mut series, range)) = (&mut node.client(), random_tree(&mut random));
+    let node = start();
+    let mut random = Random::new("a_step_has_its_last_sample");
+    let client = &mut node.client();
+    let (mut series, range) = random_tree(&mut random);
     client.remote_write(&body_of(&series)).expect(200);
     series.sort_by(|a, b| a.0.cmp(&b.0));
 
@@ -170,12 +176,14 @@ fn each_series_comes_from_the_namespace_that_suits_the_range() {
     for all_data in [false, true] {
         let config = format!("coordinator: {{carbon: {{aggregateNamespacesAllData: {all_data}}}}}");
         let node = start_with(&config, &["--cores", "0,1"]);
-        let (client, until) = (&mut node.client(), now_rounded(HOUR_S) - HOUR_S);
+        let client = &mut node.client();
+        let until = now_rounded(HOUR_S) - HOUR_S;
         add_namespace_of(client, "raw", (12, "2h"), None);
         let namespaces = [("20s", 24), ("1m", 240), ("10m", 2400)];
         for (value, (resolution, hours)) in (1..).zip(namespaces) {
             add_namespace_of(client, resolution, (hours, "2h"), Some((resolution, true)));
-            let (policy, point) = (format!("{resolution}:{hours}h"), [(until - 600, value.into())]);
+            let policy = format!("{resolution}:{hours}h");
+            let point = [(until - 600, value.into())];
             store(client, Some(&policy), "a.all", &point);
             store(client, Some(&policy), ";__name__=up", &point);
         }
@@ -214,7 +222,8 @@ fn each_series_comes_from_the_namespace_that_suits_the_range() {
 #[test]
 fn a_restriction_applies_to_every_fetch_and_search() {
     let node = start();
-    let (client, until) = (&mut node.client(), now_rounded(10) - 60);
+    let client = &mut node.client();
+    let until = now_rounded(10) - 60;
     let range = (until - 20, until);
     store(client, None, "a.x;team=red", &[(range.0, 1.0)]);
     store(client, None, "a.x;team=green", &[(range.0, 2.0), (range.0 + 10, 3.0)]);
@@ -223,7 +232,8 @@ fn a_restriction_applies_to_every_fetch_and_search() {
         let matcher = json!({ "name": "team", "type": kind, "value": value });
         json!({ "match": [matcher], "strip": ["team"] }).to_string()
     };
-    let (red, two) = (restrict("EQUAL", "red"), restrict("NOTEQUAL", "blue"));
+    let red = restrict("EQUAL", "red");
+    let two = restrict("NOTEQUAL", "blue");
     for (restriction, wanted) in [(&red, "10s [1.0]"), (&two, "10s [")] {
         let headers = [("M3-Restrict-By-Tags-JSON", restriction.as_str())];
         let series = summary(render_with(client, "**", range, &headers));
@@ -248,10 +258,12 @@ fn a_restriction_applies_to_every_fetch_and_search() {
 fn limits_cover_a_whole_request() {
     let limits = "  limits: {perQuery: {maxMemoryBytes: 4000000, maxFetchedSeries: 500}}\n";
     let node = start_with(&format!("{CARBON}{limits}"), &["--cores", "0,1"]);
-    let (client, until) = (&mut node.client(), now_rounded(10) - 60);
+    let client = &mut node.client();
+    let until = now_rounded(10) - 60;
     let series = (0..600).map(|n| (format!("a.g{}.m{n}", n % 2), vec![((until - 10) * 1000, 1.0)]));
     client.remote_write(&body_of(&series.collect::<Vec<_>>())).expect(200);
-    let (minute, day) = ((until - 60, until), (until - 24 * HOUR_S, until));
+    let minute = (until - 60, until);
+    let day = (until - 24 * HOUR_S, until);
 
     // The cores compute the sum, so its series need no memory.
     let sum = summary(try_render(client, "sumSeries(a.g0.*)", day, &[]));

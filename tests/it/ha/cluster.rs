@@ -80,7 +80,8 @@ fn two_real_prometheus_servers_give_one_series_without_resets() {
     let Some((etcd, specs)) = prepare() else { return };
     configure(&specs, FAILOVER_TIMEOUT_MS);
     let three = TestCluster::start_at(etcd, specs, 3);
-    let (exporter, links) = (start_exporter(), [0, 1].map(|at| Link::to(three.specs[at].api())));
+    let exporter = start_exporter();
+    let links = [0, 1].map(|at| Link::to(three.specs[at].api()));
     let mut replicas = [0, 1].map(|at| Some(start_replica(&program, at, exporter, &links[at])));
     let client = &mut three.client(2);
     // Twice, so that it happens to each of them.
@@ -125,7 +126,8 @@ fn replicas_do_not_overlap_while_etcd_is_out_of_reach() {
     let link = Link::to(endpoint);
     specs[0].use_etcd(&[link.addr.to_string()]);
     let mut three = TestCluster::start_with_cold_writes(etcd, specs);
-    let (times, [mut first, mut second]) = (Times::new(), [0, 1].map(|at| three.client(at)));
+    let times = Times::new();
+    let [mut first, mut second] = [0, 1].map(|at| three.client(at));
     // As Prometheus does, this repeats a request that gets a 5xx.
     let write = |client: &mut Client, replica, seconds: RangeInclusive<i64>| {
         until("the write is decided", PATIENCE, || {

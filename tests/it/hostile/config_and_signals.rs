@@ -46,7 +46,8 @@ fn signal_storm() {
     let bounds = Bounds { stays_mib: FLAT_MIB, peak_mib: 64 };
     arena.case(&format!("SIGHUP, {count} times"), bounds, |arena| {
         let line = "i=0; while [ $i -lt $0 ]; do kill -HUP $1; i=$((i+1)); done";
-        let (count, pid) = (count.to_string(), arena.node.pid().to_string());
+        let count = count.to_string();
+        let pid = arena.node.pid().to_string();
         assert!(Command::new("sh").args(["-c", line, &count, &pid]).status().unwrap().success());
         shoot(arena.addr(), &get("/health")).expect("after it", &[200], "uptime")
     });

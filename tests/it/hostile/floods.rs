@@ -31,7 +31,8 @@ fn new_series_beyond_the_limit_of_a_namespace() {
     let bounds = Bounds { stays_mib: 96, ..Bounds::default() };
     let name = format!("{} new series where {MOST} may be", rounds * 2000);
     arena.case(&name, bounds, |arena| {
-        let (mut taken, mut rejected) = (0, String::new());
+        let mut taken = 0;
+        let mut rejected = String::new();
         for round in 0..rounds {
             match shoot(arena.addr(), &write(&numbered("flood", round * 2000, 2000))) {
                 Outcome::Response(200, ..) => taken += 1,

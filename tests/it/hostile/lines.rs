@@ -54,7 +54,8 @@ fn a_flood_of_packets_is_shed_while_others_are_served() {
     let bounds = Bounds { peak_mib: 128, stays_mib: FLAT_MIB };
     let mut all = 0;
     for (name, line) in [("carbon", "flood.path 1 -1\n"), ("statsd", "flood:1|c\n")] {
-        let (to, packet) = (listener_addr(&arena.node, name), line.repeat(1000 / line.len()));
+        let to = listener_addr(&arena.node, name);
+        let packet = line.repeat(1000 / line.len());
         arena.case(&format!("a flood of packets to {name}"), bounds, |_| {
             let flood = |_| {
                 let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
@@ -69,7 +70,8 @@ fn a_flood_of_packets_is_shed_while_others_are_served() {
             let count = |name: &str| arena.node.metric(&format!("m3ring_lines_{name}_total"));
             all += sent;
             wait_until("every packet is taken or counted as lost", || {
-                let (got, shed) = (count("packets"), count("packets_shed"));
+                let got = count("packets");
+                let shed = count("packets_shed");
                 assert!(got + shed <= all as f64, "{got} and {shed} of {all}");
                 got + shed == all as f64
             });

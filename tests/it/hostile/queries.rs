@@ -19,7 +19,8 @@ fn store(arena: &Arena, count: usize, now: i64) {
         let mut writer = WriteRequestWriter::default();
         for n in first..(first + 1000).min(count) {
             let samples: Vec<_> = (0..30).rev().map(|at| (now - at * 10_000, at as f64)).collect();
-            let (n, dozen) = (n.to_string(), (n % 12).to_string());
+            let dozen = (n % 12).to_string();
+            let n = n.to_string();
             writer.push(&[("__name__", "many"), ("dozen", &dozen), ("n", &n)], &samples);
         }
         client.remote_write(&writer.body()).expect(200);
@@ -148,7 +149,8 @@ fn everything_at_once() {
     store(&arena, series, now);
     let clients = scaled(8, 200);
     let rounds = scaled(2, 10);
-    let (end, start) = (now / 1000, now / 1000 - 300);
+    let end = now / 1000;
+    let start = now / 1000 - 300;
     let range = |query: &str, step: &str| {
         format!("/api/v1/query_range?query={}&start={start}&end={end}&step={step}", escape(query))
     };

@@ -78,7 +78,8 @@ fn rejected_samples_are_counted_and_an_aggregated_namespace_can_be_filled() {
 
 #[test]
 fn nothing_is_missing_or_doubled_after_the_importer_or_the_node_is_killed() {
-    let (mut random, listen) = (Random::new("import kills"), format!("127.0.0.1:{}", own_port()));
+    let mut random = Random::new("import kills");
+    let listen = format!("127.0.0.1:{}", own_port());
     let args = ["--cores", "0,1", "--commitlog.flushBytes", "256KiB", "--http.listen", &listen];
     let mut node = Node::start(&args);
     let start_ms = now_ms() - 3 * DAY_MS;

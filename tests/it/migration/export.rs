@@ -111,7 +111,8 @@ fn only(all: &Samples, is_wanted: impl Fn(&BTreeMap<String, String>) -> bool) ->
 #[test]
 fn json_lines_have_every_sample_once_and_to_the_bit() {
     let node = Node::start(&flushing("0,1"));
-    let (client, random) = (&mut node.client(), &mut Random::new("json_lines_have_every_sample"));
+    let client = &mut node.client();
+    let random = &mut Random::new("json_lines_have_every_sample");
     let times = [-5, 1, FIRST_MS - 1, FIRST_MS, FIRST_MS + 1, FIRST_MS + 400 * DAY_MS];
     // More series of one metric than the first piece has.
     let sent = generate(random, 900, &times);
@@ -207,7 +208,8 @@ fn native_blocks_have_every_sample_and_round_only_the_last_digit() {
     for (sent, copied) in sent.values().zip(copied.values()) {
         assert!(sent.iter().map(|(ms, _)| ms).eq(copied.iter().map(|(ms, _)| ms)));
         for ((_, want), (_, bits)) in sent.iter().zip(copied) {
-            let (want, found) = (f64::from_bits(*want), f64::from_bits(*bits));
+            let want = f64::from_bits(*want);
+            let found = f64::from_bits(*bits);
             let is_close = match want {
                 _ if want.is_nan() => *bits == STALE_NAN_BITS,
                 _ if want.is_infinite() => *bits == want.to_bits(),
@@ -221,7 +223,8 @@ fn native_blocks_have_every_sample_and_round_only_the_last_digit() {
 #[test]
 fn an_aggregated_namespace_is_exported_only_by_name() {
     let node = Node::start(&[]);
-    let (client, ms) = (&mut node.client(), now_ms() - 3 * DAY_MS);
+    let client = &mut node.client();
+    let ms = now_ms() - 3 * DAY_MS;
     add_namespace_of(client, "raw", (48, "2h"), None);
     add_namespace_of(client, "long", (240, "24h"), Some(("1m", true)));
     let headers = [("M3-Metrics-Type", "aggregated"), ("M3-Storage-Policy", "1m:240h")];
@@ -295,7 +298,8 @@ fn an_export_waits_for_memory() {
     // Beside the batch of one export there is room for what a core reads, but not for a piece.
     let node = large_node("memory: {queriesLimit: 6200000}");
     let holder = begin(&node);
-    let (waiting, path) = (&mut node.client(), format!("{EXPORT}?{}", encode_form(&[ALL])));
+    let waiting = &mut node.client();
+    let path = format!("{EXPORT}?{}", encode_form(&[ALL]));
     waiting.write_raw(format!("GET {path} HTTP/1.1\r\nHost: x\r\n\r\n").as_bytes()).unwrap();
     let impatient = node.client().get(&format!("{path}&timeout=1s"));
     assert!([429, 503].contains(&impatient.status), "{}", impatient.status);
@@ -332,8 +336,8 @@ fn a_tenant_exports_only_its_own_series() {
     node.client().authorized(&admin.proof).remote_write(&body_of(&sent)).expect(200);
     node.client().post_form(EXPORT, &[ALL]).expect(401);
     node.client().authorized(&writer.proof).post_form(EXPORT, &[ALL]).expect(403);
-    let (client, own) =
-        (&mut node.client().authorized(&tenant.proof), only(&sent, |l| l["x"] == "007"));
+    let client = &mut node.client().authorized(&tenant.proof);
+    let own = only(&sent, |l| l["x"] == "007");
     assert_eq!(export(client, &[ALL]), own);
     for other in [("match[]", "{x=\"1e5\"}"), ("extra_filters", "{x=~\".*\"}")] {
         assert_eq!(export(client, &[ALL, other]), own);

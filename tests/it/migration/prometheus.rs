@@ -41,7 +41,8 @@ fn blocks_of_a_real_prometheus_are_imported_without_what_was_deleted() {
     // Only a deletion from a block leaves tombstones there, so a second server gets the snapshot.
     let snapshot = first.client.post_form("/api/v1/admin/tsdb/snapshot", &[]).expect(200).json();
     let snapshot = data.join("snapshots").join(snapshot["data"]["name"].as_str().unwrap());
-    let (dir, written) = (TempDir::new("prometheus"), count(&samples(&mut first.client)));
+    let dir = TempDir::new("prometheus");
+    let written = count(&samples(&mut first.client));
     let data = dir.path().join("tsdb");
     fs::rename(snapshot, &data).unwrap();
     let mut second = Prometheus::run_in(dir, &program, free_addr(), "", &OPTIONS);
@@ -79,7 +80,8 @@ fn a_real_prometheus_opens_our_blocks() {
     let node = Node::start(&["--cores", "0"]);
     let mut ours = node.client();
     ours.remote_write(&body(NOW)).expect(200);
-    let (dir, expected) = (TempDir::new("prometheus"), samples(&mut ours));
+    let dir = TempDir::new("prometheus");
+    let expected = samples(&mut ours);
     let mut writer = BlockWriter::create(&dir.path().join("tsdb"), 0..NOW).unwrap();
     for Series { labels, points, histograms } in expected[0].iter().rev() {
         for points in points.chunks(170).rev() {

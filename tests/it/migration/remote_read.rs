@@ -21,11 +21,12 @@ fn every_sample_of_a_real_prometheus_is_imported() {
     let [reference, node] = [(); 2].map(|()| Node::start(&["--cores", "0"]));
     // Prometheus needs the stale markers and histograms of a series in order.
     for back in (0..20).rev() {
-        let (mut client, times) = (reference.client(), [end_ms - back * 15_000]);
+        let mut client = reference.client();
+        let times = [end_ms - back * 15_000];
         let mut scrape = workload.scrape(times);
         for one in scrape.iter_mut().filter(|_| back == 9) {
-            (one.points, one.histograms) =
-                (vec![(times[0], f64::from_bits(STALE_NAN_BITS))], vec![]);
+            one.points = vec![(times[0], f64::from_bits(STALE_NAN_BITS))];
+            one.histograms = vec![];
         }
         for body in bodies(&scrape) {
             let headers = [("Content-Encoding", "snappy")];
@@ -35,7 +36,8 @@ fn every_sample_of_a_real_prometheus_is_imported() {
     }
     let expected = read_all(&mut reference.client(), &[]).unwrap();
 
-    let (url, start) = (format!("http://{address}"), (end_ms / 1000 - 900).to_string());
+    let url = format!("http://{address}");
+    let start = (end_ms / 1000 - 900).to_string();
     let (code, text) = run(&node, &["import", "remote-read", &url]);
     assert_eq!(code, Some(1), "{text}");
     assert_contains(&text, &["name a time with --start"]);
@@ -49,7 +51,8 @@ fn every_sample_of_a_real_prometheus_is_imported() {
 #[test]
 fn the_source_gets_its_own_credentials_and_not_those_of_the_node() {
     let random = &mut Random::new("the_source_gets_its_own_credentials_and_not_those_of_the_node");
-    let (mut source, dir) = (Node::start(&["--cores", "0"]), TempDir::new("source"));
+    let dir = TempDir::new("source");
+    let mut source = Node::start(&["--cores", "0"]);
     let history = Workload::new(&ALL_METRICS, &["eu", "us"], random).history(now_ms());
     write(&mut source.client(), &history);
     let mut expected = read_all(&mut source.client(), &[]).unwrap();
@@ -64,7 +67,8 @@ fn the_source_gets_its_own_credentials_and_not_those_of_the_node() {
     source.restart(&["--cores", "0", "--web.config.file", file.to_str().unwrap()]);
 
     let node = Node::start(&["--cores", "0"]);
-    let (url, start) = (format!("http://{}", source.api), (now_ms() / 1000 - 3600).to_string());
+    let url = format!("http://{}", source.api);
+    let start = (now_ms() / 1000 - 3600).to_string();
     let import = |variable| {
         let args = ["import", "remote-read", &url, "--start", &start, "--match", "{dc='eu'}"];
         let output = command(&node, &args).env(variable, "secret").output().unwrap();

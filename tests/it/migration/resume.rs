@@ -98,7 +98,8 @@ fn an_interrupted_import_resumes_and_counts_each_sample_once() {
             source.fails_at = Some(part * SERIES + 1 + rng.below(SERIES - 1));
             assert_eq!(import(&node, &mut source, false).unwrap_err(), "interrupted");
         }
-        (source.fails_at, source.parts_read) = (None, Vec::new());
+        source.fails_at = None;
+        source.parts_read = Vec::new();
         let counts = import(&node, &mut source, false).unwrap();
         let unreadable = PARTS as u64 * SERIES;
         assert_eq!((counts.read, counts.stored), (ALL + unreadable, ALL));
@@ -112,7 +113,8 @@ fn an_import_starts_over_if_the_source_has_changed_or_the_node_has_lost_its_data
     let mut node = Node::start(&["--cores", "0"]);
     let mut source = Generated { fails_at: Some(SERIES + 5), ..Generated::new() };
     import(&node, &mut source, false).unwrap_err();
-    (source.version, source.fails_at) = (1, Some(2 * SERIES));
+    source.version = 1;
+    source.fails_at = Some(2 * SERIES);
     import(&node, &mut source, false).unwrap_err();
     assert_eq!(stored(&node, "sum"), ALL / 3 * 2, "every value is that of the new version");
 
@@ -126,8 +128,8 @@ fn an_import_starts_over_if_the_source_has_changed_or_the_node_has_lost_its_data
 
 #[test]
 fn samples_that_are_too_old_stop_an_import_before_it_starts_and_the_advice_works() {
-    let (mut node, mut source) =
-        (Node::start(&["--cores", "0", "--retention", "204h"]), Generated::new());
+    let mut node = Node::start(&["--cores", "0", "--retention", "204h"]);
+    let mut source = Generated::new();
     let advice = import(&node, &mut source, false).unwrap_err();
     assert_contains(&advice, &["--retention 12d", "--start 20", "--force"]);
     assert_eq!(stored(&node, "count"), 0);

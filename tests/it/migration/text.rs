@@ -40,7 +40,9 @@ fn chunk(bytes: &[u8]) -> Vec<u8> {
 #[test]
 fn a_body_is_stored_as_it_arrives_and_has_no_limit() {
     let node = start_with("http: {bodyBytesMax: 64KiB, bodyDecodedBytesMax: 256KiB}");
-    let (mut client, mut reader, start) = (node.client(), node.client(), start_ms());
+    let mut client = node.client();
+    let mut reader = node.client();
+    let start = start_ms();
     let mut count = |name: &str| reader.value(&format!("count_over_time({name}[2h])"), now_ms());
 
     let long = line("long", start..start + 70_000);
@@ -69,12 +71,14 @@ fn a_body_is_stored_as_it_arrives_and_has_no_limit() {
 #[test]
 fn the_response_names_the_rejected_line_and_counts_what_was_stored() {
     let node = start_with("retention: 24h\nhttp: {bodyGrace: 2s}");
-    let (mut client, start) = (node.client(), start_ms());
+    let mut client = node.client();
+    let start = start_ms();
     let mut post = |path: &str, body: &[u8], status| {
         let response = client.send("POST", path, &[], body).expect(status);
         response.json()["error"].as_str().unwrap().to_owned()
     };
-    let (good, old) = (line("a", start..start + 2), line("old", 1..4));
+    let good = line("a", start..start + 2);
+    let old = line("old", 1..4);
     let body = format!("{good}{{\"metric\":\n{old}nonsense\n{}", line("b", start..start + 1));
     let place = format!("line 2 (offset {}): expected an object", good.len());
     let parts = [&place, "first of 2", "count=3", "the other 3 samples were stored"];
@@ -92,7 +96,8 @@ fn the_response_names_the_rejected_line_and_counts_what_was_stored() {
     let head = "POST /api/v1/import/csv?format=1:metric:cut HTTP/1.1\r\nHost: x\r\n\
                 Expect: 100-continue\r\nContent-Length: 9\r\n\r\n";
     for (is_closed, status) in [(true, "400 Bad Request"), (false, "503 Service Unavailable")] {
-        let (mut stream, mut response) = (TcpStream::connect(node.api).unwrap(), String::new());
+        let mut stream = TcpStream::connect(node.api).unwrap();
+        let mut response = String::new();
         stream.write_all(head.as_bytes()).unwrap();
         let mut go_on = [0; 25];
         stream.read_exact(&mut go_on).unwrap();
@@ -115,7 +120,8 @@ fn the_whole_lines_of_a_body_that_ends_early_are_stored() {
     let node = Node::start(&[]);
     let lines = line("a", start_ms()..start_ms() + 2).repeat(2);
     let head = "POST /api/v1/import HTTP/1.1\r\nHost: x\r\nContent-Length: 9999\r\n\r\n";
-    let (mut stream, mut response) = (TcpStream::connect(node.api).unwrap(), String::new());
+    let mut stream = TcpStream::connect(node.api).unwrap();
+    let mut response = String::new();
     stream.write_all([head, &lines[..lines.len() - 9]].concat().as_bytes()).unwrap();
     stream.shutdown(Shutdown::Write).unwrap();
     stream.read_to_string(&mut response).unwrap();
@@ -125,8 +131,10 @@ fn the_whole_lines_of_a_body_that_ends_early_are_stored() {
 #[test]
 fn every_format_gives_the_same_samples_by_command_and_by_endpoint() {
     let node = Node::start(&["--cores", "0"]);
-    let (mut client, ms) = (node.client(), start_ms());
-    let (s, later) = (ms / 1000, ms + 1500);
+    let mut client = node.client();
+    let ms = start_ms();
+    let s = ms / 1000;
+    let later = ms + 1500;
     let json = format!(
         "{{\"metric\":{{\"__name__\":\"load\",\"host\":\"é\"}},\"values\":[0.30000000000000004,\
          \"-Infinity\"],\"timestamps\":[{ms},{later}]}}\n"

@@ -39,7 +39,8 @@ const NAMES: [&str; 3] = ["servers.a.load", "disk.used;dc=eu.1;host=a", "hashed.
 fn whisper_files_and_live_lines_are_one_series() {
     let Some(python) = python_of_graphite() else { return };
     let seed = Random::new("whisper_files_and_live_lines_are_one_series").seed();
-    let (node, end_s) = (start(), now_rounded(600) - 600);
+    let node = start();
+    let end_s = now_rounded(600) - 600;
     let mut python = Command::new(python);
     python.args(["-c", WRITE, &end_s.to_string(), &seed.to_string()]).args(NAMES);
     let output = python.current_dir(node.dir().path()).output().unwrap();
@@ -74,7 +75,8 @@ fn whisper_files_and_live_lines_are_one_series() {
     assert_eq!(found.collect::<BTreeMap<_, _>>(), expected);
 
     // With the step of the coarsest archive, its time has no nulls.
-    let (range, step) = ((end_s - 7200, end_s - 3600), [("storage_step", "10m")]);
+    let range = (end_s - 7200, end_s - 3600);
+    let step = [("storage_step", "10m")];
     let rendered = try_render(&mut client, "servers.*.load", range, &step).expect(200).json();
     assert_eq!(targets(&rendered), [NAMES[0]]);
     let shown = values(&rendered[0]);

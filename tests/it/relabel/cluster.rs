@@ -27,7 +27,8 @@ fn replicas_do_not_relabel_again_and_statsd_totals_continue() {
         );
     }
     let mut cluster = TestCluster::start_with_cold_writes(etcd, specs);
-    let (mut client, ms) = (cluster.client(0), now_ms());
+    let mut client = cluster.client(0);
+    let ms = now_ms();
     for ms in ms - 5..ms {
         for name in ["up", "junk"] {
             let body = numbered_body(name, 30, &[(ms, 1.0)]);

@@ -36,7 +36,8 @@ const REPLACEMENTS: [&str; 11] =
 
 fn rule(random: &mut Random) -> Json {
     let sources: Vec<_> = (0..random.below(3)).map(|_| random.of(&NAMES)).collect();
-    let (target, regex) = (random.of(&NAMES), random.of(&PATTERNS));
+    let target = random.of(&NAMES);
+    let regex = random.of(&PATTERNS);
     match random.below(14) {
         0 => json!({ "action": random.of(&["keep", "drop"]), "source_labels": [target],
             "regex": regex }),
@@ -112,7 +113,8 @@ fn results_equal_those_of_prometheus() {
         prometheus.client.get("/api/v1/series?match[]=metric").expect(200).json()["data"].take()
     });
     let node = Node::start(&["--cores", "0"]);
-    let (mut client, mut compared) = (node.client(), 0);
+    let mut client = node.client();
+    let mut compared = 0;
     for (number, rules) in lists.iter().enumerate() {
         let form = [("rules", &*rules.to_string()), ("series", &series.join("\n"))];
         let run = client.post_form("/api/v1/relabel/dry-run", &form).expect(200).json();

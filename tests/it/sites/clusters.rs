@@ -39,7 +39,8 @@ impl TwoClusters {
         let link = |at: usize| Link::to_any(prepared[at].1.iter().map(NodeSpec::api).collect());
         let [query_links, write_links] = [(); 2].map(|()| [0, 1].map(link));
         for (own, (_, specs)) in prepared.iter().enumerate() {
-            let (other, name) = (1 - own, NAMES[1 - own]);
+            let other = 1 - own;
+            let name = NAMES[1 - own];
             let forwarding = with_targets(&[target(name, write_links[other].addr, &json!({}))]);
             for (at, spec) in specs.iter().enumerate() {
                 let mut options = json!({ "errorBehavior": "warn" });
@@ -94,7 +95,8 @@ impl TwoClusters {
             (names[cluster][usize::from(node != RAW_NODE)], self.clusters[cluster].client(node))
         };
         let views = &mut [(0, RAW_NODE), (0, 1), (1, RAW_NODE), (1, 2)].map(view);
-        let (whole, end_ms) = (&mut self.whole.client(), now_ms());
+        let whole = &mut self.whole.client();
+        let end_ms = now_ms();
         same_query_results(whole, views, &mut self.random, (8, end_ms));
         let searches = searches(&mut self.random, end_ms);
         same_responses(whole, views, &searches[self.random.below(searches.len())..][..1]);
@@ -117,7 +119,8 @@ impl TwoClusters {
     /// Without the other cluster a query says so, and uses the samples that were forwarded.
     fn query_without_the_other(&mut self) {
         self.query_links.iter().for_each(|link| link.set(LinkState::Cut));
-        let (query, ms) = ("sum(count_over_time(requests_total[1h]))", now_ms());
+        let query = "sum(count_over_time(requests_total[1h]))";
+        let ms = now_ms();
         let wanted = self.whole.client().value(query, ms);
         for (own, node) in [(0, RAW_NODE), (0, 1), (1, RAW_NODE), (1, 1)] {
             let response = self.clusters[own].client(node).instant(query, ms);
@@ -130,7 +133,8 @@ impl TwoClusters {
     }
 
     fn round(&mut self, number: usize) {
-        let (begun, victim) = (Instant::now(), self.random.below(2));
+        let begun = Instant::now();
+        let victim = self.random.below(2);
         self.write_links.iter().for_each(|link| link.set(LinkState::Cut));
         (0..3).for_each(|_| self.scrape_now());
         // Now each cluster has only the older part of the other's series.

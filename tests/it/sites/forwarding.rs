@@ -16,7 +16,8 @@ const BAD: f64 = -1.0;
 
 /// A site with two cores that forwards five times a second.
 pub(super) fn site_with(targets: &[Json]) -> (Site, Json) {
-    let (mut site, mut config) = (Site::new(), with_targets(targets));
+    let mut site = Site::new();
+    let mut config = with_targets(targets);
     let forwarding = &mut config["coordinator"]["writeForwarding"]["promRemoteWrite"];
     forwarding["interval"] = json!("200ms");
     forwarding["retry"] = json!({ "initialBackoff": "50ms", "maxBackoff": "200ms" });
@@ -46,7 +47,8 @@ pub(super) fn write_one(site: &Site, name: &str, ms: i64) -> (i64, f64) {
 
 #[test]
 fn nothing_is_lost_in_an_outage_or_to_kill_9_and_other_targets_do_not_wait() {
-    let (failing, well) = (Target::start(), Target::start());
+    let failing = Target::start();
+    let well = Target::start();
     let targets =
         [target("failing", failing.addr, &json!({})), target("well", well.addr, &json!({}))];
     let (mut site, config) = site_with(&targets);
@@ -81,7 +83,8 @@ fn nothing_is_lost_in_an_outage_or_to_kill_9_and_other_targets_do_not_wait() {
 
 #[test]
 fn a_target_gets_what_was_written_since_it_was_configured_and_only_once() {
-    let (receiver, mut site) = (Target::start(), Site::started(&json!({})));
+    let receiver = Target::start();
+    let mut site = Site::started(&json!({}));
     let before = write_one(&site, "before", now_ms() - 5000).0;
     let config = with_targets(&[target("t", receiver.addr, &json!({}))]);
     site.start(&config);
@@ -159,12 +162,14 @@ fn stored(floats: &[(i64, f64)]) -> Vec<Stored> {
 fn backfilled_late_and_punctual_samples_and_histograms_arrive_in_order() {
     let strict = Strict::start();
     let (site, _) = site_with(&[target("strict", strict.addr, &json!({}))]);
-    let (mut client, begun) = (site.client(), now_ms());
+    let mut client = site.client();
+    let begun = now_ms();
     // More than one request holds, in several hours.
     let long: Vec<_> = (0..40_000).map(|n| (begun - 3 * HOUR_MS + n * 250, n as f64)).collect();
     client.write("long", &long).expect(200);
 
-    let (mut mixed, mut body) = (Vec::new(), WriteRequestWriter::default());
+    let mut mixed = Vec::new();
+    let mut body = WriteRequestWriter::default();
     for (n, ms) in (1..7).map(|n| (f64::from(n), begun - 100 + i64::from(n))) {
         let histogram =
             Histogram { count: n, sum: n, positive: vec![(1, n)], ..Histogram::default() };
@@ -180,7 +185,8 @@ fn backfilled_late_and_punctual_samples_and_histograms_arrive_in_order() {
     client.remote_write(&body.body()).expect(200);
 
     // A sender that catches up, falls behind and catches up again.
-    let (mut lagging, mut next_ms) = (Vec::new(), begun - 3000);
+    let mut lagging = Vec::new();
+    let mut next_ms = begun - 3000;
     for behind_ms in [2000, 1000, 0, 0, 500, 500, 500, 300, 0, 0] {
         wait_until("a sample is due", || now_ms() - behind_ms > next_ms + 50);
         let due: Vec<_> = (next_ms..now_ms() - behind_ms).step_by(20).map(|ms| (ms, 2.0)).collect();
@@ -197,7 +203,8 @@ fn backfilled_late_and_punctual_samples_and_histograms_arrive_in_order() {
 
 #[test]
 fn only_the_rejected_samples_of_a_request_are_skipped() {
-    let (strict, down) = (Strict::start(), Target::start());
+    let strict = Strict::start();
+    let down = Target::start();
     down.respond_with(503);
     let no_retry = target("down", down.addr, &json!({ "noRetry": true }));
     let (site, _) = site_with(&[target("strict", strict.addr, &json!({})), no_retry]);
@@ -242,7 +249,8 @@ fn a_wrong_path_loses_nothing_and_a_right_one_skips_what_the_target_rejects() {
 
 #[test]
 fn a_selector_and_a_shadow_choose_the_same_series_whenever_samples_come() {
-    let (selected, shadowed) = (Target::start(), Target::start());
+    let selected = Target::start();
+    let shadowed = Target::start();
     let (site, _) = site_with(&[
         target("selected", selected.addr, &json!({ "selector": r#"m{i=~"1."}"# })),
         target("shadowed", shadowed.addr, &json!({ "shadow": { "percent": 0.25 } })),

@@ -42,10 +42,16 @@ struct Mock {
 impl Mock {
     fn start() -> Arc<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let (requests, opened, closed) = Default::default();
         let behavior: Behavior = Arc::new(|_, _| close());
-        let (addr, behavior) = (listener.local_addr().unwrap(), Mutex::new(behavior));
-        let mock = Arc::new(Self { addr, behavior, requests, opened, closed });
+        let addr = listener.local_addr().unwrap();
+        let behavior = Mutex::new(behavior);
+        let mock = Arc::new(Self {
+            addr,
+            behavior,
+            requests: Mutex::default(),
+            opened: AtomicUsize::default(),
+            closed: AtomicUsize::default(),
+        });
         let serving = Arc::clone(&mock);
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
@@ -150,7 +156,9 @@ fn samples() -> Vec<u8> {
 
 /// A frame with one chunk of [`series`].
 fn frame(encoding: u64, data: &[u8]) -> Vec<u8> {
-    let (mut chunk, mut message, mut frame) = (Vec::new(), Vec::new(), Vec::new());
+    let mut chunk = Vec::new();
+    let mut message = Vec::new();
+    let mut frame = Vec::new();
     put_varint(&mut chunk, 3, encoding);
     put_bytes(&mut chunk, 4, data);
     let mut content = series().labels.as_bytes().to_vec();
@@ -186,10 +194,11 @@ fn site_of(mock: &Mock, more: &Json) -> Site {
 #[test]
 fn a_cut_or_invalid_response_is_never_used() {
     let mock = Mock::start();
-    let (failing, warning) =
-        (site_of(&mock, &json!({})), site_of(&mock, &json!({ "errorBehavior": "warn" })));
+    let failing = site_of(&mock, &json!({}));
+    let warning = site_of(&mock, &json!({ "errorBehavior": "warn" }));
     warning.client().write("m", &[(AT_MS, 1.0)]).expect(200);
-    let (kind, two) = (streamed::CONTENT_TYPE, [stream(), stream()].concat());
+    let kind = streamed::CONTENT_TYPE;
+    let two = [stream(), stream()].concat();
     let chunked = head(kind, "Transfer-Encoding: chunked\r\n");
     let mut corrupt = two.clone();
     *corrupt.last_mut().unwrap() ^= 1;
@@ -242,7 +251,8 @@ fn a_slow_remote_times_out_and_sees_the_cancellation() {
     };
     mock.set(silent);
     times_out();
-    let (slow, kind) = (Duration::from_millis(20), streamed::CONTENT_TYPE);
+    let slow = Duration::from_millis(20);
+    let kind = streamed::CONTENT_TYPE;
     mock.set_endless(b"HTTP/1.1 200 OK\r\nA: ".to_vec(), b"a".to_vec(), slow);
     times_out();
     mock.set_endless(endless_head(kind), stream(), slow);
@@ -276,7 +286,8 @@ fn gigabytes_and_bombs_take_only_the_memory_of_a_query() {
     let mock = Mock::start();
     let site = site_of(&mock, &json!({}));
     let before = site.node().peak_mib();
-    let (kind, zeros) = (streamed::CONTENT_TYPE, vec![0; 1 << 16]);
+    let kind = streamed::CONTENT_TYPE;
+    let zeros = vec![0; 1 << 16];
     // 65,535 floats of two bits each.
     let floats = frame(1, &[&[0xff, 0xff][..], &zeros[..17_000]].concat());
     // 65,535 histograms of four bits each.
@@ -427,7 +438,8 @@ fn the_listener_for_sites_only_reads_the_own_site() {
 
 #[test]
 fn a_remote_applies_its_tls_and_the_rights_of_its_user() {
-    let (dir, other) = (Arc::new(TempDir::new("sites")), Arc::new(TempDir::new("sites")));
+    let dir = Arc::new(TempDir::new("sites"));
+    let other = Arc::new(TempDir::new("sites"));
     let [ca, other_ca] = [&dir, &other].map(|dir| {
         certify(dir);
         dir.path().join("cert.pem")
@@ -439,7 +451,8 @@ fn a_remote_applies_its_tls_and_the_rights_of_its_user() {
     let tls = "tls_server_config: {cert_file: cert.pem, key_file: key.pem, \
                client_ca_file: cert.pem, client_auth_type: RequireAndVerifyClientCert}\n";
     write_file(&dir, &format!("{tls}{}", section(&[&reader])));
-    let (addr, path) = (free_addr(), |name: &str| dir.path().join(name));
+    let addr = free_addr();
+    let path = |name: &str| dir.path().join(name);
     std::fs::write(path("eu.yml"), format!("rpc: {{listenAddress: '{addr}'}}")).unwrap();
     let args = ["--cores", "0", "-f", "eu.yml", "--web.config.file", "web.yml"];
     let _eu = Node::start_in(&dir, &args);

@@ -57,7 +57,8 @@ impl Link {
         let shared = Arc::clone(&link.shared);
         spawn(move || {
             for caller in listener.incoming().take_while(|_| !shared.lock().has_ended) {
-                let (shared, nodes) = (Arc::clone(&shared), nodes.clone());
+                let shared = Arc::clone(&shared);
+                let nodes = nodes.clone();
                 spawn(move || shared.serve([caller?, TcpStream::connect(&nodes[..])?]));
             }
         });
@@ -159,7 +160,8 @@ impl Shared {
         mut to: &TcpStream,
         is_counted: bool,
     ) -> io::Result<()> {
-        let (mut chunk, mut carried) = (vec![0; 64 << 10], 0);
+        let mut chunk = vec![0; 64 << 10];
+        let mut carried = 0;
         while let len @ 1.. = from.read(&mut chunk)? {
             let is_held = |state: &mut State| state.link == LinkState::Silent;
             let mut state = self.changed.wait_while(self.lock(), is_held).unwrap();

@@ -27,7 +27,8 @@ fn start_sites() -> [Site; 3] {
 
 #[test]
 fn query_fanout() {
-    let (mut sites, ms) = (start_sites(), now_ms() / 1000 * 1000);
+    let mut sites = start_sites();
+    let ms = now_ms() / 1000 * 1000;
     for (at, site) in sites.iter().enumerate() {
         let sample = [(ms, 42.123_456_789)];
         let shared = [("__name__", "everywhere"), ("cluster", NAMES[at])];
@@ -171,7 +172,8 @@ fn prometheus_replication() {
     let targets = [json!({ "url": format!("http://{}/api/v1/prom/remote/write", second.addr) })];
     let forwarding = json!({ "promRemoteWrite": { "targets": targets } });
     let first = Site::started(&json!({ "writeForwarding": forwarding }));
-    let (client, ms) = (&mut second.client(), now_ms());
+    let client = &mut second.client();
+    let ms = now_ms();
     first.client().write("replicated", &[(ms, 42.42)]).expect(200);
     wait_until("the second site has the sample", || {
         std::thread::sleep(std::time::Duration::from_millis(200));

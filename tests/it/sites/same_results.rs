@@ -41,7 +41,8 @@ impl Three {
     fn with_duplicates(series: &[Series], random: &mut Random) -> Self {
         let mut data = [vec![], vec![], vec![]];
         for one in series {
-            let (first, times) = (random.below(3), times(one));
+            let first = random.below(3);
+            let times = times(one);
             let second = (first + 1 + random.below(2)) % 3;
             let [from, to] = [(); 2].map(|()| random.of(&times));
             let (head, tail) = match random.below(4) {
@@ -144,7 +145,8 @@ fn floats_and_histograms_are_read_as_from_one_node() {
     let end_ms = now_ms();
     let series = Workload::new(&ALL_METRICS, &["eu", "us", "ap", "sa", ""], random).history(end_ms);
     let layouts = Layouts::start(&series, ("dc", [&["us"], &["ap", "sa"]]), random);
-    let (whole, views) = (&mut layouts.whole.client(), &mut layouts.views());
+    let whole = &mut layouts.whole.client();
+    let views = &mut layouts.views();
     // First, since it returns only what is at most five minutes old.
     let wanted = federated(whole);
     assert!(wanted.0.len() > 10, "{:?}", wanted.0);

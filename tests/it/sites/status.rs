@@ -19,7 +19,8 @@ fn screen(addr: SocketAddr, code: i32) -> Option<String> {
 
 #[test]
 fn failures_of_remotes_and_targets_are_shown_until_they_end() {
-    let (mut eu, copy) = (Site::started(&json!({})), Target::start());
+    let mut eu = Site::started(&json!({}));
+    let copy = Target::start();
     assert_eq!(eu.status(), json!({ "remotes": [], "targets": [], "problems": [] }));
     assert_contains(&screen(eu.addr, 0).unwrap(), &["no other sites"]);
 

@@ -21,7 +21,8 @@ fn paths() -> [Json; 2] {
 /// Writes the series `m{dc, n, team}`, one for each of `values`; the teams alternate.
 fn write(site: &Site, dc: &str, values: &[f64], ms: i64) {
     for (n, value) in values.iter().enumerate() {
-        let (team, n) = (["a", "b"][n % 2], n.to_string());
+        let team = ["a", "b"][n % 2];
+        let n = n.to_string();
         let labels = [("__name__", "m"), ("dc", dc), ("n", n.as_str()), ("team", team)];
         site.client().remote_write(&write_body(&[(&labels, &[(ms, *value)])])).expect(200);
     }
@@ -38,7 +39,8 @@ struct Sites {
 
 impl Sites {
     fn start() -> Self {
-        let (us, mut eu) = (Site::started(&json!({})), Site::new());
+        let us = Site::started(&json!({}));
+        let mut eu = Site::new();
         eu.cores = "0,1";
         eu.start(&json!({}));
         let ms = now_ms() - MINUTE_MS;
@@ -173,7 +175,8 @@ fn a_restriction_holds_at_every_site() {
         let matcher = json!({ "name": name, "type": "EQUAL", "value": value });
         json!({ "match": [matcher], "strip": [name] })
     };
-    let (team, site) = (only("team", "b").to_string(), only("dc", "eu").to_string());
+    let team = only("team", "b").to_string();
+    let site = only("dc", "eu").to_string();
     let [team, site] = [&team, &site].map(|text| [("M3-Restrict-By-Tags-JSON", text.as_str())]);
     for path in paths() {
         sites.configure(&path, &json!({}));
@@ -241,7 +244,8 @@ fn limits_apply_at_each_site() {
 fn results_of_other_sites_are_traced_and_not_cached() {
     let mut sites = Sites::start();
     let old_ms = (sites.ms - 30 * MINUTE_MS) / 1000 * 1000;
-    let (start, end) = ((old_ms / 1000).to_string(), (old_ms / 1000 + 60).to_string());
+    let start = (old_ms / 1000).to_string();
+    let end = (old_ms / 1000 + 60).to_string();
     let form = [("query", "sum(m)"), ("start", &start), ("end", &end), ("step", "60")];
     for (path, span) in paths().iter().zip(["site eu: read raw series", "site eu, core 1: "]) {
         sites.configure(path, &json!({}));

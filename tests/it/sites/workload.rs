@@ -47,7 +47,8 @@ impl Workload {
 
     /// The samples of scrapes at ascending times. No series misses the first one.
     pub fn scrape(&mut self, times: impl IntoIterator<Item = i64>) -> Vec<Series> {
-        let (times, random) = (Vec::from_iter(times), &mut self.random);
+        let times = Vec::from_iter(times);
+        let random = &mut self.random;
         let scrape = |(number, (labels, count)): (usize, &mut (Labels, f64))| {
             let mut series = Series { labels: labels.clone(), ..Series::default() };
             for &ms in &times {
@@ -74,7 +75,8 @@ impl Workload {
 
 /// The layouts of the series of a metric differ, so that sums have to convert them.
 fn histogram(name: &str, number: usize, count: f64) -> Histogram {
-    let (shift, sum) = ((number % 3) as i32, count * 2.5);
+    let shift = (number % 3) as i32;
+    let sum = count * 2.5;
     let plain = Histogram { count: 3.0 * count, sum, ..Histogram::default() };
     match name {
         "latency" => Histogram {
@@ -141,7 +143,8 @@ pub fn any_query(random: &mut Random, end_ms: i64) -> Request {
     };
     let seconds = |ms: i64| (ms as f64 / 1e3).to_string();
     let back_ms = if random.below(3) == 0 { 0 } else { random.below(SCRAPES * SCRAPE_MS / 2) };
-    let (is_instant, end_ms) = (query.ends_with(']') || random.below(2) == 0, end_ms - back_ms);
+    let is_instant = query.ends_with(']') || random.below(2) == 0;
+    let end_ms = end_ms - back_ms;
     let mut form = vec![("query", query)];
     if is_instant {
         form.push(("time", seconds(end_ms)));
@@ -191,7 +194,8 @@ fn floats(random: &mut Random, depth: u32) -> String {
             _ => leaf(random, &["temperature"], &gauges),
         };
     };
-    let (inner, by) = (floats(random, depth), grouping(random));
+    let inner = floats(random, depth);
+    let by = grouping(random);
     match random.below(12) {
         0..4 => {
             let how = random.of(&["sum", "avg", "min", "max", "count", "group", "stdvar"]);
@@ -204,7 +208,8 @@ fn floats(random: &mut Random, depth: u32) -> String {
         }
         6 => format!("count_values {by} (\"v\", {})", selector(random, &["requests_total"])),
         7 => {
-            let (how, other) = (random.of(&["+", "*", "or", "and", "unless"]), floats(random, 0));
+            let how = random.of(&["+", "*", "or", "and", "unless"]);
+            let other = floats(random, 0);
             format!("(sum {by} ({inner}) {how} max {by} ({other}))")
         }
         8 => format!("({inner} {})", random.of(&["> 3.14159", "< bool 2.71828", "* 2"])),
@@ -225,7 +230,8 @@ fn histograms(random: &mut Random, depth: u32) -> String {
             _ => leaf(random, &["latency", "latency", "size"], &["rate", "increase", "irate"]),
         };
     };
-    let (inner, by) = (histograms(random, depth), grouping(random));
+    let inner = histograms(random, depth);
+    let by = grouping(random);
     match random.below(6) {
         0 => format!("({inner} * 3)"),
         1 => format!("last_over_time(({inner})[2m:40s])"),

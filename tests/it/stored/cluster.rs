@@ -46,7 +46,8 @@ fn same_results(nodes: &[Node], commit: &Path, when: &str) {
     for (node, (name, _)) in nodes.iter().zip(NODES) {
         let mut found = differences_from(node, &recorded);
         found.truncate(SHOWN_MAX);
-        let (commit, found) = (commit.display(), found.join("\n"));
+        let commit = commit.display();
+        let found = found.join("\n");
         assert!(found.is_empty(), "{commit}, node {name} {when}:\n{found}\n{}", node.stderr());
     }
 }

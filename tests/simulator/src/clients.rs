@@ -177,7 +177,8 @@ impl Clients {
     /// Compares everything as soon as the node responds, then stops it.
     pub(crate) fn compare_and_stop(&self, world: &Rc<World>) {
         self.state.borrow_mut().is_last = true;
-        let (state, client) = (Rc::clone(&self.state), Client::new(self.addr));
+        let state = Rc::clone(&self.state);
+        let client = Client::new(self.addr);
         let mut actor = Actor { state, client, rng: Rng::new(0) };
         let world_too = Rc::clone(world);
         world.spawn(async move {
@@ -459,7 +460,8 @@ async fn send(actor: &mut Actor, namespace: Namespace, keys: &[(SampleKey, u64)]
         false => Body::RemoteWrite(WriteRequestWriter::default()),
     };
     for ((series, ms), bits) in keys {
-        let (writer, number) = ((series >> 16).to_string(), (series & 0xffff).to_string());
+        let writer = (series >> 16).to_string();
+        let number = (series & 0xffff).to_string();
         let generation = if namespace == Namespace::Agg { generation } else { 0 }.to_string();
         let labels = [
             ("__name__", "simulated"),
@@ -595,8 +597,8 @@ async fn delete_range(
         let [start, end] = [times.0, times.1].map(seconds);
         path.push_str(&format!("&start={start}&end={end}"));
     }
-    let (range, incarnation) =
-        ((series.0, series.1, times.0, times.1), actor.state.borrow().incarnation);
+    let range = (series.0, series.1, times.0, times.1);
+    let incarnation = actor.state.borrow().incarnation;
     if !actor.state.borrow_mut().ledger(namespace).delete(range, incarnation) {
         return;
     }

@@ -182,7 +182,9 @@ impl NodeRunner {
         let settings = settings(&mut rng);
         let clients = Clients::start(world, &mut rng, settings.config.http_listen);
         let caught_before = m3_io::panics::caught();
-        let (world, report, is_last) = (Rc::clone(world), Report::default(), Rc::default());
+        let world = Rc::clone(world);
+        let report = Report::default();
+        let is_last = Rc::default();
         let has_full_disk = false;
         Self { world, rng, clients, settings, report, caught_before, has_full_disk, is_last }
     }
@@ -252,7 +254,8 @@ impl NodeRunner {
     /// disk must never make the node exit, or keep it from starting.
     fn fill_disk_sometimes(&mut self) {
         self.has_full_disk = true;
-        let (world, mut rng) = (Rc::clone(&self.world), Rng::new(self.rng.next_u64()));
+        let world = Rc::clone(&self.world);
+        let mut rng = Rng::new(self.rng.next_u64());
         let is_last = Rc::clone(&self.is_last);
         self.world.spawn(async move {
             while !is_last.get() {
@@ -279,7 +282,8 @@ impl NodeRunner {
             7..16 => Some(Crash::Power),
             _ => None,
         };
-        let (world, is_over) = (Rc::clone(&self.world), Rc::clone(is_over));
+        let world = Rc::clone(&self.world);
+        let is_over = Rc::clone(is_over);
         self.world.spawn(async move {
             time::sleep(after).await;
             if is_over.get() {
@@ -341,7 +345,8 @@ impl NodeRunner {
         settings.config.metrics_listen = "127.0.0.1:7213".parse().expect("an address");
         self.world.set_faults(Faults::default());
         let is_validated = Rc::new(Cell::new(false));
-        let (world, validated) = (Rc::clone(&self.world), Rc::clone(&is_validated));
+        let world = Rc::clone(&self.world);
+        let validated = Rc::clone(&is_validated);
         let addr = settings.config.http_listen;
         self.world.spawn(async move {
             snapshots::validate(taken, addr).await;

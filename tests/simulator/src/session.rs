@@ -82,7 +82,8 @@ impl Session {
     {
         self.settings.cpus = (0..cores).collect();
         let is_done = Rc::new(Cell::new(false));
-        let (done, world) = (Rc::clone(&is_done), Rc::clone(&self.world));
+        let done = Rc::clone(&is_done);
+        let world = Rc::clone(&self.world);
         let mut client = Client::new(self.settings.config.http_listen);
         let script = script(Client::new(self.settings.config.http_listen));
         self.world.spawn(async move {

@@ -145,7 +145,8 @@ impl Scenario {
     pub fn play(self, seed: u64, crashes: bool) -> u64 {
         Session::with(seed, |session| {
             session.settings_mut().config.rules = Some(self.rules.clone());
-            let (state, scenario) = (Rc::new(Progress::default()), Rc::new(self));
+            let state = Rc::new(Progress::default());
+            let scenario = Rc::new(self);
             let mut rng = Rng::new(seed.wrapping_add(0x3d0));
             for incarnation in 0..=CRASHES {
                 let crash = (crashes && incarnation < CRASHES).then(|| {
@@ -160,7 +161,8 @@ impl Scenario {
                 let what = format!("seed {seed}, incarnation {incarnation}");
                 let cores = rng.between(1, 3) as usize;
                 let world = Rc::clone(session.world());
-                let (played, scenario) = (Rc::clone(&state), Rc::clone(&scenario));
+                let played = Rc::clone(&state);
+                let scenario = Rc::clone(&scenario);
                 let end = session.run_node(cores, |client| async move {
                     let playing = scenario.resume(client, played, what);
                     let Some((how, after, aim)) = crash else { return playing.await };
@@ -193,7 +195,8 @@ impl Scenario {
         while let Some((due, second)) = rounds.get(state.next.get()) {
             wait_until(begin_s + due).await;
             if let Some((_, selector, range)) = self.deleted.as_ref().filter(|at| at.0 == *second) {
-                let (start, end) = (begin_s + range.start(), begin_s + range.end());
+                let start = begin_s + range.start();
+                let end = begin_s + range.end();
                 let path = format!(
                     "/api/v1/admin/tsdb/delete_series?match[]={selector}&start={start}&end={end}"
                 );
@@ -225,7 +228,8 @@ impl Scenario {
     /// Creates the namespaces. False if the node ended meanwhile.
     async fn create(&self, client: &mut Client, state: &Progress) -> bool {
         for namespace in &self.namespaces {
-            let (path, body) = ("/api/v1/services/m3db/namespace", namespace.body());
+            let path = "/api/v1/services/m3db/namespace";
+            let body = namespace.body();
             let Ok(response) = client.post(path, body.as_bytes()).await else { return false };
             // The response to an earlier attempt may have been lost.
             assert!([200, 409].contains(&response.status), "{}", response.text());

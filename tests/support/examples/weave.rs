@@ -79,7 +79,8 @@ fn arm(mutant: &str, body: &str) -> String {
 
 /// The text in pieces: what stands between bodies, and bodies, in turns.
 fn pieces(text: &str) -> Vec<&str> {
-    let (mut all, mut done) = (Vec::new(), 0);
+    let mut all = Vec::new();
+    let mut done = 0;
     while let Some(body) = first_body(&text[done..]) {
         all.extend([&text[done..done + body.start], &text[done + body.start..done + body.end]]);
         done += body.end;
@@ -90,7 +91,8 @@ fn pieces(text: &str) -> Vec<&str> {
 
 /// The lines between the braces of the first function that has some.
 fn first_body(text: &str) -> Option<Range<usize>> {
-    let (mut start, mut indent) = (0, None);
+    let mut start = 0;
+    let mut indent = None;
     for line in text.split_inclusive('\n') {
         start += line.len();
         let code = line.trim();

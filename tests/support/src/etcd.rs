@@ -60,11 +60,14 @@ impl Etcd {
         options: &[String],
         client: &[String],
     ) -> Option<Self> {
-        let (etcd, etcdctl) = (peer("etcd")?, peer("etcdctl")?);
+        let etcd = peer("etcd")?;
+        let etcdctl = peer("etcdctl")?;
         let members =
             (0..count).map(|_| Member { port: own_port(), peers: own_port(), child: None });
-        let (members, dir) = (members.collect(), TempDir::new(name));
-        let (options, client) = (options.to_vec(), client.to_vec());
+        let members = members.collect();
+        let dir = TempDir::new(name);
+        let options = options.to_vec();
+        let client = client.to_vec();
         let mut all = Self { etcd, etcdctl, dir, members, options, client, scheme };
         (0..count).for_each(|member| all.spawn(member));
         all.wait();

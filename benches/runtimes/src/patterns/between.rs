@@ -118,7 +118,8 @@ async fn wake_each_other<R: Runtime>(core: usize, port: Port<Vec<ReplyTo<()>>>, 
         let left = Rc::new(Cell::new(TASKS));
         let all_awake = Rc::new(Cell::new(Some(all_awake)));
         for sleep in sleeps {
-            let (left, all_awake) = (Rc::clone(&left), Rc::clone(&all_awake));
+            let left = Rc::clone(&left);
+            let all_awake = Rc::clone(&all_awake);
             R::spawn(async move {
                 sleep.await.expect("the other core wakes everyone");
                 left.set(left.get() - 1);

@@ -37,10 +37,13 @@ async fn measure<R: Runtime>(path: PathBuf, writers: usize, size: Size) {
     }
     let mut log = R::open(&path).await.expect("the file can be written past the page cache");
     let record = vec![0xa5; RECORD_BYTES];
-    let (mut frame, mut waiting) = (Vec::new(), Vec::new());
-    let (mut offset, mut records) = (0, 0);
+    let mut frame = Vec::new();
+    let mut waiting = Vec::new();
+    let mut offset = 0;
+    let mut records = 0;
     let span = size.span(Duration::from_millis(1500));
-    let (begun, cpu_ns) = (Instant::now(), process_cpu_ns());
+    let begun = Instant::now();
+    let cpu_ns = process_cpu_ns();
     while begun.elapsed() < span {
         port.recv_batch(&mut waiting, writers).await;
         frame.clear();

@@ -32,7 +32,8 @@ pub(super) fn run<R: Runtime>(size: Size) -> Result<(), String> {
         }
     });
     R::run(1, move |_| {
-        let (bound, threads) = (bound.clone(), threads.clone());
+        let bound = bound.clone();
+        let threads = threads.clone();
         Box::pin(async move {
             let _ = threads.send(rustix::thread::gettid().as_raw_nonzero().get());
             R::serve(bound).await;
@@ -49,7 +50,8 @@ fn send_requests(server: i32, address: SocketAddr, size: Size) -> io::Result<()>
     let mut streams = (0..CONNECTIONS).map(connect).collect::<io::Result<Vec<_>>>()?;
     for (name, bytes) in [("64 B", 64), ("32 KiB", 32 << 10)] {
         rounds(&mut streams, bytes, size.span(Duration::from_millis(200)))?;
-        let (begun, cpu_ns) = (Instant::now(), thread_cpu_ns(server));
+        let begun = Instant::now();
+        let cpu_ns = thread_cpu_ns(server);
         let requests = rounds(&mut streams, bytes, size.span(Duration::from_secs(1)))?;
         let cpu_us = (thread_cpu_ns(server) - cpu_ns) / 1e3;
         let rate = requests as f64 / begun.elapsed().as_secs_f64();
@@ -62,7 +64,8 @@ fn send_requests(server: i32, address: SocketAddr, size: Size) -> io::Result<()>
 /// Sends on all connections, then reads from all, again and again.
 fn rounds(streams: &mut [TcpStream], bytes: usize, span: Duration) -> io::Result<usize> {
     let mut message = vec![0x5a; bytes];
-    let (begun, mut requests) = (Instant::now(), 0);
+    let begun = Instant::now();
+    let mut requests = 0;
     while begun.elapsed() < span {
         streams.iter_mut().try_for_each(|stream| stream.write_all(&message))?;
         streams.iter_mut().try_for_each(|stream| stream.read_exact(&mut message))?;
@@ -134,7 +137,8 @@ async fn work<R: Runtime>(span: Duration) {
 
 /// How late a timer of the busy core is.
 async fn beat<R: Runtime>(span: Duration) -> Worst {
-    let (begun, mut worst) = (Instant::now(), Worst::default());
+    let begun = Instant::now();
+    let mut worst = Worst::default();
     while begun.elapsed() < span {
         let slept = Instant::now();
         R::sleep(BEAT).await;
@@ -145,7 +149,8 @@ async fn beat<R: Runtime>(span: Duration) -> Worst {
 
 /// How long the busy core takes to respond to another core.
 async fn ping<R: Runtime>(port: m3_io::mesh::Port<ReplyTo<()>>, span: Duration) -> Worst {
-    let (begun, mut worst) = (Instant::now(), Worst::default());
+    let begun = Instant::now();
+    let mut worst = Worst::default();
     while begun.elapsed() < span {
         let sent = Instant::now();
         let (ping, pong) = oneshot();
@@ -159,7 +164,8 @@ async fn ping<R: Runtime>(port: m3_io::mesh::Port<ReplyTo<()>>, span: Duration) 
 
 /// How long the busy core takes to accept a connection and to respond on it.
 fn connect_again_and_again(address: SocketAddr, span: Duration) -> Worst {
-    let (begun, mut worst) = (Instant::now(), Worst::default());
+    let begun = Instant::now();
+    let mut worst = Worst::default();
     while begun.elapsed() < span {
         let sent = Instant::now();
         let exchanged = TcpStream::connect(address).and_then(|mut stream| {

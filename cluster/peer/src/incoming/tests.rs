@@ -11,7 +11,8 @@ const MAX: usize = 4 << 20;
 fn read(bytes: &[u8], random: &mut Random) -> Result<Vec<Message>, FrameError> {
     let mut incoming = Incoming::new();
     incoming.agree(1, MAX);
-    let (mut found, mut rest) = (Vec::new(), bytes);
+    let mut found = Vec::new();
+    let mut rest = bytes;
     while !rest.is_empty() {
         let mut buffer = incoming.buffer();
         let room = buffer.capacity() - buffer.len();
@@ -40,7 +41,8 @@ fn messages_arrive_whole_however_they_were_cut() {
     for _ in 0..20 {
         let mut outgoing = Outgoing::new();
         outgoing.agree(1);
-        let (mut sent, mut bytes) = (Vec::new(), Vec::new());
+        let mut sent = Vec::new();
+        let mut bytes = Vec::new();
         for number in 1..=random.below(12_u64) + 1 {
             let message = message(&mut random, number);
             outgoing.push(message.clone());
@@ -77,7 +79,8 @@ fn a_flipped_bit_never_gives_another_message() {
 }
 
 fn frame(kind: Kind, number: u64, body: &[u8], is_continued: bool) -> Vec<u8> {
-    let (length, body_crc) = (body.len() as u32, crc32c::crc32c(body));
+    let length = body.len() as u32;
+    let body_crc = crc32c::crc32c(body);
     let head = Head { version: 1, kind, is_continued, length, body_crc, number, time_left_ms: 0 };
     [&head.encode(), body].concat()
 }

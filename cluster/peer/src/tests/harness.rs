@@ -125,8 +125,11 @@ impl TestNode {
         let server = PeerListener::new(me, options, handle, |_, _| panic!("it has one core"));
         let listener = TcpListener::bind(addr, net::Options::default()).unwrap();
         let addr = listener.local_addr();
-        let (stop, ended) = (Gate::new(), Gate::new());
-        let (serving, stopping, end) = (Rc::clone(&server), stop.clone(), ended.clone());
+        let stop = Gate::new();
+        let ended = Gate::new();
+        let serving = Rc::clone(&server);
+        let stopping = stop.clone();
+        let end = ended.clone();
         spawn(async move {
             serving.listen(listener, Duration::from_secs(10), stopping).await.unwrap();
             end.close();
@@ -207,7 +210,8 @@ impl Cores {
         }
         let any = "127.0.0.1:0".parse().unwrap();
         let listener = TcpListener::bind(any, net::Options::default()).unwrap();
-        let (addr, first) = (listener.local_addr(), Rc::clone(&listeners.borrow()[0]));
+        let addr = listener.local_addr();
+        let first = Rc::clone(&listeners.borrow()[0]);
         spawn(async move { first.listen(listener, Duration::ZERO, Gate::new()).await.unwrap() });
         Self { addr, listeners }
     }

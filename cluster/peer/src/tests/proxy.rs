@@ -31,7 +31,8 @@ impl Proxy {
     pub(super) fn start(to: SocketAddr) -> Self {
         let listener =
             TcpListener::bind("127.0.0.1:0".parse().unwrap(), Options::default()).unwrap();
-        let (addr, faults) = (listener.local_addr(), Rc::new(Faults::default()));
+        let addr = listener.local_addr();
+        let faults = Rc::new(Faults::default());
         let theirs = Rc::clone(&faults);
         spawn(async move {
             while let Ok((near, _)) = listener.accept().await {

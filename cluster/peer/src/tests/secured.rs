@@ -27,9 +27,11 @@ fn both(peer: &TestNode, links: &Links, theirs: &(String, String), ours: &(Strin
 
 #[test]
 fn links_with_tls_carry_the_same_requests() {
-    let (theirs, ours) = (certificate(), certificate());
+    let theirs = certificate();
+    let ours = certificate();
     on_sockets(|_| {
-        let (theirs, ours) = (theirs.clone(), ours.clone());
+        let theirs = theirs.clone();
+        let ours = ours.clone();
         async move {
             let peer = TestNode::start("b", Options::default());
             let links = links_to(&[&peer]);
@@ -45,9 +47,11 @@ fn links_with_tls_carry_the_same_requests() {
 
 #[test]
 fn a_node_without_the_right_certificate_gets_no_request() {
-    let (theirs, ours) = (certificate(), certificate());
+    let theirs = certificate();
+    let ours = certificate();
     on_sockets(|_| {
-        let (theirs, ours) = (theirs.clone(), ours.clone());
+        let theirs = theirs.clone();
+        let ours = ours.clone();
         async move {
             let peer = TestNode::start("b", Options::default());
             let plain = links_to(&[&peer]);

@@ -82,8 +82,10 @@ impl Channel {
         builder.reset_stream_duration(Duration::MAX);
         let shaken = builder.enable_push(false).handshake(PolledStream::new(stream)).await;
         let (requests, connection) = shaken.map_err(not_sent)?;
-        let (ended, calls) = (Gate::new(), Semaphore::new(usize::MAX));
-        let (end, in_flight) = (ended.clone(), calls.clone());
+        let ended = Gate::new();
+        let calls = Semaphore::new(usize::MAX);
+        let end = ended.clone();
+        let in_flight = calls.clone();
         spawn(async move {
             let drained = async {
                 end.closed().await;
@@ -126,7 +128,9 @@ impl Channel {
         let request = request.body(()).map_err(not_sent)?;
         let mut requests = self.requests.clone().ready().await.map_err(not_sent)?;
         let (response, outgoing) = requests.send_request(request, false).map_err(not_sent)?;
-        let (head, incoming, of) = (Some(response), BytesMut::new(), PhantomData);
+        let head = Some(response);
+        let incoming = BytesMut::new();
+        let of = PhantomData;
         Ok((outgoing, Responses { head, body: None, incoming, of }))
     }
 }
@@ -247,7 +251,8 @@ mod tests {
     fn messages_are_taken_whole_and_in_order() {
         let sent = [1, 300, i64::MAX].map(|id| LeaseRequest { id });
         let all: Vec<u8> = sent.iter().flat_map(|message| frame(message).to_vec()).collect();
-        let (mut incoming, mut came) = (BytesMut::new(), Vec::new());
+        let mut incoming = BytesMut::new();
+        let mut came = Vec::new();
         for byte in all {
             incoming.put_u8(byte);
             while let Some(message) = take(&mut incoming).unwrap() {

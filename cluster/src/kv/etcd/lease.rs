@@ -51,7 +51,8 @@ async fn keep(kv: EtcdKv, pass: Pass, id: i64, mut valid: Monotonic, ttl: Durati
             let called = kv.client.link.call::<LeaseResponse>(method, &request, Retry::Always);
             match timeout(until(valid), called).await {
                 Ok(Ok(renewed)) if renewed.ttl > 0 => {
-                    (valid, pause) = (valid_until(sent, ttl), ttl / 3);
+                    valid = valid_until(sent, ttl);
+                    pause = ttl / 3;
                 }
                 // etcd no longer knows the lease, or it has expired.
                 Ok(Ok(_)) | Err(_) => return,

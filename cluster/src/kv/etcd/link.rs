@@ -98,10 +98,12 @@ impl Link {
         let mut chance = time::wall_ns().unsigned_abs();
         // Nodes begin at different endpoints.
         let mut next = chance as usize % endpoints.len();
-        let (mut failed, mut pause) = (0, PAUSE_MIN);
+        let mut failed = 0;
+        let mut pause = PAUSE_MIN;
         let mut rotations: Vec<_> = endpoints.iter().map(|_| Rotation::default()).collect();
         loop {
-            let (endpoint, rotation) = (&endpoints[next], &mut rotations[next]);
+            let endpoint = &endpoints[next];
+            let rotation = &mut rotations[next];
             next = (next + 1) % endpoints.len();
             let begun = time::now();
             match self.connect(endpoint, rotation).await {
@@ -114,7 +116,8 @@ impl Link {
                     ended.closed().await;
                     self.channel.take();
                     if time::now().since(begun) > PAUSE_MIN {
-                        (failed, pause) = (0, PAUSE_MIN);
+                        failed = 0;
+                        pause = PAUSE_MIN;
                         continue;
                     }
                     // Accepting and hanging up is no better than not accepting.

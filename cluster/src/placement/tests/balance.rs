@@ -69,8 +69,10 @@ fn replica_sets(placement: &Placement) -> usize {
 }
 
 fn assert_even(placement: &Placement) {
-    let (nodes, cores) = (per_node(placement), per_core(placement, 32));
-    let (count, shards) = (placement.instances.len(), placement.shards);
+    let nodes = per_node(placement);
+    let cores = per_core(placement, 32);
+    let count = placement.instances.len();
+    let shards = placement.shards;
     assert!(nodes <= 1.1 && cores <= 1.25, "{count} nodes, {shards} shards: {nodes}, {cores}");
 }
 
@@ -149,7 +151,8 @@ fn figures_of_scale() {
             replica_sets(&placement),
             replica_sets(&dealt(nodes, nodes, shards)),
         );
-        let (new, old) = (vec![node(nodes, nodes + 1)], vec![node(0, 1).id]);
+        let new = vec![node(nodes, nodes + 1)];
+        let old = vec![node(0, 1).id];
         let replace = Operation::Replace { leaving: old.clone(), candidates: new.clone() };
         let operations = [
             ("add", Operation::Add(new)),

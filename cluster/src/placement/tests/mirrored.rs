@@ -38,7 +38,8 @@ fn joiners(tier: &Placement) -> Vec<String> {
 /// Finishes all moves, checks the shard sets, and describes them as `members:shards`.
 fn settle(mut tier: Placement) -> String {
     while let Some(id) = joiners(&tier).pop() {
-        let (shards, left) = (joining(&tier, &id), tier.copies_left());
+        let shards = joining(&tier, &id);
+        let left = tier.copies_left();
         finish(&mut tier, &id, &shards);
         tier.check_moves(&tier).unwrap();
         assert_eq!(tier.copies_left(), left - shards.len());
@@ -128,7 +129,8 @@ fn any_sequence_of_operations_keeps_the_data_and_ends_with_whole_sets() {
                 2 => replace(&one.id, nodes(&format!("{letter}{}", one.isolation_group))),
                 3 => Operation::Cancel(vec![one.id.clone()]),
                 _ => {
-                    let (id, mut shards) = (one.id.clone(), joining(&tier, &one.id));
+                    let id = one.id.clone();
+                    let mut shards = joining(&tier, &one.id);
                     shards.truncate(1 + random.below(8_usize));
                     finish(&mut tier, &id, &shards);
                     continue;

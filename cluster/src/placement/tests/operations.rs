@@ -181,10 +181,13 @@ fn an_instance_that_never_came_up_can_be_replaced_or_removed() {
 
 fn random_operation(random: &mut Random, placement: &Placement, fresh: &str) -> Operation {
     let ids: Vec<&String> = placement.instances.keys().collect();
-    let (some, other) = (random.of(&ids).clone(), random.of(&ids).clone());
+    let some = random.of(&ids).clone();
+    let other = random.of(&ids).clone();
     let mut draw =
         |id: &str| instance(id, &random.below(7_u32).to_string(), 1 + random.below(3_u32));
-    let (new, second, changed) = (draw(fresh), draw(&format!("{fresh}+")), draw(&some));
+    let new = draw(fresh);
+    let second = draw(&format!("{fresh}+"));
+    let changed = draw(&some);
     match random.below(12) {
         0 | 1 => Operation::Add(vec![new]),
         2 => Operation::Add(vec![new, second]),
@@ -243,7 +246,8 @@ fn random_operations_and_steps_keep_the_invariants() {
     let mut random = Random::new("random_operations_and_steps_keep_the_invariants");
     let mut applied = 0;
     for round in 0..150 {
-        let (shards, replicas) = (random.of(&[1, 7, 12, 64, 100]), 1 + random.below(3_i64));
+        let shards = random.of(&[1, 7, 12, 64, 100]);
+        let replicas = 1 + random.below(3_i64);
         let first = nodes(&"abcdef"[..3 + random.below(4_usize)]);
         let mut placement = init(PlacementKind::Sharded, &first, shards, replicas).unwrap();
         first.iter().skip(random.below(2)).for_each(|one| placement.mark_available(&one.id));
@@ -252,7 +256,8 @@ fn random_operations_and_steps_keep_the_invariants() {
             match placement.apply(&operation, "", true, 0) {
                 Ok(next) => {
                     check_step(&placement, &operation, &next);
-                    (placement, applied) = (next, applied + 1);
+                    placement = next;
+                    applied += 1;
                 }
                 Err(
                     error @ (BadChange::Invalid(

@@ -96,7 +96,8 @@ fn groups_count_as_shards_do() {
             touched.insert(random.below(topology.shard_count()));
         }
         let mut acks = Acks::new(&topology, level, touched.clone());
-        let (mut acked, mut failed) = (Vec::<&str>::new(), Vec::<&str>::new());
+        let mut acked = Vec::<&str>::new();
+        let mut failed = Vec::<&str>::new();
         let nodes: Vec<&str> = topology.instances().map(|id| &**id).collect();
         for _ in 0..random.below(12_u32) {
             let node = nodes[random.below(nodes.len())];

@@ -225,7 +225,8 @@ mod tests {
 
     #[test]
     fn a_move_is_stuck_only_without_a_node_that_it_needs() {
-        let (three, raised) = (view(&["a", "b", "c"], 3, 0), view(&["a", "b"], 3, 0));
+        let three = view(&["a", "b", "c"], 3, 0);
+        let raised = view(&["a", "b"], 3, 0);
         assert_eq!(problem_without(&three, "c"), None, "a dead node can be replaced");
         assert!(problem_without(&three, "d").unwrap().contains("that node is down"));
         for view in [three, raised, view(&["b"], 1, 0)] {
@@ -236,7 +237,8 @@ mod tests {
 
     #[test]
     fn a_freeze_a_stall_or_an_old_epoch_is_a_problem_if_it_lasts() {
-        let (copying, frozen) = (view(&["a", "b"], 2, 0), view(&["a", "b"], 2, EPOCH));
+        let copying = view(&["a", "b"], 2, 0);
+        let frozen = view(&["a", "b"], 2, EPOCH);
         let problems = status(&frozen, 40, |_| Some(healthy())).problems;
         assert!(problems.concat().contains("frozen for 40 s"), "{problems:?}");
 

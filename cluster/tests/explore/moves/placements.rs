@@ -93,7 +93,8 @@ fn extend(all: &mut Vec<History>, placements: &[Placement], left: Case) -> u8 {
     let topologies: Vec<_> = placements.iter().map(|one| Topology::new(one).unwrap()).collect();
     let epochs: Vec<_> = topologies.iter().map(Topology::epoch).collect();
     assert!(epochs.is_sorted_by(|earlier, later| earlier < later), "epochs {epochs:?}");
-    let (number, last) = (all.len(), placements.len() - 1);
+    let number = all.len();
+    let last = placements.len() - 1;
     let mut rules = [Rules::default(); EPOCHS_MAX];
     for (epoch, topology) in topologies.iter().enumerate() {
         rules[epoch] = Rules::new(topology, &epochs);
@@ -101,7 +102,8 @@ fn extend(all: &mut Vec<History>, placements: &[Placement], left: Case) -> u8 {
     }
     all.push(History { rules, epoch: last as u8, after: Default::default() });
     for change in CHANGES {
-        let (mut next, mut left) = (placements[last].clone(), left);
+        let mut next = placements[last].clone();
+        let mut left = left;
         if apply(change, &mut next, &mut left).is_some() {
             let longer = extend(all, &[placements, &[next]].concat(), left);
             all[number].after[change as usize] = Some(longer);
@@ -135,7 +137,8 @@ fn apply(change: Change, placement: &mut Placement, left: &mut Case) -> Option<(
         }
         Change::Freeze => only_if(placement.freeze(&moving?.to, &[SHARD], NOW_NS))?,
         Change::Finish => {
-            let (joiner, frozen_at) = (&moving?.to, moving?.frozen_at?);
+            let joiner = &moving?.to;
+            let frozen_at = moving?.frozen_at?;
             assert!(!placement.finish(joiner, &[(SHARD, frozen_at - 1)], NOW_NS));
             assert!(placement.finish(joiner, &[(SHARD, frozen_at)], NOW_NS));
         }

@@ -151,7 +151,8 @@ impl<'a> Transition<'a> {
 
     /// The freeze that `node` works on as a joiner, and the sources that count for it.
     fn round(&self, node: u8) -> Option<(u8, Members)> {
-        let (rules, Round { freeze, sources }) = (self.adopted(node), self.state.round);
+        let rules = self.adopted(node);
+        let Round { freeze, sources } = self.state.round;
         let frozen_at = rules.frozen_at?;
         only_if(rules.joiner? == node)?;
         let is_of_this_move = freeze.is_some_and(|epoch| self.rules(epoch).joiner == Some(node));
@@ -182,7 +183,8 @@ impl<'a> Transition<'a> {
     }
 
     fn finish(&mut self) -> Option<()> {
-        let (freeze, current) = (self.state.finishing.take()?, self.history.current());
+        let freeze = self.state.finishing.take()?;
+        let current = self.history.current();
         let is_same_move = current.joiner == self.rules(freeze).joiner;
         if current.frozen_at == Some(freeze)
             || self.case.has(SeededBug::FinishWithoutCompare) && is_same_move
@@ -195,7 +197,8 @@ impl<'a> Transition<'a> {
     /// A node may skip epochs, so only the cutovers tell it that it did not always serve.
     fn adopt(&mut self, node: u8, epoch: u8) -> Option<()> {
         only_if(self.epoch(node) < epoch && epoch <= self.history.epoch)?;
-        let (before, at) = (self.adopted(node), node as usize);
+        let before = self.adopted(node);
+        let at = node as usize;
         self.state.epochs[at] = epoch;
         self.state.bootstrapped[at] = Members::NONE;
         let keeps_positions = before.last_gains[at] == self.rules(epoch).last_gains[at]
@@ -209,7 +212,8 @@ impl<'a> Transition<'a> {
 
     fn discard_positions(&mut self, node: u8) {
         if self.case.digest_reader == Some(node) {
-            (self.state.positions, self.state.unread) = (Members::NONE, Members::NONE);
+            self.state.positions = Members::NONE;
+            self.state.unread = Members::NONE;
         }
     }
 
@@ -342,7 +346,8 @@ impl<'a> Transition<'a> {
         }
         if self.state.write.acks.len() >= self.rules(epoch).write_quorum {
             // What is still on its way would only add copies.
-            (self.state.is_acknowledged, self.state.write) = (true, Write::default());
+            self.state.is_acknowledged = true;
+            self.state.write = Write::default();
         }
         Some(())
     }

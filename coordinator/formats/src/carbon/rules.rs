@@ -157,7 +157,8 @@ impl Rules {
         if documents.is_empty() {
             return Ok(Self::default());
         }
-        let (mut rules, mut targets) = (Vec::new(), Vec::new());
+        let mut rules = Vec::new();
+        let mut targets = Vec::new();
         for (number, document) in (1..).zip(documents) {
             let reject = |why| RuleError { rule: number, why };
             let matches = read_matches(document).map_err(reject)?;

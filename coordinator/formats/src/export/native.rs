@@ -37,7 +37,8 @@ impl Decimal {
         let digits = number.bytes().filter(u8::is_ascii_digit);
         let mut digits = digits.fold(0, |all, digit| all * 10 + i64::from(digit - b'0'));
         while digits != 0 && (digits % 10 == 0 || exponent < EXPONENT_MIN) {
-            (digits, exponent) = (digits / 10, exponent + 1);
+            digits /= 10;
+            exponent += 1;
         }
         (digits != 0)
             .then_some(Self { digits: if value < 0.0 { -digits } else { digits }, exponent })
@@ -56,12 +57,14 @@ pub fn put_header(out: &mut Vec<u8>) {
 
 /// Appends a block with the first of `points`, which are in order of time, and returns how many.
 pub fn put_block(out: &mut Vec<u8>, labels: &Labels, points: &[(i64, f64)]) -> usize {
-    let (mut decimals, mut range) = (Vec::new(), None);
+    let mut decimals = Vec::new();
+    let mut range = None;
     for (_, value) in points.iter().take(BLOCK_SAMPLES_MAX) {
         let decimal = Decimal::of(*value);
         if let Some(decimal) = decimal {
             let (low, high) = range.unwrap_or((i32::MAX, i32::MIN));
-            let (low, high) = (low.min(decimal.exponent), high.max(decimal.magnitude()));
+            let low = low.min(decimal.exponent);
+            let high = high.max(decimal.magnitude());
             if high - low > DIGITS_MAX {
                 break;
             }

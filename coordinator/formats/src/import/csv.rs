@@ -262,7 +262,8 @@ impl Parser {
             }
         }
         self.write_series(table)?;
-        let (ms, mut start) = (ns.div_euclid(NS_PER_MS), 0);
+        let ms = ns.div_euclid(NS_PER_MS);
+        let mut start = 0;
         for ((_, value), end) in self.values.iter().zip(&self.series_ends) {
             let series = &self.series[start..*end];
             rows.push(series, &[ms], &[*value]);
@@ -290,13 +291,14 @@ impl Parser {
 
     /// Checks that the row has the table's columns.
     fn check_shape(&self, table: &Table) -> Result<(), Fault> {
-        let (row, options) = (&self.row, &self.options);
+        let row = &self.row;
+        let options = &self.options;
         if let Some(flaw) = row.flaw {
             return Err(Fault::malformed(table::describe(flaw, options)));
         }
         let is_named = |column: &Column| *column != Column::Unnamed;
-        let (wanted, found) =
-            (table.columns.iter().rposition(is_named).map_or(0, |at| at + 1), row.len());
+        let wanted = table.columns.iter().rposition(is_named).map_or(0, |at| at + 1);
+        let found = row.len();
         if found < wanted {
             return Err(Fault::malformed(format!("expected {wanted} columns, found {found}")));
         }
@@ -312,7 +314,8 @@ impl Parser {
         } else {
             "a cell with a separator or a decimal comma in it needs quotes".to_owned()
         };
-        let (number, cell) = (at + 1, shown(row.get(at)));
+        let number = at + 1;
+        let cell = shown(row.get(at));
         Err(Fault::malformed(format!(
             "column {number} has {cell}, but no name in the header: {advice}"
         )))
@@ -371,7 +374,8 @@ impl Parser {
     }
 
     fn number_error(&self, table: &Table, at: usize, error: NumberError) -> RowError {
-        let (text, hint) = (self.row.get(at).trim(), |value| self.options.hint("decimal", value));
+        let text = self.row.get(at).trim();
+        let hint = |value| self.options.hint("decimal", value);
         let name = table.header.as_ref().map(|header| shown(header.get(at)));
         let cell = format!("{} in column {}", shown(text), name.unwrap_or((at + 1).to_string()));
         match error {
@@ -428,7 +432,8 @@ fn check_zones(cell: &str, ns: i64, table: &Table, options: &Options) -> Result<
 }
 
 fn time_error(cell: &str, error: TimeError, options: &Options) -> RowError {
-    let (cell, hint) = (shown(cell), |name, value| options.hint(name, value));
+    let cell = shown(cell);
+    let hint = |name, value| options.hint(name, value);
     let format = |value| match options.columns {
         Some(_) => hint("format", "...") + ",N:time:" + value,
         None => hint("time-format", value),

@@ -43,7 +43,8 @@ impl Parser {
         labels.clear();
         times_ms.clear();
         values.clear();
-        let (mut json, mut histograms) = (Json(line), Vec::new());
+        let mut json = Json(line);
+        let mut histograms = Vec::new();
         let mut missing = [Some("metric"), Some("values"), Some("timestamps")];
         json.object(|json, key| {
             let place = match key {
@@ -75,7 +76,8 @@ impl Parser {
                 "the key {key:?} is missing: a line has \"metric\", \"values\" and \"timestamps\""
             )));
         }
-        let (count, times) = (values.len() + histograms.len(), times_ms.len());
+        let count = values.len() + histograms.len();
+        let times = times_ms.len();
         if count != times {
             return Err(Fault::malformed(format!(
                 "there are {count} values, but {times} timestamps"
@@ -223,7 +225,9 @@ impl<'a> Json<'a> {
     /// Reads pairs of an index and a count.
     fn buckets(&mut self, buckets: &mut Buckets) -> Result<(), Fault> {
         self.list(|json| {
-            let (start, mut index, mut counts) = (Self(json.0), None, 0);
+            let start = Self(json.0);
+            let mut index = None;
+            let mut counts = 0;
             json.list(|json| {
                 let Some(index) = index else {
                     return json.integer("a bucket's index").map(|read| index = Some(read));
@@ -259,7 +263,8 @@ impl<'a> Json<'a> {
             let Some(end) = memchr::memchr2(b'"', b'\\', self.0.as_bytes()) else {
                 return Err(Self("").expected("a closing quote"));
             };
-            let (plain, is_last) = (&self.0[..end], self.0.as_bytes()[end] == b'"');
+            let plain = &self.0[..end];
+            let is_last = self.0.as_bytes()[end] == b'"';
             self.0 = &self.0[end + 1..];
             if is_last && unescaped.is_empty() {
                 return Ok(Cow::Borrowed(plain));

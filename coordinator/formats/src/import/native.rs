@@ -106,7 +106,9 @@ impl Parser {
     /// Reads the columns of a block, and returns the exponent of its values.
     fn decode(&mut self, mut block: &[u8]) -> Option<i16> {
         let rest = &mut block;
-        let (first_ms, last_ms, first_value) = (signed(rest)?, signed(rest)?, signed(rest)?);
+        let first_ms = signed(rest)?;
+        let last_ms = signed(rest)?;
+        let first_value = signed(rest)?;
         let count = unsigned(rest).filter(|count| (1..=BLOCK_SAMPLES_MAX).contains(count))?;
         let scale = i16::try_from(signed(rest)?).ok()?;
         let [time_kind, value_kind, precision_bits] = take(rest)?;

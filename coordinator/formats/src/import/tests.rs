@@ -18,7 +18,8 @@ pub(super) struct Contents {
 
 fn read_pieces(layout: &Layout, bytes: &[u8], piece: usize, limits: Limits) -> Contents {
     let mut reader = Reader::new(layout.clone(), Encoding::Identity, limits);
-    let (mut rows, mut found) = (Rows::default(), Contents::default());
+    let mut rows = Rows::default();
+    let mut found = Contents::default();
     let mut pieces = bytes.chunks(piece);
     loop {
         match reader.read(&mut rows) {

@@ -43,8 +43,15 @@ pub(super) struct PlainLines<'a> {
 
 impl<'a> PlainLines<'a> {
     pub(super) fn new(key: &'a FingerprintKey, precision: Precision, now: Timestamp) -> Self {
-        let (measurement, fields, scratch) = Default::default();
-        Self { key, precision, now, measurement, fields, ending: (b"\n", now), scratch }
+        Self {
+            key,
+            precision,
+            now,
+            measurement: Default::default(),
+            fields: Vec::new(),
+            ending: (b"\n", now),
+            scratch: Default::default(),
+        }
     }
 
     /// Adds the samples of the line at the front of `body` and returns the rest. `None` if the line
@@ -59,7 +66,8 @@ impl<'a> PlainLines<'a> {
             self.fields.clear();
         }
         let (tags, rest) = rest.split_at(memchr::memchr3(b' ', b'\\', b'\n', rest)?);
-        let (mut rest, mut count) = (rest.strip_prefix(b" ")?, 0);
+        let mut rest = rest.strip_prefix(b" ")?;
+        let mut count = 0;
         loop {
             if !self.fields.get(count).is_some_and(|field| begins_with(rest, field.key)) {
                 self.learn_field(count, rest)?;

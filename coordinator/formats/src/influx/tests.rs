@@ -256,7 +256,8 @@ fn known_series_are_read_alike_without_their_labels() {
             let spread = random.of(&[3, 6, 100]);
             body += random.of(&series[..spread.min(series.len())]);
             for at in 0..=random.below(3_usize) {
-                let (whole, places) = (random.below(100_000_u64), random.below(14_usize));
+                let whole = random.below(100_000_u64);
+                let places = random.below(14_usize);
                 let fraction = random.next() % 10_u64.pow(places as u32);
                 let decimal = format!("{whole}.{fraction:0places$}");
                 let usual = random.of(&keys[..spread.min(keys.len())]);
@@ -268,7 +269,8 @@ fn known_series_are_read_alike_without_their_labels() {
             body.push('\n');
         }
         let [with_labels, without] = [Naming::Both(&key), Naming::Names(&key)].map(|naming| {
-            let (mut batch, limits) = (WriteBatch::default(), DecodeLimits::default());
+            let mut batch = WriteBatch::default();
+            let limits = DecodeLimits::default();
             let to = Output { batch: &mut batch, naming };
             let contents = decode(body.as_bytes(), Precision::default(), NOW, limits, to).unwrap();
             let samples = batch.samples.as_slice().iter();

@@ -36,7 +36,8 @@ impl ResourceLabels {
     /// Classifies the attributes of a resource.
     pub(super) fn new(attributes: &[Bytes], promoted: &[String]) -> Self {
         let mut target = Self::default();
-        let (mut name, mut namespace) = (None, None);
+        let mut name = None;
+        let mut namespace = None;
         for attribute in attributes {
             // An invalid attribute does not affect the resource's others.
             let Ok((key, value)) = pair(attribute) else { continue };
@@ -161,7 +162,8 @@ pub(super) fn pair(attribute: &[u8]) -> Result<(&str, Cow<'_, str>), LabelError>
     if let Some((key, value)) = short_pair(attribute) {
         return Ok((text(key)?, text(value)?.into()));
     }
-    let (mut key, mut value) = ("", Cow::Borrowed(""));
+    let mut key = "";
+    let mut value = Cow::Borrowed("");
     let mut reader = Reader::new(attribute);
     while let Some(field) = reader.next().map_err(LabelError::Malformed)? {
         match (field.number, field.value) {

@@ -51,7 +51,8 @@ impl Export<'_> {
     }
 
     fn count_exemplars(&mut self, messages: &[Bytes]) {
-        let (all, count) = (&mut self.read.contents.exemplars, messages.len() as u64);
+        let all = &mut self.read.contents.exemplars;
+        let count = messages.len() as u64;
         *all = all.saturating_add(count);
     }
 }

@@ -153,7 +153,8 @@ static MAP: Schema = &[("values", 1, Kind::Message(&KEY_VALUE))];
 /// Converts a JSON document to the protobuf message.
 pub(super) fn to_protobuf(body: &[u8]) -> Result<Vec<u8>, FormatError> {
     if body.len() > JSON_BYTES_MAX {
-        let (bytes, hint) = (body.len(), "protobuf may be larger");
+        let bytes = body.len();
+        let hint = "protobuf may be larger";
         return Err(FormatError::JsonTooLarge { bytes, limit: JSON_BYTES_MAX, hint });
     }
     let mut state = State::default();

@@ -109,7 +109,8 @@ fn unit_names(unit: &str) -> (String, String) {
             None => words(unit).collect::<Vec<_>>().join("_"),
         }
     };
-    let (main, per) = (name(main, &UNITS), name(per, &UNITS_PER));
+    let main = name(main, &UNITS);
+    let per = name(per, &UNITS_PER);
     (main, if per.is_empty() { per } else { format!("per_{per}") })
 }
 

@@ -133,7 +133,8 @@ impl Export<'_> {
     /// names tells that there are none.
     pub(super) fn shared_points(&mut self, request: &[u8]) -> Result<SharedPoints, FormatError> {
         let mut shared = SharedPoints::default();
-        let (mut frames, mut scopes) = (Vec::new(), HashMap::new());
+        let mut frames = Vec::new();
+        let mut scopes = HashMap::new();
         for field in messages(request) {
             let (1, resource) = field? else { continue };
             for field in messages(resource) {

@@ -31,7 +31,10 @@ pub(super) const fn fields_of(data: u64) -> (u64, Option<u64>) {
 /// The range of a point's attributes, if they are contiguous, and whether it has exemplars.
 fn survey(data: u64, point: &[u8]) -> Option<(Range<usize>, bool)> {
     let (attributes, exemplars) = fields_of(data);
-    let (mut reader, mut span, mut has_exemplars, mut at) = (Reader::new(point), 0..0, false, 0);
+    let mut reader = Reader::new(point);
+    let mut span = 0..0;
+    let mut has_exemplars = false;
+    let mut at = 0;
     while let Some(field) = reader.next().ok()? {
         if field.number == attributes {
             let start =

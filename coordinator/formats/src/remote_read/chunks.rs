@@ -172,7 +172,8 @@ impl XorFloat {
             return out.push(0, 1);
         }
         // Five bits hold the number of leading zeros.
-        let (leading, trailing) = (changed.leading_zeros().min(31), changed.trailing_zeros());
+        let leading = changed.leading_zeros().min(31);
+        let trailing = changed.trailing_zeros();
         if let Some((before, after)) = self.window
             && leading >= before
             && trailing >= after
@@ -222,7 +223,8 @@ fn of_floats(points: &[(i64, f64)]) -> Chunk {
     let mut out = Bits { bytes: vec![0; 2], free: 0 };
     out.varint(zigzag(first_ms));
     out.push(first.to_bits(), 64);
-    let (mut time, mut value) = (DeltaOfDelta::new(first_ms), XorFloat::new(first));
+    let mut time = DeltaOfDelta::new(first_ms);
+    let mut value = XorFloat::new(first);
     for (index, &(ms, next)) in points[1..].iter().enumerate() {
         let differs = time.next(ms);
         match (index, differs) {
@@ -367,7 +369,8 @@ fn put_layout(out: &mut Bits, first: &Histogram, layout: &Layout) {
 fn put_zero_threshold(out: &mut Bits, threshold: f64) {
     const EXPONENT_BIAS: i64 = 1022;
     let bits = threshold.to_bits();
-    let (exponent, fraction) = ((bits >> 52).cast_signed() - EXPONENT_BIAS, bits << 12);
+    let exponent = (bits >> 52).cast_signed() - EXPONENT_BIAS;
+    let fraction = bits << 12;
     if threshold == 0.0 {
         out.push(0, 8);
     } else if fraction == 0 && (-242..=11).contains(&exponent) {
@@ -410,8 +413,10 @@ fn put_integers(out: &mut Bits, histograms: &[(i64, Histogram)], layout: &Layout
     out.uint(integer(first.zero_count));
     out.push(first.sum.to_bits(), 64);
     let begin = |count: f64| DeltaOfDelta::new(integer(count).cast_signed());
-    let (mut time, mut sum) = (DeltaOfDelta::new(*first_ms), XorFloat::new(first.sum));
-    let (mut count, mut zeros) = (begin(first.count), begin(first.zero_count));
+    let mut time = DeltaOfDelta::new(*first_ms);
+    let mut sum = XorFloat::new(first.sum);
+    let mut count = begin(first.count);
+    let mut zeros = begin(first.zero_count);
     let mut buckets: Vec<DeltaOfDelta> = steps(first).into_iter().map(DeltaOfDelta::new).collect();
     buckets.iter().for_each(|bucket| out.int(bucket.value));
     for (ms, histogram) in &histograms[1..] {

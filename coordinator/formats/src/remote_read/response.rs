@@ -104,7 +104,8 @@ pub fn sampled_series<A: Account>(message: &[u8], account: &mut A) -> Result<Ser
     account.charge(count, count * size_of::<(i64, f64)>())?;
     series.points.reserve_exact(count);
     for sample in messages(message, 2) {
-        let (mut reader, mut point) = (Reader::new(sample?), (0, 0.0));
+        let mut reader = Reader::new(sample?);
+        let mut point = (0, 0.0);
         while let Some(field) = reader.next().map_err(ResponseError::Malformed)? {
             match (field.number, field.value) {
                 (1, Value::Fixed64(bits)) => point.1 = f64::from_bits(bits),
@@ -166,7 +167,8 @@ impl<'a> Frame<'a> {
         if checksum != crc32c::crc32c(message).to_be_bytes() {
             return Err(ResponseError::Malformed("a frame has a wrong checksum"));
         }
-        let (mut reader, mut query) = (Reader::new(message), 0);
+        let mut reader = Reader::new(message);
+        let mut query = 0;
         while let Some(field) = reader.next().map_err(ResponseError::Malformed)? {
             if let (2, Value::Varint(number)) = (field.number, field.value) {
                 query = number;
@@ -193,7 +195,9 @@ pub fn add_chunk<A: Account>(
     series: &mut Series,
     account: &mut A,
 ) -> Result<(), A::Error> {
-    let (mut reader, mut encoding, mut data) = (Reader::new(chunk), 0, &[][..]);
+    let mut reader = Reader::new(chunk);
+    let mut encoding = 0;
+    let mut data = &[][..];
     while let Some(field) = reader.next().map_err(ResponseError::Malformed)? {
         match (field.number, field.value) {
             (3, Value::Varint(number)) => encoding = number,

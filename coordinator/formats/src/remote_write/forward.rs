@@ -29,7 +29,8 @@ pub fn append_floats(message: &mut Vec<u8>, labels: &[u8], times_ms: &[i64], val
     message.extend_from_slice(labels);
     for (ms, value) in times_ms.iter().zip(values) {
         // Assembled in an array, so that the message grows once for each sample.
-        let (mut field, len) = ([0; SAMPLE_BYTES + 10], SAMPLE_BYTES + timestamp_bytes(*ms));
+        let mut field = [0; SAMPLE_BYTES + 10];
+        let len = SAMPLE_BYTES + timestamp_bytes(*ms);
         field[..3].copy_from_slice(&[0x12, len as u8 - 2, 0x09]);
         field[3..11].copy_from_slice(&value.to_le_bytes());
         field[11] = 0x10;
@@ -46,7 +47,8 @@ pub fn append_floats(message: &mut Vec<u8>, labels: &[u8], times_ms: &[i64], val
 
 /// Appends a series of native histograms to a message.
 pub fn append_histograms(message: &mut Vec<u8>, labels: &[u8], histograms: &[(i64, Histogram)]) {
-    let (mut series, mut one) = (labels.to_vec(), Vec::new());
+    let mut series = labels.to_vec();
+    let mut one = Vec::new();
     for (ms, histogram) in histograms {
         one.clear();
         histogram::encode(*ms, histogram, &mut one);
@@ -130,7 +132,8 @@ pub fn split(body: &[u8]) -> Option<Halves> {
     let (first, second) = all.split_at(all.len() / 2);
     let share_a_series = first.last()?.0 == second.first()?.0;
     let encode = |half: &[(&[u8], &[u8])]| {
-        let (mut message, mut count) = (Vec::new(), 0);
+        let mut message = Vec::new();
+        let mut count = 0;
         for (labels, samples) in half {
             put_bytes(&mut message, SERIES, &[*labels, *samples].concat());
             count += fields(samples).count() as u64;
@@ -166,8 +169,8 @@ mod tests {
         [(i64::MIN, 1.0), (-1, -0.0), (127, 2.5), (128, f64::INFINITY), (1_798_000_000_000, 3.0)];
 
     fn message(names: &[&str], samples: &[(i64, f64)]) -> Vec<u8> {
-        let (mut message, (times_ms, values)): (_, (Vec<_>, Vec<_>)) =
-            (Vec::new(), samples.iter().copied().unzip());
+        let mut message = Vec::new();
+        let (times_ms, values): (Vec<_>, Vec<_>) = samples.iter().copied().unzip();
         for name in names {
             let labels = Labels::from_pairs([("__name__", *name)]).unwrap();
             append_floats(&mut message, labels.as_bytes(), &times_ms, &values);

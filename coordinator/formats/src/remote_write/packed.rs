@@ -60,7 +60,8 @@ impl PackedReader {
                 return (pass.read == filled && before + filled == declared).then_some(());
             }
             let dropped = window.slide(pass.read);
-            (before, pass.read) = (before + dropped, pass.read - dropped);
+            before += dropped;
+            pass.read -= dropped;
         }
     }
 }
@@ -109,7 +110,9 @@ impl Pass<'_> {
 /// Reads a series that has labels and then native histograms or exemplars, nothing else.
 #[cold]
 fn others(frame: &[u8], key: &FingerprintKey, batch: &mut WriteBatch) -> Option<()> {
-    let (mut labels, mut fingerprint, mut has_exemplar) = (0, None, false);
+    let mut labels = 0;
+    let mut fingerprint = None;
+    let mut has_exemplar = false;
     let mut reader = Reader::new(frame);
     loop {
         let begin = reader.position();

@@ -134,7 +134,8 @@ impl Walk<'_> {
                 return false;
             }
         }
-        let (labels, before) = (frame.len() - rest.len(), self.samples.len());
+        let labels = frame.len() - rest.len();
+        let before = self.samples.len();
         let series = series_at(start, labels);
         while (1..=LABEL_BLOCK_BYTES_MAX).contains(&labels) && self.claim_one().is_ok() {
             let Some((timestamp, value_bits)) = take_usual_sample(&mut rest) else { break };
@@ -205,7 +206,8 @@ impl Walk<'_> {
             // The same stale marker ends a series of floats or of histograms.
             (Some(timestamp), Ok(None)) => {
                 *self.histogram_markers += 1;
-                let (series, value_bits) = (series_at(offset, labels), STALE_NAN_BITS);
+                let series = series_at(offset, labels);
+                let value_bits = STALE_NAN_BITS;
                 self.samples.push(Sample { series, timestamp, value_bits });
                 return Ok(());
             }
@@ -218,7 +220,8 @@ impl Walk<'_> {
         };
         let begin = self.gathered.len();
         histogram.encode(self.gathered);
-        let (bytes, limit) = (self.gathered.len(), self.gathered_max);
+        let bytes = self.gathered.len();
+        let limit = self.gathered_max;
         if bytes > limit {
             return Err(FormatError::ContentTooLarge { bytes: Some(bytes), limit });
         }
@@ -232,7 +235,9 @@ impl Walk<'_> {
     /// The position of the label fields of `frame`: in the body if they are contiguous there,
     /// otherwise in the copy after it.
     fn labels(&mut self, start: usize, frame: &[u8]) -> Result<(usize, usize), FormatError> {
-        let (mut first, mut end, mut together) = (0, 0, true);
+        let mut first = 0;
+        let mut end = 0;
+        let mut together = true;
         let mut reader = Reader::new(frame);
         loop {
             let before = reader.position();
@@ -240,7 +245,8 @@ impl Walk<'_> {
             let Field { number: 1, value: Value::Bytes(_) } = field else { continue };
             let plain_tag = frame[before] == 0x0a;
             if end == 0 {
-                (first, together) = (before, plain_tag);
+                first = before;
+                together = plain_tag;
             } else {
                 together = together && plain_tag && end == before;
             }

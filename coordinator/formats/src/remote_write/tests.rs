@@ -85,7 +85,8 @@ fn packed(body: &[u8]) -> bool {
 fn usual(count: usize) -> Vec<u8> {
     let mut writer = WriteRequestWriter::default();
     for n in 0..count {
-        let (name, pod) = (format!("metric_{}", n / 7), format!("pod-{n:06x}"));
+        let name = format!("metric_{}", n / 7);
+        let pod = format!("pod-{n:06x}");
         let path = "/x".repeat(n * 13 % if n % 50 == 0 { 1900 } else { 150 });
         let value = if n % 3 == 0 { 0.0 } else { n as f64 * 1.7 };
         let pairs = [("__name__", name.as_str()), ("path", &path), ("pod", &pod)];
@@ -460,7 +461,8 @@ fn random_frame(random: &mut Random) -> Vec<u8> {
         fields.push(([3, 4, 77][random.below(3)], sample(TS, 4.0)));
     }
     if random.below(5) == 0 && fields.len() > 1 {
-        let (a, b) = (random.below(fields.len()), random.below(fields.len()));
+        let a = random.below(fields.len());
+        let b = random.below(fields.len());
         fields.swap(a, b);
     }
     let mut frame = Vec::new();
@@ -471,7 +473,9 @@ fn random_frame(random: &mut Random) -> Vec<u8> {
 #[test]
 fn fast_and_strict_agree_on_random_and_mutated_bodies() {
     let mut random = Random::or_seed("fast_and_strict_agree", 0x9e37_79b9_7f4a_7c15);
-    let (mut agreed, mut rejected, mut found_out) = (0, 0, 0);
+    let mut agreed = 0;
+    let mut rejected = 0;
+    let mut found_out = 0;
     for round in 0..20_000 {
         let frames: Vec<_> = (0..1 + random.below(4)).map(|_| random_frame(&mut random)).collect();
         let mut message = request(&frames);

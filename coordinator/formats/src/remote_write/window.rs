@@ -106,12 +106,16 @@ impl<'a> Window<'a> {
     /// The fast loop: stops at an element that is long, reads its own output, or is near the end.
     #[inline(never)]
     fn usual_elements(&mut self) {
-        let (bytes, mut filled, mut elements) = (&mut *self.bytes, self.filled, self.elements);
+        let bytes = &mut *self.bytes;
+        let mut filled = self.filled;
+        let mut elements = self.elements;
         while filled < FILL
             && let Some([first, rest @ ..]) = elements.first_chunk::<{ 1 + ELEMENT_MAX }>()
         {
-            let (tag, kind) = (TAGS[usize::from(*first)], usize::from(first & 3));
-            let (len, offset) = (usize::from(tag.len), tag.offset([rest[0], rest[1]]));
+            let tag = TAGS[usize::from(*first)];
+            let kind = usize::from(first & 3);
+            let len = usize::from(tag.len);
+            let offset = tag.offset([rest[0], rest[1]]);
             let Some(from) = filled.checked_sub(offset).filter(|_| offset >= len) else { break };
             let Some(earlier) = bytes[from..].first_chunk() else { break };
             let moved = *select_unpredictable(kind == 0, rest, earlier);
@@ -121,7 +125,8 @@ impl<'a> Window<'a> {
             let used = select_unpredictable(kind == 0, usize::from(first >> 2) + 1, kind);
             elements = &elements[1 + used..];
         }
-        (self.filled, self.elements) = (filled, elements);
+        self.filled = filled;
+        self.elements = elements;
     }
 
     fn literal(&mut self, tag: u8, rest: &'a [u8]) -> Option<()> {
@@ -135,7 +140,8 @@ impl<'a> Window<'a> {
         }
         let (text, rest) = rest.split_at_checked(len)?;
         self.bytes[self.filled..].get_mut(..len)?.copy_from_slice(text);
-        (self.filled, self.elements) = (self.filled + len, rest);
+        self.filled += len;
+        self.elements = rest;
         Some(())
     }
 

@@ -159,10 +159,12 @@ impl Tables {
 /// Where the symbols at the front of a message end. `None` if there are none, or too many.
 fn symbols_end(message: &[u8]) -> Option<usize> {
     let mut reader = Reader::new(message);
-    let (mut end, mut count) = (0, 0_usize);
+    let mut end = 0;
+    let mut count = 0_usize;
     while message.get(end) == Some(&SYMBOL_TAG) {
         reader.next().ok()??;
-        (end, count) = (reader.position(), count.saturating_add(1));
+        end = reader.position();
+        count = count.saturating_add(1);
     }
     (1..=SYMBOLS_MAX).contains(&count).then_some(end)
 }
@@ -340,7 +342,8 @@ fn usual(frame: &[u8]) -> Option<(&[u8], Timestamp, u64, i64)> {
     let mut start_ms = 0;
     if *len == 23 {
         let ([0x18, start @ ..], after) = rest.split_first_chunk::<7>()? else { return None };
-        (start_ms, rest) = (time_of(start)?.to_ms(), after);
+        start_ms = time_of(start)?.to_ms();
+        rest = after;
     }
     match rest {
         [] => {}

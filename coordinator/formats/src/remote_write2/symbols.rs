@@ -67,7 +67,10 @@ impl<'a> Symbols<'a> {
                         return Err(malformed("more than a million symbols"));
                     }
                     let text = std::str::from_utf8(text).ok();
-                    let (smaller_than, name, start, len) = (NONE, NONE, 0, 0);
+                    let smaller_than = NONE;
+                    let name = NONE;
+                    let start = 0;
+                    let len = 0;
                     symbols.push(Symbol { text, smaller_than, name, start, len });
                 }
                 Some(Field { number: 5, value: Value::Bytes(_) }) => {}
@@ -119,7 +122,9 @@ impl<'a> Symbols<'a> {
     /// Writes the canonical labels that `refs` mean to `out`.
     pub(super) fn write_labels(&mut self, refs: &[u8], out: &mut Vec<u8>) -> Result<(), BadLabels> {
         out.clear();
-        let (mut rest, mut before, mut count) = (refs, None, 0_usize);
+        let mut rest = refs;
+        let mut before = None;
+        let mut count = 0_usize;
         while !rest.is_empty() {
             let (name, value) = self.pair(&mut rest)?;
             let is_usual = count < LABELS_PER_SERIES_MAX
@@ -128,7 +133,8 @@ impl<'a> Symbols<'a> {
             if !is_usual {
                 return self.write_unusual(refs, out);
             }
-            (before, count) = (Some(name), count.saturating_add(1));
+            before = Some(name);
+            count = count.saturating_add(1);
         }
         if count == 0 {
             return Err(LabelError::None.into());
@@ -166,7 +172,8 @@ impl<'a> Symbols<'a> {
             out.extend_from_slice(&self.encoded[start..start.saturating_add(len as usize)]);
             return Ok(true);
         }
-        let (name, text) = (self.text(name)?, self.text(value)?);
+        let name = self.text(name)?;
+        let text = self.text(value)?;
         if name.is_empty()
             || text.is_empty()
             || name.len().max(text.len()) > LABEL_LITERAL_BYTES_MAX
@@ -179,7 +186,8 @@ impl<'a> Symbols<'a> {
         // A value that several names have is remembered for the first only.
         if known == NONE && self.encoded.len().saturating_add(field.len()) <= ENCODED_BYTES_MAX {
             let narrow = |n: usize| u32::try_from(n).unwrap_or(NONE);
-            let (start, len) = (narrow(self.encoded.len()), narrow(field.len()));
+            let start = narrow(self.encoded.len());
+            let len = narrow(field.len());
             self.encoded.extend_from_slice(field);
             self.symbols[value] = Symbol { name: number, start, len, ..self.symbols[value] };
         }
@@ -188,14 +196,17 @@ impl<'a> Symbols<'a> {
 
     /// The slow path of [`Self::write_labels`], for labels that are unsorted or invalid.
     fn write_unusual(&self, refs: &[u8], out: &mut Vec<u8>) -> Result<(), BadLabels> {
-        let (mut rest, mut pairs) = (refs, Vec::new());
+        let mut rest = refs;
+        let mut pairs = Vec::new();
         while !rest.is_empty() {
             if pairs.len() > LABELS_PER_SERIES_MAX {
-                let (count, max) = (pairs.len(), LABELS_PER_SERIES_MAX);
+                let count = pairs.len();
+                let max = LABELS_PER_SERIES_MAX;
                 return Err(LabelError::TooMany { count, max }.into());
             }
             let (name, value) = self.pair(&mut rest)?;
-            let (name, value) = (self.text(name)?, self.text(value)?);
+            let name = self.text(name)?;
+            let value = self.text(value)?;
             // A label without a value does not exist, as in version 1.
             if name.is_empty() || !value.is_empty() {
                 pairs.push((name, value));

@@ -93,7 +93,8 @@ fn repeated_requests_use_the_cached_fingerprints() {
     let body = |round: i64, first: i64| {
         let mut writer = Request2Writer::default();
         for n in first..first + 500 {
-            let (name, pod) = (format!("metric_{}", n / 7), format!("pod-{n:06x}"));
+            let name = format!("metric_{}", n / 7);
+            let pod = format!("pod-{n:06x}");
             let pairs = [("__name__", name.as_str()), ("job", "a"), ("pod", &pod)];
             writer.push(&pairs, &[(TS + round, n as f64)]);
         }

@@ -111,7 +111,8 @@ impl<'a> ValueGroups<'a> {
             && let Some((_, values)) = cut(after, b':').filter(|(more, _)| !more.contains(&b'|'))
         {
             let name_len = line.len().saturating_sub(values.len()).saturating_sub(1);
-            (name, rest) = (&line[..name_len], values);
+            name = &line[..name_len];
+            rest = values;
         }
         Ok((name, Self { rest: Some(rest) }))
     }
@@ -127,7 +128,10 @@ impl<'a> ValueGroups<'a> {
             b"s" => (Kind::Set, false),
             _ => return Err(LineError::Kind),
         };
-        let (rate, tags, time, is_dogstatsd) = (1.0, [].as_slice(), None, false);
+        let rate = 1.0;
+        let tags = [].as_slice();
+        let time = None;
+        let is_dogstatsd = false;
         let mut part = ValueGroup { values, kind, is_in_ms, rate, tags, time, is_dogstatsd };
         while end == Some(b'|') {
             let field;

@@ -43,7 +43,8 @@ impl Sink for Calls {
 }
 
 fn read(statsd: &mut Statsd, lines: &str) -> (Vec<String>, Counts) {
-    let (mut calls, mut counts) = (Calls::default(), Counts::default());
+    let mut calls = Calls::default();
+    let mut counts = Counts::default();
     statsd.read_lines(lines.as_bytes(), &mut calls, &mut counts);
     (calls.0, counts)
 }

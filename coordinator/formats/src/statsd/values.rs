@@ -79,7 +79,8 @@ fn replay(
 ) -> Result<(), WireError> {
     // A timer's values are the only allocation, and take no more memory than their encoding.
     let from = &mut Reader::new(bytes, usize::MAX);
-    let (mut id, mut numbers) = ([].as_slice(), Vec::new());
+    let mut id = [].as_slice();
+    let mut numbers = Vec::new();
     while !from.is_empty() {
         let operation = u8::read(from)?;
         match from.bytes()? {

@@ -44,10 +44,12 @@ fn the_standby_takes_over_after_the_timeout_and_a_gap() {
 
 #[test]
 fn a_term_is_renewed_twice_in_a_timeout() {
-    let (mut election, mut changes) = (Election::default(), 0);
+    let mut election = Election::default();
+    let mut changes = 0;
     for claim in (0..320).flat_map(|s| [claim("a", s, s, s), claim("b", s, s, s)]) {
         if let Some(next) = election.grant(&claim, TIMING) {
-            (election, changes) = (next, changes + 1);
+            election = next;
+            changes += 1;
         }
     }
     assert_eq!((terms(&election), changes), (vec![("a", -5, 334)], 20));
@@ -132,7 +134,8 @@ fn no_claim_changes_the_replica_of_a_time() {
     for _ in 0..100 {
         let mut election = Election::default();
         for now_s in 0..40 {
-            let (replica, oldest_s) = (random.of(&["a", "b", "c"]), random.below(1500_i64) - 1000);
+            let replica = random.of(&["a", "b", "c"]);
+            let oldest_s = random.below(1500_i64) - 1000;
             let newest_s = oldest_s + random.of(&[0, 0, 10, 200]);
             let mut claim = claim(replica, oldest_s, newest_s, now_s * 10);
             claim.marker_ms = random.of(&[None, Some((newest_s + 40) * S)]);
@@ -198,11 +201,12 @@ fn simulate(random: &mut Random, clock_errors_s: [i64; 2], has_delays: bool) -> 
     });
     // It takes a while to tell a clock from a backlog.
     replicas[1].down_until_s = 40;
-    let (mut nodes, mut well_from_s) = (Nodes::default(), 120);
+    let mut nodes = Nodes::default();
+    let mut well_from_s = 120;
     for now_s in 0..1800 {
         if now_s >= well_from_s && random.below(30_u64) == 0 {
-            let (replica, end_s) =
-                (&mut replicas[random.below(2_usize)], now_s + random.below(200_i64));
+            let replica = &mut replicas[random.below(2_usize)];
+            let end_s = now_s + random.below(200_i64);
             match has_delays && random.of(&[true, false]) {
                 true => replica.delayed_until_s = end_s,
                 false => replica.down_until_s = end_s,

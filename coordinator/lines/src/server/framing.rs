@@ -71,7 +71,8 @@ impl Framer {
         if waiting.len() <= most {
             return Frame::Whole(0);
         }
-        (self.searched, self.is_skipping) = (0, true);
+        self.searched = 0;
+        self.is_skipping = true;
         Frame::Skip(waiting.len())
     }
 
@@ -121,7 +122,9 @@ mod tests {
     /// What a stream gives when it arrives in pieces of `size` bytes.
     fn feed(framing: Framing, stream: &[u8], size: usize) -> (Vec<u8>, usize, bool) {
         let mut framer = Framer::new(framing);
-        let (mut whole, mut skipped, mut waiting) = (Vec::new(), 0, Vec::new());
+        let mut whole = Vec::new();
+        let mut skipped = 0;
+        let mut waiting = Vec::new();
         for piece in stream.chunks(size) {
             waiting.extend_from_slice(piece);
             loop {

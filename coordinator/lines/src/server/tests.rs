@@ -48,8 +48,10 @@ where
         let stop = Gate::new();
         let listener = TcpListener::bind(addr(), Options::default()).expect("free");
         let socket = UdpSocket::bind(addr(), Options::default()).expect("free");
-        let (theirs, counts, left, stopped) =
-            (Rc::clone(&handler), Rc::clone(&stats), Rc::clone(&running), stop.clone());
+        let theirs = Rc::clone(&handler);
+        let counts = Rc::clone(&stats);
+        let left = Rc::clone(&running);
+        let stopped = stop.clone();
         world.spawn(async move {
             let framing = Framing::Lines(1000);
             serve_connections(listener, framing, limits, theirs, counts, stopped)
@@ -57,8 +59,10 @@ where
                 .expect("the listener works");
             left.set(left.get() - 1);
         });
-        let (theirs, counts, left, stopped) =
-            (Rc::clone(&handler), Rc::clone(&stats), Rc::clone(&running), stop.clone());
+        let theirs = Rc::clone(&handler);
+        let counts = Rc::clone(&stats);
+        let left = Rc::clone(&running);
+        let stopped = stop.clone();
         world.spawn(async move {
             serve_packets(socket, limits, theirs, counts, stopped).await.expect("it works");
             left.set(left.get() - 1);

@@ -88,7 +88,8 @@ impl Queue {
 
     /// The chunks of the next request.
     fn next(&self) -> Vec<Rc<Chunk>> {
-        let (chunks, mut bytes) = (self.chunks.borrow(), 0);
+        let chunks = self.chunks.borrow();
+        let mut bytes = 0;
         let fits = |chunk: &&Rc<Chunk>| {
             let before = bytes;
             bytes += chunk.bytes();
@@ -139,9 +140,17 @@ impl Forwarder {
         sender: u64,
         store: Rc<LineStore>,
     ) -> Self {
-        let (routes, queues, last_number) = Default::default();
         let sent = Notify::new();
-        Self { owners, settings, sender, store, routes, queues, last_number, sent }
+        Self {
+            owners,
+            settings,
+            sender,
+            store,
+            routes: Default::default(),
+            queues: RefCell::default(),
+            last_number: Cell::default(),
+            sent,
+        }
     }
 
     /// Queues the values that `decode` gives to its sink, for the interval that ends at `end_ns`.
@@ -151,7 +160,8 @@ impl Forwarder {
         (end_ns, edition): (i64, u64),
         decode: impl FnOnce(&mut RoutingSink<&mut Routes>),
     ) -> Vec<Rc<[Rc<Queue>]>> {
-        let (mut routes, mut busy) = (self.routes.borrow_mut(), Vec::new());
+        let mut routes = self.routes.borrow_mut();
+        let mut busy = Vec::new();
         if routes.made_for != Some((end_ns, edition)) {
             *routes = self.route(end_ns, edition);
         }
@@ -189,11 +199,20 @@ impl Forwarder {
         let mut queues = self.queues.borrow_mut();
         queues.retain(|_, queue| queue.is_sending.get() || queue.is_responsive());
         let mut queue_of = |slot: &Slot| {
-            let (chunks, bytes, is_sending, accepted) = Default::default();
-            let new = || Rc::new(Queue { slot: slot.clone(), chunks, bytes, is_sending, accepted });
+            let new = || {
+                Rc::new(Queue {
+                    slot: slot.clone(),
+                    chunks: RefCell::default(),
+                    bytes: Cell::default(),
+                    is_sending: Cell::default(),
+                    accepted: Cell::default(),
+                })
+            };
             Rc::clone(queues.entry(slot.clone()).or_insert_with(new))
         };
-        let (mut routes, mut of_partition, mut known) = (Vec::new(), Vec::new(), BTreeMap::new());
+        let mut routes = Vec::new();
+        let mut of_partition = Vec::new();
+        let mut known = BTreeMap::new();
         for partition in 0..PARTITIONS {
             let slots = self.owners.slots(partition, end_ns - self.settings.interval.0);
             of_partition.push(*known.entry(slots).or_insert_with_key(|slots| {

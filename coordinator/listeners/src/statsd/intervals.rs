@@ -79,7 +79,8 @@ pub(super) struct Intervals {
 
 impl Intervals {
     pub(super) fn new(settings: Settings) -> Self {
-        let (open, partitions) = (BTreeMap::new(), vec![PartitionStatus::default(); PARTITIONS]);
+        let open = BTreeMap::new();
+        let partitions = vec![PartitionStatus::default(); PARTITIONS];
         Self { settings, open, closed_ns: i64::MIN, is_settling: false, partitions }
     }
 
@@ -99,7 +100,8 @@ impl Intervals {
             } else if self.open.len() >= OPEN_MAX {
                 return Err(ChunkError::Backlog);
             }
-            let (values, due_ns) = (vec![0; PARTITIONS], end_ns.max(now_ns) + GRACE.0);
+            let values = vec![0; PARTITIONS];
+            let due_ns = end_ns.max(now_ns) + GRACE.0;
             self.open.insert(end_ns, Interval { untimed: self.settings.untimed(), values, due_ns });
         }
         let Interval { untimed, values, .. } = self.open.get_mut(&end_ns).expect("it is open");
@@ -125,7 +127,8 @@ impl Intervals {
         for (partition, status) in self.partitions.iter_mut().enumerate() {
             status.values = interval.as_ref().map_or(0, |interval| interval.values[partition]);
         }
-        (self.closed_ns, self.is_settling) = (end_ns, true);
+        self.closed_ns = end_ns;
+        self.is_settling = true;
         interval.map_or_else(|| self.settings.untimed(), |interval| interval.untimed)
     }
 

@@ -56,8 +56,13 @@ pub(super) struct Owner {
 
 impl Owner {
     pub(super) fn new(owners: Rc<Owners>, store: Rc<LineStore>) -> Self {
-        let (streams, senders) = Default::default();
-        Self { owners, store, streams, senders, running: Gate::new() }
+        Self {
+            owners,
+            store,
+            streams: RefCell::default(),
+            senders: RefCell::default(),
+            running: Gate::new(),
+        }
     }
 
     /// Adds values to their intervals.
@@ -70,7 +75,8 @@ impl Owner {
         let intervals = self.stream(settings)?;
         let mut intervals = intervals.borrow_mut();
         intervals.settings = settings;
-        let (now, now_ns) = (time::now(), self.store.coordinator.now_ns());
+        let now = time::now();
+        let now_ns = self.store.coordinator.now_ns();
         let mut senders = self.senders.borrow_mut();
         if !senders.contains_key(&request.sender) {
             senders.retain(|_, (_, seen)| now.since(*seen) < SENDER_KEPT_FOR);
@@ -121,7 +127,8 @@ impl Owner {
 
     /// Closes the intervals of a stream as they become due.
     async fn run(self: Rc<Self>, intervals: Rc<RefCell<Intervals>>, pass: Pass) {
-        let (owners, store) = (Rc::clone(&self.owners), Rc::clone(&self.store));
+        let owners = Rc::clone(&self.owners);
+        let store = Rc::clone(&self.store);
         let mut writer = StreamWriter::new(owners, store, Rc::clone(&intervals), pass);
         let mut closes_from_ns = i64::MIN;
         loop {
@@ -145,7 +152,8 @@ impl Owner {
                 None if !is_stopping && closed_ns > now_ns - AGE_MAX.0 => i64::MAX,
                 None => break,
             };
-            let (pause, begun) = (Duration::from_nanos(left_ns.unsigned_abs()), time::now());
+            let pause = Duration::from_nanos(left_ns.unsigned_abs());
+            let begun = time::now();
             race(self.running.closed(), time::sleep(pause.min(CHECK_EVERY))).await;
             // After a stall of the process, the values of that time are still on their way. A
             // second stall does not extend that wait, or an overloaded node would close nothing.

@@ -158,7 +158,9 @@ impl StreamWriter {
     /// Leaves the interval of a partition to others. Returns how many values it had.
     fn give_up(&self, partition: usize) -> u64 {
         let status = &mut self.intervals.borrow_mut().partitions[partition];
-        (status.is_writer, status.is_writing, status.series) = (false, false, 0);
+        status.is_writer = false;
+        status.is_writing = false;
+        status.series = 0;
         std::mem::take(&mut status.values)
     }
 
@@ -181,7 +183,8 @@ impl StreamWriter {
             match step {
                 Step::Wait => {}
                 Step::Skip(stored_ns) => {
-                    (own.stored_ns, own.is_writer) = (stored_ns, false);
+                    own.stored_ns = stored_ns;
+                    own.is_writer = false;
                     pending.remove(partition);
                 }
                 Step::Continue | Step::TakeOver => {
@@ -267,7 +270,9 @@ impl StreamWriter {
         let mut intervals = self.intervals.borrow_mut();
         for (partition, _) in chosen {
             let status = &mut intervals.partitions[*partition];
-            (status.stored_ns, status.is_writer, status.is_writing) = (stored_ns, true, false);
+            status.stored_ns = stored_ns;
+            status.is_writer = true;
+            status.is_writing = false;
         }
         // Another owner has stored these, and its totals count.
         for row in rows.iter().filter(|row| row.is_stored) {
@@ -414,7 +419,8 @@ impl Row {
         }
         // Timestamped values may come out of order, and then replace stored samples.
         if !after.is_empty() && !self.samples.is_timestamped() {
-            (self.is_stored, self.is_unknown) = (true, false);
+            self.is_stored = true;
+            self.is_unknown = false;
         }
     }
 }

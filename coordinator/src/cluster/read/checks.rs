@@ -52,7 +52,8 @@ impl Cluster {
         periods: &[Period],
         deadline: Monotonic,
     ) -> Result<Option<JournalDigest>, ReadError> {
-        let (owners, epoch) = (layout.owners, layout.topology.epoch());
+        let owners = layout.owners;
+        let epoch = layout.topology.epoch();
         let Some(cursors) = self.cursors_in(second, epoch).await? else { return Ok(None) };
         let periods = periods.to_vec();
         let settings = self.settings();

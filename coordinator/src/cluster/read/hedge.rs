@@ -228,7 +228,8 @@ impl<'a, T> Flight<'a, T> {
     /// The silent nodes. If that singles out nobody, the late primaries: they have most of the
     /// work.
     fn suspects(&self) -> Nodes {
-        let (silent, late) = (self.silent_nodes(), self.open_parts());
+        let silent = self.silent_nodes();
+        let late = self.open_parts();
         if silent.is_empty() || late.len() == self.0.len() {
             return late.into_iter().map(|part| part.primary).collect();
         }

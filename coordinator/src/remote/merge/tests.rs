@@ -32,7 +32,8 @@ fn points(first: &[(i64, f64)], later: &[(i64, f64)], is_counter: bool) -> Vec<(
 fn copies_of_stretches_of_a_series_give_the_series() {
     let mut random = Random::new("copies_of_stretches_of_a_series_give_the_series");
     for _ in 0..2000 {
-        let (mut whole, mut ms) = (Series::default(), 0);
+        let mut whole = Series::default();
+        let mut ms = 0;
         for _ in 0..12 {
             ms += 1 + i64::from(random.below(30));
             let value = f64::from(random.below(50));
@@ -46,13 +47,15 @@ fn copies_of_stretches_of_a_series_give_the_series() {
             let from_ms = i64::from(random.below(150));
             from_ms..from_ms + i64::from(random.below(150))
         };
-        let (one, other) = (stretch(), stretch());
+        let one = stretch();
+        let other = stretch();
         let part = |keep: &dyn Fn(i64) -> bool| {
             let mut part = whole.clone();
             retain(&mut part, keep);
             part
         };
-        let (first, later) = (part(&|ms| one.contains(&ms)), part(&|ms| other.contains(&ms)));
+        let first = part(&|ms| one.contains(&ms));
+        let later = part(&|ms| other.contains(&ms));
         let wanted = part(&|ms| one.contains(&ms) || other.contains(&ms));
         let found = merged(first, later, true);
         // A stale marker is not equal to itself.

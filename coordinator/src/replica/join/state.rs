@@ -30,10 +30,12 @@ impl Replica {
         layout: &Rc<Layout>,
         sources: &Sources,
     ) -> Result<(), ReplicaError> {
-        let (reader, copied) = (Reader::of(&self.cluster, Some(Rc::clone(layout))), &self.joiner);
+        let reader = Reader::of(&self.cluster, Some(Rc::clone(layout)));
+        let copied = &self.joiner;
         let now_ms = Timestamp(self.node.now_ns()).to_ms();
         let start_ms = copied.exemplars_ms.get().map_or(0, |ms| ms - EXEMPLARS_OVERLAP.to_ms());
-        let (selectors, end_ms) = (vec![Vec::new()], now_ms.saturating_mul(2));
+        let selectors = vec![Vec::new()];
+        let end_ms = now_ms.saturating_mul(2);
         for (node, shards) in sources {
             for (namespace, _) in self.node.catalog().storage() {
                 let selectors = selectors.clone();

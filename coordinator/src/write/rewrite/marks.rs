@@ -74,10 +74,15 @@ pub(super) struct Marks {
 
 impl Marks {
     pub(super) fn new(count: usize) -> Self {
-        let (exemplars, senders, by_number, by_replica) = Default::default();
         let marks = Vec::with_capacity(count);
-        let rewritten = Rewritten { marks, exemplars, senders, flags: 0, rejection: None };
-        Self { rewritten, by_number, starts: 0, by_replica }
+        let rewritten = Rewritten {
+            marks,
+            exemplars: Default::default(),
+            senders: Vec::new(),
+            flags: 0,
+            rejection: None,
+        };
+        Self { rewritten, by_number: Vec::new(), starts: 0, by_replica: HashMap::default() }
     }
 
     /// The mark of a series with this outcome.
@@ -96,9 +101,11 @@ impl Marks {
         if std::mem::replace(&mut self.starts, outcomes.starts) != outcomes.starts {
             self.by_number.clear();
         }
-        let (replica, senders) = (outcomes.replica(number), &mut self.rewritten.senders);
+        let replica = outcomes.replica(number);
+        let senders = &mut self.rewritten.senders;
         let sender = *self.by_replica.entry(Rc::clone(replica)).or_insert_with(|| {
-            let (oldest, newest) = (Timestamp(i64::MAX), Timestamp(i64::MIN));
+            let oldest = Timestamp(i64::MAX);
+            let newest = Timestamp(i64::MIN);
             senders.push(Sender { replica: Rc::clone(replica), oldest, newest, samples: 0 });
             senders.len() as u32 - 1
         });
@@ -134,7 +141,8 @@ impl Marks {
     fn note(&mut self, mark: u32, (oldest, newest): (Timestamp, Timestamp), samples: u64) {
         self.rewritten.flags |= mark & !NO_SENDER;
         if let Some(sender) = self.rewritten.senders.get_mut((mark & NO_SENDER) as usize) {
-            (sender.oldest, sender.newest) = (sender.oldest.min(oldest), sender.newest.max(newest));
+            sender.oldest = sender.oldest.min(oldest);
+            sender.newest = sender.newest.max(newest);
             sender.samples += samples;
         }
     }
@@ -206,7 +214,9 @@ impl Rewritten {
         if self.flags == 0 && elected.is_none() {
             return removed;
         }
-        let (mut not_elected, mut dropped, mut rejected) = (0, 0, 0);
+        let mut not_elected = 0;
+        let mut dropped = 0;
+        let mut rejected = 0;
         retain_samples(batch, &self.marks, |mark, sample, is_histogram| {
             match (is_taken(mark, sample.timestamp), mark & !NO_SENDER) {
                 (true, 0) => return true,

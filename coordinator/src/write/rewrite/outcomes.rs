@@ -78,7 +78,8 @@ impl<T: Eq + Hash> Interned<T> {
         if let Some(number) = self.numbers.get(&value) {
             return (*number, false);
         }
-        let (number, value) = (self.all.len(), Rc::new(value));
+        let number = self.all.len();
+        let value = Rc::new(value);
         self.numbers.insert(Rc::clone(&value), number);
         self.all.push(value);
         (number, true)
@@ -138,7 +139,9 @@ impl Outcomes {
         if self.known.len() > most {
             self.start_over();
         }
-        (self.period, self.period_begun, self.used) = (self.period.wrapping_add(1), Some(now), 0);
+        self.period = self.period.wrapping_add(1);
+        self.period_begun = Some(now);
+        self.used = 0;
     }
 
     fn start_over(&mut self) {

@@ -16,7 +16,9 @@ fn rules() -> Rules {
         ("replace", "n", "1(.*)", "z"),
         ("replace", "n", ".*[12]", "job"),
     ] {
-        let (action, regex, target_label) = (action.into(), regex.into(), target.into());
+        let action = action.into();
+        let regex = regex.into();
+        let target_label = target.into();
         let source_labels = vec![source.to_owned()];
         let rule = RuleConfig { action, source_labels, regex, target_label, ..Default::default() };
         rules.push(rule).unwrap();
@@ -36,7 +38,8 @@ fn rewriter(bytes_max: usize) -> Rewriter {
 
 /// The label bytes of series `n`. Some are not sorted, and one is too long for a fingerprint.
 fn sent(n: u32) -> Vec<u8> {
-    let (mut bytes, text) = (Vec::new(), n.to_string());
+    let mut bytes = Vec::new();
+    let text = n.to_string();
     let job = if n == 399 { "j".repeat(5000) } else { "j".to_owned() };
     let mut pairs = [("job", job.as_str()), ("n", &text), ("r", ["", "0", "1"][n as usize % 3])];
     if n.is_multiple_of(4) {
@@ -50,7 +53,8 @@ fn sent(n: u32) -> Vec<u8> {
 fn batch(numbers: &[u32]) -> WriteBatch {
     let mut batch = WriteBatch::default();
     for n in numbers {
-        let (series, time) = (batch.series_of_block(&sent(*n)).unwrap(), Timestamp((*n).into()));
+        let series = batch.series_of_block(&sent(*n)).unwrap();
+        let time = Timestamp((*n).into());
         batch.append(series, time, 1.0);
         if n.is_multiple_of(19) {
             assert!(batch.append_histogram(series, time, &Histogram::default()));
@@ -84,15 +88,18 @@ fn stored(rules: &Rules, time: Timestamp) -> Option<Labels> {
 
 #[test]
 fn batches_get_what_the_rules_give_however_little_is_kept() {
-    let (mut random, rules) = (Random::new("rewrite"), rules());
+    let mut random = Random::new("rewrite");
+    let rules = rules();
     for bytes_max in [usize::MAX, 20_000, 1] {
-        let (rewriter, mut known_count) = (rewriter(bytes_max), 0);
+        let rewriter = rewriter(bytes_max);
+        let mut known_count = 0;
         for _ in 0..60 {
             let numbers: Vec<u32> = (0..random.below(40)).map(|_| random.below(400)).collect();
             let rewrite = rewriter
                 .begin(Source { tenant: &[], has_pairs: true, skips_rules: false })
                 .unwrap();
-            let (before, mut after) = (batch(&numbers), batch(&numbers));
+            let before = batch(&numbers);
+            let mut after = batch(&numbers);
             let rewritten = run_here(Driver::Epoll, rewrite.labeled(&mut after)).unwrap();
             let removed = retain(rewritten, &mut after);
             let found = after.samples.iter().map(|(sample, extra)| {
@@ -127,7 +134,8 @@ fn batches_get_what_the_rules_give_however_little_is_kept() {
 
 #[test]
 fn outcomes_are_not_shared_by_tenants_protocols_or_versions() {
-    let (rewriter, tenant) = (rewriter(usize::MAX), [("job".to_owned(), "j".to_owned())]);
+    let rewriter = rewriter(usize::MAX);
+    let tenant = [("job".to_owned(), "j".to_owned())];
     let mut prints = Vec::new();
     for _ in 0..2 {
         for (tenant, has_pairs) in [(&[][..], true), (&tenant, true), (&[], false)] {
@@ -151,9 +159,12 @@ fn outcomes_are_not_shared_by_tenants_protocols_or_versions() {
 
 #[test]
 fn outcomes_are_forgotten_when_most_are_not_used() {
-    let (key, mut outcomes, mut now) = (FingerprintKey::random(), Outcomes::default(), time::now());
+    let key = FingerprintKey::random();
+    let mut outcomes = Outcomes::default();
+    let mut now = time::now();
     let print = |n: u32| key.fingerprint(&n.to_le_bytes()).unwrap();
-    let (outcome, mut entry) = (outcomes.intern((&[], &Labels::default()), None, None), NONE);
+    let outcome = outcomes.intern((&[], &Labels::default()), None, None);
+    let mut entry = NONE;
     outcomes.forget_if_unused(now);
     (0..60_000).for_each(|n| outcomes.add(&mut entry, print(n), outcome));
     for (used, is_kept) in [(0, true), (40_000, true), (20_000, false)] {

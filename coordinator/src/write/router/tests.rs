@@ -293,7 +293,8 @@ fn every_sample_lands_in_its_series_whatever_senders_change() {
     for round in 0..60 {
         // Series come, go, change places, and are replaced by similar ones.
         for _ in 0..random.below(20) {
-            let (a, b) = (random.below(order.len()), random.below(order.len()));
+            let a = random.below(order.len());
+            let b = random.below(order.len());
             match random.below(4) {
                 0 => order.swap(a, b),
                 1 => order[a] = labels(b, ['a', 'b', 'c'][random.below(3)]),
@@ -361,7 +362,8 @@ fn conflicts_are_found_in_any_order_of_series_and_times() {
         }
         let mut share = router.split(&WriteBatch::default(), vec![true]).shares.remove(0);
         for &(ts_ns, series, value_bits) in &sent {
-            let (series, timestamp) = (SeriesRef::ordinal(series), Timestamp(ts_ns));
+            let series = SeriesRef::ordinal(series);
+            let timestamp = Timestamp(ts_ns);
             share.samples.push(Sample { series, timestamp, value_bits });
         }
         let has_other =

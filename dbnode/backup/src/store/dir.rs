@@ -113,7 +113,8 @@ impl Dir {
         throttle: &Throttle,
         take: Sink<'_>,
     ) -> Result<(), BackupError> {
-        let (mut source, mut is_taken) = (Source::open(&self.path.join(name))?, true);
+        let mut source = Source::open(&self.path.join(name))?;
+        let mut is_taken = true;
         let read = each_piece(&mut source, throttle, |piece| {
             take(piece).inspect_err(|_| is_taken = false)
         });
@@ -132,7 +133,8 @@ impl Dir {
         throttle: &Throttle,
     ) -> Result<(), BackupError> {
         let to = self.path.join(name);
-        let (mut source, mut file) = (Source::open(from)?, NewFile::create(&to)?);
+        let mut source = Source::open(from)?;
+        let mut file = NewFile::create(&to)?;
         let mut check = Check::new(entry);
         each_piece(&mut source, throttle, |piece| {
             check.push(piece)?;

@@ -146,7 +146,8 @@ impl S3 {
         part_bytes: u64,
         take: Sink<'_>,
     ) -> Result<Vec<u8>, BackupError> {
-        let (mut check, mut part) = (Check::new(entry), Vec::new());
+        let mut check = Check::new(entry);
+        let mut part = Vec::new();
         each_piece(&mut helper::Source::open(from)?, throttle, |piece| {
             self.keep_lock()?;
             check.push(piece)?;

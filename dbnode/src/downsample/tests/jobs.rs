@@ -36,12 +36,14 @@ fn rules_of(kinds: &[&str]) -> Rules {
 /// Computes a job from stored samples on two nodes, each of which has every other series.
 fn compute(node: &mut Node, job: &WindowJob, values: &mut Values) {
     let config = Arc::clone(node.downsampler.config());
-    let (mut out, mut shares, mut selector) =
-        (Default::default(), Vec::new(), job.selector(&config));
+    let mut out = Default::default();
+    let mut shares = Vec::new();
+    let mut selector = job.selector(&config);
     for look in [Lookback::Near, Lookback::Far] {
         let (Some(matchers), mut far) = (selector, Cover::default()) else { break };
         for half in 0..2 {
-            let (mut builder, mut bytes) = (node.downsampler.begin_job(job).unwrap(), Vec::new());
+            let mut builder = node.downsampler.begin_job(job).unwrap();
+            let mut bytes = Vec::new();
             builder.look = look;
             node.read(&mut builder, &matchers, |ordinal| ordinal % 2 == half, &mut out);
             node.read_history(&mut builder, |ordinal| ordinal % 2 == half, &mut out);
@@ -91,7 +93,8 @@ fn summaries_give_the_values_of_stored_samples_for_any_grouping() {
         }
         let stats = node.downsampler.stats(BEGIN);
         assert!(stats.cached_series > 30, "{kinds:?}: {stats:?}");
-        let (mut values, mut first) = (Values::new(), 1);
+        let mut values = Values::new();
+        let mut first = 1;
         while first <= 90 {
             let last = 90.min(first + i64::from(random.below(4_u32)));
             compute(&mut node, &job(first, last), &mut values);

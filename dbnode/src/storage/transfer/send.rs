@@ -102,7 +102,8 @@ impl Transfers {
         let mut open = Vec::new();
         for file in &sources.files {
             if !wanted.is_all() {
-                let (was_open, read) = (file.opened().is_some(), file.open().await?);
+                let was_open = file.opened().is_some();
+                let read = file.open().await?;
                 if !read.is_mostly_within(wanted, self.state.shared.shards).await {
                     return Ok(None);
                 }
@@ -137,11 +138,13 @@ impl Transfers {
             digests.by_shard.retain(|(shard, _)| wanted.contains(*shard));
         }
         // Another core may number files of `part`.
-        let (part, volume) = (self.own_part(), self.flusher.next_volume());
+        let part = self.own_part();
+        let volume = self.flusher.next_volume();
         let name = BlockName { part, volume, ..files[0].name };
         let target =
             CopyTarget { dir, namespace: block.namespace, name, parts: &[ShardRange::ALL] };
-        let (helper, shards) = (&self.compactor.helper, self.state.shared.shards);
+        let helper = &self.compactor.helper;
+        let shards = self.state.shared.shards;
         let copy = compact::export(helper, shards, (target, wanted), list, files).await?;
         Ok(Some(self.hold(copy.into_iter().collect(), sources)))
     }

@@ -12,7 +12,8 @@ const MEMORY_MAX: usize = 1 << 20;
 
 /// Samples of any kind, which point into a buffer with more than they need.
 pub(in crate::wire) fn request(random: &mut Random) -> StoreSamples {
-    let (mut samples, mut buffer) = (Samples::default(), Vec::new());
+    let mut samples = Samples::default();
+    let mut buffer = Vec::new();
     let mut put = |bytes: &[u8], random: &mut Random| {
         buffer.extend_from_slice(text(random).as_bytes());
         let offset = buffer.len() as u32;
@@ -20,8 +21,10 @@ pub(in crate::wire) fn request(random: &mut Random) -> StoreSamples {
         (offset, bytes.len() as u32)
     };
     // One kind in most requests, each now and then.
-    let (named, extra) = (random.of(&[0, 0, 2, 100]), random.of(&[0, 0, 10, 100]));
-    let (mut name, mut ordinal) = (None, 0);
+    let named = random.of(&[0, 0, 2, 100]);
+    let extra = random.of(&[0, 0, 10, 100]);
+    let mut name = None;
+    let mut ordinal = 0;
     let mut timestamp = Timestamp(1_800_000_000_000_000_000);
     for _ in 0..random.below(300) {
         ordinal += random.of(&[1, 1, 1, 2, 1000]);

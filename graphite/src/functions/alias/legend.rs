@@ -31,10 +31,12 @@ fn push_padded(out: &mut String, text: &str, width: usize) {
 }
 
 pub(super) async fn legend_value(call: &Call<'_>) -> Result<SeriesList> {
-    let (reducer, label) = (call.reducer("valueType")?, call.text("valueType"));
+    let reducer = call.reducer("valueType")?;
+    let label = call.text("valueType");
     let system = call.text("system");
     call.map_input(|series| {
-        let (name, value) = (&series.name, statistic(reducer, &series.values));
+        let name = &series.name;
+        let value = statistic(reducer, &series.values);
         series.name = match system {
             "" => format!("{name} ({label}: {})", fixed(value)),
             _ if value.is_nan() => format!("{name:<20}{label:<5}{:<10}", "None"),
@@ -48,7 +50,8 @@ pub(super) async fn legend_value(call: &Call<'_>) -> Result<SeriesList> {
 pub(super) async fn cacti_style(call: &Call<'_>) -> Result<SeriesList> {
     const COLUMNS: [(&str, Reducer); 3] =
         [(" Current:", Reducer::Last), (" Max:", Reducer::Max), (" Min:", Reducer::Min)];
-    let (system, units) = (call.text("system"), call.text("units"));
+    let system = call.text("system");
+    let units = call.text("units");
     // The width of a value is that of its integer part. M3 and graphite-web differ for a null.
     let width = |value: f64| match system.is_empty() && units.is_empty() {
         true => (value as i64).to_string().len() + 3,
@@ -56,7 +59,8 @@ pub(super) async fn cacti_style(call: &Call<'_>) -> Result<SeriesList> {
         false => with_units(value.trunc() + 0.0, system, units).chars().count(),
     };
     let list = call.input().await?;
-    let (mut name_width, mut widths) = (0, [0; 3]);
+    let mut name_width = 0;
+    let mut widths = [0; 3];
     for series in &list.series {
         call.work(3 * (series.values.len() + units.len()) + series.name.len()).await?;
         name_width = name_width.max(series.name.chars().count());
@@ -81,10 +85,13 @@ pub(super) async fn cacti_style(call: &Call<'_>) -> Result<SeriesList> {
 
 /// Python's `format % value`. `None` unless `format` has at most one conversion, and a known one.
 pub(super) fn format_value(format: &str, value: f64) -> Option<String> {
-    let (mut out, mut rest, mut value) = (String::new(), format, Some(value));
+    let mut out = String::new();
+    let mut rest = format;
+    let mut value = Some(value);
     while let Some((plain, after)) = rest.split_once('%') {
         let end = after.find(|c: char| !c.is_ascii_digit() && !"-+ .".contains(c))?;
-        let (options, conversion) = (&after[..end], after.get(end..=end)?);
+        let options = &after[..end];
+        let conversion = after.get(end..=end)?;
         out.push_str(plain);
         match (options, conversion) {
             ("", "%") => out.push('%'),

@@ -114,7 +114,9 @@ impl NamePattern {
         if !self.is_match(call, name).await? {
             return Ok(name.to_owned());
         }
-        let (mut result, mut end, mut first) = (String::new(), 0, Vec::new());
+        let mut result = String::new();
+        let mut end = 0;
+        let mut first = Vec::new();
         let budget = Budget::default();
         for groups in self.regex.captures_iter(name, &budget) {
             let groups = groups?;

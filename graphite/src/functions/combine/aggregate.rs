@@ -117,7 +117,8 @@ async fn apply_callback(
 
 /// `param` has the nodes.
 pub(super) async fn group_by_nodes(call: &Call<'_>, param: &str) -> Result<SeriesList> {
-    let (nodes, aggregation) = (call.nodes(param), Aggregation::of_m3(call.text("callback")));
+    let nodes = call.nodes(param);
+    let aggregation = Aggregation::of_m3(call.text("callback"));
     if let (Some(aggregation), true) = (aggregation, nodes.is_empty()) {
         return combine_all(call, aggregation).await;
     }

@@ -28,7 +28,8 @@ pub(super) async fn apply_by_node(call: &Call<'_>) -> Result<SeriesList> {
         }
         call.discard(series);
     }
-    let (template, new_name) = (call.text("templateFunction"), call.text("newName"));
+    let template = call.text("templateFunction");
+    let new_name = call.text("newName");
     let mut results = Vec::new();
     for prefix in prefixes {
         let list = call.evaluate(&fill(template, &prefix)?, call.range).await?;
@@ -54,7 +55,8 @@ pub(super) async fn reduce_series(call: &Call<'_>) -> Result<SeriesList> {
     if call.function("reduceFunction").is_none() {
         return Err(call.invalid("reduceFunction", "the name of a function, such as 'asPercent'"));
     }
-    let (node, matchers) = (call.integer("reduceNode"), call.values("reduceMatchers"));
+    let node = call.integer("reduceNode");
+    let matchers = call.values("reduceMatchers");
     let mut groups: BTreeMap<String, Vec<SeriesList>> = BTreeMap::new();
     for series in call.input().await?.series {
         call.work(series.name.len() + 10 * matchers.len()).await?;

@@ -47,7 +47,8 @@ impl<'a> Aggregation<'a> {
     /// What `name` means in the functions that M3 has.
     pub(super) fn of_m3(name: &'a str) -> Option<Self> {
         let name = if name.is_empty() { "sum" } else { name };
-        let (plain, reducer) = (Self::of_graphite_web(name)?, Reducer::parse(name)?);
+        let plain = Self::of_graphite_web(name)?;
+        let reducer = Reducer::parse(name)?;
         let (prefix, method) = match reducer {
             Reducer::Sum => ("sum", plain.method),
             Reducer::Average => ("average", plain.method),
@@ -255,7 +256,9 @@ impl Fold {
 
 /// With commas between them, in their order.
 fn join_distinct<'a>(texts: impl Iterator<Item = &'a str>) -> Result<Arc<str>> {
-    let (mut seen, mut joined, mut last) = (HashSet::default(), String::new(), "");
+    let mut seen = HashSet::default();
+    let mut joined = String::new();
+    let mut last = "";
     for text in texts {
         // The series of one glob share their path expression, which can be long.
         if !text.is_empty() && !std::ptr::eq(text, last) && seen.insert(text) {

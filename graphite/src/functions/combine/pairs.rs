@@ -18,7 +18,8 @@ async fn zip(
 ) -> Result<Series> {
     let grid = common_grid([left.grid(), right.grid()].into_iter())?;
     call.work(left.values.len() + right.values.len()).await?;
-    let (left, right) = (resample(call, left, grid)?, resample(call, right, grid)?);
+    let left = resample(call, left, grid)?;
+    let right = resample(call, right, grid)?;
     let values = left.iter().zip(right.iter()).map(|(&a, &b)| operation(a, b)).collect();
     let mut result = Series::new(name, grid.start_ms, grid.step_ms, values);
     result.x_files_factor = call.default_x_files_factor();
@@ -43,7 +44,8 @@ async fn sum_of(call: &Call<'_>, all: &[Series]) -> Result<Series> {
 }
 
 pub(super) async fn divide_series(call: &Call<'_>) -> Result<SeriesList> {
-    let (mut list, divisors) = (call.input().await?, call.series("divisorSeries").await?.series);
+    let mut list = call.input().await?;
+    let divisors = call.series("divisorSeries").await?.series;
     match &divisors[..] {
         [divisor] => {
             for series in &mut list.series {
@@ -63,7 +65,8 @@ pub(super) async fn divide_series(call: &Call<'_>) -> Result<SeriesList> {
 
 /// The first parameter and `second`, which must have equally many series.
 async fn equal_lists(call: &Call<'_>, second: &str) -> Result<(SeriesList, SeriesList)> {
-    let (left, right) = (call.input().await?, call.series(second).await?);
+    let left = call.input().await?;
+    let right = call.series(second).await?;
     if left.series.len() != right.series.len() {
         let expected = format!("{} series, as in the first list", left.series.len());
         return Err(call.invalid_as(second, format!("{} series", right.series.len()), expected));
@@ -197,7 +200,8 @@ pub(super) async fn weighted_average(call: &Call<'_>) -> Result<SeriesList> {
     let grouping = Grouping::By(call.nodes("nodes"));
     let values = call.group(call.input().await?, &grouping).await?;
     let mut weights = call.group(call.series("seriesListWeight").await?, &grouping).await?;
-    let (mut products, mut used) = (Vec::new(), Vec::new());
+    let mut products = Vec::new();
+    let mut used = Vec::new();
     for (key, mut values) in values {
         // Of several series with one key, the last counts.
         let weight = weights.remove(&key).and_then(|mut weights| weights.pop());
@@ -209,7 +213,8 @@ pub(super) async fn weighted_average(call: &Call<'_>) -> Result<SeriesList> {
     if products.is_empty() {
         return Ok(SeriesList::default());
     }
-    let (products, weights) = (sum_of(call, &products).await?, sum_of(call, &used).await?);
+    let products = sum_of(call, &products).await?;
+    let weights = sum_of(call, &used).await?;
     let mut result = divide(call, &products, &weights).await?;
     result.name = "weightedAverage".to_owned();
     result.tags.set("name", &result.name);

@@ -37,7 +37,8 @@ impl Window {
         values: &mut Vec<f64>,
         reserved_bytes: &mut usize,
     ) -> Result<()> {
-        let (overlap, piece) = (self.points - 1, self.points.max(PIECE_POINTS));
+        let overlap = self.points - 1;
+        let piece = self.points.max(PIECE_POINTS);
         let bytes = values.len().min(piece + overlap) * SCRATCH_BYTES_PER_POINT;
         if bytes > *reserved_bytes {
             call.reserve(bytes - *reserved_bytes)?;
@@ -66,12 +67,14 @@ impl Window {
         let mut results = self.aggregates(values);
         let (head, entering) = values.split_at(self.points - 1);
         let mut present = head.iter().filter(|value| !value.is_nan()).count();
-        let (mut checked, mut is_enough) = (0, false);
+        let mut checked = 0;
+        let mut is_enough = false;
         for ((result, last), first) in results.iter_mut().zip(entering).zip(values) {
             present += usize::from(!last.is_nan());
             // The number rarely changes, and checking it takes a division.
             if present != checked {
-                (checked, is_enough) = (present, meets_factor(present, self.total, self.factor));
+                checked = present;
+                is_enough = meets_factor(present, self.total, self.factor);
             }
             *result = match self.reducer {
                 _ if !is_enough => f64::NAN,
@@ -265,7 +268,8 @@ impl RankSet {
 
     /// The rank, less 1, that has `index` smaller ones in the set.
     fn nth(&self, index: usize) -> usize {
-        let (mut node, mut rest) = (0, index as i32);
+        let mut node = 0;
+        let mut rest = index as i32;
         for bit in (0..self.counts.len().ilog2()).rev() {
             let count = self.counts[node | 1 << bit];
             let is_skipped = count <= rest;

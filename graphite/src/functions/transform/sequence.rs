@@ -16,12 +16,14 @@ fn replace_pairs(series: &mut Series, new: impl Fn(f64, f64) -> f64) {
 /// Replaces each value with `new(last, value, steps)`, where `last` is the last value before it
 /// that is not null, and `steps` the distance from that.
 fn replace_across_gaps(series: &mut Series, new: impl Fn(f64, f64, f64) -> f64) {
-    let (mut last, mut steps) = (f64::NAN, 0.0);
+    let mut last = f64::NAN;
+    let mut steps = 0.0;
     replace(series, |value| {
         steps += 1.0;
         let result = new(last, value, steps);
         if !value.is_nan() {
-            (last, steps) = (value, 0.0);
+            last = value;
+            steps = 0.0;
         }
         result
     });
@@ -125,7 +127,8 @@ pub(super) async fn integral(call: &Call<'_>) -> Result<SeriesList> {
 }
 
 pub(super) async fn integral_by_interval(call: &Call<'_>) -> Result<SeriesList> {
-    let (text, interval_ms) = (call.text("intervalUnit"), interval_ms(call, "intervalUnit")?);
+    let text = call.text("intervalUnit");
+    let interval_ms = interval_ms(call, "intervalUnit")?;
     let naming = Naming::new(call.name(), format!(", {text}")).tag(call.name(), text);
     map_series(call, naming, |series| {
         // In M3, the total never starts again if the interval is less than a step.
@@ -172,7 +175,8 @@ pub(super) async fn non_negative_derivative(call: &Call<'_>) -> Result<SeriesLis
 }
 
 pub(super) async fn per_second(call: &Call<'_>) -> Result<SeriesList> {
-    let (counter, round) = (Counter::new(call), rounding(6));
+    let counter = Counter::new(call);
+    let round = rounding(6);
     map_series(call, Naming::plain("perSecond"), |series| {
         let seconds = series.step_ms as f64 / 1_000.0;
         if counter.min.is_nan() {
@@ -188,11 +192,13 @@ pub(super) async fn per_second(call: &Call<'_>) -> Result<SeriesList> {
 
 /// `sign` is 1 for values above the threshold, and -1 for those below.
 pub(super) async fn sustained(call: &Call<'_>, sign: f64) -> Result<SeriesList> {
-    let (threshold, interval_ms) = (call.float("threshold"), interval_ms(call, "intervalString")?);
+    let threshold = call.float("threshold");
+    let interval_ms = interval_ms(call, "intervalString")?;
     let arguments = format!(", {threshold:.6}, '{}'", call.text("intervalString"));
     let otherwise = threshold - sign * threshold.abs();
     map_series(call, Naming::new(call.name(), arguments), |series| {
-        let (steps_min, mut steps) = (interval_ms / series.step_ms, 0);
+        let steps_min = interval_ms / series.step_ms;
+        let mut steps = 0;
         replace(series, |value| {
             steps = if sign * value >= sign * threshold { steps + 1 } else { 0 };
             if steps >= steps_min { value } else { otherwise }

@@ -64,7 +64,8 @@ impl Admission {
         };
         let reject = |words: String| Err(ApiError::new(ErrorKind::Forbidden, words));
         if !user.permissions.have(permission) {
-            let (name, permissions) = (&user.name, user.permissions);
+            let name = &user.name;
+            let permissions = user.permissions;
             return reject(format!(
                 "this needs the permission \"{permission}\", and {name} has: {permissions}. An \
                  administrator can change that in the file of --web.config.file"

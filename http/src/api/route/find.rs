@@ -51,7 +51,8 @@ impl Api {
         }
         let order = order(request, !texts.is_empty())?;
         let with_case = flag(request, "case_sensitive", true)?;
-        let (likeness, least) = (likeness(request)?, threshold(request)?);
+        let likeness = likeness(request)?;
+        let least = threshold(request)?;
         let sought = FuzzyQuery::new(texts.into_iter(), likeness, least, with_case);
         Ok(Call::Find(FindCall {
             kind,

@@ -63,7 +63,8 @@ pub(super) fn find(path: &str) -> Option<(&'static GraphiteEntry, Target<'_>)> {
     let path = path.strip_suffix('/').unwrap_or(path);
     let at_root = usize::from(!path.starts_with(PREFIX));
     TABLE.iter().find_map(|entry| {
-        let (template, (_, permission)) = (entry.paths[at_root], entry.access());
+        let template = entry.paths[at_root];
+        let (_, permission) = entry.access();
         // The name is the rest of the path, since a tag may contain a slash.
         let id = match template.split_once('{') {
             Some((before, _)) => Some(path.strip_prefix(before).filter(|id| !id.is_empty())?),

@@ -63,7 +63,8 @@ pub(super) fn find(path: &str) -> Option<(&'static RuleEntry, Names<'_>)> {
 }
 
 fn names<'a>(template: &str, path: &'a str) -> Option<Names<'a>> {
-    let (mut expected, mut given) = (template.split('/'), path.split('/'));
+    let mut expected = template.split('/');
+    let mut given = path.split('/');
     let mut names = [None, None];
     let mut free = names.iter_mut();
     loop {

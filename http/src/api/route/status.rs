@@ -140,8 +140,9 @@ impl Api {
             StatusEndpoint::Series => {
                 let most = entries(request)?;
                 let mut options = self.query_options(request, None, LimitParam::Fetch)?;
-                let (storage, timeout, caller) =
-                    (options.storage.pop(), options.timeout, options.caller);
+                let storage = options.storage.pop();
+                let timeout = options.timeout;
+                let caller = options.caller;
                 Ok(Call::Status(StatusCall::Series {
                     day: day(request, now)?,
                     selectors: calls::selectors(request)?,

@@ -199,8 +199,8 @@ fn writes_name_their_format_and_leave_the_body() {
     assert_eq!(write(path, &[snappy, v2]).unwrap().format, Format::RemoteWrite2);
     assert_eq!(write(path, &[zstd, v2]).unwrap_err(), 415);
     let ns = Format::Influx(Precision::default());
-    let (protobuf, gzip) =
-        (("Content-Type", "application/x-protobuf"), ("Content-Encoding", "gzip"));
+    let protobuf = ("Content-Type", "application/x-protobuf");
+    let gzip = ("Content-Encoding", "gzip");
     for (path, headers, format) in [
         ("/api/v1/influxdb/write", [FORM, gzip], ns),
         ("/write", [FORM, gzip], ns),
@@ -318,7 +318,8 @@ fn build_info_names_the_compatible_prometheus_version() {
     let data = &json["data"];
     let version = data["version"].as_str().unwrap();
     let mut numbers = version.split('.').map(|part| part.parse::<u32>().unwrap());
-    let (major, minor) = (numbers.next().unwrap(), numbers.next().unwrap());
+    let major = numbers.next().unwrap();
+    let minor = numbers.next().unwrap();
     assert!((major, minor) >= (3, 0) && numbers.count() == 1, "{version}");
     assert_eq!(
         (&data["application"], &data["applicationVersion"]),

@@ -177,7 +177,8 @@ fn identifier(text: &str) -> (String, &str) {
         let (name, rest) = text.split_at(end);
         return (name.to_owned(), rest);
     };
-    let (mut name, mut is_escaped) = (String::new(), false);
+    let mut name = String::new();
+    let mut is_escaped = false;
     let mut rest = quoted.chars();
     for c in rest.by_ref() {
         match c {
@@ -216,7 +217,8 @@ fn write(
     if let Some(user) = &request.user {
         map = TagMap::with_tenant_labels(map, user);
     }
-    let (metric_type, user) = (metric_type(request)?, request.user.clone());
+    let metric_type = metric_type(request)?;
+    let user = request.user.clone();
     let call = WriteCall { format, encoding, now, map, user, metric_type, options };
     Ok(Call::Write(Box::new(call)))
 }

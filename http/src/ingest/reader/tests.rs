@@ -9,8 +9,15 @@ use m3_metric::{Labels, Permissions, Timestamp, User};
 const NOW: Timestamp = Timestamp(1_700_000_000_987_654_321);
 
 fn call(format: Format) -> WriteCall {
-    let (map, user, metric_type, options) = Default::default();
-    WriteCall { format, encoding: Encoding::Identity, now: NOW, map, user, metric_type, options }
+    WriteCall {
+        format,
+        encoding: Encoding::Identity,
+        now: NOW,
+        map: Default::default(),
+        user: Default::default(),
+        metric_type: Default::default(),
+        options: Default::default(),
+    }
 }
 
 fn up() -> WriteRequestWriter {
@@ -63,7 +70,8 @@ fn labels_of_a_header_are_set_on_every_series() {
 #[test]
 fn a_client_whose_series_are_new_each_time_is_rarely_read_twice() {
     let reader = reader_of_a_node_with_cores();
-    let (call, body) = (call(Format::RemoteWrite), up().body());
+    let call = call(Format::RemoteWrite);
+    let body = up().body();
     for _ in 0..3 {
         let batch = reader.read_known(&call, &body).unwrap();
         assert_eq!((batch.samples.len(), batch.fingerprints.len()), (1, 1));
@@ -134,7 +142,8 @@ fn a_client_of_version_2_is_known_too() {
     let reader = reader_of_a_node_with_cores();
     let mut writer = remote_write2::Request2Writer::default();
     writer.push(&[("__name__", "up")], &[(1_700_000_000_000, 1.0)]);
-    let (call, body) = (call(Format::RemoteWrite2), writer.body());
+    let call = call(Format::RemoteWrite2);
+    let body = writer.body();
     let known = reader.read_known(&call, &body).unwrap();
     assert_eq!((known.samples.len(), known.fingerprints.len()), (1, 1));
     reader.note_known(true);
@@ -155,7 +164,9 @@ fn what_a_remote_write_says_about_its_metrics_is_read() {
     for read in [BodyReader::read, BodyReader::read_strictly] {
         let Body { families, .. } = read(&reader, &call, &body).unwrap();
         let [up] = families.as_slice() else { panic!("one family: {families:?}") };
-        let (kind, help, unit) = (up.metric_type.name(), up.help.as_str(), up.unit.as_str());
+        let kind = up.metric_type.name();
+        let help = up.help.as_str();
+        let unit = up.unit.as_str();
         assert_eq!((up.family.as_str(), kind, help, unit), ("up", "gauge", "Is it there?", "s"));
     }
     // A header names the type where the body does not.

@@ -85,7 +85,8 @@ fn put_histogram(out: &mut Vec<u8>, histogram: &Histogram) {
     if histogram.schema == SCHEMA_CUSTOM {
         // The message has no custom bounds, so they are written as the classic buckets they came
         // from.
-        let (mut below, mut buckets) = (0.0, histogram.positive.iter().peekable());
+        let mut below = 0.0;
+        let mut buckets = histogram.positive.iter().peekable();
         for (index, bound) in (0..).zip(&histogram.bounds) {
             while let Some((_, inside)) = buckets.next_if(|(bucket, _)| *bucket <= index) {
                 below += inside;
@@ -129,7 +130,8 @@ mod tests {
     /// Fields of a message: number, and the number or the length that it has.
     fn fields(message: &[u8]) -> Vec<(u64, u64)> {
         use m3_formats::proto::{Reader, Value};
-        let (mut reader, mut found) = (Reader::new(message), Vec::new());
+        let mut reader = Reader::new(message);
+        let mut found = Vec::new();
         while let Some(field) = reader.next().unwrap() {
             let value = match field.value {
                 Value::Varint(value) | Value::Fixed64(value) => value,
@@ -158,7 +160,8 @@ mod tests {
             sample("b", Some(Histogram::default())),
         ];
         let page = page(Exposition::default(), &samples);
-        let (mut rest, mut kinds) = (&page[..], Vec::new());
+        let mut rest = &page[..];
+        let mut kinds = Vec::new();
         while !rest.is_empty() {
             let len = read_varint(&mut rest).unwrap();
             let (message, after) = rest.split_at(usize::try_from(len).unwrap());

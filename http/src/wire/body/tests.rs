@@ -4,7 +4,8 @@ use super::*;
 
 fn whole(input: &[u8], step: usize, limit: usize) -> Result<(Vec<u8>, usize), WireError> {
     let mut chunked = Chunked::default();
-    let (mut out, mut at) = (Vec::new(), 0);
+    let mut out = Vec::new();
+    let mut at = 0;
     loop {
         let end = input.len().min(at + step);
         let (taken, done) = chunked.feed(&input[at..end], &mut out, limit)?;

@@ -56,7 +56,8 @@ fn a_head_with_one_wrong_byte_is_rejected_or_means_the_same() {
         let at = base.find(text).unwrap();
         at..at + text.len()
     };
-    let (target, length_line) = (place("/a?b=%20"), place("Content-Length: 3"));
+    let target = place("/a?b=%20");
+    let length_line = place("Content-Length: 3");
     for at in 0..base.len() {
         for byte in 0..=255 {
             let mut bytes = base.as_bytes().to_vec();

@@ -3,7 +3,8 @@
 use super::*;
 
 fn split_ok(target: &str) -> (String, Vec<(String, String)>) {
-    let (mut path, mut query) = (String::new(), Params::default());
+    let mut path = String::new();
+    let mut query = Params::default();
     split(target, &mut path, &mut query).unwrap();
     (path, query.iter().map(|(n, v)| (n.to_owned(), v.to_owned())).collect())
 }
@@ -47,7 +48,8 @@ fn slashes_that_follow_each_other_are_one() {
 
 #[test]
 fn what_cannot_be_decoded_is_named() {
-    let (mut path, mut query) = (String::new(), Params::default());
+    let mut path = String::new();
+    let mut query = Params::default();
     let mut reject = |target: &str| split(target, &mut path, &mut query).unwrap_err().to_string();
     assert_eq!(reject("/a?b=%zz"), "invalid URL escape \"%zz\"");
     assert_eq!(reject("/a%2"), "invalid URL escape \"%2\"");

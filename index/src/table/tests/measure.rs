@@ -56,7 +56,8 @@ fn figures(series: &[Labels], searches: &[Search]) -> usize {
     series.iter().for_each(|labels| builder.push(labels.as_bytes()));
     let pushed = start.elapsed();
     let bytes = builder.finish();
-    let (built, rows) = (start.elapsed(), series.len());
+    let built = start.elapsed();
+    let rows = series.len();
     let table = LabelTable::parse(bytes.clone()).unwrap();
     let raw: usize = series.iter().map(|labels| labels.as_bytes().len()).sum();
     eprintln!(

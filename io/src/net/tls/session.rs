@@ -127,10 +127,20 @@ impl Session {
     }
 
     fn of(connection: Connection) -> Self {
-        let (incoming, plain, outgoing) = Default::default();
-        let (is_ended, is_drained, is_broken) = (false, false, false);
+        let is_ended = false;
+        let is_drained = false;
+        let is_broken = false;
         let read = 0;
-        Self { connection, incoming, plain, read, outgoing, is_ended, is_drained, is_broken }
+        Self {
+            connection,
+            incoming: Vec::new(),
+            plain: Vec::new(),
+            read,
+            outgoing: Vec::new(),
+            is_ended,
+            is_drained,
+            is_broken,
+        }
     }
 
     pub(super) fn is_handshaking(&self) -> bool {
@@ -215,7 +225,8 @@ impl Session {
         buf.extend_from_slice(&kept[..count]);
         self.read += count;
         if self.read == self.plain.len() {
-            (self.plain, self.read) = (Vec::new(), 0);
+            self.plain = Vec::new();
+            self.read = 0;
         }
     }
 

@@ -158,7 +158,8 @@ impl Running {
         let listener = TcpListener::bind(any, crate::net::Options::default()).unwrap();
         let addr = listener.local_addr();
         let listener = listener.with_tls(tls.clone());
-        let (connections, counter) = (Gate::new(), ConnectionCounter::default());
+        let connections = Gate::new();
+        let counter = ConnectionCounter::default();
         let server = Rc::new(TestServer { connections, counter, work });
         let stop = Gate::new();
         let pauses =

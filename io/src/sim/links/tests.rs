@@ -102,7 +102,8 @@ where
     let is_over = Rc::new(Cell::new(false));
     world.enter(|| {
         let _running = [start(&world, A, 1), start(&world, B, 2)];
-        let (telling, over) = (story(Rc::clone(&world)), Rc::clone(&is_over));
+        let telling = story(Rc::clone(&world));
+        let over = Rc::clone(&is_over);
         world.spawn_on(CLIENT, async move {
             time::sleep(ms(1)).await;
             telling.await;
@@ -119,7 +120,8 @@ fn programs_end_and_start_on_their_own_and_the_others_run_on() {
         run_scenario(seed, move |world| async move {
             let [a, b] = [A, B].map(addr);
             let [to_a, to_b] = [TcpStream::connect(a), TcpStream::connect(b)];
-            let (to_a, to_b) = (to_a.await.unwrap(), to_b.await.unwrap());
+            let to_a = to_a.await.unwrap();
+            let to_b = to_b.await.unwrap();
             send(&to_a, vec![1; 10], 10).await.unwrap();
             send(&to_b, vec![2; 20], 20).await.unwrap();
             world.host(A).crash(Crash::Process);
@@ -170,7 +172,8 @@ fn what_a_cut_holds_back_arrives_after_what_was_sent_later_on_another_connection
             old.write_all(vec![1; 10]).await.0.unwrap();
             // The sender closes. What it sent is still on its way.
             drop(old);
-            let (a, b) = (addr(A), addr(B));
+            let a = addr(A);
+            let b = addr(B);
             assert!(time::timeout(ms(5000), TcpStream::connect(a)).await.is_err());
             send(&TcpStream::connect(b).await.unwrap(), vec![2; 5], 5).await.unwrap();
             assert_eq!(stored(&world, A), [vec![1; 10]], "seed {seed}");
@@ -251,7 +254,8 @@ fn each_machine_has_clocks_of_its_own() {
         for host in [CLIENT, A, B] {
             let took = Rc::clone(&took);
             world.spawn_on(host, async move {
-                let (begun, wall) = (time::now(), time::wall_ns());
+                let begun = time::now();
+                let wall = time::wall_ns();
                 time::sleep(Duration::from_secs(9)).await;
                 let slept = time::now().since(begun);
                 assert!(slept >= Duration::from_secs(9) && slept < ms(9001), "{slept:?}");

@@ -57,7 +57,8 @@ impl<'a> IndexWriter<'a> {
         let mut entry = Vec::new();
         write_varint(&mut entry, labels.iter().count() as u64);
         for (name, value) in labels.iter() {
-            let (name, value) = (self.numbers[name], self.numbers[value]);
+            let name = self.numbers[name];
+            let value = self.numbers[value];
             self.postings.push([name, value, id]);
             write_varint(&mut entry, name.into());
             write_varint(&mut entry, value.into());
@@ -87,7 +88,9 @@ impl<'a> IndexWriter<'a> {
         file.align(4)?;
         let postings_at = file.len();
         postings.sort_unstable();
-        let (mut table, mut lists, mut ids) = (Vec::new(), 0, Vec::new());
+        let mut table = Vec::new();
+        let mut lists = 0;
+        let mut ids = Vec::new();
         for list in postings.chunk_by(|a, b| a[..2] == b[..2]) {
             table.push(2);
             list[0][..2].iter().for_each(|text| write_text(&mut table, symbols[*text as usize]));

@@ -77,8 +77,10 @@ fn partial(fragment: &Fragment, random: &mut Random) -> Partial {
         let host = random.of(&["a", "b"]);
         let labels = [("__name__", "m_total"), ("host", host), ("i", &i.to_string())];
         let labels = Labels::from_pairs(labels).unwrap();
-        let (mut times, mut values) = (Vec::new(), Vec::new());
-        let (mut histograms, mut starts) = (Vec::new(), Vec::new());
+        let mut times = Vec::new();
+        let mut values = Vec::new();
+        let mut histograms = Vec::new();
+        let mut starts = Vec::new();
         let has_histograms = random.below(3) == 0;
         for time_ms in (300_000..900_000).step_by(20_000) {
             if random.below(4) == 0 {
@@ -115,7 +117,8 @@ fn partials_of_other_nodes_give_the_same_result() {
     let mut random = Random::or_seed("partials_of_other_nodes_give_the_same_result", 5);
     for round in 0..1_400 {
         let plan = planned(QUERIES[round % QUERIES.len()], random.below(4) == 0);
-        let (mut here, mut sent) = (Vec::new(), Vec::new());
+        let mut here = Vec::new();
+        let mut sent = Vec::new();
         for fragment in plan.fragments() {
             let bytes = bytes_of(|out| fragment.encode(out));
             let there = Fragment::decode(&bytes, MEMORY_MAX).unwrap();
@@ -139,7 +142,8 @@ fn partials_of_other_nodes_give_the_same_result() {
 #[test]
 fn corrupt_messages_do_no_harm() {
     let mut random = Random::or_seed("corrupt_messages_do_no_harm", 9);
-    let (mut rejected, mut taken) = (0, 0);
+    let mut rejected = 0;
+    let mut taken = 0;
     for round in 0..20_000 {
         let plan = planned(QUERIES[round % QUERIES.len()], false);
         let fragment = &plan.fragments()[0];

@@ -41,7 +41,8 @@ impl HistogramTask {
                 value
             };
             if self.call.function == HistogramFunction::Fraction {
-                let (lower, upper) = (self.arg(0, *step), self.arg(1, *step));
+                let lower = self.arg(0, *step);
+                let upper = self.arg(1, *step);
                 let (value, has_nan) = fraction(lower, upper, histogram);
                 notes.add_if(has_nan, Note::FractionWithoutNan);
                 out[0].push(*step, value);

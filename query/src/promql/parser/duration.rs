@@ -64,12 +64,14 @@ struct Chain {
 
 impl Chain {
     fn new(first: Duration) -> Self {
-        let (end, below) = (first.pos.end, first.height);
+        let end = first.pos.end;
+        let below = first.height;
         Self { first, rest: Vec::new(), end, below }
     }
 
     fn push(&mut self, op: BinaryOp, operand: Duration) {
-        (self.end, self.below) = (operand.pos.end, self.below.max(operand.height));
+        self.end = operand.pos.end;
+        self.below = self.below.max(operand.height);
         self.rest.push((op, operand.node));
     }
 }

@@ -141,7 +141,8 @@ impl Planner {
                 let mut leaf = leaf.expect("a matrix selector is a leaf");
                 // Only presence matters, so all series form one group.
                 leaf.drops_name = false;
-                let (grouping, pos) = (Grouping::default(), Pos::default());
+                let grouping = Grouping::default();
+                let pos = Pos::default();
                 let aggregation = Aggregation { op: AggregateOp::Group, k: 0, grouping, pos };
                 self.plan.add_leaf(leaf, Some(aggregation), grid)
             }

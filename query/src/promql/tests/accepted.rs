@@ -132,7 +132,8 @@ fn grouped(expr: &Expr) -> String {
             let mut operands: Vec<String> = operands.map(grouped).collect();
             while !operators.is_empty() {
                 let at = if from_right { operators.len() - 1 } else { 0 };
-                let (operator, right) = (operators.remove(at), operands.remove(at + 1));
+                let operator = operators.remove(at);
+                let right = operands.remove(at + 1);
                 operands[at] = format!("({} {operator} {right})", operands[at]);
             }
             operands.remove(0)

@@ -81,8 +81,10 @@ impl Changes {
     }
 
     fn mutate(&mut self, text: &mut String) {
-        let (a, b) = (self.boundary(text), self.boundary(text));
-        let (from, to) = (a.min(b), a.max(b));
+        let a = self.boundary(text);
+        let b = self.boundary(text);
+        let from = a.min(b);
+        let to = a.max(b);
         match self.below(6) {
             0 => text.insert_str(a, PARTS[self.below(PARTS.len())]),
             1 if to - from < 12 => drop(text.drain(from..to)),
@@ -94,7 +96,8 @@ impl Changes {
             }
             4 => {
                 let other = TEXTS[self.below(TEXTS.len())];
-                let (c, d) = (self.boundary(other), self.boundary(other));
+                let c = self.boundary(other);
+                let d = self.boundary(other);
                 text.insert_str(a, &other[c.min(d)..c.max(d)]);
             }
             _ => text.insert_str(a, &PARTS[self.below(PARTS.len())].repeat(3)),

@@ -36,7 +36,9 @@ fn not_had(error: &str) -> bool {
 #[test]
 fn recorded_queries_are_read_or_rejected_as_prometheus_did() {
     let Some(lines) = shared_text("promql-answers/answers.jsonl.zst") else { return };
-    let (mut read, mut rejected, mut missing) = (0, 0, 0);
+    let mut read = 0;
+    let mut rejected = 0;
+    let mut missing = 0;
     for line in lines.lines() {
         let query = json_string(line, "\"query\": \"").expect("a record has a query");
         let error =
@@ -79,7 +81,9 @@ fn eval_query(line: &str) -> Option<&str> {
 #[test]
 fn queries_of_the_test_scripts_are_read() {
     let Some(folder) = shared("promqltest") else { return };
-    let (mut read, mut failing, mut missing) = (0, 0, 0);
+    let mut read = 0;
+    let mut failing = 0;
+    let mut missing = 0;
     let entries = std::fs::read_dir(folder).expect("the folder can be read");
     let mut paths: Vec<_> = entries.map(|entry| entry.unwrap().path()).collect();
     paths.sort();

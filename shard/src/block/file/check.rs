@@ -26,8 +26,10 @@ impl BlockFile {
 
     /// Decodes all samples and compares them with the footer's summary.
     pub async fn check_samples(&self) -> Result<(), BlockError> {
-        let (mut runs, mut labels) = (Runs::default(), Vec::new());
-        let (mut samples, mut digest) = (0u64, Digest::default());
+        let mut runs = Runs::default();
+        let mut labels = Vec::new();
+        let mut samples = 0u64;
+        let mut digest = Digest::default();
         for first in (0..self.summary.series).step_by(ROWS_AT_ONCE as usize) {
             let end = self.summary.series.min(first.saturating_add(ROWS_AT_ONCE));
             let rows: Vec<u32> = (first..end).collect();
@@ -38,7 +40,8 @@ impl BlockFile {
                 runs.settle();
                 self.labels_of(row, &mut labels)?;
                 samples += runs.times().len() as u64;
-                let (times, values) = (runs.times(), runs.values());
+                let times = runs.times();
+                let values = runs.values();
                 let hash = LabelsHash::of(&labels);
                 digest += Digest::of_series(hash, times, values, runs.histograms());
                 digest += Digest::of_stamps(hash, times, runs.details());

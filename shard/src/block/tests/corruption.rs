@@ -120,7 +120,8 @@ fn a_file_with_another_name_is_found() {
         let tampered = Tampered::new();
         let dir = tampered.dir.path();
         let right = name(0);
-        let (start_ns, last_ns) = (right.start_ns - BLOCK_NS, right.last_ns + 1);
+        let start_ns = right.start_ns - BLOCK_NS;
+        let last_ns = right.last_ns + 1;
         let others = [
             name(1),
             BlockName { volume: Volume { epoch: 4, number: 0, merges: 0 }, ..right },

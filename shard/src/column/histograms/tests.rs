@@ -14,7 +14,8 @@ fn observe(random: &mut Random, histogram: &mut Histogram, rate: usize) {
         histogram.schema = 3;
         histogram.zero_threshold = 2.0_f64.powi(-128);
         histogram.positive = (-30..-10).map(|index| (index, 1.0)).collect();
-        (histogram.count, histogram.sum) = (20.0, 2.5);
+        histogram.count = 20.0;
+        histogram.sum = 2.5;
     }
     for _ in 0..rate {
         let at = (0..4).map(|_| random.below(6)).sum::<usize>().min(19);
@@ -73,7 +74,8 @@ fn any(random: &mut Random) -> Histogram {
     histogram.sum = random.of(&[0.0, -0.0, 17.0, -4.25, 1e300, f64::NEG_INFINITY]);
     if random.below(4) == 0 {
         let bounds = [0.1, 0.5, 1.0];
-        (histogram.schema, histogram.bounds) = (SCHEMA_CUSTOM, bounds.to_vec());
+        histogram.schema = SCHEMA_CUSTOM;
+        histogram.bounds = bounds.to_vec();
         histogram.negative.clear();
         histogram.positive.retain(|(index, _)| (0..4).contains(index));
     }
@@ -85,7 +87,8 @@ fn any(random: &mut Random) -> Histogram {
 fn arbitrary_histograms_round_trip() {
     let mut random = Random::new("arbitrary_histograms_round_trip");
     for _ in 0..300 {
-        let (mut ts_ns, mut all) = (random.next().cast_signed() >> 2, Vec::new());
+        let mut ts_ns = random.next().cast_signed() >> 2;
+        let mut all = Vec::new();
         let mut histogram = any(&mut random);
         for _ in 0..random.below(300) {
             ts_ns += random.of(&[STEP_NS, STEP_NS, STEP_NS + 1_000_000, 7]);

@@ -32,7 +32,9 @@ struct LayerEnds {
 
 impl Widths {
     pub(super) fn of(numbers: impl Iterator<Item = u64>) -> Self {
-        let (mut counts, mut occurring, mut count) = ([0; 65], 0, 0);
+        let mut counts = [0; 65];
+        let mut occurring = 0;
+        let mut count = 0;
         for number in numbers {
             let bits = width(number);
             counts[bits] += 1;
@@ -52,7 +54,8 @@ impl Widths {
     /// What at most two layers cost, which is enough to compare.
     pub(super) fn cost_bits(&self) -> usize {
         let widest = width(self.occurring);
-        let (mut above, mut best) = (0, usize::MAX);
+        let mut above = 0;
+        let mut best = usize::MAX;
         for (end, count) in self.descending() {
             let more = gaps_bits(self.count, above) + above * (widest - end);
             best = best.min(end * self.count + more);
@@ -66,13 +69,18 @@ impl Widths {
     fn ends(&self) -> LayerEnds {
         // Only widths that occur are worth an end. Above the bits `ends[i]`, `above[i]` numbers
         // have further bits.
-        let (mut ends, mut above, mut len) = ([0_u8; 65], [0_usize; 65], 0);
+        let mut ends = [0_u8; 65];
+        let mut above = [0_usize; 65];
+        let mut len = 0;
         let mut more = 0;
         for (bits, count) in self.descending() {
-            (ends[len], above[len]) = (bits as u8, more);
-            (len, more) = (len + 1, more + count);
+            ends[len] = bits as u8;
+            above[len] = more;
+            len += 1;
+            more += count;
         }
-        let (mut best, mut next) = ([0; 65], [0; 65]);
+        let mut best = [0; 65];
+        let mut next = [0; 65];
         let cheapest = |below: u8, count: usize, ends_to: usize, best: &[usize; 65]| {
             let costs = (0..ends_to).map(|end| {
                 let bits = usize::from(ends[end] - below);
@@ -98,7 +106,8 @@ impl Widths {
     /// Appends the encoding of `numbers`, from which these widths were counted. Overwrites
     /// `numbers`.
     pub(super) fn write(&self, numbers: &mut [u64], out: &mut Vec<u8>) {
-        let (mut count, mut below) = (numbers.len(), 0);
+        let mut count = numbers.len();
+        let mut below = 0;
         let LayerEnds { ends, layers } = self.ends();
         for &end in &ends[..layers] {
             let bits = usize::from(end - below);
@@ -126,7 +135,8 @@ impl Widths {
 /// Appends the positions of all numbers above `mask`, and moves their higher bits to the front.
 fn write_gaps(numbers: &mut [u64], mask: u64, bits: usize, rice: usize, out: &mut Vec<u8>) {
     let mut gaps = BitWriter::new(out);
-    let (mut found, mut behind_last) = (0, 0);
+    let mut found = 0;
+    let mut behind_last = 0;
     for at in 0..numbers.len() {
         let number = numbers[at];
         if number > mask {
@@ -221,7 +231,8 @@ fn read_gaps(
     let bytes = source.0;
     if rice == 0 {
         // Each bit then stands for one place.
-        let (mut found, mut bit) = (0, 0);
+        let mut found = 0;
+        let mut bit = 0;
         loop {
             let mut ahead = word(bytes, bit / 8);
             while ahead != 0 {
@@ -239,7 +250,8 @@ fn read_gaps(
             }
         }
     }
-    let (mut bit, mut at) = (0, 0);
+    let mut bit = 0;
+    let mut at = 0;
     for found in 0..count {
         let mut ahead = word(bytes, bit / 8) >> (bit % 8);
         while ahead == 0 {

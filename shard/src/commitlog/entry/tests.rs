@@ -164,7 +164,8 @@ fn details_round_trip() {
 
 #[test]
 fn a_stamp_stands_before_its_section() {
-    let (mut payload, namespace) = (Payload::default(), NamespaceId(3));
+    let mut payload = Payload::default();
+    let namespace = NamespaceId(3);
     for (series, stamp_ms) in [(0, 9), (1, 9), (0, 0)] {
         payload.set_stamp(namespace, stamp_ms);
         payload.sample(SeriesSample { series, ts_ns: 0, bits: 0 });

@@ -54,7 +54,8 @@ struct Layout<'a> {
 impl Layout<'_> {
     /// Places a frame of `bytes`, as the writer will; false if it needs space that is not reserved.
     fn place(&mut self, bytes: u64) -> bool {
-        let (seal, empty) = (frame::frame_bytes(0) as u64, SEGMENT_HEADER_BYTES as u64);
+        let seal = frame::frame_bytes(0) as u64;
+        let empty = SEGMENT_HEADER_BYTES as u64;
         let limit = self.options.segment_bytes;
         let fits = |offset: &u64| *offset == empty || offset + bytes + seal <= limit;
         if let Some(offset) = self.offset.filter(fits) {

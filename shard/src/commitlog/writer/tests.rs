@@ -31,7 +31,8 @@ fn concurrent_writers_share_frames_and_syncs() {
         let rounds = 20;
         let writers: Vec<_> = (0..50)
             .map(|writer| {
-                let (node, log) = (Rc::clone(&node), log.clone());
+                let node = Rc::clone(&node);
+                let log = log.clone();
                 spawn_join(async move {
                     let name = format!("writer_{writer}");
                     for round in 0..rounds {
@@ -119,8 +120,9 @@ fn a_frame_of_many_mebibytes_is_written_whole() {
         let mut node = Cores::start(dir.path(), &Plan::default()).await;
         let names: Vec<String> = (0..200).map(|n| format!("series_{n}")).collect();
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
-        let (first, large, last) =
-            (samples(&["a"], 0, 3), samples(&names, 0, 3000), samples(&["a"], 5000, 3));
+        let first = samples(&["a"], 0, 3);
+        let large = samples(&names, 0, 3000);
+        let last = samples(&["a"], 5000, 3);
         for part in [&first, &large, &last] {
             node.write(part).await;
         }
@@ -206,7 +208,8 @@ fn a_failed_log_fails_every_waiter_and_acknowledges_nothing_more() {
             node.append(NAMESPACE, &samples(&["a"], request * 1000, 1));
             request += 1;
             if request % 10 == 0 {
-                let (log, acked) = (log.clone(), Rc::clone(&acked));
+                let log = log.clone();
+                let acked = Rc::clone(&acked);
                 waiters.push(spawn_join(async move {
                     let result = log.acknowledged().await;
                     acked.set(acked.get() + u32::from(result.is_ok()));
@@ -223,7 +226,8 @@ fn a_failed_log_fails_every_waiter_and_acknowledges_nothing_more() {
         let failed = failed.expect("the last waits for the segment that cannot be begun");
         let text = failed.to_string();
         assert!(text.contains("begin segment") && text.contains("-00000001.log"), "{text}");
-        let (stats, acked_then) = (log.stats(), acked.get());
+        let stats = log.stats();
+        let acked_then = acked.get();
         // The directory comes back, but the log stays failed.
         std::fs::create_dir_all(dir.path()).unwrap();
         for _ in 0..3 {

@@ -25,8 +25,10 @@ fn write_known(
         if random.below(4 * known.len()) > 0 {
             continue;
         }
-        let (ms, bits) = (now_ms - random.below(3 * 60) * MINUTE_MS, random.next());
-        let (series, timestamp) = (SeriesRef::ordinal(*series), Timestamp(ms * 1_000_000));
+        let ms = now_ms - random.below(3 * 60) * MINUTE_MS;
+        let bits = random.next();
+        let series = SeriesRef::ordinal(*series);
+        let timestamp = Timestamp(ms * 1_000_000);
         batch.samples.push(Sample { series, timestamp, value_bits: bits });
         batch.samples.note_details(details_of(labels, ms));
         held.entry(labels.clone()).or_default().insert(ms, bits);
@@ -58,9 +60,11 @@ fn series_leave_memory_and_come_back() {
         let flusher = flusher();
         let store = start(dir.path(), 0).await;
         let everything = Matchers::compile(&[]).unwrap();
-        let (mut held, mut removed) = (SampleMap::new(), 0);
+        let mut held = SampleMap::new();
+        let mut removed = 0;
         let mut now_ms = NOW_NS / 1_000_000 - 900 * MINUTE_MS;
-        let (rounds, removed_min) = (33, 11);
+        let rounds = 33;
+        let removed_min = 11;
         for number in 1..=rounds {
             // The last rounds write only the newest series, so that all others must leave.
             let is_quiet = number + 3 > rounds;
@@ -106,7 +110,8 @@ fn series_leave_memory_and_come_back() {
             }
         }
         assert!(removed >= removed_min, "{removed}");
-        let (inside, all) = (with(&store, |store| store.series_count()), held.len());
+        let inside = with(&store, |store| store.series_count());
+        let all = held.len();
         assert!((inside as usize) < all / 2, "{inside} series in memory of {all}");
     });
 }

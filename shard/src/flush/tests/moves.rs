@@ -42,7 +42,8 @@ async fn file_names(store: &RefCell<CoreStore>) -> Vec<String> {
 fn shards_move_without_rewriting_files() {
     on_each(|| async {
         let mut random = Random::new("shards_move_without_rewriting_files");
-        let (here, there) = (TempDir::in_memory("here"), TempDir::in_memory("there"));
+        let here = TempDir::in_memory("here");
+        let there = TempDir::in_memory("there");
         let flusher = flusher();
         let helper = &flusher.helper;
         let mut held = SampleMap::new();

@@ -34,12 +34,14 @@ fn event(random: &mut Random, times: i64, has_starts: bool) -> Event {
     let time = |random: &mut Random| NOW_NS - random.below(times) * (18_000_000_000_000 / times);
     let stamp = |random: &mut Random| NOW_NS / 1_000_000 + random.below(6_i64);
     if random.below(8) == 0 {
-        let (a, b) = (time(random), time(random));
+        let a = time(random);
+        let b = time(random);
         let cover = DeletionScope { from_ns: a.min(b), to_ns: a.max(b), stamp_ms: stamp(random) };
         let matchers = vec![Matcher::new(MatchOp::Regex, "job", random.of(&["0", "1", "1|2"]))];
         return Event::Delete(Deletion { namespace: NAMESPACE, matchers, cover });
     }
-    let (len, is_late) = (random.below(times), random.below(2) == 0);
+    let len = random.below(times);
+    let is_late = random.below(2) == 0;
     let one = |_| {
         let labels = Labels::from_pairs([("job", random.of(&["0", "1", "2"]))]).unwrap();
         let count = (random.below(5) == 0).then(|| random.of(&[1, 2, 3]));
@@ -74,7 +76,8 @@ fn outcome(events: &[Event]) -> Values {
 
 /// The samples of some replicas, united.
 fn united(replicas: &[&PackedSeries]) -> Values {
-    let (mut by_series, mut read) = (BTreeMap::<_, Runs>::new(), Runs::default());
+    let mut by_series = BTreeMap::<_, Runs>::new();
+    let mut read = Runs::default();
     read.want_details(true);
     for (_, one) in replicas.iter().flat_map(|packed| packed.iter()) {
         one.read(EVER, &mut read).unwrap();
@@ -111,11 +114,14 @@ struct Replica {
 impl Replica {
     /// No log is ever released, so a restart also replays samples that are flushed or deleted.
     async fn start(dir: TempDir) -> Self {
-        let (retention, block) = (Span::from_s(48 * 3600), Span::from_s(7200));
+        let retention = Span::from_s(48 * 3600);
+        let block = Span::from_s(7200);
         let mut store = CoreStore::new(CoreId(0), SHARDS, dir.path().join("blocks"));
         store.become_replica();
         store.set_namespaces(&[(NAMESPACE, StoreOptions { retention, block, window: None })]);
-        let (logs, core, shards) = (dir.path().join("log"), 0, SHARDS);
+        let logs = dir.path().join("log");
+        let core = 0;
+        let shards = SHARDS;
         file::create_dir_all(&logs).await.unwrap();
         let listing = listing(&logs);
         let options = ReplayOptions {
@@ -155,7 +161,8 @@ impl Replica {
     fn write(&self, values: &Values) {
         let mut batch = WriteBatch::default();
         for ((labels, ts_ns), Value { stamp_ms, bits, count, start_ms }) in values.clone() {
-            let (series, timestamp) = (batch.series_of_block(&labels).unwrap(), Timestamp(ts_ns));
+            let series = batch.series_of_block(&labels).unwrap();
+            let timestamp = Timestamp(ts_ns);
             if let Some(count) = count.map(f64::from) {
                 let histogram =
                     Histogram { count, positive: vec![(0, count)], ..Histogram::default() };
@@ -165,7 +172,8 @@ impl Replica {
             }
             batch.samples.note_details(Details { start_ms, stamp_ms });
         }
-        let (samples, mut log) = (batch.samples.whole(), self.log.pending());
+        let samples = batch.samples.whole();
+        let mut log = self.log.pending();
         let written = with(&self.store, |store| store.write(samples, &batch.buffer, &mut log));
         assert_eq!(written.counts.accepted, values.len() as u64);
     }
@@ -228,7 +236,8 @@ impl Replica {
         }
         selection.finish();
         let loaded = selection.load(0..selection.len(), EVER).await.unwrap();
-        let (mut packed, mut buffer) = (PackedSeries::default(), ReadBuffer::default());
+        let mut packed = PackedSeries::default();
+        let mut buffer = ReadBuffer::default();
         buffer.runs.want_details(true);
         with(&self.store, |store| {
             for at in 0..selection.len() {
@@ -247,7 +256,8 @@ impl Replica {
 #[test]
 fn replicas_converge_in_any_order_of_arrival() {
     on_each(|| async {
-        let (mut random, flusher) = (Random::new("the_order_of_arrival"), flusher());
+        let mut random = Random::new("the_order_of_arrival");
+        let flusher = flusher();
         // With the most times, out-of-order samples are folded.
         for times in [4, 10, 10, 30, 30, 600] {
             let events: Vec<_> = (0..25).map(|_| event(&mut random, times, false)).collect();
@@ -266,7 +276,8 @@ fn replicas_converge_in_any_order_of_arrival() {
 #[test]
 fn replicas_that_store_what_the_other_reads_become_equal() {
     on_each(|| async {
-        let (mut random, flusher) = (Random::new("replicas_become_equal"), flusher());
+        let mut random = Random::new("replicas_become_equal");
+        let flusher = flusher();
         for has_starts in [false, true].repeat(4) {
             let events: Vec<_> = (0..30).map(|_| event(&mut random, 20, has_starts)).collect();
             let mut a = Replica::start(TempDir::in_memory("a")).await;
@@ -279,7 +290,8 @@ fn replicas_that_store_what_the_other_reads_become_equal() {
                 a.take(event).await;
                 b.take(event).await;
             }
-            let (of_a, of_b) = (a.packed().await, b.packed().await);
+            let of_a = a.packed().await;
+            let of_b = b.packed().await;
             let merged = united(&[&of_a, &of_b]);
             assert_same(&united(&[&of_b, &of_a]), &merged);
             // A run of starts covers the samples between its own, so starts may need more rounds.

@@ -11,7 +11,8 @@ const VOLUME: Volume = Volume { epoch: 9, number: 7, merges: 0 };
 
 /// A node with one flush on its disk and nothing in memory.
 async fn flushed(dir: &Path, random: &mut Random) -> (RefCell<CoreStore>, SampleMap) {
-    let (store, mut held) = (start(dir, 0).await, SampleMap::new());
+    let store = start(dir, 0).await;
+    let mut held = SampleMap::new();
     for first in (0..800).step_by(4) {
         write_from(&store, random, first, NOW_NS / 1_000_000, &mut held);
     }
@@ -34,7 +35,8 @@ async fn send(
     (bytes, piece_bytes): (&[u8], usize),
 ) -> Result<(), BlockError> {
     let name = BlockName { part: ShardRange::ALL, volume: VOLUME, ..from.name };
-    let (dir, mut pieces) = (block::directory(blocks, NAMESPACE), bytes.chunks(piece_bytes));
+    let dir = block::directory(blocks, NAMESPACE);
+    let mut pieces = bytes.chunks(piece_bytes);
     let next = async || Ok::<_, BlockError>(pieces.next().unwrap_or_default().to_vec());
     let stored = block::receive(&dir, NAMESPACE, &[(from, name)], next).await?;
     assert_eq!(stored.files, [FinishedFile { name, ..from }]);
@@ -57,10 +59,13 @@ fn some_shards_of_any_placement_arrive_and_every_core_finds_them() {
         let mut random = Random::new("some_shards_of_any_placement_arrive");
         let here = TempDir::in_memory("here");
         let (store, held) = flushed(here.path(), &mut random).await;
-        let (list, before) = (with(&store, |of| of.volumes().list()), names_in(here.path()).await);
-        let (dir, helper) = (block::directory(here.path(), NAMESPACE), flusher().helper);
+        let list = with(&store, |of| of.volumes().list());
+        let before = names_in(here.path()).await;
+        let dir = block::directory(here.path(), NAMESPACE);
+        let helper = flusher().helper;
         for count in [3, 100, 1023] {
-            let (there, mut wanted) = (TempDir::in_memory("there"), ShardSet::new(count));
+            let there = TempDir::in_memory("there");
+            let mut wanted = ShardSet::new(count);
             (0..count).step_by(2).for_each(|shard| wanted.insert(shard));
             for file in list.iter() {
                 // As core 2 of 3 names its copies.
@@ -70,7 +75,8 @@ fn some_shards_of_any_placement_arrive_and_every_core_finds_them() {
                 let from = std::slice::from_ref(file);
                 let copy = compact::export(&helper, SHARDS, target, &list, from).await.unwrap();
                 let (named, copy) = copy.unwrap();
-                let (bytes, len) = (bytes_of(named, &copy).await, PAGE * (1 + random.below(3)));
+                let bytes = bytes_of(named, &copy).await;
+                let len = PAGE * (1 + random.below(3));
                 send(there.path(), named, (&bytes, len)).await.unwrap();
                 assert!(!file.open().await.unwrap().is_mostly_within(&wanted, SHARDS).await);
             }
@@ -95,7 +101,8 @@ fn some_shards_of_any_placement_arrive_and_every_core_finds_them() {
 fn a_file_with_a_corrupt_piece_is_not_stored() {
     on_each(|| async {
         let mut random = Random::new("a_file_with_a_corrupt_piece_is_not_stored");
-        let (here, there) = (TempDir::in_memory("here"), TempDir::in_memory("there"));
+        let here = TempDir::in_memory("here");
+        let there = TempDir::in_memory("there");
         let (store, _) = flushed(here.path(), &mut random).await;
         let list = with(&store, |of| of.volumes().list());
         let file = list.iter().max_by_key(|file| file.bytes).unwrap();
@@ -103,7 +110,8 @@ fn a_file_with_a_corrupt_piece_is_not_stored() {
         let bytes = bytes_of(named, &File::open_read(file.path()).await.unwrap()).await;
         assert!(bytes.len() >= 3 * PAGE);
 
-        let (mut flipped, mut swapped) = (bytes.clone(), bytes.clone());
+        let mut flipped = bytes.clone();
+        let mut swapped = bytes.clone();
         flipped[random.below(bytes.len())] ^= 1;
         swapped[PAGE..3 * PAGE].rotate_left(PAGE);
         let cut = &bytes[..bytes.len() - PAGE];
@@ -129,8 +137,10 @@ fn a_file_with_a_corrupt_piece_is_not_stored() {
 #[test]
 fn a_block_is_unflushed_until_the_flush_of_its_last_sample_has_ended() {
     on_each(|| async {
-        let (dir, mut random) = (TempDir::in_memory("here"), Random::new("a_block_is_unflushed"));
-        let (store, mut held) = (start(dir.path(), 0).await, SampleMap::new());
+        let dir = TempDir::in_memory("here");
+        let mut random = Random::new("a_block_is_unflushed");
+        let store = start(dir.path(), 0).await;
+        let mut held = SampleMap::new();
         let unflushed = |range_ns| {
             [true, false].map(|runs| with(&store, |of| of.has_unflushed(range_ns, runs)))
         };

@@ -63,7 +63,8 @@ fn the_register_of_an_aborted_start_with_more_cores_is_ignored() {
     let moments = moments();
     let mut aborted = moments[0].register.clone();
     aborted.register.owner = RegisterOwner { core: 1, core_count: 2, ..OWNER };
-    let (before, now) = (&moments[3], &moments[4]);
+    let before = &moments[3];
+    let now = &moments[4];
     for registers in [[&aborted, &now.register], [&now.register, &aborted]] {
         let find =
             |files| missing(registers.map(Clone::clone).into(), &contents(files, now), |_| true);

@@ -196,7 +196,8 @@ fn swapped_copied_and_stale_segments_are_detected() {
         let disk = image(dir.path());
         let paths = segments(dir.path());
         let swap = |from: usize, to: usize| {
-            let (a, b) = (std::fs::read(&paths[from]).unwrap(), std::fs::read(&paths[to]).unwrap());
+            let a = std::fs::read(&paths[from]).unwrap();
+            let b = std::fs::read(&paths[to]).unwrap();
             std::fs::write(&paths[from], b).unwrap();
             std::fs::write(&paths[to], a).unwrap();
         };

@@ -43,9 +43,12 @@ pub(super) fn put_all() {
     for (line, (_, pinned)) in Exchange::pinned().filter(|(by, _)| *by == "now").enumerate() {
         put("requests", &format!("kind_{}_{line}", pinned.kind), &pinned.to_input());
     }
-    let (namespace, start_ms, end_ms) = (NamespaceId(1), TS - 60_000, TS);
+    let namespace = NamespaceId(1);
+    let start_ms = TS - 60_000;
+    let end_ms = TS;
     let source = Source { namespace, resolution_ms: 0, holds_all: true, from_ms: i64::MIN };
-    let (op, name) = (MatchOp::Equal, "__name__".to_owned());
+    let op = MatchOp::Equal;
+    let name = "__name__".to_owned();
     let matchers = vec![Matcher { op, name, value: "c".to_owned() }];
     let series = Labels::from_pairs([("__name__", "c"), ("j", "a")]).unwrap();
     let exemplar = Exemplar::new([("trace_id", "7")], Timestamp(TS * 1_000_000), 0.5).unwrap();
@@ -132,7 +135,8 @@ pub(super) fn put_all() {
 
 /// Samples of all kinds.
 fn samples(namespace: NamespaceId, series: &Labels) -> StoreSamples {
-    let (mut samples, mut buffer) = (m3_metric::Samples::default(), series.as_bytes().to_vec());
+    let mut samples = m3_metric::Samples::default();
+    let mut buffer = series.as_bytes().to_vec();
     let named = SeriesRef::labels(0, buffer.len() as u32);
     for (at, series) in (0..).zip([SeriesRef::ordinal(5), SeriesRef::ordinal(6), named, named]) {
         let value_bits = (at as f64 / 4.0).to_bits();
@@ -164,7 +168,10 @@ fn evaluation(source: Source, fragment: Fragment) -> Vec<u8> {
         &Samples::of_floats(&samples[0], &values),
     )
     .unwrap();
-    let (matched, docs, with_samples, aggregated) = (1, 2, 1, 0);
+    let matched = 1;
+    let docs = 2;
+    let with_samples = 1;
+    let aggregated = 0;
     let response = FragmentResponse {
         matched,
         docs,
@@ -179,7 +186,10 @@ fn evaluation(source: Source, fragment: Fragment) -> Vec<u8> {
         held_bytes: 1 << 16,
         partial: Ok(core.finish()),
     };
-    let (sources, series_max, cut, is_traced) = (vec![source], 1000, false, true);
+    let sources = vec![source];
+    let series_max = 1000;
+    let cut = false;
+    let is_traced = true;
     let shards = Some(Arc::new(ShardSet::all(9)));
     let request = EvaluateFragment { sources, fragment, series_max, cut, is_traced, shards };
     read_input(&request, response)

@@ -13,9 +13,11 @@ use std::time::{Duration, Instant};
 #[test]
 fn no_write_fails_twice_while_one_node_is_killed() {
     let Some(mut rig) = Rig::start("one_killed", 3) else { return };
-    let (mut before, mut after) = (Vec::new(), Vec::new());
+    let mut before = Vec::new();
+    let mut after = Vec::new();
     for round in 0..rounds(20) {
-        let (victim, mut killed) = (round % 3, Instant::now());
+        let victim = round % 3;
+        let mut killed = Instant::now();
         let requests = rig.round(|rig, load| {
             killed = Instant::now();
             rig.three.kill(victim);
@@ -44,7 +46,8 @@ fn nothing_is_acknowledged_while_two_nodes_are_down() {
     let Some(mut rig) = Rig::start("two_killed", 1) else { return };
     let mut rejected = Vec::new();
     for round in 0..rounds(5) {
-        let (left, [first, second]) = (round % 3, others(round % 3));
+        let left = round % 3;
+        let [first, second] = others(round % 3);
         rig.round(|rig, load| {
             rig.three.kill(first);
             rig.three.kill(second);

@@ -40,8 +40,14 @@ pub struct Load {
 impl Load {
     pub fn new(apis: Vec<SocketAddr>, round: u32) -> Self {
         let awaited = Mutex::new(Instant::now());
-        let (requests, is_over) = Default::default();
-        Self { apis, round, idle_pauses: IDLE_PAUSES, requests, awaited, is_over }
+        Self {
+            apis,
+            round,
+            idle_pauses: IDLE_PAUSES,
+            requests: Mutex::default(),
+            awaited,
+            is_over: AtomicBool::default(),
+        }
     }
 
     /// Ends the load when the result is dropped.
@@ -84,7 +90,8 @@ impl Load {
 
     /// Makes one [`Request`] to the node `home`, and returns whether it was acknowledged.
     pub fn send(&self, clients: &mut [Client], home: usize, body: &[u8]) -> bool {
-        let (begun, mut rejections) = (Instant::now(), Vec::new());
+        let begun = Instant::now();
+        let mut rejections = Vec::new();
         let acked_by = [home, (home + 1) % clients.len()].into_iter().find(|at| {
             let response = success(clients[*at].try_remote_write(body));
             response.map_err(|why| rejections.push(why)).is_ok()
@@ -101,8 +108,10 @@ impl Load {
         let mut clients = self.clients();
         let mut succeeded = 0;
         for turn in (0..).take_while(|_| self.goes_on()) {
-            let (name, now) = (format!("probe_{}_{turn}", self.round), now_ms());
-            let (written, queried) = (turn % 3, (turn + 1 + turn % 2) % 3);
+            let name = format!("probe_{}_{turn}", self.round);
+            let now = now_ms();
+            let written = turn % 3;
+            let queried = (turn + 1 + turn % 2) % 3;
             let body = write_body(&[(&[("__name__", &name)], &[(now, 7.0)])]);
             let found = success(clients[written].try_remote_write(&body)).and_then(|_| {
                 success(query_at_level(&mut clients[queried], &name, now, "majority"))

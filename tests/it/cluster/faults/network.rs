@@ -82,7 +82,8 @@ impl Partition<'_> {
 fn partitions_lose_nothing_and_replicas_converge() {
     let Some(mut rig) = Rig::start("partitions", 1) else { return };
     for round in 0..rounds(30) {
-        let (pass, shape) = (round / 5, round % 5);
+        let pass = round / 5;
+        let shape = round % 5;
         let way = if pass % 2 == 0 { Route::Silent } else { Route::Refused };
         rig.round(|rig, load| {
             let node = rig.random.below(3);
@@ -108,7 +109,9 @@ fn partitions_lose_nothing_and_replicas_converge() {
 #[test]
 fn delayed_and_corrupt_frames_lose_nothing() {
     let Some(mut rig) = Rig::start("bad_network", 1) else { return };
-    let (mut lossy, mut slow, mut flips) = (Vec::new(), Vec::new(), 0.0);
+    let mut lossy = Vec::new();
+    let mut slow = Vec::new();
+    let mut flips = 0.0;
     for _ in 0..rounds(10) {
         rig.round(|rig, load| {
             rig.proxy.set_all(Route::Late { percent: 100 });

@@ -67,7 +67,8 @@ fn neither_prometheus_nor_a_reader_notices_a_kill() {
             }
         });
     }
-    let (everything, end_ms) = ("{job=\"own\"}[1h]", now_ms());
+    let everything = "{job=\"own\"}[1h]";
+    let end_ms = now_ms();
     // The second scrape shows that the request with the first one was acknowledged.
     (0..2).for_each(|_| wait_for_scrape(&mut rig.three.client(1)));
     let scraped = writer.client.instant(everything, end_ms);

@@ -87,7 +87,8 @@ impl Proxy {
         let shared = Arc::new(Shared { state: Mutex::new(state), changed: Condvar::new() });
         let addrs = peer_addrs.iter().copied().enumerate().map(|(to, peer_addr)| {
             let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-            let (addr, shared) = (listener.local_addr().unwrap(), Arc::clone(&shared));
+            let addr = listener.local_addr().unwrap();
+            let shared = Arc::clone(&shared);
             spawn(move || {
                 for caller in listener.incoming().take_while(|_| !shared.lock().has_ended) {
                     let shared = Arc::clone(&shared);
@@ -214,9 +215,11 @@ impl Shared {
 
     fn deliver(&self, connection: &Connection, side: usize, frame: Frame) -> io::Result<()> {
         let Frame { kind, mut bytes, came } = frame;
-        let (from, to) = (connection.nodes[side], connection.nodes[1 - side]);
+        let from = connection.nodes[side];
+        let to = connection.nodes[1 - side];
         let mut state = self.passable(from, to);
-        let (chance, bit) = (state.random.below(100), state.random.below(bytes.len() * 8));
+        let chance = state.random.below(100);
+        let bit = state.random.below(bytes.len() * 8);
         let is_late = matches!(state.ways[from][to], Route::Late { percent } if chance < percent);
         let has_data = kind.is_request() || kind == Kind::RESPONSE;
         let spoils = |_: &mut Corruption| has_data && !connection.is_spoiled.swap(true, SeqCst);

@@ -51,8 +51,16 @@ impl Rig {
             spec.configure(CONFIG);
         }
         let three = TestCluster::start_with_cold_writes(etcd, specs);
-        let (ledger, requests, equal_after) = Default::default();
-        let rig = Self { three, proxy, random, ledger, rounds: 0, requests, reads: 0, equal_after };
+        let rig = Self {
+            three,
+            proxy,
+            random,
+            ledger: Ledger::default(),
+            rounds: 0,
+            requests: Vec::new(),
+            reads: 0,
+            equal_after: Vec::new(),
+        };
         rig.wait_until_linked();
         Some(rig)
     }
@@ -60,7 +68,8 @@ impl Rig {
     /// Runs `faults` under load; it leaves all nodes running and all ways open. Then reads what was
     /// written. Returns the round's requests.
     pub fn round(&mut self, faults: impl FnOnce(&mut Self, &Load)) -> Vec<Request> {
-        let (round, begun) = (self.rounds, Instant::now());
+        let round = self.rounds;
+        let begun = Instant::now();
         let load = &Load::new(self.three.specs.iter().map(NodeSpec::api).collect(), round);
         let mut writers = ALL.map(|home| Writer::new(home as u32, &mut self.random));
         std::thread::scope(|scope| {

@@ -30,9 +30,11 @@ pub fn write(load: &Load, round: u32, writer: &mut Writer) {
 /// Reads until the round is over. Returns why reads were rejected by two nodes.
 pub fn read(load: &Load, round: u32, history: usize) -> Vec<String> {
     let _running = load.running();
-    let (name, begin_ms) = (format!("probe_{round}"), now_ms());
+    let name = format!("probe_{round}");
+    let begin_ms = now_ms();
     let count_probes = format!("sum(count_over_time({name}[1h]))");
-    let (mut acked, mut failures) = (0, Vec::new());
+    let mut acked = 0;
+    let mut failures = Vec::new();
     for turn in (0..).take_while(|_| load.goes_on()) {
         let body = numbered_body(&name, PROBES, &[(begin_ms + acked as i64, 7.0)]);
         let sent = acked + 1;

@@ -13,8 +13,8 @@ const TRACES: usize = 30;
 fn write_exemplars(client: &mut Client, time_ms: i64) {
     let mut writer = WriteRequestWriter::default();
     for number in (0..TRACES).map(|number| number.to_string()) {
-        let (labels, time) =
-            ([("__name__", "traced"), ("n", &number)], Timestamp::from_ms(time_ms));
+        let labels = [("__name__", "traced"), ("n", &number)];
+        let time = Timestamp::from_ms(time_ms);
         let exemplar = Exemplar::new([("trace_id", number.as_str())], time.unwrap(), 0.5).unwrap();
         writer.push(&labels, &[(time_ms, 1.0)]).push_exemplars(&labels, &[exemplar]);
     }
@@ -39,7 +39,8 @@ fn replace_all_nodes(members: usize, replicas: u32) {
         spec.configure("{db: {repair: {enabled: false}}, commitlog: {flushBytes: 64KiB}}");
     }
     let mut cluster = TestCluster::start_some(etcd, specs, members, replicas, 10);
-    let (now, then) = (now_ms(), now_ms() - 50 * HOUR_MS);
+    let now = now_ms();
+    let then = now_ms() - 50 * HOUR_MS;
     for (name, time_ms) in [("gone", then), ("again", then), ("kept", then), ("changed", then)] {
         write(&cluster, 0, name, time_ms, 7.0);
     }

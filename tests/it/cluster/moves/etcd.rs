@@ -52,7 +52,8 @@ fn die_during_a_freeze(rig: &mut Rig) {
 /// An empty etcd takes no change until a node's copy is restored, and the epoch does not restart.
 fn lose_all_data(rig: &mut Rig) {
     let change = rig.add();
-    let (restorer, before) = (rig.any_member(), rig.placement());
+    let restorer = rig.any_member();
+    let before = rig.placement();
     let outcome = rig.round(None, |rig, load| {
         rig.cluster.etcd.kill(0);
         rig.cluster.etcd.wipe(0);

@@ -52,10 +52,12 @@ impl EtcdProxy {
         let listen = |member: &String| {
             let listener = TcpListener::bind("127.0.0.1:0").unwrap();
             let endpoint = listener.local_addr().unwrap().to_string();
-            let (member, shared) = (member.clone(), Arc::clone(&shared));
+            let member = member.clone();
+            let shared = Arc::clone(&shared);
             spawn(move || {
                 for node in listener.incoming().take_while(|_| !shared.lock().has_ended) {
-                    let (member, shared) = (member.clone(), Arc::clone(&shared));
+                    let member = member.clone();
+                    let shared = Arc::clone(&shared);
                     spawn(move || shared.serve([node?, TcpStream::connect(member)?]));
                 }
             });

@@ -51,7 +51,8 @@ fn no_operation_loses_samples_to_a_kill_at_any_step(shape: Shape) {
         let shift = rig.random.below(operations.len());
         for (at, &operation) in operations.iter().enumerate() {
             let number = first + pass + (at + shift) % operations.len();
-            let (step, victim) = (STEPS[number % STEPS.len()], VICTIMS[number % VICTIMS.len()]);
+            let step = STEPS[number % STEPS.len()];
+            let victim = VICTIMS[number % VICTIMS.len()];
             println!("{operation:?}, with a kill of the {victim:?} when it is {step:?}");
             operate(&mut rig, operation, step, victim);
         }
@@ -184,7 +185,8 @@ fn thaw(rig: &mut Rig, change: &Change) {
     let outcome = rig.round(change.leaver, |rig, load| {
         rig.begin(change);
         rig.advance_to(Step::Frozen, load);
-        let (joiner, frozen) = (rig.cluster.node(change.joiner.unwrap()).pid(), Instant::now());
+        let joiner = rig.cluster.node(change.joiner.unwrap()).pid();
+        let frozen = Instant::now();
         signal(joiner, "STOP");
         let _wakes_up = SignalOnDrop(joiner, "CONT");
         rig.proxy.disconnect();

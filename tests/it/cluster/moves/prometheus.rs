@@ -67,15 +67,18 @@ fn neither_prometheus_nor_a_dashboard_notices_that_the_cluster_changes() {
     let mut cluster = Cluster { etcd, specs, nodes: Default::default() };
     cluster.specs[0].configure("db: {discovery: {type: m3db_single_node}}");
     cluster.revive(0);
-    let (own, mut reader) = (free_addr(), cluster.client(0));
+    let own = free_addr();
+    let mut reader = cluster.client(0);
     let mut writer = Prometheus::run(&program, own, &config(own, cluster.specs[0].api()));
     wait_for_scrape(&mut reader);
     grow_to_three(&mut cluster);
 
-    let (mut reader, grown_ms) = (cluster.client(0), now_ms());
+    let mut reader = cluster.client(0);
+    let grown_ms = now_ms();
     // The second scrape shows that the request with the first one was acknowledged.
     (0..2).for_each(|_| wait_for_scrape(&mut reader));
-    let (retried, buckets) = (writer.total(RETRIED), count_buckets(&mut reader, grown_ms));
+    let retried = writer.total(RETRIED);
+    let buckets = count_buckets(&mut reader, grown_ms);
     std::thread::scope(|scope| {
         let operator = scope.spawn(|| add_replace_and_remove(&mut cluster));
         while !operator.is_finished() {
@@ -84,7 +87,8 @@ fn neither_prometheus_nor_a_dashboard_notices_that_the_cluster_changes() {
             std::thread::sleep(Duration::from_millis(250));
         }
     });
-    let (everything, end_ms) = ("{job=\"own\"}[1h]", now_ms());
+    let everything = "{job=\"own\"}[1h]";
+    let end_ms = now_ms();
     (0..2).for_each(|_| wait_for_scrape(&mut reader));
     let [failed, dropped] = ["failed", "dropped"]
         .map(|kind| writer.total(&format!("prometheus_remote_storage_samples_{kind}_total")));

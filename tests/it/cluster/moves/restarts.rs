@@ -39,7 +39,8 @@ fn releases_are_mixed_both_ways_and_no_shard_moves_until_all_are_upgraded() {
             restart(&mut rig, &members, Some(&released));
         }
         restart(&mut rig, &members[1..], None);
-        let (change, before) = (rig.add(), rig.placement());
+        let change = rig.add();
+        let before = rig.placement();
         let rejected = rig.cluster.change(COORDINATOR, change.endpoint, &change.body);
         assert!(rejected.status >= 400, "{}", rejected.text());
         assert!(rejected.text().contains("upgrade"), "{}", rejected.text());

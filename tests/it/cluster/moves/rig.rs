@@ -105,7 +105,9 @@ pub fn moves(placement: &Placement) -> Vec<Move> {
     let mut moves = Vec::new();
     for (id, instance) in &placement.instances {
         for shard in instance.shards.iter().filter(|one| one.state == ShardState::Initializing) {
-            let (from, to, is_frozen) = (index(&shard.source), index(id), shard.cutover_ns != 0);
+            let from = index(&shard.source);
+            let to = index(id);
+            let is_frozen = shard.cutover_ns != 0;
             moves.push(Move { shard: shard.id, from, to, is_frozen });
         }
     }
@@ -159,7 +161,8 @@ impl Rig {
         specs[COORDINATOR].configure(&format!("{CONFIG}role: coordinator"));
         let Shape { members, replicas, shards } = shape;
         let cluster = TestCluster::start_some(etcd, specs, members, replicas, shards);
-        let (random, ledger) = (Random::new(name), Ledger::default());
+        let random = Random::new(name);
+        let ledger = Ledger::default();
         let mut rig = Self { cluster, proxy, random, shape, history: 0, ledger, rounds: 0 };
         rig.cluster.revive(COORDINATOR);
         rig.settle();
@@ -172,7 +175,8 @@ impl Rig {
     /// have block files.
     fn write_history(&mut self) {
         const SERIES: usize = 100;
-        let (mut client, now) = (self.cluster.client(COORDINATOR), now_ms());
+        let mut client = self.cluster.client(COORDINATOR);
+        let now = now_ms();
         let has_files = |at: usize| self.cluster.node(at).metric("m3ring_flushes_total") > 0.0;
         let mut requests = 0;
         wait_until("all members have block files", || {
@@ -247,7 +251,8 @@ impl Rig {
     /// Requests a change until the placement has it. A slow node or etcd may cause a rejection,
     /// also of a request that took effect.
     pub fn submit(&self, change: &Change) {
-        let (before, mut last) = (self.placement(), String::new());
+        let before = self.placement();
+        let mut last = String::new();
         wait_until("the change is accepted", || {
             let response = self.cluster.change(COORDINATOR, change.endpoint, &change.body);
             if response.status != 200 && response.text() != last {
@@ -277,7 +282,8 @@ impl Rig {
             }
             Step::Frozen => until("a shard is frozen", MOVE_PATIENCE, || {
                 // A step that arrives from now on may be the finish.
-                let (arrived, placement) = (self.proxy.arrived(), self.placement());
+                let arrived = self.proxy.arrived();
+                let placement = self.placement();
                 let moves = moves(&placement);
                 assert!(!moves.is_empty(), "the moves have ended without a freeze");
                 if moves.iter().any(|one| one.is_frozen) {
@@ -332,13 +338,16 @@ impl Rig {
         spared: Option<usize>,
         faults: impl FnOnce(&mut Self, &Load),
     ) -> Outcome {
-        let (round, history, begun) = (self.rounds, self.history, Instant::now());
+        let round = self.rounds;
+        let history = self.history;
+        let begun = Instant::now();
         let members: Vec<_> = self.members().into_iter().filter(|at| Some(*at) != spared).collect();
         let loaded = [COORDINATOR, self.random.of(&members)];
         let mut load = Load::new(loaded.map(|at| self.cluster.specs[at].api()).into(), round);
         // Most of a round is waiting. The clients hurry whenever a move takes a step.
         load.idle_pauses = 80;
-        let (load, proxy) = (&load, Arc::clone(&self.proxy));
+        let load = &load;
+        let proxy = Arc::clone(&self.proxy);
         let mut writer = [Writer::new(0, &mut self.random)];
         let failed_reads = std::thread::scope(|scope| {
             let running = load.running();
@@ -354,7 +363,8 @@ impl Rig {
         });
         self.ledger.add(&mut writer);
         self.rounds += 1;
-        let (queried, all) = (self.any_member(), (0..self.rounds).collect::<BTreeSet<_>>());
+        let queried = self.any_member();
+        let all = (0..self.rounds).collect::<BTreeSet<_>>();
         let what = format!("round {round}, queried {}", IDS[queried]);
         self.ledger.check(&mut self.cluster.client(queried), &all, &what);
         self.wait_until_equal();
@@ -381,7 +391,9 @@ impl Rig {
 
     /// Waits until the owners of each shard have the same samples. Nobody may write meanwhile.
     fn wait_until_equal(&self) {
-        let (placement, members, begun) = (self.placement(), self.members(), Instant::now());
+        let placement = self.placement();
+        let members = self.members();
+        let begun = Instant::now();
         loop {
             let mut digests = IDS.map(|_| Json::Null);
             members.iter().for_each(|at| digests[*at] = self.cluster.digests(*at));

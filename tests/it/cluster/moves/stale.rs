@@ -73,7 +73,8 @@ fn miss_a_change(rig: &mut Rig, second: &Node, round: usize) {
     };
     let hanging: Vec<_> = stale.iter().map(hang).collect();
     rig.round(change.leaver, |rig, _| rig.submit(&change));
-    let (missed, now) = (format!("missed_{round}"), now_ms());
+    let missed = format!("missed_{round}");
+    let now = now_ms();
     let body = numbered_body(&missed, SERIES, &[(now, 1.0)]);
     let current = || rig.cluster.client(COORDINATOR);
     wait_until("a write is accepted", || current().remote_write(&body).status < 300);

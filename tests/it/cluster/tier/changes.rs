@@ -77,7 +77,8 @@ fn members_are_replaced_and_shard_sets_added_and_removed_under_load() {
 /// Ends with none of the first members, so the open windows and running sums must have moved.
 fn move_shards(rig: &mut Rig, traffic: &Traffic) {
     let mut first = rig.shape.sets[0].to_vec();
-    let (leaver, joiner) = (rig.leader(), first.len() + 1);
+    let leaver = rig.leader();
+    let joiner = first.len() + 1;
     let second: Vec<_> = (joiner + 1..=joiner + first.len()).collect();
     let change = |rig: &mut Rig, endpoint, body, members: &[usize]| {
         let begun = Instant::now();
@@ -107,7 +108,9 @@ fn move_shards(rig: &mut Rig, traffic: &Traffic) {
 #[test]
 fn a_tier_is_created_and_deleted_on_a_running_cluster() {
     let Some(mut rig) = Rig::start("tier_switch", Shape::THREE_NODES) else { return };
-    let (storage, pair, after) = ([0, 1, 2], [3, 4], format!("{SWITCH_AFTER}s"));
+    let storage = [0, 1, 2];
+    let pair = [3, 4];
+    let after = format!("{SWITCH_AFTER}s");
     let mut create = rig.cluster.start_shard_sets(&[&pair]);
     create["switchAfter"] = json!(after);
     Traffic::run(&mut rig, |rig, traffic| {

@@ -90,7 +90,9 @@ fn round(rig: &mut Rig, traffic: &Traffic, fault: Fault) {
     let leader = rig.leader();
     // Any moment between two windows.
     sleep(Duration::from_millis(rig.random.below(1000)));
-    let (first, begun, shape) = (traffic.current_window(), Instant::now(), rig.shape);
+    let first = traffic.current_window();
+    let begun = Instant::now();
+    let shape = rig.shape;
     println!("{shape:?}, window {first}: {} is {fault:?}", IDS[leader]);
     inflict(rig, traffic, fault, leader);
     let lasted = begun.elapsed();

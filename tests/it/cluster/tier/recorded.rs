@@ -105,7 +105,8 @@ impl Recording {
         let client = &mut rig.client();
         create_namespaces(&rig, speed);
 
-        let (minute_ms, second_ms) = (MINUTE_MS / speed, 1000 / speed);
+        let minute_ms = MINUTE_MS / speed;
+        let second_ms = 1000 / speed;
         // All windows have closed, or none has.
         let ago_ms = if speed == 1 { 5 * MINUTE_MS } else { 4000 };
         let begin_ms = (now_ms() - ago_ms) / minute_ms * minute_ms;
@@ -132,7 +133,8 @@ impl Recording {
 fn create_namespaces(rig: &Rig, speed: i64) {
     let client = &mut rig.client();
     for (_, seconds, hours, holds_all) in NAMESPACES {
-        let (name, resolution) = (format!("every_{seconds}"), format!("{}s", seconds / speed));
+        let name = format!("every_{seconds}");
+        let resolution = format!("{}s", seconds / speed);
         add_namespace_of(client, &name, (hours, "1h"), Some((&resolution, holds_all)));
         let ready = json!({ "name": name }).to_string();
         client.post_change("/api/v1/services/m3db/namespace/ready", &ready);
@@ -183,7 +185,8 @@ fn wait_for(namespace: &str, expected: &Series, mut read: impl FnMut() -> Series
         };
         let all: BTreeSet<_> = found.keys().chain(expected.keys()).collect();
         let Some(labels) = all.into_iter().find(differs) else { return };
-        let (found, expected) = (found.get(labels), expected.get(labels));
+        let found = found.get(labels);
+        let expected = expected.get(labels);
         assert!(begun.elapsed() < PATIENCE, "{namespace} {labels:?}\n{found:?}\nM3: {expected:?}");
         std::thread::sleep(Duration::from_millis(500));
     }

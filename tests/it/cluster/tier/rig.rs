@@ -46,7 +46,8 @@ pub fn concurrently(shapes: &[Shape], test: impl Fn(Shape) + Sync) {
     let name = std::thread::current().name().unwrap_or_default().to_owned();
     let failed: Vec<_> = std::thread::scope(|scope| {
         let start = |&shape: &Shape| {
-            let (thread, test) = (Builder::new().name(name.clone()), &test);
+            let thread = Builder::new().name(name.clone());
+            let test = &test;
             (shape, thread.spawn_scoped(scope, move || test(shape)).unwrap())
         };
         let running: Vec<_> = shapes.iter().map(start).collect();
@@ -122,7 +123,8 @@ impl Rig {
     pub fn add_rules(&self, rollups: &[Rollup], dropped: &str) -> Rules {
         let client = &mut self.client();
         create_aggregated(&self.cluster, false, 0);
-        let (sums, drop) = (add_mapping(client), add_drop(client, dropped));
+        let sums = add_mapping(client);
+        let drop = add_drop(client, dropped);
         let rollups = add_rollups(client, rollups);
         wait_for_outputs(&self.cluster, 1 + rollups.len());
         Rules { sums, rollups, drop }

@@ -37,13 +37,21 @@ impl Traffic {
         rig.add_rules(&ROLLUPS, SOME_PODS);
         let hits = &mut Hits::since(HEAD_START, &ROLLUPS);
         let apis = rig.shape.coordinators().into_iter().map(|at| rig.cluster.specs[at].api());
-        let (load, begin_ms) = (Load::new(apis.collect(), 0), hits.begin_ms);
-        let (seen, in_doubt) = Default::default();
-        let traffic = &Self { load, begin_ms, newest: AtomicI64::new(-1), seen, in_doubt };
-        let (mut client, begun) = (rig.client(), Instant::now());
+        let load = Load::new(apis.collect(), 0);
+        let begin_ms = hits.begin_ms;
+        let traffic = &Self {
+            load,
+            begin_ms,
+            newest: AtomicI64::new(-1),
+            seen: Mutex::default(),
+            in_doubt: Mutex::default(),
+        };
+        let mut client = rig.client();
+        let begun = Instant::now();
         let is_checked = AtomicBool::new(false);
         std::thread::scope(|scope| {
-            let (running, _checking) = (traffic.load.running(), SetOnDrop(&is_checked));
+            let running = traffic.load.running();
+            let _checking = SetOnDrop(&is_checked);
             scope.spawn(|| traffic.read(&mut client, &is_checked));
             let hits = &mut *hits;
             let writer = scope.spawn(move || traffic.write(hits));
@@ -88,7 +96,9 @@ impl Traffic {
     /// Like Prometheus, it repeats a request until it is accepted, and then sends what has accrued.
     fn write<'a>(&self, hits: &'a mut Hits) -> &'a Hits {
         let _running = self.load.running();
-        let (mut clients, mut next_ms, mut home) = (self.load.clients(), INTERVAL_MS / 2, 0);
+        let mut clients = self.load.clients();
+        let mut next_ms = INTERVAL_MS / 2;
+        let mut home = 0;
         while !self.load.is_over() {
             sleep(Duration::from_millis(INTERVAL_MS as u64));
             let times: Vec<_> =
@@ -124,10 +134,12 @@ impl Traffic {
     }
 
     fn check_history(&self, shape: Shape, hits: &Hits, begun: Instant) {
-        let (expected, in_doubt) = (hits.expected(), self.in_doubt.lock().unwrap());
+        let expected = hits.expected();
+        let in_doubt = self.in_doubt.lock().unwrap();
         let mut partial = BTreeSet::new();
         for (name, window, bits) in &*self.seen.lock().unwrap() {
-            let (value, right) = (f64::from_bits(*bits), expected.get(&(name.clone(), *window)));
+            let value = f64::from_bits(*bits);
+            let right = expected.get(&(name.clone(), *window));
             if Some(&value) == right {
                 continue;
             }

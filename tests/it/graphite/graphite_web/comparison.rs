@@ -84,7 +84,9 @@ impl Comparison<'_> {
         let (ours, order) = match paired {
             Ok(paired) => paired,
             Err(why) => {
-                let (function, text, range) = (&call.function, &call.text, call.range);
+                let function = &call.function;
+                let text = &call.text;
+                let range = call.range;
                 self.wrong.push(format!("{function}: {text} over {range:?}: {why}"));
                 return Some(None);
             }
@@ -130,7 +132,8 @@ fn pair(ours: &[Series], theirs: &[Series], excuses: &[Excuse]) -> Result<Vec<us
     if ours.len() != theirs.len() {
         return Err(format!("the series {:?}, not {:?}", names(ours), names(theirs)));
     }
-    let (mut left, mut order): (Vec<usize>, _) = ((0..theirs.len()).collect(), Vec::new());
+    let mut left: Vec<usize> = (0..theirs.len()).collect();
+    let mut order = Vec::new();
     for series in ours {
         let difference = |index: usize| difference(series, &theirs[index], excuses);
         let equal = left.iter().copied().filter(|&index| difference(index).is_none());
@@ -180,12 +183,14 @@ fn difference(ours: &Series, theirs: &Series, excuses: &[Excuse]) -> Option<Stri
 
 /// A number may end with `.0`, and `name` may repeat a name with its other spelling.
 fn have_equal_tags(ours: &Series, theirs: &Series) -> bool {
-    let (ours, theirs) = (ours.tags.as_object().unwrap(), theirs.tags.as_object().unwrap());
+    let ours = ours.tags.as_object().unwrap();
+    let theirs = theirs.tags.as_object().unwrap();
     let is_path = |value: &str| value.starts_with(char::is_lowercase) && !value.contains('(');
     ours.len() == theirs.len()
         && ours.keys().all(|tag| theirs.contains_key(tag))
         && ours.iter().all(|(tag, value)| {
-            let (a, b) = (value.as_str().unwrap(), theirs[tag].as_str().unwrap());
+            let a = value.as_str().unwrap();
+            let b = theirs[tag].as_str().unwrap();
             a.trim_end_matches(".0") == b.trim_end_matches(".0") || tag == "name" && !is_path(b)
         })
 }

@@ -101,8 +101,8 @@ const GENERAL: &[Rule] = &[
     ("smartSummarize", All, |call| call.literal("alignTo").is_some_and(|unit| unit != "seconds")),
     ("linearRegression", All, |call| {
         let time = |param, default| call.number(param).map_or(default, |time| time as i64);
-        let (from, until) =
-            (time("startSourceAt", call.range.0), time("endSourceAt", call.range.1));
+        let from = time("startSourceAt", call.range.0);
+        let until = time("endSourceAt", call.range.1);
         from % 10 == 0 || (until - from) % 10 != 0 || until <= from
     }),
     // A series is left out of a range that lies outside the blocks with its samples.
@@ -206,7 +206,8 @@ pub const OF_FUNCTIONS: &[Rule] = &[
             let series = call.operands().nth(index).unwrap().ours.iter();
             series.map(|it| nodes(call, it).map(Option::unwrap_or_default).collect::<Vec<_>>())
         };
-        let (values, weights): (BTreeSet<_>, BTreeSet<_>) = (keys(0).collect(), keys(1).collect());
+        let values: BTreeSet<_> = keys(0).collect();
+        let weights: BTreeSet<_> = keys(1).collect();
         weights.len() < keys(1).count() || !weights.is_subset(&values)
     }),
     ("applyByNode", All, |call| {
@@ -238,12 +239,12 @@ pub const OF_FUNCTIONS: &[Rule] = &[
             || call.literals("valuesTypes").count() > 2
     }),
     ("substr", All, |call| {
-        let (start, stop) =
-            (call.number("start").unwrap_or(0.0), call.number("stop").unwrap_or(0.0));
+        let start = call.number("start").unwrap_or(0.0);
+        let stop = call.number("stop").unwrap_or(0.0);
         call.series().any(|series| {
             let name = &series.name;
-            let (left, right) =
-                (name.rfind('(').unwrap_or(0), name.find(')').unwrap_or(name.len()));
+            let left = name.rfind('(').unwrap_or(0);
+            let right = name.find(')').unwrap_or(name.len());
             let inner = name.get(left..right).unwrap_or_default();
             let count = inner.split('.').count() as f64;
             let index = |node: f64| if node < 0.0 { node + count } else { node };
@@ -418,7 +419,8 @@ fn seconds(interval: &str) -> Option<i64> {
     let mut seconds = 0;
     for (unit, length) in [("d", 86_400), ("h", 3600), ("min", 60), ("s", 1)] {
         if let Some((count, after)) = rest.split_once(unit) {
-            (seconds, rest) = (seconds + count.parse::<i64>().unwrap() * length, after);
+            seconds += count.parse::<i64>().unwrap() * length;
+            rest = after;
         }
     }
     rest.is_empty().then_some(seconds)

@@ -146,12 +146,15 @@ pub struct Generator<'a> {
 
 impl Generator<'_> {
     pub fn call(&mut self, function: &str, params: &[Json]) -> Call {
-        let (mut arguments, mut texts) = (Vec::new(), Vec::new());
+        let mut arguments = Vec::new();
+        let mut texts = Vec::new();
         // graphite-web does not fetch the paths in a named argument.
         let takes_series = |param: &Json| param["type"] == "seriesList" || param["name"] == "total";
-        let (may_name, mut is_named) = (!params[1..].iter().any(takes_series), false);
+        let may_name = !params[1..].iter().any(takes_series);
+        let mut is_named = false;
         for (index, param) in params.iter().enumerate() {
-            let (name, is_multiple) = (param["name"].as_str().unwrap(), param["multiple"] == true);
+            let name = param["name"].as_str().unwrap();
+            let is_multiple = param["multiple"] == true;
             // Holt-Winters' default of a week takes graphite-web a second.
             let is_wanted = function.starts_with("holt") && name != "seasonality";
             let is_optional = index > 0 && param["required"] != true && !is_wanted;
@@ -190,7 +193,8 @@ impl Generator<'_> {
     }
 
     fn argument(&mut self, function: &str, param: &Json) -> Argument {
-        let (name, kind) = (param["name"].as_str().unwrap(), param["type"].as_str().unwrap());
+        let name = param["name"].as_str().unwrap();
+        let kind = param["type"].as_str().unwrap();
         if kind == "seriesList" || name == "total" && self.random.below(3) > 0 {
             return self.operand();
         }

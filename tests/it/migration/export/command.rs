@@ -128,7 +128,8 @@ fn prometheus_on(program: &Path, blocks: &Path) -> Prometheus {
 fn a_real_prometheus_gives_the_same_results() {
     let (Some(program), Some(promtool)) = (peer("prometheus"), peer("promtool")) else { return };
     let node = Node::start(&["--cores", "0,1"]);
-    let (client, random) = (&mut node.client(), &mut Random::new("a_real_prometheus_gives"));
+    let client = &mut node.client();
+    let random = &mut Random::new("a_real_prometheus_gives");
     // No sample is at the edge of a window, where the versions of Prometheus differ.
     let times = (-200..20).map(|at| FIRST_MS + at * 15_000 + 123);
     for (name, instance) in [("a", "1"), ("a", "é\"\n\\"), ("a_total", "1"), ("b", "1")] {
@@ -165,7 +166,8 @@ fn files_import_to_the_same_samples() {
     };
     for &(format, code) in FORMATS {
         expect(&node, &format!("export {format} {format}"), code, &["exported"]);
-        let (other, path) = (Node::start(&[]), node.dir().path().join(format));
+        let other = Node::start(&[]);
+        let path = node.dir().path().join(format);
         expect(&other, &format!("import {format} {}", path.display()), 0, &[" 0 rejected"]);
         assert_eq!(lines(&other, "0"), lines(&node, &code.to_string()), "{format}");
     }

@@ -63,7 +63,8 @@ async fn create_with_cold_writes(sim: &Simulation, node: &Machine) -> Result<(),
 
 /// A node as the placement endpoints take it.
 pub(super) fn instance(node: &Machine) -> Value {
-    let (id, endpoint) = (name_of(node.id), format!("{}:{NODE_PORT}", node.id.ip()));
+    let id = name_of(node.id);
+    let endpoint = format!("{}:{NODE_PORT}", node.id.ip());
     json!({ "id": id, "isolationGroup": id, "zone": "embedded", "weight": 1, "endpoint": endpoint,
         "hostname": id, "port": NODE_PORT })
 }

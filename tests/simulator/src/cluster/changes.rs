@@ -53,11 +53,13 @@ pub(super) async fn make(sim: Rc<Simulation>) {
     if !sim.plan.has_changes {
         return;
     }
-    let (sim, _turn) = (&*sim, sim.operator.acquire(1).await);
+    let sim = &*sim;
+    let _turn = sim.operator.acquire(1).await;
     let targets = [Target::Dropped, Target::Second, Target::Lengthened];
     // Rules in the configuration cannot be changed.
     let target = *sim.one_of(&targets[usize::from(sim.plan.has_windows)..]);
-    let (mut markers, unaware) = (Markers::new(target), sim.any_node());
+    let mut markers = Markers::new(target);
+    let unaware = sim.any_node();
     sim.log_fault(Event::SettingChange, (target, unaware));
     match target {
         Target::Dropped => drop(change(sim, None, add_rule).await),
@@ -140,7 +142,8 @@ async fn change(
     until("a change is not made", async || {
         let mut nodes = sim.shuffled();
         nodes.retain(|node| unaware.is_none_or(|unaware| unaware.id != node.id));
-        let (node, disk) = (&nodes[0], nodes[0].disks_lost.get());
+        let node = &nodes[0];
+        let disk = nodes[0].disks_lost.get();
         attempt(node).await?;
         // An earlier attempt may have made it. The response to this change waits until the node
         // has adopted all.

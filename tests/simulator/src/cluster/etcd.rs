@@ -106,20 +106,19 @@ impl Etcd {
         members: impl Iterator<Item = HostId>,
         rng: Rng,
     ) -> Rc<Self> {
-        let (store, behaviors, changed, watches_compacted) = Default::default();
-        let (rng, restarting) = (RefCell::new(rng), Semaphore::new(1));
-        let (placement, stored, canceled, held) = Default::default();
+        let rng = RefCell::new(rng);
+        let restarting = Semaphore::new(1);
         let etcd = Rc::new(Self {
-            store,
-            behaviors,
-            changed,
+            store: RefCell::default(),
+            behaviors: RefCell::default(),
+            changed: Notify::default(),
             rng,
             restarting,
-            watches_compacted,
-            placement,
-            stored,
-            canceled,
-            held,
+            watches_compacted: Cell::default(),
+            placement: RefCell::default(),
+            stored: RefCell::default(),
+            canceled: RefCell::default(),
+            held: RefCell::default(),
         });
         members.for_each(|member| etcd.start_member(world, member));
         world.spawn(Rc::clone(&etcd).expire_leases());

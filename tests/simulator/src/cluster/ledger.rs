@@ -130,7 +130,8 @@ impl Ledger {
         }
         self.now.0 += 1;
         let request = &mut self.requests[id.0];
-        (request.acked, request.clock.most_ms) = (Some(self.now), now_ms + self.skew_ms);
+        request.acked = Some(self.now);
+        request.clock.most_ms = now_ms + self.skew_ms;
     }
 
     /// The series and timestamps that were written to.
@@ -195,7 +196,8 @@ impl Ledger {
     /// How many samples a read may find in an area.
     pub(super) fn count(&self, begun: AckCount, range: &SampleRange) -> RangeInclusive<u64> {
         let keys = (*range.series.start(), i64::MIN)..=(*range.series.end(), i64::MAX);
-        let (mut least, mut most) = (0, 0);
+        let mut least = 0;
+        let mut most = 0;
         for (key, _) in self.writes.range(keys).filter(|(at, _)| range.times_ms.contains(&at.1)) {
             let allowed = self.allowed(*key, begun);
             least += u64::from(allowed.iter().all(Option::is_some));

@@ -48,19 +48,17 @@ impl fmt::Debug for Machine {
 
 impl Machine {
     pub(super) fn new(world: &Rc<World>, id: HostId, settings: Settings) -> Rc<Self> {
-        let (is_running, is_ending, ended, disks_lost) = Default::default();
-        let (starts, is_destroyed, series_max) = Default::default();
         Rc::new(Self {
             world: Rc::clone(world),
             id,
             settings: RefCell::new(settings),
-            is_running,
-            is_ending,
-            ended,
-            disks_lost,
-            starts,
-            is_destroyed,
-            series_max,
+            is_running: Cell::default(),
+            is_ending: Cell::default(),
+            ended: Notify::default(),
+            disks_lost: Cell::default(),
+            starts: Cell::default(),
+            is_destroyed: Cell::default(),
+            series_max: Cell::default(),
         })
     }
 

@@ -96,8 +96,10 @@ pub(super) async fn operate(sim: &Simulation) {
 }
 
 fn choose(sim: &Simulation) -> Option<Operation> {
-    let (members, spare) = (sim.members(), sim.spares().pop());
-    let (member, replicas) = (Rc::clone(sim.one_of(&members)), sim.etcd.placement().replicas);
+    let members = sim.members();
+    let spare = sim.spares().pop();
+    let member = Rc::clone(sim.one_of(&members));
+    let replicas = sim.etcd.placement().replicas;
     let has_room = members.len() > replicas as usize;
     // What the manual advises if an owner dies during a move.
     match sim.destroyed().cloned() {

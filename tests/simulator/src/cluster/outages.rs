@@ -101,7 +101,8 @@ struct Outages<'a> {
 impl Outages<'_> {
     /// A fault of the joiner, the leaver or another owner of a shard that moves.
     async fn disturb_move(&mut self) {
-        let (sim, placement) = (self.sim, self.sim.etcd.placement());
+        let sim = self.sim;
+        let placement = self.sim.etcd.placement();
         let moves = Vec::from_iter(steps::moves(&placement));
         let (joiner, shard) = *sim.one_of(&moves);
         let holders = Vec::from_iter(steps::holders(&placement, shard.id));
@@ -140,7 +141,8 @@ impl Outages<'_> {
 
     /// A node is lost with its disk, and the operator replaces it.
     async fn destroy(&mut self) {
-        let (sim, node) = (self.sim, self.victim().await);
+        let sim = self.sim;
+        let node = self.victim().await;
         sim.log_fault(Event::DestroyedNode, &node);
         sim.end(&node, Some(Crash::Power)).await;
         sim.lose_disk(&node);
@@ -183,7 +185,8 @@ impl Outages<'_> {
 
     /// The first node misses writes, and loses power while its slow disk takes them.
     async fn interrupt_catching_up(&self) {
-        let (sim, node) = (self.sim, &self.sim.machines[0]);
+        let sim = self.sim;
+        let node = &self.sim.machines[0];
         self.isolate(node).await;
         sim.log_fault(Event::SlowDisk, node);
         node.host().slow_disk(Duration::from_millis(sim.below(3000)));
@@ -223,10 +226,12 @@ impl Outages<'_> {
     /// A node misses writes. Then one of those that have them loses them, while another is out of
     /// reach: the first two are a majority that knows nothing of these writes.
     async fn lose_one_of_two(&mut self) {
-        let (sim, victim) = (self.sim, self.victim().await);
+        let sim = self.sim;
+        let victim = self.victim().await;
         let mut others = sim.shuffled();
         others.retain(|node| node.id != victim.id);
-        let (behind, holder) = (&others[0], &others[1]);
+        let behind = &others[0];
+        let holder = &others[1];
         self.sim.end(behind, Some(Crash::Process)).await;
         sim.pause(800, 2500).await;
         // Then it does not hear of the loss either.
@@ -245,10 +250,12 @@ impl Outages<'_> {
     /// As [`Self::lose_one_of_two`], but the disk goes back to a snapshot of the running node, and
     /// so looks whole. The node that misses the writes has seen a later state, or only etcd has.
     async fn roll_back_one_of_two(&mut self) {
-        let (sim, victim) = (self.sim, self.victim().await);
+        let sim = self.sim;
+        let victim = self.victim().await;
         let mut others = sim.shuffled();
         others.retain(|node| node.id != victim.id);
-        let (behind, holder) = (&others[0], &others[1]);
+        let behind = &others[0];
+        let holder = &others[1];
         let is_etcd_healthy = !sim.plan.has_bad_etcd && !sim.plan.has_changes;
         let only_etcd_knows = is_etcd_healthy && sim.plan.moves == Moves::None && sim.chance(500);
         if only_etcd_knows {

@@ -291,7 +291,8 @@ impl Plan {
 
     fn without_moves(rng: &mut Rng) -> Self {
         let nodes = [3, 3, 3, 3, 4, 5][rng.index(6)];
-        let (has_bad_network, skew_ms) = (rng.chance(600), [0, 0, 0, 300, 90_000][rng.index(5)]);
+        let has_bad_network = rng.chance(600);
+        let skew_ms = [0, 0, 0, 300, 90_000][rng.index(5)];
         Self {
             moves: Moves::None,
             nodes,

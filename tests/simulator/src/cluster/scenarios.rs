@@ -193,7 +193,9 @@ async fn last_changes(stage: &Stage) {
     stage.replace_until(Step::Freeze).await;
     write_to_a_and_leaver(stage).await;
     // Its response waits for `b`, and meanwhile the joiner would ask for missed deletions.
-    let (sim, through, of) = (Rc::clone(&stage.sim), Rc::clone(a), Rc::clone(l));
+    let sim = Rc::clone(&stage.sim);
+    let through = Rc::clone(a);
+    let of = Rc::clone(l);
     let deletion = spawn_join(async move { writers::delete_all_series(&sim, &through, &of).await });
     stage.wait(50).await;
     stage.finish().await;
@@ -203,7 +205,8 @@ async fn last_changes(stage: &Stage) {
 
 /// The only owner takes writes while the rounds of a distant joiner run.
 async fn writes_during_rounds(stage: &Stage) {
-    let ([_, _, l, n], sim) = (stage.nodes(), &stage.sim);
+    let [_, _, l, n] = stage.nodes();
+    let sim = &stage.sim;
     let latency = Duration::from_millis(10 + sim.below(20));
     sim.world.set_latency(l.id, n.id, latency, 2 * latency);
     stage.send(stage.replacement()).await;
@@ -269,7 +272,8 @@ async fn take_back(stage: &Stage, step: Step) {
 /// A finish is delayed until the shards have been served again, after a thaw or a cancel. Neither
 /// it nor its last round may count for the move that follows.
 async fn overtaken_finish(stage: &Stage) {
-    let ([_, b, _, n], etcd) = (stage.nodes(), &stage.sim.etcd);
+    let [_, b, _, n] = stage.nodes();
+    let etcd = &stage.sim.etcd;
     stage.replace_until(Step::Finish).await;
     take_back(stage, *stage.sim.one_of(&[Step::Thaw, Step::Cancel])).await;
     if !stage.sim.is_moving() {

@@ -86,7 +86,8 @@ fn end_moves(sim: &Simulation) -> Result<(), String> {
 /// The number of samples, if the replicas of each shard have the same digest and others have freed
 /// it.
 async fn compare_digests(sim: &Simulation, namespace: &str) -> Result<u64, String> {
-    let (mut first, placement) = (BTreeMap::new(), sim.etcd.placement());
+    let mut first = BTreeMap::new();
+    let placement = sim.etcd.placement();
     for node in &sim.machines {
         let mut digests = node.digests(namespace).await?;
         let instance = placement.instances.get(&name_of(node.id));
@@ -125,7 +126,8 @@ async fn compare_samples(sim: &Simulation, stored: u64) -> Result<(), String> {
     for node in &sim.machines {
         let own = readers::samples(sim, node, Level::One, None).await?;
         if let Some(key) = all.keys().chain(own.keys()).find(|at| all.get(at) != own.get(at)) {
-            let (own, all) = (own.get(key), all.get(key));
+            let own = own.get(key);
+            let all = all.get(key);
             return Err(format!("sample {key:?} is {own:?} at {node:?}, and {all:?} at all"));
         }
     }

@@ -111,15 +111,18 @@ async fn read(sim: &Simulation, site: &Site) {
 
 async fn write(sim: &Simulation, site: &Site) {
     sim.pause(50, 600).await;
-    let (ms, mut body) = (now_ms(), WriteRequestWriter::default());
+    let ms = now_ms();
+    let mut body = WriteRequestWriter::default();
     let sample = |number: u32| {
-        let (text, value) = (number.to_string(), 1 + sim.below(1000));
+        let text = number.to_string();
+        let value = 1 + sim.below(1000);
         let labels = [("__name__", "remote"), ("dc", "other"), ("number", &text)];
         push_sample(&mut body, &labels, ms, value as f64);
         ((number, ms), value)
     };
     let samples: BTreeMap<_, _> = (0..SERIES).map(sample).collect();
-    let (client, body) = (&mut site.node.client(), body.body());
+    let client = &mut site.node.client();
+    let body = body.body();
     let _ = writers::send_body(sim, &site.ledger, &site.node, client, &samples, &body).await;
 }
 

@@ -175,7 +175,8 @@ impl Stage {
         work: F,
     ) -> impl Future<Output = ()> + use<F> {
         let start = |node: &Node<'_>| {
-            let (sim, node) = (Rc::clone(&self.sim), Rc::clone(node));
+            let sim = Rc::clone(&self.sim);
+            let node = Rc::clone(node);
             spawn_join(async move { work(sim, node).await })
         };
         let tasks = Vec::from_iter(nodes.iter().map(start));

@@ -84,7 +84,8 @@ pub(super) async fn takeovers(stage: &Stage) {
     };
     let wait_until_exact = async || {
         until("the StatsD totals are wrong", async || {
-            let (stored, sent) = (totals(sim).await?, *sim.statsd_sent.borrow());
+            let stored = totals(sim).await?;
+            let sent = *sim.statsd_sent.borrow();
             if stored == sent { Ok(()) } else { Err(format!("{stored:?} of {sent:?}")) }
         })
         .await;

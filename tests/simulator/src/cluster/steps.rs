@@ -62,7 +62,8 @@ pub(super) fn between(before: &Placement, after: &Placement) -> BTreeSet<Step> {
 
 /// Checks what must hold for every change of a placement whose shards have been served.
 pub(super) fn validate(before: &Placement, after: &Placement) -> Result<(), String> {
-    let (was, now) = (before.cutover_ns, after.cutover_ns);
+    let was = before.cutover_ns;
+    let now = after.cutover_ns;
     if now < was || (now == was && !between(before, after).is_empty()) {
         return Err(format!("the epoch {now} follows {was}"));
     }

@@ -219,7 +219,8 @@ pub(super) async fn write(sim: Rc<Simulation>) {
     while sim.plan.has_windows && !sim.is_calm.get() {
         let ahead_ms = *sim.one_of(&[1000, 1000, 4000, CLOSED_AFTER_MS as u64]);
         let time_ms = || now_ms() - CLOSED_AFTER_MS + sim.below(ahead_ms) as i64;
-        let (values, own) = (some_values(&sim, time_ms), Rc::clone(&sim));
+        let values = some_values(&sim, time_ms);
+        let own = Rc::clone(&sim);
         spawn(async move {
             if send(&own, own.any_node(), &values).await.is_err() && own.chance(300) {
                 let _ = send(&own, own.any_node(), &values).await;
@@ -324,7 +325,8 @@ async fn check_closed(sim: &Simulation, node: &Machine, length: i64) -> Result<(
 
 /// The samples of both metrics in the unaggregated namespace, which the ledger validates.
 pub(super) async fn raw(sim: &Simulation, node: &Machine, level: Level) -> Result<Values, String> {
-    let (mut found, begun) = (Values::new(), sim.inputs.ledger.borrow().now());
+    let mut found = Values::new();
+    let begun = sim.inputs.ledger.borrow().now();
     if !sim.plan.has_windows {
         return Ok(found);
     }
@@ -373,7 +375,8 @@ async fn compare_all(sim: &Simulation, node: &Machine) -> Result<u64, String> {
             found.append(&mut sim.inputs.decode(&range, *value)?);
         }
     }
-    let (now, range) = (sim.inputs.ledger.borrow().now(), SampleRange::all_of(0..=SERIES - 1));
+    let now = sim.inputs.ledger.borrow().now();
+    let range = SampleRange::all_of(0..=SERIES - 1);
     sim.inputs.ledger.borrow().validate(now, &range, &found)?;
     send(sim, node, &possibly_lost(sim, &found)).await?;
 
@@ -381,7 +384,8 @@ async fn compare_all(sim: &Simulation, node: &Machine) -> Result<u64, String> {
     // A failed request may have reached only one of storage and the tier.
     let mut keys = raw.keys().chain(found.keys()).filter(|_| sim.plan.tier.is_none());
     if let Some(key) = keys.find(|key| model::is_kept(key.0) && raw.get(key) != found.get(key)) {
-        let (raw, summed) = (raw.get(key), found.get(key));
+        let raw = raw.get(key);
+        let summed = found.get(key);
         return Err(format!("sample {key:?} is {raw:?}, and {summed:?} in its window"));
     }
     let long = stored(node, LONG_S, Level::Majority).await?;

@@ -40,7 +40,8 @@ pub(super) fn series_of(node: &Machine) -> RangeInclusive<u32> {
 
 /// Writes at one node until the faults end.
 pub(super) async fn write(sim: Rc<Simulation>, node: Rc<Machine>) {
-    let (mut client, mut first) = (node.client(), 0);
+    let mut client = node.client();
+    let mut first = 0;
     while !sim.is_calm.get() {
         if sim.chance(100) {
             first = sim.below(SERIES);
@@ -123,7 +124,8 @@ pub(super) async fn send(
     }
     let mut body = WriteRequestWriter::default();
     for ((series, ms), value) in samples {
-        let (writer, number) = ((series >> 16).to_string(), (series & 0xffff).to_string());
+        let writer = (series >> 16).to_string();
+        let number = (series & 0xffff).to_string();
         let labels = [("__name__", "simulated"), ("number", &number), ("writer", &writer)];
         push_sample(&mut body, &labels, *ms, *value as f64);
     }

@@ -22,7 +22,8 @@ pub(super) fn record(cause: Cause, why: &str) {
         Cause::Missing => "SKIPPED",
         Cause::Machine => "SKIPPED ON THIS MACHINE",
     };
-    let (test, why) = (test_name(), why.split_whitespace().collect::<Vec<_>>().join(" "));
+    let test = test_name();
+    let why = why.split_whitespace().collect::<Vec<_>>().join(" ");
     // The test harness captures `eprintln!`, but not this.
     let _ = std::io::stderr().write_all(format!("{mark}: {why} ({test})\n").as_bytes());
     if let Some(path) = file_of_run() {

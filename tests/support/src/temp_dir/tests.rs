@@ -6,7 +6,8 @@ use super::TempDir;
 
 #[test]
 fn every_directory_is_new_and_goes_with_its_value() {
-    let (one, other) = (TempDir::new("same"), TempDir::new("same"));
+    let one = TempDir::new("same");
+    let other = TempDir::new("same");
     let memory = TempDir::in_memory("same");
     let paths = [&one, &other, &memory].map(|dir| dir.path().to_owned());
     assert!(paths[0] != paths[1] && paths[1] != paths[2] && paths[0] != paths[2]);

@@ -76,7 +76,8 @@ fn a_tier_needs_aggregators_and_storage_nodes_of_this_release() {
 
 #[test]
 fn every_switch_raises_the_storage_epoch_and_waits_for_the_last_one() {
-    let (cluster, mut epoch) = (Cluster::of_three(), 0);
+    let cluster = Cluster::of_three();
+    let mut epoch = 0;
     let mut expect = |[since_ns, at_ns]: [i64; 2], to_tier, former: Option<&Placement>| {
         let former = former.cloned();
         let found = cluster.switch().unwrap();

@@ -46,8 +46,11 @@ async fn respond(is_watch: bool, mut requests: RecvStream, mut head: SendRespons
 
 #[test]
 fn a_quiet_etcd_is_followed_without_a_break() {
-    let (world, watches, is_done) = (World::new(0), Rc::default(), Rc::new(Cell::new(false)));
-    let (counted, done) = (Rc::clone(&watches), Rc::clone(&is_done));
+    let world = World::new(0);
+    let watches = Rc::default();
+    let is_done = Rc::new(Cell::new(false));
+    let counted = Rc::clone(&watches);
+    let done = Rc::clone(&is_done);
     world.enter(|| {
         world.spawn(async move {
             let listener = TcpListener::bind(ADDRESS.parse().unwrap(), Default::default());

@@ -21,7 +21,8 @@ impl Conflicts {
         if self.is_found {
             return false;
         }
-        let (key, bits) = (FixedState::default().hash_one(series), value.to_bits());
+        let key = FixedState::default().hash_one(series);
+        let bits = value.to_bits();
         if let Some(previous) = self.previous.get_mut(&key) {
             self.is_found = previous.0 == ms && previous.1 != bits;
             *previous = (ms, bits);

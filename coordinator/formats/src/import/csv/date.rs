@@ -99,8 +99,11 @@ fn hour_of_half(hour: i64, is_afternoon: Option<bool>) -> Option<i64> {
 /// Reads `text` by a layout of Go, which shows how 2006-01-02 15:04:05 -07:00 is written.
 pub(super) fn parse_layout(layout: &str, text: &str) -> Option<Written> {
     let mut text = Cursor(text.as_bytes());
-    let (mut date, mut clock) = ([0, 1, 1], [0; 3]);
-    let (mut fraction_ns, mut is_afternoon, mut offset_s) = (0, None, None);
+    let mut date = [0, 1, 1];
+    let mut clock = [0; 3];
+    let mut fraction_ns = 0;
+    let mut is_afternoon = None;
+    let mut offset_s = None;
     for token in tokens(layout) {
         match token {
             "2006" => date[0] = text.fixed(4)?,
@@ -269,7 +272,8 @@ impl Cursor<'_> {
         let sign = if self.word("-") { -1 } else { self.word("+").then_some(1)? };
         let hours = self.short()?;
         let mut next = || if self.word(":") || self.digits() > 0 { self.fixed(2) } else { Some(0) };
-        let (minutes, seconds) = (next()?, next()?);
+        let minutes = next()?;
+        let seconds = next()?;
         let is_valid = hours < 24 && minutes < 60 && seconds < 60;
         is_valid.then_some(sign * (hours * 3600 + minutes * 60 + seconds))
     }

@@ -314,7 +314,8 @@ impl Free<'_> {
 
     /// Reads the wide form, with these first rows.
     fn wide(&mut self, rows: &[&Row], notes: &mut Rows) -> Result<(), String> {
-        let (mut values, mut labels) = (Vec::new(), Vec::new());
+        let mut values = Vec::new();
+        let mut labels = Vec::new();
         for (at, name) in self.names.iter().enumerate() {
             if self.columns[at].is_some() {
                 continue;

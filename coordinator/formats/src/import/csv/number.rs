@@ -86,7 +86,8 @@ fn spelled(cell: &str, decimal: char, thousands: char) -> Option<f64> {
     }
     let point = (whole.len() < digits.len()).then_some(".");
     let parts = whole.split(is_separator).chain(point).chain([fraction]);
-    let (mut plain, mut len) = ([0; SPELLED_BYTES_MAX], 0);
+    let mut plain = [0; SPELLED_BYTES_MAX];
+    let mut len = 0;
     for part in parts {
         plain[len..len + part.len()].copy_from_slice(part.as_bytes());
         len += part.len();
@@ -98,7 +99,8 @@ fn spelled(cell: &str, decimal: char, thousands: char) -> Option<f64> {
 /// Whether digits are in groups of three, or of two before the last as in India.
 fn is_grouped(whole: &str, is_separator: impl Fn(char) -> bool + Copy) -> bool {
     let mut groups = whole.split(is_separator);
-    let (first, last) = (groups.next().unwrap_or_default(), groups.next_back().unwrap_or_default());
+    let first = groups.next().unwrap_or_default();
+    let last = groups.next_back().unwrap_or_default();
     let middle = groups.clone().next().map_or(3, str::len);
     whole.chars().all(|c| c.is_ascii_digit() || is_separator(c))
         && (2..=3).contains(&middle)

@@ -156,7 +156,8 @@ pub(super) fn each_row(
     is_last: bool,
     mut visit: impl FnMut(&Row, usize) -> bool,
 ) {
-    let (mut row, mut end) = (Row::default(), 0);
+    let mut row = Row::default();
+    let mut end = 0;
     while end < text.len()
         && let Some(len) = row.read(&text[end..], dialect, is_last)
     {

@@ -46,7 +46,9 @@ struct Sample {
 
 impl Sample {
     fn new(text: &[u8], dialect: Dialect, is_last: bool) -> Self {
-        let (mut rows, mut ends, mut cells) = (Vec::new(), Vec::new(), 0);
+        let mut rows = Vec::new();
+        let mut ends = Vec::new();
+        let mut cells = 0;
         each_row(text, dialect, is_last, |row, end| {
             rows.push(row.clone());
             ends.push(end);
@@ -175,10 +177,12 @@ fn described(
     // VictoriaMetrics reads times without a zone as UTC.
     let is_layout = matches!(options.time_format, TimeFormat::Layout(_));
     let zone = (is_layout && options.arrival_ms.is_some()).then(|| Zone::fixed(0));
-    let (dialect, columns) = (sample.dialect, columns.to_vec());
+    let dialect = sample.dialect;
+    let columns = columns.to_vec();
     let len = sample.end_of(above);
     let is_of_export = sample.rows[..above].last().is_some_and(Row::is_of_export);
-    let (header, named_zone) = (None, None);
+    let header = None;
+    let named_zone = None;
     let table =
         Table { dialect, columns, header, needs_name: false, is_of_export, zone, named_zone };
     Ok((table, len, len))
@@ -207,15 +211,17 @@ fn by_header(
             options.hint("format", "1:time:unix_s,2:label:host,3:metric:load"),
         ));
     };
-    let (header, below) = (&sample.rows[at], &sample.rows[at + 1..]);
+    let header = &sample.rows[at];
+    let below = &sample.rows[at + 1..];
     if let Some(flaw) = header.flaw {
         return Err(describe(flaw, options));
     }
     let header::Meaning { columns, needs_name, named_zone } =
         header::read(header, below, options, notes)?;
-    let (is_of_export, zone) =
-        (header.is_of_export(), named_zone.as_ref().and_then(NamedZone::zone));
-    let (dialect, header) = (sample.dialect, Some(header.clone()));
+    let is_of_export = header.is_of_export();
+    let zone = named_zone.as_ref().and_then(NamedZone::zone);
+    let dialect = sample.dialect;
+    let header = Some(header.clone());
     let table = Table { dialect, columns, header, needs_name, is_of_export, zone, named_zone };
     Ok((table, sample.end_of(at + 1), sample.end_of(at)))
 }

@@ -33,7 +33,8 @@ pub fn decode<A: Account>(
         return Err(ResponseError::Encoding(encoding).into());
     }
     // The second three encodings correspond to the first three.
-    let (has_starts, kind) = (encoding > 3, (encoding - 1) % 3);
+    let has_starts = encoding > 3;
+    let kind = (encoding - 1) % 3;
     let mut bits = BitReader::new(data);
     let mut take = |count| bits.take(count).map_err(ResponseError::from);
     let hint = if has_starts && kind > 0 { Some(take(2)?) } else { None };
@@ -163,7 +164,8 @@ impl XorFloat {
     fn change(&mut self, bits: &mut BitReader<'_>, is_moved: bool) -> Result<f64, ResponseError> {
         if is_moved {
             let position = bits.take(11)? as u32;
-            let (leading, length) = (position >> 6, (position + 63) % 64 + 1);
+            let leading = position >> 6;
+            let length = (position + 63) % 64 + 1;
             let Some(trailing) = 64_u32.checked_sub(leading + length) else {
                 return Err(ResponseError::Malformed("a float has over 64 bits"));
             };
@@ -200,7 +202,8 @@ fn xor(
     out: &mut Vec<(i64, f64)>,
 ) -> Result<(), ResponseError> {
     let end = out.len() + count;
-    let (mut time, mut value) = (DeltaOfDelta::new(bits.signed_varint()?), XorFloat::default());
+    let mut time = DeltaOfDelta::new(bits.signed_varint()?);
+    let mut value = XorFloat::default();
     out.push((time.value, value.read(&mut bits, true)?));
     if count > 1 {
         out.push((time.add(bits.varint()?.cast_signed()), value.read(&mut bits, false)?));
@@ -311,12 +314,14 @@ impl<'a> Histograms<'a> {
     /// The next sample's time and histogram; `None` is a stale marker, which has no buckets.
     fn next(&mut self, is_first: bool) -> Result<(i64, Option<Histogram>), ResponseError> {
         let ms = self.time.read(&mut self.bits, is_first)?;
-        let (count, zero_count) = (self.total(0, is_first)?, self.total(1, is_first)?);
+        let count = self.total(0, is_first)?;
+        let zero_count = self.total(1, is_first)?;
         let sum = self.floats[0].read(&mut self.bits, is_first)?;
         if is_stale(sum) {
             return Ok((ms, None));
         }
-        let (positive, negative) = (self.side(false, is_first)?, self.side(true, is_first)?);
+        let positive = self.side(false, is_first)?;
+        let negative = self.side(true, is_first)?;
         let mut histogram =
             Histogram { count, zero_count, sum, positive, negative, ..self.common.clone() };
         if self.common.reset_hint != ResetHint::Gauge {
@@ -343,7 +348,8 @@ impl<'a> Histograms<'a> {
         let Layout { positive, negative } = &self.layout;
         let (indexes, first) =
             if is_negative { (negative, 2 + positive.len()) } else { (positive, 2) };
-        let (mut buckets, mut before) = (Buckets::new(), 0_i64);
+        let mut buckets = Buckets::new();
+        let mut before = 0_i64;
         for (number, index) in (first..).zip(indexes) {
             let count = match self.integers.get_mut(number) {
                 Some(step) => {
@@ -362,7 +368,8 @@ impl<'a> Histograms<'a> {
 
 /// Reads the spans of one side, as the indexes of their buckets.
 fn indexes(bits: &mut BitReader<'_>) -> Result<Vec<i32>, ResponseError> {
-    let (mut indexes, mut next) = (Vec::new(), 0_i64);
+    let mut indexes = Vec::new();
+    let mut next = 0_i64;
     for _ in 0..bits.uint()? {
         let length = bits.uint()?;
         next = next.saturating_add(bits.int()?);

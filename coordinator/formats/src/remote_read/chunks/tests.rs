@@ -27,7 +27,8 @@ fn floats_have_the_bytes_of_prometheus() {
     //   0  0 11 00001 001101 1111111110100 ...
     let bits = chunk.data[14..].iter().map(|byte| format!("{byte:08b}")).collect::<String>();
     let changed = 1.0_f64.to_bits() ^ 2.5_f64.to_bits();
-    let (leading, trailing) = (changed.leading_zeros(), changed.trailing_zeros());
+    let leading = changed.leading_zeros();
+    let trailing = changed.trailing_zeros();
     let length = 64 - leading - trailing;
     let value = format!("{:b}", changed >> trailing);
     let want = format!("0011{leading:05b}{length:06b}{value}10{:014b}0", 1);

@@ -31,7 +31,8 @@ struct Script {
 }
 
 fn pair(nodes: &str) -> ReadPart {
-    let (primary, second) = (nodes[..1].into(), vec![nodes[1..].into()]);
+    let primary = nodes[..1].into();
+    let second = vec![nodes[1..].into()];
     ReadPart { primary, second, shards: Arc::new(ShardSet::new(1)) }
 }
 
@@ -117,8 +118,10 @@ fn a_read_is_hedged_even_if_all_nodes_have_finished_a_part() {
 fn hedges_that_lose_become_rare_and_those_that_win_do_not() {
     let of_2000_reads = |is_won| {
         let work = async move {
-            let (hedges, pairs) = (Hedges::default(), [Does::Succeed; 4]);
-            let (heavy_until, hedged) = (time::now(), Gate::new());
+            let hedges = Hedges::default();
+            let pairs = [Does::Succeed; 4];
+            let heavy_until = time::now();
+            let hedged = Gate::new();
             let script = Script { pairs, heavy_until, hedged, slow: RefCell::default() };
             for _ in 0..2000 {
                 hedges.gather(&script, Vec::new(), NEVER).await.unwrap();

@@ -119,7 +119,8 @@ impl Nodes {
         let known = packed.and_then(|batch| self.router.split_known(&batch, is_up.clone()));
         let split = known.unwrap_or_else(|| self.router.split(batch, is_up));
         assert_eq!(split.accepted as usize, batch.samples.len());
-        let (mut by_ordinal, mut by_labels) = (0, 0);
+        let mut by_ordinal = 0;
+        let mut by_labels = 0;
         let layout = Rc::clone(&split.layout);
         for ((number, slot), share) in (0..).zip(&layout.slots).zip(&split.shares) {
             let round = self.nodes[usize::from(slot.node)].rounds[slot.core.index()];
@@ -333,8 +334,8 @@ fn every_replica_has_its_samples_whatever_happens_to_nodes() {
             match random.below(8) {
                 0 => nodes.nodes[at].is_up ^= true,
                 1 => {
-                    let (id, incarnation) =
-                        (Arc::clone(&nodes.nodes[at].member.id), 1000 + round as u64);
+                    let id = Arc::clone(&nodes.nodes[at].member.id);
+                    let incarnation = 1000 + round as u64;
                     nodes.nodes[at] = Node::start(&id, incarnation, 1 + random.below(4_u32) as u16);
                 }
                 2 => nodes.topology = topology(count, 1 + random.below(count) as i64),

@@ -11,7 +11,8 @@ use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, IsCa, KeyPair};
 use rustls::ClientConfig;
 
 async fn is_served(running: &Running, config: ClientConfig) -> bool {
-    let (addr, config) = (running.addr, Arc::new(config));
+    let addr = running.addr;
+    let config = Arc::new(config);
     client(move || {
         let mut stream = connect(addr, &config);
         let exchange = |stream: &mut super::TlsStream| {
@@ -29,8 +30,10 @@ async fn is_served(running: &Running, config: ClientConfig) -> bool {
 fn each_kind_of_client_auth_accepts_what_it_does_in_go() {
     use ClientAuth::{None as Never, Request, RequireAndVerify, RequireAny, VerifyIfGiven};
     on_each(|_| async {
-        let (ca, other) = (Authority::new(), Authority::new());
-        let (ours, foreign) = (ca.client(&["a"]), other.client(&["a"]));
+        let ca = Authority::new();
+        let other = Authority::new();
+        let ours = ca.client(&["a"]);
+        let foreign = other.client(&["a"]);
         let purpose = ca.sign(&["a"], ExtendedKeyUsagePurpose::ServerAuth);
         // Without a certificate, with one of the CA, of another CA, and for another purpose.
         let expected = [

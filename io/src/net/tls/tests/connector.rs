@@ -19,7 +19,8 @@ fn connector(ca: &Authority) -> Connector {
 
 /// Sends `bytes`, in pieces, and returns as many that come back.
 async fn echoed(stream: &TcpStream, bytes: Vec<u8>) -> Vec<u8> {
-    let (writer, len) = (stream.clone(), bytes.len());
+    let writer = stream.clone();
+    let len = bytes.len();
     let written = spawn_join(async move { writer.write_all(bytes).await.0 });
     let mut got = Vec::with_capacity(len);
     while got.len() < len {
@@ -117,7 +118,8 @@ fn a_polled_stream_carries_the_same_bytes() {
         let stream = connect(&to, Some(&connector(&ca)), PATIENCE).await.unwrap();
         let mut stream = PolledStream::new(stream);
         let sent: Vec<u8> = (0..100_000_u32).map(|n| (n % 251) as u8).collect();
-        let (mut written, mut got) = (0, Vec::new());
+        let mut written = 0;
+        let mut got = Vec::new();
         while written < sent.len() {
             let rest = &sent[written..];
             written += poll_fn(|cx| Pin::new(&mut stream).poll_write(cx, rest)).await.unwrap();

@@ -11,7 +11,8 @@ use rustls::{ClientConfig, HandshakeKind};
 
 /// Exchanges bytes on a new connection, and returns how its handshake went.
 async fn exchange(running: &Running, config: &Arc<ClientConfig>) -> HandshakeKind {
-    let (addr, config) = (running.addr, Arc::clone(config));
+    let addr = running.addr;
+    let config = Arc::clone(config);
     client(move || {
         let mut stream = connect(addr, &config);
         stream.write_all(b"ask").unwrap();
@@ -58,9 +59,11 @@ fn certificates_of_clients_are_verified_each_time() {
 #[test]
 fn a_new_certificate_holds_from_the_next_connection_on() {
     on_each(|_| async {
-        let (old, new) = (Authority::new(), Authority::new());
+        let old = Authority::new();
+        let new = Authority::new();
         let running = Running::start(old.options(), echo);
-        let (addr, config) = (running.addr, Arc::new(old.trusted(None)));
+        let addr = running.addr;
+        let config = Arc::new(old.trusted(None));
         let (mut open, config) = client(move || {
             let mut stream = connect(addr, &config);
             stream.write_all(b"ask").unwrap();
@@ -144,7 +147,8 @@ fn versions_suites_and_curves_are_agreed_on_or_the_failure_is_counted() {
         // It offers another curve first and is asked for this one.
         let kind = exchange(&running, &Arc::new(ca.trusted(None))).await;
         assert_eq!(kind, HandshakeKind::FullWithHelloRetryRequest);
-        let (addr, old) = (running.addr, ca.trusted_with(None, &[&rustls::version::TLS12]));
+        let addr = running.addr;
+        let old = ca.trusted_with(None, &[&rustls::version::TLS12]);
         let rejected = client(move || {
             connect(addr, &Arc::new(old)).write_all(b"ask").unwrap_err().to_string()
         })

@@ -15,9 +15,8 @@ fn rejected(authority: &Authority, change: impl FnOnce(&mut Options)) -> String 
 #[test]
 fn errors_name_the_invalid_option_and_the_fix() {
     let ca = Authority::new();
-    let (other, names) = (ca.server(), |names: &[&str]| {
-        names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>()
-    });
+    let other = ca.server();
+    let names = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>();
     type Change<'a> = Box<dyn FnOnce(&mut Options) + 'a>;
     let cases: [(&str, Change<'_>); 14] = [
         ("cert: no block \"-----BEGIN CERTIFICATE-----\"", Box::new(|o| o.certificates.clear())),
@@ -115,7 +114,8 @@ fn names_are_those_of_go() {
 fn suites_and_curves_are_offered_in_the_given_order() {
     let offered = |suites: &[&str], curves: &[&str]| {
         let owned = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
-        let (cipher_suites, curve_preferences) = (owned(suites), owned(curves));
+        let cipher_suites = owned(suites);
+        let curve_preferences = owned(curves);
         let options = Options { cipher_suites, curve_preferences, ..Options::default() };
         let provider = options.provider().unwrap();
         let suites: Vec<_> =

@@ -39,7 +39,8 @@ fn bytes_come_as_they_were_sent_however_small_the_reads() {
         let ca = Authority::new();
         let running = Running::start(ca.options(), one_by_one);
         for version in VERSIONS {
-            let (addr, config) = (running.addr, Arc::new(ca.trusted_with(None, &[version])));
+            let addr = running.addr;
+            let config = Arc::new(ca.trusted_with(None, &[version]));
             client(move || {
                 let mut stream = connect(addr, &config);
                 let sent = pattern(40_000);
@@ -82,7 +83,8 @@ fn large_bodies_pass_whole_in_both_directions() {
     on_each(|_| async {
         let ca = Authority::new();
         let running = Running::start(ca.options(), body);
-        let (addr, config) = (running.addr, Arc::new(ca.trusted(None)));
+        let addr = running.addr;
+        let config = Arc::new(ca.trusted(None));
         client(move || {
             let sent = pattern(BYTES);
             let mut stream = connect(addr, &config);
@@ -117,7 +119,8 @@ fn a_half_closed_client_still_gets_its_response() {
             })
         });
         for version in VERSIONS {
-            let (addr, config) = (running.addr, Arc::new(ca.trusted_with(None, &[version])));
+            let addr = running.addr;
+            let config = Arc::new(ca.trusted_with(None, &[version]));
             let got = client(move || {
                 let mut stream = connect(addr, &config);
                 stream.write_all(b"the request").unwrap();
@@ -148,7 +151,8 @@ fn eof_without_close_notify_is_an_error() {
                 assert!(stream.is_peer_closed());
             })
         });
-        let (addr, config) = (running.addr, Arc::new(ca.trusted(None)));
+        let addr = running.addr;
+        let config = Arc::new(ca.trusted(None));
         client(move || {
             let mut stream = connect(addr, &config);
             stream.write_all(b"half").unwrap();
@@ -167,7 +171,8 @@ fn a_cancelled_read_loses_nothing() {
         let ca = Authority::new();
         let running = Running::start(ca.options(), |stream| {
             Box::pin(async move {
-                let (mut all, mut cancelled) = (Vec::new(), 0);
+                let mut all = Vec::new();
+                let mut cancelled = 0;
                 while all.len() < 300_000 {
                     let read = stream.read(Vec::with_capacity(5000));
                     match timeout(Duration::from_micros(300), read).await {
@@ -183,7 +188,8 @@ fn a_cancelled_read_loses_nothing() {
                 stream.write_all(b"whole".to_vec()).await.0.unwrap();
             })
         });
-        let (addr, config) = (running.addr, Arc::new(ca.trusted(None)));
+        let addr = running.addr;
+        let config = Arc::new(ca.trusted(None));
         client(move || {
             let mut stream = connect(addr, &config);
             for piece in pattern(300_000).chunks(30_000) {
@@ -214,7 +220,8 @@ fn a_client_that_leaves_is_noticed_and_what_it_had_sent_is_kept() {
                 timeout(PATIENCE, stream.peer_closed()).await.unwrap();
             })
         });
-        let (addr, config) = (running.addr, Arc::new(ca.trusted(None)));
+        let addr = running.addr;
+        let config = Arc::new(ca.trusted(None));
         client(move || {
             let mut stream = connect(addr, &config);
             stream.write_all(b"onemore").unwrap();
@@ -234,7 +241,8 @@ fn keys_change_in_the_middle() {
     on_each(|_| async {
         let ca = Authority::new();
         let running = Running::start(ca.options(), echo);
-        let (addr, config) = (running.addr, Arc::new(ca.trusted(None)));
+        let addr = running.addr;
+        let config = Arc::new(ca.trusted(None));
         client(move || {
             let mut stream = connect(addr, &config);
             let mut got = vec![0; 50_000];
@@ -265,7 +273,8 @@ fn a_client_that_reads_late_gets_everything() {
                 stream.shutdown().unwrap();
             })
         });
-        let (addr, config) = (running.addr, Arc::new(ca.trusted(None)));
+        let addr = running.addr;
+        let config = Arc::new(ca.trusted(None));
         client(move || {
             let mut stream = connect(addr, &config);
             stream.flush().unwrap();

@@ -115,7 +115,8 @@ fn writers_notice_nothing_of_cuts() {
         let rounds = 30;
         let writers: Vec<_> = (0..20)
             .map(|writer| {
-                let (node, log) = (Rc::clone(&node), log.clone());
+                let node = Rc::clone(&node);
+                let log = log.clone();
                 spawn_join(async move {
                     let name = format!("writer_{writer}");
                     for round in 0..rounds {
@@ -170,7 +171,8 @@ fn random_flushes_releases_and_crashes_bring_nothing_old_back() {
         let mut random = Random::new("random_flushes");
         async move {
             let dir = TempDir::in_memory("log");
-            let (mut written, mut blocks) = (SampleMap::new(), SampleMap::new());
+            let mut written = SampleMap::new();
+            let mut blocks = SampleMap::new();
             let mut value = 0;
             for run in 0..40 {
                 let plan = Plan {

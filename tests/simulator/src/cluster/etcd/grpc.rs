@@ -30,7 +30,8 @@ pub(super) async fn serve(stream: TcpStream, take: impl Fn(Call)) {
     let Ok(mut connection) = builder.handshake(PolledStream::new(stream)).await else { return };
     while let Some(Ok((request, head))) = connection.accept().await {
         let method = request.uri().path().to_owned();
-        let (requests, incoming) = (request.into_body(), BytesMut::new());
+        let requests = request.into_body();
+        let incoming = BytesMut::new();
         take(Call { method, requests, incoming, head, responses: None });
     }
 }

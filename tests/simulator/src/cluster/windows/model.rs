@@ -57,7 +57,8 @@ pub(super) const fn is_kept(series: u32) -> bool {
 
 pub(super) fn labels(series: u32) -> Pairs {
     let name = if is_kept(series) { KEPT } else { DROPPED };
-    let (group, number) = ((series / SERIES_PER_GROUP).to_string(), series.to_string());
+    let group = (series / SERIES_PER_GROUP).to_string();
+    let number = series.to_string();
     let labels = [("__name__", name), ("group", &group), ("n", &number)];
     labels.map(|(name, value)| (name.to_owned(), value.to_owned())).into()
 }

@@ -28,7 +28,8 @@ async fn last_samples(sim: &Simulation) -> Values {
 /// A primary misses the last samples of a window, which the two other replicas acknowledge. Its
 /// own summaries of that window must not be used.
 pub(in crate::cluster) async fn primary_misses_samples(stage: &Stage) {
-    let ([a, b, _, n], sim) = (stage.nodes(), &stage.sim);
+    let [a, b, _, n] = stage.nodes();
+    let sim = &stage.sim;
     for _ in 0..3 {
         let samples = last_samples(sim).await;
         stage.cut(&[n], &[a]);
@@ -41,12 +42,14 @@ pub(in crate::cluster) async fn primary_misses_samples(stage: &Stage) {
 /// Two replicas store the last samples of a window in time, and sync them only after it is due.
 /// The primary that has missed them ends before it can report them as late.
 pub(in crate::cluster) async fn sync_after_closing(stage: &Stage) {
-    let ([a, b, l, n], sim) = (stage.nodes(), &stage.sim);
+    let [a, b, l, n] = stage.nodes();
+    let sim = &stage.sim;
     let samples = last_samples(sim).await;
     stage.cut(&[n], &[a]);
     b.stall_log();
     l.stall_log();
-    let (own, through) = (Rc::clone(sim), Rc::clone(n));
+    let own = Rc::clone(sim);
+    let through = Rc::clone(n);
     let write = spawn_join(async move { send(&own, &through, &samples).await });
     stage.wait(2200).await;
     b.resume_disk();
