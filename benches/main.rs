@@ -22,12 +22,14 @@ fn main() {
     let only = std::env::var("M3RING_BENCH").ok();
     let names = cases::ALL.map(|(name, _)| name);
     assert!(only.as_deref().is_none_or(|name| names.contains(&name)), "M3RING_BENCH: {names:?}");
+
     let mut criterion = criterion();
     for (name, run) in cases::ALL {
         if only.as_deref().is_none_or(|only| only == name) {
             run(&mut criterion);
         }
     }
+
     criterion.final_summary();
 }
 
@@ -83,6 +85,7 @@ fn empty_store() -> NamespaceStore {
 fn labels(index: usize) -> Labels {
     let target = index / 500;
     let metric = index % 500;
+
     let pairs = [
         ("__name__", format!("container_network_receive_{}_total", metric / 4)),
         ("cluster", "prod-eu-west-1".to_owned()),
@@ -98,6 +101,7 @@ fn labels(index: usize) -> Labels {
         ("pod", format!("payments-{:08x}", mix(target as u64))),
         ("zone", format!("eu-west-1{}", ["a", "b", "c"][target % 3])),
     ];
+
     let pairs = pairs.iter().map(|(name, value)| (*name, value.as_str()));
     Labels::from_pairs(pairs).expect("these are labels")
 }

@@ -53,6 +53,7 @@ fn text(announcement: &Announcement) -> String {
         settings, driver, is_in_memory, api, metrics, aggregator, nodes, lines, ..
     } = announcement;
     let url = reachable(*api);
+
     let ack = match settings.config.ack {
         _ if *is_in_memory => "not durable: the data directory is in memory (tmpfs)",
         Ack::Durable => "durable: a write is acknowledged after the sync that covers it",
@@ -63,6 +64,7 @@ fn text(announcement: &Announcement) -> String {
     let mut out = String::new();
     let mut line = |text: String| out.extend([&text, "\n"]);
     line(format!("m3ring {}", env!("CARGO_PKG_VERSION")));
+
     let http = match &settings.web {
         Some(web) if web.rules().config.tls.is_some() => "https",
         _ => "http",
@@ -77,17 +79,20 @@ fn text(announcement: &Announcement) -> String {
     if let Some(addr) = announcement.sites {
         line(format!("  sites      {http}://{addr}   (reads of other sites)"));
     }
+
     let listeners = [
         ("carbon", lines.carbon),
         ("pickle", lines.pickle),
         ("statsd", lines.statsd),
         ("m3msg", lines.m3msg),
     ];
+
     for (name, addr) in listeners {
         if let Some(addr) = addr {
             line(format!("  {name:10} {addr}"));
         }
     }
+
     if let Some(addr) = nodes {
         let config = &settings.config.discovery;
         let id = &settings.config.host.id;
@@ -97,6 +102,7 @@ fn text(announcement: &Announcement) -> String {
             config.environment
         ));
     }
+
     if !role.has_shards() {
         let etcd = settings.config.discovery.endpoints.join(", ");
         line(format!("  role       a coordinator without shards (etcd {etcd})"));
@@ -104,10 +110,12 @@ fn text(announcement: &Announcement) -> String {
     if role.is_aggregator() {
         line("  role       an aggregator".to_owned());
     }
+
     line(format!("  data       {}", settings.config.data_dir.display()));
     if !settings.config.discovery.is_cluster() {
         line(format!("  retention  {}", retention(settings.config.retention)));
     }
+
     line(format!("  cores      {} (cpus {:?})", settings.cpus.len(), settings.cpus));
     line(format!("  I/O        {}", driver.driver));
     line(format!("  commitlog  {ack}"));
@@ -115,6 +123,7 @@ fn text(announcement: &Announcement) -> String {
     if !role.coordinates() || role.is_aggregator() {
         return out;
     }
+
     line("next: in prometheus.yml".to_owned());
     line(format!("  remote_write: [{{ url: {http}://{url}/api/v1/prom/remote/write }}]"));
     line(format!(

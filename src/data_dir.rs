@@ -82,6 +82,7 @@ pub fn check(dir: &Path) -> Result<(), DataDirError> {
     if entries.iter().any(|entry| entry.name == RESTORING) {
         return Err(DataDirError::Restoring(dir.to_owned()));
     }
+
     let is_foreign = |entry: &&DirEntry| {
         let name = entry.name.as_str();
         !(name.starts_with('.') || OURS.contains(&name) || OF_FILE_SYSTEMS.contains(&name))
@@ -90,6 +91,7 @@ pub fn check(dir: &Path) -> Result<(), DataDirError> {
     if foreign.is_empty() || has_node_data(dir) {
         return Ok(());
     }
+
     let has = |name: &&str| foreign.iter().any(|entry| entry.name == **name);
     let program = PROGRAMS.iter().find(|(_, names)| names.iter().any(has));
     let nodes = foreign.iter().find(|entry| entry.is_dir && has_node_data(&dir.join(&entry.name)));
@@ -132,6 +134,7 @@ mod tests {
                 fs::write(path, "x").unwrap();
             }
         }
+
         check(dir.path()).err().map(|error| error.to_string())
     }
 

@@ -28,6 +28,7 @@ pub async fn find(dir: &Path, catalog: &Catalog) -> io::Result<Vec<MissingData>>
     if found.is_empty() {
         return Ok(found);
     }
+
     // A running node may have compacted files between the listings of two directories.
     let again = missing::find(dir, &ids, is_kept).await?;
     Ok(found.into_iter().filter(|missing| again.contains(missing)).collect())
@@ -46,6 +47,7 @@ pub fn describe(missing: &[MissingData], catalog: &Catalog) -> Vec<String> {
             MissingData::Log { .. } => texts.push(one.to_string()),
         }
     }
+
     let files = blocks.into_iter().map(|((id, start_ns, last_ns), files)| {
         let named = catalog.namespaces.iter().find(|namespace| namespace.id == id);
         let name = named.map_or_else(|| format!("number {}", id.0), |found| found.name.clone());

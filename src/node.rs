@@ -264,6 +264,7 @@ fn shared(
         changes: CoreCounters::new(core_count),
         corrupt_files: CoreCounters::new(core_count),
     });
+
     Shared {
         started: m3_io::time::now(),
         incarnation,
@@ -308,6 +309,7 @@ fn reserve_lines(
         }
         Ok(Some(addr))
     };
+
     let addresses = LineAddresses {
         carbon: take(config.carbon.listen, true)?,
         pickle: take(config.carbon.pickle_listen, false)?,

@@ -42,6 +42,7 @@ pub fn about_limits(
     let cores = settings.cpus.len();
     let configured = settings.config.http.connections as u64;
     let wanted = configured.saturating_mul(cores as u64).min(CONNECTIONS_WANTED_MAX);
+
     // The default is generous, so half of it is no problem. A configured value must be reached.
     let is_default = settings.config.http.connections == ServerLimits::default().connections;
     let enough = if is_default { wanted / 2 } else { wanted };
@@ -55,6 +56,7 @@ pub fn about_limits(
             limits.open_files
         ));
     }
+
     let wanted = locked_bytes_wanted(cores, RING_ENTRIES_DEFAULT);
     if rings_are_locked && limits.locked_bytes < wanted {
         lines.push(format!(
@@ -83,17 +85,21 @@ mod tests {
         assert!(about_limits(&settings(), enough, true).is_empty());
         let nearly_enough = ResourceLimits { open_files: 20_000, ..enough };
         assert!(about_limits(&settings(), nearly_enough, true).is_empty());
+
         let mut configured = settings();
         configured.config.http.connections = 9999;
         assert_eq!(about_limits(&configured, nearly_enough, true).len(), 1);
+
         let few = ResourceLimits { open_files: 4096, ..enough };
         let lines = about_limits(&settings(), few, true);
         assert!(lines[0].starts_with("the limit of 4096 open files"), "{lines:?}");
         assert!(lines[0].contains("LimitNOFILE=21024") && lines.len() == 1, "{lines:?}");
+
         let little = ResourceLimits { locked_bytes: 64 << 10, ..enough };
         let lines = about_limits(&settings(), little, true);
         assert!(lines[0].contains("--ulimit memlock=8388608"), "{lines:?}");
         assert!(about_limits(&settings(), little, false).is_empty());
+
         for line in about_limits(&settings(), ResourceLimits { open_files: 4096, ..little }, true) {
             assert!(line.split(' ').count() <= 30, "too long to be read: {line}");
         }

@@ -102,6 +102,7 @@ fn exact(sorted: &[(f64, u32)], quantile: f64) -> f64 {
     } else {
         (quantile * count as f64).ceil()
     };
+
     let mut seen = 0u64;
     let reached = sorted.iter().find(|(_, weight)| {
         seen = seen.saturating_add((*weight).into());

@@ -112,6 +112,7 @@ impl FromStr for Filter {
         if text.len() > FILTER_BYTES_MAX {
             return Err(BadFilter::TooLong(text.len()));
         }
+
         let mut conditions = Vec::new();
         for word in text.split_whitespace() {
             let pair = word.split_once(':').filter(|(name, pattern)| {
@@ -124,6 +125,7 @@ impl FromStr for Filter {
                 Err(error) => return Err(BadFilter::Pattern { name, error }),
             }
         }
+
         conditions.sort_by(|a, b| a.name.cmp(&b.name));
         if let Some([first, _]) = conditions.array_windows().find(|[a, b]| a.name == b.name) {
             return Err(BadFilter::Duplicate(first.name.clone()));
@@ -131,6 +133,7 @@ impl FromStr for Filter {
         if conditions.is_empty() {
             return Err(BadFilter::Empty);
         }
+
         Ok(Self { text: text.trim().to_owned(), conditions })
     }
 }

@@ -63,14 +63,17 @@ impl RuleSet {
             };
             Err(RuleError { kind, name: name.clone(), problem, entry: 0 })
         };
+
         for (index, rule) in mapping.iter().enumerate() {
             rule.check()?;
             check(RuleKind::Mapping, index, &rule.name, &rule.policies)?;
         }
+
         for (index, rule) in rollup.iter().enumerate() {
             rule.check()?;
             check(RuleKind::Rollup, index, &rule.name, &rule.policies)?;
         }
+
         Ok(Self {
             mapping: mapping.to_vec(),
             mapping_index: FilterIndex::new(mapping.iter().map(|rule| &rule.filter)),
@@ -196,6 +199,7 @@ impl RuleSet {
                 rule.policies.iter().map(|policy| Output { policy: *policy, ..first.clone() });
             outputs.extend(all.map(|output| (Origin::Rollup(*index), output)));
         }
+
         outputs
     }
 
@@ -204,10 +208,12 @@ impl RuleSet {
         if matched.mapping.is_empty() && self.automatic.is_empty() {
             return Vec::new();
         }
+
         let rules = || matched.mapping.iter().map(|index| (*index, &self.mapping[*index]));
         if rules().any(|(_, rule)| rule.drop == Drop::Always) {
             return Vec::new();
         }
+
         let defaults = [default_aggregation(labels)];
         let mut series = Vec::new();
         for (index, rule) in rules().filter(|(_, rule)| rule.drop == Drop::No) {
@@ -222,6 +228,7 @@ impl RuleSet {
                 series.extend(rows);
             }
         }
+
         if self.dropped_by(matched).is_none() {
             let own = labels::stored(labels);
             // A mapping rule for a policy overrides `downsample.all` there.
@@ -288,6 +295,7 @@ fn pipeline(rule: &RollupRule, series: &Labels) -> (Source, Vec<Transform>, Roll
     let mut source = Source::Value(default);
     let mut transforms = Vec::new();
     let mut rollups: Vec<Rollup> = Vec::new();
+
     for (index, step) in rule.steps.iter().enumerate() {
         match step {
             Step::Aggregate(aggregation) => source = Source::Value(*aggregation),
@@ -306,6 +314,7 @@ fn pipeline(rule: &RollupRule, series: &Labels) -> (Source, Vec<Transform>, Roll
             }
         }
     }
+
     if transforms.contains(&Transform::Add) {
         // Only rollups store running sums, so the series gets a rollup of its own.
         let labels = series.clone();
@@ -313,6 +322,7 @@ fn pipeline(rule: &RollupRule, series: &Labels) -> (Source, Vec<Transform>, Roll
         let transforms = std::mem::take(&mut transforms);
         rollups.insert(0, Rollup { labels, aggregations, transforms, next: None });
     }
+
     let whole = rollups
         .into_iter()
         .rev()

@@ -119,6 +119,7 @@ impl RollupRule {
         if self.steps.len() > STEPS_MAX {
             return Err(Problem::TooManySteps(self.steps.len()).at(STEPS_MAX));
         }
+
         for (index, step) in self.steps.iter().enumerate() {
             let checked = match step {
                 Step::Aggregate(_) if index > 0 => Err(Problem::LateAggregate),
@@ -129,6 +130,7 @@ impl RollupRule {
             };
             checked.map_err(|problem| problem.at(index))?;
         }
+
         if !self.steps.iter().any(|step| matches!(step, Step::Rollup(_))) {
             return Err(Problem::NoRollup.into());
         }

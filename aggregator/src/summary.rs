@@ -45,6 +45,7 @@ impl Summary {
         if value.is_nan() {
             return;
         }
+
         if self.count == 0 {
             self.min = value;
             self.max = value;
@@ -55,6 +56,7 @@ impl Summary {
             self.max = self.max.max(value);
             self.see_last(ts_ns, value);
         }
+
         self.count = self.count.saturating_add(1);
         self.sum += value;
         self.sum_sq += value * value;
@@ -84,6 +86,7 @@ impl Summary {
             *self = Self { flags: self.flags, ..*other };
             return;
         }
+
         self.min = self.min.min(other.min);
         self.max = self.max.max(other.max);
         self.see_last(other.last_ns, other.last);
@@ -135,6 +138,7 @@ impl Summary {
         if self.count == 0 {
             return None;
         }
+
         let count = f64::from(self.count);
         Some(match aggregation {
             Aggregation::Last => self.last,

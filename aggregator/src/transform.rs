@@ -63,11 +63,13 @@ impl Transform {
                 let Some((before_ns, before)) = previous else {
                     return (self == Self::Increase && value >= 0.0).then_some(value);
                 };
+
                 let increase = value - before;
                 let elapsed_ns = end_ns.saturating_sub(before_ns);
                 if elapsed_ns <= 0 || increase < 0.0 {
                     return None;
                 }
+
                 let is_rate = self == Self::PerSecond;
                 // Multiplied first, as M3 does it, so that the same bits come out.
                 let rate = increase * NS_PER_S as f64 / elapsed_ns as f64;
@@ -144,6 +146,7 @@ pub fn run(
             None => None,
         };
     }
+
     current
 }
 

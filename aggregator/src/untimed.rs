@@ -288,6 +288,7 @@ impl Untimed {
         if self.timestamped >= self.limits.timestamped {
             return Err(ValueError::TooManyTimestamped { max: self.limits.timestamped });
         }
+
         let place = self.place(id, kind, value, |_| match kind {
             Kind::TimestampedCounter => State::TimestampedCounter(Box::default()),
             _ => State::TimestampedGauge(Box::default()),
@@ -298,6 +299,7 @@ impl Untimed {
         else {
             return Ok(());
         };
+
         let before = timestamped.len();
         let is_first = !timestamped.is_changed();
         change(timestamped)?;
@@ -332,6 +334,7 @@ impl Untimed {
         if !value.is_finite() {
             return Err(ValueError::NotFinite);
         }
+
         let hash = self.hasher.hash_one(id);
         let place = match self.find(hash, id, kind) {
             Some(place) => place,
@@ -359,6 +362,7 @@ impl Untimed {
         if self.places.len() >= self.limits.ids {
             return Err(ValueError::Full { max: self.limits.ids });
         }
+
         let id = Labels::from_canonical(id);
         let state = new(&id);
         let more = if let State::Timer(timer) = &state { timer.label_bytes() } else { 0 };
@@ -367,6 +371,7 @@ impl Untimed {
         if of_all > self.limits.label_bytes {
             return Err(ValueError::Long { max: self.limits.label_bytes });
         }
+
         self.label_bytes = of_all;
         let place = self.free.pop().unwrap_or_else(|| {
             self.metrics.push(None);
@@ -376,6 +381,7 @@ impl Untimed {
         let metric =
             Metric { id, series: None, state, label_bytes, is_fresh: true, seen_ns: i64::MIN };
         self.metrics[place] = Some(metric);
+
         let metrics = &self.metrics;
         let hasher = &self.hasher;
         self.places.insert_unique(hash, place, |place| {
@@ -394,6 +400,7 @@ impl Untimed {
             if *plain.get_or_insert(kind.name()) == kind.name() || metric.series.is_some() {
                 continue;
             }
+
             let series = with_kind(id, kind);
             let bytes = series.as_bytes().len();
             metric.series = Some(series);
@@ -422,10 +429,12 @@ impl Untimed {
         let end_ns = interval.end;
         let to = from.saturating_add(count).min(self.metrics.len());
         let has_room = self.has_room();
+
         for place in from..to {
             self.expire(place, end_ns, has_room);
             let Some(metric) = &mut self.metrics[place] else { continue };
             let labels = metric.series.as_ref().unwrap_or(&metric.id);
+
             match &mut metric.state {
                 State::Gauge(value, _) => each(labels, end_ns, *value),
                 State::Counter(total, is_known) if self.counters == Counters::Total => {
@@ -444,6 +453,7 @@ impl Untimed {
             }
             metric.is_fresh = false;
         }
+
         (to < self.metrics.len()).then_some(to)
     }
 
@@ -456,6 +466,7 @@ impl Untimed {
     ) -> bool {
         let mut given = 0_usize;
         let keep = self.timestamped_kept();
+
         while given < count
             && let Some(place) = self.unflushed_metrics.pop()
         {
@@ -465,6 +476,7 @@ impl Untimed {
                 given = given.saturating_add(1);
                 each(labels, time_ns, value);
             };
+
             let (before, after) = match &mut metric.state {
                 State::TimestampedCounter(timestamped) => {
                     (timestamped.len(), timestamped.flush(self.counters, keep, &mut each))
@@ -476,6 +488,7 @@ impl Untimed {
             };
             self.timestamped = self.timestamped.saturating_sub(before).saturating_add(after);
         }
+
         let has_more = !self.unflushed_metrics.is_empty();
         if !has_more {
             self.unflushed = 0;
@@ -514,6 +527,7 @@ impl Untimed {
         {
             self.timestamped = self.timestamped.saturating_sub(timestamped.len());
         }
+
         let hash = self.hasher.hash_one(metric.id.as_bytes());
         if let Ok(found) = self.places.find_entry(hash, |found| *found == place) {
             found.remove();

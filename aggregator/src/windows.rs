@@ -265,6 +265,7 @@ impl Windows {
             self.spare.clear();
             self.retired_ns = until_ns;
         }
+
         let first = self.windows.first_mut().filter(|(end_ns, _)| *end_ns <= until_ns);
         let Some((end_ns, summaries)) = first else { return false };
         for _ in 0..chunks.min(summaries.chunks.len()) {
@@ -277,8 +278,10 @@ impl Windows {
                     *previous.entry(Slot(slot), &mut self.spare) = summary;
                 }
             }
+
             self.spare.push(chunk);
         }
+
         if summaries.chunks.is_empty() {
             self.windows.remove(0);
             self.current = usize::MAX;

@@ -85,9 +85,11 @@ impl Node {
     fn close(&mut self, end_ns: i64) {
         self.windows.close(end_ns);
         let mut rollups: Vec<((StoragePolicy, Rollup), Summary)> = Vec::new();
+
         for (slot, member) in (0..).map(Slot).zip(&mut self.members) {
             let mut found = Vec::new();
             self.windows.between(slot, (end_ns, end_ns), &mut found).unwrap();
+
             let Some((_, summary)) = found.first() else { continue };
             for (output, states) in &mut member.outputs {
                 let summary = match output.source {
@@ -110,6 +112,7 @@ impl Node {
                 }
             }
         }
+
         while self.windows.retire(end_ns, 1, |_, _| {}) {}
         while !rollups.is_empty() {
             let mut next = Vec::new();
@@ -136,6 +139,7 @@ impl Node {
             let Some(value) = transform::run(&rollup.transforms, states, end_ns, value) else {
                 continue;
             };
+
             match &rollup.next {
                 Some(rollup) => {
                     merge(next, (policy, (**rollup).clone()), &Summary::of([(end_ns, value)]));
@@ -179,12 +183,14 @@ fn play(rules: &RuleSet, sent: &[Sent]) -> Storage {
         let slots: Vec<_> = nodes.iter_mut().map(|node| node.add(&plan.outputs)).collect();
         samples.extend(series.samples.iter().map(|sample| (*sample, slots.clone())));
     }
+
     samples.sort_by_key(|((s, _), _)| *s);
     let close = |node: &mut Node, until_s| {
         while node.windows.end_of(node.windows.closed_ns()) <= until_s * NS_PER_S {
             node.close(node.windows.end_of(node.windows.closed_ns()));
         }
     };
+
     for ((s, value), slots) in &samples {
         for (node, slot) in nodes.iter_mut().zip(slots) {
             close(node, *s);
@@ -193,6 +199,7 @@ fn play(rules: &RuleSet, sent: &[Sent]) -> Storage {
             }
         }
     }
+
     let mut stored = Storage::new();
     for node in &mut nodes {
         close(node, 300);

@@ -32,6 +32,7 @@ impl CallHandler {
             AdminRoute::RulesDryRun => return self.try_rule(&call).await,
             _ => {}
         }
+
         let request = request_of(call, self.shared.settings.config.discovery.scope())?;
         let reply = self.call_first_core(|back| NodeMessage::Admin(request, back)).await?;
         Ok(Reply::Admin {
@@ -48,6 +49,7 @@ fn request_of(call: AdminCall, own: Scope) -> Result<AdminRequest, ApiError> {
         ApiError::new(ErrorKind::Method, "this endpoint does not take this method")
     })?;
     let params = call.params.iter().map(|(n, v)| (n.to_owned(), v.to_owned())).collect();
+
     Ok(AdminRequest {
         id: call.id,
         rule: call.rule,

@@ -50,6 +50,7 @@ impl CallHandler {
             spawn(run_meter(Rc::clone(&self.port), Rc::downgrade(&meter)));
             self.meter.replace(Some(meter));
         }
+
         self.site.set(SiteId::of(&others.view.id.to_string()));
         self.others.replace(Some(Rc::new(others)));
     }
@@ -122,6 +123,7 @@ impl CallHandler {
             }
             None => (!self.is_joining.get(), !self.is_joining.get()),
         };
+
         let state = if is_leader { "leader" } else { "follower" };
         let flush = json!({ "electionState": state, "canLead": can_lead });
         Ok(json_reply(&json!({ "status": { "flushStatus": flush } })))
@@ -164,11 +166,13 @@ impl CallHandler {
             let most = behind_seconds.entry(peer.to_string()).or_default();
             *most = most.max(span.as_secs_f64());
         }
+
         let stale_for = cores.iter().find_map(|core| core.cluster?.stale_for);
         let placement = cores.iter().find_map(|core| core.placement.as_ref());
         let namespaces = || cores.iter().flat_map(|core| &core.namespaces);
         let first = &cores[CoreId::FIRST.index()];
         let log_bytes: u64 = cores.iter().map(|core| core.unflushed_bytes).sum();
+
         Ok(Report {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             uptime_seconds: time::now().since(self.shared.started).as_secs(),
@@ -231,6 +235,7 @@ impl CallHandler {
         if reads {
             cluster.check_read_quorum().map_err(|why| not_ready(why.to_string()))?;
         }
+
         cluster.check_caught_up().map_err(|why| not_ready(why.to_string()))?;
         cluster.check_clock().map_err(|why| not_ready(why.to_string()))
     }

@@ -27,6 +27,7 @@ impl CallHandler {
         let stats = self.core_stats().await?;
         let mut host = String::new();
         self.runtime(&mut host).await?;
+
         let now_ns = time::wall_ns();
         let mut files = vec![
             ("cpu.prof", pprof::of_cpu(&watched)),
@@ -38,6 +39,7 @@ impl CallHandler {
             ("host.json", host.into_bytes()),
             ("m3ring.yml", self.shared.settings.config.text().into_bytes()),
         ];
+
         for (name, route) in [
             ("namespace.json", AdminRoute::NamespaceGet),
             ("placement-m3db.json", AdminRoute::PlacementGet(Service::M3db)),
@@ -46,6 +48,7 @@ impl CallHandler {
             let reply = self.call_first_core(message).await?;
             files.push((name, reply.body.into_bytes()));
         }
+
         if let Reply::Metrics(text) = self.metrics().await? {
             files.push(("metrics.txt", text));
         }
@@ -81,6 +84,7 @@ impl CallHandler {
             let name = named.map_or("(inputs of rules)", |namespace| namespace.name.as_str());
             *held.entry(format!("namespace {name}")).or_default() += of_core.memory_bytes;
         }
+
         held.insert("results of queries".to_owned(), self.shared.storage.queries_memory.bytes());
         let others = process::resident_bytes().saturating_sub(held.values().sum());
         held.insert("everything else".to_owned(), others);

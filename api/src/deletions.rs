@@ -109,6 +109,7 @@ impl CallHandler {
             let compiled = parsed.filter_map(|matchers| Matchers::compile(&matchers).ok());
             all.extend(compiled.map(|matchers| (matchers, start_ms..=end_ms)));
         }
+
         Ok(Deleted { all, is_window })
     }
 }

@@ -37,6 +37,7 @@ impl CallHandler {
             return StoredExemplars(None);
         }
         let coordinator = Rc::clone(&self.coordinator);
+
         // Samples may arrive in any order, and so may their exemplars.
         let policy = LateExemplarPolicy::Accept;
         let stored = async move {

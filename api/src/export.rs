@@ -55,6 +55,7 @@ impl CallHandler {
                 format!("the node has no namespace {}; it has {}", quote(name), names.join(", "));
             ApiError::bad_parameter("namespace", &why)
         })?;
+
         Ok(found.resolution.map_or(StorageRestriction::Unaggregated, |resolution| {
             let resolution_ns = resolution.0;
             let retention_ns = found.options.retention.0;
@@ -70,6 +71,7 @@ impl CallHandler {
         if let Some(name) = &call.namespace {
             fetch.storage = vec![self.storage_named(name)?];
         }
+
         let request =
             ExportRequest { selectors, filters, start_ms, end_ms, keeps_days_apart, fetch };
         let export = self.coordinator.export(request).map_err(reject)?;

@@ -28,11 +28,13 @@ impl CallHandler {
                     ..FetchOptions::default()
                 },
             };
+
             let found =
                 self.coordinator.searcher.label_values(METRIC_NAME.to_owned(), request).await;
             let metrics = found.map_err(reject)?.names.into_iter().collect();
             wanted.seen = Some(VisibleSeries { metrics, matchers });
         }
+
         let message = |back| NodeMessage::FindFamilies(wanted, back);
         Ok(Reply::Data(self.call_first_core(message).await?))
     }

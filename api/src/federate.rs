@@ -26,11 +26,13 @@ impl CallHandler {
             }
             other => reject(other),
         })?;
+
         let newest = |Series { labels, points, mut histograms }: Series| {
             let point = points.last().copied();
             let histogram = histograms
                 .pop()
                 .filter(|(time_ms, _)| point.is_none_or(|(earlier_ms, _)| earlier_ms < *time_ms));
+
             // A stale series is left out.
             if let Some((time_ms, histogram)) = histogram {
                 let histogram = (!is_stale(histogram.sum)).then(|| Box::new(histogram));
@@ -41,13 +43,16 @@ impl CallHandler {
                     histogram: Some(one),
                 });
             }
+
             let (time_ms, value) = point.filter(|(_, value)| !is_stale(*value))?;
             Some(Element { labels, time_ms, value, histogram: None })
         };
+
         let series = outputs.into_iter().flat_map(|output| output.series);
         let mut samples: Vec<Element> = series.filter_map(newest).collect();
         let name = |sample: &Element| sample.labels.get(METRIC_NAME).map(str::to_owned);
         samples.sort_by_cached_key(|sample| (name(sample), sample.labels.clone()));
+
         // Several selectors may match one series.
         samples.dedup_by(|one, other| one.labels == other.labels);
         Ok(Reply::Exposition { samples, notes: notes_of(notes) })

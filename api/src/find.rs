@@ -21,6 +21,7 @@ impl CallHandler {
         let request = FindRequest { label, sought, order, most, search };
         let found = self.coordinator.searcher.find(request).await.map_err(reject)?;
         let mut metadata = Value::Null;
+
         if call.with_metadata && !found.names.is_empty() {
             let metrics: Vec<_> = found.names.iter().map(|(name, _)| name.clone()).collect();
             let seen = caller.restriction.map(|restriction| VisibleSeries {
@@ -32,6 +33,7 @@ impl CallHandler {
             let json: String = self.call_first_core(message).await?;
             metadata = serde_json::from_str(&json).unwrap_or_default();
         }
+
         let key = if kind == FindKind::LabelValues { "value" } else { "name" };
         let push = |out: &mut String, (name, score): &(String, f64)| {
             let mut object = Object::begin(out);
@@ -39,14 +41,17 @@ impl CallHandler {
             if call.with_score {
                 object.plain("score", score);
             }
+
             for field in ["type", "help", "unit"] {
                 let text = metadata[name.as_str()][0][field].as_str();
                 if let Some(text) = text.filter(|text| !text.is_empty()) {
                     object.text(field, text);
                 }
             }
+
             object.end();
         };
+
         let body = render(&found, per_line, push).into_bytes();
         Ok(Reply::Admin { status: 200, content_type: LINES, body })
     }
@@ -68,10 +73,12 @@ fn render(
         if is_first && !found.notes.warnings.is_empty() {
             push_strings(line.key("warnings"), found.notes.warnings.iter().map(String::as_str));
         }
+
         line.end();
         lines.push('\n');
         rest = later;
     }
+
     Object::begin(&mut lines).text("status", "success").plain("has_more", found.has_more).end();
     lines.push('\n');
     lines

@@ -61,6 +61,7 @@ impl CallHandler {
                 paths.iter().map(|path| canonical_name(path)).collect::<Result<_, _>>()?
             }
         };
+
         let json = params.json()?;
         Ok(reply(json.content_type(), json.write(&value)))
     }
@@ -83,6 +84,7 @@ impl CallHandler {
             step_ms: step_ms.unwrap_or(0),
             source: call.options.source.clone(),
         };
+
         let mut bytes = 0;
         let work = async |storage: &dyn Storage| {
             let series = m3_graphite::render(storage, &config.engine, &request).await?;
@@ -100,6 +102,7 @@ impl CallHandler {
         let (glob, format) = params.find(self.graphite_config())?;
         let range = params.search_range()?;
         let leaves_only = params.flag("leavesOnly")?;
+
         let work = async |storage: &dyn Storage| {
             let mut nodes = match format {
                 FindFormat::Tree { .. } => find::find(storage, &glob, range).await?,
@@ -121,6 +124,7 @@ impl CallHandler {
             queries.iter().map(|query| params::glob(query)).collect::<Result<_, _>>()?;
         let leaves_only = params.flag("leavesOnly")?;
         let is_grouped = params.flag("groupByExpr")?;
+
         let expand = async |storage: &dyn Storage, range| {
             let mut by_glob = Map::new();
             let mut all = BTreeSet::new();
@@ -132,6 +136,7 @@ impl CallHandler {
                     all.extend(paths);
                 }
             }
+
             let results =
                 if is_grouped { Value::Object(by_glob) } else { all.into_iter().collect() };
             Ok(Value::from_iter([("results", results)]))
@@ -148,9 +153,11 @@ impl CallHandler {
             }
             _ => (params.list("expr"), call.name.clone()),
         };
+
         let limit = call.options.truncate.filter(|limit| *limit > 0);
         let limit = limit.map(|limit| usize::try_from(limit).unwrap_or(usize::MAX));
         let filter = params.text("filter");
+
         let search = async |storage: &dyn Storage, range| match call.endpoint {
             Endpoint::Tags => search::list(storage, range, filter, limit).await,
             Endpoint::Tag => search::details(storage, range, &tag, filter, limit).await,
@@ -198,6 +205,7 @@ impl CallHandler {
             } else {
                 config.find_limits
             };
+
         let mut fetch = fetch_of(call.options.clone());
         fetch.series_max = fetch.series_max.or(series_max);
         fetch.docs_max = fetch.docs_max.or(docs_max);
@@ -207,6 +215,7 @@ impl CallHandler {
             // An editor needs some suggestions, also if the series are too many to read them all.
             fetch.require_exhaustive.get_or_insert(false);
         }
+
         let step_ms = step_ms.unwrap_or_else(|| in_ms(config.step));
         let request = GraphiteRequest {
             fetch,

@@ -39,6 +39,7 @@ impl CallHandler {
         let Some(pairs) = self.pairs.as_ref().filter(|_| !rewritten.senders().is_empty()) else {
             return Ok(None);
         };
+
         let now = Timestamp(self.coordinator.now_ns());
         let catalog = self.coordinator.catalog();
         let namespace = catalog.namespaces.iter().find(|known| known.id == to.namespace);
@@ -48,6 +49,7 @@ impl CallHandler {
             now,
             accepted: namespace.options.accepted(now.0),
         };
+
         let ask = async |request: Request| {
             before_waiting();
             let claim = |back| NodeMessage::Ha(Box::new(HaRequest::Claim(request, back)));

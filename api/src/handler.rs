@@ -80,9 +80,11 @@ impl HttpHandler {
             request.user = Some(Arc::new(User::nobody()));
             return Ok(());
         }
+
         if let Some(wanted) = wanted {
             wanted.adopt_url_credentials(request);
         }
+
         let user = match access.cached_user(request) {
             Some(user) => user,
             None => Box::pin(access.log_in(request)).await.map_err(|denied| match denied {
@@ -97,6 +99,7 @@ impl HttpHandler {
                 ),
             })?,
         };
+
         request.user = Some(user);
         wanted.map_or(Ok(()), |wanted| wanted.check(request))
     }
@@ -111,6 +114,7 @@ impl HttpHandler {
                 | Call::Export(_)
                 | Call::Fragments(_)
         );
+
         let is_write = matches!(call, Call::Write(_));
         let handled = pin!(self.calls.handle(call, &request.body));
         let handled = panics::catch_future(handled);
@@ -125,9 +129,11 @@ impl HttpHandler {
         } else {
             handled.await
         };
+
         if let Some(half_stored) = self.calls.half_stored.take() {
             self.crash(half_stored, request).await;
         }
+
         result.unwrap_or_else(|panicked| {
             if is_write {
                 // The panic may have left the routing cache inconsistent.
@@ -232,11 +238,13 @@ impl Handler for HttpHandler {
         if is_of_site {
             response.push_header(FORWARDS_TO, self.calls.relay.header());
         }
+
         if let Some(count) = rejected {
             // A site retries a 429 forever, so one series over the limit would block all others.
             response.status = 400;
             response.push_header(SAMPLES_REJECTED, count.to_string());
         }
+
         if let Some(failure) = failure {
             self.calls.record_failure(failure, response.status, request);
         }

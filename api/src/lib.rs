@@ -176,11 +176,13 @@ impl CallHandler {
             // With this status a sender keeps its samples until its URL is corrected.
             return Err(not_ready(NO_COORDINATOR));
         }
+
         if !self.is_replayed.get()
             && let Some(wait_max) = self.replay_wait_max(&call)
         {
             Box::pin(self.wait_for_replay(wait_max)).await?;
         }
+
         match call {
             Call::Write(call) => self.write(&call, body).await,
             Call::Query(call) => Box::pin(self.query(call)).await,
@@ -310,6 +312,7 @@ impl CallHandler {
                 resolution_ns: n.resolution.map_or(0, |span| span.0),
             })
             .collect();
+
         let mut readiness = Readiness::default();
         if reads {
             readiness.ready_reads.clone_from(&list);
@@ -348,6 +351,7 @@ const fn is_on_data(call: &Call) -> bool {
     if let Call::Relabel(call) = call {
         return !call.selectors.is_empty();
     }
+
     matches!(
         call,
         Call::Write(_)
@@ -389,6 +393,7 @@ fn log_level(wanted: Option<&str>) -> Result<Reply, ApiError> {
         })?;
         log::set_level(level);
     }
+
     let level = log::level().map_or("none", LogLevel::name);
     Ok(Reply::Data(format!("{{\"level\":\"{level}\"}}")))
 }

@@ -36,9 +36,11 @@ impl CallHandler {
                 }
             }
         }
+
         if is_canceled {
             return Ok(Reply::Data("{\"canceled\":true}".to_owned()));
         }
+
         Err(ApiError::new(ErrorKind::NotFound, message))
     }
 
@@ -62,6 +64,7 @@ impl CallHandler {
                 }
             }
         }
+
         all.sort_by_key(|query| std::cmp::Reverse(query.duration));
         let mut json = String::new();
         let mut object = Object::begin(&mut json);
@@ -70,6 +73,7 @@ impl CallHandler {
         if !warnings.is_empty() {
             push_strings(object.key("warnings"), warnings.iter().map(String::as_str));
         }
+
         object.end();
         Ok(admin_json(200, json.into_bytes()))
     }
@@ -78,6 +82,7 @@ impl CallHandler {
     pub async fn local_active_queries(&self) -> Result<Vec<ActiveQuery>, ApiError> {
         let message = |back| Message::Queries(TrackerRequest::Running(back));
         let all = self.coordinator.call_all(message).await.map_err(reject)?;
+
         let listed = all.iter().flatten().map(|query| {
             let mut json = String::new();
             let mut object = Object::begin(&mut json);
@@ -87,9 +92,11 @@ impl CallHandler {
             object.text("query", &query.params.text).plain("start", query.params.start_ms);
             object.plain("end", query.params.end_ms).plain("step", query.params.step_ms);
             self.name_node(&mut object);
+
             for (name, value) in &query.params.source.details {
                 object.text(name, value);
             }
+
             object.end();
             ActiveQuery { duration: query.duration, json }
         });
@@ -103,16 +110,19 @@ impl CallHandler {
         for (query, summary) in of_cores.into_iter().flatten() {
             all.entry(query).or_default().add(&summary);
         }
+
         let mut all: Vec<Entry> = all.into_iter().collect();
         all.sort_unstable_by(|one, other| one.0.cmp(&other.0));
         let mut json = String::new();
         let mut object = Object::begin(&mut json);
         self.name_node(&mut object);
+
         let age_ns = i64::try_from(age_max.as_nanos()).unwrap_or(i64::MAX);
         object.text("topN", &most.to_string()).text("maxLifetime", &Span(age_ns).to_string());
         let kept = ENDED_MAX * self.coordinator.cores().len();
         object.plain("search.queryStats.lastQueriesCount", kept);
         object.text("search.queryStats.minQueryDuration", "0s");
+
         let mut push = |name: &str,
                         key: fn(&QuerySummary) -> u128,
                         value: fn(&mut Object<'_>, &QuerySummary)| {
@@ -125,6 +135,7 @@ impl CallHandler {
             });
         };
         push("topByCount", |summary| summary.count.into(), |_, _| {});
+
         push(
             "topByAvgDuration",
             |summary| summary.duration.as_nanos() / u128::from(summary.count),
@@ -133,6 +144,7 @@ impl CallHandler {
                 object.plain("avgDurationSeconds", format_args!("{seconds:.3}"));
             },
         );
+
         push(
             "topBySumDuration",
             |summary| summary.duration.as_nanos(),
@@ -141,6 +153,7 @@ impl CallHandler {
                 object.plain("sumDurationSeconds", format_args!("{seconds:.3}"));
             },
         );
+
         push(
             "topByAvgMemoryUsage",
             |summary| u128::from(summary.memory_bytes / summary.count),

@@ -95,10 +95,12 @@ impl CallHandler {
             step_ms: request.step_ms.unwrap_or(0),
             source,
         };
+
         let query = pin!(self.coordinator.engine.query(&request));
         let (output, mut guard) = self.run_listed(details, query).await?;
         let cost = output.cost;
         guard.note("answered", cost.samples_held_max.saturating_mul(SAMPLE_BYTES));
+
         let mut notes = notes_of(output.notes);
         notes.stats = match wanted {
             StatsLevel::Nothing => None,
@@ -173,8 +175,10 @@ impl CallHandler {
                 end_ms: query.end_ms,
             })
             .collect();
+
         let read = self.coordinator.engine.read(&requests, &fetch_of(call.options)).await;
         let (outputs, notes) = read.map_err(reject)?;
+
         let results = requests.iter().zip(outputs).map(|(request, output)| ReadResult {
             matchers: output.matchers,
             start_ms: request.start_ms,
@@ -246,6 +250,7 @@ pub(super) fn notes_of(notes: Notes) -> api::Notes {
         Limited::MissingFiles => "block_files_missing".to_owned(),
         Limited::Resolution(text) | Limited::Remote(text) => text,
     });
+
     // Several sites may report the same limit.
     let mut seen = BTreeSet::new();
     let limited = limited.filter(|entry| seen.insert(entry.clone()));

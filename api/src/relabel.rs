@@ -76,6 +76,7 @@ impl CallHandler {
         let merge = all().filter_map(|of| of.last_merge.as_ref()).max_by_key(|merge| merge.at_ns);
         let file = self.shared.settings.config.relabel_config_file.as_deref();
         let relabeling = self.relabeling.borrow();
+
         Ok(json!({
             "file": file.map(|file| file.display().to_string()),
             "text": relabeling.loaded.text,
@@ -105,12 +106,14 @@ impl CallHandler {
         let mut series = given_series(&call.series)?;
         let given = series.len();
         let mut is_complete = true;
+
         if !call.selectors.is_empty() {
             let selectors = Selectors::Texts(call.selectors);
             let (found, is_whole) = self.live_series(selectors, call.caller).await?;
             series.extend(found);
             is_complete = is_whole;
         }
+
         let mut run = DryRun::new(given_rules.as_ref().unwrap_or(&loaded.rules), &series);
         let per_turn = (SERIES_PER_TURN / run.rules.configs().len().max(1)).max(1);
         let mut turn_end = time::now().plus(TURN);
@@ -125,6 +128,7 @@ impl CallHandler {
                 }
             }
         }
+
         Ok(Reply::Data(run.report(is_complete).to_string()))
     }
 }
@@ -133,6 +137,7 @@ impl CallHandler {
 fn given_series(texts: &[String]) -> Result<Vec<Labels>, ApiError> {
     let lines = texts.iter().flat_map(|text| text.lines()).map(str::trim);
     let mut all = Vec::new();
+
     for line in lines.filter(|line| !line.is_empty() && !line.starts_with('#')) {
         let bad = |why: String| {
             let words = format!("{why}; expected a series on each line, as in up{{job=\"api\"}}");
@@ -141,14 +146,17 @@ fn given_series(texts: &[String]) -> Result<Vec<Labels>, ApiError> {
         if all.len() == GIVEN_MAX {
             return Err(ApiError::bad_parameter("series", &format!("more than {GIVEN_MAX}")));
         }
+
         let matchers = promql::parse_any_selector(line).map_err(|error| bad(error.to_string()))?;
         if let Some(other) = matchers.iter().find(|matcher| matcher.op != MatchOp::Equal) {
             return Err(bad(format!("{other} does not name a value")));
         }
+
         let pairs = matchers.iter().map(|matcher| (&*matcher.name, &*matcher.value));
         let labels = Labels::from_pairs(pairs.filter(|(_, value)| !value.is_empty()));
         all.push(labels.map_err(|error| bad(error.to_string()))?);
     }
+
     Ok(all)
 }
 
@@ -192,6 +200,7 @@ impl<'a> DryRun<'a> {
         };
         let count = self.counts.entry(result).or_default();
         *count += 1;
+
         let stored = relabeled.as_ref().ok().and_then(Option::as_ref);
         if (is_given || *count <= EXAMPLES_MAX) && self.shown_bytes < SHOWN_BYTES_MAX {
             self.shown_bytes += sent.as_bytes().len() + stored.map_or(0, |of| of.as_bytes().len());
@@ -204,6 +213,7 @@ impl<'a> DryRun<'a> {
                 "steps": steps,
             }));
         }
+
         if let Some(stored) = stored {
             self.note_stored(at, stored);
         }
@@ -213,17 +223,21 @@ impl<'a> DryRun<'a> {
     fn steps(&mut self, sent: &Labels) -> Vec<Value> {
         let rules = self.rules;
         let mut steps = Vec::new();
+
         rules.explain(sent, |at, effect| {
             if self.shown_bytes >= SHOWN_BYTES_MAX {
                 return;
             }
+
             let action = rules.configs().nth(at).map(|rule| rule.action.as_str());
             let (changes, drops) = match effect {
                 Effect::Set(changes) => (changes, false),
                 Effect::Dropped => (Vec::new(), true),
             };
+
             // The keys of JSON take more than most labels.
             self.shown_bytes += changes.iter().map(|(n, v)| 64 + n.len() + v.len()).sum::<usize>();
+
             let (removed, set): (Vec<_>, _) = changes.into_iter().partition(|one| one.1.is_empty());
             steps.push(json!({
                 "rule": at + 1,
@@ -244,6 +258,7 @@ impl<'a> DryRun<'a> {
         if *first == self.series[at] {
             return;
         }
+
         self.merged += 1;
         if self.merged <= EXAMPLES_MAX {
             let series = [json_of(first), json_of(&self.series[at])];

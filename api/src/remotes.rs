@@ -58,6 +58,7 @@ impl CallHandler {
         let mut checks: Vec<_> =
             remotes.map(|of| (of, RemoteCheck::new(of), Checks::default())).collect();
         let mut pause = PAUSES[0];
+
         while !checks.is_empty() {
             for (subject, text) in config.sites.unforwarded_owned() {
                 self.problems.note(Topic::Sites, &subject, text);

@@ -50,6 +50,7 @@ impl CallHandler {
                 m3_io::yield_now().await;
             }
         }
+
         Ok(Reply::Data(run.report().to_string()))
     }
 
@@ -72,6 +73,7 @@ impl CallHandler {
                 ..FetchOptions::default()
             },
         };
+
         let found = self.coordinator.searcher.series(search).await.map_err(reject)?;
         Ok((found.series, found.notes.limited.is_empty() && found.notes.warnings.is_empty()))
     }
@@ -87,6 +89,7 @@ fn series_of(call: &AdminCall) -> Result<Labels, ApiError> {
         let body = format!("{{\"labels\":{labels}}}");
         return report::parse_series(body.as_bytes()).map_err(rejected);
     }
+
     let expected = "expected a series, as in ?match[]=up{job=\"api\"} or ?__name__=up&job=api";
     let selector = SELECTORS.iter().find_map(|name| Some((*name, call.params.filled(name)?)));
     let pairs = if let Some((name, text)) = selector {
@@ -101,9 +104,11 @@ fn series_of(call: &AdminCall) -> Result<Labels, ApiError> {
         let pairs = call.params.iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
         pairs.collect::<Vec<_>>()
     };
+
     if pairs.is_empty() {
         return Err(ApiError::bad_data(expected));
     }
+
     Labels::from_pairs(pairs.iter().map(|(name, value)| (name.as_str(), value.as_str())))
         .map_err(|error| ApiError::bad_data(error.to_string()))
 }
@@ -113,6 +118,7 @@ fn read_rules(body: &[u8], policies: &Policies) -> Result<DryRun, ApiError> {
     if let Some(run) = DryRun::of_r2(body, policies).map_err(rejected)? {
         return Ok(run);
     }
+
     let text = std::str::from_utf8(body).map_err(|error| ApiError::bad_data(error.to_string()))?;
     let rules = m3_config::read_rules(text).map_err(|error| {
         let is_cut = !text.contains('\n') && !text.starts_with(['{', '[']);

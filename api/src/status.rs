@@ -119,6 +119,7 @@ impl CallHandler {
                         .await
                         .map_err(|_| ApiError::timeout(DAILY_TIMEOUT))??,
                 };
+
                 let usage = self.call_first_core(NodeMessage::Usage).await?;
                 let mut object = Object::begin(&mut json);
                 self.name_node(&mut object);
@@ -146,6 +147,7 @@ impl CallHandler {
         for stats in self.core_stats().await? {
             corrupt += stats.corrupt_files + stats.replay.corrupt.len() as u64;
         }
+
         let now = Timestamp(time::wall_ns());
         let up = time::now().since(self.shared.started).as_nanos();
         let started = Timestamp(now.0.saturating_sub(i64::try_from(up).unwrap_or(i64::MAX)));
@@ -161,6 +163,7 @@ impl CallHandler {
         object.plain("GOMAXPROCS", self.coordinator.cores().len());
         object.plain("GOMEMLIMIT", self.shared.storage.memory.limit());
         object.text("GOGC", "").text("GODEBUG", "");
+
         let retention = from_fn(|f| write_ms(f, retention_ms)).to_string();
         object.text("storageRetention", &retention).end();
         Ok(())
@@ -175,12 +178,14 @@ fn push_cardinality(mut object: Object<'_>, found: &Cardinality, uses: &Uses) {
     head.plain("chunkCount", found.head.chunks);
     head.plain("minTime", first_ns / NS_PER_MS);
     head.plain("maxTime", last_ns.min(time::wall_ns()) / NS_PER_MS).end();
+
     push_list(object.key("seriesCountByMetricName"), &found.metrics, |out, (name, value)| {
         let used = uses.of(name).unwrap_or_default();
         let mut metric = Object::begin(out);
         metric.text("name", name).plain("value", value).plain("requestsCount", used.count);
         metric.plain("lastRequestTimestamp", used.last_s).end();
     });
+
     for (name, list) in [
         ("labelValueCountByLabelName", &found.names_by_values),
         ("memoryInBytesByLabelName", &found.names_by_bytes),
@@ -192,6 +197,7 @@ fn push_cardinality(mut object: Object<'_>, found: &Cardinality, uses: &Uses) {
             Object::begin(out).text("name", name).plain("value", value).end();
         });
     }
+
     object.plain("totalSeries", found.head.series);
     object.plain("totalLabelValuePairs", found.label_count).end();
 }
@@ -205,9 +211,11 @@ fn push_flags(json: &mut String, config: &Config) {
     for (flag, name) in FLAGS {
         object.text(flag, &value(name));
     }
+
     for flag in FLAGS_ON {
         object.text(flag, "true");
     }
+
     for setting in SETTINGS {
         object.text(setting.names[0], &setting.value(config));
     }
@@ -217,6 +225,7 @@ fn push_flags(json: &mut String, config: &Config) {
 fn push_features(json: &mut String) {
     use AggregateOp as A;
     use BinaryOp as B;
+
     let aggregations = [
         A::Sum,
         A::Avg,
@@ -233,6 +242,7 @@ fn push_features(json: &mut String) {
         A::Limitk,
         A::LimitRatio,
     ];
+
     let operators = [
         B::Add,
         B::Sub,
@@ -251,6 +261,7 @@ fn push_features(json: &mut String) {
         B::Or,
         B::Unless,
     ];
+
     let names = aggregations.map(A::name).into_iter().chain(operators.map(B::symbol));
     let names = names.chain(["=~", "!~", "@"]);
     let push = |object: &mut Object<'_>, group: &str, names: &mut dyn Iterator<Item = &str>| {
@@ -258,6 +269,7 @@ fn push_features(json: &mut String) {
         names.for_each(|name| _ = features.plain(name, true));
         features.end();
     };
+
     let mut object = Object::begin(json);
     push(&mut object, "api", &mut API_FEATURES.into_iter());
     push(&mut object, "promql", &mut LANGUAGE_FEATURES.into_iter());
@@ -271,13 +283,16 @@ fn push_file(out: &mut String, file: &FileSummary) {
     let (first_ns, last_ns) = file.range_ns;
     let mut object = Object::begin(out);
     object.text("ulid", &file.name);
+
     // Prometheus' blocks end where the next begin.
     object.plain("minTime", first_ns / NS_PER_MS).plain("maxTime", last_ns / NS_PER_MS + 1);
+
     let mut stats = Object::begin(object.key("stats"));
     stats.plain("numBytes", file.bytes);
     if let Some((series, samples)) = file.held {
         stats.plain("numSeries", series).plain("numSamples", samples);
     }
+
     stats.end();
     let mut compaction = Object::begin(object.key("compaction"));
     compaction.plain("level", u64::from(file.merges) + 1);

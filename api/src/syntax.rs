@@ -32,9 +32,11 @@ impl CallHandler {
             SyntaxView::Functions => push_functions(&mut json, &expr),
             SyntaxView::Threshold => push_threshold(&mut json, &expr),
         }
+
         if call.view.is_m3s() {
             return Ok(admin_json(200, json.into_bytes()));
         }
+
         Ok(Reply::Data(json))
     }
 }
@@ -44,6 +46,7 @@ fn push_tree(out: &mut String, expr: &Expr) {
     if let ExprKind::Binary { first, rest } = &expr.kind {
         return push_chain(out, first, rest);
     }
+
     let mut object = Object::begin(out);
     match &expr.kind {
         ExprKind::Binary { .. } => unreachable!("written above"),
@@ -130,6 +133,7 @@ fn push_nested(
         push_operand(out, left);
         return out.extend(rest.iter().map(|_| end));
     }
+
     rest.iter().rev().for_each(|operation| begin(out, operation));
     push_operand(out, first);
     for operation in rest {
@@ -150,6 +154,7 @@ fn push_matching(out: &mut String, matching: &Matching) {
     object.text("card", card).plain("on", matching.on);
     push_strings(object.key("labels"), matching.labels.iter().map(String::as_str));
     push_strings(object.key("include"), matching.include.iter().map(String::as_str));
+
     let mut fill = Object::begin(object.key("fillValues"));
     push_value(fill.key("lhs"), matching.fill_left);
     push_value(fill.key("rhs"), matching.fill_right);
@@ -272,10 +277,12 @@ fn push_threshold(out: &mut String, expr: &Expr) {
         push_functions(object.key("query"), expr);
         return object.end();
     };
+
     match query {
         Query::One(expr) => push_functions(object.key("query"), expr),
         Query::Chain(first, rest) => push_function_chain(object.key("query"), first, rest),
     }
+
     let mut threshold = Object::begin(object.key("threshold"));
     threshold.text("comparator", op.symbol());
     push_value(threshold.key("value"), Some(value));
@@ -297,10 +304,12 @@ fn threshold(expr: &Expr) -> Option<(Query<'_>, BinaryOp, f64)> {
     if !last.op.is_comparison() {
         return None;
     }
+
     let right = number(&last.operand);
     if !before.is_empty() {
         return Some((Query::Chain(first, before), last.op, right?));
     }
+
     match (number(first), right) {
         (None, Some(value)) => Some((Query::One(first), last.op, value)),
         (Some(value), None) => Some((Query::One(&last.operand), inverted(last.op), value)),

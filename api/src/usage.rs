@@ -26,16 +26,19 @@ impl CallHandler {
             self.call_first_core(NodeMessage::ResetUsage).await?;
             return Ok(Reply::Done);
         };
+
         let now_ms = Timestamp(time::wall_ns()).to_ms();
         let part = |pattern: String| {
             Matcher::new(MatchOp::Regex, METRIC_NAME, format!("(?s:.*)(?:{pattern})(?s:.*)"))
         };
+
         let request = SearchRequest {
             selectors: Selectors::Matchers(pattern.map(part).into_iter().collect()),
             start_ms: now_ms.saturating_sub(WRITTEN_MS),
             end_ms: now_ms,
             fetch: FetchOptions { fans_out: false, ..fetch_of(options) },
         };
+
         let found = self.coordinator.searcher.label_values(METRIC_NAME.to_owned(), request).await;
         let found = found.map_err(reject)?;
         let usage = self.call_first_core(NodeMessage::Usage).await?;
@@ -47,6 +50,7 @@ impl CallHandler {
         all.retain(|(_, used)| count_max.is_none_or(|most| used.count <= most));
         all.retain(|(_, used)| unused_for.is_none() || used.last_s < until_s);
         all.sort_by_key(|(_, used)| (used.count, used.last_s));
+
         let mut json = String::new();
         let mut object = Object::begin(&mut json);
         self.name_node(&mut object);

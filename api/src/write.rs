@@ -35,6 +35,7 @@ impl CallHandler {
                  or set it to local_only",
             ));
         }
+
         let begun = time::now();
         let admitted = self.coordinator.writer.admit_write(call.options.storage.as_ref()).await;
         let namespace = admitted.map_err(reject_write)?;
@@ -44,12 +45,14 @@ impl CallHandler {
                  create one, or leave the header out to store the samples as they are",
             ));
         }
+
         let origin = match &call.options.storage {
             // As in M3, a request that names its namespace bypasses the rules.
             Some(_) => Origin::Direct,
             None if call.options.aggregate_only => Origin::AggregateOnly,
             None => Origin::Client,
         };
+
         // Storage notes no sample with this flag for the targets of this site.
         let is_forwarded = call.options.is_forwarded
             && !Box::pin(self.relay.passes_on(call.options.forwarded_by.map(SiteId))).await;
@@ -61,7 +64,9 @@ impl CallHandler {
             self.half_stored.set(Some(HalfStored(panicked)));
             return Err(error);
         }
+
         self.note_removed(&removed);
+
         // Removed samples count as written only for the sender.
         let written = response.counts.accepted;
         let dropped = DroppedSamples {
@@ -75,6 +80,7 @@ impl CallHandler {
         if dropped.total() > 0 {
             return Ok(Reply::Filtered(response.counts, dropped));
         }
+
         Ok(Reply::Write(response.counts))
     }
 
@@ -102,9 +108,11 @@ impl CallHandler {
         let turn = self.decode_queue.turn(body.len()).await;
         let rewrite = self.rewrite_of(call);
         let rewrite = rewrite.as_ref();
+
         // Matching the rules takes the labels.
         let needs_labels =
             call.options.is_import && self.coordinator.catalog().downsampling.is_used();
+
         if !needs_labels
             && deleted.is_empty()
             && let Some(known) = self.read_known((to, call), body, rewrite, &turn).await?
@@ -115,12 +123,14 @@ impl CallHandler {
             self.forward_families(&known.families, call.user.as_deref()).await;
             known.removed.count_in(&mut response.counts);
             response.counts.add_histogram_markers(known.histogram_markers);
+
             let exemplars = known.exemplars.count().await + known.removed.exemplars;
             response.counts.note_exemplars(known.exemplars_sent, exemplars);
             if !self.coordinator.writer.needs_resend(&response, begun) {
                 return Ok((response, known.removed));
             }
         }
+
         let mut read = self.decode(|| self.reader.read(call, body)).await?;
         turn.end();
         if let Some(labels) = self.reader.take_merged() {
@@ -131,9 +141,11 @@ impl CallHandler {
             );
             self.problems.note(Topic::Relabeling, "replaced label", text);
         }
+
         let mut removed =
             self.rewrite_labeled((to, call), rewrite, &deleted, &mut read.batch).await?;
         self.forward_families(&read.families, call.user.as_deref()).await;
+
         let exemplars_sent = read.outcome.exemplars_rejected;
         let exemplars = self.store_exemplars(to, &mut read.batch);
         let labels_unchecked = read.labels_unchecked;
@@ -145,6 +157,7 @@ impl CallHandler {
             removed = self.rewrite_labeled((to, call), rewrite, &deleted, &mut read.batch).await?;
             response = self.write_body(to, call.format, read, &removed).await;
         }
+
         response.counts.note_exemplars(exemplars_sent, exemplars.count().await + removed.exemplars);
         Ok((response, removed))
     }
@@ -168,6 +181,7 @@ impl CallHandler {
             batch.map(|batch| (batch.exemplars.as_slice().len() as u64, Families::default(), batch))
         };
         let Some((exemplars_sent, families, mut batch)) = read else { return Ok(None) };
+
         let removed = match rewrite.map(|rewrite| (rewrite, rewrite.known(&mut batch))) {
             None => Some(Removed::default()),
             Some((rewrite, Some(rewritten))) => {
@@ -181,6 +195,7 @@ impl CallHandler {
             }
             Some((_, None)) => None,
         };
+
         let writer = &self.coordinator.writer;
         let is_valid = removed.is_none() || writer.accepts_all(to, &batch);
         let routed = removed.filter(|_| is_valid).and_then(|removed| {
@@ -192,6 +207,7 @@ impl CallHandler {
         } else if is_valid {
             self.reader.note_known(routed.is_some());
         }
+
         let known = routed.map(|(routed, removed)| RoutedBody {
             routed,
             removed,
@@ -219,6 +235,7 @@ impl CallHandler {
             self.audit.pick((to, rewrite), &rewritten, batch, elected.as_ref());
             removed = retain(rewritten, batch, elected);
         }
+
         removed.rejected.bad += deleted.check(batch, &self.problems);
         if call.options.is_import {
             removed.discarded = self.coordinator.writer.count_discarded(to, batch);
@@ -270,6 +287,7 @@ impl CallHandler {
     ) -> WriteResponse {
         let Body { batch, outcome: mut counts, points, .. } = body;
         let histogram_markers = batch.histogram_markers;
+
         // The next request reuses the batch's memory.
         let recycle = |batch| self.reader.recycle(batch);
         let mut response = if format.has_fingerprints() {
@@ -282,6 +300,7 @@ impl CallHandler {
             let are_newest = response.counts.bad_timestamp == Some(BadTimestamp::TooNew);
             bad.count = points.rejected(bad.count, are_newest);
         }
+
         removed.count_in(&mut response.counts);
         response.counts.add_histogram_markers(histogram_markers);
         counts += response.counts;
@@ -332,10 +351,12 @@ impl DecodeQueue {
         if len < LARGE_BODY_BYTES {
             return Turn { permit: Cell::new(None), _pass: None };
         }
+
         let pass = self.large.enter();
         if self.large.inside() < LARGE_BODIES_MANY {
             return Turn { permit: Cell::new(None), _pass: pass };
         }
+
         let permit = self.turns.acquire(1).await;
         m3_io::yield_now().await;
         Turn { permit: Cell::new(Some(permit)), _pass: pass }

@@ -18,6 +18,7 @@ pub(crate) fn run(criterion: &mut Criterion) {
     let key = Arc::new(FingerprintKey::random());
     let series: Vec<Labels> = (0..BATCH).map(labels).collect();
     remote_write(criterion, &key, &series);
+
     let limits = DecodeLimits::default();
     let now = Timestamp(0);
     let mut batch = WriteBatch::default();
@@ -32,6 +33,7 @@ pub(crate) fn run(criterion: &mut Criterion) {
     case(&mut group, "prometheus text", BATCH, || {
         prometheus_text::decode(page.as_bytes(), now, limits, &mut batch).is_ok()
     });
+
     let options = otlp::Options::default();
     case(&mut group, "otlp, protobuf", BATCH, || {
         otlp::decode(&export, &options, now, limits, &mut batch).is_ok()
@@ -47,6 +49,7 @@ fn remote_write(criterion: &mut Criterion, key: &Arc<FingerprintKey>, all: &[Lab
         first.push(&pairs, &[(NOW_MS, value(index, 0))]);
         second.push(&pairs, &[(NOW_MS, value(index, 0))]);
     }
+
     let first = first.body();
     let second = second.body();
     let limits = DecodeLimits::default();
@@ -58,6 +61,7 @@ fn remote_write(criterion: &mut Criterion, key: &Arc<FingerprintKey>, all: &[Lab
         let len = decoder.decompress(&first, &mut batch).expect("our own body");
         decoder.split(len, &mut batch, Mode::Fast).is_ok()
     });
+
     let mut decoder = remote_write2::Decoder::new(limits, Some(Arc::clone(key)));
     case(&mut group, "2.0, fingerprints, a table that comes again", BATCH, || {
         decoder.read_known(&second, &mut batch)
@@ -86,6 +90,7 @@ fn lines(series: &[Labels]) -> String {
         }
         let _ = writeln!(out, " {NOW_MS}000000");
     }
+
     out
 }
 
@@ -104,6 +109,7 @@ fn export(series: &[Labels]) -> Vec<u8> {
         put_bytes(&mut out, number, inner);
         out
     };
+
     let mut data = Vec::new();
     for (index, labels) in series.iter().enumerate() {
         let mut point = Vec::new();
@@ -115,6 +121,7 @@ fn export(series: &[Labels]) -> Vec<u8> {
         }
         put_bytes(&mut data, 1, &point);
     }
+
     let metric = [nest(1, b"container.metric"), nest(5, &data)].concat();
     nest(1, &nest(2, &nest(2, &metric)))
 }

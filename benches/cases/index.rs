@@ -15,11 +15,14 @@ pub(crate) fn run(criterion: &mut Criterion) {
         }
         index
     };
+
     let mut group = criterion.benchmark_group("index");
     case(&mut group, "insert", count, || fill().series_count());
     group.finish();
+
     let index = fill();
     let mut group = criterion.benchmark_group("search");
+
     let searches = [
         ("=", MatchOp::Equal, "job", "kubernetes-nodes-cadvisor"),
         ("= of few", MatchOp::Equal, "pod", "payments-00000000"),
@@ -29,10 +32,12 @@ pub(crate) fn run(criterion: &mut Criterion) {
         ("=~ contains", MatchOp::Regex, "node", ".*-7-.*"),
         ("=~ automaton", MatchOp::Regex, "pod", "payments-[0-9]+[a-f]{2}.*"),
     ];
+
     for (name, op, label, value) in searches {
         let matchers =
             Matchers::compile(&[Matcher::new(op, label, value)]).expect("valid matchers");
         case(&mut group, name, 1, || index.search(&matchers).len());
     }
+
     group.finish();
 }

@@ -31,17 +31,20 @@ pub(crate) fn run(criterion: &mut Criterion) {
     let request = body(0, 0);
     let len = decoder.decompress(&request, &mut batch).expect("our own body");
     case(&mut group, "snappy", BATCH, || decoder.decompress(&request, &mut batch).is_ok());
+
     let key = FingerprintKey::random();
     let mut packed = WriteBatch::default();
     case(&mut group, "snappy, split and fingerprints through a window", BATCH, || {
         decoder.read_packed(&request, &key, &mut packed)
     });
+
     for (name, mode) in [("split, fast", Mode::Fast), ("split, strict", Mode::Strict)] {
         case(&mut group, name, BATCH, || {
             batch.samples.clear();
             decoder.split(len, &mut batch, mode).is_ok()
         });
     }
+
     batch.samples.clear();
     decoder.split(len, &mut batch, Mode::Fast).expect("our own body");
     group.finish();
@@ -54,10 +57,12 @@ fn find(criterion: &mut Criterion, batch: &WriteBatch) {
     for record in batch.samples.as_slice() {
         table.insert(batch.labels_of(record), ShardId(0), ValueKind::Float);
     }
+
     let mut group = criterion.benchmark_group("find the series");
     case(&mut group, "by hash", BATCH, || {
         batch.samples.as_slice().iter().filter(|r| table.find(batch.labels_of(r)).is_some()).count()
     });
+
     case(&mut group, "by following", BATCH, || {
         let mut previous = NO_SUCCESSOR;
         for record in batch.samples.as_slice() {
@@ -82,6 +87,7 @@ fn store(criterion: &mut Criterion, decoder: &mut Decoder) {
             batch
         })
         .collect();
+
     let now_ns = NOW_MS * 1_000_000;
     let mut bytes = Vec::new();
     let mut group = criterion.benchmark_group("store and log");
@@ -94,6 +100,7 @@ fn store(criterion: &mut Criterion, decoder: &mut Decoder) {
         bytes = payload.take(std::mem::take(&mut bytes));
         store.series_count()
     });
+
     let mut warm = empty_store();
     let mut payload = Payload::default();
     let mut round = 0;
@@ -108,6 +115,7 @@ fn store(criterion: &mut Criterion, decoder: &mut Decoder) {
         spare.len()
     });
     group.finish();
+
     let mut group = criterion.benchmark_group("the log's payload");
     case(&mut group, "make", BATCH, || {
         for (series, record) in (0..).zip(samples.as_slice()) {
@@ -119,6 +127,7 @@ fn store(criterion: &mut Criterion, decoder: &mut Decoder) {
         spare = payload.take(std::mem::take(&mut spare));
         spare.len()
     });
+
     let header = m3_shard::commitlog::frame::FRAME_HEADER_BYTES;
     case(&mut group, "read", BATCH * rounds, || {
         let mut samples = 0;

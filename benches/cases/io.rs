@@ -64,18 +64,21 @@ fn on_driver(criterion: &mut Criterion, driver: DriverReport) {
     let name = driver.driver.to_string();
     let mut cpus = runtime::affinity();
     cpus.truncate(2);
+
     let cores = cpus.len();
     // The last port belongs to the measuring thread.
     let mut ports = mesh(cores + 1, INBOX);
     let orders = ports.pop().expect("a port for this thread");
     let ports: Vec<_> = ports.into_iter().map(Some).collect();
     let ports = Arc::new(Mutex::new(ports));
+
     let options = runtime::Options {
         cpus,
         driver,
         ring_entries: runtime::RING_ENTRIES_DEFAULT,
         tasks_max: runtime::TASKS_MAX_DEFAULT,
     };
+
     thread::scope(|scope| {
         let ran = scope.spawn(|| {
             runtime::run_cores(options, move |core| {
@@ -86,15 +89,18 @@ fn on_driver(criterion: &mut Criterion, driver: DriverReport) {
                 })
             })
         });
+
         if cores < 2 {
             m3_testing::outside::unable("only one CPU");
         } else {
             between_cores(criterion, &name, &orders);
         }
+
         group_commit(criterion, &name, &orders);
         for core in [CLIENT, SERVER].into_iter().take(cores) {
             send_order(&orders, core, Message::End);
         }
+
         ran.join().expect("the cores do not panic").expect("the cores can be started");
     });
 }
@@ -141,6 +147,7 @@ fn send_order(orders: &Port<Message>, core: CoreId, message: Message) {
 async fn respond(port: &Port<Message>) {
     let mut messages = Vec::with_capacity(BATCH);
     let mut sum = 0u64;
+
     loop {
         port.recv_batch(&mut messages, BATCH).await;
         for message in messages.drain(..) {
@@ -171,6 +178,7 @@ async fn obey(port: &Port<Message>) {
         };
         took.send(span).expect("the measuring thread waits");
     }
+
     log.remove().await;
 }
 
@@ -202,6 +210,7 @@ async fn stream(port: &Port<Message>, rounds: u64, count: u64) -> Duration {
         let response = next(port).await;
         assert!(matches!(response, Message::Ping(sum) if sum == count * (count - 1) / 2));
     }
+
     time::now().since(begun)
 }
 
@@ -236,6 +245,7 @@ impl Log {
             buf = back;
             offset = (offset + (frames * FRAME_BYTES) as u64) % FILE_BYTES as u64;
         }
+
         time::now().since(begun)
     }
 

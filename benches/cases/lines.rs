@@ -32,6 +32,7 @@ fn carbon(criterion: &mut Criterion) {
             let value = value(index, 7);
             format!("servers.web-{host:x}.cpu.{}.user.percent {value} 1800000000\n", index % 50)
         });
+
         let mut carbon = Carbon::new(Rules::default(), false);
         let mut samples = Samples::default();
         let mut next = parts.iter().cycle();
@@ -41,6 +42,7 @@ fn carbon(criterion: &mut Criterion) {
             assert_eq!(samples.batches[0].samples.len(), PART);
         });
     }
+
     group.finish();
 }
 
@@ -91,5 +93,6 @@ fn statsd(criterion: &mut Criterion) {
             assert_eq!(counts.values, PART as u64);
         });
     }
+
     group.finish();
 }

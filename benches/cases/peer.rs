@@ -30,6 +30,7 @@ pub(crate) fn run(criterion: &mut Criterion) {
                 });
             });
         }
+
         group.finish();
     }
 }
@@ -46,6 +47,7 @@ async fn send_requests(rounds: u64, bytes: usize, at_once: u64) -> Duration {
     let listener = TcpListener::bind(any, Socket::default()).expect("there is a port");
     let links = Links::new(me("a", 1), Options::default());
     links.set_nodes([("b".into(), listener.local_addr().to_string())].into());
+
     let serving = Rc::clone(&peer_listener);
     let stop = Gate::new();
     let stopping = stop.clone();
@@ -55,8 +57,10 @@ async fn send_requests(rounds: u64, bytes: usize, at_once: u64) -> Duration {
     });
     let to = To::core("b", 0, 2);
     links.call(to, KIND, |_| Vec::new(), TIME_LEFT).await.expect("a response");
+
     let done = Gate::new();
     let begun = time::now();
+
     for first in 0..at_once {
         let links = Rc::clone(&links);
         let pass = done.enter();
@@ -68,8 +72,10 @@ async fn send_requests(rounds: u64, bytes: usize, at_once: u64) -> Duration {
             drop(pass);
         });
     }
+
     done.close();
     done.drained().await;
+
     let took = time::now().since(begun);
     drop(links);
     stop.close();

@@ -11,6 +11,7 @@ pub(crate) fn run(criterion: &mut Criterion) {
     let all: Vec<_> = (0..series).map(labels).collect();
     let times: Vec<i64> = (0..samples).map(|i| i * step_ms).collect();
     let values: Vec<f64> = (0..samples).map(|i| (i * 17) as f64).collect();
+
     let params = QueryParams {
         start_ms: 300_000,
         end_ms: samples * step_ms,
@@ -24,6 +25,7 @@ pub(crate) fn run(criterion: &mut Criterion) {
         uses_starts: false,
         keeps_metric_names: false,
     };
+
     let texts = [
         "metric",
         "sum(metric)",
@@ -31,11 +33,13 @@ pub(crate) fn run(criterion: &mut Criterion) {
         "max_over_time(metric[5m])",
         "topk(5, rate(metric[5m]))",
     ];
+
     let mut group = criterion.benchmark_group("promql");
     case(&mut group, "parse", texts.len(), || {
         texts.iter().filter(|text| promql::parse(text).is_ok()).count()
     });
     group.finish();
+
     let mut group = criterion.benchmark_group("evaluate");
     for text in texts {
         case(&mut group, text, series * samples as usize, || {
@@ -51,6 +55,7 @@ pub(crate) fn run(criterion: &mut Criterion) {
             });
             let partials = partials.collect();
             let mut evaluation = Evaluation::new(plan, partials);
+
             loop {
                 if let Step::Done(result) = evaluation.step() {
                     return result.is_ok();
@@ -58,5 +63,6 @@ pub(crate) fn run(criterion: &mut Criterion) {
             }
         });
     }
+
     group.finish();
 }

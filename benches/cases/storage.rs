@@ -20,13 +20,16 @@ pub(crate) fn run(criterion: &mut Criterion) {
         ("gauge, two decimals", |i| (mix(i as u64) % 10_000) as f64 / 100.0),
         ("any bits", |i| f64::from_bits(mix(i as u64))),
     ];
+
     for (name, value) in kinds {
         let jittered = |i: usize| i as i64 * STEP_NS + (mix(i as u64) % 5) as i64 * 1_000_000;
         let samples: Vec<_> = (0..count).map(|i| (jittered(i), value(i).to_bits())).collect();
         let part = ClosedStream::encode(0, &samples);
         println_size(name, part.bytes().len(), count);
+
         let mut group = criterion.benchmark_group(name);
         case(&mut group, "encode", count, || ClosedStream::encode(0, &samples).bytes().len());
+
         case(&mut group, "decode", count, || {
             let mut sum = 0u64;
             let decoded = codec::decode(part.start(), part.bytes(), |ts, bits| {
@@ -37,6 +40,7 @@ pub(crate) fn run(criterion: &mut Criterion) {
         });
         group.finish();
     }
+
     read(criterion);
 }
 
@@ -52,6 +56,7 @@ fn read(criterion: &mut Criterion) {
         let series = batch.series(&labels).expect("few labels");
         batch.append(series, Timestamp(0), 0.0);
     }
+
     let mut payload = Payload::default();
     for round in 0..rounds {
         for (index, record) in batch.samples.as_mut_slice().iter_mut().enumerate() {
@@ -61,6 +66,7 @@ fn read(criterion: &mut Criterion) {
         store.write(batch.samples.whole(), &batch.buffer, &mut payload);
         payload.take(Vec::new());
     }
+
     assert_eq!(store.series_count(), series as u32, "every series is there once");
     let mut out = ReadBuffer::default();
     let mut group = criterion.benchmark_group("store");

@@ -34,13 +34,16 @@ fn store(criterion: &mut Criterion) {
             value_bits: value(at, 100).to_bits(),
         });
     }
+
     let mut begun = Samples::with_capacity(count);
     for sample in samples.as_slice() {
         begun.push(*sample);
         begun.note_details(Details::begun(NOW_MS - 1_000_000));
     }
+
     let to = Destination::new(NamespaceId(0), Origin::Client);
     let mut group = criterion.benchmark_group("store samples");
+
     for (name, samples) in [("by ordinal", samples), ("with start timestamps", begun)] {
         let request = StoreSamples { to, samples, buffer: Arc::default() };
         let mut bytes = Vec::new();
@@ -51,6 +54,7 @@ fn store(criterion: &mut Criterion) {
             request.write(&mut out);
             out.len()
         });
+
         case(&mut group, &format!("{name}, decode"), count, || {
             let there = StoreSamples::read(&mut Reader::new(&bytes, MEMORY_MAX))
                 .expect("it was written here");
@@ -58,6 +62,7 @@ fn store(criterion: &mut Criterion) {
             there
         });
     }
+
     group.finish();
 }
 
@@ -65,6 +70,7 @@ fn store(criterion: &mut Criterion) {
 fn read(criterion: &mut Criterion) {
     const SAMPLES: usize = 240;
     let series = size(10_000);
+
     let request = ReadSeries {
         sources: Default::default(),
         matchers: Default::default(),
@@ -77,6 +83,7 @@ fn read(criterion: &mut Criterion) {
         shards: Default::default(),
         for_query: None,
     };
+
     let one = |index: usize| {
         let point = |at: usize| (NOW_MS + at as i64 * 15_000, value(index, at));
         let points = (0..SAMPLES).map(point).collect();
@@ -86,14 +93,17 @@ fn read(criterion: &mut Criterion) {
         Ok(SeriesRead { series: (0..series).map(one).collect(), ..SeriesRead::default() });
     let mut bytes = Vec::new();
     ReadSeries::write_result(&response, &mut bytes);
+
     let count = series * SAMPLES;
     println_size("whole series", bytes.len(), count);
+
     let mut group = criterion.benchmark_group("read series");
     case(&mut group, "encode", count, || {
         let mut out = Vec::with_capacity(bytes.len());
         ReadSeries::write_result(&response, &mut out);
         out.len()
     });
+
     case(&mut group, "decode", count, || {
         let there =
             request.read_result(&mut Reader::new(&bytes, MEMORY_MAX)).expect("it was written here");

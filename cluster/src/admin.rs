@@ -298,6 +298,7 @@ impl Admin {
     pub async fn handle(&self, kv: &dyn Kv, request: AdminRequest, now_ns: i64) -> AdminReply {
         let route = request.route;
         let before = changes::namespaces(kv, &self.scope, route).await;
+
         match self.respond(kv, &request, now_ns).await {
             Ok(reply) => {
                 if reply.changed {
@@ -326,6 +327,7 @@ impl Admin {
             );
             return Err(AdminError::new(413, message));
         }
+
         let scope = store::scope_of(request, &self.scope)?;
         let reply = self.route(Call { kv, request, scope: &scope, now_ns }).await?;
         let is_news = reply.changed && scope == self.scope;

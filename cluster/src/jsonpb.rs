@@ -111,6 +111,7 @@ pub fn read(value: &Value, message: &MessageSchema) -> Result<Map<String, Value>
     let Some(given) = given else {
         return Err(BadDocument::NotObject { message: message.name, found: describe(value) });
     };
+
     // Checked first, so that a misspelled field is reported before the errors that its absence
     // causes.
     for name in given.keys() {
@@ -118,6 +119,7 @@ pub fn read(value: &Value, message: &MessageSchema) -> Result<Map<String, Value>
             return Err(BadDocument::UnknownField { message: message.name, field: name.clone() });
         }
     }
+
     let mut canonical = Map::with_capacity(message.fields.len());
     for field in message.fields {
         let mut values = given.iter().filter(|(name, _)| is_name_of(name, field.name));
@@ -129,6 +131,7 @@ pub fn read(value: &Value, message: &MessageSchema) -> Result<Map<String, Value>
                 second: again.clone(),
             });
         }
+
         let value = read_kind(value, &field.kind).map_err(|problem| match problem {
             Problem::Deep(error) => error,
             Problem::Here(expected) => BadDocument::WrongType {
@@ -140,6 +143,7 @@ pub fn read(value: &Value, message: &MessageSchema) -> Result<Map<String, Value>
         })?;
         canonical.insert(field.name.to_string(), value);
     }
+
     Ok(canonical)
 }
 
@@ -153,6 +157,7 @@ fn read_kind(value: &Value, kind: &Kind) -> Result<Value, Problem> {
     if value.is_null() {
         return Ok(absent(kind));
     }
+
     let here = Problem::Here;
     match kind {
         Kind::Bool | Kind::BoolValue => {
@@ -251,6 +256,7 @@ pub fn without_defaults(canonical: &Value, message: &MessageSchema) -> Value {
         if *value == absent(&field.kind) {
             return None;
         }
+
         let value = match (&field.kind, value) {
             (Kind::MessageSchema(inner), value) => without_defaults(value, inner),
             (Kind::List(inner), Value::Array(items)) => {
@@ -321,6 +327,7 @@ fn camel(snake: &str) -> String {
             name.push(character);
         }
     }
+
     name
 }
 
@@ -368,6 +375,7 @@ fn duration_to_nanos(name: String, value: Value) -> Result<(String, Value), BadD
     let Some(nanos_name) = stem else {
         return Ok((name, durations_to_nanos(value)?));
     };
+
     let nanos = match value {
         Value::String(text) => Value::from(go_duration::parse(&text)?),
         Value::Number(_) | Value::Null => value,

@@ -128,6 +128,7 @@ pub trait Kv {
                     Err(error) => return Err(in_doubt.unwrap_or(error)),
                 }
             }
+
             Err(in_doubt.expect("all attempts were in doubt"))
         })
     }
@@ -146,6 +147,7 @@ pub trait Kv {
         Box::pin(async move {
             let mut watch = self.watch(key);
             let mut is_begun = false;
+
             loop {
                 let news = watch.next().await.into_changes();
                 let of_key = news.into_iter().find(|(changed, _)| changed == key);
@@ -155,6 +157,7 @@ pub trait Kv {
                     None if is_begun => continue,
                     None => None,
                 };
+
                 is_begun = true;
                 if current.as_ref().map(|value| value.revision) != seen {
                     return Ok(current);

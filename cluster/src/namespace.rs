@@ -222,6 +222,7 @@ impl NamespaceOptions {
             block_data_expiry_after_ns: retention.int("blockDataExpiryAfterNotAccessPeriodNanos"),
             future_period_ns: retention.int("futureRetentionPeriodNanos"),
         };
+
         let index = options.object("indexOptions").map_or(
             IndexOptions { enabled: false, block_size_ns: retention.block_size_ns },
             |index| IndexOptions {
@@ -229,9 +230,11 @@ impl NamespaceOptions {
                 block_size_ns: index.int("blockSizeNanos"),
             },
         );
+
         let aggregations =
             options.object("aggregationOptions").map(read_aggregations).transpose()?;
         let any = |name: &str| options.get(name).cloned().unwrap_or(Value::Null);
+
         Ok(Self {
             bootstrap_enabled: options.flag("bootstrapEnabled"),
             flush_enabled: options.flag("flushEnabled"),
@@ -258,6 +261,7 @@ impl NamespaceOptions {
     pub fn to_canonical(&self) -> Value {
         let retention = &self.retention;
         let nanos = |ns: i64| ns.to_string();
+
         json!({
             "bootstrapEnabled": self.bootstrap_enabled,
             "flushEnabled": self.flush_enabled,
@@ -311,15 +315,18 @@ impl NamespaceOptions {
             ),
         ];
         first_broken(&rules)?;
+
         for aggregation in self.aggregations.iter().flatten() {
             if let Aggregation::Aggregated { resolution_ns, .. } = aggregation {
                 check_resolution(*resolution_ns)?;
             }
         }
+
         let index = &self.index;
         if !index.enabled {
             return Ok(());
         }
+
         let rules = [
             (index.block_size_ns <= 0, "index block size must positive"),
             (
@@ -387,6 +394,7 @@ fn read_aggregations(options: &Map<String, Value>) -> Result<Vec<Aggregation>, B
         if !aggregation.flag("aggregated") {
             return Ok(Aggregation::Unaggregated);
         }
+
         let attributes = aggregation
             .object("attributes")
             .ok_or(BadMetadata::Rule("must set Attributes when aggregated is true"))?;
@@ -463,6 +471,7 @@ impl Registry {
             check_name(name).map_err(BadRegistry::Name)?;
             namespaces.insert(name.clone(), options);
         }
+
         Ok(Self { namespaces })
     }
 
@@ -489,6 +498,7 @@ impl Registry {
         if self.namespaces.len() >= NAMESPACES_MAX {
             return Err(BadNamespace::TooMany { name: name.to_owned() });
         }
+
         self.namespaces.insert(name.to_string(), options);
         self.check_policies()
     }

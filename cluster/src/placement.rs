@@ -227,6 +227,7 @@ impl Instance {
         let mut shards: Vec<Shard> =
             instance.objects("shards").map(Shard::from_canonical).collect();
         shards.sort_by_key(|shard| shard.id);
+
         Self {
             id: instance.text("id").to_string(),
             isolation_group: instance.text("isolationGroup").to_string(),
@@ -265,6 +266,7 @@ impl Placement {
             }
             Some((id.clone(), instance))
         });
+
         Self {
             instances: instances.collect(),
             replicas: placement.uint("replicaFactor"),
@@ -309,6 +311,7 @@ impl Placement {
             }
             self.instances.insert(instance.id.clone(), instance);
         }
+
         if self.instances.len() > INSTANCES_MAX {
             return Err(BadPlacement::TooManyInstances);
         }
@@ -320,6 +323,7 @@ impl Placement {
         if self.instances.len() > INSTANCES_MAX || self.shards > SHARDS_MAX {
             return Err(BadPlacement::TooLarge);
         }
+
         let mut owners = vec![0_u32; self.shards as usize];
         for (id, instance) in &self.instances {
             if *id != instance.id {
@@ -327,9 +331,11 @@ impl Placement {
             }
             check_shards(instance, &mut owners)?;
         }
+
         if !self.is_sharded {
             return Ok(());
         }
+
         for (shard, owners) in owners.iter().enumerate() {
             if *owners != self.replicas {
                 return Err(BadPlacement::OwnerCount {
@@ -339,6 +345,7 @@ impl Placement {
                 });
             }
         }
+
         Ok(())
     }
 }
@@ -354,16 +361,19 @@ fn check_shards(instance: &Instance, owners: &mut [u32]) -> Result<(), BadPlacem
         if before == Some(shard.id) {
             return Err(BadPlacement::DuplicateShard { id: instance.id.clone(), shard: shard.id });
         }
+
         before = Some(shard.id);
         let Some(owners) = owners.get_mut(shard.id as usize) else {
             let id = instance.id.clone();
             let shards = owners.len();
             return Err(BadPlacement::UnknownShard { id, shard: shard.id, shards });
         };
+
         if shard.state != ShardState::Leaving {
             *owners += 1;
         }
     }
+
     Ok(())
 }
 

@@ -101,6 +101,7 @@ fn read(name: &'static str, limit: &Map<String, Value>) -> Result<QueryLimit, Ba
         seconds => Span::from_s(seconds),
     };
     count("lookbackSeconds")?;
+
     Ok(QueryLimit {
         most: count("limit")?,
         lookback,
@@ -138,6 +139,7 @@ mod tests {
             let why = parse(text.as_bytes()).unwrap_err().to_string();
             assert!(why.contains(part), "{why}");
         }
+
         let forever =
             r#"{"maxRecentlyQueriedSeriesDiskRead":{"lookbackSeconds":"9223372036854775807"}}"#;
         let series = parse(forever.as_bytes()).unwrap().series.unwrap();

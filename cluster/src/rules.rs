@@ -70,6 +70,7 @@ impl Policies {
                 }
             }
         }
+
         policies
     }
 }
@@ -87,6 +88,7 @@ impl CurrentRules {
                 sets.push(document.view(version));
             }
         }
+
         Ok(Self { sets, policies: Policies::of(&registry) })
     }
 }

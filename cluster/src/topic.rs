@@ -163,6 +163,7 @@ pub fn add_consumer(
     {
         return Err(BadTopic::ConsumerExists { consumer: service_name(id) });
     }
+
     if let Some(services) = topic.get_mut("consumerServices").and_then(Value::as_array_mut) {
         services.push(Value::Object(service.clone()));
     }
@@ -174,11 +175,13 @@ pub fn check(topic: &Map<String, Value>) -> Result<(), BadTopic> {
     if topic.uint("numberOfShards") == 0 {
         return Err(BadTopic::NoShards);
     }
+
     let mut seen = Vec::new();
     for service in topic.objects("consumerServices") {
         let Some(id) = service.object("serviceId") else {
             return Err(BadTopic::NoServiceId);
         };
+
         let consumer = service_name(id);
         if service.text("consumptionType") == UNKNOWN {
             return Err(BadTopic::ConsumptionType { consumer });
@@ -186,11 +189,13 @@ pub fn check(topic: &Map<String, Value>) -> Result<(), BadTopic> {
         if seen.contains(&id) {
             return Err(BadTopic::DuplicateConsumer { consumer });
         }
+
         seen.push(id);
         if let Some(problem) = service.object("filters").and_then(problem_of_filters) {
             return Err(BadTopic::Filter { consumer, problem });
         }
     }
+
     Ok(())
 }
 
@@ -198,6 +203,7 @@ fn problem_of_filters(filters: &Map<String, Value>) -> Option<&'static str> {
     if filters.object("shardSetFilter").is_some_and(|filter| filter.text("shardSet").is_empty()) {
         return Some("empty shard set in filter");
     }
+
     let percentage = filters.object("percentageFilter").map(|filter| {
         let given = filter.get("percentage").and_then(Value::as_f64);
         given.unwrap_or(0.0)
@@ -205,6 +211,7 @@ fn problem_of_filters(filters: &Map<String, Value>) -> Option<&'static str> {
     if percentage.is_some_and(|percentage| percentage <= 0.0 || percentage >= 100.0) {
         return Some("invalid percentage in filter");
     }
+
     let policies = filters.object("storagePolicyFilter")?.texts("storagePolicies");
     if policies.is_empty() {
         return Some("empty storage policy filter");

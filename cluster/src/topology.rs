@@ -153,6 +153,7 @@ impl Topology {
         let mut by_shard = vec![Vec::<ShardCopy>::new(); placement.shards as usize];
         let mut gains = vec![0; by_shard.len()];
         let mut is_frozen = vec![false; by_shard.len()];
+
         for (node, instance) in placement.instances.values().enumerate() {
             for shard in &instance.shards {
                 let at = shard.id as usize;
@@ -163,6 +164,7 @@ impl Topology {
                 }
             }
         }
+
         let node = |(id, instance): (&Arc<str>, &Instance)| {
             let mut held = ShardSet::new(placement.shards.max(1));
             instance.shards.iter().for_each(|shard| held.insert(shard.id));
@@ -174,6 +176,7 @@ impl Topology {
         let mut groups = Vec::<Group>::new();
         let mut known = BTreeMap::new();
         let mut group_of = Vec::with_capacity(by_shard.len());
+
         for ((shard, held), is_frozen) in (0..placement.shards).zip(&by_shard).zip(is_frozen) {
             let group = *known.entry((held, is_frozen)).or_insert_with(|| {
                 groups.push(Group::new(&ids, held, is_frozen));
@@ -182,9 +185,11 @@ impl Topology {
             groups[group].shards.push(shard);
             group_of.push(u32::try_from(group).expect("there are no more groups than shards"));
         }
+
         for (number, group) in (0..).zip(&groups) {
             group.nodes.iter().for_each(|node| nodes[*node].groups.push(number));
         }
+
         let epoch = placement.cutover_ns;
         let moves = moves_of(placement, &ids, &by_shard);
         let has_frozen = moves.iter().any(|one| one.frozen_at.is_some());
@@ -270,6 +275,7 @@ impl Topology {
             holders += 1;
             others += u32::from(!is_source);
         }
+
         others < WriteLevel::Majority.needed(holders)
     }
 
@@ -363,6 +369,7 @@ fn moves_of(placement: &Placement, ids: &[Arc<str>], by_shard: &[Vec<ShardCopy>]
             });
         }
     }
+
     moves.sort_by_key(|one| one.shard);
     moves
 }

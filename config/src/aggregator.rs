@@ -44,6 +44,7 @@ pub(super) fn apply(sections: &Sections, config: &mut Config) -> Result<bool, Co
     if !config.role.is_aggregator() {
         return Ok(false);
     }
+
     config.unsupported_keys.retain(|key| !USED.contains(&key.as_str()));
     if sections.find(TLS).is_some() {
         schema::push_once(&mut config.unsupported_keys, TLS);
@@ -54,20 +55,24 @@ pub(super) fn apply(sections: &Sections, config: &mut Config) -> Result<bool, Co
             schema::apply_in(config, "db.discovery.config.service.", entry)?;
         }
     }
+
     for (key, ours) in ADDRESSES {
         if let Some(value) = sections.find(key).filter(|_| !sections.has_setting(ours)) {
             let setting = Setting::of_key(ours).expect("the table has the key");
             setting.set(config, key, &value.describe(), value.location())?;
         }
     }
+
     let host = sections.find(HOST_ID);
     if sections.find("db.hostID").is_some() || etcd.or(host).is_none() {
         return Ok(false);
     }
+
     "hostname".clone_into(&mut config.host.resolver);
     for entry in host.iter().flat_map(|host| host.entries()) {
         schema::apply_in(config, "db.hostID.", entry)?;
     }
+
     sections.find(ID_TYPE).map_or(Ok(true), has_port)
 }
 
@@ -116,6 +121,7 @@ aggregator:
         assert_eq!(config.input_retention.as_secs(), 3 * 3600);
         assert_eq!(config.unsupported_keys, ["m3aggregator.aggregator.metricPrefix"]);
         assert_eq!(config.ignored_keys, ["m3aggregator.aggregator.entryPool"]);
+
         let with_port = load(&FILE.replace("instanceID: {type: host_id}", ""), &[]).unwrap();
         let again = load(&with_port.text(), &[]).unwrap();
         assert!(again.role.is_aggregator());

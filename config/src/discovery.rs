@@ -122,6 +122,7 @@ impl DiscoveryConfig {
     pub(super) fn settle(&mut self) -> Result<bool, ConfigError> {
         let clusters = std::mem::take(&mut self.clusters);
         let seeds = std::mem::take(&mut self.seeds);
+
         // A single M3 node with an embedded etcd corresponds to a standalone node.
         let is_own_seed = seeds == 1;
         let is_long = matches!(self.kind.as_str(), "" | LONG);
@@ -136,9 +137,11 @@ impl DiscoveryConfig {
         } else if is_long {
             self.kind = STANDALONE.to_owned();
         }
+
         if self.is_cluster() && self.endpoints.is_empty() {
             return Err(ConfigError::NoEtcd);
         }
+
         let EtcdTls { certificate, key, authority } = &self.tls;
         if certificate.is_some() != key.is_some() || (key.is_some() && authority.is_none()) {
             return Err(ConfigError::IncompleteEtcdTls);
@@ -146,6 +149,7 @@ impl DiscoveryConfig {
         if self.login.username.is_empty() != self.login.password_file.is_none() {
             return Err(ConfigError::IncompleteEtcdLogin);
         }
+
         if self.is_cluster() {
             self.check_schemes()?;
         }
@@ -159,6 +163,7 @@ impl DiscoveryConfig {
         if let Some(endpoint) = with("https://").filter(|_| !has_tls) {
             return Err(ConfigError::EtcdWithoutCa(endpoint.clone()));
         }
+
         let has_password = self.login.password_file.is_some();
         if let Some(endpoint) = with("http://").filter(|_| has_tls && has_password) {
             return Err(ConfigError::EtcdClearText(endpoint.clone()));
@@ -215,6 +220,7 @@ db:
 coordinator: { listenAddress: "127.0.0.1:${API}", metrics: { prometheus: { listenAddress: "127.0.0.1:${METRICS}" } } }
 "#,
         );
+
         let config = config.unwrap();
         assert!(config.discovery.is_cluster());
         assert_eq!(config.discovery.endpoints, ["127.0.0.1:2379"]);
@@ -261,6 +267,7 @@ db:
         assert_eq!((&*config.client.write_level, &*config.client.read_level), ("all", "one"));
         assert_eq!(config.client.write_timeout.as_secs(), 3);
         assert_eq!(config.unsupported_keys, ["db.client.shardsLeavingCountTowardsConsistency"]);
+
         let again = load(&config.text()).unwrap();
         assert_eq!((&again.discovery, &again.client), (found, &config.client));
     }
@@ -274,10 +281,12 @@ db:
         assert!(wrong("username: m3, ", "").contains("give both auth.username"));
         assert!(wrong("endpoints: [far", "endpoint: [far").contains("did you mean endpoints?"));
         assert!(wrong("Level: one", "Level: some").contains("expected one of none, one, unstrict"));
+
         let error = load("db: {discovery: {type: m3db_cluster}}").unwrap_err();
         assert!(error.contains("no etcd is named"), "{error}");
         let error = load("db: {discovery: {m3dbCluster: {endpoints: [etcd0]}}}").unwrap_err();
         assert!(error.contains("hosts and ports, as in"), "{error}");
+
         // Without its type the short form has no effect, as in M3.
         let untyped = load("db: {discovery: {m3dbCluster: {endpoints: ['etcd0:2379']}}}").unwrap();
         assert!(!untyped.discovery.is_cluster());

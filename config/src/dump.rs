@@ -43,12 +43,15 @@ pub(super) fn dump(config: &Config) -> String {
     if !files.is_empty() {
         let _ = writeln!(text, "# From {} and the flags.", files.join(", "));
     }
+
     for line in [config.ignored_keys_line(), config.unsupported_keys_line()].into_iter().flatten() {
         let _ = writeln!(text, "# Note: {line}");
     }
+
     for line in &config.misread_names {
         let _ = writeln!(text, "# Warning: {line}");
     }
+
     let mut root = Section::default();
     let mut last = String::new();
     let defaults = Config::default();
@@ -58,6 +61,7 @@ pub(super) fn dump(config: &Config) -> String {
         let comment = format!("# {}\n# Takes {expected}. Default: {default}", setting.about);
         root.insert(setting.names[0], &comment, Some(value_of(setting, config)));
     }
+
     for structured in STRUCTURED {
         let comment = format!("# {}\n# Takes {}.", structured.about, structured.expected);
         if structured.key == EXTERNAL_LABELS {
@@ -66,6 +70,7 @@ pub(super) fn dump(config: &Config) -> String {
             root.insert(structured.key, &comment, (structured.print)(config));
         }
     }
+
     root.write(&mut text, "");
     text + &last
 }

@@ -117,6 +117,7 @@ fn hint(nearest: Option<&str>) -> String {
 pub fn without_hashes(mut text: &str) -> String {
     /// Bytes of the shortest such hash that is recognized, so that `$1$2$3` of a rule is not.
     const HASH_BYTES_MIN: usize = 20;
+
     let mut cleaned = String::with_capacity(text.len());
     while let Some(start) = text.find('$') {
         let (before, rest) = text.split_at(start);
@@ -126,6 +127,7 @@ pub fn without_hashes(mut text: &str) -> String {
         cleaned.extend([before, if is_hash { "<hash>" } else { word }]);
         text = after;
     }
+
     cleaned + text
 }
 
@@ -149,9 +151,11 @@ fn distance(left: &str, right: &str) -> usize {
     for (i, row) in rows.iter_mut().enumerate() {
         row[0] = i;
     }
+
     for (j, cell) in rows[0].iter_mut().enumerate() {
         *cell = j;
     }
+
     for i in 1..=left.len() {
         for j in 1..=right.len() {
             let differs = usize::from(left[i - 1] != right[j - 1]);
@@ -165,5 +169,6 @@ fn distance(left: &str, right: &str) -> usize {
             rows[i][j] = best;
         }
     }
+
     rows[left.len()][right.len()]
 }

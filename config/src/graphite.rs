@@ -90,6 +90,7 @@ pub(super) fn read_limits(config: &mut Config, key: &str, tree: &Tree) -> Graphi
     if !is_map(tree) {
         warn_of(warnings, key, &bad_value(tree, key, LIMITS));
     }
+
     for section in tree.entries() {
         if section.key != "perQuery" || !is_map(&section.value) {
             push_once(warnings, &format!("{key}.{}", section.key));
@@ -107,5 +108,6 @@ pub(super) fn read_limits(config: &mut Config, key: &str, tree: &Tree) -> Graphi
             }
         }
     }
+
     limits
 }

@@ -444,16 +444,19 @@ impl Config {
         let mut config = Self { files: sources.files.clone(), ..Self::default() };
         // Empty until a file sets it, because M3's long form alone implies a cluster.
         config.discovery.kind.clear();
+
         let mut sections = role::Sections::default();
         for tree in trees {
             schema::apply(&mut config, &tree)?;
             sections.add_file(tree);
         }
+
         for (setting, value) in &sources.flags {
             let location = Location::Flag(format!("--{}", setting.flag));
             setting.set(&mut config, setting.names[0], value, location)?;
             sections.add_flag(setting);
         }
+
         sections.find_cluster(&mut config)?;
         let id_has_port = aggregator::apply(&sections, &mut config)?;
         if !sources.is_optional("db.hostID.value") {
@@ -463,24 +466,29 @@ impl Config {
                 config.host = HostId { id, ..HostId::default() };
             }
         }
+
         if config.discovery.settle()? {
             config.unsupported_keys.push("db.discovery.config.seedNodes".to_owned());
         }
         if config.m3msg.tls_mode == "enforced" && config.m3msg.listen.take().is_some() {
             config.unsupported_keys.push("coordinator.ingest.m3msg.server.tls.mode".to_owned());
         }
+
         sections.settle(&mut config)?;
         config.sites.settle();
         config.sites.choose_proxies(env)?;
+
         // The API has all routes of that listener.
         config.sites.listen.take_if(|addr| addr.port() != 0 && *addr == config.http_listen);
         if config.discovery.is_cluster() {
             config.check_for_cluster()?;
         }
+
         config.ha.check()?;
         if config.http_listen.port() != 0 && config.http_listen == config.metrics_listen {
             return Err(ConfigError::SameAddress(config.http_listen));
         }
+
         Ok(config)
     }
 
@@ -512,9 +520,11 @@ impl Config {
             "file" => self.host.id = read(Path::new(&self.host.file))?,
             _ => {}
         }
+
         if self.host.id.is_empty() {
             return Err(ConfigError::EmptyHostId(self.host.resolver.clone()));
         }
+
         Ok(())
     }
 

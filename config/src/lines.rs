@@ -97,6 +97,7 @@ pub(super) fn read_rules(key: &str, tree: &Tree) -> Result<Vec<RuleDocument>, Co
         known
             .map_err(|error| bad_value(tree, key, &format!("rules that can be used ({error})")))?;
     }
+
     Ok(documents)
 }
 

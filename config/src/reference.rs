@@ -95,6 +95,7 @@ fn the_configuration_reference_is_up_to_date() {
     let defaults = Config::default();
     let mut rows = BTreeMap::new();
     let section = |key: &'static str| key.split_once('.').map_or("", |(first, _)| first);
+
     for setting in SETTINGS {
         let key = setting.names[0];
         let mut about = setting.about.replace("__name__", "`__name__`");
@@ -104,11 +105,13 @@ fn the_configuration_reference_is_up_to_date() {
         {
             about.push_str(&format!(" Alias: `{}`.", aliases.join("`, `")));
         }
+
         let flag = if setting.flag.is_empty() {
             String::new()
         } else {
             format!("<br>`--{}`", setting.flag)
         };
+
         let default = format!("`{}`", setting.value(&defaults).trim_start_matches("./"));
         let default = default.replace("``", "empty");
         let expected = setting.expected().replace("__name__", "`__name__`");
@@ -117,11 +120,13 @@ fn the_configuration_reference_is_up_to_date() {
             format!("`{key}`{flag} | {expected} | {default} | {about}"),
         );
     }
+
     for one in STRUCTURED {
         check_help(one.key, one.about);
         let row = format!("`{}` | {} | not set | {}", one.key, one.expected, one.about);
         rows.insert((section(one.key), one.key), row);
     }
+
     let mut page = INTRODUCTION.to_owned();
     let mut current = None;
     for ((section, _), row) in rows {
@@ -133,6 +138,7 @@ fn the_configuration_reference_is_up_to_date() {
         }
         page += &format!("| {row} |\n");
     }
+
     let fixed = FIXED.map(|(key, value)| format!("`{key}` (`{value}`)")).join(", ");
     page += &format!(
         "\n## Keys of M3 that have no effect\n\n\

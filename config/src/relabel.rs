@@ -26,11 +26,13 @@ pub fn read(file: &Path, text: &str) -> Result<Option<Rules>, ConfigError> {
         }
         list = &entry.value;
     }
+
     let items = match &list.node {
         Node::Null => return Ok(None),
         Node::List(items) => items,
         _ => return Err(bad_value(list, SECTION, "a list of rules, each after a dash")),
     };
+
     let mut rules = Rules::default();
     for (item, number) in items.iter().zip(1..) {
         let rule = format!("rule {number}");
@@ -40,6 +42,7 @@ pub fn read(file: &Path, text: &str) -> Result<Option<Rules>, ConfigError> {
             words: error.to_string(),
         })?;
     }
+
     Ok(Some(rules))
 }
 
@@ -47,6 +50,7 @@ fn read_rule(item: &Tree, name: &str) -> Result<RuleConfig, ConfigError> {
     let Node::Map(entries) = &item.node else {
         return Err(bad_value(item, name, "keys such as source_labels and action"));
     };
+
     let mut rule = RuleConfig::default();
     for entry in entries {
         let key = entry.key.as_str();
@@ -55,6 +59,7 @@ fn read_rule(item: &Tree, name: &str) -> Result<RuleConfig, ConfigError> {
             Some(text) => Ok(text.to_owned()),
             None => Err(bad_value(value, key, "a text; put it in quotes if it begins with [ or {")),
         };
+
         match (key, &value.node) {
             ("source_labels", Node::Null) | ("modulus", Node::Null) => {}
             ("source_labels", Node::List(names)) => {
@@ -79,6 +84,7 @@ fn read_rule(item: &Tree, name: &str) -> Result<RuleConfig, ConfigError> {
             }
         }
     }
+
     Ok(rule)
 }
 

@@ -119,6 +119,7 @@ impl Sections {
         let Some(Tree { node: Node::List(clusters), .. }) = self.find(CLUSTERS) else {
             return Ok(());
         };
+
         let client = clusters.first().and_then(|cluster| below(cluster, "client"));
         let has_etcd = |client: &&Tree| below(client, "config.service.etcdClusters").is_some();
         let Some(client) = client.filter(has_etcd) else { return Ok(()) };
@@ -126,8 +127,10 @@ impl Sections {
             let prefix = if entry.key == "config" { "db.discovery." } else { "db.client." };
             schema::apply_in(config, prefix, entry)?;
         }
+
         config.role = Role { word: COORDINATOR.to_owned(), is_by_clusters };
         config.unsupported_keys.retain(|key| key != CLUSTERS);
+
         // The namespaces come from etcd, and only the first cluster is used.
         let unread = clusters[0].entries().iter().filter(|entry| entry.key != "client");
         config.unsupported_keys.extend(unread.map(|entry| format!("{CLUSTERS}[0].{}", entry.key)));
@@ -146,12 +149,14 @@ impl Sections {
             }
             return Ok(());
         }
+
         if role.word == AUTO {
             role.word = if self.has_coordinator { ALL } else { STORAGE }.to_owned();
         }
         if !role.has_shards() {
             config.host = HostId { id: COORDINATOR_ID.to_owned(), ..HostId::default() };
         }
+
         if !role.coordinates() && !self.has_coordinator {
             config.http_listen = self.storage_listen()?;
             config.unsupported_keys.retain(|key| key != STORAGE_LISTEN);

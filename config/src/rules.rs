@@ -24,6 +24,7 @@ pub(super) fn read(key: &str, tree: &Tree) -> Result<RulesDocument, ConfigError>
         Node::Map(entries) => entries,
         _ => return Err(bad_value(tree, key, &format!("the keys {}", LISTS.join(" and ")))),
     };
+
     let mut document = RulesDocument::default();
     for entry in entries {
         let list = || items(&format!("{key}.{}", entry.key), &entry.value);
@@ -33,6 +34,7 @@ pub(super) fn read(key: &str, tree: &Tree) -> Result<RulesDocument, ConfigError>
             _ => return Err(unknown_in(key, entry, &LISTS)),
         }
     }
+
     Ok(document)
 }
 
@@ -43,6 +45,7 @@ pub fn read_pasted(text: &str) -> Result<Rules, ConfigError> {
     while let Some(inside) = tree.child(&AROUND) {
         tree = inside;
     }
+
     let document = if tree.child(&LISTS).is_some() {
         read(AROUND[2], tree)?
     } else {
@@ -59,6 +62,7 @@ pub fn read_pasted(text: &str) -> Result<Rules, ConfigError> {
                 document.mapping_rules.push(mapping(rule, index)?);
             }
         }
+
         document
     };
     Ok(document.read().expect("each of its rules was checked"))

@@ -141,6 +141,7 @@ impl Section {
                 return Err(bad_value(tree, key, &expected));
             }
         };
+
         // Defaults are applied first, because their siblings are validated against them.
         let is_default = |entry: &&Entry| DEFAULTS.rsplit('.').next() == Some(&entry.key);
         let first = entries.iter().filter(is_default);
@@ -159,6 +160,7 @@ impl Section {
             push_once(&mut config.unsupported_keys, key);
             return Ok(());
         };
+
         if let Some(setting) = Setting::of_key(key) {
             return match apply_setting(config, setting, &written, &entry.value) {
                 Err(error) if setting.is_under(&LENIENT) => {
@@ -168,6 +170,7 @@ impl Section {
                 applied => applied,
             };
         }
+
         if let Some(structured) = STRUCTURED.iter().find(|one| one.key == key) {
             return (structured.read)(config, &written, &entry.value);
         }
@@ -180,6 +183,7 @@ impl Section {
         if IGNORED.contains(&key.as_str()) && apply_settings_below(config, key, &entry.value)? {
             return Ok(());
         }
+
         for (kind, named) in
             [(IGNORED, &mut config.ignored_keys), (UNSUPPORTED, &mut config.unsupported_keys)]
         {
@@ -188,6 +192,7 @@ impl Section {
                 return Ok(());
             }
         }
+
         if key == CARBON {
             config.carbon.listen.get_or_insert(lines::CARBON_LISTEN);
         }

@@ -203,10 +203,12 @@ impl SitesConfig {
                 _ => {}
             }
         }
+
         if !self.is_enabled {
             self.listen = None;
             self.remotes = Vec::new();
         }
+
         let given = &mut self.forwarding;
         let default = Self::default().forwarding;
         for (given, default) in [
@@ -270,8 +272,10 @@ fn read_entries<T>(
         for unknown in fields.check_keys(&known, is_of_m3)? {
             push_once(warnings, &unknown);
         }
+
         // M3 rejects this mistake too.
         error_behavior(&fields)?;
+
         let entry = match all.len() {
             SITES_MAX => Err(fields.error("", format!("at most {SITES_MAX} entries are allowed"))),
             _ => read(&fields, &all),
@@ -282,6 +286,7 @@ fn read_entries<T>(
             Err(error) => return Err(error),
         }
     }
+
     Ok(all)
 }
 
@@ -299,6 +304,7 @@ pub(super) fn read_unnamed(config: &mut Config, key: &str, tree: &Tree) -> Resul
         warn_of(&mut config.unsupported_keys, key, &error);
         Vec::new()
     });
+
     config.sites.unnamed = (!urls.is_empty()).then(|| RemoteConfig {
         name: "default".to_owned(),
         urls,
@@ -322,6 +328,7 @@ fn address(key: &str, item: &Tree, is_tls: bool) -> Result<Url, ConfigError> {
         (false, true) => "https://",
         (false, false) => "http://",
     };
+
     format!("{scheme}{text}").parse().map_err(|error| ConfigError::Rule {
         location: item.location(),
         rule: key.to_owned(),
@@ -346,14 +353,17 @@ fn read_remote(fields: &Fields<'_>, before: &[RemoteConfig]) -> Result<RemoteCon
     for item in fields.list(ADDRESSES)? {
         urls.push(address(&fields.key(ADDRESSES), item, fields.get("tls").is_some())?);
     }
+
     let Some(first) = urls.first() else {
         let words = "it needs a url, as in http://eu.example.org:7201, or remoteListenAddresses";
         return Err(fields.error("", words));
     };
+
     let name = fields.text("name")?.map_or_else(|| first.to_string(), str::to_owned);
     if fields.get("url").is_some() && before.iter().any(|other| other.name == name) {
         return Err(fields.error("name", format!("another remote is named {name:?}")));
     }
+
     let read_url = fields.url("remoteReadUrl")?;
     let positive = |text: &str| read_duration(text).filter(|span| !span.is_zero());
     let given = error_behavior(fields)?;
@@ -378,6 +388,7 @@ fn read_owns(fields: &Fields<'_>, before: &[RemoteConfig]) -> Result<Option<Owns
         _ => std::slice::from_ref(&entry.value),
     };
     let mut values = Vec::new();
+
     for item in given {
         match &item.node {
             Node::Scalar(value) if values.contains(value) => {}
@@ -385,10 +396,12 @@ fn read_owns(fields: &Fields<'_>, before: &[RemoteConfig]) -> Result<Option<Owns
             _ => return Err(wrong()),
         }
     }
+
     let label = entry.key.clone();
     if label.is_empty() || values.is_empty() {
         return Err(wrong());
     }
+
     for RemoteConfig { name, owns, .. } in before {
         let Some(other) = owns else { continue };
         if other.label != label {
@@ -401,6 +414,7 @@ fn read_owns(fields: &Fields<'_>, before: &[RemoteConfig]) -> Result<Option<Owns
             return Err(fields.error("owns", words));
         }
     }
+
     Ok(Some(Owns { label, values }))
 }
 
@@ -408,6 +422,7 @@ pub(super) fn read_targets(config: &mut Config, key: &str, tree: &Tree) -> Resul
     let keys = (TARGET_KEYS_OF_M3, TARGET_KEYS);
     let warnings = &mut config.unsupported_keys;
     let mut targets = read_entries((key, tree), keys, warnings, read_target)?;
+
     // Targets with one URL are told apart by what they get, and not by their order.
     let names: Vec<_> = targets.iter().map(|target| target.name.clone()).collect();
     for target in &mut targets {
@@ -418,6 +433,7 @@ pub(super) fn read_targets(config: &mut Config, key: &str, tree: &Tree) -> Resul
             target.key = format!("{} {selector} {share:?} {:?}", target.name, connection.headers);
         }
     }
+
     make_unique(targets.iter_mut().map(|target| &mut target.key));
     make_unique(targets.iter_mut().map(|target| &mut target.name));
     config.sites.forwarding.targets = targets;
@@ -431,6 +447,7 @@ fn read_target(fields: &Fields<'_>, before: &[TargetConfig]) -> Result<TargetCon
     if let Some(name) = name.filter(|name| before.iter().any(|other| other.name == *name)) {
         return Err(fields.error("name", format!("another target is named {name:?}")));
     }
+
     let selector = fields.text("selector")?;
     let matchers = selector.map(parse_any_selector).transpose().map_err(|error| {
         let words = format!("{error}; expected a series selector, as in '{{job=\"api\"}}'");
@@ -439,6 +456,7 @@ fn read_target(fields: &Fields<'_>, before: &[TargetConfig]) -> Result<TargetCon
     let method = fields.parsed("method", "POST, PUT, PATCH or GET", |word| {
         ["POST", "PUT", "PATCH", "GET"].into_iter().find(|known| known.eq_ignore_ascii_case(word))
     })?;
+
     Ok(TargetConfig {
         name: name.map_or_else(|| url.to_string(), str::to_owned),
         key: String::new(),

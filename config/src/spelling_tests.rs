@@ -70,11 +70,14 @@ fn every_text_setting_is_read_as_written() {
         {
             continue;
         }
+
         for (name, word) in setting.names.iter().flat_map(|name| WORDS.map(|word| (name, word))) {
             assert_eq!(setting.value(&load(&nested(name, word)).unwrap()), word, "{name}");
         }
+
         count += 1;
     }
+
     assert!(count >= 12, "{count}");
 }
 
@@ -169,6 +172,7 @@ fn the_dump_of_every_setting_loads_back() {
         "allow_none",
         "only_compare",
     ];
+
     let defaults = Config::default();
     let mut unchanged = Vec::new();
     for setting in SETTINGS {
@@ -180,6 +184,7 @@ fn the_dump_of_every_setting_loads_back() {
             None => unchanged.push(setting),
         }
     }
+
     // The others have one value, or need a second setting.
     let is_special = |setting: &super::Setting| {
         setting.expected().starts_with("only ")
@@ -201,6 +206,7 @@ fn the_dump_of_any_text_loads_back_and_cannot_be_misread() {
             assert_loads_back(&load(&file.replace('@', &format!("\"{word}\""))).unwrap());
         }
     }
+
     let dump = load("dataDir: 010").unwrap().text();
     assert!(dump.contains("\ndataDir: \"010\"\n") && dump.contains("  direct: true\n"), "{dump}");
 }

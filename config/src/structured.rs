@@ -201,6 +201,7 @@ fn read_restriction(
         Node::Map(entries) => entries,
         _ => return Err(bad_value(tree, key, "the keys match and strip")),
     };
+
     let restriction = restriction.get_or_insert_default();
     for entry in entries {
         match (entry.key.as_str(), &entry.value.node) {
@@ -224,6 +225,7 @@ fn read_restriction(
             _ => return Err(unknown_in(key, entry, &["match", "strip"])),
         }
     }
+
     Ok(())
 }
 
@@ -235,6 +237,7 @@ fn read_matcher(key: &str, tree: &Tree) -> Result<RestrictMatcher, ConfigError> 
         kind: MATCHER_KINDS[0].to_string(),
         value: String::new(),
     };
+
     for entry in entries {
         let Node::Scalar(text) = &entry.value.node else {
             return Err(bad_value(&entry.value, &format!("{key}.{}", entry.key), "a text"));
@@ -252,6 +255,7 @@ fn read_matcher(key: &str, tree: &Tree) -> Result<RestrictMatcher, ConfigError> 
             _ => return Err(unknown_in(key, entry, &["name", "type", "value"])),
         }
     }
+
     if matcher.name.is_empty() {
         return Err(bad_value(tree, key, expected));
     }

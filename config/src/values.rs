@@ -111,6 +111,7 @@ pub(super) fn read_size(text: &str) -> Option<u64> {
             return number.trim().parse::<u64>().ok()?.checked_mul(bytes);
         }
     }
+
     text.strip_suffix(['B', 'b']).unwrap_or(text).trim().parse().ok()
 }
 

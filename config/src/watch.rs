@@ -22,10 +22,12 @@ pub async fn poll_file(
         if stop.is_closed() {
             return;
         }
+
         let error = reload().await.err();
         if error == last_error {
             continue;
         }
+
         if let Some(error) = &error {
             let file = path.display();
             tracing::error!(%file, %error, "rejected the changed file: the previous configuration stays in force");

@@ -99,6 +99,7 @@ impl WebConfig {
         let mut config = Self::default();
         let mut passwords = Vec::new();
         let mut users = Vec::new();
+
         for entry in entries(&tree, "the file", "keys such as users")? {
             match entry.key.as_str() {
                 tls::SERVER => config.tls = tls::read(tls::SERVER, file, &entry.value)?,
@@ -110,6 +111,7 @@ impl WebConfig {
                 _ => return Err(unknown("", entry, &SECTIONS)),
             }
         }
+
         config.accounts = join(passwords, users)?;
         let tokens: usize = config.accounts.iter().map(|account| account.tokens.len()).sum();
         for (what, count, max) in
@@ -120,6 +122,7 @@ impl WebConfig {
                 return Err(wrong(tree.location(), what, words));
             }
         }
+
         Ok(config)
     }
 
@@ -139,14 +142,17 @@ impl WebConfig {
                     .to_owned(),
             );
         }
+
         let unlisted = self.accounts.iter().filter(|account| !account.is_listed);
         let mut names: Vec<_> = unlisted.map(|account| account.user.name.as_str()).collect();
         names.sort_unstable();
+
         let more = match names.len().saturating_sub(NAMES_SHOWN_MAX) {
             0 => String::new(),
             more => format!(" and {more} more"),
         };
         names.truncate(NAMES_SHOWN_MAX);
+
         (!names.is_empty()).then(|| {
             format!(
                 "these users are in basic_auth_users but not in users, so they are administrators \
@@ -170,6 +176,7 @@ impl fmt::Display for WebConfig {
             1 => f.write_str("1 user")?,
             _ => write!(f, "{all} users")?,
         }
+
         if tenants > 0 {
             write!(f, ", {tenants} of them restricted to a tenant")?;
         }
@@ -198,6 +205,7 @@ fn join(
         }
         accounts.push(account);
     }
+
     accounts.extend(passwords.into_iter().map(|(name, _, hash)| Account {
         user: Arc::new(User { name, permissions: Permissions::ALL, labels: Vec::new() }),
         password: Some(hash),
@@ -228,6 +236,7 @@ fn check_name(entry: &Entry, key: &str) -> Result<(), ConfigError> {
     if is_good {
         return Ok(());
     }
+
     let words =
         format!("a user's name has 1 to {NAME_BYTES_MAX} bytes and no colon, since that ends it");
     Err(wrong(entry.location(), key, words))
@@ -273,6 +282,7 @@ fn read_user(user: &Entry, key: &str) -> Result<Account, ConfigError> {
             _ => return Err(unknown(&format!("{key}."), entry, &["rights", "labels", "tokens"])),
         }
     }
+
     let Some(permissions) = permissions else {
         let words = "does not say what the user may do, as in rights: [read, write, admin]";
         return Err(wrong(user.location(), key, words));
@@ -292,6 +302,7 @@ fn read_permissions(tree: &Tree, key: &str) -> Result<Permissions, ConfigError> 
             _ => return Err(bad_value(item, key, expected)),
         }
     }
+
     Ok(permissions)
 }
 
@@ -310,12 +321,14 @@ fn read_labels(entry: &Entry, key: &str) -> Result<Vec<(String, String)>, Config
         }
         labels.push((label.key.clone(), value.to_owned()));
     }
+
     if labels.is_empty() || labels.len() > LABELS_MAX {
         let words = format!(
             "needs 1 to {LABELS_MAX} labels; for a user who sees all series, leave the key out"
         );
         return Err(wrong(entry.location(), key, words));
     }
+
     labels.sort();
     Ok(labels)
 }
@@ -364,12 +377,14 @@ fn read_http(tree: &Tree) -> Result<Vec<(&'static str, String)>, ConfigError> {
             _ => return Err(unknown("http_server_config.", entry, &["http2", "headers"])),
         }
     }
+
     Ok(headers)
 }
 
 fn read_headers(tree: &Tree) -> Result<Vec<(&'static str, String)>, ConfigError> {
     const SECTION: &str = "http_server_config.headers";
     let mut headers = Vec::new();
+
     for entry in entries(tree, SECTION, "headers with their values")? {
         let Some((name, values)) = HEADERS.iter().find(|(name, _)| *name == entry.key) else {
             return Err(unknown(&format!("{SECTION}."), entry, &HEADERS.map(|(name, _)| name)));
@@ -377,6 +392,7 @@ fn read_headers(tree: &Tree) -> Result<Vec<(&'static str, String)>, ConfigError>
         if is_unset(&entry.value) {
             continue;
         }
+
         let key = format!("{SECTION}.{name}");
         let value = text(&entry.value, &key, "a text")?;
         if !values.is_empty() && !values.contains(&value) {
@@ -385,14 +401,17 @@ fn read_headers(tree: &Tree) -> Result<Vec<(&'static str, String)>, ConfigError>
         if value.contains(|c: char| c.is_control() || !c.is_ascii()) {
             return Err(bad_value(&entry.value, &key, "one line of ASCII"));
         }
+
         headers.push((*name, value.to_owned()));
     }
+
     Ok(headers)
 }
 
 fn read_rate(tree: &Tree) -> Result<Option<RateLimit>, ConfigError> {
     let mut interval = Duration::ZERO;
     let mut burst = 0;
+
     for entry in entries(tree, "rate_limit", "the keys interval and burst")? {
         let key = format!("rate_limit.{}", entry.key);
         match entry.key.as_str() {
@@ -412,6 +431,7 @@ fn read_rate(tree: &Tree) -> Result<Option<RateLimit>, ConfigError> {
             _ => return Err(unknown("rate_limit.", entry, &["interval", "burst"])),
         }
     }
+
     if interval.is_zero() {
         return Ok(None);
     }
@@ -419,6 +439,7 @@ fn read_rate(tree: &Tree) -> Result<Option<RateLimit>, ConfigError> {
         let words = "is 0, so no request would ever be served; set it to 1 or more";
         return Err(wrong(tree.location(), "rate_limit.burst", words));
     }
+
     Ok(Some(RateLimit { interval, burst }))
 }
 

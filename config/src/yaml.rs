@@ -149,10 +149,12 @@ impl Tree {
         let mut tree = self;
         let mut location = self.location();
         let mut entry = Some(entry);
+
         for key in keys {
             let Some(found) = tree.entries().iter().find(|entry| entry.key == *key) else {
                 continue;
             };
+
             tree = &found.value;
             location = found.location();
             if let Node::List(items) = &tree.node
@@ -162,6 +164,7 @@ impl Tree {
                 location = item.location();
             }
         }
+
         location
     }
 }
@@ -204,16 +207,19 @@ pub(super) fn parse_verbatim(file: &Path, text: &str) -> Result<Tree, ConfigErro
     check_length(file, text)?;
     // The parser's offsets do not count a byte order mark.
     let text = text.trim_start_matches('\u{feff}');
+
     // A hash such as 12e4567 is a valid text, although it is too large for a number.
     let options = serde_saphyr::options! {
         with_snippet: false,
         non_finite_float_policy: NonFiniteFloatPolicy::PassThrough,
     };
+
     let parsed: Spanned<Raw> =
         serde_saphyr::from_str_with_options(text, options).map_err(|error| {
             let line = error.location().map_or(1, |location| location.line());
             let words = error.to_string();
             let first = words.lines().next().unwrap_or_default();
+
             // The parser's own messages for the first two go on to name its functions and options.
             let reason = match error.without_snippet() {
                 serde_saphyr::Error::DuplicateMappingKey { key: Some(key), .. } => {
@@ -362,9 +368,11 @@ fn replace_variables(
 ) -> Result<(String, Option<ConfigError>), ConfigError> {
     let mut replaced = String::with_capacity(text.len());
     let mut unset = None;
+
     for (index, line) in text.split_inclusive('\n').enumerate() {
         let location = || Location::File { file: file.to_path_buf(), line: index as u64 + 1 };
         let mut rest = line;
+
         while let Some(start) = rest.find("${") {
             let (before, after) = rest.split_at(start);
             if is_comment(line, line.len() - after.len()) {
@@ -380,6 +388,7 @@ fn replace_variables(
                 let reason = "a variable starts with ${ and has no }".to_string();
                 return Err(ConfigError::Yaml { location: location(), reason });
             };
+
             replaced.push_str(before);
             let (name, default) = match after[2..end].split_once(':') {
                 Some((name, default)) => (name, Some(default)),
@@ -395,8 +404,10 @@ fn replace_variables(
             }
             rest = &after[end + 1..];
         }
+
         replaced.push_str(rest);
     }
+
     Ok((replaced, unset))
 }
 
@@ -413,5 +424,6 @@ fn is_comment(line: &str, at: usize) -> bool {
         }
         before = character;
     }
+
     false
 }

@@ -132,6 +132,7 @@ impl Cluster {
     ) -> Self {
         let Membership { id, incarnation, links, levels, owns_address, is_aggregator } = membership;
         let cores = shared.storage.shards.core_count;
+
         Self {
             me: Member { id, incarnation, cores, is_local: true },
             journal: Journal::new(incarnation),
@@ -176,6 +177,7 @@ impl Cluster {
                 self.released_at.set(topology.epoch());
             }
         }
+
         let layout = topology.map(|topology| Rc::new(self.lay_out(self.side, topology)));
         self.layout.replace(layout);
         self.placed_at.set(time::now());

@@ -94,16 +94,19 @@ impl Deleter {
                 .map(|source| source.namespace)
                 .collect()
         };
+
         // Samples that rules keep out of the unaggregated namespace are deleted with its own.
         let what = Arc::clone(&self.node.catalog().downsampling);
         let mut namespaces: BTreeSet<_> = namespaces;
         if what.source.is_some_and(|source| namespaces.contains(&source)) {
             namespaces.extend(what.inputs);
         }
+
         let mut namespaces: Vec<_> = namespaces.into_iter().collect();
         // The inputs of downsampling come last, so that their windows are recomputed from what is
         // left.
         namespaces.sort_by_key(|id| [what.source, what.inputs].contains(&Some(*id)));
+
         let SearchRequest { start_ms, end_ms, .. } = request;
         let job = DeleteJob { namespaces, selectors, start_ms, end_ms, stamp_ms: 0 };
         match self.cluster.get() {
@@ -148,13 +151,16 @@ impl Deleter {
                 parsed.map_err(|error| CoordinatorError::Selector(error.to_string()))?
             }
         };
+
         if let Some(restriction) = &request.fetch.caller.restriction {
             for matchers in &mut selectors {
                 matchers.extend(restriction.matchers.iter().cloned());
             }
         }
+
         // From now on every core relies on it, and matches tombstones without a limit.
         check_patterns(&selectors)?;
+
         let budget = Budget::default();
         for matchers in Matchers::compile_all(&selectors)? {
             matchers.check_always_cheap(&budget).map_err(|_| {
@@ -163,6 +169,7 @@ impl Deleter {
                 CoordinatorError::Invalid(text.to_owned())
             })?;
         }
+
         Ok(selectors)
     }
 
@@ -193,12 +200,15 @@ impl Deleter {
                 before.len()
             )));
         }
+
         let mut begun = Vec::new();
         let mut erasing = Vec::new();
+
         for core in self.port.peers() {
             let (begun_to, begins) = oneshot();
             let (go, may_go) = oneshot();
             let (reply, erased) = oneshot();
+
             let erase = EraseJob {
                 namespace,
                 selectors: job.selectors.clone(),
@@ -213,19 +223,23 @@ impl Deleter {
             begun.push(begins);
             erasing.push((go, erased));
         }
+
         let mut files_before = Vec::with_capacity(begun.len());
         for begins in begun {
             files_before.push(begins.await?);
         }
+
         self.add_tombstones(namespace, job, &before, &files_before).await?;
         let (gos, erasing): (Vec<_>, Vec<_>) = erasing.into_iter().unzip();
         gos.into_iter().for_each(|go| go.send(()));
+
         let mut files_after = Vec::with_capacity(erasing.len());
         for erased in erasing {
             files_after.push(
                 erased.await?.map_err(|error| CoordinatorError::Deletion(error.to_string()))?,
             );
         }
+
         if files_after == files_before || job.stamp_ms != 0 {
             return Ok(());
         }
@@ -290,9 +304,11 @@ impl Deleter {
     async fn clean(&self, namespace: NamespaceId) -> Result<(), CoordinatorError> {
         let tombstones = self.node.deleter.tombstones(namespace);
         let Some(last) = tombstones.last() else { return Ok(()) };
+
         // Files remember the number up to which they are clean, so none is used again.
         let last_number = &self.last_number;
         last_number.set(last_number.get().max(last.number));
+
         for _ in 0..ROUNDS_MAX {
             if self.purge(namespace, last.number).await? {
                 // Another replica may still have the deleted samples.
@@ -302,6 +318,7 @@ impl Deleter {
                 return self.replace_tombstones(namespace, kept.cloned().collect()).await;
             }
         }
+
         // The tombstones hide what is left.
         Err(CoordinatorError::Deletion(
             "deleted samples are still in block files, since others were written meanwhile; they \
@@ -342,6 +359,7 @@ impl Deleter {
     pub async fn clean_always(&self) {
         let flushing = &self.node.flusher;
         let tombstones_max = flushing.tombstones_max();
+
         loop {
             time::sleep(flushing.look_every() * LOOKS_OF_FLUSHES).await;
             let many = |id: &NamespaceId| {
@@ -357,6 +375,7 @@ impl Deleter {
             };
             let ids = self.node.catalog().storage().into_iter().map(|(id, _)| id).filter(many);
             let ids: Vec<_> = ids.collect();
+
             for namespace in ids {
                 let _purging = self.purging.acquire(1).await;
                 let _turn = self.turn.acquire(1).await;
@@ -383,6 +402,7 @@ impl Deleter {
             return Err(CoordinatorError::Deletion(why.to_owned()));
         }
         job.check_room(&self.node, namespace, TOMBSTONES_MAX)?;
+
         // It may come from another node, and every core relies on this.
         Matchers::compile_all(&job.selectors)?;
         let known = self.node.deleter.tombstones(namespace);

@@ -70,12 +70,14 @@ impl Export {
     ) -> Result<Self, CoordinatorError> {
         let selectors = selectors_of(&request)?;
         check_patterns(&selectors)?;
+
         let matchers = Matchers::compile_all(&selectors)
             .map_err(|error| CoordinatorError::Selector(error.to_string()))?;
         let ExportRequest { start_ms, end_ms, keeps_days_apart, mut fetch, .. } = request;
         if fetch.storage.is_empty() {
             fetch.storage.push(StorageRestriction::Unaggregated);
         }
+
         let held = fetcher.shared.storage.queries_memory.begin().hold();
         let reader = PieceReader { fetcher, fetch, selectors };
         let left_ms = reader.narrow((start_ms, end_ms))?;
@@ -88,6 +90,7 @@ impl Export {
         self.held.shrink_to(0);
         let mut batch = Vec::new();
         let mut bytes = 0;
+
         while bytes < BATCH_BYTES {
             let Some(piece) = self.pieces.next() else {
                 if self.keeps_days_apart && !batch.is_empty() || !self.begin_day().await? {
@@ -109,6 +112,7 @@ impl Export {
                 Err(error) => return Err(error),
             }
         }
+
         join(&mut batch);
         if let Some(restriction) = &self.reader.fetch.caller.restriction
             && !restriction.strip.is_empty()
@@ -134,6 +138,7 @@ impl Export {
         let earlier = &self.matchers[..piece.selector];
         let deadline = self.reader.fetch.deadline();
         retain_by_match(&mut series, |one| &one.labels, (earlier, false), deadline).await?;
+
         let bytes = *held_bytes + series.iter().map(bytes_of).sum::<u64>();
         while let Err(error) = self.held.grow_to(bytes) {
             // A reservation keeps the bytes that it was refused.
@@ -145,6 +150,7 @@ impl Export {
             }
             time::sleep(MEMORY_PAUSE).await;
         }
+
         *held_bytes = bytes;
         self.pieces.note(matched, samples);
         Ok(Ok(series))
@@ -156,12 +162,15 @@ impl Export {
         // The range doubles until it has samples, and is then halved down to their first day.
         let mut days = 1;
         let mut days_max = i64::MAX;
+
         while self.left_ms.0 <= self.left_ms.1 {
             let (start_ms, last_ms) = self.left_ms;
             days = days.min((now_ms - start_ms).abs() / DAY_MS / SEARCHED_PART).clamp(1, days_max);
+
             let end_ms = last_ms.min((start_ms.div_euclid(DAY_MS) + days) * DAY_MS - 1);
             let range_ms = (start_ms, end_ms);
             let (labels, _) = self.reader.list(range_ms, &MetadataQuery::Names).await?;
+
             if labels.is_empty() {
                 self.left_ms.0 = end_ms + 1;
                 days *= 2;
@@ -175,6 +184,7 @@ impl Export {
                 return Ok(true);
             }
         }
+
         Ok(false)
     }
 }
@@ -202,6 +212,7 @@ impl PieceReader {
         let fetch = &self.fetch;
         let storage = &self.fetcher.shared.storage;
         let deadline = fetch.deadline();
+
         loop {
             let attempt = self.fetcher.reader(fetch).with_owners(fetch, async |owners| {
                 storage.memory.admit_query()?;
@@ -209,6 +220,7 @@ impl PieceReader {
                 work(owners, RequestLimits { deadline, budget }).await
             });
             let timed = time::timeout(deadline.since(time::now()), Box::pin(attempt)).await;
+
             match timed.unwrap_or(Err(CoordinatorError::Timeout)) {
                 Err(CoordinatorError::Memory(_)) if time::now().plus(MEMORY_PAUSE) < deadline => {
                     time::sleep(MEMORY_PAUSE).await;
@@ -235,11 +247,13 @@ impl PieceReader {
         self.with_owners(async |owners, limits| {
             let mut all = BTreeSet::new();
             let mut cores = 0;
+
             for Source { namespace, .. } in self.fetcher.sources(&self.fetch, (start_ms, end_ms))? {
                 let selectors = self.selectors.clone();
                 let want = want.clone();
                 let request = SearchLabels { namespace, selectors, start_ms, end_ms, want };
                 cores = 0;
+
                 for of_core in owners.read_nodes(request, limits.clone()).all().await? {
                     let (response, warnings) = of_core?;
                     check_complete(&warnings)?;
@@ -249,6 +263,7 @@ impl PieceReader {
                     cores += 1;
                 }
             }
+
             Ok((all, cores))
         })
         .await
@@ -264,6 +279,7 @@ impl PieceReader {
         let reach = range_ns(start_ms, end_ms).into();
         let mut matchers = self.selectors[piece.selector].clone();
         matchers.push(piece.names_matcher());
+
         self.with_owners(async |owners, limits| {
             let request = ReadSeries {
                 sources: self.fetcher.sources(&self.fetch, piece.range_ms)?,
@@ -280,8 +296,10 @@ impl PieceReader {
                 // The response then says which limit is exceeded.
                 for_query: Some(QueryRead { reach, uses_starts: false }),
             };
+
             let mut series = Vec::new();
             let mut all_matched = 0;
+
             for of_core in owners.read_shards(request, None, limits).all().await? {
                 let mut read = match of_core {
                     Err(FetchError::Query(QueryError::TooManySamples)) => {
@@ -293,14 +311,17 @@ impl PieceReader {
                     }
                     other => other?,
                 };
+
                 let matched = read.details.map_or(read.series.len() as u64, |all| all.matched);
                 all_matched += matched;
                 if matched > series_max {
                     return Ok(Err(Excess::Series));
                 }
+
                 check_complete(&read.warnings)?;
                 series.append(&mut read.series);
             }
+
             Ok(Ok((series, all_matched)))
         })
         .await
@@ -318,12 +339,14 @@ fn selectors_of(request: &ExportRequest) -> Result<Vec<Vec<Matcher>>, Coordinato
     if filters.is_empty() {
         filters.push(Vec::new());
     }
+
     let restriction = request.fetch.caller.restriction.as_ref();
     let restriction = restriction.map_or(&[][..], |restriction| &restriction.matchers);
     let mut all = Vec::new();
     for selector in parse(&request.selectors)? {
         all.extend(filters.iter().map(|filter| [&selector[..], filter, restriction].concat()));
     }
+
     Ok(all)
 }
 

@@ -120,12 +120,15 @@ pub(crate) async fn send_each<R: ToOwner>(
         port.send(owner, R::into_message(core_request)).await?;
         replies.push(pending);
     }
+
     if replies.len() > 1 {
         all_settled(&replies).await;
     }
+
     let mut responses = Vec::with_capacity(replies.len());
     for reply in replies {
         responses.push(reply.await?);
     }
+
     Ok(responses)
 }

@@ -117,6 +117,7 @@ impl Fetcher {
             samples_max: self.shared.query.samples_max,
             may_lack_storage: fetch.is_for_graphite,
         };
+
         let selectors = selectors.collect::<Vec<_>>();
         let storage = &self.shared.storage;
         SiteFanOut::plan((remotes, filter), &selectors, (limits, *deadline), storage, memory)
@@ -165,6 +166,7 @@ impl Fetcher {
             let catalog = self.node.catalog();
             return Ok(catalog.sources_with_samples(start_ms, end_ms, self.node.now_ns()));
         }
+
         let named = fetch.storage.iter().map(|storage| namespace(&self.node, Some(storage)));
         let mut sources = named
             .map(|named| Ok(Source::whole(&named?)))
@@ -226,6 +228,7 @@ impl Fetcher {
         if !self.limits(fetch).exhaustive {
             return Ok(Some(limit_ms));
         }
+
         Err(CoordinatorError::Invalid(format!(
             "query exceeded limit: require_exhaustive=true, range_limit={}, range_matched={}: ask \
              for a shorter range, raise M3-Limit-Max-Range, or accept the latest part of it with \
@@ -247,6 +250,7 @@ impl Fetcher {
                     .to_owned(),
             ));
         }
+
         Ok(waits)
     }
 

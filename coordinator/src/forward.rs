@@ -102,6 +102,7 @@ impl Forwarder {
             0 => REQUESTS_AT_ONCE,
             most => (most / self.fetcher.port.peers().len()).max(1),
         };
+
         let target = |(own, client): (&TargetSettings, _)| {
             let sender = Sender::new(own.clone(), client, encoding, settings.backoff, concurrency);
             Rc::new(Target {
@@ -113,6 +114,7 @@ impl Forwarder {
                 avoided: Cell::new(None),
             })
         };
+
         let all = || settings.targets.iter().zip(clients).map(target).collect();
         let ids: Vec<_> = self.targets.get_or_init(all).iter().map(|target| target.id).collect();
         let unnamed = self.targets().iter().filter(|target| target.is_unnamed());
@@ -224,6 +226,7 @@ impl Forwarder {
         let (mut from_ns, last_ns) = request.read.reach.range_ns;
         let mut span_ns = last_ns.saturating_sub(from_ns).saturating_add(1);
         let mut count = 0;
+
         while from_ns <= last_ns && from_ns < i64::MAX {
             let range_ns = (from_ns, last_ns.min(from_ns.saturating_add(span_ns - 1)));
             let window_ms = request.omits_late.then(|| Timestamp(from_ns).to_ms());
@@ -234,15 +237,18 @@ impl Forwarder {
                 span_ns = (span_ns / PARTS_OF_A_RANGE / interval_ns).max(1) * interval_ns;
                 continue;
             };
+
             let chains = batch.finish();
             count += omissions;
             let early_ns = request.not_before_ns.saturating_sub(node.now_ns()).min(interval_ns);
             if early_ns > 0 && !chains.is_empty() {
                 time::sleep(Duration::from_nanos(early_ns.unsigned_abs())).await;
             }
+
             sender.send_all(chains, || pending.reply.is_abandoned()).await?;
             from_ns = range_ns.1.saturating_add(1);
         }
+
         Ok(count)
     }
 }

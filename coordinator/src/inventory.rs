@@ -79,15 +79,18 @@ impl Inventory {
         let CardinalityRequest { storage, selectors, focus, most, timeout } = request;
         let namespace = namespace(&self.node, storage.as_ref())?.id;
         self.shared.storage.memory.admit_query()?;
+
         let selectors = selectors.iter().map(|text| promql::parse_selector(text));
         let selectors = selectors.collect::<Result<Vec<_>, _>>();
         let selectors = selectors.map_err(|error| CoordinatorError::Selector(error.to_string()))?;
         check_patterns(&selectors)?;
+
         let series = CountScope { namespace, selectors };
         let is_one_of_many = self.port.peers().len() > 1;
         let pairs_max =
             if is_one_of_many { most.saturating_mul(4).saturating_add(100) } else { most };
         let deadline = time::now().plus(timeout);
+
         let count = |reply| {
             let series = series.clone();
             let focus = focus.clone();
@@ -100,6 +103,7 @@ impl Inventory {
         for part in &parts {
             add_head(&mut all.head, part.head);
         }
+
         let take = |parts: &mut Vec<LabelCounts>, list: fn(&mut LabelCounts) -> &mut Vec<_>| {
             parts.iter_mut().map(|part| std::mem::take(list(part))).collect::<Vec<_>>()
         };
@@ -109,20 +113,24 @@ impl Inventory {
             largest(pairs.into_iter().map(|((_, value), count)| (value, count)), most)
         };
         all.metrics = values(metrics);
+
         let focus = take(&mut parts, |part| &mut part.focus);
         all.focus = values(self.count_everywhere(&series, focus).await?);
         let pairs = take(&mut parts, |part| &mut part.pairs);
         let pairs = self.count_everywhere(&series, pairs).await?;
         let shown = |((name, value), count)| (format!("{name}={value}"), count);
         all.pairs = largest(pairs.into_iter().map(shown), most);
+
         let mut by_series: BTreeMap<String, u64> = BTreeMap::new();
         for name in parts.iter().flat_map(|part| &part.names).filter(|name| name.series > 0) {
             *by_series.entry(name.name.clone()).or_default() += name.series;
         }
+
         all.label_count = by_series.values().sum();
         all.names_by_series = largest(by_series.into_iter(), most);
         let names = self.merge_names(parts).await;
         all.pair_count = names.values().map(|(values, _)| values).sum();
+
         let by = |of: fn(&(u64, u64)) -> u64| {
             largest(names.iter().map(|(name, counts)| (name.clone(), of(counts))), most)
         };
@@ -140,12 +148,14 @@ impl Inventory {
         if parts.len() == 1 {
             return Ok(parts.remove(0));
         }
+
         let named: BTreeSet<Pair> = parts.into_iter().flatten().map(|(pair, _)| pair).collect();
         let named: Vec<Pair> = named.into_iter().collect();
         let mut counts = vec![0; named.len()];
         if named.is_empty() {
             return Ok(Vec::new());
         }
+
         let message = |reply| {
             let series = series.clone();
             let pairs = named.clone();
@@ -154,6 +164,7 @@ impl Inventory {
         for of_core in self.port.call_all(message).await? {
             counts.iter_mut().zip(of_core).for_each(|(sum, count)| *sum += count);
         }
+
         Ok(named.into_iter().zip(counts).collect())
     }
 
@@ -162,6 +173,7 @@ impl Inventory {
         let mut names: BTreeMap<String, (u64, u64)> = BTreeMap::new();
         let mut hashes: BTreeMap<String, Vec<Vec<u64>>> = BTreeMap::new();
         let is_whole = parts.len() == 1;
+
         // Held until the hashes are compared.
         let mut reservations = Vec::new();
         for part in parts {
@@ -176,6 +188,7 @@ impl Inventory {
                 }
             }
         }
+
         for (name, of_cores) in hashes {
             let count = self.count_different(of_cores).await;
             names.entry(name).or_default().0 = count;
@@ -190,6 +203,7 @@ impl Inventory {
         }
         let total: usize = lists.iter().map(Vec::len).sum();
         let mut turn = self.node.turns().begin().await;
+
         // Equal hashes are in the same part.
         let part_count = (total / HASHES_AT_ONCE + 1).next_power_of_two();
         let mut parts = vec![Vec::new(); part_count];
@@ -202,6 +216,7 @@ impl Inventory {
                 turn.next().await;
             }
         }
+
         let mut count = 0;
         for mut part in parts {
             part.sort_unstable();
@@ -211,6 +226,7 @@ impl Inventory {
                 turn.next().await;
             }
         }
+
         count
     }
 

@@ -105,11 +105,13 @@ impl Coordinator {
             cluster: cluster.clone(),
             remotes: OnceCell::new(),
         });
+
         let ports = (port.clone(), shares);
         let writer = Writer::new(node.clone(), ports, shared.clone(), cluster.clone());
         let writer = Rc::new(writer);
         let engine = Rc::new(QueryEngine::new(fetcher.clone(), Rc::clone(&stats)));
         let windows = Rc::new(WindowEvaluator::new(writer.clone(), fetcher.clone()));
+
         Self {
             searcher: Searcher::new(fetcher.clone()),
             graphite: GraphiteEngine::new(engine.clone(), fetcher.clone()),

@@ -181,6 +181,7 @@ impl Queries {
                 memory_bytes: query.memory_bytes,
             });
         }
+
         summaries
     }
 
@@ -188,12 +189,14 @@ impl Queries {
         let Some(Running { params, begun, .. }) = self.running.borrow_mut().remove(&id) else {
             return;
         };
+
         let now = time::now();
         let duration = now.since(begun);
         if self.slow_after.is_some_and(|slow| duration >= slow) {
             self.slow.set(self.slow.get() + 1);
             log(&params, duration, outcome, memory_bytes);
         }
+
         let range_s = params.end_ms.saturating_sub(params.start_ms) / 1000;
         let mut ended = self.ended.borrow_mut();
         self.ended_bytes.set(self.ended_bytes.get() + params.text.len());
@@ -283,11 +286,13 @@ mod tests {
         for _ in 0..ENDED_MAX + 10 {
             run(&queries, "up");
         }
+
         let summary = &ended(&queries)[&("up".to_owned(), 5)];
         assert_eq!((summary.count, summary.memory_bytes), (8192, 8192 * 16));
         for number in 0..2_000 {
             run(&queries, &format!("{number:05}{}", "é".repeat(10_000)));
         }
+
         let ended = ended(&queries);
         assert!(ended.keys().all(|(text, _)| text.len() <= TEXT_BYTES_MAX));
         let bytes: usize = ended.keys().map(|(text, _)| text.len()).sum();
@@ -300,6 +305,7 @@ mod tests {
         let one = queries.begin(QueryDetails::default());
         let other = queries.begin(QueryDetails::default());
         assert_eq!(core_of(one.id), Some(CoreId(3)));
+
         let cancel = |id| {
             let (back, mut pending) = oneshot();
             queries.handle(TrackerRequest::Cancel(id, back));
@@ -307,6 +313,7 @@ mod tests {
         };
         assert!(cancel(one.id));
         assert_eq!((one.cancel.is_closed(), other.cancel.is_closed()), (true, false));
+
         let id = other.id;
         drop(other);
         assert!(!cancel(id), "it has ended");

@@ -123,10 +123,12 @@ impl QueryEngine {
         let QueryRequest { text, fetch, .. } = request;
         let begun = time::now();
         let mut trace = TraceBuilder::begin(request.is_traced);
+
         // M3's engine is that of Prometheus 2: other interval bounds, and no annotations.
         let is_for_m3 = self.fetcher.is_for_m3(fetch)?;
         let expr = promql::parse(text).map_err(QueryError::from)?;
         trace.note(|| "parse".to_owned());
+
         let mut plan = promql::plan(expr, self.params(request, is_for_m3))?.with_text(text);
         if let Some(restriction) = &fetch.caller.restriction {
             plan.restrict(&restriction.matchers, &restriction.strip);
@@ -134,11 +136,13 @@ impl QueryEngine {
         if request.counts_samples {
             plan.count_samples();
         }
+
         let range_max_ms = self.limit_range(&mut plan, fetch)?;
         let mut notes = Notes::default();
         notes.limited.extend(range_max_ms.map(|_| Limited::Range));
         let mut context = self.fetcher.context(fetch, deadline);
         context.is_traced = request.is_traced;
+
         let mut shown_max = request.series_shown_max.filter(|limit| *limit > 0);
         if is_for_m3 {
             // M3 has only the limit of the fetch, and its header takes precedence over the
@@ -151,14 +155,17 @@ impl QueryEngine {
             // The result is small however many series go into it. Memory and time bound the work.
             context.limits.series = u64::MAX;
         }
+
         let waits = self.fetcher.waits(fetch)?;
         let fetched_until_ms = plan.fetch_range_ms().map(|(_, end)| end);
         trace.note(|| "plan".to_owned());
+
         let fragments = plan.fragments();
         let selectors = fragments.iter().map(|fragment| fragment.selection.matchers.as_slice());
         let sites = self.fetcher.sites(ReadKind::Series, selectors, &context);
         let has_other_sites = sites.is_some();
         let mut of_sites = Vec::new();
+
         let (response, changes) = match sites {
             None => self.fetch_local(fragments, &context).await?,
             Some(sites) => {
@@ -175,12 +182,15 @@ impl QueryEngine {
                 (response, Changes::default())
             }
         };
+
         notes.append(response.notes);
         trace.note_fetch(fragments, &response.results, of_sites);
+
         let fetched = time::now();
         let partials = response.results.into_iter().map(|result| result.partials).collect();
         let mut output = self.evaluate(plan, partials, &context).await?;
         trace.note(|| "put the parts of the cores together and evaluate the rest".to_owned());
+
         let cost = QueryCost {
             fetched: fetched.since(begun),
             evaluated: time::now().since(fetched),
@@ -190,6 +200,7 @@ impl QueryEngine {
             changes,
             has_other_sites,
         };
+
         if let Some(fetched) = notes.fetched.as_mut().filter(|_| waits) {
             fetched.series_waited = fetched.series_with_samples + fetched.series_no_samples;
         }
@@ -200,6 +211,7 @@ impl QueryEngine {
             notes.warnings.extend(output.warnings);
             notes.infos.extend(output.infos);
         }
+
         notes.trace = trace.end(text);
         let mut output = QueryOutput { value: output.value, notes, cost };
         self.reserve_response(&mut output)?;
@@ -223,6 +235,7 @@ impl QueryEngine {
         let parts_bytes = context.memory.left_bytes();
         let mut turn = self.node.turns().begin().await;
         let mut evaluation = Evaluation::new(plan, partials);
+
         loop {
             failpoint("evaluate", b"");
             match evaluation.step() {
@@ -259,10 +272,12 @@ impl QueryEngine {
     ) -> Result<(FragmentsResponse, Changes), CoordinatorError> {
         let ReadContext { fetch, memory, .. } = context;
         let mut earlier_bytes = None;
+
         let fetched = self.fetcher.reader(fetch).with_owners(fetch, async |owners| {
             // What was fetched before a node failed is gone.
             let earlier_bytes = *earlier_bytes.get_or_insert(memory.left_bytes());
             memory.free_left(memory.left_bytes().saturating_sub(earlier_bytes));
+
             let selections = fragments.iter().map(|fragment| &fragment.selection);
             let sources =
                 selections.map(|of| self.fetcher.sources(fetch, (of.start_ms, of.end_ms)));
@@ -271,6 +286,7 @@ impl QueryEngine {
             let response = self.fetch(fragments, &mut running, owners).await?;
             Ok((response, running.changes))
         });
+
         let ((mut response, changes), unmet) = fetched.await?;
         response.notes.add_unmet(unmet);
         Ok((response, changes))
@@ -288,15 +304,18 @@ impl QueryEngine {
         if fragments.is_empty() {
             return Ok(FragmentsResponse { results, notes });
         }
+
         let context = running.context;
         let mut pending = Vec::new();
         for at in 0..fragments.len() {
             let read = running.read_fragment(fragments, at, owners, None);
             pending.push(if at == 0 { read } else { read.spawn() });
         }
+
         let mut metrics = BTreeMap::new();
         let namespaces = self.fetcher.names(running.sources.iter().flatten().copied());
         let mut stats = FetchStats { namespaces, ..FetchStats::default() };
+
         for (at, of_fragment) in pending.into_iter().enumerate() {
             let (nodes, owners) = of_fragment.by_node(owners).await?;
             let mut nodes = running.take(nodes)?;
@@ -307,12 +326,14 @@ impl QueryEngine {
                 let again = running.read_fragment(fragments, at, &owners, Some(quotas));
                 nodes = running.take(again.by_node(&owners).await?.0)?;
             }
+
             let traces = nodes.iter().flat_map(traces_of).collect();
             let responses: Vec<_> = nodes.into_iter().flat_map(|node| node.responses).collect();
             for response in &responses {
                 response.warnings.iter().for_each(|warning| notes.add_warning(warning.clone()));
                 add_stats(&mut stats, &mut metrics, response);
             }
+
             if let Some(range_ms) = fragments[at].range_ms() {
                 let resolutions = responses.iter().flat_map(|response| &response.resolutions_ms);
                 warn_of_resolution(&mut notes, range_ms, resolutions.copied());
@@ -320,6 +341,7 @@ impl QueryEngine {
             let partials = responses.into_iter().map(|response| response.partial);
             results.push(FragmentResult { partials: partials.collect::<Result<_, _>>()?, traces });
         }
+
         stats.metrics = metrics.into_iter().collect();
         let selectors = fragments.iter().map(|fragment| fragment.selection.matchers.as_slice());
         self.uses.borrow_mut().record(selectors, names_of_stats(&stats.metrics));
@@ -365,6 +387,7 @@ impl Running<'_> {
             is_traced: *is_traced,
             shards: None,
         };
+
         let budget = Some(Arc::clone(memory));
         owners.read_shards(request, quotas, RequestLimits { deadline: *deadline, budget })
     }
@@ -380,6 +403,7 @@ impl Running<'_> {
                 let numbers = node.responses.iter().map(|response| response.change);
                 node.changes = Change::of_cores(0, numbers);
             }
+
             self.changes.note(node.changes.iter().copied());
             if node.node.is_some() {
                 for response in &mut node.responses {
@@ -427,6 +451,7 @@ fn check_limits(matched: u64, docs: u64, limits: &Limits) -> Result<Option<u64>,
             shown(limits.docs)
         )));
     }
+
     let per_doc = docs.div_ceil(matched.max(1)).max(1);
     Ok(Some(limits.series.min(limits.docs / per_doc)))
 }
@@ -438,6 +463,7 @@ fn warn_of_resolution(notes: &mut Notes, range_ms: i64, resolutions_ms: impl Ite
     if longer.is_empty() {
         return;
     }
+
     let longer: Vec<_> = longer.into_iter().map(|ms| Span::from_ms(ms).to_string()).collect();
     let range = Span::from_ms(range_ms);
     let resolutions = longer.join(", ");
@@ -457,6 +483,7 @@ fn add_stats(
     stats.responses += 1;
     stats.bytes += response.bytes;
     stats.series_with_samples += response.with_samples;
+
     let fetched: u64 =
         response.metrics.iter().map(|(_, metric)| metric.with_samples + metric.no_samples).sum();
     stats.series_no_samples += fetched.saturating_sub(response.with_samples);

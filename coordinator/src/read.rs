@@ -248,10 +248,12 @@ impl Reader {
         let mut changes = Vec::new();
         let mut others = None;
         let mut held = limits.budget.as_ref().map(QueryMemory::hold);
+
         if let Some(planned @ (cluster, _)) = self.planned() {
             if !series_max.is_empty() && series_max.len() != self.port.peers().len() {
                 return Err(ReadError::node(&cluster.me.id, "it has other cores than before"));
             }
+
             changes = cluster.own_changes();
             let mut other_side = Vec::new();
             if request.is_for_windows() {
@@ -260,11 +262,13 @@ impl Reader {
                 }
                 other_side = Box::pin(self.read_other_side(request.to_raw(), limits)).await?;
             }
+
             if !second.is_empty() || !other_side.is_empty() {
                 let deadline = limits.deadline;
                 let digests = Self::read_digests(planned, second, &request, deadline, &mut changes);
                 let (mut series, to_merge) = digests.await?;
                 series.append(&mut other_side);
+
                 // Second replicas send their samples without a limit, so the size of a piece is
                 // checked with this node's first.
                 if request.is_piece() && !to_merge.is_empty() {
@@ -274,6 +278,7 @@ impl Reader {
                         return Ok(NodeResults { node: None, responses: vec![one], changes });
                     }
                 }
+
                 let raw = request.to_raw();
                 let all = self.read_second(to_merge, &raw, series, deadline, &mut changes).await?;
                 if let Some(held) = &mut held {
@@ -282,6 +287,7 @@ impl Reader {
                 others = Some(Arc::new(all));
             }
         }
+
         let responses = self.read_cores(&request, &series_max, limits, others.as_ref()).await?;
         Ok(NodeResults { node: None, responses, changes })
     }
@@ -362,6 +368,7 @@ impl Reader {
                 to_merge.insert(node);
             }
         }
+
         Ok((series, to_merge))
     }
 
@@ -399,6 +406,7 @@ impl Reader {
         cluster.check_epoch(epoch).map_err(stale)?;
         cluster.check_intact(&periods).await?;
         let result = read.await?;
+
         // The read may be the one that found the corruption.
         cluster.check_intact(&periods).await?;
         cluster.check_still_held(epoch).map_err(stale)?;

@@ -146,10 +146,12 @@ impl Rules {
         if self.rules.len() == RULES_MAX {
             return Err(RuleError::TooMany);
         }
+
         let cost = self.cost.saturating_add(compile_cost(&config.regex));
         if cost > PATTERNS_COST_MAX {
             return Err(RuleError::TooCostly);
         }
+
         config.action.make_ascii_lowercase();
         let has_templates = matches!(config.action.as_str(), "replace" | "labelmap");
         let captures = if has_templates { Captures::Keep } else { Captures::Drop };
@@ -193,13 +195,16 @@ impl Rules {
                 return Ok(None);
             }
         }
+
         // As in Prometheus, a series without labels is dropped.
         if draft.iter().next().is_none() {
             return Ok(None);
         }
+
         for (name, value) in fixed.iter() {
             draft.set(name.into(), value.into())?;
         }
+
         // All metrics of a target would become one series.
         if draft.get(METRIC_NAME).is_empty() && labels.get(METRIC_NAME).is_some() {
             return Err(RelabelError::NameRemoved);
@@ -218,6 +223,7 @@ impl Rules {
                 Ok(false) => return report(at, Effect::Dropped),
                 Err(_) => return,
             }
+
             let changes = draft.changes_since(&before);
             if !changes.is_empty() {
                 report(at, Effect::Set(changes));
@@ -263,6 +269,7 @@ impl Action {
             }
             Self::Lowercase | Self::Uppercase => (&["target_label"], &["replacement"]),
         };
+
         let default = RuleConfig::default();
         // For each key, whether it is empty, and whether it has its default.
         let text = |text: &str, default: &str| (text.is_empty(), text == default);
@@ -274,6 +281,7 @@ impl Action {
             ("target_label", text(&config.target_label, &default.target_label)),
             ("replacement", text(&config.replacement, &default.replacement)),
         ];
+
         for (key, (is_empty, is_default)) in keys {
             if is_empty && needed.contains(&key) {
                 return Err(RuleError::Missing { action: config.action.clone(), key });
@@ -282,6 +290,7 @@ impl Action {
                 return Err(RuleError::Unused { action: config.action.clone(), key });
             }
         }
+
         match config.source_labels.iter().any(String::is_empty) {
             true => Err(RuleError::EmptySource),
             false => Ok(()),
@@ -294,6 +303,7 @@ impl Rule {
     fn apply<'a>(&'a self, draft: &mut Draft<'a>, budget: &Budget) -> Result<bool, RelabelError> {
         let Self { config, action, pattern } = self;
         let source = self.source(draft)?;
+
         let value = match action {
             Action::Keep => return Ok(pattern.is_match(&source, budget)?),
             Action::Drop => return Ok(!pattern.is_match(&source, budget)?),
@@ -317,6 +327,7 @@ impl Rule {
                     bytes = within_limit(bytes + name.len())?;
                     copies.push((name, value.clone()));
                 }
+
                 copies.into_iter().try_for_each(|(name, value)| draft.set(name, value))?;
                 return Ok(true);
             }
@@ -333,6 +344,7 @@ impl Rule {
             Action::Lowercase => source.chars().map(to_lower).collect(),
             Action::Uppercase => source.chars().map(to_upper).collect(),
         };
+
         draft.set(config.target_label.as_str().into(), value.into())?;
         Ok(true)
     }

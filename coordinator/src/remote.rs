@@ -109,6 +109,7 @@ impl Remote {
     fn count(&self, received_bytes: u64, error: Option<&RemoteError>) {
         let mut stats = self.stats.borrow_mut();
         stats.received_bytes = stats.received_bytes.saturating_add(received_bytes);
+
         match error {
             None => stats.last_success_ns = Some(time::wall_ns()),
             Some(RemoteError::Unsupported) => {

@@ -116,6 +116,7 @@ impl Replica {
         let transfer = Semaphore::new(1);
         let reader = Reader::of(&cluster, None);
         let node = Rc::clone(&cluster.node);
+
         Self {
             cluster,
             reader,
@@ -138,6 +139,7 @@ impl Replica {
     pub async fn run_anti_entropy(self: Rc<Self>, repair: RepairOptions) {
         self.rate_max.set(repair.rate_max);
         self.node.digests.restore().await;
+
         let note = self.node.digests.state_file("positions");
         let peers = &self.cluster.peers;
         let mut written: (Vec<SavedPosition>, u32) = note.read().await.unwrap_or_default();
@@ -146,11 +148,13 @@ impl Replica {
         if self.cluster.port.core() == CoreId::FIRST {
             spawn(Rc::clone(&self).watch_journals());
         }
+
         loop {
             for _ in 0..POLLS_PER_SAVE {
                 self.follow_new_peers();
                 race(self.cluster.changed.notified(), time::tick(POLL_EVERY)).await;
             }
+
             let positions = peers.save();
             if positions != written {
                 match note.write(&positions).await {
@@ -167,6 +171,7 @@ impl Replica {
         if cluster.peers.are_of(&layout) {
             return;
         }
+
         for peer in cluster.peers.update(cluster.peer_cores(&layout), layout) {
             let replica = Rc::clone(self);
             spawn(async move {
@@ -184,6 +189,7 @@ impl Replica {
             let most = behind.entry(Arc::clone(&peer.core.node.id)).or_default();
             *most = peer.behind().max(*most);
         }
+
         AntiEntropyStats {
             behind: behind.into_iter().collect(),
             digest_reads: self.cluster.peers.digest_reads.get(),

@@ -144,22 +144,26 @@ impl Notes {
     pub(crate) fn append(&mut self, other: Self) {
         other.warnings.into_iter().for_each(|warning| self.add_warning(warning));
         other.limited.into_iter().for_each(|limited| self.add_limited(limited));
+
         let Some(more) = other.fetched else { return };
         let Some(stats) = &mut self.fetched else {
             self.fetched = Some(more);
             return;
         };
+
         for name in more.namespaces {
             if !stats.namespaces.contains(&name) {
                 stats.namespaces.push(name);
             }
         }
+
         stats.metadata += more.metadata;
         stats.responses += more.responses;
         stats.bytes += more.bytes;
         stats.series_with_samples += more.series_with_samples;
         stats.series_no_samples += more.series_no_samples;
         stats.series_aggregated += more.series_aggregated;
+
         for (name, counts) in more.metrics {
             match stats.metrics.binary_search_by(|(known, _)| known.cmp(&name)) {
                 Ok(at) => stats.metrics[at].1 += counts,

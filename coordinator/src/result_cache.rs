@@ -216,17 +216,20 @@ impl ResultCache {
         if !self.has_room(&kept.series) {
             return;
         }
+
         let bytes = (key.text.len() + key.fetch.len()) as u64 + bytes_of(&kept.series);
         let mut entries = self.lock();
         let is_newer = |entry: &Entry| entry.kept.changes.is_after(&kept.changes);
         if entries.by_key.get(&key).is_some_and(is_newer) {
             return;
         }
+
         entries.turn += 1;
         let entry = Entry { kept: Arc::new(kept), bytes, turn: entries.turn };
         entries.bytes += bytes;
         let before = entries.by_key.insert(key, entry);
         entries.bytes -= before.as_ref().map_or(0, |entry| entry.bytes);
+
         let mut gone = Vec::from_iter(before);
         while entries.bytes > self.bytes_max || entries.by_key.len() > ENTRIES_MAX {
             let mut turns: Vec<u64> = entries.by_key.values().map(|entry| entry.turn).collect();
@@ -238,6 +241,7 @@ impl ResultCache {
                 gone.push(entry);
             }
         }
+
         // Freeing them takes longer than all else here.
         drop(entries);
     }
@@ -269,6 +273,7 @@ fn bytes_of(series: &[Series]) -> u64 {
 pub fn joined(kept: &[Series], (start_ms, end_ms): (i64, i64), later: &[Series]) -> Vec<Series> {
     let mut all = Vec::with_capacity(kept.len().max(later.len()));
     let mut later = later.iter().peekable();
+
     for before in kept {
         let mut more = later.next_if(|more| more.labels == before.labels);
         while more.is_none()
@@ -277,11 +282,13 @@ pub fn joined(kept: &[Series], (start_ms, end_ms): (i64, i64), later: &[Series])
             all.push(other.clone());
             more = later.next_if(|more| more.labels == before.labels);
         }
+
         let mut series = Series {
             labels: before.labels.clone(),
             points: within(&before.points, start_ms, end_ms).to_vec(),
             histograms: within(&before.histograms, start_ms, end_ms).to_vec(),
         };
+
         if let Some(more) = more {
             series.points.extend_from_slice(&more.points);
             series.histograms.extend_from_slice(&more.histograms);
@@ -290,6 +297,7 @@ pub fn joined(kept: &[Series], (start_ms, end_ms): (i64, i64), later: &[Series])
             all.push(series);
         }
     }
+
     all.extend(later.cloned());
     all
 }
@@ -309,6 +317,7 @@ impl CachedResult {
             && self.series.iter().zip(later).all(|(kept, more)| kept.labels == more.labels);
         let is_mostly_old =
             start_ms.saturating_sub(self.start_ms) > end_ms.saturating_sub(start_ms);
+
         if has_same_series && !is_mostly_old {
             for (kept, more) in self.series.iter_mut().zip(later) {
                 kept.points.extend_from_slice(within(&more.points, i64::MIN, end_ms));

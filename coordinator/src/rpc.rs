@@ -279,6 +279,7 @@ impl Dispatcher {
                 let version = incoming.version;
                 let request = R::decode(&(), version, &mut Reader::new(&body, DECODED_BYTES_MAX));
                 drop(body);
+
                 let response = match (server, request) {
                     (Some(server), Ok(request)) => handle(server, request, &incoming).await,
                     (Some(_), Err(error)) => Err(error),
@@ -290,6 +291,7 @@ impl Dispatcher {
                 }
             });
         };
+
         let previous = self.handlers.insert(R::KIND, Box::new(start));
         assert!(previous.is_none(), "kind {} has two handlers", R::KIND);
     }

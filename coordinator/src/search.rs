@@ -52,6 +52,7 @@ impl Searcher {
             self.check_size(&request.fetch, more.len(), &mut notes)?;
             names.append(&mut more);
         }
+
         Ok(names_output(names, notes))
     }
 
@@ -71,6 +72,7 @@ impl Searcher {
             self.check_size(&request.fetch, size, &mut notes)?;
             values.append(&mut more);
         }
+
         Ok(names_output(values, notes))
     }
 
@@ -80,6 +82,7 @@ impl Searcher {
         let (sites, mut notes) = self.search(&request, MetadataQuery::Series(most)).await?;
         let strip = self.strip(&request.fetch);
         let mut series: Vec<Labels> = Vec::new();
+
         for responses in sites {
             let mut more = Vec::new();
             for response in responses {
@@ -87,17 +90,20 @@ impl Searcher {
                     more.extend(part);
                 }
             }
+
             if !strip.is_empty() {
                 for labels in &mut more {
                     *labels = labels.filtered(|name| !strip.iter().any(|s| s == name));
                 }
             }
+
             if request.fetch.is_for_graphite {
                 // Graphite sorts by name, and bytes are much faster to compare than labels.
                 more.sort_by(|a, b| a.as_bytes().cmp(b.as_bytes()));
             } else {
                 more.sort();
             }
+
             more.dedup();
             self.check_size(&request.fetch, more.len(), &mut notes)?;
             more.truncate(usize::try_from(most).unwrap_or(usize::MAX));
@@ -109,6 +115,7 @@ impl Searcher {
                 series.dedup();
             }
         }
+
         count(&mut notes, series.iter().map(|l| l.iter().count() as u64).sum());
         Ok(SeriesOutput { series, notes })
     }
@@ -124,6 +131,7 @@ impl Searcher {
         let (sites, mut notes) = self.search(&request, want).await?;
         let strip = self.strip(&request.fetch);
         let mut tags: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+
         for responses in sites {
             let mut more: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
             for response in responses {
@@ -133,6 +141,7 @@ impl Searcher {
                     }
                 }
             }
+
             more.retain(|name, _| !strip.contains(name));
             let size = more.values().map(|values| values.len() + 1).sum();
             self.check_size(&request.fetch, size, &mut notes)?;
@@ -140,6 +149,7 @@ impl Searcher {
                 tags.entry(name).or_default().append(&mut values);
             }
         }
+
         count(&mut notes, tags.values().map(|v| v.len().max(1) as u64).sum());
         let tags = tags.into_iter().map(|(name, values)| (name, values.into_iter().collect()));
         Ok(TagsOutput { tags: tags.collect(), notes })
@@ -163,6 +173,7 @@ impl Searcher {
                  truncated result with M3-Limit-Require-Exhaustive: false"
             )));
         }
+
         // The limit comes before what other sites have added.
         if !notes.limited.contains(&Limited::Series) {
             let at = notes.limited.iter().take_while(|l| !matches!(l, Limited::Remote(_))).count();
@@ -191,6 +202,7 @@ impl Searcher {
                 parsed.map_err(|error| CoordinatorError::Selector(error.to_string()))?
             }
         };
+
         if let Some(restriction) = &request.fetch.caller.restriction {
             if selectors.is_empty() {
                 selectors.push(Vec::new());
@@ -213,10 +225,12 @@ impl Searcher {
         let selectors = self.selectors(request)?;
         self.shared.storage.memory.admit_query()?;
         check_patterns(&selectors)?;
+
         let mut context = self.fetcher.context(fetch, fetch.deadline());
         // Only a limit that the request names applies to a search.
         context.limits.series = fetch.series_max.unwrap_or(0);
         context.limits.docs = fetch.docs_max.unwrap_or(0);
+
         let mut notes = Notes::default();
         let latest_ms = end_ms.min(Timestamp(self.node.now_ns()).to_ms());
         if let Some(most_ms) =
@@ -225,6 +239,7 @@ impl Searcher {
             start_ms = latest_ms.saturating_sub(most_ms);
             notes.limited.push(Limited::Range);
         }
+
         let range = (start_ms, end_ms);
         let kind = match want {
             MetadataQuery::Series(_) => ReadKind::Series,
@@ -238,6 +253,7 @@ impl Searcher {
             found.push(responses);
             notes.append(more);
         };
+
         match self.fetcher.sites(kind, union.iter().copied(), &context) {
             None => add(local.await?),
             Some(sites) => {
@@ -251,6 +267,7 @@ impl Searcher {
                 sites.finish(&mut notes);
             }
         }
+
         // Merged and sorted, then written as JSON.
         self.fetcher.hold(&mut notes, 2 * found.iter().flatten().map(bytes_of).sum::<u64>())?;
         Ok((found, notes))
@@ -267,10 +284,12 @@ impl Searcher {
         let deadline = context.deadline;
         let mut notes = Notes::default();
         let mut sources = Vec::new();
+
         let found = self.fetcher.reader(fetch).with_owners(fetch, async |owners| {
             // The whole range is searched in each namespace: that costs no samples, and the
             // unaggregated one knows series that are too new for the others.
             sources = self.fetcher.sources(fetch, (start_ms, end_ms))?;
+
             let mut pending = Vec::new();
             let mut found = Vec::new();
             for Source { namespace, .. } in &sources {
@@ -281,21 +300,26 @@ impl Searcher {
                 let read = owners.read_nodes(request, deadline.into());
                 pending.push(if pending.is_empty() { read } else { read.spawn() });
             }
+
             for of_namespace in pending {
                 found.extend(of_namespace.all().await?);
             }
             Ok(found)
         });
+
         let (found, unmet) = found.await?;
         let mut responses = Vec::new();
+
         for of_core in found {
             let (response, warnings) = of_core?;
             responses.push(response);
             notes.warnings.extend(warnings);
         }
+
         notes.warnings.sort();
         notes.warnings.dedup();
         notes.add_unmet(unmet);
+
         let response_count = responses.len() as u64;
         let namespaces = self.fetcher.names(sources.into_iter());
         let fetched = FetchStats { namespaces, responses: response_count, ..FetchStats::default() };
@@ -334,6 +358,7 @@ pub(crate) async fn retain_by_match<T>(
             }
         }
     }
+
     Ok(())
 }
 

@@ -48,6 +48,7 @@ impl Coordinator {
     fn handle(self: &Rc<Self>, message: Message) {
         let node = Rc::clone(&self.node);
         let coordinator = Rc::clone(self);
+
         match message {
             Message::Replica(message) => {
                 if let Some(replica) = self.replica().cloned() {

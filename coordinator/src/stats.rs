@@ -69,6 +69,7 @@ impl CallStats {
         } else {
             self.write_errors += 1;
         }
+
         self.samples += outcome.accepted;
         self.samples_bad += outcome.bad.count;
         self.samples_overwritten += outcome.overwritten.count;

@@ -82,10 +82,12 @@ impl Uses {
             known.last_s = known.last_s.max(added.last_s);
             return;
         }
+
         let bytes = name.len() + USE_BYTES;
         if name.is_empty() || bytes > BYTES_MAX / 2 {
             return;
         }
+
         if self.bytes + bytes > BYTES_MAX {
             self.forget_oldest();
         }
@@ -123,6 +125,7 @@ impl Uses {
         let (_, until_s, _) = times.select_nth_unstable(part);
         let until_s = *until_s;
         let mut bytes = self.bytes;
+
         self.by_name.retain(|name, known| {
             // Many may have been read at the same moment: half of the room is enough.
             let stays = known.last_s > until_s || bytes <= half;
@@ -178,6 +181,7 @@ mod tests {
         one.merge(other);
         assert_eq!((one.of("a"), one.of("b")), (Some(Use { count: 2, last_s: 5 }), Some(once(4))));
         assert_eq!(one.of(""), None);
+
         let usage = Usage { since_s: 1, uses: one };
         assert_eq!(Usage::decode(&usage.encode()), Some(usage));
         assert_eq!(Usage::decode(b"[]"), None);
@@ -193,6 +197,7 @@ mod tests {
                 assert!(uses.bytes().0 <= BYTES_MAX);
                 assert!(uses.of(&name).is_some(), "{number} is the newest");
             }
+
             let bytes: usize = uses.by_name.keys().map(|name| name.len() + USE_BYTES).sum();
             assert_eq!(uses.bytes().0, bytes);
             assert!(bytes > BYTES_MAX / 3, "not more is forgotten than must be");

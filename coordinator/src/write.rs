@@ -106,6 +106,7 @@ impl Writer {
             limit => (limit / OUTCOMES_MEMORY_PART) as usize / port.peers().len(),
         };
         let rewriter = Rewriter::new(Arc::clone(&shared.routes.key), outcomes_bytes_max);
+
         Self {
             rewriter,
             node,
@@ -159,6 +160,7 @@ impl Writer {
         if !has_one_owner || !batch.fingerprints.is_empty() {
             return self.write_and_learn(to, batch, recycle).await;
         }
+
         // There is nothing to split, and nobody will look these series up by fingerprint.
         let rejected = self.validate(to, &mut batch, self.node.now_ns());
         let mut response = self.node.write(to, &batch.samples, &batch.buffer).await;
@@ -183,8 +185,10 @@ impl Writer {
         let Some(now_ns) = self.time_of(to, &batch) else {
             return unavailable(batch, recycle, CLOCKS_DISAGREE);
         };
+
         self.stamp(to, &mut batch, now_ns);
         let rejected = self.validate(to, &mut batch, now_ns);
+
         let mut response = match self.cluster.get() {
             Some(cluster) => {
                 let response = Box::pin(self.write_or_resend(cluster, to, &mut batch, now_ns));
@@ -194,6 +198,7 @@ impl Writer {
             }
             None => self.write_once(to, batch, recycle).await,
         };
+
         match quorum {
             // Without a quorum nothing confirms the clock, and a client drops what gets a 400.
             Err(why) if rejected.bad.count > 0 => {
@@ -226,6 +231,7 @@ impl Writer {
             recycle(batch);
             return self.dispatch(to, routed).await;
         }
+
         let buffer = Arc::new(std::mem::take(&mut batch.buffer));
         let response = self.dispatch(to, Routed { buffer: Arc::clone(&buffer), ..routed }).await;
         // A slow core of this node may still hold the buffer.
@@ -311,6 +317,7 @@ impl Writer {
             }
             None => (Rc::clone(&self.standalone), vec![true]),
         };
+
         let mut routers = self.routers.borrow_mut();
         let router = routers.entry((namespace, side)).or_insert_with(|| {
             let routes = Arc::clone(&self.shared.routes);
@@ -380,6 +387,7 @@ impl Writer {
         self.shared
             .routes
             .clear(|of| !exists(&of.namespace) || of.is_tier && catalog.tier.is_none());
+
         // Writes to a deleted tier may still hold ordinals, so its router stays.
         self.routers.borrow_mut().retain(|(id, _), _| exists(id));
         if catalog.tier.is_none() {
@@ -410,6 +418,7 @@ impl Writer {
             };
             router.forget(router.layout().slot(node, *core), Some(*round))
         };
+
         let sides = (*namespace, Side::Storage)..=(*namespace, Side::Tier);
         routers.range_mut(sides).flat_map(forget).collect()
     }

@@ -71,6 +71,7 @@ impl Catalog {
             .iter()
             .filter_map(|n| numbers.by_name.get(&n.name).map(|id| namespace_of(n, *id)))
             .collect();
+
         if let Some(id) = numbers.implicit {
             // Beside a namespace that was deleted and recreated, the implicit one has the same
             // retention.
@@ -82,6 +83,7 @@ impl Catalog {
             let options = options.unwrap_or(StoreOptions { block, ..IMPLICIT_OPTIONS });
             namespaces.push(unregistered(id, IMPLICIT_NAME, options));
         }
+
         namespaces.sort_by_key(|n| n.id);
         let mut deleted = Vec::new();
         for DeletionRecord { name, number, kind, inputs, .. } in &numbers.deleted {
@@ -91,6 +93,7 @@ impl Catalog {
             let name = format!("inputs of {name}");
             deleted.extend(inputs.map(|inputs| unregistered(inputs, &name, options)));
         }
+
         Self { namespaces, deleted, numbers_below: numbers.next, ..Self::default() }
     }
 
@@ -131,6 +134,7 @@ impl Catalog {
                 "carbon.ingester.rules names a policy that no aggregated namespace has"
             );
         }
+
         downsampling.carbon = rules;
         self
     }
@@ -144,13 +148,16 @@ impl Catalog {
         for (policy, id, holds_all) in &config.namespaces {
             (*policy, (*id, *holds_all)).write(&mut bytes);
         }
+
         let windows = murmur3_32(rules, &bytes);
         config.digest = windows;
+
         // Releases compare these bytes with each other, so they must stay as they are.
         bytes.clear();
         for namespace in &self.namespaces {
             (namespace.id, namespace.options.retention.0).write(&mut bytes);
         }
+
         self.namespaces_digest = murmur3_32(0, &bytes);
         self.settings_digest = murmur3_32(windows, &bytes);
         self
@@ -236,6 +243,7 @@ fn namespace_of(metadata: &NamespaceMetadata, id: u32) -> Namespace {
             future_retention: Span(retention.future_period_ns),
         }),
     };
+
     Namespace {
         id: NamespaceId(id),
         name: metadata.name.clone(),

@@ -57,6 +57,7 @@ impl PeerClocks {
         if self.0.is_empty() {
             return ClusterTime::of_one_clock(own_ns);
         }
+
         let now = now();
         let mut votes = [own_ns; VOTERS_MAX + 1];
         let mut count = 1;
@@ -67,6 +68,7 @@ impl PeerClocks {
             }
             count += 1;
         }
+
         votes[..count].sort_unstable();
         ClusterTime { own_ns, medians_ns: [votes[(count - 1) / 2], votes[count / 2]] }
     }
@@ -144,6 +146,7 @@ mod tests {
             let own = time(wrong_s, &[0, 0]);
             assert_eq!((own.now_ns(), own.tie_ns()), (10 * S, None));
             assert_eq!(own.own_error(), Some(Span::from_s(wrong_s - 10)));
+
             for others in [&[0, wrong_s][..], &[0, 0, wrong_s]] {
                 let other = time(10, others);
                 assert_eq!(

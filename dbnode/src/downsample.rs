@@ -167,6 +167,7 @@ impl Downsampler {
             // The namespace was deleted, and its series with it.
             *self = Self { version: self.version, ..Self::new(self.shards) };
         }
+
         for resolution in config.resolutions() {
             if self.level_of(resolution).is_none() && self.levels.len() < LEVELS_MAX {
                 // Every window that has ended may have been computed already.
@@ -174,6 +175,7 @@ impl Downsampler {
                     .push(Windows::new(resolution, now_ns - now_ns.rem_euclid(resolution.0)));
             }
         }
+
         let key = |config: &Downsampling| (config.source, config.digest, config.is_used());
         if key(&self.config) != key(&config) {
             self.version += 1;

@@ -121,6 +121,7 @@ impl LateNotes {
             series.sort_unstable();
             SampleSet { every: hour.every.and_then(cut), series }
         };
+
         let hours = self.hours.range(..=hour_of(end_ns)).map(|(_, hour)| hour);
         hours.map(set).filter(|set| *set != SampleSet::default())
     }
@@ -285,10 +286,12 @@ impl LateSamples {
             if self.interval_ns.is_none() {
                 self.targets.entry(*id).or_default();
             }
+
             let range = (within.0.max(*from_ns), within.1.min(to_ns.saturating_sub(1)));
             let Some(target) = self.targets.get_mut(id).filter(|_| range.0 <= range.1) else {
                 continue;
             };
+
             self.changes += u64::from(cover(&mut target.recorded, range, 1));
             for start_ns in (hour_of(range.0)..=hour_of(range.1)).map(|n| n.saturating_mul(HOUR_NS))
             {
@@ -342,6 +345,7 @@ mod tests {
         let mut taken = Vec::new();
         let mut new = Vec::new();
         let mut job = 0;
+
         for _ in 0..3000 {
             let ts_ns = NOW - i64::from(random.below(10_000_u32)) * SECOND;
             match random.below(10_u32) {
@@ -368,6 +372,7 @@ mod tests {
                 }
             }
         }
+
         late.take(7, 0, NOW);
         late.drop_sent(7, 0, NOW + 1, NOW);
         assert_eq!((late.to_save().0, late.targets[&7].taken.room), (vec![], SERIES_MAX));

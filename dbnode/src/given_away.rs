@@ -85,6 +85,7 @@ impl ShardRecord {
     ) -> u32 {
         let given_away = State::GivenAway { since_ms: uptime_ms, is_witnessed: self.is_following };
         let mut lost = 0;
+
         for (shard, state) in (0..).zip(&mut self.states) {
             let (role, moved_at) = placed(shard);
             let has_moved = moved_at > self.epoch;
@@ -101,6 +102,7 @@ impl ShardRecord {
             lost += u32::from(next == State::Unknown && *state != next);
             *state = next;
         }
+
         self.epoch = self.epoch.max(epoch);
         self.is_following = true;
         lost
@@ -176,6 +178,7 @@ impl ShardRecord {
         for (shard, state) in self.states.iter().enumerate() {
             by_state.entry(*state).or_default().push(shard.to_string());
         }
+
         let mut text = format!("epoch {}\n", self.epoch);
         for (state, shards) in by_state {
             let state = match state {
@@ -191,6 +194,7 @@ impl ShardRecord {
             };
             writeln!(text, "{state} {}", shards.join(",")).expect("a string grows");
         }
+
         text.into_bytes()
     }
 
@@ -201,6 +205,7 @@ impl ShardRecord {
         let mut lines = std::str::from_utf8(bytes).ok()?.lines();
         let epoch = lines.next()?.strip_prefix("epoch ")?.parse().ok()?;
         let mut states = BTreeMap::new();
+
         for line in lines {
             let (state, shards) = line.rsplit_once(' ')?;
             let state = match state.split(' ').collect::<Vec<_>>()[..] {
@@ -216,10 +221,12 @@ impl ShardRecord {
                 ["dropped"] => State::GivenAway { since_ms: 0, is_witnessed: true },
                 _ => return None,
             };
+
             for shard in shards.split(',') {
                 states.insert(shard.parse::<usize>().ok()?, state).is_none().then_some(())?;
             }
         }
+
         let has_all = states.keys().copied().eq(0..states.len());
         has_all.then(|| Self { epoch, states: states.into_values().collect(), is_following: false })
     }

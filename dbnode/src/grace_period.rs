@@ -47,15 +47,18 @@ impl GracePeriods {
         let first = CutoffMark { limit_ns: i64::MIN, ..now };
         let marks = self.marks.entry(number).or_insert_with(|| VecDeque::from([first]));
         let part_ms = free_after_ms / PARTS;
+
         // A mark covers an interval, so it expires only when the end of that interval is old
         // enough.
         let is_over = |mark: &CutoffMark| now.at_ms - mark.at_ms > free_after_ms + part_ms;
         while marks.front().is_some_and(is_over) {
             marks.pop_front();
         }
+
         while marks.back().is_some_and(|mark| mark.limit_ns >= limit_ns) {
             marks.pop_back();
         }
+
         if marks.back().is_none_or(|mark| now.at_ms - mark.at_ms >= part_ms) {
             marks.push_back(now);
         }
@@ -95,6 +98,7 @@ impl GracePeriods {
                 _ => return None,
             }
         }
+
         Some(holds)
     }
 }
@@ -115,6 +119,7 @@ mod tests {
             let mut holds = GracePeriods::default();
             let mut limits = Vec::new();
             let mut limit = 1_000_000i64;
+
             for _ in 0..400 {
                 let step = random.below(3_600_000) as u64;
                 holds.add_uptime(step);
@@ -125,10 +130,12 @@ mod tests {
                     _ => limit + random.below(10_000) as i64,
                 };
                 limits.push((holds.uptime_ms(), limit));
+
                 let freed_before = holds.note(7, limit, DAY_MS);
                 if random.below(20) == 0 {
                     holds = GracePeriods::decode(&holds.encode()).unwrap();
                 }
+
                 let since = |ms: u64| holds.uptime_ms().checked_sub(ms);
                 let lowest = |since: u64| {
                     limits.iter().filter(|(at, _)| *at >= since).map(|(_, limit)| *limit).min()
@@ -139,6 +146,7 @@ mod tests {
                     }
                     _ => assert_eq!(freed_before, i64::MIN),
                 }
+
                 if let Some(since) = since(DAY_MS + DAY_MS / 8).filter(|at| *at > limits[0].0) {
                     assert!(freed_before >= lowest(since).unwrap());
                 }

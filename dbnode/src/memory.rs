@@ -140,6 +140,7 @@ impl Memory {
         {
             return false;
         }
+
         release_all();
         self.budget.read_again();
         COLLECTED.set(Some((now, self.budget.used())));
@@ -268,17 +269,20 @@ mod tests {
         let memory = Memory::within(Budget::reading(3200, || 3000));
         let in_flight = memory.budget.reserve(200).unwrap();
         assert!(ready(memory.admit_write()).is_err(), "nothing has been freed so far");
+
         run(async {
             let relief = memory.budget.relief();
             let mut first = pin!(memory.admit_write());
             assert!(waits(first.as_mut()).await);
             drop(relief);
+
             let mut second = pin!(memory.admit_write());
             let mut body = memory.budget.nothing();
             let mut third = pin!(body.extend_soon(1));
             assert!(waits(first.as_mut()).await, "it began before the release ended");
             assert!(waits(second.as_mut()).await, "it began just after that");
             assert!(waits(third.as_mut()).await, "its body is still arriving");
+
             drop(in_flight);
             assert!(first.await.is_ok() && second.await.is_ok() && third.await);
         });
@@ -292,6 +296,7 @@ mod tests {
         let memory = Memory::within(Budget::reading(32 * GIB, || 30 * GIB));
         let mut held = memory.budget.reserve(2 * GIB).unwrap();
         assert!(ready(memory.admit_write()).is_err());
+
         held.settle(GIB / 2);
         run(async {
             let _relief = memory.budget.relief();

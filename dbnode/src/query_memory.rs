@@ -125,6 +125,7 @@ impl Reservation {
         let of_one = bytes.fetch_add(more, Relaxed).saturating_add(more);
         let of_all = all.bytes.fetch_add(more, Relaxed).saturating_add(more);
         self.bytes = self.bytes.saturating_add(more);
+
         if all.most_of_one > 0 && of_one > all.most_of_one {
             return Err(FetchError::Query(QueryError::Execution(format!(
                 "the query's results take more than {} bytes, the limit of one query: query \
@@ -133,6 +134,7 @@ impl Reservation {
                 all.most_of_one
             ))));
         }
+
         if all.most > 0 && of_all > all.most {
             let text = format!(
                 "the results of all queries take more than {} bytes, the limit of the node: try \
@@ -141,6 +143,7 @@ impl Reservation {
             );
             return Err(FetchError::Memory(NoMemory { text }));
         }
+
         Ok(())
     }
 }
@@ -167,6 +170,7 @@ mod tests {
         assert_eq!(other.grow_to(3 * PIECE_BYTES), Ok(()));
         assert!(matches!(one.grow_to(PIECE_BYTES + 1), Err(FetchError::Query(_))));
         assert_eq!(all.begin().hold().grow_to(1), Ok(()), "another query has its own limit");
+
         drop(one);
         assert_eq!(other.leave(), 3 * PIECE_BYTES);
         assert_eq!((query.left_bytes(), all.bytes()), (3 * PIECE_BYTES, 3 * PIECE_BYTES));

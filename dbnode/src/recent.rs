@@ -177,6 +177,7 @@ impl RecentReads {
     ) -> Result<(), LimitExceeded> {
         let recent = &self.kinds[kind as usize];
         recent.total.fetch_add(count, Relaxed);
+
         let limit = kind.set(set).unwrap_or(recent.configured);
         let reject = |why| {
             recent.rejected.fetch_add(1, Relaxed);
@@ -188,6 +189,7 @@ impl RecentReads {
         if limit.most == 0 {
             return Ok(());
         }
+
         let lookback_ns = limit.lookback.0.max(1).unsigned_abs();
         // Changing the lookback starts a new period.
         let number = u64::try_from(now_ns / u128::from(lookback_ns)).unwrap_or(u64::MAX);
@@ -196,6 +198,7 @@ impl RecentReads {
         if current < limit.most {
             return Ok(());
         }
+
         reject(LimitExceeded::Reached {
             kind,
             limit: limit.most,
@@ -228,11 +231,13 @@ mod tests {
         let none = QueryLimits::default();
         let add = |count, at| reads.add_at(ReadKind::Series, count, &none, at);
         assert_eq!((add(9, 0), add(0, 14 * S)), (Ok(()), Ok(())));
+
         let why = add(1, 14 * S).unwrap_err().to_string();
         assert!(why.contains("name=disk-series-read, limit=10, current=10, within=15s"), "{why}");
         assert!(why.contains("db.limits.maxRecentlyQueriedSeriesDiskRead"), "{why}");
         assert_eq!(add(9, 15 * S), Ok(()));
         assert!(add(u64::MAX, 15 * S).is_err(), "no overflow");
+
         let total = reads.totals().nth(2).unwrap();
         assert_eq!((total.name, total.rejected), ("disk-series-read", 2));
         assert_eq!(reads.add_at(ReadKind::Blocks, 1 << 40, &none, 0), Ok(()), "others have none");
@@ -243,6 +248,7 @@ mod tests {
         const CORES: u64 = 4;
         let mut config = RecentConfig::default();
         config.series.value = 1 << 40;
+
         let reads = RecentReads::new(&config);
         let none = QueryLimits::default();
         for period in 1..2_000 {
@@ -261,11 +267,13 @@ mod tests {
     fn limits_in_the_kv_take_the_place_of_configured_ones() {
         let mut config = RecentConfig::default();
         config.blocks.value = 1;
+
         let reads = RecentReads::new(&config);
         let limits = |limit| QueryLimits { blocks: Some(limit), ..QueryLimits::default() };
         let add = |limit| reads.add_at(ReadKind::Blocks, 5, &limits(limit), 0);
         assert_eq!(add(QueryLimit::default()), Ok(()), "zero is no limit");
         assert_eq!(add(QueryLimit { most: 100, ..QueryLimit::default() }), Ok(()));
+
         let forced =
             add(QueryLimit { is_forced: true, ..QueryLimit::default() }).unwrap_err().to_string();
         assert!(forced.starts_with("query aborted due to forced limit: name=docs-matched"));

@@ -95,6 +95,7 @@ impl SampleDigest {
         if !runs.details().is_empty() {
             digest += Digest::of_stamps(hash, runs.times(), runs.details());
         }
+
         let samples = runs.times().len();
         let bytes = samples * size_of::<Sample>() + runs.histograms().len() * HISTOGRAM_BYTES;
         Self { digest, samples: samples as u64, bytes: (labels.len() + bytes) as u64 }

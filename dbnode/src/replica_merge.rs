@@ -73,6 +73,7 @@ impl SecondReplica {
                 }));
             }
         }
+
         // Stable, so that the series stay in the order in which the other replica has them.
         series.sort_by_key(|location| (location.core, location.namespace));
         Self { responses, series }

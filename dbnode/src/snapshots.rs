@@ -124,6 +124,7 @@ pub async fn usage(data_dir: &Path) -> io::Result<SnapshotUsage> {
             }
         }
     }
+
     let only_here = files.values().filter(|(here, links, _)| here >= links);
     Ok(SnapshotUsage { snapshots: names.len() as u64, bytes: only_here.map(|(.., len)| len).sum() })
 }
@@ -202,14 +203,17 @@ impl PendingSnapshot {
         for namespace in &self.namespaces {
             file::sync_dir(block::directory(&dir.join(BLOCKS_DIR), *namespace)).await?;
         }
+
         for part in DIRS {
             file::sync_dir(dir.join(part)).await?;
         }
+
         let manifest = Manifest { name: name.clone(), ..manifest };
         let mut bytes = serde_json::to_vec_pretty(&manifest).map_err(io::Error::other)?;
         bytes.push(b'\n');
         let written = file::replace_file(dir.join(MANIFEST_FILE), bytes).await;
         written.map_err(|error| io::Error::other(error.to_string()))?;
+
         let all = self.data_dir.join(SNAPSHOTS_DIR);
         file::rename(dir, all.join(&name)).await?;
         file::sync_dir(all).await?;

@@ -135,6 +135,7 @@ impl DbNode {
         let scanner = Rc::new(Scanner::new(state.clone(), files.clone(), flusher.clone()));
         let windows = Rc::new(WindowManager::new(state.clone(), scanner.clone()));
         let digests = Rc::new(Digests::new(state.clone(), scanner.clone()));
+
         Self {
             reads: Reads::new(state.clone(), scanner.clone()),
             exemplars: Exemplars::new(state.clone(), scanner.clone()),
@@ -261,12 +262,14 @@ impl DbNode {
         if samples.is_empty() {
             return WriteResponse::default();
         }
+
         self.state.shared.memory.huge_pages.note_samples(samples.len() as u64);
         if self.state.replaying.get() {
             Box::pin(self.wait_unless_deferred(to.namespace, samples.len())).await;
         }
         let until = time::now().plus(WAIT_MAX);
         self.flusher.wait_for_memory(until).await;
+
         let _late = self.windows.expect_late(to, samples).await;
         self.write_parts(to, samples, buffer, until).await.unwrap_or_else(|error| {
             let mut response = WriteResponse::default();
@@ -319,6 +322,7 @@ impl DbNode {
         if self.state.log.holds(bytes_max) {
             return bytes_max;
         }
+
         let labels = part.as_slice().iter().map(|sample| match sample.series.to_ordinal() {
             Some(ordinal) => store.labels_len(SeriesOrdinal(ordinal)),
             None => u64::from(sample.series.labels_len()),
@@ -355,6 +359,7 @@ impl DbNode {
     ) -> Result<WriteResponse, WriteError> {
         let mut response = WriteResponse::default();
         let mut done = 0;
+
         while done < samples.len() {
             if done > 0 {
                 // Aggregated values skip the check: they are few, and nobody would resend them.
@@ -367,11 +372,13 @@ impl DbNode {
                 }
                 m3_io::yield_now().await;
             }
+
             self.state.check_usable().map_err(|_| WriteError::ending())?;
             let part = samples.part(done..samples.len().min(done + SAMPLES_AT_ONCE));
             let part = part.with_histograms(HISTOGRAMS_AT_ONCE);
             let bytes_max = self.log_bytes_max(to.namespace, part, buffer);
             abort_on_panic_future(pin!(self.state.log.room(bytes_max))).await?;
+
             // A panic here leaves series inconsistent, so the node exits once the core that holds
             // the request body has quarantined it (`quarantine.rs`). Until then neither the store
             // nor the pending payload is used.
@@ -386,6 +393,7 @@ impl DbNode {
             }
             done += part.len();
         }
+
         Ok(response)
     }
 
@@ -403,6 +411,7 @@ impl DbNode {
         if catalog.is_deleted(namespace) && origin != Origin::Copy {
             return None;
         }
+
         let store = stores.namespace_mut(namespace)?;
         let config = &catalog.downsampling;
         let mode = match origin {
@@ -413,14 +422,17 @@ impl DbNode {
         };
         failpoint("store", buffer);
         store.set_aggregate_mode(mode);
+
         let mut payload = self.state.log.pending();
         let mut written = store.write(part, buffer, &mut payload);
+
         // After the write: a core that sees the change must find the new series in the filter.
         self.note_late(namespace, part.as_slice());
         self.windows.note_for_targets((to, store), part.as_slice(), &written.learned);
         if store.volumes().is_replica() && self.may_lose_to_files(part, now_ns) {
             written.superseded_by = written.superseded_by.max(Some(0));
         }
+
         if mode != AggregateMode::Off {
             // The downsampler writes the samples that the store handed back.
             store.set_aggregate_mode(AggregateMode::ByRoute);
@@ -469,6 +481,7 @@ impl DbNode {
         if self.state.with(namespace, |store| store.has_series_limit()) == Some(false) {
             return None;
         }
+
         let mut admissions = Vec::with_capacity(series.len());
         for some in series.chunks(ADMITTED_AT_ONCE) {
             let now = time::now();
@@ -480,6 +493,7 @@ impl DbNode {
             }
             m3_io::yield_now().await;
         }
+
         Some(admissions)
     }
 
@@ -487,9 +501,11 @@ impl DbNode {
     pub async fn run_write_job(&self, job: WriteJob) -> WriteResponse {
         let WriteJob { to, samples, buffer, epoch } = job;
         let mut response = self.write(to, &samples, &buffer).await;
+
         // The sender reuses the buffer once no other core holds it, and may then forget ordinals.
         drop((buffer, epoch));
         self.acknowledged(&mut response).await;
+
         if let Some(panicked) = response.panicked.clone() {
             // The sender's core exits the process after quarantining the body. This is the fallback
             // in case that core is gone.

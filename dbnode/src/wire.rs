@@ -122,9 +122,11 @@ impl DataRequest for EvaluateFragment {
             held_bytes,
             partial,
         } = result;
+
         for number in [matched, docs, with_samples, aggregated, bytes, change, held_bytes] {
             number.write(out);
         }
+
         resolutions_ms.write(out);
         metrics.write(out);
         warnings.write(out);
@@ -248,6 +250,7 @@ impl Wire for FetchError {
             Self::FileGone(text) => (13, text.as_str()),
             Self::Block(text) => (14, text.as_str()),
         };
+
         kind.write(out);
         text.len().write(out);
         out.extend_from_slice(text.as_bytes());

@@ -153,6 +153,7 @@ impl Call<'_> {
             let Value::Series(operand) = value else {
                 return Err(self.invalid(name, Kind::SeriesList.expected()));
             };
+
             let list = self.evaluator.evaluate(operand, range, self.depth).await?;
             match &mut all {
                 None => all = Some(list),
@@ -162,6 +163,7 @@ impl Call<'_> {
                 }
             }
         }
+
         Ok(all.unwrap_or_default())
     }
 

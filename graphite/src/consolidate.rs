@@ -22,6 +22,7 @@ pub(crate) fn common_grid(mut grids: impl Iterator<Item = Grid>) -> Result<Grid>
             .checked_mul(grid.step_ms)
             .ok_or(Error::Limit(&POINTS))?;
     }
+
     Grid::new(start_ms, step_ms, end_ms.saturating_sub(start_ms) / step_ms)
 }
 
@@ -39,6 +40,7 @@ pub(crate) fn resample<'a>(
     if series.grid() == grid {
         return Ok(Cow::Borrowed(&series.values));
     }
+
     let mut values = call.nulls(grid.count)?;
     let steps = |ms: i64, step_ms: i64| usize::try_from(ms / step_ms).unwrap_or(0);
     let skipped = steps(series.start_ms.saturating_sub(grid.start_ms), grid.step_ms);
@@ -49,6 +51,7 @@ pub(crate) fn resample<'a>(
     for (value, run) in values.iter_mut().skip(skipped).zip(series.values[..used].chunks(run)) {
         *value = Reducer::Average.reduce(run);
     }
+
     Ok(Cow::Owned(values))
 }
 
@@ -83,11 +86,13 @@ pub(crate) fn downsample(series: &mut Series, max: usize) {
     };
     let mut kept = Vec::with_capacity(count);
     kept.push(values[0]);
+
     let mut previous = 0;
     for number in 0..count.saturating_sub(2) {
         let (right_x, right_y) = center(values, bucket(number + 1));
         let left_x = previous as f64;
         let left_y = values[previous];
+
         previous = if left_y.is_nan() || right_y.is_nan() {
             let average = Reducer::Average.reduce(&values[bucket(number)]);
             first_best(bucket(number), |index| -(average - values[index]).abs())
@@ -101,6 +106,7 @@ pub(crate) fn downsample(series: &mut Series, max: usize) {
         };
         kept.push(values[previous]);
     }
+
     if count > 1 {
         kept.extend(values.last());
     }

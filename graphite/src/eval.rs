@@ -21,6 +21,7 @@ pub async fn render(
     for target in request.targets.iter().filter(|target| !target.trim().is_empty()) {
         targets.push((target, evaluator.compile(target, false).await?));
     }
+
     let mut all = Vec::new();
     for (target, operand) in &targets {
         let list = evaluator.evaluate(operand, request.range, 0).await;
@@ -37,9 +38,11 @@ pub async fn render(
                 evaluator.resize(bytes, series.bytes())?;
             }
         }
+
         list.sort_by_name_unless_sorted();
         all.append(&mut list.series);
     }
+
     Ok(all)
 }
 

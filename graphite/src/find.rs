@@ -43,6 +43,7 @@ pub fn path_of(labels: &Labels) -> String {
 pub async fn find(storage: &dyn Storage, glob: &Glob, range: Range) -> Result<Vec<Node>> {
     let prefix = &glob.text()[..glob.text().rfind('.').map_or(0, |dot| dot + 1)];
     let mut searches = Vec::new();
+
     if !glob.is_recursive() {
         let label = node_label(glob.nodes().len() - 1);
         let [leaves, branches] =
@@ -57,12 +58,14 @@ pub async fn find(storage: &dyn Storage, glob: &Glob, range: Range) -> Result<Ve
             }
         }
     }
+
     let mut found = Found::new(storage);
     for (selection, label, is_leaf) in searches {
         for text in storage.label_values(&selection, &label, range).await? {
             found.add(text, is_leaf).await?;
         }
     }
+
     storage.reserve(found.all.keys().map(|text| prefix.len() + text.len()).sum())?;
     let node = |(text, Kind { is_leaf, is_branch }): (String, _)| Node {
         id: [prefix, &text].concat(),
@@ -101,6 +104,7 @@ async fn search_paths(
     let mut paths = Found::new(storage);
     let regex = (glob.is_recursive() && !leaves_only).then(|| glob.regex()).transpose()?;
     let budget = Budget::default();
+
     for labels in storage.series(&Selection::Path(glob.clone()), range, PATHS.max + 1).await? {
         let path = path_of(&labels);
         if let Some(regex) = &regex {
@@ -115,6 +119,7 @@ async fn search_paths(
         }
         paths.add(path, true).await?;
     }
+
     if !leaves_only && !glob.is_recursive() {
         expand_branches(storage, glob, range, &mut paths).await?;
     }
@@ -142,6 +147,7 @@ async fn expand_branches(
     };
     let mut pending: Vec<Vec<Option<String>>> = vec![glob.nodes().iter().map(literal).collect()];
     let mut searches = 0;
+
     while let Some(mut known) = pending.pop() {
         let mut matchers = selector(glob, false);
         for (index, text) in known.iter().enumerate() {
@@ -149,6 +155,7 @@ async fn expand_branches(
                 text.as_ref().map(|text| Matcher::new(MatchOp::Equal, node_label(index), text));
             matchers.extend(equal.filter(|equal| !matchers.contains(equal)));
         }
+
         let selection = Selection::Labels(vec![matchers]);
         // The last node is searched in any case, which shows whether anything matches.
         let is_open = |index: &usize| known[*index].is_none() || index + 1 == known.len();
@@ -158,17 +165,21 @@ async fn expand_branches(
             check(&SEARCHES, searches)?;
             open.push((index, storage.label_values(&selection, &node_label(index), range).await?));
         }
+
         open.sort_by_key(|(_, values)| values.len());
         let several = open.iter().filter(|(_, values)| values.len() > 1).count();
         open.truncate(open.len() - several.saturating_sub(1));
+
         let Some((index, values)) = open.pop() else { continue };
         if open.iter().any(|(_, only)| only.is_empty()) {
             continue;
         }
+
         open.into_iter().for_each(|(index, mut only)| known[index] = only.pop());
         if several > 1 {
             check(&SEARCHES, searches + pending.len() + values.len())?;
         }
+
         for value in values {
             known[index] = Some(value);
             if several > 1 {
@@ -180,6 +191,7 @@ async fn expand_branches(
             }
         }
     }
+
     Ok(())
 }
 
@@ -218,6 +230,7 @@ impl<'a> Found<'a> {
             check(&PATHS, self.all.len())?;
             self.storage.reserve(bytes)?;
         }
+
         self.added += 1;
         if self.added.is_multiple_of(ENTRIES_PER_YIELD) {
             self.storage.yield_now().await?;

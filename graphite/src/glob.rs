@@ -141,6 +141,7 @@ impl Glob {
                 Node::Any => matchers.push(has_node(index)),
             }
         }
+
         if self.last_matches_empty && !self.nodes.is_empty() {
             matchers.push(has_node(last));
         }
@@ -172,6 +173,7 @@ impl Glob {
             }
             previous = Some(token);
         }
+
         pattern.push(')');
         let tree = regex_syntax::parse(&pattern).ok();
         let regex = tree.and_then(|tree| Regex::of_tree(tree, Anchor::Whole, Captures::Drop).ok());
@@ -193,6 +195,7 @@ fn node_of(tokens: &[Token]) -> Node {
     if tokens == [Token::AnyText] {
         return Node::Any;
     }
+
     let literal = tokens.iter().map(|token| match token {
         Token::Character(character) => Some(*character),
         _ => None,
@@ -229,6 +232,7 @@ fn matches_empty(tokens: &[Token]) -> bool {
     let mut earlier = false;
     let mut current = true;
     let mut outer = Vec::new();
+
     for token in tokens {
         (earlier, current) = match token {
             Token::AnyText => (earlier, current),
@@ -244,6 +248,7 @@ fn matches_empty(tokens: &[Token]) -> bool {
             _ => (earlier, false),
         };
     }
+
     earlier || current
 }
 

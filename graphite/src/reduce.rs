@@ -56,6 +56,7 @@ impl Reducer {
     pub fn reduce(self, values: &[f64]) -> f64 {
         let mut rest = present(values);
         let Some(first) = rest.next() else { return f64::NAN };
+
         match self {
             Self::Average => {
                 let (sum, count) = rest.fold((first, 1_usize), |(sum, n), v| (sum + v, n + 1));
@@ -109,11 +110,13 @@ pub fn percentile(values: &[f64], percent: f64, interpolate: bool) -> f64 {
     if count == 0 {
         return f64::NAN;
     }
+
     let rank = percent / 100.0 * (count + 1) as f64;
     let mut at = |rank: f64| select(&mut values, (rank as usize).clamp(1, count) - 1);
     if !interpolate || rank.fract() == 0.0 {
         return at(rank.ceil());
     }
+
     let lower = at(rank.floor());
     lower + rank.fract() * (at(rank.ceil()) - lower)
 }
@@ -153,6 +156,7 @@ mod tests {
             assert_eq!(reducer.reduce(&values), expected, "{name}");
             assert!(reducer.reduce(&[f64::NAN]).is_nan(), "{name}");
         }
+
         assert_eq!([1.0, 50.0, 100.0].map(|n| percentile(&values, n, true)), [1.0, 5.5, 8.0]);
         assert!(NAMES.iter().all(|name| Reducer::parse(name).is_some()));
         assert_eq!(["p101", "pnan", "p", ""].map(Reducer::parse), [None; 4]);

@@ -93,6 +93,7 @@ impl Series {
         let name = name.into();
         let mut tags = Tags::default();
         tags.set("name", &name);
+
         Self {
             path_expression: name.as_str().into(),
             name,
@@ -119,6 +120,7 @@ impl Series {
                 None => tags.set(label, value),
             }
         }
+
         // Labels are sorted as text, which puts `__g10__` before `__g2__`.
         nodes.sort_unstable_by_key(|(number, _)| *number);
         for (index, (_, node)) in nodes.into_iter().enumerate() {
@@ -129,10 +131,12 @@ impl Series {
             }
             name.push_str(node);
         }
+
         let path_bytes = name.len();
         for (tag, value) in tags.iter() {
             name.extend([";", tag, "=", value]);
         }
+
         tags.set("name", &name[..path_bytes]);
         Self {
             name,
@@ -203,6 +207,7 @@ impl Series {
                 break;
             }
         }
+
         key
     }
 

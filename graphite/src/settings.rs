@@ -76,6 +76,7 @@ impl Settings {
                 ),
                 (false, false) => (None, None),
             };
+
         let steps = |ms: i64, round_up: bool| {
             ms.div_euclid(step_ms).saturating_add(i64::from(round_up && !is_boundary(ms)))
         };
@@ -124,6 +125,7 @@ mod tests {
         assert_eq!(steps(&settings, 100, 150), (80, 27));
         assert_eq!(steps(&settings, 100, 151), (80, 37));
         assert_eq!(steps(&settings, 99, 150), (70, 28));
+
         let crossed = Settings { shift_steps_start: 9, ..Settings::default() };
         assert_eq!(steps(&crossed, 100, 150).1, 0);
     }

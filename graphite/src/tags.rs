@@ -67,8 +67,10 @@ impl TagQuery {
             let invalid = |cause| Error::TagPattern { pattern: excerpt(value), cause };
             return self.add_pattern(tag, op, value).map_err(invalid);
         }
+
         self.requires_value |= (op == MatchOp::Equal) != value.is_empty();
         self.push(tag, op, value.to_owned());
+
         match (tag, op) {
             (NAME, MatchOp::Equal) => {
                 // The empty node at the end excludes longer paths. One within the path would too.
@@ -95,6 +97,7 @@ impl TagQuery {
         let matches_empty = tree.properties().minimum_len() == Some(0);
         self.requires_value |= (op == MatchOp::Regex) != matches_empty;
         self.push(tag, op, format!("(?:{pattern}).*"));
+
         if tag == NAME {
             let regex = Regex::of_tree(tree.clone(), Anchor::Start, Captures::Drop)?;
             if op == MatchOp::Regex {
@@ -167,6 +170,7 @@ fn split(expression: &str) -> Result<(&str, MatchOp, &str)> {
         ("=~", MatchOp::Regex),
         ("=", MatchOp::Equal),
     ];
+
     (operators.into_iter())
         .find_map(|(symbol, op)| Some((tag, op, rest.strip_prefix(symbol)?)))
         .filter(|_| !tag.is_empty() && !tag.contains(';'))
@@ -190,6 +194,7 @@ fn implied_nodes(tree: &Hir) -> Vec<Matcher> {
     let prefixes: Vec<&str> = (prefixes.literals().unwrap_or_default().iter())
         .map(|prefix| prefix.as_bytes().utf8_chunks().next().map_or("", |chunk| chunk.valid()))
         .collect();
+
     let matcher = |index: usize| {
         let choice = |prefix: &&str| {
             let mut nodes = prefix.split('.').skip(index);

@@ -41,6 +41,7 @@ impl Memory {
             step_ms: STEP_MS,
             values: values.to_vec(),
         };
+
         Self {
             request: Request { range, now_ms: end_ms, ..Request::default() },
             bytes_max: 256 << 20,
@@ -156,11 +157,13 @@ fn aggregate(rows: Vec<Row>, operation: Operation, by: &[String]) -> Vec<Row> {
         Operation::Average => Reducer::Average,
         Operation::Count => Reducer::Count,
     };
+
     let mut groups: BTreeMap<Vec<u8>, Vec<Row>> = BTreeMap::new();
     for row in rows {
         let labels = row.labels.filtered(|label| by.iter().any(|by| by == label));
         groups.entry(labels.as_bytes().to_vec()).or_default().push(row);
     }
+
     let row = |(labels, rows): (Vec<u8>, Vec<Row>)| {
         let at = |step: usize| {
             reducer.reduce(&rows.iter().map(|row| row.values[step]).collect::<Vec<_>>())
@@ -186,6 +189,7 @@ impl Storage for Memory {
             Err(error) => return Box::pin(ready(Err(error))),
         };
         let count = if fetch.output == Output::Labels { 0 } else { grid.count };
+
         let read = |row: &Row| {
             let at = |step| {
                 let index = usize::try_from(grid.time_ms(step) / STEP_MS).ok();
@@ -199,6 +203,7 @@ impl Storage for Memory {
             }
         };
         let rows = self.select(fetch.selection).map(read).collect();
+
         Box::pin(ready(Ok(match &fetch.output {
             Output::Groups { operation, by } if !self.declines_groups => {
                 Fetched::Groups(aggregate(rows, *operation, by))

@@ -114,16 +114,19 @@ fn in_range(ms: i64, text: &str) -> Result<i64, TimeError> {
 fn sum_of_terms(mut text: &str, keeps_sign: bool) -> Option<i64> {
     let mut sum = 0_i64;
     let mut is_negative = false;
+
     loop {
         let unsigned = text.strip_prefix(['+', '-']);
         if unsigned.is_some() || !keeps_sign {
             is_negative = text.starts_with('-');
         }
+
         let (count, rest) = split_number(unsigned.unwrap_or(text))?;
         let ms = count.saturating_mul(Unit::parse(rest)?.ms());
         if ms > MS_MAX {
             return Some(i64::MAX);
         }
+
         sum = sum.saturating_add(if is_negative { -ms } else { ms });
         text = rest.trim_start_matches(|letter: char| letter.is_ascii_alphabetic());
         text = text.trim_start_matches([' ', ',']);

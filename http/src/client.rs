@@ -112,6 +112,7 @@ impl Client {
                 other => return other,
             }
         }
+
         let stream = self.connect(tls.filter(|_| self.url.is_tls), connect_timeout).await?;
         self.exchange(stream, self.encode(request)).await
     }
@@ -168,6 +169,7 @@ impl Client {
             buffer: Vec::new(),
             received_bytes: 0,
         };
+
         // A server may reject a request and close without reading it. Its response says why.
         match (response.read_head().await, written) {
             (Ok(()), _) => Ok(response),
@@ -186,12 +188,15 @@ impl Client {
                 format!("{method} http://{server}{target} HTTP/1.1\r\n{}", proxy.header())
             }
         };
+
         if !headers.iter().any(|(name, _)| name.eq_ignore_ascii_case("host")) {
             head.extend(["Host: ", self.url.authority(), "\r\n"]);
         }
+
         for (name, value) in headers {
             head.extend([*name, ": ", *value, "\r\n"]);
         }
+
         if method != "GET" || !body.is_empty() {
             head.extend(["Content-Length: ", itoa::Buffer::new().format(body.len()), "\r\n"]);
         }

@@ -42,6 +42,7 @@ pub fn text_of(outcome: &WriteOutcome) -> String {
         let last = last.unwrap_or_default();
         parts.push(format!("retryable_errors: count={count}, last={last}"));
     }
+
     if bad.count > 0 {
         let last = bad.last.as_deref().unwrap_or_default();
         parts.push(format!("bad_request_errors: count={}, last={last}", bad.count));

@@ -150,6 +150,7 @@ impl ReplyFormat {
             // Series names come from users, and must not make a browser see a page in a response.
             response.push_header("X-Content-Type-Options", "nosniff");
         }
+
         write::push_version(self.family, &mut response);
         response.route = self.route;
         response
@@ -162,12 +163,14 @@ impl ReplyFormat {
             let kind = (!is_m3s).then(|| error.kind.name());
             Response::with_body(status, JSON, error_body(kind, &error.message))
         });
+
         if error.kind == ErrorKind::Unauthorized {
             // Browsers prompt for a password by the first challenge, and only if they know its
             // scheme.
             response.push_header("WWW-Authenticate", "Basic realm=\"m3ring\", charset=\"UTF-8\"");
             response.push_header("WWW-Authenticate", "Bearer realm=\"m3ring\"");
         }
+
         if let Some(allow) = error.allow {
             response.push_header("Allow", allow);
         }
@@ -295,6 +298,7 @@ impl ReplyFormat {
             results += counts[shown];
             shown += 1;
         }
+
         let mut body = String::from("{\"status\":\"success\",\"data\":");
         push_list(&mut body, &series[..shown], |body, labels| {
             push_labels(body, labels);
@@ -313,15 +317,18 @@ impl ReplyFormat {
             body.push('\n');
             return self.metadata(body, notes, shown, tags.len(), shown < tags.len());
         }
+
         let total: usize = tags.iter().map(|(_, values)| values.len()).sum();
         let mut results = 0;
         let mut hits = 0;
         let mut list = String::new();
+
         for (name, values) in tags {
             let shown = values.len().min(limit - results);
             if shown < values.len() && shown == 0 {
                 break;
             }
+
             list.push_str(if hits == 0 { "{\"key\":" } else { ",{\"key\":" });
             push_string(&mut list, name);
             list.push_str(",\"values\":");
@@ -330,6 +337,7 @@ impl ReplyFormat {
             results += shown;
             hits += 1;
         }
+
         writeln!(body, "{{\"hits\":{hits},\"tags\":[{list}]}}")
             .expect("writing to a String succeeds");
         self.metadata(body, notes, results, total, results < total)
@@ -361,6 +369,7 @@ impl ReplyFormat {
             self.push_cost(&mut response, notes);
             return response;
         }
+
         let body = encode_response(results.iter().map(|result| result.series.as_slice()));
         let mut response = Response::with_body(200, "application/x-protobuf", body);
         response.push_header("Content-Encoding", "snappy");
@@ -414,17 +423,21 @@ fn push_fetch_stats(response: &mut Response, fetched: &FetchStats, metrics_max: 
         ("M3-Fetched-Responses", fetched.responses),
         ("M3-Fetched-Bytes-Estimate", fetched.bytes),
     ];
+
     for (name, count) in counts.into_iter().filter(|(_, count)| *count > 0) {
         response.push_header(name, count.to_string());
     }
+
     if fetched.series_waited > 0 {
         let waited =
             format!("{{\"waitedIndex\":0,\"waitedSeriesRead\":{}}}", fetched.series_waited);
         response.push_header("M3-Waited", waited);
     }
+
     if !fetched.namespaces.is_empty() {
         response.push_header("M3-Namespaces", fetched.namespaces.join(","));
     }
+
     let shown = fetched.metrics.len().min(usize::try_from(metrics_max).unwrap_or(usize::MAX));
     if shown > 0 {
         let mut stats = String::from("{");
@@ -438,6 +451,7 @@ fn push_fetch_stats(response: &mut Response, fetched: &FetchStats, metrics_max: 
             )
             .expect("writing to a String succeeds");
         }
+
         stats.push('}');
         // A header is ASCII; JSON escapes all other characters.
         response.push_header("M3-Metric-Stats", json::to_ascii(&stats));
@@ -461,12 +475,14 @@ fn read_json(results: &[ReadResult]) -> String {
             push_string(body, &matcher.value);
             body.push('}');
         });
+
         let bounds = format!(
             "\"start\":\"{}\",\"end\":\"{}\"",
             Timestamp::from_ms_saturating(result.start_ms),
             Timestamp::from_ms_saturating(result.end_ms)
         );
         write!(body, "}},{bounds},\"series\":").expect("a String takes all");
+
         push_list(body, &result.series, |body, series| {
             write!(body, "{{{bounds},\"tags\":[").expect("a String takes all");
             for (index, (name, value)) in series.labels.iter().enumerate() {
@@ -476,6 +492,7 @@ fn read_json(results: &[ReadResult]) -> String {
                 push_string(body, value);
                 body.push(']');
             }
+
             body.push_str("],\"datapoints\":");
             push_list(body, &series.points, |body, &(ms, value)| {
                 body.push_str("{\"val\":\"");
@@ -483,12 +500,14 @@ fn read_json(results: &[ReadResult]) -> String {
                 let at = Timestamp::from_ms_saturating(ms);
                 write!(body, "\",\"ts\":\"{at}\"}}").expect("a String takes all");
             });
+
             // M3 has no native histograms, so the format of query results is used.
             value::push_histograms(body, &series.histograms);
             body.push('}');
         });
         body.push('}');
     });
+
     body.push_str("}\n");
     body
 }
@@ -509,12 +528,14 @@ fn ready(readiness: &Readiness) -> Response {
         ("readyWrites", &readiness.ready_writes),
         ("notReadyWrites", &readiness.not_ready_writes),
     ];
+
     let mut body = String::from("{");
     let filled = lists.into_iter().filter(|(_, list)| !list.is_empty());
     for (index, (name, list)) in filled.enumerate() {
         push_key(&mut body, index, name);
         push_list(&mut body, list, push_ready_namespace);
     }
+
     body.push_str("}\n");
     let all = readiness.not_ready_reads.is_empty() && readiness.not_ready_writes.is_empty();
     Response::with_body(if all { 200 } else { 500 }, JSON, body.into_bytes())
@@ -523,6 +544,7 @@ fn ready(readiness: &Readiness) -> Response {
 fn push_ready_namespace(body: &mut String, namespace: &ReadyNamespace) {
     body.push_str("{\"id\":");
     push_string(body, &namespace.id);
+
     let kind = if namespace.resolution_ns == 0 { "unaggregated" } else { "aggregated" };
     write!(
         body,

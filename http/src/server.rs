@@ -207,6 +207,7 @@ pub async fn serve<H: Handler>(
         bodies: BodyPool::default(),
         budget,
     });
+
     let pauses =
         ListenerTimeouts { drain_timeout: limits.drain_timeout, exhausted: limits.exhausted_pause };
     accept::serve(listener, shared, pauses, stop).await
@@ -227,6 +228,7 @@ impl<H: Handler> Server for ServerState<H> {
             // A connection takes some memory before its first request is known.
             limit = limit.min(CONNECTIONS_GUARANTEED);
         }
+
         // Sending a 503 also holds a connection for a moment. Beyond a tenth over the limit,
         // connections are dropped without a response.
         if open > limit + limit / 10 + 16 {

@@ -80,6 +80,7 @@ mod tests {
             let labels = Labels::from_pairs(pairs).unwrap();
             index.insert(SeriesOrdinal(series), labels.as_bytes());
         }
+
         assert_eq!(index.pair_count(), 1 + 11 + 30_000);
         let mut from = 0;
         let mut counts = [0_u64; 3];
@@ -90,18 +91,22 @@ mod tests {
             }
             from += 1000;
         }
+
         assert_eq!(counts, [30_000; 3], "every series has every name");
         assert_eq!(index.series_with("__name__", "a", None), 30_000);
         let of_code = |most: u32| (0..most).filter(|s| s * 7 % 11 == 3).count() as u64;
         assert_eq!(index.series_with("code", "3", None), of_code(30_000));
+
         for (name, value) in [("code", "11"), ("no", "3")] {
             assert_eq!(index.series_with(name, value, None), 0);
         }
+
         // Some of them, in lists of every form.
         let some = Postings::range(0..20_000);
         assert_eq!(index.series_with("__name__", "a", Some(&some)), 20_000);
         assert_eq!(index.series_with("code", "3", Some(&some)), of_code(20_000));
         assert_eq!(index.series_with("id", "25000", Some(&some)), 0);
+
         let pairs = index.pairs(0, u32::MAX, Some(&some));
         assert_eq!(pairs.map(|pair| pair.series).sum::<u64>(), 3 * 20_000);
     }

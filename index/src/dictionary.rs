@@ -130,6 +130,7 @@ impl Dictionary {
         if let Some(slot) = found {
             return slot.pair;
         }
+
         let value = self.arena.push(value);
         let pair = self.pairs.push(Pair { value, list: List::before(ordinal), name });
         self.table[part].insert_unique(spread(hash), Slot { hash, pair }, |s| spread(s.hash));
@@ -222,11 +223,13 @@ fn short_label<'a>(rest: &mut &'a [u8]) -> Option<(&'a [u8], &'a [u8])> {
     if label_len >= 0x80 || name_len >= 0x80 {
         return None;
     }
+
     let (name, tail) = tail.split_at_checked(usize::from(name_len))?;
     let &[0x12, value_len, ref tail @ ..] = tail else { return None };
     if value_len >= 0x80 || usize::from(label_len) != name.len() + usize::from(value_len) + 4 {
         return None;
     }
+
     let (value, tail) = tail.split_at_checked(usize::from(value_len))?;
     *rest = tail;
     Some((name, value))

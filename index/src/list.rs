@@ -142,6 +142,7 @@ impl Tails {
             self.owned_bytes += bytes.capacity();
             list.tail = self.slab.push(Tail::Encoded { bytes, end: self.first, ordinals: 0 });
         }
+
         let tail = self.slab.at_mut(list.tail);
         match tail {
             Tail::Encoded { bytes, end, ordinals } => {
@@ -150,10 +151,12 @@ impl Tails {
                     // Grows by half, not double: there are many lists, and most stay short.
                     bytes.reserve_exact((before / 2).max(16));
                 }
+
                 encode_run(bytes, run.start - *end, run.end - run.start);
                 *end = run.end;
                 *ordinals += run.end - run.start;
                 self.owned_bytes += bytes.capacity() - before;
+
                 if is_better_as_bitmap(bytes.len(), *ordinals, run.end - self.first) {
                     self.owned_bytes -= bytes.capacity();
                     let runs = Runs { encoded: bytes, end: self.first, last: None };
@@ -205,6 +208,7 @@ impl Iterator for Runs<'_> {
         }
         let head = self.varint();
         let length = if head & 1 == 1 { self.varint() + 2 } else { 1 };
+
         #[allow(clippy::cast_possible_truncation, reason = "a gap and a length of ordinals")]
         let start = self.end + (head >> 1) as u32;
         #[allow(clippy::cast_possible_truncation, reason = "a gap and a length of ordinals")]
@@ -277,11 +281,13 @@ impl Window {
                 *self = Self { key, ordinals: 0 };
                 grown += CONTAINER_BYTES;
             }
+
             let before = container_bytes(self.ordinals);
             self.ordinals += end - start;
             grown += container_bytes(self.ordinals) - before;
             start = end;
         }
+
         grown
     }
 }

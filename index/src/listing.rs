@@ -38,6 +38,7 @@ impl Index {
         let dictionary = &self.dictionary;
         let Some(number) = dictionary.find_name(name.as_bytes()) else { return Vec::new() };
         let order = dictionary.names[number as usize].order.borrow();
+
         let texts: Vec<&[u8]> = match among {
             Some(set) if set.is_empty() => Vec::new(),
             None => order.pairs().iter().map(|&pair| dictionary.value(pair)).collect(),
@@ -51,6 +52,7 @@ impl Index {
                 met.map(|pair| dictionary.bytes(pair.value)).collect()
             }
         };
+
         let string =
             |text: &[u8]| std::str::from_utf8(text).expect("a canonical block is UTF-8").to_owned();
         by_text(&texts).map(|place| string(texts[place as usize])).collect()

@@ -85,10 +85,12 @@ impl Matchers {
             let count = matchers.len();
             return Err(IndexError::TooManyMatchers { count, max: MATCHERS_MAX });
         }
+
         let cost = m3_metric::go_regex::compile_cost_of_all(matchers);
         if cost > PATTERNS_COST_MAX {
             return Err(IndexError::PatternsTooLarge { cost, max: PATTERNS_COST_MAX });
         }
+
         let mut each: Vec<Compiled> = matchers.iter().map(compile).collect::<Result<_, _>>()?;
         each.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(Self::of_sorted(each))
@@ -156,6 +158,7 @@ impl Matchers {
                 return Ok(false);
             }
         }
+
         Ok(true)
     }
 }
@@ -175,6 +178,7 @@ fn compile_regex(matcher: &Matcher) -> Result<Pattern, IndexError> {
         let bytes = matcher.value.len();
         return Err(IndexError::PatternTooLong { label: label(), bytes, max: PATTERN_BYTES_MAX });
     }
+
     Pattern::regex(&matcher.value).map_err(|error| match error {
         RegexError::TooLarge => IndexError::PatternTooLarge {
             label: label(),
@@ -196,6 +200,7 @@ fn group(matchers: &[Compiled]) -> Option<Group> {
     let mut all = Vec::new();
     let mut none = Vec::new();
     let mut present_fits = true;
+
     for Compiled { pattern, negated, .. } in matchers {
         let only_empty = matches!(pattern, Pattern::Literal(literal) if literal.is_empty());
         match (pattern, negated) {
@@ -207,6 +212,7 @@ fn group(matchers: &[Compiled]) -> Option<Group> {
             (_, true) => none.push(pattern.clone()),
         }
     }
+
     all.sort_by_cached_key(Pattern::rank);
     let condition = match (present_fits, absent_fits) {
         (false, false) => Condition::Never,

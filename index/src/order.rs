@@ -53,6 +53,7 @@ impl Order {
                 each_with_prefix(block, prefix, &text, &mut each);
                 continue;
             }
+
             found.iter().for_each(|place| each(pair(place)));
             each_with_prefix(&block[sorted.len()..], prefix, &text, &mut each);
         }
@@ -62,6 +63,7 @@ impl Order {
     pub(crate) fn sort_some<'a>(&mut self, text: impl Fn(u32) -> &'a [u8]) {
         self.sorted.resize_with(self.pairs.len().div_ceil(BLOCK), Box::default);
         let mut budget = BLOCKS_SORTED_PER_SEARCH;
+
         for (block, sorted) in self.pairs.chunks(BLOCK).zip(&mut self.sorted) {
             let unsorted = block.len() - sorted.len();
             let worth = if block.len() == BLOCK { 0 } else { UNSORTED_MAX + block.len() / 8 };
@@ -119,6 +121,7 @@ pub(crate) fn by_text(texts: &[&[u8]]) -> impl Iterator<Item = u32> {
     });
     let mut keyed: Vec<(u64, u32)> =
         texts.iter().zip(0..).map(|(text, place)| (key(&text[shared..]), place)).collect();
+
     // If the keys are equal, the rest decides, including zero bytes and the end.
     let rest = |place: u32| &texts[place as usize][shared..];
     keyed.sort_unstable_by(|a, b| a.0.cmp(&b.0).then_with(|| rest(a.1).cmp(rest(b.1))));

@@ -83,6 +83,7 @@ impl Pattern {
         if let Some(set) = literals::set(hir) {
             return Some(Self::of_set(set));
         }
+
         let branches = match hir.kind() {
             HirKind::Alternation(branches) if branches.len() <= GLOBS_MAX => branches.as_slice(),
             _ => std::slice::from_ref(hir),
@@ -91,6 +92,7 @@ impl Pattern {
         if globs.iter().any(Glob::is_any) {
             return Some(Self::Any);
         }
+
         match globs.as_slice() {
             [one] if one.is_non_empty() => Some(Self::NonEmpty),
             _ => Some(Self::Globs(globs.into())),

@@ -47,6 +47,7 @@ impl Index {
         let steps = self.steps(matchers)?;
         let mut found = Vec::new();
         let mut scans = Vec::new();
+
         for step in &steps {
             match step.condition {
                 Condition::Present { all, none } => match all.first().map(Pattern::reach) {
@@ -60,16 +61,19 @@ impl Index {
                 Condition::Never | Condition::Absent | Condition::Optional { .. } => {}
             }
         }
+
         found.sort_by_cached_key(Union::len);
         let mut left = Remaining::default();
         for found in found {
             left.and(found)?;
         }
+
         for (step, all, none) in scans {
             let among = left.among(step.name, self.ordinals());
             let found = self.matching(step, all, none, among.as_ref()).finish();
             left.and(found)?;
         }
+
         for step in &steps {
             self.exclude(step, &mut left)?;
         }
@@ -90,6 +94,7 @@ impl Index {
                 (Condition::Absent | Condition::Optional { .. }, None) => {}
             }
         }
+
         Some(steps)
     }
 

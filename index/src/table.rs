@@ -96,6 +96,7 @@ impl LabelTable {
         let part = self.layout.parts.partition_point(|part| part.start <= row) - 1;
         let part = self.layout.parts[part];
         let group = &self.layout.groups[part.group as usize];
+
         // The metric name has its place among the other names.
         let mut metric = self.layout.metric.filter(|_| part.metric > 0);
         for column in self.columns(group) {
@@ -107,6 +108,7 @@ impl LabelTable {
                 self.write_label(column.name, number, out)?;
             }
         }
+
         metric.map_or(Ok(()), |name| self.write_label(name, part.metric, out))
     }
 
@@ -117,11 +119,14 @@ impl LabelTable {
         out.extend_from_slice(&[0x0a, 0, 0x0a, low_byte(name_len)]);
         append_short(out, &self.bytes[name.text.start..], name_len);
         out.extend_from_slice(&[0x12, 0]);
+
         let value_start = out.len();
         let value = name.texts.append(&self.bytes, number, out);
         value.ok_or(CorruptTable("a value is missing"))?;
+
         let value_len = out.len() - value_start;
         let len = 4 + name_len + value_len;
+
         // The lengths are known last. Nearly always each takes the byte that was left for it.
         if len < 0x80 {
             out[start + 1] = low_byte(len);

@@ -78,6 +78,7 @@ fn random_matcher(random: &mut Random) -> Matcher {
         "x.*",
         r"v\d+|",
     ];
+
     let name = ["a", "b", "c", "d", "u", "missing"][random.below(6)];
     Matcher::new(OPS[random.below(4)], name, VALUES[random.below(VALUES.len())])
 }
@@ -91,6 +92,7 @@ fn searches_agree_with_a_scan_over_all_series() {
         let series: Vec<Labels> = (0..count).map(|n| random_series(&mut random, n)).collect();
         let index = index_from(first, &series);
         assert_eq!(index.series_count(), count as u64);
+
         for _ in 0..(if count > 1000 { 60 } else { 800 }) {
             let matchers: Vec<Matcher> =
                 (0..random.below(5)).map(|_| random_matcher(&mut random)).collect();
@@ -139,6 +141,7 @@ fn check_listing(index: &Index, first: u32, series: &[Labels], found: &Postings)
             }
         }
     }
+
     assert_eq!(index.label_names(Some(found)), Vec::from_iter(names));
     assert_eq!(index.label_values("c", Some(found)), Vec::from_iter(values));
 }
@@ -153,6 +156,7 @@ fn empty_and_absent_labels_by_table() {
     let index = index(&series);
     use MatchOp::{Equal, NotEqual, NotRegex, Regex};
     type Selector<'a> = &'a [(MatchOp, &'a str, &'a str)];
+
     let table: &[(Selector<'_>, &[u32])] = &[
         (&[], &[0, 1, 2]),
         (&[(Equal, "a", "")], &[1]),
@@ -182,6 +186,7 @@ fn empty_and_absent_labels_by_table() {
         (&[(NotEqual, "", "x")], &[0, 1, 2]),
         (&[(Equal, "job", "x"), (NotEqual, "", "x"), (Equal, "a", "1")], &[0]),
     ];
+
     for (matchers, expected) in table {
         let matchers: Vec<Matcher> =
             matchers.iter().map(|&(op, name, value)| Matcher::new(op, name, value)).collect();
@@ -204,6 +209,7 @@ fn names_and_values_are_sorted_and_whole() {
     assert_eq!(index.label_values("job", None), ["a", "b", "b\0"]);
     assert_eq!(index.label_values("a", None), ["10", "9"]);
     assert!(index.label_values("missing", None).is_empty());
+
     let some: Postings = [SeriesOrdinal(1)].into_iter().collect();
     assert_eq!(index.label_names(Some(&some)), ["job", "\u{e9}"]);
     assert!(index.label_values("a", Some(&some)).is_empty());
@@ -227,6 +233,7 @@ fn prefixes_are_found_while_values_keep_coming() {
             assert_eq!(index.search(&prefix).len(), expected, "after {number}");
         }
     }
+
     let values = index.label_values("u", None);
     assert_eq!(values.len(), 60_000);
     assert!(values.is_sorted());

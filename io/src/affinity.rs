@@ -12,10 +12,12 @@ pub(crate) fn pin(cpu: usize) -> io::Result<()> {
         let text = format!("cpu {cpu} is beyond the {} a mask can name", libc::CPU_SETSIZE);
         return Err(io::Error::new(io::ErrorKind::InvalidInput, text));
     }
+
     // SAFETY: an all-zero cpu_set_t is the empty set.
     let mut set: libc::cpu_set_t = unsafe { std::mem::zeroed() };
     // SAFETY: `cpu` is below CPU_SETSIZE, so the bit lies inside the set.
     unsafe { libc::CPU_SET(cpu, &mut set) };
+
     // SAFETY: pid 0 is the calling thread; the set outlives the call and its size is given.
     let failed = unsafe { libc::sched_setaffinity(0, size_of::<libc::cpu_set_t>(), &set) } != 0;
     if failed { Err(io::Error::last_os_error()) } else { Ok(()) }
@@ -32,6 +34,7 @@ pub(crate) fn become_idle_class() -> io::Result<()> {
     if unsafe { libc::sched_setscheduler(0, libc::SCHED_IDLE, &param) } == 0 {
         return Ok(());
     }
+
     // SAFETY: plain integers; on Linux who = 0 is the calling thread.
     if unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, 19) } == 0 {
         return Ok(());

@@ -67,6 +67,7 @@ pub fn read_file(path: impl AsRef<Path>, max_bytes: u64) -> io::Result<Vec<u8>> 
     if let Some(world) = crate::sim::current() {
         return world.read_file(path, max_bytes).map_err(|e| at_path("read", path, e));
     }
+
     let read = || {
         let file = fs::File::open(path)?;
         let mut bytes = Vec::new();
@@ -148,6 +149,7 @@ fn make_dirs(path: &Path) -> io::Result<()> {
         Err(e) if e.kind() == io::ErrorKind::NotFound => {}
         Err(e) => return Err(e),
     }
+
     make_dirs(parent_of(path))?;
     match fs::create_dir(path) {
         // Another thread was faster. Sync anyway, since its sync may not be done.
@@ -185,6 +187,7 @@ pub fn list_dir(path: impl AsRef<Path>) -> io::Result<Vec<DirEntry>> {
     if let Some(world) = crate::sim::current() {
         return world.list_dir(path).map_err(|e| at_path("list directory", path, e));
     }
+
     let list = || {
         let mut entries = Vec::new();
         for entry in fs::read_dir(path)? {
@@ -198,11 +201,13 @@ pub fn list_dir(path: impl AsRef<Path>) -> io::Result<Vec<DirEntry>> {
                 let text = format!("it has more than {LIST_DIR_MAX} entries");
                 return Err(io::Error::new(io::ErrorKind::FileTooLarge, text));
             }
+
             let name = entry.file_name().to_string_lossy().into_owned();
             let len = found.len();
             let is_dir = found.is_dir();
             entries.push(DirEntry { name, len, is_dir, links: found.nlink(), inode: found.ino() });
         }
+
         entries.sort();
         Ok(entries)
     };
@@ -244,6 +249,7 @@ pub fn lock_dir(dir: impl AsRef<Path>) -> Result<DirLock, IoError> {
             None => Err(IoError::DirLocked { path, holder: None }),
         };
     }
+
     let open =
         || fs::OpenOptions::new().read(true).write(true).create(true).truncate(false).open(&path);
     let mut file = open().map_err(|e| at_path("open lock file", &path, e))?;
@@ -257,11 +263,13 @@ pub fn lock_dir(dir: impl AsRef<Path>) -> Result<DirLock, IoError> {
         }
         Err(fs::TryLockError::Error(e)) => return Err(at_path("lock", &path, e).into()),
     }
+
     let mut write = || {
         file.set_len(0)?;
         file.rewind()?;
         file.write_all(format!("{}\n", std::process::id()).as_bytes())
     };
+
     match write() {
         // The pid is only for a message, and a node must start on a full disk.
         Err(error) if is_full(&error) => {}

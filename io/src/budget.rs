@@ -146,6 +146,7 @@ impl Budget {
             self.rejected_writes.fetch_add(1, Ordering::Relaxed);
             return false;
         }
+
         self.waiting_writes.fetch_add(1, Ordering::Relaxed);
         let _waiting = WaitingWrite(self);
         time::sleep(LOOK_EVERY).await;
@@ -189,9 +190,11 @@ impl Budget {
         if self.limit == 0 {
             return;
         }
+
         let now = self.micros_since_begun();
         let last = self.read_at.load(Ordering::Relaxed);
         let is_fresh = now < last.saturating_add(FRESH_FOR.as_micros() as u64);
+
         // One core reads; meanwhile the others use the last reading.
         if is_fresh
             || self
@@ -201,6 +204,7 @@ impl Budget {
         {
             return;
         }
+
         self.read_again();
     }
 
@@ -254,6 +258,7 @@ impl MemoryReservation {
             self.bytes += more;
             return true;
         }
+
         self.budget.reserved.fetch_sub(more, Ordering::Relaxed);
         self.budget.rejected.fetch_add(1, Ordering::Relaxed);
         false

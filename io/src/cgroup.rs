@@ -39,6 +39,7 @@ fn lowest_memory(read: Read) -> Option<u64> {
         true => vec!["memory.max", "memory.high"],
         false => vec!["memory.limit_in_bytes"],
     };
+
     // "max" is no number.
     let limit = |path: String| read(&path)?.trim().parse::<u64>().ok();
     let groups = groups(read, "memory");
@@ -59,6 +60,7 @@ fn lowest_quota(read: Read) -> Option<f64> {
             }
             false => (file("cpu.cfs_quota_us")?, file("cpu.cfs_period_us")?),
         };
+
         // Without a quota it is "max" or -1.
         let [quota, period] = [quota, period].map(|text| text.trim().parse::<u64>().unwrap_or(0));
         (quota > 0 && period > 0).then(|| quota as f64 / period as f64)
@@ -70,6 +72,7 @@ fn lowest_quota(read: Read) -> Option<f64> {
 fn groups(read: Read, controller: &str) -> Vec<Group> {
     let own = read("/proc/self/cgroup").unwrap_or_default();
     let mut groups = Vec::new();
+
     for line in own.lines() {
         let mut parts = line.splitn(3, ':').skip(1);
         let (Some(controllers), Some(path)) = (parts.next(), parts.next()) else { continue };
@@ -81,6 +84,7 @@ fn groups(read: Read, controller: &str) -> Vec<Group> {
             }
             _ => continue,
         };
+
         for above in Path::new(path).ancestors() {
             let above = above.to_string_lossy();
             let dir = |root: &String| format!("{root}{}", above.trim_end_matches('/'));
@@ -93,6 +97,7 @@ fn groups(read: Read, controller: &str) -> Vec<Group> {
             }
         }
     }
+
     groups
 }
 
@@ -127,6 +132,7 @@ mod tests {
             ("/sys/fs/cgroup/memory.high", "max\n"),
         ]);
         assert_eq!((lowest_quota(&v2), lowest_memory(&v2)), (Some(0.5), Some(512 << 20)));
+
         let v1 = system(&[
             ("/proc/self/cgroup", "9:cpu,cpuacct:/docker/4f\n4:memory:/docker/4f\n0::/\n"),
             ("/sys/fs/cgroup/cpu,cpuacct/cpu.cfs_quota_us", "200000\n"),
@@ -144,6 +150,7 @@ mod tests {
             ("/sys/fs/cgroup/cpu/cpu.cfs_period_us", "100000\n"),
         ]);
         assert_eq!((lowest_quota(&v1), lowest_memory(&v1)), (None, None));
+
         let nonsense = system(&[("/proc/self/cgroup", "nonsense"), ("/sys/fs/cgroup/cpu.max", "")]);
         assert_eq!((lowest_quota(&nonsense), lowest_memory(&|_| None)), (None, None));
         let broken = system(&[("/proc/self/cgroup", "0::/"), ("/sys/fs/cgroup/cpu.max", "1 0")]);
@@ -160,6 +167,7 @@ mod tests {
         assert_eq!(v2[0], "/sys/fs/cgroup/system.slice/m3ring.service");
         assert!(v2.contains(&"/sys/fs/cgroup/system.slice".to_owned()), "{v2:?}");
         assert!(v2.contains(&"/sys/fs/cgroup".to_owned()), "{v2:?}");
+
         let v1 = dirs("9:cpu,cpuacct:/docker/4f\n4:memory:/docker/4f\n", "memory");
         let expected = ["memory/docker/4f", "memory/docker", "memory"];
         assert_eq!(v1, expected.map(|dir| format!("/sys/fs/cgroup/{dir}")));

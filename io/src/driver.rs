@@ -105,6 +105,7 @@ pub fn probe(choice: DriverChoice, cores: usize, entries: u32) -> Result<DriverR
     if choice == DriverChoice::Epoll {
         return Ok(DriverReport::assume(Driver::Epoll));
     }
+
     let failure = match uring::probe(cores, entries) {
         Ok(Granted { cooperative, entries: ring_entries }) => {
             let driver = Driver::IoUring;
@@ -118,6 +119,7 @@ pub fn probe(choice: DriverChoice, cores: usize, entries: u32) -> Result<DriverR
     if choice == DriverChoice::IoUring {
         return Err(IoError::UringUnavailable { reason, remedy });
     }
+
     Ok(DriverReport {
         driver: Driver::Epoll,
         cooperative: false,
@@ -249,6 +251,7 @@ fn explain_memory(
         None => "memory is short".to_owned(),
     };
     let want = locked_bytes_wanted(cores, entries);
+
     (
         format!(
             "{} returned ENOMEM after {} of {cores} rings of {entries} entries: {limit}, and the \

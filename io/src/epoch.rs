@@ -66,11 +66,13 @@ impl Future for Drained {
         if self.is_over() {
             return Poll::Ready(());
         }
+
         let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
         if !waiting.iter().any(|waker| waker.will_wake(cx.waker())) {
             waiting.push(cx.waker().clone());
         }
         drop(waiting);
+
         // The last holder may have gone before the waker was there.
         if self.is_over() { Poll::Ready(()) } else { Poll::Pending }
     }

@@ -94,6 +94,7 @@ pub(crate) fn format_cpus(cpus: &[usize]) -> String {
         if !text.is_empty() {
             text.push(',');
         }
+
         text.push_str(&first.to_string());
         if run > 1 {
             text.push('-');
@@ -101,6 +102,7 @@ pub(crate) fn format_cpus(cpus: &[usize]) -> String {
         }
         rest = &rest[run..];
     }
+
     text
 }
 

@@ -52,6 +52,7 @@ impl StartupWait {
             if left.is_zero() {
                 return Err(IoError::StillHeld { held: Box::new(held), waited });
             }
+
             if !std::mem::replace(&mut self.is_logged, true) {
                 let most = self.most;
                 tracing::info!(

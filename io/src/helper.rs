@@ -71,6 +71,7 @@ pub fn each<T: Sync, E: Send>(
         }
         Ok(())
     };
+
     thread::scope(|scope| {
         let others: Vec<_> =
             (1..threads.min(items.len())).map(|_| scope.spawn(take_turns)).collect();

@@ -50,6 +50,7 @@ impl Helper {
         if crate::sim::current().is_some() {
             return Ok(Helper { jobs, world: Some(queue) });
         }
+
         let work = move || {
             let placed = affinity::pin(cpu).and_then(|()| match priority {
                 Priority::Normal => Ok(()),
@@ -60,11 +61,13 @@ impl Helper {
             }
             queue.iter().for_each(|job| job());
         };
+
         let name = match priority {
             Priority::Normal => "helper",
             Priority::Idle => "idle",
         };
         let spawned = thread::Builder::new().name(format!("{name}-{cpu}")).spawn(work);
+
         match spawned {
             Ok(_detached) => Ok(Helper {
                 jobs,
@@ -103,6 +106,7 @@ impl Helper {
             }
         });
         let jobs = self.jobs.clone();
+
         #[cfg(debug_assertions)]
         let world = self.world.clone();
         async move {

@@ -77,6 +77,7 @@ impl Future for Notified {
             this.ticket = None;
             return Poll::Ready(());
         }
+
         let next = &mut state.next;
         let ticket = *this.ticket.get_or_insert_with(|| take_ticket(next));
         state.waiting.insert(ticket, cx.waker().clone());
@@ -192,6 +193,7 @@ impl Waiting<'_> {
         if first.is_some_and(|first| self.ticket != Some(first)) || count > state.available {
             return None;
         }
+
         state.available -= count;
         if let Some(ticket) = self.ticket.take() {
             state.waiting.remove(&ticket);

@@ -102,6 +102,7 @@ impl<M> Port<M> {
                 peer.inbox.send_async(message).await.map_err(|_| Gone)?;
             }
         }
+
         peer.wake_if_filled();
         Ok(())
     }
@@ -139,6 +140,7 @@ impl<M> Port<M> {
                 Err(error) => gone = Err(error),
             }
         }
+
         all_settled(&waiting).await;
         for reply in waiting {
             match reply.await {
@@ -146,6 +148,7 @@ impl<M> Port<M> {
                 Err(error) => gone = Err(error),
             }
         }
+
         gone.map(|()| results)
     }
 
@@ -174,6 +177,7 @@ impl<M> Port<M> {
                 break;
             }
         }
+
         awaited.store(0, Ordering::SeqCst);
     }
 
@@ -184,12 +188,14 @@ impl<M> Port<M> {
         if max == 0 {
             return 0;
         }
+
         // The port holds a sender to its own inbox, so the inbox cannot close.
         let first = match self.inbox.try_recv() {
             Ok(first) => first,
             Err(_) => self.inbox.recv_async().await.expect("a port keeps its own inbox open"),
         };
         out.push(first);
+
         let before = out.len();
         out.extend(self.inbox.try_iter().take(max - 1));
         1 + out.len() - before

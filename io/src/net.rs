@@ -86,6 +86,7 @@ impl Reservation {
             let (held, addr) = crate::sim::SimReservation::take(&world, addr)?;
             return Ok(Reservation { _holder: Holder::Sim(held), addr });
         }
+
         let taken = if addr.port() == 0 { take_any(addr) } else { hold(addr) };
         let socket = taken.map_err(bind_error(addr))?;
         let bound = socket.local_addr().map_err(bind_error(addr))?;

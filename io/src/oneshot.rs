@@ -138,6 +138,7 @@ impl<T> Future for PendingReply<T> {
             }
             return Poll::Pending;
         }
+
         match std::mem::replace(&mut *slot, Slot::Closed) {
             Slot::Full(value) => Poll::Ready(Ok(value)),
             Slot::Open(_) | Slot::Closed => Poll::Ready(Err(Gone)),

@@ -78,6 +78,7 @@ async fn run_boxed(work: Box<dyn FnOnce() -> AnyValue + Send>) -> AnyValue {
         world.take(2_000, 200_000).await;
         return work();
     }
+
     let _permit = blocking_permit().await;
     match compio::runtime::spawn_blocking(work).await {
         Ok(value) => value,

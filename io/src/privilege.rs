@@ -27,6 +27,7 @@ pub fn take_empty_dir(dir: &Path) -> io::Result<bool> {
     if user.is_root() || held.permitted.is_empty() {
         return Ok(false);
     }
+
     let taken =
         match held.permitted.contains(CapabilitySet::CHOWN) && is_foreign(dir, user.as_raw()) {
             true => {
@@ -37,6 +38,7 @@ pub fn take_empty_dir(dir: &Path) -> io::Result<bool> {
         };
     let none = CapabilitySet::empty();
     set_capabilities(None, CapabilitySets { effective: none, permitted: none, inheritable: none })?;
+
     // Linux hides a program's own /proc entries if it was started with a capability, but the
     // metrics need them.
     set_dumpable_behavior(DumpableBehavior::Dumpable)?;

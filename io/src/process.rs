@@ -68,11 +68,13 @@ pub fn usage() -> Usage {
     if crate::sim::current().is_some() {
         return Usage::default();
     }
+
     let text = |path| blocking::read_text(path).unwrap_or_default();
     let mut usage = parse_stat(&text("/proc/self/stat"), boot_seconds(&text("/proc/stat")));
     let status = text("/proc/self/status");
     usage.resident_bytes = kibibytes(&status, "VmRSS:");
     usage.max_fds = parse_max_fds(&text("/proc/self/limits"));
+
     // The listing itself holds one descriptor.
     usage.open_fds = count_fds().saturating_sub(1);
     usage

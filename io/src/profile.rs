@@ -93,6 +93,7 @@ pub async fn take(span: Duration) -> Result<Profile, ProfileError> {
     if IS_BUSY.swap(true, Ordering::AcqRel) {
         return Err(ProfileError::Busy);
     }
+
     let (reply_to, reply) = oneshot();
     let work = move || {
         let done = catch(|| profile(span, || reply_to.is_abandoned()));
@@ -103,6 +104,7 @@ pub async fn take(span: Duration) -> Result<Profile, ProfileError> {
         IS_BUSY.store(false, Ordering::Release);
         return Err(ProfileError::Setup { what: "the profiling thread", error });
     }
+
     reply.await.map_err(|Gone| ProfileError::Panicked)?
 }
 
@@ -123,11 +125,13 @@ fn profile(span: Duration, is_cancelled: impl Fn() -> bool) -> Result<Profile, P
         thread::sleep(TAKEN_EVERY.min(span));
         sampler.take(|sample| *stacks.entry(unwinder.stack(sample)).or_default() += 1);
     }
+
     let took = time::now().since(begun);
     let lost = sampler.stop();
     let symbols = Symbols::load();
     let mut profile = Profile { begun_ns, took, lost, ..Profile::default() };
     let mut numbers = HashMap::new();
+
     for (stack, count) in stacks {
         let number = |(depth, address): (usize, u64)| {
             *numbers.entry((address, depth > 0)).or_insert_with(|| {
@@ -140,5 +144,6 @@ fn profile(span: Duration, is_cancelled: impl Fn() -> bool) -> Result<Profile, P
         let places = stack.into_iter().enumerate().map(number).collect();
         profile.stacks.push((places, count));
     }
+
     Ok(profile)
 }

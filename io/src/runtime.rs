@@ -104,6 +104,7 @@ pub fn parse_cpu_list(text: &str) -> Result<Vec<usize>, IoError> {
         Err(_) if part.trim().is_empty() => Err(bad("a number is missing".to_owned())),
         Err(_) => Err(bad(format!("{:?} is not a number", part.trim()))),
     };
+
     let mut cpus = Vec::new();
     for part in text.split(',') {
         let (first, last) = match part.split_once('-') {
@@ -115,6 +116,7 @@ pub fn parse_cpu_list(text: &str) -> Result<Vec<usize>, IoError> {
         }
         cpus.extend(first..=last);
     }
+
     cpus.sort_unstable();
     cpus.dedup();
     Ok(cpus)
@@ -187,11 +189,14 @@ where
         let program = world.start_cores(options.cpus.len(), &body);
         return Ok(Cores { threads: Vec::new(), world: Some(program) });
     }
+
     check(&options)?;
     watch_panics();
+
     let mut threads = Vec::with_capacity(options.cpus.len());
     let mut starts = Vec::with_capacity(options.cpus.len());
     let (ready, readiness) = mpsc::channel();
+
     for (id, &cpu) in (0..=u16::MAX).map(CoreId).zip(&options.cpus) {
         let (start, started) = mpsc::channel::<()>();
         let plan =
@@ -199,6 +204,7 @@ where
         let body = body.clone();
         let thread = thread::Builder::new().name(format!("core-{id}")).stack_size(STACK_BYTES);
         let spawned = mask::without_signals(|| thread.spawn(move || plan.run(body)));
+
         match spawned {
             Ok(handle) => threads.push(handle),
             Err(source) => {
@@ -209,6 +215,7 @@ where
         }
         starts.push(start);
     }
+
     drop(ready);
     // Each thread reports once whether it was created; the iterator ends when all have reported.
     let made: Result<(), IoError> = readiness.iter().collect();
@@ -217,13 +224,16 @@ where
             let _ = start.send(());
         }
     }
+
     // A core whose sender is dropped without a message ends.
     drop(starts);
+
     let cores = Cores {
         threads,
         #[cfg(debug_assertions)]
         world: None,
     };
+
     match made {
         Ok(()) => Ok(cores),
         Err(rejected) => {
@@ -240,6 +250,7 @@ fn check(options: &Options) -> Result<(), IoError> {
     if cores == 0 || cores > CORES_MAX {
         return bad("number of cores", cores.to_string(), format!("1 to {CORES_MAX}"));
     }
+
     let entries = options.ring_entries;
     if !entries.is_power_of_two() || entries > 32_768 {
         return bad("ring_entries", entries.to_string(), "a power of two up to 32768".to_owned());
@@ -248,6 +259,7 @@ fn check(options: &Options) -> Result<(), IoError> {
         let given = options.tasks_max.to_string();
         return bad("tasks_max", given, format!("1 to {TASKS_MAX_LIMIT}"));
     }
+
     let allowed = affinity();
     match options.cpus.iter().find(|cpu| !allowed.contains(cpu)) {
         Some(&cpu) => Err(IoError::CpuNotAllowed { cpu, allowed }),
@@ -274,6 +286,7 @@ impl CorePlan {
         };
         let _ = self.ready.send(verdict);
         drop(self.ready);
+
         // If there is no start message, another core could not be created.
         if let (Some(runtime), Ok(())) = (runtime, self.started.recv()) {
             // The root future is polled at every turn of the event loop, so it must not do work
@@ -288,6 +301,7 @@ impl CorePlan {
             let cpu = self.cpu;
             move |source| IoError::CoreStart { core, cpu, step, source }
         };
+
         match affinity::pin(self.cpu) {
             // A sandbox that forbids pinning still runs the node, only less evenly.
             Err(e) if matches!(e.raw_os_error(), Some(libc::EPERM | libc::ENOSYS)) => {
@@ -295,6 +309,7 @@ impl CorePlan {
             }
             other => other.map_err(failed("pinning its thread"))?,
         }
+
         let options = &self.options;
         build(&options.driver, options.ring_entries, options.tasks_max)
             .map_err(failed("building its runtime"))
@@ -309,6 +324,7 @@ fn build(
 ) -> io::Result<compio::runtime::Runtime> {
     let mut proactor = ProactorBuilder::new();
     proactor.capacity(ring_entries).thread_pool_limit(pool::THREADS);
+
     match report.driver {
         Driver::IoUring => {
             // Cooperative, not deferred: deferred work starves while the core stays awake.
@@ -319,6 +335,7 @@ fn build(
             proactor.driver_type(DriverType::Poll);
         }
     }
+
     let mut builder = compio::runtime::Runtime::builder();
     builder.with_proactor(proactor).sync_queue_size(tasks_max + TASKS_RESERVED);
     let runtime = retry_out_of_memory(|| builder.build())?;
@@ -387,10 +404,12 @@ fn watch_panics() {
             let Some(core) = core::current() else {
                 return before(info);
             };
+
             let scope = panics::note(info);
             if scope == panics::Scope::Caught {
                 return;
             }
+
             report_panic(core, info);
             before(info);
             if scope == panics::Scope::Ends {

@@ -29,6 +29,7 @@ pub async fn terminate() -> io::Result<StopSignal> {
         world.terminated().await;
         return Ok(StopSignal::Terminate);
     }
+
     let term = compio::signal::unix::signal(libc::SIGTERM);
     let int = compio::signal::unix::signal(libc::SIGINT);
     match race(term, int).await {

@@ -207,6 +207,7 @@ impl World {
                 }
             }
         }
+
         quiet_panics();
         crate::task::reset_spent();
         WORLD.with_borrow_mut(|slot| *slot = Some(Rc::clone(self)));
@@ -409,10 +410,12 @@ impl World {
             self.now.set(self.now.get().max(next));
             return self.executor.fire(self.now.get());
         };
+
         self.polls.set(self.polls.get() + 1);
         assert!(self.polls.get() < POLLS_MAX, "the run does not end: {POLLS_MAX} polls");
         self.note(id);
         self.executor.poll(id);
+
         let took = self.with_rng(|r| r.between(200, 20_000));
         self.now.set(self.now.get() + took);
         self.executor.fire(self.now.get());
@@ -452,6 +455,7 @@ fn quiet_panics() {
             if crate::panics::note(info) == crate::panics::Scope::Caught {
                 return;
             }
+
             let message = info.payload_as_str().unwrap_or("(no message)");
             let place = info.location().map(ToString::to_string).unwrap_or_default();
             PANIC.with_borrow_mut(|slot| *slot = Some(format!("{message} ({place})")));

@@ -47,6 +47,7 @@ fn start(live: core::TaskGuard, future: Pin<Box<dyn Future<Output = ()>>>) {
         let _live = live;
         future.await;
     };
+
     #[cfg(debug_assertions)]
     if let Some(world) = crate::sim::current() {
         return world.start(Box::pin(task));
@@ -128,11 +129,13 @@ pub fn yield_now() -> impl Future<Output = ()> {
         if std::mem::replace(&mut yielded, true) {
             return Poll::Ready(());
         }
+
         #[cfg(debug_assertions)]
         if crate::sim::current().is_some() {
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
+
         // The executor polls the driver only after dozens of task polls, which take dozens of
         // milliseconds when several long tasks alternate. So the driver is polled here, but not for
         // every short slice.
@@ -146,6 +149,7 @@ pub fn yield_now() -> impl Future<Output = ()> {
                 runtime.poll_with(Some(Duration::ZERO));
             });
         }
+
         cx.waker().wake_by_ref();
         Poll::Pending
     })

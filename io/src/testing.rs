@@ -64,6 +64,7 @@ where
         outside::unable("only one CPU");
         return None;
     }
+
     let _turn = cpus_to_oneself();
     let (done, results) = mpsc::channel();
     let run = move || {
@@ -78,9 +79,11 @@ where
     };
     let cores = std::thread::Builder::new().spawn(run).unwrap();
     let mut made = Vec::new();
+
     for _ in 0..2 {
         made.push(results.recv_timeout(HANGS_AFTER).expect("a core did not end in time"));
     }
+
     cores.join().unwrap().unwrap();
     made.sort_by_key(|(core, _)| *core);
     Some(made.into_iter().map(|(_, made)| made).collect())

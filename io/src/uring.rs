@@ -45,6 +45,7 @@ pub(crate) fn probe(rings: usize, entries: u32) -> Result<Granted, ProbeFailure>
         other => return other,
     };
     let mut smaller = entries / 2;
+
     while smaller >= ENTRIES_MIN {
         for _ in 0..TRIES {
             // The kernel frees the locked memory of the rings that were granted with a short delay.
@@ -56,6 +57,7 @@ pub(crate) fn probe(rings: usize, entries: u32) -> Result<Granted, ProbeFailure>
         }
         smaller /= 2;
     }
+
     Err(first)
 }
 
@@ -77,6 +79,7 @@ fn probe_with(rings: usize, entries: u32, cooperative: bool) -> Result<(), Probe
         if cooperative {
             builder.setup_coop_taskrun().setup_taskrun_flag();
         }
+
         let mut ring = builder.build(entries).map_err(failed("io_uring_setup"))?;
         if granted == 0
             && let Some(lacking) = Capabilities::of(&ring).lacking()
@@ -84,6 +87,7 @@ fn probe_with(rings: usize, entries: u32, cooperative: bool) -> Result<(), Probe
             let error = io::Error::new(io::ErrorKind::Unsupported, lacking);
             return Err(failed("io_uring")(error));
         }
+
         let nop = opcode::Nop::new().build();
         // SAFETY: a no-op refers to no memory.
         let pushed = unsafe { ring.submission().push(&nop) };
@@ -95,6 +99,7 @@ fn probe_with(rings: usize, entries: u32, cooperative: bool) -> Result<(), Probe
         ring.submit_and_wait(1).map_err(failed("io_uring_enter"))?;
         held.push(ring);
     }
+
     // The runtime creates one more small ring, to probe the supported operations.
     let small = IoUring::new(2);
     small.map(drop).map_err(|error| ProbeFailure { step: "io_uring_setup", granted: rings, error })

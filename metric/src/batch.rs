@@ -66,11 +66,13 @@ impl WriteBatch {
     ) -> bool {
         let begin = self.buffer.len();
         histogram.encode(&mut self.buffer);
+
         let place = u32::try_from(begin).ok().zip(u32::try_from(self.buffer.len()).ok());
         let Some((offset, end)) = place else {
             self.buffer.truncate(begin);
             return false;
         };
+
         let histogram = HistogramRef { offset, len: end - offset };
         self.samples.push_histogram(series, timestamp, histogram);
         true
@@ -82,6 +84,7 @@ impl WriteBatch {
     pub fn date(&mut self, now: Timestamp) {
         const NONE: Timestamp = Timestamp(0);
         const YEAR: Span = Span::from_s(365 * 24 * 3600);
+
         let samples = self.samples.as_mut_slice();
         // Without a branch for each sample, because nearly no request has one without a time.
         if samples.iter().fold(false, |any, one| any | (one.timestamp == NONE)) {
@@ -126,6 +129,7 @@ mod tests {
             assert!(batch.append_histogram(series, timestamp, &Histogram::default()));
             batch.exemplars.push(labels.clone(), Exemplar::new([], timestamp, 1.0).unwrap());
         }
+
         batch.date(Timestamp(9));
         batch
     }

@@ -108,10 +108,12 @@ mod tests {
         let mut month = 12;
         let mut day = 31;
         let mut yearday = 365;
+
         for days in days_since_1970(year, month, day)..=days_since_1970(2101, 1, 1) {
             let at = DateTime::from_days(days, 0);
             assert_eq!((at.year, at.month, at.day, at.yearday), (year, month, day, yearday));
             assert_eq!(days_since_1970(year, month, day), days);
+
             day += 1;
             yearday += 1;
             if day > days_in_month(year, month) {
@@ -124,6 +126,7 @@ mod tests {
                 yearday = 1;
             }
         }
+
         assert_eq!(year, 2101);
     }
 

@@ -36,6 +36,7 @@ impl Exemplar {
             }
             labels.set(name, value);
         }
+
         Some(Self { timestamp, value_bits: value.to_bits(), labels: labels.finish() })
     }
 

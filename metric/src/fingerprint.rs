@@ -125,12 +125,14 @@ impl PartKey {
         if bytes.len() > BYTES_MAX {
             return None;
         }
+
         let mut left = initial;
         let mut right = 0;
         let mut add = |bytes: &[u8; CHUNK], key: &[u64; 4]| {
             left = product(bytes, key, 0).wrapping_add(left);
             right = product(bytes, key, 2).wrapping_add(right);
         };
+
         // The rest after whole chunks is hashed together with the bytes before it, with a key of
         // its own.
         let mut padded = [0; CHUNK];
@@ -139,9 +141,11 @@ impl PartKey {
             &padded
         });
         add(last, &self.chunks[0]);
+
         for (chunk, key) in bytes.as_chunks().0.iter().zip(&self.chunks[1..]) {
             add(chunk, key);
         }
+
         let sum = left.wrapping_add(right);
         Some(Fingerprint([low(sum), low(sum >> 64)]))
     }
@@ -216,6 +220,7 @@ mod tests {
             let mut seen = HashSet::new();
             let whole = key.fingerprint(&bytes).unwrap();
             assert_eq!(key.fingerprint(&bytes.clone()), Some(whole));
+
             seen.insert(whole.0);
             for bit in 0..len * 8 {
                 bytes[bit / 8] ^= 1 << (bit % 8);
@@ -251,6 +256,7 @@ mod tests {
         other[..32].copy_from_slice(&bytes[32..64]);
         other[32..64].copy_from_slice(&bytes[..32]);
         assert_ne!(key.fingerprint(&bytes), key.fingerprint(&other));
+
         other.copy_from_slice(&bytes);
         other[..8].copy_from_slice(&bytes[8..16]);
         other[8..16].copy_from_slice(&bytes[..8]);

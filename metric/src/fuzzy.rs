@@ -59,21 +59,26 @@ impl FuzzyQuery {
         if self.texts.is_empty() {
             return Some(1.0);
         }
+
         let folded = (!self.with_case).then(|| name.to_lowercase());
         let name = folded.as_deref().unwrap_or(name);
         let mut letters = Vec::new();
+
         let scores = self.texts.iter().filter_map(|(text, sought)| {
             if name.starts_with(text) {
                 return Some(1.0);
             }
+
             if letters.is_empty() {
                 letters.extend(name.chars().take(LETTERS_MAX));
             }
+
             let inside =
                 name.find(text.as_str()).filter(|_| self.likeness == Similarity::JaroWinkler);
             if let Some(at) = inside {
                 return Some(position_score(name, text, at));
             }
+
             let score = match self.likeness {
                 Similarity::Subsequence => subsequence(sought, &letters),
                 Similarity::JaroWinkler if self.least > 0.0 => jaro_winkler(sought, &letters),
@@ -107,6 +112,7 @@ fn fit_from(begin: usize, text: &[char], name: &[char]) -> Option<f64> {
     let len = name.len() as f64;
     let mut score = 0.0;
     let mut found = 0;
+
     // The end of the run before.
     let mut at = begin;
     let mut end = 0;
@@ -118,6 +124,7 @@ fn fit_from(begin: usize, text: &[char], name: &[char]) -> Option<f64> {
         at += run;
         end = at;
     }
+
     Some(score - (name.len() - end) as f64 / len / 2.0)
 }
 
@@ -127,6 +134,7 @@ fn jaro_winkler(one: &[char], other: &[char]) -> f64 {
     if one == other {
         return 1.0;
     }
+
     let reach = (one.len().max(other.len()) / 2).saturating_sub(1);
     let mut is_taken = vec![false; other.len()];
     let mut common = Vec::new();
@@ -138,9 +146,11 @@ fn jaro_winkler(one: &[char], other: &[char]) -> f64 {
             common.push(letter);
         }
     }
+
     if common.is_empty() {
         return 0.0;
     }
+
     let of_other = other.iter().zip(&is_taken).filter(|(_, is_taken)| **is_taken);
     let moved = common.iter().zip(of_other).filter(|(a, (b, _))| **a != *b).count();
     let count = common.len() as f64;
@@ -167,11 +177,13 @@ mod tests {
             (score("xyz", "http"), score("ptth", "http"), score("long", "lo")),
             (0.0, 0.0, 0.0)
         );
+
         // Two runs of two, one letter before them, one between, one after.
         let expected = (4.0 + 4.0 - 2.0 / 7.0 - 0.5 / 7.0) / 16.0 * INEXACT;
         assert!((score("abcd", "_ab_cd_") - expected).abs() < 1e-12);
         assert!(score("cpu", "node_cpu_seconds") > score("cpu", "container_pushes_up"));
         assert!(score("aé", "xaé") > 0.3, "letters, not bytes");
+
         // The best of several beginnings counts, and a long value takes no long time.
         assert!(score("ab", "a_ab") > score("ab", "a_xb"));
         assert!(score(&"a".repeat(500), &format!("b{}", "a".repeat(100_000))) > 0.9);

@@ -60,6 +60,7 @@ pub fn parse(text: &str) -> Result<i64, BadDuration> {
         "" => return Err(Fault::Invalid.of(text)),
         _ => {}
     }
+
     let mut total: u64 = 0;
     while !rest.is_empty() {
         let (part, after) = part_ns(rest).map_err(|fault| fault.of(text))?;
@@ -70,6 +71,7 @@ pub fn parse(text: &str) -> Result<i64, BadDuration> {
         }
         rest = after;
     }
+
     let signed =
         if negative { 0i64.checked_sub_unsigned(total) } else { i64::try_from(total).ok() };
     signed.ok_or_else(|| Fault::Invalid.of(text))
@@ -103,11 +105,13 @@ fn part_ns(text: &str) -> Result<(u64, &str), Fault> {
     if digits.is_empty() && fraction.is_empty() {
         return Err(Fault::Invalid);
     }
+
     let unit_end = after.find(|c: char| c == '.' || c.is_ascii_digit()).unwrap_or(after.len());
     let (unit, after) = after.split_at(unit_end);
     if unit.is_empty() {
         return Err(Fault::MissingUnit);
     }
+
     let ns = unit_ns(unit).ok_or_else(|| Fault::UnknownUnit(unit.into()))?;
     let sum = whole.checked_mul(ns).and_then(|whole| whole.checked_add(fraction_ns(fraction, ns)));
     let sum = sum.filter(|sum| *sum <= UNSIGNED_MAX).ok_or(Fault::Invalid)?;
@@ -134,6 +138,7 @@ fn fraction_ns(digits: &str, unit_ns: u64) -> u64 {
         value = longer;
         scale *= 10.0;
     }
+
     #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "less than a unit")]
     let ns = (value as f64 * (unit_ns as f64 / scale)) as u64;
     ns
@@ -150,6 +155,7 @@ pub(crate) fn write(f: &mut fmt::Formatter<'_>, ns: i64) -> fmt::Result {
     if ns < 0 {
         f.write_str("-")?;
     }
+
     let ns = ns.unsigned_abs();
     match ns {
         0 => f.write_str("0s"),

@@ -58,9 +58,11 @@ pub fn translate(pattern: &str, captures: Captures) -> Result<String, SyntaxErro
         names: BTreeSet::new(),
         may_end_posix: true,
     };
+
     while let Some(c) = translator.peek() {
         translator.item(c)?;
     }
+
     if translator.weights.len() > 1 {
         return reject("missing closing )", pattern);
     }
@@ -128,6 +130,7 @@ impl<'a> Translator<'a> {
         let start = self.rest;
         let mut weight = 1;
         let mut before = Preceding::Item;
+
         match c {
             '[' => self.class()?,
             '\\' => before = self.escape()?,
@@ -157,6 +160,7 @@ impl<'a> Translator<'a> {
                 }
             }
         }
+
         self.before = before;
         self.weigh(weight);
         Ok(())
@@ -190,10 +194,12 @@ impl<'a> Translator<'a> {
                 return reject("invalid nested repetition operator", self.since(first));
             }
         }
+
         let weight = self.weight.saturating_mul(most.max(1));
         if weight > REPEAT_MAX {
             return reject("invalid repeat count", operator);
         }
+
         self.weigh(weight);
         self.out.push_str(operator);
         self.before = Preceding::Repeat(start);
@@ -214,6 +220,7 @@ impl<'a> Translator<'a> {
         if least > most || most > REPEAT_MAX {
             return reject("invalid repeat count", self.since(start));
         }
+
         Ok(Some(most))
     }
 
@@ -221,6 +228,7 @@ impl<'a> Translator<'a> {
     fn open(&mut self) -> Result<(), SyntaxError> {
         let start = self.rest;
         self.take();
+
         let mut name = "";
         if self.take_text("?P<") || self.take_text("?<") {
             let Some((found, rest)) = self.rest.split_once('>') else {
@@ -234,6 +242,7 @@ impl<'a> Translator<'a> {
         } else if self.take_text("?") {
             return self.flags(start);
         }
+
         // In Go a name may begin with a digit, and may occur twice and then means the first group.
         // The `regex` crate rejects both.
         let is_named = !name.is_empty() && !name.starts_with(|c: char| c.is_ascii_digit());
@@ -244,6 +253,7 @@ impl<'a> Translator<'a> {
             }
             Captures::Keep => self.out.push('('),
         }
+
         self.weights.push(1);
         Ok(())
     }
@@ -254,6 +264,7 @@ impl<'a> Translator<'a> {
         let mut off = String::new();
         let mut is_off = false;
         let mut is_complete = true;
+
         while let Some(c) = self.take() {
             match c {
                 'i' | 'm' | 's' | 'U' => {
@@ -271,6 +282,7 @@ impl<'a> Translator<'a> {
                         self.out.extend(["(?", on.as_str(), minus, off.as_str()]);
                         self.out.push(c);
                     }
+
                     if c == ':' {
                         self.weights.push(1);
                     }
@@ -279,6 +291,7 @@ impl<'a> Translator<'a> {
                 _ => break,
             }
         }
+
         reject("invalid or unsupported Perl syntax", self.since(start))
     }
 }

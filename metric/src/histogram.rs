@@ -97,25 +97,30 @@ impl Histogram {
         if !is_custom && !(SCHEMA_MIN..=SCHEMA_MAX).contains(&self.schema) {
             return Err(HistogramError::Schema(self.schema));
         }
+
         let buckets = self.positive.len().saturating_add(self.negative.len());
         let largest = buckets.max(self.bounds.len());
         if largest > BUCKETS_MAX {
             return Err(HistogramError::Buckets(largest));
         }
+
         let ascends = |side: &Buckets| side.windows(2).all(|pair| pair[0].0 < pair[1].0);
         if !ascends(&self.positive) || !ascends(&self.negative) {
             return Err(HistogramError::Order);
         }
+
         if is_custom {
             self.check_custom()?;
         } else if !self.bounds.is_empty() {
             return Err(HistogramError::Order);
         }
+
         let counts = || self.positive.iter().chain(&self.negative).map(|(_, count)| *count);
         let is_bad = |count: &f64| count.is_nan() || *count < 0.0;
         if let Some(bad) = counts().chain([self.zero_count, self.count]).find(is_bad) {
             return Err(HistogramError::Count(bad));
         }
+
         Ok(())
     }
 
@@ -131,6 +136,7 @@ impl Histogram {
         } else {
             (found - self.count).abs() <= rounding
         };
+
         if is_whole {
             Ok(())
         } else {
@@ -142,6 +148,7 @@ impl Histogram {
         if self.zero_count != 0.0 || self.zero_threshold != 0.0 || !self.negative.is_empty() {
             return Err(HistogramError::Custom);
         }
+
         let are_bounds = self.bounds.iter().all(|bound| bound.is_finite())
             && self.bounds.windows(2).all(|pair| pair[0] < pair[1]);
         let last = i32::try_from(self.bounds.len()).unwrap_or(i32::MAX);
@@ -161,6 +168,7 @@ impl Histogram {
         let is_integral = counts.chain([self.zero_count, self.count]).all(is_integer);
         out.push(self.reset_hint as u8 | u8::from(is_integral) << 2);
         out.push(self.schema.cast_unsigned());
+
         let count = |out: &mut Vec<u8>, count: f64| {
             if is_integral {
                 #[allow(
@@ -173,10 +181,12 @@ impl Histogram {
                 out.extend_from_slice(&count.to_le_bytes());
             }
         };
+
         out.extend_from_slice(&self.zero_threshold.to_le_bytes());
         out.extend_from_slice(&self.sum.to_le_bytes());
         count(out, self.zero_count);
         count(out, self.count);
+
         for side in [&self.positive, &self.negative] {
             write_varint(out, side.len() as u64);
             let mut before = 0;
@@ -187,6 +197,7 @@ impl Histogram {
                 count(out, *of_bucket);
             }
         }
+
         write_varint(out, self.bounds.len() as u64);
         self.bounds.iter().for_each(|bound| out.extend_from_slice(&bound.to_le_bytes()));
     }
@@ -217,6 +228,7 @@ impl Histogram {
     fn read(bytes: &mut &[u8]) -> Option<Self> {
         let (&[flags, schema], rest) = bytes.split_first_chunk()?;
         *bytes = rest;
+
         let is_integral = flags & 4 != 0;
         let reset_hint = match flags & !4 {
             0 => ResetHint::Unknown,
@@ -225,6 +237,7 @@ impl Histogram {
             3 => ResetHint::Gauge,
             _ => return None,
         };
+
         let count = |bytes: &mut &[u8]| {
             if is_integral {
                 read_varint(bytes).ok().map(|count| count as f64)
@@ -232,10 +245,12 @@ impl Histogram {
                 float(bytes)
             }
         };
+
         let zero_threshold = float(bytes)?;
         let sum = float(bytes)?;
         let zero_count = count(bytes)?;
         let all = count(bytes)?;
+
         let mut side = || {
             let len = length(bytes)?;
             let mut buckets = Vec::with_capacity(len);
@@ -246,11 +261,14 @@ impl Histogram {
                 before = before.checked_add(step)?;
                 buckets.push((i32::try_from(before).ok()?, count(bytes)?));
             }
+
             Some(buckets)
         };
+
         let positive = side()?;
         let negative = side()?;
         let bounds = (0..length(bytes)?).map(|_| float(bytes)).collect::<Option<_>>()?;
+
         Some(Self {
             schema: schema.cast_signed(),
             reset_hint,
@@ -318,6 +336,7 @@ mod tests {
             bounds: vec![-1.0, 0.5],
             ..Histogram::default()
         };
+
         for histogram in [latencies(), fractions, custom, Histogram::default()] {
             assert_eq!(again(&histogram), Ok(histogram));
         }
@@ -332,6 +351,7 @@ mod tests {
             again(&histogram).unwrap_err()
         };
         assert_eq!(wrong(|h| h.schema = 9), Schema(9));
+
         let few = Histogram { count: 18.0, ..latencies() };
         assert_eq!(few.check_count(), Err(Sum { buckets: 17.0, count: 18.0 }));
         assert_eq!(again(&few), Ok(few), "a query may have made it");
@@ -339,10 +359,12 @@ mod tests {
         assert_eq!(wrong(|h| h.zero_count = -1.0), Count(-1.0));
         assert_eq!(wrong(|h| h.schema = SCHEMA_CUSTOM), Custom);
         assert_eq!(wrong(|h| h.bounds.push(1.0)), Order);
+
         let mut nan = latencies();
         nan.sum = f64::NAN;
         nan.count = 18.0;
         assert!(again(&nan).is_ok(), "one observation is NaN");
+
         for cut in 0..20 {
             let mut bytes = Vec::new();
             latencies().encode(&mut bytes);

@@ -78,6 +78,7 @@ impl LabelLimits {
         if *self == Self::default() {
             return Ok(());
         }
+
         let mut count = 0;
         for (name, value) in iter_canonical(canonical) {
             count += 1;
@@ -89,6 +90,7 @@ impl LabelLimits {
                 return Err(LabelError::LiteralTooLong { name_bytes, value_bytes, max });
             }
         }
+
         if count > self.count {
             return Err(LabelError::TooMany { count, max: self.count });
         }
@@ -120,13 +122,16 @@ impl Labels {
         if bytes.is_ascii() && is_canonical_ascii(bytes) {
             return Ok(Self::from_canonical(bytes));
         }
+
         let mut builder = LabelsBuilder::default();
         let mut rest = bytes;
         let mut index = 0;
+
         while !rest.is_empty() {
             if index == LABELS_PER_SERIES_MAX {
                 return Err(LabelError::TooMany { count: index + 1, max: LABELS_PER_SERIES_MAX });
             }
+
             let (name, value) = read_label(&mut rest)?;
             let name = std::str::from_utf8(name).map_err(|_| LabelError::NotUtf8)?;
             let value = std::str::from_utf8(value).map_err(|_| LabelError::NotUtf8)?;
@@ -134,9 +139,11 @@ impl Labels {
             if value.is_empty() && !name.is_empty() {
                 continue;
             }
+
             check_label(index, name, value)?;
             builder.pairs.push((name.to_owned(), value.to_owned()));
         }
+
         builder.finish_checked()
     }
 
@@ -198,6 +205,7 @@ impl Labels {
             }
             begin = end;
         }
+
         out.extend_from_slice(&self.0[kept_from..]);
         Self(out.into())
     }
@@ -247,6 +255,7 @@ pub fn equal_labels_len(a: &[u8], b: &[u8]) -> usize {
         }
         at += len;
     }
+
     at
 }
 
@@ -263,11 +272,13 @@ pub fn equal_bytes_len(a: &[u8], b: &[u8]) -> usize {
     let (Some(last_a), Some(last_b)) = (a.last_chunk(), b.last_chunk()) else {
         return a.iter().zip(b).take_while(|(a, b)| a == b).count();
     };
+
     for (at, (a, b)) in a.as_chunks().0.iter().zip(b.as_chunks().0).enumerate() {
         if a != b {
             return 16 * at + first_difference(a, b);
         }
     }
+
     len - 16 + first_difference(last_a, last_b)
 }
 
@@ -374,6 +385,7 @@ impl<'a> Iterator for LabelsIter<'a> {
             self.text = after;
             return Some((&label[4..4 + name.len()], &label[label.len() - value.len()..]));
         }
+
         let field = fields(self.rest).next()?;
         self.rest = &self.rest[field.bytes.len()..];
         self.text = "";
@@ -423,6 +435,7 @@ impl LabelsBuilder {
                 max: LABELS_PER_SERIES_MAX,
             });
         }
+
         self.pairs.sort_by(|a, b| a.0.cmp(&b.0));
         if let Some(two) = self.pairs.windows(2).find(|two| two[0].0 == two[1].0) {
             let labels: Vec<_> = self.pairs.iter().map(|(n, v)| format!("{n}: {v}")).collect();
@@ -431,6 +444,7 @@ impl LabelsBuilder {
                 labels: labels.join(", "),
             });
         }
+
         let labels = self.encode();
         if labels.0.len() > LABEL_BLOCK_BYTES_MAX {
             return Err(LabelError::BlockTooLong { bytes: labels.0.len() });
@@ -472,12 +486,14 @@ fn is_canonical_ascii(mut rest: &[u8]) -> bool {
         rest = after;
         count += 1;
     }
+
     rest.is_empty() && count > 0 && count <= LABELS_PER_SERIES_MAX
 }
 
 fn is_canonical_text(mut rest: &[u8]) -> bool {
     let mut previous: &[u8] = &[];
     let mut count = 0;
+
     while !rest.is_empty() {
         let before = rest;
         let Ok((name, value)) = read_label(&mut rest) else { return false };
@@ -486,15 +502,18 @@ fn is_canonical_text(mut rest: &[u8]) -> bool {
         let ordered = previous < name && !value.is_empty();
         let short = name.len() <= LABEL_LITERAL_BYTES_MAX && value.len() <= LABEL_LITERAL_BYTES_MAX;
         let utf8 = std::str::from_utf8(name).is_ok() && std::str::from_utf8(value).is_ok();
+
         // A field of the shortest length that does not begin with the name's tag has name and value
         // swapped.
         let name_first = before.get(1 + varint_len(inner)) == Some(&0x0a);
         if !(shortest && ordered && short && utf8 && name_first) {
             return false;
         }
+
         previous = name;
         count += 1;
     }
+
     count > 0 && count <= LABELS_PER_SERIES_MAX
 }
 
@@ -513,6 +532,7 @@ fn check_label(index: usize, name: &str, value: &str) -> Result<(), LabelError> 
             max: LABEL_LITERAL_BYTES_MAX,
         });
     }
+
     Ok(())
 }
 
@@ -536,6 +556,7 @@ fn write_field(out: &mut Vec<u8>, name: &[u8], value: &[u8]) {
         out.extend_from_slice(value);
         return;
     }
+
     out.push(0x0a);
     write_varint(out, inner as u64);
     out.push(0x0a);
@@ -554,10 +575,12 @@ pub fn read_label<'a>(rest: &mut &'a [u8]) -> Result<(&'a [u8], &'a [u8]), Label
     if rest.first() != Some(&0x0a) {
         return Err(LabelError::Malformed("expected a label field"));
     }
+
     *rest = &rest[1..];
     let mut inner = take(rest)?;
     let mut name: &[u8] = &[];
     let mut value: &[u8] = &[];
+
     while !inner.is_empty() {
         let tag = read_varint(&mut inner)?;
         match (tag >> 3, tag & 7) {
@@ -571,6 +594,7 @@ pub fn read_label<'a>(rest: &mut &'a [u8]) -> Result<(&'a [u8], &'a [u8]), Label
             _ => return Err(LabelError::Malformed("unknown wire type")),
         }
     }
+
     Ok((name, value))
 }
 
@@ -603,6 +627,7 @@ pub fn read_varint(rest: &mut &[u8]) -> Result<u64, LabelError> {
         *rest = after;
         return Ok(u64::from(*byte));
     }
+
     let mut value = 0u64;
     for (i, &byte) in rest.iter().take(10).enumerate() {
         if i == 9 && byte > 1 {
@@ -614,6 +639,7 @@ pub fn read_varint(rest: &mut &[u8]) -> Result<u64, LabelError> {
             return Ok(value);
         }
     }
+
     Err(LabelError::Malformed("unterminated varint"))
 }
 

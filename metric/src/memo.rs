@@ -145,6 +145,7 @@ impl<V> Memo<V> {
         if let Some(at) = self.young.find(hash, name) {
             return Ok(at);
         }
+
         let old = self.old.find(hash, name).map(|at| &mut self.old.known[at]);
         let kept = old.and_then(|known| Some((known.value.take()?, known.owned)));
         let (value, owned) = kept.map_or_else(make, Ok)?;
@@ -174,6 +175,7 @@ mod tests {
             assert_eq!(used, Ok(&7));
             assert!(memo.len() < 2000, "{} names", memo.len());
         }
+
         assert_eq!(made, 1);
         assert_eq!(memo.get(b"bad", || Err("why")), Err("why"));
         assert_eq!(memo.get::<()>(b"bad", || Ok((1, 0))), Ok(&1));

@@ -15,10 +15,12 @@ pub fn murmur3_32(seed: u32, bytes: &[u8]) -> u32 {
         hash ^= scramble(u32::from_le_bytes(*word));
         hash = hash.rotate_left(13).wrapping_mul(5).wrapping_add(0xe654_6b64);
     }
+
     let mut last = 0u32;
     for (i, byte) in tail.iter().enumerate() {
         last |= u32::from(*byte) << (8 * i);
     }
+
     if !tail.is_empty() {
         hash ^= scramble(last);
     }

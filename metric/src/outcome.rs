@@ -116,6 +116,7 @@ impl AddAssign for WriteOutcome {
         if other.bad.last.is_some() {
             self.bad_timestamp = other.bad_timestamp;
         }
+
         self.bad += other.bad;
         self.malformed = self.malformed.saturating_add(other.malformed);
         self.retryable += other.retryable;
@@ -132,12 +133,14 @@ mod tests {
     fn parts_add_up_and_the_last_reason_of_each_class_stays() {
         let mut whole = WriteOutcome { accepted: 5, ..WriteOutcome::default() };
         whole.bad.add(2, "too far in the past");
+
         let mut part = WriteOutcome { accepted: 3, ..WriteOutcome::default() };
         part.exhausted.add(1, "full");
         whole += part;
         assert_eq!((whole.accepted, whole.bad.count, whole.exhausted.count), (8, 2, 1));
         assert_eq!(whole.bad.last.as_deref(), Some("too far in the past"));
         assert_eq!(whole.exhausted.last.as_deref(), Some("full"));
+
         let mut later = WriteOutcome::default();
         later.bad.add(1, "no tags");
         whole += later;

@@ -61,9 +61,11 @@ fn write_in_units(f: &mut fmt::Formatter<'_>, ns: i64) -> fmt::Result {
         (1_000, "us"),
         (1, "ns"),
     ];
+
     if ns <= 0 {
         return f.write_str("0s");
     }
+
     let mut rest = ns;
     for (unit, name) in UNITS {
         if rest >= unit {
@@ -71,6 +73,7 @@ fn write_in_units(f: &mut fmt::Formatter<'_>, ns: i64) -> fmt::Result {
             rest %= unit;
         }
     }
+
     Ok(())
 }
 

@@ -46,10 +46,12 @@ pub fn parse_ms(text: &str) -> Result<i64, BadDuration> {
         "" => return Err(BadDuration::Empty),
         _ => {}
     }
+
     let malformed = || BadDuration::Malformed { text: text.to_owned() };
     let mut rest = text;
     let mut total = 0i64;
     let mut units = &UNITS[..];
+
     while !rest.is_empty() {
         let (digits, after) = split_where(rest, |c| !c.is_ascii_digit());
         let value: u64 = digits.parse().map_err(|_| malformed())?;
@@ -58,6 +60,7 @@ pub fn parse_ms(text: &str) -> Result<i64, BadDuration> {
         if unit.is_empty() {
             return Err(malformed());
         }
+
         let mut shorter = units.iter();
         let Some((_, unit_ms)) = shorter.find(|(name, _)| *name == unit) else {
             return Err(if UNITS.iter().any(|(name, _)| *name == unit) {
@@ -66,6 +69,7 @@ pub fn parse_ms(text: &str) -> Result<i64, BadDuration> {
                 BadDuration::UnknownUnit { unit: unit.to_owned(), text: text.to_owned() }
             });
         };
+
         units = shorter.as_slice();
         total = value
             .checked_mul(*unit_ms)
@@ -73,6 +77,7 @@ pub fn parse_ms(text: &str) -> Result<i64, BadDuration> {
             .filter(|total| *total <= MS_MAX)
             .ok_or(BadDuration::OutOfRange)?;
     }
+
     Ok(total)
 }
 
@@ -91,6 +96,7 @@ pub fn write_ms(f: &mut fmt::Formatter<'_>, ms: i64) -> fmt::Result {
     if rest == 0 {
         return f.write_str("0s");
     }
+
     for (unit, unit_ms) in UNITS {
         let count = rest / unit_ms;
         let left = rest % unit_ms;
@@ -98,11 +104,13 @@ pub fn write_ms(f: &mut fmt::Formatter<'_>, ms: i64) -> fmt::Result {
         if matches!(unit, "y" | "w") && left > 0 {
             continue;
         }
+
         if count > 0 {
             write!(f, "{count}{unit}")?;
             rest = left;
         }
     }
+
     Ok(())
 }
 

@@ -48,6 +48,7 @@ pub fn quote_as_time(text: &str) -> String {
             _ => push_hex(&mut out, "\\x", 2, u32::from(byte)),
         }
     }
+
     out.push('"');
     out
 }

@@ -215,6 +215,7 @@ impl Samples {
         if details.is_none() {
             return;
         }
+
         let position = u32::try_from(self.all.len() - 1).expect("a request's samples are bounded");
         match self.extras.last_mut().filter(|placed| placed.position == position) {
             Some(placed) => placed.extra.details = details,
@@ -231,6 +232,7 @@ impl Samples {
         if !self.all.iter().fold(false, |any, one| any | (one.timestamp <= last)) {
             return;
         }
+
         let mut extras = Vec::new();
         for (position, (sample, extra)) in (0..).zip(self.iter()) {
             let mut extra = extra.copied().unwrap_or_default();
@@ -240,6 +242,7 @@ impl Samples {
             extras
                 .extend((extra != Extra::default()).then_some(PositionedExtra { position, extra }));
         }
+
         self.extras = extras;
     }
 
@@ -379,6 +382,7 @@ impl<'a> Iterator for Iter<'a> {
             extra = Some(&placed.extra);
             self.extras = rest;
         }
+
         self.position += 1;
         Some((sample, extra))
     }

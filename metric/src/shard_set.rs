@@ -101,9 +101,11 @@ mod tests {
             assert_eq!((set.of(), set.len() as usize), (of, shards.len()));
             assert_eq!(set.is_empty(), shards.is_empty());
             assert_eq!(set.is_all(), set == ShardSet::all(of));
+
             for hash in [0, of - 1, of, u32::MAX] {
                 assert_eq!(set.contains_hash(hash), shards.contains(&(hash % of)));
             }
+
             assert!(!set.contains(of) && !set.contains(u32::MAX));
         }
     }

@@ -60,6 +60,7 @@ pub fn export<R: Read>(
         blocks::check_unused(dir)?;
         return blocks::write(Stream::new(&mut request("chunks")?, progress), dir);
     }
+
     let mut output = Output::create(path)?;
     let counts = if format == ExportFormat::JsonLines {
         copy_lines(Stream::new(&mut request("jsonl")?, progress), &mut output)?
@@ -103,6 +104,7 @@ fn copy_lines(mut stream: Stream<'_>, output: &mut Output) -> Result<ExportCount
         samples += 1 + memchr::memchr_iter(b',', &line[times_at..]).count() as u64;
         output.write(line)?;
     }
+
     Ok(ExportCounts { series: series.count(), samples, ..ExportCounts::default() })
 }
 

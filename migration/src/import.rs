@@ -102,10 +102,12 @@ impl Import<'_> {
             let read = resumed.counts.read;
             observer.note(&format!("resuming an interrupted import after {read} samples"));
         }
+
         // The next request is encoded while the node stores one. Only one is in flight, so that
         // later samples overwrite earlier ones.
         let (requests, bodies) = sync_channel::<(Vec<u8>, u64)>(1);
         let (acknowledge, responses) = sync_channel(1);
+
         std::thread::scope(|scope| {
             scope.spawn(move || {
                 for (body, samples) in bodies {
@@ -113,6 +115,7 @@ impl Import<'_> {
                     let _ = acknowledge.send((target.write(&body, samples), body));
                 }
             });
+
             let link = writer::Link { requests, responses };
             let mut writer =
                 Writer::new(selection, (target, is_forced), link, checkpoint, observer);
@@ -158,6 +161,7 @@ fn selected_parts(
             selected.push(SelectedPart { index, part, size_before, size_of_all: 0 });
         }
     }
+
     selected.iter_mut().for_each(|part| part.size_of_all = size);
     Ok(selected)
 }

@@ -65,6 +65,7 @@ impl M3Source {
         };
         let (up, root) = roots.find(is_root).unwrap_or((0, &whole));
         let mut found = BTreeSet::new();
+
         for area in AREAS {
             let names = list(&root.join(area))?.into_iter().map(|entry| entry.name);
             found.extend(
@@ -73,8 +74,10 @@ impl M3Source {
                 }),
             );
         }
+
         let own = whole.file_name().and_then(|name| name.to_str()).filter(|_| up == 2);
         let all = found.iter().map(String::as_str).collect::<Vec<_>>().join(", ");
+
         let namespace = match namespace.or(own) {
             _ if found.is_empty() => Err(format!(
                 "it has no file sets of M3DB. Name the directory that has {FLUSHED}/NAMESPACE/SHARD \
@@ -124,6 +127,7 @@ impl M3Source {
             let last = last.entry(start_ns).or_insert(number);
             *last = number.max(*last);
         }
+
         let volume = |(start_ns, number)| Volume { start_ns, area, shard, number };
         // The commit log has what an incomplete snapshot would have, and is reported by itself.
         for (start_ns, number) in begun.into_iter().filter(|_| area == FLUSHED) {
@@ -134,6 +138,7 @@ impl M3Source {
                 ));
             }
         }
+
         Ok(complete.into_iter().map(volume).collect())
     }
 
@@ -177,6 +182,7 @@ impl M3Source {
                 oldest_ns = oldest_ns.min(time_ns);
             }
         };
+
         let dir = self.root.join(COMMIT_LOGS);
         for entry in list(&dir)?.iter().filter(|entry| entry.name.starts_with("commitlog-")) {
             let file = OpenFile::new(&dir.join(&entry.name));
@@ -187,6 +193,7 @@ impl M3Source {
                 _ => {}
             }
         }
+
         if count > 0 {
             sink.warn(&format!(
                 "recent samples are only in the commit log, which is not imported: up to {count}, from {} \
@@ -230,12 +237,15 @@ impl Source for M3Source {
                 all.extend(self.last_volumes((area, shard), sink)?);
             }
         }
+
         all.sort();
         self.volumes.clear();
+
         let mut parts = Vec::new();
         let mut stored = Stored::default();
         let first_ms = *selection.times_ms.start();
         let last_ms = *selection.times_ms.end();
+
         for volume in all.iter().filter(|volume| Timestamp(volume.start_ns).to_ms() <= last_ms) {
             let name = self.name(volume);
             let (set, _, data) = match self.open_set(volume) {
@@ -248,6 +258,7 @@ impl Source for M3Source {
             };
             let end_ns = set.info.start_ns.saturating_add(set.info.length_ns);
             let mut is_superseded = false;
+
             if volume.area == FLUSHED {
                 stored.flushed_ns.insert(set.info.start_ns, end_ns);
             } else {
@@ -257,6 +268,7 @@ impl Source for M3Source {
                     all.binary_search_by_key(&flushed, |v| (v.start_ns, v.area, v.shard));
                 is_superseded = is_flushed.is_ok() && set.info.snapshot_ns < end_ns;
             }
+
             if set.info.series != 0 && !is_superseded && first_ms <= *set.times_ms().end() {
                 let version = Some(format!("{:08x}-{}", set.checkpoint, data.bytes));
                 parts.push(Part {
@@ -268,6 +280,7 @@ impl Source for M3Source {
                 self.volumes.push(volume.clone());
             }
         }
+
         self.warn_of_commit_log(&stored, selection, sink)?;
         Ok(parts)
     }

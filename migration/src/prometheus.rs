@@ -52,11 +52,13 @@ impl PrometheusSource {
         if has(&entries, meta::FILE) {
             return Ok(vec![self.dir.clone()]);
         }
+
         let blocks = entries.iter().filter(|entry| meta::is_ulid(&entry.name));
         let blocks: Vec<_> = blocks.map(|entry| self.dir.join(&entry.name)).collect();
         if !blocks.is_empty() {
             return Ok(blocks);
         }
+
         let has_blocks = |dir: &PathBuf| {
             list(dir).is_ok_and(|entries| entries.iter().any(|entry| meta::is_ulid(&entry.name)))
         };
@@ -138,6 +140,7 @@ fn open_blocks(dirs: Vec<PathBuf>, sink: &mut dyn Sink) -> Result<Vec<Block>, Mi
     let mut marked = Vec::new();
     let mut incomplete = Vec::new();
     let mut downsampled = Vec::new();
+
     for dir in dirs {
         let entries = list(&dir)?;
         if has(&entries, DELETION_MARK) {
@@ -155,6 +158,7 @@ fn open_blocks(dirs: Vec<PathBuf>, sink: &mut dyn Sink) -> Result<Vec<Block>, Mi
             }
         }
     }
+
     for (dirs, what) in [
         (marked, "marked for deletion"),
         (incomplete, "without meta.json, as after an interrupted upload or copy"),
@@ -170,6 +174,7 @@ fn open_blocks(dirs: Vec<PathBuf>, sink: &mut dyn Sink) -> Result<Vec<Block>, Mi
             )),
         }
     }
+
     Ok(blocks)
 }
 
@@ -183,6 +188,7 @@ fn without_replaced(mut blocks: Vec<Block>) -> Vec<Block> {
             by_origin.entry(origin).or_default().push(meta);
         }
     }
+
     let is_replaced = |meta: &meta::Meta| {
         let origins = [&meta.ulid].into_iter().chain(meta.sources.first());
         origins.filter_map(|ulid| by_origin.get(ulid)).flatten().any(|other| other.replaces(meta))

@@ -95,6 +95,7 @@ impl RemoteReadSource {
                 "its URL has credentials; set M3RING_SOURCE_USER and M3RING_SOURCE_PASSWORD instead",
             ));
         }
+
         let root = options.url.trim_end_matches('/');
         let urls = match uri.path().trim_end_matches('/') {
             path if path.ends_with("/read") || uri.query().is_some() => vec![root.to_owned()],
@@ -105,15 +106,18 @@ impl RemoteReadSource {
         for (name, value) in HEADERS {
             headers.insert(name, HeaderValue::from_static(value));
         }
+
         for (name, value) in &options.headers {
             let invalid =
                 || unsuitable(&format!("the header {name:?} has an invalid name or value"));
             let name = HeaderName::try_from(name).map_err(|_| invalid())?;
             headers.insert(name, HeaderValue::try_from(value).map_err(|_| invalid())?);
         }
+
         if options.step_ms < RANGE_MS_MIN {
             return Err(unsuitable("--step should be 1s or more"));
         }
+
         let range_ms = options.step_ms;
         let parts = Vec::new();
         Ok(Self {
@@ -148,6 +152,7 @@ impl RemoteReadSource {
         loop {
             let end = end.min(start.saturating_add(self.range_ms));
             let mut reader = ResponseReader::new(sink, start..end);
+
             // The end is the first time that is not wanted, since M3 excludes it.
             let query = Query { start_ms: start, end_ms: end, matchers: matchers.to_vec() };
             let Failure { cause, why } = match self.request(query, &mut reader) {
@@ -161,11 +166,13 @@ impl RemoteReadSource {
                 Err(ReadError::Sink(error)) => return Err(error),
                 Err(ReadError::Server(failure)) => failure,
             };
+
             if reader.has_passed {
                 sink.warn(
                     "a response broke off; what is read again is counted again, but stored once",
                 );
             }
+
             let half_ms = (end - start + 1) / 2;
             let advice = match cause {
                 Cause::TooLarge if end - start > RANGE_MS_MIN => {
@@ -201,6 +208,7 @@ impl RemoteReadSource {
                 Cause::UnknownPath => ". Name the URL of its remote read endpoint".to_owned(),
                 Cause::UnusableStream | Cause::Permanent => String::new(),
             };
+
             let url = &self.options.url;
             let range = name(&(start..end));
             return Err(MigrationError::Request(format!(
@@ -225,6 +233,7 @@ impl RemoteReadSource {
             let why = format!("it responds with {kind}");
             return Err(Failure::new(Cause::UnknownPath, why).into());
         }
+
         self.urls.truncate(1);
         if let Some(limited) = header("m3-results-limited") {
             let cause = if limited.contains("limit") { Cause::TooLarge } else { Cause::Transient };
@@ -237,6 +246,7 @@ impl RemoteReadSource {
             let why = "its stream has no length, so a cut would go unnoticed";
             return Err(Failure::new(Cause::UnusableStream, why).into());
         }
+
         reader.keeps_reset_hints = head.headers.keys().any(|name| name.as_str().starts_with("m3-"));
         reader.read_stream(body.into_reader())
     }
@@ -247,11 +257,13 @@ impl RemoteReadSource {
         let mut request =
             request.map_err(|error| Failure::new(Cause::Permanent, error.to_string()))?;
         *request.headers_mut() = self.headers.clone();
+
         let response = self.agent.run(request).map_err(|error| Failure::of_request(&error))?;
         let status = response.status();
         if status.is_success() {
             return Ok(response);
         }
+
         let mut text = Vec::new();
         // The status says enough if the text breaks off.
         let _ = response.into_body().into_reader().take(ERROR_BYTES_MAX).read_to_end(&mut text);
@@ -279,6 +291,7 @@ impl Source for RemoteReadSource {
                     .to_owned(),
             );
         }
+
         let steps = start.div_euclid(step_ms)..=(end - 1).div_euclid(step_ms);
         if steps.end() - steps.start() >= PARTS_MAX {
             return unsuitable(format!(
@@ -286,8 +299,10 @@ impl Source for RemoteReadSource {
                 Span::from_ms(step_ms)
             ));
         }
+
         let range = |step: i64| start.max(step * step_ms)..end.min((step + 1) * step_ms);
         self.parts = steps.map(range).filter(|range| !range.is_empty()).collect();
+
         let version = self.version();
         let part = |range: &Range<i64>| Part {
             name: name(range),
@@ -315,6 +330,7 @@ impl Source for RemoteReadSource {
                 sink.progress(read_ms / selectors.len() as u64);
             }
         }
+
         Ok(())
     }
 }

@@ -38,6 +38,7 @@ impl TextSource {
         let name = self.name.clone();
         let ReadError { kind, unit, number, offset, is_decoded, is_unfinished, why } = error;
         let counted = if *is_decoded { " (the offset is in the decoded text)" } else { "" };
+
         let advice = match (other_kind, kind) {
             (Some(other), _) => {
                 format!("\n  The text looks like {other}: use m3ring import {other}")
@@ -58,6 +59,7 @@ impl TextSource {
         let mut buffer = vec![0; READ_BYTES];
         let mut size = 0;
         let mut is_empty = true;
+
         loop {
             let state = match reader.read(&mut rows) {
                 Ok(state) => state,
@@ -69,6 +71,7 @@ impl TextSource {
                     _ => return Err(self.invalid(&error, reader.other_kind())),
                 },
             };
+
             if rows.is_full() || state == State::End {
                 rows.take_notes()
                     .iter()
@@ -80,6 +83,7 @@ impl TextSource {
                 rows.clear();
                 sink.progress(size);
             }
+
             match state {
                 State::More => {}
                 State::NeedsInput => match input.read(&mut buffer) {
@@ -94,11 +98,13 @@ impl TextSource {
                 State::End => break,
             }
         }
+
         // A pipe whose writer has failed is empty, and the shell reports only our exit code.
         if reader.is_empty() {
             let why = "it is empty: check the command that wrote it".to_owned();
             return Err(MigrationError::Unsuitable { name: self.name.clone(), why });
         }
+
         if is_empty {
             sink.warn(&format!("{} has no samples", self.name));
         }
@@ -115,6 +121,7 @@ impl Source for TextSource {
             let why = "this is a directory: name one file, or - for standard input".to_owned();
             return Err(MigrationError::Unsuitable { name, why });
         }
+
         // A pipe has other bytes each time.
         let file = found.filter(|found| found.is_file());
         let size = file.as_ref().map_or(0, |file| file.len());

@@ -67,6 +67,7 @@ impl WhisperSource {
         let tagged = stem.split_once(&format!("{TAGGED}/"));
         let tagged = tagged.filter(|(above, _)| above.is_empty() || above.ends_with('/'));
         let is_hash = |text: &str| text.len() == 64 && text.bytes().all(|b| b.is_ascii_hexdigit());
+
         // A slash in the value of a tag makes a directory.
         let name = match tagged.and_then(|(_, below)| below.splitn(3, '/').nth(2)) {
             Some(name) if name.contains(';') => name.replace("_DOT_", "."),
@@ -97,6 +98,7 @@ impl Walk<'_> {
     fn add(&mut self, within: &str) -> Result<(), MigrationError> {
         let dir = self.source.root.join(within);
         let entries = blocking::list_dir(&dir).map_err(io_error("list", &dir))?;
+
         for entry in entries.iter().filter(|entry| !entry.name.starts_with('.')) {
             let name = format!("{within}{}", entry.name);
             let path = dir.join(&entry.name);
@@ -110,6 +112,7 @@ impl Walk<'_> {
                 found => found.map_err(io_error("open", &path))?,
             };
             let id = (found.dev(), found.ino());
+
             if found.is_dir() && !self.above.contains(&id) {
                 self.above.push(id);
                 self.add(&format!("{name}/"))?;
@@ -123,6 +126,7 @@ impl Walk<'_> {
                 {
                     continue;
                 }
+
                 // Other options can make another series of the same file.
                 let series = labels.map_or(0, |labels| crc32c::crc32c(labels.as_bytes()));
                 let size = found.len();
@@ -132,6 +136,7 @@ impl Walk<'_> {
                 self.parts.push(Part { name, version, size, times_ms: None });
             }
         }
+
         Ok(())
     }
 }
@@ -159,6 +164,7 @@ impl Source for WhisperSource {
             let name = self.root.display().to_string();
             return Err(MigrationError::Unsuitable { name, why: why.to_owned() });
         }
+
         let parts = walk.parts;
         self.files = parts.iter().map(|part| part.name.clone()).collect();
         Ok(parts)
@@ -177,6 +183,7 @@ impl Source for WhisperSource {
         if file.ends_with(".gz") {
             bytes = gunzip(&name, &bytes)?;
         }
+
         let points = whisper_points(&name, &bytes, self.options.now_s)?;
         if let Some((step_s, node_ms)) = file::step_s(&bytes).zip(self.step_ms)
             && 1000 * step_s != node_ms
@@ -189,6 +196,7 @@ impl Source for WhisperSource {
                 Span::from_ms(node_ms)
             ));
         }
+
         drop(bytes);
         match self.labels(file) {
             Ok(labels) if !points.is_empty() => {
@@ -233,6 +241,7 @@ fn gunzip(name: &str, compressed: &[u8]) -> Result<Vec<u8>, MigrationError> {
     let mut bytes = Vec::new();
     let decoder = flate2::bufread::MultiGzDecoder::new(&mut rest);
     let read = decoder.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes);
+
     match read {
         Ok(len) if len as u64 <= FILE_BYTES_MAX => Ok(bytes),
         Ok(_) => {

@@ -40,6 +40,7 @@ pub fn agent(tls: Option<Client>, proxy: Option<Proxy>, silence_max: Duration) -
         .tls_config(built_in.build())
         .proxy(proxy)
         .build();
+
     let Some(client) = tls else { return config.new_agent() };
     let connector = ().chain(ConnectProxyConnector::default()).chain(TcpConnector::default());
     Agent::with_parts(config, connector.chain(TlsConnector(client)), DefaultResolver::default())

@@ -70,6 +70,7 @@ impl Bucket {
         let endpoint = settings.endpoint("s3");
         let region = settings.region();
         let at = |url| rusty_s3::Bucket::new(url, style, name.to_owned(), region).ok();
+
         let Some(actions) = endpoint.parse().ok().and_then(at) else {
             return Err(AwsConfigError::BadBucketUrl {
                 endpoint: endpoint.to_string(),
@@ -77,6 +78,7 @@ impl Bucket {
             }
             .into());
         };
+
         Ok(Self {
             agent: settings.agent(actions.base_url().as_str())?,
             credentials: Provider::new(&settings)?,
@@ -130,11 +132,13 @@ impl Bucket {
         if failure.cause == FailureCause::Expired && self.credentials.replace(used) {
             return Failure::transient(&"the session has expired");
         }
+
         if failure.code == "AccessDenied" && failure.cause == FailureCause::Other {
             failure
                 .why
                 .push_str(". The key needs permission to list, read, write and delete there");
         }
+
         let codes = ["AccessDenied", "InvalidAccessKeyId", "SignatureDoesNotMatch"];
         if failure.cause == FailureCause::Expired || codes.contains(&failure.code.as_str()) {
             failure.why.push_str(&format!(" (credentials from {})", self.credentials.source()));
@@ -150,6 +154,7 @@ impl Bucket {
         let mut found = Vec::new();
         let mut next = None::<String>;
         let mut tokens = BTreeSet::new();
+
         loop {
             let sign = |credentials: Option<&Credentials>| {
                 let mut action = self.actions.list_objects_v2(credentials);
@@ -158,6 +163,7 @@ impl Bucket {
                 next.iter().for_each(|token| action.with_continuation_token(token.as_str()));
                 Signed::new(&action)
             };
+
             let read = |response| {
                 ListObjectsV2::parse_response(&text_of(response)?).map_err(|error| {
                     Failure::permanent(&format!(
@@ -171,6 +177,7 @@ impl Bucket {
                 Some(ListObjectsContent { key, ..object })
             }));
             next = page.next_continuation_token;
+
             let Some(token) = &next else { return Ok(found) };
             if !tokens.insert(token.clone()) {
                 let why = "the storage repeats a page of the listing";
@@ -182,6 +189,7 @@ impl Bucket {
     pub fn get(&self, name: &str, bytes_max: u64) -> Result<Vec<u8>, RequestError> {
         let key = self.key(name);
         let wanted = format!("read {}", self.address(name));
+
         let read = |mut response: Response<Body>| {
             let bytes = response.body_mut().with_config().limit(bytes_max).read_to_vec();
             bytes.map_err(|error| match error {
@@ -224,6 +232,7 @@ impl Bucket {
         let mut at = 0;
         let mut broken = 0;
         let mut piece = vec![0; PIECE_BYTES];
+
         while at < bytes {
             let body = self.open(&wanted, &key, at).map_err(|f| f.into_error(&wanted))?;
             let mut body = body.take(bytes - at);
@@ -238,6 +247,7 @@ impl Bucket {
                     Err(error) => break error.to_string(),
                 }
             };
+
             if at < bytes {
                 broken += 1;
                 if broken > RETRIES {
@@ -246,6 +256,7 @@ impl Bucket {
                 helper::sleep(PAUSE_MIN);
             }
         }
+
         Ok(())
     }
 

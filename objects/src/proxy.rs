@@ -52,6 +52,7 @@ fn covers(entry: &str, host: &str, port: u16) -> bool {
     if let Some((network, bits)) = entry.split_once('/') {
         return is_in_network(host, network, bits).unwrap_or(false);
     }
+
     // A bare IPv6 address has colons, too.
     let with_port = entry.rsplit_once(':').filter(|_| entry.parse::<IpAddr>().is_err());
     let name = match with_port.and_then(|(name, only)| Some((name, only.parse::<u16>().ok()?))) {

@@ -99,6 +99,7 @@ pub(crate) fn exchange(
     for (name, value) in headers {
         request = request.header(*name, *value);
     }
+
     let unsendable = |error: ureq::http::Error| Failure::permanent(&error);
     let response = match body {
         Some(bytes) => agent.run(request.body(bytes).map_err(unsendable)?),
@@ -109,6 +110,7 @@ pub(crate) fn exchange(
     if (200..300).contains(&status) {
         return Ok(response);
     }
+
     let body = response.body_mut().with_config().limit(ERROR_BYTES_MAX).read_to_vec();
     let body = String::from_utf8_lossy(&body.unwrap_or_default()).into_owned();
     Err(Failure::of_response(status, response.headers(), &body))
@@ -124,6 +126,7 @@ fn cause(status: u16, code: &str, message: &str) -> FailureCause {
     let summary = format!("{code} {message}").to_lowercase();
     let is_full =
         ["quota", "storagefull", "cap exceeded"].iter().any(|word| summary.contains(word));
+
     match code {
         "NoSuchKey" => FailureCause::Missing,
         "InvalidObjectState" => FailureCause::Archived,
@@ -159,9 +162,11 @@ fn advice(cause: FailureCause, code: &str, message: &str, headers: &HeaderMap) -
              local clock"
         );
     }
+
     let is_region = ["", "PermanentRedirect", "TemporaryRedirect"].contains(&code)
         || code.starts_with("Authorization")
         || code == "IllegalLocationConstraintException";
+
     let text = match (cause, code, header(headers, "x-amz-bucket-region")) {
         (FailureCause::Expired, ..) => {
             ". Renew AWS_SESSION_TOKEN together with its key, or use a role"
@@ -196,6 +201,7 @@ pub(crate) fn with_retries<T>(
         helper::sleep(pause);
         pause = (2 * pause).min(PAUSE_MAX);
     }
+
     once().map_err(|failure| Failure {
         why: format!("{} (tried {} times)", failure.why, retries + 1),
         ..failure

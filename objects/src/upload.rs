@@ -37,6 +37,7 @@ impl<'a> Upload<'a> {
                 part,
             )
         };
+
         let read = |response: Response<Body>| {
             let tag = header(response.headers(), "etag").map(str::to_owned);
             tag.ok_or_else(|| Failure::permanent(&"the storage gives a part no ETag"))
@@ -56,6 +57,7 @@ impl<'a> Upload<'a> {
             let action = actions.complete_multipart_upload(by, &self.key, &self.id, tags());
             Signed::with_body(action, body.as_bytes())
         };
+
         let read = |response: Response<Body>| {
             let headers = response.headers().clone();
             match text_of(response)? {

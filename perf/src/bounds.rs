@@ -54,8 +54,10 @@ impl Bench {
                 find(&mut self.table, batch);
                 samples += batch.samples.len();
             }
+
             best = best.min(begun.elapsed().as_secs_f64() * 1e6 / samples as f64);
         }
+
         best
     }
 }

@@ -82,6 +82,7 @@ impl Connection {
         stream.set_nodelay(true).map_err(describe)?;
         stream.set_read_timeout(Some(SILENCE_MAX)).map_err(describe)?;
         stream.set_write_timeout(Some(SILENCE_MAX)).map_err(describe)?;
+
         let stream: Box<dyn Stream> = if target.has_tls {
             let client = TLS.get().ok_or("--tls is missing: the CA of the server")?;
             let host = target.address.rsplit_once(':').map_or(&*target.address, |(host, _)| host);
@@ -97,12 +98,14 @@ impl Connection {
         self.stream.write_all(request).map_err(|e| format!("sending: {e}"))?;
         self.filled = 0;
         self.body.clear();
+
         let head = loop {
             self.read_more()?;
             if let Some(head) = Head::parse(&self.buffer[..self.filled])? {
                 break head;
             }
         };
+
         match head.length {
             Length::Known(length) => {
                 if length > RESPONSE_BYTES_MAX {
@@ -141,12 +144,15 @@ impl Connection {
                 }
                 Err(_) => return Err("a bad chunk".to_owned()),
             };
+
             if self.body.len() + size > RESPONSE_BYTES_MAX {
                 return Err("an endless response".to_owned());
             }
+
             while self.filled < at + size + 2 {
                 self.read_more()?;
             }
+
             self.body.extend_from_slice(&self.buffer[at..at + size]);
             at += size + 2;
             if size == 0 {
@@ -159,6 +165,7 @@ impl Connection {
         if self.filled == self.buffer.len() {
             self.buffer.resize(self.buffer.len() * 2, 0);
         }
+
         let read = self.stream.read(&mut self.buffer[self.filled..]);
         match read.map_err(|e| format!("reading: {e}"))? {
             0 => Err("the server closed the connection".to_owned()),
@@ -194,6 +201,7 @@ impl Head {
             httparse::Status::Partial => return Ok(None),
         };
         let mut length = Length::Known(0);
+
         for header in response.headers.iter() {
             let value = std::str::from_utf8(header.value).unwrap_or_default().trim();
             if header.name.eq_ignore_ascii_case("content-length") {
@@ -203,6 +211,7 @@ impl Head {
                 length = Length::Chunked;
             }
         }
+
         Ok(Some(Self { status: response.code.unwrap_or(0), bytes: head, length }))
     }
 }
@@ -236,6 +245,7 @@ mod tests {
                 .to_owned(),
             format!("HTTP/1.1 200 OK\r\nContent-Length: 100000\r\n\r\n{long}"),
         ];
+
         let server = std::thread::spawn(move || {
             let (mut stream, _) = listener.accept().unwrap();
             for response in responses {
@@ -248,6 +258,7 @@ mod tests {
                 }
             }
         });
+
         let target = Target { has_tls: false, address, path: "/".to_owned() };
         let mut connection = Connection::open(&target).unwrap();
         let mut exchange = || {
@@ -258,6 +269,7 @@ mod tests {
         assert_eq!(exchange(), (400, "why".to_owned()));
         assert_eq!(exchange(), (200, "abcde".to_owned()));
         assert_eq!(exchange(), (200, long));
+
         server.join().unwrap();
         assert!(connection.exchange(b"ping").is_err(), "the server is gone");
     }

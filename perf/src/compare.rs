@@ -157,6 +157,7 @@ impl Side {
             pid = started.pid();
             server = Some(started);
         }
+
         let connection = Connection::open(&target)?;
         Ok(Self { options, connection, target, pid, _server: server })
     }
@@ -195,6 +196,7 @@ impl Side {
             self.connection = Connection::open(&self.target)?;
             status = self.connection.exchange(request.as_bytes());
         }
+
         match status? {
             200 => Ok(()),
             status => Err(format!("{}: {}", self.target.address, self.connection.failure(status))),
@@ -244,6 +246,7 @@ fn load_all(options: &Options, sides: &[Side], bodies: &Bodies) -> Result<Vec<f6
             side.load(own.as_ref().unwrap_or(bodies), begin..last.min(begin + options.turn))?;
         }
     }
+
     load_us(sides, &before_s, bodies.facts.samples)
 }
 
@@ -254,6 +257,7 @@ pub(crate) fn run(options: &Options) -> Result<Vec<Record>, String> {
     } else {
         Bodies::encode(options, &Target::parse(&options.sides()?[0].url)?)?
     };
+
     let mut sides = Side::all(options)?;
     let mut load_us = Vec::new();
     if options.command.is_empty() {
@@ -261,6 +265,7 @@ pub(crate) fn run(options: &Options) -> Result<Vec<Record>, String> {
     } else {
         load_us = load_all(options, &sides, &bodies)?;
     }
+
     let visible = Instant::now() + VISIBLE_MAX;
     let mut figures = Vec::new();
     for query in queries_of(&options.section) {
@@ -269,6 +274,7 @@ pub(crate) fn run(options: &Options) -> Result<Vec<Record>, String> {
         let by_side = measured.map_err(|text| format!("{}: {text}", query.0))?;
         figures.extend(by_side.map(|by_side| Figures { query: query.0.to_owned(), by_side }));
     }
+
     let begin = |record: &mut Record, side: &Options| load::begin_record(record, side, &bodies);
     Ok(records(&sides, &load_us, &figures, begin))
 }
@@ -280,6 +286,7 @@ fn measure(sides: &mut [Side], path: &str, visible: Instant) -> Result<Option<Ve
     if expected.is_empty() {
         return Ok(None);
     }
+
     let mut by_side = Vec::new();
     for side in sides.iter_mut() {
         let mut found = side.rows(path)?;
@@ -289,6 +296,7 @@ fn measure(sides: &mut [Side], path: &str, visible: Instant) -> Result<Option<Ve
         }
         by_side.push(Timed { turns_ms: Vec::new(), is_equal: are_equal(&expected, &found) });
     }
+
     for _ in 0..TURNS {
         for (side, timed) in sides.iter_mut().zip(&mut by_side) {
             timed.turns_ms.push(side.turn(&side.target.get(path))?);
@@ -329,6 +337,7 @@ pub(crate) fn records(
 ) -> Vec<Record> {
     let is_ours = |at: &usize| *at == 0 || sides[*at].options.name.starts_with("m3ring");
     let with_later = |at: usize| (at + 1..sides.len()).map(move |other| (at, other));
+
     let record = |(at, other): (usize, usize)| {
         let mut record = Record::default();
         begin(&mut record, &sides[at].options);
@@ -360,6 +369,7 @@ fn record_figures(record: &mut Record, figures: &[Figures], pair: [usize; 2]) {
         ratios.push(ratio);
         by_query.raw(query, &format!("[{ms:.3},{other_ms:.3},{ratio:.3},{is_equal}]"));
     }
+
     let mean = (ratios.iter().map(|ratio| ratio.ln()).sum::<f64>() / ratios.len() as f64).exp();
     let worst = ratios.into_iter().fold(f64::NAN, f64::max);
     record.number("cpu_of_other", mean, 3).number("cpu_of_other_max", worst, 3);
@@ -387,6 +397,7 @@ fn rows(body: &[u8]) -> Result<Rows, String> {
         let value = point[1].as_str().and_then(|text| text.parse().ok());
         (point[0].as_f64().unwrap_or(f64::NAN), value.unwrap_or(f64::NAN))
     };
+
     let row = |row: &Value| {
         // Maps of this parser are sorted, so equal labels are equal texts.
         let points = match row["values"].as_array() {
@@ -434,6 +445,7 @@ mod tests {
             r#"{"metric":{},"value":[1,"NaN"]},{"metric":{"a":"1"},"value":[1,"0.30000000000000004"]}"#,
         );
         assert!(are_equal(&a, &b));
+
         let c =
             response(r#"{"metric":{"a":"1"},"value":[1,"0.31"]},{"metric":{},"value":[1,"NaN"]}"#);
         assert!(!are_equal(&a, &c));

@@ -75,6 +75,7 @@ pub(crate) fn store(options: &Options) -> Result<(), String> {
 fn captured(file: &Path, options: &Options) -> Result<DataSet, String> {
     let capture = Capture::read(file, options.rounds * SCRAPES_IN_STEP)?;
     let mut by_path = BTreeMap::new();
+
     for (job, text, values) in capture.columns() {
         let labels = exposition::labels(text).ok_or_else(|| format!("not a series: {text:?}"))?;
         let mut words = labels.iter().map(|(_, value)| {
@@ -88,6 +89,7 @@ fn captured(file: &Path, options: &Options) -> Result<DataSet, String> {
             by_path.insert(format!("{job}.{name}.{rest}value"), values);
         }
     }
+
     let of_host = |host: usize| {
         let path = move |(column, path)| (format!("real.host{host:03}.{path}"), column);
         by_path.keys().enumerate().map(path)
@@ -101,8 +103,10 @@ pub(crate) fn compare(options: &Options) -> Result<Vec<Record>, String> {
     if options.servers.len() < 2 {
         return Err("graphite wants --server at least twice".to_owned());
     }
+
     let mut sides = Side::all(options)?;
     wait_until_quiet(&sides)?;
+
     let mut figures = Vec::new();
     let is_too_large = options.series * options.rounds > RETURNED_POINTS_MAX;
     for &query in queries_of(&options.section)? {
@@ -113,6 +117,7 @@ pub(crate) fn compare(options: &Options) -> Result<Vec<Record>, String> {
         let by_side = measured.map_err(|error| format!("{query}: {error}"))?;
         figures.push(Figures { query: query.to_owned(), by_side });
     }
+
     Ok(records(&sides, &[], &figures, |record, side| {
         record.text("section", &options.section).text("name", &side.name);
         record.count("series", options.series as u64).count("rounds", options.rounds as u64);
@@ -148,6 +153,7 @@ fn measure(sides: &mut [Side], path: &str, end_s: i64) -> Result<Vec<Timed>, Str
         let turns_ms = Vec::from_iter((first_ms > QUERY_CPU_MS_MAX).then_some(first_ms));
         measured.push(Timed { turns_ms, is_equal });
     }
+
     for _ in 0..TURNS {
         for (side, Timed { turns_ms, .. }) in sides.iter_mut().zip(&mut measured) {
             if turns_ms.iter().sum::<f64>() <= QUERY_CPU_MS_MAX {
@@ -155,6 +161,7 @@ fn measure(sides: &mut [Side], path: &str, end_s: i64) -> Result<Vec<Timed>, Str
             }
         }
     }
+
     Ok(measured)
 }
 

@@ -44,6 +44,7 @@ impl LineSocket {
         let host = number / 100;
         let metric = number % 100;
         let value = (number * 7 + round) % 1000;
+
         // Writing into a string cannot fail.
         let _ = match self {
             Self::Statsd(_) => {

@@ -158,6 +158,7 @@ pub(crate) fn query_only(
     if let Some((before, after)) = before.zip(usage()?) {
         record_server(&mut record, &before, &after, 0, wall_s, 0);
     }
+
     record_queries(&mut record, options, &stats, wall_s);
     record_error(&mut record, options, &[&stats.first_error]);
     Ok(record)
@@ -184,6 +185,7 @@ pub(crate) fn send_rounds(
         newest_ms.fetch_max(time_ms, Ordering::Relaxed);
     };
     let mut totals = Totals::default();
+
     std::thread::scope(|scope| {
         let mut threads = Vec::new();
         for (pool, lane) in connections.chunks_mut(options.pool).zip(&bodies.lanes) {
@@ -192,6 +194,7 @@ pub(crate) fn send_rounds(
             let lane = &lane[first..last];
             threads.push(scope.spawn(|| send(pool, lane, schedule, newest)));
         }
+
         for thread in threads {
             totals.add(thread.join().map_err(|_| "a sender panicked".to_owned())?);
         }
@@ -208,19 +211,23 @@ fn send(
     process::sleep_exactly();
     let cpu_s = process::thread_cpu_s();
     let mut totals = Totals::default();
+
     for (at, body) in lane.iter().enumerate() {
         let due = schedule.due(body);
         if let Some(due) = due {
             std::thread::sleep(due.saturating_duration_since(Instant::now()));
         }
+
         let sent = Instant::now();
         if sent > schedule.deadline {
             totals.unsent = (lane.len() - at) as u64;
             break;
         }
+
         let due = due.unwrap_or(sent);
         totals.late += u64::from(sent.saturating_duration_since(due) > LATE);
         totals.requests += 1;
+
         let connection = &mut pool[at % pool.len()];
         let response = connection.exchange(&body.request);
         totals.latency.record(due.elapsed());
@@ -230,6 +237,7 @@ fn send(
             newest(body);
             continue;
         }
+
         let is_broken = response.is_err();
         totals.errors += 1;
         totals.first_error.get_or_insert(response.map_or_else(|e| e, |s| connection.failure(s)));
@@ -238,6 +246,7 @@ fn send(
             break;
         }
     }
+
     totals.cpu_s = process::thread_cpu_s() - cpu_s;
     totals
 }
@@ -260,6 +269,7 @@ pub(crate) fn begin_record(record: &mut Record, options: &Options, bodies: &Bodi
         Shape::Noisy => "noisy",
         Shape::Plain => "plain",
     };
+
     let requests: usize = bodies.lanes.iter().flatten().map(|body| body.request.len()).sum();
     record
         .text("section", &options.section)

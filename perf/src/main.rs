@@ -69,6 +69,7 @@ fn trust(path: &Path) -> Result<(), String> {
 fn run(options: &Options) -> Result<(), String> {
     options.tls.as_deref().map_or(Ok(()), trust)?;
     let write_all = |all: Vec<Record>| all.iter().try_for_each(|one| write(options, one));
+
     let record = match &options.action {
         Action::Help => {
             println!("{}", options::HELP);
@@ -131,6 +132,7 @@ fn with_server(
         return work(None);
     }
     let mut server = Server::start(options, target)?;
+
     // After the start of the server, which would inherit it.
     pin(options);
     server.wait_ready(target, &options.ready)?;

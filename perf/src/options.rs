@@ -248,6 +248,7 @@ impl Options {
             other => return Err(format!("what to do? {}", other.unwrap_or_default())),
         };
         let mut options = Self { action, ..Self::default() };
+
         while let Some(flag) = args.next() {
             match &*flag {
                 "--" => {
@@ -267,6 +268,7 @@ impl Options {
                 }
             }
         }
+
         options.check()?;
         Ok(options)
     }
@@ -290,6 +292,7 @@ impl Options {
         if self.servers.is_empty() {
             return Ok(vec![self.clone(), self.other()]);
         }
+
         let mut commands = std::iter::once(&self.command).chain(&self.other_commands);
         let side = |server: &String| {
             let wrong = || format!("--server is NAME,URL,PID or has a command, unlike {server:?}");
@@ -315,6 +318,7 @@ impl Options {
         fn number<T: std::str::FromStr>(flag: &str, value: &str) -> Result<T, String> {
             value.parse().map_err(|_| format!("{flag} wants a number, not {value:?}"))
         }
+
         fn format(flag: &str, value: &str) -> Result<Format, String> {
             Format::named(value).ok_or_else(|| {
                 format!(
@@ -323,6 +327,7 @@ impl Options {
                 )
             })
         }
+
         match flag {
             "--shape" => {
                 self.shape = match &*value {
@@ -383,6 +388,7 @@ impl Options {
             Shape::Cluster | Shape::Noisy => 7,
             Shape::Plain => 4,
         };
+
         let counts = [
             self.series,
             self.batch,
@@ -392,8 +398,10 @@ impl Options {
             self.rounds,
             self.turn,
         ];
+
         let percents = [self.churn, self.late];
         let rates = [self.rate, self.query_rate];
+
         if counts.contains(&0) {
             Err("--series, --batch, --connections, --targets, --rounds and --turn are at least 1"
                 .to_owned())
@@ -457,11 +465,13 @@ mod tests {
         assert_eq!((options.action, options.shape), (Action::Load, Shape::Plain));
         assert_eq!((options.series, options.verify), (7, true));
         assert_eq!(options.command, ["a", "--b", "c"]);
+
         let pair =
             parse("pair --url http://h:1/w --other-url http://h:2/w -- a b --- c --d").unwrap();
         let other = pair.other();
         assert_eq!((&*pair.command[1], &*other.command[1]), ("b", "--d"));
         assert_eq!((&*pair.url, &*other.url), ("http://h:1/w", "http://h:2/w"));
+
         let three =
             parse("compare --server a,u --server b,v --server c,w -- x --- y --- z").unwrap();
         let last = three.sides().unwrap().pop().unwrap();

@@ -40,11 +40,13 @@ impl Side {
         let target = Target::parse(&options.url)?;
         let mut server = Server::start(options, &target)?;
         server.wait_ready(&target, &options.ready)?;
+
         let mut connections = load::connect(options, &target)?;
         let newest_ms = AtomicI64::new(bodies.start_ms);
         let warm = 0..options.warm;
         let warmed = load::send_rounds(options, bodies, &mut connections, warm, 0.0, &newest_ms)?;
         let began = Usage::of(server.pid())?;
+
         Ok(Self {
             options: options.clone(),
             target,
@@ -67,6 +69,7 @@ impl Side {
         let begun = Instant::now();
         let Self { options, connections, newest_ms, .. } = self;
         process::pin(options.cpu);
+
         let sent = load::send_rounds(options, bodies, connections, rounds, 0.0, newest_ms)?;
         let wall_s = begun.elapsed().as_secs_f64();
         let (idle, waiting) = Machine::now().since(&machine);
@@ -85,8 +88,10 @@ impl Side {
         load::begin_record(&mut record, options, bodies);
         load::record_load(&mut record, options, totals, *wall_s);
         record.count("warm_errors", self.warmed.errors).count("turns", self.turns.len() as u64);
+
         let shares = (self.idle_s / wall_s, self.waiting_s / wall_s);
         load::record_machine(&mut record, totals, *wall_s, shares);
+
         let ended = Usage::of(self.server.pid())?;
         let series = bodies.identities;
         load::record_server(&mut record, &self.began, &ended, totals.samples, *wall_s, series);
@@ -95,6 +100,7 @@ impl Side {
             let stored = queries::stored(options, &self.target, bodies, expected)?;
             record.count("acknowledged", expected).count("stored", stored);
         }
+
         load::record_error(&mut record, options, &[&self.warmed.first_error, &totals.first_error]);
         Ok(record)
     }
@@ -120,6 +126,7 @@ pub(crate) fn run(options: &Options, bodies: &Bodies) -> Result<[Record; 2], Str
     let others = others.as_ref().unwrap_or(bodies);
     let mut second = Side::start(&other, others)?;
     let last = options.warm + options.rounds;
+
     for (turn, begin) in (options.warm..last).step_by(options.turn).enumerate() {
         let rounds = begin..last.min(begin + options.turn);
         // Work left over by the first falls into the turn of the second, so they take turns at
@@ -132,8 +139,10 @@ pub(crate) fn run(options: &Options, bodies: &Bodies) -> Result<[Record; 2], Str
             first.turn(bodies, rounds)?;
         }
     }
+
     let mut ratios: Vec<_> = second.turns.iter().zip(&first.turns).map(|(b, a)| b / a).collect();
     ratios.sort_by(f64::total_cmp);
+
     let quartile = |of: usize| ratios[(ratios.len() - 1) * of / 4];
     let mut records = [first.record(bodies)?, second.record(others)?];
     records[1]

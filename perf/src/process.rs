@@ -46,6 +46,7 @@ impl Usage {
             let line = status.lines().find_map(|l| l.strip_prefix(name));
             line.and_then(|l| l.split_whitespace().next()?.parse().ok()).unwrap_or(0)
         };
+
         Self {
             user_s: seconds(11),
             system_s: seconds(12),
@@ -77,6 +78,7 @@ pub(crate) fn wait_until_quiet(pids: &[u32]) -> Result<(), String> {
     let begun = Instant::now();
     let mut busy = begun;
     let mut used_s = read()?;
+
     // Only a server that was loaded for long has much left to do.
     let most_s = used_s.iter().copied().fold(0.0, f64::max);
     let quiet_for = QUIET_FOR.min(Duration::from_secs_f64(most_s));
@@ -87,6 +89,7 @@ pub(crate) fn wait_until_quiet(pids: &[u32]) -> Result<(), String> {
             busy = Instant::now();
         }
     }
+
     Ok(())
 }
 

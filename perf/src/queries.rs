@@ -160,6 +160,7 @@ impl QueryClient<'_> {
         let deadline = self.begun + Duration::from_secs(self.options.seconds);
         let mut connection = Connection::open(self.target)?;
         let mut stats = QueryStats::new(self.panels);
+
         for turn in 0.. {
             // All connections together go through the queries in turn.
             let at = turn * self.options.queries + self.number;
@@ -169,13 +170,16 @@ impl QueryClient<'_> {
                 let rest = due.saturating_duration_since(Instant::now());
                 std::thread::sleep(rest.min(Duration::from_millis(20)));
             }
+
             if is_over() {
                 break;
             }
+
             let begun = if self.options.query_rate > 0.0 { due } else { Instant::now() };
             let panel = at % self.panels.len();
             let request = self.request(&self.panels[panel], newest_ms.load(Ordering::Relaxed));
             stats.count += 1;
+
             let response = connection.exchange(request.as_bytes());
             stats.latency.record(begun.elapsed());
             stats.by_panel[panel].1.record(begun.elapsed());
@@ -183,6 +187,7 @@ impl QueryClient<'_> {
                 stats.empty += u64::from(is_empty(connection.body()));
                 continue;
             }
+
             let is_broken = response.is_err();
             let failure =
                 |status| format!("{}: {}", self.panels[panel].1, connection.failure(status));
@@ -192,6 +197,7 @@ impl QueryClient<'_> {
                 break;
             }
         }
+
         stats.cpu_s = process::thread_cpu_s() - cpu_s;
         Ok(stats)
     }
@@ -233,6 +239,7 @@ pub(crate) fn stored(
     let time_s = bodies.end_ms / 1000 + 20;
     let begun = Instant::now();
     let mut connection = Connection::open(target)?;
+
     loop {
         let mut found = 0.0;
         for name in &bodies.names {
@@ -279,6 +286,7 @@ pub(crate) fn number(
     if status != 200 {
         return Err(format!("{query}: {status}: {}", text.trim()));
     }
+
     let response: serde_json::Value =
         serde_json::from_str(&text).map_err(|e| format!("{query}: {e}: {text}"))?;
     let value = response["data"]["result"][0]["value"][1].as_str().unwrap_or("0");

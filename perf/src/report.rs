@@ -151,6 +151,7 @@ pub(crate) fn of(directory: &Path) -> Result<String, String> {
             paths.push(path);
         }
     }
+
     paths.sort();
     let mut records = Vec::new();
     for path in paths {
@@ -160,6 +161,7 @@ pub(crate) fn of(directory: &Path) -> Result<String, String> {
             records.push(record.map_err(|e| format!("{}: {e}", path.display()))?);
         }
     }
+
     Ok(tables(&records))
 }
 
@@ -170,6 +172,7 @@ fn tables(records: &[Value]) -> String {
         if of.is_empty() {
             continue;
         }
+
         table(&mut out, title, columns, &of);
         if ["table", "million", "scaling"].contains(section) {
             ratios(&mut out, &names(&of), &of);
@@ -177,6 +180,7 @@ fn tables(records: &[Value]) -> String {
             growth(&mut out, &of);
         }
     }
+
     loads(&mut out, records);
     for record in records.iter().filter(|record| record["cpu_ms"].is_object()) {
         queries(&mut out, record);
@@ -200,6 +204,7 @@ fn loads(out: &mut String, records: &[Value]) {
             "| {section} | {clients} | {name} | {us:.3} | {other} | {other_us:.3} | {ratio:.3} |\n"
         ))
     };
+
     let rows: String = records.iter().filter_map(row).collect();
     if !rows.is_empty() {
         out.push_str("### CPU of loads, with the work after the last response\n\n");
@@ -213,6 +218,7 @@ fn queries(out: &mut String, record: &Value) {
     let _ = writeln!(out, "### CPU of queries: {section}\n\n{} series.\n", record["series"]);
     let _ = writeln!(out, "| ms of CPU a query | {first} | {other} | ratio | equal results |");
     let _ = writeln!(out, "|---|---|---|---|---|");
+
     for (query, figures) in record["cpu_ms"].as_object().into_iter().flatten() {
         let [Some(ms), Some(other_ms), Some(ratio)] = [0, 1, 2].map(|at| figures[at].as_f64())
         else {
@@ -222,10 +228,12 @@ fn queries(out: &mut String, record: &Value) {
         let is_equal = if figures[3] == true { "yes" } else { "no" };
         let _ = writeln!(out, "| {query} | {ms:.2} | {other_ms:.2} | {ratio:.3} | {is_equal} |");
     }
+
     for (title, field) in [("geometric mean", "cpu_of_other"), ("worst", "cpu_of_other_max")] {
         let ratio = record[field].as_f64().unwrap_or(f64::NAN);
         let _ = writeln!(out, "| {title} | | | {ratio:.3} | |");
     }
+
     if let Some(kinds) = record["equal_to_prometheus"].as_str() {
         let _ = writeln!(out, "\nPrometheus has the results of the first server for: {kinds}.");
     }
@@ -236,6 +244,7 @@ fn queries(out: &mut String, record: &Value) {
 fn growth(out: &mut String, records: &[&Value]) {
     let cpu = |record: &Value| record["cpu_us_per_sample"].as_f64().unwrap_or(f64::NAN);
     let program = |record: &Value| text(record, "name").split(',').next().map(str::to_owned);
+
     for record in records {
         let same = records.iter().filter(|other| program(other) == program(record));
         let least = same.min_by_key(|other| other["series"].as_u64()).unwrap_or(record);
@@ -249,6 +258,7 @@ fn growth(out: &mut String, records: &[&Value]) {
             );
         }
     }
+
     out.push('\n');
 }
 
@@ -259,6 +269,7 @@ fn table(out: &mut String, title: &str, columns: &[Column], records: &[&Value]) 
     let _ = writeln!(out, "| | a 2xx survives | {} | complete |", titles.join(" | "));
     let _ = writeln!(out, "|{}", "---|".repeat(columns.len() + 3));
     let names = names(records);
+
     for name in &names {
         let runs: Vec<_> = records.iter().copied().filter(|r| r["name"] == **name).collect();
         if runs.iter().any(|run| run.get("successor_bound_us").is_some()) {
@@ -272,12 +283,14 @@ fn table(out: &mut String, title: &str, columns: &[Column], records: &[&Value]) 
             }
             continue;
         }
+
         let cells: Vec<_> = columns.iter().map(|column| cell(&runs, column)).collect();
         let durability = runs[0]["durability"].as_str().unwrap_or_default();
         let cells = cells.join(" | ");
         let complete = complete(&runs);
         let _ = writeln!(out, "| {name} | {durability} | {cells} | {complete} |");
     }
+
     out.push('\n');
 }
 
@@ -286,11 +299,13 @@ fn data(records: &[&Value]) -> String {
     let fields = ["shape", "seed", "series", "labels_mean", "batch", "connections"];
     let mut seen: Vec<[&Value; 6]> = Vec::new();
     let mut lines = Vec::new();
+
     for record in records {
         let key = fields.map(|field| &record[field]);
         if seen.contains(&key) {
             continue;
         }
+
         seen.push(key);
         let percent = |field: &str| record[field].as_f64().unwrap_or(0.0) * 100.0;
         let [shape, seed, series, labels, batch, connections] = key;
@@ -304,6 +319,7 @@ fn data(records: &[&Value]) -> String {
             record["body_bytes_per_sample"],
         ));
     }
+
     lines.join("\n")
 }
 
@@ -353,6 +369,7 @@ fn complete(runs: &[&Value]) -> String {
         (acknowledged, stored) if acknowledged == stored => "yes".to_owned(),
         (acknowledged, stored) => format!("**{stored} of {acknowledged}**"),
     };
+
     for (field, what) in
         [("errors", "errors"), ("warm_errors", "warm errors"), ("unsent", "unsent")]
     {
@@ -360,6 +377,7 @@ fn complete(runs: &[&Value]) -> String {
             let _ = write!(text, ", {} {what}", sum(field));
         }
     }
+
     text
 }
 
@@ -372,6 +390,7 @@ fn ratios(out: &mut String, names: &[&str], records: &[&Value]) {
     let is_ours = |name: &&&str| name.starts_with("m3ring");
     let mut lines = Vec::new();
     let pair = |a: Option<f64>, b: Option<f64>| a.zip(b).map(|(a, b)| a / b);
+
     for ours in names.iter().filter(is_ours) {
         let cpu = of(ours, "cpu_us_per_sample");
         for other in names.iter().filter(|name| !is_ours(name)) {
@@ -380,6 +399,7 @@ fn ratios(out: &mut String, names: &[&str], records: &[&Value]) {
                     lines.push(format!("{ours}: {ratio:.2} times the {title} bound"));
                 }
             }
+
             let less = pair(of(other, "cpu_us_per_sample"), cpu);
             let faster = pair(of(ours, "samples_per_s"), of(other, "samples_per_s"));
             if let Some((less, faster)) = less.zip(faster) {
@@ -388,11 +408,13 @@ fn ratios(out: &mut String, names: &[&str], records: &[&Value]) {
                 ));
             }
         }
+
         let single = ours.replace("2 cores", "1 core");
         if single != **ours {
             lines.extend(scaling(ours, &single, of));
         }
     }
+
     for line in &lines {
         let _ = writeln!(out, "- {line}");
     }
@@ -411,6 +433,7 @@ fn scaling(ours: &str, single: &str, of: impl Fn(&str, &str) -> Option<f64>) -> 
          **{:.2} times the samples/s**",
         2.0 / cpu
     );
+
     if let Some((p75, p25)) = of(ours, "cpu_of_first_p75").zip(of(ours, "cpu_of_first_p25")) {
         let _ = write!(line, " (quartiles of the turns {:.2} and {:.2})", 2.0 / p75, 2.0 / p25);
     }
@@ -433,6 +456,7 @@ mod tests {
                    "cpu_us_per_sample": cpu, "samples_per_s": rate, "acknowledged": 10, "stored": stored,
                    "errors": 0})
         };
+
         let bounds = json!({"section": "table", "name": "bounds", "hash_bound_us": 0.2,
                             "successor_bound_us": 0.1, "series": 7});
         let records = [
@@ -443,6 +467,7 @@ mod tests {
             of("other", 2.0, 0.5e6, 9),
         ];
         let text = tables(&records);
+
         for wanted in [
             "| bound: remembered successor | | 0.100 |",
             "| m3ring | power cut | 0.250 (0.200-0.300) | - | 3.000 (2.000-4.000) | - |",
@@ -453,6 +478,7 @@ mod tests {
         ] {
             assert!(text.contains(wanted), "{wanted}\n{text}");
         }
+
         let columns: Vec<_> =
             text.lines().filter(|l| l.starts_with('|')).map(|l| l.matches('|').count()).collect();
         assert!(columns.iter().all(|count| *count == columns[0]), "{columns:?}\n{text}");
@@ -472,11 +498,13 @@ mod tests {
         ] {
             assert!(text.contains(wanted), "{wanted}\n{text}");
         }
+
         for (field, ratio) in
             [("cpu_of_first", 1.0), ("cpu_of_first_p25", 0.8), ("cpu_of_first_p75", 1.25)]
         {
             records[1][field] = ratio.into();
         }
+
         let text = tables(&records);
         let wanted = "**2.00 times the samples/s** (quartiles of the turns 1.60 and 2.50)";
         assert!(text.contains(wanted), "{wanted}\n{text}");

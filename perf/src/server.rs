@@ -48,8 +48,10 @@ impl Server {
                 file.map(Stdio::from).map_err(|e| format!("{}: {e}", log.display()))
             }
         };
+
         let mut to_run = Command::new(program);
         to_run.args(args).stdin(Stdio::null()).stdout(output()?).stderr(output()?);
+
         let started = Instant::now();
         let child = to_run.spawn().map_err(|e| format!("{program}: {e}"))?;
         Ok(Self { child, started })
@@ -81,6 +83,7 @@ impl Server {
             if self.started.elapsed() > READY_MAX {
                 return Err(format!("the server is not ready after {READY_MAX:?}: {status:?}"));
             }
+
             std::thread::sleep(POLL);
         }
     }

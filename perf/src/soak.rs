@@ -133,6 +133,7 @@ impl Soak<'_> {
         let is_done = AtomicBool::new(false);
         let mut levels = Vec::new();
         let mut writes = Latencies::default();
+
         let (written, queried) = std::thread::scope(|scope| {
             let querying =
                 scope.spawn(|| queries::run(self.options, &self.target, &self.newest_ms, &is_done));
@@ -142,25 +143,30 @@ impl Soak<'_> {
                 self.sleep_until(round as f64 + 0.5);
                 levels.push(self.levels());
             }
+
             let written = writing.into_iter().map(|lane| lane.join().expect("a sender panicked"));
             let written: Vec<_> = written.collect();
             is_done.store(true, Ordering::Relaxed);
             (written, querying.join().expect("a query thread panicked"))
         });
+
         let behind = self.begun.elapsed().saturating_sub(self.round.mul_f64(rounds.end as f64));
         for lane in written {
             writes.add(&lane?);
         }
+
         let queried = queried?;
         let levels = levels.into_iter().collect::<Result<Vec<_>, _>>()?;
         if let Some(error) = queried.first_error {
             return Err(error);
         }
+
         let mean = |at: usize| levels.iter().map(|all| all[at]).sum::<f64>() / levels.len() as f64;
         let mut row: Vec<f64> = (0..levels[0].len()).map(mean).collect();
         for latencies in [writes, queried.latency] {
             row.extend([0.5, 0.99].map(|quantile| latencies.quantile_ms(quantile)));
         }
+
         row.push(behind.as_secs_f64());
         Ok(row)
     }
@@ -175,6 +181,7 @@ impl Soak<'_> {
         let mut latencies = Latencies::default();
         let mut message = Vec::new();
         let count = lane.len();
+
         for round in rounds.clone() {
             for (at, chunk) in lane.iter_mut().enumerate() {
                 let body = chunk.encode(&self.model, round, &mut message, &self.target);
@@ -187,6 +194,7 @@ impl Soak<'_> {
             }
             self.newest_ms.fetch_max(self.start_ms(round + 1), Ordering::Relaxed);
         }
+
         Ok(latencies)
     }
 

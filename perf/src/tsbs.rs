@@ -49,6 +49,7 @@ impl Data {
             self.names = names.map(|(name, _)| format!("cpu_{name}")).collect();
             self.range_ms = (i64::MAX, i64::MIN);
         }
+
         let time_ms = time_ns.parse::<i64>().ok()? / 1_000_000;
         let value = fields.split([',', '=']).nth(1)?.trim_end_matches('i').parse().ok()?;
         self.first_metric.entry(tags.to_owned()).or_default().push((time_ms, value));
@@ -80,6 +81,7 @@ impl Data {
                     .map(|ms| samples.partition_point(|sample| sample.0 < ms));
                 writer.push(&labels, &samples[from..to]);
             }
+
             let body = writer.body();
             let request = [side.target.write_head(body.len()).as_bytes(), &body].concat();
             let status = side.connection.exchange(&request)?;
@@ -102,13 +104,16 @@ pub(crate) fn run(options: &Options) -> Result<Vec<Record>, String> {
         let to = (side.options.url.as_str(), options.connections);
         run_program(options, "tsbs_load_victoriametrics", &dir.join("data"), to)?;
     }
+
     let load_us = compare::load_us(&sides, &before_s, data.samples)?;
     sides.iter().try_for_each(|side| data.verify(side))?;
+
     let mut figures = Vec::new();
     let mut confirmed = Vec::new();
     if let Some(prometheus) = &mut prometheus {
         data.send_first_metric(prometheus)?;
     }
+
     for (kind, paths) in kinds(dir)?.into_iter().filter(|_| options.queries > 0) {
         let describe = |error| format!("{kind}: {error}");
         // Selectors of one metric begin with its name.
@@ -117,10 +122,12 @@ pub(crate) fn run(options: &Options) -> Result<Vec<Record>, String> {
             confirm(&mut sides[0], prometheus, &paths).map_err(describe)?;
             confirmed.push(kind.clone());
         }
+
         let file = dir.join(format!("{kind}.queries"));
         let by_side = measure(options, &mut sides, &file, &paths).map_err(describe)?;
         figures.push(Figures { query: kind, by_side });
     }
+
     Ok(compare::records(&sides, &load_us, &figures, |record, side| {
         record.text("section", &options.section).text("name", &side.name);
         record.count("series", (data.first_metric.len() * data.names.len()) as u64);
@@ -201,11 +208,13 @@ fn measure(
 ) -> Result<Vec<Timed>, String> {
     // Whether a server's results are equal; `None` once it has rejected a query.
     let mut are_same = vec![Some(true); sides.len()];
+
     for path in paths {
         let expected = sides[0].rows(path)?;
         if expected.is_empty() {
             return Err(format!("no result for {path}"));
         }
+
         for (side, is_same) in sides.iter_mut().zip(&mut are_same).skip(1) {
             let found = is_same.and_then(|_| side.rows(path).ok());
             *is_same = is_same.zip(found).map(|(is_same, found)| {
@@ -217,8 +226,10 @@ fn measure(
             });
         }
     }
+
     let timed = |is: &Option<bool>| Timed { turns_ms: Vec::new(), is_equal: *is == Some(true) };
     let mut by_side: Vec<_> = are_same.iter().map(timed).collect();
+
     for _ in 0..TURNS {
         for (at, side) in sides.iter().enumerate().filter(|(at, _)| are_same[*at].is_some()) {
             let url = format!("http://{}", side.target.address);
@@ -232,6 +243,7 @@ fn measure(
             by_side[at].turns_ms.push((side.cpu_s()? - before_s) * 1000.0 / paths.len() as f64);
         }
     }
+
     Ok(by_side)
 }
 
@@ -249,6 +261,7 @@ mod tests {
         assert_eq!(data.names, ["cpu_usage_user", "cpu_usage_idle"]);
         assert_eq!((data.samples, data.range_ms), (2, (5000, 5000)));
         assert_eq!(data.first_metric["hostname=h,rack=7"], [(5000, 58.0)]);
+
         let file = b"\x03GET\x01\xff\x9c/api/v1/query_range?a=1\0\xfe/api/v1/query_range?b=%5B\0";
         assert_eq!(paths(file), ["/api/v1/query_range?a=1", "/api/v1/query_range?b=%5B"]);
     }

@@ -129,6 +129,7 @@ impl Bodies {
         for (lane, bodies) in self.lanes.iter().enumerate() {
             all.extend(bodies.iter().enumerate().map(|(at, body)| (body.round, at, lane)));
         }
+
         all.sort_unstable();
         let mut before = 0;
         for (_, at, lane) in all {
@@ -151,9 +152,11 @@ pub(crate) fn check_memory(bytes: usize, part: f64, options: &Options) -> Result
             options.memory_mib
         ));
     }
+
     let info = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
     let line = info.lines().find_map(|l| l.strip_prefix("MemAvailable:"));
     let free_kib: Option<f64> = line.and_then(|l| l.split_whitespace().next()?.parse().ok());
+
     // A server on the same machine needs memory, too.
     if let Some(free_mib) = free_kib.map(|kib| kib / 1024.0)
         && mib > free_mib * 0.8
@@ -162,5 +165,6 @@ pub(crate) fn check_memory(bytes: usize, part: f64, options: &Options) -> Result
             "the requests of {rounds} rounds need about {mib:.0} MiB, of {free_mib:.0} available"
         ));
     }
+
     Ok(())
 }

@@ -67,6 +67,7 @@ pub(crate) fn start(
             let text = format!("invalid label name {}", label.quoted());
             return Err(QueryError::Execution(text));
         };
+
         return Ok(Start::task(CountValues {
             steps: call.steps,
             rows,
@@ -76,10 +77,12 @@ pub(crate) fn start(
             out: Vec::new(),
         }));
     }
+
     let param = Param::new(param.map(Data::into_scalar).unwrap_or_default());
     if !check(call, &param, cx)? {
         return Ok(Start::empty());
     }
+
     if !matches!(call.op, AggregateOp::Limitk | AggregateOp::LimitRatio)
         && rows.iter().any(|row| !row.histograms.is_empty())
     {
@@ -88,6 +91,7 @@ pub(crate) fn start(
         cx.annotations.note(notes, call.op.name(), call.pos);
         rows.iter_mut().for_each(Row::keep_floats);
     }
+
     let mut groups = Groups::default();
     let mut group = Vec::new();
     let number = |row: &Row| {
@@ -96,6 +100,7 @@ pub(crate) fn start(
     };
     let group_of: Vec<usize> = rows.iter().map(number).collect();
     let count = groups.labels.len();
+
     if call.op == AggregateOp::Quantile {
         let mut members = vec![Vec::new(); count];
         group_of.iter().enumerate().for_each(|(row, group)| members[*group].push(row));
@@ -108,6 +113,7 @@ pub(crate) fn start(
             buffer: Vec::new(),
         }));
     }
+
     let chosen = rows.iter().map(|r| Row::new(r.labels.clone())).collect();
     Ok(Start::task(Choose {
         op: call.op,
@@ -148,6 +154,7 @@ fn check(call: &AggregateCall, param: &Param, cx: &mut Context) -> Result<bool, 
             if param.nan {
                 return fail("Ratio value is NaN".to_owned());
             }
+
             for (bad, value, cap) in
                 [(param.max > 1.0, param.max, "1"), (param.min < -1.0, param.min, "-1")]
             {
@@ -228,6 +235,7 @@ impl Pieces for Quantile {
                 out.push(step, quantile(q, &mut self.buffer));
             }
         }
+
         Ok(self.rows.len() * 4)
     }
 
@@ -258,16 +266,19 @@ impl Pieces for CountValues {
             if is_absent(value) {
                 continue;
             }
+
             let mut labels = row.labels.to_builder();
             let text = match row.histogram(step) {
                 Some(histogram) if is_histogram(value) => describe(histogram),
                 _ => decimal(value),
             };
             labels.set(&self.label, &text);
+
             let group = self.groups.number(self.grouping.group(&labels.finish()).as_bytes());
             if group == self.out.len() {
                 self.out.push(Row::new(self.groups.labels[group].clone()));
             }
+
             let out = &mut self.out[group];
             if out.span().end == step + 1 && !out.values.is_empty() {
                 *out.values.last_mut().expect("not empty") += 1.0;
@@ -302,6 +313,7 @@ impl Choose {
     fn choose(&mut self, step: usize, k: usize) {
         let largest = self.op == AggregateOp::Topk;
         self.order.clear();
+
         for group in &mut self.groups {
             if matches!(self.op, AggregateOp::Topk | AggregateOp::Bottomk) {
                 let order = |a: &(f64, usize), b: &(f64, usize)| {
@@ -336,12 +348,14 @@ impl Pieces for Choose {
         if k == 0 {
             return Ok(1);
         }
+
         for (at, row) in self.rows.iter().enumerate() {
             let value = row.at(step);
             if !is_absent(value) && (!ratio || is_sampled(&row.labels, param)) {
                 self.groups[self.group_of[at]].push((value, at));
             }
         }
+
         self.choose(step, k);
         Ok(self.rows.len() * if ratio { 32 } else { 4 })
     }
@@ -375,6 +389,7 @@ fn is_sampled(labels: &Labels, ratio: f64) -> bool {
             bytes.extend_from_slice(text.as_bytes());
         }
     }
+
     #[allow(clippy::cast_precision_loss, reason = "as Prometheus converts")]
     let offset = xxh64(&bytes) as f64 / u64::MAX as f64;
     if ratio > 0.0 { offset < ratio } else { ratio < 0.0 && offset >= 1.0 + ratio }

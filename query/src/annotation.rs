@@ -109,6 +109,7 @@ impl Annotations {
              #histogram_quantile){}",
             of_metric(metric)
         );
+
         let mut all = Corrections {
             first_ms: correction.time_ms,
             last_ms: correction.time_ms,
@@ -117,6 +118,7 @@ impl Annotations {
             difference_max: correction.difference_max,
             count: 1,
         };
+
         let entry = self.0.entry((Kind::Info, text));
         let annotation = entry.or_insert(Annotation { pos, corrections: None });
         if let Some(before) = annotation.corrections {
@@ -141,6 +143,7 @@ impl Annotations {
         let mut infos = Vec::new();
         let mut warnings_left = 0;
         let mut infos_left = 0;
+
         for ((kind, text), annotation) in &self.0 {
             let (texts, left, name) = match kind {
                 Kind::Warning => (&mut warnings, &mut warnings_left, "warning"),
@@ -150,10 +153,12 @@ impl Annotations {
                 *left += 1;
                 continue;
             }
+
             let details = annotation.corrections.map(describe).unwrap_or_default();
             let place = place(annotation.pos, query);
             texts.push(format!("PromQL {name}: {text}{details} ({place})"));
         }
+
         if warnings_left > 0 {
             warnings.push(format!("{warnings_left} more warning annotations omitted"));
         }

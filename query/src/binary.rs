@@ -86,6 +86,7 @@ pub(crate) fn start(call: &BinaryCall, left: Vec<Row>, right: Vec<Row>) -> Start
             members[at][side].push(i);
         }
     }
+
     let job = Job { call: call.clone(), left, right, members, signatures: signatures.labels };
     if call.op.is_set() {
         Start::task(SetTask { job, out: Vec::new(), out_right: Vec::new() })
@@ -131,6 +132,7 @@ impl Pieces for SetTask {
         let other = self.presence(index, if op == BinaryOp::Or { 0 } else { 1 });
         let [left, right] = self.job.members[index].clone();
         let cost = (left.len() + right.len() + 1) * self.job.call.steps;
+
         for at in left {
             let mut row = std::mem::take(&mut self.job.left[at]);
             match op {
@@ -140,6 +142,7 @@ impl Pieces for SetTask {
             }
             self.out.push((at, row));
         }
+
         if op == BinaryOp::Or {
             for at in right {
                 let mut row = std::mem::take(&mut self.job.right[at]);
@@ -198,6 +201,7 @@ impl ArithmeticTask {
                 row.samples().for_each(|(step, _)| any[side][step] = true);
             }
         }
+
         let fills = job.call.matching.fill_left.is_some() || job.call.matching.fill_right.is_some();
         let active = (0..steps)
             .map(|s| if fills { any[0][s] || any[1][s] } else { any[0][s] && any[1][s] })
@@ -209,6 +213,7 @@ impl ArithmeticTask {
         if swapped {
             members.iter_mut().for_each(|m| m.swap(0, 1));
         }
+
         Self {
             call: job.call,
             swapped,
@@ -244,6 +249,7 @@ impl ArithmeticTask {
                 }
             }
         }
+
         let Some((_, b, a, signature)) = found else { return Ok(()) };
         let a = label_set(&self.one[a].labels);
         let b = label_set(&self.one[b].labels);
@@ -269,10 +275,12 @@ impl ArithmeticTask {
         if matching.include.is_empty() {
             return kept;
         }
+
         let mut builder = kept.to_builder();
         for name in &matching.include {
             builder.set(name, one.get(name).unwrap_or_default());
         }
+
         builder.finish()
     }
 
@@ -299,15 +307,18 @@ impl ArithmeticTask {
             row.push(step, value);
             return Ok(());
         }
+
         if step < row.first {
             let missing = row.first - step;
             row.values.splice(0..0, std::iter::repeat_n(ABSENT, missing));
             row.first = step;
         }
+
         let cell = &mut row.values[step - row.first];
         if !is_absent(*cell) {
             return Err(QueryError::same_labelset());
         }
+
         *cell = present(value);
         Ok(())
     }
@@ -334,6 +345,7 @@ impl ArithmeticTask {
         let Some((result, holds)) = combine(self.call.op, left, right, &mut self.notes) else {
             return Ok(());
         };
+
         self.note(seen, step, out)?;
         match result {
             _ if self.call.return_bool => self.store(out, step, if holds { 1.0 } else { 0.0 }),
@@ -363,6 +375,7 @@ impl ArithmeticTask {
                     .to_owned(),
             ));
         }
+
         self.matched[step] += 1;
         Ok(())
     }
@@ -378,16 +391,19 @@ impl ArithmeticTask {
         for at in self.members[index][0].clone() {
             let row = std::mem::take(&mut self.many[at]);
             let mut partner: Option<MatchedRow> = None;
+
             for (step, value) in row.samples() {
                 if !self.active[step] {
                     continue;
                 }
+
                 let one = partner_at[step];
                 let other = match (one, fill) {
                     (Some(one), _) => self.one[one].at(step),
                     (None, Some(fill)) => fill,
                     (None, None) => continue,
                 };
+
                 let out = match partner {
                     Some(p) if p.one == one => p.out,
                     _ => {
@@ -398,6 +414,7 @@ impl ArithmeticTask {
                         out
                     }
                 };
+
                 if self.is_mixed {
                     let many = row.sample(step, value);
                     let one = one.map(|one| self.one[one].sample(step, other));
@@ -405,12 +422,14 @@ impl ArithmeticTask {
                     self.combine_mixed(seen, out, step, &many, &one)?;
                     continue;
                 }
+
                 self.note(seen, step, out)?;
                 if let Some(result) = self.combine(value, other) {
                     self.store(out, step, result)?;
                 }
             }
         }
+
         Ok(())
     }
 
@@ -426,6 +445,7 @@ impl ArithmeticTask {
             let drops_name = self.drops_name(false);
             let out = self.output(labels, self.many.len() + at, drops_name);
             let row = self.one[at].clone();
+
             for (step, value) in row.samples() {
                 if self.matched[step] > 0 {
                     continue;
@@ -436,6 +456,7 @@ impl ArithmeticTask {
                     self.combine_mixed(seen, out, step, &many, &one)?;
                     continue;
                 }
+
                 self.note(seen, step, out)?;
                 if let Some(result) = self.combine(fill, value) {
                     self.store(out, step, result)?;
@@ -472,6 +493,7 @@ impl Pieces for ArithmeticTask {
             self.check_one_side()?;
             self.checked = true;
         }
+
         let steps = self.call.steps;
         let matching = &self.call.matching;
         let fill_many = matching.fill_left;
@@ -482,12 +504,15 @@ impl Pieces for ArithmeticTask {
         {
             return Ok(1);
         }
+
         let mut partner_at = vec![None; steps];
         for &row in one {
             self.one[row].samples().for_each(|(step, _)| partner_at[step] = Some(row));
         }
+
         self.matched.clear();
         self.matched.resize(steps, 0);
+
         let mut seen = MatchedSteps { steps, rows: HashMap::new() };
         self.combine_many(index, &partner_at, &mut seen)?;
         if let Some(fill) = fill_many {

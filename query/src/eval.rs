@@ -76,6 +76,7 @@ impl Evaluation {
         let slots = plan.nodes.iter().map(|_| None).collect();
         let QueryParams { delays_names, keeps_metric_names, .. } = plan.params;
         let context = Context { delays_names, keeps_metric_names, ..Context::default() };
+
         Self {
             plan,
             partials,
@@ -121,16 +122,19 @@ impl Evaluation {
                 },
             };
             let Some(mut data) = data else { return Ok(false) };
+
             self.task = None;
             if !self.marked.is_empty() {
                 names::mark(&mut data, &std::mem::take(&mut self.marked));
             }
+
             let samples = data.samples();
             self.live = self.live.saturating_add(samples);
             self.live_max = self.live_max.max(self.live);
             if self.live > self.plan.params.samples_max {
                 return Err(QueryError::TooManySamples);
             }
+
             cells = cells.saturating_sub(usize::try_from(samples).unwrap_or(usize::MAX));
             self.slots[self.next] = Some((data, samples));
             self.next += 1;
@@ -138,6 +142,7 @@ impl Evaluation {
                 self.take_rows();
             }
         }
+
         Ok(self.shape(&mut cells))
     }
 
@@ -183,12 +188,14 @@ impl Evaluation {
         let strips = !planned.work.strip.is_empty();
         let merges = strips || renamed && !marks;
         let shape = LeafShape { merges, marks, repeat, samples_max };
+
         let pos = planned
             .work
             .aggregation
             .as_ref()
             .map(|aggregation| aggregation.pos)
             .unwrap_or_default();
+
         let mut rows: Vec<Row> = Vec::new();
         let mut folds = VecDeque::new();
         for partial in self.partials.get_mut(fragment).map(std::mem::take).unwrap_or_default() {
@@ -200,6 +207,7 @@ impl Evaluation {
                 Body::Raw(_) => {}
             }
         }
+
         Start::task(LeafTask::new(shape, pos, folds, rows))
     }
 
@@ -213,6 +221,7 @@ impl Evaluation {
                 rows.extend(more);
             }
         }
+
         rows.sort_by_cached_key(|row| sort_key(&row.labels));
         Data::Raw(rows)
     }
@@ -223,6 +232,7 @@ impl Evaluation {
         let data = if self.is_from_rows() { Data::Matrix(Vec::new()) } else { self.take(last) };
         let time_ms = self.plan.params.start_ms;
         let instant = self.plan.params.instant;
+
         let value = match (data, self.plan.value_type) {
             (Data::Text(text), _) => Value::String { time_ms, text: text.to_string() },
             (Data::Scalar(values), _) if instant => {
@@ -251,6 +261,7 @@ impl Evaluation {
                 sorted(series.collect())
             }
         };
+
         let annotations: Annotations = std::mem::take(&mut self.context.annotations);
         let (warnings, infos) = annotations.texts(self.plan.text.as_deref());
         let counts = match self.plan.nodes[last].counting {

@@ -116,10 +116,12 @@ impl ExtendedCall {
         while times.get(cursor.before).is_some_and(|time| *time <= start_ms) {
             cursor.before += 1;
         }
+
         let is_within = |time: i64| time < end_ms || time == end_ms && !is_smoothed;
         while times.get(cursor.within).is_some_and(|time| is_within(*time)) {
             cursor.within += 1;
         }
+
         // A downsampled sample is valid for longer than a raw one.
         let reach = |time: i64| match resolutions {
             [] => self.lookback_ms,
@@ -132,6 +134,7 @@ impl ExtendedCall {
         {
             first -= 1;
         }
+
         let after = times.get(end).filter(|_| is_smoothed);
         if after.is_some_and(|after| after.saturating_sub(end_ms) <= reach(*after)) {
             end += 1;
@@ -153,21 +156,25 @@ impl ExtendedCall {
         let mut most = 0;
         let scans = track.falls || self.wanted == WindowOutput::Result(RangeFunction::Changes);
         portion.begin(track.times.len(), self.lookup.count);
+
         for step in 0..self.lookup.count {
             if portion.ends_at(step) {
                 break;
             }
+
             let window = self.window(step);
             let samples = self.samples(&mut cursor, window, track.times, floats.resolutions);
             most = most.max(samples.len());
             if portion.is_done(step) {
                 continue;
             }
+
             portion.spend(if scans { samples.len() } else { 0 });
             if let Some(value) = self.of_floats(&track, samples, window) {
                 emit(step, value);
             }
         }
+
         most
     }
 
@@ -200,6 +207,7 @@ impl ExtendedCall {
         if times[at.clone()].last().is_none_or(|last| *last <= window.start_ms) {
             return (Vec::new(), Vec::new());
         }
+
         let (left, right) = track.at_edges(at.clone(), window, self.edges, false);
         let inside = track.inside(at, window);
         let times = [&[window.start_ms], &times[inside.clone()], &[window.end_ms][..]].concat();
@@ -267,6 +275,7 @@ impl<'a> Track<'a> {
         } else {
             self.values[first]
         };
+
         let right = if self.times[last] > end_ms && last > first {
             self.between(last - 1, end_ms, is_counter)
         } else {
@@ -293,6 +302,7 @@ impl<'a> Track<'a> {
         if self.times[at.start] > window.end_ms {
             return None;
         }
+
         let (left, right) = self.at_edges(at.clone(), window, edges, is_counter);
         let mut lost = 0.0;
         if is_counter && self.falls {

@@ -72,6 +72,7 @@ impl Grouping {
     pub(crate) fn select(&self, canonical: &[u8], group: &mut Vec<u8>) {
         group.clear();
         let mut listed = self.labels.iter().map(String::as_bytes).peekable();
+
         for field in fields(canonical) {
             while listed.next_if(|label| compare_names(label, field.name).is_lt()).is_some() {}
             let is_listed = match listed.peek() {
@@ -79,6 +80,7 @@ impl Grouping {
                 None if self.without => false,
                 None => break,
             };
+
             let is_kept = if self.without {
                 !is_listed && field.name != METRIC_NAME.as_bytes()
             } else {
@@ -154,6 +156,7 @@ impl Column {
             self.cells.splice(0..0, std::iter::repeat_n(Cell::default(), missing));
             self.first = span.start;
         }
+
         if span.end > self.first + self.cells.len() {
             self.cells.resize(span.end - self.first, Cell::default());
         }
@@ -245,6 +248,7 @@ impl Fold {
         let group = self.group_of(canonical);
         let cells = self.columns[group].cover(row.span()).iter_mut().zip(&row.values);
         let cells = cells.filter(|(_, v)| !is_absent(**v));
+
         match op {
             AggregateOp::Sum => cells.for_each(|(cell, v)| add_sum(cell, *v)),
             AggregateOp::Avg => cells.for_each(|(cell, v)| add_avg(cell, *v)),
@@ -262,11 +266,13 @@ impl Fold {
     pub(crate) fn merge(&mut self, other: Self) {
         let op = self.op;
         assert_eq!(other.op, op, "all cores fold the same");
+
         if !other.histograms.is_empty() {
             let labels = other.groups.labels.iter();
             let groups: Vec<usize> = labels.map(|labels| self.number(labels.as_bytes())).collect();
             self.histograms.take(*other.histograms, &groups);
         }
+
         for (labels, column) in other.groups.labels.into_iter().zip(other.columns) {
             let span = column.first..column.first + column.cells.len();
             let cells = self.column(labels.as_bytes()).cover(span);
@@ -326,6 +332,7 @@ impl Fold {
             }
             fold.columns.push(column);
         }
+
         *fold.histograms = HistogramCells::read(groups.len(), steps, from)?;
         Ok(fold)
     }
@@ -340,6 +347,7 @@ impl Fold {
         while self.unsettled() > 0 {
             self.settle_one();
         }
+
         let op = self.op;
         let rows = self.groups.labels.into_iter().zip(self.columns);
         let rows = rows.map(|(labels, column)| {
@@ -351,6 +359,7 @@ impl Fold {
             }
             row
         });
+
         let mut rows: Vec<Row> = if self.histograms.is_empty() {
             rows.collect()
         } else {
@@ -374,6 +383,7 @@ fn add_avg(cell: &mut Cell, v: f64) {
         *cell = Cell { value: v, c: 0.0, count: 1.0 };
         return;
     }
+
     if cell.count > 0.0 {
         let (sum, c) = add_compensated(v, cell.value, cell.c);
         if !sum.is_infinite() {
@@ -383,6 +393,7 @@ fn add_avg(cell: &mut Cell, v: f64) {
         // The sum would overflow, so from here on it is a running mean.
         *cell = as_mean(*cell);
     }
+
     let count = 1.0 - cell.count;
     let q = (count - 1.0) / count;
     (cell.value, cell.c) = add_compensated(v / count, q * cell.value, q * cell.c);
@@ -455,6 +466,7 @@ fn merge_avg(cell: &mut Cell, from: Cell) {
             return;
         }
     }
+
     let a = as_mean(*cell);
     let b = as_mean(from);
     let count = a.count + b.count;

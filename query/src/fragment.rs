@@ -229,6 +229,7 @@ impl Partial {
                 (_, body) => all.push(Self { body, ..partial }),
             }
         }
+
         all
     }
 }

@@ -66,6 +66,7 @@ impl DatePart {
             Self::Month => month,
             Self::Year => year,
         };
+
         #[allow(clippy::cast_precision_loss, reason = "as Prometheus converts")]
         let part = part as f64;
         part
@@ -87,6 +88,7 @@ impl MapTask {
         let clamp = |v: f64, min: f64, max: f64| {
             (max >= min || max.is_nan() || min.is_nan()).then(|| go_max(min, go_min(max, v)))
         };
+
         match self.function {
             MapFunction::Plain(f) | MapFunction::Whole(f) => row.map(|_, v| Some(f(v))),
             MapFunction::Negate if !row.histograms.is_empty() => {
@@ -205,6 +207,7 @@ impl Pieces for VectorScalarTask {
                 if return_bool { Some(if held { 1.0 } else { 0.0 }) } else { held.then_some(value) }
             });
         }
+
         let row = &mut self.rows[index];
         if changes_meaning(op) || return_bool {
             row.drop_name(cx.delays_names);

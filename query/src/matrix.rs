@@ -276,9 +276,11 @@ pub(crate) fn merge_equal(rows: Vec<Row>) -> Result<Vec<Row>, QueryError> {
         let next = seen.len();
         target.push(*seen.entry(&row.labels).or_insert(next));
     }
+
     if seen.len() == rows.len() {
         return Ok(rows);
     }
+
     drop(seen);
     let mut out: Vec<Row> = Vec::new();
     for (row, target) in rows.into_iter().zip(target) {
@@ -288,6 +290,7 @@ pub(crate) fn merge_equal(rows: Vec<Row>) -> Result<Vec<Row>, QueryError> {
             overlay(&mut out[target], &row)?;
         }
     }
+
     Ok(out)
 }
 
@@ -302,6 +305,7 @@ fn overlay(under: &mut Row, over: &Row) -> Result<(), QueryError> {
         under.drops_name = over.drops_name;
         return Ok(());
     }
+
     let first = under.first.min(over.first);
     let end = under.span().end.max(over.span().end);
     let mut values = Vec::with_capacity(end - first);
@@ -314,6 +318,7 @@ fn overlay(under: &mut Row, over: &Row) -> Result<(), QueryError> {
             _ => a,
         });
     }
+
     under.first = first;
     under.values = values;
     under.histograms.extend(&over.histograms);

@@ -68,13 +68,16 @@ pub(crate) fn quantile(q: f64, values: &mut [f64]) -> f64 {
     if q > 1.0 {
         return f64::INFINITY;
     }
+
     values.sort_unstable_by(|a, b| nan_first(*a, *b));
+
     #[allow(clippy::cast_precision_loss, reason = "far fewer than 2^53 values")]
     let last = (values.len() - 1) as f64;
     let rank = q * last;
     let lower = rank.floor().max(0.0);
     let upper = (lower + 1.0).min(last);
     let weight = rank - rank.floor();
+
     #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "0 ..= last")]
     let value_at = |position: f64| values[position as usize];
     value_at(lower) * (1.0 - weight) + value_at(upper) * weight
@@ -117,6 +120,7 @@ pub(crate) fn general(value: f64, precision: Option<usize>) -> String {
     if let Some(text) = special(value) {
         return text;
     }
+
     let scientific = match precision {
         None => format!("{value:e}"),
         Some(digits) => format!("{:.*e}", digits.max(1) - 1, value),
@@ -128,6 +132,7 @@ pub(crate) fn general(value: f64, precision: Option<usize>) -> String {
     while digits.len() > 1 && digits.ends_with('0') {
         digits.pop();
     }
+
     let count = i32::try_from(digits.len()).expect("at most 17 digits");
     let limit = match precision {
         None => 6,
@@ -136,6 +141,7 @@ pub(crate) fn general(value: f64, precision: Option<usize>) -> String {
             if p > count && count > exponent { count } else { p }
         }
     };
+
     let mut out = String::new();
     if negative {
         out.push('-');

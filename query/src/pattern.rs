@@ -43,6 +43,7 @@ fn simple_matches_empty(pattern: &str) -> Option<bool> {
     let mut outside = None;
     let mut dots = 0;
     let mut bytes = pattern.bytes().peekable();
+
     while let Some(byte) = bytes.next() {
         match byte {
             b'|' => (any, this) = (any || this, true),
@@ -57,6 +58,7 @@ fn simple_matches_empty(pattern: &str) -> Option<bool> {
             _ => this = false,
         }
     }
+
     outside.is_none().then_some(any || this)
 }
 

@@ -28,6 +28,7 @@ impl Candidates {
             self.steps.splice(0..0, std::iter::repeat_n(Vec::new(), missing));
             self.first = step;
         }
+
         if step - self.first >= self.steps.len() {
             self.steps.resize(step - self.first + 1, Vec::new());
         }
@@ -92,13 +93,16 @@ impl Ranking {
         if self.k == 0 {
             return;
         }
+
         self.grouping.select(row.labels.as_bytes(), &mut self.group);
         let group = self.groups.number(&self.group);
         if group == self.candidates.len() {
             self.candidates.push(Candidates::default());
         }
+
         let id = u32::try_from(self.series.len()).unwrap_or(u32::MAX);
         self.series.push((row.labels.clone(), sort_key(&row.labels)));
+
         let mut entered = false;
         for (step, value) in row.samples() {
             let list = self.candidates[group].at(step);
@@ -109,19 +113,23 @@ impl Ranking {
                 let order = prefer(largest, *v, value);
                 order.then_with(|| series[*s as usize].1.cmp(key)) == Ordering::Less
             };
+
             // Most samples rank below the worst candidate.
             if list.len() == self.k && list.last().is_some_and(is_before) {
                 continue;
             }
+
             let at = list.partition_point(is_before);
             if list.len() == self.k {
                 list.pop();
                 self.held -= 1;
             }
+
             list.insert(at, (value, id));
             self.held += 1;
             entered = true;
         }
+
         if !entered {
             self.series.pop();
         }
@@ -145,6 +153,7 @@ impl Ranking {
                 })
                 .collect();
         }
+
         let mut rows: Vec<Row> =
             self.series.into_iter().map(|(labels, _)| Row::new(labels)).collect();
         for group in &self.candidates {
@@ -154,6 +163,7 @@ impl Ranking {
                 }
             }
         }
+
         rows.retain(|row| !row.values.is_empty());
         rows
     }

@@ -49,6 +49,7 @@ impl StepQuery {
         let Self { start_ms, step_ms, count, .. } = *self;
         let lookup = Grid { start_ms: start_ms.saturating_add(step_ms - 1), step_ms, count };
         let params = QueryParams::range(lookup.start_ms, lookup.end_ms(), step_ms);
+
         let leaf = Leaf {
             matchers: self.matchers.clone(),
             work: SeriesWork::Instant { lookup, lookback_ms: step_ms },
@@ -57,6 +58,7 @@ impl StepQuery {
             open_end: false,
             only_totals: true,
         };
+
         let aggregation = self.groups.as_ref().map(|(op, by)| Aggregation {
             op: match op {
                 GroupOp::Sum => AggregateOp::Sum,
@@ -69,6 +71,7 @@ impl StepQuery {
             grouping: Grouping::new(by, false),
             pos: Pos::default(),
         });
+
         let mut builder = PlanBuilder::new(QueryParams { samples_max, ..params });
         builder.add_leaf(leaf, aggregation, lookup);
         builder.finish(ValueType::InstantVector)
@@ -94,6 +97,7 @@ impl StepRow {
                 Body::Fold(_) | Body::Raw(_) => return None,
             }
         }
+
         Some(rows.into_iter().map(Self).collect())
     }
 

@@ -240,6 +240,7 @@ pub(crate) fn walk(
 ) -> Result<usize, QueryError> {
     let Floats { mut times, mut values, resolutions } = floats;
     let mut kept = (std::mem::take(&mut scratch.times), std::mem::take(&mut scratch.values));
+
     // For most counters, one pass shows that they have neither stale markers nor resets.
     let is_rising = call.function.wants_counter() && rises(values);
     if !is_rising && has_nan(values) && values.iter().any(|value| is_stale(*value)) {
@@ -251,9 +252,11 @@ pub(crate) fn walk(
                 kept.1.push(value);
             }
         }
+
         times = &kept.0;
         values = &kept.1;
     }
+
     let known;
     let (starts, overlaps): (&[SampleStart], &[usize]) = if scratch.starts.is_empty() {
         (&[], &[])
@@ -264,6 +267,7 @@ pub(crate) fn walk(
     let mut walker =
         Walker { call, args, times, values, resolutions, starts, overlaps, scratch, reset: 0 };
     walker.prepare(is_rising);
+
     let result = if walker.has_many_differences() {
         Ok(walker.run_differences(row))
     } else if walker.is_simple() {
@@ -310,10 +314,12 @@ impl Walker<'_> {
         self.scratch.extremes.clear();
         self.scratch.sums.clear();
         self.scratch.portion.begin(self.values.len(), self.call.lookup.count);
+
         let is_sum = matches!(self.call.function, RangeFunction::Sum | RangeFunction::Avg);
         if is_sum && self.call.lookup.count > 1 && self.call.overlap() >= OVERLAP_MIN {
             self.scratch.sums.prepare(self.values);
         }
+
         if matches!(
             self.call.function,
             RangeFunction::Rate | RangeFunction::Increase | RangeFunction::Resets
@@ -344,14 +350,17 @@ impl Walker<'_> {
         let mut passed_by_low = 0;
         let mut passed_by_high = 0;
         let scans = self.call.function.scans();
+
         for step in 0..self.call.lookup.count {
             if self.scratch.portion.ends_at(step) {
                 break;
             }
+
             let end_ms = self.call.lookup.time(step);
             let start_ms = end_ms.saturating_sub(self.call.reach_ms());
             high = first_after(end_ms, self.times, high, &mut passed_by_high);
             low = first_after(start_ms, self.times, low, &mut passed_by_low).min(high);
+
             let first = if self.resolutions.is_empty() {
                 low
             } else {
@@ -362,6 +371,7 @@ impl Walker<'_> {
             if self.scratch.portion.is_done(step) {
                 continue;
             }
+
             if first < high {
                 if scans {
                     self.scratch.portion.spend(high - first);
@@ -376,6 +386,7 @@ impl Walker<'_> {
                 break;
             }
         }
+
         Ok(most)
     }
 
@@ -411,6 +422,7 @@ impl Walker<'_> {
         };
         let values = window.values;
         let last = values.len() - 1;
+
         Ok(Some(match self.call.function {
             F::Rate | F::Increase | F::Delta => return Ok(self.extrapolated(&window, low, high)),
             F::Irate => {
@@ -491,6 +503,7 @@ impl Walker<'_> {
         if self.resolutions.is_empty() {
             return EdgeResolutions::default();
         }
+
         let of = |at: usize| resolution_ms(self.resolutions, self.times[at]);
         let mut at_start = of(low);
         if let Some(before) = low.checked_sub(1) {
@@ -512,9 +525,11 @@ impl Walker<'_> {
             self.note_overlaps(low, high);
             self.zero_within(low, window.start_ms)
         };
+
         if count < 2 && zero_ms.is_none() {
             return None;
         }
+
         let first = window.values[0];
         let last = window.values[count - 1];
         let mut result = last - first;
@@ -524,9 +539,11 @@ impl Walker<'_> {
                 result += all[at - 1];
             }
         }
+
         let first_ms = window.times[0];
         let last_ms = window.times[count - 1];
         let sampled = Sampled { first_ms, last_ms, count };
+
         if let Some(zero_ms) = zero_ms {
             let mut factor = extrapolation_from(zero_ms, sampled, window.end_ms);
             if self.call.function == RangeFunction::Rate {
@@ -534,6 +551,7 @@ impl Walker<'_> {
             }
             return Some((result + first) * factor);
         }
+
         if window.is_widened {
             // The samples are further apart than the window is long, so it gets its share of their
             // difference.
@@ -542,6 +560,7 @@ impl Walker<'_> {
             let length = if is_rate { 1.0 } else { seconds(self.call.range_ms) };
             return Some(per_second * length);
         }
+
         // A counter is not negative, so it is not extrapolated to before it would be zero.
         let share = (counter && result > 0.0 && first >= 0.0).then_some(first / result);
         let edges = Interval { start_ms: window.start_ms, end_ms: window.end_ms };
@@ -552,6 +571,7 @@ impl Walker<'_> {
             // The order of rounding in Prometheus 2.
             return Some(result * factor / seconds(self.call.range_ms));
         }
+
         if is_rate {
             factor /= seconds(self.call.range_ms);
         }
@@ -581,13 +601,16 @@ impl Walker<'_> {
         if values.iter().any(|v| v.is_nan()) {
             return f64::NAN;
         }
+
         let sorted = &mut self.scratch.sorted;
         sorted.clear();
         sorted.extend_from_slice(values);
+
         let median = quantile(0.5, sorted);
         for value in sorted.iter_mut() {
             *value = (*value - median).abs();
         }
+
         quantile(0.5, sorted)
     }
 }
@@ -606,6 +629,7 @@ fn extrapolation(
     let mut to_end = seconds(window.end_ms.saturating_sub(last_ms));
     let sampled = seconds(last_ms - first_ms);
     let between = sampled / float(count - 1);
+
     // A sample is due within a little more than the usual distance, or than its resolution.
     if to_start >= between.max(at_start) * 1.1 {
         to_start = between / 2.0;
@@ -615,6 +639,7 @@ fn extrapolation(
     {
         to_start = to_zero;
     }
+
     if to_end >= between.max(at_end) * 1.1 {
         to_end = between / 2.0;
     }
@@ -633,6 +658,7 @@ fn variance(values: &[f64]) -> f64 {
         (mean, mean_c) = add_compensated(delta / count, mean, mean_c);
         (aux, aux_c) = add_compensated(delta * (value - (mean + mean_c)), aux, aux_c);
     }
+
     (aux + aux_c) / count
 }
 
@@ -661,6 +687,7 @@ fn instant_change(window: &Window<'_>, is_reset: Option<bool>) -> Option<f64> {
     if count < 2 {
         return None;
     }
+
     let before = window.values[count - 2];
     let last = window.values[count - 1];
     let interval = window.times[count - 1] - window.times[count - 2];

@@ -46,6 +46,7 @@ impl LabelArena {
         if self.begun == 0 || last.is_none_or(|piece| piece.capacity() - piece.len() < padded) {
             self.begin_piece(padded);
         }
+
         let piece = &mut self.pieces[self.last];
         let offset = piece.len();
         parts.iter().for_each(|part| piece.extend_from_slice(part));

@@ -111,12 +111,14 @@ impl Blocks {
         };
         assert!(block >= Span::from_s(60), "block numbers are kept in an i32");
         self.written = (0..0, 0);
+
         // Eras without a sample never took effect.
         while self.latest.number_of(self.latest.from_ns) > last
             && let Some(before) = self.earlier.pop()
         {
             self.latest = before;
         }
+
         if self.latest.block == block {
             return;
         }
@@ -152,6 +154,7 @@ mod tests {
                 starts.push(minute);
             }
         }
+
         starts
     }
 
@@ -175,6 +178,7 @@ mod tests {
         for size in [7, 30, 1440] {
             blocks.resize(minutes(size), last);
         }
+
         blocks.resize(minutes(20), last);
         assert_eq!(blocks, before);
         blocks.resize(minutes(7), None);
@@ -186,6 +190,7 @@ mod tests {
         let mut blocks = Blocks::new(minutes(20));
         blocks.resize(minutes(7), Some(blocks.number_of(50 * MINUTE)));
         blocks.resize(minutes(30), Some(blocks.number_of(65 * MINUTE)));
+
         for minute in -40..200 {
             let (start, last) = blocks.bounds(minute * MINUTE);
             let number = blocks.number_of(minute * MINUTE);

@@ -47,11 +47,13 @@ impl Cells {
             cell.used = 0;
             return id;
         }
+
         let id = self.fresh;
         assert!(id != NO_CELL, "cells are counted in u32");
         if (id as usize).is_multiple_of(CELLS_PER_PIECE) {
             self.pieces.push(Vec::with_capacity(CELLS_PER_PIECE));
         }
+
         let blank = Cell { next: NO_CELL, used: 0, payload: [0; CELL_PAYLOAD_BYTES] };
         self.pieces[id as usize / CELLS_PER_PIECE].push(blank);
         self.fresh += 1;
@@ -67,6 +69,7 @@ impl Cells {
             tail = self.take();
             first = Some(tail);
         }
+
         loop {
             let cell = self.at(tail);
             let used = cell.used as usize;
@@ -77,6 +80,7 @@ impl Cells {
             if bytes.is_empty() {
                 return (tail, first);
             }
+
             let next = self.take();
             self.at(tail).next = next;
             tail = next;
@@ -159,6 +163,7 @@ impl Cells {
             skipped -= from;
             id = cell.next;
         }
+
         skipped
     }
 

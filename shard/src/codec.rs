@@ -152,6 +152,7 @@ pub fn encode(last_step: u32, step: i64, last_bits: u64, bits: u64) -> Token {
     } else {
         (4, step.cast_unsigned(), 8)
     };
+
     let (value_class, value, value_len) = encode_value(last_bits, bits);
     let parts = u128::from(time) | u128::from(value) << (8 * time_len);
     let first = u128::from(time_class | value_class << 3) | parts << 8;
@@ -171,6 +172,7 @@ fn encode_value(last_bits: u64, bits: u64) -> (u8, u64, u8) {
         let class = [1, 2, 3, 4, 5, 5, 6, 6][(width as usize / 8).min(7)];
         return (class, change.cast_unsigned(), VALUE_BYTES[usize::from(class)]);
     }
+
     let difference = bits ^ last_bits;
     let dropped = (difference.trailing_zeros() / 8) as u8;
     (VALUE_XOR + 7 - dropped, difference >> (8 * dropped), 8 - dropped)
@@ -192,6 +194,7 @@ pub fn encode_all(start: Start, rest: impl Iterator<Item = (i64, u64)>, out: &mu
     let mut last_bits = start.bits;
     let mut last_step = 0u32;
     let mut run = 0;
+
     for (ts, bits) in rest {
         let step = ts.wrapping_sub(last_ts) / start.unit.ns();
         if step == i64::from(last_step) && bits == last_bits && run < u16::MAX {
@@ -204,9 +207,11 @@ pub fn encode_all(start: Start, rest: impl Iterator<Item = (i64, u64)>, out: &mu
             encode(last_step, step, last_bits, bits).append_to(out);
             last_step = u32::try_from(step).unwrap_or(0);
         }
+
         last_ts = ts;
         last_bits = bits;
     }
+
     if run > 0 {
         encode_run(run).append_to(out);
     }
@@ -217,11 +222,13 @@ pub(crate) fn encode_closed(start: Start, samples: &[(i64, u64)]) -> Vec<u8> {
     let times: Vec<i64> = samples.iter().map(|(ts_ns, _)| *ts_ns).collect();
     let values: Vec<f64> = samples.iter().map(|(_, bits)| f64::from_bits(*bits)).collect();
     let mut fixed = fixed::encode(start.unit, &times, &values, samples.len() * TOKEN_BYTES_MAX);
+
     // The token of a changed value has two bytes at least.
     let changes = samples.windows(2).filter(|pair| pair[0].1 != pair[1].1).count();
     if let Some(fixed) = fixed.take_if(|fixed| fixed.len() <= 2 * changes) {
         return fixed;
     }
+
     let mut tokens = Vec::with_capacity(fixed.as_ref().map_or(0, Vec::len));
     encode_all(start, samples[1..].iter().copied(), &mut tokens);
     fixed.filter(|fixed| fixed.len() <= tokens.len()).unwrap_or(tokens)
@@ -255,6 +262,7 @@ pub fn decode(
         FixedStream::parse(start, bytes)?.samples().for_each(|(ts_ns, bits)| each(ts_ns, bits));
         return Ok(());
     }
+
     let mut decoder =
         Decoder { unit_ns: start.unit.ns(), ts: start.ts_ns, step: 0, bits: start.bits };
     each(start.ts_ns, start.bits);
@@ -281,6 +289,7 @@ pub fn decode_counted(
         Decoder { unit_ns: start.unit.ns(), ts: start.ts_ns, step: 0, bits: start.bits };
     let mut left = count.checked_sub(1).ok_or(CorruptStream)?;
     each(start.ts_ns, start.bits);
+
     while !bytes.is_empty() {
         // A few bytes can encode very many samples, so the count is checked periodically.
         let piece = &bytes[..bytes.len().min(PIECE_BYTES)];
@@ -297,6 +306,7 @@ pub fn decode_counted(
         }
         left = left.checked_sub(samples).ok_or(CorruptStream)?;
     }
+
     if left == 0 { Ok(()) } else { Err(CorruptStream) }
 }
 
@@ -343,6 +353,7 @@ impl StreamCursor {
         while self.decoder.ts < ts_ns && !rest.is_empty() {
             let mut next = self.decoder;
             let mut after = rest;
+
             if rest[0] & 7 == CLASS_RUN {
                 let count = Decoder::run(&mut after)?;
                 let step_ns = next.step.wrapping_mul(next.unit_ns);
@@ -358,6 +369,7 @@ impl StreamCursor {
                     return Ok(None);
                 }
             }
+
             self.at += rest.len() - after.len();
             self.decoder = next;
             rest = after;
@@ -384,9 +396,11 @@ impl Decoder {
         let Self { unit_ns, mut ts, mut step, mut bits } = *self;
         // The value as an integer, if it is known to be one.
         let mut whole = None;
+
         while let Some(token) = bytes.first_chunk::<WINDOW>() {
             let time_class = token[0] & 7;
             let class = usize::from(token[0] >> 3);
+
             if time_class == CLASS_RUN && class < 31 {
                 for _ in 0..class {
                     ts = ts.wrapping_add(step.wrapping_mul(unit_ns));
@@ -395,6 +409,7 @@ impl Decoder {
                 *bytes = &bytes[1..];
                 continue;
             }
+
             let Some(step_bytes) = STEP_BYTES.get(usize::from(time_class)) else { break };
             let value_at = usize::from(1 + step_bytes);
             let step_bytes = u32::from(*step_bytes);
@@ -402,10 +417,12 @@ impl Decoder {
             if u32::try_from(changed).is_err() {
                 break;
             }
+
             let part = word(token, value_at);
             let Some(value_bytes) = VALUE_BYTES.get(class).map(|count| u32::from(*count)) else {
                 break;
             };
+
             if class >= usize::from(VALUE_XOR) {
                 bits ^= part << (64 - 8 * value_bytes);
                 whole = None;
@@ -418,11 +435,13 @@ impl Decoder {
                 // Corrupt bytes may add up to more than a float holds exactly.
                 whole = Some(value).filter(|value| value.unsigned_abs() < 1 << 53);
             }
+
             step = changed;
             ts = ts.wrapping_add(step.wrapping_mul(unit_ns));
             each(ts, bits);
             *bytes = &bytes[value_at + value_bytes as usize..];
         }
+
         *self = Self { unit_ns, ts, step, bits };
     }
 
@@ -446,6 +465,7 @@ impl Decoder {
             }
             return Ok(());
         }
+
         let control = read(bytes, 1)? as u8;
         match control & 7 {
             0 => {}
@@ -455,9 +475,11 @@ impl Decoder {
             4 => self.step = read(bytes, 8)? as i64,
             _ => return Err(CorruptStream),
         }
+
         self.ts = self.ts.wrapping_add(self.step.wrapping_mul(self.unit_ns));
         self.bits = decode_value(control >> 3, self.bits, bytes)?;
         each(self.ts, self.bits);
+
         // A step that does not fit the hot line is written in full, and so is the step after it.
         if u32::try_from(self.step).is_err() {
             self.step = 0;
@@ -492,6 +514,7 @@ fn decode_value(class: u8, bits: u64, bytes: &mut &[u8]) -> Result<u64, CorruptS
         }
         _ => return Err(CorruptStream),
     };
+
     let unused = 64 - 8 * count as u32;
     let change = ((read(bytes, count)? << unused) as i64) >> unused;
     let value = integer(bits).ok_or(CorruptStream)? + change;

@@ -33,6 +33,7 @@ fn write_pages(count: usize, out: &mut Vec<u8>, mut page: impl FnMut(usize, &mut
     let pages = count.div_ceil(PAGE_LEN);
     let lengths = out.len();
     out.resize(lengths + 2 * (pages - 1), 0);
+
     for number in 0..pages {
         let start = out.len();
         page(number, out);

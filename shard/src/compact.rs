@@ -126,6 +126,7 @@ async fn write_copy(
 ) -> Result<(), BlockError> {
     let CopyTarget { namespace, name, parts, .. } = target;
     let mut inputs = Vec::with_capacity(files.len());
+
     for file in files {
         let open = file.open().await?;
         let deleted = list.deleted(file, &open).await;
@@ -133,12 +134,14 @@ async fn write_copy(
         for part in parts {
             rows = rows.or(&open.rows_in(*part).await);
         }
+
         if let Some(wanted) = wanted.filter(|wanted| !wanted.is_all()) {
             rows = rows.and(&open.rows_of(wanted).await);
         }
         let rows = rows.and_not(deleted.whole());
         inputs.push(Input { file: open, deleted, rows });
     }
+
     let content = inputs.iter().map(|input| input.file.content()).max().unwrap_or_default();
     let builder = BlockBuilder::new(content, namespace, &name, shards);
     write(helper, &inputs, name, builder, list.is_replica(), out).await
@@ -165,6 +168,7 @@ async fn write(
     let mut merger = Merger { tables, wanted, next: vec![None; inputs.len()], builder, is_replica };
     let mut loaded = Vec::new();
     let mut batch = Batch::default();
+
     loop {
         let job = move || {
             merger.add(&batch, &loaded)?;
@@ -176,6 +180,7 @@ async fn write(
             });
             Ok::<_, BlockError>((merger, batch, ready))
         };
+
         let (merger_back, next, ready) = helper.run(job).await.map_err(|_| ENCODER_ENDED)??;
         merger = merger_back;
         batch = next;
@@ -185,11 +190,13 @@ async fn write(
         if batch.series.is_empty() {
             break;
         }
+
         loaded = Vec::with_capacity(inputs.len());
         for (Input { file, deleted, .. }, rows) in inputs.iter().zip(&batch.rows) {
             loaded.push(file.load(rows, (i64::MIN, i64::MAX)).await?.without(deleted));
         }
     }
+
     let last = helper.run(move || merger.builder.finish()).await.map_err(|_| ENCODER_ENDED)?;
     let (bytes, summary) = last;
     if summary.series > 0 {
@@ -228,11 +235,13 @@ impl Merger {
                 self.go_to(file, 0)?;
             }
         }
+
         let mut batch = Batch { rows: vec![Vec::new(); self.tables.len()], ..Batch::default() };
         while batch.series.len() < SERIES_AT_ONCE {
             let begin = batch.labels.len();
             let places = batch.places.len();
             let mut first: Option<&[u8]> = None;
+
             for file in 0..self.tables.len() {
                 let Some(row) = self.row(file) else { continue };
                 let labels = self.labels(file);
@@ -242,9 +251,11 @@ impl Merger {
                     Some(_) => batch.places.truncate(places),
                     None => {}
                 }
+
                 first = Some(labels);
                 batch.places.push((file, row));
             }
+
             let Some(first) = first else { break };
             batch.labels.extend_from_slice(first);
             for &(file, row) in &batch.places[places..] {
@@ -253,6 +264,7 @@ impl Merger {
             }
             batch.series.push((begin..batch.labels.len(), places..batch.places.len()));
         }
+
         Ok(batch)
     }
 
@@ -286,8 +298,10 @@ impl Merger {
         let mut runs = Runs::default();
         let mut place = Runs::default();
         runs.want_details(true);
+
         let labels: Vec<_> = batch.series.iter().map(|(at, _)| &batch.labels[at.clone()]).collect();
         let hashed = labels.iter().copied().zip(LabelsHash::of_each(&labels));
+
         for ((_, places), labels) in batch.series.iter().zip(hashed) {
             runs.clear();
             for (file, row) in &batch.places[places.clone()] {
@@ -297,6 +311,7 @@ impl Merger {
                     loaded[*file].read(*row, &mut runs)?;
                 }
             }
+
             runs.settle();
             if !runs.times().is_empty() {
                 let times = runs.times();
@@ -306,6 +321,7 @@ impl Merger {
                 self.builder.push_with(labels, times, values, histograms, details);
             }
         }
+
         Ok(())
     }
 }

@@ -128,6 +128,7 @@ impl DetailRuns {
     pub fn remove(&mut self, series: u32) -> u64 {
         let before = self.memory_bytes();
         self.earlier_runs -= self.earlier.remove(&series).map_or(0, |runs| runs.len());
+
         let number = series / PAGE_SERIES;
         if let Some(page) = self.last.get_mut(&number) {
             page[(series % PAGE_SERIES) as usize] = DetailRun::default();
@@ -168,6 +169,7 @@ impl DetailRuns {
 pub fn assign(runs: &[DetailRun], times_ns: &[i64], all: &mut Vec<Details>) {
     all.clear();
     all.resize(times_ns.len(), Details::NONE);
+
     // Goes through the runs backwards, so that each sample is assigned once. `next` points past
     // assigned samples, so that no run visits them again.
     let mut next: Vec<usize> = (0..=times_ns.len()).collect();

@@ -124,6 +124,7 @@ impl Exemplars {
         if self.count_max == 0 {
             return ExemplarOutcome::Rejected;
         }
+
         let mut at = 0;
         if let Some((known, numbers)) = self.by_series.get_key_value(&held.series) {
             at = self.place(numbers, &held.exemplar);
@@ -138,9 +139,11 @@ impl Exemplars {
                 _ => held.series = Rc::clone(known),
             }
         }
+
         if late == LateExemplarPolicy::Accept && self.is_full_of_newer(&held) {
             return ExemplarOutcome::Rejected;
         }
+
         let next = self.first + self.ring.len() as u64;
         self.by_series.entry(Rc::clone(&held.series)).or_default().insert(at, next);
         self.bytes += held.bytes();
@@ -174,6 +177,7 @@ impl Exemplars {
             let Some(oldest) = self.ring.pop_front() else { return };
             self.first += 1;
             self.bytes -= oldest.bytes();
+
             if let Some(numbers) = self.by_series.get_mut(&oldest.series) {
                 numbers.remove(at);
                 if numbers.is_empty() {
@@ -194,6 +198,7 @@ impl Exemplars {
         if self.by_series.keys().all(|series| is_kept(series)) {
             return;
         }
+
         let ring = std::mem::take(&mut self.ring);
         // A scan over sequence numbers must not see an exemplar twice.
         self.first += ring.len() as u64;
@@ -219,11 +224,13 @@ impl Exemplars {
         let from = last.map_or(Bound::Included(&begin), Bound::Excluded);
         let mut reached = None;
         let all = self.by_series.range::<Rc<Series>, _>((from, Bound::Unbounded));
+
         for (series, numbers) in all.take_while(|(s, _)| s.namespace == namespace).take(count) {
             reached = Some(Rc::clone(series));
             if !matches(series.labels.as_bytes()) {
                 continue;
             }
+
             let exemplars = numbers.iter().filter_map(|number| self.get(*number));
             let is_in_range =
                 |one: &&Exemplar| (range_ns.0..=range_ns.1).contains(&one.timestamp.0);
@@ -233,6 +240,7 @@ impl Exemplars {
                 found.push(SeriesExemplars { series: series.labels.clone(), exemplars });
             }
         }
+
         reached
     }
 
@@ -263,6 +271,7 @@ impl Exemplars {
             bytes += more;
             end += 1;
         }
+
         (begin..end, bytes)
     }
 

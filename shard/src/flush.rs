@@ -80,6 +80,7 @@ impl Flusher {
             let dir = store.volumes().dir().clone();
             (blocks, dir, store.frozen_content())
         };
+
         let part = ShardRange::of_core(self.core, self.shards.core_count);
         let shards = self.shards;
         let encoder = Encoder::new(namespace, blocks, part, volume, shards, content);
@@ -115,13 +116,16 @@ impl Flusher {
                 (encoder, batch) = self.encode(encoder, batch, files).await?;
             }
         }
+
         if !batch.is_empty() {
             (encoder, _) = self.encode(encoder, batch, files).await?;
         }
+
         let rest = self.helper.run(move || encoder.finish()).await;
         for output in rest.map_err(|_| FlushError::EncoderGone)? {
             files.append(output).await?;
         }
+
         Ok(())
     }
 

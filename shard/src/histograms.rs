@@ -57,6 +57,7 @@ impl SeriesHistograms {
             self.bytes += (open.page().bytes.len() - before) as u64;
             return;
         }
+
         self.close();
         let open = Box::new(PageWriter::new(ts_ns, histogram));
         self.bytes += open.page().bytes.len() as u64 + OPEN_BYTES;
@@ -104,12 +105,14 @@ impl Histograms {
         if self.by_series.is_empty() {
             return None;
         }
+
         let held = self.by_series.get(&series)?;
         if let Some((last_ns, last)) = held.open.as_ref().map(|open| open.last())
             && last_ns == ts_ns
         {
             return Some(look(last));
         }
+
         let newest_first = held.open.iter().map(|open| open.page()).chain(held.pages.iter().rev());
         let mut found = None;
         for page in newest_first {
@@ -119,6 +122,7 @@ impl Histograms {
                 break;
             }
         }
+
         found
     }
 
@@ -169,6 +173,7 @@ impl Histograms {
         let Some(mut held) = self.by_series.remove(&series) else { return Ok(()) };
         self.bytes -= held.bytes;
         held.close();
+
         let mut kept = SeriesHistograms::default();
         for page in held.pages {
             let mut left = SeriesHistograms::default();
@@ -181,6 +186,7 @@ impl Histograms {
             left.close();
             kept.pages.append(&mut left.pages);
         }
+
         if !kept.pages.is_empty() {
             let kept = SeriesHistograms::of(kept.pages);
             self.bytes += kept.bytes;

@@ -73,6 +73,7 @@ impl LabelStore {
         self.new_bytes += u64::from(len);
         self.longest_bytes = self.longest_bytes.max(len);
         self.bases.resize(TARGETS, None);
+
         let target = target_of(canonical);
         let slot = target as usize % TARGETS;
         if let Some(base) = self.bases[slot].filter(|base| base.target == target) {
@@ -81,6 +82,7 @@ impl LabelStore {
                 return LabelRef { place: self.arena.push(&[&self.record]), len };
             }
         }
+
         let labels = LabelRef { place: self.arena.push(&[&WHOLE.to_le_bytes(), canonical]), len };
         self.bases[slot] = Some(Base { target, labels });
         labels
@@ -204,8 +206,10 @@ fn write_record(canonical: &[u8], place: LabelOffset, base: &[u8], record: &mut 
     if canonical.len().max(base.len()) > usize::from(u16::MAX) {
         return false;
     }
+
     record.clear();
     record.extend_from_slice(&place.0.to_le_bytes());
+
     let mut rest = canonical;
     let mut base_rest = base;
     while !rest.is_empty() {
@@ -219,6 +223,7 @@ fn write_record(canonical: &[u8], place: LabelOffset, base: &[u8], record: &mut 
         rest = &rest[own + shared..];
         base_rest = &base_rest[shared..];
     }
+
     record.len() <= canonical.len() * 2 / 3
 }
 
@@ -227,6 +232,7 @@ fn next_in_common<'a>(labels: &[u8], mut base: &'a [u8]) -> (usize, &'a [u8]) {
     let mut own = 0;
     let mut others = fields(base);
     let mut other = others.next();
+
     for label in fields(labels) {
         while let Some(one) = other {
             let order = compare_names(one.name, label.name);
@@ -236,6 +242,7 @@ fn next_in_common<'a>(labels: &[u8], mut base: &'a [u8]) -> (usize, &'a [u8]) {
             if order.is_eq() && one.value == label.value {
                 return (own, base);
             }
+
             base = &base[one.bytes.len()..];
             other = others.next();
             if order.is_eq() {
@@ -244,6 +251,7 @@ fn next_in_common<'a>(labels: &[u8], mut base: &'a [u8]) -> (usize, &'a [u8]) {
         }
         own += label.bytes.len();
     }
+
     (own, base)
 }
 

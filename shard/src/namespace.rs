@@ -357,11 +357,13 @@ impl NamespaceStore {
     fn log_labels(&mut self, series: u32, payload: &mut Payload) {
         let (hot, cold) = self.table.entry(series);
         hot.set_logged();
+
         let shard = cold.shard.0;
         let kind = cold.kind;
         let labels = self.table.labels(series);
         let before = payload.len();
         payload.series(self.id, series, shard, kind, &labels);
+
         let bytes = payload.len() - before;
         if series < self.logged_before {
             self.repeated_label_bytes += bytes as u64;
@@ -393,6 +395,7 @@ impl NamespaceStore {
         if hot.is_behind(self.is_odd) {
             hot.freeze(cold, &mut self.cells);
         }
+
         match hot.append(cold, &mut self.cells, block, ts_ns, bits) {
             Appended::InOrder => {}
             Appended::OpenedBlock(block) => {
@@ -468,6 +471,7 @@ impl NamespaceStore {
             self.stats.found.followed += 1;
             return Ok(series);
         }
+
         let hash = lookahead.hash(&self.table, rest, buffer);
         let series = if let Some(series) = self.table.find_hashed(bytes, hash) {
             self.stats.found.looked_up += 1;
@@ -497,16 +501,19 @@ impl NamespaceStore {
         self.label_limits
             .check(canonical)
             .map_err(|e| SeriesRejection::Malformed(e.to_string()))?;
+
         let hash = self.shards.hash_of(canonical);
         let shard = self.shards.shard_of_hash(hash);
         if self.shards.core_of(shard) != self.core {
             return Err(SeriesRejection::Elsewhere);
         }
+
         let series_max = if self.volumes.is_replica() { TABLE_ROWS_MAX } else { self.series_max };
         if self.table.count() >= series_max || !self.table.has_ordinals() {
             self.stats.exhausted += 1;
             return Err(SeriesRejection::Full);
         }
+
         self.reservations.hashes.remove(&hash);
         let series = self.insert_owned(canonical, shard, ValueKind::Float);
         self.table.cold(series).hash.set(hash);
@@ -532,6 +539,7 @@ impl NamespaceStore {
         if self.shards.local_core(shard) != Some(self.core) {
             return None;
         }
+
         // Each generation of the commit log defines the series again, in much the same order.
         let next = self.replayed_next;
         let is_next =
@@ -540,6 +548,7 @@ impl NamespaceStore {
             self.replayed_next = series + 1;
             return Some(series);
         }
+
         let series = self.insert_owned(canonical, shard, kind);
         self.logged_before = series + 1;
         Some(series)
@@ -568,10 +577,12 @@ impl NamespaceStore {
         if first > last {
             return Postings::default();
         }
+
         let every = self.active.keys().all(|block| (first..=last).contains(block));
         if (every && !self.has_idle) || found.is_empty() {
             return found;
         }
+
         // Most selections are far smaller than a block, and all in the newest one.
         let mut active = Postings::default();
         for (_, of_block) in self.active.range(first..=last).rev() {
@@ -580,6 +591,7 @@ impl NamespaceStore {
                 break;
             }
         }
+
         active
     }
 
@@ -687,10 +699,12 @@ impl NamespaceStore {
         let block_begins = self.blocks.bounds(limit).0;
         let mut freed = 0;
         self.late.iter_mut().for_each(|late| late.expire(limit));
+
         while let Some(entry) = self.active.first_entry() {
             if *entry.key() >= first_kept {
                 break;
             }
+
             self.searches.clear();
             let block = *entry.key();
             for series in entry.remove().iter() {
@@ -704,8 +718,10 @@ impl NamespaceStore {
                     freed += stamps.remove(series.0, |ts_ns| ts_ns < block_begins);
                 }
             }
+
             self.has_idle = true;
         }
+
         // Samples older than their block have just gone; younger ones may still need theirs.
         self.histograms.iter_mut().for_each(|histograms| histograms.expire(block_begins));
         self.details.iter_mut().for_each(|details| details.expire(limit));

@@ -73,6 +73,7 @@ fn settle(samples: &mut Vec<(i64, u64)>) {
     if samples.is_sorted_by(|a, b| a.0 < b.0) {
         return;
     }
+
     samples.sort_by_key(|(ts_ns, _)| *ts_ns);
     samples.dedup_by(|later, earlier| {
         let is_same = later.0 == earlier.0;
@@ -93,10 +94,12 @@ impl PendingSamples {
         if self.scanned as usize > SCANS_PER_SORT * self.samples.len() {
             self.sort();
         }
+
         let (sorted, others) = self.samples.split_at(self.sorted as usize);
         if let Some((_, bits)) = others.iter().rfind(|(ts, _)| *ts == ts_ns) {
             return Some(*bits);
         }
+
         // A sender's next sample is usually after its last one.
         sorted.last().filter(|(last_ns, _)| ts_ns <= *last_ns)?;
         sorted.binary_search_by_key(&ts_ns, |(ts, _)| *ts).ok().map(|at| sorted[at].1)
@@ -220,6 +223,7 @@ impl OutOfOrder {
     ) -> Result<(), CorruptStream> {
         let Some(mut waiting) = self.by_series.remove(series) else { return Ok(()) };
         waiting.sort();
+
         let mut rest = &waiting.samples[..];
         if let Some(&(ts_ns, bits)) = rest.last() {
             if cold.open_from_ns() <= ts_ns {
@@ -227,6 +231,7 @@ impl OutOfOrder {
             }
             hot.overwrite(ts_ns, bits);
         }
+
         while let Some(&(first_ns, _)) = rest.first() {
             let block = blocks.number_of(first_ns);
             let last_ns = blocks.bounds(first_ns).1;
@@ -238,6 +243,7 @@ impl OutOfOrder {
             cold.replace_parts(replaced, pages);
             rest = &rest[count..];
         }
+
         Ok(())
     }
 
@@ -289,10 +295,12 @@ impl FoldBuffers {
         let Self { stored, merged } = self;
         merged.clear();
         merged.shrink_to(FOLD_COUNT_MAX);
+
         for stream in streams {
             stored.clear();
             stream.read((i64::MIN, i64::MAX), stored)?;
             merged.reserve(stored.times().len());
+
             for (ts_ns, mut bits) in stored.samples() {
                 while let [next, after @ ..] = late
                     && next.0 <= ts_ns
@@ -307,6 +315,7 @@ impl FoldBuffers {
                 merged.push((ts_ns, bits));
             }
         }
+
         merged.extend_from_slice(late);
         Ok(merged)
     }

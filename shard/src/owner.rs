@@ -213,21 +213,25 @@ mod tests {
             for core_count in [1, 2, 3, 4, 7, 48, 64, 128] {
                 let map = shards(core_count);
                 let mut seen = 0;
+
                 for number in 0..of {
                     let part = ShardRange { number, of };
                     let all = (0..LOCAL_SHARDS).filter(|shard| map.is_in(part, ShardId(*shard)));
                     let all: Vec<u32> = all.collect();
                     seen += all.len();
+
                     // As the core with that number had it in a run with so many.
                     assert!(all.iter().all(|shard| core(shards(of), *shard).0 == number));
                     let cores: BTreeSet<_> = all.iter().map(|shard| core(map, *shard)).collect();
                     let (first, last) = map.cores_of(part);
                     assert!(cores.iter().map(|core| core.0).eq(first.0..=last.0), "{part:?}");
+
                     for number in 0..core_count {
                         let of_core = ShardRange::of_core(CoreId(number), core_count);
                         assert!(part.overlaps(of_core) || !cores.contains(&CoreId(number)));
                     }
                 }
+
                 assert_eq!(seen, LOCAL_SHARDS as usize, "every shard is in one part");
             }
         }

@@ -85,6 +85,7 @@ impl PackedSeries {
         if samples.times().len() > SAMPLES_MAX {
             return Err(samples.times().len());
         }
+
         self.scratch.clear();
         write_stream(samples, &mut self.scratch);
         if !samples.histograms().is_empty() {
@@ -93,11 +94,13 @@ impl PackedSeries {
         if samples.details().iter().any(|details| !details.is_none()) {
             self.scratch = details::join(&self.scratch, samples.details());
         }
+
         self.bytes.extend_from_slice(&hash.to_le_bytes());
         for part in [labels, &self.scratch] {
             write_varint(&mut self.bytes, part.len() as u64);
             self.bytes.extend_from_slice(part);
         }
+
         Ok(())
     }
 
@@ -150,6 +153,7 @@ impl<'a> PackedEntry<'a> {
             1 => Unit::Nanosecond,
             _ => return Err(CorruptPack),
         };
+
         let count = usize::try_from(source.varint()?).map_err(|_| CorruptPack)?;
         let ts_ns = source.signed()?;
         let (bits, tokens) = source.0.split_first_chunk().ok_or(CorruptPack)?;
@@ -157,6 +161,7 @@ impl<'a> PackedEntry<'a> {
         if count == 0 || count > SAMPLES_MAX {
             return Err(CorruptPack);
         }
+
         let (times, values) = out.run_mut();
         codec::decode_counted(start, tokens, count, |ts_ns, bits| {
             times.push(ts_ns);
@@ -166,6 +171,7 @@ impl<'a> PackedEntry<'a> {
         if !out.times().is_sorted_by(|a, b| a < b) {
             return Err(CorruptPack);
         }
+
         if let Some(all) = of_details.decode(count, out.wants_details())? {
             let times_ns = out.times().to_vec();
             out.push_each_details(&times_ns, &all);
@@ -176,6 +182,7 @@ impl<'a> PackedEntry<'a> {
         if let Some(first_ns) = to_ns.checked_add(1) {
             out.remove(first_ns, i64::MAX);
         }
+
         out.end();
         histograms::read(of_histograms, (from_ns, to_ns), |ts_ns, histogram| {
             out.push_histogram(ts_ns, histogram.clone());
@@ -190,6 +197,7 @@ fn write_stream(samples: &Runs, out: &mut Vec<u8>) {
     let first = times[0];
     let last = times[times.len() - 1];
     let is_whole = |ts_ns: &i64| Unit::Millisecond.holds(*ts_ns);
+
     // A longer step would not fit, and nanoseconds may wrap around.
     let is_short = last.checked_sub(first).is_some();
     let unit =
@@ -197,6 +205,7 @@ fn write_stream(samples: &Runs, out: &mut Vec<u8>) {
     out.push(u8::from(unit == Unit::Nanosecond));
     write_varint(out, times.len() as u64);
     write_varint(out, zigzag(first));
+
     let bits = samples.values()[0].to_bits();
     out.extend_from_slice(&bits.to_le_bytes());
     codec::encode_all(Start { ts_ns: first, bits, unit }, samples.samples().skip(1), out);

@@ -122,6 +122,7 @@ impl Register {
         for number in [VERSION, epoch, volume_epoch] {
             bytes.extend(number.to_le_bytes());
         }
+
         bytes.extend(core.to_le_bytes());
         bytes.extend(core_count.to_le_bytes());
         bytes.extend([0; 4]);
@@ -151,6 +152,7 @@ fn encode_change(change: &RegisterChange) -> Vec<u8> {
             write_varint(&mut body, u64::from(volume.merges));
         }
     }
+
     write_varint(&mut body, change.logs.len() as u64);
     for ((epoch, core), needed) in &change.logs {
         write_varint(&mut body, u64::from(*epoch));
@@ -162,6 +164,7 @@ fn encode_change(change: &RegisterChange) -> Vec<u8> {
             write_varint(&mut body, zigzag(*since_ns));
         }
     }
+
     let len = u32::try_from(body.len()).expect("a core has far fewer files");
     let mut record = RECORD_MAGIC.to_vec();
     record.extend(len.to_le_bytes());

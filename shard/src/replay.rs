@@ -125,6 +125,7 @@ pub async fn replay(
 ) -> io::Result<ReplayStats> {
     let mut stats = ReplayStats::default();
     let logs = listing.segments.chunk_by(|a, b| (a.epoch, a.core) == (b.epoch, b.core));
+
     for log in logs {
         let mut reader = LogReader {
             options,
@@ -143,6 +144,7 @@ pub async fn replay(
         };
         reader.read(log).await?;
     }
+
     store.borrow_mut().exemplars_mut().settle();
     Ok(stats)
 }
@@ -227,16 +229,19 @@ impl LogReader<'_> {
         if !self.is_ours(log[0], header.as_ref()) {
             return Ok(());
         }
+
         // Cores that read the same log share what the page cache has of it.
         let is_direct =
             self.options.is_direct && header.as_ref().is_some_and(|h| self.is_one_cores(h));
         let (used, unused) = unused::split_off(&self.options.dir, log).await?;
         let mut segments = Segments::new(&self.options.dir, used, is_direct);
         let mut seq = self.begin_log(log[0], header.as_ref());
+
         for (at, id) in used.iter().enumerate() {
             if id.seq != seq {
                 self.corruption(*id, 0, 0, "the segment before this one is missing");
             }
+
             seq = id.seq.wrapping_add(1);
             match self.read_segment(*id, segments.read(at).await?).await? {
                 SegmentEnd::Sealed => {}
@@ -251,6 +256,7 @@ impl LogReader<'_> {
                 }
             }
         }
+
         if !used.is_empty() {
             self.note_recyclable(used);
         }
@@ -326,6 +332,7 @@ impl LogReader<'_> {
         self.stats.segments += 1;
         self.stats.bytes += bytes.len() as u64;
         self.same_shards = false;
+
         match SegmentHeader::decode(bytes) {
             Ok(header) if header.id == id => {
                 self.same_shards = self.is_spread_alike(&header);
@@ -358,6 +365,7 @@ impl LogReader<'_> {
         let mut at = frame::SEGMENT_HEADER_BYTES;
         let mut first_unknown = None;
         let mut last = 0..0;
+
         let end = loop {
             let rest = bytes.get(at..).unwrap_or_default();
             let Some(found) = frame::decode(id, rest) else {
@@ -372,11 +380,13 @@ impl LogReader<'_> {
                         torn,
                     };
                 };
+
                 let what = "unreadable frame before a readable one";
                 self.corruption(id, at as u64, (next - at) as u64, what);
                 at = next;
                 continue;
             };
+
             let offset = at as u64;
             last = at..(at + found.bytes).min(bytes.len());
             at += found.bytes;
@@ -385,10 +395,12 @@ impl LogReader<'_> {
                 self.corruption(id, offset, found.bytes as u64, &what);
                 continue;
             }
+
             if found.number > self.next_frame && !self.gap {
                 let what = format!("frame {} where {} belongs", found.number, self.next_frame);
                 self.corruption(id, offset, 0, &what);
             }
+
             self.gap = false;
             self.next_frame = found.number.saturating_add(1);
             if found.kind == FrameKind::Seal {
@@ -398,6 +410,7 @@ impl LogReader<'_> {
                     SegmentEnd::Sealed
                 };
             }
+
             self.stats.frames += 1;
             let unknown = self.unknown;
             let applied = self.apply(found.payload).await;
@@ -409,6 +422,7 @@ impl LogReader<'_> {
                 first_unknown.get_or_insert(offset);
             }
         };
+
         if let Some(offset) = first_unknown {
             let count = std::mem::take(&mut self.unknown);
             let what = format!(
@@ -423,12 +437,14 @@ impl LogReader<'_> {
     async fn apply(&mut self, payload: &[u8]) -> Result<(), BadEntry> {
         let mut next_stamp_ms = 0;
         let mut last = LastSeries::default();
+
         for entry in Entries(payload) {
             self.work = self.work.saturating_add(SAMPLES_PER_ENTRY);
             if self.work >= SAMPLES_AT_ONCE {
                 self.work = 0;
                 m3_io::yield_now().await;
             }
+
             let stamp_ms = std::mem::take(&mut next_stamp_ms);
             let entry = last.expand(entry?)?;
             let joins_definitions = matches!(
@@ -438,6 +454,7 @@ impl LogReader<'_> {
             if !joins_definitions {
                 self.add_defined_series();
             }
+
             match entry {
                 Entry::Stamp { stamp_ms, .. } => next_stamp_ms = stamp_ms,
                 Entry::Series { namespace, series, shard, kind, labels, .. } => {
@@ -460,6 +477,7 @@ impl LogReader<'_> {
                 }
             }
         }
+
         Ok(())
     }
 
@@ -502,11 +520,14 @@ impl LogReader<'_> {
             self.has_unknown_namespace |= namespace.0 >= self.options.namespaces_below;
             return Ok(());
         };
+
         let ordinals = self.ordinals.entry(namespace).or_default();
         let kept_from = self.options.now_ns.saturating_sub(store.options().retention.0);
+
         for sample in samples {
             let sample = sample?;
             self.live |= sample.ts_ns >= kept_from;
+
             match ordinals.find(sample.series) {
                 NOT_OURS => {}
                 UNKNOWN => self.unknown += 1,
@@ -517,6 +538,7 @@ impl LogReader<'_> {
                 }
             }
         }
+
         Ok(())
     }
 
@@ -533,8 +555,10 @@ impl LogReader<'_> {
             self.has_unknown_namespace |= namespace.0 >= self.options.namespaces_below;
             return Ok(());
         };
+
         let now_ns = self.options.now_ns;
         self.live |= ts_ns >= now_ns.saturating_sub(store.options().retention.0);
+
         match self.ordinals.entry(namespace).or_default().find(series) {
             NOT_OURS => {}
             UNKNOWN => self.unknown += 1,
@@ -565,10 +589,12 @@ impl LogReader<'_> {
         let Some(options) = stores.namespace(namespace).map(|store| *store.options()) else {
             return;
         };
+
         let kept_from = self.options.now_ns.saturating_sub(options.retention.0);
         if exemplar.exemplar.timestamp.0 < kept_from {
             return;
         }
+
         self.live = true;
         if stores.owns(exemplar.series.as_bytes()) {
             self.stats.exemplars += 1;
@@ -588,6 +614,7 @@ impl LogReader<'_> {
         // one.
         let kept_from = self.options.now_ns.saturating_sub(store.options().retention.0);
         self.live |= range_ns.1 >= kept_from;
+
         let ordinals = self.ordinals.entry(namespace).or_default();
         let ours = series.iter().map(|series| ordinals.find(*series));
         let mut ours: Vec<u32> = ours.filter(|series| *series < UNKNOWN).collect();
@@ -633,19 +660,23 @@ impl LogReader<'_> {
         if !self.is_keeper(id) {
             return Ok(());
         }
+
         let file = File::open_write(segment::path(&self.options.dir, id)).await?;
         // Cuts first, because that waits for a direct write still in progress: the kernel may
         // continue with it for a moment after its process is gone.
         if !self.corrupt {
             file.truncate(offset).await?;
         }
+
         let LastFrame(begin, bytes) = last;
         file.write_all_at(bytes, begin).await.0?;
+
         // This precedes the seal, because a sealed log is not repaired again.
         file.sync_data().await?;
         if self.corrupt {
             return file.close().await;
         }
+
         let seal = frame::encode_header(id, self.next_frame, FrameKind::Seal, &[]);
         if let Err(error) = file.write_all_at(seal.to_vec(), offset).await.0 {
             if !file::is_full(&error) {
@@ -655,6 +686,7 @@ impl LogReader<'_> {
             tracing::warn!(%error, "cannot seal a commit log");
             file.truncate(offset).await?;
         }
+
         file.sync_all().await?;
         file.close().await?;
         self.next_frame = self.next_frame.saturating_add(1);

@@ -199,6 +199,7 @@ impl Runs {
             histograms.dedup_by_key(|(ts, _)| *ts);
             histograms.reverse();
         }
+
         let mut at = 0;
         histograms.retain(|(ts, _)| {
             at += times[at..].partition_point(|time| time < ts);
@@ -212,9 +213,11 @@ impl Runs {
         if self.histograms.is_empty() {
             return;
         }
+
         let mut histograms = self.histograms.drain(..).peekable();
         let mut floats = 0;
         let mut last = None;
+
         for at in 0..self.times.len() {
             let ts = self.times[at];
             let ms = Timestamp(ts).to_ms();
@@ -224,13 +227,16 @@ impl Runs {
                 Some((before, false)) if before == ms => floats -= 1,
                 _ => {}
             }
+
             if let Some((_, histogram)) = histogram {
                 out.push((ms, histogram));
                 continue;
             }
+
             (self.times[floats], self.values[floats]) = (ts, self.values[at]);
             floats += 1;
         }
+
         self.times.truncate(floats);
         self.values.truncate(floats);
         self.begin = floats;
@@ -243,8 +249,10 @@ impl Runs {
         let (times, values) = &mut self.merged;
         times.clear();
         values.clear();
+
         let mut old = from;
         let mut new = begin;
+
         while old < begin || new < self.times.len() {
             let has_both = old < begin && new < self.times.len();
             if has_both && self.times[old] == self.times[new] {
@@ -254,12 +262,14 @@ impl Runs {
                 new += 1;
                 continue;
             }
+
             let is_old = new == self.times.len() || has_both && self.times[old] < self.times[new];
             let at = if is_old { &mut old } else { &mut new };
             times.push(self.times[*at]);
             values.push(self.values[*at]);
             *at += 1;
         }
+
         self.times.truncate(from);
         self.values.truncate(from);
         self.times.extend_from_slice(times);
@@ -279,9 +289,11 @@ mod tests {
     fn a_later_run_wins_wherever_it_lies() {
         let mut random = Random::or_seed("a_later_run_wins", 3);
         let mut runs = Runs::default();
+
         for _ in 0..2_000 {
             let mut wanted = BTreeMap::new();
             runs.clear();
+
             for run in 0..random.below(5) as u64 {
                 let mut ts = random.below(30) as i64 - 15;
                 for _ in 0..random.below(8) {
@@ -291,6 +303,7 @@ mod tests {
                 }
                 runs.end();
             }
+
             let got: Vec<_> = runs.samples().collect();
             assert_eq!(got, wanted.into_iter().collect::<Vec<_>>());
         }
@@ -302,6 +315,7 @@ mod tests {
     fn runs(held: &SampleMap) -> Runs {
         let mut runs = Runs::default();
         runs.want_details(true);
+
         for (ts, (bits, histogram, start_ms)) in held {
             runs.push(*ts, histogram.map_or(*bits, |_| PLACEHOLDER));
             if let Some(count) = histogram {
@@ -313,6 +327,7 @@ mod tests {
                 runs.push_details([super::DetailRun { first_ns: *ts, last_ns: *ts, details }]);
             }
         }
+
         runs.end();
         runs.settle();
         runs
@@ -325,6 +340,7 @@ mod tests {
         for _ in 0..3_000 {
             let mut wanted = SampleMap::new();
             let mut replicas = [SampleMap::new(), SampleMap::new(), SampleMap::new()];
+
             for held in &mut replicas {
                 for _ in 0..random.below(12) {
                     let odd = [f64::NAN.to_bits(), (-1.0_f64).to_bits(), 0, 5];
@@ -338,16 +354,19 @@ mod tests {
                     *one = (value, number, one.2.max(*start));
                 }
             }
+
             let [a, b, c] = replicas.each_ref().map(runs);
             for order in [[&a, &b, &c], [&c, &a, &b], [&b, &c, &a]] {
                 let mut united = Runs::default();
                 order.into_iter().for_each(|runs| united.unite(runs));
+
                 let wanted = runs(&wanted);
                 assert_eq!(
                     united.samples().collect::<Vec<_>>(),
                     wanted.samples().collect::<Vec<_>>()
                 );
                 assert_eq!(united.histograms(), wanted.histograms());
+
                 let some = |runs: &Runs| runs.details().iter().filter(|d| !d.is_none()).count();
                 assert_eq!(some(&united), some(&wanted));
                 assert!(some(&wanted) == 0 || united.details() == wanted.details());

@@ -159,6 +159,7 @@ impl Selection {
             };
             self.rows.push((at, number as u32, row));
         }
+
         Ok(())
     }
 
@@ -215,6 +216,7 @@ impl Selection {
             self.labels.truncate(begin);
             return (self.number_of(ordinal), Some(ordinal));
         }
+
         let hash = self.hasher.hash_one(&self.labels[begin..]);
         let is_same = |(other, at): &(u64, u32)| {
             *other == hash && *self.labels(store, *at as usize) == self.labels[begin..]
@@ -223,6 +225,7 @@ impl Selection {
             self.labels.truncate(begin);
             return (*at, None);
         }
+
         let at = self.series.len() as u32;
         self.series.push(Origin::File(begin..self.labels.len()));
         self.by_hash.insert_unique(hash, (hash, at), |(hash, _)| *hash);
@@ -236,11 +239,13 @@ impl Selection {
         for (series, _, _) in &self.rows {
             ends[*series as usize + 1] += 1;
         }
+
         let mut sum = 0;
         for end in &mut ends {
             sum += *end;
             *end = sum;
         }
+
         self.begins.clone_from(&ends);
         let mut sorted = vec![(0, 0, 0); self.rows.len()];
         for row in &self.rows {
@@ -248,6 +253,7 @@ impl Selection {
             sorted[*next as usize] = *row;
             *next += 1;
         }
+
         self.rows = sorted;
     }
 
@@ -282,6 +288,7 @@ impl Selection {
         let rows = self.rows_of(series).iter().filter(|(_, file, _)| *file != REPLICAS);
         let mut by_file: Vec<(u32, u32)> = rows.map(|(_, file, row)| (*file, *row)).collect();
         by_file.sort_unstable();
+
         let mut loaded = Vec::new();
         for rows in by_file.chunk_by(|a, b| a.0 == b.0) {
             let file = rows[0].0;
@@ -289,6 +296,7 @@ impl Selection {
             let (from, deleted) = &self.files[file as usize];
             loaded.push((file, from.load(&rows, range_ns).await?.without(deleted)));
         }
+
         Ok(LoadedSamples(loaded))
     }
 
@@ -337,6 +345,7 @@ impl Selection {
             });
             store.warm(in_memory, (!out.wants_newest).then_some(range_ns));
         }
+
         out.runs.clear();
         for (_, file, row) in self.rows_of(at..at + 1) {
             if let Ok(found) = loaded.0.binary_search_by_key(file, |(file, _)| *file) {
@@ -348,6 +357,7 @@ impl Selection {
                 }
             }
         }
+
         if let Origin::Memory(series) = self.series[at] {
             store
                 .read_into(series, range_ns, out)

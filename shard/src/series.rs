@@ -249,6 +249,7 @@ impl Hot {
             let same = ts_ns == self.last_ts_ns && bits == self.last_bits;
             return if same { Appended::Duplicate } else { Appended::OutOfOrder };
         }
+
         let is_open = self.flags & FLAG_OPEN != 0 && block == self.block;
         let step = is_open.then(|| self.unit().count(ts_ns - self.last_ts_ns)).flatten();
         let Some(step) = step else { return self.open(cold, cells, block, ts_ns, bits) };
@@ -259,6 +260,7 @@ impl Hot {
         } else {
             return self.open(cold, cells, block, ts_ns, bits);
         }
+
         self.last_ts_ns = ts_ns;
         self.last_bits = bits;
         Appended::InOrder
@@ -297,6 +299,7 @@ impl Hot {
             self.tail_len += len;
             return;
         }
+
         let (tail, first) = cells.append(self.tail, &self.stage[..usize::from(len)]);
         if let Some(first) = first {
             cold.head = first;
@@ -320,11 +323,13 @@ impl Hot {
         if Unit::of(ts_ns) == Unit::Nanosecond {
             self.flags |= FLAG_NANOSECONDS;
         }
+
         self.flags |= FLAG_OPEN | FLAG_SEEN;
         self.block = block;
         self.step = 0;
         self.last_ts_ns = ts_ns;
         self.last_bits = bits;
+
         // Also if the stream before it was in this block: the block may have been dropped since, by
         // a retention that was shorter than it is now.
         Appended::OpenedBlock(block)
@@ -351,14 +356,17 @@ impl Hot {
         if self.flags & FLAG_OPEN == 0 {
             return;
         }
+
         let mut bytes = Vec::with_capacity(USUAL_STREAM_BYTES);
         self.copy_open((cold.head, 0), cells, usize::MAX, &mut bytes);
+
         let (ts_ns, bits) = cold.open_start;
         let start = Start { ts_ns, bits, unit: self.unit() };
         cold.insert_part(ClosedStream::new(self.block, start, self.last_ts_ns, &bytes));
         if cold.head != NO_CELL {
             cells.release(cold.head);
         }
+
         cold.head = NO_CELL;
         self.tail = NO_CELL;
         self.stage_len = 0;
@@ -501,6 +509,7 @@ impl Cold {
         let frozen = self.frozen as usize;
         let mut freed = 0;
         let mut at = 0;
+
         self.parts.retain(|part| {
             let keep = part.last_ts_ns >= limit_ns;
             if !keep {

@@ -212,20 +212,24 @@ mod tests {
         let mut random = Random::new("pages_hold_what_a_map_does");
         let mut stamps = Stamps::default();
         let mut wanted = BTreeMap::new();
+
         for stamp_ms in 1..8_000 {
             // Half of them are appended, as in a backlog.
             let ts_ns: i64 = if stamp_ms % 2 == 0 { stamp_ms } else { random.below(stamp_ms) };
             stamps.set(7, Stamp { ts_ns, stamp_ms });
             wanted.insert(ts_ns, stamp_ms);
+
             let from_ns: i64 = random.below(stamp_ms);
             if stamp_ms % 2_000 == 0 {
                 let gone = from_ns..from_ns + 2_000;
                 stamps.remove(7, |ts_ns| gone.contains(&ts_ns));
                 wanted.retain(|ts_ns, _| !gone.contains(ts_ns));
             }
+
             let found = stamps.of(7, (from_ns, from_ns + 50)).map(|one| (one.ts_ns, one.stamp_ms));
             assert!(found.eq(wanted.range(from_ns..=from_ns + 50).map(|(a, b)| (*a, *b))));
         }
+
         stamps.remove(7, |_| true);
         assert_eq!(stamps.memory_bytes(), 0);
     }

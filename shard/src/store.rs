@@ -92,6 +92,7 @@ impl CoreStore {
         let is_wanted = |id: NamespaceId| wanted.iter().any(|(wanted, _)| *wanted == id);
         self.namespaces.retain(|id, _| is_wanted(*id));
         self.exemplars.keep_namespaces(is_wanted);
+
         for &(id, options) in wanted {
             match self.namespaces.get_mut(&id) {
                 Some(store) => store.set_options(options),
@@ -148,13 +149,16 @@ impl CoreStore {
         let core = self.core;
         let shards = self.shards;
         let mut last_epoch = 0;
+
         for store in self.namespaces.values_mut() {
             let dir = Rc::clone(store.volumes().dir());
             if !file::exists(&dir).await? {
                 continue;
             }
+
             let mut found = Vec::new();
             let mut corrupt = Vec::new();
+
             for entry in file::list_dir(&dir).await? {
                 if let Some(name) = BlockName::parse(&entry.name) {
                     last_epoch = last_epoch.max(name.volume.epoch);
@@ -168,15 +172,18 @@ impl CoreStore {
                     file::remove(dir.join(&entry.name)).await?;
                 }
             }
+
             let each = tombstones::read(&dir, store.id()).await?;
             let files = each.iter().flat_map(|tombstone| &tombstone.last_files);
             last_epoch = files.map(|file| file.epoch).fold(last_epoch, u32::max);
+
             let tombstones = Tombstones::new(Arc::new(each)).map_err(io::Error::other)?;
             store.volumes_mut().set_tombstones(Rc::new(tombstones));
             found.iter().for_each(|file| store.extent().add(file.name.start_ns, file.name.last_ns));
             store.volumes_mut().found(found);
             store.volumes_mut().found_corrupt(corrupt);
         }
+
         self.apply_tombstones()?;
         Ok(last_epoch)
     }
@@ -229,6 +236,7 @@ impl CoreStore {
             bytes += store.expire(limit_ns);
             expired.extend(store.volumes_mut().expire(limit_ns));
         }
+
         let core = self.core;
         let shards = self.shards;
         expired.retain(|file| file.name.part.is_kept_by(core, shards));
@@ -255,6 +263,7 @@ impl CoreStore {
             bytes = bytes.saturating_sub(files.iter().map(|file| file.bytes).sum());
             taken.extend(files);
         }
+
         taken
     }
 }

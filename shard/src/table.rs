@@ -184,12 +184,14 @@ impl SeriesTable {
     fn push(&mut self, hot: Hot, cold: Cold) -> u32 {
         let ordinal = self.end;
         assert!(ordinal < ORDINALS_MAX, "callers check that ordinals are left");
+
         if (ordinal as usize).is_multiple_of(PIECE) {
             // The first piece grows as needed, since most namespaces are small.
             let room = if ordinal == self.first { 0 } else { PIECE };
             self.hot.push(Vec::with_capacity(room));
             self.cold.push(Vec::with_capacity(room));
         }
+
         let piece = ordinal as usize / PIECE;
         self.hot[piece].push(hot);
         self.cold[piece].push(cold);

@@ -103,6 +103,7 @@ pub fn with(
         selectors.contains(&old.matchers) && old.from_ns >= range_ns.0 && old.to_ns <= range_ns.1
     };
     let is_kept = |old: &&Tombstone| old.to_ns >= kept_from_ns && !is_repeated(old);
+
     let new = (next..).zip(selectors).map(|(number, matchers)| Tombstone {
         number,
         matchers: matchers.clone(),
@@ -129,6 +130,7 @@ pub fn leave(
     let is_subset =
         |old: &ShardSet| old.of() == shards.of() && old.iter().all(|shard| shards.contains(shard));
     let kept = before.iter().filter(|old| !old.shards.as_ref().is_some_and(is_subset));
+
     let left = Tombstone {
         number,
         matchers: Vec::new(),
@@ -199,6 +201,7 @@ impl Tombstones {
                 deleted.add(file, rows, tombstone.cover());
             }
         }
+
         deleted
     }
 }

@@ -52,11 +52,13 @@ impl SampleValidator {
             return ValidationResult::default();
         }
         let mut rejected = WriteOutcome::default();
+
         // Only the last rejection gets a message: formatting all would take longer than storing the
         // samples.
         let mut out_of_window = 0;
         let mut last = None;
         let WriteBatch { samples, buffer, .. } = batch;
+
         samples.retain(|sample, extra| {
             if self.is_aggregate_only && extra.is_some_and(|extra| extra.histogram.is_some()) {
                 rejected.bad.add(1, NOT_AGGREGATED);
@@ -65,6 +67,7 @@ impl SampleValidator {
             let Err(rejection) = self.options.check(self.now_ns, sample.timestamp) else {
                 return true;
             };
+
             match check_labels(sample.series.labels_in(buffer)) {
                 Ok(()) => {
                     (out_of_window, last) = (out_of_window + 1, Some((rejection, sample.series)))
@@ -73,6 +76,7 @@ impl SampleValidator {
             }
             false
         });
+
         let mut ahead = None;
         if let Some((rejection, series)) = last {
             let TimeRejection { past, timestamp, limit, .. } = rejection;

@@ -119,6 +119,7 @@ impl VolumeFile {
         if let Some(open) = self.opened() {
             return Ok(open);
         }
+
         let mut opened = BlockFile::open(&self.dir, self.namespace, &self.name).await;
         if opened.as_ref().is_err_and(BlockError::is_gone) && self.is_quarantined().await {
             opened = Err(BlockError::Quarantined);
@@ -126,6 +127,7 @@ impl VolumeFile {
         if opened.as_ref().is_err_and(BlockError::is_corruption) {
             self.is_corrupt.set(true);
         }
+
         let open = Rc::new(opened?);
         *self.open.borrow_mut() = Some(Rc::clone(&open));
         Ok(open)
@@ -171,6 +173,7 @@ impl VolumeFile {
         {
             return Arc::clone(deleted);
         }
+
         let deleted = Arc::new(tombstones.deleted(&self.name, file, self.purged.get()).await);
         *self.deleted.borrow_mut() = Some((Rc::clone(tombstones), Arc::clone(&deleted)));
         deleted
@@ -347,6 +350,7 @@ impl Volumes {
         let dir = Rc::clone(&self.dir);
         let namespace = self.namespace;
         let uses = Rc::clone(&self.uses);
+
         Rc::new(VolumeFile {
             name,
             bytes,
@@ -445,6 +449,7 @@ impl Volumes {
             bytes: file.bytes,
             range_ns: (file.name.start_ns, file.name.last_ns),
         });
+
         each.reduce(|a, b| HiddenFiles {
             files: a.files + b.files,
             bytes: a.bytes + b.bytes,
@@ -464,6 +469,7 @@ impl Volumes {
         let is_hidden = |file: &&Rc<VolumeFile>| file.name.last_ns < limit_ns && may_go(&file.name);
         let mut hidden: Vec<_> = self.visible.iter().filter(is_hidden).cloned().collect();
         hidden.sort_by_key(|file| file.name.last_ns);
+
         let is_needed = |file: &Rc<VolumeFile>| {
             let is_needed = bytes > 0;
             bytes = bytes.saturating_sub(file.bytes);
@@ -480,6 +486,7 @@ impl Volumes {
     pub fn expire(&mut self, limit_ns: i64) -> Vec<Rc<VolumeFile>> {
         self.corrupt.retain(|name| name.last_ns >= limit_ns);
         self.receipts.retain(|(_, last_ns), _| *last_ns >= limit_ns);
+
         let is_kept = |file: &Rc<VolumeFile>| file.name.last_ns >= limit_ns;
         let (recent, mut expired): (Vec<_>, Vec<_>) =
             std::mem::take(&mut self.recent).into_iter().partition(is_kept);
@@ -512,12 +519,14 @@ impl Volumes {
         for file in self.visible.iter().filter(counts) {
             by_block.entry((file.name.start_ns, file.name.last_ns)).or_default().push(file);
         }
+
         // After the block size has changed, blocks may overlap. Their files stay as they are, since
         // the order in which they were written decides between them.
         let is_apart = |start_ns: i64, end_ns: i64| {
             by_block.keys().filter(|block| block.0 <= end_ns && block.1 >= start_ns).count() == 1
         };
         let mut chosen: Option<&Vec<&Rc<VolumeFile>>> = None;
+
         for ((start_ns, end_ns), files) in &by_block {
             let largest = files.iter().map(|file| file.bytes).max().unwrap_or_default();
             let others = files.iter().map(|file| file.bytes).sum::<u64>() - largest;
@@ -529,6 +538,7 @@ impl Volumes {
                 chosen = Some(files);
             }
         }
+
         chosen.map(|files| files.iter().map(|file| Rc::clone(file)).collect())
     }
 
@@ -546,6 +556,7 @@ impl Volumes {
             self.recent.extend(by);
             return;
         }
+
         let kept = self.visible.iter().filter(|file| !is_merged(file)).cloned().collect();
         self.visible.files = Rc::new(kept);
         self.show(by.into_iter().collect());
@@ -597,16 +608,19 @@ pub async fn remove_deleted(
     if !file::exists(blocks).await? {
         return Ok(());
     }
+
     for entry in file::list_dir(blocks).await? {
         let Ok(number) = entry.name.parse().map(NamespaceId) else { continue };
         let dir = blocks.join(&entry.name);
         if !is_deleted(number) || dir != block::directory(blocks, number) {
             continue;
         }
+
         let mut is_empty = true;
         for entry in file::list_dir(&dir).await? {
             let name = &entry.name;
             let parsed = BlockName::parse(name).or_else(|| BlockName::parse_unfinished(name));
+
             // A temporary file has a suffix after its final name.
             if parsed.or_else(|| BlockName::parse_corrupt(name)).is_some()
                 || name.starts_with(tombstones::FILE_NAME)
@@ -619,10 +633,12 @@ pub async fn remove_deleted(
                 is_empty = false;
             }
         }
+
         if is_empty {
             file::remove_dir(&dir).await?;
         }
     }
+
     Ok(())
 }
 
@@ -664,9 +680,11 @@ mod tests {
         assert_eq!(volumes.expire(20).len(), 1);
         let other_query = volumes.list();
         volumes.written(vec![file(3)]);
+
         let before = volumes.show_written().unwrap();
         let later_query = volumes.list();
         assert_eq!([query.len(), other_query.len(), later_query.len()], [2, 1, 2]);
+
         drop(other_query);
         assert!(!before.is_over());
         drop(query);

@@ -70,11 +70,13 @@ impl Invocation {
         let mut sources = Sources::default();
         let mut given = Vec::new();
         let mut args = args.into_iter();
+
         while let Some(arg) = args.next() {
             if !arg.starts_with('-') || arg == "-" {
                 words.push(arg);
                 continue;
             }
+
             let (name, inline) = arg.split_once('=').map_or((&*arg, None), |(n, v)| (n, Some(v)));
             let mut value = || {
                 let value = inline.map(str::to_owned).or_else(|| args.next());
@@ -83,6 +85,7 @@ impl Invocation {
             let own = FLAGS.iter().find(|flag| name.strip_prefix("--") == Some(flag.name));
             let is_switch = own.is_some_and(|flag| flag.value.is_empty())
                 || matches!(name, "-d" | "--check" | "-h" | "--help" | "-V" | "--version");
+
             match (name, own) {
                 ("-f", _) if sources.files.len() == FILES_MAX => {
                     return Err(UsageError::TooManyFiles);
@@ -97,6 +100,7 @@ impl Invocation {
                 _ => sources.flags.push((setting_of(name)?, value()?)),
             }
         }
+
         let has = |flag: &str| switches.iter().any(|switch| switch == flag);
         let command = command_of(&words)?;
         let (flags, others): (Vec<_>, Vec<_>) =
@@ -106,6 +110,7 @@ impl Invocation {
             let setting = setting_of(&format!("--{flag}")).map_err(|_| for_other_commands(flag))?;
             sources.flags.push((setting, value));
         }
+
         let args = command.arguments(&words).filter(|args| command.accepts(args.len()));
         let run: fn(&Self) -> Outcome = if has("-h") || has("--help") {
             |invocation| show(&help::text(invocation.command))
@@ -121,6 +126,7 @@ impl Invocation {
             sources.needed = command.settings;
             command.run
         };
+
         let args = args.unwrap_or_default().to_vec();
         Ok(Self { command, run, args, sources, flags })
     }

@@ -82,6 +82,7 @@ pub(super) fn restore(invocation: &Invocation) -> Outcome {
     let dir = &config.data_dir;
     let only = invocation.flag("namespace");
     m3_backup::check_apart(dir, from)?;
+
     let name = invocation.optional(1);
     let accepts_partial = invocation.has("partial");
     let wanted = RestoreRequest { name, is_selective: only.is_some(), accepts_partial };
@@ -96,6 +97,7 @@ fn take(config: &Config, to: &str) -> Result<BackupReport, Box<dyn Error>> {
     if !m3_backup::has_data(dir)? {
         return Err(NoData(dir.clone()).into());
     }
+
     m3_backup::check_destination(dir, to)?;
     let lock_file = dir.join(LOCK_FILE);
     // A node would have created the file, so a read-only directory without it has none.
@@ -105,10 +107,12 @@ fn take(config: &Config, to: &str) -> Result<BackupReport, Box<dyn Error>> {
         Err(error) if error.kind() == ErrorKind::NotFound => None,
         taken => taken?,
     };
+
     let store = Store::open(to, Access::Change, &env)?;
     let path = dir.canonicalize()?;
     // A backup job may still name the directory that the node was moved from.
     tracing::info!("no node runs on {}: its files are backed up as they are", path.display());
+
     // A manual snapshot is backed up under the identity of the data directory that contains it.
     let above = path.parent().filter(|parent| parent.ends_with(SNAPSHOTS_DIR));
     let above = above.and_then(Path::parent).filter(|_| path.join(MANIFEST_FILE).is_file());
@@ -125,6 +129,7 @@ fn take_running(config: &Config, store: &Store) -> Result<BackupReport, Box<dyn 
             tracing::warn!(%error, "cannot remove the snapshot of an earlier backup");
         }
     }
+
     let name = create_snapshot(&node)?;
     let taken = store_snapshot(config, store, &name);
     if let Err(error) = remove_snapshot(&node, &name) {

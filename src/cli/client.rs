@@ -96,6 +96,7 @@ pub(super) fn node(config: &Config) -> Result<Node, ClientError> {
             |error: &WebError| tracing::warn!(%error, "the node's TLS settings are not used");
         WebFile::open(path).inspect_err(warn).ok()
     });
+
     let rules = file.as_ref().map(WebFile::rules);
     let tls = tls_clients(NODE, rules.as_ref().and_then(|rules| rules.tls_options()))?;
     let scheme = if tls.is_empty() { "http" } else { "https" };
@@ -132,6 +133,7 @@ pub(super) fn tls_clients(
     let cert = read("CERT_FILE")?;
     let key = read("KEY_FILE")?;
     let signers = ca.as_deref().or(own.map(|own| &own.certificates[..]));
+
     let clients = match (signers, cert, key) {
         (None, None, None) => Vec::new(),
         (Some(signers), Some(cert), Some(key)) => vec![Client::trusting_as(signers, &cert, &key)],

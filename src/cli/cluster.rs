@@ -55,14 +55,17 @@ pub(super) fn found(invocation: &Invocation) -> Outcome {
         group.clone_into(&mut instance.isolation_group);
     }
     let shards = invocation.count("shards")?.unwrap_or(SHARDS_DEFAULT);
+
     // The steps say what a node would log.
     if config.log_level == LogLevel::Info {
         config.log_level = LogLevel::Warn;
     }
     log::start(&config);
+
     let _ = m3_io::rlimits::raise();
     let etcd = config.discovery.endpoints.join(", ");
     let environment = &config.discovery.environment;
+
     let report = |step| {
         let line = match step {
             FoundStep::Checked => {
@@ -100,10 +103,12 @@ fn text(status: &Status) -> String {
     if !status.moves.is_empty() {
         text.push_str("\nmoves:\n");
     }
+
     // Writing to a String cannot fail.
     for report in &status.moves {
         let _ = writeln!(text, "  {}", progress(report));
     }
+
     text + &problems(&status.problems)
 }
 
@@ -112,6 +117,7 @@ fn downsampling(Downsampling { side, leader, resolutions, shard_sets }: &Downsam
     if resolutions.is_empty() && shard_sets.is_empty() {
         return String::new();
     }
+
     let name = |node: &Option<String>| node.as_deref().unwrap_or("none").to_owned();
     let side = if *side == Side::Tier { "aggregators" } else { "storage nodes" };
     let mut text = format!("\ndownsampling on the {side}, leader: {}\n", name(leader));
@@ -125,6 +131,7 @@ fn downsampling(Downsampling { side, leader, resolutions, shard_sets }: &Downsam
         });
         text.push_str(&table(&["RESOLUTION", "FLUSHED UNTIL", "BEHIND"], rows));
     }
+
     if !shard_sets.is_empty() {
         let rows = shard_sets.iter().map(|set| {
             let members = set.members.join(" ");
@@ -145,6 +152,7 @@ fn cells(status: &Status, node: &NodeStatus) -> Vec<String> {
     let role = if node.shard_set.is_some() { "aggregator" } else { "storage" };
     let mut cells = Vec::from([&*node.id, &node.address, state, role].map(str::to_owned));
     cells.push(shards(node.shards));
+
     if let Some(report) = &node.report {
         let behind = status.furthest_behind(report);
         cells.extend([

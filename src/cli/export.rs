@@ -23,6 +23,7 @@ pub(super) fn run(invocation: &Invocation) -> Outcome {
     if format == ExportFormat::Blocks && path.is_none() {
         return Err(UsageError::Combination("m3ring export tsdb needs a directory").into());
     }
+
     let parameters = parameters(invocation)?;
     let node = client::node(&invocation.config()?)?;
     let request = |format: &str| {
@@ -32,6 +33,7 @@ pub(super) fn run(invocation: &Invocation) -> Outcome {
         let body = node.stream(NodeRequest { headers, body: form.as_bytes(), ..request });
         body.map_err(|error| MigrationError::Request(error.to_string()))
     };
+
     let mut view = View::new();
     let result = export(format, path, request, &mut |bytes| {
         // On standard output, the samples may be on the same terminal.
@@ -40,6 +42,7 @@ pub(super) fn run(invocation: &Invocation) -> Outcome {
         }
     });
     view.erase();
+
     let counts = match result {
         // The reader has seen enough, as `head` does.
         Err(MigrationError::Io { source, .. }) if source.kind() == ErrorKind::BrokenPipe => {
@@ -47,6 +50,7 @@ pub(super) fn run(invocation: &Invocation) -> Outcome {
         }
         result => result?,
     };
+
     match path {
         Some(_) => print(&summary(&counts)),
         None => eprint!("{}", summary(&counts)),
@@ -95,9 +99,11 @@ fn summary(counts: &ExportCounts) -> String {
         (counts.omitted_nameless, "samples of series without a metric name"),
         (counts.omitted_markers, "staleness markers"),
     ];
+
     for (count, what) in omitted.into_iter().filter(|(count, _)| *count > 0) {
         text.push_str(&format!("left out: {count} {what}, which jsonl and tsdb can hold\n"));
     }
+
     if samples == 0 && omitted.iter().all(|(count, _)| *count == 0) {
         text.push_str("the namespace has no samples that --match, --start and --end select\n");
     }

@@ -17,6 +17,7 @@ pub(super) fn table(head: &[&str], rows: impl IntoIterator<Item = Vec<String>>) 
         // Writing to a String cannot fail.
         let _ = writeln!(text, "{}", padded.join("  ").trim_end());
     }
+
     text
 }
 
@@ -71,6 +72,7 @@ pub(super) fn progress(report: &MoveReport) -> String {
         Phase::Frozen => "taking over",
         Phase::Unreachable => "unreachable",
     };
+
     let amounts = [(bytes_copied, " copied"), (bytes_left, " left"), (bytes_per_second, "/s")];
     let amounts = amounts.into_iter().filter(|(bytes, _)| **bytes > 0);
     let mut parts = vec![

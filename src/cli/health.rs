@@ -82,6 +82,7 @@ fn check(
         let client = Client::for_probe(tls).map_err(io::Error::other)?;
         status_line(addr, path, Some(&client), deadline)
     };
+
     // The likely protocol goes first, because the node counts and logs the wrong one.
     let response = match if tls.is_some() { secured() } else { plain() } {
         Ok(line) if tls.is_none() && line == NEEDS_TLS => secured(),
@@ -90,6 +91,7 @@ fn check(
         }
         response => response,
     };
+
     let line = match response {
         Ok(line) => line,
         Err(error) if is_client_rejected(&error) => return Ok(Healthy::DemandedCertificate(addr)),
@@ -100,6 +102,7 @@ fn check(
     if is_http && words.next() == Some("200") {
         return Ok(Healthy::Responded(addr));
     }
+
     Err(HealthError::NotOk { addr, path, line })
 }
 
@@ -131,8 +134,10 @@ fn status_line(
     };
     let socket = TcpStream::connect_timeout(&addr, left()?)?;
     socket.set_write_timeout(Some(left()?))?;
+
     // A handshake reads while the request is written.
     socket.set_read_timeout(Some(left()?))?;
+
     let own = socket.try_clone()?;
     let mut stream: Box<dyn Stream> = match tls {
         Some(client) => Box::new(client.connect(&addr.ip().to_string(), own)?),
@@ -140,8 +145,10 @@ fn status_line(
     };
     let request = format!("GET {path} HTTP/1.1\r\nHost: {addr}\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes())?;
+
     let mut head = [0; HEAD_BYTES_MAX];
     let mut len = 0;
+
     loop {
         if let Some(end) = head[..len].iter().position(|&byte| byte == b'\n') {
             return Ok(String::from_utf8_lossy(head[..end].trim_ascii_end()).into_owned());
@@ -151,6 +158,7 @@ fn status_line(
                 format!("no status line in the first {HEAD_BYTES_MAX} bytes of the response");
             return Err(io::Error::new(io::ErrorKind::InvalidData, text));
         }
+
         socket.set_read_timeout(Some(left()?))?;
         match stream.read(&mut head[len..]) {
             Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),

@@ -19,6 +19,7 @@ pub(super) fn text(command: &'static Command) -> String {
         };
         text.push_str(&format!("\n{}\n", lines.join("\n  ")));
     }
+
     let commands: Vec<_> = subcommands(command).map(|sub| row(&usage(sub), sub.summary)).collect();
     if !commands.is_empty() {
         text.push_str(&format!("\ncommands:\n{}", columns(&commands)));
@@ -47,6 +48,7 @@ fn flags_of(command: &Command) -> Vec<[String; 2]> {
     if command.has_settings() {
         rows.push(row("-f FILE.yml", "A configuration file, ours or M3's. May be repeated."));
     }
+
     let defaults = Config::default();
     for setting in SETTINGS.iter().filter(|setting| !setting.flag.is_empty()) {
         if command.settings.is_none_or(|prefixes| setting.is_under(prefixes)) {
@@ -54,9 +56,11 @@ fn flags_of(command: &Command) -> Vec<[String; 2]> {
             rows.push([format!("--{} {}", setting.flag, setting.placeholder()), about]);
         }
     }
+
     for Flag { name, value, about, .. } in command.flags() {
         rows.push(row(format!("--{name} {value}").trim_end(), about));
     }
+
     if command.name.is_empty() {
         rows.extend([
             row("-d", "Print the configuration in effect and exit, as m3ring config does."),
@@ -64,6 +68,7 @@ fn flags_of(command: &Command) -> Vec<[String; 2]> {
             row("-V, --version", "Print the version and exit."),
         ]);
     }
+
     rows.push(row("-h, --help", "Print this help and exit."));
     rows
 }

@@ -156,6 +156,7 @@ fn summary(counts: &Counts, is_dry_run: bool, is_complete: bool) -> String {
         (false, true) => "",
         (false, false) => "incomplete: ",
     };
+
     let would = if is_dry_run { "would be " } else { "" };
     let mut text = format!(
         "{state}{read} samples read, {stored} {would}stored, {} {would}rejected\n",
@@ -170,6 +171,7 @@ fn summary(counts: &Counts, is_dry_run: bool, is_complete: bool) -> String {
              time; to store them, import them without the replica label\n"
         ));
     }
+
     if *relabeled > 0 {
         text.push_str(&format!("{relabeled} dropped by the node's relabeling rules\n"));
     }

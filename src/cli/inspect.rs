@@ -76,6 +76,7 @@ fn run(
         out.flush()?;
         Ok(is_intact)
     };
+
     match runtime::run_here(Driver::Epoll, work)? {
         // The reader of the output, such as `head`, has seen enough.
         Err(InspectError::Io(error)) if error.kind() == ErrorKind::BrokenPipe => Ok(true),

@@ -23,9 +23,11 @@ pub(super) fn run(invocation: &Invocation) -> Outcome {
     if let Some(misread) = misread {
         node::misread::keep_names(&mut config, &misread)?;
     }
+
     for line in &config.misread_names {
         tracing::warn!("{line}");
     }
+
     if config.role.is_by_clusters && node::was_standalone(&config.data_dir) {
         let (key, role) = match config.role.is_aggregator() {
             true => ("kvClient", "An aggregator"),
@@ -37,6 +39,7 @@ pub(super) fn run(invocation: &Invocation) -> Outcome {
         );
         config.make_standalone();
     }
+
     let settings = Settings::from_config(&config)?;
     check_cpus(&settings)?;
     match m3_io::privilege::take_empty_dir(&config.data_dir) {
@@ -46,19 +49,23 @@ pub(super) fn run(invocation: &Invocation) -> Outcome {
         Ok(false) => {}
         Err(error) => tracing::warn!(%error, "cannot use or drop the capability CAP_CHOWN"),
     }
+
     let raised = m3_io::rlimits::raise();
     for line in start_warnings::about_limits(&settings, raised, rings_are_locked_memory()) {
         tracing::warn!("{line}");
     }
+
     let about_cpus = start_warnings::about_cpus(&settings, runtime::affinity().len());
     for line in about_cpus.into_iter().chain(config.ignored_keys_line()) {
         tracing::info!("{line}");
     }
+
     for line in
         config.unsupported_keys_line().into_iter().chain(start_warnings::about_access(&settings))
     {
         tracing::warn!("{line}");
     }
+
     node::run(&settings, banner::print)?;
     Ok(true)
 }
@@ -69,6 +76,7 @@ pub(super) fn check(invocation: &Invocation) -> Outcome {
     let settings = Settings::from_config(&config)?;
     check_cpus(&settings)?;
     data_dir::check(&config.data_dir)?;
+
     let notes = [
         config.ignored_keys_line(),
         config.unsupported_keys_line(),

@@ -72,11 +72,13 @@ pub(super) fn instance_at(id: &str, endpoint: &str) -> Result<Instance, UsageErr
         let port = port.parse::<u16>().ok().filter(|port| *port > 0)?;
         Some((bracketed.or(is_valid.then_some(host))?, port))
     });
+
     let (host, port) = parsed.ok_or_else(|| UsageError::BadValue {
         what: format!("the endpoint of {id}"),
         given: endpoint.to_owned(),
         expected: "HOST:PORT with the port of the node's db.listenAddress, as in db1:9000",
     })?;
+
     Ok(Instance {
         id: id.to_owned(),
         isolation_group: id.to_owned(),
@@ -200,6 +202,7 @@ impl<'a> Session<'a> {
     fn change(&mut self, route: &'static str, body: Value) -> Outcome {
         let change = self.request(route, body);
         let shards = Moves::of(&self.placement).len();
+
         let after = match self.api.change(&change) {
             Err(reason) if shards > 0 && route != "/cancel" && !self.invocation.has("force") => {
                 return Err(
@@ -208,6 +211,7 @@ impl<'a> Session<'a> {
             }
             after => after?,
         };
+
         let before = std::mem::replace(&mut self.placement, after);
         let started = Moves::of(&self.placement).without(&Moves::of(&before));
         let canceled = Moves::of(&before).canceled_in(&self.placement);
@@ -224,6 +228,7 @@ impl<'a> Session<'a> {
             ));
             return Ok(true);
         }
+
         self.follow(started, &before)
     }
 
@@ -250,6 +255,7 @@ impl<'a> Session<'a> {
     fn raise(&mut self, wanted: u32, mut new: Vec<Instance>) -> Outcome {
         let current = self.placement.replicas;
         check_groups(self.placement.instances.values().chain(&new), wanted)?;
+
         let body = |replicas: u32, new: &[Instance]| {
             let instances = documents(new);
             json!({ "replicationFactor": replicas, "instances": instances })
@@ -262,6 +268,7 @@ impl<'a> Session<'a> {
             // A mistake in the last instance would otherwise show only after hours.
             self.try_change("/replication", body(current + 1, &new))?;
         }
+
         for replicas in current + 1..=wanted {
             let count = if replicas == wanted { new.len() } else { new.len().min(1) };
             let joining: Vec<_> = new.drain(..count).collect();
@@ -271,12 +278,14 @@ impl<'a> Session<'a> {
                 print(&format!("then replication factor {replicas}{with}: {shards} more shards\n"));
                 continue;
             }
+
             print(&format!("replication factor {replicas}{with}\n"));
             if replicas < wanted && !self.invocation.has("dry-run") {
                 print("If this command is interrupted, repeat it for the remaining steps.\n");
             }
             self.change("/replication", body(replicas, &joining))?;
         }
+
         Ok(true)
     }
 }
@@ -285,6 +294,7 @@ impl<'a> Session<'a> {
 fn describe(placement: &Placement) -> String {
     let Placement { instances, shards, replicas, is_mirrored, .. } = placement;
     let columns = &COLUMNS[..COLUMNS.len() - usize::from(!is_mirrored)];
+
     let cells = |one: &Instance| {
         let count = |state| one.shards.iter().filter(|shard| shard.state == state).count();
         let states = [ShardState::Available, ShardState::Initializing, ShardState::Leaving];
@@ -300,6 +310,7 @@ fn describe(placement: &Placement) -> String {
 pub(super) fn show(invocation: &Invocation) -> Outcome {
     let mut session = Session::open(invocation)?;
     print(&describe(&session.placement));
+
     if Moves::of(&session.placement).is_empty() {
         print("no shards are moving\n");
     } else if invocation.has("watch") {
@@ -322,17 +333,20 @@ pub(super) fn add(invocation: &Invocation) -> Outcome {
     if parsed.is_empty() && replicas.is_none() {
         return Err(UsageError::Combination("give ID=HOST:PORT, or --replicas, or both").into());
     }
+
     let mut session = Session::open(invocation)?;
     if session.api.is_tier() && replicas.is_some() {
         let why = "the size of shard sets is fixed: for other --replicas, create the tier again";
         return Err(UsageError::Combination(why).into());
     }
+
     let mut new: Vec<_> = parsed.into_iter().map(|one| session.complete(one, weight)).collect();
     if let Some(wanted) = replicas {
         let current = session.placement.replicas;
         if wanted < current {
             return Err(PlacementError::FewerReplicas { current, wanted }.into());
         }
+
         // An interrupted command has added some of them.
         let is_added = |one: &mut Instance| {
             session.instance(&one.id).is_ok_and(|known| known.endpoint == one.endpoint)
@@ -345,11 +359,13 @@ pub(super) fn add(invocation: &Invocation) -> Outcome {
             return super::show(&format!("the replication factor is {current}: nothing to add\n"));
         }
     }
+
     let has_several = new.len() > 1;
     match replicas.filter(|wanted| *wanted > session.placement.replicas) {
         Some(wanted) => session.raise(wanted, new)?,
         None => session.change("", json!({ "instances": documents(&new) }))?,
     };
+
     // With `--force`, the moves of another change may still run.
     if has_several && session.waits() && Moves::of(&session.placement).is_empty() {
         session.rebalance()?;
@@ -361,8 +377,10 @@ pub(super) fn replace(invocation: &Invocation) -> Outcome {
     let old = &invocation.args[0];
     let new = &invocation.args[1];
     let weight = invocation.count("weight")?;
+
     // Mistakes in the arguments are reported without a node.
     parse_instance(new, None)?;
+
     let mut session = Session::open(invocation)?;
     let leaving = session.instance(old)?;
     let nodes = &session.status.nodes;
@@ -371,6 +389,7 @@ pub(super) fn replace(invocation: &Invocation) -> Outcome {
     if session.api.is_tier() && is_set_down && !invocation.has("force") {
         return Err(PlacementError::SetIsDown { id: leaving.id.clone() }.into());
     }
+
     let new = parse_instance(new, invocation.flag("group").or(Some(&leaving.isolation_group)))?;
     let new = session.complete(new, weight.or(Some(leaving.weight)));
     let body = json!({ "leavingInstanceIDs": [old], "candidates": documents(&[new]) });
@@ -380,13 +399,16 @@ pub(super) fn replace(invocation: &Invocation) -> Outcome {
 pub(super) fn remove(invocation: &Invocation) -> Outcome {
     let mut session = Session::open(invocation)?;
     session.check_ids()?;
+
     let ids = &invocation.args;
     let Placement { instances, replicas, .. } = &session.placement;
     let together = json!({ "instanceIds": ids });
     if session.api.is_tier() {
         return session.change("/remove", together);
     }
+
     check_groups(instances.values().filter(|one| !ids.contains(&one.id)), *replicas)?;
+
     // One change moves at most one replica of a shard, so nodes that share one leave in turn.
     if ids.len() == 1
         || invocation.has("no-wait")
@@ -394,6 +416,7 @@ pub(super) fn remove(invocation: &Invocation) -> Outcome {
     {
         return session.change("/remove", together);
     }
+
     for (at, id) in ids.iter().enumerate() {
         if at > 0 && invocation.has("dry-run") {
             print(&format!("then {id} would be removed\n"));
@@ -402,6 +425,7 @@ pub(super) fn remove(invocation: &Invocation) -> Outcome {
         print(&format!("removing {id} ({} of {})\n", at + 1, ids.len()));
         session.change("/remove", json!({ "instanceIds": [id] }))?;
     }
+
     Ok(true)
 }
 
@@ -422,6 +446,7 @@ pub(super) fn update(invocation: &Invocation) -> Outcome {
     if weight.is_none() && group.is_none() && endpoint.is_none() {
         return Err(UsageError::Combination("give --weight, --group or --endpoint").into());
     }
+
     let mut session = Session::open(invocation)?;
     let old = session.instance(id)?;
     let new = Instance {
@@ -430,10 +455,12 @@ pub(super) fn update(invocation: &Invocation) -> Outcome {
         endpoint: endpoint.as_ref().unwrap_or(old).endpoint.clone(),
         ..Instance::default()
     };
+
     let Placement { instances, replicas, .. } = &session.placement;
     if group.is_some() {
         check_groups(instances.values().filter(|one| one.id != *id).chain([&new]), *replicas)?;
     }
+
     let Instance { weight, isolation_group: group, endpoint, .. } = new;
     print(&format!("new settings of {id}: group {group}, weight {weight}, endpoint {endpoint}\n"));
     let instance =

@@ -27,6 +27,7 @@ impl Selected {
             compiled.push(Matchers::compile(&matchers).map_err(|error| bad(error.to_string()))?);
             selectors.push(matchers);
         }
+
         let start_ms = time_ms(invocation, "start", "00:00:00")?.unwrap_or(TIME_MS_MIN);
         let end_ms = time_ms(invocation, "end", "23:59:59.999")?.unwrap_or(TIME_MS_MAX);
         if start_ms > end_ms {

@@ -26,6 +26,7 @@ fn text(sites: &Sites) -> String {
     if !sites.targets.is_empty() {
         parts.push(table(&TARGET_COLUMNS, sites.targets.iter().map(target_cells)));
     }
+
     let remotes = sites.remotes.iter().map(|remote| ("remote", &remote.name, &remote.health));
     let targets = sites.targets.iter().map(|target| ("target", &target.name, &target.health));
     let errors: Vec<_> = remotes.chain(targets).filter_map(past_error).collect();

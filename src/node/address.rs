@@ -45,16 +45,19 @@ impl AddressCheck {
         if self.checked.borrow().as_ref().is_some_and(|(before, _)| before == address) {
             return;
         }
+
         let ended = Gate::new();
         if let Some((_, before)) = self.checked.replace(Some((address.to_owned(), ended.clone()))) {
             before.close();
             self.is_own.store(false, Ordering::Relaxed);
             self.heartbeats_count_from.set(time::now().plus(LINKS_MOVE_WITHIN));
         }
+
         let listener = Rc::clone(listener);
         let is_own = Arc::clone(&self.is_own);
         let problem = address_problem(id, address);
         let address = address.to_owned();
+
         let probes = async move {
             let mut count = 0_u32;
             while !is_own.load(Ordering::Relaxed) {
@@ -68,6 +71,7 @@ impl AddressCheck {
                 time::sleep(PROBE_EVERY).await;
             }
         };
+
         spawn(async move {
             race(ended.closed(), probes).await;
         });

@@ -53,6 +53,7 @@ impl Core {
         if config.backup.to.is_empty() {
             return;
         }
+
         let every = config.backup.every;
         let of_last = Arc::clone(&config);
         let found =
@@ -61,19 +62,23 @@ impl Core {
         for name in abandoned {
             self.remove_for_backup(name).await;
         }
+
         let mut stats = BackupStats { last_ns: last_ns.unwrap_or(0), ..self.backups.get() };
         self.backups.set(stats);
+
         let mut wait = until_due(stats.last_ns, every);
         loop {
             if let Either::Left(()) = race(self.stop.closed(), time::sleep(wait)).await {
                 return;
             }
+
             let begun = time::now();
             match self.back_up(&config).await {
                 Ok((taken_ns, taken)) => {
                     for warning in backup::warnings(&taken) {
                         tracing::warn!("{warning}");
                     }
+
                     let BackupReport { name, files, new_bytes, .. } = taken;
                     let to = &config.backup.to;
                     let took = time::now().since(begun);
@@ -90,6 +95,7 @@ impl Core {
                     wait = RETRY_AFTER.min(every);
                 }
             }
+
             stats.took += time::now().since(begun);
             self.backups.set(stats);
         }
@@ -103,6 +109,7 @@ impl Core {
         let taken_ns = time::wall_ns();
         let (back, taken) = oneshot();
         self.create_snapshot(false, back);
+
         let name = taken.await.map_err(|_| ScheduledBackupError::Stopping)??;
         let of_thread = Arc::clone(config);
         let snapshot = name.clone();

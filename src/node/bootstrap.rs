@@ -19,6 +19,7 @@ impl Core {
         if !self.shared.settings.config.discovery.is_cluster() {
             return;
         }
+
         let mut knows_log = false;
         loop {
             time::tick(CHECK_EVERY).await;
@@ -29,10 +30,12 @@ impl Core {
                     tracing::warn!(%why, "the node cannot record that its bootstrap is complete");
                 }
             }
+
             let log = self.node.log();
             if !knows_log && log.stats().frames > 0 {
                 knows_log = control_plane.note_log(log.options().epoch).await;
             }
+
             let Ok(corrupt) = cluster.corrupt_files().await else { return };
             if !corrupt.is_empty() {
                 self.bootstrap(&BootstrapScope::Files(corrupt)).await;
@@ -79,6 +82,7 @@ impl Core {
             // together with that of a replica which has yet to store it.
             time::sleep(self.shared.settings.config.client.write_timeout + MARGIN).await;
         }
+
         let mut logged = String::new();
         loop {
             let why = match replica.bootstrap(scope).await {

@@ -39,6 +39,7 @@ impl LinkProbe {
             let report = self.calls.upgrade().ok_or_else(stopping)?.report().await;
             return Ok(of(*m3_peer::frame::VERSIONS.end(), report.map_err(|_| stopping())?));
         }
+
         let peer = links.meet(id, RESPONDS_WITHIN).await.map_err(|error| match error {
             LinkError::Down { why, .. } => why.to_string(),
             error => error.to_string(),
@@ -61,10 +62,12 @@ impl Probe for LinkProbe {
             links.set_nodes(
                 others.map(|one| (one.id.as_str().into(), one.endpoint.clone())).collect(),
             );
+
             let mut reports = Vec::new();
             for one in instances {
                 reports.push(self.report_of(&links, &one.id).await);
             }
+
             reports
         })
     }

@@ -137,16 +137,20 @@ impl ControlPlane {
             Membership::check_standalone(&kv).await?;
             None
         };
+
         if cluster_store.is_none() && is_there.is_ok_and(|is_there| !is_there) {
             documents::restore(&kv, &config.data_dir.join(BLOCKS_DIR)).await?;
         }
+
         let arbiter = ha::open(config, cluster_store.as_ref()).await?;
         let control_plane = Self { arbiter, ..Self::load(config, kv, cluster_store).await? };
+
         if let Some(cluster_store) = &control_plane.cluster_store {
             let checked = async {
                 cluster_store.find_identity().await?;
                 cluster_store.published_checkpoint().await
             };
+
             // An empty etcd may get its documents back. But another cluster's samples must not mix
             // with this node's.
             match time::timeout(ETCD_STARTUP_WAIT, checked).await {
@@ -178,6 +182,7 @@ impl ControlPlane {
         let usage = kv.get(USAGE_KEY).await?;
         let usage = usage.and_then(|found| Usage::decode(&found.value));
         let usage = usage.unwrap_or_else(Self::no_usage);
+
         let control_plane = Self {
             usage: RefCell::new(usage),
             is_usage_new: Cell::new(false),
@@ -216,6 +221,7 @@ impl ControlPlane {
             is_behind: Cell::new(false),
             turn: Semaphore::new(1),
         };
+
         control_plane.reload().await?;
         Ok(control_plane)
     }
@@ -240,13 +246,16 @@ impl ControlPlane {
             Some(configured) => CompiledRules::of_config(configured, &rules.policies),
             None => CompiledRules::new(&rules),
         };
+
         // One line, because there may be thousands, and all change together.
         if let Some(first) = rules.problems.first() {
             let count = rules.problems.len();
             tracing::warn!(count, %first, "rules are not used; /api/v1/rules/explain lists them");
         }
+
         let mut catalog = self.retention.apply(Catalog::new(&self.registered.borrow(), &numbers));
         catalog.query_limits = self.query_limits.get();
+
         let catalog = catalog.with_rules(rules, &numbers, self.written.borrow().clone());
         let catalog = catalog.with_carbon(self.configured.carbon.in_force());
         let catalog = catalog.with_tier(self.switch.borrow().as_ref(), self.inputs.get());
@@ -321,6 +330,7 @@ impl ControlPlane {
             Some(_) => numbers_of(self.kv.get(NUMBERS_KEY).await?.as_ref())?,
             None => self.renumber(&registered).await?,
         };
+
         if self.cluster_store.is_some() {
             self.configured.reload(&self.kv).await?;
             let key = TierSwitch::key(&Scope::default());
@@ -330,9 +340,11 @@ impl ControlPlane {
                 self.switch.replace(switch);
             }
         }
+
         *self.rules.borrow_mut() = CurrentRules::load(&self.kv).await?;
         let namespaces = Catalog::new(&registered, &numbers).namespaces;
         self.query_limits.set(QueryLimits::load(&self.kv).await?);
+
         let before = self.numbers.replace(numbers);
         *self.registered.borrow_mut() = registered;
         self.log_deletions(&before).await;
@@ -375,11 +387,13 @@ impl ControlPlane {
             return self.admin_in_cluster(cluster_store, request).await;
         }
         let _turn = self.turn.acquire(1).await;
+
         // An earlier change that could not be applied is applied first: otherwise a namespace that
         // is created under the name of a deleted one would get its number, and with it its data.
         if let Err(error) = self.follow(port).await {
             return AdminReply::failed(&error.to_string());
         }
+
         let reply = self.handle(&self.kv, request).await;
         self.is_behind.set(reply.changed || reply.status >= 500);
         match self.follow(port).await {
@@ -397,6 +411,7 @@ impl ControlPlane {
         let handled = panics::catch_future(handled);
         let reply =
             handled.await.unwrap_or_else(|panicked| AdminReply::failed(&panicked.to_string()));
+
         if reply.changed && is_about_rules && self.configured.downsample.in_force().is_some() {
             tracing::warn!(
                 "rules were changed over HTTP, but those of the configuration are in force: remove \
@@ -431,6 +446,7 @@ impl ControlPlane {
         if !self.is_behind.get() {
             return Ok(());
         }
+
         self.reload().await?;
         let catalog = Arc::new(self.catalog());
         let sent = port.call_all(|back| NodeMessage::Catalog(Arc::clone(&catalog), back)).await;

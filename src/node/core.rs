@@ -60,6 +60,7 @@ pub(super) async fn run(id: CoreId, plan: CorePlan) -> Result<(), StartError> {
         let storage = Arc::clone(&plan.shared.storage);
         spawn(async move { storage.memory.huge_pages.watch().await });
     }
+
     let begun = match start::begin(id, &plan, is_standalone).await {
         Ok(begun) => begun,
         Err(error) => return give_up(&plan.port, error).await,
@@ -75,11 +76,13 @@ pub(super) async fn run(id: CoreId, plan: CorePlan) -> Result<(), StartError> {
     let queries = Arc::clone(&shared.queries);
     let coordinator = Rc::new(Coordinator::new(Rc::clone(&node), ports, queries));
     connect_sites(&coordinator, &shared.settings.config);
+
     let (access, tls) = access_of(&plan.shared.settings, id);
     let of_calls = Arc::clone(&shared);
     let calls =
         Rc::new(CallHandler::new(Rc::clone(&coordinator), Rc::clone(&port), of_calls, reader));
     let lines = Rc::new(Lines::new(&coordinator, Rc::clone(&port), &plan.shared.settings.config));
+
     let core = Rc::new(Core {
         freeing: Freeing::new(&node),
         election: Election::default(),
@@ -108,11 +111,13 @@ pub(super) async fn run(id: CoreId, plan: CorePlan) -> Result<(), StartError> {
         api_stats: Rc::new(ServerStats::default()),
         metrics_stats: Rc::new(ServerStats::default()),
     });
+
     core.start_forwarding().await;
     if let Some(view) = &begun.view {
         core.adopt_view(view)?;
         core.wait_for_links().await;
     }
+
     let http = plan.shared.settings.config.http;
     let connections = http.connections.min(plan.shared.settings.shares.connections);
     let limits = ServerLimits { drain_timeout: DRAIN, connections, ..http };
@@ -121,10 +126,13 @@ pub(super) async fn run(id: CoreId, plan: CorePlan) -> Result<(), StartError> {
     if let Some(addr) = plan.sites_addr {
         core.listen(addr, limits, &api, Listener::Sites, budget)?;
     }
+
     core.lines.listen(plan.lines_addr, &core.stop, &core.served)?;
     plan.packets.iter().for_each(UdpReservation::release);
+
     let node = Rc::clone(&core.node);
     spawn(async move { node.release_when_scarce().await });
+
     if id == CoreId::FIRST {
         core.listen(plan.metrics_addr, limits, &api, Listener::Metrics, budget)?;
         if let Some(addr) = plan.aggregator_addr {
@@ -133,6 +141,7 @@ pub(super) async fn run(id: CoreId, plan: CorePlan) -> Result<(), StartError> {
         if let Some(addr) = plan.probes_addr {
             core.listen(addr, limits, &api, Listener::Probes, budget)?;
         }
+
         core.watch_access(&plan.shared.settings);
         spawn(Rc::clone(&core).watch_relabeling());
         signals::stop_all(Rc::clone(&core.port));
@@ -249,6 +258,7 @@ impl Core {
                 Rc::clone(&self.metrics_stats)
             }
         };
+
         let api = Rc::clone(api);
         let calls = Rc::clone(&self.calls);
         let origins = OriginCheck::new(self.shared.settings.config.allowed_origins.clone(), addr);
@@ -256,6 +266,7 @@ impl Core {
         let pass = self.served.enter().ok_or(StartError::Closing)?;
         let budget = Arc::clone(budget);
         let stop = self.stop.clone();
+
         spawn(async move {
             let served = handler.serve(socket, limits, stats, budget, stop).await;
             drop(pass);
@@ -284,6 +295,7 @@ impl Core {
             }
         });
         spawn(Rc::clone(&self.coordinator).serve());
+
         let start = async {
             match replay {
                 Replay::Done(stats) => drop(self.replay.replace(stats)),
@@ -299,9 +311,11 @@ impl Core {
                     }
                 }
             }
+
             self.spawn_tasks();
             std::future::pending().await
         };
+
         // A replay that is abandoned leaves the old logs as a crash would.
         let ended = match race(start, self.handle_messages(early)).await {
             Either::Left(failed) => failed,
@@ -311,6 +325,7 @@ impl Core {
             Ok(()) => tracing::info!(core = self.port.core().0, "closed"),
             Err(failed) => tracing::error!(core = self.port.core().0, %failed, "not closed"),
         }
+
         self.node.windows.save_late_at_exit().await;
         ended
     }
@@ -323,15 +338,18 @@ impl Core {
         spawn(async move { node.retention.run(every).await });
         let node = Rc::clone(&self.node);
         spawn(async move { node.retention.free_when_short().await });
+
         let core = Rc::clone(self);
         spawn(async move { core.flush().await });
         let node = Rc::clone(&self.node);
         spawn(async move { node.compactor.run().await });
         let node = Rc::clone(&self.node);
         spawn(async move { node.windows.review_series().await });
+
         let node = Rc::clone(&self.node);
         let every = self.scrub_every;
         spawn(async move { node.scrubber.run(every).await });
+
         if let Some(control_plane) = &self.control_plane {
             let core = Rc::clone(self);
             let following = Rc::clone(control_plane);
@@ -388,37 +406,44 @@ impl Core {
         let coordinator = Rc::clone(&self.coordinator);
         let every = self.tick_every;
         spawn(async move { coordinator.free_results(every).await });
+
         if self.shared.settings.config.discovery.is_cluster() {
             let coordinator = Rc::clone(&self.coordinator);
             spawn(async move { coordinator.deleter.take_deletions_always().await });
             let core = Rc::clone(self);
             let plane = Rc::clone(control_plane);
             spawn(async move { core.run_moves(&plane).await });
+
             let core = Rc::clone(self);
             let plane = Rc::clone(control_plane);
             spawn(async move { core.run_freeing(&plane).await });
             let core = Rc::clone(self);
             let plane = Rc::clone(control_plane);
             spawn(async move { core.run_tier_retirement(&plane).await });
+
             let core = Rc::clone(self);
             let plane = Rc::clone(control_plane);
             spawn(async move { core.run_election(&plane).await });
             let publishing = Rc::clone(control_plane);
             spawn(async move { publishing.run_publisher().await });
+
             let core = Rc::clone(self);
             let plane = Rc::clone(control_plane);
             spawn(async move { plane.run_checkpoints(&core.port, || core.lacks_replica()).await });
         }
+
         let core = Rc::clone(self);
         let of_usage = Rc::clone(control_plane);
         spawn(async move { core.run_usage_saver(of_usage).await });
         let core = Rc::clone(self);
         let of_grace = Rc::clone(control_plane);
         spawn(async move { core.run_grace_periods(&of_grace).await });
+
         let core = Rc::clone(self);
         spawn(async move { core.watch_snapshots().await });
         spawn(Rc::clone(self).run_arbiter());
         spawn(Rc::clone(&self.calls).check_remotes());
+
         let core = Rc::clone(self);
         let of_losses = Rc::clone(control_plane);
         spawn(async move { core.run_bootstrap(&of_losses).await });
@@ -439,6 +464,7 @@ impl Core {
         if is_reported {
             self.report_flushed().await;
         }
+
         // If the commit log fails, its own task exits the node.
         while self.node.flusher.flush_when_due().await.is_ok() {
             if !std::mem::replace(&mut is_reported, true) {
@@ -473,6 +499,7 @@ impl Core {
         if count < self.port.peers().count() {
             return;
         }
+
         let core = Rc::clone(self);
         spawn(async move {
             let options = core.node.log().options();
@@ -483,6 +510,7 @@ impl Core {
             if let Err(error) = release::old_logs(&dir, epoch, &corrupt).await {
                 panic!("{}", LogFailed::after("release the logs of earlier runs", &error));
             }
+
             for peer in core.port.peers() {
                 let _ = core.port.send(peer, NodeMessage::OldLogsGone).await;
             }
@@ -496,6 +524,7 @@ impl Core {
         if !control_plane.add_families(add) {
             return;
         }
+
         let stop = self.stop.clone();
         let pass = self.served.enter();
         spawn(async move {
@@ -595,6 +624,7 @@ impl Core {
         self.calls.set_stopping();
         self.stop.close();
         self.served.close();
+
         let served = self.served.clone();
         let lines = Rc::clone(&self.lines);
         spawn(async move {
@@ -620,6 +650,7 @@ impl Core {
             tracing::error!("an admin request reached a core that has no KV");
             return;
         };
+
         let core = Rc::clone(self);
         spawn(async move {
             back.send(match request.route {
@@ -651,6 +682,7 @@ impl Core {
         stats.heartbeats =
             self.member.get().map(|member| member.heartbeats.stats()).unwrap_or_default();
         stats.peers = self.member.get().map(Member::counts);
+
         let is_full_member = || self.calls.membership_problem().is_none();
         stats.cluster =
             self.control_plane.as_ref().and_then(|of| of.cluster_state(is_full_member()));

@@ -231,6 +231,7 @@ impl Core {
                 well_at = time::now();
             }
         }
+
         failed_terms.set(failed_terms.get().saturating_add(1));
     }
 
@@ -246,6 +247,7 @@ impl Core {
     async fn write_flush_times(&self, term: &Term<'_>) {
         let mut written = FlushTimes::default();
         let mut next = None::<Monotonic>;
+
         loop {
             time::tick(CHECK_EVERY).await;
             let times = self.own_flush_times();
@@ -253,6 +255,7 @@ impl Core {
             if !is_due || times == written {
                 continue;
             }
+
             match term.write(&times).await {
                 Ok(()) => written = times,
                 Err(why) => {
@@ -261,6 +264,7 @@ impl Core {
                     continue;
                 }
             }
+
             let writers = self.electorate().map_or(1, |of| of.all.len() as u32);
             let pause = (self.election.pause.get() + PAUSE_STEP * writers).min(PAUSE_MAX * writers);
             self.election.pause.set(pause);
@@ -277,10 +281,12 @@ impl Core {
             let catalog = self.coordinator.catalog();
             let mut latest = BTreeMap::<Span, i64>::new();
             let mut flushed_ns = None;
+
             for (of, id) in electorate.iter().flat_map(|of| of.all.iter().map(move |id| (of, id))) {
                 let Ok(Some(stored)) = store.get(&scope.flush_times_key(*id)).await else {
                     continue;
                 };
+
                 let times: FlushTimes = serde_json::from_slice(&stored.value).unwrap_or_default();
                 if *id == of.shard_set {
                     flushed_ns = times.until_ns.values().max().copied();
@@ -296,6 +302,7 @@ impl Core {
                     }
                 }
             }
+
             self.coordinator.windows.statuses.set_flush_times(latest);
             let shard_set = self.eligible_in();
             self.election.update(|of| (of.shard_set, of.flushed_ns) = (shard_set, flushed_ns));

@@ -35,10 +35,12 @@ impl Core {
         if config.role.is_aggregator() {
             clients.clear();
         }
+
         let forwarder = &self.coordinator.forwarder;
         forwarder
             .set_targets(&forward_settings(&config.sites.forwarding), clients, REMOTE_WRITE)
             .await;
+
         let Some(control_plane) = &self.control_plane else { return };
         let now_ns = Span::from_ms(Timestamp(self.node.now_ns()).to_ms()).0;
         let closed = Rc::new(Notify::new());
@@ -53,6 +55,7 @@ impl Core {
             let closed = Rc::clone(&closed);
             spawn(async move { core.forward_ended(&target, &plane, &closed).await });
         }
+
         if !forwarder.targets().is_empty() {
             let core = Rc::clone(self);
             spawn(async move { core.close_for_targets(&closed).await });
@@ -62,6 +65,7 @@ impl Core {
     pub(super) fn serve_deletions(&self, request: DeletionRequest) {
         let Some(plane) = self.control_plane.clone() else { return };
         let has_targets = !self.shared.settings.config.sites.forwarding.targets.is_empty();
+
         spawn(async move {
             match request {
                 DeletionRequest::Record(deletion, back) => {
@@ -84,6 +88,7 @@ impl Core {
         let mut closed = (i64::MIN, i64::MIN);
         let interval = forwarder.interval();
         let pause = CHECK_EVERY.min(Duration::from_nanos(interval.0.unsigned_abs() / 8));
+
         while !self.stop.is_closed() {
             let late_ns = self.node.now_ns().saturating_sub(interval.0);
             let others_ns = self.coordinator.cluster().map_or(0, |_| CLOSED_WITHIN.0);
@@ -91,6 +96,7 @@ impl Core {
             if ends.0 != closed.0 && forwarder.close(ends.0).await.is_err() {
                 return;
             }
+
             forwarder.set_closed(ends.0, ends.1);
             if std::mem::replace(&mut closed, ends).1 != ends.1 {
                 has_closed.notify_waiters();
@@ -107,6 +113,7 @@ impl Core {
         if !self.calls.replayed().await {
             return;
         }
+
         while let Some(pass) = self.served.enter() {
             let stopped = async {
                 self.stop.closed().await;
@@ -120,6 +127,7 @@ impl Core {
                 recorded = Some(progress);
                 plane.record_forwarded(target.id, progress).await;
             }
+
             drop(pass);
             if !has_worked {
                 race(has_closed.notified(), time::sleep(2 * CHECK_EVERY)).await;

@@ -128,6 +128,7 @@ fn check_endpoint(config: &Config, instance: &Instance) -> Result<(), FoundError
     if is_loopback && !listen.ip().is_loopback() {
         return Err(FoundError::Loopback { endpoint, listen });
     }
+
     // Another host may forward a port.
     if is_loopback && instance.port != u32::from(listen.port()) {
         return Err(FoundError::OtherPort { endpoint, listen });

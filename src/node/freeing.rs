@@ -65,6 +65,7 @@ impl Freeing {
             };
             self.record.borrow_mut().get_or_insert(record.unwrap_or(ShardRecord::new(count, true)));
         }
+
         // With another number of shards, the series of each former shard may be in any new one.
         if self.with(|record| record.shard_count()) != count {
             self.record.replace(Some(ShardRecord::new(count, true)));
@@ -98,6 +99,7 @@ impl Core {
         if let Err(error) = freeing.load(control_plane, count, epoch > 0).await {
             return tracing::warn!(%error, "cannot read which shards the node has");
         }
+
         self.observe_shards(control_plane, topology);
         if epoch > 0 && freeing.waiting() > 0 && time::now() >= freeing.retry_at.get() {
             self.free_due(control_plane).await;
@@ -116,9 +118,11 @@ impl Core {
                 own.map_or(Role::None, |own| if own.holds() { Role::Holds } else { Role::Copies });
             (role, topology.cutover(shard))
         };
+
         let before = self.freeing.waiting();
         let uptime_ms = control_plane.uptime_ms();
         let lost = self.freeing.with(|record| record.observe(topology.epoch(), uptime_ms, placed));
+
         // A tier that is created again needs none of the inputs of the one before.
         if lost > 0 && !config.role.is_aggregator() {
             tracing::warn!(
@@ -127,6 +131,7 @@ impl Core {
                  them. Their data stay on this disk, and are served again if the shards return"
             );
         }
+
         let shards = self.freeing.waiting().saturating_sub(before);
         if shards > 0 {
             tracing::info!(
@@ -143,6 +148,7 @@ impl Core {
         if freeing.with(|record| record.has_dropped()) && deleter.is_cleaned_up().await {
             freeing.with(ShardRecord::set_cleaned_up);
         }
+
         let space = file::disk_space(&self.node.log().options().dir).await;
         let is_disk_short = space.is_ok_and(|space| lacking_bytes(space) > 0);
         let uptime_ms = control_plane.uptime_ms();
@@ -151,6 +157,7 @@ impl Core {
         if due.is_empty() {
             return;
         }
+
         match deleter.free_shards(due.clone()).await {
             Ok(true) => {
                 freeing.with(|record| record.set_dropped(&due));
@@ -191,14 +198,17 @@ impl Core {
     async fn watch_identity(&self, control_plane: &ControlPlane) {
         let id = &self.shared.settings.config.host.id;
         let mut failed = 0_u32;
+
         loop {
             time::tick(CHECK_EVERY).await;
             let Some(topology) = control_plane.view().and_then(|view| view.own().cloned()) else {
                 continue;
             };
+
             let is_proven = self.coordinator.cluster().is_some_and(|of| of.owns_address());
             let is_in_doubt = !is_proven && topology.is_holder(id);
             failed = if is_in_doubt { failed.saturating_add(1) } else { 0 };
+
             let count = topology.shard_count();
             let has_moves = topology.epoch() > 0;
             if failed >= CHECKS_UNTIL_DISTRUST

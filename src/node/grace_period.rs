@@ -20,6 +20,7 @@ impl Core {
         let _pass = self.served.enter();
         let mut counted = time::now();
         let mut clock_ns = time::wall_ns();
+
         while !self.stop.is_closed() {
             race(self.stop.closed(), time::sleep(self.tick_every)).await;
             let passed_ms = time::now().since(counted).as_millis() as u64;
@@ -28,6 +29,7 @@ impl Core {
             if self.stop.is_closed() {
                 return control_plane.save_grace_periods(true).await;
             }
+
             let expected_ns = clock_ns.saturating_add(Span::from_ms(passed_ms as i64).0);
             clock_ns = time::wall_ns();
             if clock_ns.abs_diff(expected_ns) > CLOCK_STEP.0.unsigned_abs() {
@@ -35,6 +37,7 @@ impl Core {
                 let by = Span::from_s(by_s.round() as i64);
                 tracing::warn!(%by, "the machine's clock was set. Nothing expires by that alone");
             }
+
             let catalog = self.coordinator.catalog();
             for store in self.node.store().namespaces() {
                 let is_for_inputs = catalog.downsampling.has_only_inputs(store.id());
@@ -44,8 +47,10 @@ impl Core {
                 let free_before_ns = control_plane.note_limit(store.id(), limit_ns, most);
                 store.extent().set_free_before(free_before_ns);
             }
+
             control_plane.save_grace_periods(false).await;
             control_plane.write_documents().await;
+
             let space = file::disk_space(&self.node.log().options().dir).await;
             let is_short = space.is_ok_and(|space| lacking_bytes(space) > 0);
             if let Err(error) = control_plane.purge_deleted(&self.port, is_short).await {

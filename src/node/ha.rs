@@ -58,6 +58,7 @@ impl Core {
         let Some((others, cluster)) = self.calls.others().zip(self.coordinator.cluster()) else {
             return Vec::new();
         };
+
         let bytes = serde_json::to_vec(request).expect("texts and numbers are JSON");
         let up = others.view.addresses.keys().filter(|id| **id != others.me && cluster.is_up(id));
         let call = |node| spawn_join(others.call(node, ClaimHaTerm { bytes: bytes.clone() }));
@@ -66,6 +67,7 @@ impl Core {
             let document = pending.await.result.ok();
             decisions.extend(document.and_then(|document| Decision::decode(&document.bytes)));
         }
+
         decisions
     }
 

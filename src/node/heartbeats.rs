@@ -148,6 +148,7 @@ impl Core {
         else {
             return;
         };
+
         let heartbeats = &member.heartbeats;
         match Box::pin(self.send_heartbeat(control_plane, &others, &node, heartbeats)).await {
             Ok(version) => self.exchange_families(&others, &node, version, heartbeats).await,
@@ -157,6 +158,7 @@ impl Core {
                     .change(&node, |peer| (peer.responded, peer.differs_since) = (None, None));
             }
         }
+
         heartbeats.change(&node, |peer| {
             (peer.is_in_flight, peer.finished_at) = (false, Some(time::now()))
         });
@@ -172,12 +174,14 @@ impl Core {
     ) -> Result<MetadataVersion, RpcError> {
         let before = heartbeats.change(node, |peer| *peer);
         let seen = control_plane.checkpoints().and_then(|all| all.of(node));
+
         let request = HeartbeatRequest {
             has: before.received,
             is_brief: true,
             seen,
             ..HeartbeatRequest::default()
         };
+
         let NodeResponse { result, trip, .. } = others.call(node, request).await;
         let response = result?;
         let checked = control_plane.check_checkpoint(response.seen, node, Some(&self.port)).await;
@@ -189,11 +193,13 @@ impl Core {
             self.take_families(response.families);
             heartbeats.change(node, |peer| peer.received = Some(response.version));
         }
+
         let offset_s = trip.clock_offset_s(response.clock_ns);
         let is_off = |offset_s: f64| offset_s.abs() > CLOCK_OFFSET_S_MAX;
         if is_off(offset_s) && !before.responded.is_some_and(|(_, was_s)| is_off(was_s)) {
             tracing::warn!(%node, ahead_s = offset_s, "the clock of another node differs from this one's");
         }
+
         let own = self.node.catalog().settings_digest;
         let differs = response.settings.is_some_and(|theirs| theirs != own);
         let differs_since = differs.then(|| before.differs_since.unwrap_or_else(time::now));
@@ -202,6 +208,7 @@ impl Core {
             peer.responded = Some((incarnation, offset_s));
             peer.differs_since = differs_since;
         });
+
         let has_other_settings =
             differs_since.is_some_and(|since| time::now().since(since) > DIFFERS_FOR_MAX);
         let heartbeat = Heartbeat {
@@ -210,10 +217,12 @@ impl Core {
             has_other_settings,
             takes_node_writes: response.takes_node_writes,
         };
+
         for core in self.port.peers() {
             // Only a core that has stopped takes no messages.
             let _ = self.port.send(core, NodeMessage::Heartbeat(Arc::clone(node), heartbeat)).await;
         }
+
         if let Some(theirs) = response.change_count {
             exchange_documents(control_plane, others, node, theirs).await;
         }
@@ -232,12 +241,14 @@ impl Core {
         let PeerHeartbeats { received, sent, .. } = heartbeats.change(node, |peer| *peer);
         let own =
             self.metadata_version().filter(|_| !others.view.addresses.contains_key(&others.me));
+
         // A node that has started again may have lost what it was sent before.
         let is_same = received.is_some_and(|received| received.incarnation == theirs.incarnation);
         let sends = own != sent.filter(|_| is_same);
         if received == Some(theirs) && !sends {
             return;
         }
+
         let request = HeartbeatRequest {
             has: received,
             families: self.families_if(sends),
@@ -261,6 +272,7 @@ impl Core {
         let checked = control_plane.check_checkpoint(request.seen, from, Some(&self.port)).await;
         checked.inspect_err(|why| tracing::warn!(%why, "a rollback cannot be recorded")).ok()?;
         self.take_families(request.families);
+
         let version = self.metadata_version()?;
         let checkpoints = control_plane.checkpoints();
         Some(HeartbeatResponse {

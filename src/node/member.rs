@@ -100,6 +100,7 @@ impl Core {
                 self.member.get_or_init(|| joined)
             }
         };
+
         let mut others = view.addresses.clone();
         if let Some(own) = others.remove(&*config.host.id)
             && self.control_plane.is_some()
@@ -107,18 +108,21 @@ impl Core {
         {
             member.address.check(&member.listener, (&config.host.id, &own), others.is_empty());
         }
+
         member.links.set_nodes(others);
         self.lines.statsd.adopt_view(view);
         self.node.set_loss_warning(view.has_unrecovered_loss.then(|| {
             let id = &config.host.id;
             format!("samples may be missing: node {id} has lost data; see m3ring cluster status")
         }));
+
         if let Some(cluster) = self.coordinator.cluster() {
             cluster.set_levels(levels);
             // First: nobody may read a node that lacks samples for a moment.
             cluster.set_incomplete(view.incomplete.clone());
             cluster.set_topologies(view.topology.clone(), view.tier.clone());
         }
+
         let me = config.host.id.as_str().into();
         let links = Rc::clone(&member.links);
         self.calls.set_others(OtherNodes { me, view: view.clone(), links });
@@ -138,6 +142,7 @@ impl Core {
             incarnation: self.shared.incarnation,
             cores: self.shared.storage.shards.core_count,
         };
+
         let options = Options::default();
         let links = Links::new(me.clone(), options);
         if let Some(control_plane) = &self.control_plane {
@@ -147,6 +152,7 @@ impl Core {
             let probe = LinkProbe { links: Rc::clone(&links), me, calls, windows };
             control_plane.admin.probe.get_or_init(|| Rc::new(probe));
         }
+
         let owns_address = || Arc::clone(&self.shared.owns_address);
         self.coordinator.join(Membership {
             id: node,
@@ -156,17 +162,21 @@ impl Core {
             owns_address: owns_address(),
             is_aggregator: view.is_aggregator,
         });
+
         if let Some(replica) = self.coordinator.replica().cloned() {
             spawn(replica.run_anti_entropy(self.shared.settings.config.repair.options()));
         }
+
         let mut rpcs = self.coordinator.dispatcher();
         self.serve_node_rpcs(&mut rpcs);
         self.lines.statsd.join((Arc::clone(&me.node), me.incarnation), &links, &mut rpcs);
+
         let port = Rc::clone(&self.port);
         let hand_over = move |core, handed| {
             // The other node connects again if the inbox is full.
             let _ = port.try_send(CoreId(core), NodeMessage::Adopt(handed));
         };
+
         let member = Member {
             links,
             listener: PeerListener::new(
@@ -178,11 +188,13 @@ impl Core {
             heartbeats: Heartbeats::default(),
             address: AddressCheck::new(owns_address()),
         };
+
         member.listener.on_probe(owns_address());
         spawn(Rc::clone(self).run_heartbeats());
         if let Some(access) = &self.access {
             member.set_tls(&access.rules());
         }
+
         // A coordinator has no shards, so it gets no requests.
         if let Some(addr) = self.node_addr {
             self.listen_for_nodes(&member.listener, addr)?;
@@ -241,10 +253,12 @@ impl Core {
                 // M3's text begins like this, and scripts may search for it.
                 reply = AdminReply::failed(&format!("not yet ready, err: {why}"));
             }
+
             let is_cluster = self.shared.settings.config.discovery.is_cluster();
             if reply.status != 500 || !is_cluster || time::now() >= until || self.stop.is_closed() {
                 return reply;
             }
+
             time::sleep(READY_CHECKED_EVERY).await;
         }
     }
@@ -256,6 +270,7 @@ impl Core {
         let Some((member, view)) = self.member.get().zip(view) else { return Ok(()) };
         let own = &self.shared.settings.config.host.id;
         let mut down = Vec::new();
+
         for node in view.addresses.keys().filter(|node| ***node != **own) {
             let request = AwaitRevision { revision };
             match rpc::call(&member.links, To::node(node), request, REVISION_WITHIN).await {
@@ -267,6 +282,7 @@ impl Core {
                 Err(error) => down.push(error),
             }
         }
+
         if down.len() * 2 >= (view.addresses.len() - view.shard_sets.len()).max(1) {
             return Err(NotReady(down));
         }
@@ -280,6 +296,7 @@ impl Core {
             core.port.call(CoreId::FIRST, message).await?.map_err(RpcError::handler)?;
             Ok(Empty {})
         });
+
         rpcs.on(self, async |core, GetReport {}, _| {
             let report = core.calls.report().await.map_err(|_| RpcError::Stopping)?;
             Ok(Document { bytes: serde_json::to_vec(&report).map_err(RpcError::handler)? })
@@ -289,11 +306,13 @@ impl Core {
                 queries: core.calls.local_active_queries().await.map_err(|_| RpcError::Stopping)?,
             })
         });
+
         rpcs.on(self, async |core, CancelQuery { id }, _| {
             let was_running =
                 core.calls.cancel_local_query(id).await.map_err(|_| RpcError::Stopping)?;
             Ok(QueryCanceled { was_running })
         });
+
         rpcs.on(self, async |core, request: HeartbeatRequest, incoming| {
             core.receive_heartbeat(&incoming.from, request).await.ok_or(RpcError::Stopping)
         });

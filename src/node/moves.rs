@@ -73,17 +73,20 @@ impl Core {
                 None => control_plane.wait_for_change(CHECK_EVERY).await,
             }
         };
+
         let id = &self.shared.settings.config.host.id;
         let next_freeze = time::now();
         let mut joining =
             Joining { core: self, control_plane, replica, id, frozen_since: None, next_freeze };
         let mut pause = RETRY_AFTER;
         let mut logged = None;
+
         loop {
             let Some(topology) = self.own_topology(control_plane) else {
                 control_plane.wait_for_change(CHECK_EVERY / 10).await;
                 continue;
             };
+
             let result = joining.step(&topology).await;
             let is_current =
                 control_plane.view().is_some_and(|now| now.own_epoch() == topology.epoch());
@@ -93,6 +96,7 @@ impl Core {
                 tracing::warn!(why, "shards cannot move to this node yet");
                 logged.clone_from(&problem);
             }
+
             replica.update_moves(|status| status.problem = problem.filter(|_| is_lasting));
             match result {
                 Err(_) if is_current => {
@@ -103,6 +107,7 @@ impl Core {
                 Ok(false) if is_current => control_plane.wait_for_change(CHECK_EVERY).await,
                 _ => {}
             }
+
             pause = RETRY_AFTER;
             logged = None;
         }
@@ -112,6 +117,7 @@ impl Core {
     async fn thaw(&self, control_plane: &ControlPlane) {
         let id = &self.shared.settings.config.host.id;
         let mut seen = BTreeMap::new();
+
         loop {
             time::tick(CHECK_EVERY).await;
             let Some(topology) = self.own_topology(control_plane) else { continue };
@@ -119,6 +125,7 @@ impl Core {
             let freezes = topology.moves().iter().filter(is_own).filter_map(|one| one.frozen_at);
             let since = |at: i64| (at, seen.get(&at).copied().unwrap_or_else(time::now));
             seen = freezes.map(since).collect();
+
             for (at, _) in seen.iter().filter(|(_, since)| time::now().since(**since) >= THAW_AFTER)
             {
                 let thaw = |placement: &mut Placement| placement.thaw(*at, self.node.now_ns());
@@ -142,30 +149,36 @@ impl Joining<'_> {
             tracing::info!(shards = moves.len(), "copying shards that move to this node");
         }
         self.replica.set_joining(moves.iter().map(|one| one.shard).collect());
+
         let none = || ShardSet::new(topology.shard_count());
         let mut frozen = none();
         let mut copied = none();
         for one in &moves {
             if one.frozen_at.is_some() { &mut frozen } else { &mut copied }.insert(one.shard);
         }
+
         if !frozen.is_empty() {
             self.frozen_since.get_or_insert_with(time::now);
             return self.finish(topology, &frozen).await;
         }
+
         if let Some(since) = self.frozen_since.take() {
             self.replica.update_moves(|status| status.last_freeze = time::now().since(since));
             self.next_freeze = time::now().plus(FREEZE_EVERY);
         }
+
         self.core.free_shards(self.control_plane, topology).await;
         if moves.is_empty() {
             self.next_freeze = time::now();
             return Ok(false);
         }
+
         self.core.keep_shards(self.control_plane, &copied, false).await?;
         let ready = self.replica.copy_shards(topology.epoch()).await?;
         if ready.is_empty() || time::now() < self.next_freeze {
             return Ok(ready.is_empty());
         }
+
         let begun = time::now();
         let now_ns = self.core.node.now_ns();
         let freeze = |placement: &mut Placement| placement.freeze(self.id, &ready, now_ns);
@@ -182,6 +195,7 @@ impl Joining<'_> {
         let control_plane = self.control_plane;
         let node = &self.core.node;
         self.core.keep_shards(control_plane, frozen, true).await?;
+
         let shards = self.replica.pull_frozen(topology.epoch()).await?;
         if !control_plane.is_complete() && !topology.is_holder(self.id) {
             // An earlier process with another directory may have sent the finish of any of them.
@@ -190,11 +204,13 @@ impl Joining<'_> {
             }
             control_plane.set_complete().await?;
         }
+
         for resolution in node.catalog().downsampling.resolutions() {
             if let Some(progress) = self.core.coordinator.windows.statuses.progress(resolution) {
                 control_plane.record_progress(resolution, progress).await;
             }
         }
+
         let finish = |placement: &mut Placement| placement.finish(self.id, &shards, node.now_ns());
         let is_finished = control_plane.change_placement(finish).await?;
         if is_finished {

@@ -29,6 +29,7 @@ impl Backlog {
         let windows: u64 = waiting.iter().map(|core| core.windows).sum();
         let since_ns = waiting.iter().filter_map(|core| core.since_ns).min();
         let waited_ns = since_ns.map_or(0, |since_ns| time::wall_ns().saturating_sub(since_ns));
+
         match self.logged {
             None if windows >= LOG_WINDOWS || waited_ns >= LOG_AFTER_NS => {
                 self.logged = Some(time::now());

@@ -22,11 +22,13 @@ impl Core {
         let stats = self.node.replay(options, listing).await;
         let stats = stats.map_err(|error| StartError::Replay(id, error))?;
         start::report(id, &stats, time::now().since(begun));
+
         // Other cores may still read or repair the same logs.
         self.wait_for_all_cores().await?;
         self.node.store_deferred().await;
         start::recycle(id, &self.node, listing, &stats).await?;
         self.replay.replace(stats);
+
         // Queries and snapshots involve all cores.
         self.wait_for_all_cores().await
     }

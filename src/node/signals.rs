@@ -14,12 +14,14 @@ pub(super) fn stop_all(port: Rc<Port<NodeMessage>>) {
             Ok(signal) => tracing::info!(?signal, "stopping"),
             Err(error) => tracing::error!(%error, "cannot wait for signals: stopping"),
         }
+
         // Core 0 responds unless it has stopped.
         let _ = port.call(CoreId::FIRST, NodeMessage::Withdraw).await;
         for step in [NodeMessage::ShortenLog, NodeMessage::Drain, NodeMessage::FinishLines] {
             // A core that has stopped has nothing left to do.
             let _ = port.call_all(step).await;
         }
+
         for core in port.peers() {
             let _ = port.send(core, NodeMessage::Close).await;
         }

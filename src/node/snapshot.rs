@@ -68,9 +68,11 @@ impl Core {
             };
             let id = id.claimed(&self.shared.settings.config.host.id, self.data_dir())?;
             file::create_dir_all(path.parent().unwrap_or(&path)).await?;
+
             let written = file::replace_file(&path, id.encode()).await;
             written.map(drop).map_err(|error| io::Error::other(error.to_string()))
         };
+
         if let Err(error) = claim.await {
             tracing::warn!(%error, "the id by which backups know the data directory is not updated");
         }
@@ -119,11 +121,13 @@ impl Core {
         if count >= SNAPSHOTS_MAX {
             return Err(SnapshotFailure::TooMany);
         }
+
         let no_change = control_plane.hold_changes().await;
         let namespaces = self.node.catalog().storage().into_iter().map(|(id, _)| id).collect();
         let unfinished = PendingSnapshot::begin(self.data_dir(), begun_ns, namespaces).await?;
         let linked = self.link(&unfinished, !skips_head).await;
         drop(no_change);
+
         let created = async {
             let manifest = Manifest {
                 format: FORMAT,
@@ -136,6 +140,7 @@ impl Core {
             };
             Ok(unfinished.finish(manifest).await?)
         };
+
         let created = created.await;
         if created.is_err() {
             unfinished.abort().await;
@@ -151,11 +156,13 @@ impl Core {
     ) -> Result<i64, SnapshotFailure> {
         let stopping = |_| SnapshotFailure::Stopping;
         let mut parts = Vec::new();
+
         for core in self.port.peers() {
             let (held_to, held) = oneshot();
             let (go, may_go) = oneshot();
             let (linked_to, linked) = oneshot();
             let (end, is_over) = oneshot();
+
             let job = SnapshotJob {
                 dir: unfinished.dir(),
                 has_log,
@@ -168,11 +175,13 @@ impl Core {
             self.port.send(core, message).await.map_err(stopping)?;
             parts.push(CoreChannels { held, go, linked, end });
         }
+
         let mut linking = Vec::new();
         for CoreChannels { held, go, linked, end } in parts {
             held.await.map_err(stopping)??;
             linking.push((go, linked, end));
         }
+
         unfinished.add_kv().await?;
         let mut ends = Vec::new();
         let mut all_linked = Vec::new();
@@ -181,10 +190,12 @@ impl Core {
             all_linked.push(linked);
             ends.push(end);
         }
+
         let mut moment_ns = i64::MIN;
         for linked in all_linked {
             moment_ns = moment_ns.max(linked.await.map_err(stopping)??);
         }
+
         unfinished.add_documents().await?;
         drop(ends);
         Ok(moment_ns)

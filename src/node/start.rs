@@ -70,33 +70,39 @@ async fn lead(plan: &CorePlan, defers: bool) -> Result<StartedCore, StartError> 
     if let Some(marker) = &marker {
         marker.take_over(plan.listing.last_epoch).await?;
     }
+
     let control_plane = ControlPlane::open(&plan.shared, is_new).await?;
     if let Err(error) = snapshots::remove_unfinished(&settings.config.data_dir).await {
         // It takes space and does no other harm.
         tracing::warn!(%error, "cannot remove an unfinished snapshot");
     }
+
     let catalog = Arc::new(control_plane.catalog());
     control_plane.remove_deleted(&catalog);
     let missing = report_missing(&settings.config.data_dir, &catalog).await;
     if let Some(marker) = marker.filter(|_| missing > 0) {
         marker.remove().await?;
     }
+
     let replies = send_catalog(plan, &catalog).await?;
     let prepared = prepare(plan, &catalog, defers).await?;
     for reply in replies {
         // A core that drops its reply has reported the reason itself.
         reply.await.map_err(|_| StartError::Closed)?;
     }
+
     control_plane.check_for_loss().await;
     // All cores have new registers, and none has changed anything yet.
     let core_count = plan.shared.storage.shards.core_count;
     if let Err(error) = register::remove_others(&plan.log_dir, core_count).await {
         tracing::warn!(%error, "registers of an earlier run are left");
     }
+
     for core in followers(plan) {
         let serve = NodeMessage::Serve(control_plane.view());
         plan.port.send(core, serve).await.map_err(|_| StartError::Closed)?;
     }
+
     let (node, replay) = open(plan, prepared, catalog).await?;
     let view = control_plane.view();
     Ok(StartedCore {
@@ -178,12 +184,14 @@ async fn report_missing(dir: &Path, catalog: &Catalog) -> u64 {
             return 0;
         }
     };
+
     for text in missing::describe(&missing, catalog) {
         tracing::error!(
             "{text}. The data directory was copied while a node ran on it, or files were removed: \
              docs/backup.md says how to make a whole copy"
         );
     }
+
     if let Err(error) = missing::mark(dir, &missing).await {
         tracing::warn!(%error, "responses will not warn of the missing samples");
     }
@@ -209,6 +217,7 @@ async fn find_files(
     let epoch = plan.listing.next_epoch();
     let last_epoch =
         store.find_volumes().await.map_err(|error| StartError::ListBlocks(id, error))?;
+
     // Above that of every block file, even if someone has removed the commit log.
     let volume_epoch = epoch.max(last_epoch.saturating_add(1));
     let core_count = plan.shared.storage.shards.core_count;
@@ -217,6 +226,7 @@ async fn find_files(
     let segments: Vec<_> = plan.listing.segments.iter().filter(is_kept).copied().collect();
     let mut logs = register::all_of(&segments);
     logs.insert((epoch, id.0), NeededSegments { from: 0, until: 0, since_ns: time::wall_ns() });
+
     let owner = RegisterOwner { epoch, volume_epoch, core: id.0, core_count };
     let register = Register { owner, files: store.own_files(), logs };
     let dirs: Vec<_> = store.namespaces().map(|of| Rc::clone(of.volumes().dir())).collect();
@@ -232,8 +242,10 @@ async fn prepare(plan: &CorePlan, catalog: &Catalog, defers: bool) -> Result<Pre
     if plan.shared.settings.config.discovery.is_cluster() {
         store.become_replica();
     }
+
     catalog.apply(&mut store);
     store.exemplars_mut().set_count_max(exemplars_per_core(&plan.shared));
+
     let begun = time::now();
     let config = &plan.shared.settings.config;
     let options = ReplayOptions {
@@ -246,23 +258,28 @@ async fn prepare(plan: &CorePlan, catalog: &Catalog, defers: bool) -> Result<Pre
         namespaces_below: catalog.numbers_below,
         is_direct: config.direct && config.ack == Ack::Durable,
     };
+
     // The replay ignores limits: samples that were acknowledged are served.
     store.set_series_max(series_per_core(&plan.shared));
+
     let settings = &plan.shared.settings;
     if plan.shared.storage.shards.core_count == 1 && !settings.config.discovery.is_cluster() {
         // Otherwise the router of the core that has the request validates new series.
         store.set_label_limits(settings.config.labels);
     }
+
     let unreadable = |error| StartError::Replay(id, error);
     if defers && !plan.listing.segments.is_empty() {
         replay::check_versions(&plan.log_dir, &plan.listing).await.map_err(unreadable)?;
         return find_files(plan, store, Replay::Pending(options)).await;
     }
+
     let store = RefCell::new(store);
     let stats = replay::replay(&options, &plan.listing, &store).await.map_err(unreadable)?;
     if let Some(marker) = CompleteMarker::of(config).filter(|_| !stats.corruption.is_empty()) {
         marker.remove().await?;
     }
+
     report(id, &stats, time::now().since(begun));
     find_files(plan, store.into_inner(), Replay::Done(stats)).await
 }
@@ -281,6 +298,7 @@ async fn open(
         core: id,
         shards: plan.shared.storage.shards,
     };
+
     let merger = Helper::start(cpu, Priority::Idle)?;
     let flushing = FlushSetup::new(
         (flusher, merger),
@@ -288,6 +306,7 @@ async fn open(
         volume_epoch,
         register,
     );
+
     let log = CommitLog::new(commitlog::Options {
         dir: plan.log_dir.clone(),
         epoch: plan.listing.next_epoch(),
@@ -298,6 +317,7 @@ async fn open(
         segment_bytes: plan.shared.settings.segment_bytes,
         pending_bytes_max: writer::PENDING_BYTES_MAX,
     });
+
     let node = DbNode::new(store, log, catalog, Arc::clone(&plan.shared.storage), flushing);
     if node.catalog().downsampling.is_used() {
         node.windows.restore_late().await;

@@ -24,10 +24,12 @@ impl Core {
             else {
                 continue;
             };
+
             let view = &others.view;
             let Some(switch) = view.switch.filter(|of| !of.to_tier && view.tier.is_some()) else {
                 continue;
             };
+
             let has_ended = match cluster.tier_routing() {
                 _ if self.node.now_ns() < switch.at_ns => false,
                 routing if !view.is_aggregator => routing.is_none(),
@@ -54,6 +56,7 @@ impl Core {
                 return false;
             }
         }
+
         for node in others.view.shard_sets.keys().filter(|node| !cluster.is_abandoned(node)) {
             let report = if *node == others.me {
                 self.calls.report().await.ok()
@@ -61,6 +64,7 @@ impl Core {
                 let document = others.call(node, GetReport {}).await.result;
                 document.and_then(|document| Report::decode(node, &document.bytes)).ok()
             };
+
             let is_idle = |report: Report| {
                 let mut behind = report.behind_seconds.iter().filter(|(_, s)| **s > 0.0);
                 report.waiting_windows == 0 && behind.all(|(peer, _)| cluster.is_abandoned(peer))
@@ -69,6 +73,7 @@ impl Core {
                 return false;
             }
         }
+
         true
     }
 }

@@ -64,11 +64,13 @@ impl Core {
     pub(super) fn downsample(self: &Rc<Self>, control_plane: &Rc<ControlPlane>) {
         let plane = Rc::clone(control_plane);
         spawn(async move { plane.share_configured().await });
+
         let closed = Rc::new(Notify::new());
         let core = Rc::clone(self);
         let plane = Rc::clone(control_plane);
         let notify = Rc::clone(&closed);
         spawn(async move { core.close_by_clock(&plane, &notify).await });
+
         let core = Rc::clone(self);
         let plane = Rc::clone(control_plane);
         spawn(async move { core.compute_ended(&plane, &closed).await });
@@ -85,12 +87,14 @@ impl Core {
     async fn close_by_clock(&self, control_plane: &ControlPlane, has_closed: &Notify) {
         let windows = &self.coordinator.windows;
         let mut closed = BTreeMap::new();
+
         while !self.stop.is_closed() {
             time::tick(CHECK_EVERY).await;
             let mut resolutions = self.coordinator.catalog().downsampling.resolutions();
             resolutions.retain(|_| self.has_windows());
             windows.statuses.keep(&resolutions);
             closed.retain(|resolution, _| resolutions.contains(resolution));
+
             for resolution in resolutions {
                 let late_ns = self.node.now_ns().saturating_sub(lateness(resolution).0);
                 let until_ns = last_end(resolution, late_ns);
@@ -100,6 +104,7 @@ impl Core {
                         return;
                     }
                 }
+
                 let Some(recorded) = control_plane.progress(resolution) else { continue };
                 let others_ns = self.coordinator.cluster().map_or(0, |_| CLOSED_WITHIN.0);
                 let due_ns = last_end(resolution, late_ns - others_ns);
@@ -112,6 +117,7 @@ impl Core {
     async fn compute_ended(&self, control_plane: &ControlPlane, has_closed: &Notify) {
         let windows = &self.coordinator.windows;
         let mut failures = FailureLog::default();
+
         while !self.stop.is_closed() {
             let mut has_worked = false;
             for resolution in self.coordinator.catalog().downsampling.resolutions() {
@@ -122,6 +128,7 @@ impl Core {
                     control_plane.record_progress(resolution, progress).await;
                 }
             }
+
             if !has_worked {
                 race(has_closed.notified(), time::tick(2 * CHECK_EVERY)).await;
             }

@@ -76,6 +76,7 @@ pub fn store_snapshot(
         ErrorKind::NotFound => SnapshotBackupError::OtherNode(config.data_dir.clone()),
         _ => error.into(),
     })?;
+
     // Without write access there is no marker, and an interrupted backup needs manual cleanup.
     let _ = helper::write_file(&dir.join(TAKEN_BY), format!("{}\n", std::process::id()).as_bytes());
     let about = blocking::read_file(dir.join(MANIFEST_FILE), SNAPSHOT_BYTES_MAX)?;
@@ -110,11 +111,13 @@ pub fn store_scheduled(
 ) -> Result<BackupReport, SnapshotBackupError> {
     // Links and mounts may have changed since the start.
     m3_backup::check_destination(&config.data_dir, &config.backup.to)?;
+
     let store = Store::open(&config.backup.to, Access::Change, env)?;
     let taken = store_snapshot(config, &store, name)?;
     let pruned = Catalog::read(&store).and_then(|catalog| {
         m3_backup::prune(&store, &catalog, &taken.directory, keep(&config.backup), time::wall_ns())
     });
+
     match pruned {
         Ok(done) if done.removed.is_empty() && done.notes.is_empty() => {}
         Ok(done) => {
@@ -141,6 +144,7 @@ pub fn warnings(taken: &BackupReport) -> Vec<String> {
         ),
     ]
     .concat();
+
     if taken.foreign_backups > 0 {
         lines.push(format!(
             "the destination has {} backups of other data directories than this one ({}). They \

@@ -119,8 +119,10 @@ impl Families {
         if known.iter().any(|one| one.is_same(&entry)) || bytes > BYTES_MAX {
             return false;
         }
+
         self.bytes = bytes;
         let known = self.by_name.entry(family).or_default();
+
         // An entry never replaces one of another tenant.
         let mut of_tenant = known.iter().enumerate().filter(|(_, one)| one.labels == entry.labels);
         if let (Some((oldest, _)), true) =
@@ -130,6 +132,7 @@ impl Families {
             entry.turn = Some(last.unwrap_or_default().saturating_add(1));
             self.bytes -= known.remove(oldest).bytes();
         }
+
         known.push(entry);
         self.changes += 1;
         true
@@ -161,10 +164,12 @@ impl Families {
         } else {
             None
         };
+
         let Some(rival) = rival else {
             self.add_one(family.to_owned(), entry);
             return;
         };
+
         let bytes = self.bytes - rival.bytes() + entry.bytes();
         if rival.rank() < entry.rank() && bytes <= BYTES_MAX {
             *rival = entry;
@@ -182,6 +187,7 @@ impl Families {
         let named = call.metrics.iter().filter_map(|name| self.by_name.get_key_value(name));
         let found = all.into_iter().flatten().chain(named);
         let found = found.filter(|(name, _)| seen.is_none_or(|seen| seen.has(name)));
+
         let found = found.filter_map(|(name, all)| {
             let mut shown: Vec<ApiEntry<'_>> = Vec::new();
             for one in all.iter().filter(|one| seen.is_none_or(|seen| seen.include(&one.labels))) {
@@ -238,6 +244,7 @@ mod tests {
             metadata("a", "one")
         ]));
         assert!(!families.add(vec![metadata("a", "one")]));
+
         let one = r#"{"a":[{"type":"counter","help":"one","unit":""}]}"#;
         let filter = |metric: Option<&str>, limit| FamilyFilter {
             metrics: metric.map(str::to_owned).into_iter().collect(),
@@ -246,9 +253,11 @@ mod tests {
             seen: None,
         };
         assert!(families.add(vec![metadata("a", "newer")]));
+
         for call in [filter(Some("a"), None), filter(None, Some(1))] {
             assert_eq!(families.find(&call), one);
         }
+
         assert_eq!(families.find(&filter(Some("c"), None)), "{}");
         let read = Families::decode(&families.encode()).unwrap();
         assert_eq!((read.by_name, read.bytes), (families.by_name, families.bytes));
@@ -262,6 +271,7 @@ mod tests {
         let helps = |of: &Families| -> HashSet<String> {
             of.by_name["a"].iter().map(|entry| entry.help.clone()).collect()
         };
+
         for number in (0..10).rev() {
             let help = number.to_string();
             (if number % 3 == 0 { &mut one } else { &mut other }).add(vec![metadata("a", &help)]);
@@ -280,6 +290,7 @@ mod tests {
         for number in 0..10 {
             families.add(vec![metadata("a", &number.to_string())]);
         }
+
         assert_eq!(families.by_name["a"].len(), PER_FAMILY_MAX);
         assert_eq!(families.by_name["a"].last().unwrap().help, "9");
         for number in 0..2000 {

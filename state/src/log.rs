@@ -31,6 +31,7 @@ fn open(config: &Config) -> Change {
         }
     };
     tracing_subscriber::registry().with(filter).with(lines).init();
+
     // It fails only if the log is gone, but the log lives as long as the process.
     Box::new(move |level| drop(handle.reload(self::filter(level))))
 }

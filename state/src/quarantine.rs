@@ -39,8 +39,10 @@ impl Quarantine {
             }
         };
         found.retain(|entry| entry.name.ends_with(BODY_SUFFIX));
+
         let mut bodies = Vec::new();
         let mut left = BODIES_BYTES_MAX;
+
         // Names are times with the same number of digits, so the newest are last.
         for entry in found.iter().rev() {
             let path = dir.join(&entry.name);
@@ -53,6 +55,7 @@ impl Quarantine {
                 Err(error) => tracing::warn!(%error, "cannot read a quarantined request body"),
             }
         }
+
         Self { dir, bodies }
     }
 
@@ -74,6 +77,7 @@ impl Quarantine {
             file::replace_file(&path, body).await.map_err(std::io::Error::other)?;
             file::replace_file(&reason, why).await.map_err(std::io::Error::other)
         };
+
         match kept.await {
             Ok(()) => {
                 tracing::error!(file = %path.display(), "saved the body that crashed the node")

@@ -77,18 +77,22 @@ impl LoadedRules {
             let bytes = file::read_file(path, FILE_BYTES_MAX as u64).await;
             bytes.map_err(|error| RelabelFileError::from(error).to_string())
         };
+
         // The result is kept, since compiling a large file takes long even if it fails in the end.
         let mut seen = self.text.clone().into_bytes();
         let mut result = Ok(());
+
         let reload = async || {
             let bytes = read().await?;
             if bytes == seen {
                 return result.clone();
             }
+
             time::sleep(SETTLED_AFTER).await;
             if read().await? != bytes {
                 return result.clone();
             }
+
             result = match Self::parse(path, &bytes, &self.rules) {
                 Ok(loaded) => {
                     let file = path.display();
@@ -100,9 +104,11 @@ impl LoadedRules {
                 }
                 Err(error) => Err(error.to_string()),
             };
+
             seen = bytes;
             result.clone()
         };
+
         let report = async |error: Option<&str>| {
             send(RelabelingChange::Error(error.map(str::to_owned))).await;
         };

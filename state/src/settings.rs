@@ -131,6 +131,7 @@ fn restriction(configured: &RestrictTags) -> TagRestriction {
         };
         Matcher::new(op, m.name.clone(), value)
     };
+
     let matchers = configured.matchers.iter().map(matcher).collect();
     let matched = || configured.matchers.iter().map(|m| m.name.clone()).collect();
     let strip = configured.strip.clone().unwrap_or_else(matched);

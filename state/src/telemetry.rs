@@ -229,11 +229,13 @@ impl CoreStats {
     pub fn gather(node: &DbNode, calls: CallStats) -> Self {
         let store = node.store();
         let exemplars = store.exemplars();
+
         let namespaces = store.namespaces().map(|store| {
             let kept_from_ns = store.kept_from(time::wall_ns());
             let kept = || store.volumes().all().filter(|name| name.last_ns >= kept_from_ns);
             let start_ns = kept().map(|name| name.start_ns).min();
             let head_start_ns = store.head().range_ns.map(|(first, _)| first);
+
             NamespaceStats {
                 id: store.id(),
                 writes: store.stats(),
@@ -247,6 +249,7 @@ impl CoreStats {
                 hidden: node.retention.hidden(store.id()),
             }
         });
+
         Self {
             namespaces: namespaces.collect(),
             log: node.log().stats(),

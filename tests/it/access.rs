@@ -76,6 +76,7 @@ fn routes(node: &Node) -> Vec<(String, String, Option<String>)> {
             routes.push((method.to_ascii_uppercase(), path, permission));
         }
     }
+
     assert!(routes.len() > 80, "{}", routes.len());
     routes
 }
@@ -88,6 +89,7 @@ fn each_endpoint_requires_its_documented_permission() {
     let mut stranger = node.client();
     let mut clients = users.each_ref().map(|user| node.client().authorized(&user.proof));
     let mut seen = [0; 4];
+
     for (method, path, permission) in routes(&node) {
         let place = format!("{method} {path} needs {permission:?}");
         let response = stranger.send(&method, &path, &[], b"");
@@ -96,10 +98,12 @@ fn each_endpoint_requires_its_documented_permission() {
             seen[3] += 1;
             continue;
         };
+
         assert_eq!(response.status, 401, "{place}");
         let challenges = response.headers.iter().filter(|(name, _)| name == "www-authenticate");
         let challenges: Vec<&str> = challenges.map(|(_, value)| &value[..6]).collect();
         assert_eq!(challenges, ["Basic ", "Bearer"], "{place}");
+
         for (client, (at, had)) in
             clients.iter_mut().zip(["read", "write", "admin"].iter().enumerate())
         {
@@ -115,10 +119,12 @@ fn each_endpoint_requires_its_documented_permission() {
             }
         }
     }
+
     assert!(seen.iter().all(|seen| *seen > 3), "{seen:?}");
     // Only authenticated users learn that a path does not exist.
     assert_eq!(stranger.get("/nothing").status, 401);
     assert_eq!(clients[0].get("/nothing").status, 404);
+
     let mut metrics = Client::new(node.metrics);
     assert_eq!(metrics.get("/metrics").status, 401);
     assert_eq!(metrics.get("/health").status, 200);
@@ -135,6 +141,7 @@ fn every_bcrypt_variant_authenticates() {
     let node =
         start(&format!("basic_auth_users:\n{}{headers}", kinds.concat()), &["--cores", "0,1"]);
     assert!(node.stderr().contains("access     3 users"), "{}", node.stderr());
+
     for pair in ["dTJhOmdlaGVpbQ==", "dTJiOmdlaGVpbQ==", "dTJ5OmdlaGVpbQ=="] {
         let mut client = node.client().authorized(&format!("Basic {pair}"));
         let body = write_body(&[(&[("__name__", "up")], &[(now_ms(), 1.0)])]);
@@ -145,6 +152,7 @@ fn every_bcrypt_variant_authenticates() {
         assert_eq!(response.json()["data"]["result"][0]["value"][1], "1");
         assert_eq!(response.header("x-frame-options"), Some("deny"));
     }
+
     // Headers are on the server's own error responses, too.
     let mut client = node.client();
     client.write_raw(b"GET / HTTP/1.1\r\n\r\n").unwrap();
@@ -156,6 +164,7 @@ fn every_bcrypt_variant_authenticates() {
 fn an_unauthenticated_request_is_rejected_before_its_body() {
     let node = start(&section(&[&user("a", "rights: [write]")]), &["--cores", "0"]);
     let post = "POST /api/v1/write HTTP/1.1\r\nHost: x\r\n";
+
     // The response comes although the body never does.
     for more in [
         "Content-Length: 30000000\r\n",
@@ -167,6 +176,7 @@ fn an_unauthenticated_request_is_rejected_before_its_body() {
         let response = client.read_response(false).unwrap().expect(401);
         assert_eq!(response.header("connection"), Some("close"), "{more}");
     }
+
     // A small body is read, and the connection goes on.
     let mut client = node.client();
     for _ in 0..3 {
@@ -184,6 +194,7 @@ fn all_invalid_credentials_get_the_same_error() {
     let node = start(&text, &["--cores", "0"]);
     let long = "x".repeat(60_000);
     let good = &known.proof;
+
     let proofs = [
         String::new(),
         "Basic".into(),
@@ -202,12 +213,14 @@ fn all_invalid_credentials_get_the_same_error() {
         "Bearer \u{1f980}".into(),
         format!("{good}\r\nAuthorization: {good}"),
     ];
+
     let mut responses: Vec<String> = Vec::new();
     for proof in &proofs {
         let response = node.client().authorized(proof).get("/api/v1/labels");
         assert_eq!(response.status, 401, "{}", &proof[..proof.len().min(80)]);
         responses.push(error_of(&response));
     }
+
     responses.dedup();
     assert_eq!(responses.len(), 1, "{responses:#?}");
     node.client().authorized(good).get("/api/v1/labels").expect(200);
@@ -222,10 +235,12 @@ fn failed_logins_are_counted_and_throttled_but_valid_ones_are_not() {
     let mut guesser = node.client().authorized("Basic YWxpY2U6YQ==");
     let mut valid = node.client().authorized("Basic YWxpY2U6Z2VoZWlt");
     valid.get("/api/v1/labels").expect(200);
+
     let begun = Instant::now();
     for _ in 0..7 {
         guesser.get("/api/v1/labels").expect(401);
     }
+
     // 100, 200, 400 and 800 ms after the first three: a wait is a promise, not a figure.
     assert!(begun.elapsed() >= Duration::from_millis(1500), "{:?}", begun.elapsed());
     valid.get("/api/v1/labels").expect(200);
@@ -272,8 +287,10 @@ fn a_node_does_not_start_with_a_file_that_it_cannot_use() {
     let args = ["--web.config.file", file.to_str().unwrap()];
     let rejected = Node::try_start_in(&dir, &args).unwrap_err();
     assert!(rejected.stderr.contains("web.yml:1: basic_auth_users.alice: is not a bcrypt hash"));
+
     let missing = Node::try_start_in(&dir, &["--web.config.file", "nowhere.yml"]).unwrap_err();
     assert!(missing.stderr.contains("nowhere.yml"), "{}", missing.stderr);
+
     let node = Node::start(&["--cores", "0"]);
     let port = node.api.port();
     let line = format!("everybody who reaches port {port} may read, write and delete");
@@ -288,8 +305,10 @@ fn a_user_who_is_removed_from_users_does_not_become_an_administrator() {
     let mut node =
         start(&format!("{passwords}users: {{alice: {{rights: [read]}}}}"), &["--cores", "0"]);
     assert!(!node.stderr().contains("administrators"), "{}", node.stderr());
+
     let file = write_file(node.dir(), &passwords);
     node.wait_for_log("alice was removed from users");
+
     let mut alice = node.client().authorized("Basic YWxpY2U6Z2VoZWlt");
     alice.get("/api/v1/labels").expect(200);
     alice.post_form("/api/v1/admin/tsdb/delete_series", &[("match[]", "up")]).expect(403);
@@ -310,6 +329,7 @@ fn probes_are_exempt_from_the_rate_limit() {
         metrics.get("/health").expect(200);
         api.get("/api/v1/labels").expect(expected);
     }
+
     api.get("/api/v1/openapi.yaml").expect(429);
 }
 
@@ -321,6 +341,7 @@ fn influx_clients_authenticate_in_the_url() {
     let text = format!("basic_auth_users:\n  alice: {hash}\n{}", section(&[&sensor]));
     let node = start(&text, &["--cores", "0"]);
     let mut client = node.client();
+
     for (credentials, is_right) in [
         (format!("u=sensor&p={token}"), true),
         (format!("p={token}"), true),
@@ -334,6 +355,7 @@ fn influx_clients_authenticate_in_the_url() {
         client.get(&format!("/query?q=SHOW+DATABASES&{credentials}")).expect(query);
         client.get(&format!("/api/v1/labels?{credentials}")).expect(401);
     }
+
     let labels = client.authorized(&sensor.proof).get("/api/v1/labels").expect(200).json();
     assert_eq!(labels["data"], serde_json::json!(["__name__"]));
 }

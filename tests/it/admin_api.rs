@@ -19,6 +19,7 @@ fn topics_take_what_m3_takes() {
     let shards = json!({ "number_of_shards": "8" });
     let topic = send(&mut client, "POST", "/api/v1/topic/init", &shards).expect(200).json();
     assert_eq!(topic["topic"], json!({ "name": "t", "numberOfShards": 8, "consumerServices": [] }));
+
     let service = |kind: Value, filters: Value| {
         let id = json!({ "name": "a", "environment": "e", "zone": "z" });
         json!({ "consumerService": { "serviceId": id, "consumptionType": kind,
@@ -29,16 +30,19 @@ fn topics_take_what_m3_takes() {
         let error = response.json()["error"].as_str().unwrap().to_owned();
         assert!(error.starts_with(words), "{error}");
     };
+
     rejected(
         &service(Value::Null, Value::Null),
         400,
         "invalid consumption type in protobuf: UNKNOWN",
     );
+
     let filter = json!({ "percentageFilter": { "percentage": 100 } });
     let words =
         "invalid topic: invalid percentage in filter for consumer [name: a, env: e, zone: z]";
     rejected(&service(json!(1), filter), 400, words);
     rejected(&json!({ "consumer": {} }), 400, "unknown field \"consumer\"");
+
     let filter = json!({ "routingPolicyFilter": { "allowedTrafficTypes": ["x"] } });
     let added = send(&mut client, "POST", path, &service(json!(1), filter)).expect(200).json();
     let shown = &added["topic"]["consumerServices"][0];
@@ -46,11 +50,13 @@ fn topics_take_what_m3_takes() {
         (&shown["consumptionType"], &shown["messageTtlNanos"]),
         (&json!("SHARED"), &json!("5"))
     );
+
     let routing = json!({ "allowedTrafficTypes": ["x"], "isDefault": false });
     assert_eq!(shown["filters"]["routingPolicyFilter"], routing);
     let again = send(&mut client, "POST", path, &service(json!(2), Value::Null)).expect(409).json();
     let words = "service [name: a, env: e, zone: z] is already consuming the topic";
     assert_eq!(again["error"], words);
+
     let other = client.get(path).expect(404).json();
     assert_eq!(other["error"], "key not found", "without the header it is another topic");
 }
@@ -61,6 +67,7 @@ fn every_setting_of_m3_can_be_set() {
     let node = Node::start(&["--cores", "0"]);
     let mut client = node.client();
     let level = |word: &str| json!({ "value": word });
+
     for (key, first, second) in [
         ("m3db.client.bootstrap-consistency-level", level("none"), level("majority")),
         ("m3db.client.read-consistency-level", level("one"), level("unstrict_majority")),
@@ -73,17 +80,20 @@ fn every_setting_of_m3_can_be_set() {
             send(&mut client, "POST", "/api/v1/kvstore", &body).expect(200).json()
         };
         assert_eq!(set(&first)["old"], json!({}), "{key}");
+
         let response = set(&second);
         let shown =
             first["value"].as_str().map_or_else(|| first["value"].to_string(), str::to_owned);
         assert_eq!((&response["old"], &response["new"]), (&level(&shown), &second));
         assert_eq!(response["version"], 2);
     }
+
     let limits = json!({ "key": "m3db.query.limits", "commit": true, "value":
         { "maxRecentlyQueriedSeriesBlocks": { "limit": 9, "forceWaited": false } } });
     send(&mut client, "POST", "/api/v1/kvstore", &limits).expect(200);
     let response = send(&mut client, "POST", "/api/v1/kvstore", &limits).expect(200).json();
     assert_eq!(response["old"], json!({ "maxRecentlyQueriedSeriesBlocks": { "limit": "9" } }));
+
     let bad = json!({ "key": "m3db.query.limits", "value": { "max": {} } });
     let rejected = send(&mut client, "POST", "/api/v1/kvstore", &bad).expect(400).json();
     assert_eq!(rejected["error"], "unknown field \"max\" in kvpb.QueryLimits");
@@ -99,6 +109,7 @@ fn the_aggregators_listener_reports_the_leader() {
     let ok = json!({ "state": "OK" });
     assert_eq!(client.get("/health").expect(200).json(), ok);
     assert_eq!(client.send("POST", "/resign", &[], b"").expect(200).json(), ok);
+
     let leads =
         json!({ "status": { "flushStatus": { "electionState": "leader", "canLead": true } } });
     assert_eq!(client.get("/status").expect(200).json(), leads);
@@ -136,6 +147,7 @@ fn rules_are_followed_by_all_cores_and_after_a_restart() {
     add_aggregated(&mut client, "1m");
     let base = "/r2/v1/namespaces";
     send(&mut client, "POST", base, &json!({ "id": "default" })).expect(201);
+
     let rules = format!("{base}/default/rollup-rules");
     let made = send(&mut client, "POST", &rules, &by_app()).expect(201).json();
     let path = format!("{rules}/{}", made["id"].as_str().unwrap());
@@ -147,21 +159,25 @@ fn rules_are_followed_by_all_cores_and_after_a_restart() {
     let stored = json!([{ "rule": { "kind": "rollup rule", "name": "by app" },
         "storagePolicy": "1m:2d",
         "stored": [{ "__name__": "requests_by_app", "__rollup__": "true", "app": "api" }] }]);
+
     // Each connection may be another core's.
     for _ in 0..8 {
         assert_eq!(explain(&mut node.client()), stored);
     }
+
     node.restart(&args);
     let mut client = node.client();
     assert_eq!(explain(&mut client), stored);
     assert_eq!(client.get(&path).expect(200).json(), made);
     send(&mut client, "DELETE", &path, &Value::Null).expect(200);
     assert_eq!(client.get(&path).expect(404).json()["code"], 404);
+
     let states = client.get(&format!("{path}/history")).expect(200).json();
     assert_eq!(states["rollupRules"].as_array().unwrap().len(), 2);
     for _ in 0..8 {
         assert_eq!(explain(&mut node.client()), json!([]));
     }
+
     client.send("PUT", &rules, &[], b"{}").expect(405);
     client.get(&format!("{base}/default/other-rules")).expect(404);
 }
@@ -178,6 +194,7 @@ fn a_dry_run_applies_a_rule_to_the_existing_series() {
             writer.push(&labels, &[(now_ms(), 1.0)]);
         }
     }
+
     client.remote_write(&writer.body()).expect(200);
     let mut run = |rule: &Value| send(&mut client, "POST", "/api/v1/rules/dry-run", rule);
     let report = run(&json!({ "rollupRule": by_app() })).expect(200).json()["data"].clone();
@@ -185,6 +202,7 @@ fn a_dry_run_applies_a_rule_to_the_existing_series() {
     assert_eq!((&report["isComplete"], &report["originalsDropped"]), (&json!(true), &json!(0)));
     assert_eq!(report["examples"].as_array().unwrap().len(), 10);
     assert_eq!(report["problems"], json!(["no aggregated namespace has 1m:2d: create it first"]));
+
     let drop = json!({ "mappingRule": { "filter": "app:web", "dropPolicy": 1 } });
     let report = run(&drop).expect(200).json()["data"].clone();
     assert_eq!((&report["seriesMatched"], &report["originalsDropped"]), (&json!(60), &json!(60)));
@@ -198,6 +216,7 @@ fn rules_change_while_samples_arrive() {
     let node = Node::start(&["--cores", "0,1"]);
     let mut client = node.client();
     add_aggregated(&mut client, "1s");
+
     let write = || {
         let sample = [(now_ms(), 1.0)];
         let series = |pod| [("__name__", "requests"), ("app", "api"), ("pod", pod)];
@@ -208,6 +227,7 @@ fn rules_change_while_samples_arrive() {
         node.client().remote_write(&body).expect(200);
     };
     write();
+
     let sum_appears = |metric: &str| {
         let headers = [("M3-Metrics-Type", "aggregated"), ("M3-Storage-Policy", "1s:2d")];
         let path = format!("/api/v1/query?query=max_over_time({metric}%5B5m%5D)");
@@ -218,14 +238,17 @@ fn rules_change_while_samples_arrive() {
         });
     };
     send(&mut client, "POST", "/r2/v1/namespaces", &json!({ "id": "default" })).expect(201);
+
     let rules = "/r2/v1/namespaces/default/rollup-rules";
     let mut rule = by_app();
     rule["targets"][0]["storagePolicies"] = json!(["1s:2d"]);
+
     // Otherwise the sum is that of all samples of a second, of which there are many.
     let last = json!({ "aggregation": "Last" });
     rule["targets"][0]["pipeline"].as_array_mut().unwrap().insert(0, last);
     let made = send(&mut client, "POST", rules, &rule).expect(201).json();
     sum_appears("requests_by_app");
+
     let path = format!("{rules}/{}", made["id"].as_str().unwrap());
     rule["targets"][0]["pipeline"][1]["rollup"]["newName"] = json!("other");
     send(&mut client, "PUT", &path, &rule).expect(200);

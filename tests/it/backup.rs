@@ -70,10 +70,12 @@ fn command(words: &[&str]) -> Command {
             command.env_remove(name);
         }
     }
+
     command.env("AWS_EC2_METADATA_DISABLED", "true");
     for name in ["AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_STS"] {
         command.env(name, NOWHERE);
     }
+
     command.env("AWS_EC2_METADATA_SERVICE_ENDPOINT", NOWHERE);
     command
         .envs(["AWS_CONFIG_FILE", "AWS_SHARED_CREDENTIALS_FILE"].map(|name| (name, "/dev/null")));
@@ -114,6 +116,7 @@ fn fill(node: &Node, first: i64, count: i64) {
             client.remote_write(&write_body(&[(&labels, &samples)])).expect(200);
         }
     }
+
     if count >= FLUSHED {
         // A block file appears before its flush has released the commit log.
         let flushes = || node.metric("m3ring_flushes_total");
@@ -248,16 +251,20 @@ fn a_flipped_byte_in_any_stored_file_is_found() {
     let to = text(place.path());
     let data = dir.path().join("data");
     m3ring(&["backup", to, "--data-dir", text(&data)]).good();
+
     let stored = files(place.path());
     let stored = stored.iter().filter(|path| path.file_name().unwrap() != "LOCK");
     let mut count = 0;
+
     for path in stored {
         let bytes = fs::read(path).unwrap();
         if bytes.is_empty() {
             continue;
         }
+
         let mut flipped = bytes.clone();
         flipped[random.below(bytes.len())] ^= 1 << random.below(8u8);
+
         let cut = bytes[..random.below(bytes.len())].to_vec();
         for changed in [flipped, cut] {
             fs::write(path, changed).unwrap();
@@ -268,9 +275,11 @@ fn a_flipped_byte_in_any_stored_file_is_found() {
             let outcome = m3ring(&restore).bad();
             assert!(outcome.contains("corrupt"), "{}: {outcome}", path.display());
         }
+
         fs::write(path, bytes).unwrap();
         count += 1;
     }
+
     assert!(count > 4, "a manifest, block files, the log and the KV");
     m3ring(&["backup", "verify", to]).good();
 }
@@ -282,6 +291,7 @@ fn an_interrupted_restore_is_not_taken_for_a_whole_one() {
     let to = text(place.path());
     let data = dir.path().join("data");
     m3ring(&["backup", to, "--data-dir", text(&data)]).good();
+
     // The last block file cannot be restored, so what is there looks like a node's directory.
     let blocks = files(&place.path().join("files"));
     let is_block = |path: &&PathBuf| path.to_string_lossy().contains("/block-");
@@ -290,10 +300,12 @@ fn an_interrupted_restore_is_not_taken_for_a_whole_one() {
     let mut corrupt = whole.clone();
     corrupt[100] ^= 1;
     fs::write(last, corrupt).unwrap();
+
     let restored = Arc::new(TempDir::new("restored"));
     let data = restored.path().join("data");
     let restore = || m3ring(&["restore", to, "--data-dir", text(&data)]);
     assert!(restore().bad().contains("wrong checksum"));
+
     let rejected = Node::try_start_in(&restored, &FLUSHING).unwrap_err().stderr;
     assert!(rejected.contains("restore") && rejected.contains("again"), "{rejected}");
     fs::write(last, whole).unwrap();
@@ -341,16 +353,19 @@ fn one_namespace_is_restored_without_the_others() {
             "retentionPeriodDuration":"48h","blockSizeDuration":"2h","bufferFutureDuration":"2m"}}}}}}"#
         )
     };
+
     let mut client = node.client();
     client.post_json("/api/v1/services/m3db/namespace", &options("first")).expect(200);
     client.post_json("/api/v1/services/m3db/namespace", &options("second")).expect(200);
     fill(&node, 0, 1000);
+
     let expected = content(&node);
     assert!(node.terminate().0.success());
     let place = TempDir::new("backups");
     let to = text(place.path());
     let data = node.dir().path().join("data");
     m3ring(&["backup", to, "--data-dir", text(&data)]).good();
+
     let restored = Arc::new(TempDir::new("restored"));
     let data = restored.path().join("data");
     let restore =
@@ -358,6 +373,7 @@ fn one_namespace_is_restored_without_the_others() {
     let outcome = restore("third").bad();
     assert!(outcome.contains("it has first, second"), "{outcome}");
     restore("first").good();
+
     let node = Node::start_in(&restored, &FLUSHING);
     let shown = node.client().get("/api/v1/services/m3db/namespace").expect(200).json();
     let names = shown["registry"]["namespaces"].as_object().unwrap().keys().cloned();
@@ -372,6 +388,7 @@ fn mistakes_are_explained() {
     let data = dir.path().join("data");
     let place = TempDir::new("backups");
     fs::write(place.path().join("letter.txt"), "mine").unwrap();
+
     let inside = data.join("backups");
     for (words, expected) in [
         (vec!["backup", text(place.path())], "letter.txt"),
@@ -389,5 +406,6 @@ fn mistakes_are_explained() {
         let outcome = m3ring(&[&words[..], &["--data-dir", text(&data)]].concat()).bad();
         assert!(outcome.contains(expected), "{words:?}: {outcome}");
     }
+
     assert!(!inside.exists() && files(place.path()).len() == 1, "nothing was made there");
 }

@@ -50,14 +50,17 @@ pub fn write_until_flushed(node: &Node, days: &[i64], count: f64) -> u64 {
     let wanted = seen + count;
     let mut rounds = 0;
     let mut rounds_at_flush = 0;
+
     wait_until("the node flushes", || {
         days.iter().for_each(|day| write_noise(&mut client, first_ms - day * DAY_MS, rounds));
         rounds += 1;
+
         // A flush is due by now. At full speed, samples would pile up in memory while it is slow,
         // and their times would pass the present.
         if rounds > rounds_at_flush + 6 {
             std::thread::sleep(Duration::from_secs(1));
         }
+
         let now = flushes();
         if now > seen {
             seen = now;
@@ -109,6 +112,7 @@ fn samples_are_served_from_memory_and_files_whatever_the_cores() {
         }
         node.restart(&flushing(cores));
     }
+
     assert_eq!(count(&mut node.client(), 3).0, sent);
     assert!(!files(&node).is_empty());
 }
@@ -120,6 +124,7 @@ fn a_query_searches_no_file_whose_samples_are_all_of_another_time() {
     node.client().write("once", &[(noon_ms, 1.0)]).expect(200);
     write_until_flushed(&node, &[0], 3.0);
     node.restart(&["--cores", "0"]);
+
     // A selector looks back five minutes.
     for (after_ms, files) in [(-1, 0), (0, 1), (299_999, 1), (600_000, 0)] {
         let time = (noon_ms + after_ms) as f64 / 1e3;
@@ -127,6 +132,7 @@ fn a_query_searches_no_file_whose_samples_are_all_of_another_time() {
         assert_eq!(response.json()["data"]["result"].as_array().unwrap().len(), files);
         assert!(response.text().contains(&format!("; {files} block files")), "{}", response.text());
     }
+
     let later_s = noon_ms / 1000 + 600;
     let path = format!("/api/v1/series?match[]=once&start={later_s}&end={}", later_s + 1);
     assert_eq!(node.client().get(&path).json()["data"][0]["__name__"], "once");
@@ -136,27 +142,32 @@ fn a_query_searches_no_file_whose_samples_are_all_of_another_time() {
 fn a_corrupt_block_is_reported_and_the_rest_is_served() {
     let args = flushing("0");
     let mut node = Node::start(&args);
+
     // One file: of several, the kill might leave both them and their compacted copy.
     let old_ms = now_ms() - 3 * DAY_MS - 3_600_000;
     write_noise(&mut node.client(), old_ms, 0);
     let sent = write_until_flushed(&node, &[0], 2.0);
     node.kill();
+
     let corrupt = files(&node).remove(0);
     let mut bytes = fs::read(&corrupt).unwrap();
     bytes[100] ^= 1;
     fs::write(&corrupt, bytes).unwrap();
     node.restart(&args);
     write_noise(&mut node.client(), old_ms, 1);
+
     // For every kind of request, and again after a restart, the rest is served with a warning.
     for _ in 0..2 {
         let (found, warnings) = count(&mut node.client(), 3);
         assert!((ROUND_SAMPLES..2 * ROUND_SAMPLES).contains(&found), "{found}");
         assert_eq!(warnings.len(), 1, "{warnings:?}");
         assert!(warnings[0].contains("is corrupt"), "{warnings:?}");
+
         for path in ["series?match[]=noise", "labels", "label/n/values"] {
             let response = node.client().get(&format!("/api/v1/{path}")).expect(200).json();
             assert!(response["warnings"][0].as_str().unwrap().contains("is corrupt"), "{response}");
         }
+
         assert_eq!(count(&mut node.client(), 0), (sent, Vec::new()));
         assert!(!corrupt.exists() && files(&node)[0].extension().unwrap() == "damaged");
         node.restart(&args);
@@ -170,9 +181,11 @@ fn a_deleted_namespace_leaves_the_disk_and_does_not_come_back() {
     let mut client = node.client();
     let create = &namespace("12h");
     client.post_json(NAMESPACE, create).expect(200);
+
     let sent = write_until_flushed(&node, &[0], 3.0);
     assert_eq!(count(&mut client, 0).0, sent);
     assert!(!files(&node).is_empty());
+
     client.send("DELETE", &format!("{NAMESPACE}/default"), &[], b"").expect(200);
     client.post_json(NAMESPACE, create).expect(200);
     assert_eq!(count(&mut client, 0).0, 0, "created again, it is empty");
@@ -186,13 +199,16 @@ fn a_shorter_retention_frees_the_disk_at_once() {
     let mut client = node.client();
     let create = &namespace("2h");
     client.post_json(NAMESPACE, create).expect(200);
+
     let sent = write_until_flushed(&node, &[0, 3, 10], 3.0);
     assert_eq!([0, 3, 10].map(|days| count(&mut client, days).0), [sent; 3]);
+
     let shorter = r#"{"name":"default","options":{"retentionOptions":{
         "retentionPeriodDuration":"120h"}}}"#;
     let json = [("Content-Type", "application/json")];
     client.send("PUT", NAMESPACE, &json, shorter.as_bytes()).expect(200);
     assert_eq!([0, 3, 10].map(|days| count(&mut client, days).0), [sent, sent, 0]);
+
     let oldest_ns = (now_ms() - 6 * DAY_MS) * 1_000_000;
     wait_until("the files of expired blocks are removed", || {
         let last_ns = |path: &PathBuf| -> i64 {
@@ -221,6 +237,7 @@ fn a_core_without_samples_does_not_keep_the_log() {
 fn inspect_lists_verifies_and_dumps_the_data_directory() {
     let mut node = Node::start(&flushing("0"));
     write_until_flushed(&node, &[0, 3], 3.0);
+
     let data = node.dir().path().join("data");
     let data = data.to_str().unwrap();
     let inspect = |words: &[&str]| {
@@ -233,8 +250,10 @@ fn inspect_lists_verifies_and_dumps_the_data_directory() {
     assert_eq!(code, Some(0), "{text}");
     assert_contains(&text, &["namespace implicit (number 0)", " 20 series"]);
     assert!(text.contains("commit log: ") && text.contains(" samples since the last"), "{text}");
+
     let (code, text) = inspect(&["verify"]);
     assert_eq!(code, Some(0), "{text}");
+
     // A compaction may remove the file meanwhile.
     let text = until("a file is there as long as it is read", PATIENCE, || {
         let file = files(&node).remove(0);
@@ -244,11 +263,13 @@ fn inspect_lists_verifies_and_dumps_the_data_directory() {
     let first = text.lines().next().unwrap();
     assert!(first.starts_with("noise{n=\"0\"} ") && text.ends_with("# EOF\n"), "{first}");
     node.kill();
+
     let file = files(&node).remove(0);
     let mut bytes = fs::read(&file).unwrap();
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;
     fs::write(&file, bytes).unwrap();
+
     let (code, text) = inspect(&["verify"]);
     assert_eq!(code, Some(1), "{text}");
     assert!(text.contains(file.to_str().unwrap()) && text.contains("1 are corrupt"), "{text}");
@@ -280,6 +301,7 @@ fn check_waves(client: &mut Client, waves: usize, count: usize) {
 fn series_that_are_not_written_any_more_leave_memory() {
     const COUNT: usize = 11_000;
     const WAVES: usize = 6;
+
     let node = Node::start(&flushing("0"));
     let mut client = node.client();
     let held = || {
@@ -287,12 +309,14 @@ fn series_that_are_not_written_any_more_leave_memory() {
         ["m3ring_series", "m3ring_memory_bytes"]
             .map(|name| metrics[&format!("{name}{{namespace=\"implicit\"}}")])
     };
+
     let mut one_wave_bytes = 0.0;
     for wave in 0..WAVES {
         assert_eq!(write_wave(&mut client, wave, COUNT), 200);
         if wave < WAVES / 2 {
             one_wave_bytes = held()[1].max(one_wave_bytes);
         }
+
         // All waves that have left take less than one that is there. The count of series drops
         // when an eviction begins, their memory only after the flush that follows.
         wait_until("the wave leaves memory", || {
@@ -302,6 +326,7 @@ fn series_that_are_not_written_any_more_leave_memory() {
             series < COUNT as f64 && bytes < one_wave_bytes
         });
     }
+
     check_waves(&mut client, WAVES, COUNT);
     // One that comes back is the series it was.
     assert_eq!(write_wave(&mut client, 0, COUNT), 200);

@@ -50,6 +50,7 @@ fn dashboards_show_what_is_stored() {
     for series in 0..8 {
         write(&mut client, series, (-200..0).map(|round| begin + round * STEP_MS));
     }
+
     for round in 0..120 {
         let end = begin + round * STEP_MS;
         match random.below(12) {
@@ -67,16 +68,19 @@ fn dashboards_show_what_is_stored() {
             }
             _ => {}
         }
+
         // Only what is sent near its time leaves kept steps as they are.
         if round > 95 {
             (0..8).for_each(|series| write(&mut client, series, [end].into_iter()));
         }
+
         for query in PANELS {
             let kept = query_range(&mut client, query, end, "");
             let new = query_range(&mut client, query, end, "&nocache=1");
             assert_eq!(kept, new, "round {round}: {query}");
         }
     }
+
     assert!(found(&node) > 200.0, "{}", found(&node));
 }
 

@@ -72,8 +72,10 @@ fn the_commands_of_the_manual_set_up_a_cluster() {
         let each = ports.iter().enumerate();
         each.fold(text, |text, (at, port)| text.replace(&mark(at), &port.to_string()))
     };
+
     let [start, create, status, ..] = blocks("bash")[..] else { panic!("commands are missing") };
     std::fs::write(dir.path().join("n.yml"), free(blocks("yaml")[0])).unwrap();
+
     // The programs as they are installed, but on ports of this test.
     let [client, member] = [ports[0], ports[10]].map(|port| format!("http://127.0.0.1:{port}"));
     let args = format!(
@@ -83,6 +85,7 @@ fn the_commands_of_the_manual_set_up_a_cluster() {
     let wait =
         format!("until curl -s localhost:{}/health >/dev/null; do sleep 0.1; done\n", ports[4]);
     let wait_b = wait.replace(&ports[4].to_string(), &ports[5].to_string());
+
     let script = format!(
         "trap 'kill -9 $(jobs -p); wait' EXIT\netcd() {{ exec {} \"$@\" {args}; }}\n\
          m3ring() {{ exec {} \"$@\" --cores {}; }}\n{}\n{wait}{wait_b}{}\n({status}); read -r line\n",
@@ -92,6 +95,7 @@ fn the_commands_of_the_manual_set_up_a_cluster() {
         free(start),
         free(create),
     );
+
     let mut bash = Command::new("bash")
         .args(["-c", &script])
         .env("PATH", path)
@@ -101,6 +105,7 @@ fn the_commands_of_the_manual_set_up_a_cluster() {
         .stderr(std::fs::File::create(dir.path().join("stderr")).unwrap())
         .spawn()
         .unwrap();
+
     let stderr = || std::fs::read_to_string(dir.path().join("stderr")).unwrap();
     let stdout = || std::fs::read_to_string(dir.path().join("stdout")).unwrap();
     let is_ready = || stdout().split_once("\"ready\":true")?.1.contains("VERSION").then_some(());
@@ -109,6 +114,7 @@ fn the_commands_of_the_manual_set_up_a_cluster() {
         assert!(bash.try_wait().unwrap().is_none(), "{}\n{}", stdout(), stderr());
         std::thread::sleep(Duration::from_millis(20));
     }
+
     assert!(is_ready().is_some(), "{}\n{}", stdout(), stderr());
     let api = |at: usize| Client::new(SocketAddr::from(([127, 0, 0, 1], ports[4 + at])));
     write_and_find([0, 1, 2].map(api));
@@ -139,6 +145,7 @@ fn write_and_find(mut clients: [Client; 3]) {
         let response =
             clients[at].remote_write(&varied_body(&labels, "number", 0..50, &[(now, 1.5)]));
         assert!(response.status < 300, "{} {}", response.status, response.text());
+
         for reader in &mut clients {
             let sum = value(reader, &format!("sum(found{{writer=\"{writer}\"}})"), now);
             assert_eq!(sum, Some(75.0), "written at {writer}");
@@ -156,9 +163,11 @@ fn ready_waits_for_a_placement_that_the_node_has_not_heard_of() {
     let late = three.node(1).pid();
     let mut client = three.client(1);
     client.get("/health").expect(200);
+
     // The node gets the request and the news of etcd at the same moment.
     signal(late, "STOP");
     three.create_database(3);
+
     let body = r#"{"name":"default"}"#;
     let request = format!(
         "POST /api/v1/services/m3db/namespace/ready HTTP/1.1\r\nHost: x\r\n\
@@ -196,12 +205,14 @@ fn no_write_is_lost_while_each_node_is_killed() {
     let mut ledger = Ledger::default();
     let mut writers: Vec<Writer> = (0..WRITERS).map(|id| Writer::new(id, &mut random)).collect();
     let mut total = WriterStats::default();
+
     for round in 0..kills {
         let victim = round % 3;
         let generation = round as u32;
         let what = format!("round {round}, node {} was killed", three.specs[victim].id);
         let stop = AtomicBool::new(false);
         let progress = Progress::of(&mut writers);
+
         let sent: Vec<WriterStats> = std::thread::scope(|scope| {
             let apis = &apis;
             let stop = &stop;
@@ -217,16 +228,19 @@ fn no_write_is_lost_while_each_node_is_killed() {
             stop.store(true, Ordering::Relaxed);
             running.into_iter().map(|one| one.join().unwrap()).collect()
         });
+
         for sent in sent {
             total.acked += sent.acked;
             total.retried += sent.retried;
             total.longest = total.longest.max(sent.longest);
         }
+
         ledger.add(&mut writers);
         let all = (0..=generation).collect();
         for at in 0..3 {
             ledger.check(&mut three.client(at), &all, &format!("{what}, queried {at}"));
         }
+
         three.wait_until_linked();
         // Whoever is down, the others have everything.
         let down = (victim + 1) % 3;
@@ -236,9 +250,11 @@ fn no_write_is_lost_while_each_node_is_killed() {
             ledger.check(&mut three.client(at), &all, &case);
             ledger.check_found(&mut three.client(at), 1 + ledger.series() / 50, &what);
         }
+
         three.revive(down);
         three.wait_until_linked();
     }
+
     println!(
         "{kills} kills: {} requests acknowledged, {} at the second node, the longest after {:?}; {} \
          samples of {} series are there",
@@ -301,13 +317,16 @@ fn levels_can_be_set_at_run_time() {
         client.post_json("/api/v1/kvstore", &body.to_string())
     };
     assert_eq!(set(&mut three.client(0), "some").status, 400);
+
     set(&mut three.client(0), "all").expect(200);
     three.kill(2);
+
     let mut client = three.client(1);
     let rejected = until("another node hears of it, too", PATIENCE, || {
         Some(client.remote_write(&sample("x", now_ms()))).filter(|response| response.status >= 300)
     });
     assert!(rejected.text().contains("consistency level all"), "{}", rejected.text());
+
     set(&mut client, "one").expect(200);
     assert!(client.remote_write(&sample("x", now_ms())).status < 300);
 }
@@ -365,6 +384,7 @@ fn a_node_without_a_placement_is_unready_and_reports_why() {
     let node = spec.start();
     let mut client = node.client();
     assert_unready(&mut client, "placement does not exist");
+
     let create = json!({ "type": "cluster", "namespaceName": "default", "replicationFactor": "1",
         "hosts": [spec.host()] });
     client.post_json("/api/v1/database/create", &create.to_string()).expect(200);
@@ -380,6 +400,7 @@ fn a_node_that_never_reached_etcd_is_unready_and_reports_why() {
     let node = spec.start();
     let mut client = node.client();
     assert_unready(&mut client, &etcd.endpoints()[0]);
+
     etcd.restart(0);
     wait_until("the node has heard of its cluster", || {
         client.get("/ready").text().contains("placement does not exist")
@@ -433,12 +454,14 @@ fn a_directory_belongs_to_one_node_of_one_cluster() {
 fn a_node_without_its_samples_is_not_read() {
     let Some(mut three) = TestCluster::start(3) else { return };
     write_and_find([0, 1, 2].map(|at| three.client(at)));
+
     let now = now_ms();
     three.kill(1);
     three.specs[1].wipe();
     three.revive(1);
     mistakes::until_unready(&three.specs[1], "lost samples");
     three.node(1).wait_for_log("lost samples");
+
     for at in 0..3 {
         for level in ["one", "majority"] {
             let path = format!("/api/v1/query?query=count(found)&time={}", now as f64 / 1e3);
@@ -448,6 +471,7 @@ fn a_node_without_its_samples_is_not_read() {
             assert_eq!(found, "150", "queried {at} at {level}: {response}");
         }
     }
+
     // It counts for writes.
     three.kill(2);
     wait_until("writes are accepted", || three.client(0).write("x", &[(now, 1.0)]).status < 300);

@@ -21,6 +21,7 @@ fn every_listed_command_has_help_and_exits_with_0() {
         names.map(|line| line.split(|c: char| c == '[' || c.is_uppercase()).next().unwrap());
     let names: Vec<_> = names.map(str::trim).chain(["cluster", "kv"]).collect();
     assert!(names.contains(&"backup verify"), "{overview}");
+
     for name in names {
         let (code, help, error) = run(&dir, &format!("{name} --help"));
         assert_eq!(code, Some(0), "{name}: {error}");
@@ -34,6 +35,7 @@ fn check_fails_as_the_start_does() {
     let dir = TempDir::new("check");
     std::fs::create_dir_all(dir.path().join("prometheus/wal")).unwrap();
     std::fs::write(dir.path().join("b.yml"), "backup: {to: m3ring_data/backups}").unwrap();
+
     let no_cpu = format!("--cores {}", m3_io::runtime::affinity().last().unwrap() + 1);
     for (flags, words) in [
         (no_cpu.as_str(), "a list of CPU numbers, not a count"),

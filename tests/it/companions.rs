@@ -51,11 +51,13 @@ fn vmagent_keeps_zstd_if_a_part_is_rejected() {
     let mut partly = WriteRequestWriter::default();
     partly.push(&[("__name__", "good")], &[(ms, 1.0)]);
     partly.push(&[("__name__", "bad"), ("a", "1"), ("a", "2")], &[(ms, 1.0)]);
+
     let mut wholly = WriteRequestWriter::default();
     wholly.push(&[("", "bad")], &[(ms, 1.0)]);
     for message in [partly.message(), wholly.message(), b"\x0a\xff"] {
         client.send("POST", WRITE, &vmagent("zstd"), &zstd(message)).expect(409);
     }
+
     assert_eq!(count(client, "good", ms), 1);
     client.send("POST", WRITE, &vmagent("snappy"), &partly.body()).expect(400);
     // What is no frame may be understood as snappy.
@@ -71,6 +73,7 @@ fn remote_writes_are_protobuf() {
         let response = client.send("POST", WRITE, &[("Content-Type", other)], &body).expect(415);
         assert!(response.text().contains("application/x-protobuf"), "{}", response.text());
     }
+
     for own in ["Application/X-Protobuf", "application/x-www-form-urlencoded", ""] {
         client.send("POST", WRITE, &[("Content-Type", own)], &body).expect(200);
     }
@@ -91,6 +94,7 @@ fn labels_without_a_value_do_not_exist() {
         second.push(labels, &[(at + 500, 1.0)]);
         client.remote_write2(&second.body()).expect(204);
     }
+
     let response = client.instant("count_over_time(up[1m])", ms);
     let result = response["data"]["result"].as_array().unwrap();
     assert_eq!((result.len(), &result[0]["value"][1]), (1, &json!("8")), "{response}");
@@ -103,6 +107,7 @@ fn the_end_of_a_histogram_counts_as_histogram() {
     let node = Node::start(&["--cores", "0,1"]);
     let client = &mut node.client();
     let ms = now_ms();
+
     // The series are new, then known, then known with their table of texts.
     for round in 0..4 {
         let mut marker = Vec::new();
@@ -111,6 +116,7 @@ fn the_end_of_a_histogram_counts_as_histogram() {
         let mut writer = Request2Writer::default();
         writer.push(&[("__name__", "float")], &[(ms + round, 1.0)]);
         writer.push_with(&[("__name__", "latency")], &[], &[(3, &marker)]);
+
         let response = client.remote_write2(&writer.body()).expect(204);
         let written =
             |of: &str| response.header(&format!("x-prometheus-remote-write-{of}-written"));
@@ -136,6 +142,7 @@ fn vmalert_finds_the_state_of_its_alerts() {
             (&resolved, &[old, (ms - 1_100_000, f64::from_bits(STALE_NAN_BITS))]),
         ]))
         .expect(200);
+
     let time = Timestamp(ms * NS_PER_MS).second().to_string();
     let query = r#"default_rollup(ALERTS_FOR_STATE{alertgroup="g"}[3600s])"#;
     let form = encode_form(&[("query", query), ("step", "60s"), ("time", &time)]);
@@ -157,6 +164,7 @@ fn thanos_sidecar_becomes_ready() {
         assert!(page.contains("# TYPE prometheus_tsdb_lowest_timestamp_seconds gauge\n"));
         parse_exposition(&page)["prometheus_tsdb_lowest_timestamp_seconds"]
     };
+
     let labels = |node: &Node| {
         let response = node.client().get("/api/v1/status/config").expect(200).json();
         let yaml = response["data"]["yaml"].as_str().unwrap().to_owned();
@@ -165,10 +173,12 @@ fn thanos_sidecar_becomes_ready() {
     };
     assert_eq!(first(&node) * 1000.0, i64::MAX as f64, "Prometheus' value for no sample");
     assert!(labels(&node)[0].starts_with("m3ring_node: \""));
+
     let ms = now_ms();
     let day = 86_400_000;
     let samples = [(ms - 40 * day, 1.0), (ms, 2.0)];
     node.client().remote_write(&write_body(&[(&[("a", "b")], &samples)])).expect(200);
+
     let config = node.dir().path().join("m3ring.yml");
     std::fs::write(&config, "global: {external_labels: {cluster: a, replica: 1}}\n").unwrap();
     for _ in 0..2 {
@@ -176,6 +186,7 @@ fn thanos_sidecar_becomes_ready() {
         assert!((40.0..80.0).contains(&days), "{days}");
         node.restart(&["-f", config.to_str().unwrap(), "--cores", "0"]);
     }
+
     assert_eq!(labels(&node), ["cluster: \"a\"", "replica: \"1\""]);
 }
 
@@ -188,6 +199,7 @@ fn queries_fail_with_the_codes_of_prometheus() {
     let two = labels("2");
     let sample = [(now_ms(), 1.0)];
     client.remote_write(&write_body(&[(&one, &sample), (&two, &sample)])).expect(200);
+
     for (query, more, status, kind) in [
         ("twice +", ("a", "b"), 400, "bad_data"),
         ("twice * on () twice", ("a", "b"), 422, "execution"),
@@ -197,6 +209,7 @@ fn queries_fail_with_the_codes_of_prometheus() {
         let response = client.post_form("/api/v1/query", &[("query", query), more]).expect(status);
         assert_eq!(response.json()["errorType"], kind, "{query}");
     }
+
     for timeout in ["1h", "3600", "1d", "11m"] {
         let form = [("query", "twice"), ("timeout", timeout)];
         client.get(&format!("/api/v1/query?{}", encode_form(&form))).expect(200);

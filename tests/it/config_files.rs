@@ -161,6 +161,7 @@ fn an_empty_configuration_is_valid() {
     assert_eq!(config.metrics_listen.to_string(), "0.0.0.0:7203");
     assert_eq!(config.data_dir, PathBuf::from("./m3ring_data"));
     assert_eq!(config.ack, Ack::Durable);
+
     for minimal in ["coordinator: {}\n\ndb: {}\n", "coordinator:\ndb:\n", "", "# nothing\n"] {
         let mut config = file(minimal).unwrap();
         config.files.clear();
@@ -177,6 +178,7 @@ fn a_whole_m3_file_loads() {
     assert_eq!(config.query.timeout, Duration::from_secs(45));
     assert_eq!(config.query.lookback, Duration::from_secs(600));
     assert_eq!(config.host.id, "m3db_local");
+
     let restrict = config.query.restrict.as_ref().unwrap();
     let matcher = RestrictMatcher {
         name: "tenant".to_string(),
@@ -185,10 +187,12 @@ fn a_whole_m3_file_loads() {
     };
     assert_eq!(restrict.matchers, [matcher]);
     assert_eq!(restrict.strip, Some(vec![]));
+
     let ignored_keys = config.ignored_keys_line().unwrap();
     for key in ["db.pooling", "db.tchannel", "db.gcPercentage", "db.cache"] {
         assert!(ignored_keys.contains(key), "{ignored_keys}");
     }
+
     let unsupported_keys = config.unsupported_keys_line().unwrap();
     assert!(unsupported_keys.contains("db.httpNodeListenAddress"), "{unsupported_keys}");
     assert_eq!((config.repair.is_enabled, config.repair.throttle.as_secs()), (false, 120));
@@ -206,6 +210,7 @@ fn every_size_may_have_a_unit() {
         let is_same = |(unit, bytes)| load(unit).is_ok() && load(unit) == load(bytes);
         assert!(sizes.into_iter().any(is_same), "{:?}", setting.names);
     }
+
     for (text, bytes) in [("256MiB", 256 << 20), ("268435456", 256 << 20), ("0", 0)] {
         let file = format!("memory: {{limit: {text}}}\n");
         assert_eq!(run(&["-f", "a.yml"], &[("a.yml", &file)]).memory_limit, bytes, "{text}");
@@ -227,6 +232,7 @@ fn flags_win_over_later_files_over_earlier_ones() {
     assert_eq!(config.query.timeout, Duration::from_secs(1), "maps merge key by key");
     assert_eq!(config.log_level, LogLevel::Debug);
     assert_eq!(config.data_dir, PathBuf::from("/b"));
+
     let args = [
         "--http.listen=:3",
         "-f",
@@ -245,6 +251,7 @@ fn flags_win_over_later_files_over_earlier_ones() {
         "--metrics.listen",
         "localhost:9",
     ];
+
     let config = run(&args, &files);
     assert_eq!(config.http_listen.to_string(), "0.0.0.0:3");
     assert_eq!(config.metrics_listen.to_string(), "127.0.0.1:9");
@@ -289,6 +296,7 @@ fn the_node_finds_its_name() {
     assert_eq!(id("e.yml").unwrap(), "m3db-0");
     assert_eq!(id("h.yml").unwrap(), "box");
     assert_eq!(id("f.yml").unwrap(), "from-file");
+
     let unset = load_with(&["-f", "e.yml"], &files, &[]).unwrap_err();
     assert!(unset.contains("the variable \"POD\" of db.hostID.envVarName is not set"), "{unset}");
 }
@@ -352,9 +360,11 @@ fn errors_name_the_location_and_the_fix() {
              as in 0.0.0.0:7201",
         ),
     ];
+
     for (yaml, words) in cases {
         assert_eq!(file(yaml).unwrap_err(), words);
     }
+
     for (yaml, start) in [
         ("a: [\n", "c.yml:1: not YAML: "),
         ("io:\n  driver: auto\n  driver: epoll\n", "c.yml:3: not YAML: "),
@@ -365,6 +375,7 @@ fn errors_name_the_location_and_the_fix() {
         assert!(error.starts_with(start), "{error}");
         assert!(!error.contains('\n'), "one line: {error}");
     }
+
     let large = format!("# {}", "x".repeat(m3_config::FILE_BYTES_MAX));
     assert!(file(&large).unwrap_err().contains("the limit is 1048576"));
     let missing = load_with(&["-f", "no.yml"], &[], &[]).unwrap_err();
@@ -395,10 +406,12 @@ fn the_dump_has_every_key_and_readable_bounds() {
             keys.push(path.join("."));
         }
     }
+
     let known = SETTINGS.iter().map(|one| one.names[0]).chain(STRUCTURED.iter().map(|one| one.key));
     for key in known {
         assert!(keys.iter().any(|found| found == key), "{key} in {dump}");
     }
+
     let unreadable = regex::Regex::new(r"\d{5}(h|GiB)|\d{10}").unwrap();
     for bounds in SETTINGS.iter().map(m3_config::Setting::expected) {
         assert!(!unreadable.is_match(&bounds), "{bounds}");
@@ -412,15 +425,18 @@ fn the_dump_gives_the_same_configuration() {
     let config = run(&args, &files);
     let mut dumping = vec!["config"];
     dumping.extend(args);
+
     let dumped = text(&dumping, &files);
     assert!(dumped.contains("# From m3.yml and the flags."), "{dumped}");
     assert!(dumped.contains("  listenAddress: \"[::1]:7201\"\n"), "{dumped}");
     let mut again = run(&["-f", "dump.yml"], &[("dump.yml", &dumped)]);
     assert_eq!((again.ignored_keys.len(), again.unsupported_keys.len()), (0, 0));
+
     again.ignored_keys.clone_from(&config.ignored_keys);
     again.unsupported_keys.clone_from(&config.unsupported_keys);
     again.files.clone_from(&config.files);
     assert_eq!(again, config);
+
     let mut strange = vec!["-d", "--data-dir", "/a: b \"c\" ${d} \\e #"];
     let again = text(&strange, &[]);
     let loaded = run(&["-f", "d.yml"], &[("d.yml", &again)]);
@@ -509,18 +525,22 @@ fn a_separate_coordinators_file_needs_no_section() {
     assert_eq!(config.query.series_max, Some(7000));
     assert!(!config.query.require_exhaustive);
     assert_eq!(config.query.restrict.as_ref().unwrap().matchers[0].name, "tenant");
+
     // Our own keys are valid in it, even where M3 has a section of the same name.
     assert_eq!((config.labels.count, config.http.body_timeout), (50, Duration::from_secs(120)));
+
     let within: String = COORDINATOR.lines().map(|line| format!("  {line}\n")).collect();
     let within = within.replace("bodyTimeout: 2m", "").replace("labelsPerSeriesMax: 50", "");
     let within = format!(
         "coordinator:{within}http: {{bodyTimeout: 2m}}\nlimits: {{labelsPerSeriesMax: 50}}\n"
     );
     assert_eq!(file(&within).unwrap(), config, "as a section of a node's file");
+
     let ignored_keys = config.ignored_keys_line().unwrap();
     for key in ["metrics.scope", "http.enableH2C", "tagOptions.idScheme", "logging.fields"] {
         assert!(ignored_keys.contains(&format!(" coordinator.{key}")), "{key} in {ignored_keys}");
     }
+
     let unsupported_keys = config.unsupported_keys_line().unwrap();
     assert!(unsupported_keys.contains("coordinator.clusters"), "{unsupported_keys}");
     assert_eq!(config.rules, Some(m3_aggregator::RulesDocument::default()));
@@ -534,6 +554,7 @@ fn the_files_of_query_services_and_aggregators_load() {
     assert!(query.sites.remotes[0].name == "far" && !query.sites.accepts_writes());
     let aggregator = file(AGGREGATOR).unwrap();
     assert_eq!(aggregator.log_level, LogLevel::Error);
+
     let mut expected = Config { log_level: LogLevel::Error, ..Config::default() };
     expected.aggregator_listen = Some("0.0.0.0:6001".parse().unwrap());
     expected.ignored_keys = vec!["m3aggregator.logging.encoderConfig".to_string()];
@@ -559,6 +580,7 @@ fn files_of_all_kinds_go_together_and_later_ones_win() {
         ("a.yml", AGGREGATOR),
         ("l.yml", again),
     ];
+
     let load = |names: &[&str]| {
         let args: Vec<&str> = names.iter().flat_map(|name| ["-f", name]).collect();
         run(&args, &files)
@@ -568,11 +590,13 @@ fn files_of_all_kinds_go_together_and_later_ones_win() {
     assert_eq!(config.query.timeout, Duration::from_secs(1));
     assert_eq!(config.host.id, "n1");
     assert_eq!((config.http_listen.port(), config.metrics_listen.port()), (7221, 7203));
+
     let restrict = config.query.restrict.unwrap();
     assert_eq!((restrict.matchers.len(), &*restrict.matchers[0].name), (1, "c"));
     assert_eq!(restrict.strip, Some(vec!["b".to_string()]), "maps merge key by key");
     assert_eq!(load(&["n.yml", "c.yml"]).query.lookback, Duration::from_secs(120));
     assert_eq!(load(&["c.yml", "n.yml"]).query.lookback, Duration::from_secs(60));
+
     let once = load(&["q.yml", "q.yml"]);
     assert_eq!(once.unsupported_keys, ["coordinator.backend", "coordinator.tracing"], "named once");
 }
@@ -629,6 +653,7 @@ fn a_mistake_in_a_file_without_sections_is_named_as_it_stands_there() {
     ] {
         assert_eq!(file(yaml).unwrap_err(), words);
     }
+
     // A file that a later one corrects is still wrong.
     let files = [("a.yml", "lookbackDuration: x\n"), ("b.yml", "lookbackDuration: 1m\n")];
     let error = load_with(&["-f", "a.yml", "-f", "b.yml"], &files, &[]).unwrap_err();

@@ -38,6 +38,7 @@ fn kill_minus_nine_loses_nothing_that_was_acknowledged() {
     let mut touched = BTreeSet::new();
     let mut deaths = 0;
     let mut starting = Duration::ZERO;
+
     for cycle in 0..=cycles {
         let driver = if cycle % 3 == 1 { "epoll" } else { "auto" };
         let cores = if cycle % 4 < 2 { &one } else { &two };
@@ -45,6 +46,7 @@ fn kill_minus_nine_loses_nothing_that_was_acknowledged() {
         let flush = ["--commitlog.flushBytes", "64KiB"];
         let args = [["--cores", cores], ["--io.driver", driver], flush].concat();
         let what = format!("cycle {cycle}, cores {cores}, driver {driver}");
+
         // Sometimes it dies before it serves, while it reads, cuts and seals its logs.
         if random.below(3) == 0 {
             for _ in 0..=random.below(EARLY_DEATHS_MAX) {
@@ -52,6 +54,7 @@ fn kill_minus_nine_loses_nothing_that_was_acknowledged() {
                 deaths += 1;
             }
         }
+
         let begun = Instant::now();
         let mut node = Node::start_in(&dir, &args);
         starting += begun.elapsed();
@@ -60,12 +63,14 @@ fn kill_minus_nine_loses_nothing_that_was_acknowledged() {
             ledger.check_found(&mut node.client(), 1 + ledger.series() / 100, &what);
             touched.clear();
         }
+
         if cycle == cycles {
             check_all(&ledger, &node, &what);
             let (status, took) = node.terminate();
             assert!(status.success() && took < STOP_MAX, "{status}, {took:?}");
             break;
         }
+
         let generation = (cycle / CYCLES_PER_GENERATION) as u32;
         let load = Duration::from_millis(50 + random.below(350));
         let (responses, ()) = under_load(&mut writers, node.api, generation, |progress| {
@@ -73,11 +78,13 @@ fn kill_minus_nine_loses_nothing_that_was_acknowledged() {
             node.kill();
         });
         assert_eq!(responses, [LastResponse::Closed; WRITERS as usize], "{what}");
+
         let stderr = node.stderr();
         assert!(!stderr.contains("panicked"), "{what}:\n{stderr}");
         touched.extend(writers.iter().flat_map(|w| w.sent.keys()).map(|key| key.generation));
         ledger.add(&mut writers);
     }
+
     println!(
         "{cycles} kills and {deaths} deaths while starting: {} acknowledged samples of {} series \
          are there; starts took {starting:?} together",

@@ -32,17 +32,20 @@ fn deleted_series_are_gone_from_memory_and_files_and_stay_so() {
     let mut node = Node::start(&flushing("0,1"));
     let from_ms = now_ms() - 3_600_000;
     write_to_files(&node, from_ms, 100);
+
     // Some more that are in memory.
     write(&node, from_ms + 100_000, 100);
     let mut client = node.client();
     assert_eq!(count(&mut client, "gone"), SERIES * 200);
     let response = client.send("POST", &format!("{DELETE}?match[]=gone{{n=\"3\"}}"), &[], b"");
     assert!(response.expect(204).body.is_empty());
+
     // Half of another series, by a form and PUT.
     let start = from_ms as f64 / 1e3;
     let end = (from_ms + 99_000) as f64 / 1e3;
     let path = format!("{DELETE}?match[]=gone{{n=\"4\"}}&start={start}&end={end}");
     client.send("PUT", &path, &[], b"").expect(204);
+
     let check = |client: &mut Client, when: &str| {
         assert_eq!(count(client, "gone{n=\"3\"}"), 0, "{when}");
         assert_eq!(count(client, "gone{n=\"4\"}"), 100, "{when}");
@@ -51,10 +54,12 @@ fn deleted_series_are_gone_from_memory_and_files_and_stay_so() {
         assert_eq!(series["data"].as_array().unwrap().len() as i64, SERIES - 1, "{when}");
     };
     check(&mut client, "at once");
+
     for cores in ["0,1", "0", "0,1,2"] {
         node.restart(&flushing(cores));
         check(&mut node.client(), &format!("after kill -9, with the cores {cores}"));
     }
+
     // What is written later stays, also at the same times with the same values.
     write(&node, from_ms, 10);
     assert_eq!(count(&mut node.client(), "gone{n=\"3\"}"), 10);
@@ -160,6 +165,7 @@ fn cleaning_removes_deleted_samples_from_the_disk() {
     let mut node = Node::start(&args);
     let from_ms = now_ms() - 3_600_000;
     write_to_files(&node, from_ms, 600);
+
     let mut client = node.client();
     let dir = node.dir().path().join("data/blocks/00000000");
     let bytes = || -> u64 {
@@ -171,6 +177,7 @@ fn cleaning_removes_deleted_samples_from_the_disk() {
     client.send("POST", CLEAN, &[], b"").expect(204);
     assert!(bytes() < before / 2, "{} bytes of {before} are left", bytes());
     assert_eq!(count(&mut client, "gone"), SERIES * 600);
+
     node.restart(&args);
     assert_eq!(count(&mut node.client(), "gone"), SERIES * 600);
     assert_eq!(count(&mut node.client(), "filler"), 0);
@@ -183,14 +190,17 @@ fn a_deletion_that_names_nothing_is_rejected() {
     let response = client.send("POST", DELETE, &[], b"").expect(400).json();
     assert_eq!(response["errorType"], "bad_data");
     assert_eq!(response["error"], "no match[] parameter provided");
+
     for selector in ["{}", "{job=~\".*\"}", "sum(up)", "up["] {
         let path = format!("{DELETE}?match[]={}", escape(selector));
         client.send("POST", &path, &[], b"").expect(400);
     }
+
     // What no core could compile is rejected before anything changes.
     let many: String = (0..257).map(|n| format!("a!=\"{n}\",")).collect();
     let selector = escape(&format!("up{{{many}}}"));
     client.send("POST", &format!("{DELETE}?match[]={selector}"), &[], b"").expect(400);
+
     let bad = r#"{"match":[{"name":"a","type":"REGEXP","value":"("}]}"#;
     let restricted = [("M3-Restrict-By-Tags-JSON", bad)];
     client.send("POST", &format!("{DELETE}?match[]=up"), &restricted, b"").expect(400);

@@ -53,6 +53,7 @@ fn version_2(exemplars: &[(&str, i64, &str)]) -> Vec<u8> {
         put_varint(&mut message, 3, ms.cast_unsigned());
         writer.push_with(&[("__name__", "latency"), ("n", n)], &[], &[(4, &message)]);
     }
+
     writer.body()
 }
 
@@ -180,14 +181,18 @@ fn late_exemplars_of_a_collector_are_kept() {
                 [{"timeUnixNano": ns, "asDouble": minute, "traceId": format!("0{minute}")}]}]}}]}]}]});
         node.client().post_json("/api/v1/otlp/v1/metrics", &request.to_string()).expect(200);
     };
+
     for minute in [9, 3, 7, 1, 7] {
         send(&node, minute);
     }
+
     let wanted = ["01", "03", "07", "09"].map(str::to_owned).to_vec();
     assert_eq!(traces(&mut node.client(), "late")[""], wanted);
+
     // What is not kept is counted.
     let rejected = |node: &Node| node.metric("m3ring_exemplars_refused_total");
     assert_eq!(rejected(&node), 0.0);
+
     node.client().remote_write2(&version_2(&[("1", begin, "a")])).expect(204);
     node.client().remote_write2(&version_2(&[("1", begin - 1, "b")])).expect(204);
     node.client().remote_write2(&version_2(&[("2", begin + 7_200_000, "c")])).expect(204);
@@ -210,6 +215,7 @@ fn exemplars_of_out_of_order_samples_are_kept() {
         let response = client.remote_write2(&version_2(&[("2", ms, trace)])).expect(204);
         assert_eq!(written(&response), Some("1"));
     }
+
     for _ in 0..2 {
         let found = traces(&mut node.client(), "latency");
         assert_eq!([&found["1"], &found["2"]], [&["a", "b", "c"]; 2]);
@@ -223,6 +229,7 @@ fn exemplars_are_kept_like_samples() {
     let mut sent = BTreeMap::<String, Vec<String>>::new();
     let begin = now_ms() - 60_000;
     let mut round = 0;
+
     let mut write = |node: &Node, sent: &mut BTreeMap<String, Vec<String>>| {
         let mut client = node.client();
         for _ in 0..5 {
@@ -237,6 +244,7 @@ fn exemplars_are_kept_like_samples() {
             names.into_iter().for_each(|n| sent.entry(n).or_default().push(trace.clone()));
         }
     };
+
     let check = |node: &Node, sent: &BTreeMap<_, _>, what: &str| {
         assert_eq!(&traces(&mut node.client(), "latency"), sent, "{what}");
     };
@@ -249,6 +257,7 @@ fn exemplars_are_kept_like_samples() {
     write(&node, &mut sent);
     node.restart(&flushing("0,1"));
     check(&node, &sent, "after flushes and kill -9, with more cores");
+
     // Twice, so that no log of the first runs is left.
     for _ in 0..2 {
         write_until_flushed(&node, &[0], 3.0);
@@ -269,10 +278,12 @@ fn the_newest_are_kept() {
         let body = version_2(&[("1", begin + round, &trace)]);
         node.client().remote_write2(&body).expect(204);
     }
+
     let last: Vec<String> = (20..30).map(|round| round.to_string()).collect();
     assert_eq!(traces(&mut node.client(), "latency")["1"], last);
     assert_eq!(node.metric("m3ring_exemplars"), 10.0);
     assert!(node.ended().is_none());
+
     let none = start_with("limits: { exemplarsMax: 0 }\n", &["--cores", "0"]);
     let response = none.client().remote_write2(&version_2(&[("1", begin, "a")]));
     assert_eq!(written(&response.expect(204)), Some("0"));
@@ -293,8 +304,10 @@ fn a_real_prometheus_returns_the_same() {
     };
     let names: Vec<String> = (0..20).map(|n| n.to_string()).collect();
     let labels: Vec<_> = names.iter().map(|n| [("__name__", "latency"), ("n", n)]).collect();
+
     // It takes exemplars of series only that it has.
     write(&numbered_body("latency", 20, &[(begin, 1.0)]));
+
     for round in 0..10 {
         let mut writer = WriteRequestWriter::default();
         for (at, labels) in labels.iter().enumerate() {
@@ -305,8 +318,10 @@ fn a_real_prometheus_returns_the_same() {
             // The same again. None is older: Prometheus drops those, as it does late samples.
             writer.push_exemplars(labels, &[one.clone(), one]);
         }
+
         write(&writer.body());
     }
+
     for query in ["latency", "latency{n=~\"1.*\"} + on () latency{n=\"1\"}", "up", "1"] {
         let path = format!("{PATH}?query={}", escape(query));
         for range in
@@ -323,5 +338,6 @@ fn a_real_prometheus_returns_the_same() {
             }
         }
     }
+
     assert_eq!(find(&mut ours, "latency").as_array().unwrap().len(), 20);
 }

@@ -26,6 +26,7 @@ fn only_the_sample_with_an_impossible_time_is_rejected() {
         let mut node = Node::start(&["--cores", cores]);
         let mut client = node.client();
         let now = now_ms();
+
         for (at, ms) in edges(now).into_iter().enumerate() {
             let name = format!("edge_{at}");
             let labels = |i| [("__name__", name.as_str()), ("i", i)];
@@ -41,12 +42,14 @@ fn only_the_sample_with_an_impossible_time_is_rejected() {
                 "{rejected}"
             );
             assert_eq!(series_of(&mut client, &name, now), ["1", "3"], "{cores}: {ms}");
+
             let seconds = format!("{}.{:03}", ms / 1000, (ms % 1000).abs());
             let document = format!(
                 "{{\"tags\":{{\"__name__\":\"json\"}},\"timestamp\":\"{seconds}\",\"value\":1}}"
             );
             client.post_json("/api/v1/json/write", &document).expect(400);
         }
+
         assert_eq!(series_of(&mut client, "json", now), [""; 0]);
         assert!(node.ended().is_none(), "the node survives");
         assert!(node.metrics_text().contains("\nm3ring_request_panics_total 0\n"));
@@ -59,12 +62,14 @@ fn queries_with_extreme_numbers_cause_no_server_error() {
     let mut client = node.client();
     let now = now_ms();
     client.write("up", &[(now, 1.0)]).expect(200);
+
     let mut times: Vec<String> = edges(now)
         .iter()
         .flat_map(|ms| [ms.to_string(), format!("{}.{:03}", ms / 1000, (ms % 1000).abs())])
         .collect();
     let words = ["1e300", "-1e300", "NaN", "Inf", "-Inf", "-292273086-05-16T16:47:06Z"];
     times.extend(words.map(str::to_owned));
+
     let durations = ["292y", "9223372036s", "9223372036854ms", "1ms", "1e300", "-292y", "0"];
     let mut targets = Vec::new();
     for time in times.iter().map(|time| escape(time)) {
@@ -75,6 +80,7 @@ fn queries_with_extreme_numbers_cause_no_server_error() {
         targets.push(format!("/api/v1/labels?start={}&end={time}&limit={time}", times[1]));
         targets.push(format!("/api/v1/query?query=up%20%40%20{time}&timeout=9223372036854775807"));
     }
+
     for span in durations {
         for query in ["rate(up[D])", "up offset D", "up offset -D", "max_over_time(up[D:D])"] {
             let query = escape(&query.replace('D', span));
@@ -83,11 +89,13 @@ fn queries_with_extreme_numbers_cause_no_server_error() {
             targets.push(format!("/api/v1/query_range?query={query}&{range}&step={span}"));
         }
     }
+
     for target in targets {
         let response = client.get(&target);
         let is_sane = response.status < 500 || response.status == 503;
         assert!(is_sane, "{target}: {} {}", response.status, response.text());
     }
+
     // The extreme times that clients send for "no start" and "no end" find all samples.
     for (start, end) in [
         ("-292273086-05-16T16:47:06Z", "292277025-08-18T07:12:54.999999999Z"),
@@ -98,6 +106,7 @@ fn queries_with_extreme_numbers_cause_no_server_error() {
         let found = client.get(&target).expect(200).json();
         assert_eq!(found["data"].as_array().unwrap().len(), 1, "{target}");
     }
+
     assert!(node.ended().is_none(), "the node survives");
     assert!(node.metrics_text().contains("\nm3ring_request_panics_total 0\n"));
 }

@@ -24,6 +24,7 @@ fn write(client: &mut Client) {
         negative: vec![(2, 3.0)],
         ..Histogram::default()
     };
+
     // Old versions know a native histogram of floats by its zero bucket.
     let float = Histogram {
         zero_threshold: 0.25,
@@ -33,6 +34,7 @@ fn write(client: &mut Client) {
         positive: vec![(1, 1.5)],
         ..Histogram::default()
     };
+
     let custom = Histogram {
         schema: SCHEMA_CUSTOM,
         count: 6.0,
@@ -41,6 +43,7 @@ fn write(client: &mut Client) {
         bounds: vec![0.5, 2.0],
         ..Histogram::default()
     };
+
     let ended = Histogram { sum: f64::from_bits(STALE_NAN_BITS), ..Histogram::default() };
     let mut writer = WriteRequestWriter::default();
     for (name, histogram) in
@@ -49,11 +52,13 @@ fn write(client: &mut Client) {
         let labels = [("__name__", name), ("instance", "i"), ("job", "j")];
         writer.push_histograms(&labels, &[(now - 2000, histogram.clone())]);
     }
+
     client.remote_write(&writer.body()).expect(200);
     let mut writer = WriteRequestWriter::default();
     let labels = [("__name__", "ended"), ("instance", "i"), ("job", "j")];
     writer.push_histograms(&labels, &[(now - 1000, ended)]);
     client.remote_write(&writer.body()).expect(200);
+
     let labels = [("__name__", "whole"), ("instance", "i"), ("job", "other")];
     client.remote_write(&write_body(&[(&labels, &[(now - 2000, 7.0)])])).expect(200);
 }
@@ -68,6 +73,7 @@ fn a_real_prometheus_gets_the_histograms() {
     let node = Node::start(&["--cores", "0,1"]);
     let mut ours = node.client();
     write(&mut ours);
+
     let config = format!(
         "global: {{scrape_interval: 1s}}\nscrape_configs:\n  - job_name: federate\n    \
          honor_labels: true\n    metrics_path: /federate\n    \
@@ -75,6 +81,7 @@ fn a_real_prometheus_gets_the_histograms() {
          - targets: ['{}']\n",
         node.api
     );
+
     let options = ["--enable-feature=native-histograms"];
     let mut prometheus = Prometheus::run_with(&program, free_addr(), &config, &options);
     let theirs = &mut prometheus.client;
@@ -82,6 +89,7 @@ fn a_real_prometheus_gets_the_histograms() {
         let found = result(theirs, "whole{job=\"other\"}");
         found[0]["value"][1] == "7"
     });
+
     for name in ["whole{job=\"j\"}", "float"] {
         let theirs = result(theirs, name);
         let ours = result(&mut ours, name);
@@ -89,6 +97,7 @@ fn a_real_prometheus_gets_the_histograms() {
         assert!(ours[0]["histogram"][1]["count"].is_string(), "{ours}");
         assert_eq!(theirs[0]["histogram"][1], ours[0]["histogram"][1], "{name}");
     }
+
     // The format has no custom bounds, so they arrive as classic buckets.
     let buckets = result(theirs, "sort(custom_bucket)");
     let buckets = buckets.as_array().unwrap().iter();
@@ -103,6 +112,7 @@ fn only_protobuf_has_histograms() {
     let node = Node::start(&["--cores", "0"]);
     let mut client = node.client();
     write(&mut client);
+
     let path = format!("/federate?{}", encode_form(&[("match[]", "{job=~\".+\"}")]));
     let mut scrape =
         |accept: &str| client.send("GET", &path, &[("Accept", accept)], b"").expect(200);
@@ -112,6 +122,7 @@ fn only_protobuf_has_histograms() {
         assert_eq!(samples.len(), 1, "{text}");
         assert!(samples[0].starts_with("whole{instance=\"i\",job=\"other\"} 7 "), "{text}");
     }
+
     let response = scrape(&format!("{PROTOBUF},text/plain;q=0.5"));
     let kind = response.header("content-type").unwrap();
     assert_eq!(kind.replace("; ", ";"), PROTOBUF);

@@ -28,6 +28,7 @@ fn fill(disk: &Disk, left: usize) -> PathBuf {
         while file.write_all(&piece).and_then(|()| file.sync_data()).is_ok() {}
         piece.truncate(piece.len() / 2);
     }
+
     let len = file.metadata().unwrap().len();
     file.set_len(len.saturating_sub(left as u64)).unwrap();
     file.sync_all().unwrap();
@@ -69,6 +70,7 @@ fn fill_under_load(
 fn a_full_disk_costs_nothing_that_was_acknowledged_and_ends_by_itself() {
     let (one, two) = core_lists();
     let mut random = Random::new("a_full_disk");
+
     // The disk is too small for two cores to make space by flushes.
     for (cores, driver, lefts) in [(&one, "auto", &[0, 80 << 20][..]), (&two, "epoll", &[0])] {
         let Some(disk) = Disk::new(DISK_BYTES) else { return };
@@ -78,6 +80,7 @@ fn a_full_disk_costs_nothing_that_was_acknowledged_and_ends_by_itself() {
         let mut ledger = Ledger::default();
         let all = BTreeSet::from([0]);
         let mut writers: Vec<Writer> = (0..3).map(|id| Writer::new(id, &mut random)).collect();
+
         for (round, left) in lefts.iter().copied().enumerate() {
             let (responses, (text, filler)) =
                 fill_under_load(&disk, &node, &mut writers, left, round);
@@ -85,12 +88,14 @@ fn a_full_disk_costs_nothing_that_was_acknowledged_and_ends_by_itself() {
             assert_eq!(responses, [LastResponse::Rejected(500); 3]);
             ledger.add(&mut writers);
             ledger.check(&mut node.client(), &all, &what);
+
             let metrics = parse_exposition(&node.metrics_text());
             assert!(metrics["m3ring_disk_full_refused_total"] >= 4.0, "{what}");
             assert!(metrics["m3ring_disk_total_bytes"] > 300e6, "{what}");
             if left == 0 {
                 std::fs::remove_file(&filler).unwrap();
             }
+
             // With some space left, less than a commit log segment, the samples fit into block
             // files. Then the commit log can reuse its files, even if it has only one.
             let mut client = node.client();
@@ -100,6 +105,7 @@ fn a_full_disk_costs_nothing_that_was_acknowledged_and_ends_by_itself() {
             });
             let _ = std::fs::remove_file(&filler);
         }
+
         node.restart(&args);
         ledger.check(&mut node.client(), &all, &what);
         ledger.check_found(&mut node.client(), 5, &what);
@@ -119,6 +125,7 @@ fn a_full_disk_is_a_rejection_where_nothing_can_be_reserved() {
         let mut random = Random::new("a_full_disk_where_nothing");
         let mut ledger = Ledger::default();
         let mut writers: Vec<Writer> = (0..3).map(|id| Writer::new(id, &mut random)).collect();
+
         for round in 0..2 {
             let (responses, (text, filler)) = fill_under_load(&disk, &node, &mut writers, 0, round);
             assert!(text.contains("the disk is full"), "{kind}: {text}");
@@ -130,6 +137,7 @@ fn a_full_disk_is_a_rejection_where_nothing_can_be_reserved() {
             let mut client = node.client();
             wait_until("writes go on", || small_write(&mut client) == 200);
         }
+
         node.restart(&args);
         ledger.check(&mut node.client(), &BTreeSet::from([0]), kind);
         println!("{kind}: {} acknowledged samples are there", ledger.acked());

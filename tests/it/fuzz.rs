@@ -70,6 +70,7 @@ fn run_corpus() {
             run(*target, data, &path.display().to_string());
         }
     }
+
     assert!(bytes <= CORPUS_BYTES_MAX, "{bytes} bytes");
 }
 

@@ -117,12 +117,14 @@ fn each_series_of_a_request_is_judged_by_its_own_labels() {
         &[("__name__", "m"), ("__replica__", "alone")],
         &[("__name__", "m"), ("cluster", "alone")],
     ];
+
     // The later requests have known series.
     for second in 0..4 {
         let samples: Vec<_> = (0..8).map(|at| [(times.ms(second), f64::from(at))]).collect();
         let body: Vec<_> = all.iter().zip(&samples).map(|(all, of)| (*all, &of[..])).collect();
         client.remote_write(&write_body(&body)).expect(200);
     }
+
     let expected = [
         json!({ "__name__": "m", "__replica__": "alone" }),
         json!({ "__name__": "m", "cluster": "alone" }),
@@ -132,8 +134,10 @@ fn each_series_of_a_request_is_judged_by_its_own_labels() {
         json!({ "__name__": "m", "prometheus": "mon/k8s" }),
     ];
     assert_eq!(series(&mut client), expected.map(|labels| labels.to_string()));
+
     let sum = client.number("sum(sum_over_time(m[1m]))", times.ms(5));
     assert_eq!(sum, 4.0 * f64::from(2 + 3 + 5 + 6 + 7));
+
     let status = status(&mut client);
     assert_eq!(
         (&status["deduplicatedSamples"], &status["unpairedSamples"]),
@@ -158,6 +162,7 @@ fn the_standby_is_told_that_its_samples_are_written() {
             client.send("POST", "/api/v1/import/prometheus", &[], line.as_bytes()).expect(204);
         }
     }
+
     assert_eq!(client.number("sum(count_over_time(n[1m]))", times.ms(5)), 3.0);
     assert_eq!(node.metric("m3ring_ha_deduplicated_samples_total"), 6.0);
 }
@@ -175,6 +180,7 @@ fn an_import_says_what_is_dropped() {
         (dropped, crate::migration::run(&node, &["import", "jsonl", "lines"]).1)
     };
     assert_eq!(import("m", "a"), (None, "2 samples read, 2 stored, 0 rejected\n".to_owned()));
+
     let (dropped, text) = import("n", "b");
     assert_eq!(dropped.as_deref(), Some("deduplicated=2, relabeled=0"));
     assert_contains(&text, &["2 samples read, 0 stored", "2 dropped, since another replica"]);
@@ -190,10 +196,12 @@ fn staleness_markers_count_only_in_their_replicas_own_term() {
         node.client().remote_write(&write_body(&[(&labels("c", replica), &marker)]))
     };
     times.write(&mut client, "a", 0..=0).expect(200);
+
     // A standby that stops neither ends the series nor is elected.
     mark("b", 5).expect(202);
     mark("b", 100).expect(202);
     assert_eq!(client.number("m", times.ms(101)), 1.0);
+
     // A leader that stops does not put off the failover.
     mark("a", 29).expect(200);
     assert_eq!(client.number("absent(m)", times.ms(30)), 1.0);
@@ -227,6 +235,7 @@ fn each_user_has_its_own_elections_and_its_own_limit() {
         times.write(&mut y, "b", second..=second).expect(200);
         times.write(&mut y, "a", second..=second).expect(202);
     }
+
     let write = |client: &mut Client, clusters: [&str; 2]| {
         let labels = clusters.map(|name| labels(name, "a"));
         let samples = [(times.ms(9), 1.0)];
@@ -235,6 +244,7 @@ fn each_user_has_its_own_elections_and_its_own_limit() {
     let response = write(&mut x, ["d", "e"]).expect(400);
     assert_contains(&response.text(), &["too many HA pairs", "ha.pairsMax is 2"]);
     assert_eq!(series(&mut x).len(), 2);
+
     let response = write(&mut y, ["e", &"long".repeat(300)]).expect(400);
     assert_contains(&response.text(), &["the limit is 1024"]);
     assert_eq!(series(&mut y).len(), 2);

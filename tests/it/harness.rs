@@ -9,12 +9,11 @@ pub use client::{Client, Response, encode_form, escape, read_response};
 use m3_formats::remote_write::WriteRequestWriter;
 pub use m3_testing::outside::{path_with, python_of_graphite};
 pub use m3_testing::{Random, TempDir, peer, setting};
-use serde_json::Value as Json;
 use std::collections::HashMap;
 use std::ffi::OsStr;
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::io::{Read, Write};
+use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
@@ -57,6 +56,7 @@ impl Output {
         // Only sockets have this method in std, but it works on any descriptor.
         let from = UnixStream::from(from.into());
         from.set_nonblocking(true).unwrap();
+
         let shared = Arc::new(Mutex::new((File::from(OwnedFd::from(from)), Vec::new())));
         let background = Self(Arc::clone(&shared));
         std::thread::spawn(move || {
@@ -125,6 +125,7 @@ impl Node {
     ) -> Result<Self, FailedStart> {
         let (mut child, stderr) = spawn(through, dir, &on_this_machine(args));
         let deadline = Instant::now() + PATIENCE;
+
         loop {
             let text = stderr.text();
             if let Some((api, metrics)) = serving(&text) {
@@ -133,6 +134,7 @@ impl Node {
             if let Some(status) = child.try_wait().unwrap() {
                 return Err(FailedStart { status, stderr: stderr.text() });
             }
+
             if Instant::now() > deadline {
                 let _ = child.kill();
                 panic!("the node does not serve after {PATIENCE:?}:\n{text}");
@@ -178,6 +180,7 @@ impl Node {
     pub fn stop(&mut self, name: &str) -> (ExitStatus, Duration) {
         signal(self.pid(), name);
         const STEP: Duration = Duration::from_millis(10);
+
         let begun = Instant::now();
         let mut slept = Duration::ZERO;
         loop {
@@ -305,6 +308,7 @@ fn on_this_machine(args: &[&str]) -> Vec<String> {
     let mut cpus = m3_io::runtime::affinity();
     let first = STARTS.fetch_add(1, Ordering::Relaxed) % cpus.len();
     cpus.rotate_left(first);
+
     let cpu = |ordinal: &str| {
         let ordinal: usize = ordinal.parse().unwrap();
         if ordinal > 0 && cpus.len() == 1 {
@@ -312,6 +316,7 @@ fn on_this_machine(args: &[&str]) -> Vec<String> {
         }
         cpus[ordinal % cpus.len()].to_string()
     };
+
     let mut is_list = false;
     let place = |arg: &&str| {
         let arg = if is_list {
@@ -492,6 +497,7 @@ pub fn parse_exposition(text: &str) -> HashMap<String, f64> {
         if line.is_empty() || line.starts_with("# HELP ") || line.starts_with("# TYPE ") {
             continue;
         }
+
         assert!(!line.starts_with('#'), "a comment that is none of ours: {line}");
         let (key, value) = line.rsplit_once(' ').unwrap_or_else(|| panic!("no value: {line}"));
         let value = match value {
@@ -499,10 +505,12 @@ pub fn parse_exposition(text: &str) -> HashMap<String, f64> {
             "-Inf" => f64::NEG_INFINITY,
             text => text.parse().unwrap_or_else(|_| panic!("no number: {line}")),
         };
+
         let name = key.split('{').next().unwrap();
         let is_name = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == ':';
         assert!(!name.is_empty() && name.chars().all(is_name), "no metric name: {line}");
         assert!(samples.insert(key.to_owned(), value).is_none(), "twice: {key}");
     }
+
     samples
 }

@@ -64,9 +64,11 @@ fn a_namespace_that_is_created_again_has_its_data() {
     let mut client = node.client();
     create(&mut client, "default", 10, None);
     create(&mut client, "hours", 20, Some("1h"));
+
     let noise = write_until_flushed(&node, &[0, 3], 3.0);
     write(&mut client, None, "up", 0..200);
     write(&mut client, Some("1h:480h"), "up", 0..400);
+
     let check = |node: &Node, gap: u64, when: &str| {
         let client = &mut node.client();
         assert_eq!(count(client, None, "up", 9), 8 * 200, "{when}");
@@ -77,21 +79,25 @@ fn a_namespace_that_is_created_again_has_its_data() {
         assert_eq!(series["data"].as_array().unwrap().len(), 8, "{when}");
     };
     check(&node, 0, "at first");
+
     for (round, cores) in ["", "0,1", "0"].into_iter().enumerate() {
         let mut client = node.client();
         delete(&mut client, "default");
         delete(&mut client, "hours");
         assert_eq!(count(&mut client, None, "up", 9), 0, "deleted");
+
         write(&mut client, None, "gap", round as i64 * 10..round as i64 * 10 + 10);
         if !cores.is_empty() {
             node.restart(&flushing(cores));
             client = node.client();
             assert_eq!(count(&mut client, None, "up", 9), 0, "deleted, after kill -9");
         }
+
         create(&mut client, "hours", 20, Some("1h"));
         create(&mut client, "default", 30, None);
         check(&node, 80 * (round as u64 + 1), &format!("created again, cores {cores:?}"));
     }
+
     let log = node.stderr();
     assert!(
         log.contains("is deleted and hidden") || log.contains("is back with its data"),
@@ -106,11 +112,13 @@ fn what_a_retention_hides_comes_back_with_a_longer_one() {
     let mut client = node.client();
     let sent = write_until_flushed(&node, &[0, 20, 60], 3.0);
     write(&mut client, None, "up", 0..60 * 24);
+
     let create = r#"{"type":"local","namespaceName":"default"}"#;
     client.post_json("/api/v1/database/create", create).expect(200);
     let counts = |client: &mut Client| ["noise", "up"].map(|name| count(client, None, name, 70));
     let [noise, up] = counts(&mut client);
     assert!(noise <= sent && up <= 8 * 25, "{noise} and {up} are left");
+
     let files = block_files(&node).len();
     let hidden = "m3ring_hidden_bytes{namespace=\"default\",reason=\"retention\"}";
     wait_until("the metric and the log report hidden files", || {
@@ -133,6 +141,7 @@ fn a_node_without_kv_knows_its_namespaces() {
         create(&mut client, name, days, resolution);
         write(&mut client, policy, name, 0..90);
     }
+
     let check = |node: &Node, when: &str| {
         for ((name, ..), policy) in all.iter().zip(policies) {
             for (other, ..) in all {
@@ -147,10 +156,12 @@ fn a_node_without_kv_knows_its_namespaces() {
     node.restart(&["--cores", "0"]);
     check(&node, "without kv");
     assert!(node.stderr().contains("restored from the documents"), "{}", node.stderr());
+
     let mut client = node.client();
     for (name, days, resolution) in all.into_iter().rev() {
         create(&mut client, name, days, resolution);
     }
+
     check(&node, "created again in another order");
     let again = json!({ "type": "local", "namespaceName": "default" }).to_string();
     client.post_json("/api/v1/database/create", &again).expect(400);
@@ -161,6 +172,7 @@ fn a_node_without_kv_knows_its_namespaces() {
 fn cleaning_leaves_no_deleted_sample_whatever_the_cores_were() {
     let mut node = Node::start(&flushing("0,1"));
     let sent = write_until_flushed(&node, &[0, 3], 3.0);
+
     for (kept, cores) in [(15, "0"), (10, "0,1,2"), (5, "0,1")] {
         node.restart(&flushing(cores));
         let mut client = node.client();
@@ -169,6 +181,7 @@ fn cleaning_leaves_no_deleted_sample_whatever_the_cores_were() {
         let path = format!("/api/v1/admin/tsdb/delete_series?match[]={}", escape(&selector));
         client.send("POST", &path, &[], b"").expect(204);
         client.send("POST", "/api/v1/admin/tsdb/clean_tombstones", &[], b"").expect(204);
+
         for file in block_files(&node) {
             let mut command = std::process::Command::new(program());
             let data = node.dir().path().join("data");
@@ -178,6 +191,7 @@ fn cleaning_leaves_no_deleted_sample_whatever_the_cores_were() {
                 assert!(!text.contains(&format!("n=\"{n}\"")), "{} has {n}", file.display());
             }
         }
+
         assert_eq!(count(&mut client, None, "noise", 9), 2 * sent / 20 * kept, "{cores}");
     }
 }
@@ -194,6 +208,7 @@ fn the_commit_log_of_a_deleted_namespace_is_not_corrupt() {
     write(&mut client, None, "up", 0..10);
     node.restart(&[&args[..], &FLUSH].concat());
     write_until_flushed(&node, &[0], 3.0);
+
     let names = || {
         let entries = fs::read_dir(node.dir().path().join("data/commitlog")).unwrap();
         entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect::<Vec<_>>()
@@ -212,10 +227,12 @@ fn hidden_files_are_freed_after_the_grace_period() {
     let mut node = Node::start(&[&args[..], &FLUSH].concat());
     create(&mut node.client(), "default", 30, None);
     write_until_flushed(&node, &[0, 10], 8.0);
+
     // Then most samples are only in files.
     node.restart(&[&args[..], &FLUSH].concat());
     let mut client = node.client();
     set_retention(&mut client, 5);
+
     let old_ms = now_ms() - 5 * DAY_MS;
     let is_old = |path: &PathBuf| {
         let name = path.file_name().unwrap().to_str().unwrap();
@@ -224,6 +241,7 @@ fn hidden_files_are_freed_after_the_grace_period() {
     let old_files = || block_files(&node).into_iter().filter(is_old);
     let old_bytes: u64 = old_files().flat_map(fs::metadata).map(|file| file.len()).sum();
     wait_until("hidden files are freed", || old_files().count() == 0);
+
     // A compaction may have been under way, with both its inputs and its output on disk.
     wait_until("they are counted", || {
         node.metric("m3ring_expired_bytes_total") >= old_bytes as f64 * 0.4

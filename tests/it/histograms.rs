@@ -18,6 +18,7 @@ const SERIES: usize = 12;
 fn taken(of: usize, round: i32) -> Histogram {
     let count = f64::from(round + 1);
     let sum = count * 0.7;
+
     match of % 3 {
         0 => Histogram {
             schema: 3,
@@ -75,6 +76,7 @@ fn write_round(client: &mut Client, sent: &mut Sent, round: i32, ms: i64) {
         writer.push_with(&labels, &[], &[(3, &message)]);
         samples.insert(ms, Ok(taken(of, round)));
     }
+
     writer.push(&[("__name__", "beside")], &[(ms, 1.0)]);
     let response = client.remote_write2(&writer.body()).expect(204);
     let written = |what| response.header(&format!("x-prometheus-remote-write-{what}-written"));
@@ -91,6 +93,7 @@ fn check(client: &mut Client, sent: &Sent, what: &str) {
         found[number].extend(floats);
         found[number].extend(series.histograms.into_iter().map(|(ms, found)| (ms, Ok(found))));
     }
+
     for (of, (found, sent)) in found.iter().zip(sent).enumerate() {
         assert!(found == sent, "{what}: series {of} has\n{found:?}\ninstead of\n{sent:?}");
     }
@@ -105,11 +108,13 @@ fn histograms_are_kept_like_floats() {
     for round in 0..30 {
         write_round(&mut node.client(), &mut sent, round, at(round));
     }
+
     check(&mut node.client(), &sent, "in memory");
     node.restart(&flushing("0"));
     check(&mut node.client(), &sent, "after kill -9, with fewer cores");
     write_until_flushed(&node, &[0], 2.0);
     check(&mut node.client(), &sent, "in files");
+
     // Late ones, and others in the place of what is in files.
     let mut client = node.client();
     write(&mut client, &mut sent, 0, at(3), Ok(taken(0, 77)));
@@ -123,6 +128,7 @@ fn histograms_are_kept_like_floats() {
     check(&mut node.client(), &sent, "written over, after kill -9");
     write_until_flushed(&node, &[0], 2.0);
     check(&mut node.client(), &sent, "in several files");
+
     let from = at(10);
     let to = at(20);
     let path = format!(
@@ -131,9 +137,11 @@ fn histograms_are_kept_like_floats() {
         to as f64 / 1e3
     );
     node.client().send("POST", &path, &[], b"").expect(204);
+
     for samples in &mut sent[..2] {
         samples.retain(|ms, _| !(from..=to).contains(ms));
     }
+
     check(&mut node.client(), &sent, "deleted");
     node.restart(&flushing("0"));
     check(&mut node.client(), &sent, "deleted, after kill -9");
@@ -148,13 +156,16 @@ fn write_conflicts(client: &mut Client, sent: &mut Sent, protocol: &str, ms: i64
     let mut version1 = WriteRequestWriter::default();
     let mut version2 = Request2Writer::default();
     let mut lines = String::new();
+
     for (at, of) in (0..3).flat_map(|at| (0..8).map(move |of| (at, of))) {
         let number = of.to_string();
         let labels = [("__name__", "latency"), ("n", number.as_str())];
         let mut line =
             json!({ "metric": { "__name__": "latency", "n": number }, "timestamps": [ms] });
+
         // Replicas rank the bits of a negative float above a histogram, and those of others below.
         let float = f64::from(if of % 3 == 0 { -1 - at } else { 9 - at });
+
         let sample = if of >> at & 1 == 1 {
             let sum = f64::from(9 - at);
             let one =
@@ -171,9 +182,11 @@ fn write_conflicts(client: &mut Client, sent: &mut Sent, protocol: &str, ms: i64
             line["values"] = json!([float]);
             Err(float.to_bits())
         };
+
         lines.push_str(&format!("{line}\n"));
         sent[of].insert(ms, sample);
     }
+
     match protocol {
         "remote write 1" => client.remote_write(&version1.body()).expect(200),
         "remote write 2" => client.remote_write2(&version2.body()).expect(204),
@@ -198,6 +211,7 @@ pub fn check_conflicts(client: &mut Client) -> Sent {
             }
         }
     }
+
     sent
 }
 
@@ -220,8 +234,10 @@ fn a_histogram_overwrites_a_float_of_a_series_that_is_new_to_the_rules() {
     let database = json!({ "type": "local", "namespaceName": "raw", "retentionTime": "48h",
         "aggregatedNamespace": aggregated });
     client.post_json("/api/v1/database/create", &database.to_string()).expect(200);
+
     let mut sent: Sent = vec![BTreeMap::new(); SERIES];
     write_conflicts(&mut client, &mut sent, PROTOCOLS[0], now_ms());
+
     let last = |of: usize| format!("latency{{n=\"{of}\"}}");
     for (of, samples) in sent.iter().enumerate().take(8) {
         let (ms, sample) = samples.first_key_value().unwrap();
@@ -240,6 +256,7 @@ fn histograms_are_queried() {
     for round in 0..10 {
         write_round(&mut client, &mut sent, round, begin + i64::from(round) * 15_000);
     }
+
     let end = (begin + 9 * 15_000) as f64 / 1e3;
     let mut first_series = |query: &str| {
         let response = client.query(query, end).expect(200).json();
@@ -249,6 +266,7 @@ fn histograms_are_queried() {
     assert_eq!(count["value"][1], "848");
     assert_eq!(first_series("latency{n=\"2\"}")["histogram"][1]["count"], "10");
     assert_eq!(first_series("histogram_count(increase(latency{n=\"0\"}[1m]))")["value"][1], "84");
+
     let middle = first_series("histogram_quantile(0.5, rate(latency{n=\"0\"}[2m]))");
     assert!(middle["value"][1].as_str().unwrap().parse::<f64>().unwrap() > 1.0, "{middle}");
     let range = first_series("latency{n=\"0\"}[1m]");
@@ -260,10 +278,12 @@ fn a_histogram_that_is_none_is_named() {
     let node = Node::start(&["--cores", "0"]);
     let mut message = Vec::new();
     histogram::encode(now_ms(), &taken(0, 1), &mut message);
+
     // Its count once more, by which it has nine observations.
     message.extend([1 << 3, 9]);
     let mut writer = Request2Writer::default();
     writer.push_with(&[("a", "b")], &[], &[(3, &message)]);
+
     let response = node.client().remote_write2(&writer.body()).expect(400);
     let text = response.text();
     assert!(text.contains("44 observations found in buckets"), "{text}");

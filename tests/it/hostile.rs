@@ -158,6 +158,7 @@ impl Healthy {
         let shared = Arc::new(Observations::default());
         let stopped = Arc::clone(&stop);
         let noticed = Arc::clone(&shared);
+
         let thread = std::thread::spawn(move || {
             let mut client = Client::new(addr);
             let mut round = 0;
@@ -167,6 +168,7 @@ impl Healthy {
                     sleep(Duration::from_millis(1));
                     continue;
                 }
+
                 round += 1;
                 if let Err(why) = write_and_read(&mut client, round, &noticed, may_be_rejected) {
                     noticed.errors.lock().unwrap().push(why);
@@ -218,6 +220,7 @@ fn write_and_read(
     if written.status != 200 {
         return Err(format!("write {round}: {} {}", written.status, written.text()));
     }
+
     let path = format!("/api/v1/query?query=sum(healthy)&time={}", now as f64 / 1e3);
     let begun = Instant::now();
     let read = client.try_send("GET", &path, &[], b"").map_err(|e| format!("read {round}: {e}"))?;
@@ -226,6 +229,7 @@ fn write_and_read(
         noticed.rejected.fetch_add(1, Ordering::Relaxed);
         return Ok(());
     }
+
     let wanted = format!("\"{}\"", round * HEALTHY_SERIES as u64);
     if read.status != 200 || !read.text().contains(&wanted) {
         return Err(format!("read {round}: {} {}, not {wanted}", read.status, read.text()));
@@ -281,6 +285,7 @@ impl Arena {
         let dir = Arc::new(TempDir::new("hostile"));
         let file = dir.path().join("m3ring.yml");
         std::fs::write(&file, config).unwrap();
+
         let args = ["-f", file.to_str().unwrap(), "--cores", "0,1"];
         let node = Node::try_start_through(through, &dir, &args)
             .unwrap_or_else(|rejected| panic!("{}\n{}", rejected.status, rejected.stderr));
@@ -308,6 +313,7 @@ impl Arena {
         sleep(BASELINE);
         let before = (self.healthy.take(), self.node.resident_mib());
         self.node.forget_peak();
+
         let begun = Instant::now();
         let cpu_wait = self.node.cpu_wait();
         let got = attack(self);
@@ -315,6 +321,7 @@ impl Arena {
         let during = self.healthy.take();
         let peak = self.node.peak_mib();
         let after = self.settled(before.1 + bounds.stays_mib);
+
         println!(
             "HOSTILE | {name} | {got} | {} -> {after} (peak {peak}) MiB | p99 {:.1} -> {:.1} ms, \
              max {:.1}, {} requests in {:.1} s |",
@@ -325,11 +332,13 @@ impl Arena {
             during.0.len(),
             attacked.as_secs_f64(),
         );
+
         let errors = std::mem::take(&mut *self.healthy.shared.errors.lock().unwrap());
         assert!(errors.is_empty(), "{name}: the healthy client: {errors:?}");
         let slowest = during.0.last().copied().unwrap_or(0.0);
         let sane = SANE + self.node.cpu_wait().saturating_sub(cpu_wait);
         assert!(slowest < sane.as_secs_f64() * 1e3, "{name}: {slowest} ms for a healthy request");
+
         let stays = before.1 + bounds.stays_mib;
         assert!(after <= stays, "{name}: {after} MiB stay, {} were before", before.1);
         let most = before.1 + bounds.peak_mib;
@@ -359,6 +368,7 @@ impl Arena {
             let shown: Vec<_> =
                 got.into_iter().map(|one| one.expect(name, statuses, part)).collect();
             self.healthy.pause(true);
+
             let cpu = self.node.cpu();
             (0..count).for_each(|_| drop(shoot(addr, request)));
             let cpu = self.node.cpu().saturating_sub(cpu).as_secs_f64() * 1e3 / count as f64;

@@ -61,6 +61,7 @@ fn head_is_get_without_its_body() {
         let kind = |response: &Response| response.header("content-type").map(str::to_owned);
         assert_eq!(kind(&head), kind(&get));
     }
+
     assert_eq!(client.send("HEAD", "/api/v1/nosuch", &[], b"").status, 404);
     assert_eq!(client.get("/ready").expect(200).json(), serde_json::json!({}));
 }
@@ -75,6 +76,7 @@ fn pipelined_requests_get_their_responses_in_order() {
         let path = format!("/api/v1/query?query=count(a)%2B{number}&time={}", seconds(ms));
         write!(bytes, "GET {path} HTTP/1.1\r\nHost: x\r\n\r\n").unwrap();
     }
+
     client.write_raw(&bytes).unwrap();
     for number in 0..count {
         let response = client.read_response(false).unwrap().expect(200);
@@ -140,6 +142,7 @@ fn the_versions_of_the_language_and_of_the_node() {
         assert_eq!(data["application"], "m3ring");
         assert_eq!(data["applicationVersion"], own);
     }
+
     let metrics = node.metrics_text();
     assert!(metrics.contains(&format!("build_version=\"{own}\"")), "{metrics}");
 }
@@ -156,6 +159,7 @@ fn cors_allows_every_origin() {
         assert!(["GET", "POST", "PUT", "DELETE"].iter().all(|m| methods.contains(m)), "{methods}");
         assert!(response.header("access-control-allow-headers").unwrap().contains("content-type"));
     }
+
     let response = client.get("/api/v1/query?query=sum(").expect(400);
     assert_eq!(response.header("access-control-allow-origin"), Some("*"), "errors too");
 }
@@ -167,12 +171,15 @@ fn wrong_methods_and_paths_get_helpful_errors() {
     let response = client.get("/api/v1/prom/remote/write").expect(405);
     assert!(response.header("allow").unwrap().contains("POST"));
     assert_eq!(response.json()["status"], "error");
+
     let response = client.send("DELETE", "/api/v1/query", &[], b"").expect(405);
     let allow = response.header("allow").unwrap();
     assert!(allow.contains("GET") && allow.contains("POST"), "{allow}");
+
     let response = client.get("/api/v1/nosuch").expect(404);
     assert_eq!(response.header("content-type"), Some(JSON));
     assert_eq!(response.json()["status"], "error");
+
     let routes = client.get("/routes").expect(200).json().to_string();
     let wanted = ["/api/v1/query_range", "/api/v1/prom/remote/write", "/api/v1/database/create"];
     assert_contains(&routes, &wanted);
@@ -189,6 +196,7 @@ fn a_path_may_repeat_its_slashes() {
     let snappy = [("Content-Encoding", "snappy")];
     let body = numbered("a", 3, ms);
     client.send("POST", "//api/v1/prom/remote/write", &snappy, &body).expect(200);
+
     for path in ["//api/v1/query", "/api//v1///query", "//prometheus//api/v1/query"] {
         let target = format!("{path}?query=count(a)&time={}", seconds(ms));
         assert_eq!(value(&client.get(&target).expect(200)), "3");
@@ -197,6 +205,7 @@ fn a_path_may_repeat_its_slashes() {
         let response = client.send("POST", path, &form, body.as_bytes()).expect(200);
         assert_eq!(value(&response), "3");
     }
+
     client.get("//health").expect(200);
     client.get("//nosuch").expect(404);
     // The path after the slashes is not ignored.
@@ -238,6 +247,7 @@ fn a_selector_of_many_values_is_taken_by_every_route() {
     let (node, ms) = node_with("a", 3);
     let mut client = node.client();
     let hosts: Vec<_> = (0..1500).map(|n| format!("host-{n:05}.example.org:9100")).collect();
+
     for hosts in [hosts.join("|"), hosts.join("|").replace('.', "\\\\.")] {
         let selector = escape(&format!("a{{id=~\"1|2|{hosts}\"}}"));
         let at = seconds(ms);
@@ -265,6 +275,7 @@ fn every_endpoint_that_reads_forms_reads_multipart() {
     let end = (seconds(ms) + 60.0).to_string();
     let ends = [("start", start.as_str()), ("end", end.as_str())];
     let headers = [("Content-Type", "multipart/form-data; boundary=----x7")];
+
     let form = |fields: &[(&str, &str)]| {
         let part = |(name, value): &(&str, &str)| {
             let head = format!("Content-Disposition: form-data; name=\"{name}\"");
@@ -272,6 +283,7 @@ fn every_endpoint_that_reads_forms_reads_multipart() {
         };
         fields.iter().map(part).collect::<String>() + "------x7--\r\n"
     };
+
     for (path, fields, want) in [
         ("/api/v1/query", vec![("query", "count(a)"), ("time", &at)], "\"3\""),
         (
@@ -288,6 +300,7 @@ fn every_endpoint_that_reads_forms_reads_multipart() {
         let response = client.send("POST", path, &headers, form(&fields).as_bytes()).expect(200);
         assert!(response.text().contains(want), "{path}: {}", response.text());
     }
+
     let whole = form(&[("query", "a")]);
     let cut = &whole.as_bytes()[..whole.len() - 5];
     for (headers, body, why) in [
@@ -299,6 +312,7 @@ fn every_endpoint_that_reads_forms_reads_multipart() {
         let response = client.send("POST", "/api/v1/query", headers, body).expect(400);
         assert!(response.text().contains(why), "{}", response.text());
     }
+
     let long = form(&[("query", &"a".repeat(2 << 20))]);
     client.send("POST", "/api/v1/query", &headers, long.as_bytes()).expect(413);
 }
@@ -313,6 +327,7 @@ fn query_errors_are_prometheus_own() {
         response["error"],
         "invalid parameter \"query\": 1:5: parse error: unclosed left parenthesis"
     );
+
     let response = client.get("/api/v1/query_range?query=up&start=1&end=2&step=0").expect(400);
     assert!(response.text().contains("zero or negative query resolution step widths"));
     let response = client.get("/api/v1/query?query=up&time=tomorrow").expect(400);
@@ -330,19 +345,23 @@ fn limits_by_header() {
     let rejected = run(&[("M3-Limit-Max-Series", "5")]).expect(400).text();
     assert!(rejected.contains('5') && rejected.contains("20"), "{rejected}");
     assert!(rejected.contains("M3-Limit-Max-Series"), "the way out: {rejected}");
+
     let cut = [("M3-Limit-Max-Series", "5"), ("M3-Limit-Require-Exhaustive", "false")];
     let cut = run(&cut).expect(200);
     assert_eq!(cut.json()["data"]["result"].as_array().unwrap().len(), 5);
     assert!(cut.header("m3-results-limited").is_some());
     assert!(!cut.json()["warnings"].as_array().unwrap().is_empty());
     run(&[("M3-Limit-Max-Series", "many")]).expect(400);
+
     let shown = run(&[("M3-Limit-Max-Returned-Series", "7")]).expect(200);
     assert_eq!(shown.json()["data"]["result"].as_array().unwrap().len(), 7);
+
     let counts = shown.header("m3-returned-data-limited").unwrap();
     let counts: serde_json::Value = serde_json::from_str(counts).unwrap();
     assert_eq!(counts["Series"], 7);
     assert_eq!(counts["TotalSeries"], 20);
     assert_eq!(counts["Limited"], true);
+
     let path = format!("/api/v1/query?query=sum_over_time(a[1d])&time={}", seconds(ms));
     let range = client.send("GET", &path, &[("M3-Limit-Max-Range", "1h")], b"").expect(400);
     assert!(range.text().contains("1h"), "{}", range.text());
@@ -366,6 +385,7 @@ fn the_parameter_limit_is_prometheus_and_in_m3s_namespaces_m3s() {
             format!("/api/v1/query_range?query={query}&start={at}&end={end}&step=30&{more}");
         [instant, range].map(|path| client.get(&path))
     };
+
     let count = |response: &Response| response.json()["data"]["result"].as_array().unwrap().len();
     let truncated = serde_json::json!(["results truncated due to limit"]);
     for limit in [1, 3] {
@@ -375,6 +395,7 @@ fn the_parameter_limit_is_prometheus_and_in_m3s_namespaces_m3s() {
             assert_eq!(response.json()["warnings"], truncated);
         }
     }
+
     // Without a warning if nothing is cut: as many as the limit, no limit, and results that are not
     // lists.
     for more in ["limit=4", "limit=5", "limit=0", "limit="] {
@@ -384,17 +405,20 @@ fn the_parameter_limit_is_prometheus_and_in_m3s_namespaces_m3s() {
             assert!(response.json().get("warnings").is_none(), "{more}");
         }
     }
+
     for query in ["1", "scalar(sum(a))", "\"text\""] {
         let [instant, _] = run(query, "limit=1");
         let instant = instant.expect(200);
         assert!(instant.json().get("warnings").is_none(), "{query}");
         assert_eq!(count(&instant), 2, "a time and a value: {query}");
     }
+
     // The response is cut, not the data it is computed from.
     for response in run("count(a)", "limit=1") {
         let text = response.expect(200).text();
         assert!(text.contains("\"4\""), "{text}");
     }
+
     for (limit, why) in [("-1", "limit must be non-negative"), ("x", "invalid syntax")] {
         for response in run("a", &format!("limit={limit}")) {
             let error = response.expect(400).json()["error"].as_str().unwrap().to_owned();
@@ -402,17 +426,20 @@ fn the_parameter_limit_is_prometheus_and_in_m3s_namespaces_m3s() {
             assert!(error.ends_with(why), "{error}");
         }
     }
+
     let create = r#"{"type":"local","namespaceName":"default","retentionTime":"12h"}"#;
     node.client().send("POST", "/api/v1/database/create", &[], create.as_bytes()).expect(200);
     for response in run("a", "limit=3") {
         let text = response.expect(400).text();
         assert!(text.contains("query exceeded limit") && text.contains("series_limit=3"), "{text}");
     }
+
     for response in run("a", "limit=3&requireExhaustive=false") {
         let response = response.expect(200);
         assert_eq!(count(&response), 3);
         assert!(response.header("m3-results-limited").is_some());
     }
+
     for response in run("a", "limit=0") {
         assert_eq!(count(&response.expect(200)), 4);
     }
@@ -429,9 +456,11 @@ fn every_query_carries_the_headers_of_m3() {
         ("m3-series-with-samples-count", "20"),
         ("m3-unaggregated-series-count", "20"),
     ];
+
     for (name, value) in expected {
         assert_eq!(response.header(name), Some(value), "{name}");
     }
+
     for name in [
         "m3-namespaces",
         "m3-returned-data-limited",
@@ -455,11 +484,13 @@ fn queries_are_restricted_by_tags() {
     assert_eq!(result.len(), 11, "1 and 10 to 19");
     assert!(result.iter().all(|series| series["metric"].get("job").is_none()));
     assert!(result.iter().all(|series| series["metric"].get("id").is_some()));
+
     let restrict = r#"{"match":[{"name":"id","type":"NOTEQUAL","value":"3"}],"strip":[]}"#;
     let path = "/api/v1/label/id/values";
     let response = client.send("GET", path, &[("M3-Restrict-By-Tags-JSON", restrict)], b"");
     let values = response.expect(200).json();
     assert_eq!(values["data"].as_array().unwrap().len(), 19);
+
     let response = client.send("GET", path, &[("M3-Restrict-By-Tags-JSON", "{")], b"").expect(400);
     assert_eq!(response.json()["status"], "error");
 }
@@ -468,12 +499,15 @@ fn queries_are_restricted_by_tags() {
 fn the_nodes_own_metrics() {
     let (node, ms) = node_with("a", 20);
     node.client().query("a", seconds(ms)).expect(200);
+
     let mut client = Client::new(node.metrics);
     let get = client.get("/metrics").expect(200);
     let post = client.send("POST", "/metrics", &[], b"").expect(200);
+
     for response in [&get, &post] {
         let kind = response.header("content-type").unwrap();
         assert!(kind.starts_with("text/plain; version=0.0.4"), "{kind}");
+
         let samples = parse_exposition(&response.text());
         let one = |name: &str| samples.get(name).copied();
         assert_eq!(one("coordinator_write_success"), Some(20.0));
@@ -481,6 +515,7 @@ fn the_nodes_own_metrics() {
         assert_eq!(one("m3ring_series{namespace=\"implicit\"}"), Some(20.0));
         assert!(one("process_resident_memory_bytes").unwrap() > 1e6);
         assert!(one("process_start_time_seconds").unwrap() > 1e9);
+
         for start in [
             "coordinator_build_information{",
             "coordinator_http_handler_http_handler_request{",
@@ -491,10 +526,12 @@ fn the_nodes_own_metrics() {
         ] {
             assert!(samples.keys().any(|key| key.starts_with(start)), "{start}");
         }
+
         let driver: Vec<_> =
             samples.keys().filter(|k| k.contains("io_driver") && k.contains("driver=")).collect();
         assert!(!driver.is_empty(), "the I/O driver is reported");
     }
+
     let types = get.text();
     for family in ["coordinator_write_success counter", "m3ring_series gauge"] {
         assert!(types.contains(&format!("# TYPE {family}\n")), "{family}");
@@ -522,6 +559,7 @@ fn metadata_is_no_series() {
     let mut message = snap::raw::Decoder::new().decompress_vec(&body).unwrap();
     // WriteRequest.metadata (3): { type (1): COUNTER, metric_family_name (2): "a" }.
     message.extend_from_slice(b"\x1a\x05\x08\x01\x12\x01a");
+
     let body = snap::raw::Encoder::new().compress_vec(&message).unwrap();
     let mut client = node.client();
     client.send("POST", "/api/v1/write", &[], &body).expect(200);

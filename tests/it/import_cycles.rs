@@ -49,6 +49,7 @@ fn words_behind(text: &str, before: &str) -> BTreeSet<String> {
             }
         }
     }
+
     words
 }
 
@@ -65,6 +66,7 @@ fn imports() -> BTreeMap<String, Imports> {
         if is_test || ["lib", "main"].contains(&module.as_str()) {
             continue;
         }
+
         let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap();
         let code: Vec<_> =
             code.lines().filter(|line| !line.trim_start().starts_with("//")).collect();
@@ -75,6 +77,7 @@ fn imports() -> BTreeMap<String, Imports> {
         }
         crates.entry(home).or_default().entry(module).or_default().extend(found);
     }
+
     crates
 }
 
@@ -89,6 +92,7 @@ fn reached(imports: &Imports, from: &str) -> BTreeSet<String> {
             }
         }
     }
+
     reached
 }
 
@@ -96,6 +100,7 @@ fn reached(imports: &Imports, from: &str) -> BTreeSet<String> {
 fn modules_import_in_one_direction() {
     let crates = imports();
     assert!(crates["coordinator"]["write"].contains("cluster"), "imports are found");
+
     let mut broken = Vec::new();
     for (home, imports) in &crates {
         let known =
@@ -109,5 +114,6 @@ fn modules_import_in_one_direction() {
             }
         }
     }
+
     none(&broken);
 }

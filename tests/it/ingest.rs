@@ -33,13 +33,16 @@ fn telegraf_s_influxdb_output() {
     let node = Node::start(&[]);
     let mut client = node.client();
     let ms = now_ms();
+
     // What it sends at its start.
     let response = client.post_form("/query", &[("q", "CREATE DATABASE \"telegraf\"")]).expect(200);
     assert_eq!(response.json(), json!({"results": [{"statement_id": 0}]}));
+
     for method in ["GET", "HEAD"] {
         let response = client.send(method, "/ping", &[], b"").expect(204);
         assert!(response.header("x-influxdb-version").unwrap().starts_with("1."));
     }
+
     let body = format!(
         "cpu,cpu=cpu0,host=a usage_idle=98.5,usage_user=1.5 {ms}000000\n\
          system,host=a load1=0.25,n_cpus=2i,uptime_format=\" 1:02\" {ms}000000\n"
@@ -47,6 +50,7 @@ fn telegraf_s_influxdb_output() {
     let headers = [("Content-Type", "text/plain; charset=utf-8"), ("Content-Encoding", "gzip")];
     let response = client.send("POST", "/write?db=telegraf", &headers, &gzip(body.as_bytes()));
     assert!(response.expect(204).body.is_empty());
+
     assert_eq!(
         values_by(&mut client, "{host=\"a\"}", "__name__", ms),
         pairs(&[
@@ -56,6 +60,7 @@ fn telegraf_s_influxdb_output() {
             ("system_n_cpus", "2"),
         ])
     );
+
     // Version 2 of the output; `precision` is a parameter in both.
     let body = format!("mem,host=b used=7u {}", ms / 1000);
     let path = "/api/v2/write?org=o&bucket=b&precision=s";
@@ -77,11 +82,13 @@ fn influx_lines_that_cannot_be_stored() {
         response,
         "partial write: unable to parse 'not a line': invalid field format (line 2) dropped=1"
     );
+
     let ahead = format!("m v=1 {}", ms / 1000 + 864_000);
     let response = error(post("/api/v1/influxdb/write?precision=s", &ahead));
     assert!(response.starts_with("datapoint too far in future"), "{response}");
     assert_eq!(error(post("/write", "")), "empty request body");
     assert!(error(post("/write?precision=d", &good)).contains("invalid precision"));
+
     let response = post("/api/v2/write", "bad").expect(400).json();
     assert_eq!(response["code"], "invalid");
     assert!(response["message"].as_str().unwrap().starts_with("unable to parse 'bad'"));
@@ -95,6 +102,7 @@ fn the_first_requests_of_influxdb_clients() {
     let health = node.client().get("/health").expect(200).json();
     assert_eq!((&health["name"], &health["status"]), (&json!("influxdb"), &json!("pass")));
     assert!(health["uptime"].is_string());
+
     let list = |node: &Node| {
         let response = node.client().get("/query?q=show+databases%3B").expect(200).json();
         let series = &response["results"][0]["series"][0];
@@ -102,10 +110,12 @@ fn the_first_requests_of_influxdb_clients() {
         series["values"].clone()
     };
     assert_eq!(list(&node), json!([]));
+
     for statement in ["CREATE DATABASE \"my plant\" WITH DURATION 30d", "create database b;"] {
         let response = node.client().post_form("/query", &[("q", statement)]).expect(200);
         assert_eq!(response.json(), json!({"results": [{"statement_id": 0}]}));
     }
+
     assert_eq!(list(&node), json!([["my plant"], ["b"]]));
     node.restart(&[]);
     assert_eq!(list(&node), json!([["my plant"], ["b"]]));
@@ -134,14 +144,17 @@ fn two_things_of_one_name() {
     };
     let body = scopes(&[("otelgrpc", calls(5)), ("otelconnect", calls(7))]);
     assert_eq!(client.post_json(OTLP, &body).expect(200).json(), json!({}));
+
     let found = values_by(&mut client, "calls", "otel_scope_name", ms);
     assert_eq!(found, pairs(&[("otelconnect", "7"), ("otelgrpc", "5")]));
+
     // These have the same labels. The last one wins, and the response reports that.
     let body = scopes(&[("x", calls(5)), ("x", calls(7)), ("x", calls(8))]);
     let partial = &client.post_json(OTLP, &body).expect(200).json()["partialSuccess"];
     assert_eq!(partial["rejectedDataPoints"], "2");
     let why = partial["errorMessage"].as_str().unwrap();
     assert_contains(why, &["{__name__=\"calls\"}", "5 was overwritten by 7"]);
+
     let page = format!("twice 1 {ms}\ntwice 2 {ms}\n");
     let path = "/api/v1/import/prometheus";
     let response = client.send("POST", path, &[], page.as_bytes()).expect(204);
@@ -162,6 +175,7 @@ fn samples_without_a_time_are_of_now() {
         writer.push(&[("__name__", "v2")], &[(0, f64::from(round))]);
         client.send("POST", "/api/v1/write", &V2, &writer.body()).expect(204);
     }
+
     let point = json!({"asDouble": 2});
     let body = scopes(&[("x", json!({"name": "otlp", "gauge": {"dataPoints": [point]}}))]);
     client.post_json(OTLP, &body).expect(200);
@@ -187,6 +201,7 @@ fn points_of_otlp_are_counted_as_points() {
     let partial = &client.post_json(OTLP, &body).expect(200).json()["partialSuccess"];
     assert_eq!(partial["rejectedDataPoints"], "2", "{partial}");
     assert_eq!(values_by(&mut client, "h_bucket", "le", ms), pairs(&[("+Inf", "3"), ("1", "1")]));
+
     // What exporters offer besides gzip.
     let snappy = snap::raw::Encoder::new().compress_vec(body.as_bytes()).unwrap();
     for (encoding, body) in [("snappy", snappy), ("zstd", zstd(body.as_bytes()))] {
@@ -205,11 +220,13 @@ fn parameters_of_an_import() {
     let target = format!("{path}?timestamp={then}&extra_label=site=paris&extra_label=job=backup");
     let page = "size_bytes{job=\"x\"} 123\n# EOF\nfiles 4\n# EOF\n";
     client.send("POST", &target, &[], page.as_bytes()).expect(204);
+
     for (name, value) in [("size_bytes", "123"), ("files", "4")] {
         let query = format!("{name}{{job=\"backup\"}}");
         assert_eq!(values_by(&mut client, &query, "site", then), pairs(&[("paris", value)]));
         assert_eq!(values_by(&mut client, name, "site", now_ms()), []);
     }
+
     client.send("POST", &format!("{path}?timestamp=soon"), &[], b"a 1").expect(400);
     // Every write endpoint accepts such labels.
     let target = "/write?extra_label=site=rome&precision=ms";
@@ -229,6 +246,7 @@ fn remote_write_2() {
                 response.header(&name).map(|count| count.parse::<u64>().unwrap())
             })
         };
+
         // Again and again, so that the sender's texts and series are known.
         for round in 0..5 {
             let mut writer = Request2Writer::default();
@@ -240,18 +258,22 @@ fn remote_write_2() {
             let response = client.send("POST", "/api/v1/write", &V2, &writer.body()).expect(204);
             assert_eq!(written(&response), [Some(500), Some(0), Some(0)], "cores {cores}");
         }
+
         let query = "sum(count_over_time(requests_total[1m]))";
         assert_eq!(values_by(&mut client, query, "", ms), pairs(&[("", "2500")]));
         assert_eq!(values_by(&mut client, "sum(requests_total)", "", ms), pairs(&[("", "124750")]));
+
         // The response reports what is not stored, and the rest is stored.
         let mut writer = Request2Writer::default();
         writer.push(&[("__name__", "fine")], &[(ms, 1.0)]);
         writer.push_with(&[("__name__", "native")], &[], &[(3, b"\x08\x01")]);
         writer.push(&[("__name__", "ahead")], &[(ms + 864_000_000, 1.0)]);
+
         let response = client.send("POST", "/api/v1/write", &V2, &writer.body()).expect(400);
         assert_eq!(written(&response), [Some(1), Some(0), Some(0)]);
         assert!(response.text().contains("bad_request_errors: count=2"), "{}", response.text());
         assert_eq!(values_by(&mut client, "fine", "__name__", ms), pairs(&[("fine", "1")]));
+
         let unknown = [("Content-Type", "application/x-protobuf;proto=other.Request")];
         let response = client.send("POST", "/api/v1/write", &unknown, &writer.body()).expect(415);
         assert!(response.text().contains("io.prometheus.write.v2.Request"));
@@ -279,14 +301,17 @@ fn vmagent_s_zstd() {
         ("Content-Encoding", "zstd"),
         ("X-VictoriaMetrics-Remote-Write-Version", "1"),
     ];
+
     let mut writer = WriteRequestWriter::default();
     for number in 0..3000 {
         let pod = format!("pod-{number}");
         writer.push(&[("__name__", "up"), ("pod", &pod)], &[(ms, 1.0)]);
     }
+
     for _ in 0..3 {
         client.send("POST", "/api/v1/write", &headers, &zstd(writer.message())).expect(200);
     }
+
     assert_eq!(values_by(&mut client, "sum(up)", "", ms), pairs(&[("", "3000")]));
     // It sends snappy from then on if it is rejected.
     let response = client.send("POST", "/api/v1/write", &headers, b"x").expect(400);
@@ -304,6 +329,7 @@ fn otlp() {
             "dataPoints": [{"asInt": value.to_string(), "timeUnixNano": format!("{ms}000000"),
                 "attributes": [{"key": "http.route", "value": {"stringValue": "/a"}}]}]}})
     };
+
     let export = |metrics: &[Value]| {
         json!({"resourceMetrics": [{
             "resource": {"attributes": [
@@ -314,6 +340,7 @@ fn otlp() {
     };
     let response = client.post_json(OTLP, &export(&[metric("cpu.time", 2, 7)])).expect(200);
     assert_eq!(response.json(), json!({}));
+
     let found = values_by(
         &mut client,
         "cpu_time_seconds_total{job=\"cart\",http_route=\"/a\"}",
@@ -322,25 +349,30 @@ fn otlp() {
     );
     assert_eq!(found, pairs(&[("h1", "7")]));
     assert_eq!(values_by(&mut client, "target_info", "job", ms), pairs(&[("cart", "1")]));
+
     // A part that cannot be stored is a partial success; a whole request is an error.
     let both = export(&[metric("cpu.time", 2, 8), metric("delta", 1, 8)]);
     let partial = &client.post_json(OTLP, &both).expect(200).json()["partialSuccess"];
     assert_eq!(partial["rejectedDataPoints"], "1");
     assert!(partial["errorMessage"].as_str().unwrap().contains("\"delta\": delta temporality"));
+
     let response = client.post_json(OTLP, &export(&[metric("delta", 1, 8)])).expect(400).json();
     assert_eq!(response["code"], 3);
+
     // Protobuf, as the collector sends it: a gauge `g` of 1.5.
     let field = |number: u8, bytes: &[u8]| [&[number << 3 | 2, bytes.len() as u8], bytes].concat();
     let mut point = vec![3 << 3 | 1];
     point.extend((ms * 1_000_000).to_le_bytes());
     point.push(4 << 3 | 1);
     point.extend(1.5_f64.to_le_bytes());
+
     let metric = [field(1, b"g"), field(5, &field(1, &point))].concat();
     let body = field(1, &field(2, &field(2, &metric)));
     let headers = [("Content-Type", "application/x-protobuf"), ("Content-Encoding", "gzip")];
     let response = client.send("POST", OTLP, &headers, &gzip(&body)).expect(200);
     assert_eq!((response.header("content-type"), response.body.len()), (Some(headers[0].1), 0));
     assert_eq!(values_by(&mut client, "g", "__name__", ms), pairs(&[("g", "1.5")]));
+
     client.send("POST", OTLP, &headers[..1], b"\x0a\xff").expect(400);
     client.send("POST", OTLP, &[], &body).expect(415);
 }
@@ -351,13 +383,16 @@ fn metric_metadata_survives_a_restart() {
     let page = b"# HELP fuel_litres How much is left.\n# TYPE fuel_litres gauge\nfuel_litres 1\n";
     let text = "/api/v1/import/prometheus";
     node.client().send("POST", text, &[], page).expect(204);
+
     let mut body = WriteRequestWriter::default();
     body.push(&[("__name__", "trips_total")], &[(now_ms(), 1.0)]);
     let headers = [("Prometheus-Metric-Type", "counter")];
     let write = "/api/v1/prom/remote/write";
     node.client().send("POST", write, &headers, &body.body()).expect(200);
+
     let headers = [("Prometheus-Metric-Type", "meter")];
     node.client().send("POST", write, &headers, &body.body()).expect(400);
+
     for _ in 0..2 {
         let mut client = node.client();
         let mut metadata = |params| {
@@ -370,6 +405,7 @@ fn metric_metadata_survives_a_restart() {
         assert_eq!(metadata("")["trips_total"][0]["type"], "counter");
         assert_eq!(metadata("?metric=other"), json!({}));
         assert!(client.get("/api/v1/metadata?limit=a").expect(400).text().contains("a number"));
+
         node.terminate();
         node.restart(&["--cores", "0"]);
     }
@@ -382,10 +418,12 @@ fn a_text_exposition_is_imported() {
     let path = "/api/v1/import/prometheus";
     let page = node.metrics_text();
     client.send("POST", path, &[("Content-Encoding", "gzip")], &gzip(page.as_bytes())).expect(204);
+
     let lines = page.lines().filter(|line| !line.is_empty() && !line.starts_with('#')).count();
     let ms = now_ms();
     let count = values_by(&mut client, "count({__name__=~\".+\"})", "", ms);
     assert_eq!(count, pairs(&[("", &lines.to_string())]));
+
     let response = client.send("POST", path, &[], b"fine 1\nbad{ 2\n").expect(400);
     assert_contains(&response.text(), &["line 2: expected the name of a label"]);
     assert!(
@@ -404,10 +442,12 @@ fn known_series_get_the_same_responses_as_new_ones() {
         let page = |client: &mut Client, page: String| {
             client.send("POST", "/api/v1/import/prometheus", &[], page.as_bytes()).expect(204)
         };
+
         for (round, ms) in (0..40).zip(begin_ms..) {
             let same = format!("m_v{{job=\"t\"}} 1 {ms}\nm_v{{ job=\"t\" }} 1 {ms}\n");
             let response = page(&mut client, format!("# HELP m_v round {round}\n{same}"));
             assert_eq!(response.header("m3-samples-overwritten"), None);
+
             let lines = format!("m,job=i v=2,w=9 {ms}\nm,job=i\\ 2 w=9,v=3 {ms}\n");
             client.send("POST", "/write?precision=ms", &[], lines.as_bytes()).expect(204);
             for (job, value) in [("o", 4), ("p", 5)] {
@@ -419,6 +459,7 @@ fn known_series_get_the_same_responses_as_new_ones() {
                 client.post_json(OTLP, &body.to_string()).expect(200);
             }
         }
+
         let ms = begin_ms + 50;
         let sums = [("i", "80"), ("i 2", "120"), ("o", "160"), ("p", "200"), ("t", "40")];
         assert_eq!(values_by(&mut client, "sum_over_time(m_v[1m])", "job", ms), pairs(&sums));

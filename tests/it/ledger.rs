@@ -56,9 +56,11 @@ impl Key {
             };
             numbers[at] = value.parse().ok();
         }
+
         let [Some(generation), Some(writer), Some(number)] = numbers else {
             panic!("a series that was never sent: {:?}", series.labels);
         };
+
         let key = Self { generation, writer, number };
         let labels = iter_canonical(series.labels.as_bytes());
         let labels: Vec<_> = labels.map(|(name, value)| (name, value.to_owned())).collect();
@@ -129,6 +131,7 @@ impl Ledger {
             self.check_sent(key, &series.points, what);
             assert!(readable.insert(key, series.points).is_none(), "{what}: {key:?} twice");
         }
+
         for (key, times) in &self.series {
             if generations.contains(&key.generation) {
                 let points = readable.get(key).map_or(&[][..], Vec::as_slice);
@@ -298,6 +301,7 @@ impl Writer {
     fn run(&mut self, addr: SocketAddr, generation: u32) -> LastResponse {
         let mut client = Client::new(addr);
         let begun = Instant::now();
+
         loop {
             assert!(begun.elapsed() < PATIENCE, "the node outlives the load");
             let repeats = !self.unacked.is_empty() && self.random.below(2) == 0;
@@ -308,6 +312,7 @@ impl Writer {
                 self.request(generation)
             };
             let body = self.body(&request);
+
             let last = match client.try_remote_write(&body) {
                 Ok(response) if response.status == 200 || response.status == 204 => {
                     self.note_acked(&request);
@@ -319,6 +324,7 @@ impl Writer {
                 }
                 Err(_) => LastResponse::Closed,
             };
+
             self.unacked = request;
             return last;
         }
@@ -340,11 +346,13 @@ impl Writer {
         let mut clients: Vec<_> = nodes.iter().map(|addr| Client::new(*addr)).collect();
         let mut sent = WriterStats::default();
         let mut first = self.id as usize;
+
         while !stop.load(Ordering::Relaxed) {
             first += 1;
             let request = self.request(generation);
             let body = self.body(&request);
             let begun = Instant::now();
+
             for attempt in 0.. {
                 let at = (first + attempt) % clients.len();
                 let response = clients[at].try_remote_write(&body);
@@ -352,16 +360,19 @@ impl Writer {
                     sent.retried += u64::from(attempt > 0);
                     break;
                 }
+
                 let why =
                     response.map(|response| format!("{} {}", response.status, response.text()));
                 // On a slow machine a single attempt may take that long.
                 let may_retry = attempt < clients.len() || begun.elapsed() < patience;
                 assert!(may_retry, "rejected for {patience:?}: {why:?}");
             }
+
             self.note_acked(&request);
             sent.acked += 1;
             sent.longest = sent.longest.max(begun.elapsed());
         }
+
         sent
     }
 
@@ -386,6 +397,7 @@ impl Writer {
                 sent.entry(*ms).or_default();
             });
         }
+
         body.body()
     }
 
@@ -402,9 +414,11 @@ impl Writer {
         let mut request: Vec<(Key, Vec<i64>)> = Vec::new();
         let count = 1 + self.random.below(40);
         let recent = self.series.len().saturating_sub(60) as u64;
+
         for _ in 0..count {
             let known = self.series.len() as u64;
             let is_known = known > 0 && self.random.below(12) > 0;
+
             let at = if !is_known {
                 let key = Key { generation, writer: self.id, number: known as u32 };
                 let newest = now_ms() - 600_000 + self.random.below(1000);
@@ -419,6 +433,7 @@ impl Writer {
             if request.iter().any(|(held, _)| held == key) {
                 continue;
             }
+
             let mut times = Vec::new();
             for _ in 0..1 + self.random.below(3) {
                 if self.random.below(10) == 0 {
@@ -431,9 +446,11 @@ impl Writer {
                     times.push(*newest);
                 }
             }
+
             times.sort_unstable();
             request.push((*key, times));
         }
+
         request
     }
 }

@@ -53,15 +53,18 @@ fn only_memory_and_time_bound_an_aggregation_unless_a_limit_is_set() {
     for first in (0..5).map(|part| part * 20_001) {
         node.client().remote_write(&series("many", first, 20_001, now)).expect(200);
     }
+
     for query in ["count(many)", "count(many >= 0)", "count(sum by (n) (many))"] {
         assert_eq!(node.client().value(query, now), "100005", "{query}");
     }
+
     let assert_rejected = |node: &Node, query: &str, headers: &[(&str, &str)], words: &str| {
         let path = format!("/api/v1/query?query={}", escape(query));
         assert_contains(&node.client().send("GET", &path, headers, b"").text(), &[words]);
     };
     assert_rejected(&node, "many", &[], "series_limit=100000");
     assert_rejected(&node, "count(many)", &[("M3-Limit-Max-Series", "9")], "series_limit=9,");
+
     for (config, query, words) in [
         ("query: {dialect: m3}", "count(many)", "series_limit=100000"),
         ("limits: {perQuery: {maxFetchedSeries: 100000}}", "count(many)", "series_limit=100000"),
@@ -76,6 +79,7 @@ fn only_memory_and_time_bound_an_aggregation_unless_a_limit_is_set() {
         node.restart(&["--cores", "0", "-f", "m3ring.yml"]);
         assert_rejected(&node, query, &[], words);
     }
+
     assert_eq!(node.client().value("count(many)", now), "100005");
 }
 
@@ -132,6 +136,7 @@ fn labels_over_the_limits_are_rejected_and_the_other_series_stored() {
     let now = now_ms();
     let one = [(now, 1.0)];
     let long = "v".repeat(17);
+
     let cases: [(&[(&str, &str)], &str); 3] = [
         (
             &[("__name__", "a"), ("b", "1"), ("c", "1"), ("d", "1")],
@@ -146,6 +151,7 @@ fn labels_over_the_limits_are_rejected_and_the_other_series_stored() {
             "label literal is too long: nameLength=1, valueLength=17, maxLength=16",
         ),
     ];
+
     for (labels, text) in cases {
         let good: &[(&str, &str)] = &[("__name__", "good"), ("n", text.get(..15).unwrap())];
         let rejected =
@@ -153,6 +159,7 @@ fn labels_over_the_limits_are_rejected_and_the_other_series_stored() {
         assert!(rejected.text().contains(text), "{}", rejected.text());
         assert!(rejected.text().contains("count=1"), "{}", rejected.text());
     }
+
     assert_eq!(client.value("count({__name__=~\".+\"})", now), "2", "two texts begin alike");
 }
 
@@ -168,6 +175,7 @@ fn at_the_memory_limit_writes_and_queries_are_rejected_for_now() {
     });
     assert_eq!(rejected.header("retry-after"), Some("5"));
     assert!(rejected.text().contains("memory limit reached"), "{}", rejected.text());
+
     let query = client.query("vector(1)", 0.0).expect(429);
     assert!(query.text().contains("memory.limit is 0 MiB"), "{}", query.text());
     client.get("/health").expect(200);
@@ -192,10 +200,12 @@ fn a_flood_of_series_ends_at_the_memory_limit_and_the_node_survives() {
         }
         response.expect(200);
     }
+
     let stored = rejected.expect("the limit is reached") * 2000;
     // A flush may free a little, and then no more: trying again does not help for ever.
     let mut in_a_row = 0;
     let mut more = 0;
+
     while in_a_row < 50 {
         let response = client.remote_write(&series("more", more * 2000, 2000, now));
         if response.status == 200 {
@@ -204,10 +214,12 @@ fn a_flood_of_series_ends_at_the_memory_limit_and_the_node_survives() {
             assert!(more * 2000 < stored, "more series are taken than there was room for");
             continue;
         }
+
         response.expect(503);
         in_a_row += 1;
         std::thread::sleep(Duration::from_millis(if in_a_row < 40 { 10 } else { 500 }));
     }
+
     let peak = node.peak_mib();
     assert!(peak < 160 + SLACK_MIB, "{peak} MiB were resident");
     client.get("/health").expect(200);
@@ -222,6 +234,7 @@ fn a_query_that_needs_more_memory_than_there_is_fails_and_gives_it_back() {
     for first in (0..10_000).step_by(2000) {
         client.remote_write(&series("wide", first, 2000, now - 4_000_000)).expect(200);
     }
+
     // 10,000 series at 4,000 steps: 40 M samples.
     let end = now / 1000;
     let path = format!(
@@ -234,6 +247,7 @@ fn a_query_that_needs_more_memory_than_there_is_fails_and_gives_it_back() {
         assert!(response.text().contains("memory limit reached"), "{}", response.text());
         assert!(response.header("retry-after").is_some());
     }
+
     let peak = node.peak_mib();
     wait_until("the memory to be free again", || {
         client.remote_write(&series("wide", 0, 10, now)).status == 200
@@ -307,6 +321,7 @@ fn limits_of_all_queries_outlive_a_restart() {
         assert!(rejected.contains("name=disk-series-read, limit=5"), "{rejected}");
         node.restart(&["--cores", "0"]);
     }
+
     set_query_limits(&node, &json!({}));
     node.client().query("read", now as f64 / 1e3).expect(200);
 }
@@ -315,6 +330,7 @@ fn limits_of_all_queries_outlive_a_restart() {
 fn results_that_take_too_much_memory_are_rejected() {
     let range = "/api/v1/query_range?query=read&start=1700000000&end=1700003000&step=1&lookback=1h";
     let small = "/api/v1/query?query=count(read)&time=1700000000";
+
     for (config, status, text) in [
         (
             "coordinator: { limits: { perQuery: { maxMemoryBytes: 1000000 } } }\n",
@@ -331,6 +347,7 @@ fn results_that_take_too_much_memory_are_rejected() {
             assert_eq!(rejected.header("retry-after").is_some(), status == 429);
             node.client().get(small).expect(200);
         }
+
         let held = || node.metric("m3ring_queries_memory_bytes");
         wait_until("the memory is released", || held() == 0.0);
     }

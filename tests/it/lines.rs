@@ -175,6 +175,7 @@ fn statsd_metrics_of_one_name_and_several_kinds_are_all_kept() {
     let node = start_with(STATSD, &["--cores", "0,1"]);
     let lines = "request:1|c\nrequest:1|c\nrequest:35|ms\nrequest:7|g\nrequest:ann|s\n";
     send(listener_addr(&node, "statsd"), lines.as_bytes());
+
     let mut client = node.client();
     for (labels, value) in [
         ("agg=\"\",metric_type=\"\"", 2.0),
@@ -184,6 +185,7 @@ fn statsd_metrics_of_one_name_and_several_kinds_are_all_kept() {
     ] {
         wait_for(&mut client, &format!("request{{{labels}}}"), value);
     }
+
     assert_eq!(node.metric("m3ring_lines_lost_total"), 0.0);
 }
 
@@ -196,12 +198,14 @@ fn statsd_values_with_times_are_stored_at_their_times() {
         lines +=
             &format!("views:1|c|#env:dev|T{}\nload:{second}|g|T{}\n", then + second, then + second);
     }
+
     send(listener_addr(&node, "statsd"), lines.as_bytes());
     let mut client = node.client();
     let mut at =
         |query: &str, second: i64| client.value(query, second * 1000).as_str().map(str::to_owned);
     until("the last one is stored", PATIENCE, || at("views", then + 1000).filter(|v| v == "1015"));
     until("so is the gauge", PATIENCE, || at("load", then + 1000).filter(|v| v == "1000"));
+
     for (query, second, want) in [
         ("views{env=\"dev\"}", then, Some("15")),
         ("views", then + 10, Some("25")),
@@ -224,6 +228,7 @@ fn tags_of_carbon_are_labels() {
     let line = format!("disk.used;host=web01.example.org;dc=a\t42\t{now}\n  plain 1 {now}\n");
     send(listener_addr(&node, "carbon"), line.as_bytes());
     send(listener_addr(&node, "pickle"), &pickled("disk.free;dc=a", now, 7.0));
+
     let mut client = node.client();
     let used = "{__g0__=\"disk\",__g1__=\"used\",host=\"web01.example.org\",dc=\"a\"}";
     for (query, value) in

@@ -32,10 +32,12 @@ fn a_copy_of_a_running_node_is_complete_or_reports_what_it_lacks() {
     let api = node.api;
     let mut reported = 0;
     let mut complete = 0;
+
     std::thread::scope(|scope| {
         scope.spawn(|| counter.run(api));
         // The writer ends with the node, also if something is wrong here.
         let _end = SignalOnDrop(node.pid(), "KILL");
+
         for round in 0..4 {
             let dirs = match round % 2 {
                 0 => ["blocks", "commitlog", "kv", "late-windows"],
@@ -44,6 +46,7 @@ fn a_copy_of_a_running_node_is_complete_or_reports_what_it_lacks() {
             let before = counter.acked.load(Ordering::SeqCst);
             let copy = Arc::new(TempDir::new("copied"));
             std::fs::create_dir(copy.path().join("data")).unwrap();
+
             for dir in dirs {
                 let to = copy.path().join("data");
                 // Files that disappear meanwhile are errors, which are ignored. With the commit log
@@ -51,14 +54,17 @@ fn a_copy_of_a_running_node_is_complete_or_reports_what_it_lacks() {
                 if round % 2 == 1 {
                     signal(node.pid(), "STOP");
                 }
+
                 let mut cp = Command::new("cp");
                 cp.arg("-a").arg(data.join(dir)).arg(to).output().unwrap();
                 signal(node.pid(), "CONT");
+
                 // Samples move between the two copies that matter. The file of the first flush may
                 // have been copied already.
                 let later = flushes() + if dir == dirs[0] { 2.0 } else { 0.0 };
                 wait_until("a flush", || flushes() >= later);
             }
+
             let data_dir = copy.path().join("data");
             let mut verify = Command::new(program());
             let verified = verify.args(["inspect", "verify", "--data-dir"]).arg(&data_dir).output();
@@ -70,10 +76,12 @@ fn a_copy_of_a_running_node_is_complete_or_reports_what_it_lacks() {
             assert!(is_complete || is_reported, "{what}");
             assert_eq!(verified.status.success(), !is_reported, "{verified:?}, {what}");
             assert!(round % 2 == 0 || is_complete && !is_reported, "the log came first: {what}");
+
             reported += u32::from(is_reported);
             complete += u32::from(is_complete);
         }
     });
+
     println!("{complete} copies were complete, {reported} reported what they lack");
     assert!(reported > 0, "no copy lacked anything");
 }
@@ -88,6 +96,7 @@ fn queries_warn_of_a_missing_file_across_restarts() {
         client.send("POST", "/api/v1/import/prometheus", &[], body.as_bytes()).expect(204);
         flushes(&node) >= 2.0
     });
+
     let blocks = node.dir().path().join("data/blocks/00000000");
     let files = || {
         let files =
@@ -95,14 +104,17 @@ fn queries_warn_of_a_missing_file_across_restarts() {
         files.filter(|path| path.extension().is_some_and(|end| end == "block")).collect::<Vec<_>>()
     };
     assert!(node.terminate().0.success());
+
     let gone = files().remove(0);
     std::fs::remove_file(&gone).unwrap();
+
     for start in 0..2 {
         let mut again = Node::start_in(node.dir(), &[]);
         let name = gone.file_name().unwrap().to_str().unwrap();
         assert_eq!(again.stderr().contains(name), start == 0, "{}", again.stderr());
         let response = again.client().get("/api/v1/query?query=count(room)").expect(200).text();
         assert!(response.contains("warnings"), "{response}");
+
         let page = again.client().get("/federate?match%5B%5D=room").expect(200);
         assert_eq!(page.header("m3-results-limited"), Some("block_files_missing"));
         let missing = again.metric("m3ring_missing_files_total");

@@ -96,6 +96,7 @@ fn all_in_order() {
 pub fn fill(text: &str, start_of_minute: i64) -> String {
     let mut out = String::new();
     let mut rest = text;
+
     while let Some(at) = rest.find("{T") {
         out.push_str(&rest[..at]);
         let inside = &rest[at + 2..];
@@ -105,6 +106,7 @@ pub fn fill(text: &str, start_of_minute: i64) -> String {
             None => (&inside[..end], ""),
         };
         let offset: i64 = if offset.is_empty() { 0 } else { offset.parse().unwrap() };
+
         let zeros = match unit {
             "" => "",
             "ms" => "000",
@@ -114,6 +116,7 @@ pub fn fill(text: &str, start_of_minute: i64) -> String {
         out.push_str(&format!("{}{zeros}", start_of_minute + offset));
         rest = &inside[end + 1..];
     }
+
     out.push_str(rest);
     out
 }
@@ -144,10 +147,12 @@ impl Replay {
     fn file(mut self, name: &str) -> Self {
         let path = format!("{}/tests/data/m3-answers/{name}.jsonl", env!("CARGO_MANIFEST_DIR"));
         let text = std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{path}: {error}"));
+
         for line in text.lines() {
             let line: Value = serde_json::from_str(line).unwrap();
             let name = line["name"].as_str().unwrap().to_owned();
             self.played += 1;
+
             let response = self.send(&line);
             if let Err(why) = self.check(&line, &response) {
                 self.failures.push(format!("{name}: {why}"));
@@ -157,6 +162,7 @@ impl Replay {
                 self.client.send("DELETE", &path, &[], b"").expect(200);
             }
         }
+
         self
     }
 
@@ -176,10 +182,12 @@ impl Replay {
             headers
                 .extend(map.iter().map(|(name, value)| (name.as_str(), value.as_str().unwrap())));
         }
+
         let is_typed = headers.iter().any(|(name, _)| name.eq_ignore_ascii_case("content-type"));
         if line["body"].is_string() && !is_typed {
             headers.push(("Content-Type", "application/x-www-form-urlencoded"));
         }
+
         let is_metrics = line["port"] == "metrics";
         let client = if is_metrics { &mut self.metrics } else { &mut self.client };
         let deadline =
@@ -206,6 +214,7 @@ impl Replay {
         let status = if is_taken { Some(200) } else { expected["status"].as_u64() };
         let status = u16::try_from(status.unwrap()).unwrap();
         let compare = line["compare"].as_str().unwrap_or("exact");
+
         if compare == "none" {
             let promise = ON_PURPOSE.iter().find(|(line, ..)| *line == name);
             let (_, status, part) = promise.ok_or("no promise in ON_PURPOSE")?;
@@ -216,14 +225,17 @@ impl Replay {
             if name.starts_with("restrict by tags") && response.text().contains("\"instance\"") {
                 return Err(format!("instance is not stripped: {}", response.text()));
             }
+
             return Ok(());
         }
+
         same_status(status, response)?;
         let mut json = expected["json"].clone();
         let otherwise: Vec<_> = OTHERWISE.iter().filter(|(line, ..)| *line == name).collect();
         for (_, place, value) in &otherwise {
             *json.pointer_mut(place).unwrap() = serde_json::from_str(value).unwrap();
         }
+
         for name in SAME_HEADERS {
             // Another body has other counts.
             let is_meant = otherwise.is_empty() || !name.ends_with("-limited");
@@ -236,14 +248,17 @@ impl Replay {
                 return Err(format!("{name}: {ours:?}, not {value:?}: {body}"));
             }
         }
+
         if compare == "status" {
             return Ok(());
         }
+
         let content_type = expected["headers"]["content-type"].as_str();
         if response.header("content-type") != content_type {
             let ours = response.header("content-type");
             return Err(format!("content type {ours:?}, not {content_type:?}"));
         }
+
         if let Some(text) = expected["text"].as_str() {
             let text = self.fill(text);
             return if response.text() == text {
@@ -252,6 +267,7 @@ impl Replay {
                 Err(format!("{:?}, not {text:?}", response.text()))
             };
         }
+
         let body: Value = serde_json::from_slice(&response.body)
             .map_err(|error| format!("no JSON ({error}): {}", response.text()))?;
         let more_fields = compare == "error";
@@ -269,6 +285,7 @@ impl Replay {
                     };
                     self.same(value, other, &place.inside(name))?;
                 }
+
                 let added = actual.keys().find(|name| !expected.contains_key(*name));
                 match added {
                     Some(name) if !(place.more_fields && place.path.is_empty()) => {
@@ -325,6 +342,7 @@ impl Replay {
             };
             left.remove(at);
         }
+
         Ok(())
     }
 }

@@ -55,6 +55,7 @@ impl Fixture {
                 ));
             }
         }
+
         assert!(failures.is_empty(), "{} differ:\n{}", failures.len(), failures.join("\n"));
     }
 
@@ -81,6 +82,7 @@ const CREATE: &str = r#"{"type":"local","namespaceName":"default","retentionTime
 fn a_database_is_created_or_rejected() {
     let post = "POST /api/v1/database/create";
     let mut fixture = Fixture::fresh();
+
     fixture.check(&[
         ("GET /ready?reads=foo", NONE, "", 400, r#"strconv.ParseBool: parsing \"foo\""#),
         ("GET /ready?writes=0", NONE, "", 200, "{}"),
@@ -115,6 +117,7 @@ fn a_database_is_created_or_rejected() {
         ),
         (post, NONE, r#"{"namespaceName":"typeless"}"#, 200, "\"typeless\""),
     ]);
+
     let namespaces = fixture.json("/api/v1/services/m3db/namespace");
     let names: Vec<_> = namespaces["registry"]["namespaces"].as_object().unwrap().keys().collect();
     assert_eq!(names, ["default", "typeless"], "a rejected request changes nothing");
@@ -138,6 +141,7 @@ fn namespace_options_are_taken_or_rejected() {
             [{ "aggregated": true, "attributes": { "resolutionDuration": text } }] } })
     };
     let unequal = "index and retention block size must match (2h0m0s, ";
+
     for (options, status, part) in [
         (json!({ "indexOptions": { "enabled": false } }), 400, format!("{unequal}0s)")),
         (json!({ "indexOptions": {} }), 400, format!("{unequal}0s)")),
@@ -168,10 +172,12 @@ fn namespace_options_are_taken_or_rejected() {
         let body = namespace("n", &options);
         fixture.check(&[("POST /api/v1/services/m3db/namespace", NONE, &body, status, &part)]);
     }
+
     let post = "POST /api/v1/services/m3db/namespace";
     let put = "PUT /api/v1/services/m3db/namespace";
     let delete = "DELETE /api/v1/services/m3db/schema";
     let rejected = "unable to validate update request: ";
+
     fixture.check(&[
         (post, NONE, "null", 400, "namespace options must be set"),
         (put, NONE, "null", 400, "must specify namespace name"),
@@ -218,6 +224,7 @@ fn writes_are_taken_or_rejected() {
     let remote = "POST /api/v1/prom/remote/write";
     let sample = r#"{"tags":{"__name__":"a"},"timestamp":"{T-30}","value":1}"#;
     let map = |json: &'static str| [("M3-Map-Tags-JSON", json)];
+
     fixture.check(&[
         (json, NONE, r#"{"Tags":{"__name__":"a"},"TIMESTAMP":"{T-60}","Value":1}"#, 200, ""),
         (json, NONE, "{}", 400, "invalid timestamp for "),
@@ -268,6 +275,7 @@ fn writes_are_taken_or_rejected() {
             "must specify one operation per tag mapper (got 2)",
         ),
     ]);
+
     let all = fixture.json("/api/v1/query?query=a[2m]&time={T}");
     assert_eq!(all["data"]["result"][0]["values"].as_array().unwrap().len(), 2);
 }
@@ -276,12 +284,14 @@ fn writes_are_taken_or_rejected() {
 fn options_of_queries_are_taken_or_rejected() {
     let mut fixture = Fixture::with_default();
     fixture.write_counter();
+
     let query = "GET /api/v1/query?query=requests&time={T}";
     let labels = "GET /api/v1/labels?start={T-600}&end={T}";
     let restrict = |json: &'static str| [("M3-Restrict-By-Tags-JSON", json)];
     let one = [("M3-Limit-Max-Series", "1")];
     let policy =
         |text: &'static str| [("M3-Metrics-Type", "aggregated"), ("M3-Storage-Policy", text)];
+
     fixture.check(&[
         (query, &restrict("null"), "", 200, "\"instance\":\"a\""),
         (
@@ -391,11 +401,13 @@ fn options_of_queries_are_taken_or_rejected() {
         ("GET /api/v1/series?match[]=%7Binstance!=%22a%22%7D", NONE, "", 200, "\"instance\":\"b\""),
         ("GET /api/v1/labels?match[]=%7B%7D", NONE, "", 200, "\"instance\""),
     ]);
+
     // A range that is too long but may be cut keeps its latest part.
     let cut = [("M3-Limit-Max-Range", "1m"), ("M3-Limit-Require-Exhaustive", "false")];
     let range = "GET /api/v1/query_range?query=requests&start={T-120}&end={T}&step=30";
     let response = fixture.send(range, &cut, "").expect(200);
     assert_eq!(response.header("m3-results-limited"), Some("max_fetch_range_limit_applied"));
+
     let values = response.json()["data"]["result"][0]["values"].clone();
     let values: Vec<_> = values.as_array().unwrap().iter().map(|v| v[1].clone()).collect();
     assert_eq!(values, ["70", "100", "100"]);
@@ -407,6 +419,7 @@ fn options_of_queries_are_taken_or_rejected() {
 fn the_end_of_an_offset_is_open() {
     let mut fixture = Fixture::with_default();
     fixture.write_counter();
+
     let mut value = |query: &str, time: &str| {
         let path = format!("/api/v1/query?query={query}&time={time}");
         let response = fixture.json(&path);
@@ -415,6 +428,7 @@ fn the_end_of_an_offset_is_open() {
         let sample = last.unwrap_or_else(|| result["value"].clone());
         sample[1].as_str().unwrap_or("none").to_owned()
     };
+
     assert_eq!(value("requests", "{T}"), "100");
     assert_eq!(value("requests", "{T-30}"), "100", "at the sample's own time");
     assert_eq!(value("requests+offset+30s", "{T}"), "70");
@@ -427,10 +441,12 @@ fn the_end_of_an_offset_is_open() {
     assert_eq!(value("max_over_time(requests[2m:30s]+offset+30s)", "{T}"), "70");
     assert_eq!(value("max_over_time(requests[2m:25s]+offset+31s)", "{T}"), "70");
     assert_eq!(value("timestamp(requests+offset+30s)+-+{T-60}", "{T}"), "0");
+
     let range = "/api/v1/query_range?query=requests+offset+10s&start={T-80}&end={T-20}&step=30";
     let values = fixture.json(range)["data"]["result"][0]["values"].clone();
     let values: Vec<_> = values.as_array().unwrap().iter().map(|v| v[1].clone()).collect();
     assert_eq!(values, ["40", "70", "70"], "only the last step is at the end");
+
     let longer = "/api/v1/query_range?query=requests+offset+10s&start={T-80}&end={T-10}&step=30";
     let values = fixture.json(longer)["data"]["result"][0]["values"].clone();
     let values: Vec<_> = values.as_array().unwrap().iter().map(|v| v[1].clone()).collect();
@@ -451,6 +467,7 @@ fn queries_have_no_annotations() {
         assert_eq!(keys, ["status", "data"], "{query}");
         assert!(!response["data"]["result"].as_array().unwrap().is_empty(), "{query}");
     }
+
     // Namespaces with the dialect of Prometheus 3 have them.
     let mut fresh = Fixture::fresh();
     fresh.write_counter();
@@ -463,6 +480,7 @@ fn queries_have_no_annotations() {
 fn remote_reads_succeed_whatever_the_content_type() {
     let mut fixture = Fixture::with_default();
     fixture.write_counter();
+
     let end_ms = fixture.start_of_minute * 1000;
     let matchers = vec![Matcher::new(MatchOp::Equal, "__name__", "requests")];
     let query = m3_formats::remote_read::Query { start_ms: end_ms - 600_000, end_ms, matchers };
@@ -474,19 +492,23 @@ fn remote_reads_succeed_whatever_the_content_type() {
         let results = decode_response(&response.body, 1 << 20).unwrap();
         assert_eq!(results[0].len(), 2, "{kind}: two series");
     }
+
     let limit = ("M3-Limit-Max-Series", "1");
     let path = "/api/v1/prom/remote/read";
     let rejected = fixture.client.send("POST", path, &[limit], &body).expect(400).text();
     assert!(rejected.contains("2 series") && rejected.contains("the limit is 1"), "{rejected}");
+
     let headers = [limit, ("M3-Limit-Require-Exhaustive", "false")];
     let cut = fixture.client.send("POST", path, &headers, &body).expect(200);
     assert_eq!(decode_response(&cut.body, 1 << 20).unwrap()[0].len(), 1);
     assert_eq!(cut.header("m3-results-limited"), Some("max_fetch_series_limit_applied"));
+
     let get = "GET /api/v1/prom/remote/read?query=requests&start={T-600}&end={T}";
     let response = fixture.send(get, NONE, "").expect(200);
     assert_eq!(response.header("content-type"), Some("application/x-protobuf"));
     assert_eq!(response.header("content-encoding"), Some("snappy"));
     assert_eq!(decode_response(&response.body, 1 << 20).unwrap()[0].len(), 2);
+
     let response = fixture.send(&format!("{get}&format=json"), NONE, "").expect(200);
     assert_eq!(response.json()["queries"][0]["series"].as_array().unwrap().len(), 2);
     assert!(fixture.node.ended().is_none());

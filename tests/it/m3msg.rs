@@ -69,6 +69,7 @@ impl Producer {
                 assert!(shard == SHARD && acknowledged.insert(id), "{shard}, {id}");
             }
         }
+
         sending.join().unwrap();
         acknowledged
     }
@@ -107,6 +108,7 @@ fn frames_that_an_m3aggregator_sent_are_decoded() {
     assert_eq!(one.policy.to_string(), "10s:2d");
     let ids: Vec<_> = one.ids.iter().chain(&invalid_ids).map(|id| (id.shard, id.id)).collect();
     assert_eq!(ids, [(52, 2), (63, 1), (46, 1), (57, 1)]);
+
     let wanted = [
         (r#"{__name__="timer",agg="p99"}"#, 10.0_f64),
         (r#"{__g0__="a",__g1__="b"}"#, 42.0),
@@ -133,6 +135,7 @@ fn ids_become_the_labels_that_m3_stores() {
         timer.metric_id.extend(suffix.as_bytes());
         messages.push(timer);
     }
+
     assert_eq!(Producer::connect(&node).send(&messages).len(), 4);
     for (query, labels, value) in [
         ("{__g0__=\"a\"}", json!({ "__g0__": "a", "__g1__": "b" }), "1"),

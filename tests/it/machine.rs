@@ -36,6 +36,7 @@ fn idle_connections_leave_descriptors_to_storage_and_make_room_for_others() {
             assert_eq!(node.client().value("count({__name__=~\"small_.+\"})", now_ms()), "40");
             idle.extend((0..50).map(|_| connect(node.api)));
         }
+
         let metrics = parse_exposition(&node.metrics_text());
         assert!(metrics["process_open_fds"] < 145.0, "{}", metrics["process_open_fds"]);
         assert!(node.ended().is_none(), "{}", node.stderr());
@@ -47,13 +48,16 @@ fn idle_connections_leave_descriptors_to_storage_and_make_room_for_others() {
 fn a_query_reads_more_block_files_than_may_be_open() {
     const DAYS: i64 = 300;
     let dir = Arc::new(TempDir::new("files"));
+
     for (args, round) in [(["--cores", "0"], 0), (["--cores", "0,1"], 1)] {
         let args = [&args[..], &["--commitlog.flushBytes", "64KiB"]].concat();
         let mut node = with_files(&dir, 150, &args);
         let now = now_ms();
+
         if round == 0 {
             let day = |day: i64| (now - (DAYS - day) * DAY_MS, day as f64);
             let samples: Vec<_> = (0..DAYS).map(day).collect();
+
             // Long labels fill the commit log, so that the samples go to block files.
             let long = "x".repeat(4000);
             for number in 0..20 {
@@ -62,6 +66,7 @@ fn a_query_reads_more_block_files_than_may_be_open() {
                 let body = write_body(&[(&labels, &samples)]);
                 assert_eq!(node.client().remote_write(&body).status, 200);
             }
+
             wait_until("all days are in block files", || {
                 let metrics = node.metrics_text();
                 let files = metrics.lines().filter(|line| line.starts_with("m3ring_block_files{"));
@@ -72,11 +77,13 @@ fn a_query_reads_more_block_files_than_may_be_open() {
             node.terminate();
             node = with_files(&dir, 150, &args);
         }
+
         for _ in 0..2 {
             let query = format!("sum(count_over_time(old[{}d]))", DAYS + 1);
             assert_eq!(node.client().value(&query, now), (DAYS * 20).to_string());
             assert_eq!(small_write(&mut node.client()), 200);
         }
+
         assert!(!node.stderr().contains("ERROR"), "{}", node.stderr());
         assert!(node.terminate().0.success(), "{}", node.stderr());
     }
@@ -100,6 +107,7 @@ fn a_port_is_taken_from_the_first_moment_of_a_start() {
     let dir = with_long_log();
     let free = free_addr().to_string();
     let mut tries = 0;
+
     let (mut first, stderr) = loop {
         let (mut child, stderr) = spawn(&[], &dir, &["--http.listen", &free]);
         wait_until("the node has its ports", || stderr.text().contains("API"));
@@ -107,14 +115,17 @@ fn a_port_is_taken_from_the_first_moment_of_a_start() {
         if TcpStream::connect(&free).is_err() {
             break (child, stderr);
         }
+
         child.kill().unwrap();
         child.wait().unwrap();
         tries += 1;
         assert!(tries < 100, "it always serves at once");
     };
+
     let second = Arc::new(TempDir::new("second"));
     let rejected = Node::try_start_in(&second, &["--cores", "0", "--http.listen", &free]);
     signal(first.id(), "CONT");
+
     let rejected = rejected.expect_err("two nodes on one port").stderr;
     assert!(rejected.contains("already in use"), "{rejected}");
     wait_until("the first one serves", || stderr.text().contains("serving"));
@@ -131,6 +142,7 @@ fn the_first_process_of_a_container_can_be_stopped_while_it_starts() {
     if !probe.status.success() {
         return outside::unable("no permission to create a PID namespace");
     }
+
     for name in ["TERM", "INT"] {
         let dir = TempDir::new("first");
         // It waits five seconds for this port, and would fail then.
@@ -138,6 +150,7 @@ fn the_first_process_of_a_container_can_be_stopped_while_it_starts() {
         let addr = taken.local_addr().unwrap().to_string();
         let (mut unshare, stderr) = spawn(&namespace, &dir, &["--http.listen", &addr]);
         wait_until("a start that waits", || stderr.text().contains("retrying for"));
+
         let children = format!("/proc/{0}/task/{0}/children", unshare.id());
         let children = std::fs::read_to_string(children).unwrap();
         signal(children.trim().parse().unwrap(), name);
@@ -180,6 +193,7 @@ fn a_quota_of_cpu_time_bounds_the_cores() {
     let (Some(group), 2..) = (Group::new(), m3_io::runtime::affinity().len()) else {
         return outside::unable("no writable CPU cgroup, or only one CPU");
     };
+
     let enter = format!("echo $$ > {}/cgroup.procs && exec \"$@\"", group.0);
     let dir = Arc::new(TempDir::new("quota"));
     let mut node = Node::try_start_through(&["sh", "-c", &enter, "sh"], &dir, &[]).unwrap();

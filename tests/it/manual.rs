@@ -74,6 +74,7 @@ impl Reader {
         let file =
             file.replace("0.0.0.0:7204", "127.0.0.1:0").replace("0.0.0.0:8125", "127.0.0.1:0");
         let file = file.replace("0.0.0.0:7507", "127.0.0.1:0");
+
         // The node runs in another directory than its reader.
         let here = format!("configFile: {}/", self.dir.path().display());
         let file = file.replace("configFile: ", &here);
@@ -91,11 +92,13 @@ impl Reader {
                 script.push('\n');
                 continue;
             };
+
             let before = self.shell(&std::mem::take(&mut script));
             assert!(before.status.success(), "{block}\n{before:?}");
             let file = self.dir.path().join(file);
             self.node.restart(&["--cores", "0", "-f", file.to_str().unwrap()]);
         }
+
         self.shell(&script)
     }
 
@@ -104,6 +107,7 @@ impl Reader {
         let data = self.node.dir().path().join("data");
         let api = self.node.api;
         let metrics = self.node.metrics;
+
         // A wrapper that gives the binary this node's addresses and data directory.
         let installed = format!(
             "#!/bin/sh\ncase \"$*\" in *--data-dir*) ;; *) set -- \"$@\" --data-dir {} ;; esac\n\
@@ -112,6 +116,7 @@ impl Reader {
             program(),
         );
         fs::write(dir.join("m3ring"), installed).unwrap();
+
         let mut script = script
             .replace("DNS:localhost,", "")
             .replace("localhost:7201", &api.to_string())
@@ -119,6 +124,7 @@ impl Reader {
             .replace("/var/lib/m3db", data.to_str().unwrap())
             .replace("/backup", dir.join("backup").to_str().unwrap())
             .replace("m3ring ", "sh ./m3ring ");
+
         for (name, path) in
             [("carbon", "/dev/tcp/localhost/7204"), ("statsd", "/dev/udp/localhost/8125")]
         {
@@ -128,6 +134,7 @@ impl Reader {
                 script = script.replace(path, &format!("{socket}127.0.0.1/{port}"));
             }
         }
+
         let is_contained = !script.contains("localhost") && !script.contains("systemctl");
         assert!(is_contained, "commands may reach only this test's node: {script}");
         let mut bash = Command::new("bash");
@@ -230,6 +237,7 @@ fn the_api_page_lists_every_endpoint() {
     let node = Node::start(&["--cores", "0"]);
     let document = node.client().get("/api/v1/openapi.yaml").expect(200).json();
     let page = include_str!("../../docs/api.md");
+
     // All services have the same placement endpoints, Graphite's are also below a prefix, and the
     // page says so.
     let as_listed = |path: &String| {
@@ -241,6 +249,7 @@ fn the_api_page_lists_every_endpoint() {
     let listed: BTreeSet<String> = words(page).map(str::to_owned).collect();
     let missing: Vec<_> = offered.difference(&listed).collect();
     assert!(missing.is_empty(), "docs/api.md lacks {missing:#?}");
+
     let others = ["/prometheus", "/m3query", GRAPHITE, "/status", "/resign"];
     let gone = listed.iter().filter(|word| word.starts_with('/') && !offered.contains(*word));
     let gone: Vec<_> = gone.filter(|word| !others.contains(&word.as_str())).collect();
@@ -252,8 +261,10 @@ fn metrics_and_settings_have_the_names_that_the_manual_uses() {
     let node = Node::start(&["--cores", "0"]);
     let Some(of_replica) = crate::cluster::metrics_text() else { return };
     let metrics = node.metrics_text() + &of_replica;
+
     // The default directory, and a label for Thanos.
     let others = ["m3ring_data", "m3ring_node"];
+
     let shaped = [
         "coordinator.downsample.rules",
         "coordinator.carbon.ingester.rules",
@@ -265,6 +276,7 @@ fn metrics_and_settings_have_the_names_that_the_manual_uses() {
     let settings = || m3_config::SETTINGS.iter().flat_map(|setting| setting.names).chain(&shaped);
     let sections: BTreeSet<_> = settings().filter_map(|name| name.split('.').next()).collect();
     let mut wrong = Vec::new();
+
     for (path, text) in pages() {
         let names = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
         let names = names.filter(|name| name.starts_with("m3ring_") && !others.contains(name));
@@ -276,6 +288,7 @@ fn metrics_and_settings_have_the_names_that_the_manual_uses() {
             unknown.chain(keys.filter(|key| !settings().any(|name| name.starts_with(key))));
         wrong.extend(unknown.map(|name| format!("{}: {name}", path.display())));
     }
+
     assert!(wrong.is_empty(), "{wrong:#?}");
 }
 
@@ -298,6 +311,7 @@ fn the_troubleshooting_page_quotes_real_messages() {
             code.extend(lines.map(|line| line.trim_end_matches('\\')));
         }
     }
+
     let rows = include_str!("../../docs/troubleshooting.md").lines();
     let messages = rows.filter_map(|row| row.strip_prefix('|')?.split('|').next());
     let (found, missing): (Vec<_>, Vec<_>) =
@@ -354,6 +368,7 @@ fn the_namespace_of_m3s_quick_setup_rejects_old_samples_and_names_the_fix() {
     let mut client = node.client();
     create(&mut client, include_str!("../../docs/migration.md"), "database/create");
     assert_eq!(write(&mut client, "late", 9 * MINUTE_MS), (200, String::new()));
+
     for age in [11 * MINUTE_MS, 180 * MINUTE_MS] {
         let (status, text) = write(&mut client, "late", age);
         assert_eq!(status, 400);
@@ -361,6 +376,7 @@ fn the_namespace_of_m3s_quick_setup_rejects_old_samples_and_names_the_fix() {
             assert!(text.contains(part), "{part} in {text}");
         }
     }
+
     assert_eq!(count(&mut client), "1");
 }
 
@@ -424,6 +440,7 @@ fn a_dry_run_accepts_rules_copied_from_the_configuration() {
     let debug = [("__name__", "debug_x")];
     let body = write_body(&[(&one, &sample), (&two, &sample), (&debug, &sample)]);
     client.remote_write(&body).expect(200);
+
     let whole = rules();
     let rule = whole.split_once("rollupRules:\n").unwrap().1;
     let inner = rule.replacen("- ", "  ", 1);
@@ -432,6 +449,7 @@ fn a_dry_run_accepts_rules_copied_from_the_configuration() {
         "groupBy":["service","code"],"aggregations":["Sum"]}},{"transform":{"type":"Add"}}],
         "storagePolicies":[{"resolution":"5m","retention":"17520h"}]}"#;
     let mut run = |rule: &str| client.send("POST", "/api/v1/rules/dry-run", &[], rule.as_bytes());
+
     for (text, matched) in [
         (whole, 3),
         (rule, 2),
@@ -445,6 +463,7 @@ fn a_dry_run_accepts_rules_copied_from_the_configuration() {
         let problems = report["data"]["problems"].to_string();
         assert!(problems.contains("no aggregated namespace has 5m:2y"), "{problems}");
     }
+
     for (right, wrong, words) in [
         (
             "groupBy",
@@ -462,6 +481,7 @@ fn a_dry_run_accepts_rules_copied_from_the_configuration() {
         let response = run(&whole.replace(right, wrong)).expect(400).json();
         assert!(response["error"].as_str().unwrap().starts_with(words), "{response}");
     }
+
     let joined = rule.replace('\n', "");
     assert!(run(&joined).expect(400).text().contains("--data-binary"));
 }
@@ -471,11 +491,13 @@ fn the_namespace_of_the_retention_example_accepts_old_samples() {
     let mut node = Node::start(&["--cores", "0"]);
     let mut client = node.client();
     assert_eq!(write(&mut client, "before", 300 * MINUTE_MS).0, 200, "nothing is created yet");
+
     create(&mut client, include_str!("../../docs/operations.md"), "services/m3db/namespace");
     for (count, age) in [0, 11, 180, 719 * 60].into_iter().enumerate() {
         let response = write(&mut client, "late", age * MINUTE_MS);
         assert_eq!(response, (200, String::new()), "{count}: {age} minutes");
     }
+
     let (status, text) = write(&mut client, "late", 721 * 60 * MINUTE_MS);
     assert_eq!(status, 400);
     assert!(text.contains("out of retention") && !text.contains("coldWrites"), "{text}");

@@ -46,8 +46,10 @@ fn writes_beyond_the_memory_limit_wait_and_are_not_rejected() {
     let node = start_with("memory: { limit: 96MiB }\n", &["--cores", "0,1"]);
     let end_ms = now_ms();
     let first_ms = end_ms - REQUESTS * SAMPLES * 100;
+
     // The time that each rejected request had waited.
     let rejected = Mutex::new(Vec::new());
+
     thread::scope(|scope| {
         for sender in 0..SENDERS {
             let mut client = node.client();
@@ -66,11 +68,13 @@ fn writes_beyond_the_memory_limit_wait_and_are_not_rejected() {
             });
         }
     });
+
     // A write waits at most `WAIT_MAX` for a flush, which a starved machine can exceed.
     let longest = rejected.into_inner().unwrap().into_iter().max();
     assert!(longest.is_none_or(|waited| waited >= WAIT_MAX), "rejected after {longest:?}");
     let sent = (SENDERS * SERIES) as u64 * (REQUESTS * SAMPLES) as u64;
     assert_eq!(stored(&mut node.client(), end_ms), sent);
+
     let metrics = parse_exposition(&node.metrics_text());
     assert_eq!(metrics["m3ring_memory_refused_total{what=\"write\"}"] > 0.0, longest.is_some());
     assert!(metrics["m3ring_flushes_total"] >= 2.0, "that was too little to need the disk");
@@ -92,14 +96,17 @@ fn samples_sent_again_are_accepted_and_change_nothing() {
         let first_ms = end_ms - 6 * SAMPLES * 100;
         let bodies: Vec<_> = (0..6).map(|number| body(0, number, first_ms)).collect();
         bodies.iter().for_each(|body| drop(client.remote_write(body).expect(200)));
+
         let before = logged(&node);
         let held = node.resident_mib();
         for body in bodies.iter().chain(bodies.iter().rev()) {
             client.remote_write(body).expect(200);
         }
+
         assert_eq!(logged(&node), before, "nothing new was logged");
         assert!(node.resident_mib() < held + 16, "{} after {held} MiB", node.resident_mib());
         assert_eq!(stored(&mut client, end_ms), 6 * SERIES as u64 * SAMPLES as u64);
+
         // Another value at a known time is news.
         let write = |client: &mut Client, value: f64| {
             client.write("changed", &[(end_ms - 5, value), (end_ms, 1.0)]).expect(200);

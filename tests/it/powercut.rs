@@ -52,10 +52,12 @@ impl Disk {
         for program in [&mkfs, "mount", "umount", "perl"] {
             outside::peer(program)?;
         }
+
         let disk = Self { dir: Arc::new(TempDir::new("power")), kind };
         std::fs::create_dir(disk.data()).unwrap();
         let image = disk.dir.path().join("image");
         std::fs::File::create(&image).unwrap().set_len(bytes).unwrap();
+
         let force = if kind == "btrfs" { "-f" } else { "-F" };
         run(&mkfs, &["-q", force, &image.to_string_lossy()]).unwrap();
         outside::machine(&format!("{kind} on a loop device"), disk.mount())?;
@@ -116,6 +118,7 @@ fn run_until_cut(
         (cut, ended)
     });
     cut.unwrap();
+
     // A failing disk must end the node; it must neither continue nor try again.
     let ended = ended.expect("the node exits by itself");
     assert!(!ended.success(), "{ended}");
@@ -133,6 +136,7 @@ fn a_power_cut_loses_nothing_that_was_acknowledged() {
     let mut writers: Vec<Writer> = (0..4).map(|id| Writer::new(id, &mut random)).collect();
     let all = BTreeSet::from([0]);
     let cuts = setting("M3RING_POWER_CUTS", 6);
+
     for cut in 0..cuts {
         let cores = if random.below(2) == 0 { &one } else { &two };
         let driver = if cut % 2 == 0 { "auto" } else { "epoll" };
@@ -146,6 +150,7 @@ fn a_power_cut_loses_nothing_that_was_acknowledged() {
             let is_clear = matches!(response, LastResponse::Closed | LastResponse::Rejected(500..));
             assert!(is_clear, "{what}: {response:?}");
         }
+
         ledger.add(&mut writers);
         disk.back();
         let node = Node::start_in(&disk.dir, &args);
@@ -153,6 +158,7 @@ fn a_power_cut_loses_nothing_that_was_acknowledged() {
         ledger.check_found(&mut node.client(), 5, &what);
         assert_eq!(node.metric("m3ring_commitlog_damage_total"), 0.0, "{what}");
     }
+
     println!("{cuts} power cuts: {} acknowledged samples are there", ledger.acked());
     assert!(ledger.acked() > 20 * cuts, "there was load");
     assert_buffered_writes_are_lost(&disk, &mut random);
@@ -166,6 +172,7 @@ fn assert_buffered_writes_are_lost(disk: &Disk, random: &mut Random) {
     let mut ledger = Ledger::default();
     ledger.add(&mut writers);
     disk.back();
+
     let node = Node::start_in(&disk.dir, &[]);
     let lost = ledger.lost(&mut node.client());
     println!("the control: {lost} of {} buffered samples are lost", ledger.acked());

@@ -50,6 +50,7 @@ impl Prometheus {
     ) -> Self {
         let file = dir.path().join("prometheus.yml");
         std::fs::write(&file, config).unwrap();
+
         let mut args = vec![
             format!("--config.file={}", file.display()),
             format!("--storage.tsdb.path={}", dir.path().join("tsdb").display()),
@@ -57,6 +58,7 @@ impl Prometheus {
             "--enable-feature=promql-per-step-stats".to_owned(),
         ];
         args.extend(options.iter().map(|option| (*option).to_owned()));
+
         let program = Program::run(program, &args, dir.path());
         let mut client = Client::new(addr);
         until("Prometheus is ready", PATIENCE, || {
@@ -171,6 +173,7 @@ fn settled(writer: &mut Prometheus, node: &Node) -> (i64, i64) {
     let fraction_ms = (1..1000).max_by_key(|fraction| distance(*fraction)).unwrap();
     println!("scraped at {phases:?} ms of a second, queried at {fraction_ms}");
     let eval_ms = now_ms() / 1000 * 1000 + fraction_ms;
+
     // Every target has a sample after that time, on both sides. A queue sends in order, so earlier
     // samples have arrived.
     let mut ours = node.client();
@@ -186,6 +189,7 @@ fn settled(writer: &mut Prometheus, node: &Node) -> (i64, i64) {
 fn nothing_was_lost(writer: &mut Prometheus, node: &Node) {
     let sent = writer.total("prometheus_remote_storage_samples_total");
     assert!(sent > 10_000.0, "{sent} samples were sent");
+
     for family in [
         "prometheus_remote_storage_samples_failed_total",
         "prometheus_remote_storage_samples_dropped_total",
@@ -195,11 +199,13 @@ fn nothing_was_lost(writer: &mut Prometheus, node: &Node) {
     ] {
         assert_eq!(writer.total(family), 0.0, "{family}");
     }
+
     let ours = parse_exposition(&node.metrics_text());
     for kind in ["bad_request", "retryable"] {
         let key = format!("coordinator_write_errors{{type=\"{kind}\"}}");
         assert_eq!(ours.get(&key), Some(&0.0), "{key}");
     }
+
     // Prometheus counts samples before it sends them.
     let stored = || node.metric("coordinator_write_success");
     wait_until("all that was sent is stored", || stored() >= sent);
@@ -226,6 +232,7 @@ fn equal_results(
             without_result.push(query);
         }
     }
+
     for query in QUERIES {
         for step in ["1s", "5s"] {
             let query = fill(query, eval_ms, fraction_ms);
@@ -236,6 +243,7 @@ fn equal_results(
             }
         }
     }
+
     assert!(failures.is_empty(), "{} differ:\n{}", failures.len(), failures.join("\n"));
     without_result
 }
@@ -251,6 +259,7 @@ fn through_remote_read(reader: &mut Prometheus, node: &Node, eval_ms: i64, fract
             failures.push(format!("{query}: {why}"));
         }
     }
+
     assert!(failures.is_empty(), "{} differ:\n{}", failures.len(), failures.join("\n"));
     let metrics = reader.metrics();
     let family = "prometheus_remote_storage_read_queries_total{";

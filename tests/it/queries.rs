@@ -83,6 +83,7 @@ pub fn same(one: &Value, other: &Value) -> Result<(), String> {
         let is_same = one["errorType"] == other["errorType"] && one["error"] == other["error"];
         return if is_same { Ok(()) } else { Err(format!("no success: {one} {other}")) };
     }
+
     let one = &one["data"];
     let other = &other["data"];
     if one["resultType"] != other["resultType"] {
@@ -91,11 +92,13 @@ pub fn same(one: &Value, other: &Value) -> Result<(), String> {
     if matches!(one["resultType"].as_str(), Some("scalar" | "string")) {
         return same_sample(&one["result"], &other["result"]);
     }
+
     let sorted = |data: &Value| {
         let mut series: Vec<Value> = data["result"].as_array().unwrap().clone();
         series.sort_by_key(|one| one["metric"].to_string());
         series
     };
+
     let one = sorted(one);
     let other = sorted(other);
     let names = |list: &[Value]| list.iter().map(|s| s["metric"].to_string()).collect::<Vec<_>>();
@@ -106,10 +109,12 @@ pub fn same(one: &Value, other: &Value) -> Result<(), String> {
         let added: Vec<_> = right.iter().filter(|n| !left.contains(n)).collect();
         return Err(format!("series: only the first has {only:?}, only the second {added:?}"));
     }
+
     for (one, other) in one.iter().zip(&other) {
         let at = |why| format!("{}: {why}", one["metric"]);
         same_samples(one, other).map_err(at)?;
     }
+
     Ok(())
 }
 
@@ -117,6 +122,7 @@ fn same_samples(one: &Value, other: &Value) -> Result<(), String> {
     if one["value"].is_array() {
         return same_sample(&one["value"], &other["value"]);
     }
+
     let list = |series: &Value| series["values"].as_array().cloned().unwrap_or_default();
     let one = list(one);
     let other = list(other);
@@ -131,6 +137,7 @@ fn same_sample(one: &Value, other: &Value) -> Result<(), String> {
     if one[0].as_f64() != other[0].as_f64() {
         return differ();
     }
+
     let text = |sample: &Value| sample[1].as_str().unwrap().to_owned();
     let left = text(one);
     let right = text(other);

@@ -34,9 +34,11 @@ fn recorded_by_prometheus() {
     let mut node = Node::start(&["--cores", "0,1"]);
     let sent = write(&mut node.client(), &series);
     same_bits(&sent, &mut node.client());
+
     let first = play(&node, &records, "two cores, from memory");
     node.restart(&["--cores", "0"]);
     same_bits(&sent, &mut node.client());
+
     let second = play(&node, &records, "one core, from the commit log");
     for (passed, failures) in [first, second] {
         let least = PASSES_MIN.min(records.len());
@@ -120,6 +122,7 @@ fn write(client: &mut Client, text: &str) -> Bits {
             assert!(sent.insert(labels, bits(samples)).is_none(), "a series stands there twice");
         }
     }
+
     sent
 }
 
@@ -162,6 +165,7 @@ fn play(node: &Node, records: &[Value], how: &str) -> (usize, Vec<String>) {
     let mut passed = 0;
     let mut other_words = 0;
     let mut failures = Vec::new();
+
     for (at, record) in records.iter().enumerate() {
         let kind = record["kind"].as_str().unwrap();
         let path = format!("{}/api/v1/{kind}", PREFIXES[at % PREFIXES.len()]);
@@ -171,6 +175,7 @@ fn play(node: &Node, records: &[Value], how: &str) -> (usize, Vec<String>) {
                 form.push((name, record[name].to_string()));
             }
         }
+
         let form: Vec<_> = form.iter().map(|(name, value)| (*name, value.as_str())).collect();
         let [get, post] = get_and_post(&mut client, &path, &form);
         let result = same_bodies(&get, &post).and_then(|()| compare(record, &get));
@@ -182,6 +187,7 @@ fn play(node: &Node, records: &[Value], how: &str) -> (usize, Vec<String>) {
             Err(why) => failures.push(format!("{}\n    {why}", record["query"])),
         }
     }
+
     if std::env::var_os("M3RING_VERBOSE").is_some() {
         failures.iter().for_each(|failure| println!("{failure}"));
     }
@@ -210,6 +216,7 @@ fn same_bodies(get: &Response, post: &Response) -> Result<(), String> {
 fn compare(record: &Value, response: &Response) -> Result<bool, String> {
     let theirs = &record["answer"];
     let ours = response.json();
+
     if theirs["status"] == "error" {
         let status = if theirs["errorType"] == "execution" { 422 } else { 400 };
         if response.status != status || ours["status"] != "error" {
@@ -218,6 +225,7 @@ fn compare(record: &Value, response: &Response) -> Result<bool, String> {
         if ours["errorType"] != theirs["errorType"] {
             return Err(format!("{ours} instead of {theirs}"));
         }
+
         let is_same = ours["error"] == theirs["error"];
         if !is_same && std::env::var_os("M3RING_VERBOSE").is_some() {
             println!(
@@ -227,9 +235,11 @@ fn compare(record: &Value, response: &Response) -> Result<bool, String> {
         }
         return Ok(is_same);
     }
+
     if response.status != 200 || ours["status"] != "success" {
         return Err(format!("{} {ours} instead of a value", response.status));
     }
+
     for name in ["warnings", "infos"] {
         let texts = |from: &Value| {
             let mut texts = from[name].as_array().cloned().unwrap_or_default();
@@ -242,6 +252,7 @@ fn compare(record: &Value, response: &Response) -> Result<bool, String> {
             return Err(format!("{name} {ours:?} instead of {theirs:?}"));
         }
     }
+
     let query = record["query"].as_str().unwrap();
     same_data(query, &theirs["data"], &ours["data"]).map(|()| true)
 }
@@ -251,12 +262,14 @@ fn same_data(query: &str, theirs: &Value, ours: &Value) -> Result<(), String> {
     if kind != &ours["resultType"] {
         return Err(format!("{} instead of {kind}", ours["resultType"]));
     }
+
     let theirs = &theirs["result"];
     let ours = &ours["result"];
     if kind == "string" || kind == "scalar" {
         let is_same = if kind == "string" { theirs == ours } else { same_sample(theirs, ours) };
         return if is_same { Ok(()) } else { Err(format!("{ours} instead of {theirs}")) };
     }
+
     if kind == "vector" && RANKED.iter().any(|name| query.starts_with(name)) {
         let values = |list: &Value| {
             let list = list.as_array().unwrap().iter();
@@ -268,6 +281,7 @@ fn same_data(query: &str, theirs: &Value, ours: &Value) -> Result<(), String> {
             return Err(format!("{ours:?} instead of {theirs:?}, in this order"));
         }
     }
+
     let is_ordered = kind == "vector" && ORDERED.iter().any(|name| query.starts_with(name));
     let series = |list: &Value| {
         let mut list = list.as_array().unwrap().clone();
@@ -276,6 +290,7 @@ fn same_data(query: &str, theirs: &Value, ours: &Value) -> Result<(), String> {
         }
         list
     };
+
     let theirs = series(theirs);
     let ours = series(ours);
     if theirs.len() != ours.len() {
@@ -283,10 +298,12 @@ fn same_data(query: &str, theirs: &Value, ours: &Value) -> Result<(), String> {
         let missing = only.map_or_else(String::new, |one| format!(", without {}", one["metric"]));
         return Err(format!("{} series instead of {}{missing}", ours.len(), theirs.len()));
     }
+
     for (theirs, ours) in theirs.iter().zip(&ours) {
         if theirs["metric"] != ours["metric"] {
             return Err(format!("{} instead of {}", ours["metric"], theirs["metric"]));
         }
+
         let list = |series: &Value| match series["values"].as_array() {
             Some(values) => values.clone(),
             None => vec![series["value"].clone()],
@@ -302,6 +319,7 @@ fn same_data(query: &str, theirs: &Value, ours: &Value) -> Result<(), String> {
             return Err(format!("{at}: {} samples instead of {}", other.len(), one.len()));
         }
     }
+
     Ok(())
 }
 

@@ -62,6 +62,7 @@ fn written(response: &Response, what: &str) -> u64 {
 fn send_as(client: &mut Client, name: &str, keeps: &[&str], ms: i64) {
     let labels = |keep| [("__name__", name), ("keep", keep), ("old", "x")];
     let lines = |line: &dyn Fn(&str) -> String| keeps.iter().map(|k| line(k)).collect::<String>();
+
     let response = match name {
         "v1" => {
             let mut writer = WriteRequestWriter::default();
@@ -123,6 +124,7 @@ fn every_protocol_of_http_is_relabeled_once_for_each_series() {
             send_as(&mut client, name, &["no"], ms + 5000);
             assert_eq!(stored(&mut client, name), [format!("__name__={name} new=x 5")]);
         }
+
         assert_eq!(node.metric(DROPPED), 6.0 * names.len() as f64);
         assert_eq!(node.metric(EVALUATED), 2.0 * names.len() as f64);
         assert_eq!(node.metric("m3ring_relabel_merged_series_total"), 0.0);
@@ -170,6 +172,7 @@ fn an_import_is_relabeled() {
         let labels = Labels::from_pairs([("__name__", "up"), ("keep", keep), ("old", "x")]);
         block.floats(labels.unwrap().as_bytes(), &[ms, ms + 1, ms + 2], &[1.0; 3]).unwrap();
     }
+
     block.finish().unwrap();
     let (code, text) = crate::migration::run(&node, &["import", "prometheus", "tsdb"]);
     assert_eq!(code, Some(0), "{text}");
@@ -194,6 +197,7 @@ fn histograms_and_exemplars_follow_their_series() {
         }
         client.remote_write(&writer.body()).expect(200);
     }
+
     assert_eq!(stored(&mut client, "took"), ["__name__=took new=x 4"]);
     let found = client.get("/api/v1/query_exemplars?query=took").expect(200).json()["data"].take();
     assert_eq!(found.as_array().unwrap().len(), 1);
@@ -215,6 +219,7 @@ fn rules_cannot_change_the_labels_of_a_tenant() {
     let node = start(rules, &format!("web: {{configFile: {}}}", web.display()), "0");
     let [mut team, mut root] = [team, root].map(|user| node.client().authorized(&user.proof));
     let ms = now_ms() - 60_000;
+
     for ms in ms..ms + 3 {
         let body = write_body(&[
             (&[("__name__", "moved"), ("team", "a"), ("to", "b")], &[(ms, 1.0)]),
@@ -223,11 +228,13 @@ fn rules_cannot_change_the_labels_of_a_tenant() {
         ]);
         root.remote_write(&body).expect(200);
         team.remote_write(&body).expect(200);
+
         let text = format!("moved{{team=\"a\",to=\"b\"}} 1 {0}\nsecret 1 {0}\n", ms + 10);
         root.send("POST", "/api/v1/import/prometheus", &[], text.as_bytes()).expect(204);
         let forwarded = [("M3-Forwarded", "true")];
         team.send("POST", "/api/v1/import/prometheus", &forwarded, text.as_bytes()).expect(204);
     }
+
     let wanted = ["bare 3", "bare team=a 3", "moved team=a 6", "moved team=b 6", "secret 6"];
     assert_eq!(stored(&mut root, "{__name__=~'.+'}"), wanted.map(|of| format!("__name__={of}")));
     team.get("/api/v1/status/relabeling").expect(403);
@@ -252,12 +259,14 @@ fn limits_apply_to_the_results_and_invalid_ones_are_rejected() {
     let mut client = node.client();
     let samples = [(now_ms(), 1.0)];
     client.remote_write(&numbered_body("up", 500, &samples)).expect(200);
+
     let body = write_body(&[
         (&[("__name__", "a"), ("bad", "1")], &samples),
         (&[("__name__", "good")], &samples),
     ]);
     let error = client.remote_write(&body).expect(400).text();
     assert_contains(&error, &["relabeling {", "the rules remove the metric name"]);
+
     let twice = write_body(&[(&[("__name__", "a"), ("b", "1"), ("b", "2")], &samples)]);
     assert_contains(&client.remote_write(&twice).expect(400).text(), &["tags duplicate"]);
     assert_eq!(stored(&mut client, "{__name__=~'.+'}").len(), 11);
@@ -271,6 +280,7 @@ fn merged_series_get_a_warning() {
     for ms in ms - 3..ms {
         client.remote_write(&numbered_body("up", 3, &[(ms, 1.0)])).expect(200);
     }
+
     assert_eq!(stored(&mut client, "up"), ["__name__=up 3"]);
     assert_eq!(node.metric("m3ring_relabel_merged_series_total"), 2.0);
     assert_eq!(node.stderr().matches("gives several series the same labels").count(), 1);
@@ -290,6 +300,7 @@ fn a_changed_file_takes_effect_and_a_bad_one_does_not() {
             client.write("up", &[(ms, 1.0)]).expect(200);
         }
     };
+
     let mut change = |rules: &str, key: &str, words: &str| {
         write(&mut client);
         write_rules(node.dir(), rules);
@@ -302,6 +313,7 @@ fn a_changed_file_takes_effect_and_a_bad_one_does_not() {
     change("- {target_label: v}\n- {action: dorp}", "error", "rules.yml:2: rule 2: unknown action");
     node.wait_for_log("rejected the changed file");
     assert_eq!(node.metric("m3ring_relabel_config_is_good"), 0.0);
+
     change("", "error", "to remove all rules, write []");
     change("[]", "text", "[]");
     write(&mut client);
@@ -322,9 +334,11 @@ fn a_bad_file_fails_the_check_and_the_start() {
         (output.status.success(), String::from_utf8_lossy(&output.stderr).into_owned())
     };
     assert!(matches!(check(), (false, words) if words.contains("rules.yml")));
+
     write_rules(&dir, RULES);
     assert!(check().0);
     write_rules(&dir, "- {action: hashmod, target_label: a}");
+
     let words = "rules.yml:1: rule 1: the action hashmod needs modulus";
     assert!(matches!(check(), (false, error) if error.contains(words)));
     let failed = Node::try_start_in(&dir, &["--relabel.config.file", "rules.yml"]).unwrap_err();

@@ -36,6 +36,7 @@ pub fn add_namespace_of(
         Some((length, all)) => json!({ "aggregated": true, "attributes": {
             "resolutionDuration": length, "downsampleOptions": { "all": all } } }),
     };
+
     let options = json!({
         "retentionOptions": {
             "retentionPeriodDuration": format!("{hours}h"), "blockSizeDuration": block,
@@ -74,6 +75,7 @@ fn filled(args: &[&str]) -> (Node, i64) {
     add_namespace(&mut client, "raw", RAW_MS / HOUR_MS, None);
     add_namespace(&mut client, "hourly", 8760, Some(("1h", true)));
     add_namespace(&mut client, "fine", 720, Some(("5m", false)));
+
     let now = now_ms();
     let aggregated_until = now - 10 * MINUTE_MS;
     let names: Vec<String> = (0..HOSTS).map(|host| host.to_string()).collect();
@@ -81,16 +83,19 @@ fn filled(args: &[&str]) -> (Node, i64) {
         let labels = [("__name__", "load"), ("host", host.as_str())];
         write(&mut client, None, &labels, (now - RAW_MS + 2 * MINUTE_MS, now, MINUTE_MS));
     }
+
     // In another order, so that the series' numbers differ.
     for host in names.iter().rev() {
         let labels = [("__name__", "load"), ("host", host.as_str())];
         let hours = (now - 11 * DAY_MS, aggregated_until, HOUR_MS);
         write(&mut client, Some(HOURLY), &labels, hours);
     }
+
     let fine = [("__name__", "load"), ("host", "7")];
     write(&mut client, Some(FINE), &fine, (now - 2 * DAY_MS, aggregated_until, 5 * MINUTE_MS));
     let gone = [("__name__", "load"), ("host", "gone")];
     write(&mut client, Some(HOURLY), &gone, (now - 9 * DAY_MS, now - 8 * DAY_MS, HOUR_MS));
+
     let new = [("__name__", "load"), ("host", "new")];
     write(&mut client, None, &new, (now - 2 * MINUTE_MS, now, MINUTE_MS));
     (node, now)
@@ -136,8 +141,10 @@ fn a_long_range_has_old_samples_and_the_last_minute() {
         assert_eq!(response.header("m3-namespaces"), Some("raw,fine,hourly"));
         assert_eq!(response.header("m3-series-count"), Some("40"));
         assert_eq!(response.header("m3-aggregated-series-count"), Some("40"));
+
         let response = response.json();
         assert_eq!(series(&response).len(), HOSTS, "each series once");
+
         for one in series(&response) {
             let points = points(one, "values");
             assert_eq!(points.len(), 241, "no gaps: {one}");
@@ -148,6 +155,7 @@ fn a_long_range_has_old_samples_and_the_last_minute() {
             let newest = points.last().unwrap().1 as i64;
             assert!(now / MINUTE_MS - newest <= 1, "the newest sample shows: {one}");
         }
+
         assert_eq!(client.value("count(count_over_time(load[10d]))", now), "42");
         node.restart(&flushing("0"));
     }
@@ -157,12 +165,14 @@ fn a_long_range_has_old_samples_and_the_last_minute() {
 fn each_range_of_a_series_has_its_finest_resolution() {
     let (node, now) = filled(&["--cores", "0"]);
     let mut client = node.client();
+
     for (host, a_day_ago) in [("7", 5), ("8", 60)] {
         let query = format!("load{{host=\"{host}\"}}[10d]");
         let response = client.instant(&query, now);
         let [one] = series(&response) else { panic!("one series: {response}") };
         let held = points(one, "values");
         assert!(held.windows(2).all(|pair| pair[0].0 < pair[1].0), "in order, each time once");
+
         let distance = |ms: i64| {
             let at = held.partition_point(|(time, _)| *time <= ms);
             (held[at].0 - held[at - 1].0) / MINUTE_MS
@@ -170,6 +180,7 @@ fn each_range_of_a_series_has_its_finest_resolution() {
         assert_eq!(distance(now - 5 * DAY_MS), 60);
         assert_eq!(distance(now - DAY_MS), a_day_ago);
         assert_eq!(distance(now - 5 * MINUTE_MS), 1);
+
         // Remote read returns the same samples.
         let times = (seconds(now - 10 * DAY_MS), seconds(now));
         let selector = format!("load{{host=\"{host}\"}}");
@@ -179,6 +190,7 @@ fn each_range_of_a_series_has_its_finest_resolution() {
         let [one] = read["queries"][0]["series"].as_array().unwrap().as_slice() else {
             panic!("one series: {read}")
         };
+
         assert_eq!(one["datapoints"].as_array().unwrap().len(), held.len());
     }
 }
@@ -192,6 +204,7 @@ fn a_short_range_reads_what_was_sent() {
     assert_eq!(response.header("m3-namespaces"), Some("raw"));
     assert_eq!(response.header("m3-aggregated-series-count"), None);
     assert_eq!(response.header("m3-unaggregated-series-count"), Some("41"));
+
     // An offset, a selector's range and the lookback belong to the range; so do related queries.
     for (query, namespaces) in [
         ("load offset 4h", "fine,hourly"),
@@ -201,6 +214,7 @@ fn a_short_range_reads_what_was_sent() {
         let response = range(&mut client, &[], query, steps);
         assert_eq!(response.header("m3-namespaces"), Some(namespaces), "{query}");
     }
+
     let related = format!("{}:{}", (now - 3 * DAY_MS) / 1000, now / 1000);
     let response = range(&mut client, &[("M3-Related-Queries", &related)], "load", steps);
     assert_eq!(response.header("m3-namespaces"), Some("raw,fine,hourly"));
@@ -230,12 +244,15 @@ fn a_namespace_that_is_named_serves_exclusively_and_without_gaps() {
     add_namespace(&mut client, "raw", 4, None);
     add_namespace(&mut client, "hourly", 8760, Some(("1h", true)));
     add_namespace(&mut client, "fine", 720, Some(("5m", false)));
+
     let now = now_ms();
     let labels = [("__name__", "minutes_total")];
     write(&mut client, Some(HOURLY), &labels, (now - 3 * DAY_MS, now, HOUR_MS));
+
     let headers = [AGGREGATED, ("M3-Storage-Policy", HOURLY)];
     let steps = (now - 2 * DAY_MS, now, 5 * MINUTE_MS);
     let count = 2 * 24 * 12 + 1;
+
     // One minute more each minute, whatever the length of the window.
     for (query, wanted) in [
         ("minutes_total - minutes_total", 0.0),
@@ -246,27 +263,33 @@ fn a_namespace_that_is_named_serves_exclusively_and_without_gaps() {
     ] {
         let response = range(&mut client, &headers, query, steps);
         assert_eq!(response.header("m3-namespaces"), Some("hourly"));
+
         let limited = response.header("m3-results-limited").map(str::to_owned);
         let response = response.json();
         let [one] = series(&response) else { panic!("one series: {response}") };
         let points = points(one, "values");
         assert_eq!(points.len(), count, "no gaps in {query}");
+
         for (ms, value) in points {
             assert!((value - wanted).abs() < 1e-6, "{query} is {value} at {ms}");
         }
+
         let warning = response["warnings"][0].as_str();
         assert_eq!(warning, limited.as_deref(), "{query}");
         assert_eq!(warning.is_some(), query.contains('['), "{query}: {response}");
+
         if query.contains("[5m]") {
             let text = "resolution larger than query range_range: 5m0s, resolutions: 1h0m0s";
             assert_eq!(warning, Some(text));
         }
     }
+
     let several = "M3-Restrict-By-Storage-Policies";
     let both = format!("{HOURLY};{FINE}");
     let response = range(&mut client, &[(several, &both)], "minutes_total", steps);
     assert_eq!(response.header("m3-namespaces"), Some("fine,hourly"));
     assert_eq!(series(&response.json()).len(), 1);
+
     let path = format!("/api/v1/query?query=minutes_total&time={}", seconds(now));
     let rejected = client.send("GET", &path, &[(several, "1h:8760h;2m:30d")], b"").expect(400);
     let why = "could not find namespace for storage policy: 2m:30d";

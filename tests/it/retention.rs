@@ -16,10 +16,12 @@ fn the_dialect_decides_about_the_left_edge_of_a_window() {
     for step in 0..5 {
         assert_eq!(write(&node, "g", end - step * 15_000), 200);
     }
+
     let sum = |node: &Node| node.client().value("sum_over_time(g[1m])", end);
     assert_eq!(sum(&node), "4");
     node.restart(&["--cores", "0", "--query.dialect", "m3"]);
     assert_eq!(sum(&node), "5");
+
     node.client().post_json("/api/v1/database/create", CREATE).expect(200);
     for (dialect, expected) in [("auto", "5"), ("prometheus", "4"), ("m3", "5")] {
         node.restart(&["--cores", "0", "--query.dialect", dialect]);
@@ -35,6 +37,7 @@ fn a_shorter_retention_hides_samples_and_a_longer_one_brings_them_back() {
     assert_eq!(statuses, [200, 200, 200, 400]);
     let runtime = node.client().get("/api/v1/status/runtimeinfo").expect(200).json();
     assert_eq!(runtime["data"]["storageRetention"], "30d");
+
     for (retention, count) in [("30d", "3"), ("2d", "1"), ("10d", "2"), ("1h", "1"), ("0s", "3")] {
         assert!(node.terminate().0.success());
         node.restart(&["--cores", "0", "--retention", retention]);

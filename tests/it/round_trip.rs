@@ -24,6 +24,7 @@ fn write(client: &mut Client, samples: &[(Labels, i64, f64)], held: &mut Written
         let series = held.entry(labels.as_bytes().to_vec()).or_default();
         series.insert(*ms, value.to_bits());
     }
+
     let labels: Vec<Vec<_>> = by_series.keys().map(|labels| labels.iter().collect()).collect();
     let series: Vec<_> =
         labels.iter().map(Vec::as_slice).zip(by_series.values().map(Vec::as_slice)).collect();
@@ -36,6 +37,7 @@ fn check(client: &mut Client, held: &Written, what: &str) {
     let range = (now_ms() - 400 * DAY_MS, now_ms() + DAY_MS);
     let found = read_within(client, vec![vec![everything]], range).remove(0);
     assert_eq!(found.len(), held.len(), "{what}: series");
+
     for series in found {
         let wanted = &held[series.labels.as_bytes()];
         let points = series.points.iter().map(|(ms, value)| (*ms, value.to_bits()));
@@ -81,6 +83,7 @@ fn a_capture_of_real_exporters_comes_back() {
     let scrapes = setting("M3RING_KEPT_SCRAPES", 120) as usize;
     let mut known: BTreeMap<String, Labels> = BTreeMap::new();
     let mut shift_ms = None;
+
     for line in capture.lines().take(scrapes) {
         let (job, ms, text): (String, i64, String) = serde_json::from_str(line).unwrap();
         let shift_ms = *shift_ms.get_or_insert(now_ms() - 5 * HOUR_MS - ms);
@@ -96,6 +99,7 @@ fn a_capture_of_real_exporters_comes_back() {
         });
         write(&mut client, &samples.collect::<Vec<_>>(), &mut held);
     }
+
     assert!(held.len() > 500, "{} series", held.len());
     check_in_every_state(node, &mut held);
 }
@@ -112,10 +116,12 @@ fn values_of_every_kind_come_back() {
         .collect();
     let odd = [0x7ff0_0000_0000_0002, 0x7ff8_0000_0000_0001, 1 << 63, 1, f64::INFINITY.to_bits()];
     let from_ms = now_ms() - 30 * HOUR_MS;
+
     for round in 0..400 {
         let samples = labels.iter().enumerate().map(|(n, labels)| {
             let late = if random.below(20) == 0 { random.below(20 * 3600) as i64 } else { 0 };
             let ms = from_ms + round * 250_000 - late * 1000 + random.below(3) as i64;
+
             let value = match n % 8 {
                 0 => 42.0,
                 1 => (round / 7) as f64,
@@ -130,6 +136,7 @@ fn values_of_every_kind_come_back() {
         });
         write(&mut client, &samples.collect::<Vec<_>>(), &mut held);
     }
+
     check_in_every_state(node, &mut held);
 }
 
@@ -141,6 +148,7 @@ fn a_year_in_blocks_lies_beside_a_day_in_memory() {
     let labels: Vec<_> = (0..20)
         .map(|n| Labels::from_pairs([("__name__", "year"), ("n", &format!("{n}"))]).unwrap())
         .collect();
+
     let write_days =
         |client: &mut Client, held: &mut Written, days: std::ops::Range<i64>, step_ms| {
             let now = now_ms();
@@ -154,6 +162,7 @@ fn a_year_in_blocks_lies_beside_a_day_in_memory() {
             }
         };
     write_days(&mut client, &mut held, 1..366, 2 * HOUR_MS);
+
     wait_until("the year is in blocks", || {
         let files = node.metric("m3ring_block_files{namespace=\"implicit\"}");
         if files < 365.0 {
@@ -164,10 +173,12 @@ fn a_year_in_blocks_lies_beside_a_day_in_memory() {
     });
     write_days(&mut client, &mut held, 0..1, 60_000);
     check(&mut client, &held, "a year and a day");
+
     let total: usize = held.values().map(BTreeMap::len).sum();
     let query = "sum(count_over_time(year[370d]))";
     let counted = |client: &mut Client| client.number(query, now_ms()) as usize;
     assert_eq!(counted(&mut client), total);
+
     node.restart(&["--cores", "0"]);
     assert_eq!(counted(&mut node.client()), total);
     check(&mut node.client(), &held, "after kill -9");

@@ -36,6 +36,7 @@ fn pinned_messages_are_decoded_and_encoded_as_before() {
             }
         }
     }
+
     assert!(wrong.is_empty(), "encoded differently:\n{}", wrong.join("\n"));
 }
 
@@ -58,9 +59,11 @@ fn every_rpc_has_its_own_kind_and_is_pinned_and_fuzzed_in_every_version() {
             VERSIONS.for_each(|version| assert!(self.0.insert([R::KIND, version]), "{}", R::KIND));
         }
     }
+
     let mut all = All(BTreeSet::new());
     rpc::for_each(&mut all);
     assert_eq!(all.0, Exchange::pinned().map(|(_, one)| [one.kind, one.version]).collect());
+
     let corpus = fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fuzz/corpus/requests"));
     let inputs = corpus.unwrap().map(|file| fs::read(file.unwrap().path()).unwrap());
     let fuzzed: BTreeSet<[u8; 2]> =

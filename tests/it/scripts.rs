@@ -53,6 +53,7 @@ fn prometheus_scripts_through_storage() {
     play(&node, &evaluations, false, "from memory");
     check_cached_results(&node, &evaluations);
     write_until_flushed(&node, &[0], 2.0);
+
     let file = node.dir().path().join("m3ring.yml");
     std::fs::write(&file, config(true)).unwrap();
     node.restart(&["-f", file.to_str().unwrap(), "--cores", "0"]);
@@ -62,9 +63,11 @@ fn prometheus_scripts_through_storage() {
 fn read_all(folder: &std::path::Path) -> (Vec<(State, Starts)>, Vec<Evaluation>) {
     let mut states = Vec::new();
     let mut evaluations = Vec::new();
+
     for path in scripts_in(folder) {
         let file = path.file_name().unwrap().to_string_lossy().into_owned();
         states.push(<(State, Starts)>::default());
+
         for command in read(&std::fs::read_to_string(&path).unwrap()) {
             match command {
                 Command::Clear => states.push(Default::default()),
@@ -82,6 +85,7 @@ fn read_all(folder: &std::path::Path) -> (Vec<(State, Starts)>, Vec<Evaluation>)
             }
         }
     }
+
     (states, evaluations)
 }
 
@@ -97,6 +101,7 @@ fn write(client: &mut Client, states: &[(State, Starts)]) {
     for chunk in all.collect::<Vec<_>>().chunks(SERIES_PER_BODY) {
         let mut writer = WriteRequestWriter::default();
         let mut with_starts = Request2Writer::default();
+
         for (labels, samples, starts) in chunk {
             let labels: Vec<_> = labels.iter().collect();
             let mut floats = Vec::new();
@@ -109,17 +114,20 @@ fn write(client: &mut Client, states: &[(State, Starts)]) {
                     }
                 }
             }
+
             if !starts.is_empty() {
                 let start =
                     |ms| starts.iter().find(|(of, _)| *of == ms).map_or(0, |(_, start)| *start);
                 with_starts.push_started(&labels, &floats, &histograms, start);
                 continue;
             }
+
             writer.push(&labels, &floats);
             if !histograms.is_empty() {
                 writer.push_histograms(&labels, &histograms);
             }
         }
+
         client.remote_write(&writer.body()).expect(200);
         client.remote_write2(&with_starts.body()).expect(204);
     }
@@ -139,6 +147,7 @@ fn play(node: &Node, evaluations: &[Evaluation], delays_names: bool, how: &str) 
             Err(why) => failures.push(format!("{file}:{}: {}\n    {why}", eval.line, eval.query)),
         }
     }
+
     println!("{how}: {passed} as expected");
     assert!(failures.is_empty(), "{how}: {} fail:\n{}", failures.len(), failures.join("\n"));
     assert!(passed > 2000, "{how}: only {passed} evaluations");
@@ -149,9 +158,11 @@ fn check_cached_results(node: &Node, evaluations: &[Evaluation]) {
     let mut client = node.client();
     let mut compared = 0;
     let mut failures = Vec::new();
+
     for Evaluation { file, eval, state, .. } in evaluations {
         let Some(step_ms) = eval.step_ms else { continue };
         let middle_ms = eval.start_ms + (eval.end_ms - eval.start_ms) / step_ms / 2 * step_ms;
+
         for (start_ms, end_ms) in [
             (eval.start_ms, middle_ms),
             (eval.start_ms, eval.end_ms),
@@ -168,6 +179,7 @@ fn check_cached_results(node: &Node, evaluations: &[Evaluation]) {
                 }
                 response
             });
+
             compared += 1;
             if kept != new {
                 let place = format!("{file}:{}, {start_ms} to {end_ms}", eval.line);
@@ -175,6 +187,7 @@ fn check_cached_results(node: &Node, evaluations: &[Evaluation]) {
             }
         }
     }
+
     assert!(compared > 1000, "only {compared} ranges");
     assert!(failures.is_empty(), "{} of {compared}:\n{}", failures.len(), failures.join("\n"));
 }
@@ -194,9 +207,11 @@ fn evaluate(client: &mut Client, eval: &Eval, state: usize, is_new: bool) -> Jso
             "/api/v1/query_range"
         }
     };
+
     if is_new {
         form.push(("nocache", "1".to_owned()));
     }
+
     let restriction = format!(
         "{{\"match\":[{{\"name\":\"{STATE}\",\"type\":\"EQUAL\",\"value\":\"{state}\"}}]}}"
     );
@@ -216,11 +231,13 @@ fn check(eval: &Eval, response: &Json, delays_names: bool) -> Result<(), String>
         (None, Some(text)) => return Err(format!("fails: {text}")),
         (None, None) => {}
     }
+
     let notes = |name: &str| -> Vec<String> {
         let texts = response[name].as_array().into_iter().flatten();
         texts.map(|text| text.as_str().unwrap().to_owned()).collect()
     };
     eval.check_notes(&notes("warnings"), &notes("infos"), delays_names)?;
+
     let kind = &response["data"]["resultType"];
     let result = &response["data"]["result"];
     let is_right = match kind.as_str().unwrap() {
@@ -244,10 +261,12 @@ fn same_rows(eval: &Eval, is_vector: bool, mut found: Vec<Row>) -> bool {
             (labels.clone(), samples.collect())
         })
         .collect();
+
     if !eval.ordered {
         expected.sort_by(|a, b| a.0.cmp(&b.0));
         found.sort_by(|a, b| a.0.cmp(&b.0));
     }
+
     let same = |a: &Row, b: &Row| {
         let samples = |a: &(i64, ResultSample), b: &(i64, ResultSample)| {
             a.0 == b.0 && same_sample(&a.1, &b.1)
@@ -295,6 +314,7 @@ fn rows(result: &Json) -> Vec<Row> {
         for (name, value) in one["metric"].as_object().unwrap() {
             labels.set(name, value.as_str().unwrap());
         }
+
         let list = |one_name: &str, all_name: &str| {
             let all = one[all_name].as_array().into_iter().flatten();
             one.get(one_name).into_iter().chain(all).cloned().collect::<Vec<_>>()

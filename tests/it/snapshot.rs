@@ -86,9 +86,11 @@ fn a_snapshot_under_load_has_what_was_acknowledged_before_and_nothing_later() {
     let data = dir.path().join("data");
     let (one, two) = core_lists();
     let counter = Counter::new();
+
     // For each acknowledged snapshot: what was acknowledged before it, and what was sent until the
     // response.
     let taken: Mutex<Vec<(String, u64, u64)>> = Mutex::default();
+
     for round in 0..rounds {
         let cores = if round % 4 < 2 { &two } else { &one };
         let flags = ["--cores", cores, "--commitlog.flushBytes", "64KiB"];
@@ -96,10 +98,12 @@ fn a_snapshot_under_load_has_what_was_acknowledged_before_and_nothing_later() {
         let addr = node.api;
         let enough = counter.acked.load(Ordering::SeqCst) + 1 + random.below(20);
         let pauses: Vec<_> = (0..20).map(|_| random.below(60)).collect();
+
         std::thread::scope(|scope| {
             // The threads end with the node, also if something is wrong here.
             let _end = SignalOnDrop(node.pid(), "KILL");
             scope.spawn(|| counter.run(addr));
+
             scope.spawn(|| {
                 let mut client = Client::new(addr);
                 for pause_ms in pauses {
@@ -113,15 +117,18 @@ fn a_snapshot_under_load_has_what_was_acknowledged_before_and_nothing_later() {
                     taken.lock().unwrap().push((name, before, counter.sent.load(Ordering::SeqCst)));
                 }
             });
+
             wait_until("writes", || counter.acked.load(Ordering::SeqCst) >= enough);
             std::thread::sleep(Duration::from_millis(random.below(50)));
         });
         node.kill();
+
         // All that have a name are whole, also one whose response did not arrive.
         let all = taken.lock().unwrap().drain(..).collect::<Vec<_>>();
         let acked: BTreeSet<_> = all.iter().map(|(name, ..)| name.clone()).collect();
         let there = names(&data);
         assert!(acked.is_subset(&there), "round {round}: {acked:?} of {there:?}");
+
         let chosen = there.iter().nth(random.below(there.len().max(1) as u64) as usize);
         if let Some(name) = chosen {
             let path = data.join("snapshots").join(name);
@@ -137,10 +144,12 @@ fn a_snapshot_under_load_has_what_was_acknowledged_before_and_nothing_later() {
             }
             assert_eq!(opened.metric("m3ring_commitlog_damage_total"), 0.0);
         }
+
         for name in there {
             std::fs::remove_dir_all(data.join("snapshots").join(name)).unwrap();
         }
     }
+
     let node = Node::start_in(&dir, &[]);
     assert!(counter.last_in(&mut node.client()).0 >= counter.acked.load(Ordering::SeqCst));
 }
@@ -150,18 +159,22 @@ fn snapshots_are_listed_counted_and_removed() {
     let node = Node::start(&[]);
     let mut client = node.client();
     client.send("POST", "/api/v1/import/prometheus", &[], b"room 21\n").expect(204);
+
     let made = client.send("PUT", "/prometheus/api/v1/admin/tsdb/snapshot?skip_head=0", &[], b"");
     let made = made.expect(200).json();
     let name = made["data"]["name"].as_str().unwrap().to_owned();
     assert_eq!(made["status"], "success");
+
     let path: PathBuf = node.dir().path().join("data/snapshots").join(&name);
     let document = std::fs::read_to_string(path.join("snapshot.json")).unwrap();
     let document: serde_json::Value = serde_json::from_str(&document).unwrap();
     assert_eq!((&document["format"], &document["name"]), (&1.into(), &name.as_str().into()));
     assert!(document["begunNanos"].as_i64() <= document["momentNanos"].as_i64());
+
     wait_until("the metric", || node.metrics_text().contains("\nm3ring_snapshots 1\n"));
     let wrong = client.send("POST", &format!("{ROUTE}?skip_head=perhaps"), &[], b"").expect(400);
     assert!(wrong.text().contains("skip_head"), "{}", wrong.text());
+
     client.send("DELETE", &format!("{ROUTE}/{name}"), &[], b"").expect(204);
     client.send("DELETE", &format!("{ROUTE}/{name}"), &[], b"").expect(404);
     client.send("DELETE", &format!("{ROUTE}/.."), &[], b"").expect(404);

@@ -31,6 +31,7 @@ fn help_and_version() {
         let flags = ["--data-dir", "--http.listen", "--metrics.listen", "--cores", "-f FILE"];
         assert_contains(&stdout, &flags);
         assert_contains(&stdout, &["./m3ring_data", "0.0.0.0:7201", "0.0.0.0:7203"]);
+
         let (_, flags) = stdout.split_once("\nflags:\n").expect("a list of flags");
         let columns: Vec<_> = flags
             .lines()
@@ -42,6 +43,7 @@ fn help_and_version() {
             .collect();
         assert!(columns.iter().all(|column| *column == columns[0]), "in line: {flags}");
     }
+
     let (output, stdout, _) = run(&["--version"]);
     assert!(output.status.success());
     assert_eq!(stdout.trim(), concat!("m3ring ", env!("CARGO_PKG_VERSION")));
@@ -84,6 +86,7 @@ fn one_node_per_data_directory() {
 fn a_port_that_is_taken_is_named() {
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let addr = taken.local_addr().unwrap().to_string();
+
     // Not even another node shares one, although cores of one node do.
     let node = Node::start(&["--cores", "0"]);
     let api = node.api.to_string();
@@ -94,6 +97,7 @@ fn a_port_that_is_taken_is_named() {
         ("--http.listen", &api),
         ("--metrics.listen", &metrics),
     ];
+
     std::thread::scope(|scope| {
         for (flag, addr) in cases {
             scope.spawn(move || {
@@ -117,12 +121,14 @@ fn a_start_right_after_a_kill_succeeds() {
     let args = ["--cores", "0,1", "--http.listen", &api, "--metrics.listen", &metrics];
     let mut node = Node::start(&args);
     let mut waited = 0;
+
     for time in 0..times {
         // Connections on which the kernel waits for the next request.
         let mut clients = [node.client(), node.client(), Client::new(node.metrics)];
         clients[0].get("/health").expect(200);
         clients[1].get("/health").expect(200);
         clients[2].get("/metrics").expect(200);
+
         let dir = Arc::clone(node.dir());
         if time % 2 == 0 {
             node.kill();
@@ -130,6 +136,7 @@ fn a_start_right_after_a_kill_succeeds() {
             // The next one begins before the last has quite ended.
             signal(node.pid(), "KILL");
         }
+
         let next = Node::try_start_in(&dir, &args).unwrap_or_else(|rejected| {
             // On a starved machine the killed process can take longer to end than a start waits.
             let is_held = rejected.stderr.contains(&format!("running process {}", node.pid()));
@@ -143,6 +150,7 @@ fn a_start_right_after_a_kill_succeeds() {
         node = next;
         waited += usize::from(node.stderr().contains(WAITS));
     }
+
     println!("{times} starts, {waited} of them had to wait");
 }
 
@@ -168,6 +176,7 @@ fn a_start_waits_for_ports_and_the_lock_and_logs_that_once() {
         assert_eq!(stderr.matches(WAITS).count(), 1, "{stderr}");
         assert!(stderr.contains(&format!("address {addr} is already in use")), "{stderr}");
     }
+
     let api = free_addr().to_string();
     let mut holder = Node::start(&["--cores", "0", "--http.listen", &api]);
     let data = Arc::clone(holder.dir());
@@ -183,6 +192,7 @@ fn an_empty_segment_behind_the_last_is_no_corruption() {
     let log = node.dir().path().join("data/commitlog");
     let now = now_ms();
     let mut sent = 0;
+
     for (content, is_killed) in [(0, true), (0, false), (8192, true), (8192, false)] {
         node.client().write("kept", &[(now + sent, 1.0)]).expect(200);
         sent += 1;
@@ -191,6 +201,7 @@ fn an_empty_segment_behind_the_last_is_no_corruption() {
         } else {
             node.terminate();
         }
+
         let names = std::fs::read_dir(&log).unwrap().map(|entry| entry.unwrap().file_name());
         let id = names.filter_map(|name| match segment::parse_name(name.to_str()?) {
             Some(segment::Name::Segment(id)) => Some(id),
@@ -199,6 +210,7 @@ fn an_empty_segment_behind_the_last_is_no_corruption() {
         let mut id = id.max().unwrap();
         id.seq += 1;
         std::fs::write(segment::path(&log, id), vec![0; content]).unwrap();
+
         for _ in 0..2 {
             node.restart(&["--cores", "0"]);
             let stderr = node.stderr();
@@ -233,6 +245,7 @@ fn sigterm_stops_the_node_gracefully_and_it_starts_again() {
         quickest = quickest.min(took);
         node.restart(&["--cores", "0,1"]);
     }
+
     assert!(quickest < STOP_TAKES, "{quickest:?}");
 }
 
@@ -284,6 +297,7 @@ fn a_limit_that_is_too_low_is_named_with_its_remedy() {
     let low = ["sh", "-c", "ulimit -Sn 256; ulimit -Hn 2048; exec \"$@\"", "sh"];
     let mut node = Node::try_start_through(&low, &dir, &["--cores", "0"]).unwrap();
     node.client().get("/health").expect(200);
+
     // The soft limit was raised to the hard one, which is still too low.
     assert!(node.metrics_text().contains("\nprocess_max_fds 2048\n"), "{}", node.metrics_text());
     node.kill();

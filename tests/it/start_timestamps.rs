@@ -23,6 +23,7 @@ fn write(client: &mut Client, first_ms: i64, round: i64) {
         let labels = [("__name__", "jobs_total"), ("n", n.as_str())];
         writer.push_started(&labels, &[(ms, (round + 1) as f64)], &[], start);
     }
+
     client.remote_write2(&writer.body()).expect(204);
 }
 
@@ -42,11 +43,13 @@ fn check(client: &mut Client, first_ms: i64, rounds: i64) {
     let at_ms = first_ms + last * MINUTE_MS;
     let resets = common_value(client, "resets(jobs_total[2h])", at_ms);
     assert_eq!(resets, Some((last / PER_PROCESS) as f64), "{rounds} rounds");
+
     // Every process began with nothing: the last value of each was counted since.
     let ended = (1..=last / PER_PROCESS).map(|process| process * PER_PROCESS);
     let counted = (ended.sum::<i64>() + rounds) as f64;
     let increase = common_value(client, "increase(jobs_total[2h])", at_ms).unwrap();
     assert!((increase - counted).abs() < 1e-6, "{increase} of {counted} in {rounds} rounds");
+
     let began_ms = first_ms + last / PER_PROCESS * PER_PROCESS * MINUTE_MS - 1000;
     let start = common_value(client, "start_timestamp(jobs_total)", at_ms);
     assert_eq!(start, Some(began_ms as f64 / 1e3));
@@ -57,17 +60,20 @@ fn a_counter_reset_is_detected_by_its_start_timestamp() {
     let mut node = start_with(CONFIG, &flushing("0,1"));
     let first_ms = now_ms() - 60 * MINUTE_MS;
     let mut rounds = 0;
+
     for cores in ["0,1", "0", "0,1"] {
         for _ in 0..7 {
             write(&mut node.client(), first_ms, rounds);
             rounds += 1;
             check(&mut node.client(), first_ms, rounds);
         }
+
         // From only the commit log, and then from block files and the commit log after them.
         if rounds > 7 {
             write_until_flushed(&node, &[0], 2.0);
             check(&mut node.client(), first_ms, rounds);
         }
+
         node.restart(&[&["-f", "m3ring.yml", "--cores", cores][..], &FLUSH].concat());
         check(&mut node.client(), first_ms, rounds);
     }
@@ -103,6 +109,7 @@ fn otlp_deltas_are_accumulated() {
     let mut node = start_with(CONFIG, &["--cores", "0,1"]);
     let first_ms = now_ms() - 20 * MINUTE_MS;
     let ns = |minute: i64| format!("{}000000", first_ms + minute * MINUTE_MS);
+
     let send = |node: &Node, minute: i64| {
         let times = json!({"startTimeUnixNano": ns(minute - 1), "timeUnixNano": ns(minute)});
         let point = |more: serde_json::Value| {
@@ -110,6 +117,7 @@ fn otlp_deltas_are_accumulated() {
             point.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
             json!({"aggregationTemporality": 1, "isMonotonic": true, "dataPoints": [point]})
         };
+
         let metrics = json!([
             {"name": "jobs", "sum": point(json!({"asInt": minute}))},
             {"name": "span", "histogram": point(json!(
@@ -119,10 +127,12 @@ fn otlp_deltas_are_accumulated() {
         let response = node.client().post_json("/api/v1/otlp/v1/metrics", &body.to_string());
         assert_eq!(response.expect(200).json(), json!({}));
     };
+
     // Values rise and fall, come late, and twice.
     for minute in [1, 2, 5, 4, 4, 3] {
         send(&node, minute);
     }
+
     for _ in 0..2 {
         for query in ["jobs_total", "span_count", "span_bucket{le=\"5\"}"] {
             let query = format!("increase({query}[10m])");

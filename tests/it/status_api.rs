@@ -129,6 +129,7 @@ fn cardinality_of_all_cores() {
     write(&node, "small", 10, &[now - 1000, now]);
     write(&node, "large", 300, &[now]);
     write(&node, "medium", 40, &[now]);
+
     let client = &mut node.client();
     let status = data(client, "/api/v1/status/tsdb", &[("limit", "3")]);
     let list = |name: &str| {
@@ -136,23 +137,27 @@ fn cardinality_of_all_cores() {
         let pair = |one: &Value| (one["name"].as_str().unwrap().to_owned(), one["value"].as_u64());
         list.map(pair).collect::<Vec<_>>()
     };
+
     let wanted = |list: &[(&str, u64)]| {
         list.iter().map(|(name, value)| ((*name).to_owned(), Some(*value))).collect::<Vec<_>>()
     };
     let head = &status["headStats"];
     assert_eq!((&head["numSeries"], &head["numLabelPairs"]), (&json!(350), &json!(3 + 300 + 2)));
     assert_eq!(head["chunkCount"], 350);
+
     let bound = |name: &str| head[name].as_i64().unwrap();
     assert!(bound("minTime") <= now - 1000 && bound("maxTime") >= now, "{head}");
     let metrics = wanted(&[("large", 300), ("medium", 40), ("small", 10)]);
     assert_eq!(list("seriesCountByMetricName"), metrics);
     let values = wanted(&[("id", 300), ("__name__", 3), ("job", 2)]);
     assert_eq!(list("labelValueCountByLabelName"), values);
+
     // Each series has `job` and one letter.
     let bytes = list("memoryInBytesByLabelName");
     assert!(bytes.contains(&("job".to_owned(), Some(350 * 4))), "{bytes:?}");
     let pairs = wanted(&[("__name__=large", 300), ("job=a", 175), ("job=b", 175)]);
     assert_eq!(list("seriesCountByLabelValuePair"), pairs);
+
     let restricted =
         [("M3-Restrict-By-Tags-JSON", r#"{"match":[{"name":"job","type":"EQUAL","value":"a"}]}"#)];
     for path in ["tsdb", "active_queries", "top_queries"] {
@@ -160,6 +165,7 @@ fn cardinality_of_all_cores() {
         let why = client.send("GET", &path, &restricted, b"").expect(400).text();
         assert!(why.contains("may see only some"), "{why}");
     }
+
     for (limit, why) in [("0", "positive"), ("x", "positive"), ("10001", "exceed 10000")] {
         let path = format!("/api/v1/status/tsdb?limit={limit}");
         let text = client.get(&path).expect(400).json()["error"].to_string();
@@ -216,6 +222,7 @@ fn cardinality_of_a_day_covers_memory_and_block_files() {
     let node = Node::start(&flushing("0,1"));
     let days = [0, 1, 2].map(|ago| (now_ms() / 86_400_000 - ago) * 86_400_000);
     write(&node, "ended", 3000, &[days[2]]);
+
     let mut times = days[1]..;
     // Samples are read from their files once a later flush has dropped them from memory.
     until("two flushes", PATIENCE, || {
@@ -225,6 +232,7 @@ fn cardinality_of_a_day_covers_memory_and_block_files() {
     });
     write(&node, "growing", 2500, &[days[0]]);
     node.client().remote_write(&write_body(&[(&[("job", "a")], &[(days[0], 1.0)])])).expect(200);
+
     let status = |ms: Option<i64>, form: &[(&str, &str)]| {
         let date = ms.map(|ms| m3_metric::Timestamp(ms * 1_000_000).to_string()[..10].to_owned());
         let form = [&[("date", date.as_deref().unwrap_or_default())], form].concat();
@@ -232,6 +240,7 @@ fn cardinality_of_a_day_covers_memory_and_block_files() {
     };
     assert_eq!(days.map(|ms| status(Some(ms), &[])["totalSeries"].take()), [2501, 2000, 3000]);
     assert_eq!(status(Some(0), &[])["totalSeries"], 0);
+
     // Both ways of counting agree where they count the same series. The selectors overlap.
     let form = [
         ("match[]", "growing"),
@@ -253,23 +262,28 @@ fn status_endpoints_describe_the_node() {
     let runtime = data("status/runtimeinfo");
     assert_eq!((&runtime["GOMAXPROCS"], &runtime["corruptionCount"]), (&json!(1), &json!(0)));
     assert_eq!(runtime["storageRetention"], "100y", "of the implicit namespace");
+
     let flags = data("status/flags");
     assert!(flags.as_object().unwrap().values().all(Value::is_string));
     assert_eq!(flags["query.lookback-delta"], "5m");
+
     // The harness spreads its nodes over the machine's CPUs.
     let cpus = format!("1 (cpus [{}])", flags["io.cores"].as_str().unwrap());
     assert!(node.stderr().contains(&cpus), "{cpus}: {}", node.stderr());
+
     let yaml = data("status/config")["yaml"].as_str().unwrap().to_owned();
     assert!(yaml.contains("\n    timeout: 30s\n"), "{yaml}");
     assert_eq!(data("features")["promql_functions"]["rate"], true);
     assert_eq!(data("status/tsdb/blocks"), json!({"blocks": []}));
     assert_eq!(data("status/walreplay")["current"], 0);
+
     let targets = json!({"activeTargets": [], "droppedTargets": [], "droppedTargetCounts": {}});
     assert_eq!(data("targets?state=active"), targets);
     assert_eq!(data("alertmanagers")["activeAlertmanagers"], json!([]));
     for path in ["targets/metadata", "notifications"] {
         assert_eq!(data(path), json!([]), "{path}");
     }
+
     client.get("/api/v1/notifications/live").expect(204);
 }
 
@@ -280,15 +294,18 @@ fn federation_returns_the_newest_samples() {
     write(&node, "a", 2, &[now - 3000, now - 2000]);
     write(&node, "b", 2, &[now - 2000]);
     write(&node, "old", 2, &[now - 400_000]);
+
     let labels = [("__name__", "ended"), ("job", "a")];
     let stale = f64::from_bits(m3_metric::STALE_NAN_BITS);
     node.client()
         .remote_write(&write_body(&[(&labels, &[(now - 2000, 1.0), (now - 1000, stale)])]));
+
     let form = [("match[]", "{job=~\".+\"}"), ("match[]", "b{id=\"1\"}")];
     let path = format!("/federate?{}", encode_form(&form));
     let client = &mut node.client();
     let response = client.get(&path).expect(200);
     assert_eq!(response.header("content-type"), Some("text/plain; version=0.0.4; charset=utf-8"));
+
     let time = now - 2000;
     let wanted = format!(
         "# TYPE a untyped\na{{id=\"0\",job=\"a\",instance=\"\"}} 0 {time}\n\
@@ -297,6 +314,7 @@ fn federation_returns_the_newest_samples() {
          b{{id=\"1\",job=\"b\",instance=\"\"}} 1 {time}\n"
     );
     assert_eq!(response.text(), wanted);
+
     let accept = [("Accept", "application/openmetrics-text;version=1.0.0;q=0.6,text/plain;q=0.5")];
     let response = client.send("GET", &path, &accept, b"").expect(200);
     assert!(response.text().ends_with("\n# EOF\n"), "{}", response.text());
@@ -311,6 +329,7 @@ fn query_stats_count_samples() {
     let node = Node::start(&["--cores", "0,1"]);
     let times: Vec<i64> = (0..10).map(|at| 1_700_000_000_000 + at * 10_000).collect();
     write(&node, "a", 4, &times);
+
     let client = &mut node.client();
     let mut samples = |query: &str| {
         let range = [("start", "1700000030"), ("end", "1700000080"), ("step", "10")];
@@ -324,6 +343,7 @@ fn query_stats_count_samples() {
     assert_eq!(samples("a"), [4 * 6, 4 * 6]);
     assert_eq!(samples("sum(count_over_time(a[30s]))"), [4 * 6 * 3, 4 * (3 + 5)]);
     assert_eq!(samples("a + a offset 10s"), [4 * 12, 4 * 12]);
+
     let plain = data(client, "/api/v1/query", &[("query", "a"), ("time", "1700000030")]);
     assert_eq!(plain.get("stats"), None);
 }
@@ -336,10 +356,12 @@ fn samples_of_each_step_are_those_of_prometheus() {
     let node = Node::start(&["--cores", "0,1"]);
     let times: Vec<i64> = (0..20).map(|at| 1_700_000_000_000 + at * 10_000).collect();
     write(&node, "a", 4, &times);
+
     let mut theirs = Prometheus::run(&program, free_addr(), &remote_read(&node));
     let mut ours = node.client();
     let range = [("start", "1700000093"), ("end", "1700000153"), ("step", "20"), ("stats", "all")];
     let instant = [("time", "1700000103"), ("stats", "all")];
+
     let mut same = |path: &str, query: &str, form: &[(&str, &str)]| {
         let form = [&[("query", query)], form].concat();
         let [wanted, got] = [&mut theirs.client, &mut ours].map(|client| {
@@ -350,6 +372,7 @@ fn samples_of_each_step_are_those_of_prometheus() {
         assert_eq!(got, wanted, "{path} {query}");
         assert!(wanted[1].as_array().is_some_and(|steps| !steps.is_empty()), "{wanted:?}");
     };
+
     for query in [
         "a",
         "nothing",
@@ -369,6 +392,7 @@ fn samples_of_each_step_are_those_of_prometheus() {
         same("/api/v1/query_range", query, &range);
         same("/api/v1/query", query, &instant);
     }
+
     for query in ["a[35s]", "a[58s:7s]", "sum(a)[58s:7s]"] {
         same("/api/v1/query", query, &instant);
     }
@@ -383,28 +407,34 @@ fn query_traces_show_each_stage() {
     let node = Node::start(&["--cores", "0,1"]);
     let times: Vec<i64> = (0..20).map(|at| 1_700_000_000_000 + at * 10_000).collect();
     write(&node, "a", 40, &times);
+
     let client = &mut node.client();
     let query = "sum(rate(a[1m])) + count(a{id!='7'})";
     let range = [("start", "1700000100"), ("end", "1700000150"), ("step", "10")];
     let parts = |work: &Value| work["children"].as_array().unwrap().clone();
     let took = |work: &Value| work["duration_msec"].as_f64().unwrap();
+
     for wanted in ["trace", "explain"] {
         let form = [&[("query", query), (wanted, "1")], &range[..]].concat();
         let path = format!("/api/v1/query_range?{}", encode_form(&form));
         let trace = client.get(&path).expect(200).json()["trace"].clone();
         assert_eq!(trace["message"], query);
+
         let steps = parts(&trace);
         let words =
             ["parse", "plan", "fetch 2 selectors", "put the parts", "write 1 series with 6"];
         assert_eq!(steps.len(), words.len(), "{trace}");
+
         for (step, words) in steps.iter().zip(words) {
             assert!(step["message"].as_str().unwrap().starts_with(words), "{step}");
         }
+
         let sum: f64 = steps.iter().map(took).sum();
         assert!(sum > 0.0 && sum <= took(&trace) + 0.01, "{trace}");
         let selectors = parts(&steps[2]);
         let rate = "{__name__=\"a\"}[1m], Rate, sum";
         assert_eq!(selectors[0]["message"], rate);
+
         let counted = |selector: &Value, what: &str| -> u64 {
             let of_core = |core: &Value| {
                 let text = core["message"].as_str().unwrap().to_owned();
@@ -417,6 +447,7 @@ fn query_traces_show_each_stage() {
         assert_eq!([0, 1].map(|at| counted(&selectors[at], " series,")), [40, 39]);
         assert!(counted(&selectors[0], " samples;") >= 40 * 10);
     }
+
     let plain = client.query("a", 1_700_000_100.0).expect(200).json();
     assert_eq!(plain.get("trace"), None);
     let why = client.get("/api/v1/query?query=a&trace=perhaps").expect(400).text();
@@ -574,11 +605,13 @@ fn debug_dump_has_all_members() {
     let mut statuses = [responses[0].status, responses[1].status];
     statuses.sort_unstable();
     assert_eq!(statuses, [200, 429], "one profile at a time");
+
     let dump = responses.into_iter().find(|response| response.status == 200).unwrap().body;
     let text = String::from_utf8_lossy(&dump);
     for name in ["cpu.prof", "heap.prof", "goroutine.prof", "host.json", "namespace.json"] {
         assert_eq!(text.matches(name).count(), 2, "{name}: the member, and its entry in the list");
     }
+
     assert!(text.contains("m3ring_series") && text.contains("GOMAXPROCS"));
 }
 
@@ -587,6 +620,7 @@ fn a_query_of_one_series_yields_and_times_out() {
     let node = Node::start(&["--cores", "0"]);
     let times: Vec<i64> = (0..50_000).map(|at| 1_700_000_000_000 + at * 1000).collect();
     write(&node, "long", 1, &times);
+
     // Each query reads some 10^11 samples: stored ones, or those of a subquery.
     for windows in ["long[30d]", "vector(time())[1d:1s]"] {
         let query = format!("count_over_time(mad_over_time({windows})[10d:1s])");
@@ -665,11 +699,13 @@ fn work_stops_when_the_client_disconnects() {
     let node = Node::start(&["--cores", "0,1"]);
     let times: Vec<i64> = (0..200).map(|at| 1_700_000_000_000 + at * 60_000).collect();
     write(&node, "slow", 2000, &times);
+
     let tasks = || -> f64 {
         let metrics = parse_exposition(&node.metrics_text());
         metrics.iter().filter(|(name, _)| name.starts_with("m3ring_tasks")).map(|(_, n)| n).sum()
     };
     let before = tasks();
+
     let form = encode_form(&[
         ("query", "quantile_over_time(0.5, slow[4h])"),
         ("start", "1700001000"),
@@ -680,6 +716,7 @@ fn work_stops_when_the_client_disconnects() {
     let mut leaving = node.client();
     let head = format!("GET /api/v1/query_range?{form} HTTP/1.1\r\nHost: x\r\n\r\n");
     leaving.write_raw(head.as_bytes()).unwrap();
+
     // Its connection, and the work on each core, are three tasks. One more or less may be
     // the node's own.
     wait_until("the cores to work", || tasks() >= before + 2.0);
@@ -694,6 +731,7 @@ fn promtool_queries_work() {
     let node = Node::start(&["--cores", "0,1"]);
     let now = now_ms();
     write(&node, "a", 4, &[now - 2000, now - 1000]);
+
     let url = format!("http://{}", node.api);
     for (args, wanted) in [
         (["query", "instant", &url, "sum(a)"], "{} => 6 @"),

@@ -37,6 +37,7 @@ fn a_stop_loses_nothing_and_is_quick() {
     let mut random = Random::new("a_stop_loses_nothing");
     let (one, two) = core_lists();
     let mut quickest = STOP_MAX;
+
     for (name, cores, driver) in [
         ("TERM", &one, "auto"),
         ("TERM", &two, "auto"),
@@ -50,8 +51,10 @@ fn a_stop_loses_nothing_and_is_quick() {
         let idle = TcpStream::connect(node.api).unwrap();
         let mut slow = TcpStream::connect(node.api).unwrap();
         slow.write_all(b"POST /api/v1/prom/remote/write HTTP/1.1\r\nContent-Le").unwrap();
+
         let mut kept = node.client();
         kept.get("/health").expect(200);
+
         let mut writers: Vec<Writer> = (0..4).map(|id| Writer::new(id, &mut random)).collect();
         let (responses, ()) = under_load(&mut writers, node.api, 0, |progress| {
             progress.run_for(Duration::from_millis(400));
@@ -60,30 +63,36 @@ fn a_stop_loses_nothing_and_is_quick() {
             assert!(took < STOP_MAX, "{what}: {took:?}");
             quickest = quickest.min(took);
         });
+
         let mut ledger = Ledger::default();
         ledger.add(&mut writers);
         for response in responses {
             let is_clear = matches!(response, LastResponse::Closed | LastResponse::Rejected(503));
             assert!(is_clear, "{what}: {response:?}");
         }
+
         for mut connection in [idle, slow] {
             connection.set_read_timeout(Some(Duration::from_secs(5))).unwrap();
             let mut rest = Vec::new();
             let _ = connection.read_to_end(&mut rest);
         }
+
         let paths = segments(node.dir());
         assert!(!paths.is_empty());
         for path in &paths {
             assert!(is_sealed(path), "{what}: {} is not sealed", path.display());
         }
+
         assert!(ledger.acked() > 100, "{what}: {}", ledger.acked());
         node.restart(&args);
         ledger.check(&mut node.client(), &BTreeSet::from([0]), &what);
         ledger.check_found(&mut node.client(), 1, &what);
+
         let metrics = parse_exposition(&node.metrics_text());
         assert_eq!(metrics["m3ring_commitlog_cut_bytes_total"], 0.0, "{what}");
         assert_eq!(metrics["m3ring_commitlog_damage_total"], 0.0, "{what}");
     }
+
     assert!(quickest < STOP_TAKES, "{quickest:?}");
 }
 
@@ -136,6 +145,7 @@ fn a_corrupt_byte_in_the_commit_log_is_reported_and_the_rest_is_served() {
         ]);
         client.remote_write(&body).expect(200);
     }
+
     node.kill();
     let path = segments(node.dir()).pop().unwrap();
     let mut bytes = std::fs::read(&path).unwrap();
@@ -144,12 +154,14 @@ fn a_corrupt_byte_in_the_commit_log_is_reported_and_the_rest_is_served() {
     let at = starts.collect::<Vec<_>>()[9];
     bytes[at + 40] ^= 0x10;
     std::fs::write(&path, &bytes).unwrap();
+
     let file = path.file_name().unwrap().to_str().unwrap();
     for start in 0..2 {
         node.kill();
         // After a flush the file is kept under another name, and not read again.
         let is_read = path.exists();
         node.restart(&["--cores", "0"]);
+
         let stderr = node.stderr();
         if is_read {
             assert!(stderr.contains(file), "{stderr}");
@@ -157,16 +169,19 @@ fn a_corrupt_byte_in_the_commit_log_is_reported_and_the_rest_is_served() {
             let metrics = parse_exposition(&node.metrics_text());
             assert_eq!(metrics["m3ring_commitlog_damage_total"], 1.0, "{stderr}");
         }
+
         let mut client = node.client();
         let mut count = |query: &str| client.number(query, base + 60_000);
         assert_eq!(count("count_over_time(steady[10m])"), 19.0);
         assert_eq!(count("count({__name__=~\"decay_.+\"})"), 19.0);
         assert_eq!(count("count(decay_9)"), 0.0);
         assert_eq!(count("decay_10"), 7.5);
+
         // It goes on: what is written now is kept, here and at the next start.
         node.client().write("fresh", &[(base + 50_000 + start, 1.0)]).expect(200);
         let kept = node.client().value("count_over_time(fresh[10m])", base + 60_000);
         assert_eq!(kept, (start + 1).to_string());
+
         let renamed = path.with_file_name(format!("damaged-{file}"));
         let kept = std::fs::read(&path).or_else(|_| std::fs::read(renamed));
         assert_eq!(kept.unwrap(), bytes, "the file is left as it is");
@@ -189,10 +204,12 @@ fn a_node_that_cannot_write_acknowledges_nothing_and_exits() {
                 assert!(response.status >= 500, "{} {}", response.status, response.text());
             }
         }
+
         let status = until("the node exits", PATIENCE, || node.ended());
         assert!(!status.success(), "{status}");
         let stderr = node.stderr();
         assert!(stderr.contains("commit log failed"), "{stderr}");
+
         // With enough space it starts again, and accepts what it rejected before.
         node.restart(&args);
         node.client().remote_write(&body).expect(200);
@@ -205,6 +222,7 @@ fn signals_are_left_to_the_main_thread() {
     let node = Node::start(&["--cores", "0,1"]);
     // Has the node start threads for work that blocks.
     node.client().get("/api/v1/status/tsdb/blocks").expect(200);
+
     let term = 1_u64 << (15 - 1);
     let tasks = std::fs::read_dir(format!("/proc/{}/task", node.pid())).unwrap();
     let mut takers = Vec::new();
@@ -217,5 +235,6 @@ fn signals_are_left_to_the_main_thread() {
             takers.push(task.file_name().to_string_lossy().into_owned());
         }
     }
+
     assert_eq!(takers, [node.pid().to_string()]);
 }

@@ -59,10 +59,12 @@ fn unpack(archive: &Path, strip: usize, into: &Path) -> Option<()> {
     let tar = peer("tar")?;
     let zstd = peer("zstd")?;
     fs::create_dir_all(into).unwrap();
+
     let strip = format!("--strip-components={strip}");
     let args = [strip.as_str(), "--no-same-owner", "-x", "-f"];
     let mut command = Command::new(tar);
     command.arg("-I").arg(zstd).args(args).arg(archive).arg("-C").arg(into);
+
     let output = command.output().unwrap();
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{}: {stderr}", archive.display());
@@ -142,6 +144,7 @@ fn same_results(node: &Node, commit: &Path, when: &str) {
 pub fn differences_from(node: &Node, recorded: &Json) -> Vec<String> {
     let requests = recorded["asked"].as_array().expect("a list of requests");
     assert!(!requests.is_empty());
+
     let mut found = Vec::new();
     let mut client = node.client();
     for one in requests {
@@ -156,6 +159,7 @@ pub fn differences_from(node: &Node, recorded: &Json) -> Vec<String> {
             differences(path, &sorted(&one[1][1]), &part(&response.json()), &mut found);
         }
     }
+
     found
 }
 
@@ -164,6 +168,7 @@ pub fn flush(node: &Node) {
     let mut random = Random::new("stored");
     let mut client = node.client();
     let flushes = || node.metric("m3ring_flushes_total");
+
     // Files are read once the flush after theirs has ended.
     let wanted = flushes() + 2.0;
     wait_until("the node flushes", || {
@@ -185,16 +190,19 @@ fn data_of_earlier_versions_gives_the_same_results() {
         same_results(&node, &commit, "at the first start, on one core");
         flush(&node);
         same_results(&node, &commit, "after a flush");
+
         for cores in ["0", "0,1", "0,1,2"] {
             node.restart(&["--cores", cores]);
             same_results(&node, &commit, &format!("after a flush and a start on cores {cores}"));
         }
+
         drop(node);
         // And as it was left, with the number of cores that it had.
         let Some(dir) = copy(&commit) else { return };
         let mut node = Node::start_in(&dir, &["--cores", "0,1"]);
         same_results(&node, &commit, "at the first start, on two cores");
         assert!(node.terminate().0.success());
+
         node.restart(&["--cores", "0,1"]);
         same_results(&node, &commit, "after a stop and a start");
     }
@@ -217,21 +225,25 @@ fn backups_of_earlier_versions_are_restored_and_continued() {
         };
         let one = flushing("0");
         let stored = backup_names(place.path());
+
         for which in ["its backup", "a new backup beside it"] {
             good(&["backup", "verify", to]);
             let dir = Arc::new(TempDir::new("stored"));
             let data = dir.path().join("data");
+
             // The new backup is of another host than the stored one, so it has to be named.
             let mut new = backup_names(place.path());
             new.retain(|name| !stored.contains(name));
             let new: Vec<_> = new.iter().map(String::as_str).collect();
             good(&[&["restore", to], &new[..], &["--data-dir", data.to_str().unwrap()]].concat());
+
             let mut node = Node::start_in(&dir, &one);
             same_results(&node, &commit, &format!("restored from {which}"));
             flush(&node);
             node.restart(&["--cores", "0,1"]);
             same_results(&node, &commit, &format!("restored from {which}, flushed and restarted"));
             assert!(node.terminate().0.success());
+
             good(&["backup", to, "--data-dir", data.to_str().unwrap()]);
             good(&["backup", "prune", to, "--backup.keep=1", "--data-dir", data.to_str().unwrap()]);
             let left = backup_names(place.path());
@@ -265,6 +277,7 @@ fn settings(config: &str) -> BTreeMap<String, String> {
             found.insert(above.join("."), value.trim().to_owned());
         }
     }
+
     found
 }
 
@@ -275,11 +288,13 @@ fn what_earlier_versions_offered_is_still_there() {
     let routes = routes["routes"].as_array().expect("a list of routes").iter();
     let routes = routes.map(|route| route.as_str().unwrap().to_owned()).collect();
     let metrics = node.metrics_text().lines().map(str::to_owned).collect();
+
     for commit in commits().unwrap_or_default() {
         let offered = json(&commit.join("offered.json"));
         let name = commit.display();
         assert_eq!(missing(&offered["routes"], &routes), [""; 0], "{name}: routes");
         assert_eq!(missing(&offered["metrics"], &metrics), [""; 0], "{name}: metrics");
+
         for flag in offered["flags"].as_array().expect("a list").iter().map(|f| f.as_str().unwrap())
         {
             // No value is given: an unknown flag is reported before a missing value is.
@@ -290,13 +305,16 @@ fn what_earlier_versions_offered_is_still_there() {
                 "{name}: {stderr}"
             );
         }
+
         let dir = TempDir::new("offered");
         let file = dir.path().join("then.yml");
         let then = offered["config"].as_str().expect("a text");
         fs::write(&file, then).unwrap();
+
         let output = run(&["config", "-f", file.to_str().unwrap()]);
         let stderr = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success(), "{name}: its configuration is rejected: {stderr}");
+
         let now = settings(&String::from_utf8_lossy(&output.stdout));
         for (key, value) in settings(then) {
             assert_eq!(now.get(&key), Some(&value), "{name}: {key}");

@@ -96,6 +96,7 @@ fn floats(data: &[u8]) -> Vec<(i64, f64)> {
     let mut value = Xor(bits.take(64), 0, 0);
     let mut points = vec![(ms, f64::from_bits(value.0))];
     let mut step = 0;
+
     for at in 1..count {
         step += match at {
             1 => bits.varint() as i64,
@@ -107,6 +108,7 @@ fn floats(data: &[u8]) -> Vec<(i64, f64)> {
         ms += step;
         points.push((ms, value.next(&mut bits)));
     }
+
     points
 }
 
@@ -131,6 +133,7 @@ fn histograms(data: &[u8], has_floats: bool) -> Vec<(i64, Histogram)> {
         255 => bits.float(),
         power => 2.0_f64.powi(power as i32 - 244),
     };
+
     let schema = bits.int() as i8;
     let sides = [spans(&mut bits), spans(&mut bits)];
     let bound = |bits: &mut Bits<'_>| match bits.uint() {
@@ -143,17 +146,20 @@ fn histograms(data: &[u8], has_floats: bool) -> Vec<(i64, Histogram)> {
     };
     let buckets = sides[0].len() + sides[1].len();
     let mut ms = bits.int();
+
     // Count, zero count and sum, then the buckets.
     let mut raw = vec![0_i64; buckets + 2];
     let mut steps = vec![0_i64; buckets + 2];
     let mut changing = vec![Xor(0, 0, 0); buckets + 3];
     let mut step_ms = 0;
     let mut found = Vec::new();
+
     for sample in 0..samples {
         if sample > 0 {
             step_ms += bits.int();
             ms += step_ms;
         }
+
         let numbers: Vec<f64> = if has_floats {
             let next = |number: &mut Xor| match sample {
                 0 => {
@@ -178,9 +184,11 @@ fn histograms(data: &[u8], has_floats: bool) -> Vec<(i64, Histogram)> {
                     }
                 }
             }
+
             if raw.len() == 2 {
                 sum = next_sum(&mut changing[0], sample == 0, &mut bits);
             }
+
             let mut count = 0;
             let counts = raw[2..].iter().enumerate().map(|(at, step)| {
                 count = if at == sides[0].len() { *step } else { count + step };
@@ -188,11 +196,13 @@ fn histograms(data: &[u8], has_floats: bool) -> Vec<(i64, Histogram)> {
             });
             [raw[0] as f64, raw[1] as f64, sum].into_iter().chain(counts).collect()
         };
+
         let side = |indexes: &[i32], counts: &[f64]| {
             let all = indexes.iter().copied().zip(counts.iter().copied());
             all.filter(|(_, count)| *count != 0.0).collect()
         };
         let (positive, negative) = numbers[3..].split_at(sides[0].len());
+
         found.push((
             ms,
             Histogram {
@@ -208,6 +218,7 @@ fn histograms(data: &[u8], has_floats: bool) -> Vec<(i64, Histogram)> {
             },
         ));
     }
+
     found
 }
 
@@ -253,6 +264,7 @@ fn decode_independently(mut stream: &[u8], queries: usize) -> Vec<Vec<Series>> {
         let (message, rest) = rest.split_at(len);
         stream = rest;
         assert_eq!(u32::from_be_bytes(*sum), checksum(message));
+
         let mut query = 0;
         let mut series = None;
         for field in fields(message) {
@@ -262,6 +274,7 @@ fn decode_independently(mut stream: &[u8], queries: usize) -> Vec<Vec<Series>> {
                 other => panic!("{other:?}"),
             }
         }
+
         let mut labels = Vec::new();
         let mut found = Series::default();
         for field in fields(series.unwrap()) {
@@ -273,6 +286,7 @@ fn decode_independently(mut stream: &[u8], queries: usize) -> Vec<Vec<Series>> {
                 other => panic!("{other:?}"),
             }
         }
+
         found.labels = Labels::parse(&labels).unwrap();
         match results[query].last_mut() {
             Some(last) if last.labels == found.labels => {
@@ -285,6 +299,7 @@ fn decode_independently(mut stream: &[u8], queries: usize) -> Vec<Vec<Series>> {
             }
         }
     }
+
     results
 }
 
@@ -300,8 +315,10 @@ fn add_chunk(series: &mut Series, chunk: &[u8]) {
             other => panic!("{other:?}"),
         }
     }
+
     // Prometheus cuts its chunks by time, and some have up to twice as many.
     assert!(u16::from_be_bytes([data[0], data[1]]) <= 240, "samples of a chunk");
+
     let held = if kind == 1 {
         let mut points = floats(data);
         let times = [points[0].0, points.last().unwrap().0];
@@ -342,6 +359,7 @@ pub(crate) fn assert_same(found: &[Vec<Series>], want: &[Vec<Series>], what: &st
     for (found, want) in found.iter().zip(want) {
         let names = |list: &[Series]| list.iter().map(|s| s.labels.clone()).collect::<Vec<_>>();
         assert_eq!(names(found), names(want), "{what}");
+
         for (found, want) in found.iter().zip(want) {
             let found = kept(found);
             let want = kept(want);
@@ -362,6 +380,7 @@ fn any_series(random: &mut Random, name: &str) -> Series {
     let mut histogram = any_histogram(random);
     let mut value = 0.0;
     let mut is_histogram = false;
+
     for _ in 0..random.below(700) {
         ms += 1 + match random.below(4) {
             0 => random.below(1_i64 << 40),
@@ -369,6 +388,7 @@ fn any_series(random: &mut Random, name: &str) -> Series {
             _ => 14_999,
         };
         is_histogram ^= random.below(50) == 0;
+
         if is_histogram {
             let sides = [&mut histogram.positive, &mut histogram.negative];
             for (_, count) in sides.into_iter().flatten() {
@@ -380,6 +400,7 @@ fn any_series(random: &mut Random, name: &str) -> Series {
             series.histograms.push((ms, histogram.clone()));
             continue;
         }
+
         value = match random.below(4) {
             0 => value,
             1 => f64::from_bits(random.next()),
@@ -387,6 +408,7 @@ fn any_series(random: &mut Random, name: &str) -> Series {
         };
         series.points.push((ms, value));
     }
+
     series
 }
 
@@ -405,6 +427,7 @@ fn any_histogram(random: &mut Random) -> Histogram {
     let negative = side(3);
     let is_custom = random.below(4) == 0;
     let hints = [ResetHint::Unknown, ResetHint::Reset, ResetHint::NoReset, ResetHint::Gauge];
+
     let exponential = Histogram {
         schema: random.below(12_i8) - 4,
         reset_hint: random.of(&hints),
@@ -416,9 +439,11 @@ fn any_histogram(random: &mut Random) -> Histogram {
         negative,
         bounds: Vec::new(),
     };
+
     if !is_custom {
         return exponential;
     }
+
     // Only these buckets are valid with custom bounds, and the node rejects others.
     let counts = exponential.positive.iter().map(|(_, count)| *count);
     Histogram {
@@ -441,6 +466,7 @@ fn what_is_encoded_can_be_decoded() {
         };
         let mut results = vec![query(&["a", "b"]), vec![], query(&["c"])];
         let stream = streamed::encode(results.clone());
+
         // A series without samples is left out, as Prometheus does.
         results.iter_mut().for_each(|list| {
             list.retain(|one| !one.points.is_empty() || !one.histograms.is_empty());
@@ -483,6 +509,7 @@ pub(crate) fn body(now: i64) -> Vec<u8> {
         let samples: Vec<_> = (0..300).map(point).collect();
         writer.push(&[("__name__", "float"), ("n", &format!("{number:02}"))], &samples);
     }
+
     for (name, part, hint) in [
         ("histogram_counter", 0.0, ResetHint::Unknown),
         ("histogram_floats", 0.5, ResetHint::Unknown),
@@ -494,6 +521,7 @@ pub(crate) fn body(now: i64) -> Vec<u8> {
             let positive = (0..if is_wide { 9 } else { 4 }).map(|index| (index * 2 - 3, since));
             let positive: Vec<_> = positive.collect();
             let count = since * positive.len() as f64 + 2.0 * since;
+
             let histogram = Histogram {
                 schema: 2,
                 reset_hint: hint,
@@ -507,9 +535,11 @@ pub(crate) fn body(now: i64) -> Vec<u8> {
             };
             (begin + at * 5000, histogram)
         };
+
         let histograms: Vec<_> = (0..300).map(grown).collect();
         writer.push_histograms(&[("__name__", name)], &histograms);
     }
+
     writer.body()
 }
 
@@ -519,11 +549,13 @@ fn chunks_hold_what_samples_hold() {
     let mut client = node.client();
     let now = now_ms();
     client.remote_write(&body(now)).expect(200);
+
     let queries = ["float", "nothing", "histogram.*"].map(|name| query(name, now));
     let (chunks, samples) = read(&mut client, &queries);
     assert_eq!([chunks[0].len(), chunks[1].len(), chunks[2].len()], [20, 0, 3]);
     assert_eq!((chunks[0][0].points.len(), chunks[2][0].histograms.len()), (300, 300));
     assert_same(&chunks, &samples, "chunks and samples");
+
     // The JSON form has histograms, too.
     let start = (now - 3_600_000) / 1000;
     let end = now / 1000 + 1;
@@ -548,9 +580,11 @@ fn unknown_response_types_are_rejected() {
     };
     let rejected = post(&vec![7; 1 << 20]).expect(400).text();
     assert!(rejected.contains("accept SAMPLES or STREAMED_XOR_CHUNKS"), "{rejected}");
+
     post(&[0xff; 1000]).expect(400);
     let mut many = vec![7; 1 << 20];
     many.push(1);
+
     let response = post(&many).expect(200);
     assert_eq!(response.header("content-type"), Some(streamed::CONTENT_TYPE));
     assert!(response.body.is_empty(), "no query, no series");
@@ -564,15 +598,18 @@ fn a_real_prometheus_sends_the_same() {
     let mut theirs = Prometheus::run_with(&program, free_addr(), "", &options);
     let node = Node::start(&["--cores", "0"]);
     let mut ours = node.client();
+
     // At most times Debian's Prometheus cannot encode a histogram that began again.
     let now = 1_767_231_330_000;
     let body = body(now);
     ours.remote_write(&body).expect(200);
     theirs.client.send("POST", "/api/v1/write", &REMOTE_WRITE, &body).expect(204);
+
     let queries = ["float", "histogram.*"].map(|name| query(name, now));
     let (chunks, samples) = read(&mut theirs.client, &queries);
     // Debian's Prometheus leaves histograms out of its samples.
     assert_same(&chunks[..1], &samples[..1], "the decoder understands Prometheus");
+
     let (ours, our_samples) = read(&mut ours, &queries);
     // Debian's Prometheus forgets in the middle of a series that it is a gauge.
     let [ours, chunks] = [ours, chunks].map(without_hints);

@@ -65,6 +65,7 @@ fn root() -> &'static Path {
 pub(crate) fn files(extension: &str) -> Vec<(PathBuf, String)> {
     let mut found = Vec::new();
     let mut open = vec![root().to_path_buf()];
+
     while let Some(dir) = open.pop() {
         for entry in fs::read_dir(&dir).unwrap() {
             let path = entry.unwrap().path();
@@ -79,6 +80,7 @@ pub(crate) fn files(extension: &str) -> Vec<(PathBuf, String)> {
             }
         }
     }
+
     assert!(!found.is_empty());
     found.sort();
     found
@@ -104,6 +106,7 @@ fn files_and_lines_are_short() {
         if lines > FILE_LINES_MAX {
             broken.push(format!("{path}: {lines} lines"));
         }
+
         let mut is_in_text = false;
         for (number, line) in text.lines().enumerate() {
             let chars = line.chars().count();
@@ -114,6 +117,7 @@ fn files_and_lines_are_short() {
             }
         }
     }
+
     none(&broken);
 }
 
@@ -146,6 +150,7 @@ fn nothing_is_left_for_later() {
             }
         }
     }
+
     none(&broken);
 }
 
@@ -161,6 +166,7 @@ fn what_readers_may_copy_is_taken_by_curl() {
             }
         }
     }
+
     none(&broken);
 }
 
@@ -170,6 +176,7 @@ fn what_readers_may_copy_is_taken_by_curl() {
 fn the_evaluation_knows_no_language() {
     let is_language =
         |path: &Path| ["promql", "promql.rs", "lib.rs"].iter().any(|name| path.starts_with(name));
+
     // Tests write their queries as texts.
     let is_evaluation = |path: &Path| {
         path.strip_prefix("query/src").is_ok_and(|path| !is_language(path))
@@ -181,11 +188,13 @@ fn the_evaluation_knows_no_language() {
     };
     let mut broken = Vec::new();
     let mut seen = 0;
+
     for (path, text) in files("rs").into_iter().filter(|(path, _)| is_evaluation(path)) {
         seen += 1;
         let lines = text.lines().enumerate().filter(|(_, line)| names_it(line));
         broken.extend(lines.map(|(n, line)| format!("{}:{}: {line}", path.display(), n + 1)));
     }
+
     assert!(seen > 20, "the evaluation is elsewhere");
     none(&broken);
 }
@@ -203,11 +212,13 @@ fn only_io_names_the_runtime() {
             broken.extend(named.map(|(n, line)| format!("{}:{}: {line}", path.display(), n + 1)));
         }
     }
+
     for (path, text) in files("toml") {
         let is_root = path == Path::new("Cargo.toml");
         // That crate only names packages, for their features.
         let may = may(&path) || path.starts_with("tests/support");
         let is_manifest = path.ends_with("Cargo.toml") && !is_root && !may;
+
         // The load generator is a separate process and reads its CPU time from the system.
         let is_load = path.starts_with("perf");
         let names = ["compio", "io-uring", "socket2", "flume", "libc"];
@@ -219,6 +230,7 @@ fn only_io_names_the_runtime() {
             broken.extend(lines.map(|line| format!("{}: {line}", path.display())));
         }
     }
+
     none(&broken);
 }
 
@@ -229,12 +241,14 @@ fn the_map_is_short_and_its_paths_exist() {
     // Pages in folders of crates name paths from there, and the changelog names what is gone.
     let is_ours = |path: &Path| path.starts_with("docs") || path.components().count() == 1;
     let pages = files("md").into_iter().filter(|(path, _)| is_ours(path));
+
     for (path, text) in pages.filter(|(path, _)| path != Path::new("CHANGELOG.md")) {
         let name = path.display();
         let is_map = path == Path::new("ARCHITECTURE.md");
         if is_map && text.lines().count() > MAP_LINES_MAX {
             broken.push(format!("{name}: more than {MAP_LINES_MAX} lines"));
         }
+
         for (number, line) in text.lines().enumerate() {
             if is_map && line.chars().count() > MAP_LINE_CHARS_MAX {
                 broken.push(format!("{name}:{}: over {MAP_LINE_CHARS_MAX} chars", number + 1));
@@ -246,6 +260,7 @@ fn the_map_is_short_and_its_paths_exist() {
                 // What is outside the repository or is built need not exist in a fresh clone.
                 let is_tracked = !["", ".."].contains(&folder) && !BUILT.contains(&folder);
                 let is_ours = is_path && is_tracked && root().join(folder).is_dir();
+
                 // M3's own folders begin with `src`, too.
                 let is_row = line.starts_with("| `src/");
                 if is_ours && !is_row && !root().join(word).exists() {
@@ -254,6 +269,7 @@ fn the_map_is_short_and_its_paths_exist() {
             }
         }
     }
+
     none(&broken);
 }
 
@@ -279,12 +295,14 @@ fn links_between_pages_lead_somewhere() {
                     .map(|line| anchor(line.trim_start_matches('#')))
                     .any(|name| name == heading)
             };
+
             let is_inside = |page: PathBuf| page.starts_with(root().canonicalize().unwrap());
             if !page.canonicalize().is_ok_and(is_inside) || !heading.is_empty() && !has_heading() {
                 broken.push(format!("{}: {link}", path.display()));
             }
         }
     }
+
     none(&broken);
 }
 
@@ -304,6 +322,7 @@ fn every_decision_is_listed() {
             broken.push(format!("{name}: not in the list, or a part is missing"));
         }
     }
+
     none(&broken);
 }
 
@@ -343,6 +362,7 @@ fn only_tests_use_the_testing_crate() {
             broken.push(format!("{}: m3-testing is for dev-dependencies", path.display()));
         }
     }
+
     none(&broken);
 }
 
@@ -373,6 +393,7 @@ fn tests_share_their_plumbing() {
         let found = own.iter().filter(|word| text.contains(**word) && !is_world);
         broken.extend(found.map(|word| format!("{}: {word} belongs to testing", path.display())));
     }
+
     none(&broken);
 }
 
@@ -392,6 +413,7 @@ fn tests_run_only_the_base_system_by_name() {
         let others = names.filter(|name| !base.contains(&name.as_str()));
         broken.extend(others.map(|name| format!("{}: ask for {name} with peer", path.display())));
     }
+
     none(&broken);
 }
 
@@ -406,6 +428,7 @@ fn no_test_skips_silently() {
         let found = words.into_iter().filter(|word| text.contains(word));
         broken.extend(found.map(|word| format!("{}: {word}: use outside", path.display())));
     }
+
     none(&broken);
     let manifest = fs::read_to_string(root().join("Cargo.toml")).unwrap();
     let names = manifest.split("[[test]]\n").skip(1).filter_map(|table| table.split('"').nth(1));
@@ -417,6 +440,7 @@ fn every_dependency_has_its_reason() {
     // A separate workspace cannot take its dependencies from ours.
     let apart = ["tests/fuzz/libfuzzer/Cargo.toml", "benches/runtimes/Cargo.toml"].map(Path::new);
     let mut broken = Vec::new();
+
     for (path, section) in [(Path::new("Cargo.toml"), "[workspace.dependencies]")]
         .into_iter()
         .chain(apart.map(|path| (path, "[dependencies]")))
@@ -436,6 +460,7 @@ fn every_dependency_has_its_reason() {
             before = line;
         }
     }
+
     none(&broken);
     for (path, text) in files("toml") {
         if path.ends_with("Cargo.toml")
@@ -446,6 +471,7 @@ fn every_dependency_has_its_reason() {
             broken.extend(versioned.iter().map(|line| format!("{}: {line}", path.display())));
         }
     }
+
     none(&broken);
 }
 
@@ -455,6 +481,7 @@ fn sections(text: &str) -> (BTreeMap<String, Vec<String>>, Vec<String>) {
     let mut keys: BTreeMap<String, Vec<String>> = BTreeMap::new();
     let mut versioned = Vec::new();
     let mut section = String::new();
+
     for line in text.lines() {
         if let Some(name) = line.strip_prefix('[') {
             section = name.trim_end_matches(']').to_owned();
@@ -470,5 +497,6 @@ fn sections(text: &str) -> (BTreeMap<String, Vec<String>>, Vec<String>) {
             keys.entry(section.clone()).or_default().push(name);
         }
     }
+
     (keys, versioned)
 }

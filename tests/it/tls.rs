@@ -76,12 +76,15 @@ fn curl_writes_and_reads_with_keys_of_both_kinds() {
         let mut args = vec!["req", "-x509", "-nodes", "-days", "2", "-subj", "/CN=m3ring"];
         args.extend(["-addext", names, "-keyout", "key.pem", "-out", "cert.pem", "-newkey"]);
         args.extend(kind);
+
         let (made, output) = run(&openssl, dir.path(), b"", &args);
         assert!(made, "{output}");
+
         let node = start(&dir, "");
         let body: String = (0..20_000).map(|n| format!("m{{n=\"{n}\"}} {n}\n")).collect();
         let import = format!("https://{}/api/v1/import/prometheus", node.api);
         let query = format!("https://{}/api/v1/query?query=m%3E%3D0", node.api);
+
         for version in ["1.2", "1.3"] {
             let common = ["-sS", "--fail", "--cacert", "cert.pem", "--tls-max", version];
             let with = |more: &[&str], input: &[u8]| {
@@ -90,12 +93,15 @@ fn curl_writes_and_reads_with_keys_of_both_kinds() {
                 text
             };
             with(&["--data-binary", "@-", &import], body.as_bytes());
+
             // Two on one connection.
             let text = with(&[&query, &query], b"");
             assert_eq!(text.matches("\"n\":\"19999\"").count(), 2, "{text:.300}");
         }
+
         let (_, text) = run(&curl, dir.path(), b"", &["-sS", &format!("http://{}/", node.api)]);
         assert_eq!(text, "Client sent an HTTP request to an HTTPS server.\n");
+
         let plain = "m3ring_tls_handshake_failures_total{reason=\"plain_http\"}";
         let counted = || Some(metrics(&trusted(&dir), &node)).filter(|counts| counts[plain] > 0.0);
         let counts = until("the failure is counted", PATIENCE, counted);
@@ -109,8 +115,10 @@ fn openssl_resumes_a_session_on_any_core() {
     let Some(openssl) = peer("openssl") else { return };
     let dir = Arc::new(TempDir::new("tls"));
     certify(&dir);
+
     let node = start(&dir, "");
     let addr = node.api.to_string();
+
     for version in ["-tls1_2", "-tls1_3"] {
         // A request, so that the ticket of TLS 1.3 has come when the connection ends.
         let input = b"GET /health HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
@@ -120,6 +128,7 @@ fn openssl_resumes_a_session_on_any_core() {
         assert!(text.contains("Verify return code: 0 (ok)"), "{text}");
         assert!(text.contains("ALPN protocol: http/1.1"), "{text}");
         assert!(text.contains("HTTP/1.1 200 OK"), "{text}");
+
         // The kernel chooses the core again each time.
         for _ in 0..8 {
             let again = [&args[..], &["-sess_in", "session"]].concat();
@@ -127,6 +136,7 @@ fn openssl_resumes_a_session_on_any_core() {
             assert!(text.contains("Reused, TLSv1."), "{version}: {text}");
         }
     }
+
     let counts = metrics(&trusted(&dir), &node);
     assert_eq!(counts["m3ring_tls_resumed_total"], 16.0);
 }
@@ -136,6 +146,7 @@ fn client_hello(client: &Client) -> Vec<u8> {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let mut stream = connect(client, listener.local_addr().unwrap());
     stream.socket().set_nonblocking(false).unwrap();
+
     let (mut server, _) = listener.accept().unwrap();
     let reading = std::thread::spawn(move || {
         let mut head = [0; 5];
@@ -144,6 +155,7 @@ fn client_hello(client: &Client) -> Vec<u8> {
         server.read_exact(&mut record).unwrap();
         [&head[..], &record].concat()
     });
+
     // The server never responds.
     assert!(stream.write_all(b"x").is_err());
     reading.join().unwrap()
@@ -160,6 +172,7 @@ fn write_and_read(
     let mut rounds = 0;
     let mut slowest = Duration::ZERO;
     let mut kept = connect(client, addr);
+
     while !stop.load(Ordering::Relaxed) {
         rounds += 1;
         let begun = Instant::now();
@@ -169,12 +182,14 @@ fn write_and_read(
             body.len()
         );
         assert!(send(&mut kept, &post).unwrap().0 < 300, "round {rounds}");
+
         let get = "GET /api/v1/query?query=healthy HTTP/1.1\r\nHost: x\r\n\r\n";
         let (status, text) = send(&mut connect(client, addr), get).unwrap();
         assert!(status == 200 && text.contains(&format!("\"{rounds}\"")), "{status} {text}");
         slowest = slowest.max(begun.elapsed());
         done.store(rounds, Ordering::Relaxed);
     }
+
     slowest
 }
 
@@ -183,6 +198,7 @@ fn beside(name: &str, client: &Client, node: &Node, attack: impl FnOnce(&AtomicU
     let stop = AtomicBool::new(false);
     let before = node.resident_mib();
     node.forget_peak();
+
     let rounds = AtomicU64::new(0);
     let slowest = std::thread::scope(|scope| {
         let healthy = scope.spawn(|| write_and_read(client, node.api, &stop, &rounds));
@@ -191,6 +207,7 @@ fn beside(name: &str, client: &Client, node: &Node, attack: impl FnOnce(&AtomicU
         drop(end);
         healthy.join().unwrap()
     });
+
     let peak = node.peak_mib();
     let rounds = rounds.into_inner();
     println!("HOSTILE | {name} | {before} -> {peak} MiB | {rounds} rounds, slowest {slowest:?} |");
@@ -201,6 +218,7 @@ fn beside(name: &str, client: &Client, node: &Node, attack: impl FnOnce(&AtomicU
 fn handshakes_that_never_end_keep_nobody_out() {
     let dir = Arc::new(TempDir::new("tls"));
     certify(&dir);
+
     let node = start(&dir, "");
     let client = trusted(&dir);
     let addr = node.api;
@@ -210,6 +228,7 @@ fn handshakes_that_never_end_keep_nobody_out() {
         let _ = stream.write_all(bytes);
         stream
     };
+
     let failures = |reason: &str| {
         metrics(&client, &node)
             [&format!("m3ring_tls_handshake_failures_total{{reason=\"{reason}\"}}")]
@@ -224,6 +243,7 @@ fn handshakes_that_never_end_keep_nobody_out() {
         stalled.into_iter().for_each(end);
         wait_until("stalled handshakes end", || failures("timeout") > hello.len() as f64 / 2.0);
     });
+
     let mut random = Random::new("handshakes_that_never_end_keep_nobody_out");
     beside("garbage in each byte", &client, &node, |_| {
         for at in 0..hello.len() {
@@ -232,11 +252,13 @@ fn handshakes_that_never_end_keep_nobody_out() {
             drop(begin(&other));
             drop(begin(&(0..at).map(|_| random.below(256) as u8).collect::<Vec<_>>()));
         }
+
         // As long as a message may be, and no end in sight.
         let mut endless = b"\x16\x03\x01\x40\x00\x01\x00\xff\xff".to_vec();
         endless.resize(5 + (16 << 10), 0);
         (0..20).for_each(|_| drop(begin(&endless.repeat(8))));
     });
+
     let count = crate::hostile::sockets(2000, 10_000);
     beside(&format!("{count} connections that send half a hello"), &client, &node, |rounds| {
         let mut stalled = Vec::new();
@@ -246,12 +268,14 @@ fn handshakes_that_never_end_keep_nobody_out() {
             stalled.extend((0..count.min(200)).map(|_| begin(&hello[..hello.len() / 2])));
             wait_until("a round", || rounds.load(Ordering::Relaxed) > before);
         }
+
         // Each core has room for 512.
         if count > 1100 {
             wait_until("the first ones have to go", || failures("crowded") > 0.0);
         }
         drop(stalled);
     });
+
     beside("handshakes without a request", &client, &node, |_| {
         for _ in 0..count / 10 {
             let mut stream = connect(&client, addr);

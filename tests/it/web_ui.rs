@@ -26,11 +26,13 @@ fn the_web_ui_is_served_and_cacheable() {
             client.get(&format!("/assets/{file}")).expect(200);
         }
     }
+
     let plain = client.get("/assets/app.js").expect(200);
     let tag = plain.header("etag").expect("a browser can revalidate the file").to_owned();
     let packed = client.send("GET", "/assets/app.js", &[("Accept-Encoding", "gzip")], b"");
     assert_eq!(packed.header("content-encoding"), Some("gzip"));
     assert_eq!(gunzip(&packed.body), plain.body);
+
     let known = client.send("GET", "/assets/app.js", &[("If-None-Match", &tag)], b"");
     assert_eq!((known.status, known.body.len()), (304, 0));
     client.get("/assets/nothing.js").expect(404);
@@ -93,17 +95,20 @@ fn the_oldest_sample_is_found_in_memory_and_in_block_files() {
         node.client().write("up", times).expect(200);
     };
     let oldest = 1_700_000_000_123;
+
     // The second one is out of order.
     for ms in [oldest + 1000, oldest] {
         write(&[(ms, 1.0)]);
         assert_eq!(namespace(&node)["oldestSample"], ms);
     }
+
     let mut later = oldest + 2000..;
     wait_until("a flush", || {
         write(&later.by_ref().take(20_000).map(|ms| (ms, (ms as f64).sqrt())).collect::<Vec<_>>());
         namespace(&node)["bytes"] != 0
     });
     assert!(node.terminate().0.success());
+
     node.restart(&args);
     assert_eq!(namespace(&node)["oldestSample"], oldest);
 }
@@ -118,16 +123,19 @@ fn rejected_writes_are_listed_by_cause_with_their_client() {
         let samples = [(now_ms() + days * 86_400_000, 1.0)];
         client.write(name, &samples).expect(400);
     }
+
     client.remote_write(b"\x05no snappy").expect(400);
     client.post_json("/api/v1/json/write", "no JSON").expect(400);
     let status = node_status(&node)["refusals"][0].take();
     assert_eq!((&status["reason"], &status["count"]), (&"wrong or too old".into(), &5.into()));
+
     let expected = [
         ("corrupt compression or encoding", &["snappy"][..]),
         ("malformed request", &["invalid JSON"]),
         ("timestamp too far in the future", &["future"]),
         ("timestamp too old", &["older", "past"]),
     ];
+
     for (at, (cause, texts)) in expected.into_iter().enumerate() {
         let found = &status["causes"][at];
         assert!(found["cause"] == cause && found["count"] == texts.len(), "{status}");

@@ -86,9 +86,11 @@ fn windows_are_right_after_kill_minus_nine() {
     let mut node = start_with(RULES, &FLUSH);
     let args = [&["-f", "m3ring.yml"][..], &FLUSH].concat();
     create(&node);
+
     let mut plain = Windows::new();
     let mut calm = Windows::new();
     let mut value = 0.0;
+
     for round in 0..=setting("M3RING_WINDOW_KILLS", 4) {
         // Any round but the first may be empty.
         for _ in 0..random.below(20_u32).max(u32::from(round == 0)) {
@@ -104,6 +106,7 @@ fn windows_are_right_after_kill_minus_nine() {
                 (&two, &sample),
             ]);
             node.client().remote_write(&body).expect(200);
+
             let end = ms / 1000 + 1;
             plain.insert(end, value);
             calm.insert(end, 2.0 * value);
@@ -111,6 +114,7 @@ fn windows_are_right_after_kill_minus_nine() {
         }
         node.restart(&args);
     }
+
     // The last window closes some seconds after its end, when nobody waits for late samples, and
     // that of a sum over series a moment later.
     await_windows(&node, "plain", &plain);
@@ -124,6 +128,7 @@ fn windows_are_right_after_kill_minus_nine() {
 fn every_protocol_follows_the_rules() {
     let node = start_with(RULES, &[]);
     create(&node);
+
     let client = &mut node.client();
     let ms = now_ms();
     let json = |name: &str| {
@@ -134,10 +139,12 @@ fn every_protocol_follows_the_rules() {
     for name in ["noisy", "plain"] {
         client.post_json("/api/v1/json/write", &json(name)).expect(200);
     }
+
     let labels = [("__name__", "noisy"), ("group", "remote")];
     client.remote_write(&write_body(&[(&labels, &[(ms, 1.0)])])).expect(200);
     let text = format!("noisy{{group=\"text\"}} 1 {ms}\n");
     client.send("POST", "/api/v1/import/prometheus", &[], text.as_bytes()).expect(204);
+
     let raw = client.query("{group=~\".+\"}", ms as f64 / 1000.0).expect(200).json();
     let result = raw["data"]["result"].as_array().unwrap();
     let names: Vec<_> = result.iter().map(|one| &one["metric"]["__name__"]).collect();
@@ -196,6 +203,7 @@ fn windows_have_all_late_samples_after_kill_minus_nine() {
     // First there are all series, with a hole in the middle.
     write_late(&node, begin_s, 0..20, 0..LATE);
     write_late(&node, begin_s, 40..60, 0..LATE);
+
     let sums = |seconds: &[i64], value: &dyn Fn(i64) -> f64| -> Windows {
         seconds.iter().map(|at| (begin_s + at + 1, value(*at))).collect()
     };
@@ -206,6 +214,7 @@ fn windows_have_all_late_samples_after_kill_minus_nine() {
         write_late(&node, begin_s, 20..40, series);
         node.restart(&[&["-f", "m3ring.yml"][..], &flushing(cores)].concat());
     }
+
     let all: Vec<i64> = (0..60).collect();
     await_windows(&node, "calm", &sums(&all, &|at| (LATE * at) as f64));
     await_windows(&node, "total", &sums(&all, &|at| (LATE * at * 2) as f64));
@@ -217,6 +226,7 @@ fn windows_have_all_late_samples_after_kill_minus_nine() {
 fn deleted_samples_leave_the_windows() {
     let mut node = start_with(RULES, &["--cores", "0,1"]);
     create(&node);
+
     let begin_s = now_ms() / 1000 - 200;
     let write = |number: &str, samples: &[(i64, f64)]| {
         let samples: Vec<_> = samples.iter().map(|(at, v)| ((begin_s + at) * 1000, *v)).collect();
@@ -227,6 +237,7 @@ fn deleted_samples_leave_the_windows() {
     };
     write("2", &[(1, 1.0), (2, 1.0), (4, 1.0)]);
     write("1", &[(1, 1.0), (2, 1e9), (3, 1e9), (4, 1.0)]);
+
     let end = |at: i64| begin_s + at + 1;
     let calm = [(end(1), 2.0), (end(2), 1e9 + 1.0), (end(3), 1e9), (end(4), 2.0)];
     await_windows(&node, "calm", &calm.into());
@@ -235,6 +246,7 @@ fn deleted_samples_leave_the_windows() {
         "plain",
         &[(end(1), 1.0), (end(2), 1e9), (end(3), 1e9), (end(4), 1.0)].into(),
     );
+
     let path = format!(
         "/api/v1/admin/tsdb/delete_series?match[]=noisy{{number=\"1\"}}&match[]=plain&start={}&end={}",
         begin_s + 2,

@@ -24,8 +24,10 @@ fn read(
     let response = client.send("POST", "/api/v1/prom/remote/read", &headers, &body).expect(200);
     assert_eq!(response.header("content-type"), Some("application/x-protobuf"));
     assert_eq!(response.header("content-encoding"), Some("snappy"));
+
     let mut results = decode_response(&response.body, 64 << 20).unwrap();
     assert_eq!(results.len(), 1);
+
     let series = results.remove(0).into_iter();
     series
         .map(|one| {
@@ -71,8 +73,10 @@ fn two_thousand_series_on_one_core_and_on_two() {
             ];
             writer.push(&labels, &[(ms, f64::from(number))]);
         }
+
         let mut client = node.client();
         client.remote_write(&writer.body()).expect(200);
+
         for restarted in [false, true] {
             let what = format!("cores {cores}, restarted {restarted}");
             let mut one = |query: &str| value(&mut client, query, ms);
@@ -80,8 +84,10 @@ fn two_thousand_series_on_one_core_and_on_two() {
             assert_eq!(one("sum(http_requests_total)").unwrap(), "1999000", "{what}");
             assert_eq!(one("count(count by (instance) ({job=\"api\"}))").unwrap(), "40", "{what}");
             assert_eq!(one("max({path=~\"/4.\",job!=\"\"})").unwrap(), "1999", "{what}");
+
             let labels = client.get("/api/v1/label/path/values").expect(200).json();
             assert_eq!(labels["data"].as_array().unwrap().len(), 50);
+
             if !restarted {
                 // Another number of cores than last time, after a kill.
                 node.restart(&["--cores", if cores == "0" { "0,1" } else { "0" }]);
@@ -96,6 +102,7 @@ fn writes_larger_than_the_commit_log_backlog_succeed() {
     let node = Node::start(&["--cores", "0"]);
     let ms = now_ms();
     let filler = "x".repeat(800);
+
     // Each request alone exceeds what may be pending in the commit log (8 MiB).
     let bodies: Vec<_> = (0..3)
         .map(|sender| {
@@ -114,6 +121,7 @@ fn any_order_any_repeats_the_last_write_wins() {
     let mut client = node.client();
     let now = now_ms();
     let mut expected = BTreeMap::new();
+
     for _ in 0..200 {
         let mut samples = Vec::new();
         for _ in 0..=random.below(5) {
@@ -124,6 +132,7 @@ fn any_order_any_repeats_the_last_write_wins() {
         }
         client.write("a", &samples).expect(200);
     }
+
     let held = only(read(&mut client, "a", now - 4_000_000, now));
     assert_eq!(held, expected.into_iter().collect::<Vec<_>>());
 }
@@ -132,6 +141,7 @@ fn any_order_any_repeats_the_last_write_wins() {
 fn values_keep_their_bits() {
     let mut node = Node::start(&["--cores", "0"]);
     let now = now_ms();
+
     let bits = [
         0x7ff0_0000_0000_0002, // the stale marker
         0x7ff8_0000_0000_0001,
@@ -146,14 +156,17 @@ fn values_keep_their_bits() {
         0.1f64.to_bits(),
         123_456_789_012_345_680f64.to_bits(),
     ];
+
     let at = |number: usize| now - MINUTE_MS + i64::try_from(number).unwrap();
     let samples: Vec<(i64, f64)> =
         bits.iter().enumerate().map(|(n, bits)| (at(n), f64::from_bits(*bits))).collect();
     let expected: Vec<(i64, u64)> = bits.iter().enumerate().map(|(n, b)| (at(n), *b)).collect();
     node.client().write("a", &samples).expect(200);
     assert_eq!(only(read(&mut node.client(), "a", now - 2 * MINUTE_MS, now)), expected);
+
     node.restart(&["--cores", "0"]);
     assert_eq!(only(read(&mut node.client(), "a", now - 2 * MINUTE_MS, now)), expected);
+
     // A stale marker ends a series for PromQL.
     let mut client = node.client();
     assert_eq!(value(&mut client, "a", at(0)), None);
@@ -171,11 +184,13 @@ fn labels_in_any_order_are_one_series() {
     client.remote_write(&write_body(&[(&one, &[(now - 2, 1.0)])])).expect(200);
     client.remote_write(&write_body(&[(&other, &[(now - 1, 2.0)])])).expect(200);
     client.remote_write(&write_body(&[(&one, &[(now, 3.0)])])).expect(200);
+
     let json = format!(
         r#"{{"tags":{{"c":"2","__name__":"a","b":"1"}},"timestamp":"{}","value":4}}"#,
         (now - MINUTE_MS) / 1000
     );
     client.post_json("/api/v1/json/write", &json).expect(200);
+
     let series = client.get("/api/v1/series?match[]=a").expect(200).json();
     assert_eq!(series["data"], json!([{"__name__": "a", "b": "1", "c": "2"}]));
     assert_eq!(only(read(&mut client, "a", now - 2 * MINUTE_MS, now)).len(), 4);
@@ -188,6 +203,7 @@ fn a_partial_batch_stores_what_is_good() {
     let mut client = node.client();
     let create = r#"{"type":"local","namespaceName":"default","retentionTime":"12h"}"#;
     client.post_json("/api/v1/database/create", create).expect(200);
+
     let now = now_ms();
     let mut writer = WriteRequestWriter::default();
     for number in 0..100 {
@@ -195,6 +211,7 @@ fn a_partial_batch_stores_what_is_good() {
         let ms = if number % 10 == 0 { now - 3_600_000 } else { now };
         writer.push(&[("__name__", "a"), ("id", &id)], &[(ms, 1.0)]);
     }
+
     let rejected = client.remote_write(&writer.body()).expect(400).text();
     assert!(rejected.contains("datapoint too far in past: id={__name__"), "{rejected}");
     assert!(rejected.contains("10"), "how many: {rejected}");
@@ -212,10 +229,12 @@ fn storage_is_chosen_by_header() {
         "aggregatedNamespace": {"name": "agg", "resolution": "1m", "retentionTime": "720h"},
     });
     client.post_json("/api/v1/database/create", &create.to_string()).expect(200);
+
     let now = now_ms();
     let aggregated = [("M3-Metrics-Type", "aggregated"), ("M3-Storage-Policy", "1m:720h")];
     let body = write_body(&[(&[("__name__", "a")], &[(now, 5.0)])]);
     client.send("POST", "/api/v1/prom/remote/write", &aggregated, &body).expect(200);
+
     let path = format!("/api/v1/query?query=a&time={}", now as f64 / 1e3);
     let mut count = |headers: &[(&str, &str)]| {
         let response = client.send("GET", &path, headers, b"").expect(200).json();
@@ -224,6 +243,7 @@ fn storage_is_chosen_by_header() {
     assert_eq!(count(&aggregated), 1);
     assert_eq!(count(&[("M3-Metrics-Type", "unaggregated")]), 0);
     assert_eq!(count(&[]), 0);
+
     let other = [("M3-Metrics-Type", "aggregated"), ("M3-Storage-Policy", "5m:720h")];
     let rejected = client.send("GET", &path, &other, b"").expect(400).text();
     assert!(rejected.contains("could not find namespace for storage policy: 5m:30d"), "{rejected}");
@@ -239,12 +259,15 @@ fn the_first_namespace_adopts_what_was_written_before_it() {
     client.write("a", &[(now, 5.0)]).expect(200);
     let listed = client.get(NAMESPACE).expect(200).json();
     assert_eq!(listed["registry"]["namespaces"], json!({}), "it is not in the registry");
+
     let create = r#"{"type":"local","namespaceName":"metrics","retentionTime":"48h"}"#;
     client.post_json("/api/v1/database/create", create).expect(200);
     client.post_json(&format!("{NAMESPACE}/ready"), r#"{"name":"metrics"}"#).expect(200);
     assert_eq!(value(&mut client, "a", now).unwrap(), "5");
+
     client.write("b", &[(now, 6.0)]).expect(200);
     assert!(node.metrics_text().contains("m3ring_series{namespace=\"metrics\"} 2"));
+
     for _ in 0..2 {
         node.restart(&["--cores", "0"]);
         let mut client = node.client();
@@ -262,16 +285,20 @@ fn a_deleted_namespace_stays_deleted() {
     let mut client = node.client();
     let create = r#"{"type":"local","namespaceName":"default","retentionTime":"12h"}"#;
     client.post_json("/api/v1/database/create", create).expect(200);
+
     let now = now_ms();
     client.write("a", &[(now, 5.0)]).expect(200);
     assert_eq!(value(&mut client, "a", now).unwrap(), "5");
+
     client.send("DELETE", &format!("{NAMESPACE}/default"), &[], b"").expect(200);
     assert_eq!(value(&mut client, "a", now), None);
     client.write("b", &[(now, 6.0)]).expect(200);
     node.restart(&args);
+
     let mut client = node.client();
     assert_eq!(value(&mut client, "a", now), None);
     assert_eq!(value(&mut client, "b", now).unwrap(), "6", "written after the delete");
+
     // The same name again is a new, empty namespace; it adopts what was written since.
     client.post_json("/api/v1/database/create", create).expect(200);
     assert_eq!(value(&mut client, "a", now), None);
@@ -289,6 +316,7 @@ fn the_implicit_namespace_accepts_out_of_order_samples() {
     for sample in &samples {
         node.client().write("a", &[*sample]).expect(200);
     }
+
     node.restart(&["--cores", "0"]);
     let held = only(read(&mut node.client(), "a", now - 500 * day, now));
     assert_eq!(held.len(), 400);
@@ -305,6 +333,7 @@ fn options_change_while_samples_come_and_are_read() {
         let body = varied_body(&[("__name__", "load")], "host", names.iter(), &[(ms, 1.0)]);
         client.remote_write(&body).expect(200);
     };
+
     // Some hours of the past, in the blocks of the implicit namespace: a day each.
     let begin = now_ms();
     let mut rounds = 0;
@@ -312,12 +341,14 @@ fn options_change_while_samples_come_and_are_read() {
         write(&mut node.client(), begin - minute * MINUTE_MS);
         rounds += 1;
     }
+
     let acknowledged = AtomicI64::new(rounds);
     let is_over = AtomicBool::new(false);
     let total = |client: &mut Client| -> i64 {
         let query = "sum(count_over_time(load[6h]))";
         value(client, query, now_ms() + 1000).unwrap().parse().unwrap()
     };
+
     std::thread::scope(|scope| {
         let _end = SetOnDrop(&is_over);
         scope.spawn(|| {
@@ -329,6 +360,7 @@ fn options_change_while_samples_come_and_are_read() {
                 acknowledged.fetch_add(1, Ordering::SeqCst);
             }
         });
+
         scope.spawn(|| {
             let mut client = node.client();
             while !is_over.load(Ordering::SeqCst) {
@@ -337,12 +369,14 @@ fn options_change_while_samples_come_and_are_read() {
                 assert!(found >= least, "{found} samples of {least} that were acknowledged");
             }
         });
+
         let mut client = node.client();
         let retention = |hours: i64| {
             let nanos = (hours * 3_600_000_000_000).to_string();
             let options = json!({ "retentionOptions": { "retentionPeriodNanos": nanos } });
             json!({ "name": "metrics", "options": options }).to_string()
         };
+
         let create = json!({
             "type": "local", "namespaceName": "metrics", "retentionTime": "48h",
             "blockSize": { "time": "1h" },
@@ -352,6 +386,7 @@ fn options_change_while_samples_come_and_are_read() {
             ("PUT", NAMESPACE, retention(24)),
             ("PUT", NAMESPACE, retention(96)),
         ];
+
         for (method, path, body) in steps {
             let before = acknowledged.load(Ordering::SeqCst);
             wait_until("writes go on", || acknowledged.load(Ordering::SeqCst) >= before + 20);
@@ -359,6 +394,7 @@ fn options_change_while_samples_come_and_are_read() {
             client.send(method, path, &headers, body.as_bytes()).expect(200);
         }
     });
+
     let mut client = node.client();
     assert_eq!(total(&mut client), acknowledged.load(Ordering::SeqCst) * 60);
     assert_eq!(value(&mut client, "count(load)", now_ms()).unwrap(), "60");

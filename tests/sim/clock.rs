@@ -46,27 +46,34 @@ fn history_survives_a_clock_that_is_ahead() {
             let now_ms = EPOCH_NS / 1_000_000;
             let ahead = Duration::from_secs(45 * 86_400);
             session.settings_mut().flush.log_bytes_max = if seed == 1 { 1 << 40 } else { 1 << 10 };
+
             let world = session.world().clone();
             let wanted = all.clone();
+
             session.run(cores, |mut client| async move {
                 let path = "/api/v1/services/m3db/namespace";
                 client.post(path, NAMESPACE.as_bytes()).await.unwrap().assert_status(200);
+
                 // Queries choose this namespace for what has expired in the other.
                 client.post(path, AGGREGATED.as_bytes()).await.unwrap().assert_status(200);
                 write(&mut client, now_ms, 0..HOURS).await;
                 time::sleep(Duration::from_secs(5)).await;
                 assert_eq!(count(&mut client).await, wanted);
+
                 world.set_clock(ahead);
                 time::sleep(Duration::from_secs(12)).await;
                 assert_eq!(count(&mut client).await, wanted, "a wrong clock hides nothing");
+
                 write(&mut client, time::wall_ns() / 1_000_000, 0..1).await;
                 time::sleep(Duration::from_secs(12)).await;
                 world.set_clock(Duration::ZERO);
                 time::sleep(Duration::from_secs(2)).await;
                 assert_eq!(count(&mut client).await, wanted);
+
                 // The node exits and starts while the clock is wrong.
                 world.set_clock(ahead);
             });
+
             let world = session.world().clone();
             session.run(cores, |mut client| async move {
                 time::sleep(Duration::from_secs(12)).await;

@@ -8,6 +8,7 @@ fn a_seed_of_a_cluster_is_the_same_run_each_time() {
     let held = |seed| run(seed).unwrap_or_else(|failure| panic!("{failure}"));
     // A cluster that rejects everything would lose nothing.
     let usual = [(Event::SampleAcked, 20), (Event::SampleCompared, 200)];
+
     // Without moves, with random ones, with a script of faults around one, and with downsampling.
     let moves = Some((Event::Finish, 0));
     let windows = Some((Event::WindowCompared, 100));

@@ -27,15 +27,18 @@ async fn send(sender: u32, mut client: Client, rounds: std::ops::Range<u32>) -> 
     for (turn, round) in (0..).zip(rounds) {
         let due = begun.plus(REQUEST_EVERY * (turn * SENDERS + sender));
         time::sleep(due.since(time::now())).await;
+
         let mut body = WriteRequestWriter::default();
         let ms = m3_sim::now_ms();
         for series in 0..SERIES {
             let labels = [("__name__", "up"), ("n", &series.to_string()), ("sender", &name)];
             body.push(&labels, &[(ms, f64::from(series * round))]);
         }
+
         let response = client.post("/api/v1/write", &body.body()).await;
         assert!(response.expect("the node responds").status < 300);
     }
+
     client
 }
 

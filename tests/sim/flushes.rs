@@ -18,6 +18,7 @@ fn flushes_in(rounds: i64, series_per_log: u64, every_ms: i64, churns: bool) -> 
         options.log_bytes_max = 8 << 10;
         options.series_per_log = series_per_log;
         options.look_every = Duration::from_millis(10);
+
         let flushes = Rc::clone(&flushes);
         session.run(1, |mut client| async move {
             let end_ms = m3_sim::now_ms();
@@ -32,6 +33,7 @@ fn flushes_in(rounds: i64, series_per_log: u64, every_ms: i64, churns: bool) -> 
                 client.write(&[], &body.body()).await.expect("a response").assert_status(200);
                 time::sleep(Duration::from_millis(500)).await;
             }
+
             let path = "/api/v1/query?query=sum(count_over_time(up[1d]))";
             let count = client.get(path).await.expect("a response").text();
             assert!(count.contains(&format!("\"{}\"", SERIES * rounds)), "{count}");

@@ -20,6 +20,7 @@ async fn write(client: &mut Client, number: u64) -> Response {
         let series = format!("{series} of a name that takes some space in the log");
         body.push(&[("__name__", "up"), ("series", &series)], &[(ms, number as f64 / 7.0)]);
     }
+
     let begun = time::now();
     let response = client.write(&[], &body.body()).await;
     let took = time::now().since(begun);
@@ -43,13 +44,16 @@ fn a_full_disk_rejects_writes_and_nothing_else_until_there_is_space() {
             let cores = 1 + seed as usize % 3;
             // Samples must not become free space by a flush, so that it is known what happens.
             session.settings_mut().flush.log_bytes_max = 1 << 40;
+
             let world = Rc::clone(session.world());
             let sent = Rc::new(Cell::new(0));
             let disk = Rc::clone(&world);
             let last = Rc::clone(&sent);
+
             session.run(cores, |mut client| async move {
                 assert_eq!(write(&mut client, 0).await.status, 200);
                 disk.fill_disk(Some(100));
+
                 let mut number = 1;
                 let rejected = loop {
                     let response = write(&mut client, number).await;
@@ -62,17 +66,20 @@ fn a_full_disk_rejects_writes_and_nothing_else_until_there_is_space() {
                 let text = rejected.text();
                 assert_eq!(rejected.status, 500, "{text}");
                 assert!(text.contains("the disk is full") && text.contains("/data"), "{text}");
+
                 let stored = count(&mut client).await;
                 assert!(stored >= (number - 1) * SERIES, "{stored} after {number} writes");
                 let text = metrics().await;
                 assert!(!text.contains("\nm3ring_disk_full_refused_total 0\n"), "{text}");
                 assert!(text.contains("\nm3ring_disk_free_bytes "), "{text}");
+
                 disk.fill_disk(None);
                 time::sleep(Duration::from_secs(2)).await;
                 for _ in 0..100 {
                     assert_eq!(write(&mut client, number).await.status, 200);
                     number += 1;
                 }
+
                 last.set(number);
             });
             start_on_a_full_disk(session, sent.get());
@@ -83,6 +90,7 @@ fn a_full_disk_rejects_writes_and_nothing_else_until_there_is_space() {
 fn start_on_a_full_disk(session: &mut Session, sent: u64) {
     let world = Rc::clone(session.world());
     world.fill_disk(Some(0));
+
     for cores in [1, 2] {
         session.run(cores, |mut client| async move {
             let stored = count(&mut client).await;
@@ -92,6 +100,7 @@ fn start_on_a_full_disk(session: &mut Session, sent: u64) {
             assert!(status == 200 || status == 500, "{status}");
         });
     }
+
     world.fill_disk(None);
     session.run(1, |mut client| async move {
         assert_eq!(write(&mut client, sent).await.status, 200);

@@ -38,6 +38,7 @@ async fn stored(client: &mut Client, kind: &str, query: &str, second: i64) -> Ve
     headers.extend((kind == "aggregated").then_some(("M3-Storage-Policy", "10s:2d")));
     let response = client.send("GET", &path, &headers, b"").await.expect("a response");
     response.assert_status(200);
+
     let json = response.json();
     let series = json["data"]["result"].as_array().expect("a list");
     assert!(series.len() <= 1, "{json}");

@@ -20,5 +20,6 @@ fn every_mutant_applies_to_the_code() {
             count += 1;
         }
     }
+
     assert!(count >= 8, "{count} mutants");
 }

@@ -38,6 +38,7 @@ fn a_query_that_panics_fails_only_itself() {
             session.run(cores, |mut client| async move {
                 write(&mut client, "a").await.assert_status(200);
                 let before = metric("m3ring_request_panics_total").await;
+
                 for failpoint in ["route", "fetch", "evaluate", "render"] {
                     world.arm(failpoint, b"");
                     let response = query(&mut client, "up").await;
@@ -47,6 +48,7 @@ fn a_query_that_panics_fails_only_itself() {
                     let text = query(&mut client, "up").await.text();
                     assert!(text.contains("\"which\":\"a\""), "{failpoint}: {text}");
                 }
+
                 assert!(metric("m3ring_request_panics_total").await >= before + 4.0);
                 write(&mut client, "b").await.assert_status(200);
             });
@@ -63,6 +65,7 @@ fn a_write_or_admin_request_that_panics_fails_only_itself() {
             write(&mut client, "a").await.assert_status(500);
             world.disarm("route");
             world.arm("admin", b"");
+
             let create = br#"{"type":"local","namespaceName":"raw","retentionTime":"48h"}"#;
             let path = "/api/v1/database/create";
             client.post(path, create).await.unwrap().assert_status(500);
@@ -82,6 +85,7 @@ fn a_body_that_crashed_the_node_does_not_crash_it_again() {
             let poisoned = body("poison");
             // The failpoint panics for data that contains these bytes, as a bug would.
             session.world().arm("store", b"poison");
+
             let again = poisoned.clone();
             let end = session.run_node(cores, |mut client| async move {
                 write(&mut client, "before").await.assert_status(200);
@@ -89,6 +93,7 @@ fn a_body_that_crashed_the_node_does_not_crash_it_again() {
             });
             let End::Panicked(text) = end else { panic!("seed {seed}: {end:?}") };
             assert!(text.contains("failpoint store"), "{text}");
+
             session.run(cores, |mut client| async move {
                 let response = client.write(&[], &poisoned).await.expect("the node is up");
                 response.assert_status(400);

@@ -16,6 +16,7 @@ fn acknowledged_is_readable_and_readable_was_sent() {
         panic!("{failure}");
     }
     println!("seeds {from} to {end}: {total:?}");
+
     // A simulator in which nothing happens would violate no invariant.
     if end - from >= SEEDS {
         let samples = [Event::SampleAcked, Event::SampleCompared];

@@ -40,6 +40,7 @@ async fn write(client: &mut Client, ms: i64, value: f64) {
         let id = format!("{ms} {series} of a name that takes some space in the log");
         body.push(&[("__name__", "filler"), ("id", &id)], &[(ms, 1.0)]);
     }
+
     let histogram = Histogram { sum: value, count: 1.0, zero_count: 1.0, ..Default::default() };
     body.push_histograms(&[("__name__", "sizes")], &[(ms, histogram)]);
     client.write(&[], &body.body()).await.expect("the node responds").assert_status(200);
@@ -75,6 +76,7 @@ fn writes_during_the_replay_win_and_survive_a_second_end() {
             let cores = |run: u64| 1 + ((seed / 4) >> run) as usize % 2;
             session.settings_mut().segment_bytes = 16 << 10;
             session.settings_mut().flush.log_bytes_max = 1 << 40;
+
             let first_ms = Rc::new(Cell::new(0));
             let first = Rc::clone(&first_ms);
             let world = Rc::clone(session.world());
@@ -89,18 +91,22 @@ fn writes_during_the_replay_win_and_survive_a_second_end() {
                 client.post(&path, b"").await.expect("the node responds").assert_status(204);
                 world.crash(Crash::Process);
             });
+
             let first_ms = first_ms.get();
             let world = Rc::clone(session.world());
             // The replay waits where it seals the first of the old logs.
             world.stall_syncs(|path| path.to_string_lossy().contains("/00000001-"));
+
             session.run_from("/health", cores(1), |mut client| async move {
                 for (round, value) in
                     [(0, 2.0), (2, 2.0), (ROUNDS - 1, 2.0), (ROUNDS, 2.0), (0, 3.0)]
                 {
                     write(&mut client, first_ms + round * 1000, value).await;
                 }
+
                 let ready = client.get("/ready").await.expect("the node responds");
                 assert_eq!(ready.status, 503, "seed {seed}: the replay has ended");
+
                 client.get("/ready?reads=false").await.expect("it responds").assert_status(200);
                 match seed % 4 {
                     0 => world.crash(Crash::Process),
@@ -113,6 +119,7 @@ fn writes_during_the_replay_win_and_survive_a_second_end() {
                     }
                 }
             });
+
             session.world().stall_syncs(|_| false);
             session.run_from("/health", cores(2), |mut client| async move {
                 check(&mut client, first_ms, seed).await;

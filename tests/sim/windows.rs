@@ -34,10 +34,12 @@ fn expected(stored: &str, sent: &SeriesMap, namespace: &str) -> SeriesMap {
             let last = if labels["zone"] == "a" { 7.0 } else { 12.0 };
             samples.push((180, last));
         }
+
         if namespace != "10s:6h" || name != "multi_gauge" {
             expected.insert(labels, samples);
             continue;
         }
+
         // M3 writes three aggregations into one series; ours has a series for each.
         for (aggregation, of) in [
             ("max", (|v| v.iter().copied().fold(f64::MIN, f64::max)) as fn(&[f64]) -> f64),
@@ -50,6 +52,7 @@ fn expected(stored: &str, sent: &SeriesMap, namespace: &str) -> SeriesMap {
             expected.insert(labels, values);
         }
     }
+
     expected
 }
 
@@ -65,6 +68,7 @@ fn scenario() -> Option<Scenario> {
         holds_all,
         expected: expected(&stored, &sent, name),
     };
+
     let namespaces = vec![
         namespace("unaggregated", None, false),
         namespace("10s:6h", Some(("10s", "6h")), false),
@@ -113,9 +117,11 @@ fn a_deletion_keeps_the_running_sum_of_other_samples() {
     let input = pairs(&json!({ "__name__": "m", "g": "a" }));
     let total = pairs(&json!({ "__name__": "total", "__rollup__": "true", "g": "a" }));
     let sent = vec![(1, 1.0), (11, 2.0), (33, 4.0), (41, 8.0), (101, 16.0)];
+
     for range in [15..=35, 15..=25, 20..=20, 45..=90, 5..=45, 12..=100] {
         let mut kept = sent.clone();
         kept.retain(|(second, _)| !range.contains(second));
+
         let sums = random::running_sum(&random::windows(&kept, 10, |all| all.iter().sum()));
         let policy = Some(("10s", "6h"));
         let expected = [(total.clone(), sums)].into();
@@ -125,6 +131,7 @@ fn a_deletion_keeps_the_running_sum_of_other_samples() {
             Namespace { policy, holds_all: false, expected },
         ];
         println!("deleted: {range:?}");
+
         let sent = [(input.clone(), sent.clone())].into();
         let deleted = Some((101, "m", range));
         let rules = rules.clone();

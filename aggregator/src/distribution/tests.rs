@@ -40,8 +40,10 @@ fn many_values_have_quantiles_within_the_stated_error() {
     let (left, right) = values.split_at(300);
     let mut merged = of(left.iter().copied());
     merged.merge(&of(right.iter().copied()));
+
     let whole = of(values.iter().copied());
     values.sort_by(f64::total_cmp);
+
     for quantile in [0.1, 0.5, 0.9, 0.99, 0.9999] {
         let want = values[(quantile * 20_000f64).ceil() as usize - 1];
         for distribution in [&whole, &merged] {

@@ -82,8 +82,10 @@ impl FromStr for Pattern {
         if rest.is_empty() {
             return Err(BadPattern::Empty(text.to_owned()));
         }
+
         let read = |part| pieces(part).ok_or_else(|| BadPattern::Bracket(text.to_owned()));
         let mut parts = rest.split('*');
+
         let shape = match (parts.next(), parts.next(), parts.next(), parts.next()) {
             (Some(whole), None, ..) => Shape::Whole(read(whole)?),
             (Some(""), Some(""), None, _) => Shape::Any,
@@ -183,11 +185,13 @@ impl Piece {
 fn pieces(text: &str) -> Option<Vec<Piece>> {
     let mut pieces = Vec::new();
     let mut rest = text;
+
     while let Some(special) = rest.find(['?', '[', '{']) {
         let (plain, from) = rest.split_at(special);
         if !plain.is_empty() {
             pieces.push(Piece::Text(plain.to_owned()));
         }
+
         let (piece, behind) = if let Some(behind) = from.strip_prefix('?') {
             (Piece::AnyByte, behind)
         } else if let Some(behind) = from.strip_prefix('[') {
@@ -202,6 +206,7 @@ fn pieces(text: &str) -> Option<Vec<Piece>> {
         pieces.push(piece);
         rest = behind;
     }
+
     if !rest.is_empty() {
         pieces.push(Piece::Text(rest.to_owned()));
     }
@@ -214,6 +219,7 @@ fn bytes(inner: &str) -> Option<Piece> {
     if inner.is_empty() {
         return None;
     }
+
     let inner = inner.as_bytes();
     let ranges = if inner.get(1) == Some(&b'-') {
         let range = |part: &[u8]| match part {

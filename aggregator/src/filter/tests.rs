@@ -46,6 +46,7 @@ fn what_m3_rejects_is_rejected_with_a_reason() {
         let error = format!("x:{pattern}").parse::<Filter>().unwrap_err().to_string();
         assert!(error.contains("tag x") && error.contains(why), "{pattern}: {error}");
     }
+
     for (filter, why) in [
         ("  ", "matches all metrics"),
         ("app", "tag pattern pairs"),
@@ -57,6 +58,7 @@ fn what_m3_rejects_is_rejected_with_a_reason() {
         let error = filter.parse::<Filter>().unwrap_err().to_string();
         assert!(error.contains(why), "{filter}: {error}");
     }
+
     let long = "a".repeat(FILTER_BYTES_MAX);
     assert!(matches!(format!("a:{long}").parse::<Filter>(), Err(BadFilter::TooLong(_))));
 }

@@ -50,6 +50,7 @@ impl RuleSet {
             filter: filter.to_string(),
             mismatch: filter.mismatch(labels),
         });
+
         let outputs = self.outputs(labels, &matched).into_iter().map(|(origin, output)| {
             let stored = output.stored();
             OutputExplanation { rule: self.rule(origin), output, stored }

@@ -35,6 +35,7 @@ impl FilterIndex {
         for key in filters.clone().flat_map(Filter::conditions).flat_map(keys) {
             *uses.entry(key).or_default() += 1;
         }
+
         let mut index = Self::default();
         for (place, filter) in filters.enumerate() {
             let cost = |condition: &&Condition| {
@@ -46,6 +47,7 @@ impl FilterIndex {
             let label = index.by_label.entry(condition.name.clone()).or_default();
             label.insert(condition, place);
         }
+
         index
     }
 
@@ -55,11 +57,13 @@ impl FilterIndex {
         if self.by_label.is_empty() {
             return found;
         }
+
         for (name, value) in labels.iter() {
             if let Some(label) = self.by_label.get(name) {
                 label.find(value, &mut found);
             }
         }
+
         found.sort_unstable();
         // A filter that lists a value twice is indexed twice.
         found.dedup();
@@ -119,6 +123,7 @@ impl LabelIndex {
         for prefix in prefixes.flatten() {
             found.extend(self.by_prefix.get(prefix).into_iter().flatten());
         }
+
         found.extend(&self.rest);
     }
 }

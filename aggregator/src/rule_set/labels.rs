@@ -33,6 +33,7 @@ pub(super) fn mapped(
     if added.is_empty() {
         return own;
     }
+
     let mut builder = own.to_builder();
     for (name, value) in added {
         match name.as_str() {
@@ -48,6 +49,7 @@ pub(super) fn mapped(
             _ => add(&mut builder, name, value),
         }
     }
+
     builder.finish()
 }
 
@@ -63,6 +65,7 @@ pub(super) fn rolled_up(series: &Labels, step: &RollupStep, added: &[(String, St
     for (name, value) in added {
         add(&mut builder, name, value);
     }
+
     builder.set(ROLLUP_LABEL, "true");
     builder.finish()
 }

@@ -50,10 +50,12 @@ fn every_series_is_stored_where_all_are_unless_a_rule_says_otherwise() {
          {{filter: 'app:b', aggregations: [Sum], {MINUTE}}}, {{filter: 'env:dev', drop: true}}]}}"
     ));
     assert_eq!(stored(&set, "app=c"), (true, vec!["1m:1d Last {app=\"c\"}".to_owned()]));
+
     let a = ["10s:6h Max {app=\"a\"}".to_owned(), "1m:1d Last {app=\"a\"}".to_owned()];
     assert_eq!(stored(&set, "app=a"), (true, a.to_vec()));
     assert_eq!(stored(&set, "app=b"), (true, vec!["1m:1d Sum {app=\"b\"}".to_owned()]));
     assert_eq!(stored(&set, "app=c env=dev"), (false, vec![]));
+
     // Another rule's aggregation stays, as in M3.
     let a = "10s:6h Max {app=\"a\",env=\"dev\"}".to_owned();
     assert_eq!(stored(&set, "app=a env=dev"), (false, vec![a]));
@@ -68,6 +70,7 @@ fn several_aggregations_have_several_series() {
          {{filter: 'zone:*', aggregations: [Max], {TEN}}}, \
          {{filter: 'zone:x', aggregations: [Min], {TEN}, tags: [{{name: tier, value: gold}}]}}]}}"
     ));
+
     let outputs = |series| {
         let mut outputs = stored(&set, series).1;
         outputs.retain(|row| row.starts_with("10s"));
@@ -75,6 +78,7 @@ fn several_aggregations_have_several_series() {
     };
     let both = ["10s:6h Max {agg=\"max\",app=\"a\"}", "10s:6h SumSq {agg=\"sumsq\",app=\"a\"}"];
     assert_eq!(outputs("app=a"), both);
+
     // Two rules that agree store one series; other labels need no aggregation to tell them apart.
     let three = [
         "10s:6h Max {agg=\"max\",app=\"a\",zone=\"x\"}",
@@ -97,14 +101,17 @@ fn rollups_keep_their_labels_and_follow_each_other() {
     ));
     let plan = set.plan(&labels("__name__=hits app=a path=/ pod=p1 __m3_type__=gauge"));
     assert!(plan.keep_raw);
+
     let [_, first, second] = plan.outputs.as_slice() else { panic!("{plan:?}") };
     assert_eq!(
         (first.source, &first.transforms[..]),
         (Source::Value(Aggregation::Last), &[Transform::Increase][..])
     );
+
     let Target::Rollup(rollup) = &first.target else { panic!("{first:?}") };
     let by_pod = labels("__name__=by_pod __rollup__=true app=a pod=p1");
     assert_eq!((&rollup.labels, &rollup.transforms[..]), (&by_pod, &[Transform::Add][..]));
+
     let last = ["max", "min"]
         .map(|agg| labels(&format!("__name__=hits_all __rollup__=true agg={agg} app=a")));
     assert_eq!(first.stored(), last);
@@ -136,6 +143,7 @@ fn an_explanation_says_why_and_why_not() {
     ));
     let explanation = set.explain(&labels("app=a"));
     assert_eq!(explanation.raw_dropped_by.as_deref(), Some("d"));
+
     let mismatches: Vec<_> = explanation.rules.iter().map(|rule| rule.mismatch.is_some()).collect();
     assert_eq!(mismatches, [true, false, false]);
     let [output] = explanation.outputs.as_slice() else { panic!("{explanation:?}") };
@@ -151,6 +159,7 @@ fn no_rule_is_overlooked() {
         ["a", "ab", "a*", "ab*", "*b", "*a*", "{a,b}", "{b,b}", "!a", "?b", "a?", "[ab]*", "*"];
     let values = ["a", "b", "ab", "abc", "ba", "äb"];
     let names = ["__name__", "app", "zone"];
+
     for _ in 0..50 {
         let mut filters: Vec<Filter> = Vec::new();
         for _ in 0..40 {
@@ -162,6 +171,7 @@ fn no_rule_is_overlooked() {
                 text.map(|(_, name)| format!("{name}:{}", random.of(&patterns))).collect();
             filters.push(text.join(" ").parse().unwrap());
         }
+
         let index = FilterIndex::new(filters.iter());
         for _ in 0..20 {
             let count = 1 + random.below(3usize);
@@ -185,6 +195,7 @@ fn rules_report_their_reach_and_the_common_labels_of_rollups() {
         );
         set(&format!("{{rollupRules: [{{filter: 'app:a', transforms: {transforms}, {TEN}}}]}}"))
     };
+
     let series = labels("app=a pod=1 zone=z");
     for (after, reach) in [("", Reach::Next), (", {transform: {type: Add}}", Reach::Later)] {
         let set = rollup(after);
@@ -195,5 +206,6 @@ fn rules_report_their_reach_and_the_common_labels_of_rollups() {
         let stored = output.stored();
         assert_eq!(set.common_labels(&stored[0]), [("app", "a"), ("zone", "z")]);
     }
+
     assert_eq!(RuleSet::default().reach(), Reach::Window);
 }

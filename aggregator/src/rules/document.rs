@@ -151,6 +151,7 @@ impl RollupDocument {
         let name = name_of(&self.name, index);
         let steps = self.transforms.iter().enumerate();
         let steps = steps.map(|(at, step)| step.read().map_err(|problem| problem.at(at)));
+
         let read = || {
             Ok(RollupRule {
                 name: name.clone(),
@@ -212,6 +213,7 @@ fn policies(documents: &[PolicyDocument]) -> Result<Vec<StoragePolicy>, EntryPro
         Ok(_) => Err(Problem::NotPositive(key)),
         Err(error) => Err(Problem::Duration(key, error)),
     };
+
     let read = |document: &PolicyDocument| {
         let resolution_ns = length("resolution", &document.resolution)?;
         let retention_ns = length("retention", &document.retention)?;

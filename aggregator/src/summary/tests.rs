@@ -17,6 +17,7 @@ fn every_aggregation_has_its_value() {
     ] {
         assert_eq!(summary.value(aggregation), Some(want), "{aggregation}");
     }
+
     assert_eq!(summary.value(Stdev), Some(13f64.sqrt()));
     assert_eq!(summary.value(P50), None);
     assert_eq!(Summary::default().value(Count), None);
@@ -50,9 +51,11 @@ fn merging_needs_no_order() {
     let want = merged([0, 1, 2]);
     assert_eq!(want.value(Last), Some(7.0));
     assert_eq!((want.count(), want.value(Min), want.value(Sum)), (3, Some(-1.0), Some(11.0)));
+
     for order in [[0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]] {
         assert_eq!(merged(order), want);
     }
+
     let mut dirty = Summary::default();
     dirty.mark_dirty();
     let mut sum = all[0];

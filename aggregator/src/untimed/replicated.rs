@@ -93,6 +93,7 @@ impl Untimed {
                 reject(why);
             }
         }
+
         (to < interval.metrics.len()).then_some(to)
     }
 
@@ -109,13 +110,16 @@ impl Untimed {
         let has_room = self.has_room();
         let keep = self.timestamped_kept();
         let is_total = self.counters == Counters::Total;
+
         for place in from..to {
             let is_new = self.metrics[place].as_ref().is_some_and(|it| it.seen_ns == i64::MIN);
             self.expire(place, end_ns, has_room);
             let Some(metric) = &mut self.metrics[place] else { continue };
             metric.is_fresh = false;
+
             let kind = metric.state.kind();
             let mut samples = Vec::new();
+
             let base = match (&mut metric.state, interval.state_of(&metric.id, kind)) {
                 (State::Counter(total, _), new) if is_total => {
                     let sum = if let Some(State::Counter(sum, _)) = new { *sum } else { 0.0 };
@@ -154,11 +158,13 @@ impl Untimed {
                 }
                 _ => None,
             };
+
             if !samples.is_empty() {
                 let labels = metric.series.as_ref().unwrap_or(&metric.id).clone();
                 each(&metric.id, MetricSamples { labels, samples, base, is_new, kind, place });
             }
         }
+
         (to < self.metrics.len()).then_some(to)
     }
 
@@ -181,6 +187,7 @@ impl Untimed {
                 each(&metric.id, of);
             });
         }
+
         (to < self.metrics.len()).then_some(to)
     }
 
@@ -190,8 +197,10 @@ impl Untimed {
         if !of.has_base() || !stored.is_finite() {
             return;
         }
+
         of.base = Some(stored);
         of.is_new = false;
+
         let state = self.metrics.get_mut(of.place).and_then(Option::as_mut).map(|it| &mut it.state);
         if let (Some(State::Counter(value, _) | State::Gauge(value, _)), [(_, change)]) =
             (state, of.samples.as_slice())

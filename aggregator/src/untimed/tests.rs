@@ -35,6 +35,7 @@ fn flush(untimed: &mut Untimed, s: i64) -> Vec<(String, f64)> {
             samples.push((name(labels, time_ns, s), value));
         });
     }
+
     samples
 }
 
@@ -63,13 +64,16 @@ fn sums_restart_and_gauges_stay() {
     for value in [1.0, 10.0] {
         untimed.counter(hits.as_bytes(), value).unwrap();
     }
+
     untimed.gauge(load.as_bytes(), 5.0, false).unwrap();
     untimed.gauge(load.as_bytes(), -2.0, true).unwrap();
     assert_eq!(flush(&mut untimed, 10), rows(&[("hits", 11.0), ("load", 3.0)]));
     assert_eq!(flush(&mut untimed, 20), rows(&[("load", 3.0)]));
+
     untimed.counter(hits.as_bytes(), 0.5).unwrap();
     untimed.gauge(load.as_bytes(), 1.0, true).unwrap();
     assert_eq!(flush(&mut untimed, 30), rows(&[("hits", 0.5), ("load", 4.0)]));
+
     // Idle for 300 seconds.
     assert_eq!(flush(&mut untimed, 329).len(), 1);
     assert_eq!(flush(&mut untimed, 330), []);
@@ -86,12 +90,14 @@ fn a_total_starts_at_zero_and_continues_until_it_is_idle() {
     untimed.counter(hits.as_bytes(), 3.0).unwrap();
     assert_eq!(flush(&mut untimed, 10), rows(&[("hits at 0", 0.0), ("hits", 5.0)]));
     assert_eq!(flush(&mut untimed, 20), rows(&[("hits", 5.0)]));
+
     untimed.counter(hits.as_bytes(), 1.0).unwrap();
     assert_eq!(untimed.counter(hits.as_bytes(), -1.0), Err(ValueError::Negative));
     assert_eq!(flush(&mut untimed, 30), rows(&[("hits", 6.0)]));
     assert_eq!(flush(&mut untimed, 329), rows(&[("hits", 6.0)]));
     assert_eq!(flush(&mut untimed, 330), []);
     assert!(untimed.is_empty());
+
     untimed.counter(hits.as_bytes(), 9.0).unwrap();
     assert_eq!(flush(&mut untimed, 340), rows(&[("hits at 330", 0.0), ("hits", 9.0)]));
     untimed.counter(hits.as_bytes(), f64::MAX).unwrap();
@@ -136,6 +142,7 @@ fn gauges_with_timestamps_are_not_repeated() {
     for (s, value) in [(200, 2.0), (100, 1.0), (200, 3.0)] {
         untimed.gauge_at(load.as_bytes(), Span::from_s(s).0, value).unwrap();
     }
+
     assert_eq!(
         flush_timestamped(&mut untimed),
         rows(&[("load at 100", 1.0), ("load at 200", 3.0)])
@@ -153,18 +160,22 @@ fn values_with_timestamps_are_limited_together() {
     while untimed.counter_at(views.as_bytes(), 1000 + taken, 1.0).is_ok() {
         taken += 1;
     }
+
     assert_eq!(taken, 40);
     assert!(untimed.has_many_timestamped());
+
     let full = Err(ValueError::TooManyTimestamped { max: 40 });
     assert_eq!(untimed.gauge_at(load.as_bytes(), 1, 1.0), full);
     assert_eq!(flush_timestamped(&mut untimed).len(), 40);
     assert!(!untimed.has_many_timestamped());
     untimed.gauge_at(load.as_bytes(), 1, 1.0).unwrap();
+
     // Half of the room is for new ones, so the first are forgotten.
     assert_eq!(untimed.counter_at(views.as_bytes(), 1010, 1.0), Err(ValueError::Late));
     untimed.counter_at(views.as_bytes(), 1030, 1.0).unwrap();
     let samples = flush_timestamped(&mut untimed);
     assert_eq!((samples.len(), samples.last().unwrap().1), (11, 41.0));
+
     flush(&mut untimed, 10);
     flush(&mut untimed, 200_000);
     assert!(untimed.is_empty());
@@ -177,25 +188,30 @@ fn kinds_of_one_name_have_labels_that_differ() {
     let jobs = id("jobs");
     untimed.set(jobs.as_bytes(), b"x").unwrap();
     assert_eq!(flush(&mut untimed, 10), rows(&[("jobs", 1.0)]));
+
     untimed.gauge(jobs.as_bytes(), 7.0, false).unwrap();
     untimed.counter(jobs.as_bytes(), 3.0).unwrap();
     untimed.set(jobs.as_bytes(), b"x").unwrap();
     untimed.timer(jobs.as_bytes(), &[5.0], 1).unwrap();
     untimed.gauge_at(jobs.as_bytes(), 0, 8.0).unwrap();
     untimed.counter_at(jobs.as_bytes(), 0, 4.0).unwrap();
+
     let samples = flush(&mut untimed, 20);
     assert!(samples.contains(&("jobs max".to_owned(), 5.0)), "{samples:?}");
     for want in [("jobs", 3.0), ("jobs gauge", 7.0), ("jobs set", 1.0)] {
         assert!(samples.contains(&(want.0.to_owned(), want.1)), "{want:?} in {samples:?}");
     }
+
     assert_eq!(
         flush_timestamped(&mut untimed),
         rows(&[("jobs dated_counter", 4.0), ("jobs gauge", 8.0)])
     );
+
     // The label is the client's own.
     let own = Labels::from_pairs([("__name__", "own"), (KIND_LABEL, "x")]).unwrap();
     untimed.counter(own.as_bytes(), 1.0).unwrap();
     untimed.gauge(own.as_bytes(), 2.0, false).unwrap();
+
     let samples = flush(&mut untimed, 30);
     let own = samples.into_iter().filter(|(name, _)| name.starts_with("own"));
     assert_eq!(own.collect::<Vec<_>>(), rows(&[("own x", 1.0), ("own x gauge", 2.0)]));
@@ -208,8 +224,10 @@ fn a_timer_has_m3s_default_aggregations() {
     for value in 1..=9 {
         untimed.timer(latency.as_bytes(), &[f64::from(value)], 1).unwrap();
     }
+
     untimed.timer(latency.as_bytes(), &[10.0], 11).unwrap();
     let samples: BTreeMap<_, _> = flush(&mut untimed, 10).into_iter().collect();
+
     let want = rows(&[
         ("latency sum", 155.0),
         ("latency sumsq", 1385.0),
@@ -223,6 +241,7 @@ fn a_timer_has_m3s_default_aggregations() {
         ("latency p95", 10.0),
         ("latency p99", 10.0),
     ]);
+
     assert_eq!(samples, want.into_iter().collect());
     assert_eq!(flush(&mut untimed, 20), []);
 }
@@ -234,6 +253,7 @@ fn a_set_counts_its_members() {
     for member in [0, 1, 2, 1u32] {
         untimed.set(users.as_bytes(), &member.to_le_bytes()).unwrap();
     }
+
     assert_eq!(flush(&mut untimed, 10), rows(&[("users", 3.0)]));
     for member in 0..200_000u32 {
         untimed.set(users.as_bytes(), &(member / 2).to_le_bytes()).unwrap();
@@ -253,6 +273,7 @@ fn what_does_not_fit_is_rejected() {
     assert_eq!(untimed.set(a.as_bytes(), b"x"), Err(ValueError::Full { max: 2 }));
     assert_eq!(untimed.timer(a.as_bytes(), &[1.0, f64::NAN], 1), Err(ValueError::NotFinite));
     assert_eq!(flush(&mut untimed, 10).len(), 2);
+
     untimed.counter(a.as_bytes(), 1.0).unwrap();
     assert_eq!(flush(&mut untimed, 20).len(), 1);
     untimed.counter(c.as_bytes(), 1.0).unwrap();
@@ -268,9 +289,11 @@ fn long_names_are_limited_together() {
     for start in ["a", "b", "c"] {
         untimed.counter(long(start).as_bytes(), 1.0).unwrap();
     }
+
     let full = Err(ValueError::Long { max: 2000 });
     assert_eq!(untimed.counter(long("d").as_bytes(), 1.0), full);
     assert_eq!(untimed.timer(id(&"t".repeat(100)).as_bytes(), &[1.0], 1), full, "it has 12 series");
+
     untimed.counter(id("short").as_bytes(), 1.0).unwrap();
     assert_eq!(flush(&mut untimed, 10).len(), 4);
     assert_eq!(flush(&mut untimed, 20).len(), 0);
@@ -291,12 +314,14 @@ fn close(
     kept.adopt(&interval, everything, reject);
     kept.close((&mut interval, end.0), everything, reject, |_, of| all.push(of));
     interval.close_timers(end.0, everything, |_, of| all.push(of));
+
     let mut samples = Vec::new();
     for mut of in all {
         rebase(kept, &mut of);
         let named = |(time_ns, value)| (name(&of.labels, time_ns, s), value);
         samples.extend(of.samples((end - Span::from_s(10)).0).map(named));
     }
+
     samples.sort_by(|a, b| a.0.cmp(&b.0));
     samples
 }
@@ -319,12 +344,14 @@ fn separate_intervals_give_the_samples_of_one_aggregator() {
         let new = || Untimed::new(Limits { idle: Span::from_s(30), ..Limits::default() }, counters);
         let mut alone = new();
         let mut kept = new();
+
         for s in (10..120).step_by(10) {
             let mut interval = new();
             if [10, 20, 30, 50, 110].contains(&s) {
                 add_every_kind(&mut alone, s);
                 add_every_kind(&mut interval, s);
             }
+
             let mut expected = Vec::new();
             alone.flush_timestamped(usize::MAX, |labels, time_ns, value| {
                 expected.push((name(labels, time_ns, s), value));
@@ -344,6 +371,7 @@ fn rebased_totals_and_gauges_continue_without_a_zero() {
     interval.counter_at(id("dated").as_bytes(), Span::from_s(10).0, 4.0).unwrap();
     interval.gauge(id("changed").as_bytes(), -1.0, true).unwrap();
     interval.gauge(id("set").as_bytes(), 7.0, false).unwrap();
+
     let first = close(&mut kept, (interval, 10), |kept, of| kept.rebase(of, 100.0));
     assert_eq!(first, rows(&[("changed", 99.0), ("dated", 104.0), ("hits", 103.0), ("set", 7.0)]));
     let repeated = close(&mut kept, (Untimed::default(), 20), |_, _| {});

@@ -50,9 +50,11 @@ impl Timer {
         if values.count == 0.0 {
             return;
         }
+
         let quantiles = self.series.iter().filter_map(|(aggregation, _)| aggregation.quantile());
         let mut quantiles =
             values.distribution.quantiles(&quantiles.collect::<Vec<_>>()).into_iter();
+
         for (aggregation, labels) in &self.series {
             let value = match aggregation {
                 Aggregation::Count => values.count,

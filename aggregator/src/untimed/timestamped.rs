@@ -80,6 +80,7 @@ impl Timestamped {
                 each(*time_ns, if counters == Counters::Total { total } else { *value });
             }
         }
+
         while self.values.len() > keep
             && let Some((time_ns, value)) = self.values.pop_first()
         {

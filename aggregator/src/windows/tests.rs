@@ -33,11 +33,13 @@ fn a_window_has_its_start_and_not_its_end() {
     for (s, value) in [(9, 1.0), (10, 2.0), (20, 8.0), (19, 4.0)] {
         assert_eq!(windows.observe(SLOT, s * S, value), Observed::Counted);
     }
+
     windows.close(20 * S);
     assert_eq!(sums(&windows, 10), Ok(vec![(10, 1.0), (20, 6.0)]));
     assert_eq!(windows.observe(SLOT, 19 * S + 1, 1.0), Observed::Later);
     assert_eq!(sums(&windows, 10), Err(InDoubt));
     assert_eq!(windows.observe(SLOT, 21 * S, 1.0), Observed::Counted);
+
     windows.close(30 * S);
     assert_eq!(sums(&windows, 30), Ok(vec![(30, 9.0)]));
 }
@@ -57,9 +59,11 @@ fn slots_and_memory_are_reused_without_their_samples() {
     for s in [1, 11] {
         let _ = windows.observe(SLOT, s * S, 1.0);
     }
+
     windows.close(10 * S);
     retire(&mut windows, 10);
     windows.clear(SLOT);
+
     let _ = windows.observe(SLOT, 21 * S, 3.0);
     windows.close(30 * S);
     assert_eq!(sums(&windows, 20), Ok(vec![(30, 3.0)]));
@@ -75,6 +79,7 @@ fn what_may_be_missing_is_in_doubt() {
     for s in [36, 45] {
         let _ = windows.observe(SLOT, s * S, 5.0);
     }
+
     windows.close(50 * S);
     assert_eq!((sums(&windows, 40), sums(&windows, 50)), (Err(InDoubt), Ok(vec![(50, 5.0)])));
     assert_eq!(windows.before(SLOT, 50 * S, 40 * S), Err(InDoubt));
@@ -103,6 +108,7 @@ fn a_summary_is_correct_or_in_doubt() {
     let mut stored = BTreeMap::new();
     let mut trusted = 0;
     let slots = [0, 1, 17, 39, 70].map(Slot);
+
     for round in 20..4_000 {
         let now = round * 3 * S;
         for slot in slots {
@@ -114,15 +120,18 @@ fn a_summary_is_correct_or_in_doubt() {
                 stored.insert((slot, ts), value);
             }
         }
+
         let end = windows.end_of(now - 15 * S);
         windows.close(end);
         windows.retire(end - 20 * S, random.below(5), |_, _| {});
+
         for slot in slots {
             let of = |end: i64| {
                 let samples = stored.range((slot, end - 10 * S)..(slot, end));
                 let summary = Summary::of(samples.map(|((_, ts), value)| (*ts, *value)));
                 (summary.count() > 0).then_some((end, summary))
             };
+
             let mut found = Vec::new();
             if windows.between(slot, (end, end), &mut found).is_ok() {
                 assert_eq!(found.pop(), of(end));
@@ -133,5 +142,6 @@ fn a_summary_is_correct_or_in_doubt() {
             }
         }
     }
+
     assert!(trusted > 5_000, "{trusted}");
 }

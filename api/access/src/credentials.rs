@@ -29,6 +29,7 @@ impl Credentials {
         if scheme.eq_ignore_ascii_case("Token") && rest.contains(':') {
             return Self::named(rest.as_bytes());
         }
+
         let is_token = ["Bearer", "Token"].iter().any(|known| scheme.eq_ignore_ascii_case(known));
         (is_token && !rest.is_empty()).then(|| Self::Token(rest.into()))
     }

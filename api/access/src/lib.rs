@@ -78,6 +78,7 @@ impl Rules {
                 })
             }
         };
+
         let links = match &config.cluster_tls {
             None => None,
             Some(links) => {
@@ -87,6 +88,7 @@ impl Rules {
                 Some(LinkTls { acceptor, connector: links.connector(&options)? })
             }
         };
+
         let bucket = config.rate.map(Bucket::new);
         Ok(Arc::new(Self { config, bucket, tls, links }))
     }
@@ -174,6 +176,7 @@ impl Access {
             // A browser first sends a request without credentials, which is not a failed login.
             return Err(Denied::Unknown);
         }
+
         let rules = self.rules();
         let given = header(request).and_then(|text| Some((text, Credentials::read(text)?)));
         let user = match &given {
@@ -188,6 +191,7 @@ impl Access {
                 (None, Credentials::Token(_)) => None,
             },
         };
+
         let Some((user, (text, _))) = user.zip(given) else {
             self.count(|stats| stats.failed += 1);
             return Err(Denied::Unknown);
@@ -196,6 +200,7 @@ impl Access {
             // The rules were replaced meanwhile, perhaps for this user.
             return Err(Denied::Busy);
         }
+
         let mut logins = self.logins.borrow_mut();
         if logins.len() >= CACHED_LOGINS_MAX {
             logins.clear();
@@ -218,6 +223,7 @@ impl Access {
         if !wait.is_zero() {
             time::sleep(wait).await;
         }
+
         let checked = self.passwords.check(self.digest(text), address, password, hash).await;
         let is_correct = checked.map_err(|Busy| {
             self.count(|stats| stats.busy += 1);
@@ -248,6 +254,7 @@ impl Access {
                 hashes.push(hash.as_str());
             }
         }
+
         let [first, second, ..] = self.digest(name);
         let chosen = usize::from(u16::from_le_bytes([first, second])) % hashes.len().max(1);
         found.or_else(|| Some((*hashes.get(chosen)?, None)))
@@ -293,6 +300,7 @@ fn token_owner<'a>(config: &'a WebConfig, given: &Credentials) -> Option<&'a Acc
             }
         }
     }
+
     owner.filter(|account| given.name().is_none_or(|name| name == account.user.name))
 }
 

@@ -58,6 +58,7 @@ impl Passwords {
             running.done.closed().await;
             return running.outcome.get();
         }
+
         let helper = self.helper()?;
         let check = Rc::new(Check { address, done: Gate::new(), outcome: Cell::new(Err(Busy)) });
         {
@@ -68,6 +69,7 @@ impl Passwords {
             }
             checks.insert(digest, Rc::clone(&check));
         }
+
         // Wakes the waiting requests, even if this one is canceled.
         let _ending = CheckGuard { passwords: self, digest, check: &check };
         let password = password.to_vec();

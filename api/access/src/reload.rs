@@ -42,6 +42,7 @@ pub(super) fn check(before: &WebConfig, next: &WebConfig) -> Result<(), ReloadEr
         // Links keep their TLS mode for as long as both nodes run.
         return Err(ReloadError::ClusterTls);
     }
+
     for (section, before, next) in [
         ("tls_server_config", &before.tls, &next.tls),
         ("tls_cluster_config", &before.cluster_tls, &next.cluster_tls),
@@ -50,6 +51,7 @@ pub(super) fn check(before: &WebConfig, next: &WebConfig) -> Result<(), ReloadEr
             return Err(ReloadError::WeakerTls { section, lost });
         }
     }
+
     let known: HashMap<_, _> = before.accounts.iter().map(|one| (&one.user.name, one)).collect();
     next.accounts.iter().try_for_each(|next| {
         known.get(&next.user.name).map_or(Ok(()), |before| check_user(before, next))
@@ -78,6 +80,7 @@ fn check_user(before: &Account, next: &Account) -> Result<(), ReloadError> {
     if !next.is_listed && (old.permissions != Permissions::ALL || old.is_tenant_restricted()) {
         return Err(ReloadError::Unlisted(name.clone()));
     }
+
     let has_fewer = new.labels.len() < old.labels.len();
     if has_fewer && new.labels.iter().all(|label| old.labels.contains(label)) {
         return Err(ReloadError::FewerLabels(name.clone()));
@@ -127,6 +130,7 @@ users:
                 assert!(reload(&whole, &whole[..end]).is_err(), "{}", &whole[..end]);
             }
         }
+
         let whole = [PASSWORDS, USERS].concat();
         for (end, _) in whole.trim_end().match_indices('\n').skip(2) {
             assert!(reload(&whole, &whole[..end]).is_err(), "{}", &whole[..end]);
@@ -154,6 +158,7 @@ users:
         ] {
             assert_eq!(reload(&whole, &whole.replace(from, to)), Ok(()), "{to}");
         }
+
         assert_eq!(reload("", &whole), Ok(()));
         let administrator = format!("{PASSWORDS}users: {{team: {{rights: [read, write, admin]}}}}");
         assert_eq!(reload(&administrator, PASSWORDS), Ok(()));

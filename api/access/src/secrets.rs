@@ -36,6 +36,7 @@ pub fn token(name: &str, words: &[String]) -> Result<(String, String), SecretErr
     let random = m3_io::blocking::random()?;
     let token = format!("{PREFIX}{}", URL_SAFE_NO_PAD.encode(random));
     let hash = print_token(&Sha256::digest(&token).into());
+
     // JSON is valid YAML, and can quote any string.
     let quoted = |text: &str| serde_json::Value::from(text).to_string();
     let pairs = words.iter().filter_map(|word| word.split_once('='));
@@ -47,6 +48,7 @@ pub fn token(name: &str, words: &[String]) -> Result<(String, String), SecretErr
     if !labels.is_empty() {
         line.push_str(&format!("labels: {{{}}}, ", labels.join(", ")));
     }
+
     line.push_str(&format!("tokens: [\"{hash}\"]}}\n"));
     WebConfig::read(Path::new("the new line"), &format!("users:\n{line}"))?;
     Ok((token, line))
@@ -61,6 +63,7 @@ pub fn hash_password(typed: &str) -> Result<String, SecretError> {
     if password.len() > PASSWORD_BYTES_MAX {
         return Err(SecretError::LongPassword(password.len()));
     }
+
     let hash = bcrypt::hash_with_result(password, COST)?;
     // As htpasswd writes it, which every exporter reads.
     Ok(hash.format_for_version(bcrypt::Version::TwoY))

@@ -42,6 +42,7 @@ fn each_form_of_credentials_authenticates_its_user() {
                 .map(|user| user.name.clone())
                 .map_err(|denied| assert_eq!(denied, Denied::Unknown))
         };
+
         let token = format!("Bearer {SECRET}");
         let good = [
             (basic("alice:a"), "alice"),
@@ -50,12 +51,14 @@ fn each_form_of_credentials_authenticates_its_user() {
             (format!("Token {SECRET}"), "grafana"),
             ("Token bob:b".to_owned(), "bob"),
         ];
+
         for (header, user) in &good {
             assert!(access.cached_user(&request(&[header])).is_none());
             assert_eq!(name(&[header]).await.as_deref(), Ok(*user), "{header}");
             let known = access.cached_user(&request(&[header])).unwrap();
             assert_eq!(known.name, *user);
         }
+
         assert_eq!(access.stats(), AccessStats::default());
         let bad = [
             basic("alice:b"),
@@ -64,10 +67,12 @@ fn each_form_of_credentials_authenticates_its_user() {
             basic(&format!("alice:{SECRET}")),
             "Bearer m3ring_abd".to_owned(),
         ];
+
         for header in &bad {
             assert_eq!(name(&[header]).await, Err(()), "{header}");
             assert!(access.cached_user(&request(&[header])).is_none());
         }
+
         assert_eq!(name(&[&token, &token]).await, Err(()), "who sends this?");
         assert_eq!(access.stats().failed, 6);
         assert_eq!(name(&[]).await, Err(()));

@@ -95,16 +95,19 @@ impl WebFile {
             let Some(loaded) = changed else { return Ok(()) };
             let file = path.display();
             tracing::info!(%file, access = %loaded.rules.config, "new rules are in force");
+
             let warning = loaded.rules.config.warning();
             let before = self.loaded.rules.config.warning();
             if let Some(line) = warning.filter(|line| Some(line) != before.as_ref()) {
                 tracing::warn!(%file, "{line}");
             }
+
             self.tls.set(loaded.rules.acceptor());
             set(Arc::clone(&loaded.rules)).await;
             self.loaded = loaded;
             Ok(())
         };
+
         let report =
             async |error: Option<&str>| access.count(|stats| stats.is_file_bad = error.is_some());
         poll_file(&path, stop, reload, report).await;
@@ -120,9 +123,11 @@ impl WebFile {
         for path in files(changed.as_ref().unwrap_or(&before.rules.config)) {
             contents.push(read(path).await?);
         }
+
         if changed.is_none() && contents == before.contents {
             return Ok(None);
         }
+
         let config = changed.unwrap_or_else(|| before.rules.config.clone());
         reload::check(&before.rules.config, &config)?;
         let rules = Rules::new(config, &contents, Some(&before.rules))?;

@@ -164,11 +164,13 @@ impl Node {
             if response.status() == 200 {
                 return Ok(response.into_body().into_reader());
             }
+
             let ((status, text), _) = self.read_text(request, response, 0)?;
             if status != 429 || retries == 0 {
                 self.accept(request.wanted, (status, text))?;
                 return Err(self.failed(request.wanted, &format!("the node responds {status}")));
             }
+
             retries -= 1;
             m3_io::helper::sleep(RETRY_PAUSE);
         }
@@ -200,6 +202,7 @@ impl Node {
         let failed = |why: String| self.failed(wanted, &why);
         let timeout = if method == "GET" { READ_MAX } else { SNAPSHOT_MAX };
         let mut request = Request::builder().method(method).uri(format!("{}{route}", self.url));
+
         let login = match &self.login {
             Login::Bearer(token) if !token.trim().bytes().all(|byte| byte.is_ascii_graphic()) => {
                 let why = "M3RING_TOKEN must be the one word that m3ring token prints to stdout";
@@ -210,9 +213,11 @@ impl Node {
         if let Some(login) = login {
             request = request.header("Authorization", login);
         }
+
         for (name, value) in headers {
             request = request.header(*name, *value);
         }
+
         let has_type = headers.iter().any(|(name, _)| *name == "Content-Type");
         let response = match body {
             [] => self.run(request, (), timeout),
@@ -237,6 +242,7 @@ impl Node {
             let wanted = format!("{} ({})", sent.wanted, self.url);
             RequestError::Failed { wanted, cause: FailureCause::Denied, why }
         };
+
         match response.status().as_u16() {
             401 => Err(denied(format!(
                 "the node requires authentication: set M3RING_USER and M3RING_PASSWORD, or \

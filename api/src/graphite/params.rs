@@ -49,6 +49,7 @@ impl<'a> Params<'a> {
         if !values.is_empty() {
             return Ok(values);
         }
+
         let mut message = match name {
             "query" => "no query found".to_owned(),
             _ => format!("no '{name}' specified"),
@@ -108,6 +109,7 @@ impl<'a> Params<'a> {
         if start_ms > end_ms {
             return Err(reversed_range());
         }
+
         Ok(Range { start_ms, end_ms })
     }
 
@@ -118,6 +120,7 @@ impl<'a> Params<'a> {
         if start_ms >= end_ms {
             return Err(reversed_range());
         }
+
         let is_shifted = now_ms - end_ms < MINUTE_MS && end_ms - start_ms > SHIFTED_ABOVE_MS;
         let shift_ms = if is_shifted { REAL_TIME_SHIFT_MS } else { 0 };
         let offset_ms = self.parse("offset", parse_interval)?.unwrap_or(0);
@@ -127,6 +130,7 @@ impl<'a> Params<'a> {
         if compared_ms.is_some_and(|ms| ms > range.start_ms) {
             return Err(ApiError::bad_data("'compare' must be in the past"));
         }
+
         Ok(range)
     }
 
@@ -145,6 +149,7 @@ impl<'a> Params<'a> {
         let template = self.0.params.iter().filter_map(|(name, value)| {
             Some((name.strip_prefix("template[")?.strip_suffix(']')?.into(), value.into()))
         });
+
         Ok(Request {
             targets,
             range: self.render_range(&zone, now_ms)?,
@@ -178,9 +183,11 @@ impl<'a> Params<'a> {
             "" if self.flag("pickle")? => "pickle",
             name => name,
         };
+
         let unsupported = |why| {
             Err(self.invalid("format", format_args!("{why}; write json, pickle, csv or raw")))
         };
+
         match name {
             "pickle" => Ok(Format::Pickle),
             "csv" => Ok(Format::Csv(zone.clone())),
@@ -205,6 +212,7 @@ impl<'a> Params<'a> {
         let position =
             self.parse("position", |text| text.parse().or(Err("write a whole number")))?;
         let has_variants = self.flag("automatic_variants")?;
+
         let format = match self.text("format") {
             "" | "treejson" => FindFormat::Tree { json, wildcards, both: config.finds_both },
             "completer" => {

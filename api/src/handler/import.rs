@@ -49,9 +49,11 @@ impl Tally {
                 count => format!("{first}; it is the first of {count} that were skipped"),
             });
         }
+
         if !self.outcome.is_whole() {
             parts.push(text_of(&self.outcome));
         }
+
         let is_early = ended.is_err() || self.outcome.retryable_count() > 0;
         let error = match (ended, status_of(&self.outcome)) {
             (Err(error), _) => error,
@@ -61,6 +63,7 @@ impl Tally {
             (Ok(()), _) if parts.is_empty() => return None,
             (Ok(()), _) => ApiError::bad_data(""),
         };
+
         let stored = self.outcome.accepted.saturating_sub(self.dropped.total());
         parts.push(if is_early {
             format!("the import ended there, after {stored} samples were stored")
@@ -80,6 +83,7 @@ impl HttpHandler {
         let now = Timestamp(self.calls.coordinator.now_ns());
         let routed = self.api.route(self.listener, request, now);
         let mut tally = Tally::default();
+
         let prepared =
             routed.call.and_then(|call| match (call, import_kind(self.listener, request)) {
                 (Call::Write(mut call), Some(kind)) => {
@@ -88,6 +92,7 @@ impl HttpHandler {
                 }
                 _ => Err(ApiError::internal("the request is not an import")),
             });
+
         let error = match prepared {
             Ok((call, reader)) => {
                 let ended = self.read_and_store(&call, reader, request, body, &mut tally).await;
@@ -96,6 +101,7 @@ impl HttpHandler {
             Err(error) => Some(error),
         };
         let result = error.map_or(Ok(Reply::Done), Err);
+
         // The outcome knows a more exact cause, such as timestamps that are too old.
         let failure = WriteFailure::of(&Ok(Reply::Write(tally.outcome)));
         let failure = failure.or_else(|| WriteFailure::of(&result));
@@ -120,13 +126,16 @@ impl HttpHandler {
         let config = &self.calls.shared.settings.config;
         let piece_bytes = PIECE_BYTES_MAX.min(config.body_decoded_bytes_max);
         let mut buffers = self.reserve(BUFFER_BYTES).await?;
+
         // What was read before a failure is stored too, so that the client can go on from there.
         let mut rows = Rows::default();
         let mut ended = Ok(());
+
         loop {
             let wanted = reader.memory_wanted() as u64;
             let for_line = self.reserve(wanted.saturating_sub(BUFFER_BYTES)).await?;
             let read = if ended.is_ok() { reader.read(&mut rows) } else { Ok(State::End) };
+
             let state = match read {
                 Ok(state) => state,
                 // A checksum at the end may have shown that the last rows are wrong.
@@ -143,8 +152,10 @@ impl HttpHandler {
                     State::More
                 }
             };
+
             drop(for_line);
             tally.notes.warnings.extend_from_slice(rows.take_notes());
+
             if rows.is_full() || state == State::End {
                 buffers.settle(BUFFER_BYTES);
                 for piece in rows.remote_writes(piece_bytes) {
@@ -155,6 +166,7 @@ impl HttpHandler {
                 }
                 rows.clear();
             }
+
             match state {
                 State::More => m3_io::yield_now().await,
                 State::NeedsInput => match body.read().await {
@@ -185,6 +197,7 @@ impl HttpHandler {
     ) -> Result<(), ApiError> {
         request.body = piece;
         self.check_quarantine(request)?;
+
         match self.run_call(Call::Write(Box::new(call.clone())), request).await? {
             Reply::Write(outcome) => tally.outcome += outcome,
             Reply::Filtered(outcome, dropped) => {
@@ -206,6 +219,7 @@ fn reader(kind: ImportKind, request: &Request, now: Timestamp) -> Result<Reader,
         let why = "a snappy block cannot be read as it arrives: use gzip or zstd for imports";
         return Err(ApiError::new(ErrorKind::Unsupported, why));
     }
+
     let layout = match kind {
         ImportKind::JsonLines => Layout::JsonLines,
         ImportKind::Native => Layout::Native,

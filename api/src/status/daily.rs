@@ -39,6 +39,7 @@ impl CallHandler {
         if selectors.is_empty() {
             selectors.push(Vec::new());
         }
+
         let storage = vec![request.storage.unwrap_or(StorageRestriction::Unaggregated)];
         let fetch = FetchOptions { storage, timeout: request.timeout, ..FetchOptions::default() };
         let search = |matchers| SearchRequest {
@@ -47,6 +48,7 @@ impl CallHandler {
             end_ms: (day + DAY).to_ms() - 1,
             fetch: fetch.clone(),
         };
+
         // The empty name selects series without one.
         let mut names = BTreeSet::from([String::new()]);
         for matchers in &selectors {
@@ -54,10 +56,12 @@ impl CallHandler {
             let found = self.coordinator.searcher.label_values(METRIC_NAME.to_owned(), request);
             names.extend(found.await.map_err(reject)?.names);
         }
+
         let budget = self.shared.storage.memory.budget();
         let mut reserved = budget.nothing();
         let mut counts = Counts::new();
         let mut all = Cardinality::default();
+
         for name in names {
             let name = Matcher::new(MatchOp::Equal, METRIC_NAME, name);
             let mut series = Vec::new();
@@ -66,8 +70,10 @@ impl CallHandler {
                 let found = self.coordinator.searcher.series(search(matchers)).await;
                 series.extend(found.map_err(reject)?.series);
             }
+
             series.sort();
             series.dedup();
+
             for labels in series {
                 let bytes: usize =
                     labels.iter().map(|(name, value)| count(&mut counts, name, value)).sum();
@@ -76,12 +82,14 @@ impl CallHandler {
                         budget.rejection("the day's series are not counted"),
                     ));
                 }
+
                 all.head.series += 1;
                 if all.head.series.is_multiple_of(SERIES_PER_TURN) {
                     yield_now().await;
                 }
             }
         }
+
         all.head.range_ns = Some((day.0, (day + DAY).0 - 1));
         rank(&mut all, &counts, request.focus.as_deref(), request.most);
         Ok(all)
@@ -108,6 +116,7 @@ fn rank(all: &mut Cardinality, counts: &Counts, focus: Option<&str>, most: usize
         all.names_by_series.push((name.clone(), series));
         all.names_by_values.push((name.clone(), values.len() as u64));
         all.names_by_bytes.push((name.clone(), bytes.sum()));
+
         let mut top: Vec<_> = values.iter().map(|(value, series)| (value, *series)).collect();
         keep_largest(&mut top, most);
         let owned = || top.iter().map(|(value, series)| ((*value).clone(), *series));

@@ -19,6 +19,7 @@ impl CallHandler {
         let now_ns = time::wall_ns();
         let mut object = Object::begin(json);
         object.plain("now", now_ns / NS_PER_MS).text("directory", &directory);
+
         let carbon_step_ms = self.shared.settings.config.graphite.step.as_millis() as i64;
         push_list(object.key("namespaces"), &catalog.namespaces, |out, namespace| {
             let options = namespace.options;
@@ -31,6 +32,7 @@ impl CallHandler {
                 let policy = StoragePolicy { resolution_ns: resolution.0, retention_ns };
                 object.text("storagePolicy", &policy.to_string());
             }
+
             let step_ms = namespace.resolution.map_or(carbon_step_ms, |span| span.0 / NS_PER_MS);
             object.plain("graphiteStepMs", step_ms);
             object.plain("retentionMs", retention_ns / NS_PER_MS);

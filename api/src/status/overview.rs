@@ -31,6 +31,7 @@ impl CallHandler {
         for namespace in &catalog.namespaces {
             namespaces.push((namespace, oldest_sample_ns(data_dir, namespace.id, &cores).await));
         }
+
         let commit_log = file::list_dir(data_dir.join("commitlog")).await;
         let now_ms = time::wall_ns() / NS_PER_MS;
         let mut object = Object::begin(json);
@@ -40,6 +41,7 @@ impl CallHandler {
         push_list(object.key("namespaces"), &namespaces, |out, (namespace, oldest_ns)| {
             push_namespace(out, namespace, *oldest_ns, &cores);
         });
+
         let data: u64 = cores.iter().flat_map(|core| &core.namespaces).map(|n| n.file_bytes).sum();
         let mut disk = Object::begin(object.key("disk"));
         disk.text("dir", &data_dir.display().to_string());
@@ -49,6 +51,7 @@ impl CallHandler {
         if let Some(space) = space {
             disk.plain("total", space.total).plain("free", space.available);
         }
+
         disk.plain("data", data).end();
         let resident = process::usage().resident_bytes;
         let used = self.shared.storage.memory.budget().used();
@@ -83,6 +86,7 @@ async fn oldest_sample_ns(data_dir: &Path, id: NamespaceId, cores: &[CoreStats])
             candidates.push(first_ns.unwrap_or(name.start_ns));
         }
     }
+
     candidates.into_iter().min()
 }
 
@@ -96,6 +100,7 @@ fn push_namespace(
     let mut object = Object::begin(out);
     object.text("name", &namespace.name);
     object.plain("resolution", namespace.resolution.map_or(0, |span| seconds(span.0)));
+
     // The implicit namespace keeps everything until a retention is set.
     let retention = namespace.options.retention;
     let is_limited = namespace.registered || retention != IMPLICIT_RETENTION;
@@ -118,9 +123,11 @@ fn push_or_null(object: &mut Object<'_>, name: &str, value: Option<i64>) {
 fn push_pending(out: &mut String, cores: &[CoreStats], deleted: &[DeletedNamespace], now_ms: i64) {
     let mut object = Object::begin(out);
     object.plain("flushBytes", cores.iter().map(|core| core.unflushed_bytes).sum::<u64>());
+
     let windows = cores.iter().map(|core| core.downsampled.waiting_windows).sum::<u64>();
     let behind = cores.iter().map(|core| core.downsampled.waiting_s).max().unwrap_or_default();
     object.plain("windows", windows).plain("windowsBehindSeconds", behind);
+
     push_list(object.key("deleted"), deleted, |out, namespace| {
         let left_ms = i64::try_from(namespace.left_ms).unwrap_or(i64::MAX);
         let mut object = Object::begin(out);

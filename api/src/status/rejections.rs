@@ -31,6 +31,7 @@ impl WriteFailure {
                     Some(BadTimestamp::TooOld) => "timestamp too old",
                     None => "invalid samples",
                 };
+
                 let classes = [
                     (cause_of(ErrorKind::Unavailable), &outcome.unavailable),
                     (cause_of(ErrorKind::Exhausted), &outcome.exhausted),
@@ -79,14 +80,17 @@ pub(super) fn push_rejections(out: &mut String, cores: &[CoreStats]) {
             by_status.entry(status).or_default().entry(cause).or_default().add(stats);
         }
     }
+
     push_list(out, &Vec::from_iter(by_status), |out, (status, causes)| {
         let mut object = Object::begin(out);
         object.text("reason", reason_of(*status)).plain("status", status);
         object.plain("count", causes.values().map(|stats| stats.count).sum::<u64>());
+
         let writes = causes.values().flat_map(|stats| stats.recent.first());
         if let Some(last) = writes.max_by_key(|write| write.at_ms) {
             push_write(object.key("last"), last);
         }
+
         push_list(object.key("causes"), &Vec::from_iter(causes), |out, (cause, stats)| {
             let mut object = Object::begin(out);
             object.text("cause", cause).plain("count", stats.count);

@@ -27,6 +27,7 @@ impl CallHandler {
                 found.extend(report.problems);
             }
         }
+
         let mut sites = Sites::merged(parts);
         let interval = self.shared.settings.config.sites.forwarding.interval;
         sites.evaluate(interval, time::wall_ns());

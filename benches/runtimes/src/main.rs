@@ -35,6 +35,7 @@ const WITH_QUEUES: &str = "glommio with queues";
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
+
     let result = match args[..] {
         [] => {
             compare(Size::Full);
@@ -48,10 +49,12 @@ fn main() -> ExitCode {
         ["run", runtime, pattern, "--small"] => run(runtime, pattern, Size::Small),
         _ => Err("arguments: [--small], or run RUNTIME PATTERN [--small]".to_owned()),
     };
+
     if let Err(why) = result {
         eprintln!("{why}");
         return ExitCode::FAILURE;
     }
+
     ExitCode::SUCCESS
 }
 
@@ -59,6 +62,7 @@ fn run(runtime: &str, pattern: &str, size: Size) -> Result<(), String> {
     if m3_io::runtime::affinity().len() < 2 {
         return Err("this process may use one cpu only, and two are compared".to_owned());
     }
+
     let pattern: Pattern = pattern.parse()?;
     match runtime {
         "compio" => pattern.run::<Compio>(size),
@@ -72,6 +76,7 @@ fn run(runtime: &str, pattern: &str, size: Size) -> Result<(), String> {
 fn compare(size: Size) {
     let mut table = Table::new(&RUNTIMES);
     let rounds = if size == Size::Full { ROUNDS } else { 1 };
+
     for round in 1..=rounds {
         for pattern in Pattern::ALL {
             for (column, runtime) in RUNTIMES.into_iter().enumerate() {
@@ -86,6 +91,7 @@ fn compare(size: Size) {
             }
         }
     }
+
     println!("{table}");
 }
 
@@ -98,6 +104,7 @@ fn in_a_process(runtime: &str, pattern: Pattern, size: Size) -> Result<String, S
         command.arg("--small");
     }
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+
     let mut child = command.spawn().map_err(|e| format!("no process starts: {e}"))?;
     let begun = Instant::now();
     let ended = loop {
@@ -107,14 +114,17 @@ fn in_a_process(runtime: &str, pattern: Pattern, size: Size) -> Result<String, S
         }
         thread::sleep(Duration::from_millis(20));
     };
+
     if ended.is_none() {
         let _ = child.kill();
         let _ = child.wait();
     }
+
     patterns::clean_up_after(child.id());
     let Some(status) = ended else {
         return Err(format!("stuck; ended after {} s", TIMEOUT.as_secs()));
     };
+
     let mut figures = String::new();
     let mut errors = String::new();
     let read = |pipe: Option<&mut dyn Read>, text: &mut String| {
@@ -125,5 +135,6 @@ fn in_a_process(runtime: &str, pattern: Pattern, size: Size) -> Result<String, S
     if !status.success() {
         return Err(errors.lines().next().unwrap_or("it failed and says nothing").to_owned());
     }
+
     Ok(figures)
 }

@@ -35,6 +35,7 @@ impl Runtime for Monoio {
             pin(cpu);
             let mut ring = io_uring::IoUring::builder();
             ring.setup_coop_taskrun().setup_taskrun_flag();
+
             let builder = RuntimeBuilder::<FusionDriver>::new()
                 .with_entries(RING_ENTRIES)
                 .uring_builder(ring)

@@ -29,6 +29,7 @@ impl Table {
             else {
                 continue;
             };
+
             let at = self.rows.iter().position(|row| row.name == name).unwrap_or_else(|| {
                 let cells = vec![Vec::new(); self.runtimes.len()];
                 self.rows.push(Row { name: name.to_owned(), cells });
@@ -68,9 +69,11 @@ impl fmt::Display for Table {
         writeln!(f, "{cpus} cpus, Linux {}\n", kernel.trim())?;
         writeln!(f, "| median | {} |", self.runtimes.join(" | "))?;
         writeln!(f, "|---|{}", "---|".repeat(self.runtimes.len()))?;
+
         for row in &self.rows {
             let base = median(&row.cells[0]);
             write!(f, "| {} |", row.name)?;
+
             for (column, cell) in row.cells.iter().enumerate() {
                 match (median(cell), base) {
                     (Some(value), Some(base)) if column > 0 && base > 0.0 => {
@@ -80,8 +83,10 @@ impl fmt::Display for Table {
                     (None, _) => write!(f, " - |")?,
                 }
             }
+
             writeln!(f)?;
         }
+
         self.failures.iter().try_for_each(|why| writeln!(f, "\n- {why}"))
     }
 }

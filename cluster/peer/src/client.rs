@@ -87,6 +87,7 @@ impl Handshake<'_> {
                 error: error.into(),
             })?;
         }
+
         let connection = Connection::start(stream, self.options);
         let mut unfinished = EndOnDrop { connection: &connection, is_finished: false };
         let hello = Hello {
@@ -96,6 +97,7 @@ impl Handshake<'_> {
             response_bytes_max: self.options.response_bytes_max as u64,
         };
         connection.send(Message::about(0, Kind::HELLO, hello.encode()));
+
         let mut incoming = Incoming::new();
         let welcomed = match connection.message(&mut incoming).await {
             Ok(message) => self.validate(&message).map_err(EndReason::from),
@@ -108,9 +110,11 @@ impl Handshake<'_> {
                 return Err(end.into());
             }
         };
+
         unfinished.is_finished = true;
         connection.agree(welcome.version);
         incoming.agree(welcome.version, self.options.response_bytes_max);
+
         let client = ClientLink {
             connection: Rc::clone(&connection),
             slots: Semaphore::new(welcome.requests_max as usize),
@@ -129,6 +133,7 @@ impl Handshake<'_> {
         if message.kind != Kind::WELCOME {
             return Err(FrameError::Unexpected(message.kind).into());
         }
+
         let welcome = Welcome::decode(&message.body)?;
         let me = self.me;
         let it = &welcome.me;
@@ -141,9 +146,11 @@ impl Handshake<'_> {
                 expected: self.node.into(),
             });
         }
+
         if !self.options.versions().contains(&welcome.version) {
             return Err(HandshakeError::UnknownVersion(welcome.version));
         }
+
         Ok(welcome)
     }
 }
@@ -207,6 +214,7 @@ impl ClientLink {
             Kind::REJECTION => Err(CallError::Rejected(reason_of(&message.body))),
             other => return Err(FrameError::Unexpected(other)),
         };
+
         let ended = self.waiting.borrow_mut().remove(&message.number);
         let ended = ended.ok_or(FrameError::Malformed("a response to no request"))?;
         if !ended.reply_to.is_abandoned() {
@@ -218,6 +226,7 @@ impl ClientLink {
                 Err(_) => counts.rejected += 1,
             });
         }
+
         ended.reply_to.send(result);
         Ok(())
     }
@@ -238,15 +247,18 @@ impl ClientLink {
         if bytes as u64 > max {
             return Err(CallError::TooLong { bytes, max: max as usize });
         }
+
         let slots = async { (self.slots.acquire(1).await, self.window.acquire(bytes).await) };
         let Either::Right((slot, window)) = race(self.connection.ended(), slots).await else {
             return Err(CallError::NotSent(self.reason()));
         };
+
         let (reply_to, reply) = oneshot();
         let number = self.next.replace(self.next.get() + 1);
         self.waiting
             .borrow_mut()
             .insert(number, PendingRequest { reply_to, _slot: slot, _window: window });
+
         // Rounded up, so that this end is the first to notice that the time is over.
         let left = until.since(time::now()).as_micros().div_ceil(1000).max(1);
         let time_left_ms = u32::try_from(left).unwrap_or(u32::MAX);
@@ -256,6 +268,7 @@ impl ClientLink {
             counts.request_bytes += bytes as u64;
         });
         self.connection.send(Message { kind, number, time_left_ms, body });
+
         let mut open = CancelOnDrop { client: self, kind, number, is_settled: false };
         let response = reply.await;
         open.is_settled = true;
@@ -267,6 +280,7 @@ impl ClientLink {
         if !self.waiting.borrow().contains_key(&number) {
             return;
         }
+
         update(&self.counts, |counts| counts.canceled += 1);
         let left = self.connection.withdraw(kind, number);
         if left != Withdrawn::Nothing {

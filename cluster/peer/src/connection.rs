@@ -70,6 +70,7 @@ impl Connection {
     pub(crate) fn start(stream: TcpStream, options: &Options) -> Rc<Self> {
         let _ = stream.set_nodelay(true);
         let now = time::now();
+
         let connection = Rc::new(Self {
             stream,
             outgoing: RefCell::default(),
@@ -129,12 +130,14 @@ impl Connection {
         if self.open.is_closed() {
             return;
         }
+
         if why.is_sent() {
             let text = why.to_string().into_bytes();
             self.outgoing.borrow_mut().push(Message::about(0, Kind::BYE, text));
         } else {
             self.abort();
         }
+
         *self.end.borrow_mut() = Some(why);
         self.open.close();
         self.filled.notify_waiters();
@@ -159,8 +162,10 @@ impl Connection {
                 Some(message) => return Ok(message),
                 None => {}
             }
+
             let buffer = incoming.buffer();
             self.held.set(incoming.held_bytes() + buffer.capacity());
+
             let (read, buffer) = self.stream.read(buffer).await;
             incoming.put(buffer);
             match read {
@@ -200,6 +205,7 @@ impl Connection {
             let filled = self.filled.notified();
             buffer.clear();
             self.outgoing.borrow_mut().fill(&mut buffer);
+
             if buffer.is_empty() {
                 if self.open.is_closed() {
                     // The reader closes the connection when the other end has.
@@ -209,11 +215,13 @@ impl Connection {
                 filled.await;
                 continue;
             }
+
             let (written, back) = self.stream.write_all(buffer).await;
             buffer = back;
             if let Err(error) = written {
                 return self.end(EndReason::Failed(error.to_string().into()));
             }
+
             self.last_sent.set(time::now());
             if buffer.capacity() > PART_BYTES / 4 && self.outgoing.borrow().is_empty() {
                 buffer = Vec::new();
@@ -224,17 +232,20 @@ impl Connection {
     async fn watch(self: Rc<Self>, ping_every: Duration, silence_max: Duration) {
         let look_every = ping_every / 2;
         let mut looked = time::now();
+
         while let Either::Right(()) = race(self.open.closed(), time::tick(look_every)).await {
             let now = time::now();
             if now.since(looked) > look_every * 2 {
                 // This core was busy or asleep. What came in the meantime was not read.
                 self.heard.set(now);
             }
+
             looked = now;
             let silence = now.since(self.heard.get());
             if silence >= silence_max {
                 return self.end(EndReason::Silent(silence));
             }
+
             // A ping during the handshake could arrive after it, in the wrong version.
             let is_idle = self.outgoing.borrow().is_agreed() && self.outgoing.borrow().is_empty();
             // Requests that are sent at every look make pings unnecessary.
@@ -242,6 +253,7 @@ impl Connection {
                 self.send(Message::about(0, Kind::PING, Vec::new()));
             }
         }
+
         if self.reason().is_some_and(|end| end.is_sent()) {
             time::sleep(LINGER).await;
             self.abort();

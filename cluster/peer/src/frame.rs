@@ -128,6 +128,7 @@ impl Head {
         out[12..16].copy_from_slice(&self.body_crc.to_le_bytes());
         out[16..24].copy_from_slice(&self.number.to_le_bytes());
         out[24..28].copy_from_slice(&self.time_left_ms.to_le_bytes());
+
         let crc = crc32c::crc32c(&out[..28]);
         out[28..].copy_from_slice(&crc.to_le_bytes());
         out
@@ -145,6 +146,7 @@ impl Head {
         if u32::from_le_bytes(bytes_at(bytes, 28)) != crc32c::crc32c(&bytes[..28]) {
             return Err(FrameError::HeadChecksum);
         }
+
         let version = bytes[4];
         let kind = Kind(bytes[5]);
         if version != spoken {
@@ -153,14 +155,17 @@ impl Head {
         if !kind.is_known() {
             return Err(FrameError::Kind(kind.0));
         }
+
         let flags = u16::from_le_bytes(bytes_at(bytes, 6));
         if flags & !CONTINUED != 0 {
             return Err(FrameError::Flags(flags));
         }
+
         let length = u32::from_le_bytes(bytes_at(bytes, 8));
         if length as usize > FRAME_BYTES_MAX {
             return Err(FrameError::Length(length));
         }
+
         Ok(Self {
             version,
             kind,

@@ -194,6 +194,7 @@ impl Welcome {
         if requests_max == 0 || window_bytes == 0 {
             return Err(FrameError::Malformed("no request is allowed"));
         }
+
         Ok(Self { me, version, requests_max, window_bytes, request_bytes_max })
     }
 }

@@ -113,9 +113,11 @@ impl Incoming {
         let Some(head) = self.bytes[self.begin..].first_chunk::<HEAD_BYTES>() else {
             return Ok(None);
         };
+
         let head = Head::decode(head, self.version)?;
         self.begin += HEAD_BYTES;
         self.is_busy |= head.kind != Kind::PING;
+
         let goes_on =
             |before: &mut Message| (before.kind, before.number) == (head.kind, head.number);
         let message = match self.continued.take_if(goes_on) {
@@ -130,9 +132,11 @@ impl Incoming {
                 body: Vec::new(),
             },
         };
+
         if head.is_continued && !(head.kind.is_request() || head.kind == Kind::RESPONSE) {
             return Err(FrameError::Unexpected(head.kind));
         }
+
         let left = head.length as usize;
         if message.body.len() + left > self.body_bytes_max {
             return Err(FrameError::TooLong { max: self.body_bytes_max });
@@ -147,6 +151,7 @@ impl Incoming {
         if open.message.body.is_empty() && !open.head.is_continued {
             open.message.body.reserve_exact(open.left);
         }
+
         open.message.body.extend_from_slice(part);
         open.crc = crc32c::crc32c_append(open.crc, part);
         open.left -= part.len();
@@ -158,6 +163,7 @@ impl Incoming {
         if open.crc != open.head.body_crc {
             return Err(FrameError::BodyChecksum);
         }
+
         let message = open.message;
         if open.head.is_continued {
             self.continued = Some(message);
@@ -167,6 +173,7 @@ impl Incoming {
             // Its sender does not continue the body.
             let _ = self.continued.take_if(|before| before.number == message.number);
         }
+
         Ok(Progress::Whole(message))
     }
 }

@@ -183,6 +183,7 @@ impl Links {
             }
             stays
         });
+
         for (name, address) in nodes {
             ours.entry(Arc::clone(&name)).or_insert_with(|| {
                 let node = Rc::new(Node {
@@ -221,6 +222,7 @@ impl Links {
         debug_assert!(Kind(kind).is_request(), "kind {kind} is not one of a request");
         let node = self.node(to.node)?;
         self.make_room(&node, to.core)?;
+
         let until = time::now().plus(time_left);
         let pending = async {
             let client = node.link(to.core).await?;
@@ -231,6 +233,7 @@ impl Links {
             let response = client.call(Kind(kind), encode(client.version()), until).await;
             response.map_err(|failure| node.error(failure, time_left))
         };
+
         time::timeout(time_left, pending).await.unwrap_or_else(|_| {
             Err(LinkError::Timeout { node: Arc::clone(&node.name), after: time_left })
         })
@@ -295,11 +298,13 @@ impl Links {
         if node.cores.borrow().contains_key(&core) {
             return Ok(());
         }
+
         let nodes = self.nodes.borrow();
         let links: usize = nodes.values().map(|node| 1 + node.cores.borrow().len()).sum();
         if links < max {
             return Ok(());
         }
+
         let idle = nodes.values().flat_map(|node| {
             let cores = node.cores.borrow();
             let idle = cores.iter().filter_map(|(core, link)| {
@@ -391,9 +396,11 @@ impl Node {
     async fn keep(self: Rc<Self>) {
         let options = self.shared.options;
         let mut pause = options.retry_min;
+
         while !self.wanted.is_closed() {
             // By default a core's requests go to the core with its own number.
             let own = runtime::current_core().map_or(0, |core| core.0);
+
             match self.connect(TargetCore::Any(own)).await {
                 Ok((client, incoming)) => {
                     let begun = time::now();
@@ -401,6 +408,7 @@ impl Node {
                     self.shared.connected.notify_waiters();
                     let end = client.run(incoming).await;
                     self.note_end("", &end);
+
                     let was_short = time::now().since(begun) < options.retry_max;
                     if !was_short {
                         pause = options.retry_min;
@@ -410,6 +418,7 @@ impl Node {
                         self.main.set(State::Connecting);
                         continue;
                     }
+
                     self.main.set(State::Down(end.to_string().into()));
                 }
                 Err(why) => {
@@ -417,9 +426,11 @@ impl Node {
                     self.main.set(State::Down(why.to_string().into()));
                 }
             }
+
             race(self.wanted.closed(), time::sleep(pause)).await;
             pause = (pause * 2).min(options.retry_max);
         }
+
         self.main.set(State::Down("it is no node of this cluster any more".into()));
     }
 
@@ -438,6 +449,7 @@ impl Node {
                 time::sleep(self.shared.options.retry_min).await;
             }
         }
+
         let mut cores = self.cores.borrow_mut();
         if cores.get(&core).is_some_and(|current| Rc::ptr_eq(current, &link)) {
             cores.remove(&core);
@@ -468,6 +480,7 @@ impl Node {
             wanted,
             tls: tls.as_ref().map(|tls| (host, tls)),
         };
+
         let limit = shared.options.connect_timeout;
         let connected = async {
             let stream = net::connect(address, None, limit).await.map_err(std::io::Error::other)?;
@@ -481,6 +494,7 @@ impl Node {
             client.end("it is not needed any more");
             return Err(EndReason::Stopped("it is not needed any more".into()).into());
         }
+
         self.known.set(Some((client.other().incarnation, client.other().cores, client.version())));
         Ok((client, incoming))
     }

@@ -172,6 +172,7 @@ impl PeerListener {
             }
             bytes.extend(part);
         }
+
         if bytes == self.me.incarnation.to_le_bytes() {
             return Ok(None);
         }
@@ -187,6 +188,7 @@ impl PeerListener {
         if !accept::secure(self, &stream, &tls).await {
             return update(&self.counts, |counts| counts.handshake_failures += 1);
         }
+
         let connection = Connection::start(stream, &self.options);
         let mut incoming = Incoming::new();
         let greeted =
@@ -196,6 +198,7 @@ impl PeerListener {
             Ok(Err(end)) => Err(end),
             Err(_) => Err(EndReason::Silent(self.options.connect_timeout)),
         };
+
         let (hello, version) = match greeted {
             Ok(greeted) => greeted,
             Err(end) => {
@@ -204,6 +207,7 @@ impl PeerListener {
                 return connection.end(end);
             }
         };
+
         let options = &self.options;
         let welcome = Welcome {
             me: self.me.clone(),
@@ -215,6 +219,7 @@ impl PeerListener {
         connection.send(Message::about(0, Kind::WELCOME, welcome.encode()));
         connection.agree(version);
         incoming.agree(version, options.request_bytes_max);
+
         let counts = Rc::clone(&self.counts);
         let max = hello.response_bytes_max;
         let link =
@@ -225,6 +230,7 @@ impl PeerListener {
     async fn serve_link(&self, link: &Rc<ServerLink>, incoming: Incoming) {
         let number = self.next.replace(self.next.get() + 1);
         self.links.borrow_mut().insert(number, Rc::clone(link));
+
         let mut run = pin!(link.run(incoming, &self.handle));
         let stopped = async {
             self.connections.closed().await;
@@ -244,6 +250,7 @@ impl PeerListener {
         if message.kind != Kind::HELLO {
             return Err(FrameError::Unexpected(message.kind).into());
         }
+
         let hello = Hello::decode(&message.body)?;
         let me = &self.me;
         let it = &hello.me;
@@ -255,6 +262,7 @@ impl PeerListener {
         {
             return Err(HandshakeError::NoSuchCore { me: me.clone(), core });
         }
+
         let ours = self.options.versions();
         let theirs = hello.versions.clone();
         let Some(version) = common(&ours, &theirs) else {
@@ -262,6 +270,7 @@ impl PeerListener {
             let peer = hello.me.node;
             return Err(HandshakeError::NoCommonVersion { me, ours, peer, theirs });
         };
+
         Ok((hello, version))
     }
 }
@@ -297,9 +306,11 @@ impl Server for PeerListener {
                 return;
             }
         };
+
         if wanted == self.core {
             return self.welcome(stream).await;
         }
+
         match stream.detach() {
             Ok(detached) => {
                 update(&self.counts, |counts| counts.handed += 1);

@@ -100,6 +100,7 @@ impl Outgoing {
             self.bytes -= message.body.len();
             put_frame(out, version, &message, &message.body, false);
         }
+
         let Some((version, message)) = self.long.front() else { return };
         let rest = &message.body[self.sent..];
         let part = &rest[..rest.len().min(PART_BYTES)];

@@ -174,6 +174,7 @@ impl ServerLink {
             }
             changed.await;
         }
+
         while self.connection.waiting_bytes() > 0 && self.connection.reason().is_none() {
             time::sleep(LOOK_EVERY).await;
         }
@@ -191,6 +192,7 @@ impl ServerLink {
                 self.cancel(message.number);
                 return Ok(());
             }
+
             let request = self.begin(message)?;
             let stops = self.stops.borrow().clone();
             match stops {
@@ -200,6 +202,7 @@ impl ServerLink {
             Ok(())
         };
         let end = self.connection.run(incoming, take).await;
+
         self.changed.notify_waiters();
         end
     }
@@ -221,6 +224,7 @@ impl ServerLink {
         }
         let bytes = body.len();
         let mut open = self.open.borrow_mut();
+
         // A body that is longer than the window comes alone.
         let is_only = bytes == 0 || self.bytes.get() == 0;
         if open.len() >= self.options.requests_max as usize
@@ -231,8 +235,10 @@ impl ServerLink {
         if open.insert(number, OpenRequest { bytes, is_canceled: false }).is_some() {
             return Err(FrameError::Malformed("two requests with one number"));
         }
+
         self.bytes.set(self.bytes.get() + bytes);
         update(&self.counts, |counts| counts.requests += 1);
+
         let time_left = Duration::from_millis(time_left_ms.into());
         let until = time::now().plus(time_left);
         let reply = ReplyHandle { link: Rc::clone(self), number, until, is_ended: false };
@@ -267,8 +273,10 @@ impl ServerLink {
         if self.stops.borrow().is_some() {
             self.changed.notify_waiters();
         }
+
         let bytes = if let Outcome::Response(body) = &how { body.len() } else { 0 };
         let waiting = self.connection.waiting_bytes();
+
         match how {
             // The client no longer needs a reason.
             _ if is_canceled => self.reject(number, ""),

@@ -26,6 +26,7 @@ fn concurrent_requests_get_their_own_responses() {
         let peer = TestNode::start("b", Options::default());
         let links = links_to(&[&peer]);
         let lengths = [0, 1, 1000, 36 << 10, 300 << 10, 1 << 20];
+
         let requests: Vec<_> = (0..200_u64)
             .map(|number| {
                 let length = random.of(&lengths);
@@ -39,9 +40,11 @@ fn concurrent_requests_get_their_own_responses() {
                 })
             })
             .collect();
+
         for requests in requests {
             requests.await;
         }
+
         let ours = links.counts();
         let theirs = peer.server.counts();
         assert_eq!((ours.requests, ours.responses, ours.in_progress), (200, 200, 0));
@@ -88,6 +91,7 @@ fn a_large_response_does_not_delay_acknowledgments() {
             .call(To { node: "b", core: Some(0), incarnation: None }, ECHO, |_| vec![], LONG)
             .await
             .unwrap();
+
         let large = Rc::clone(&links);
         let size = (128_u64 << 20).to_le_bytes().to_vec();
         let large =
@@ -95,10 +99,12 @@ fn a_large_response_does_not_delay_acknowledgments() {
                 async move { large.call(To::node("b"), SIZED, |_| size, LONG).await.unwrap() },
             );
         peer.until(|counts| counts.held_bytes > 64 << 20).await;
+
         for _ in 0..3 {
             let to = To { node: "b", core: Some(0), incarnation: None };
             links.call(to, ECHO, |_| vec![1; 1000], LONG).await.unwrap();
         }
+
         assert!(!large.is_finished(), "the acknowledgements waited for it");
         assert_eq!(large.await.len(), 128 << 20);
     });
@@ -113,6 +119,7 @@ fn canceling_a_request_ends_its_work_on_the_server() {
         let begun = peer.until(|counts| counts.in_progress == 1);
         // Dropping the request cancels it.
         assert!(matches!(m3_io::race(call, begun).await, m3_io::Either::Right(())));
+
         peer.until(|counts| counts.in_progress == 0 && counts.canceled == 1).await;
         assert_eq!(peer.canceled.get(), 1, "the handler was not canceled");
         harness::until(|| links.counts().in_progress == 0).await;
@@ -129,6 +136,7 @@ fn the_timeout_is_sent_with_a_request() {
         let response = links.call(To::node("b"), TIME_LEFT, |_| vec![], time).await.unwrap();
         let left = Duration::from_millis(u64::from_le_bytes(response.try_into().unwrap()));
         assert!(left <= time && left > Duration::from_secs(10), "{left:?}");
+
         let begun = time::now();
         let short = Duration::from_millis(300);
         let error = links.call(To::node("b"), STUCK, |_| vec![], short).await.unwrap_err();
@@ -148,6 +156,7 @@ fn the_identity_of_a_node_is_known_once_it_was_reached() {
         let info = links.meet("b", LONG).await.unwrap();
         assert_eq!((info.incarnation, info.cores, info.is_up), (peer.incarnation, 1, true));
         assert_eq!(links.peer("b"), Some(info));
+
         let error = links.call(To::node("c"), ECHO, |_| vec![], LONG).await.unwrap_err();
         assert_eq!(error.to_string(), "no node has the name c");
         let error = links.meet("c", LONG).await.unwrap_err();
@@ -164,13 +173,16 @@ fn links_that_are_not_wanted_any_more_end() {
         links.meet("b", LONG).await.unwrap();
         peer.until(|counts| counts.up == 1).await;
         links.set_nodes([].into());
+
         let gone = peer.until(|counts| counts.up == 0 && counts.ended.dismissed == 1);
         timeout(harness::at_once(), gone).await.unwrap();
+
         let error = links.call(To::node("b"), ECHO, |_| vec![], LONG).await.unwrap_err();
         assert!(matches!(error, LinkError::Unknown { .. }));
         links.set_nodes(harness::nodes(&[&peer]));
         links.meet("b", LONG).await.unwrap();
         drop(links);
+
         let gone = peer.until(|counts| counts.up == 0 && counts.ended.dismissed == 2);
         timeout(harness::at_once(), gone).await.unwrap();
     });
@@ -190,6 +202,7 @@ fn a_node_that_stops_finishes_what_it_has_begun() {
             );
         peer.until(|counts| counts.in_progress == 1).await;
         peer.stop.close();
+
         let error = loop {
             if let Err(error) = links.call(To::node("b"), ECHO, |_| vec![], LONG).await {
                 break error;
@@ -230,6 +243,7 @@ fn a_connection_is_handed_to_the_core_that_is_wanted() {
             let response = links.call(to, ECHO, |_| vec![], LONG).await.unwrap();
             assert_eq!(response, [core as u8]);
         }
+
         let to = To { node: "b", core: Some(3), incarnation: None };
         let error = links.call(to, ECHO, |_| vec![], LONG).await.unwrap_err();
         assert!(error.to_string().contains("node b has 3 cores and no core 3"), "{error}");

@@ -113,6 +113,7 @@ impl Admin {
                 was.endpoint != one.endpoint && readdressed.iter().any(|its| its.id == one.id)
             }
         };
+
         let must_respond = |one: &&Instance| {
             let is_other = one.id != self.host_id;
             !probed.contains(&one.id)
@@ -122,6 +123,7 @@ impl Admin {
         if instances.is_empty() {
             return Ok(());
         }
+
         instances.sort_by_key(|one| !is_new(one));
         for one in &instances {
             let (host, port) = one.endpoint.rsplit_once(':').unwrap_or_default();
@@ -132,10 +134,12 @@ impl Admin {
                 return Err(AdminError::bad_request(BadCandidate::Endpoint { id, endpoint }));
             }
         }
+
         let is_tier = service == Service::M3aggregator;
         for (one, result) in instances.iter().zip(self.joined_probe()?.probe(&instances).await) {
             let id = one.id.clone();
             let endpoint = one.endpoint.clone();
+
             return Err(AdminError::bad_request(match result {
                 Ok(node) if is_tier && !node.is_aggregator => {
                     BadCandidate::IsStorage { id, endpoint }
@@ -155,6 +159,7 @@ impl Admin {
                 Err(why) => BadCandidate::Down { id, endpoint, why },
             }));
         }
+
         Ok(())
     }
 
@@ -163,9 +168,11 @@ impl Admin {
     pub(super) async fn probe_storage(&self, storage: &Placement) -> Result<bool, AdminError> {
         let instances: Vec<&Instance> = storage.instances.values().collect();
         let mut has_samples = false;
+
         for (one, result) in instances.iter().zip(self.joined_probe()?.probe(&instances).await) {
             let id = one.id.clone();
             let endpoint = one.endpoint.clone();
+
             match result {
                 Ok(node) if node.version >= VERSION_MIN => has_samples |= node.has_samples,
                 Ok(NodeReport { version, .. }) => {
@@ -180,6 +187,7 @@ impl Admin {
                 }
             }
         }
+
         Ok(has_samples)
     }
 

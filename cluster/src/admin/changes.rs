@@ -40,6 +40,7 @@ pub(super) async fn log(
         document[name].as_str().unwrap_or_default().to_string()
     };
     let route = request.route;
+
     match route {
         AdminRoute::Rules(_) => {
             let named = || text(&request.body, "id");
@@ -66,6 +67,7 @@ fn changes(before: &[NamespaceMetadata], now: &[NamespaceMetadata]) -> Vec<(Stri
     let find =
         |all: &[NamespaceMetadata], name: &str| all.iter().find(|one| one.name == name).map(shown);
     let mut changes = Vec::new();
+
     for namespace in now {
         let options = shown(namespace);
         let change = match find(before, &namespace.name) {
@@ -79,10 +81,12 @@ fn changes(before: &[NamespaceMetadata], now: &[NamespaceMetadata]) -> Vec<(Stri
                 found.join(", ")
             }
         };
+
         if !change.is_empty() {
             changes.push((namespace.name.clone(), change));
         }
     }
+
     let gone = before.iter().filter(|one| find(now, &one.name).is_none());
     changes.extend(gone.map(|one| (one.name.clone(), "deleted".to_string())));
     changes
@@ -132,9 +136,11 @@ mod tests {
             assert_eq!(reply.status, 200, "{}", reply.body);
             changes(&before, &namespaces(kv, &Scope::default(), route).await)
         };
+
         let Poll::Ready(changes) = pin!(work).poll(&mut Context::from_waker(Waker::noop())) else {
             panic!("a store in memory responds at once")
         };
+
         changes.into_iter().map(|(name, change)| format!("{name}: {change}")).collect()
     }
 
@@ -146,6 +152,7 @@ mod tests {
             changed(&kv, AdminRoute::DatabaseCreate, None, create),
             ["raw: created, retention 720h0m0s"]
         );
+
         let longer =
             r#"{"name":"raw","options":{"retentionOptions":{"retentionPeriodDuration":"60d"}}}"#;
         assert_eq!(

@@ -54,8 +54,10 @@ impl Admin {
         {
             return Ok(placement);
         }
+
         placement.check_moves(&Placement::default())?;
         check_one_placement(call, service, &placement).await?;
+
         let key = Owners::key(call.scope);
         let Some(stored) = call.kv.get(&key).await? else {
             // An epoch keeps out the nodes of releases that know no tier.
@@ -64,6 +66,7 @@ impl Admin {
             }
             return Ok(placement);
         };
+
         let owners = match Owners::decode(&key, &stored) {
             Err(error) if !call.request.force => return Err(error.into()),
             decoded => decoded.unwrap_or_default(),
@@ -76,10 +79,12 @@ impl Admin {
         if !call.request.force {
             kept?;
         }
+
         placement.cutover_ns = placement.cutover_ns.max(owners.epoch());
         if placement.cutover_ns > 0 || has_tier(call).await? {
             placement.next_epoch(call.now_ns);
         }
+
         // A leaver may have been frozen, so every holder begins to serve again. But a cutover time
         // also permits the other instances to delete the shard, which a forced placement must not.
         let cutover_ns = if is_kept { placement.cutover_ns } else { 0 };
@@ -90,6 +95,7 @@ impl Admin {
                 shard.state = ShardState::Available;
             }
         }
+
         placement.check_moves(&Placement::default())?;
         Ok(placement)
     }

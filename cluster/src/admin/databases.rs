@@ -26,6 +26,7 @@ pub(super) async fn create(kv: &dyn Kv, request: &AdminRequest) -> AdminResult {
         let message = format!("the database's name is over {NAME_BYTES_MAX} bytes long");
         return Err(AdminError::bad_request(message));
     }
+
     let (mut names, version) = load(kv).await?;
     if !names.iter().any(|known| known == name) {
         if names.len() >= DATABASES_MAX {
@@ -62,6 +63,7 @@ mod tests {
             request.id = Some(name.to_owned());
             execute(&kv, request).status
         };
+
         let list = || {
             let body = execute(&kv, AdminRequest::new(AdminRoute::InfluxShow)).body;
             let response: serde_json::Value = serde_json::from_str(&body).unwrap();
@@ -71,6 +73,7 @@ mod tests {
         assert_eq!(["plant", "b", "plant"].map(create), [200; 3]);
         assert_eq!(list(), json!([["plant"], ["b"]]));
         assert_eq!((create(""), create(&"x".repeat(257))), (400, 400));
+
         (2..DATABASES_MAX).for_each(|number| assert_eq!(create(&number.to_string()), 200));
         assert_eq!((create("one too many"), create("b")), (400, 200));
     }

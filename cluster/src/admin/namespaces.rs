@@ -41,11 +41,13 @@ impl Admin {
         if existing.is_none() && create.shards <= 0 {
             create.shards = Owners::recorded_shards(call).await?;
         }
+
         let new_placement = self.placement_for(&create, existing.as_ref().map(|(old, _)| old))?;
         let restored = RestoredNamespaces::load(call.kv, call.scope).await?;
         let add = |registry: &mut Registry| add_created(registry, &create, &restored);
         // Checked before the placement is written, so that a rejected request changes nothing.
         add(&mut Registry::load_versioned(call.kv, call.scope).await?.0)?;
+
         let (placement, version) = match (new_placement, existing) {
             (Some(placement), _) => {
                 let placement =
@@ -57,10 +59,12 @@ impl Admin {
             (None, Some(existing)) => existing,
             (None, None) => return Err(absent()),
         };
+
         let registry = change_registry(call.kv, call.scope, add).await?;
         restored
             .forget(call.kv, create.namespaces.iter().map(|created| created.name.as_str()))
             .await?;
+
         let document = json!({
             "namespace": registry_document(&registry),
             "placement": { "placement": placement.to_json(), "version": version },
@@ -109,10 +113,12 @@ impl Admin {
         let Some(existing) = existing else {
             return self.first_placement(create).map(Some);
         };
+
         let is_local = self.is_local(existing);
         if !create.is_kind_given && is_local {
             return Ok(None);
         }
+
         let is_cluster = create.kind == DatabaseType::Cluster;
         if is_cluster && !create.hosts.is_empty() && (is_local || !is_same(existing, create)) {
             return Err(AdminError::bad_request(PLACEMENT_STANDS));
@@ -120,6 +126,7 @@ impl Admin {
         if create.is_kind_given && is_cluster == is_local {
             return Err(AdminError::bad_request(PLACEMENT_IS_OF_OTHER_TYPE));
         }
+
         Ok(None)
     }
 
@@ -137,6 +144,7 @@ impl Admin {
     fn first_placement(&self, create: &CreateRequest) -> Result<Placement, AdminError> {
         let kind = Service::M3db.kind();
         let requested = |given: i64, rule: u32| if given > 0 { given } else { i64::from(rule) };
+
         match create.kind {
             DatabaseType::Local => {
                 let instance = Instance::local(&self.host_id, self.port);
@@ -232,12 +240,14 @@ pub(super) async fn ready(call: Call<'_>) -> AdminResult {
     {
         waiting.extend(placement.unavailable().into_iter().map(str::to_string));
     }
+
     let mut is_news = false;
     let mark = |registry: &mut Registry| {
         let options = registry
             .namespaces
             .get_mut(name)
             .ok_or_else(|| AdminError::bad_request(format!("namespace {name} not found")))?;
+
         if !waiting.is_empty() {
             return Err(AdminError::new(
                 500,
@@ -249,10 +259,12 @@ pub(super) async fn ready(call: Call<'_>) -> AdminResult {
                 ),
             ));
         }
+
         is_news = options.staging != StagingStatus::Ready;
         options.staging = StagingStatus::Ready;
         Ok(())
     };
+
     change_registry(call.kv, call.scope, mark).await?;
     Ok(AdminReply::json(&json!({ "ready": true })).changed(is_news))
 }
@@ -270,6 +282,7 @@ pub(super) async fn delete_schema(call: Call<'_>) -> AdminResult {
     if !call.request.force {
         return Err(AdminError::bad_request(SCHEMA_CAUTION));
     }
+
     let document = jsonpb::parse(&call.request.body)?;
     let name = document.get("name").and_then(Value::as_str).unwrap_or("");
     let reset = |registry: &mut Registry| {

@@ -26,6 +26,7 @@ fn read_operation(request: &AdminRequest) -> Result<(Operation, bool), AdminErro
         AdminRoute::PlacementReplication(_) => &REPLICATION_REQUEST,
         _ => &ADD_REQUEST,
     })?;
+
     let operation = match request.route {
         AdminRoute::PlacementRemove(_) => Operation::Remove(body.texts("instanceIds")),
         AdminRoute::PlacementCancel(_) => Operation::Cancel(body.texts("instanceIds")),
@@ -49,6 +50,7 @@ impl Admin {
     pub(super) async fn change_placement(&self, call: Call<'_>, service: Service) -> AdminResult {
         let (operation, force) = read_operation(call.request)?;
         let force = force || call.request.force;
+
         // With force, an instance may get its endpoint before it listens there.
         let readdressed = match &operation {
             Operation::Update(changed) if !force => changed.as_slice(),
@@ -56,6 +58,7 @@ impl Admin {
         };
         let mut attempts = 1..PLACEMENT_ATTEMPTS_MAX;
         let mut probed = BTreeSet::new();
+
         loop {
             let (placement, version) =
                 load_placement(call.kv, call.scope, service).await?.ok_or_else(absent)?;
@@ -71,12 +74,14 @@ impl Admin {
                 self.check_instances(service, &placement, &next, readdressed, &mut probed).await?;
                 next
             };
+
             if next == placement {
                 return Ok(placement_reply(&next, version));
             }
             if call.request.dry_run {
                 return Ok(placement_reply(&next, version + 1));
             }
+
             match store_placement(call.kv, call.scope, service, version, &next).await {
                 Ok(version) => {
                     let route = call.request.route;
@@ -103,6 +108,7 @@ impl Admin {
                  be added, removed or replaced. Set it, or delete it and create it again",
             ));
         }
+
         if service == Service::M3db && (placement.is_mirrored || !placement.is_sharded) {
             return Err(AdminError::bad_request(
                 "this placement of m3db is mirrored or has no shards: no instance can be added, \
@@ -115,6 +121,7 @@ impl Admin {
                  m3ring cluster found, then add instances",
             ));
         }
+
         Ok(())
     }
 }
@@ -135,9 +142,11 @@ fn change_stateless(
             ));
         }
     }
+
     for id in operation.leaving() {
         next.instances.remove(id).ok_or_else(|| BadChange::NotFound(id.clone()))?;
     }
+
     next.add_stateless(operation.added().to_vec())?;
     Ok(next)
 }

@@ -93,12 +93,14 @@ impl Owners {
             let shards = self.by_instance.get(id).into_iter().flatten();
             instance.shards = shards.map(|shard| Shard::available(*shard)).collect();
         }
+
         let is_same = (self.shard_count, self.replicas)
             == (dealt.shards.into(), dealt.replicas.into())
             && self.by_instance.keys().all(|id| dealt.instances.contains_key(id));
         if !is_same || restored.complete(self.epoch > 0).is_err() {
             return Err(self.mismatch());
         }
+
         // An instance that the deleted placement did not have must be added, not listed.
         let mut pairs = restored.instances.values().zip(dealt.instances.values());
         if pairs.any(|(now, dealt)| now.shards.is_empty() && !dealt.shards.is_empty()) {

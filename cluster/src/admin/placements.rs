@@ -48,6 +48,7 @@ impl Admin {
             }
             other => other?,
         };
+
         let marks = service == Service::M3db && !self.is_cluster;
         if marks && placement.is_initializing(&self.host_id) {
             let mut served = placement.clone();
@@ -66,10 +67,12 @@ impl Admin {
             canonical.int("numShards"),
             canonical.int("replicationFactor"),
         )?;
+
         let switch_after = canonical.text("switchAfter");
         if service == Service::M3aggregator && self.is_tier(call, &placement, switch_after).await? {
             return self.create_tier(call, placement, switch_after).await;
         }
+
         let placement = self.first_version(call, service, placement, Assignment::Dealt).await?;
         if call.request.dry_run {
             return Ok(placement_reply(&placement, 0));
@@ -84,6 +87,7 @@ impl Admin {
         if service == Service::M3aggregator && has_tier(call).await? {
             return Err(BadTier::Set.into());
         }
+
         let placement = canonical
             .object("placement")
             .ok_or_else(|| AdminError::bad_request("missing required field: placement"))?;
@@ -95,6 +99,7 @@ impl Admin {
                 "unable to validate new placement: {error}"
             )));
         }
+
         let existing = load_placement(call.kv, call.scope, service).await?;
         let current = existing.as_ref().map_or(0, |(_, version)| *version);
         let requested = u64::from(canonical.uint("version"));
@@ -102,6 +107,7 @@ impl Admin {
             let key = call.scope.placement_key(service);
             return Err(Error::Conflict { key, expected: requested, found: current }.into());
         }
+
         let placement = match existing {
             None => self.first_version(call, service, placement, Assignment::Given).await?,
             Some((existing, _)) if self.is_cluster && service == Service::M3db => {
@@ -113,6 +119,7 @@ impl Admin {
             }
             Some(_) => placement,
         };
+
         let is_confirmed = canonical.flag("confirm") && !call.request.dry_run;
         let version = if is_confirmed {
             self.put_placement(call.kv, call.scope, service, current, &placement).await?
@@ -141,10 +148,12 @@ pub(super) async fn show(call: Call<'_>, service: Service) -> AdminResult {
         }
     };
     let stored = stored.ok_or_else(absent)?;
+
     // Clients poll this during a move, so a canonical document is not encoded again.
     if Placement::from_stored(&stored.value).is_some() {
         return Ok(document_reply(&String::from_utf8_lossy(&stored.value), stored.version));
     }
+
     Ok(placement_reply(&read_placement(&key, &stored)?, stored.version))
 }
 
@@ -153,6 +162,7 @@ impl Admin {
     pub(super) async fn delete_placement(&self, call: Call<'_>, service: Service) -> AdminResult {
         let key = call.scope.placement_key(service);
         let mut attempts = 1..PLACEMENT_ATTEMPTS_MAX;
+
         loop {
             let stored = call.kv.get(&key).await?;
             let is_aggregator = service == Service::M3aggregator;
@@ -162,12 +172,14 @@ impl Admin {
                 }
                 return Err(AdminError::not_found("key not found"));
             };
+
             // A placement that cannot be read or used can still be deleted.
             let placement =
                 read_placement(&key, &stored).ok().filter(|found| found.check().is_ok());
             let is_tier = is_aggregator && has_tier(call).await?;
             let placement =
                 placement.filter(|_| is_tier || (self.is_cluster && service == Service::M3db));
+
             if let Some(placement) = &placement {
                 let moving = placement.moving_count();
                 if moving > 0 && !call.request.force {
@@ -177,6 +189,7 @@ impl Admin {
                     )));
                 }
             }
+
             let reply = if is_tier {
                 self.delete_tier(call, placement, stored.version).await?
             } else {
@@ -187,6 +200,7 @@ impl Admin {
                 let is_done = call.request.dry_run || call.kv.txn(when, then).await?.is_done;
                 is_done.then(AdminReply::deleted)
             };
+
             if let Some(reply) = reply {
                 return Ok(reply);
             }

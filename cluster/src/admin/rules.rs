@@ -144,15 +144,18 @@ impl RulesRequest<'_> {
                 self.namespace, changes.namespace
             )));
         }
+
         let (mut document, current) = self.store.load(self.namespace).await?;
         if version != current {
             return Err(AdminError::conflict(format!(
                 "ruleset version mismatch: current version={current}, expected version={version}"
             )));
         }
+
         for change in changes.mapping_rule_changes {
             document.apply(change, self.now_ms)?;
         }
+
         for change in changes.rollup_rule_changes {
             document.apply(change, self.now_ms)?;
         }
@@ -195,6 +198,7 @@ impl RulesRequest<'_> {
                 self.rule
             )));
         }
+
         let (mut document, version) = self.store.load(self.namespace).await?;
         document.change(self.rule, rule, self.now_ms)?;
         self.save(&mut document, version).await?;

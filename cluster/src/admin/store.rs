@@ -18,6 +18,7 @@ pub(super) fn scope_of(request: &AdminRequest, own: &Scope) -> Result<Scope, Adm
         ("Cluster-Zone-Name", &request.zone),
         ("Topic-Name", &request.topic),
     ];
+
     let is_own = request.environment == own.environment;
     for (header, name) in headers.into_iter().skip(usize::from(is_own)) {
         // A slash in a name would reach into another scope's keys.
@@ -32,6 +33,7 @@ pub(super) fn scope_of(request: &AdminRequest, own: &Scope) -> Result<Scope, Adm
             )));
         }
     }
+
     Ok(Scope { environment: request.environment.clone(), zone: request.zone.clone() })
 }
 
@@ -43,6 +45,7 @@ pub(super) async fn change_registry(
 ) -> Result<Registry, AdminError> {
     let key = scope.namespaces_key();
     let mut attempt = 0;
+
     loop {
         let (before, version) = Registry::load_versioned(kv, scope).await?;
         let mut registry = before.clone();
@@ -50,6 +53,7 @@ pub(super) async fn change_registry(
         if registry == before {
             return Ok(registry);
         }
+
         let document = registry.to_json().to_string().into_bytes();
         match kv.compare_and_set(&key, version, document).await {
             Ok(_) => return Ok(registry),

@@ -42,6 +42,7 @@ pub(super) fn request_of(line: &Value) -> Option<AdminRequest> {
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
     let (route, id) = route_of(method, path)?;
     let mut request = AdminRequest::new(route);
+
     for (name, value) in line["headers"].as_object().into_iter().flatten() {
         let value = value.as_str().unwrap_or("").trim();
         match name.to_ascii_lowercase().as_str() {
@@ -54,6 +55,7 @@ pub(super) fn request_of(line: &Value) -> Option<AdminRequest> {
             _ => {}
         }
     }
+
     request.id = id;
     request.params = query
         .split('&')
@@ -67,6 +69,7 @@ pub(super) fn request_of(line: &Value) -> Option<AdminRequest> {
 fn route_of(method: &str, path: &str) -> Option<(AdminRoute, Option<String>)> {
     let rest = path.strip_prefix("/api/v1/")?;
     let parts: Vec<&str> = rest.split('/').collect();
+
     let route = match (method, parts.as_slice()) {
         ("POST", ["database", "create"] | ["database", "namespace", "create"]) => {
             AdminRoute::DatabaseCreate
@@ -104,6 +107,7 @@ fn placement_route(
         "m3coordinator" => Service::M3coordinator,
         _ => return None,
     };
+
     let route = match (method, rest) {
         ("GET", []) => AdminRoute::PlacementGet(service),
         ("POST", []) => AdminRoute::PlacementAdd(service),
@@ -142,6 +146,7 @@ fn difference(at: &str, theirs: &Value, ours: &Value, more: bool) -> Option<Stri
                     None => return Some(format!("{at} is missing")),
                 }
             }
+
             let extra = ours.keys().find(|name| !more && !theirs.contains_key(*name));
             extra.map(|name| format!("{at}.{name} is not in M3's response"))
         }
@@ -169,6 +174,7 @@ fn judge(line: &Value, reply: &AdminReply) -> Option<String> {
     if compare == "status" {
         return None;
     }
+
     let content_type = theirs["headers"]["content-type"].as_str().unwrap_or("");
     if content_type != reply.content_type {
         return Some(format!("content type: M3 {content_type}, ours {}", reply.content_type));
@@ -180,6 +186,7 @@ fn judge(line: &Value, reply: &AdminReply) -> Option<String> {
     if !reply.body.ends_with('\n') {
         return Some("the body does not end with a newline".to_string());
     }
+
     match serde_json::from_str(&reply.body) {
         Ok(ours) => difference("$", &theirs["json"], &ours, compare == "error"),
         Err(error) => Some(format!("the body is not JSON: {error}")),
@@ -191,6 +198,7 @@ fn responses_match_recorded_m3_responses() {
     let kv = MemoryKv::default();
     let mut played = 0;
     let mut wrong = Vec::new();
+
     for file in [
         include_str!("../../tests-data/1-walk.jsonl"),
         include_str!("../../tests-data/2-admin.jsonl"),
@@ -200,6 +208,7 @@ fn responses_match_recorded_m3_responses() {
             let Some(request) = request_of(&line) else { continue };
             let reply = execute(&kv, request);
             played += 1;
+
             // We take snake_case and days in durations here, which M3 does not; the lists that
             // follow were recorded without these namespaces.
             let taken = match line["name"].as_str() {
@@ -208,6 +217,7 @@ fn responses_match_recorded_m3_responses() {
                 Some("ns add bad duration") => Some("gamma"),
                 _ => None,
             };
+
             if let Some(created) = taken {
                 assert_eq!(reply.status, 200, "{}", reply.body);
                 let path = format!("/api/v1/services/m3db/namespace/{created}");
@@ -217,6 +227,7 @@ fn responses_match_recorded_m3_responses() {
             }
         }
     }
+
     println!("{} of {played} lines as M3", played - wrong.len());
     assert_eq!(wrong, Vec::<String>::new());
     assert!(played >= 85, "only {played} lines were found");
@@ -421,8 +432,10 @@ fn no_body_and_no_header_breaks_a_route() {
         ("PUT", "topic"),
         ("POST", "kvstore"),
     ];
+
     let deep = format!("{}{}", "[".repeat(10_000), "]".repeat(10_000));
     let huge = format!("{{\"a\":\"{}\"}}", "x".repeat(ADMIN_BODY_BYTES_MAX));
+
     let bodies = [
         "",
         "null",
@@ -445,6 +458,7 @@ fn no_body_and_no_header_breaks_a_route() {
         r#"{"num_shards":4,"replication_factor":2,"instances":[{"id":"a","weight":4294967295,"isolation_group":"g"},{"id":"b"}]}"#,
         r#"{"placement":{"instances":{"a":{"shards":[{"id":4294967295}]}},"numShards":4294967295},"confirm":true}"#,
     ];
+
     for (method, path) in routes {
         for body in bodies {
             let kv = MemoryKv::default();
@@ -457,6 +471,7 @@ fn no_body_and_no_header_breaks_a_route() {
             }
         }
     }
+
     for name in ["a/b", "\u{7}", &"x".repeat(200)] {
         let mut request = AdminRequest::new(AdminRoute::NamespaceGet);
         request.environment = name.to_string();

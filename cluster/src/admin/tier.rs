@@ -154,6 +154,7 @@ pub(super) async fn check_one_placement(
     let Some((other, _)) = load_placement(call.kv, call.scope, service).await? else {
         return Ok(());
     };
+
     match placement.instances.keys().find(|id| other.instances.contains_key(*id)) {
         Some(id) => Err(BadTier::InBoth { id: id.clone(), service }.into()),
         None => Ok(()),
@@ -190,6 +191,7 @@ async fn commit(
         storage.next_epoch(call.now_ns);
         then.push(Change::set(storage_key, storage.to_document()));
     }
+
     let is_done = call.kv.txn(when, then).await?.is_done;
     if is_done {
         let at = Timestamp(switch.at_ns.max(call.now_ns));
@@ -235,20 +237,25 @@ impl Admin {
         if tier.replicas > SHARD_SET_MEMBERS_MAX {
             return Err(BadTier::Members { replicas: tier.replicas }.into());
         }
+
         tier.check_sets_have_shards()?;
         let mut probed = BTreeSet::new();
+
         for _ in 0..PLACEMENT_ATTEMPTS_MAX {
             if call.kv.get(&call.scope.placement_key(service)).await?.is_some() {
                 return Err(AdminError::conflict("key already has a value"));
             }
+
             let storage = load_placement(call.kv, call.scope, Service::M3db).await?;
             check_one_placement(call, service, &tier).await?;
             self.check_instances(service, &Placement::default(), &tier, &[], &mut probed).await?;
+
             let last = load_switch(call).await?;
             let since_ns = last.as_ref().map_or(i64::MIN, |last| last.at_ns);
             if last.is_some_and(|last| last.former.is_some()) {
                 return Err(BadTier::Finishing { at: Timestamp(since_ns) }.into());
             }
+
             tier.next_epoch(call.now_ns);
             let has_samples = match &storage {
                 Some((storage, _)) => self.probe_storage(storage).await?,
@@ -265,6 +272,7 @@ impl Admin {
                 return Ok(created(1));
             }
         }
+
         Err(keeps_changing())
     }
 
@@ -293,6 +301,7 @@ impl Admin {
     ) -> Result<Option<AdminReply>, AdminError> {
         let at_ns = switch_time(call, call.request.param("switchAfter").unwrap_or_default())?;
         let Some(last) = load_switch(call).await? else { return Ok(None) };
+
         let (at_ns, since_ns, former, deleted_ns) = if !last.to_tier {
             (last.at_ns.min(call.now_ns), last.since_ns, None, last.deleted_ns)
         } else if call.now_ns < last.at_ns {
@@ -304,6 +313,7 @@ impl Admin {
             self.check_taken_over(&last).await?;
             (at_ns, last.at_ns, tier, Some(call.now_ns))
         };
+
         let switch = TierSwitch { at_ns, since_ns, to_tier: false, former, deleted_ns };
         let storage = load_placement(call.kv, call.scope, Service::M3db).await?;
         let is_done =

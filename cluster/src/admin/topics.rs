@@ -99,8 +99,10 @@ impl SettingUpdate {
         let Value::Object(fields) = jsonpb::parse(body)? else {
             return Err(AdminError::bad_request("the body is JSON, but not an object"));
         };
+
         let mut update = Self { key: String::new(), value: Value::Null, is_committed: false };
         let mut is_value_given = false;
+
         for (name, value) in fields {
             let expected = |what: &str| {
                 AdminError::bad_request(format!(
@@ -118,6 +120,7 @@ impl SettingUpdate {
                 is_value_given = true;
             }
         }
+
         if !is_value_given {
             return Err(AdminError::bad_request("value is missing: give the JSON to set"));
         }
@@ -148,16 +151,19 @@ impl Admin {
         if self.is_cluster {
             check_level(&setting, &read)?;
         }
+
         let is_registry = setting == NAMESPACES_SETTING;
         let is_limits = setting == QUERY_LIMITS_SETTING;
         if is_limits {
             QueryLimits::read(&read).map_err(AdminError::bad_request)?;
         }
+
         let document = if is_registry {
             Registry::from_json(&Value::Object(read)).map_err(AdminError::bad_request)?.to_json()
         } else {
             Value::Object(read)
         };
+
         let key = call.scope.setting_key(&setting);
         // A value that cannot be read is shown as none, so that it can be replaced.
         let old = call.kv.get(&key).await?.and_then(|stored| parse(&key, &stored).ok());

@@ -44,6 +44,7 @@ fn every_spelling_is_read() {
         "inner": { "stepNanos": "-5", "all": true }, "list": [{ "stepNanos": "0", "all": false }],
         "byName": { "a": { "stepNanos": "0", "all": false }, "b": { "stepNanos": "1", "all": false } },
         "names": ["x"] });
+
     let camel = json!({ "numShards": "64", "portNumber": 9000.0, "sizeBytes": i64::MAX,
         "ratio": "0.5", "state": 1, "flag": false, "inner": { "stepNanos": -5, "all": true },
         "list": [{}], "byName": { "b": { "stepNanos": 1 }, "a": {} }, "names": ["x"] });
@@ -88,9 +89,11 @@ fn errors_name_field_and_message() {
         (json!([]), "test.Outer is a JSON object, found a list"),
         (json!({ "inner": [] }), "test.Inner is a JSON object, found a list"),
     ];
+
     for (given, words) in cases {
         assert_eq!(canonical(&given).unwrap_err(), words);
     }
+
     assert!(parse(b"").unwrap_err().to_string().contains("empty"));
     assert!(parse(b"{\n  x").unwrap_err().to_string().contains("line 2 column 3"));
 }
@@ -105,11 +108,13 @@ fn durations_round_trip() {
         json!({ "stepNanos": 60_000_000_000_i64, "step_nanos": 172_800_000_000_000_i64,
             "list": [{ "aNanos": 5 }] })
     );
+
     let error = durations_to_nanos(json!({ "a": { "bDuration": "2x" } })).unwrap_err();
     assert_eq!(
         error.to_string(),
         "error converting duration to nanos: time: unknown unit \"x\" in duration \"2x\""
     );
+
     let shown =
         nanos_to_durations(&json!({ "z": [{ "bNanos": "60000000000", "a": null }], "c": 1 }));
     assert_eq!(shown.to_string(), r#"{"c":1,"z":[{"a":null,"bDuration":"1m0s"}]}"#);

@@ -57,6 +57,7 @@ impl CachedKv {
             let made = create_dir_all(directory).await;
             made.map_err(|error| failed("make the directory of", error))?;
         }
+
         let written = Cell::default();
         let table = match read_file(&path, STORE_BYTES_MAX as u64).await {
             Ok(bytes) => image::decode(&path, &bytes)
@@ -66,6 +67,7 @@ impl CachedKv {
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             Err(error) => return Err(failed("read", error)),
         };
+
         let content = match table {
             Some(table) => {
                 let key = identity::key_of(&options.environment);
@@ -77,12 +79,14 @@ impl CachedKv {
                     }
                     _ => options.cluster = found,
                 }
+
                 let content = Content::new(table);
                 content.mark_stale(time::now());
                 content
             }
             None => Content::unknown(),
         };
+
         let etcd = EtcdKv::with_content(options, content);
         let content = Rc::clone(etcd.content());
         let turn = Semaphore::new(1);
@@ -149,6 +153,7 @@ impl DiskCopy {
             if self.content.is_stale() {
                 continue;
             }
+
             let written = self.write().await.inspect_err(|error| {
                 tracing::warn!(%error, "cannot save the local copy of etcd; a restart without etcd would use \
                      outdated documents");

@@ -63,11 +63,13 @@ pub async fn campaign(
     let stands = Change::set_under(lease, key.as_str(), value);
     // A candidate that campaigns again keeps its position.
     kv.txn(vec![Compare::created(key.as_str(), 0)], vec![stands]).await?;
+
     let ended = || Error::LeaseEnded { lease: lease.id() };
     let own = kv.get(&key).await?.ok_or_else(ended)?.created;
     let mut watch = kv.watch(&prefix);
     let mut candidates: BTreeMap<String, u64> = BTreeMap::new();
     let mut has_stood = false;
+
     loop {
         let event = match m3_io::race(lease.lost().closed(), watch.next()).await {
             m3_io::Either::Left(()) => return Err(ended()),
@@ -79,6 +81,7 @@ pub async fn campaign(
                 None => candidates.remove(&changed),
             };
         }
+
         // The watch may not have reached our own key yet, and then may lack others too.
         let stands = candidates.get(&key) == Some(&own);
         if stands && candidates.values().min() == Some(&own) {
@@ -87,6 +90,7 @@ pub async fn campaign(
         if has_stood && !stands {
             return Err(ended());
         }
+
         has_stood = stands;
     }
 }

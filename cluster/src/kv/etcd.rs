@@ -83,6 +83,7 @@ impl Options {
             let reason = "at least one endpoint is needed";
             return Err(Error::BadEndpoint { given: String::new(), reason });
         }
+
         let environment = identity::ENVIRONMENT.to_owned();
         let user = None;
         Ok(Self { endpoints, environment, user, tls: None, cluster: None, writer: None })
@@ -116,6 +117,7 @@ impl Endpoint {
             "https" => true,
             _ => return bad("it begins with http:// or https://"),
         };
+
         let address = rest.strip_suffix('/').unwrap_or(rest);
         let Some((host, port)) = address.rsplit_once(':') else {
             return bad("the port is missing: write it as HOST:PORT, mostly with the port 2379");
@@ -123,6 +125,7 @@ impl Endpoint {
         if host.is_empty() || host.contains(['/', '@', ' ']) || port.parse::<u16>().is_err() {
             return bad("write it as HOST:PORT");
         }
+
         Ok(Self { address: address.to_owned(), is_secure })
     }
 }
@@ -210,6 +213,7 @@ impl EtcdKv {
         let link = Rc::new(Link::new(options));
         let handle = Rc::new(Handle(link.stop.clone()));
         spawn(Rc::clone(&link).keep());
+
         let client = Client {
             link,
             content,
@@ -306,6 +310,7 @@ impl EtcdKv {
     async fn version(&self, key: &str, version: u64) -> Result<Option<Versioned>, Error> {
         let forgotten = || Error::Compacted { key: key.to_owned(), version };
         let mut found = self.at(key, 0).await?;
+
         for _ in 0..VERSIONS_PER_KEY_MAX {
             let Some(current) = found else { return Ok(None) };
             if current.version.unsigned_abs() <= version {
@@ -315,11 +320,13 @@ impl EtcdKv {
             if version == 0 {
                 return Ok(None);
             }
+
             found = match self.at(key, current.mod_revision - 1).await {
                 Err(Error::Rejected { reason }) if reason == COMPACTED => return Err(forgotten()),
                 found => found?,
             };
         }
+
         Err(forgotten())
     }
 
@@ -328,11 +335,13 @@ impl EtcdKv {
         if let Some(error) = rejection(&self.client) {
             return Err(error);
         }
+
         let change_count = then.len();
         if let Some(counter) = &self.client.counter {
             Box::pin(self.check_history()).await?;
             then.extend(self.is_counted.then(|| Change::set(counter.as_str(), Vec::new())));
         }
+
         let under = then.iter().find_map(|change| match change {
             Change::Set { lease, .. } => *lease,
             Change::Delete { .. } => None,
@@ -341,6 +350,7 @@ impl EtcdKv {
         for change in then {
             success.push(RequestOp { request: Some(request_of(change).await) });
         }
+
         let request = TxnRequest { compare: when.iter().map(compare_of).collect(), success };
         let method = "/etcdserverpb.KV/Txn";
         let called = self.client.link.call(method, &request, Retry::Never).await;
@@ -352,6 +362,7 @@ impl EtcdKv {
         };
         let revision = committed.header.unwrap_or_default().revision.unsigned_abs();
         let mut txn = Txn { is_done: committed.succeeded, revision, before: Vec::new() };
+
         if txn.is_done {
             let mut is_changed = false;
             for response in committed.responses {
@@ -369,6 +380,7 @@ impl EtcdKv {
                     None => None,
                 });
             }
+
             txn.before.truncate(change_count);
             if is_changed {
                 let _ = timeout(COPY_TIMEOUT, self.content().reach(revision)).await;

@@ -61,17 +61,20 @@ impl FileKv {
                 .await
                 .map_err(|error| Error::io(&path, "sync the directory of", error))?;
         }
+
         let table = match read_file(&path, STORE_BYTES_MAX as u64).await {
             Ok(bytes) => image::decode(&path, &bytes)?,
             Err(error) if error.kind() == io::ErrorKind::NotFound => Table::default(),
             Err(error) => return Err(Error::io(&path, "read", error)),
         };
+
         tracing::debug!(
             path = %path.display(),
             keys = table.keys.len(),
             revision = table.revision,
             "opened the KV store"
         );
+
         let memory = MemoryKv::with_table(table);
         Ok(Self { store: Rc::new(Store { path, memory, writing: Semaphore::new(1) }) })
     }
@@ -92,6 +95,7 @@ impl Store {
         if txn.revision == self.memory.content.table.borrow().revision {
             return Ok(txn);
         }
+
         let bytes = image::encode(&table)?;
         match replace_file(&self.path, bytes).await {
             Ok(()) => self.memory.content.replace(table),

@@ -47,6 +47,7 @@ pub(super) fn parse(key: &str, stored: &Versioned) -> Result<ClusterId, Error> {
         let reason = "m3ring kv restore has not finished; run it again if it failed".to_owned();
         return Err(Error::Rejected { reason });
     }
+
     id.ok_or_else(|| Error::BadDocument {
         key: key.to_owned(),
         reason: "the cluster id is missing".to_owned(),
@@ -79,6 +80,7 @@ pub(super) async fn decide(
         if let Some(found) = find(kv, environment, known).await? {
             return Ok(found);
         }
+
         let random = blocking::random()
             .map_err(|error| Error::io("/dev/urandom".as_ref(), "read", error))?;
         let (id, rest) = random.split_first_chunk().expect("there are 32 bytes");
@@ -89,6 +91,7 @@ pub(super) async fn decide(
             "created": Timestamp(time::wall_ns()).to_string(),
         });
         let then = vec![Change::set(key.as_str(), document.to_string())];
+
         // If another node wins the race, the next iteration reads its id.
         match kv.txn(vec![Compare::version(key.as_str(), 0)], then).await {
             Ok(_) | Err(Error::InDoubt { .. }) => {}

@@ -31,9 +31,11 @@ pub(super) fn encode(table: &Table) -> Result<Vec<u8>, Error> {
         .sum::<usize>()
         + 12;
     check("bytes of the store", HEAD_BYTES + body_bytes, STORE_BYTES_MAX)?;
+
     let mut body = Vec::with_capacity(body_bytes);
     body.extend_from_slice(&table.revision.to_le_bytes());
     put_len(&mut body, keys().count());
+
     for (key, versions) in keys() {
         put_len(&mut body, key.len());
         body.extend_from_slice(key.as_bytes());
@@ -45,6 +47,7 @@ pub(super) fn encode(table: &Table) -> Result<Vec<u8>, Error> {
             body.extend_from_slice(&kept.value);
         }
     }
+
     debug_assert_eq!(body.len(), body_bytes);
     let mut file = Vec::with_capacity(HEAD_BYTES + body.len());
     file.extend_from_slice(&MAGIC);
@@ -75,27 +78,32 @@ pub(super) fn decode(path: &Path, file: &[u8]) -> Result<Table, Error> {
         let found = String::from_utf8_lossy(magic).escape_debug().to_string();
         return Err(reader.corrupt("magic", "M3RINGKV".to_string(), found));
     }
+
     let format = reader.u32("format version")?;
     if format != FORMAT {
         let found = format!("{format} (written by another version of m3ring?)");
         return Err(reader.corrupt("format version", FORMAT.to_string(), found));
     }
+
     let expected = reader.u32("checksum")?;
     let len = reader.u64("body length")?;
     if len != reader.rest.len() as u64 {
         let found = format!("{} bytes", reader.rest.len());
         return Err(reader.corrupt("body length", format!("{len} bytes"), found));
     }
+
     let found = checksum(format, reader.rest);
     if found != expected {
         return Err(reader.corrupt("CRC-32C", format!("{expected:08x}"), format!("{found:08x}")));
     }
+
     let revision = reader.u64("revision")?;
     let mut table = Table { revision, ..Table::default() };
     for _ in 0..reader.u32("key count")? {
         let (key, versions) = reader.key()?;
         table.keys.insert(key, versions);
     }
+
     if !reader.rest.is_empty() {
         let found = format!("{} more bytes", reader.rest.len());
         return Err(reader.corrupt("end", "the end of the file".to_string(), found));
@@ -140,11 +148,13 @@ impl<'a> Reader<'a> {
             .map_err(|error| self.corrupt("key", "UTF-8".to_string(), error.to_string()))?;
         check_key(key)
             .map_err(|error| self.corrupt("key", "a valid key".to_string(), error.to_string()))?;
+
         let count = self.u32("version count")?;
         if count == 0 {
             let found = "0".to_string();
             return Err(self.corrupt("version count", "at least 1".to_string(), found));
         }
+
         let mut versions: VecDeque<Versioned> = VecDeque::new();
         for _ in 0..count {
             let version = self.u64("version")?;
@@ -155,6 +165,7 @@ impl<'a> Reader<'a> {
             let created = versions.front().map_or(revision, |first| first.revision);
             versions.push_back(Versioned { value, version, revision, created });
         }
+
         Ok((Rc::from(key), versions))
     }
 }

@@ -58,6 +58,7 @@ impl MemoryKv {
         if !table.holds(when) {
             return Ok(None);
         }
+
         let next = table.with(then)?;
         let before = then.iter().map(|change| table.get(change.key()).cloned()).collect();
         let txn = Txn { is_done: true, revision: next.revision, before };

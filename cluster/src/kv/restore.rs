@@ -53,6 +53,7 @@ pub async fn restore(source: RestoreSource, options: Options) -> Result<usize, E
     let known = identity::parse(&identity_key, identity)?;
     let etcd = EtcdKv::unwatched(options);
     let there = etcd.table("").await?;
+
     let is_ours = |key: &str| {
         // The name of an environment may have a slash.
         let first = key_part(key, 1).unwrap_or_default();
@@ -63,6 +64,7 @@ pub async fn restore(source: RestoreSource, options: Options) -> Result<usize, E
         };
         [both.as_str(), first].into_iter().find(has_cluster).is_none_or(|name| name == environment)
     };
+
     let found = there.get(&identity_key).and_then(|one| identity::parse(&identity_key, one).ok());
     let is_in_use = match found {
         None => false,
@@ -72,17 +74,21 @@ pub async fn restore(source: RestoreSource, options: Options) -> Result<usize, E
         // A node with an empty directory founds a cluster without data in an emptied etcd.
         Some(_) => there.keys.keys().any(|key| is_ours(key) && key.contains("_sd.placement/")),
     };
+
     if is_in_use {
         return Err(Error::OtherCluster { known, found });
     }
+
     let withdrawn = json!({ "restoring": known.to_string() }).to_string();
     etcd.set(&identity_key, withdrawn.into_bytes()).await?;
+
     let counters = history::prefix(&environment);
     for key in there.keys.keys().filter(|key| is_ours(key) && copy.get(key).is_none()) {
         if !key.starts_with(&counters) && !there.leased.contains_key(key) {
             etcd.delete(key).await?;
         }
     }
+
     let mut count = 1;
     // The next leader writes flush times again, and their versions are too high to count up to.
     let is_restored =
@@ -91,6 +97,7 @@ pub async fn restore(source: RestoreSource, options: Options) -> Result<usize, E
         write(&etcd, key, document, there.get(key)).await?;
         count += usize::from(!key.starts_with(&counters));
     }
+
     let counter = Change::set(history::counter_key(&environment, ""), Vec::new());
     let identity = Change::set(identity_key.as_str(), identity.value.to_vec());
     etcd.txn(Vec::new(), vec![counter, identity]).await?;

@@ -62,6 +62,7 @@ impl Table {
             Change::Delete { key } => self.keys.contains_key(key.as_str()),
         };
         next.revision += u64::from(then.iter().any(is_change));
+
         for change in then {
             let key: Rc<str> = Rc::from(change.key());
             let Change::Set { value, lease, .. } = change else {
@@ -69,16 +70,19 @@ impl Table {
                 next.leased.remove(&key);
                 continue;
             };
+
             match lease {
                 Some(lease) => next.leased.insert(Rc::clone(&key), *lease),
                 None => next.leased.remove(&key),
             };
+
             let current = self.get(&key);
             let versions = next.keys.entry(key).or_default();
             // Elections change all the time, and nobody reads their history.
             if change.key().starts_with(ELECTION_KIND) {
                 versions.clear();
             }
+
             versions.push_back(Versioned {
                 value: Rc::from(value.as_slice()),
                 version: current.map_or(0, |found| found.version) + 1,
@@ -87,6 +91,7 @@ impl Table {
             });
             forget_oldest(versions);
         }
+
         check("keys in the store", next.keys.len(), KEYS_MAX)?;
         Ok(next)
     }
@@ -98,12 +103,14 @@ impl Table {
         if keys.is_empty() {
             return None;
         }
+
         let mut next = self.clone();
         next.revision += 1;
         for key in keys {
             next.keys.remove(&key);
             next.leased.remove(&key);
         }
+
         Some(next)
     }
 }
@@ -121,6 +128,7 @@ pub(super) fn check_changes(then: &[Change]) -> Result<(), Error> {
             return Err(Error::BadKey { key: key.to_string(), reason });
         }
     }
+
     Ok(())
 }
 

@@ -47,11 +47,13 @@ fn the_file_persists_changes() {
             kv.set("gone", b"3".to_vec()).await.unwrap();
             kv.delete("gone").await.unwrap();
         }
+
         let kv = FileKv::open(file(&dir)).await.unwrap();
         let x = kv.get("x").await.unwrap().unwrap();
         assert_eq!((&*x.value, x.version), (&b"2"[..], 2));
         assert_eq!(&*kv.get_version("x", 1).await.unwrap().unwrap().value, b"1");
         assert_eq!(kv.get("gone").await.unwrap(), None);
+
         kv.set("y", Vec::new()).await.unwrap();
         let y = kv.get("y").await.unwrap().unwrap();
         assert_eq!(y.revision, 5, "revisions go on after a start");
@@ -69,10 +71,12 @@ fn concurrent_changes_are_serialized() {
                 m3_io::spawn_join(async move { kv.set("n", vec![n]).await.unwrap() })
             })
             .collect();
+
         let mut versions = Vec::new();
         for writer in writers {
             versions.push(writer.await);
         }
+
         versions.sort_unstable();
         assert_eq!(versions, (1..=20).collect::<Vec<u64>>());
         // The file is complete even if the caller is dropped.
@@ -98,6 +102,7 @@ fn a_watcher_sees_sets_deletes_and_recreations() {
                 story
             })
         };
+
         let pause = || m3_io::time::sleep(Duration::from_millis(1));
         pause().await;
         kv.set("other", b"x".to_vec()).await.unwrap();
@@ -107,6 +112,7 @@ fn a_watcher_sees_sets_deletes_and_recreations() {
         pause().await;
         kv.set("k", b"1".to_vec()).await.unwrap();
         pause().await;
+
         // Deleted and created again between two checks: the version is the same, and yet it is a
         // change.
         kv.delete("k").await.unwrap();
@@ -124,12 +130,14 @@ fn history_and_keys_are_bounded() {
         table = table.with(&set("k", n.to_le_bytes().to_vec())).unwrap();
         assert_eq!(table.get("k").unwrap().version, n + 1);
     }
+
     assert_eq!(table.keys["k"].len(), VERSIONS_PER_KEY_MAX);
     assert!(table.get_version("k", 10).is_none());
     assert!(table.get_version("k", 11).is_some());
     for _ in 0..4 {
         table = table.with(&set("large", vec![0; VALUE_BYTES_MAX])).unwrap();
     }
+
     assert_eq!(table.keys["large"].len(), 2, "4 MiB of history and the current version");
     for n in 0..KEYS_MAX - 2 {
         table = table.with(&set(&format!("key{n}"), Vec::new())).unwrap();
@@ -145,6 +153,7 @@ fn leased_keys_are_not_persisted() {
         let kv = FileKv::open(file(&dir)).await.unwrap();
         let lease = kv.lease(Duration::from_secs(1)).await.unwrap();
         kv.set("was", b"kept".to_vec()).await.unwrap();
+
         let then = vec![
             Change::set("kept", "1"),
             Change::set_under(&lease, "held", "2"),
@@ -152,6 +161,7 @@ fn leased_keys_are_not_persisted() {
         ];
         kv.txn(Vec::new(), then).await.unwrap();
         assert_eq!(kv.list("").await.unwrap().len(), 3);
+
         // As after `kill -9`.
         let after = FileKv::open(file(&dir)).await.unwrap().list("").await.unwrap();
         let keys: Vec<&str> = after.iter().map(|(key, _)| key.as_str()).collect();
@@ -167,10 +177,12 @@ fn every_flipped_bit_is_detected() {
         kv.set("_kv/default_env/a", br#"{"a":2}"#.to_vec()).await.unwrap();
         kv.set("b", Vec::new()).await.unwrap();
     });
+
     let table = kv.content.table.borrow().clone();
     let bytes = image::encode(&table).unwrap();
     let path = Path::new("/data/cluster.kv");
     assert_eq!(image::decode(path, &bytes).unwrap(), table);
+
     for bit in 0..bytes.len() * 8 {
         let mut corrupt = bytes.clone();
         corrupt[bit / 8] ^= 1 << (bit % 8);
@@ -178,6 +190,7 @@ fn every_flipped_bit_is_detected() {
         assert!(matches!(error, Error::Corrupt { .. }), "bit {bit}");
         assert!(error.to_string().starts_with("/data/cluster.kv is corrupt: "), "{error}");
     }
+
     for len in 0..bytes.len() {
         assert!(image::decode(path, &bytes[..len]).is_err(), "cut at {len}");
     }

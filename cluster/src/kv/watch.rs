@@ -76,6 +76,7 @@ impl Watch {
         if !self.content.is_known.get() {
             return None;
         }
+
         let since = self.content.stale_since.get();
         let is_resynced = !self.is_begun || (self.is_stale && since.is_none());
         let changes = self.difference();
@@ -87,6 +88,7 @@ impl Watch {
         if !changes.is_empty() {
             return Some(Event::Changed(changes));
         }
+
         let since = since.filter(|_| !self.is_stale)?;
         self.is_stale = true;
         Some(Event::Stale { since })
@@ -103,6 +105,7 @@ impl Watch {
             }
             is_there
         });
+
         for (key, current) in table.below(&self.prefix) {
             let is_same = |reported: &Versioned| {
                 reported.revision == current.revision && reported.value == current.value
@@ -112,6 +115,7 @@ impl Watch {
                 changes.push((key.to_string(), Some(current.clone())));
             }
         }
+
         changes
     }
 }

@@ -74,6 +74,7 @@ impl CreateRequest {
         if name.is_empty() {
             return Err(BadNamespace::CreateRequest("missing required field: namespaceName"));
         }
+
         let hosts = request.objects("hosts").map(read_host).collect::<Result<Vec<_>, _>>()?;
         let kind = match request.text("type") {
             "local" => DatabaseType::Local,
@@ -83,6 +84,7 @@ impl CreateRequest {
             "" => DatabaseType::Cluster,
             _ => return Err(BadNamespace::CreateRequest("invalid database type")),
         };
+
         let retention_ns = read_retention(request.text("retentionTime"))?;
         let block_size_ns = read_block_size(request.object("blockSize"), retention_ns)?;
         let options = defaults(retention_ns, block_size_ns, Aggregation::Unaggregated);
@@ -90,6 +92,7 @@ impl CreateRequest {
         if let Some(aggregated) = request.object("aggregatedNamespace") {
             namespaces.push(read_aggregated(aggregated)?);
         }
+
         Ok(Self {
             kind,
             is_kind_given: !request.text("type").is_empty(),
@@ -110,6 +113,7 @@ fn read_host(host: &Map<String, Value>) -> Result<Host, BadNamespace> {
     if id.is_empty() {
         return Err(BadNamespace::CreateRequest("missing host ID"));
     }
+
     Ok(Host {
         id: id.to_string(),
         address: host.text("address").to_string(),
@@ -128,10 +132,12 @@ fn read_aggregated(request: &Map<String, Value>) -> Result<NamespaceMetadata, Ba
             return Err(BadNamespace::AggregatedField { field: name });
         }
     }
+
     let retention_ns = read_retention(request.text("retentionTime"))?;
     let resolution_ns = go_duration::parse(request.text("resolution"))
         .map_err(|error| BadNamespace::Duration("resolution", error))?;
     check_resolution(resolution_ns).map_err(BadNamespace::Option)?;
+
     let block_size_ns = block_size_for(retention_ns);
     let aggregation = Aggregation::Aggregated { resolution_ns, downsample_all: true };
     Ok(NamespaceMetadata {
@@ -156,6 +162,7 @@ fn read_block_size(
         return go_duration::parse(given.text("time"))
             .map_err(|error| BadNamespace::Duration("block size time", error));
     }
+
     match given.int("expectedSeriesDatapointsPerHour") {
         ..=0 => Ok(block_size_for(retention_ns)),
         per_hour => {

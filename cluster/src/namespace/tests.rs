@@ -37,6 +37,7 @@ fn block_size_follows_retention() {
         ("721h", 24.0),
         ("87600h", 24.0),
     ];
+
     for (retention, hours) in cases {
         let request = create(&json!({ "namespaceName": "x", "retentionTime": retention })).unwrap();
         let options = &request.namespaces[0].options;
@@ -45,6 +46,7 @@ fn block_size_follows_retention() {
         assert_eq!(options.retention.block_size_ns, want, "{retention}");
         assert_eq!(options.index.block_size_ns, want);
     }
+
     let cases =
         [(1_i64, 24 * HOUR), (30, 24 * HOUR), (100, 7 * HOUR + HOUR / 6), (10_000, HOUR / 2)];
     for (per_hour, want) in cases {
@@ -65,6 +67,7 @@ fn create_says_what_is_missing() {
         aggregated(json!({ "name": "a", "resolution": "1m" })),
         "retention_time required when aggregatedNamespace is set"
     );
+
     let bad = create(&json!({ "namespaceName": "x", "retentionTime": "soon" })).unwrap_err();
     assert_eq!(bad, "invalid retention time: time: invalid duration \"soon\"");
     let host = json!({ "namespaceName": "x", "hosts": [{ "id": " " }] });
@@ -84,12 +87,14 @@ fn options_read_back_as_they_were_written() {
         "aggregationOptions": { "aggregations": [{ "aggregated": true, "attributes": {
             "resolutionDuration": "5m", "downsampleOptions": { "all": false } } }] },
         "stagingState": { "status": "INITIALIZING" } });
+
     let options = options(given).unwrap();
     assert_eq!(
         options.aggregations,
         Some(vec![Aggregation::Aggregated { resolution_ns: HOUR / 12, downsample_all: false }])
     );
     assert_eq!(options.aggregated(), Some((HOUR / 12, false)));
+
     let mut registry = Registry::default();
     registry.add("x", options).unwrap();
     let shown = registry.to_json();
@@ -105,6 +110,7 @@ fn broken_rules_are_named() {
             "bufferPastDuration": "10m", "bufferFutureDuration": "2m" })
     };
     let index = |block: &str| json!({ "enabled": true, "blockSizeDuration": block });
+
     let cases = [
         (json!({ "retentionOptions": retention("48h", "0s") }), "block size must positive"),
         (
@@ -120,9 +126,11 @@ fn broken_rules_are_named() {
             "index block size must be a multiple of data block size",
         ),
     ];
+
     for (given, words) in cases {
         assert_eq!(options(given).unwrap_err(), format!("bad namespace metadata: {words}"));
     }
+
     let disabled = json!({ "retentionOptions": retention("48h", "2h"),
         "indexOptions": { "enabled": false, "blockSizeDuration": "7h" } });
     let disabled = options(disabled).expect("what a store holds of an index that is off");
@@ -135,17 +143,20 @@ fn updates_change_only_what_may_change() {
     let mut registry = Registry::default();
     let unaggregated = create(&json!({ "namespaceName": "a" })).unwrap().namespaces.remove(0);
     registry.add("a", unaggregated.options).unwrap();
+
     let with_aggregate = json!({ "namespaceName": "b", "aggregatedNamespace":
         { "name": "agg", "resolution": "1m", "retentionTime": "720h" } });
     for namespace in create(&with_aggregate).unwrap().namespaces {
         registry.add(&namespace.name, namespace.options).unwrap();
     }
+
     let update = |registry: &mut Registry, options: Value| {
         let request = json!({ "name": "a", "options": options });
         let request = jsonpb::durations_to_nanos(request).unwrap();
         let request = jsonpb::read(&request, &UPDATE_REQUEST).unwrap();
         registry.update(&request).map_err(|error| error.to_string())
     };
+
     let rejected = "unable to validate update request: ";
     assert_eq!(
         update(&mut registry, json!({})).unwrap_err(),
@@ -155,14 +166,17 @@ fn updates_change_only_what_may_change() {
         update(&mut registry, json!({ "indexOptions": { "enabled": true } })).unwrap_err(),
         format!("{rejected}IndexOptions: namespace option field is immutable")
     );
+
     let runtime = json!({ "runtimeOptions": { "flushIndexingPerCPUConcurrency": 2 } });
     update(&mut registry, runtime).unwrap();
+
     let runtime = json!({ "runtimeOptions": { "writeIndexingPerCPUConcurrency": 1 } });
     update(&mut registry, runtime).unwrap();
     assert_eq!(
         registry.namespaces["a"].options_text("runtimeOptions"),
         r#"{"writeIndexingPerCPUConcurrency":1,"flushIndexingPerCPUConcurrency":2}"#
     );
+
     let too_short = json!({ "retentionOptions": { "retentionPeriodDuration": "1m" } });
     let error = update(&mut registry.clone(), too_short).unwrap_err();
     assert_eq!(
@@ -170,6 +184,7 @@ fn updates_change_only_what_may_change() {
         "error constructing new metadata: unable to validate options: retention period must not \
          be smaller than block size"
     );
+
     let same_policy = json!({ "retentionOptions": { "retentionPeriodDuration": "720h" },
         "aggregationOptions": { "aggregations":
             [{ "aggregated": true, "attributes": { "resolutionDuration": "1m" } }] } });
@@ -196,6 +211,7 @@ fn names_that_cannot_be_files_are_rejected() {
         assert!(registry.add(name, options.clone()).is_err(), "{name:?}");
         assert!(registry.namespaces.is_empty());
     }
+
     let mut registry = Registry::default();
     for name in ["default", "metrics_10s:2d", "\u{e9}t\u{e9}", "..."] {
         registry.add(name, options.clone()).unwrap();

@@ -19,6 +19,7 @@ impl Registry {
         if name.is_empty() {
             return Err(BadNamespace::UpdateRequest("must specify namespace name"));
         }
+
         let empty = "update options cannot be empty";
         let change = request.object("options").ok_or(BadNamespace::UpdateRequest(empty))?;
         if let Some(field) = immutable_field(change) {
@@ -27,6 +28,7 @@ impl Registry {
         if change.values().all(is_zero) {
             return Err(BadNamespace::UpdateRequest(empty));
         }
+
         let options = self.namespaces.get_mut(name).ok_or(BadNamespace::Missing)?;
         apply(options, change).map_err(|e| within(AGGREGATIONS, e))?;
         options.check().map_err(|e| within(OPTIONS, e))?;
@@ -57,6 +59,7 @@ fn apply(options: &mut NamespaceOptions, change: &Map<String, Value>) -> Result<
         }
         options.runtime = unless_empty(Value::Object(runtime));
     }
+
     if let Some(given) = change.object("aggregationOptions") {
         options.aggregations =
             Some(read_aggregations(given)?).filter(|aggregations| !aggregations.is_empty());

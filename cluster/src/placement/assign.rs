@@ -23,12 +23,15 @@ impl Placement {
         if instances.is_empty() {
             return Err(BadPlacement::NoInstances);
         }
+
         for instance in instances.values_mut() {
             instance.shards = Vec::new();
         }
+
         if kind == PlacementKind::Stateless {
             return Ok(Self { instances, replicas: 1, ..Self::default() });
         }
+
         let shards = within("num_shards", shards, SHARDS_MAX)?;
         let instances_max = u32::try_from(INSTANCES_MAX).expect("the limit is small");
         let replicas = within("replication_factor", replicas, instances_max)?;
@@ -38,6 +41,7 @@ impl Placement {
             PlacementKind::Mirrored => placement.assign_mirrored()?,
             _ => placement.assign_sharded()?,
         }
+
         placement.instances.values_mut().for_each(|one| one.shards.sort_by_key(|shard| shard.id));
         Ok(placement)
     }
@@ -58,12 +62,14 @@ impl Placement {
         let groups: BTreeSet<&str> =
             candidates.iter().map(|candidate| candidate.group.as_str()).collect();
         check_groups(groups.len(), self.replicas)?;
+
         for shard in self.dealing_order() {
             for id in take_shard(&mut candidates, self.replicas) {
                 let instance = self.instances.get_mut(&id).expect("candidates come from instances");
                 instance.shards.push(Shard::initializing(shard));
             }
         }
+
         Ok(())
     }
 
@@ -71,6 +77,7 @@ impl Placement {
         self.is_mirrored = true;
         let sets = self.shard_sets()?;
         self.shard_set_max = sets.keys().copied().max().unwrap_or(0);
+
         // A shard set counts as one candidate, and a shard needs only one: its members are the
         // replicas.
         let mut candidates: Vec<Candidate> = sets
@@ -80,6 +87,7 @@ impl Placement {
                 Candidate::new(&set_id(*set), &set.to_string(), weight)
             })
             .collect();
+
         for shard in self.dealing_order() {
             for padded in take_shard(&mut candidates, 1) {
                 let set: u32 = padded.parse().expect("the id is the padded set");
@@ -89,6 +97,7 @@ impl Placement {
                 }
             }
         }
+
         for (set, members) in &sets {
             for member in members {
                 self.instances.get_mut(member).expect("members are instances").shard_set = *set;
@@ -103,16 +112,19 @@ impl Placement {
         for instance in self.instances.values() {
             sets.entry(instance.shard_set).or_default().push(instance.id.clone());
         }
+
         if sets.contains_key(&0) {
             if sets.len() > 1 {
                 return Err(BadPlacement::PartialShardSets);
             }
             return self.grouped_sets();
         }
+
         for (set, members) in &sets {
             let members: Vec<&Instance> = members.iter().map(|id| &self.instances[id]).collect();
             check_set(*set, &members, self.replicas)?;
         }
+
         Ok(sets)
     }
 
@@ -124,17 +136,21 @@ impl Placement {
             let groups = by_weight.entry(instance.weight).or_default();
             groups.entry(&instance.isolation_group).or_default().push(&instance.id);
         }
+
         let mut sets = BTreeMap::new();
         let mut set = 0;
+
         for groups in by_weight.values_mut() {
             loop {
                 groups.retain(|_, ids| !ids.is_empty());
                 if groups.is_empty() {
                     break;
                 }
+
                 check_groups(groups.len(), self.replicas)?;
                 let mut fullest: Vec<&mut Vec<&str>> = groups.values_mut().collect();
                 fullest.sort_by_key(|ids| std::cmp::Reverse(ids.len()));
+
                 let members = fullest.iter_mut().take(self.replicas as usize);
                 let members: Vec<String> =
                     members.filter_map(|ids| ids.pop()).map(str::to_string).collect();
@@ -142,6 +158,7 @@ impl Placement {
                 sets.insert(set, members);
             }
         }
+
         Ok(sets)
     }
 }
@@ -166,6 +183,7 @@ impl Candidate {
 fn take_shard(candidates: &mut [Candidate], replicas: u32) -> Vec<String> {
     let mut takers: Vec<String> = Vec::with_capacity(replicas as usize);
     let mut groups: Vec<String> = Vec::with_capacity(replicas as usize);
+
     for _ in 0..replicas {
         let least = candidates
             .iter_mut()
@@ -182,6 +200,7 @@ fn take_shard(candidates: &mut [Candidate], replicas: u32) -> Vec<String> {
             groups.push(candidate.group.clone());
         }
     }
+
     takers
 }
 
@@ -189,6 +208,7 @@ pub(super) fn by_id(instances: Vec<Instance>) -> Result<BTreeMap<String, Instanc
     if instances.len() > INSTANCES_MAX {
         return Err(BadPlacement::TooManyInstances);
     }
+
     let mut named = BTreeMap::new();
     for instance in instances {
         if instance.id.trim().is_empty() {
@@ -198,6 +218,7 @@ pub(super) fn by_id(instances: Vec<Instance>) -> Result<BTreeMap<String, Instanc
             return Err(BadPlacement::DuplicateInstance(twin.id));
         }
     }
+
     Ok(named)
 }
 

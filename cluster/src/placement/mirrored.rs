@@ -64,6 +64,7 @@ impl Placement {
         if !self.is_mirrored {
             return self.moving_count();
         }
+
         let left = |(replicas, set): (Vec<(&Instance, &Shard)>, u32)| {
             let must_move = |(one, its): &&(&Instance, &Shard)| {
                 one.shard_set != set || its.state == ShardState::Leaving
@@ -89,6 +90,7 @@ impl Placement {
                 None => put(replicas[0].0, Shard::available(shard)),
             }
         }
+
         Self { instances: sets, replicas: 1, shards: self.shards, ..Self::default() }
     }
 
@@ -125,6 +127,7 @@ impl Placement {
         let may_give = |one: &&Instance| source.map_or(one.shard_set != set, |id| one.id == id);
         let givers = self.instances.values().filter(may_give).filter(|one| has(one));
         let takers = || self.members(set).filter(|one| !has(one));
+
         // A move within an isolation group keeps the replicas in different groups meanwhile.
         let best = givers
             .flat_map(|from| takers().map(move |to| (from, to)))
@@ -177,6 +180,7 @@ impl Placement {
         if !ids.is_empty() {
             return Err(BadChange::NotAvailable { ids });
         }
+
         let mut sets = self.of_sets();
         plan(&mut sets)?;
         for (shard, (before, set)) in
@@ -187,6 +191,7 @@ impl Placement {
                 self.start_move(shard, set, source.as_deref());
             }
         }
+
         Ok(())
     }
 
@@ -215,6 +220,7 @@ impl Placement {
             other => other.into(),
         })?;
         self.insert_empty(added)?;
+
         let mut new = Vec::new();
         for members in groups.into_values() {
             self.shard_set_max = self.shard_set_max.checked_add(1).ok_or(BadPlacement::TooLarge)?;
@@ -223,6 +229,7 @@ impl Placement {
             }
             new.push(set_of(&self.instances[&members[0]]));
         }
+
         self.plan_sets(|sets| sets.add(&new))?;
         self.check_sets_have_shards()
     }
@@ -237,9 +244,11 @@ impl Placement {
                 return Err(BadChange::PartOfSet { set, named, members });
             }
         }
+
         if self.owning_sets().iter().all(|set| leaving.contains(set)) {
             return Err(BadChange::LastSet);
         }
+
         self.plan_sets(|sets| {
             let leaving = leaving.into_iter().map(set_id);
             let leaving: Vec<_> = leaving.filter(|id| sets.instances.contains_key(id)).collect();
@@ -261,11 +270,13 @@ impl Placement {
             let candidates = candidates.len();
             return Err(BadChange::TooFewCandidates { leaving, candidates });
         }
+
         for id in leaving {
             let new = self.successor(&self.instances[id], candidates)?;
             self.insert_empty(std::slice::from_ref(&new))?;
             self.hand_over(id, &new)?;
         }
+
         Ok(())
     }
 
@@ -276,6 +287,7 @@ impl Placement {
         if equal.is_empty() {
             return Err(BadChange::OtherWeight { weight: old.weight });
         }
+
         let others = self.staying_members(old.shard_set).into_iter().filter(|one| one.id != old.id);
         let groups: Vec<String> = others.map(|one| one.isolation_group.clone()).collect();
         let fitting = equal.into_iter().filter(|one| !groups.contains(&one.isolation_group));
@@ -306,6 +318,7 @@ impl Placement {
                 }
             }
         }
+
         self.instances.retain(|other, one| other != id || !one.shards.is_empty());
         Ok(())
     }
@@ -318,6 +331,7 @@ impl Placement {
         let mut canceled = Vec::new();
         let mut is_late = false;
         let mut joiners = BTreeSet::new();
+
         for (shard, replicas) in (0..).zip(by_shard(self)) {
             let found = self.move_of(shard).filter(|(from, to)| is_named(from) || is_named(to));
             let Some((from, to)) = found else { continue };
@@ -329,9 +343,11 @@ impl Placement {
                 is_late = true;
             }
         }
+
         if is_late && canceled.is_empty() {
             return Err(BadChange::SetMoveHasProgressed);
         }
+
         canceled.into_iter().for_each(|shard| drop(self.take_back(shard)));
         self.instances.retain(|id, one| !one.shards.is_empty() || !joiners.contains(id));
         self.remove_empty_sets();

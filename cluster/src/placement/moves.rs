@@ -66,6 +66,7 @@ impl Placement {
                 self.cutover_ns = epoch;
             }
         }
+
         let finished: Vec<u32> = sources.iter().map(|(_, shard)| *shard).collect();
         for (source, shard) in sources {
             let Some(instance) = self.instances.get_mut(&source) else { continue };
@@ -74,6 +75,7 @@ impl Placement {
                 self.instances.remove(&source);
             }
         }
+
         if self.is_mirrored && !finished.is_empty() {
             self.continue_moves(id, &finished);
         }
@@ -91,6 +93,7 @@ impl Placement {
                 thawed.push(shard.id);
             }
         }
+
         for shard in self.instances.values_mut().flat_map(|one| &mut one.shards) {
             if shard.state == ShardState::Leaving && thawed.contains(&shard.id) {
                 shard.cutover_ns = epoch;

@@ -67,6 +67,7 @@ impl Placement {
         if let Some(id) = existing.into_iter().find(|id| !self.instances.contains_key(id)) {
             return Err(BadChange::NotFound(id));
         }
+
         let added = by_id(operation.added().to_vec())?;
         let may_stay = |one: &Instance| {
             matches!(operation, Operation::Add(_))
@@ -76,10 +77,12 @@ impl Placement {
         if let Some(id) = added.keys().find(is_taken) {
             return Err(BadPlacement::InstanceExists(id.clone()).into());
         }
+
         let needs_some = matches!(operation, Operation::Add(_) | Operation::Replace { .. });
         if (needs_some || !added.is_empty()) && !added.values().any(|one| one.zone == zone) {
             return Err(BadChange::OtherZone);
         }
+
         match operation {
             Operation::Remove(ids) if ids.is_empty() => {
                 Err(BadChange::NoneNamed { field: "instanceIds" })
@@ -102,11 +105,13 @@ impl Placement {
     ) -> Result<Self, BadChange> {
         self.check_names(operation, zone)?;
         self.check_moves(self)?;
+
         let check_available = || {
             let ids: Vec<String> = self.unavailable().into_iter().map(str::to_owned).collect();
             if force || ids.is_empty() { Ok(()) } else { Err(BadChange::NotAvailable { ids }) }
         };
         let mut next = self.clone();
+
         match operation {
             _ if self.is_mirrored => next.apply_to_sets(operation, check_available())?,
             Operation::Cancel(ids) => next.cancel(ids)?,
@@ -131,6 +136,7 @@ impl Placement {
                 next.replace(operation.leaving(), operation.added())?;
             }
         }
+
         next.check_moves(self)?;
         next.follow(self, now_ns);
         Ok(next)
@@ -226,6 +232,7 @@ impl Placement {
         // A candidate also takes over the copies in progress.
         plan.empty(leaving, if candidates.is_empty() { &staying } else { &[] })?;
         plan.distribute(&ids(candidates));
+
         let is_candidate = |id: &String| candidates.iter().any(|one| one.id == *id);
         plan.distribute(&staying.into_iter().filter(|id| !is_candidate(id)).collect::<Vec<_>>());
         plan.write(self)?;
@@ -246,6 +253,7 @@ impl Placement {
                 one.isolation_group = given.isolation_group.clone();
                 is_uneven = true;
             }
+
             if !given.endpoint.is_empty() && given.endpoint != one.endpoint {
                 one.endpoint.clone_from(&given.endpoint);
                 if let Some((host, port)) = given.endpoint.rsplit_once(':') {
@@ -254,6 +262,7 @@ impl Placement {
                 }
             }
         }
+
         is_uneven
     }
 
@@ -265,6 +274,7 @@ impl Placement {
         if groups.len() < self.replicas as usize {
             return Err(BadPlacement::TooFewGroups.into());
         }
+
         plan.separate_groups()?;
         plan.distribute(&staying);
         plan.fill(&staying);
@@ -303,12 +313,14 @@ impl Placement {
             let unknown = BadChange::OtherShardCount { shards: self.shards };
             *counts.get_mut(shard.id as usize).ok_or(unknown)? += 1;
         }
+
         let empty: Vec<String> = self
             .instances
             .values()
             .filter(|one| one.shards.is_empty())
             .map(|one| one.id.clone())
             .collect();
+
         let mut plan = Plan::new(self);
         for (shard, count) in (0..).zip(counts) {
             let missing = self.replicas.saturating_sub(count);
@@ -318,11 +330,13 @@ impl Placement {
                 (0..missing).for_each(|_| plan.add_new(shard));
             }
         }
+
         plan.distribute(&empty);
         if had_moves {
             plan.distribute(&self.staying(&[]));
         }
         plan.write(self)?;
+
         let shards = self.instances.values_mut().flat_map(|one| &mut one.shards);
         let is_new = |shard: &&mut Shard| !shard.is_joining();
         shards.filter(is_new).for_each(|shard| shard.state = ShardState::Available);

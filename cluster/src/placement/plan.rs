@@ -105,20 +105,24 @@ impl Plan {
             let was_empty = one.shards.is_empty();
             nodes.push(Node { was_empty, ..Node::new(&one.id, group, one.weight, ranges) });
         }
+
         let mut plan = Self { ranges, nodes, slots: Vec::new() };
         plan.slots = by_shard(placement).iter().map(|replicas| plan.slots_of(replicas)).collect();
+
         let mut sets = BTreeMap::<Vec<usize>, Vec<u32>>::new();
         for (shard, slots) in (0..).zip(&plan.slots) {
             let mut owners: Vec<usize> = slots.iter().map(|slot| slot.owner).collect();
             owners.sort_unstable();
             sets.entry(owners).or_default().push(shard);
         }
+
         // Small sets first: one that moves as a whole does not become two.
         let mut sets: Vec<Vec<u32>> = sets.into_values().collect();
         sets.sort_by_key(Vec::len);
         for shard in sets.into_iter().flatten() {
             (0..plan.slots[shard as usize].len()).for_each(|at| plan.list(shard, at));
         }
+
         plan
     }
 
@@ -127,6 +131,7 @@ impl Plan {
             replicas.iter().any(|(one, its)| one.id == id && its.state == ShardState::Leaving)
         };
         let owners = replicas.iter().filter(|(_, shard)| shard.state != ShardState::Leaving);
+
         let slots = owners.map(|(one, shard)| {
             let owner = self.number(&one.id);
             let origin = match shard.state {
@@ -237,9 +242,11 @@ impl Plan {
                     .then_some((*shard, at))
             })
         };
+
         if only_displaced {
             return first(&node.awaited, &|slot| slot.is_displaced);
         }
+
         // An instance that gave up all that it holds would be removed with its last move.
         let can_spare = node.held_count > 1;
         let has_given = !self.nodes[taker].was_empty;
@@ -276,6 +283,7 @@ impl Plan {
             };
             let mut fuller: Vec<usize> = givers.iter().copied().filter(can_give).collect();
             fuller.sort_by(|a, b| compare(gain(b), gain(a)));
+
             match fuller.iter().find_map(|giver| self.choose(*giver, taker, only_displaced)) {
                 Some(slot) => {
                     self.give(slot, taker);
@@ -284,6 +292,7 @@ impl Plan {
                 None => _ = takers.remove(&taker),
             }
         }
+
         has_changed
     }
 
@@ -303,6 +312,7 @@ impl Plan {
                 None => _ = open.remove(&taker),
             }
         }
+
         // The last slots may have fit only instances that had enough.
         let givers: Vec<usize> = all.iter().copied().collect();
         self.even_out(&all, &givers, true);
@@ -335,6 +345,7 @@ impl Plan {
                 self.give(slot, holder);
             }
         }
+
         let rest = self.select(|slot| leaving.contains(&slot.owner));
         rest.into_iter().try_for_each(|slot| self.displace(slot))
     }
@@ -388,6 +399,7 @@ impl Plan {
             }
             _ => false,
         };
+
         let is_copy = |slot: &Slot| matches!(slot.origin, Origin::Copied(_));
         let canceled = self.select(concerns);
         let copies = self.select(is_copy).len();
@@ -399,6 +411,7 @@ impl Plan {
         if canceled_copies > 0 && canceled_copies < shards {
             return Err(BadChange::PartOfRaise);
         }
+
         for (shard, at) in canceled {
             match self.slots[shard as usize][at].origin {
                 Origin::Held(holder) => self.give((shard, at), holder),
@@ -408,6 +421,7 @@ impl Plan {
                 }
             }
         }
+
         self.nodes[POOL] = Node::new("", usize::MAX, 1, self.ranges);
         Ok(canceled_copies > 0)
     }
@@ -418,6 +432,7 @@ impl Plan {
         if self.nodes[POOL].spread.total() > 0 {
             return Err(BadPlacement::TooFewGroups.into());
         }
+
         let mut lists = vec![Vec::new(); self.nodes.len()];
         for (shard, slots) in (0..).zip(&self.slots) {
             let mut put = |node: usize, state: ShardState, source: Option<usize>| {
@@ -440,6 +455,7 @@ impl Plan {
                 }
             }
         }
+
         for (node, shards) in self.nodes.iter().zip(lists).skip(1) {
             if shards.is_empty() && !node.was_empty {
                 placement.instances.remove(&node.id);
@@ -447,6 +463,7 @@ impl Plan {
                 instance.shards = shards;
             }
         }
+
         Ok(())
     }
 }

@@ -75,6 +75,7 @@ impl Spread {
                 i64::from(self.counts[at] - taker.counts[at]) << at.ilog2().min(STRIDE.ilog2());
             surplus[at] = surplus[at / 2] + own;
         }
+
         let mut ranges: Vec<usize> = (0..first).filter(|at| self.counts[first + at] > 0).collect();
         ranges.sort_by_key(|range| -surplus[first + range]);
         ranges

@@ -178,6 +178,7 @@ mod tests {
         let shards = vec![Shard::initializing(0), shard];
         let local = Instance::local("a", 5);
         let instance = Instance { shards, shard_set: 6, debug_port: 7, subcluster: 8, ..local };
+
         let placement = Placement {
             instances: [("a".to_owned(), instance)].into(),
             replicas: 9,
@@ -189,6 +190,7 @@ mod tests {
             ..Placement::default()
         };
         let text = placement.to_document();
+
         let expected = r#"{"instances":{"a":{"id":"a","isolationGroup":"local","zone":"embedded",
             "weight":1,"endpoint":"127.0.0.1:5","shards":[{"id":0,"state":"INITIALIZING",
             "sourceId":"","cutoverNanos":"0","cutoffNanos":"0","redirectToShardId":null},{"id":1,
@@ -200,6 +202,7 @@ mod tests {
         assert_eq!(text, expected.split_whitespace().collect::<String>());
         assert_eq!(Placement::from_stored(text.as_bytes()).as_ref(), Some(&placement));
         assert_eq!(Placement::from_json(&placement.to_json()).unwrap(), placement);
+
         for (from, to) in [("numShards", "num_shards"), ("LEAVING", "GONE"), ("\"11\"", "11")] {
             assert_eq!(Placement::from_stored(text.replace(from, to).as_bytes()), None, "{to}");
         }

@@ -71,6 +71,7 @@ fn shards_are_spread_by_weight_over_groups() {
         instance("c2", "c", 200),
     ];
     let placement = init(PlacementKind::Sharded, &instances, 1024, 2).unwrap();
+
     for shard in 0..1024 {
         let owners: Vec<&Instance> = placement
             .instances
@@ -81,6 +82,7 @@ fn shards_are_spread_by_weight_over_groups() {
             owners.iter().map(|one| one.isolation_group.as_str()).collect();
         assert_eq!((owners.len(), groups.len()), (2, 2), "shard {shard}");
     }
+
     let held = |id: &str| placement.instances[id].shards.len();
     for (id, share) in [("a1", 256), ("a2", 256), ("b1", 768), ("c1", 256), ("c2", 512)] {
         assert!(held(id).abs_diff(share) <= 2, "{id} holds {} of {share}", held(id));
@@ -100,6 +102,7 @@ fn mirrored_instances_hold_the_same() {
     let placement = init(PlacementKind::Mirrored, &instances, 64, 2).unwrap();
     assert!(placement.is_mirrored);
     assert_eq!(placement.shard_set_max, 2);
+
     for set in 1..=2 {
         let members: Vec<&Instance> =
             placement.instances.values().filter(|one| one.shard_set == set).collect();
@@ -119,6 +122,7 @@ fn invalid_placements_are_rejected() {
     let same_group = [instance("a", "g", 1), instance("b", "g", 1)];
     assert_eq!(init(sharded, &same_group, 64, 2).unwrap_err(), groups);
     assert_eq!(init(mirrored, &same_group, 64, 2).unwrap_err(), groups);
+
     let two = [instance("a", "g", 1), instance("b", "h", 1)];
     assert_eq!(init(sharded, &two, 0, 1).unwrap_err(), "num_shards is 0, expected 1 to 8192");
     assert_eq!(
@@ -126,12 +130,14 @@ fn invalid_placements_are_rejected() {
         "replication_factor is -1, expected 1 to 1024"
     );
     assert_eq!(init(sharded, &[], 64, 1).unwrap_err(), "a placement needs at least one instance");
+
     let mut sets = two.clone();
     sets[0].shard_set = 1;
     assert_eq!(
         init(mirrored, &sets, 64, 2).unwrap_err(),
         "either every instance has a shard_set_id, or none"
     );
+
     sets[1].shard_set = 2;
     assert_eq!(
         init(mirrored, &sets, 64, 2).unwrap_err(),
@@ -147,6 +153,7 @@ fn only_own_fresh_shards_become_available() {
     placement.instances.get_mut("a").unwrap().shards[3].source = "b".to_string();
     placement.mark_available("a");
     placement.mark_available("nobody");
+
     let states: Vec<ShardState> =
         placement.instances["a"].shards.iter().map(|shard| shard.state).collect();
     assert_eq!(states[3], ShardState::Initializing, "it has to be fetched from b");

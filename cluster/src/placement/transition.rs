@@ -27,6 +27,7 @@ impl Placement {
                 let from = its.source.clone();
                 return Err(BadChange::SourceLacksShard { id, shard, from });
             }
+
             let mut owners: Vec<&Instance> = Vec::new();
             for (one, its) in &replicas {
                 if its.state != ShardState::Leaving {
@@ -35,11 +36,13 @@ impl Placement {
                     return Err(BadChange::NoJoiner { id: one.id.clone(), shard });
                 }
             }
+
             // The groups of a mirrored placement are checked for each shard set.
             if !self.is_mirrored {
                 check_groups(shard, owners, before)?;
             }
         }
+
         Ok(())
     }
 
@@ -57,12 +60,14 @@ impl Placement {
             let requested = requested.cutover_ns;
             return Err(BadChange::LowerEpoch { epoch, requested });
         }
+
         all(&requested).try_for_each(|(one, shard)| self.check_replica(&one.id, shard))?;
         for (one, shard) in all(self).filter(|(_, shard)| shard.is_held()) {
             if !find(&requested, &one.id, shard.id).is_some_and(Shard::is_held) {
                 return Err(BadChange::DropsHolder { id: one.id.clone(), shard: shard.id });
             }
         }
+
         // With all holders kept, a lower factor takes back a raise or drops a replica that has
         // never served.
         if requested.replicas < self.replicas && self.moving_count() < self.shards as usize {
@@ -70,6 +75,7 @@ impl Placement {
             let requested = requested.replicas.into();
             return Err(BadChange::LowerFactor { replicas, requested });
         }
+
         requested.check_moves(self)?;
         requested.follow(self, now_ns);
         Ok(requested)
@@ -89,6 +95,7 @@ impl Placement {
             }
             return Ok(());
         }
+
         match before {
             Some(was) if was.is_held() || !(was.is_joining() || shard.is_held()) => Ok(()),
             _ => Err(BadChange::LacksData { id: id.to_owned(), shard: shard.id }),
@@ -108,6 +115,7 @@ impl Placement {
         if !all(self).map(role).eq(all(before).map(role)) {
             self.next_epoch(now_ns);
         }
+
         // The shards whose freeze ends, because their move does not go on as it was.
         let mut is_thawed = vec![false; self.shards as usize];
         for (one, was) in all(before).filter(|(_, was)| was.is_joining() && was.cutover_ns != 0) {
@@ -118,6 +126,7 @@ impl Placement {
                 *is_thawed = !goes_on || source_state(self) != source_state(before);
             }
         }
+
         let epoch = self.cutover_ns;
         for (id, instance) in &mut self.instances {
             for shard in &mut instance.shards {
@@ -150,6 +159,7 @@ fn check_groups(
         find(before, &one.id, shard).map(|_| &before.instances[&one.id].isolation_group)
     };
     owners.sort_by(|a, b| a.isolation_group.cmp(&b.isolation_group));
+
     for (a, b) in owners.iter().zip(owners.iter().skip(1)) {
         let did_share = || group_before(a).is_some() && group_before(a) == group_before(b);
         if a.isolation_group == b.isolation_group && !did_share() {
@@ -158,5 +168,6 @@ fn check_groups(
             return Err(BadChange::SameGroup { shard, ids, group });
         }
     }
+
     Ok(())
 }

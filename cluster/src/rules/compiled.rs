@@ -27,6 +27,7 @@ impl CompiledRules {
     pub fn new(current: &CurrentRules) -> Self {
         let policies = &current.policies;
         let mut compiled = Self::without_rules(policies);
+
         for set in &current.sets {
             let mut rules = Rules::default();
             for rule in &set.mapping_rules {
@@ -35,6 +36,7 @@ impl CompiledRules {
                     Err(error) => compiled.problems.push(error.message),
                 }
             }
+
             for rule in &set.rollup_rules {
                 match convert::rollup(rule) {
                     Ok(targets) => rules.rollup.extend(targets),
@@ -43,6 +45,7 @@ impl CompiledRules {
             }
             compiled.add(&set.namespace, rules, policies);
         }
+
         compiled
     }
 

@@ -15,11 +15,13 @@ use super::view::{self, Head, Operation, Rule, RuleSet, Tag};
 pub(crate) fn check(rules: &RuleSet) -> Result<(), AdminError> {
     check_names(&rules.mapping_rules)?;
     check_names(&rules.rollup_rules)?;
+
     let mut count = rules.mapping_rules.len();
     rules.mapping_rules.iter().try_for_each(|rule| mapping(rule).map(drop))?;
     for rule in &rules.rollup_rules {
         count += rollup(rule)?.len();
     }
+
     if count > RULES_MAX {
         return Err(AdminError::bad_request(format!(
             "there are {count} rules, and may be {RULES_MAX}"
@@ -54,6 +56,7 @@ fn check_results(rules: &[view::RollupRule]) -> Result<(), AdminError> {
         })
         .collect();
     results.sort_unstable();
+
     match results.array_windows().find(|[a, b]| a == b) {
         Some([(name, tags), _]) => Err(AdminError::conflict(format!(
             "more than one rollup operations with name '{name}' and tags '[{}]' exist",
@@ -77,9 +80,11 @@ pub(super) fn mapping(rule: &view::MappingRule) -> Result<MappingRule, AdminErro
             )));
         }
     };
+
     if drop != Drop::No && !(rule.aggregation.is_empty() && rule.storage_policies.is_empty()) {
         return Err(named.reject("a rule that drops has neither aggregation nor storagePolicies"));
     }
+
     let read = MappingRule {
         name: rule.head.name.clone(),
         filter: named.filter()?,
@@ -98,6 +103,7 @@ pub(super) fn rollup(rule: &view::RollupRule) -> Result<Vec<RollupRule>, AdminEr
     if rule.targets.is_empty() {
         return Err(named.reject("targets is empty: give at least one pipeline"));
     }
+
     let of_target = |target: &view::Target| {
         let read = RollupRule {
             name: rule.head.name.clone(),

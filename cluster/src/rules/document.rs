@@ -54,6 +54,7 @@ impl<R: Rule> History<R> {
         head.last_updated_at_millis = now_ms;
         head.last_updated_by.clear();
         self.states.push(rule);
+
         let surplus = self.states.len().saturating_sub(RULE_STATES_MAX);
         self.states.drain(..surplus);
     }
@@ -143,6 +144,7 @@ impl Document {
             history.push(rule, false, now_ms);
             return Ok(history.id.clone());
         }
+
         let id = self.new_id::<R>(name, now_ms);
         let mut history = History { id: id.clone(), states: Vec::new() };
         history.push(rule, false, now_ms);
@@ -199,6 +201,7 @@ impl Document {
         let needs = |field: &str| {
             AdminError::bad_request(format!("the operation {op:?} on a {} needs {field}", R::KIND))
         };
+
         match op.as_str() {
             "add" => self.add(rule.ok_or_else(|| needs("ruleData"))?, now_ms).map(drop),
             "change" => {
@@ -238,9 +241,11 @@ impl Document {
                 0x8000 | (c >> 16 & 0x3fff),
                 c & 0xffff
             );
+
             if R::of(self).iter().all(|history| history.id != id) {
                 return id;
             }
+
             attempt += 1;
         }
     }
@@ -274,11 +279,13 @@ impl Document {
             }
             is_shorter
         }
+
         fn drop_deleted<R: StoredRule>(document: &mut Document) -> bool {
             let before = R::of(document).len();
             R::of_mut(document).retain(History::is_live);
             R::of(document).len() < before
         }
+
         let is_shorter = shorten::<MappingRule>(self) | shorten::<RollupRule>(self);
         is_shorter || drop_deleted::<MappingRule>(self) | drop_deleted::<RollupRule>(self)
     }

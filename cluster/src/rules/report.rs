@@ -46,6 +46,7 @@ pub fn explain(rules: &CompiledRules, series: &Labels) -> Value {
     let explanation = rules.of(series).explain(series);
     let named =
         |(kind, name): &(RuleKind, String)| json!({ "kind": kind.to_string(), "name": name });
+
     let of_rules = explanation.rules.iter().map(|rule| {
         json!({
             "kind": rule.kind.to_string(),
@@ -56,6 +57,7 @@ pub fn explain(rules: &CompiledRules, series: &Labels) -> Value {
             "reason": rule.mismatch.as_ref().map(ToString::to_string),
         })
     });
+
     let outputs = explanation.outputs.iter().map(|output| {
         stored(&output.output, output.rule.as_ref().map_or(Value::Null, named), &output.stored)
     });
@@ -95,6 +97,7 @@ pub fn add_namespaces(
     if explanation["originalStored"] == true {
         stored.push(json!({ "namespace": unaggregated, "storagePolicy": null, "rule": null }));
     }
+
     for output in explanation["outputs"].as_array().into_iter().flatten() {
         let policy = &output["storagePolicy"];
         let rule = &output["rule"]["name"];
@@ -104,6 +107,7 @@ pub fn add_namespaces(
             stored.push(entry);
         }
     }
+
     explanation["storedIn"] = Value::Array(stored);
 }
 
@@ -159,6 +163,7 @@ impl DryRun {
             }
             wanted.extend_from_slice(policies);
         }
+
         if filters.is_empty() || filters.len() > FILTERS_MAX {
             return Err(AdminError::bad_request(format!(
                 "{} rules with different filters, expected 1 to {FILTERS_MAX}, as in the \
@@ -167,13 +172,16 @@ impl DryRun {
                 filters.len()
             )));
         }
+
         wanted.sort_unstable();
         wanted.dedup();
+
         let missing = wanted.iter().filter(|policy| !policies.all.contains(policy));
         let problems =
             missing.map(|policy| format!("no aggregated namespace has {policy}: create it first"));
         let mapping = &rules.mapping;
         let rollup = &rules.rollup;
+
         Ok(Self {
             filters,
             problems: problems.collect(),
@@ -198,11 +206,14 @@ impl DryRun {
         if !this[0].matches(series) || before.iter().any(|filter| filter.matches(series)) {
             return;
         }
+
         self.matched += 1;
         let plan = self.rules.plan(series);
         self.dropped += u64::from(!plan.keep_raw);
+
         let is_example = self.examples.len() < EXAMPLES;
         let mut stored = Vec::new();
+
         for output in &plan.outputs {
             for labels in output.stored() {
                 if self.results.len() < RESULTS_MAX {
@@ -218,6 +229,7 @@ impl DryRun {
                 }
             }
         }
+
         if is_example {
             self.examples.push(json!({ "series": shown(series), "stored": stored }));
         }

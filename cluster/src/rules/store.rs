@@ -88,17 +88,20 @@ impl RuleStore<'_> {
                 "namespace is not tombstoned: namespace {name} already exists"
             )));
         }
+
         if at.is_none() && list.namespaces.len() >= RULE_NAMESPACES_MAX {
             // The one that was deleted first makes room.
             let deleted = list.namespaces.iter().enumerate().filter(|(_, n)| n.tombstoned);
             let oldest = deleted.min_by_key(|(_, n)| n.last_updated_at_millis).map(|(at, _)| at);
             oldest.map(|at| list.namespaces.remove(at));
         }
+
         if at.is_none() && list.namespaces.len() >= RULE_NAMESPACES_MAX {
             return Err(AdminError::bad_request(format!(
                 "there are {RULE_NAMESPACES_MAX} namespaces of rules, the most there may be"
             )));
         }
+
         let (mut document, version) = match self.find(name).await? {
             Some((mut document, version)) => {
                 document.tombstone(now_ms);
@@ -108,6 +111,7 @@ impl RuleStore<'_> {
         };
         document.tombstoned = false;
         document.updated_at_millis = now_ms;
+
         let version = self.save(&mut document, version).await?;
         let created = Namespace {
             id: name.to_string(),
@@ -115,10 +119,12 @@ impl RuleStore<'_> {
             last_updated_at_millis: now_ms,
             ..Namespace::default()
         };
+
         match at {
             Some(at) => list.namespaces[at] = created.clone(),
             None => list.namespaces.push(created.clone()),
         }
+
         self.save_namespaces(&list, list_version).await?;
         Ok(created)
     }
@@ -131,6 +137,7 @@ impl RuleStore<'_> {
         let Some(namespace) = found.filter(|namespace| !namespace.tombstoned) else {
             return Err(AdminError::conflict("namespace is already tombstoned"));
         };
+
         *namespace = Namespace {
             id: name.to_string(),
             for_rule_set_version: version.saturating_add(1),
@@ -138,6 +145,7 @@ impl RuleStore<'_> {
             last_updated_at_millis: now_ms,
             ..Namespace::default()
         };
+
         self.save_namespaces(&list, list_version).await?;
         document.tombstone(now_ms);
         self.save(&mut document, version).await?;
@@ -162,6 +170,7 @@ fn check_name(name: &str) -> Result<(), AdminError> {
     if is_plain {
         return Ok(());
     }
+
     Err(AdminError::bad_request(format!(
         "the namespace is {name:?}, expected 1 to {SCOPE_NAME_BYTES_MAX} bytes without slashes and \
          control characters"

@@ -364,6 +364,7 @@ pub fn parse_rule<R: Rule>(body: &[u8]) -> Result<R, BadBody> {
             missing.push(format!("{}.{name}", R::TYPE));
         }
     }
+
     missing.extend(R::missing(&value).map(|name| format!("{}.{name}", R::TYPE)));
     if missing.is_empty() {
         return Ok(rule);

@@ -144,8 +144,10 @@ impl Acks {
         if *before == Response::Acked || (*before != Response::None && !is_acked) {
             return;
         }
+
         let has_failed = *before != Response::None;
         self.responses[number] = response;
+
         for group in &self.topology.nodes()[number].groups {
             let serving = self.topology.groups()[*group as usize].serving_count();
             let tally = &mut self.tallies[*group as usize];

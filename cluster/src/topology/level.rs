@@ -192,6 +192,7 @@ mod tests {
             assert_eq!(ReadLevel::UnstrictMajority.wanted(owners), read);
             assert_eq!(ReadLevel::UnstrictMajority.needed(owners), 1);
         }
+
         // A shard without owners meets no level that wants a response.
         assert!(WriteLevel::ALL[1..].iter().all(|level| level.needed(0) == 1));
         assert!(ReadLevel::ALL.iter().all(|level| level.wanted(0) == 1));

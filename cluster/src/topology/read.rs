@@ -98,11 +98,13 @@ fn plan(
     let mut parts = BTreeMap::<ReplicaList, ShardSet>::new();
     let mut not_met = 0;
     let mut failure: Option<ConsistencyError> = None;
+
     for group in topology.groups() {
         let wanted =
             group.shards.iter().filter(|shard| only.is_none_or(|set| set.contains(**shard)));
         let reached: Vec<usize> = group.nodes.iter().copied().filter(|node| up[*node]).collect();
         let count = u32::try_from(reached.len()).expect("a placement's instances are bounded");
+
         if count < level.needed(group.owners) {
             let shards = u32::try_from(wanted.count()).expect("a placement's shards are bounded");
             match &mut failure {
@@ -114,6 +116,7 @@ fn plan(
             }
             continue;
         }
+
         let choices = choices(&reached, level.wanted(group.owners), local);
         let is_met = count >= level.wanted(group.owners);
         for shard in wanted {
@@ -129,9 +132,11 @@ fn plan(
             }
         }
     }
+
     if let Some(failure) = failure {
         return Err(failure);
     }
+
     let id = |node: &usize| Arc::clone(&nodes[*node].id);
     let parts = parts.into_iter().map(|(asked, shards)| ReadPart {
         primary: id(&asked[0]),
@@ -148,6 +153,7 @@ fn choices(reached: &[usize], wanted: u32, local: Option<usize>) -> Vec<ReplicaL
     if let Some(local) = local.filter(|local| count == 1 && reached.contains(local)) {
         return vec![vec![local]];
     }
+
     let from = |first: usize| {
         let mut asked: ReplicaList =
             (first..first + count).map(|at| reached[at % reached.len()]).collect();

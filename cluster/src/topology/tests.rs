@@ -25,6 +25,7 @@ pub(super) fn move_shard(placement: &mut Placement, shard: u32, from: &str, to: 
     let shards = &mut placement.instances.get_mut(from).unwrap().shards;
     let moved = shards.iter_mut().find(|found| found.id == shard).unwrap();
     moved.state = ShardState::Leaving;
+
     let state = ShardState::Initializing;
     let source = from.to_owned();
     let copy = Shard { state, source, ..moved.clone() };
@@ -46,6 +47,7 @@ pub(super) fn random_placement(random: &mut Random) -> Placement {
             placement.mark_available(id);
         }
     }
+
     for shard in 0..shards {
         let has = |id: &&str| placement.instances[*id].shards.iter().any(|one| one.id == shard);
         let from = ids.iter().copied().find(has).unwrap();
@@ -54,6 +56,7 @@ pub(super) fn random_placement(random: &mut Random) -> Placement {
             move_shard(&mut placement, shard, from, to);
         }
     }
+
     placement
 }
 

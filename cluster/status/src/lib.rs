@@ -112,6 +112,7 @@ impl ClusterView {
         let level = |setting: &str| documents.get(&scope.setting_key(setting));
         let prefix = scope.incomplete_prefix();
         let incomplete = documents.keys().filter_map(|key| key.strip_prefix(&prefix));
+
         let mut view = Self {
             id,
             topology: None,
@@ -129,6 +130,7 @@ impl ClusterView {
             is_aggregator: false,
             waits_for: None,
         };
+
         if let Err(why) = view.read_storage(scope, documents) {
             tracing::error!(%why, "the placement cannot be used; the one before it stays");
             if let Some(before) = before {
@@ -136,6 +138,7 @@ impl ClusterView {
                 view.keep_addresses(before, before.topology.as_ref());
             }
         }
+
         if let Err(why) = view.read_tier(scope, documents, before) {
             tracing::error!(%why, "the tier's placement cannot be used; the one before it stays");
             if let Some(before) = before {
@@ -146,6 +149,7 @@ impl ClusterView {
                 view.keep_addresses(before, before.tier.as_ref());
             }
         }
+
         view.waits_for = view.lacks(host_id);
         view
     }
@@ -169,6 +173,7 @@ impl ClusterView {
         let Some(stored) = documents.get(&key) else { return Ok(()) };
         let TierSwitch { at_ns, to_tier, former, .. } = TierSwitch::decode(&key, stored)?;
         self.switch = Some(Switch { at_ns, to_tier });
+
         let key = scope.placement_key(Service::M3aggregator);
         let placement = match documents.get(&key).filter(|_| to_tier) {
             Some(stored) => read_placement(&key, stored)?,
@@ -177,6 +182,7 @@ impl ClusterView {
                 None => return Ok(()),
             },
         };
+
         // Another tier has epochs of its own.
         let same = before.filter(|before| before.switch == self.switch);
         let topology = self.add_placement(&placement, same.map_or(0, |same| same.tier_epoch))?;
@@ -242,6 +248,7 @@ impl ClusterView {
             true => (&self.topology, Service::M3db, "without"),
             false => (&self.tier, Service::M3aggregator, "with"),
         };
+
         if other.as_ref().is_some_and(|other| names(other, host_id)) {
             return Some(format!(
                 "node {host_id} is in the placement of {}, which does not fit its role, so it \
@@ -250,6 +257,7 @@ impl ClusterView {
                 service.name()
             ));
         }
+
         let Some(topology) = self.own() else {
             return Some(if self.is_aggregator { NO_TIER } else { NO_PLACEMENT }.to_owned());
         };
@@ -262,6 +270,7 @@ impl ClusterView {
                  queries read the other replicas until it has them back, for which all must be up"
             ));
         }
+
         if self.is_left_out(host_id) {
             let ids: Vec<&str> = topology.instances().map(|id| &**id).collect();
             let flag = if self.is_aggregator { " --service m3aggregator" } else { "" };
@@ -272,11 +281,13 @@ impl ClusterView {
                 ids.join(", ")
             ));
         }
+
         let shards = 0..topology.shard_count();
         let is_waiting = |shard: &u32| {
             let mut replicas = topology.replicas(*shard).iter();
             replicas.any(|replica| *replica.instance == *host_id && !replica.holds())
         };
+
         // A node that copies shards coordinates requests like any other.
         let joining = topology.moves().iter().filter(|one| *one.to == *host_id).count();
         match shards.filter(is_waiting).count() - joining {

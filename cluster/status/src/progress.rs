@@ -119,6 +119,7 @@ impl Meter {
             self.bytes_before = reading.bytes();
             self.advanced = Some(now);
         }
+
         if self.recent.len() == READINGS_MAX {
             self.recent.pop_front();
         }
@@ -132,9 +133,11 @@ impl Meter {
         else {
             return Progress::default();
         };
+
         let recent_bytes = u128::from(last.bytes().saturating_sub(first.bytes()));
         let rate = (recent_bytes * 1000).checked_div(now.since(*since).as_millis());
         let stalled_seconds = self.advanced.map_or(0, |then| now.since(then).as_secs());
+
         Progress {
             phase: match last.phase {
                 MovePhase::Files => Phase::Files,

@@ -136,6 +136,7 @@ impl From<&RemoteStats> for RemoteStatus {
             ErrorBehavior::Fail => "fail",
             ErrorBehavior::Warn => "warn",
         };
+
         Self {
             name: options.name.clone(),
             url: options.url.clone(),
@@ -231,6 +232,7 @@ impl Sites {
         let Some(target) = self.targets.iter_mut().find(|target| target.name == other.name) else {
             return self.targets.push(other);
         };
+
         // Nodes hear of progress at different times.
         target.forwarded_until = later(target.forwarded_until, other.forwarded_until);
         target.samples += other.samples;
@@ -251,6 +253,7 @@ impl Sites {
         for remote in &mut self.remotes {
             self.problems.extend(remote.health.evaluate("remote", &remote.name, now_s));
         }
+
         let lag_s_max = LAG_INTERVALS.mul_add(interval.as_secs_f64(), LAG_S_MAX);
         for target in &mut self.targets {
             target.lag_seconds = target.lag_s(now_ns);

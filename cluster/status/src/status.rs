@@ -200,6 +200,7 @@ impl NodeStatus {
             Ok(Report { waits_for: Some(what), .. }) => (State::Waiting, Some(what.clone())),
             Ok(_) => (State::Up, None),
         };
+
         let shard_set = view.shard_sets.get(id).copied();
         let shards = topology_of(view, id).map(|topology| ShardCounts::of(topology, id));
         Self {
@@ -244,6 +245,7 @@ impl ShardCounts {
                 ShardState::Leaving => counts.leaving += 1,
             }
         }
+
         counts
     }
 }
@@ -263,6 +265,7 @@ impl Status {
             downsampling: Downsampling::default(),
             problems: Vec::new(),
         };
+
         match &view.topology {
             None => {
                 let unusable = || "the placement cannot be used: the log says why".to_owned();
@@ -274,9 +277,11 @@ impl Status {
                 if let Some(tier) = &view.tier {
                     status.moves.extend(status.find_moves(Service::M3aggregator, tier, now_ns));
                 }
+
                 status.downsampling = status.find_downsampling(view, now_ns);
                 status.problems = status.find_problems(view.tier.as_ref());
                 status.problems.extend(status.epoch_problems(Role::Storage, view.epoch, now_ns));
+
                 let tier_epoch = view.tier.as_ref().map_or(0, Topology::epoch);
                 status.problems.extend(status.epoch_problems(Role::Aggregator, tier_epoch, now_ns));
                 status
@@ -306,6 +311,7 @@ impl Status {
     fn coverage(&self, topology: &Topology) -> Coverage {
         let mut shards = Coverage::default();
         let moving: BTreeSet<u32> = topology.moves().iter().map(|one| one.shard).collect();
+
         for shard in 0..topology.shard_count() {
             // A freeze lasts a moment and loses no replica, so it does not count here.
             let owners = if moving.contains(&shard) {
@@ -320,6 +326,7 @@ impl Status {
                 _ => shards.minority += 1,
             }
         }
+
         shards
     }
 
@@ -330,6 +337,7 @@ impl Status {
         let shards =
             lacking.map(|(count, what)| format!("{count} shards have {what} that can be read"));
         let down = self.nodes.iter().filter_map(|node| node.reason.clone());
+
         shards
             .chain(tier.and_then(|tier| self.tier_problem(tier)))
             .chain(down)
@@ -381,9 +389,11 @@ impl Status {
         {
             problems.push(format!("node {id} is {seconds:.0} s behind node {peer}"));
         }
+
         problems.extend(report.other_settings.iter().map(|peer| {
             format!("node {id} has other namespaces or rules than node {peer}, and does not use it")
         }));
+
         if report.etcd_rolled_back {
             problems.push(format!(
                 "etcd lacks changes that node {id} has: run m3ring kv restore with its data \
@@ -392,6 +402,7 @@ impl Status {
         } else if let Some(seconds) = report.etcd_stale_seconds {
             problems.push(format!("node {id} could not follow etcd for {seconds:.0} s"));
         }
+
         if let Some(seconds) = node.clock_offset_seconds.map(f64::abs)
             && seconds > CLOCK_OFFSET_S_MAX
         {

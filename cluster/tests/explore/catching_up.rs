@@ -178,6 +178,7 @@ impl Case {
         if names.is_none() && self.has(SeededBug::PositionOfCopysEnd) {
             reaches = state.replicas[peer].journal.extent.reached();
         }
+
         me.positions[peer] = Some(reaches);
         if self.has(SeededBug::PulledNamesAreKnown) {
             me.journal.known |= names.unwrap_or(0);
@@ -237,6 +238,7 @@ impl Model for Case {
         let mut next = *state;
         let me = &mut next.replicas[node];
         let budget = &mut next.budget;
+
         match action {
             Action::Arrive { batch } => {
                 only_if(me.journal.entries[batch].is_none())?;
@@ -315,6 +317,7 @@ fn a_follower_gets_all_that_a_peer_has_acknowledged() {
         SeededBug::PulledNamesAreKnown,
     ];
     explore(ONE_PEER, 1, EACH_ONCE, &bugs);
+
     let bugs = [SeededBug::SameIdAfterStart, SeededBug::PositionOfCopysEnd];
     explore(ONE_PEER, 2, Budget { losses: 0, ..EACH_ONCE }, &bugs);
 }

@@ -102,6 +102,7 @@ impl Case {
             Placement::init(kind, instances, SHARDS.into(), self.replicas.into()).unwrap();
         let available = if self.stage == Stage::New { 1 } else { self.nodes };
         (0..available).for_each(|node| placement.mark_available(id(node)));
+
         if self.stage == Stage::Moving {
             let moved = &mut placement.instances.get_mut(id(0)).unwrap().shards[0];
             moved.state = ShardState::Leaving;
@@ -128,6 +129,7 @@ impl Case {
                 readers.insert(replicas.map(|id| number(id)).collect());
             }
         }
+
         readers
     }
 
@@ -221,6 +223,7 @@ impl Model for Counting {
                 next.acks.fail_pending("");
             }
         }
+
         next.failed = next.failed.except(next.acked);
         Some(next)
     }
@@ -249,6 +252,7 @@ fn a_verdict_is_what_a_count_by_shard_says() {
     let sizes = (1..=nodes_max).flat_map(|nodes| (1..=nodes).map(move |of| (nodes, of)));
     let mut cases = 0;
     let mut states = 0;
+
     for (nodes, replicas) in sizes {
         for stage in [Stage::New, Stage::Served, Stage::Moving] {
             for level in WriteLevel::ALL {
@@ -260,6 +264,7 @@ fn a_verdict_is_what_a_count_by_shard_says() {
             }
         }
     }
+
     println!("counting, up to {nodes_max} nodes: {cases} cases, {states} states");
 }
 

@@ -166,6 +166,7 @@ impl State {
     const fn by_node(&self) -> u128 {
         let Self { epochs: [a, b, l, n, m], write, read, round, .. } = self;
         let done = &self.bootstrapped;
+
         u128::from_le_bytes([
             *a,
             *b,
@@ -189,9 +190,11 @@ impl State {
     fn swap_a_and_b(&mut self) {
         self.epochs.swap(A as usize, B as usize);
         self.bootstrapped.swap(A as usize, B as usize);
+
         let [a, b, l, n, m] = &mut self.bootstrapped;
         let write = &mut self.write;
         let read = &mut self.read;
+
         let sets: &mut [&mut Members] = &mut [
             &mut self.has_sample,
             &mut self.complete,
@@ -209,6 +212,7 @@ impl State {
             n,
             m,
         ];
+
         for set in sets {
             set.swap_first_two();
         }
@@ -301,6 +305,7 @@ impl Model for Moves {
         steps.extend(self.with_peers(joiners).map(|(node, from)| Step::LastRound { node, from }));
         steps.extend(joiners.iter().map(Step::SendFinish));
         steps.extend(incomplete.iter().flat_map(|node| [Step::Wait(node), Step::Complete(node)]));
+
         let bootstraps = self.with_peers(incomplete);
         steps.extend(bootstraps.map(|(node, from)| Step::Bootstrap { node, from }));
         steps.extend(self.with_epochs(nodes).map(|(node, epoch)| Step::Write { node, epoch }));
@@ -316,14 +321,17 @@ impl Model for Moves {
         steps.extend(nodes.iter().flat_map(|node| [Step::DropShard(node), Step::Respond(node)]));
         steps.extend(self.with_epochs(nodes).map(|(node, epoch)| Step::Read { node, epoch }));
         steps.extend(self.with_epochs(crashing).map(|(node, epoch)| Step::Crash { node, epoch }));
+
         let losses = self.with_epochs(self.losers());
         steps.extend(losses.map(|(node, epoch)| Step::Lose { node, epoch }));
         if self.case.has(SeededBug::ReadCheckedOnce) {
             steps.extend(nodes.iter().map(Step::OpenRead));
         }
+
         for (node, peer) in self.with_peers(self.case.digest_reader.into_iter().collect()) {
             steps.extend([Step::CatchUp { node, peer }, Step::DigestRead { node, peer }]);
         }
+
         steps
     }
 
@@ -331,6 +339,7 @@ impl Model for Moves {
         let history = &self.histories[state.history as usize];
         let mut transition = Transition { case: &self.case, history, state: *state };
         transition.take(step)?;
+
         let mut next = transition.state;
         if self.is_symmetric {
             next.swap_a_and_b();

@@ -83,13 +83,16 @@ fn search<M: Model>(model: &M) -> Result<usize, SearchResult<M::Step>> {
     let first = Rc::new(model.first());
     let mut numbers = HashMap::with_hasher(foldhash::fast::FixedState::default());
     numbers.insert(Rc::clone(&first), 0);
+
     let mut visits = vec![Visit::<M> { state: first, reached_by: None, worked_from: vec![] }];
     let mut at = 0;
+
     while let Some(state) = visits.get(at).map(|visit| Rc::clone(&visit.state)) {
         assert!(visits.len() <= STATES_MAX, "{model:?} has more than {STATES_MAX} states");
         if let Some(violation) = model.violation(&state) {
             return Err(SearchResult { violation, way: way_to(&visits, at), states: visits.len() });
         }
+
         for (place, step) in steps.iter().enumerate() {
             let Some(next) = model.after(&state, *step) else { continue };
             let number = *numbers.entry(Rc::new(next)).or_insert_with_key(|next| {
@@ -102,8 +105,10 @@ fn search<M: Model>(model: &M) -> Result<usize, SearchResult<M::Step>> {
                 visits[number].worked_from.push(at as u32);
             }
         }
+
         at += 1;
     }
+
     match first_stuck(model, &visits) {
         Some(at) => {
             Err(SearchResult { violation: STUCK, way: way_to(&visits, at), states: visits.len() })
@@ -123,6 +128,7 @@ fn first_stuck<M: Model>(model: &M, visits: &[Visit<M>]) -> Option<usize> {
             }
         }
     }
+
     settles.iter().position(|settles| !settles)
 }
 

@@ -71,6 +71,7 @@ fn expressions_and_expansions_are_those_of_go() {
         let wanted = format!("a={wanted}");
         assert_eq!(apply(&rule, &format!("a={value}")), wanted, "{regex} {replacement}");
     }
+
     let case = |action| format!("- {{action: {action}, source_labels: [a], target_label: a}}");
     assert_eq!(apply(&case("uppercase"), "a=ßéᾳᾀ"), "a=ßÉᾼᾈ");
     assert_eq!(apply(&case("lowercase"), "a=İΑΣ"), "a=iασ");
@@ -84,6 +85,7 @@ fn values_keep_their_spelling() {
         );
         assert_eq!(apply(&rules, "a=b"), format!("a={value}"));
     }
+
     assert_eq!(apply("- target_label: a\n  replacement:\n", "a=b c=d"), "c=d");
     let aliases = "- &r {target_label: y, replacement: 1.0}\n- {<<: *r, target_label: n}";
     assert_eq!(apply(aliases, "a=b"), "a=b n=1.0 y=1.0");
@@ -130,6 +132,7 @@ fn an_error_names_the_line_and_the_fix() {
         let error = read(Path::new("r.yml"), &text).unwrap_err().to_string();
         assert!(error.starts_with("r.yml:2: ") && error.contains(words), "{rule}: {error}");
     }
+
     let error = |text: &str| read(Path::new("r.yml"), text).unwrap_err().to_string();
     assert!(error("scrape_configs: []").contains("alone or under metric_relabel_configs"));
     assert!(error(&"- {action: keep}\n".repeat(1001)).contains("more than 1000 rules"));

@@ -75,6 +75,7 @@ impl Connection {
             let words = "it has credentials twice: remove those in the URL or in headers";
             return Err(fields.error("", words));
         }
+
         let tls = read_tls(fields)?;
         if let Some(url) = urls.clone().find(|url| !url.is_tls && tls != ClientTls::default()) {
             let words =
@@ -109,6 +110,7 @@ impl Connection {
             Secret::Text(_) => (Json::from(HIDDEN), Json::Null),
             Secret::File(path) => (Json::Null, shown(path).into()),
         };
+
         match &self.login {
             Some(Login::Basic { username, password }) => {
                 let (text, file) = keys(password);
@@ -120,9 +122,11 @@ impl Connection {
             }
             None => {}
         }
+
         for (name, _) in &self.headers {
             entry["headers"][name] = HIDDEN.into();
         }
+
         if self.tls != ClientTls::default() {
             let ClientTls { ca_file, identity, server_name, skips_verification } = &self.tls;
             entry["tls"] = json!({
@@ -141,21 +145,25 @@ fn read_headers(fields: &Fields<'_>) -> Result<Vec<(String, String)>, ConfigErro
     let Some(tree) = fields.get("headers") else { return Ok(Vec::new()) };
     let section = Fields::new(fields.key("headers"), tree)?;
     let mut headers = Vec::new();
+
     for entry in tree.entries() {
         let name = &entry.key;
         let is_of_token = |c: char| c.is_ascii_alphanumeric() || "!#$%&'*+-.^_`|~".contains(c);
         if name.is_empty() || !name.chars().all(is_of_token) {
             return Err(section.error("", "expected names and values, as in {X-Scope-OrgID: a}"));
         }
+
         let value = section.text(name)?.unwrap_or_default().trim();
         if value.contains(char::is_control) {
             return Err(section.error(name, "the value has a line break or a control character"));
         }
+
         // M3 accepts these, and does not send them either.
         if !RESERVED_HEADERS.contains(&name.to_ascii_lowercase().as_str()) {
             headers.push((name.clone(), value.to_owned()));
         }
     }
+
     Ok(headers)
 }
 
@@ -168,6 +176,7 @@ fn read_login(fields: &Fields<'_>) -> Result<Option<Login>, ConfigError> {
     if token.is_some() {
         return Err(basic.error("", "give either basicAuth or a bearer token"));
     }
+
     let username = basic.text("username")?.filter(|name| !name.contains(':'));
     let username =
         username.ok_or_else(|| basic.error("", "it needs a username without a colon"))?;
@@ -181,6 +190,7 @@ fn read_secret(fields: &Fields<'_>, key: &str, file: &str) -> Result<Option<Secr
     if fields.get(file).is_some() {
         return Err(fields.error(key, format!("give either {key} or {file}")));
     }
+
     match &tree.node {
         Node::Scalar(text) if !text.contains(char::is_control) => {
             Ok(Some(Secret::Text(text.clone())))
@@ -197,6 +207,7 @@ fn read_tls(fields: &Fields<'_>) -> Result<ClientTls, ConfigError> {
     if certificate.is_some() != key.is_some() {
         return Err(tls.error("", "a client certificate needs both certFile and keyFile"));
     }
+
     Ok(ClientTls {
         ca_file: tls.file("caFile")?,
         identity: certificate.zip(key),

@@ -29,14 +29,17 @@ writeForwarding:
       - {url: 'http://e/write', shadow: {percent: 0.5, hash: murmur3}, noRetry: true}
       - {url: 'http://e/write', method: put}
 ";
+
     let config = load(yaml).unwrap();
     assert_eq!(config.unsupported_keys_line(), None);
     assert_eq!(behaviors(&config), [("default", Warn), ("b", Warn), ("b#2", Fail), ("d", Fail)]);
     assert_eq!(config.sites.remotes[1].urls[1].to_string(), "http://b2:7202");
+
     let forwarding = &config.sites.forwarding;
     assert_eq!((forwarding.timeout, forwarding.backoff_factor), (FORWARD_TIMEOUT, 1.5));
     assert_eq!(forwarding.targets[1].name, "http://e/write#2");
     assert_eq!(load(&config.text()).unwrap().sites, config.sites, "the dump means the same");
+
     let warning = load(&yaml.replace("rpc:", "rpc:\n  errorBehavior: warn")).unwrap();
     assert_eq!(behaviors(&warning)[2..], [("b#2", Fail), ("d", Warn)]);
     let disabled = load(&yaml.replace("rpc:", "rpc:\n  enabled: false")).unwrap();
@@ -83,6 +86,7 @@ fn a_mistake_is_explained_without_showing_a_secret() {
         assert!(error.contains("n.yml:2: ") && error.contains(words), "{keys}: {error}");
         assert!(!error.contains("hunter2"), "{error}");
     }
+
     let target = "writeForwarding: {promRemoteWrite: {targets: [{url: 'http://e', selector: a+}]}}";
     assert!(load(target).unwrap_err().contains("expected a series selector"));
 }

@@ -39,6 +39,7 @@ fn the_users_section_sets_permissions_and_tenants() {
         (permissions(&text, "alice"), permissions(&text, "a")),
         ("read".into(), "read, write".into())
     );
+
     let config = read(&text).unwrap();
     let of_team =
         config.accounts.iter().find(|account| account.user.is_tenant_restricted()).unwrap();
@@ -63,6 +64,7 @@ fn headers_and_limits_are_read() {
 fn what_is_wrong_is_named_with_its_line() {
     let user = |rest: &str| format!("users:\n  a: {{{rest}}}\n");
     let hash = |hash: &str| format!("basic_auth_users:\n  a: {hash}\n");
+
     let cases = [
         ("user:\n".to_owned(), "web.yml:1: user: is not a known key; did you mean users?"),
         ("[1]".to_owned(), "web.yml:1: the file is \"a list\""),
@@ -95,6 +97,7 @@ fn what_is_wrong_is_named_with_its_line() {
             "expected deny or sameorigin",
         ),
     ];
+
     for (text, words) in cases {
         let error = read(&text).unwrap_err();
         assert!(error.contains(words), "{text}\n{error}");
@@ -107,6 +110,7 @@ fn what_is_wrong_is_named_with_its_line() {
 fn no_error_repeats_a_misplaced_secret() {
     let apache = "$apr1$abcdefgh$abcdefghijklmnopqrstuu";
     let key = "\"-----BEGIN PRIVATE KEY-----\\nsecret\"";
+
     for text in [
         format!("basic_auth_users:\n  alice:{HASH}\n"),
         format!("basic_auth_users: {{alice:{HASH}}}\n"),

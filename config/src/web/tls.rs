@@ -119,6 +119,7 @@ pub(super) fn read(
     for entry in all {
         read_entry(section, &mut options, &mut files, file, entry)?;
     }
+
     // As in the exporters, a section without any of these keys leaves TLS off.
     let has = |name: &str| all.iter().any(|entry| entry.key == name && !is_unset(&entry.value));
     let is_used = has("client_auth_type")
@@ -127,17 +128,20 @@ pub(super) fn read(
     if !is_used {
         return Ok(None);
     }
+
     for (here, file) in &TEXTS[..2] {
         if !has(here) && !has(file) {
             let words = format!("needs {file}, or {here} with the text itself");
             return Err(wrong(tree.location(), section, words));
         }
     }
+
     for (here, file) in TEXTS {
         if has(here) && has(file) {
             return Err(wrong(tree.location(), section, format!("has both {here} and {file}")));
         }
     }
+
     // This is what remains of a list in block style when its last name is removed.
     let emptied = all.iter().find(|entry| entry.key == ALLOWED_SANS && is_unset(&entry.value));
     let requests_certificates = section == CLUSTER || options.client_auth != ClientAuth::None;
@@ -145,6 +149,7 @@ pub(super) fn read(
         let words = "has no value; write [] to admit nobody, or remove the key to admit any name";
         return Err(wrong(entry.location(), &format!("{section}.{ALLOWED_SANS}"), words));
     }
+
     Ok(Some(TlsConfig { section, options, files }))
 }
 
@@ -156,12 +161,14 @@ pub(super) fn read_cluster(file: &Path, tree: &Tree) -> Result<TlsConfig, Config
                      those of all nodes";
         return Err(wrong(tree.location(), CLUSTER, words));
     };
+
     let is_auth = |entry: &Entry| entry.key == "client_auth_type" && !is_unset(&entry.value);
     let is_set = entries(tree, CLUSTER, "keys")?.iter().any(is_auth);
     if is_set && tls.options.client_auth != ClientAuth::RequireAndVerify {
         let words = "nodes always verify each other: leave client_auth_type out";
         return Err(wrong(tree.location(), CLUSTER, words));
     }
+
     tls.options.client_auth = ClientAuth::RequireAndVerify;
     Ok(tls)
 }
@@ -175,6 +182,7 @@ fn read_entry(
 ) -> Result<(), ConfigError> {
     let key = format!("{section}.{}", entry.key);
     let given = || text(&entry.value, &key, "a text");
+
     if is_unset(&entry.value) && KEYS.contains(&entry.key.as_str()) {
         return Ok(());
     }
@@ -188,6 +196,7 @@ fn read_entry(
         files[at] = Some(here.join(given()?));
         return Ok(());
     }
+
     match entry.key.as_str() {
         "cert" => options.certificates = given()?.into(),
         "key" => options.key = given()?.into(),

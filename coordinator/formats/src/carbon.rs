@@ -134,6 +134,7 @@ impl Carbon {
         self.prepare(out);
         let mut reader = std::mem::take(&mut self.reader);
         let mut rest = part;
+
         while let Some(message) = pickle::next_message(&mut rest) {
             let most = message.len().saturating_mul(LABEL_BYTES_PER_BYTE);
             let mut left = most.saturating_add(LABEL_BYTES_BASE);
@@ -143,10 +144,12 @@ impl Carbon {
                     out.skipped.add(path, why);
                 }
             });
+
             if let Err(why) = read {
                 out.skipped.add(message, why);
             }
         }
+
         self.reader = reader;
     }
 
@@ -201,11 +204,13 @@ impl Carbon {
         let rules = &self.rules;
         let clean = &mut self.clean;
         let cleanup = self.cleanup;
+
         let known = self.known.get(path, || {
             let (path, tags) = path::cut_tags(path);
             let path = if cleanup { path::clean(path, clean) } else { path };
             let path = std::str::from_utf8(path).map_err(|_| SampleError::PathNotUtf8)?;
             let labels = path::labels(path, tags)?;
+
             // Rules see tags as carbon's schemas do: after the path, sorted.
             let whole = tags.and_then(|_| path_of(&labels));
             let targets = rules.targets_of(whole.as_deref().unwrap_or(path));
@@ -214,9 +219,11 @@ impl Carbon {
             let bytes = known.labels.as_bytes().len();
             Ok((known, bytes))
         })?;
+
         if known.targets.is_empty() {
             out.unmatched = out.unmatched.saturating_add(1);
         }
+
         let mut bytes = 0_usize;
         for target in known.targets.iter() {
             bytes = bytes.saturating_add(known.labels.as_bytes().len());
@@ -224,6 +231,7 @@ impl Carbon {
             let series = batch.series(&known.labels).ok_or(SampleError::Full)?;
             batch.append(series, time, value);
         }
+
         Ok(bytes)
     }
 }

@@ -76,11 +76,13 @@ fn read_all(
     let mut out = Vec::new();
     let bad = |e: std::io::Error| FormatError::Corrupt { encoding, why: Some(e.to_string()) };
     let mut filled = 0;
+
     loop {
         if filled == out.len() {
             if filled > limit {
                 break;
             }
+
             // The buffer doubles, to at most one byte over the limit: that byte shows that the
             // limit is exceeded.
             let most = limit.saturating_add(1);
@@ -98,6 +100,7 @@ fn read_all(
             read => filled += read,
         }
     }
+
     Err(too_large(limit))
 }
 

@@ -31,6 +31,7 @@ fn read(message: &[u8]) -> Option<Exemplar> {
             }
         }
     }
+
     read_with(message, pairs)
 }
 
@@ -49,6 +50,7 @@ pub(crate) fn read_with<'a>(
             _ => {}
         }
     }
+
     Exemplar::new(pairs, Timestamp::from_ms(ms)?, value)
 }
 
@@ -63,5 +65,6 @@ fn pair(label: &[u8]) -> Option<(&str, &str)> {
             _ => {}
         }
     }
+
     Some((name, value))
 }

@@ -24,6 +24,7 @@ pub fn push_series(out: &mut String, labels: &Labels) {
         }
         None => {}
     }
+
     for (name, value) in labels.iter().filter(|(name, _)| *name != METRIC_NAME) {
         out.push(std::mem::replace(&mut before, ','));
         if is_plain_name(name, false) {
@@ -34,6 +35,7 @@ pub fn push_series(out: &mut String, labels: &Labels) {
         out.push('=');
         push_quoted(out, value);
     }
+
     if before == ',' {
         out.push('}');
     }
@@ -58,6 +60,7 @@ pub fn push_quoted(out: &mut String, text: &str) {
             other => out.push(other),
         }
     }
+
     out.push('"');
 }
 
@@ -69,6 +72,7 @@ pub fn push_seconds(out: &mut String, ms: i64) {
     }
     let ms = ms.unsigned_abs();
     out.push_str(itoa::Buffer::new().format(ms / 1000));
+
     let fraction = ms % 1000;
     if fraction != 0 {
         let digits = [fraction / 100, fraction / 10 % 10, fraction % 10];
@@ -85,6 +89,7 @@ pub fn push_times(out: &mut Vec<u8>, points: &[(i64, f64)]) {
     let mut base_ms = i64::MIN;
     let mut text = [b','; 14];
     out.reserve(text.len() * points.len());
+
     for (ms, _) in points {
         let low = ms.wrapping_sub(base_ms).cast_unsigned();
         if low < LOW.cast_unsigned() && base_ms > 0 {
@@ -92,15 +97,18 @@ pub fn push_times(out: &mut Vec<u8>, points: &[(i64, f64)]) {
             out.extend_from_slice(&text);
             continue;
         }
+
         let mut buffer = itoa::Buffer::new();
         let digits = buffer.format(*ms).as_bytes();
         if digits.len() == 13 && *ms > 0 {
             base_ms = ms - ms % LOW;
             text[..13].copy_from_slice(digits);
         }
+
         out.extend_from_slice(digits);
         out.push(b',');
     }
+
     out.truncate(out.len() - usize::from(!points.is_empty()));
 }
 
@@ -142,6 +150,7 @@ mod tests {
         let mut times: Vec<i64> = edges.iter().flat_map(|ms| [*ms, ms + 1, ms + 2]).collect();
         times.extend((0..10_000).map(|n| 1_700_000_000_000 + n * 10_001));
         times.extend((0..10_000).map(|_| 1_700_000_000_000 + random.below(110_000_000_i64)));
+
         for times in [&times[..], &[]] {
             let mut out = b"[".to_vec();
             push_times(&mut out, &times.iter().map(|ms| (*ms, 0.0)).collect::<Vec<_>>());

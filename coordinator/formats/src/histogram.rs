@@ -45,6 +45,7 @@ pub fn decode(message: &[u8]) -> Result<HistogramSample, &'static str> {
     let mut is_float = false;
     let [mut positive, mut negative] = [Side::default(), Side::default()];
     let mut reader = Reader::new(message);
+
     while let Some(field) = reader.next()? {
         match (field.number, field.value) {
             (1, Value::Varint(count)) => histogram.count = count as f64,
@@ -78,9 +79,11 @@ pub fn decode(message: &[u8]) -> Result<HistogramSample, &'static str> {
             _ => {}
         }
     }
+
     if is_stale(histogram.sum) {
         return Ok(HistogramSample { ms, start_ms, histogram: Ok(None) });
     }
+
     let checked = positive.buckets(is_float).and_then(|positive| {
         histogram.positive = positive;
         histogram.negative = negative.buckets(is_float)?;
@@ -113,6 +116,7 @@ fn span_of(bytes: &[u8]) -> Result<(i64, u64), &'static str> {
             _ => {}
         }
     }
+
     Ok((offset, length))
 }
 
@@ -152,6 +156,7 @@ impl Side {
         if largest > BUCKETS_MAX {
             return Err(HistogramError::Buckets(largest));
         }
+
         let mut sum = 0_i64;
         let integers = self.deltas.iter().map(|delta| {
             sum = sum.saturating_add(*delta);
@@ -163,6 +168,7 @@ impl Side {
         };
         let mut buckets = Buckets::new();
         let mut index = 0_i64;
+
         for (offset, length) in &self.spans {
             index = index.saturating_add(*offset);
             for _ in 0..*length {
@@ -174,6 +180,7 @@ impl Side {
                 index = index.saturating_add(1);
             }
         }
+
         if counts.next().is_some() { Err(HistogramError::Malformed) } else { Ok(buckets) }
     }
 }
@@ -196,11 +203,14 @@ pub(crate) fn set_schema(histogram: &mut Histogram, schema: i64) {
                     _ => coarse.push((index, *count)),
                 }
             }
+
             *side = coarse;
         }
+
         histogram.schema = SCHEMA_MAX;
         return;
     }
+
     let clamped = schema.clamp(i64::from(i8::MIN), i64::from(i8::MAX));
     histogram.schema = i8::try_from(clamped).unwrap_or(i8::MAX);
 }
@@ -220,10 +230,12 @@ pub fn encode(ms: i64, histogram: &Histogram, out: &mut Vec<u8>) {
     put_varint(out, 4, zigzag(i64::from(histogram.schema)));
     put_fixed64(out, 5, histogram.zero_threshold.to_bits());
     count(out, 6, histogram.zero_count);
+
     let sides = [(8, &histogram.negative), (11, &histogram.positive)];
     for (number, side) in sides.into_iter().filter(|(_, side)| !side.is_empty()) {
         put_side(out, number, side, is_integral);
     }
+
     put_varint(out, 14, histogram.reset_hint as u64);
     put_varint(out, 15, ms.cast_unsigned());
     if histogram.schema == SCHEMA_CUSTOM {
@@ -244,6 +256,7 @@ pub fn put_side(out: &mut Vec<u8>, number: u64, side: &Buckets, is_integral: boo
         put_bytes(out, number, &message);
         next = first.saturating_add_unsigned(span.len() as u64);
     }
+
     let mut counts = Vec::new();
     let mut before = 0_u64;
     for (_, count) in side {
@@ -255,6 +268,7 @@ pub fn put_side(out: &mut Vec<u8>, number: u64, side: &Buckets, is_integral: boo
             counts.extend_from_slice(&count.to_le_bytes());
         }
     }
+
     put_bytes(out, number.saturating_add(if is_integral { 1 } else { 2 }), &counts);
 }
 

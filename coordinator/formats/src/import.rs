@@ -202,6 +202,7 @@ impl Reader {
                 }
             }
         }
+
         Ok(State::End)
     }
 
@@ -218,6 +219,7 @@ impl Reader {
             }
         };
         let limit = limit.min(self.limits.line_bytes);
+
         let (len, result) = match step {
             Step::Done(len, result) => (len, result),
             Step::Lookahead => {
@@ -230,11 +232,13 @@ impl Reader {
             }
             Step::Incomplete => (0, Err(self.too_long(limit))),
         };
+
         let result = result.map_err(|fault| {
             let is_last_line = len == text.len() && !matches!(self.parser, Parser::Native(_));
             let is_unfinished = is_last_line && !matches!(text.last(), Some(b'\n' | b'\r'));
             ReadError { is_unfinished, ..self.error(fault) }
         });
+
         self.number += self.count(&self.text[self.start..self.start + len]);
         self.offset += len as u64;
         self.start += len;
@@ -265,11 +269,13 @@ impl Reader {
     fn fill(&mut self) -> Result<State, ReadError> {
         self.text.drain(..self.start);
         self.start = 0;
+
         let state = self.decompressor.read(&mut self.raw).map_err(|why| {
             let offset = self.decompressor.offset();
             ReadError { offset, is_decoded: false, ..self.error_at_end(Fault::corrupt(why)) }
         })?;
         self.is_complete = state == State::End;
+
         let known = self.text.len();
         let converted = self.charset.convert(&mut self.raw, self.is_complete, &mut self.text);
         converted.map_err(|fault| self.error_at_end(fault))?;

@@ -130,18 +130,21 @@ pub fn decode<'a>(
 ) -> Result<Contents, FormatError> {
     let mut sink = Sink::new(batch, limits);
     check_len(body, limits)?;
+
     let now = Timestamp(now.0.saturating_sub(now.0.checked_rem_euclid(precision.ns).unwrap_or(0)));
     let mut reader = LineReader { precision, now, ..LineReader::default() };
     let mut contents = Contents::default();
     let mut rest = body;
     let mut number = 1_u64;
     let mut plain = sink.key_without_labels().map(|key| PlainLines::new(key, precision, now));
+
     while !rest.is_empty() {
         if let Some(after) = plain.as_mut().and_then(|plain| plain.read(rest, &mut sink)) {
             rest = after;
             number = number.saturating_add(1);
             continue;
         }
+
         let stop = memchr::memchr2(b'\n', b'"', rest).unwrap_or(rest.len());
         let has_quote = rest.get(stop) == Some(&b'"');
         let (line, after) = rest.split_at(if has_quote { line_end(rest) } else { stop });
@@ -152,15 +155,18 @@ pub fn decode<'a>(
             let inside = line.iter().filter(|byte| **byte == b'\n').count() as u64;
             number = number.saturating_add(inside);
         }
+
         rest = after.get(1..).unwrap_or_default();
         let Ok(text) = std::str::from_utf8(line) else {
             contents.reject(&String::from_utf8_lossy(line), at, "it is not UTF-8");
             continue;
         };
+
         let text = text.trim_matches([' ', '\t', '\0', '\r']);
         if text.is_empty() || text.starts_with('#') {
             continue;
         }
+
         let before = sink.mark();
         let read =
             reader.read(text, &mut sink).and_then(|()| reader.write(&mut sink, &mut contents));
@@ -176,6 +182,7 @@ pub fn decode<'a>(
             }
         }
     }
+
     contents.samples = sink.samples().0;
     Ok(contents)
 }
@@ -195,6 +202,7 @@ fn line_end(body: &[u8]) -> usize {
     let mut is_text = false;
     let mut is_escaped = false;
     let mut before = 0;
+
     for (at, &byte) in body.iter().enumerate() {
         match byte {
             b'\n' if !is_text => return at,
@@ -207,6 +215,7 @@ fn line_end(body: &[u8]) -> usize {
         }
         before = byte;
     }
+
     // A quote that is never closed spoils its own line, not all lines after it.
     if is_text { plain } else { body.len() }
 }
@@ -239,22 +248,26 @@ impl<'a> LineReader<'a> {
         let mut rest = line;
         self.measurement(&mut rest)?;
         self.name.push('_');
+
         let tags = rest;
         rest = self.common(tags, sink)?;
         rest = rest.trim_start_matches([' ', '\t', '\0']);
         if rest.is_empty() {
             return Err("missing fields".into());
         }
+
         self.fields.clear();
         loop {
             self.fields.push(field(&mut rest)?);
             let Some(after) = rest.strip_prefix(',') else { break };
             rest = after;
         }
+
         if !sink.needs_labels() && self.fields.iter().all(|field| field.value.is_none()) {
             // A cached name will not vouch for the tags, so they are validated here.
             self.all_tags(tags)?;
         }
+
         self.keep_apart();
         self.timestamp = self.precision.time(rest.trim_matches([' ', '\t', '\0']), self.now)?;
         Ok(())
@@ -270,10 +283,12 @@ impl<'a> LineReader<'a> {
             *rest = after;
             return Ok(());
         }
+
         let measurement = unescape(take_until(rest, b", "), b", ");
         if measurement.is_empty() {
             return Err("missing measurement".into());
         }
+
         if would_vanish(&measurement) {
             self.name.push_str(&measurement);
         } else {
@@ -293,6 +308,7 @@ impl<'a> LineReader<'a> {
                 return Ok(after);
             }
         }
+
         let rest = self.all_tags(text)?;
         if plain.is_none() {
             sink.set_sent(Spelling::Canonical, &[], self.tags.as_bytes());
@@ -333,6 +349,7 @@ impl<'a> LineReader<'a> {
         if key.is_empty() {
             return Err("missing tag key".into());
         }
+
         let value = rest.strip_prefix('=').map(|after| {
             *rest = after;
             tag_value(rest)
@@ -347,9 +364,11 @@ impl<'a> LineReader<'a> {
             push_name(&mut name, &key, is_label_byte);
             &name
         };
+
         if name == METRIC_NAME {
             return Err("the tag __name__ is reserved for the name of the metric".into());
         }
+
         self.tags.push(name, &value);
         Ok(())
     }
@@ -361,6 +380,7 @@ impl<'a> LineReader<'a> {
         if self.fields.iter().all(is_plain) {
             return;
         }
+
         let mut names = Vec::with_capacity(self.fields.len());
         for (at, field) in self.fields.iter().enumerate().filter(|(_, field)| field.value.is_some())
         {
@@ -368,6 +388,7 @@ impl<'a> LineReader<'a> {
             push_tail(&mut name, &unescape(field.name, b",= "), is_metric_byte);
             names.push((name, at));
         }
+
         names.sort_unstable();
         for equal in names.chunk_by(|a, b| a.0 == b.0).filter(|equal| equal.len() > 1) {
             for (_, at) in equal {
@@ -386,6 +407,7 @@ impl<'a> LineReader<'a> {
                 contents.texts = contents.texts.saturating_add(1);
                 continue;
             };
+
             self.name.truncate(start);
             let name = unescape(name, b",= ");
             if *keeps_name || would_vanish(&name) {
@@ -393,9 +415,11 @@ impl<'a> LineReader<'a> {
             } else {
                 push_tail(&mut self.name, &name, is_metric_byte);
             }
+
             let own = [(METRIC_NAME, self.name.as_str())];
             sink.add(&self.tags, &own, self.timestamp, *value)?;
         }
+
         Ok(())
     }
 }
@@ -407,6 +431,7 @@ fn field<'a>(rest: &mut &'a str) -> Result<Field<'a>, Rejection> {
     if key.is_empty() {
         return Err("missing field key".into());
     }
+
     *rest = after;
     if let Some(text) = rest.strip_prefix('"') {
         (_, *rest) = split_at_quote(text).ok_or("unbalanced quotes")?;
@@ -415,6 +440,7 @@ fn field<'a>(rest: &mut &'a str) -> Result<Field<'a>, Rejection> {
         }
         return Ok(Field { name: key, value: None, keeps_name: false });
     }
+
     let value = take_until(rest, b", ");
     Ok(Field { name: key, value: Some(number(value)?), keeps_name: false })
 }
@@ -429,6 +455,7 @@ fn number(text: &str) -> Result<f64, &'static str> {
     let digits = digits.unwrap_or_default();
     let is_number =
         digits.bytes().all(|b| matches!(b, b'0'..=b'9' | b'+' | b'-' | b'.' | b'e' | b'E'));
+
     if !is_number {
         return match text {
             "t" | "T" | "true" | "True" | "TRUE" => Ok(1.0),
@@ -437,6 +464,7 @@ fn number(text: &str) -> Result<f64, &'static str> {
             _ => Err("invalid number"),
         };
     }
+
     #[allow(clippy::cast_precision_loss, reason = "a sample is a double")]
     let value = match unit {
         Some(b'i') => digits.parse::<i64>().ok().map(|value| value as f64),
@@ -470,6 +498,7 @@ fn tag_value<'a>(rest: &mut &'a str) -> Result<Cow<'a, str>, &'static str> {
     if !value.contains('\\') || !value.contains('=') {
         return Ok(unescape(value, b",= "));
     }
+
     let ends = value.bytes().enumerate().filter(|(_, byte)| matches!(byte, b',' | b' '));
     for (at, byte) in ends {
         let (before, after) = value.split_at(at);
@@ -479,6 +508,7 @@ fn tag_value<'a>(rest: &mut &'a str) -> Result<Cow<'a, str>, &'static str> {
         if !is_name {
             continue;
         }
+
         let slashes = before.len().saturating_sub(before.trim_end_matches('\\').len());
         if slashes.is_multiple_of(2) {
             *rest = all.get(at..).unwrap_or_default();
@@ -489,6 +519,7 @@ fn tag_value<'a>(rest: &mut &'a str) -> Result<Cow<'a, str>, &'static str> {
             return Err("invalid tag format");
         }
     }
+
     Ok(unescape(value, b",= "))
 }
 
@@ -497,6 +528,7 @@ fn unescape<'a>(text: &'a str, escaped: &[u8]) -> Cow<'a, str> {
     if !text.contains('\\') {
         return Cow::Borrowed(text);
     }
+
     let mut out = String::with_capacity(text.len());
     let mut rest = text.chars().peekable();
     while let Some(c) = rest.next() {
@@ -505,6 +537,7 @@ fn unescape<'a>(text: &'a str, escaped: &[u8]) -> Cow<'a, str> {
             out.push(c);
         }
     }
+
     Cow::Owned(out)
 }
 

@@ -57,11 +57,13 @@ fn read(body: &[u8], batch: &mut WriteBatch) -> Result<(), JsonWriteError> {
     if body.is_empty() {
         return Err(JsonWriteError::Empty);
     }
+
     let json: Json =
         serde_json::from_slice(body).map_err(|e| JsonWriteError::Syntax(e.to_string()))?;
     let Json::Object(fields) = &json else {
         return Err(expected("an object with tags, timestamp and value", &json));
     };
+
     let timestamp = match field(fields, "timestamp") {
         Some(Json::String(text)) if !text.is_empty() => text.clone(),
         Some(Json::Number(number)) => number.to_string(),
@@ -75,6 +77,7 @@ fn read(body: &[u8], batch: &mut WriteBatch) -> Result<(), JsonWriteError> {
         None | Some(Json::Null) => return Err(JsonWriteError::NoValue),
         Some(other) => return Err(expected("a number as value", other)),
     };
+
     let series = batch.series(&labels).ok_or(JsonWriteError::TooManyLabels)?;
     batch.append(series, timestamp, value);
     Ok(())
@@ -102,6 +105,7 @@ fn labels_of(tags: Option<&Json>) -> Result<Labels, JsonWriteError> {
         };
         texts.push((name.as_str(), value));
     }
+
     texts.sort_unstable();
     Ok(Labels::from_pairs(texts)?)
 }

@@ -93,6 +93,7 @@ impl Messages {
                 Err(why) => out.invalid.add(frame, MessageError::Envelope(why)),
             }
         }
+
         out
     }
 
@@ -124,6 +125,7 @@ impl Messages {
                 ids: Vec::new(),
             });
         }
+
         let PolicyBatch { batch, ids, .. } = &mut self.batches[at];
         let series = batch.series_of_block(labels).ok_or(MessageError::Full)?;
         batch.append(series, metric.time, metric.value);
@@ -140,6 +142,7 @@ pub fn write_ack(out: &mut Vec<u8>, ids: &[MessageId]) {
     if ids.is_empty() {
         return;
     }
+
     let mut ack = Vec::new();
     let mut metadata = Vec::new();
     for id in ids {
@@ -148,6 +151,7 @@ pub fn write_ack(out: &mut Vec<u8>, ids: &[MessageId]) {
         put_varint(&mut metadata, 2, id.id);
         put_bytes(&mut ack, 1, &metadata);
     }
+
     let len = u32::try_from(ack.len()).expect("the ids are those of one read");
     out.extend_from_slice(&len.to_be_bytes());
     out.extend_from_slice(&ack);
@@ -185,6 +189,7 @@ impl<'a> Metric<'a> {
             let ns = varint(ns)?.cast_signed();
             if ns > 0 { Ok(ns) } else { Err("no resolution or no retention") }
         };
+
         let policy =
             StoragePolicy { resolution_ns: length(resolution)?, retention_ns: length(retention)? };
         let value = match value {
@@ -240,6 +245,7 @@ fn read_id(id: &[u8], labels: &mut Vec<u8>) -> Result<(), MessageError> {
             write_label(labels, name, value);
         }
     }
+
     // Without this label, the statistics of a timer would overwrite each other.
     if !rest.is_empty() && !has_aggregation {
         let suffix = std::str::from_utf8(rest).map_err(|_| LabelError::NotUtf8)?;

@@ -45,6 +45,7 @@ impl Families {
                 families.read(metadata);
             }
         }
+
         families
     }
 
@@ -56,6 +57,7 @@ impl Families {
         let mut unit = "";
         let mut reader = Reader::new(metadata);
         let text = |bytes| std::str::from_utf8(bytes).unwrap_or_default();
+
         while let Ok(Some(field)) = reader.next() {
             match (field.number, field.value) {
                 (1, Value::Varint(value)) => kind = value,
@@ -65,6 +67,7 @@ impl Families {
                 _ => {}
             }
         }
+
         if !family.is_empty()
             && let Some(entry) = self.entry(family)
         {
@@ -79,8 +82,10 @@ impl Families {
         if !self.0.is_empty() {
             return;
         }
+
         let mut last = None;
         let labels = batch.samples.as_slice().iter().map(|sample| batch.labels_of(sample));
+
         for mut rest in labels {
             if last.replace(rest.as_ptr()) == Some(rest.as_ptr()) {
                 continue;

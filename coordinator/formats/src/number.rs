@@ -22,11 +22,13 @@ pub(crate) fn parse(text: &[u8]) -> Option<f64> {
     if let Some(short) = parse_short(text) {
         return Some(short);
     }
+
     let value: f64 = std::str::from_utf8(text).ok()?.parse().ok()?;
     if value.is_nan() {
         // `-nan` as well, so that equal lines give equal bits.
         return Some(f64::NAN);
     }
+
     let is_literal = value.is_finite() || !text.iter().any(u8::is_ascii_digit);
     is_literal.then_some(value)
 }
@@ -52,6 +54,7 @@ fn parse_short(text: &[u8]) -> Option<f64> {
     if digits.is_empty() || digits.len() > DIGITS_MAX {
         return None;
     }
+
     let mut number = 0_u64;
     let mut point = None;
     for (at, byte) in digits.iter().enumerate() {
@@ -63,6 +66,7 @@ fn parse_short(text: &[u8]) -> Option<f64> {
             _ => return None,
         }
     }
+
     let places = point.map_or(0, |at| digits.len().wrapping_sub(at).wrapping_sub(1));
     let value = number as f64 / TENS[places];
     Some(if is_negative { -value } else { value })
@@ -76,16 +80,19 @@ pub fn push_number(out: &mut String, value: f64) {
     if value.is_infinite() {
         return out.push_str(if value > 0.0 { "+Inf" } else { "-Inf" });
     }
+
     let whole = value as i64;
     if whole.unsigned_abs() < 1 << 53 && (whole as f64).to_bits() == value.to_bits() {
         return out.push_str(itoa::Buffer::new().format(whole));
     }
+
     let size = value.abs();
     if (1e-3..9e15).contains(&size) {
         // The value has a fraction, and in this range no exponent. Of two equally near digit
         // strings the even one is chosen, as in Go.
         return out.push_str(zmij::Buffer::new().format_finite(value));
     }
+
     if size != 0.0 && !(1e-6..1e21).contains(&size) {
         let text = format!("{value:e}");
         let (digits, exponent) = text.split_once('e').expect("the form has an exponent");
@@ -127,6 +134,7 @@ mod tests {
             let want = text.parse::<f64>().ok().map(f64::to_bits);
             assert_eq!(parse(text.as_bytes()).map(f64::to_bits), want, "{text:?}");
         };
+
         for text in [
             "0",
             "-0",
@@ -151,8 +159,10 @@ mod tests {
         ] {
             same(text);
         }
+
         assert_eq!(parse(b"1e999"), None);
         assert_eq!(parse(b"-nan").map(f64::to_bits), Some(f64::NAN.to_bits()));
+
         let mut random = Random::new("numbers_are_read_as_the_library_reads_them");
         for _ in 0..10_000 {
             let places = random.below(12) as usize;
@@ -206,6 +216,7 @@ mod tests {
             };
             let text = number(value);
             assert_eq!(text.parse::<f64>().unwrap().to_bits(), value.to_bits(), "{text}");
+
             if value == 0.0 || (1e-6..1e21).contains(&value.abs()) {
                 assert_eq!(text.len(), value.to_string().len(), "{text}");
             }

@@ -224,17 +224,20 @@ impl Export<'_> {
         if !self.options.promotes_scopes {
             self.shared = self.shared_points(&body)?;
         }
+
         for field in messages(&body) {
             if let (1, resource) = field? {
                 self.resource(resource)?;
             }
         }
+
         Ok(())
     }
 
     fn resource(&mut self, frame: &[u8]) -> Result<(), FormatError> {
         self.times = None;
         self.target = self.target_of(frame)?;
+
         for field in messages(frame) {
             let (2, scope) = field? else { continue };
             self.scope = Scope::read(scope)?;
@@ -245,6 +248,7 @@ impl Export<'_> {
                 }
             }
         }
+
         self.target_info()
     }
 
@@ -275,10 +279,12 @@ impl Export<'_> {
                 limit: POINT_BYTES_MAX,
             });
         }
+
         message.clear();
         for part in parts.iter().filter(|part| !part.is_empty()) {
             message.merge(self.body.slice_ref(part)).map_err(malformed)?;
         }
+
         Ok(message)
     }
 
@@ -295,12 +301,14 @@ impl Export<'_> {
                 _ => {}
             }
         }
+
         for field in messages(frame) {
             let (number @ (5 | 7 | 9 | 10 | 11), data) = field? else { continue };
             let data = MetricData::read(data)?;
             if data.points == 0 {
                 continue;
             }
+
             let (kind, metric_type) = match number {
                 5 => (Kind::Gauge, MetricType::Gauge),
                 7 if data.is_monotonic => (Kind::Counter, MetricType::Counter),
@@ -315,19 +323,23 @@ impl Export<'_> {
                 self.read.contents.rejected.add(data.points, why);
                 continue;
             }
+
             if let Some(entry) = self.read.families.entry(&metric.name) {
                 entry.metric_type = metric_type;
                 entry.help = shorten(help).to_owned();
                 entry.unit = names::unit(unit);
             }
+
             let mut plain = Default::default();
             let mut histogram = Default::default();
             let mut exponential = Default::default();
             let mut summary = Default::default();
+
             for field in messages(data.frame) {
                 let (1, point) = field? else { continue };
                 let before = self.sink.mark();
                 self.read.points.begin(before.samples());
+
                 let parts = self.name_point(number, point);
                 let added = match number {
                     9 => self.histogram(&metric, self.unpack(&parts, &mut histogram)?),
@@ -335,6 +347,7 @@ impl Export<'_> {
                     11 => self.summary(&metric, self.unpack(&parts, &mut summary)?),
                     _ => self.number(&metric, self.unpack(&parts, &mut plain)?),
                 };
+
                 match added {
                     Ok(()) => {}
                     Err(Rejection::Part(why)) => {
@@ -346,12 +359,14 @@ impl Export<'_> {
                 }
             }
         }
+
         Ok(())
     }
 
     fn number(&mut self, metric: &Metric<'_>, point: &NumberPoint) -> Result<(), Rejection> {
         let times = (point.start_ns, point.time_ns);
         let when = self.begin(metric, times, point.flags, &point.attributes)?;
+
         #[allow(clippy::cast_precision_loss, reason = "a sample is a double")]
         let value = match point.value {
             Some(Number::Double(value)) => value,
@@ -370,6 +385,7 @@ impl Export<'_> {
     fn histogram(&mut self, metric: &Metric<'_>, point: &HistogramPoint) -> Result<(), Rejection> {
         let times = (point.start_ns, point.time_ns);
         let when = self.begin(metric, times, point.flags, &point.attributes)?;
+
         #[allow(clippy::cast_precision_loss, reason = "a sample is a double")]
         let number = |count: u64| count as f64;
         let [sum, count, bucket] =
@@ -378,6 +394,7 @@ impl Export<'_> {
             self.add(when, &[(METRIC_NAME, &sum)], value)?;
         }
         self.add(when, &[(METRIC_NAME, &count)], number(point.count))?;
+
         let mut below = 0_u64;
         let mut bound = std::mem::take(&mut self.text);
         for (le, count) in point.bounds.iter().zip(&point.bucket_counts) {
@@ -390,6 +407,7 @@ impl Export<'_> {
             let _ = write!(bound, "{le}");
             self.add(when, &[(METRIC_NAME, &bucket), ("le", &bound)], number(below))?;
         }
+
         self.text = bound;
         self.add(when, &[(METRIC_NAME, &bucket), ("le", "+Inf")], number(point.count))?;
         self.bucket_exemplars(when, point, &bucket);
@@ -411,6 +429,7 @@ impl Export<'_> {
                 .map_err(|why| format!("metric {:?}: {why}", metric.sent))?;
             self.sink.add_histogram(&self.labels, &own, when.time, &histogram)?;
         }
+
         self.exemplars(when, &point.exemplars, &own);
         Ok(())
     }
@@ -420,12 +439,14 @@ impl Export<'_> {
         let when = self.begin(metric, times, point.flags, &point.attributes)?;
         let [sum, count] = ["sum", "count"].map(|end| format!("{}_{end}", metric.name));
         self.add(when, &[(METRIC_NAME, &sum)], point.sum)?;
+
         #[allow(clippy::cast_precision_loss, reason = "a sample is a double")]
         self.add(when, &[(METRIC_NAME, &count)], point.count as f64)?;
         for quantile in &point.quantiles {
             let text = quantile.quantile.to_string();
             self.add(when, &[(METRIC_NAME, &metric.name), ("quantile", &text)], quantile.value)?;
         }
+
         Ok(())
     }
 
@@ -441,6 +462,7 @@ impl Export<'_> {
         let start_ms = if self.options.keeps_starts { start_ms } else { 0 };
         self.sink.set_details(Details::begun(start_ms));
         self.label_point(metric, attributes)?;
+
         let time = match i64::try_from(time_ns) {
             Ok(0) => self.now,
             Ok(ns) => Timestamp(ns),
@@ -449,12 +471,14 @@ impl Export<'_> {
                 return Err(why.into());
             }
         };
+
         // Prometheus knows milliseconds only, and samples at whole ones take less room.
         let time = Timestamp::from_ms_saturating(time.to_ms());
         if metric.is_delta && !(1..time.to_ms()).contains(&start_ms) {
             let why = "a point of delta temporality needs a start before its time";
             return Err(format!("metric {:?}: {why}", metric.sent).into());
         }
+
         let (first, last) = self.times.unwrap_or((time, time));
         self.times = Some((first.min(time), last.max(time)));
         Ok(PointTime { time, is_stale: flags & 1 == 1 })
@@ -472,9 +496,11 @@ impl Export<'_> {
         if !self.target.info(&mut self.labels) {
             return Ok(());
         }
+
         self.sink.set_sent(Spelling::Canonical, &[], self.labels.as_bytes());
         self.sink.set_details(Details::NONE);
         self.read.points.end(self.sink.mark().samples());
+
         let mut time = last;
         for _ in 0..TARGET_INFO_MAX {
             let when = PointTime { time, is_stale: false };
@@ -484,11 +510,14 @@ impl Export<'_> {
                 Err(Rejection::Part(_)) => break,
                 Err(Rejection::Request(why)) => return Err(why),
             }
+
             if time <= first {
                 break;
             }
+
             time = (time - TARGET_INFO_EVERY).max(first);
         }
+
         Ok(())
     }
 }
@@ -522,6 +551,7 @@ impl<'a> MetricData<'a> {
                 _ => {}
             }
         }
+
         Ok(data)
     }
 }
@@ -553,6 +583,7 @@ fn rejection(
         (7 | 9 | 10, temporality) if temporality != 2 => "no aggregation temporality is given",
         _ => return None,
     };
+
     let shown: String = metric.sent.chars().take(200).collect();
     Some(format!("metric {shown:?}: {why}"))
 }

@@ -19,6 +19,7 @@ pub fn find(batch: &WriteBatch, points: &Points) -> RejectedSamples {
     let histogram = |at| batch.samples.extra(at)?.histogram;
     let content = |at| histogram(at).map(|histogram| histogram.bytes_in(&batch.buffer));
     let bits = |at: usize| samples.get(at).map(|sample| sample.value_bits);
+
     let lost = repeated(
         samples.len(),
         |at| {
@@ -29,6 +30,7 @@ pub fn find(batch: &WriteBatch, points: &Points) -> RejectedSamples {
     );
     let (histograms, floats): (Vec<_>, Vec<_>) =
         lost.iter().partition(|(before, _)| histogram(*before).is_some());
+
     if let Some((before, after)) = floats.first()
         && let (Some(before), Some(after)) = (samples.get(*before), samples.get(*after))
     {
@@ -37,6 +39,7 @@ pub fn find(batch: &WriteBatch, points: &Points) -> RejectedSamples {
         let count = points.count(floats.iter().map(|(before, _)| *before));
         found.add(count, text(batch, before, &why));
     }
+
     if let Some((before, _)) = histograms.first()
         && let Some(before) = samples.get(*before)
     {
@@ -63,9 +66,11 @@ fn repeated<K: Hash + PartialEq>(
     if count < 2 {
         return found;
     }
+
     let state = RandomState::default();
     let hash = |at: &usize| state.hash_one(key(*at));
     let mut last = HashTable::with_capacity(count);
+
     for at in 0..count {
         match last.entry(hash(&at), |other| key(*other) == key(at), hash) {
             Entry::Occupied(mut known) => {
@@ -79,6 +84,7 @@ fn repeated<K: Hash + PartialEq>(
             }
         }
     }
+
     found
 }
 

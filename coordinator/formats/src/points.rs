@@ -59,6 +59,7 @@ impl Points {
                 times.add(first.timestamp, samples.len() as u64, begin.is_point.into());
             }
         }
+
         times
     }
 }
@@ -94,11 +95,13 @@ impl PointTimes {
         if self.0.is_empty() {
             return samples;
         }
+
         let mut sorted = self.0.clone();
         sorted.sort_by_key(|at| at.time);
         if are_newest {
             sorted.reverse();
         }
+
         let mut left = samples;
         let mut points = 0_u64;
         for at in sorted {
@@ -108,6 +111,7 @@ impl PointTimes {
             points = points.saturating_add(at.points.min(left));
             left = left.saturating_sub(at.samples);
         }
+
         points.max(1)
     }
 }
@@ -127,9 +131,11 @@ mod tests {
             points.begin(batch.samples.len());
             (0..samples).for_each(|_| batch.append(series, Timestamp(time), 1.0));
         }
+
         points.end(batch.samples.len());
         batch.append(series, Timestamp(20), 1.0);
         assert_eq!(points.count([0, 3, 6, 10].into_iter()), 3);
+
         let times = points.times(&batch);
         assert_eq!((times.rejected(10, false), times.rejected(2, true)), (2, 1));
         assert_eq!((times.rejected(12, true), times.rejected(1, false)), (3, 1));

@@ -49,17 +49,21 @@ pub fn decode<'a>(
 ) -> Result<(Contents, Families), FormatError> {
     let mut sink = Sink::new(batch, limits);
     check_len(body, limits)?;
+
     let mut parser = Parser { now, ..Parser::default() };
     let mut rest = body;
     let mut number = 0_u64;
     let mut is_ended = false;
+
     while !rest.is_empty() {
         let (line, after) = rest.split_at(memchr::memchr(b'\n', rest).unwrap_or(rest.len()));
         rest = after.get(1..).unwrap_or_default();
         number = number.saturating_add(1);
+
         let read = std::str::from_utf8(line)
             .map_err(|_| Rejection::from("text must be UTF-8"))
             .and_then(|line| parser.line(line.trim_matches([' ', '\t', '\r']), &mut sink));
+
         match read {
             Ok(Line::Empty) => {}
             Ok(read) => is_ended = read == Line::End,
@@ -73,6 +77,7 @@ pub fn decode<'a>(
             }
         }
     }
+
     parser.contents.samples = sink.samples().0;
     Ok((parser.contents, parser.families))
 }
@@ -112,6 +117,7 @@ impl Parser {
         if line.is_empty() {
             return Ok(Line::Empty);
         }
+
         let (series, mut rest) = if sink.needs_labels() {
             read_series(&mut self.labels, line)?
         } else {
@@ -119,20 +125,24 @@ impl Parser {
         };
         sink.set_sent(Spelling::Text, &[], series.as_bytes());
         skip_blanks(&mut rest);
+
         let value = take_while(&mut rest, is_word_byte);
         let value = number(value).ok_or_else(|| expected("a number as value", value))?;
         skip_blanks(&mut rest);
+
         let timestamp = match take_while(&mut rest, |byte| is_word_byte(byte) && byte != b'#') {
             "" => self.now,
             text => instant(text).ok_or_else(|| expected("a time", text))?,
         };
         skip_blanks(&mut rest);
+
         let exemplar = rest.strip_prefix('#');
         if exemplar.is_some() {
             self.contents.exemplars = self.contents.exemplars.saturating_add(1);
         } else if !rest.is_empty() {
             return Err(expected("the end of the line", rest));
         }
+
         let added = match self.labels.seal() {
             Ok(()) => {
                 // A bad exemplar is no reason to reject its sample.
@@ -143,6 +153,7 @@ impl Parser {
             }
             Err(why) => Err(why.into()),
         };
+
         match added {
             Ok(()) => {}
             Err(Rejection::Part(why)) => self.contents.rejected.add(1, why),
@@ -155,6 +166,7 @@ impl Parser {
     fn comment(&mut self, comment: &str) -> Result<Line, Rejection> {
         let mut rest = comment;
         skip_blanks(&mut rest);
+
         let word = take_while(&mut rest, is_word_byte);
         if word == "EOF" && rest.is_empty() {
             return Ok(Line::End);
@@ -162,6 +174,7 @@ impl Parser {
         if !matches!(word, "HELP" | "TYPE" | "UNIT") {
             return Ok(Line::Empty);
         }
+
         skip_blanks(&mut rest);
         let family = match quoted(&mut rest)? {
             Some(name) => name,
@@ -170,6 +183,7 @@ impl Parser {
         if family.is_empty() {
             return Err(expected("the name of a metric", rest));
         }
+
         skip_blanks(&mut rest);
         let Some(entry) = self.families.entry(&family) else { return Ok(Line::Content) };
         match word {
@@ -200,6 +214,7 @@ pub(crate) fn read_series<'a>(
     if !labels.has(METRIC_NAME) || name.starts_with(|c: char| c.is_ascii_digit()) {
         return Err(expected("the name of a metric", line));
     }
+
     Ok(line.split_at(line.len().saturating_sub(rest.len())))
 }
 
@@ -220,6 +235,7 @@ pub(crate) fn braces(labels: &mut CommonLabels, rest: &mut &str) -> Result<(), R
             *rest = after;
             return Ok(());
         }
+
         let start = *rest;
         let (name, is_quoted) = match quoted(rest)? {
             Some(name) => (name, true),
@@ -228,6 +244,7 @@ pub(crate) fn braces(labels: &mut CommonLabels, rest: &mut &str) -> Result<(), R
         if name.is_empty() || !is_quoted && name.starts_with(|c: char| c.is_ascii_digit()) {
             return Err(expected("the name of a label or }", start));
         }
+
         skip_blanks(rest);
         if let Some(after) = rest.strip_prefix('=') {
             *rest = after;
@@ -240,6 +257,7 @@ pub(crate) fn braces(labels: &mut CommonLabels, rest: &mut &str) -> Result<(), R
         } else {
             return Err(expected("= after the name of a label", rest));
         }
+
         skip_blanks(rest);
         match rest.strip_prefix(',') {
             Some(after) => *rest = after,
@@ -257,6 +275,7 @@ fn read_exemplar(text: &str, of_sample: Timestamp) -> Option<Exemplar> {
     let mut labels = CommonLabels::default();
     braces(&mut labels, &mut rest).ok()?;
     skip_blanks(&mut rest);
+
     let value = number(take_while(&mut rest, is_word_byte))?;
     skip_blanks(&mut rest);
     let timestamp = if rest.is_empty() { of_sample } else { instant(rest.trim_end())? };
@@ -290,6 +309,7 @@ fn quoted<'a>(rest: &mut &'a str) -> Result<Option<Cow<'a, str>>, Rejection> {
         *rest = after;
         return Ok(Some(Cow::Borrowed(inside)));
     }
+
     let (inside, after) = split_at_quote(text).ok_or_else(|| expected("a closing quote", rest))?;
     *rest = after;
     Ok(Some(unescape(inside)))
@@ -300,6 +320,7 @@ fn unescape(text: &str) -> Cow<'_, str> {
     if !text.contains('\\') {
         return Cow::Borrowed(text);
     }
+
     let mut out = String::with_capacity(text.len());
     let mut rest = text.chars();
     while let Some(c) = rest.next() {
@@ -313,6 +334,7 @@ fn unescape(text: &str) -> Cow<'_, str> {
         }
         out.push(escaped.unwrap_or(c));
     }
+
     Cow::Owned(out)
 }
 

@@ -52,11 +52,13 @@ impl<'a> Reader<'a> {
         if self.at >= self.bytes.len() {
             return Ok(None);
         }
+
         let tag = self.varint()?;
         let number = tag >> 3;
         if number == 0 || number >= 1 << 29 {
             return Err("illegal field number");
         }
+
         let value = match tag & 7 {
             0 => Value::Varint(self.varint()?),
             1 => Value::Fixed64(u64::from_le_bytes(self.array()?)),
@@ -98,6 +100,7 @@ impl<'a> Reader<'a> {
                 return Ok(value);
             }
         }
+
         Err("unterminated varint")
     }
 
@@ -150,11 +153,13 @@ mod tests {
         put_fixed64(&mut out, 2, 7);
         put_bytes(&mut out, 300, b"xy");
         out.extend_from_slice(&[5 << 3 | 5, 1, 0, 0, 0]);
+
         let mut reader = Reader::new(&out);
         let mut fields = Vec::new();
         while let Some(field) = reader.next().unwrap() {
             fields.push((field.number, field.value));
         }
+
         let wanted = [
             (1, Value::Varint(u64::MAX)),
             (2, Value::Fixed64(7)),

@@ -52,6 +52,7 @@ pub fn decode_request(body: &[u8], limit: usize) -> Result<ReadRequest, FormatEr
     let mut queries = Vec::new();
     let mut accepted = AcceptedTypes::default();
     let mut reader = Reader::new(&body);
+
     while let Some(field) = reader.next().map_err(malformed)? {
         match (field.number, field.value) {
             (1, Value::Bytes(query)) => {
@@ -71,6 +72,7 @@ pub fn decode_request(body: &[u8], limit: usize) -> Result<ReadRequest, FormatEr
             _ => {}
         }
     }
+
     Ok(ReadRequest { queries, is_streamed: accepted.is_streamed()? })
 }
 
@@ -118,6 +120,7 @@ fn decode_query(bytes: &[u8]) -> Result<Query, FormatError> {
     let mut matchers = Vec::new();
     let mut reader = Reader::new(bytes);
     let hold = |varint: u64| varint.cast_signed().clamp(TIME_MS_MIN, TIME_MS_MAX);
+
     while let Some(field) = reader.next().map_err(malformed)? {
         match (field.number, field.value) {
             (1, Value::Varint(varint)) => start_ms = hold(varint),
@@ -135,6 +138,7 @@ fn decode_query(bytes: &[u8]) -> Result<Query, FormatError> {
             _ => {}
         }
     }
+
     Ok(Query { start_ms, end_ms, matchers })
 }
 
@@ -145,6 +149,7 @@ fn decode_matcher(bytes: &[u8]) -> Result<Matcher, FormatError> {
             .map(str::to_owned)
             .map_err(|_| malformed("a matcher is not UTF-8"))
     };
+
     let mut reader = Reader::new(bytes);
     while let Some(field) = reader.next().map_err(malformed)? {
         match (field.number, field.value) {
@@ -159,6 +164,7 @@ fn decode_matcher(bytes: &[u8]) -> Result<Matcher, FormatError> {
             _ => {}
         }
     }
+
     Ok(matcher)
 }
 
@@ -182,6 +188,7 @@ fn request_of(queries: &[Query]) -> Vec<u8> {
         let mut message = Vec::new();
         put_varint(&mut message, 1, query.start_ms.cast_unsigned());
         put_varint(&mut message, 2, query.end_ms.cast_unsigned());
+
         for matcher in &query.matchers {
             let mut inner = Vec::new();
             let code = match matcher.op {
@@ -195,8 +202,10 @@ fn request_of(queries: &[Query]) -> Vec<u8> {
             put_bytes(&mut inner, 3, matcher.value.as_bytes());
             put_bytes(&mut message, 3, &inner);
         }
+
         put_bytes(&mut out, 1, &message);
     }
+
     out
 }
 
@@ -213,6 +222,7 @@ pub fn encode_response<'a>(results: impl IntoIterator<Item = &'a [Series]>) -> V
         out.reserve(total + 12);
         out.push(0x0a);
         write_varint(&mut out, total as u64);
+
         for ((one, size), histograms) in series.iter().zip(sizes).zip(histograms) {
             out.push(0x0a);
             write_varint(&mut out, size as u64);
@@ -223,9 +233,11 @@ pub fn encode_response<'a>(results: impl IntoIterator<Item = &'a [Series]>) -> V
                 put_fixed64(&mut out, 1, value.to_bits());
                 put_varint(&mut out, 2, ms.cast_unsigned());
             }
+
             out.extend_from_slice(&histograms);
         }
     }
+
     compress(&out)
 }
 

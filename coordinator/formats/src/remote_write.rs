@@ -123,6 +123,7 @@ impl Decoder {
         } else {
             batch.buffer.truncate(length);
         }
+
         match self.snappy.decompress(body, &mut batch.buffer) {
             Ok(written) if written == length => Ok(length),
             _ => Err(snappy::CORRUPT),
@@ -154,6 +155,7 @@ impl Decoder {
     ) -> Result<Contents, FormatError> {
         self.gathered.clear();
         let WriteBatch { buffer, samples, histogram_markers, exemplars, .. } = batch;
+
         let mut walk = strict::Walk {
             body: &buffer[..body_len],
             at: 0,
@@ -167,6 +169,7 @@ impl Decoder {
             samples_max: self.limits.samples,
         };
         walk.request(mode)?;
+
         let contents = walk.finish();
         buffer.extend_from_slice(&self.gathered);
         if self.gathered.capacity() > GATHERED_BYTES_KEPT {
@@ -237,11 +240,13 @@ fn take_usual_sample(rest: &mut &[u8]) -> Option<(Timestamp, u64)> {
 fn last_sample(frame: &[u8]) -> Option<(usize, Timestamp, u64)> {
     const FULL: usize = 18;
     const ZERO: usize = 9;
+
     let len = frame.len();
     // A series without labels, or whose first field is another, is parsed strictly.
     if len <= ZERO || frame[0] != 0x0a {
         return None;
     }
+
     if len > FULL {
         let tail: &[u8; FULL] = frame.last_chunk()?;
         if tail[0] == 0x12 && tail[1] == 16 && tail[2] == 0x09 && tail[11] == 0x10 {
@@ -249,11 +254,13 @@ fn last_sample(frame: &[u8]) -> Option<(usize, Timestamp, u64)> {
             return Some((len - FULL, time_of(tail.last_chunk()?)?, value));
         }
     }
+
     let tail: &[u8; ZERO] = frame.last_chunk()?;
     if tail[0] == 0x12 && tail[1] == 7 && tail[2] == 0x10 {
         // Protobuf omits a value of zero; its bits are those of positive zero.
         return Some((len - ZERO, time_of(tail.last_chunk()?)?, 0));
     }
+
     None
 }
 
@@ -264,13 +271,16 @@ pub(super) fn time_of(bytes: &[u8; 6]) -> Option<Timestamp> {
     word[..6].copy_from_slice(bytes);
     let word = u64::from_le_bytes(word);
     const MORE: u64 = 0x0080_8080_8080;
+
     if word & 0x8080_8080_8080 != MORE || bytes[5] == 0 {
         return None;
     }
+
     let mut ms = 0;
     for (place, &byte) in bytes.iter().enumerate() {
         ms |= u64::from(byte & 0x7f) << (7 * place);
     }
+
     Timestamp::from_ms(ms.cast_signed())
 }
 

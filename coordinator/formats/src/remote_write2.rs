@@ -117,6 +117,7 @@ impl Decoder {
         if read.is_none() {
             batch.clear();
         }
+
         self.trim();
         read.is_some()
     }
@@ -144,6 +145,7 @@ impl Decoder {
     ) -> Result<(Contents, Families), FormatError> {
         let Self { limits, message, block, keeps_starts, .. } = self;
         let mut symbols = Symbols::read(message)?;
+
         let mut walk = Walk {
             limits: DecodeLimits {
                 decoded_bytes: limits.decoded_bytes.min(label_bytes),
@@ -158,6 +160,7 @@ impl Decoder {
             last_rejected: None,
             rejected_labels: Vec::new(),
         };
+
         let mut reader = Reader::new(message);
         loop {
             let at = reader.position();
@@ -238,11 +241,13 @@ impl Walk<'_, '_> {
         let before = self.batch.samples.len();
         let mut bad_labels = labels.err();
         let mut reader = Reader::new(frame);
+
         while let Some(field) = reader.next()? {
             match (field.number, field.value) {
                 (2, Value::Bytes(sample)) => {
                     let SentSample { ms, value_bits, start_ms } = sample_of(sample)?;
                     self.claim_one()?;
+
                     match (place, Timestamp::from_ms(ms)) {
                         (Some(series), Some(timestamp)) => {
                             self.batch.samples.push(Sample { series, timestamp, value_bits });
@@ -279,6 +284,7 @@ impl Walk<'_, '_> {
                 _ => {}
             }
         }
+
         if self.batch.samples.len() == before {
             // No sample uses the labels.
             self.batch.buffer.truncate(begin);
@@ -298,6 +304,7 @@ impl Walk<'_, '_> {
             self.reject_sample(series, BadSample::Time(sent.ms));
             return Ok(());
         };
+
         match sent.histogram {
             Ok(Some(histogram)) => {
                 let has_room = self.batch.append_histogram(series, timestamp, &histogram);
@@ -309,6 +316,7 @@ impl Walk<'_, '_> {
                         limit,
                     }));
                 }
+
                 self.note_start(sent.start_ms);
             }
             // The same stale marker ends a series of floats or of histograms.
@@ -369,9 +377,11 @@ impl Walk<'_, '_> {
                 _ => {}
             }
         }
+
         if kind == 0 && help.is_empty() && unit.is_empty() {
             return Ok(());
         }
+
         let kind = MetricType::from_number(kind);
         let Some(name) = self.symbols.value_of(refs, METRIC_NAME) else { return Ok(()) };
         if let Some(entry) = self.families.entry(family_of(name, kind)) {
@@ -414,6 +424,7 @@ fn label_refs(frame: &[u8]) -> Result<Cow<'_, [u8]>, &'static str> {
             _ => {}
         }
     }
+
     Ok(refs)
 }
 
@@ -439,6 +450,7 @@ fn sample_of(sample: &[u8]) -> Result<SentSample, &'static str> {
             _ => {}
         }
     }
+
     Ok(found)
 }
 

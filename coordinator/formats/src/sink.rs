@@ -97,6 +97,7 @@ impl<'a> Sink<'a> {
     pub(crate) fn new(output: impl Into<Output<'a>>, limits: DecodeLimits) -> Self {
         let Output { batch, naming } = output.into();
         batch.clear();
+
         Self {
             batch,
             limits,
@@ -142,6 +143,7 @@ impl<'a> Sink<'a> {
         if named_bytes > self.limits.decoded_bytes || count > self.limits.samples {
             return None;
         }
+
         self.named_bytes = named_bytes;
         let names = all.clone().map(|(own, _)| common.fingerprint.and(own.fingerprint));
         self.batch.fingerprints.extend(names);
@@ -215,6 +217,7 @@ impl<'a> Sink<'a> {
         } else {
             self.block.clear();
         }
+
         match self.naming {
             Naming::Labels => {}
             Naming::Both(key) => match self.name(key, own) {
@@ -244,6 +247,7 @@ impl<'a> Sink<'a> {
         if self.batch.samples.len() >= samples {
             return Err(too_many_samples(samples));
         }
+
         let too_large = FormatError::LabelsTooLarge { limit: decoded_bytes };
         let labels = self.batch.buffer.len().saturating_add(self.block.len());
         if labels.max(self.named_bytes) > decoded_bytes {
@@ -307,6 +311,7 @@ impl CommonLabels {
         }
         let start = self.encoded.len();
         write_label(&mut self.encoded, name, value);
+
         // A field ends in the value, whose tag and length follow the name.
         let end = self.encoded.len();
         let value_start = end.saturating_sub(value.len());
@@ -336,13 +341,16 @@ impl CommonLabels {
         if labels.len() > LABELS_PER_SERIES_MAX {
             return Err(LabelError::TooMany { count: labels.len(), max: LABELS_PER_SERIES_MAX });
         }
+
         for Label { name, value, .. } in labels.iter() {
             check(name.len(), value.len())?;
         }
+
         let name = |label: &Label| &encoded[label.name.clone()];
         if labels.is_sorted_by(|a, b| name(a) < name(b)) {
             return Ok(());
         }
+
         labels.sort_by(|a, b| name(a).cmp(name(b)));
         if let Some([twice, _]) = labels.array_windows().find(|[a, b]| name(a) == name(b)) {
             let text = |range: &Range<usize>| String::from_utf8_lossy(&encoded[range.clone()]);
@@ -352,6 +360,7 @@ impl CommonLabels {
                 labels: all.collect::<Vec<_>>().join(", "),
             });
         }
+
         sorted.clear();
         for label in labels {
             let from = label.start;
@@ -364,6 +373,7 @@ impl CommonLabels {
                 value: moved(label.value.start)..moved(label.value.end),
             };
         }
+
         std::mem::swap(encoded, sorted);
         Ok(())
     }
@@ -376,6 +386,7 @@ impl CommonLabels {
         let mut replaced = 0_usize;
         let mut rest = self.labels.as_slice();
         let name_of = |label: &Label| &self.encoded[label.name.clone()];
+
         for (name, value) in own {
             check(name.len(), value.len())?;
             let smaller = rest.partition_point(|label| name_of(label) < name.as_bytes());
@@ -385,6 +396,7 @@ impl CommonLabels {
             write_label(out, name, value);
             copied = end;
             rest = after;
+
             if let [same, after @ ..] = rest
                 && name_of(same) == name.as_bytes()
             {
@@ -393,6 +405,7 @@ impl CommonLabels {
                 replaced = replaced.saturating_add(1);
             }
         }
+
         out.extend_from_slice(&self.encoded[copied..]);
         let count = self.labels.len().saturating_add(own.len()).saturating_sub(replaced);
         if count == 0 {
@@ -404,6 +417,7 @@ impl CommonLabels {
         if out.len() > LABEL_BLOCK_BYTES_MAX {
             return Err(LabelError::BlockTooLong { bytes: out.len() });
         }
+
         Ok(())
     }
 }

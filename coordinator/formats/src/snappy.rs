@@ -13,10 +13,12 @@ pub fn declared_len(body: &[u8], limit: usize) -> Result<usize, FormatError> {
     if body.is_empty() {
         return Err(CORRUPT);
     }
+
     let bytes = snap::raw::decompress_len(body).map_err(|_| CORRUPT)?;
     if bytes > limit {
         return Err(FormatError::ContentTooLarge { bytes: Some(bytes), limit });
     }
+
     // No snappy element turns three bytes into more than 64. So a short body that declares a large
     // length is corrupt, which is found before memory is allocated.
     if bytes as u64 * 3 > body.len() as u64 * 64 {

@@ -134,6 +134,7 @@ impl Statsd {
             }
             self.read_part(name, &part, sink, counts)?;
         }
+
         Ok(())
     }
 
@@ -149,6 +150,7 @@ impl Statsd {
         self.key.extend_from_slice(name);
         self.key.push(b'|');
         self.key.extend_from_slice(part.tags);
+
         let mappings = &self.mappings;
         let known = self.known.get(&self.key, || {
             let series = mappings.series(name, part)?;
@@ -156,17 +158,20 @@ impl Statsd {
             let owned = known.as_ref().map_or(0, |known| known.labels.as_bytes().len());
             Ok::<_, LineError>((known, owned))
         })?;
+
         let unscaled = Scale { times: 1.0, by: 1.0 };
         let mut scale = known.as_ref().map_or(unscaled, |known| known.scale);
         if part.kind == Kind::Counter {
             scale.times /= part.rate;
         }
+
         // All values are parsed first, so that an invalid one leaves no partial update.
         let Summary { count, sum, gauge, is_delta } = part.read(scale, &mut self.numbers)?;
         let Some(CachedMetric { labels, .. }) = known else {
             counts.dropped = counts.dropped.saturating_add(count);
             return Ok(());
         };
+
         counts.values = counts.values.saturating_add(count);
         let id = labels.as_bytes();
         match (part.kind, part.time) {

@@ -29,12 +29,14 @@ fn parse_decimal(text: &str) -> Option<Timestamp> {
     if whole.is_empty() || !plain(whole) || !plain(fraction) || fraction.len() > 9 {
         return None;
     }
+
     let mut ns = whole.parse::<i64>().ok()?.checked_mul(NS_PER_S)?;
     let mut place = NS_PER_S;
     for digit in fraction.bytes() {
         place /= 10;
         ns = ns.checked_add(i64::from(digit.checked_sub(b'0')?).checked_mul(place)?)?;
     }
+
     Some(Timestamp(if negative { ns.saturating_neg() } else { ns }))
 }
 
@@ -49,6 +51,7 @@ pub fn parse_rfc3339(text: &str) -> Option<i128> {
     if marks != *b"--::" || !matches!(bytes[10], b'T' | b't' | b' ') {
         return None;
     }
+
     let number = |range| parse_digits(date_time.get(range)?);
     let year = number(0..4)?;
     let month = number(5..7)?;
@@ -60,6 +63,7 @@ pub fn parse_rfc3339(text: &str) -> Option<i128> {
     if !is_date || hour > 23 || minute > 59 || second > 60 {
         return None;
     }
+
     let (fraction_ns, zone) = match rest.strip_prefix('.') {
         Some(rest) => parse_fraction(rest)?,
         None => (0, rest),

@@ -55,6 +55,7 @@ impl ZstdDecoder {
         let decoder = self.0.get_or_insert_with(|| decoder(WINDOW_BYTES_MAX));
         decoder.reset(ResetDirective::SessionOnly).expect("a frame can always be given up");
         out.clear();
+
         let capacity = out.capacity();
         let mut rest = body;
         loop {

@@ -161,11 +161,13 @@ impl Arbiter {
             .filter_map(|(key, stored)| Some((key.as_str(), Election::decode(&stored.value)?)))
             .collect();
         let pairs = self.pairs.borrow();
+
         // The copy is behind while other nodes record for this one.
         for (key, pair) in pairs.iter().filter(|_| self.is_down.get()) {
             pair.learn(all.remove(&**key));
             all.extend(pair.known.borrow().clone().map(|known| (&**key, known)));
         }
+
         all.into_values().collect()
     }
 
@@ -174,6 +176,7 @@ impl Arbiter {
         let digest = Sha256::digest(serde_json::to_vec(labels).expect("texts are JSON"));
         let hash = u128::from_be_bytes(*digest.first_chunk().expect("a digest has 32 bytes"));
         let key: Arc<str> = format!("{}{hash:032x}", self.store.prefix).into();
+
         let new = || {
             Rc::new(Pair {
                 turn: Semaphore::new(1),
@@ -221,6 +224,7 @@ impl Arbiter {
         if !matches!(own, Decision::Unrecorded(_)) || self.are_others_down.get() {
             return own;
         }
+
         let mut decided = None;
         for decision in ask_others(request).await {
             match decision {
@@ -232,6 +236,7 @@ impl Arbiter {
                 _ => decided = decided.or(Some(decision)),
             }
         }
+
         self.are_others_down.set(decided.is_none());
         decided.unwrap_or_else(|| Decision::Unrecorded(pair.known.borrow().clone()))
     }
@@ -241,6 +246,7 @@ impl Arbiter {
         if let Ok(Ok(Some(stored))) = time::timeout(ETCD_WITHIN, self.copy().get(key)).await {
             pair.learn(Election::decode(&stored.value));
         }
+
         let claim = &request.claim;
         if let Some(known) = &*pair.known.borrow() {
             // A marker claims nothing, but its time may be the replica's in a newer election.
@@ -251,6 +257,7 @@ impl Arbiter {
         } else if let Some(full) = self.full.borrow().get(&request.tenant) {
             return full.clone();
         }
+
         if !self.is_down.get() {
             let changed = self.change((key, pair), request);
             // The node's own disk may be slow, but it answers.
@@ -289,15 +296,18 @@ impl Arbiter {
                     tenant: tenant.clone(),
                     ..Election::default()
                 });
+
             let Some(next) = before.grant(claim, self.timing) else {
                 pair.learn(Some(before.clone()).filter(|before| !before.terms.is_empty()));
                 return Ok(Decision::Recorded(before));
             };
+
             let is_challenger = before.leader().is_some_and(|leader| leader != claim.replica);
             let since = self.back_since.get();
             if is_challenger && since.is_some_and(|at| time::now().since(at) < RECORDED_WITHIN) {
                 return Ok(Decision::Postponed);
             }
+
             let mut _adding = None;
             if stored.is_none() {
                 _adding = Some(self.adding.acquire(1).await);
@@ -306,6 +316,7 @@ impl Arbiter {
                     return Ok(full);
                 }
             }
+
             let when = vec![Compare::version(key, stored.map_or(0, |stored| stored.version))];
             if self.store.kv.txn(when, vec![Change::set(key, next.encode())]).await?.is_done {
                 if next.leader() != before.leader() {
@@ -318,6 +329,7 @@ impl Arbiter {
                 return Ok(Decision::Recorded(next));
             }
         }
+
         Ok(Decision::Postponed)
     }
 
@@ -337,11 +349,13 @@ impl Arbiter {
         } else {
             return Ok(None);
         };
+
         let oldest = rivals.iter().min_by_key(|(.., election)| election.changed_ms);
         let is_silent = |of: &Election| request.claim.arrived_ms - of.changed_ms > SILENCE_MS_MAX;
         let Some((key, version, _)) = oldest.filter(|(.., election)| is_silent(election)) else {
             return Ok(Some(full));
         };
+
         let when = Compare::version(key.as_str(), *version);
         let then = Change::delete(key.as_str());
         Ok((!self.store.kv.txn(vec![when], vec![then]).await?.is_done).then_some(full))
@@ -363,8 +377,10 @@ impl Arbiter {
             self.is_down.set(false);
             self.back_since.set(Some(time::now()));
         }
+
         self.are_others_down.set(false);
         self.full.borrow_mut().clear();
+
         let now_ms = m3_metric::Timestamp(time::wall_ns()).to_ms();
         let mut overruns = Vec::new();
         self.pairs.borrow_mut().retain(|key, pair| {
@@ -374,6 +390,7 @@ impl Arbiter {
             let is_recent = |known: &Election| now_ms - known.changed_ms <= SILENCE_MS_MAX;
             Rc::strong_count(pair) > 1 || pair.known.borrow().as_ref().is_some_and(is_recent)
         });
+
         for (key, pair) in overruns {
             let _turn = pair.turn.acquire(1).await;
             let Some(overrun) = pair.overrun.take() else { continue };

@@ -125,6 +125,7 @@ impl Lags {
             self.all.insert(0, Lag { replica, lag_ms, since_ms: arrived_ms, arrived_ms });
             return false;
         };
+
         if !timing.are_alike(lag_ms, known.lag_ms) {
             known.lag_ms = lag_ms;
             known.since_ms = arrived_ms;
@@ -268,12 +269,14 @@ impl Election {
                 next.fill(at, claim, samples_ms, timing);
             }
         }
+
         if let Some(marker_ms) = claim.marker_ms {
             next.reach_marker(&claim.replica, marker_ms, timing);
         }
         while next.terms.len() > TERMS_MAX {
             next.shorten();
         }
+
         next.changed_ms = claim.arrived_ms.max(self.changed_ms + 1);
         (next.terms != self.terms).then_some(next)
     }
@@ -312,6 +315,7 @@ impl Election {
         if first > last || oldest > last || newest < first && !is_renewal {
             return;
         }
+
         let mut term = Term {
             replica: claim.replica.clone(),
             // The other queues of a sender are a little behind or ahead.
@@ -320,6 +324,7 @@ impl Election {
             renewed_ms: claim.arrived_ms,
             clock,
         };
+
         let mut replaced = at..at;
         if let Some(before) = continued {
             term.from_ms = before.from_ms;
@@ -358,6 +363,7 @@ impl Election {
             let is_steady = term.clock.is_steady || claim.is_steady || has_lasted && is_like(term);
             return Clock { lag_ms: lag_ms.min(term.clock.lag_ms), is_steady };
         }
+
         let is_steady = match self.terms.iter().rfind(|term| term.replica == claim.replica) {
             Some(term) => term.clock.is_steady && is_like(term),
             // Few samples of an unknown replica, a little before a term, may be its present.

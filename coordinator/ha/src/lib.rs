@@ -54,11 +54,13 @@ impl PairLabels {
         if cluster.is_empty() {
             return None;
         }
+
         let mut pair = cluster.to_builder();
         let shard = shard_of(name).filter(|_| label == OPERATOR_REPLICA_LABEL);
         for (name, value) in tenant.iter().chain(shard.map(|shard| (SHARD_LABEL, shard))) {
             pair.set(name, value);
         }
+
         let stored =
             series.filtered(|name| !is_in(&self.replica, name) || tenant.get(name).is_some());
         Some((Replica { pair: pair.finish(), name: name.to_owned() }, stored))
@@ -257,6 +259,7 @@ impl Pairs {
             rejected.add(count + ahead.0, why);
             return Ok(Vec::new());
         }
+
         let id = || selector(pair.iter());
         if let (count @ 1.., newest) = ahead {
             let ahead_s = (newest - admission.now).to_ms() / 1000;
@@ -267,11 +270,14 @@ impl Pairs {
             );
             rejected.add(count, why);
         }
+
         if count == 0 {
             return Ok(Vec::new());
         }
+
         let labels = pair.iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
         let request = Request { pair: labels.collect(), tenant: admission.tenant.to_vec(), claim };
+
         let limit = match ask(request).await.ok_or(Undecided::Stopping)? {
             Decision::Recorded(election) => {
                 let elected = times_of(&election, name);
@@ -288,6 +294,7 @@ impl Pairs {
             Decision::UserHasTooMany(most) => format!("ha.pairsMax is {most}"),
             Decision::TooMany => format!("all users together may have {PAIRS_MAX}"),
         };
+
         let why =
             format!("too many HA pairs: {} is new, and {limit}; check ha.clusterLabels", id());
         rejected.add(count, why);
@@ -355,6 +362,7 @@ fn claims_of(
         SenderTimes { claim, count: 0, ahead: (0, now) }
     };
     let mut all: Vec<_> = senders.iter().zip(seen).map(nothing).collect();
+
     for (sender, time, is_marker) in samples.filter(|(_, time, _)| *time >= accepted.start) {
         let SenderTimes { claim, count, ahead } = &mut all[sender];
         let time_ms = time.to_ms();
@@ -362,10 +370,12 @@ fn claims_of(
             *ahead = (ahead.0 + 1, ahead.1.max(time));
             continue;
         }
+
         *count += 1;
         if seen[sender].horizon_ms.is_some_and(|horizon_ms| time_ms > horizon_ms) {
             continue;
         }
+
         if is_marker {
             claim.marker_ms = claim.marker_ms.max(Some(time_ms));
         } else {
@@ -373,5 +383,6 @@ fn claims_of(
             claim.samples_ms = Some((oldest.min(time_ms), newest.max(time_ms)));
         }
     }
+
     all
 }

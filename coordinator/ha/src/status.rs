@@ -41,6 +41,7 @@ fn describe_pair(election: &Election) -> Option<Value> {
             "until": seconds(term.until_ms),
         })
     };
+
     Some(json!({
         "labels": election.pair,
         "elected": last.replica,

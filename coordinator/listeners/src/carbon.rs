@@ -54,17 +54,20 @@ impl Handler for CarbonHandler {
         } else {
             reader.borrow_mut().read_lines(part, now, &mut samples);
         }
+
         let taken: usize = samples.batches.iter().map(|batch| batch.samples.len()).sum();
         store.count(|counts| {
             counts.taken += taken as u64;
             counts.unwanted += samples.unmatched;
         });
         store.skip("carbon", std::mem::take(&mut samples.skipped));
+
         for (target, batch) in targets.iter().zip(&mut samples.batches) {
             if !batch.samples.is_empty() {
                 append(store, target, batch).await;
             }
         }
+
         samples.clear();
         let is_small = |batch: &WriteBatch| batch.buffer.capacity() <= SPARE_BYTES_MAX;
         let mut spare = spare.borrow_mut();

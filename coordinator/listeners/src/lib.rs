@@ -105,6 +105,7 @@ impl Lines {
             *self.ports.borrow_mut() =
                 [at.carbon, at.statsd].iter().flatten().map(SocketAddr::port).collect();
         }
+
         let open = Listeners { stats: &self.stats, stop, served };
         if let (Some(addr), Some(carbon)) = (at.carbon, carbon) {
             open.connections(addr, carbon_lines, carbon)?;
@@ -118,6 +119,7 @@ impl Lines {
             let open = Listeners { stats: &self.m3msg.sockets, stop, served };
             open.connections(addr, messages, &self.m3msg)?;
         }
+
         if let Some(addr) = at.statsd {
             open.connections(addr, statsd_lines, &self.statsd)?;
             open.packets(addr, &self.statsd)?;
@@ -174,6 +176,7 @@ impl Listeners<'_> {
         let handler = Rc::clone(handler);
         let stats = Rc::clone(self.stats);
         let stop = self.stop.clone();
+
         spawn(async move {
             let served =
                 server::serve_connections(listener, framing, limits, handler, stats, stop).await;
@@ -193,6 +196,7 @@ impl Listeners<'_> {
         let handler = Rc::clone(handler);
         let stats = Rc::clone(self.stats);
         let stop = self.stop.clone();
+
         spawn(async move {
             let served = server::serve_packets(socket, limits, handler, stats, stop).await;
             drop(pass);
@@ -276,6 +280,7 @@ impl LineStore {
         if let Some(panicked) = outcome.panicked {
             panics::abort_on_panic(|| panic!("storing lines panicked: {}", panicked.text));
         }
+
         // Dropped samples count as written only for the sender.
         outcome.counts += removed.rejected;
         self.coordinator.note_write(&outcome.counts, time::now().since(begun));

@@ -53,6 +53,7 @@ impl M3msgHandler {
             self.counts.borrow_mut().blackholed += count;
             return ids;
         }
+
         let storage = StorageRestriction::Aggregated(policy);
         // As in M3, a policy without a namespace is retried: the namespace may be created.
         let why = match self.store.write(Some(&storage), &mut batch).await {
@@ -69,6 +70,7 @@ impl M3msgHandler {
                 return ids;
             }
         };
+
         self.counts.borrow_mut().unacknowledged += count;
         if is_due(&self.failed_logged) {
             let count = self.counts.borrow().unacknowledged;
@@ -108,6 +110,7 @@ impl Responder for M3msgHandler {
                 write_ack(&mut acks, &self.append(batch).await);
             }
         }
+
         acks
     }
 

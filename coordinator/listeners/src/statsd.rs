@@ -100,6 +100,7 @@ impl StatsdHandler {
             StatsdStream { policy: config.policy, is_cumulative: config.cumulative_counters };
         let interval = Span(nanoseconds(config.flush_every).max(1));
         let settings = Settings { stream, interval, idle };
+
         Self {
             reader: RefCell::new(Statsd::new(config.read_mappings())),
             untimed: RefCell::new(settings.untimed()),
@@ -207,6 +208,7 @@ impl StatsdHandler {
             if let Either::Left(()) = race(stop.closed(), self.store_timestamped_for(left)).await {
                 return;
             }
+
             // A clock that was set back must not end an interval twice.
             if self.store.coordinator.now_ns() >= end {
                 let has_owners = self.member.get().is_some_and(|of| of.owners.edition().is_some());
@@ -254,6 +256,7 @@ impl StatsdHandler {
     async fn flush(&self, begin_ns: i64, end_ns: i64) {
         self.store_timestamped().await;
         let interval = begin_ns.max(self.opened_ns).min(end_ns)..end_ns;
+
         // All values are taken before any is stored, because storing may wait while values of the
         // next interval arrive.
         let mut batches = Vec::new();
@@ -265,6 +268,7 @@ impl StatsdHandler {
             batches.push(batch);
             yield_now().await;
         }
+
         self.append(batches).await;
     }
 
@@ -278,6 +282,7 @@ impl StatsdHandler {
             batches.push(batch);
             yield_now().await;
         }
+
         self.append(batches).await;
     }
 
@@ -298,9 +303,11 @@ impl Handler for StatsdHandler {
             self.count(counts);
             return forwarder.wait_for(&busy).await;
         }
+
         let coordinator = &self.store.coordinator;
         let mut others: Vec<Values> = Vec::new();
         others.resize_with(coordinator.cores().len(), Values::default);
+
         {
             let mut untimed = self.untimed.borrow_mut();
             let own = LocalSink::new(&mut untimed);
@@ -310,6 +317,7 @@ impl Handler for StatsdHandler {
             self.store.lose_rejected(&sink.0.own.rejected);
             self.signal_timestamped(&untimed);
         }
+
         self.count(counts);
         for (core, values) in (0..).map(CoreId).zip(others) {
             if !values.is_empty() {

@@ -71,6 +71,7 @@ impl CredentialsCache {
         if let Some(known) = known.as_ref().filter(|_| now.since(self.read_at.get()) < FRESH_FOR) {
             return Ok(Rc::clone(known));
         }
+
         self.read_at.set(now);
         let loaded = match (self.read_files().await, &known) {
             (Ok(files), Some(known)) if files == known.files => return Ok(Rc::clone(known)),
@@ -92,6 +93,7 @@ impl CredentialsCache {
             let read = file::read_file(path, FILE_BYTES_MAX).await;
             files.insert(path.clone(), read.map_err(|reason| unreadable(path, reason))?);
         }
+
         if self.is_tls && uses_system_ca(&self.connection.tls) {
             for path in SYSTEM_CA_FILES {
                 if let Ok(certificates) = file::read_file(path, FILE_BYTES_MAX).await {
@@ -157,6 +159,7 @@ fn load(
             .filter(|line| !line.is_empty() && !line.contains(char::is_control))
             .ok_or_else(|| CredentialsError::NotALine(path.clone())),
     };
+
     let authorization = match &connection.login {
         Some(Login::Basic { username, password }) => {
             Some(basic(&format!("{username}:{}", text(password)?)))

@@ -65,6 +65,7 @@ impl Endpoint {
             });
             Client::new(url.clone(), proxy)
         };
+
         Self {
             servers: urls.iter().map(client).collect(),
             preferred: Cell::new(0),
@@ -83,6 +84,7 @@ impl Endpoint {
         let credentials = self.credentials.current().await?;
         let mut server = self.preferred.get();
         let mut untried = self.servers.len() as u32;
+
         loop {
             let client = &self.servers[server];
             let login = client.url().login.as_deref().map(basic);
@@ -97,6 +99,7 @@ impl Endpoint {
             if attempt.is_successful || untried == 0 {
                 return Ok(sent?);
             }
+
             server = (server + 1) % self.servers.len();
         }
     }
@@ -137,6 +140,7 @@ pub(super) async fn error_message(response: &mut ClientResponse<'_>) -> String {
     if (300..400).contains(&response.head.status) {
         return "redirects are not followed: configure the URL that it leads to".to_owned();
     }
+
     let body = short_body(response).await;
     let json = serde_json::from_slice::<serde_json::Value>(&body).unwrap_or_default();
     let text = String::from_utf8_lossy(&body);

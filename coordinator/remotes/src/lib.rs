@@ -96,6 +96,7 @@ pub fn remotes(sites: &SitesConfig, ha: &HaConfig) -> Option<Remotes> {
         };
         Remote::new(options, Box::new(HttpSite::new(config, ha)))
     };
+
     let filters = sites.filters();
     let is_used = !sites.remotes.is_empty() || filters != Filters::default();
     is_used.then(|| Remotes { remotes: sites.remotes.iter().map(remote).collect(), filters })

@@ -93,11 +93,13 @@ impl RemoteReader {
             matchers: query.matchers.clone(),
         };
         let queries: Vec<Query> = queries.iter().map(query).collect();
+
         loop {
             let asks_for_samples = self.asks_for_samples.get();
             let encode = if asks_for_samples { encode_request } else { encode_streamed_request };
             let mut response = self.send(endpoint, &encode(&queries), call).await?;
             let mut decoder = Decoder::new(queries.len(), wanted, call);
+
             match decoder.decode(&mut response).await {
                 Ok(()) => return Ok(response.reply(decoder.results)),
                 Err(ReadError::Remote(error)) => return Err(error),
@@ -121,10 +123,12 @@ impl RemoteReader {
     ) -> Result<Response<'a>, RemoteError> {
         let mut at = self.path.get();
         let mut untried = self.paths.len();
+
         loop {
             let path = self.paths[at];
             let request = ClientRequest { method: "POST", path, headers: HEADERS, body };
             untried -= 1;
+
             match response::send(endpoint, request, call).await {
                 Err(error) if !is_unknown_endpoint(&error) => return Err(error),
                 Err(RemoteError::Status { status, .. }) if untried == 0 => {
@@ -166,11 +170,13 @@ impl Account for Decoder<'_> {
                  shorter range, or raise coordinator.query.prometheus.maxSamplesPerQuery"
             ))));
         }
+
         if bytes > self.spare_bytes {
             let more = bytes.max(STEP_BYTES);
             self.call.reserve(more as u64)?;
             self.spare_bytes += more;
         }
+
         self.spare_bytes -= bytes;
         self.step_bytes += bytes;
         Ok(())
@@ -196,6 +202,7 @@ impl<'a> Decoder<'a> {
             let kind = one_line(kind);
             return Err(malformed(format!("it is {kind}, not that of remote read: check the url")));
         }
+
         let message = self.read_message(response).await?;
         self.decode_samples(&message).await
     }
@@ -204,6 +211,7 @@ impl<'a> Decoder<'a> {
         if response.ends_with_connection() {
             return Err(ReadError::UnusableStream);
         }
+
         let mut buffer = Vec::new();
         while response.read(&mut buffer).await? {
             let mut rest = buffer.as_slice();
@@ -213,6 +221,7 @@ impl<'a> Decoder<'a> {
             let taken = buffer.len() - rest.len();
             buffer.drain(..taken);
         }
+
         // Prometheus appends the text of an error that occurs after its first frame.
         match std::str::from_utf8(&buffer) {
             Ok("") => Ok(()),
@@ -243,6 +252,7 @@ impl<'a> Decoder<'a> {
         let not_snappy = || malformed("the body is not a snappy block");
         let mut body = Vec::new();
         while body.len() < 10 && response.read(&mut body).await? {}
+
         // A block begins with the length of its content, which also bounds its own.
         let declared = read_varint(&mut body.as_slice()).map_err(|_| not_snappy())?;
         let declared = usize::try_from(declared).ok().filter(|bytes| *bytes <= BODY_BYTES_MAX);
@@ -252,6 +262,7 @@ impl<'a> Decoder<'a> {
                 return Err(not_snappy());
             }
         }
+
         snappy::declared_len(&body, declared).map_err(|_| not_snappy())?;
         self.charge(0, declared)?;
         decompress(&body, declared).map_err(|_| not_snappy())
@@ -270,6 +281,7 @@ impl<'a> Decoder<'a> {
             count += 1;
             self.give_way().await;
         }
+
         match self.results.len() as u64 {
             queries if queries == count => Ok(()),
             queries => Err(malformed(format!("it has {count} results for {queries} queries"))),

@@ -63,6 +63,7 @@ impl Relay {
             client: HttpTarget::new(target, config.timeout, site),
             reach: RefCell::default(),
         });
+
         let unselective = config.targets.iter().filter(|of| of.matchers.is_empty());
         Self {
             site: Rc::clone(site),
@@ -87,6 +88,7 @@ impl Relay {
                 }
             }
         }
+
         let reach = Reach { sites, targets: self.unselective };
         serde_json::to_string(&reach).expect("numbers are JSON")
     }
@@ -160,6 +162,7 @@ impl Relay {
         for one in pending {
             one.await;
         }
+
         responded.close();
     }
 }

@@ -36,6 +36,7 @@ pub(super) async fn send<'a>(
     let mut headers = vec![("M3-Fanout", "none")];
     headers.extend(request.headers);
     headers.extend(limits.iter().map(|(name, value)| (*name, value.as_str())));
+
     let sent = endpoint.send(ClientRequest { headers: &headers, ..request }, call.deadline).await;
     let http = sent.map_err(|error| match error {
         EndpointError::Client(error) => failure(&error),
@@ -61,6 +62,7 @@ fn limit_headers(limits: &RemoteLimits) -> Vec<(&'static str, String)> {
         _ if policies.is_empty() => Some(("M3-Metrics-Type", "unaggregated".to_owned())),
         _ => Some(("M3-Restrict-By-Storage-Policies", policies)),
     };
+
     let headers = [
         storage,
         limits.series_max.map(|most| ("M3-Limit-Max-Series", most.to_string())),

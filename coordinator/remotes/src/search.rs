@@ -94,6 +94,7 @@ async fn search_stored(
         let series = value.into_iter().map(|JsonLabels(labels)| labels).collect();
         return Ok(RemoteReply { value: MetadataResponse::Series(series), warnings, limited });
     }
+
     let found = match list(endpoint, (search, &search.selectors), call).await {
         // M3 takes one selector at a time.
         Err(RemoteError::Status { status: 400, .. }) if search.selectors.len() > 1 => {
@@ -108,6 +109,7 @@ async fn search_stored(
         }
         found => found?,
     };
+
     let RemoteReply { value, warnings, limited } = found;
     Ok(RemoteReply { value: MetadataResponse::Names(value), warnings, limited })
 }
@@ -131,6 +133,7 @@ async fn list<T: DeserializeOwned>(
     let post =
         |path| ClientRequest { method: "POST", path, headers: POST_HEADERS, body: form.as_bytes() };
     let path;
+
     let request = match &search.target {
         SearchTarget::Names => post("/api/v1/labels"),
         SearchTarget::Series => post("/api/v1/series"),
@@ -143,8 +146,10 @@ async fn list<T: DeserializeOwned>(
     let mut response = response::send(endpoint, request, call).await?;
     let mut body = Vec::new();
     response.read_all(&mut body, JSON_BYTES_MAX).await?;
+
     let entries = body.iter().filter(|byte| **byte == b',').count();
     call.reserve((body.len() + entries * ENTRY_BYTES) as u64)?;
+
     let malformed = |why: &str| {
         RemoteError::Malformed(format!("it is not the JSON of a search: {}", one_line(why)))
     };
@@ -153,6 +158,7 @@ async fn list<T: DeserializeOwned>(
     if status != "success" {
         return Err(malformed(&error.unwrap_or(status)));
     }
+
     let mut reply = response.reply(data.unwrap_or_default());
     // Prometheus sends this bare warning from a label search if it has `remote_read`.
     let explained = warnings.iter().flatten().map(|text| match text.as_str() {

@@ -145,10 +145,12 @@ impl HttpSite {
             Err(error) if is_unknown_endpoint(&error) => return Err(RemoteError::Unsupported),
             Err(error) => return Err(error),
         };
+
         if response.ends_with_connection() {
             // A cut would go unnoticed, unlike one of remote read's samples.
             return Err(RemoteError::Unsupported);
         }
+
         let mut partials = Vec::new();
         response.read_all(&mut partials, BODY_BYTES_MAX).await?;
         Ok(response.reply(partials))
@@ -164,6 +166,7 @@ impl HttpSite {
             Err(error) if is_unknown_endpoint(&error) => {}
             found => return found,
         }
+
         let RemoteSearch { start_ms, end_ms, .. } = *wanted;
         let selectors = search::some_selectors(wanted).into_iter();
         let queries: Vec<_> =

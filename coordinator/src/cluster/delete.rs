@@ -63,9 +63,11 @@ impl DeleteJob {
             let after = with_deletions(&before, 0, &self.deletions(namespace), gone_ns);
             count = after.iter().filter(|one| one.is_deletion()).count();
         }
+
         if count <= count_max {
             return Ok(());
         }
+
         Err(CoordinatorError::Invalid(format!(
             "a namespace would have to remember {count} deletions, at most {count_max} may be \
              remembered: a cluster keeps each selector until its range has left the retention. \
@@ -80,6 +82,7 @@ impl Cluster {
         // The job names the namespaces that these settings have.
         let settings = self.settings();
         let mut retries = Retries::new(self, self.levels.get().write_timeout);
+
         loop {
             let done = self.delete_once(job.clone(), settings).await;
             let is_worth_retry = match &done {
@@ -90,6 +93,7 @@ impl Cluster {
                 }
                 _ => false,
             };
+
             if !is_worth_retry || !retries.next().await {
                 return done;
             }
@@ -104,21 +108,25 @@ impl Cluster {
         let what = Arc::clone(&self.node.catalog().downsampling);
         let mut inputs = job.namespaces.clone();
         inputs.retain(|namespace| what.is_made_of(*namespace));
+
         let mut sides = vec![(self.deletion_quorum(Side::Storage)?, job.namespaces.clone())];
         if self.tier_routing().is_some() && !inputs.is_empty() {
             let of_tier = |why| CoordinatorError::Unavailable(format!("aggregator tier: {why}"));
             sides.push((self.deletion_quorum(Side::Tier).map_err(of_tier)?, inputs));
         }
+
         let now = self.node.cluster_time();
         if now.tie_ns().is_some() {
             return Err(CoordinatorError::Unavailable(CLOCKS_DISAGREE.to_owned()));
         }
+
         let stamp_ms = Timestamp(now.now_ns()).to_ms().max(1);
         // A sample that arrives on time counts as written at its own time.
         let job = DeleteJob { stamp_ms, end_ms: job.end_ms.min(stamp_ms), ..job };
         for namespace in &job.namespaces {
             job.check_room(&self.node, *namespace, DELETIONS_MAX)?;
         }
+
         for ((layout, acks), namespaces) in sides {
             let ids = layout.members.iter().map(|member| Arc::clone(&member.id));
             let usable = ids.filter(|id| self.is_usable(id)).collect();
@@ -128,6 +136,7 @@ impl Cluster {
                 return Err(CoordinatorError::Deletion(text));
             }
         }
+
         // What the client writes next gets a higher stamp.
         time::sleep(Duration::from_millis(1)).await;
         Ok(())
@@ -155,12 +164,14 @@ impl Cluster {
         let is_open = matches!(acks.verdict(), Verdict::Waiting);
         let acks = Rc::new(RefCell::new(acks));
         let decided = Gate::new();
+
         for node in nodes {
             let cluster = Rc::clone(self);
             let job = job.clone();
             let acks = Rc::clone(&acks);
             let pass = decided.enter();
             let decided = decided.clone();
+
             spawn(async move {
                 let verdict = match cluster.delete_on(&node, job, sender).await {
                     Ok(Empty {}) => acks.borrow_mut().ack(&node),
@@ -172,6 +183,7 @@ impl Cluster {
                 drop(pass);
             });
         }
+
         if is_open {
             decided.closed().await;
         }
@@ -224,9 +236,11 @@ impl Cluster {
         self.placed_layout_of(Side::Storage)?;
         let layouts: Vec<_> = self.layouts().collect();
         let nodes = layouts.iter().flat_map(|layout| layout.topology.storing());
+
         let pending = nodes.filter(|id| !self.is_me(id)).map(|id| {
             let cluster = Rc::clone(self);
             let node = Arc::clone(id);
+
             spawn_join(async move {
                 if !cluster.is_up(&node) {
                     return Err(CoordinatorError::Unavailable(format!(
@@ -234,6 +248,7 @@ impl Cluster {
                          not come back. Call it again when the node is up"
                     )));
                 }
+
                 let cleaned =
                     rpc::call(&cluster.links, To::node(&node), CleanTombstones {}, DELETE_WITHIN);
                 cleaned
@@ -242,11 +257,14 @@ impl Cluster {
                     .map_err(|error| CoordinatorError::Deletion(error.to_string()))
             })
         });
+
         let pending: Vec<_> = pending.collect();
         let mut done = here.await;
+
         for one in pending {
             done = done.and(one.await);
         }
+
         done
     }
 }

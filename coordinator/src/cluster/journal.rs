@@ -86,6 +86,7 @@ impl Journal {
                 batches.remove(&batch);
             }
         }
+
         batches.extend(entry.batch);
         records.push_back(Record { entry, others, at });
         self.added.notify_waiters();
@@ -199,9 +200,11 @@ impl Cluster {
     pub(crate) fn batch_headers(&self, layout: &Layout, hashes: &[u32]) -> Vec<BatchHeader> {
         let number = self.journal.last_sent.get() + 1;
         self.journal.last_sent.set(number);
+
         let id =
             BatchId { writer: self.me.incarnation ^ u64::from(self.port.core().0) << 48, number };
         let mut headers = vec![BatchHeader { id, others: Vec::new() }; layout.slots.len()];
+
         for hash in hashes {
             let route = layout.route(*hash);
             for (node, slot) in
@@ -218,6 +221,7 @@ impl Cluster {
                 }
             }
         }
+
         headers
     }
 
@@ -290,11 +294,13 @@ mod tests {
         let begun = time::now();
         let (position, entries) = journal.since(None, READER, begun);
         assert_eq!(entries, None, "nobody knows what was stored before the start");
+
         let other_core = Recipient { core: 1, ..READER };
         let others = [READER, other_core, Recipient { incarnation: 4, ..other_core }];
         for (number, other) in (0..).zip(others) {
             journal.add(stored(number), vec![Recipient { node: 2, ..READER }, other], begun);
         }
+
         assert_eq!(journal.since(Some(position), READER, begun), (position, Some(vec![])));
         let later = begun.plus(VISIBLE_AFTER);
         let (next, entries) = journal.since(Some(position), READER, later);

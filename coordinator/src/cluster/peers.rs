@@ -69,6 +69,7 @@ impl Backlog {
             period.first_ns = period.first_ns.min(joined.first_ns);
             period.last_ns = period.last_ns.max(joined.last_ns);
         }
+
         self.periods.push(period);
         if self.periods.len() > PERIODS_MAX {
             *self = Self::EVERYTHING;
@@ -122,6 +123,7 @@ impl Peer {
                 == (core.node.incarnation, core.part, &core.shards)
         };
         let position = Cell::new(saved.iter().find(is_its).map(|one| one.position));
+
         Self {
             core,
             seen: position.clone(),
@@ -197,11 +199,13 @@ impl Peers {
         });
         self.layout.replace(Some(layout));
         self.cursors.take();
+
         let mut all = self.all.borrow_mut();
         let saved = self.saved.borrow();
         all.extract_if(.., |peer| !cores.contains(&peer.core))
             .for_each(|peer| peer.removed.close());
         cores.retain(|core| all.iter().all(|peer| peer.core != *core));
+
         let new: Vec<_> = cores.into_iter().map(|core| Rc::new(Peer::new(core, &saved))).collect();
         all.extend(new.iter().cloned());
         new
@@ -302,6 +306,7 @@ impl Cluster {
             };
             cores.extend(parts.filter(|part| part.overlaps(self.node.digests.part())).map(core));
         }
+
         cores
     }
 
@@ -349,6 +354,7 @@ mod tests {
                 backlog.add(period);
                 missed.push(period);
             }
+
             assert!(backlog.periods.len() <= PERIODS_MAX);
             missed.iter().for_each(|period| assert_eq!(backlog.of(*period), [*period]));
         }

@@ -98,12 +98,14 @@ impl<'a> Retries<'a> {
             let pause_ms = PAUSES_MS.get(self.done).or(PAUSES_MS.last().filter(|_| is_patient));
             let Some(pause_ms) = pause_ms.filter(|_| !left.is_zero()) else { return false };
             self.done += 1;
+
             let pause = time::sleep(left.min(Duration::from_millis(*pause_ms)));
             race(self.cluster.changed.notified(), pause).await;
             if !self.is_outdated() {
                 return true;
             }
         }
+
         let now = time::now();
         self.until = self.last.min(now.plus(self.timeout / 4));
         self.epoch = self.cluster.epochs();
@@ -146,6 +148,7 @@ impl Cluster {
         let Some(peer) = self.links.peer(node).filter(|peer| peer.is_up) else {
             return Some("the node is down");
         };
+
         match self.heartbeats.borrow().get(node).filter(|last| last.incarnation == peer.incarnation)
         {
             None => Some("the node has not responded to a heartbeat yet"),
@@ -230,6 +233,7 @@ impl Cluster {
                 (side == Side::Storage || all.members.len() == all.topology.instances().count())
                     && all.members.iter().all(|one| self.is_usable(&one.id))
             });
+
         let mut retries = Retries::new(self, self.levels.get().write_timeout);
         loop {
             let quorum = if are_all_usable { Ok(()) } else { self.check_quorum_of(side) };

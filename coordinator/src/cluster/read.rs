@@ -71,6 +71,7 @@ impl Cluster {
             None => read_plan(&layout.topology, level, &self.me.id, is_read),
             Some(shards) => read_plan_for(&layout.topology, level, &self.me.id, is_read, shards),
         };
+
         // A read of one replica avoids those that are catching up, if there is a choice.
         if matches!(level, ReadLevel::One | ReadLevel::None)
             && let Ok(plan) = plan(&|node| is_up(node) && !self.is_behind(node))
@@ -78,6 +79,7 @@ impl Cluster {
         {
             return Ok(plan);
         }
+
         plan(&is_up).map_err(|not_met| CoordinatorError::Consistency(not_met.to_string()))
     }
 

@@ -75,6 +75,7 @@ impl Cluster {
     pub(crate) async fn void_ordinals(self: &Rc<Self>, namespace: NamespaceId) {
         let round = self.rounds.borrow_mut().entry(namespace).or_default().begin();
         let core = self.port.core().0.into();
+
         let calls: Vec<_> = self
             .layouts()
             .flat_map(|layout| self.others_in(&layout))
@@ -89,9 +90,11 @@ impl Cluster {
                 })
             })
             .collect();
+
         for one in calls {
             one.await;
         }
+
         let drained = self.rounds.borrow_mut().entry(namespace).or_default().end_before(round);
         for one in drained {
             one.await;

@@ -28,6 +28,7 @@ impl Deleter {
     pub async fn free_shards(&self, shards: ShardSet) -> Result<bool, CoordinatorError> {
         let Some(_turn) = self.turn.try_acquire(1) else { return Ok(false) };
         self.align_file_numbers().await?;
+
         let shards = Arc::new(shards);
         let message = |back| Message::Free(FreeMessage::Drop(Arc::clone(&shards), back));
         let last_files: Result<Vec<_>, _> =
@@ -38,6 +39,7 @@ impl Deleter {
             store.namespaces().filter(|of| !of.extent().is_empty()).map(|of| of.id()).collect()
         };
         let mut written = Ok(());
+
         for namespace in with_data {
             let before = self.node.deleter.tombstones(namespace);
             let number = self.next_number(&before, 1);
@@ -48,6 +50,7 @@ impl Deleter {
                 written = Err(error);
             }
         }
+
         self.port.call_all(|back| Message::Free(FreeMessage::CleanUp(back))).await?;
         written.map(|()| true)
     }
@@ -92,6 +95,7 @@ impl Deleter {
         if self.node.deleter.tombstones(namespace).iter().all(Tombstone::is_deletion) {
             return Ok(());
         }
+
         let _purging = self.purging.acquire(1).await;
         let last = {
             // Between two turns all cores have the same tombstones.
@@ -99,13 +103,16 @@ impl Deleter {
             let each = self.node.deleter.tombstones(namespace);
             each.last().map_or(0, |last| last.number)
         };
+
         // Files remember the number up to which they are clean, so none is used again.
         self.last_number.update(|known| known.max(last));
+
         let message = |back| Message::Free(FreeMessage::Rewrite(namespace, back));
         let purged = self.port.call_all(message).await?;
         if !self.finish_purge(namespace, last, purged).await? {
             return Ok(());
         }
+
         let _turn = self.turn.acquire(1).await;
         let mut kept = self.node.deleter.tombstones(namespace).to_vec();
         kept.retain(|one| one.is_deletion() || one.number > last);
@@ -139,6 +146,7 @@ impl Deleter {
             shards.iter().any(|shard| layout.topology.is_served_by(shard, &cluster.me.id))
         };
         let last_file = self.node.deleter.drop_shards(shards, serves).await?;
+
         // Saved digests are checked against the block files only, and may count dropped samples.
         self.node.digests.save().await?;
         Ok(last_file)

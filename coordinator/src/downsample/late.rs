@@ -53,12 +53,14 @@ impl WindowEvaluator {
         let mut extents = taken.iter().filter_map(|core| core.whole).filter(|_| is_used);
         let Some(mut whole) = extents.next() else { return Ok(i64::MIN) };
         extents.for_each(|extent| whole.merge(&extent));
+
         let is_every = taken.iter().any(|core| core.is_every);
         let mut changed: Vec<_> = taken.into_iter().flat_map(|core| core.changed).collect();
         let late = changed.iter().filter(|one| !one.has_losses).count();
         let is_every = is_every || late > SERIES_AT_ONCE;
         // Storage may know nothing of a series that lost samples, so these are always listed.
         changed.retain(|one| one.has_losses || !is_every);
+
         let window_job = |changed: &[ChangedSeries]| WindowJob {
             resolution,
             first_ns: whole.first_ns,
@@ -70,6 +72,7 @@ impl WindowEvaluator {
             is_every: changed.is_empty(),
             changed: changed.to_vec(),
         };
+
         let mut computed_ns = i64::MIN;
         for some in changed.chunks(SERIES_AT_ONCE).chain(is_every.then_some(&[][..])) {
             let job = window_job(some);
@@ -79,6 +82,7 @@ impl WindowEvaluator {
                 self.call_leader(job, false).await?;
             }
         }
+
         Ok(computed_ns)
     }
 
@@ -104,9 +108,11 @@ impl WindowEvaluator {
                     }
                     None => self.recompute_as_leader(job).await?,
                 };
+
             if until_ns >= window_job.reach_ns.min(computed_ns) {
                 return Ok(computed_ns);
             }
+
             window_job.first_ns = until_ns + window_job.resolution.0;
         }
     }
@@ -123,6 +129,7 @@ impl WindowEvaluator {
         if leader.is_behind() {
             return Err(WindowsError::Behind);
         }
+
         window_job.reach_ns = window_job.reach_ns.min(leader.computed_ns);
         Ok(Recomputed {
             until_ns: leader.compute_some(window_job).await?,

@@ -110,9 +110,11 @@ impl<'a> Leader<'a> {
         if !self.is_behind() {
             return Ok(());
         }
+
         let resolution = self.turn.poll.resolution;
         let due_ns = self.turn.poll.own().due_ns;
         self.evaluator.check_former_side(resolution, (self.computed_ns, due_ns)).await?;
+
         let computed = self.compute_some(WindowJob {
             resolution,
             first_ns: self.computed_ns + resolution.0,
@@ -124,6 +126,7 @@ impl<'a> Leader<'a> {
             is_every: true,
             changed: Vec::new(),
         });
+
         let computed = computed.await;
         self.evaluator.statuses.note_job(resolution, computed.as_ref().ok().copied());
         self.computed_ns = computed?;
@@ -139,18 +142,21 @@ impl<'a> Leader<'a> {
         let wanted_ns = window_job.first_ns;
         let now_ns = self.evaluator.node.now_ns();
         window_job.keep_to(&self.catalog.downsampling, now_ns);
+
         let starts = &self.catalog.downsampling.window_starts;
         let is_cut = !window_job.is_recompute
             && wanted_ns < window_job.rollups_first_ns
             && starts.contains(&(wanted_ns - resolution.0));
         let is_orphaned = window_job.is_recompute
             && wanted_ns.saturating_sub(resolution.0) < self.catalog.downsampling.computed_from_ns;
+
         // The last window that this side of a switch computes. A standalone node also knows where
         // its samples end, which spares it the empty windows of a long downtime.
         let mut before_ns = starts.end;
         if self.evaluator.cluster.get().is_none() && !window_job.is_recompute {
             before_ns = self.evaluator.node.windows.stored_until_ns().saturating_add(1);
         }
+
         let own_last_ns = before_ns.saturating_add(resolution.0 - 1);
         let own_last_ns = own_last_ns.saturating_sub(own_last_ns.rem_euclid(resolution.0));
         let end_ns =
@@ -159,9 +165,11 @@ impl<'a> Leader<'a> {
             window_job.reach_ns.min(if end_ns < own_last_ns { end_ns } else { i64::MAX });
         window_job.reach_ns = until_ns.min(own_last_ns);
         window_job.last_ns = window_job.last_ns.min(window_job.reach_ns);
+
         // Also where nothing is read: a node that is cut off, or whose clock is ahead, gets no
         // further.
         self.turn.check_majority(until_ns)?;
+
         if window_job.first_ns <= window_job.reach_ns {
             let computed = self.compute(Arc::new(window_job)).await;
             let backoff = &self.evaluator.statuses.backoff;
@@ -172,6 +180,7 @@ impl<'a> Leader<'a> {
             });
             computed?;
         }
+
         if is_orphaned {
             tracing::warn!(
                 %resolution,
@@ -215,12 +224,14 @@ impl<'a> Leader<'a> {
         let mut shares: Vec<RollupShare> = Vec::new();
         let rules = self.turn.poll.own().rules;
         let mut next = window_job.selector(&what).zip(Some(self.turn.all_shards()?));
+
         for look in looks.iter().copied() {
             let Some((matchers, shards)) = next else { break };
             let range_ns = window_job.range_ns(&what, look);
             let read = self.read(matchers, range_ns);
             let request =
                 SumWindows { window_job: Arc::clone(window_job), look, read, rules, stamp_ms };
+
             // Primaries that have made both passes must not be asked again.
             let mut far = Cover::default();
             let mut far_shards = ShardSet::new(shards.of());
@@ -235,8 +246,10 @@ impl<'a> Leader<'a> {
                     }
                 }
             }
+
             next = far.selector().zip(Some(far_shards));
         }
+
         Ok(shares)
     }
 
@@ -262,6 +275,7 @@ impl<'a> Leader<'a> {
             let hash = murmur3_32(0, share.rollup.last().labels.as_bytes());
             by_core[hash as usize % port.peers().len()].push(share);
         }
+
         let mut pending = Vec::new();
         for (core, shares) in port.peers().zip(by_core) {
             let (back, stored) = oneshot();
@@ -269,11 +283,13 @@ impl<'a> Leader<'a> {
             port.send(core, message.into()).await?;
             pending.push(stored);
         }
+
         // All end before a failure counts, or they would run beside the next attempt.
         let mut result = Ok(());
         for stored in pending {
             result = result.and(stored.await?);
         }
+
         result
     }
 

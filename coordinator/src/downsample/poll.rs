@@ -107,6 +107,7 @@ impl Poll {
                 by_replicas.entry(replicas).or_insert_with(none).insert(shard);
             }
         }
+
         let part = |(mut second, shards): (Vec<_>, _)| ReadPart {
             primary: second.remove(0),
             second,
@@ -170,6 +171,7 @@ mod tests {
     fn the_leader_of_the_replicas_is_the_primary_of_all_their_shards() {
         use m3_cluster::placement::{Instance, Placement, Shard, ShardState};
         use m3_cluster::topology::{ReadLevel, read_plan};
+
         let instance = |id: &str| {
             let state = ShardState::Available;
             let source = String::new;
@@ -186,6 +188,7 @@ mod tests {
             (id.to_owned(), Instance { shards, isolation_group, ..Instance::local(id, 9000) })
         };
         let instances = ["a", "b", "c"].map(instance).into();
+
         let placement = Placement {
             instances,
             replicas: 3,
@@ -196,6 +199,7 @@ mod tests {
         let topology = Topology::new(&placement).unwrap();
         let ranked = |rank| WindowStatus { rank, ..well() };
         let poll = poll(Some(ranked(3)), ranked(2), ranked(0));
+
         for (unfit, expected) in [("", ["c", "b"]), ("c", ["b", "a"])] {
             let is_fit = |id: &str| id != unfit;
             let plan = read_plan(&topology, ReadLevel::Majority, "b", &is_fit).unwrap();

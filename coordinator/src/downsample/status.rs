@@ -209,6 +209,7 @@ impl WindowEvaluator {
             flushed_ns: own.progress.is_made.then_some(own.progress.until_ns),
             behind: Span(own.due_ns.saturating_sub(own.progress.until_ns).max(0)),
         };
+
         WindowStats {
             rank: all().next().map_or(self.statuses.standing() as u32, |(_, own)| own.rank),
             is_leader: self.statuses.is_leader.get() && !levels.is_empty(),
@@ -235,6 +236,7 @@ impl Schedule<'_> {
         if self.target.is_none() {
             own.rules = self.fetcher.node.catalog().downsampling.digest;
         }
+
         own.rank = own.rank.saturating_add(self.statuses.standing() as u32);
         if self.statuses.closed_at.get().is_some_and(|at| time::now().since(at) > CLOSE_WITHIN) {
             own.rank = HUNG_RANK;
@@ -246,6 +248,7 @@ impl Schedule<'_> {
         {
             own.progress = Progress { until_ns, is_made: true };
         }
+
         own.best
             .take_if(|best| self.fetcher.cluster.get().is_some_and(|all| !all.is_up(&best.node)));
         Some(own)
@@ -313,6 +316,7 @@ impl Schedule<'_> {
             None => Default::default(),
         };
         nodes.insert(Arc::clone(&me), self.status().ok_or(WindowsError::NothingClosed)?);
+
         let poll = Poll { me, resolution, now_ns: self.fetcher.node.now_ns(), nodes };
         self.statuses.is_leader.set(poll.leader() == *poll.me);
         self.statuses.change(resolution, |own| {

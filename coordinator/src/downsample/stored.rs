@@ -54,6 +54,7 @@ impl WindowEvaluator {
         let last = last.filter(|(of, _)| is_kept && *of == before);
         let mut sums = last.map(|(_, sums)| sums).unwrap_or_default();
         shares.sort_by(|a, b| stored_as(a).cmp(stored_as(b)));
+
         let mut rest = shares.as_slice();
         while !rest.is_empty() {
             let (some, later) = rest.split_at(at_once(rest));
@@ -64,6 +65,7 @@ impl WindowEvaluator {
             self.store_values(values, job, stamp_ms).await?;
             rest = later;
         }
+
         if is_kept {
             sums.retain(|_, (end_ns, _)| *end_ns >= before.1 - SUMS_KEPT.0);
             self.last_sums.borrow_mut().insert(job.resolution, ((what.digest, job.reach_ns), sums));
@@ -82,6 +84,7 @@ impl WindowEvaluator {
         // `Reset` stores zeros between the windows.
         let is_sum =
             |(end_ns, value): &(i64, f64)| !is_stale(*value) && end_ns % job.resolution.0 == 0;
+
         for (namespace, mut missing) in wanted {
             for (back, count) in [(SUMS_NEAR, SERIES_AT_ONCE), (SUMS_WITHIN, FAR_SERIES_AT_ONCE)] {
                 let range_ns = (first_ns - back.max(job.resolution).0, first_ns - 1);
@@ -95,9 +98,11 @@ impl WindowEvaluator {
                         sums.extend(last.map(|last| ((namespace, series.labels), last)));
                     }
                 }
+
                 missing.retain(|labels| !sums.contains_key(&(namespace, labels.clone())));
             }
         }
+
         Ok(())
     }
 
@@ -111,6 +116,7 @@ impl WindowEvaluator {
         if window_job.is_recompute {
             self.mark_lost(&mut values, window_job).await?;
         }
+
         for (namespace, batch) in values.stored {
             let response = self.write_stamped(namespace, batch, stamp_ms).await;
             let counts = response.counts;
@@ -118,19 +124,23 @@ impl WindowEvaluator {
             if let Some(why) = panicked.or(counts.unavailable.last).or(counts.retryable.last) {
                 return Err(WindowsError::NotStored(why));
             }
+
             // An earlier leader's clock may be a little ahead. The next attempt has a higher stamp.
             if window_job.is_recompute && response.superseded_by >= Some(stamp_ms) {
                 return Err(WindowsError::Superseded);
             }
+
             let count = counts.bad.count + counts.exhausted.count;
             if let Some(why) = counts.bad.last.or(counts.exhausted.last) {
                 let namespace = namespace.0;
                 tracing::warn!(namespace, count, %why, "aggregated values are rejected");
             }
+
             self.node
                 .windows
                 .with_downsampler(|downsampler| downsampler.count_values(counts.accepted));
         }
+
         Ok(())
     }
 
@@ -146,14 +156,17 @@ impl WindowEvaluator {
         if self.cluster.get().is_none() {
             return self.writer.write(to, batch, drop).await;
         }
+
         let mut again = WriteBatch { samples: batch.samples.clone(), ..WriteBatch::default() };
         batch.samples.stamp(Timestamp(i64::MAX), stamp_ms);
+
         let response = self.writer.write(to, batch, |sent| again.buffer = sent.buffer).await;
         let future_ms = Timestamp(self.node.now_ns() + CLOCK_SKEW_MAX.0).to_ms();
         let winner_ms = response.superseded_by.filter(|winner_ms| *winner_ms > future_ms);
         let Some(winner_ms) = winner_ms.filter(|_| response.counts.retryable_count() == 0) else {
             return response;
         };
+
         again.samples.stamp(Timestamp(i64::MAX), winner_ms.saturating_add(1));
         self.writer.write(to, again, drop).await
     }
@@ -169,6 +182,7 @@ impl WindowEvaluator {
         for (namespace, labels) in lost.keys() {
             wanted.entry(*namespace).or_default().push(Labels::from_canonical(labels));
         }
+
         let range_ns = (window_job.first_ns, window_job.reach_ns);
         for (namespace, all) in wanted {
             for some in all.chunks(SERIES_AT_ONCE) {
@@ -183,6 +197,7 @@ impl WindowEvaluator {
                 }
             }
         }
+
         Ok(())
     }
 
@@ -205,6 +220,7 @@ impl WindowEvaluator {
     ) -> Result<Vec<Series>, WindowsError> {
         let mut cover = Cover::default();
         series.iter().for_each(|labels| cover.add(labels.iter()));
+
         let Some(matchers) = cover.selector() else { return Ok(Vec::new()) };
         let request = ReadSeries {
             sources: vec![Source {
@@ -223,6 +239,7 @@ impl WindowEvaluator {
             shards: None,
             for_query: None,
         };
+
         let fetch = FetchOptions { read_level: Some(level), ..FetchOptions::default() };
         let limits = RequestLimits::from(time::now().plus(READ_WITHIN));
         let read = self.fetcher.reader(&fetch).with_owners_on(side, &fetch, async |owners| {
@@ -252,5 +269,6 @@ fn at_once(shares: &[RollupShare]) -> usize {
             break;
         }
     }
+
     count
 }

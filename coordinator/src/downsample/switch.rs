@@ -66,6 +66,7 @@ impl WindowEvaluator {
         {
             return Err(WindowsError::OtherSide);
         }
+
         Ok(())
     }
 

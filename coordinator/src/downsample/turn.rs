@@ -76,6 +76,7 @@ impl<'a> Turn<'a> {
         let mut done = Vec::new();
         let mut plan = self.plan(shards, until_ns)?;
         let epoch = || schedule.fetcher.cluster.get().map(|cluster| cluster.epoch());
+
         loop {
             let planned_in = plan.0.as_ref().map(|layout| layout.topology.epoch());
             // Without another replica there is nothing better than to wait.
@@ -83,6 +84,7 @@ impl<'a> Turn<'a> {
             let nodes = plan.1.iter().flat_map(|part| part.second.iter().chain([&part.primary]));
             let hung = schedule.find_hung(nodes.filter(|_| is_replicated).cloned().collect());
             let read = self.read_parts(plan, request, within, &mut done);
+
             let (node, why) = match race(read, hung).await {
                 Either::Left(Ok(())) => return Ok(done),
                 Either::Left(Err(ReadError::Fetch(error))) => {
@@ -95,6 +97,7 @@ impl<'a> Turn<'a> {
             if planned_in == epoch() && !self.failed.insert(node) {
                 return Err(error);
             }
+
             let mut left = ShardSet::new(shards.of());
             let is_left = |shard: &u32| !done.iter().any(|(part, _)| part.contains(*shard));
             shards.iter().filter(is_left).for_each(|shard| left.insert(shard));
@@ -126,6 +129,7 @@ impl<'a> Turn<'a> {
             let read = async move { reader.read_part(part, request, Vec::new(), &limits).await };
             (shards, spawn_join(read))
         };
+
         // All end before a failure counts, or they would run beside the next attempt.
         let mut result = Ok(());
         for (shards, pending) in parts.into_iter().map(start).collect::<Vec<_>>() {
@@ -139,6 +143,7 @@ impl<'a> Turn<'a> {
             });
             result = result.and(cores.map(|cores| done.push((shards, cores))));
         }
+
         result
     }
 
@@ -155,6 +160,7 @@ impl<'a> Turn<'a> {
             let shards = Arc::new(shards.clone());
             return Ok((None, vec![ReadPart { primary, second: Vec::new(), shards }]));
         };
+
         let layout = cluster.placed_layout()?;
         let is_fit = |node: &str| {
             let is_well = !self.failed.contains(node) && cluster.is_complete(node);
@@ -166,6 +172,7 @@ impl<'a> Turn<'a> {
             shards: not_met.shards,
             unusable: not_met.unreachable.join(", "),
         })?;
+
         // The storage nodes have one leader, which cannot do the work of all.
         let parts = match cluster.is_aggregator() {
             true => self.poll.prefer_leaders(&layout.topology, &plan.parts, is_fit),
@@ -201,6 +208,7 @@ impl<'a> Turn<'a> {
             // Neighbors stay together, since they have different primaries.
             slices[(u64::from(shard) * count / u64::from(of)) as usize].insert(shard);
         }
+
         slices.retain(|slice| !slice.is_empty());
         slices
     }

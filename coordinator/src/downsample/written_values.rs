@@ -29,12 +29,14 @@ impl WindowEvaluator {
                 places.push(((Side::Tier, tier.window_level()), target));
             }
         }
+
         let mut found = BTreeMap::<_, Vec<(i64, f64)>>::new();
         for (side, namespace) in places {
             for one in self.read_values_on(side, namespace, series, range_ns).await? {
                 found.entry(one.labels).or_default().extend(one.points);
             }
         }
+
         found.values_mut().for_each(|points| points.sort_by_key(|(ms, _)| *ms));
         Ok(found)
     }

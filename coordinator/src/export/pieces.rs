@@ -61,6 +61,7 @@ impl Piece {
         if let [name] = self.names.as_slice() {
             return Matcher::new(MatchOp::Equal, METRIC_NAME, name);
         }
+
         let mut pattern = String::new();
         for name in &self.names {
             for letter in name.chars() {
@@ -71,6 +72,7 @@ impl Piece {
             }
             pattern.push('|');
         }
+
         pattern.pop();
         Matcher::new(MatchOp::Regex, METRIC_NAME, pattern)
     }
@@ -102,6 +104,7 @@ impl Piece {
             let names = self.names.split_off(self.names.len() / 2);
             return Self { names, ..self.clone() };
         }
+
         if let [only] = self.remainders[..] {
             self.remainders = (0..CLASS_FACTOR).map(|times| only + times * self.classes).collect();
             self.classes *= CLASS_FACTOR;
@@ -155,6 +158,7 @@ impl Pieces {
     ) {
         self.selectors = selectors;
         self.core_samples = (PIECE_SAMPLES / cores.max(1)).max(CORE_SAMPLES_MIN);
+
         let group = |name| Piece {
             selector: 0,
             names: vec![name],
@@ -162,6 +166,7 @@ impl Pieces {
             classes: 1,
             range_ms,
         };
+
         let mut bytes = 0;
         for name in names.into_iter().filter(|name| !name.is_empty()) {
             bytes += name.len();
@@ -175,6 +180,7 @@ impl Pieces {
                 }
             }
         }
+
         self.groups.push(group(String::new()));
         self.groups.reverse();
     }
@@ -249,6 +255,7 @@ mod tests {
         let mut random = Random::new("pieces_are_bounded_and_cover_each_series_once_in_order");
         let odd = ["", "a.b", "a|b", "a\\", "(", "[x]", "a\nb", "é$", "^a{2}"].map(str::to_owned);
         let names: Vec<_> = (0..200).map(|n| format!("m{n}")).chain(odd.clone()).collect();
+
         let series = |number: usize| {
             let name = odd.get(number).unwrap_or(&names[random.below(names.len()) / 50 * 40]);
             let pairs = [(METRIC_NAME, name.as_str()), ("x", "y")];
@@ -261,6 +268,7 @@ mod tests {
         let mut all: Vec<_> = (0..300).map(series).collect();
         let mut pieces = Pieces::default();
         pieces.begin((0, LAST_MS), names.into_iter().collect(), 1, 1);
+
         while let Some(piece) = pieces.next() {
             let limits = pieces.limits(&piece);
             let shards = piece.shards();
@@ -272,6 +280,7 @@ mod tests {
             let found: Vec<_> = all.iter_mut().filter(is_in).collect();
             let (start_ms, end_ms) = piece.range_ms;
             let samples = found.iter().map(|one| ((end_ms - start_ms) / one.step_ms) as u64).sum();
+
             if found.len() as u64 > limits.series_max {
                 pieces.divide(piece, Excess::Series);
             } else if samples > limits.samples_max {
@@ -284,6 +293,7 @@ mod tests {
                 }
             }
         }
+
         assert!(all.iter().all(|one| one.next_ms == LAST_MS + 1));
     }
 
@@ -296,9 +306,11 @@ mod tests {
             let core = map.core_of(map.shard_of_hash(hash));
             by_class[(hash % CLASSES_MAX) as usize][core.index()] += 1;
         }
+
         let mut pieces = Pieces::default();
         let mut reads = 0;
         pieces.begin((0, LAST_MS), ["m".to_owned()].into(), 1, 16);
+
         while let Some(piece) = pieces.next().filter(|piece| piece.names == ["m"]) {
             reads += 1;
             let limits = pieces.limits(&piece);
@@ -314,6 +326,7 @@ mod tests {
                 pieces.divide(piece, Excess::Samples);
             }
         }
+
         // The samples would fill 550 pieces, and each division takes a read too.
         assert!(reads < 1500, "{reads}");
     }
@@ -322,6 +335,7 @@ mod tests {
     fn a_piece_that_never_fits_is_divided_to_an_end() {
         let mut pieces = Pieces::default();
         pieces.begin((0, LAST_MS), ["a", "b"].map(str::to_owned).into(), 1, 1);
+
         let is_at_end = |_| {
             let piece = pieces.next().unwrap();
             let is_last = !piece.can_be_divided();

@@ -116,14 +116,18 @@ impl SeriesSink for Batch {
         if self.shadow.is_some_and(|shadow| !shadow.includes(labels, &mut self.id)) {
             return;
         }
+
         let Samples { mut times_ms, mut values, mut histograms, starts, .. } = *samples;
         let is_nameless = !fields(labels).any(|label| label.name == METRIC_NAME.as_bytes());
+
         while !times_ms.is_empty() || !histograms.is_empty() {
             if self.is_full() {
                 self.end_request();
             }
+
             let is_next = |ms: &i64| histograms.first().is_none_or(|(other, _)| ms <= other);
             let mut count = times_ms.partition_point(is_next).min(FLOATS_AT_ONCE);
+
             if !starts.is_empty() {
                 let histogram = histograms.first().filter(|_| count == 0);
                 let ms = histogram.map_or_else(|| times_ms[0], |(ms, _)| *ms);
@@ -147,9 +151,11 @@ impl SeriesSink for Batch {
                 (self.encoding.append_histograms)(&mut self.message, labels, &histograms[..count]);
                 histograms = &histograms[count..];
             }
+
             self.samples += count as u64;
             self.nameless += if is_nameless { count as u64 } else { 0 };
         }
+
         if self.is_full() || !self.chain.is_empty() {
             self.end_chain();
         }

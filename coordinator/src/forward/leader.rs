@@ -84,12 +84,15 @@ impl Forwarder {
         if from_ns >= due_ns {
             return Ok(false);
         }
+
         let avoided = target.avoided.take().filter(|(_, at)| time::now().since(*at) < AVOID_FOR);
         turn.failed.extend(avoided.iter().flat_map(|(nodes, _)| nodes).cloned());
+
         let begun = time::now();
         let mut job = Job { forwarder: self, target, turn, number: self.fetcher.node.now_ns() };
         let sent = job.run(from_ns, due_ns).await;
         target.statuses.note_job(self.interval(), sent.as_ref().ok().copied());
+
         match sent {
             Err(_) => target.windows_at_once.set(1),
             // Otherwise every job would wait as long for a node that cannot reach the target.
@@ -98,6 +101,7 @@ impl Forwarder {
             }
             Ok(_) => target.avoided.set(avoided),
         }
+
         job.call_nodes(sent?, true).await?;
         Ok(true)
     }
@@ -124,6 +128,7 @@ impl Job<'_> {
         let until_ns = end_ns.min(due_ns);
         self.turn.check_majority(until_ns)?;
         self.send_late(from_ns, false).await?;
+
         // Sites that forward to each other read a window at about the same time. If one sent it at
         // once, the other would read those samples too, and send them back.
         let not_before_ns = until_ns + interval_ns + interval_ns / 4;
@@ -136,12 +141,14 @@ impl Job<'_> {
             took if took < JOB_TIME && until_ns < due_ns => windows * 2,
             _ => windows,
         };
+
         self.target.windows_at_once.set(windows.min(SPAN_AT_ONCE.0 / interval_ns).max(1));
         if omissions > 0 {
             // Before progress moves: the node that left them out may be the only one with a note.
             self.call_nodes(until_ns, true).await?;
             self.send_late(until_ns, true).await?;
         }
+
         if from_ns < kept_ns {
             let name = self.target.name();
             tracing::warn!(name, "samples have expired before they could be forwarded");
@@ -157,6 +164,7 @@ impl Job<'_> {
         if let Some((node, error)) = silent.pop() {
             return Err(WindowsError::NodeFailed { node, why: error.to_string() });
         }
+
         let notes = LateNotes::union(sets);
         let mut dropped_at = time::now();
         for set in notes.sets_before(end_ns) {
@@ -167,6 +175,7 @@ impl Job<'_> {
                 dropped_at = time::now();
             }
         }
+
         Ok(())
     }
 
@@ -182,6 +191,7 @@ impl Job<'_> {
         let fetcher = &self.forwarder.fetcher;
         let poll = &self.turn.poll;
         let mut pending = Vec::new();
+
         if let Some(cluster) = fetcher.cluster.get() {
             for (node, _) in poll.nodes.iter().filter(|(id, one)| **id != poll.me && !one.is_hung())
             {
@@ -193,6 +203,7 @@ impl Job<'_> {
                 }));
             }
         }
+
         let own = fetcher.port.call_all(|back| ForwardMessage::Late(request, back).into()).await?;
         let mut sets = Vec::from_iter(own.into_iter().flatten());
         let mut failed = Vec::new();
@@ -202,6 +213,7 @@ impl Job<'_> {
                 Err(failure) => failed.push(failure),
             }
         }
+
         Ok((sets, failed))
     }
 
@@ -218,6 +230,7 @@ impl Job<'_> {
             shards = ShardSet::new(shards.of());
             samples.series.iter().for_each(|(hash, _)| shards.insert(hash % shards.of()));
         }
+
         let namespace = self.forwarder.fetcher.node.catalog().unaggregated().id;
         let source = Source { namespace, resolution_ms: 0, holds_all: false, from_ms: i64::MIN };
         let read = ReadRaw {
@@ -227,6 +240,7 @@ impl Job<'_> {
             has_details: false,
             shards: None,
         };
+
         let target = self.target.id;
         let samples = Arc::new(samples);
         let not_before_ns = windows_at_ns.unwrap_or(i64::MIN);
@@ -237,6 +251,7 @@ impl Job<'_> {
             let parts = self.turn.read(&request, &slice, (range_ns.1 + 1, SEND_WITHIN)).await?;
             omissions += parts.iter().flat_map(|(_, cores)| cores).sum::<u64>();
         }
+
         Ok(omissions)
     }
 }

@@ -126,6 +126,7 @@ impl Sender {
             }
             failure
         };
+
         let watch = async {
             while !is_canceled() {
                 time::sleep(CANCEL_CHECKED_EVERY).await;
@@ -133,6 +134,7 @@ impl Sender {
             stop.close();
             std::future::pending::<()>().await;
         };
+
         match race(all, watch).await {
             Either::Left(Some(error)) => Err(FetchError::Limit(error.to_string())),
             _ if stop.is_closed() => Err(FetchError::Canceled),
@@ -234,6 +236,7 @@ impl Sender {
         stats.unconfirmed_samples += unconfirmed;
         stats.sent_bytes += request.body.len() as u64;
         stats.last_success_ns = Some(time::wall_ns());
+
         if unconfirmed > 0 {
             if stats.last_nameless_ns.is_none() {
                 tracing::warn!("the forwarding target {} {NAMELESS}", self.settings.name);
@@ -258,6 +261,7 @@ impl Sender {
         if self.settings.no_retry || !error.is_rejection() || is_known {
             return error;
         }
+
         let labels = Labels::from_pairs([(METRIC_NAME, "up")]).expect("this is a valid label");
         let mut message = Vec::new();
         (self.encoding.append_floats)(&mut message, labels.as_bytes(), &[], &[]);
@@ -273,14 +277,17 @@ impl Sender {
         let _slot = self.slots.acquire(1).await;
         let first_at = time::now();
         let mut pause = self.backoff.initial;
+
         loop {
             let begun = time::now();
             self.stats.borrow_mut().requests += 1;
+
             let result = self.client.send(&request.body, request.window_ms).await;
             if is_half {
                 let at_once = self.concurrency.min(1 << CONCURRENT_HALVINGS);
                 self.add_split_time(time::now().since(begun) / at_once);
             }
+
             let error = match result {
                 Ok(receiver) => {
                     self.count_accepted(request, receiver);
@@ -293,6 +300,7 @@ impl Sender {
             if is_final || time::now().since(first_at) >= RETRY_FOR {
                 return Err(error);
             }
+
             self.stats.borrow_mut().retries += 1;
             self.warn(&error, "a request to a forwarding target failed and will be retried");
             time::sleep(pause_after(&error, pause)).await;

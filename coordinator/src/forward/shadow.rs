@@ -15,6 +15,7 @@ impl Shadow {
                 id.extend_from_slice(part);
             }
         }
+
         id.pop();
         let hash = match self.hash {
             ShadowHash::Xxhash => twox_hash::XxHash64::oneshot(0, id),
@@ -28,6 +29,7 @@ impl Shadow {
 fn murmur3_64(bytes: &[u8]) -> u64 {
     const C1: u64 = 0x87c3_7b91_1142_53d5;
     const C2: u64 = 0x4cf5_ad43_2745_937f;
+
     let scramble = |block: [u8; 16]| {
         let block = u128::from_le_bytes(block);
         let low = (block as u64).wrapping_mul(C1).rotate_left(31).wrapping_mul(C2);
@@ -38,6 +40,7 @@ fn murmur3_64(bytes: &[u8]) -> u64 {
         hash = (hash ^ (hash >> 33)).wrapping_mul(0xc4ce_b9fe_1a85_ec53);
         hash ^ (hash >> 33)
     };
+
     let (blocks, tail) = bytes.as_chunks::<16>();
     let mut a = 0_u64;
     let mut b = 0_u64;
@@ -45,8 +48,10 @@ fn murmur3_64(bytes: &[u8]) -> u64 {
         a = (a ^ low).rotate_left(27).wrapping_add(b).wrapping_mul(5).wrapping_add(0x52dc_e729);
         b = (b ^ high).rotate_left(31).wrapping_add(a).wrapping_mul(5).wrapping_add(0x3849_5ab5);
     }
+
     let mut last = [0; 16];
     last[..tail.len()].copy_from_slice(tail);
+
     let (low, high) = scramble(last);
     let len = bytes.len() as u64;
     b ^= high ^ len;

@@ -125,6 +125,7 @@ impl<'a> Lister<'a> {
             let (selectors, _) = self.selectors(selection, range).await?;
             return self.search_texts(selectors, label, range).await;
         }
+
         let listing = self.list(selection, range).await?;
         let mut texts = BTreeSet::new();
         for (at, labels) in listing.series().enumerate() {
@@ -136,6 +137,7 @@ impl<'a> Lister<'a> {
                 self.session.yield_now().await?;
             }
         }
+
         Ok(texts.into_iter().map(str::to_owned).collect())
     }
 
@@ -148,6 +150,7 @@ impl<'a> Lister<'a> {
         let session = self.session;
         let mut texts = Vec::new();
         let mut is_limited = false;
+
         for Part { tier, selectors } in tiers::divide(session, selectors, range)? {
             for matchers in selectors {
                 let request = search_of(matchers, range, session.options(&tier.storage));
@@ -161,9 +164,11 @@ impl<'a> Lister<'a> {
                 texts.append(&mut found.names);
             }
         }
+
         // The sort is stable, so it merges the sorted lists.
         texts.sort();
         texts.dedup();
+
         let FetchOptions { series_max, docs_max, .. } = session.request.fetch;
         let most = [series_max, docs_max].into_iter().flatten().filter(|most| *most > 0).min();
         if let Some(most) = most.filter(|_| is_limited && label.is_some()) {
@@ -189,6 +194,7 @@ impl<'a> Lister<'a> {
         if !ends.has_tail() {
             return Ok((vec![ends.head], filter));
         }
+
         let names = self.search_texts(vec![ends.head.clone()], None, range).await?;
         let is_node = |index: &usize| names.iter().any(|name| node_number(name) == Some(*index));
         Ok((ends.selectors((0..).take_while(is_node).count()), filter))
@@ -209,6 +215,7 @@ impl<'a> Lister<'a> {
         let mut listing =
             Listing { selection, range, parts: Vec::new(), filter, is_limited: false, held };
         let mut bytes = 0;
+
         for Part { tier, selectors } in tiers::divide(session, selectors, range)? {
             let mut series = Vec::new();
             let mut matching = Vec::new();
@@ -221,6 +228,7 @@ impl<'a> Lister<'a> {
                 matching.extend((!found.is_empty()).then_some(matchers));
                 series.append(&mut found);
             }
+
             let matched = series.len();
             let series = self.keep_new(&mut listing, &tier, series).await?;
             if !series.is_empty() {
@@ -231,6 +239,7 @@ impl<'a> Lister<'a> {
                 listing.parts.push(part);
             }
         }
+
         Ok(listing)
     }
 
@@ -252,10 +261,12 @@ impl<'a> Lister<'a> {
             fetch.require_exhaustive = Some(false);
             fetch.docs_max = None;
         }
+
         let found = self.searcher.series(search_of(matchers.to_vec(), range, fetch)).await;
         let mut found = found.map_err(|cause| session.fail(cause))?;
         found.notes.limited.retain(|limit| wanted.is_none() || !is_series_limit(limit));
         let is_cut = is_cut(&found.notes);
+
         // The statistics of a fetch are those of reading its samples.
         session.note(Notes { fetched: None, ..found.notes });
         Ok((found.series, is_cut))
@@ -277,6 +288,7 @@ impl<'a> Lister<'a> {
                 }
             }
         }
+
         for part in parts {
             let before = series.len();
             // Namespaces that differ only in resolution have the same series.
@@ -286,10 +298,12 @@ impl<'a> Lister<'a> {
                 let known: HashSet<&Labels> = part.series.iter().collect();
                 series.retain(|labels| !known.contains(labels));
             }
+
             part.is_also_unaggregated |=
                 series.len() < before && tier.storage == [StorageRestriction::Unaggregated];
             self.session.yield_now().await?;
         }
+
         Ok(series)
     }
 }

@@ -60,6 +60,7 @@ impl Read<'_> {
         {
             return Ok(Fetched::Groups(groups));
         }
+
         let mut rows = Vec::new();
         let mut held = self.hold();
         for part in &self.listing.parts {
@@ -70,6 +71,7 @@ impl Read<'_> {
                 self.series(part, grid, &mut held, &mut rows).await?;
             }
         }
+
         Ok(Fetched::Series(rows))
     }
 
@@ -85,10 +87,12 @@ impl Read<'_> {
         if !is_whole || grid.count == 0 || self.may_merge_series() {
             return Ok(None);
         }
+
         if grid.count as u64 > QUERY_POINTS_PER_SERIES_MAX.unsigned_abs() && !by.is_empty() {
             // Cores count the memory of their groups only now and then, which is too late here.
             self.hold().add(part.series.len(), grid)?;
         }
+
         let op = match operation {
             Operation::Sum => GroupOp::Sum,
             Operation::Average => GroupOp::Average,
@@ -97,6 +101,7 @@ impl Read<'_> {
             Operation::Count => GroupOp::Count,
         };
         let read = |op| self.read(part, &part.tier.storage, grid, Some((op, by.to_vec())));
+
         // Only a sum shows whether NaNs or histograms are stored, which must not be counted.
         if op == GroupOp::Count && read(GroupOp::Sum).await?.0.is_none() {
             return Ok(None);
@@ -104,12 +109,14 @@ impl Read<'_> {
         let (Some(groups), false) = read(op).await? else { return Ok(None) };
         let mut held = self.hold();
         held.add(groups.len(), grid)?;
+
         let mut rows = Vec::with_capacity(groups.len());
         for group in groups {
             let (labels, values) = group.into_values(grid.count);
             rows.push(row(labels, grid, values));
             self.session.yield_now().await?;
         }
+
         Ok(Some(rows))
     }
 
@@ -131,13 +138,16 @@ impl Read<'_> {
     ) -> Result<()> {
         // A result that cannot fit is rejected before a sample is read.
         self.hold().add(part.series.len(), grid)?;
+
         let unaggregated = part.is_also_unaggregated.then_some([StorageRestriction::Unaggregated]);
         let storages = unaggregated.iter().map(|storage| &storage[..]);
         let mut found: HashMap<Labels, Vec<f64>> = HashMap::with_capacity(part.series.len());
         let mut is_limited = self.listing.is_limited;
+
         for storage in std::iter::once(&part.tier.storage[..]).chain(storages) {
             let (series, is_cut) = self.read(part, storage, grid, None).await?;
             is_limited |= is_cut;
+
             for series in series.unwrap_or_default() {
                 let (labels, values) = series.into_values(grid.count);
                 match found.entry(labels) {
@@ -150,6 +160,7 @@ impl Read<'_> {
                 self.session.yield_now().await?;
             }
         }
+
         for (at, labels) in part.series.iter().enumerate() {
             if let Some((labels, values)) = found.remove_entry(labels) {
                 rows.push(row(labels, grid, values));
@@ -161,6 +172,7 @@ impl Read<'_> {
                 self.session.yield_now().await?;
             }
         }
+
         // A read may return series that the search did not: new ones, others within a limit, and
         // those to which a remote Prometheus adds its external labels.
         if !found.is_empty() {
@@ -199,6 +211,7 @@ impl Read<'_> {
             session.note(notes);
             partials.append(&mut more);
         }
+
         // The values move into rows, which are accounted for as they are made.
         session.memory.free_left(session.memory.left_bytes());
         Ok((StepRow::combine(partials), is_limited))

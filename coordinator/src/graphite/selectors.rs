@@ -22,6 +22,7 @@ impl Ends {
         let text = glob.text();
         let (before, rest) = text.split_once("**").unwrap_or((text, ""));
         let after = rest.rsplit("**").next().unwrap_or_default();
+
         // Within brackets or after a backslash, the stars may be plain characters.
         let is_plain = !text.contains('\\') && !text.split('[').skip(1).any(has_star_in_class);
         let parse = |text: String| Glob::parse(&text).ok().filter(|_| is_plain);
@@ -55,6 +56,7 @@ impl Ends {
                     Node::Any => None,
                 });
             }
+
             matchers.push(Matcher::new(MatchOp::NotEqual, node_label(length - 1), ""));
             matchers.push(Matcher::new(MatchOp::Equal, node_label(length), ""));
             matchers

@@ -38,6 +38,7 @@ impl<'a> Session<'a> {
         let memory = fetcher.shared.storage.queries_memory.begin();
         let mut turn = fetcher.node.turns().begin().await;
         turn.end();
+
         let held = RefCell::new((memory.hold(), 0));
         let turn = Cell::new(Some(turn));
         Self {
@@ -101,6 +102,7 @@ impl<'a> Session<'a> {
             reservation.shrink_to(*used);
             return Err(self.fail(cause));
         }
+
         *used += bytes;
         Ok(())
     }
@@ -118,6 +120,7 @@ impl<'a> Session<'a> {
             self.turn.set(Some(turn));
             return Ok(());
         }
+
         turn.next().await;
         turn.end();
         self.turn.set(Some(turn));

@@ -34,6 +34,7 @@ pub(super) fn of_paths(session: &Session<'_>, range: Range) -> Result<Vec<Tier>>
         StorageRestriction::Aggregated(policy) => policy.resolution_ns,
         StorageRestriction::Unaggregated => i64::MAX,
     });
+
     if named.is_empty() {
         let catalog = node.catalog();
         let now_ms = Timestamp(catalog.newest_ns(node.now_ns())).to_ms();
@@ -44,6 +45,7 @@ pub(super) fn of_paths(session: &Session<'_>, range: Range) -> Result<Vec<Tier>>
                 StoragePolicy { resolution_ns, retention_ns: namespace.options.retention.0 };
             named.push(StorageRestriction::Aggregated(policy));
         }
+
         if named.is_empty() {
             return Ok(vec![tier(session, Vec::new(), range)?]);
         }
@@ -70,6 +72,7 @@ pub(super) fn divide(
     let tiers = of_paths(session, range)?;
     let mut paths = Vec::new();
     let mut others = Vec::new();
+
     if tiers.len() == 1 || !session.request.fetch.storage.is_empty() {
         paths = selectors;
     } else {
@@ -83,6 +86,7 @@ pub(super) fn divide(
             }
         }
     }
+
     let part = |tier| Part { tier, selectors: paths.clone() };
     let mut parts: Vec<_> = tiers.into_iter().map(part).collect();
     if !others.is_empty() {

@@ -24,6 +24,7 @@ impl QueryEngine {
         let Some((key, last_ms)) = cache.is_on().then(|| key(request, epoch)).flatten() else {
             return self.evaluate_uncached(request, deadline).await;
         };
+
         // Read before the query, since samples may arrive while it runs.
         let settled_ms = self.settled_ms();
         if let Some(kept) = cache.find(&key, request.start_ms) {
@@ -34,6 +35,7 @@ impl QueryEngine {
             }
         }
         cache.count(false);
+
         let output = self.evaluate_uncached(request, deadline).await?;
         if let Value::Matrix(series) = &output.value
             && let steps = (request.start_ms, last_ms, key.step_ms)
@@ -66,12 +68,14 @@ impl QueryEngine {
         let Refresh { request, key, last_ms, settled_ms, deadline } = refresh;
         let cache = &self.shared.results;
         let new_ms = kept.end_ms + key.step_ms;
+
         let mut output = if new_ms <= last_ms {
             let new = QueryRequest { start_ms: new_ms, ..request.clone() };
             self.evaluate_uncached(&new, deadline).await?
         } else {
             let metrics = kept.fetched.iter().flat_map(|fetched| names_of_stats(&fetched.metrics));
             self.uses.borrow_mut().record(std::iter::empty(), metrics);
+
             let mut notes = Notes::default();
             let mut cost = QueryCost::default();
             if !kept.changes.is_empty() {
@@ -87,22 +91,27 @@ impl QueryEngine {
             }
             QueryOutput { value: Value::Matrix(Vec::new()), notes, cost }
         };
+
         if output.cost.changes != kept.changes {
             return Ok(None);
         }
+
         let settled_ms = settled_ms.min(self.settled_ms());
         let end_ms = settled_until(&output, (new_ms, last_ms, key.step_ms), settled_ms);
         let Value::Matrix(series) = &mut output.value else { return Ok(Some(output)) };
         let settled = (request.start_ms, kept.end_ms.min(last_ms));
         let new = std::mem::take(series);
         *series = joined(&kept.series, settled, &new);
+
         let missing = kept.infos.iter().filter(|info| !output.notes.infos.contains(info));
         let missing: Vec<_> = missing.cloned().collect();
         output.notes.infos.extend(missing);
         output.notes.fetched.clone_from(&kept.fetched);
         self.reserve_response(&mut output)?;
+
         let known_ms = kept.end_ms;
         drop(kept);
+
         if let Some(end_ms) = end_ms
             && let Some(mut kept) = cache.take(key, &output.cost.changes)
         {
@@ -154,10 +163,12 @@ fn key(request: &QueryRequest, epoch: i64) -> Option<(Key, i64)> {
     if !is_plain || depends_on_range(text) {
         return None;
     }
+
     let steps = end_ms.checked_sub(*start_ms)?.div_euclid(step_ms);
     let last_ms = start_ms.checked_add(steps.checked_mul(step_ms)?)?;
     // Room for calculations with steps.
     last_ms.checked_add(step_ms.checked_mul(2)?)?;
+
     let phase_ms = start_ms.rem_euclid(step_ms);
     let text = text.clone();
     let caller = fetch.caller.clone();
@@ -204,6 +215,7 @@ mod tests {
                 timeout: Duration::from_secs(timeout_s),
                 ..FetchOptions::default()
             };
+
             let request = QueryRequest {
                 text: "up".to_owned(),
                 start_ms: 0,
@@ -217,8 +229,10 @@ mod tests {
             };
             key(&request, 0).unwrap().0
         };
+
         let everybody = key_of(Caller::default(), 1);
         assert_eq!(everybody, key_of(Caller::default(), 2));
+
         let tenant = Caller { tenant: Some("a".to_owned()), ..Caller::default() };
         let restriction =
             Some(TagRestriction { matchers: Vec::new(), strip: vec!["b".to_owned()] });
@@ -239,6 +253,7 @@ mod tests {
         assert_eq!(until(output(None), i64::MAX), Some(7_200_000));
         assert_eq!(until(output(Some(7_200_000)), 7_199_999), Some(3_600_000));
         assert_eq!(until(output(Some(7_200_000)), -1), None);
+
         // `offset -30m` needs samples after its last step, though before the requested end.
         assert_eq!(until(output(Some(9_000_000)), i64::MAX), None);
     }

@@ -189,11 +189,13 @@ impl QueryEngine {
         let mut all_sources = Vec::new();
         let mut missing = BTreeSet::new();
         let mut unmet = None;
+
         for read in reads {
             let SeriesQuery { matchers, start_ms, end_ms } = &read.query;
             let output = self.fetcher.reader(fetch).with_owners(fetch, async |owners| {
                 let sources = self.fetcher.sources(fetch, (*start_ms, *end_ms))?;
                 all_sources.extend_from_slice(&sources);
+
                 let request = ReadSeries {
                     sources,
                     matchers: matchers.iter().chain(part).cloned().collect(),
@@ -208,6 +210,7 @@ impl QueryEngine {
                 };
                 self.read_one(request, context, owners).await
             });
+
             let ((series, is_cut, warnings), of_read) = output.await?;
             missing.extend(warnings);
             unmet = unmet.or(of_read);
@@ -216,16 +219,19 @@ impl QueryEngine {
                 None if is_cut => notes.add_limited(Limited::Series),
                 _ => {}
             }
+
             if !fetch.is_own && !fetch.is_check {
                 let names = names_of_series(series.iter().map(|one| &one.series));
                 self.uses.borrow_mut().record([matchers.as_slice()].into_iter(), names);
             }
             found.push(series);
         }
+
         notes.add_unmet(unmet);
         // Remote read and federation have no place for warnings in their bodies.
         notes.limited.extend((!missing.is_empty()).then_some(Limited::MissingFiles));
         notes.warnings.extend(missing);
+
         let namespaces = self.fetcher.names(all_sources.into_iter());
         let responses = reads.len() as u64;
         notes.fetched = Some(FetchStats { namespaces, responses, ..FetchStats::default() });
@@ -249,6 +255,7 @@ impl QueryEngine {
         let mut warnings = Vec::new();
         let mut matched = 0;
         let mut docs = 0;
+
         for of_core in read.all().await? {
             let mut of_core = of_core?;
             let details = of_core.details.unwrap_or_default();
@@ -260,6 +267,7 @@ impl QueryEngine {
             series.extend(each.map(|(series, details)| DetailedSeries { series, details }));
             warnings.append(&mut of_core.warnings);
         }
+
         series.sort_by(|a, b| a.series.labels.cmp(&b.series.labels));
         if !is_for_query && limits.exhaustive && matched >= limits.series {
             return Err(CoordinatorError::Invalid(format!(
@@ -269,6 +277,7 @@ impl QueryEngine {
                 limits.series
             )));
         }
+
         let most = check_limits(matched, docs, limits)?;
         series.truncate(most.and_then(|most| most.try_into().ok()).unwrap_or(usize::MAX));
         if is_for_query {
@@ -291,6 +300,7 @@ impl Notes {
             stats.series_with_samples += 1;
             stats.series_aggregated += aggregated;
             stats.bytes += bytes_of(series);
+
             let name = series.labels.get(METRIC_NAME).unwrap_or_default();
             let unaggregated = 1 - aggregated;
             let counts = MetricStats { no_samples: 0, with_samples: 1, aggregated, unaggregated };

@@ -35,10 +35,12 @@ impl QueryEngine {
         let request = FragmentsRequest::decode(request).map_err(|error| {
             CoordinatorError::Invalid(format!("the body is no request for fragments: {error}"))
         })?;
+
         // The response to a remote read has the warning.
         let Some(request) = request.filter(|_| !self.fetcher.reads_only_remotes()) else {
             return Ok((FragmentsResponse::declined(), Notes::default()));
         };
+
         let serve = async |deadline| self.serve_fragments(&request, fetch, deadline).await;
         let body = self.run(fetch, serve).await?;
         let mut notes = Notes::default();
@@ -55,20 +57,24 @@ impl QueryEngine {
         let Some(mut plan) = request.plan(self.shared.query.samples_max)? else {
             return Ok(FragmentsResponse::declined());
         };
+
         if let Some(restriction) = &fetch.caller.restriction {
             plan.restrict(&restriction.matchers, &restriction.strip);
         }
+
         let is_cut = self.limit_range(&mut plan, fetch)?.is_some();
         let wanted = request.fragments.iter().map(|(at, _)| plan.fragments()[*at].clone());
         let wanted: Vec<_> = wanted.collect();
         let fetch = FetchOptions { is_for_graphite: request.steps.is_some(), ..fetch.clone() };
         let mut context = self.fetcher.context(&fetch, deadline);
         context.is_traced = request.is_traced;
+
         let (mut response, _) = self.fetch_local(&wanted, &context).await?;
         response.notes.limited.extend(is_cut.then_some(Limited::Range));
         for result in &mut response.results {
             result.partials = Partial::combine(std::mem::take(&mut result.partials));
         }
+
         Ok(response.encode())
     }
 
@@ -84,10 +90,12 @@ impl QueryEngine {
             let (series, notes) = self.read_raw(Some(sites), &reads, context).await?;
             return self.evaluate_series(fragments, series, notes, context).await;
         }
+
         let local = async |part: Option<&Matcher>| {
             let fragments = restricted(fragments.iter(), part);
             Ok(self.fetch_local(&fragments, context).await?.0)
         };
+
         let gathered = sites.gather(local, async |asked| {
             let theirs = asked.selectors.iter().map(|at| &fragments[*at]);
             let theirs = restricted(theirs, asked.part.as_ref());
@@ -102,6 +110,7 @@ impl QueryEngine {
         let results = fragments.iter().map(|_| FragmentResult::default()).collect();
         let mut all = FragmentsResponse { results, notes: Notes::default() };
         let local = gathered.local.into_iter().map(|one| ((0..fragments.len()).collect(), one));
+
         for (numbers, response) in local.chain(gathered.remote) {
             for (at, mut result) in numbers.into_iter().zip(response.results) {
                 all.results[at].partials.append(&mut result.partials);
@@ -109,6 +118,7 @@ impl QueryEngine {
             }
             all.notes.append(response.notes);
         }
+
         Ok(all)
     }
 
@@ -123,20 +133,24 @@ impl QueryEngine {
         let mut results = Vec::new();
         let mut times_ms = Vec::new();
         let mut values = Vec::new();
+
         for (fragment, series) in fragments.iter().zip(series) {
             notes.count_series(&series);
             if let Some(range_ms) = fragment.range_ms() {
                 let resolutions = series.iter().flat_map(|one| &one.details.resolutions);
                 warn_of_resolution(&mut notes, range_ms, resolutions.map(|(_, ms)| *ms));
             }
+
             let mut evaluation = FragmentEval::new(fragment);
             let mut held = context.memory.hold();
             let mut turn = self.node.turns().begin().await;
+
             for DetailedSeries { series, details } in series {
                 times_ms.clear();
                 values.clear();
                 times_ms.extend(series.points.iter().map(|(ms, _)| *ms));
                 values.extend(series.points.iter().map(|(_, value)| *value));
+
                 let samples = Samples {
                     times_ms: &times_ms,
                     values: &values,
@@ -144,6 +158,7 @@ impl QueryEngine {
                     starts: &details.starts,
                     resolutions: &details.resolutions,
                 };
+
                 loop {
                     evaluation.push_some(series.labels.as_bytes(), &samples)?;
                     // Each walk is allowed a share of the work, which is counted from here.
@@ -158,10 +173,12 @@ impl QueryEngine {
                     }
                 }
             }
+
             let _ = held.leave();
             results
                 .push(FragmentResult { partials: vec![evaluation.finish()], traces: Vec::new() });
         }
+
         Ok(FragmentsResponse { results, notes })
     }
 }
@@ -177,15 +194,18 @@ async fn push_down(
     if remote.raw_only_until.get().is_some_and(|until| time::now() < until) {
         return Ok(None);
     }
+
     let mut request = query.clone();
     request.matchers.extend(asked.part.clone());
     let digests = fragments.iter().map(Fragment::digest);
     request.fragments = asked.selectors.iter().copied().zip(digests).collect();
+
     let evaluated = sites.call(asked, "evaluate fragments", async |site, call| {
         let body = site.evaluate(&request.encode(), call).await?.value;
         let mut response = decode_within_memory(fragments, &body, call)?;
         let mut warnings = Vec::new();
         let mut limited = Vec::new();
+
         if let Some(FragmentsResponse { results, notes }) = &mut response {
             // Texts are checked like those of any other response.
             warnings = std::mem::take(&mut notes.warnings);
@@ -195,12 +215,14 @@ async fn push_down(
                 limited.push(std::mem::take(text));
                 false
             });
+
             for (core, _) in results.iter_mut().flat_map(|result| &mut result.traces) {
                 *core = format!("site {}, {core}", remote.options.name);
             }
         }
         Ok(RemoteReply { value: response, warnings, limited })
     });
+
     match evaluated.await {
         Err(CoordinatorError::Remote { error: RemoteError::Unsupported, .. }) => Ok(None),
         other => other,
@@ -227,6 +249,7 @@ fn decode_within_memory(
             }
         }
     }
+
     Err(RemoteError::TooLarge(format!("partial results of over {PARTIALS_BYTES_MAX} bytes")))
 }
 

@@ -20,10 +20,13 @@ impl QueryEngine {
         if let Some(restriction) = &fetch.caller.restriction {
             plan.restrict(&restriction.matchers, &restriction.strip);
         }
+
         let range_max_ms = self.limit_range(&mut plan, fetch)?;
         self.fetcher.waits(fetch)?;
+
         let fragments = plan.fragments();
         let selectors = fragments.iter().map(|fragment| fragment.selection.matchers.as_slice());
+
         let mut response = match self.fetcher.sites(ReadKind::Series, selectors, context) {
             None => self.fetch_local(fragments, context).await?.0,
             Some(sites) => {
@@ -38,6 +41,7 @@ impl QueryEngine {
             }
         };
         response.notes.limited.extend(range_max_ms.map(|_| Limited::Range));
+
         let partials = response.results.into_iter().flat_map(|result| result.partials);
         Ok((partials.collect(), response.notes))
     }

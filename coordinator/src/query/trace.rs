@@ -82,6 +82,7 @@ fn of_core((core, steps): &(String, FragmentSteps)) -> TraceSpan {
         "{core}: {} series, {} samples; {} block files, {} bytes from disk",
         steps.series, steps.samples, steps.files, steps.disk_bytes
     );
+
     let parts = [
         ("wait for a turn among the queries", steps.waited),
         ("search", steps.searched),

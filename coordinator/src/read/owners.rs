@@ -64,8 +64,10 @@ impl Reader {
             let owners = Owners { reader: self, parts, level: ReadLevel::One, failed };
             return Ok((work(&owners).await?, None));
         };
+
         let level = fetch.read_level.unwrap_or(cluster.levels().read);
         let mut retries = Retries::new(cluster, fetch.timeout);
+
         loop {
             let layout = cluster.placed_layout_of(side)?;
             let plan = cluster.plan(&layout, level, &failed, None);
@@ -77,12 +79,14 @@ impl Reader {
                 failed.clear();
                 continue;
             }
+
             let plan = plan?;
             let unmet = (plan.not_met > 0).then_some(UnmetLevel { level, shards: plan.not_met });
             let epoch = layout.topology.epoch();
             let reader = Self { layout: Some(layout), ..self.clone() };
             let parts = plan.parts.into();
             let namespaces = cluster.node.catalog().namespaces_digest;
+
             match work(&Owners { reader, parts, level, failed: failed.clone() }).await {
                 // The nodes are not at fault, and the next plan may need all of them.
                 Err(CoordinatorError::NodeFailed { why, .. })
@@ -209,6 +213,7 @@ impl<T: Send + 'static> Pending<T> {
                 reply.send(result);
             }
         });
+
         Self(Box::pin(async move {
             let _guard = guard;
             result.await?
@@ -263,6 +268,7 @@ impl<R: Sharded> Hedged for ByShards<R> {
             limits.budget = Some(reader.shared.storage.queries_memory.begin());
             node = Some(Arc::clone(&part.primary));
         }
+
         let series_max = self.series_max(&part).unwrap_or_default();
         let results = reader.read_part(part, self.request.clone(), series_max, &limits).await?;
         Ok(NodeResults { node: node.or(results.node), ..results })
@@ -277,11 +283,13 @@ impl<R: Sharded> Hedged for ByShards<R> {
             // The quotas are for the cores that have counted their series a moment ago.
             return None;
         }
+
         let count = self.owners.reader.layout.as_ref()?.topology.shard_count();
         let mut shards = ShardSet::new(count);
         for shard in (0..count).filter(|at| late.iter().any(|part| part.shards.contains(*at))) {
             shards.insert(shard);
         }
+
         self.owners.plan_without(slow, Some(&shards))
     }
 }

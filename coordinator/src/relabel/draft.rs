@@ -62,6 +62,7 @@ impl<'a> Draft<'a> {
             self.bytes -= old.bytes();
             place = if old.is_set { at } else { place - 1 };
         }
+
         if !value.is_empty() {
             let label = Label { name, value, is_set: true };
             self.bytes = within_limit(self.bytes + label.bytes())?;

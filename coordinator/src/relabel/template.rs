@@ -82,6 +82,7 @@ impl Pattern {
             parts.push(Part::Groups(self.groups(reference.as_str().trim_matches(['{', '}']))));
             rest = &after[reference.end()..];
         }
+
         text.push_str(rest);
         parts.extend((!text.is_empty()).then_some(Part::Text(text)));
         Template(parts)
@@ -107,6 +108,7 @@ fn group_names(pattern: &str) -> Vec<(String, usize)> {
     let Some(regex) = written.first().and_then(|_| compile(&numbered, Captures::Keep).ok()) else {
         return Vec::new();
     };
+
     let name_of = |name: &str| written.get(name.get(1..)?.parse::<usize>().ok()?).cloned();
     let groups = regex.group_names().enumerate();
     groups.filter_map(|(number, name)| Some((name_of(name?)?, number))).collect()
@@ -126,6 +128,7 @@ impl Template {
         if let [Part::Text(text)] = &self.0[..] {
             return Ok(Cow::Borrowed(text));
         }
+
         let mut expanded = String::new();
         for part in &self.0 {
             expanded.push_str(match part {
@@ -136,6 +139,7 @@ impl Template {
             });
             within_limit(expanded.len())?;
         }
+
         Ok(Cow::Owned(expanded))
     }
 }

@@ -85,6 +85,7 @@ impl Remotes {
         let label = owners().next().map_or("", |owns| owns.label.as_str());
         let is_owned = |value: &String| owners().any(|owns| owns.values.contains(value));
         let mut numbers = vec![Vec::new(); self.remotes.len()];
+
         for (number, selector) in selectors.iter().enumerate() {
             let of_label: Vec<_> = selector.iter().filter(|m| m.name == label).cloned().collect();
             // The read itself reports a matcher that does not compile.
@@ -101,9 +102,11 @@ impl Remotes {
                 numbers.extend(is_asked.then_some(number));
             }
         }
+
         let now = time::now();
         let left = deadline.since(now);
         let each = self.remotes.iter().zip(numbers).filter(|(_, numbers)| !numbers.is_empty());
+
         each.map(|(remote, selectors)| {
             let options = &remote.options;
             // The read needs time to name the site in its error, or to go on without it.
@@ -136,6 +139,7 @@ impl<'a> SiteFanOut<'a> {
         if asks_local && asked.is_empty() {
             return None;
         }
+
         let memory = Arc::clone(memory);
         let report = RefCell::default();
         Some(Self { storage, limits, memory, asks_local, asked, report })
@@ -169,6 +173,7 @@ impl<'a> SiteFanOut<'a> {
     ) -> Result<(Gathered<L, R>, Vec<&'a Remote>), CoordinatorError> {
         let mut work: Vec<Work<'_, _, CoordinatorError>> = Vec::new();
         let remote = &remote;
+
         for asked in &self.asked {
             let warns = asked.remote.options.error_behavior == ErrorBehavior::Warn;
             work.push(Box::pin(async move {
@@ -182,11 +187,14 @@ impl<'a> SiteFanOut<'a> {
                 Ok(Either::Right((asked, result)))
             }));
         }
+
         if self.asks_local {
             work.push(Box::pin(async move { local.await.map(Either::Left) }));
         }
+
         let mut gathered = Gathered { local: Vec::new(), remote: Vec::new() };
         let mut failed = Vec::new();
+
         for done in try_join_all(work).await? {
             match done {
                 Either::Left(result) => gathered.local.push(result),
@@ -203,6 +211,7 @@ impl<'a> SiteFanOut<'a> {
                 }
             }
         }
+
         Ok((gathered, failed))
     }
 
@@ -222,32 +231,38 @@ impl<'a> SiteFanOut<'a> {
     ) -> Result<T, CoordinatorError> {
         let remote = asked.remote;
         let begun = time::now();
+
         // A response that grows too large must not make the work of other sites fail. So it has an
         // account of its own until it is complete.
         let account = self.storage.queries_memory.begin().hold();
         let budget = Arc::clone(self.storage.memory.budget());
         let call = RemoteCall::new(asked.deadline, self.limits.clone(), account, budget);
         remote.stats.borrow_mut().requests += 1;
+
         let reply = time::timeout(asked.deadline.since(begun), request(&*remote.site, &call)).await;
         let received_bytes = call.received_bytes();
         let held_bytes = call.held_bytes();
         drop(call);
+
         let reply = reply.unwrap_or(Err(RemoteError::Timeout)).and_then(|reply| {
             let mut held = self.memory.hold();
             held.grow_to(held_bytes).map_err(|why| RemoteError::TooLarge(why.to_string()))?;
             Ok((reply, held))
         });
         remote.count(received_bytes, reply.as_ref().err().filter(|error| !self.is_absence(error)));
+
         let name = remote.options.name.clone();
         let outcome = reply.as_ref().err().map(|error| format!("; {error}")).unwrap_or_default();
         let message = format!("site {name}: {what}, {received_bytes} bytes received{outcome}");
         let mut report = self.report.borrow_mut();
         report.spans.push(TraceSpan::new(message, time::now().since(begun)));
+
         let (reply, held) = reply.map_err(|error| CoordinatorError::Remote { name, error })?;
         report.held.push(held);
         for warning in reply.warnings.iter().take(NOTES_MAX) {
             report.notes.add_warning(warning.chars().take(NOTE_CHARS_MAX).collect());
         }
+
         for entry in reply.limited.iter().take(NOTES_MAX) {
             report.notes.add_limited(Limited::Remote(header_text(entry)));
         }
@@ -263,8 +278,10 @@ impl<'a> SiteFanOut<'a> {
     ) -> Result<Vec<Vec<DetailedSeries>>, CoordinatorError> {
         let mut queries: Vec<_> = asked.selectors.iter().map(|at| queries[*at].clone()).collect();
         queries.iter_mut().for_each(|query| query.matchers.extend(asked.part.clone()));
+
         let compiled = Matchers::compile_all(queries.iter().map(|query| &query.matchers))?;
         let series_max = self.limits.series_max.filter(|most| *most > 0).unwrap_or(u64::MAX);
+
         let read = self.call(asked, "read raw series", async |site, call| {
             let mut reply = site.read(&queries, call).await?;
             if reply.value.len() != queries.len() {
@@ -274,11 +291,13 @@ impl<'a> SiteFanOut<'a> {
                     "{results} results of {queries} queries"
                 )));
             }
+
             let mut value = Vec::new();
             for ((pieces, query), matchers) in reply.value.into_iter().zip(&queries).zip(&compiled)
             {
                 let kept = checked(pieces, query, matchers).await;
                 let series = kept.map_err(|error| RemoteError::TooLarge(error.to_string()))?;
+
                 // Prometheus does not know the header with the limit.
                 if series.len() as u64 >= series_max
                     && self.limits.require_exhaustive != Some(false)
@@ -289,8 +308,10 @@ impl<'a> SiteFanOut<'a> {
                         series.len()
                     )));
                 }
+
                 value.push(series);
             }
+
             // The body of a remote read has no place for warnings.
             let name = &asked.remote.options.name;
             let warning = |entry| format!("remote site {name}: results are limited: {entry}");
@@ -298,10 +319,12 @@ impl<'a> SiteFanOut<'a> {
             Ok(RemoteReply { value, warnings: reply.warnings, limited: reply.limited })
         });
         let mut results = read.await?;
+
         for series in results.iter_mut().filter(|series| series.len() as u64 >= series_max) {
             series.truncate(usize::try_from(series_max).unwrap_or(usize::MAX));
             self.report.borrow_mut().notes.add_series_limit();
         }
+
         Ok(results)
     }
 
@@ -365,6 +388,7 @@ fn owned_by<'a>(remotes: impl IntoIterator<Item = &'a Remote>, is_owned: bool) -
         let op = if is_owned { MatchOp::Equal } else { MatchOp::NotEqual };
         return Some(Matcher::new(op, label, value));
     }
+
     let op = if is_owned { MatchOp::Regex } else { MatchOp::NotRegex };
     Some(Matcher::new(op, label, any_of(values.into_iter().map(String::as_str))))
 }

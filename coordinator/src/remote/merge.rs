@@ -199,6 +199,7 @@ pub(crate) fn add_samples(series: &mut Series, mut more: Series) {
     if taken.is_empty() {
         return;
     }
+
     taken.sort_unstable();
     retain(series, |ms| taken.binary_search(&ms).is_err());
     series.points.append(&mut more.points);
@@ -252,10 +253,12 @@ fn continue_counter(
             *hint = ResetHint::NoReset;
         }
     }
+
     let find = |time_ms: i64| series.points.binary_search_by_key(&time_ms, |(ms, _)| *ms);
     let (Ok(from), Ok(to)) = (find(from_ms), find(to_ms)) else { return };
     let before = series.points[from].1;
     let mut previous = series.points[to].1;
+
     if previous < before || are_different {
         let offset = before + increase - previous;
         for (_, value) in series.points[to..].iter_mut().filter(|(_, value)| !is_stale(*value)) {

@@ -81,12 +81,14 @@ impl FragmentsRequest {
         if u8::read(&mut from)? != VERSION {
             return Ok(None);
         }
+
         let mut request = Self::read(&mut from)?;
         if request.text.is_empty() && !from.is_empty() {
             request.steps = Some(Wire::read(&mut from)?);
         } else if !from.is_empty() {
             request.params.keeps_metric_names = u8::read(&mut from)? == KEEPS_METRIC_NAMES;
         }
+
         let QueryParams { start_ms, end_ms, step_ms, lookback_ms, default_step_ms, .. } =
             request.params;
         let checks = [
@@ -101,6 +103,7 @@ impl FragmentsRequest {
             (request.fragments.is_sorted_by(|a, b| a.0 < b.0), "numbers of fragments"),
             (request.steps.as_ref().is_none_or(has_valid_grid), "steps"),
         ];
+
         match checks.into_iter().find(|(holds, _)| !holds) {
             Some((_, what)) => Err(WireError::Malformed(what)),
             None => Ok(Some(request)),
@@ -121,6 +124,7 @@ impl FragmentsRequest {
             let Ok(expr) = promql::parse(&self.text) else { return Ok(None) };
             promql::plan(expr, QueryParams { samples_max, ..self.params.clone() })?
         };
+
         let matchers = self.matchers.iter().map(|matcher| matcher.name.len() + matcher.value.len());
         let lengths = matchers.chain(self.strip.iter().map(String::len));
         let bytes: usize = lengths.map(|len| len + size_of::<Matcher>()).sum();
@@ -128,6 +132,7 @@ impl FragmentsRequest {
             let text = "the label restriction is too large for a query with so many selectors";
             return Err(QueryError::Execution(text.to_owned()).into());
         }
+
         plan.restrict(&self.matchers, &self.strip);
         if self.counts_samples {
             plan.count_samples();
@@ -135,6 +140,7 @@ impl FragmentsRequest {
         if let Some(most_ms) = self.range_max_ms {
             plan.cut_range(most_ms);
         }
+
         let is_same = |(at, digest): &(usize, u32)| {
             plan.fragments().get(*at).is_some_and(|fragment| fragment.digest() == *digest)
         };
@@ -180,8 +186,10 @@ impl FragmentsResponse {
             partials.iter().for_each(|partial| write_inner(&mut out, |out| partial.encode(out)));
             traces.write(&mut out);
         }
+
         self.notes.warnings.write(&mut out);
         self.notes.limited.write(&mut out);
+
         let stats = self.notes.fetched.clone().unwrap_or_default();
         (stats.responses, stats.bytes).write(&mut out);
         (stats.series_with_samples, stats.series_no_samples).write(&mut out);
@@ -204,6 +212,7 @@ impl FragmentsResponse {
         if version != VERSION || usize::read(from)? != fragments.len() {
             return Err(WireError::Malformed("a response to another request"));
         }
+
         let mut results = Vec::new();
         for fragment in fragments {
             let partials = (0..from.len(size_of::<Partial>())?)
@@ -211,6 +220,7 @@ impl FragmentsResponse {
                 .collect::<Result<_, _>>()?;
             results.push(FragmentResult { partials, traces: Wire::read(from)? });
         }
+
         let (warnings, limited) = Wire::read(from)?;
         let mut count = || u64::read(from).map(|count| count.min(COUNT_MAX));
         let fetched = Some(FetchStats {

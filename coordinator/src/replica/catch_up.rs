@@ -27,6 +27,7 @@ impl Replica {
     pub(super) async fn follow(&self, peer: &Peer) {
         let reader = Recipient::new(&self.cluster.me, self.cluster.port.core());
         let activity = &self.cluster.shared.journal_activity;
+
         // When the last poll began, unless it failed or the peer's state is about to change.
         let mut polled_at = None;
         loop {
@@ -59,6 +60,7 @@ impl Replica {
             let has_write = entries.iter().any(|entry| entry.batch.is_some());
             peer.has_missed_write.update(|before| before || has_write);
         }
+
         self.add_entries(&mut peer.backlog.borrow_mut(), entries);
         peer.seen.set(Some(position));
         peer.is_catching_up.set(is_catching_up);
@@ -94,9 +96,11 @@ impl Replica {
             if is_new && peer.is_catching_up.get() && peer.behind() < PATIENCE {
                 continue;
             }
+
             let backlog = peer.backlog.take();
             let seen = peer.seen.get();
             let begun = time::now();
+
             if !backlog.is_empty() {
                 peer.fall_behind();
                 let mut pause = POLL_EVERY;
@@ -107,9 +111,11 @@ impl Replica {
                     peer.polled.notified().await;
                 }
             }
+
             peer.position.set(seen);
             peer.has_missed_write.update(|before| before && !peer.backlog.borrow().is_empty());
             peer.behind_since.set((!backlog.is_empty()).then_some(begun));
+
             let peers = &self.cluster.peers;
             if peers.all().iter().all(|peer| peer.behind_since.get().is_none()) {
                 self.cluster.note_caught_up();

@@ -15,6 +15,7 @@ impl Replica {
         if !cluster.peers.are_of(&cluster.layout()?) {
             return None;
         }
+
         let reader = Recipient::new(&cluster.me, cluster.port.core());
         let peers = cluster.peers.all();
         let cursors = peers.iter().filter(|peer| *peer.core.node.id == *node).map(|peer| {

@@ -99,6 +99,7 @@ impl Replica {
                 plan.extend(self.plan_groups(from, &peers[..at], groups));
             }
         }
+
         for planned in plan {
             let from = planned.from;
             let group = planned.group;
@@ -109,6 +110,7 @@ impl Replica {
                 self.cluster.port.call(self.cores_of(&group).0, message).await??;
             }
         }
+
         Ok(())
     }
 
@@ -140,6 +142,7 @@ impl Replica {
         let has_listed = |group: &FileGroup| {
             before.iter().any(|peer| peer.node == from.node && peer.part.overlaps(group.part))
         };
+
         let plan = |group: FileGroup| {
             let is_own = self.cores_of(&group).0 == self.cluster.port.core() && !has_listed(&group);
             let new = self.node.transfers.not_received(from.node.incarnation, &group, &from.shards);
@@ -164,10 +167,12 @@ impl Replica {
         if self.node.store().namespace(period.namespace).is_none() {
             return Ok(lacking);
         }
+
         let new = transfers.not_received(from.node.incarnation, group, &from.shards);
         if new.is_empty() || !transfers.had_samples(period) {
             return Ok(new);
         }
+
         // Both sides cache these digests, which the pull needs anyway.
         let here = DigestRange { period, shards: Arc::new(new), part: from.part };
         let range = DigestRange { part: self.node.digests.part(), ..here.clone() };
@@ -179,6 +184,7 @@ impl Replica {
                 lacking.insert(shard);
             }
         }
+
         Ok(lacking)
     }
 
@@ -192,20 +198,24 @@ impl Replica {
         while !fetches.blocks.borrow_mut().insert(group.block) {
             fetches.block_done.notified().await;
         }
+
         let fetched = async {
             let wanted = self.node.transfers.not_received(source.incarnation, &group, &wanted);
             let Some(received) = self.receive_group(&source, &group, wanted).await? else {
                 return Ok(());
             };
+
             let files = Arc::new((source, received));
             let (first, last) = self.cores_of(&group);
             for core in (first.0..=last.0).rev() {
                 let install = |reply| ReplicaMessage::InstallFiles(Arc::clone(&files), reply);
                 self.cluster.port.call(CoreId(core), |to| Message::Replica(install(to))).await?;
             }
+
             Ok(())
         };
         let fetched = fetched.await;
+
         fetches.blocks.borrow_mut().remove(&group.block);
         fetches.block_done.notify_waiters();
         fetched
@@ -221,6 +231,7 @@ impl Replica {
         if wanted.is_empty() {
             return Ok(None);
         }
+
         let _turn = self.fetches.groups.acquire(1).await;
         let from = Rc::new(peer_of(source));
         let shards = Arc::new(wanted);
@@ -231,6 +242,7 @@ impl Replica {
         let Some(offer) = self.call(&from, request).await? else { return Ok(None) };
         let mut requests = pieces(&offer, self.piece_bytes());
         let mut in_flight = VecDeque::new();
+
         let next = async || {
             for request in requests.by_ref().take(PIECES_IN_FLIGHT - in_flight.len()) {
                 let this = Rc::clone(self);
@@ -241,6 +253,7 @@ impl Replica {
             let piece = in_flight.pop_front().ok_or(TransferError::NoSuchPiece)?;
             piece.await.map_err(|error| TransferError::Source(error.into()))
         };
+
         let asked = (source.incarnation, group, shards);
         match self.node.transfers.receive(asked, offer, next).await {
             // The source finds the corruption when the pull reads the block.
@@ -287,6 +300,7 @@ impl Replica {
         if !transfers.has_received_from(source) {
             return Ok(BTreeSet::new());
         }
+
         let groups = self.list_groups(from).await?;
         let mut blocks: BTreeSet<_> = groups.iter().map(|group| group.block).collect();
         for group in &groups {
@@ -294,6 +308,7 @@ impl Replica {
                 blocks.remove(&group.block);
             }
         }
+
         Ok(blocks)
     }
 }

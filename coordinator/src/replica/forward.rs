@@ -97,6 +97,7 @@ impl Replica {
             ReplicaMessage::Restored { file, is_complete, reply } => {
                 // The file may have had shards that the node is copying.
                 self.joiner.start_over();
+
                 if is_complete {
                     // Without a bootstrap, only the cores that have read the file know of it.
                     node.files.exclude_corrupt(file);
@@ -124,6 +125,7 @@ impl Replica {
     async fn serve_files(&self, request: FileRequest) {
         let transfers = &self.node.transfers;
         let failed = |error: TransferError| FetchError::Block(error.to_string());
+
         match request {
             FileRequest::List(forwarded) => {
                 self.reply(forwarded, async |_| Ok(FileList { groups: transfers.groups() })).await;

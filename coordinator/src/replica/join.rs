@@ -108,6 +108,7 @@ impl Replica {
                 status.problem = None;
             }
         });
+
         let now = (shards, self.node.catalog().namespaces_digest);
         if *self.joiner.attempted.borrow() != now {
             self.joiner.attempted.replace(now);
@@ -123,11 +124,13 @@ impl Replica {
         let layout = self.cluster.placed_layout()?;
         let (mut plan, mut problem) = self.plan_moves(&layout, false);
         self.update_moves(|status| status.phase = MovePhase::Files);
+
         // Each shard's files come from one source.
         let first = plan.iter().filter_map(|(one, from)| Some((*from.first()?, one.shard)));
         let first = self.cluster.sources(&layout, first);
         self.run_steps(&layout, (first, true), (&mut plan, &mut problem)).await?;
         self.update_moves(|status| status.phase = MovePhase::Samples);
+
         let begun = time::now();
         let sources = self.sources_of(&layout, &plan);
         self.run_steps(&layout, (sources, false), (&mut plan, &mut problem)).await?;
@@ -135,6 +138,7 @@ impl Replica {
         if time::now().since(begun) >= SHORT_ROUND && self.joiner.rounds.get() < ROUNDS_MAX {
             return problem.map_or(Ok(Vec::new()), Err);
         }
+
         self.update_moves(|status| status.phase = MovePhase::Waiting);
         plan.retain(|(one, _)| {
             self.check_staying(&layout, one).map_err(|why| problem = Some(why)).is_ok()
@@ -154,11 +158,13 @@ impl Replica {
         let attempt = self.joiner.attempt.get();
         let (mut plan, mut problem) = self.plan_moves(&layout, true);
         self.update_moves(|status| status.phase = MovePhase::Frozen);
+
         let sources = self.sources_of(&layout, &plan);
         self.run_steps(&layout, (sources, false), (&mut plan, &mut problem)).await?;
         if let Some(why) = problem.filter(|_| plan.is_empty()) {
             return Err(why);
         }
+
         self.copy_exemplars(&layout, &self.sources_of(&layout, &plan)).await?;
         let has_left =
             |(one, from): &&(&Move, Vec<_>)| one.is_replacement && from.contains(&&one.source);
@@ -168,6 +174,7 @@ impl Replica {
         if !self.cluster.corrupt_files().await?.is_empty() {
             return Err(ReplicaError::Corrupt { node: Arc::clone(&self.cluster.me.id) });
         }
+
         let namespaces = self.node.catalog().namespaces_digest;
         if (attempt, namespaces) != (self.joiner.attempt.get(), self.joiner.attempted.borrow().1) {
             return Err(ReplicaError::Outdated);
@@ -192,15 +199,18 @@ impl Replica {
         let mut plan = Plan::new();
         let mut problem = None;
         let moves = topology.moves().iter().filter(|one| self.cluster.is_me(&one.to));
+
         for one in moves.filter(|one| one.frozen_at.is_some() == is_frozen) {
             let holders = topology.holders(one.shard).map(|replica| &replica.instance);
             let (mut fit, unfit): (Vec<_>, Vec<_>) = holders.partition(|id| self.is_fit(id));
+
             // Of the sources that keep failing, the one that was tried longest ago comes first.
             let failed_at = |id: &Arc<str>| {
                 let (first, last) = *failures.get(id)?;
                 (last.since(first) >= FAILING_FOR_MAX).then_some(last)
             };
             fit.sort_by_key(|id| (failed_at(id), **id != one.source));
+
             let is_enough = |count: &usize| {
                 topology.is_enough(one.shard, |id| fit[..*count].iter().any(|of| ***of == *id))
             };
@@ -211,6 +221,7 @@ impl Replica {
                 problem = Some(ReplicaError::TooFewSources { shard: one.shard, nodes });
             }
         }
+
         (plan, problem)
     }
 
@@ -251,11 +262,14 @@ impl Replica {
             let run = async move { port.call_all(message).await?.into_iter().collect() };
             (node.id, spawn_join(run))
         };
+
         let mut failed = BTreeSet::new();
         let mut passing = None;
+
         for (node, pending) in sources.into_iter().map(start).collect::<Vec<_>>() {
             let result: Result<(), ReplicaError> = pending.await;
             let mut failures = self.joiner.failures.borrow_mut();
+
             match result {
                 Ok(()) if is_files => {}
                 Ok(()) => drop(failures.remove(&node)),
@@ -273,6 +287,7 @@ impl Replica {
                 }
             }
         }
+
         plan.retain(|(_, from)| from.iter().all(|id| !failed.contains(*id)));
         passing.map_or(Ok(()), Err)
     }

@@ -50,12 +50,14 @@ impl Replica {
     ) -> Result<(), ReplicaError> {
         // Deletions come first, or what the peer has deleted would look like a difference.
         self.cluster.take_deletions(&from.node.id).await?;
+
         let settled_ns = self.node.now_ns().saturating_sub(SETTLED_AFTER.0);
         let received = match backlog.is_everything {
             true => self.received_blocks(from).await?,
             false => BTreeSet::new(),
         };
         let held = self.call(from, ListBlocks { with_hidden: blocks == Blocks::All }).await?.held;
+
         for block in held.into_iter().filter(|block| !received.contains(block)) {
             // Compared separately, or whole series would be sent for a sample in flight.
             let young = Period { first_ns: settled_ns, ..block };
@@ -68,6 +70,7 @@ impl Replica {
                 self.pull(from, period, &differing).await?;
             }
         }
+
         // Also if nothing came: what was found equal may have come a moment ago.
         self.node.synced().await.map_err(|error| error.to_string()).map_err(ReplicaError::storage)
     }
@@ -83,6 +86,7 @@ impl Replica {
             let is_gone = namespace.0 < self.node.catalog().numbers_below;
             return is_gone.then(Vec::new).ok_or(ReplicaError::UnknownNamespace { namespace });
         }
+
         let here = DigestRange { period, shards: Arc::clone(&with.shards), part: with.part };
         let range = DigestRange { part: self.node.digests.part(), ..here.clone() };
         let mut theirs = self.call(with, GetChecksums { range }).await?.by_shard;
@@ -117,6 +121,7 @@ impl Replica {
         let begun = time::now();
         let digests = self.node.digests.series_digests(here).await?;
         self.stats.borrow_mut().digest_bytes += size_of_val(&*digests) as u64;
+
         let range = DigestRange { part: self.node.digests.part(), ..here.clone() };
         let theirs = self.call(from, PullSeries { range, digests }).await?;
         self.stats.borrow_mut().pulled_bytes += theirs.as_bytes().len() as u64;
@@ -142,6 +147,7 @@ impl Replica {
         } else {
             Origin::Copy
         };
+
         // Forwarding reads a majority, so it has seen every write that a majority acknowledged.
         let is_majority =
             matches!(self.cluster.levels().write, WriteLevel::Majority | WriteLevel::All);
@@ -156,11 +162,13 @@ impl Replica {
             let windows = &self.node.windows;
             windows.with_downsampler(|downsampler| downsampler.doubt_until(period.last_ns));
         }
+
         let counts = response.ok_or(CoordinatorError::Stopping)?.counts;
         if counts.accepted > 0 {
             self.stats.borrow_mut().pulled_samples += counts.accepted;
             self.notify_peers(from, period);
         }
+
         let failure = counts.unavailable.last.or(counts.retryable.last).or(counts.exhausted.last);
         failure.map_or(Ok(()), |why| Err(ReplicaError::storage(why)))
     }
@@ -209,6 +217,7 @@ fn slices(sums: &ShardDigests, count: u32) -> impl Iterator<Item = ShardSet> {
         room -= sum.bytes;
         shared.last_mut().expect("the first shard finds no room").insert(*shard);
     }
+
     let large = sums.iter().filter(|(_, sum)| sum.bytes > SLICE_BYTES);
     shared.into_iter().chain(large.flat_map(move |(shard, sum)| {
         // Odd, or the cuts would be those between cores, and most slices empty.
@@ -241,6 +250,7 @@ mod tests {
             let slices: Vec<_> = slices(&sums, count).collect();
             let bytes: u64 = sums.iter().map(|(_, sum)| sum.bytes).sum();
             assert!(slices.len() as u64 >= bytes.div_ceil(SLICE_BYTES));
+
             for hash in (0..200).map(|_| random.below(u32::MAX)) {
                 let found = slices.iter().filter(|slice| slice.contains_hash(hash)).count();
                 assert_eq!(found, usize::from((hash % count).is_multiple_of(2)));

@@ -54,6 +54,7 @@ impl Replica {
                     open_due = time::now().plus(took * OPEN_PART);
                 }
             }
+
             if let Err(error) = self.node.digests.save().await {
                 tracing::debug!(%error, "the next start reads blocks again to compare them");
             }
@@ -72,29 +73,35 @@ impl Replica {
                 is_complete = false;
             }
         }
+
         self.stats.borrow_mut().sweeps += u64::from(is_complete);
     }
 
     async fn sweep_with(&self, peer: &PeerCore, sweep: &mut Sweep) -> Result<(), ReplicaError> {
         self.cluster.take_deletions(&peer.node.id).await?;
         let settled_ns = self.node.now_ns().saturating_sub(SETTLED_AFTER.0);
+
         for block in self.call(peer, ListBlocks { with_hidden: false }).await?.held {
             let Some(period) = block.within(Period { last_ns: settled_ns, ..block }) else {
                 continue;
             };
+
             // Each replica cuts the oldest block by its own clock.
             let kept_ns = self.node.kept_from(block.namespace).saturating_add(SETTLED_AFTER.0);
             if block.first_ns < kept_ns || (period != block && sweep.open_took.is_none()) {
                 continue;
             }
+
             let begun = time::now();
             self.repair(peer, period, sweep.options).await?;
+
             let took = time::now().since(begun);
             if period != block {
                 sweep.open_took = sweep.open_took.map(|sum| sum + took);
             }
             time::sleep(sweep.options.throttle.min(took * PAUSE_FACTOR)).await;
         }
+
         Ok(())
     }
 

@@ -41,6 +41,7 @@ impl Replica {
             let message = |reply| Message::Replica(ReplicaMessage::Admit(request, reply));
             Ok(port.call(core, message).await?)
         });
+
         rpcs.on(self, Self::read_shards::<EvaluateFragment>);
         rpcs.on(self, Self::read_shards::<ReadSeries>);
         rpcs.on(self, Self::read_shards::<SumWindows>);
@@ -68,6 +69,7 @@ impl Replica {
         rpcs.on(self, async |this, GetChanges {}, _| {
             Ok(LastChanges { changes: this.reader.ask_for_changes().await? })
         });
+
         let cluster = &self.cluster;
         rpcs.on(cluster, async |cluster, ListDeletions { digest }, _| {
             Ok(cluster.deletions_unless(digest))
@@ -77,6 +79,7 @@ impl Replica {
             cluster.port.call(CoreId::FIRST, Message::Clean).await?.map_err(RpcError::handler)?;
             Ok(Empty {})
         });
+
         rpcs.on(cluster, async |cluster, GetWindowStatus { resolution }, _| {
             let message = |reply| WindowsMessage::Status(resolution, reply).into();
             Ok(cluster.port.call(CoreId::FIRST, message).await?)

@@ -34,6 +34,7 @@ fn parts_are_the_whole() {
             series: result(&lifetimes, start, end),
             ..CachedResult::default()
         };
+
         while end < 300 {
             let later = random.below(40_i64);
             let settled = end + random.below(later + 1);
@@ -42,6 +43,7 @@ fn parts_are_the_whole() {
             if start > kept.end_ms {
                 break;
             }
+
             let new = result(&lifetimes, kept.end_ms + 1, end);
             let whole = joined(&kept.series, (start, kept.end_ms), &new);
             assert_eq!(whole, result(&lifetimes, start, end));
@@ -99,9 +101,11 @@ fn results_from_before_a_change_do_not_mix_with_later_ones() {
     let before = changes([3, 7]);
     let after = changes([3, 8]);
     keep(&cache, "a", &before, 1);
+
     let taken = cache.take(&key("a"), &after);
     assert!(taken.is_none(), "a query since the change must not add to it");
     keep(&cache, "a", &after, 2);
+
     // A query that began before the change ends last.
     keep(&cache, "a", &before, 1);
     assert_eq!(cache.find(&key("a"), 5).unwrap().series.len(), 2);
@@ -118,9 +122,11 @@ fn the_memory_is_limited() {
         assert!(cache.find(&key("0"), 5).is_some(), "it is used all the time");
         assert!(cache.stats().bytes <= 64 << 10);
     }
+
     assert!(cache.find(&key("1"), 5).is_none());
     cache.keep(key("large"), kept(30));
     assert!(cache.find(&key("large"), 5).is_none());
+
     while let Some(key) = { cache.lock().by_key.keys().next().cloned() } {
         assert!(cache.take(&key, &Changes::default()).is_some());
     }

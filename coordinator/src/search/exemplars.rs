@@ -17,6 +17,7 @@ impl Searcher {
     ) -> Result<ExemplarsOutput, CoordinatorError> {
         let ExemplarsRequest { text, start_ms, end_ms, fetch } = request;
         self.shared.storage.memory.admit_query()?;
+
         let expr = promql::parse(text).map_err(QueryError::from)?;
         let restriction = fetch.caller.restriction.as_ref();
         let required = restriction.map(|restriction| restriction.matchers.as_slice());
@@ -26,15 +27,19 @@ impl Searcher {
         };
         let selectors: Vec<_> = expr.selectors().into_iter().map(matchers).collect();
         check_patterns(&selectors)?;
+
         let mut notes = Notes::default();
         if selectors.is_empty() {
             return Ok(ExemplarsOutput { series: Vec::new(), notes });
         }
+
         let deadline = fetch.deadline();
         let mut sources = Vec::new();
+
         let read = self.fetcher.reader(fetch).with_owners(fetch, async |owners| {
             let named = vec![Source::whole(&namespace(&self.node, fetch.storage.first())?)];
             sources = self.node.catalog().with_others(named, *start_ms, *end_ms);
+
             let mut found = Vec::new();
             for Source { namespace, .. } in &sources {
                 let namespace = *namespace;
@@ -46,8 +51,10 @@ impl Searcher {
                     found.append(&mut of_core?);
                 }
             }
+
             Ok(found)
         });
+
         let (mut found, unmet) = read.await?;
         notes.add_unmet(unmet);
         if sources.len() > 1 || self.fetcher.cluster.get().is_some() {
@@ -58,11 +65,13 @@ impl Searcher {
                 *series = series.filtered(|name| !restriction.strip.iter().any(|s| s == name));
             }
         }
+
         found.sort_by(|a, b| a.series.cmp(&b.series));
         let bytes = |of: &SeriesExemplars| {
             let exemplars = of.exemplars.iter().map(|one| one.memory_bytes() as u64);
             of.series.as_bytes().len() as u64 + exemplars.sum::<u64>()
         };
+
         // The JSON takes about as much memory again.
         self.fetcher.hold(&mut notes, found.iter().map(bytes).sum())?;
         Ok(ExemplarsOutput { series: found, notes })

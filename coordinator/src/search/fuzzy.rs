@@ -41,6 +41,7 @@ impl Searcher {
         };
         let mut found = Vec::new();
         let mut turn = self.node.turns().begin().await;
+
         for name in names {
             if turn.is_over() {
                 turn.next().await;
@@ -52,6 +53,7 @@ impl Searcher {
                 found.push((name, score));
             }
         }
+
         drop(turn);
         match order {
             // They are sorted by name already.
@@ -59,6 +61,7 @@ impl Searcher {
             Order::NameDown => found.reverse(),
             Order::Score => found.sort_by(|(_, one), (_, other)| other.total_cmp(one)),
         }
+
         let has_more = found.len() > most;
         found.truncate(most);
         Ok(FuzzyMatches { names: found, has_more, notes })

@@ -27,12 +27,14 @@ pub(super) async fn search_at(
     if !is_series && selectors.iter().any(Vec::is_empty) {
         selectors.clear();
     }
+
     for matchers in &mut selectors {
         // Prometheus rejects a selector that a series without labels would match.
         if matchers.iter().all(|matcher| matches_empty(matcher).unwrap_or(true)) {
             matchers.push(Matcher::new(MatchOp::Regex, METRIC_NAME, ".+"));
         }
     }
+
     let search = |target| RemoteSearch { selectors: selectors.clone(), start_ms, end_ms, target };
     let found = sites.call(asked, "search", async |site, call| {
         let target = match want {
@@ -45,6 +47,7 @@ pub(super) async fn search_at(
         };
         site.search(&search(target), call).await
     });
+
     let mut found = found.await?;
     if let MetadataResponse::Series(series) = &mut found {
         retain_by_match(series, |labels| labels, (&compiled, true), asked.deadline).await?;
@@ -67,6 +70,7 @@ async fn tags(
         site.search(&search(SearchTarget::Names), call).await?;
     let names = texts_of(value).into_iter().filter(|n| wanted.is_empty() || wanted.contains(n));
     let mut tags: Vec<_> = names.map(|name| (name, Vec::new())).collect();
+
     for some in tags.chunks_mut(LABELS_AT_ONCE).filter(|_| !names_only) {
         let searches = some.iter().map(|(name, _)| search(SearchTarget::Values(name.clone())));
         let searches: Vec<_> = searches.collect();
@@ -77,5 +81,6 @@ async fn tags(
             limited.append(&mut reply.limited);
         }
     }
+
     Ok(RemoteReply { value: MetadataResponse::Tags(tags), warnings, limited })
 }

@@ -81,10 +81,12 @@ impl Writer {
         if let Some(cluster) = cluster.filter(|_| self.needs_admission(&split)) {
             Box::pin(self.admit_series(cluster, to.namespace, &mut split, &buffer)).await;
         }
+
         total.counts += std::mem::take(&mut split.rejected);
         if split.accepted == 0 {
             return total;
         }
+
         let response = match cluster {
             Some(cluster) => Box::pin(self.replicate(cluster, to, split, &buffer)).await,
             None => {
@@ -105,6 +107,7 @@ impl Writer {
     ) -> WriteResponse {
         let layout = Rc::clone(&split.layout);
         let levels = cluster.levels();
+
         // Running sums continue from what a majority has, whatever level clients write at.
         let level = match to.origin {
             Origin::Windows => WriteLevel::Majority,
@@ -114,12 +117,14 @@ impl Writer {
         for (member, _) in layout.members.iter().zip(&split.usable).filter(|(_, is)| !**is) {
             acks.fail(&member.id, cluster.why_unusable(&member.id).unwrap_or("the node was down"));
         }
+
         if let Verdict::Failed(text) = acks.verdict() {
             // Nothing is sent: the client retries, perhaps at a node that reaches more replicas.
             let mut response = WriteResponse::default();
             response.counts.unavailable.add(split.accepted, text);
             return response;
         }
+
         let (reply, decided) = oneshot();
         let quorum = Quorum::new(acks, (split.accepted, split.histograms), reply);
         let quorum = Rc::new(RefCell::new(quorum));
@@ -128,6 +133,7 @@ impl Writer {
         let epoch = layout.topology.epoch();
         let settings = cluster.settings();
         let Destination { is_forwarded, is_only_copy, .. } = to;
+
         let header = |batch| WriteHeader {
             round: 0,
             batch,
@@ -137,6 +143,7 @@ impl Writer {
             is_forwarded,
             is_only_copy,
         };
+
         let headers =
             cluster.batch_headers(&layout, &split.hashes).into_iter().map(header).collect();
         let writes = by_replica(to, split, headers, buffer);
@@ -144,18 +151,21 @@ impl Writer {
             let count = writes.iter().filter(|write| !write.shares.is_empty()).count();
             quorum.borrow_mut().await_all(count);
         }
+
         let writes = layout.members.iter().zip(writes);
         for (member, write) in writes.filter(|(_, write)| !write.shares.is_empty()) {
             let writer = Rc::clone(self);
             let cluster = Rc::clone(cluster);
             let member = member.clone();
             let quorum = Rc::clone(&quorum);
+
             spawn(async move {
                 let mut response = if member.is_local {
                     writer.write_local(write).await
                 } else {
                     writer.write_remote(&cluster, write).await
                 };
+
                 // A replica that has lost samples waits only this long for writes in progress.
                 if response.panicked.is_none() && time::now() > deadline {
                     response = failure(TOO_LATE);
@@ -163,6 +173,7 @@ impl Writer {
                 quorum.borrow_mut().add(&member.id, response);
             });
         }
+
         match time::timeout(levels.write_timeout, decided).await {
             Ok(response) => response.unwrap_or_else(|_| failure(STOPPING)),
             Err(_) => quorum.borrow_mut().time_out(),
@@ -175,6 +186,7 @@ impl Writer {
         let count = shares.len();
         let mut own = None;
         let mut pending = Vec::with_capacity(count);
+
         for (slot, share, header) in shares {
             let core = layout.slots[usize::from(slot)].core;
             let buffer = buffer_for(&share, &buffer);
@@ -183,12 +195,14 @@ impl Writer {
                 own = Some(((slot, round), unresolved, samples, buffer, epoch));
                 continue;
             }
+
             let (reply, response) = oneshot();
             let work = ShareWork::Local(WriteJob { to, buffer, samples, epoch }, header, reply);
             // If the job cannot be sent, its reply channel is dropped with it.
             let _ = self.send_share(core, work, count).await;
             pending.push(((slot, round), unresolved, response));
         }
+
         drop(buffer);
         let mut total = WriteResponse::default();
         if let Some((slot, unresolved, samples, buffer, epoch)) = own {
@@ -198,9 +212,11 @@ impl Writer {
             self.learn(to, &layout, slot, &unresolved, &response);
             add(&mut total, response);
         }
+
         if total.panicked.is_none() && pending.len() > 1 {
             all_settled(pending.iter().map(|(_, _, response)| response)).await;
         }
+
         for (slot, unresolved, response) in pending {
             // The process is about to exit, and must first save the request's body.
             if total.panicked.is_some() {
@@ -210,6 +226,7 @@ impl Writer {
             self.learn(to, &layout, slot, &unresolved, &response);
             add(&mut total, response);
         }
+
         total
     }
 
@@ -343,5 +360,6 @@ fn by_replica(
             writes[usize::from(slot.node)].shares.push((number, share, header));
         }
     }
+
     writes
 }

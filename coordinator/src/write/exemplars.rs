@@ -61,6 +61,7 @@ impl Writer {
             let owner = shards.core_of(shards.shard_of(one.series.as_bytes()));
             parts[usize::from(owner.0)].push(one);
         }
+
         let parts = self.port.peers().zip(parts).filter(|(_, part)| !part.is_empty());
         let requests = parts
             .map(|(core, exemplars)| (core, StoreExemplars { namespace, late, exemplars, epoch }));
@@ -88,8 +89,10 @@ impl Writer {
             let replicas = layout.route(shards.hash_of(one.series.as_bytes())).nodes;
             by_replicas.entry(replicas.to_vec()).or_default().push(one.clone());
         }
+
         let mut stored = 0;
         let mut is_met = true;
+
         for (replicas, exemplars) in by_replicas {
             let request = StoreExemplars { namespace, late, exemplars, epoch };
             let members = replicas.iter().filter(|node| **node != NOBODY);
@@ -105,17 +108,21 @@ impl Writer {
                     Rc::clone(&tally),
                 );
             }
+
             if ids.iter().any(|id| cluster.is_me(id) && cluster.is_usable(id))
                 && let Ok(count) = self.store_as_replica(request).await
             {
                 tally.add(count);
             }
+
             while tally.responded.get() < needed && tally.open.get() > 0 {
                 tally.has_changed.notified().await;
             }
+
             stored += tally.most.get();
             is_met &= tally.responded.get() >= needed;
         }
+
         (stored, is_met)
     }
 

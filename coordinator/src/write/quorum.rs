@@ -54,6 +54,7 @@ impl Quorum {
             success,
             reply,
         };
+
         // The level `none` needs no response.
         quorum.decide();
         quorum
@@ -71,10 +72,13 @@ impl Quorum {
         if panicked.is_some() {
             return self.respond(WriteResponse { panicked, ..WriteResponse::default() });
         }
+
         self.bad.0 += counts.bad.clone();
         self.bad.1 += counts.accepted + counts.bad.count + counts.exhausted.count;
+
         let is_pair = self.awaited > 0;
         self.awaited = self.awaited.saturating_sub(1);
+
         if counts.retryable_count() > 0 {
             self.is_memory_short |= counts.unavailable.count > 0;
             let why = counts.unavailable.last.or(counts.retryable.last).unwrap_or_default();

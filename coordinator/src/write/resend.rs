@@ -49,11 +49,13 @@ impl Writer {
         let mut response = self.write_with_retries(cluster, to, batch).await;
         let begun = time::now();
         let mut stamp_ms = None;
+
         for _ in 0..RESTAMPS_MAX {
             let Some(winner_ms) = needs_stamp_above(to, &response) else { break };
             let higher_ms = Timestamp(now_ns).to_ms().max(winner_ms.saturating_add(1));
             restamp(batch, higher_ms);
             stamp_ms = Some(higher_ms);
+
             // A shard may have been frozen meanwhile. The attempt reports it if there is no quorum.
             let _ = self.wait_for_quorum(cluster, to).await;
             let resent = self.write_with_retries(cluster, to, batch).await;
@@ -62,6 +64,7 @@ impl Writer {
             }
             response.superseded_by = resent.superseded_by;
         }
+
         // A deletion that follows the response must get at least this stamp.
         if let Some(ahead_ms) = stamp_ms.map(|stamp_ms| stamp_ms - Timestamp(now_ns).to_ms())
             && (1..=STAMP_WAIT_MAX_MS).contains(&ahead_ms)
@@ -125,6 +128,7 @@ fn restamp(batch: &mut WriteBatch, stamp_ms: i64) {
         extra.details.stamp_ms = stamp_ms;
         kept.push_with(sample, Some(&extra));
     }
+
     if kept.len() != all.len() {
         batch.fingerprints.clear();
     }

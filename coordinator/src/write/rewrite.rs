@@ -151,11 +151,13 @@ impl Rewriter {
         if (version.rules.is_empty() || source.skips_rules) && !has_pairs {
             return None;
         }
+
         version.outcomes.borrow_mut().forget_if_unused(time::now());
         let mut tenant = Labels::default().to_builder();
         for (name, value) in source.tenant {
             tenant.set(name, value);
         }
+
         let tenant = tenant.finish();
         // Label bytes begin with none of these.
         let first = [1 + u8::from(has_pairs) + 2 * u8::from(source.skips_rules)];
@@ -196,8 +198,10 @@ impl Rewriter {
         let mut stats = self.stats.borrow_mut();
         let now = time::now();
         stats.merged += 1;
+
         let at_ns = time::wall_ns();
         stats.last_merge = Some(Merge { sent: sent.clone(), stored: stored.clone(), at_ns });
+
         if self.warned.get().is_none_or(|warned| now.since(warned) >= WARN_EVERY) {
             self.warned.set(Some(now));
             tracing::warn!(
@@ -259,14 +263,17 @@ impl Rewrite<'_> {
         let mut entry = NONE;
         let mut outcomes = self.version.outcomes.borrow_mut();
         let samples = batch.samples.as_mut_slice();
+
         // Samples are marked in runs with the same fate; most requests are one run.
         let mut run_start = 0;
         let mut run_fate = None;
         let mut mark = 0;
+
         for (at, print) in (0..samples.len()).zip(&mut batch.fingerprints) {
             *print = prints.of_sent(*print, samples[at].series.labels_len());
             // The length that was sent is part of the fingerprint now.
             samples[at].series = SeriesRef::labels(0, 0);
+
             let outcome = outcomes.follow(&mut entry, *print)?;
             let fate = Some((outcome.replica, outcome.is_dropped()));
             if fate != run_fate {
@@ -276,6 +283,7 @@ impl Rewrite<'_> {
                 mark = marks.of(outcome, &outcomes);
             }
         }
+
         marks.push(mark, &samples[run_start..]);
         drop(outcomes);
         self.exemplars(batch, &mut marks);
@@ -288,6 +296,7 @@ impl Rewrite<'_> {
         let count = batch.samples.len();
         let given = std::mem::replace(&mut batch.fingerprints, Vec::with_capacity(count));
         let given = if given.len() == count { &given[..] } else { &[] };
+
         let mut pass = Pass {
             marks: Marks::new(count),
             entry: NONE,
@@ -296,8 +305,10 @@ impl Rewrite<'_> {
             resumed: time::now(),
             is_turn_over: false,
         };
+
         // The samples of one series are adjacent.
         let mut last: Option<(SeriesRef, Series)> = None;
+
         for at in 0..count {
             let sample = batch.samples.as_slice()[at];
             let series = match last {
@@ -313,6 +324,7 @@ impl Rewrite<'_> {
                 pass.resumed = time::now();
             }
         }
+
         if batch.fingerprints.len() != count {
             batch.fingerprints.clear();
         }
@@ -338,6 +350,7 @@ impl Rewrite<'_> {
         let known = print.and_then(|print| outcomes.follow(&mut pass.entry, print));
         let outcome = known.map_or_else(|| self.learn(bytes, print, outcomes, &mut pass.entry), Ok);
         pass.is_turn_over = known.is_none() && time::now().since(pass.resumed) > TURN;
+
         let rewritten = outcome.and_then(|outcome| {
             let bytes = sent.labels_in(&batch.buffer);
             let mut labels = sent;
@@ -348,6 +361,7 @@ impl Rewrite<'_> {
             }
             Ok(Series { labels, print, mark: pass.marks.of(outcome, outcomes) })
         });
+
         rewritten.unwrap_or_else(|why| {
             let mark = pass.marks.reject(why.to_string(), matches!(why, Rejection::Malformed(_)));
             Series { labels: sent, print, mark }
@@ -358,6 +372,7 @@ impl Rewrite<'_> {
     fn exemplars(&self, batch: &mut WriteBatch, marks: &mut Marks) {
         let outcomes = &mut *self.version.outcomes.borrow_mut();
         let mut block = Vec::new();
+
         for mut one in batch.exemplars.take() {
             let bytes = one.series.as_bytes();
             let mut entry = NONE;
@@ -368,6 +383,7 @@ impl Rewrite<'_> {
             if outcomes.edit(outcome, bytes, &mut block) {
                 one.series = Labels::from_canonical(&block);
             }
+
             let mark = marks.of(outcome, outcomes);
             marks.push_exemplar(mark, one);
         }
@@ -385,6 +401,7 @@ impl Rewrite<'_> {
         let Version { rules, pairs, .. } = &*self.version;
         let sent = Labels::parse(bytes)?;
         self.rewriter.stats.borrow_mut().evaluated += 1;
+
         let find = pairs.as_ref().filter(|_| self.has_pairs);
         let (replica, unpaired) = find.and_then(|find| find(&sent, &self.tenant)).unzip();
         let input = unpaired.as_ref().unwrap_or(&sent);
@@ -395,10 +412,12 @@ impl Rewrite<'_> {
         };
         let stored = stored.map_err(|why| Rejection::Rules(input.clone(), why))?;
         let has_room = outcomes.make_room(self.rewriter.bytes_max);
+
         if let Some(stored) = stored.as_ref().filter(|_| has_room) {
             if self.may_merge() && outcomes.is_new_merge(input, stored, "") {
                 self.rewriter.note_merge(input, stored);
             }
+
             // A replica that federates from a pair sends series that differ only in a second
             // replica label.
             let has_two_labels = || sent.iter().count() > input.iter().count() + 1;
@@ -408,6 +427,7 @@ impl Rewrite<'_> {
                 self.rewriter.note_merge(&sent, stored);
             }
         }
+
         let outcome = outcomes.intern((bytes, &sent), stored.as_ref(), replica);
         if let Some(print) = print.filter(|_| has_room) {
             outcomes.add(entry, print, outcome);

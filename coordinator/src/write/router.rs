@@ -92,6 +92,7 @@ impl Share {
             }
             self.samples.push_with(sample, extra);
         }
+
         rejected
     }
 
@@ -130,6 +131,7 @@ impl Share {
             let mut pairs = sorted.array_windows();
             pairs.any(|[a, b]| key(a) == key(b) && (has_histograms || a.value_bits != b.value_bits))
         };
+
         // A load often has all series at one time, then all at the next.
         if samples.first().map(|one| one.timestamp) < samples.last().map(|one| one.timestamp)
             && samples.is_sorted_by_key(|sample| sample.timestamp)
@@ -443,11 +445,13 @@ impl Router {
     fn begin(&mut self, table: &mut Arc<RouteTable>, count: usize, usable: Vec<bool>) -> Split {
         let layout = Rc::clone(&self.layout);
         let of_node = count * layout.width / layout.members.len().max(1);
+
         let share = |(number, slot): (usize, &Slot)| {
             let node = usize::from(slot.node);
             let mean = of_node / usize::from(layout.members[node].cores);
             // A share is rarely further from the mean than four times its square root.
             let room = if usable[node] { count.min(mean + 4 * mean.isqrt() + 1) } else { 0 };
+
             // First, since it may set the round.
             let tag = self.tag(table, number);
             Share {
@@ -459,6 +463,7 @@ impl Router {
                 tag,
             }
         };
+
         Split {
             shares: layout.slots.iter().enumerate().map(share).collect(),
             layout,
@@ -553,6 +558,7 @@ impl Router {
         // them up next time. They do not match the samples any more if some were rejected.
         let has_fingerprints = batch.fingerprints.len() == samples.len();
         let mut last = keys[FETCHED_AT_ONCE - 1];
+
         for (key, at) in keys.iter_mut().zip(first..samples.len()) {
             let series = samples[at].series;
             // Imports and backlogs have many samples of one series in a row.

@@ -119,9 +119,11 @@ impl RuleCache {
             (_, Some(own)) if batch.fingerprints.len() == batch.samples.len() => (Some(*own), 0),
             _ => (by.key.fingerprint(batch.labels_of(sample)), len),
         };
+
         if let Some(entry) = fingerprint.and_then(|key| self.known.follow(previous, key, len)) {
             return Some((entry, *self.known.get(entry)?));
         }
+
         let found = by.match_rules(batch.labels_of(sample));
         let key = fingerprint.filter(|_| found.is_valid);
         Some((key.map_or(NONE, |key| self.known.add(previous, key, len, found)), found))
@@ -132,21 +134,25 @@ impl RuleCache {
         if self.settings != by.catalog.settings_digest || self.known.is_full() {
             *self = Self { settings: by.catalog.settings_digest, ..Self::default() };
         }
+
         let count = batch.samples.len();
         let fingerprints =
             if batch.fingerprints.len() == count { &batch.fingerprints[..] } else { &[] };
         let mut parts = Parts::default();
         let mut entry = NONE;
         let mut not_aggregated = 0;
+
         for (at, (sample, extra)) in batch.samples.iter().enumerate() {
             let found;
             (entry, found) = self.find(by, batch, (at, entry))?;
+
             // Rules ignore native histograms.
             let is_histogram = extra.is_some_and(|extra| extra.histogram.is_some());
             let is_input = found.is_aggregated && !is_histogram;
             let is_raw = found.keeps_raw && !by.is_aggregate_only;
             let storage_aggregates = is_input && sample.timestamp.0 < by.routing.storage_until_ns;
             parts.storage_aggregates |= storage_aggregates;
+
             let push = |part: &mut Part| {
                 if part.samples.is_empty() {
                     part.samples = Samples::with_capacity(count - at);
@@ -155,6 +161,7 @@ impl RuleCache {
                 part.samples.push_with(sample, extra);
                 part.fingerprints.extend(fingerprints.get(at));
             };
+
             if is_raw || is_histogram || storage_aggregates || !found.is_valid {
                 push(&mut parts.storage);
             } else if by.is_aggregate_only && !is_input {
@@ -162,10 +169,12 @@ impl RuleCache {
             } else {
                 parts.others.accepted += 1;
             }
+
             if is_input && sample.timestamp.0 < by.routing.tier_until_ns {
                 push(&mut parts.tier);
             }
         }
+
         if not_aggregated > 0 {
             parts.others.bad.add(not_aggregated, NOT_AGGREGATED);
         }
@@ -201,6 +210,7 @@ impl Writer {
         };
         let Parts { storage, tier, storage_aggregates, others } =
             self.rules.borrow_mut().divide(&by, batch)?;
+
         let mut split_part = |side, Part { samples, fingerprints }| {
             let buffer = std::mem::take(&mut batch.buffer);
             let part = WriteBatch { buffer, samples, fingerprints, ..WriteBatch::default() };
@@ -210,6 +220,7 @@ impl Writer {
         };
         let split = split_part(Side::Storage, storage)?;
         let of_tier = split_part(Side::Tier, tier)?;
+
         // Storage nodes apply no rules to samples for which they have no windows.
         let storage_origin = if storage_aggregates { to.origin } else { Origin::Direct };
         let tier = Some(Box::new(TierSplit { split: of_tier, storage_origin, others }));
@@ -235,9 +246,11 @@ impl Writer {
         if total.panicked.is_some() {
             return total;
         }
+
         let WriteResponse { mut counts, panicked, superseded_by, .. } = pending.await;
         self.node.windows.with_downsampler(|of| of.count_dropped(others.accepted));
         total.counts += others;
+
         // Every sample of the tier is counted already, so only its failures are added.
         let failed = counts.retryable_count() + counts.exhausted.count + counts.bad.count;
         total.counts.accepted = total.counts.accepted.saturating_sub(failed);
@@ -245,6 +258,7 @@ impl Writer {
         for rejected in [&mut counts.retryable, &mut counts.unavailable, &mut counts.exhausted] {
             rejected.last = rejected.last.take().map(|why| format!("aggregator tier: {why}"));
         }
+
         total.counts += counts;
         total.panicked = panicked;
         total.superseded_by = total.superseded_by.max(superseded_by);

@@ -97,6 +97,7 @@ fn shared() -> Shared {
         require_exhaustive: false,
         logged_after: None,
     };
+
     let storage = Arc::new(m3_dbnode::Shared {
         shards: SHARDS,
         data_dir: PathBuf::new(),
@@ -108,6 +109,7 @@ fn shared() -> Shared {
         changes: CoreCounters::new(SHARDS.core_count),
         corrupt_files: CoreCounters::new(SHARDS.core_count),
     });
+
     Shared {
         storage,
         query,
@@ -146,6 +148,7 @@ impl Nodes {
                 process: RefCell::default(),
             });
         }
+
         let nodes = Self { nodes, topology, incarnations: Cell::new(1) };
         // Addresses are known when all listen.
         NAMES.iter().for_each(|name| nodes.begin(name));
@@ -192,6 +195,7 @@ impl Nodes {
         let shared = Arc::new(shared());
         let id = name.into();
         let owns_address = Arc::new(true.into());
+
         let membership = Membership {
             id,
             incarnation,
@@ -200,11 +204,14 @@ impl Nodes {
             owns_address,
             is_aggregator: false,
         };
+
         let coordinator = Coordinator::new(Rc::clone(&node.core.node), (port, shares), shared);
         coordinator.join(membership);
+
         let coordinator = Rc::new(coordinator);
         coordinator.cluster().unwrap().set_topologies(Some(self.topology.clone()), None);
         spawn(Rc::clone(&coordinator).serve());
+
         let rpcs = coordinator.dispatcher();
         let peer_listener = PeerListener::new(
             me,
@@ -214,6 +221,7 @@ impl Nodes {
         );
         let listener = TcpListener::bind(node.addr.get(), net::Options::default()).unwrap();
         node.addr.set(listener.local_addr());
+
         let stop = Gate::new();
         let ended = Gate::new();
         let stopping = stop.clone();
@@ -258,9 +266,11 @@ impl Nodes {
                     };
                     cluster.set_heartbeat(&Arc::from(*name), heartbeat);
                 }
+
                 NAMES.iter().all(|name| cluster.is_up(name) == self.is_up(name))
             })
         };
+
         let settled = async {
             while !self.nodes.iter().all(knows) {
                 time::sleep(Duration::from_millis(1)).await;
@@ -304,6 +314,7 @@ impl Nodes {
             let series = batch.series(&labels(number)).unwrap();
             batch.append(series, Timestamp::from_ms_saturating(ts_ms), value);
         }
+
         let to = Destination::new(NamespaceId(0), Origin::Client);
         let coordinator = self.coordinator(through);
         let response = coordinator.writer.write(to, batch, drop).await;

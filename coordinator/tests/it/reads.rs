@@ -27,13 +27,16 @@ fn a_level_that_is_not_met_is_reported_or_rejected() {
         nodes.kill("b").await;
         nodes.kill("c").await;
         nodes.settle().await;
+
         let query = |level| nodes.query("a", "sum(up)", (now_ms, level));
         let (sum, notes) = query(ReadLevel::UnstrictMajority).await.unwrap();
         assert_eq!((sum.as_str(), notes.limited), (" 100", vec![Limited::Consistency(24)]));
         assert!(notes.warnings[0].contains("unstrict_majority"), "{:?}", notes.warnings);
+
         let Err(CoordinatorError::Consistency(why)) = query(ReadLevel::Majority).await else {
             panic!("it is rejected")
         };
+
         assert!(why.starts_with("unable to satisfy consistency requirements: shards=24"), "{why}");
         assert!(query(ReadLevel::One).await.unwrap().1.limited.is_empty());
     });
@@ -61,6 +64,7 @@ fn limits_hold_over_all_nodes() {
         let nodes = Nodes::start(3).await;
         let now_ms = now_ms();
         nodes.write("a", 0..300, (now_ms, 1.0)).await;
+
         let mut request = QueryRequest {
             text: "up".to_owned(),
             start_ms: now_ms,
@@ -74,11 +78,13 @@ fn limits_hold_over_all_nodes() {
         };
         request.fetch.series_max = Some(100);
         request.fetch.require_exhaustive = Some(false);
+
         let output = nodes.coordinator("b").engine.query(&request).await.unwrap();
         let m3_metric::value::Value::Vector(found) = output.value else { panic!("a vector") };
         assert_eq!((found.len(), output.notes.limited), (100, vec![Limited::Series]));
         let trace = format!("{:?}", output.notes.trace.unwrap());
         assert!(trace.contains("node a, core 0") && trace.contains("node c, core 0"), "{trace}");
+
         request.fetch.require_exhaustive = Some(true);
         let rejected = nodes.coordinator("b").engine.query(&request).await.unwrap_err().to_string();
         assert!(rejected.contains("series_matched=300"), "{rejected}");
@@ -94,6 +100,7 @@ fn kept_results_follow_late_samples_on_any_node() {
         for minute in 0..20 {
             nodes.write("a", 0..10, (begin_ms + minute * 60_000, 1.0)).await;
         }
+
         let request = QueryRequest {
             text: "sum(up)".to_owned(),
             start_ms: begin_ms,
@@ -105,6 +112,7 @@ fn kept_results_follow_late_samples_on_any_node() {
             uses_cache: true,
             fetch: fetch(ReadLevel::Majority),
         };
+
         let query = async || {
             let output = nodes.coordinator("a").engine.query(&request).await.unwrap();
             let m3_metric::value::Value::Matrix(series) = output.value else { panic!("a matrix") };
@@ -112,9 +120,11 @@ fn kept_results_follow_late_samples_on_any_node() {
         };
         assert_eq!(query().await, [10.0; 11]);
         assert_eq!(query().await, [10.0; 11]);
+
         nodes.write("c", [77], (begin_ms + 300_000, 5.0)).await;
         let after = [[10.0; 5].as_slice(), &[15.0; 6]].concat();
         assert_eq!(query().await, after);
+
         // Another plan, other owners.
         nodes.kill("b").await;
         nodes.settle().await;
@@ -128,6 +138,7 @@ fn searches_raw_reads_and_exemplars_see_all_nodes() {
         let nodes = Nodes::start(1).await;
         let now_ms = now_ms();
         nodes.write("a", 0..90, (now_ms, 1.0)).await;
+
         let exemplars = (0..90).map(|number| SeriesExemplar {
             series: labels(number),
             exemplar: Exemplar::new([], Timestamp::from_ms_saturating(now_ms), 1.0).unwrap(),
@@ -140,6 +151,7 @@ fn searches_raw_reads_and_exemplars_see_all_nodes() {
             exemplars,
         );
         assert_eq!(stored.await, 90);
+
         for through in NAMES {
             let coordinator = nodes.coordinator(through);
             let values = coordinator.searcher.label_values("pod".to_owned(), search("up", now_ms));
@@ -148,6 +160,7 @@ fn searches_raw_reads_and_exemplars_see_all_nodes() {
                 coordinator.searcher.series(search("up", now_ms)).await.unwrap().series.len(),
                 90
             );
+
             let read = ReadRequest {
                 selection: Selection::Text("up".to_owned()),
                 start_ms: now_ms - 1000,
@@ -155,6 +168,7 @@ fn searches_raw_reads_and_exemplars_see_all_nodes() {
             };
             let read = coordinator.engine.read(&[read], &fetch(ReadLevel::Majority)).await.unwrap();
             assert_eq!(read.0[0].series.len(), 90);
+
             let request = ExemplarsRequest {
                 text: "up".to_owned(),
                 start_ms: now_ms - 1000,
@@ -172,26 +186,31 @@ fn a_deletion_needs_a_majority_and_reaches_every_replica() {
         let nodes = Nodes::start(3).await;
         let now_ms = now_ms();
         nodes.write("a", 0..50, (now_ms, 1.0)).await;
+
         let coordinator = nodes.coordinator("a");
         let delete = || coordinator.deleter.delete_series(search("up{pod=~\"pod-000.\"}", now_ms));
         nodes.kill("b").await;
         nodes.kill("c").await;
         nodes.settle().await;
+
         let Err(CoordinatorError::Unavailable(why)) = delete().await else {
             panic!("it is rejected")
         };
+
         assert!(why.contains("consistency level majority"), "{why}");
         let (count, _) = nodes.query("a", "count(up)", (now_ms, ReadLevel::One)).await.unwrap();
         assert_eq!(count, " 50");
         nodes.restart("c").await;
         delete().await.unwrap();
         nodes.restart("b").await;
+
         // The one that missed it merges for some shards, and is merged with for others.
         for through in NAMES {
             let (count, _) =
                 nodes.query(through, "count(up)", (now_ms, ReadLevel::All)).await.unwrap();
             assert_eq!(count, " 40");
         }
+
         nodes.coordinator("b").deleter.take_deletions(&"c".into()).await.unwrap();
         for through in NAMES {
             for level in [ReadLevel::One, ReadLevel::All] {
@@ -210,6 +229,7 @@ fn a_correction_counts_though_a_replica_missed_it() {
         nodes.write("a", 0..50, (then_ms, 7.0)).await;
         nodes.kill("b").await;
         nodes.settle().await;
+
         // Stamps are milliseconds.
         m3_io::time::sleep(std::time::Duration::from_millis(2)).await;
         nodes.write("c", 0..50, (then_ms, 1.0)).await;
@@ -234,8 +254,10 @@ fn a_cluster_remembers_a_limited_number_of_deletions() {
             .delete_series(SearchRequest { selectors, ..search("", now_ms) })
             .await
             .unwrap();
+
         let rejected = coordinator.deleter.delete_series(search("up", now_ms)).await.unwrap_err();
         assert!(rejected.to_string().contains("at most 1000"), "{rejected}");
+
         // This one takes the place of the one that it repeats.
         coordinator.deleter.delete_series(search("m7", now_ms)).await.unwrap();
     });

@@ -20,6 +20,7 @@ fn every_node_returns_what_any_node_accepted() {
                 let counts = nodes.write(through, 0..500, point).await;
                 assert!(counts.is_whole() && counts.accepted == 500, "{counts:?}");
             }
+
             for through in NAMES {
                 for level in [ReadLevel::UnstrictMajority, ReadLevel::All] {
                     let at = (now_ms, level);
@@ -40,17 +41,21 @@ fn one_node_may_be_away_but_not_two() {
         let now_ms = now_ms();
         nodes.write("a", 0..100, (now_ms - 3000, 1.0)).await;
         nodes.kill("c").await;
+
         let counts = nodes.write("a", 0..200, (now_ms - 2000, 2.0)).await;
         assert!(counts.is_whole(), "{counts:?}");
         nodes.settle().await;
+
         let counts = nodes.write("b", 0..200, (now_ms - 1000, 3.0)).await;
         assert!(counts.is_whole(), "{counts:?}");
         nodes.kill("b").await;
         nodes.settle().await;
+
         let counts = nodes.write("a", 0..200, (now_ms, 4.0)).await;
         assert_eq!((counts.accepted, counts.unavailable.count), (0, 200));
         let why = counts.unavailable.last.unwrap();
         assert!(why.starts_with("failed to meet consistency level majority with 0/3"), "{why}");
+
         // Nobody has it then.
         let (sum, notes) = nodes.query("a", "sum(up)", (now_ms, ReadLevel::One)).await.unwrap();
         assert_eq!((sum.as_str(), notes.warnings.len()), (" 600", 0));
@@ -74,6 +79,7 @@ fn ordinals_that_a_node_gives_up_are_used_by_nobody() {
             let counts = nodes.write(through, 0..50, (now_ms + round as i64, round as f64)).await;
             assert!(counts.is_whole(), "{counts:?}");
         }
+
         let at = (now_ms + 1000, ReadLevel::All);
         assert_eq!(nodes.query("a", "sum(up)", at).await.unwrap().0, " 950");
     });
@@ -86,10 +92,12 @@ fn a_write_with_ordinals_that_were_given_up_is_sent_again() {
         let nodes = Nodes::start(1).await;
         let now_ms = now_ms();
         assert!(nodes.write("a", 0..50, (now_ms, 1.0)).await.is_whole());
+
         let replica = nodes.coordinator("b");
         replica.cluster().unwrap().set_topologies(None, None);
         replica.writer.invalidate_ordinals(NamespaceId(0)).await.unwrap();
         replica.cluster().unwrap().set_topologies(Some(topology(PLACEMENT_SHARDS, 1)), None);
+
         let counts = nodes.write("a", 0..50, (now_ms + 1, 2.0)).await;
         assert!(counts.is_whole(), "{counts:?}");
         let at = (now_ms + 1000, ReadLevel::All);
@@ -130,6 +138,7 @@ fn no_acknowledged_sample_is_lost_while_one_node_at_a_time_is_away() {
         let begun_ms = now_ms() - 600_000;
         let mut newest: BTreeMap<usize, f64> = BTreeMap::new();
         let mut down: Option<&str> = None;
+
         for round in 0..60_i64 {
             match (down, random.below(4)) {
                 (Some(name), 0 | 1) => {
@@ -143,17 +152,20 @@ fn no_acknowledged_sample_is_lost_while_one_node_at_a_time_is_away() {
                 }
                 _ => {}
             }
+
             let up: Vec<&str> = NAMES.into_iter().filter(|name| nodes.is_up(name)).collect();
             let series: Vec<usize> = (0..40).filter(|_| random.below(2) == 0).collect();
             let point = (begun_ms + round * 1000, round as f64);
             let through = up[random.below(up.len())];
             let counts = nodes.write(through, series.iter().copied(), point).await;
+
             // A node that has just gone may have got the request.
             if counts.is_whole() {
                 newest.extend(series.iter().map(|number| (*number, round as f64)));
             } else {
                 panic!("SEED={}: {counts:?}", random.seed());
             }
+
             let through = up[random.below(up.len())];
             let at = (begun_ms + round * 1000, ReadLevel::Majority);
             let (found, _) = nodes.query(through, "up", at).await.unwrap();
@@ -183,6 +195,7 @@ fn nodes_of_different_protocol_versions_work_together() {
     run(async {
         let nodes = Nodes::start(3).await;
         let now_ms = now_ms();
+
         // A rolling downgrade, then a rolling upgrade.
         let steps = [1, 2].into_iter().flat_map(|version| NAMES.map(|name| (name, version)));
         for (step, (name, version)) in (1..).zip(steps) {

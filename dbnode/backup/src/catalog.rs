@@ -83,6 +83,7 @@ impl Catalog {
         let names = store.backups()?;
         let stored = store.files()?;
         let mut owners: BTreeMap<FileId, String> = BTreeMap::new();
+
         for name in names.into_iter().rev() {
             let manifest = match store.manifest(&name) {
                 Ok(manifest) => manifest,
@@ -93,6 +94,7 @@ impl Catalog {
                     continue;
                 }
             };
+
             let bytes = manifest.bytes();
             let Manifest { taken_ns, origin, generation, number, checked, files, .. } = manifest;
             let blocks = || files.iter().map(|file| file.id).filter(|id| id.kind == Kind::Block);
@@ -104,6 +106,7 @@ impl Catalog {
             if let Some(directory) = directory.as_ref().filter(|_| is_original) {
                 owners.extend(blocks().map(|id| (id, directory.clone())));
             }
+
             let missing = files.iter().filter(|file| stored.get(&file.id) != Some(&file.bytes));
             catalog.backups.push(Backup {
                 name,
@@ -118,6 +121,7 @@ impl Catalog {
                 missing: missing.count(),
             });
         }
+
         catalog.backups.reverse();
         Ok(catalog)
     }
@@ -172,6 +176,7 @@ impl Catalog {
             why = "has a newer backup that cannot be read";
             let _ = write!(choices, "\n  {name}  {error}");
         }
+
         match heads[..] {
             [] if choices.is_empty() => Err(BackupError::NoBackup(place.clone())),
             [only] if choices == lines(&heads) => {
@@ -208,6 +213,7 @@ impl Catalog {
             (None, [only]) if own.is_none() || only.directory == UNKNOWN => Some(&*only.directory),
             _ => None,
         };
+
         chosen.map(str::to_owned).ok_or_else(|| {
             let why = match (named, own) {
                 (Some(id), _) => format!("has no backups of a data directory with the id {id}"),

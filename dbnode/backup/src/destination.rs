@@ -32,8 +32,10 @@ impl<'a> Destination<'a> {
             {
                 return Err(DestinationError::BadBucket.into());
             }
+
             return Ok(Self::S3 { bucket, prefix });
         }
+
         let first = text.split('/').next().unwrap_or_default();
         if let Some((scheme, _)) = first.split_once(':') {
             return Err(DestinationError::Scheme(scheme.to_owned()).into());
@@ -41,6 +43,7 @@ impl<'a> Destination<'a> {
         if text.trim().is_empty() || first.starts_with(['~', '$']) || text.starts_with("s3//") {
             return Err(DestinationError::BadPath(text.to_owned()).into());
         }
+
         Ok(Self::Dir(Path::new(text)))
     }
 }
@@ -54,6 +57,7 @@ impl<'a> Destination<'a> {
 pub fn check_destination(dir: &Path, to: &str) -> Result<(), BackupError> {
     let Destination::Dir(path) = Destination::parse(to)? else { return Ok(()) };
     let path = resolve(path)?;
+
     // Each of these may be a link to another disk.
     let blocks = dir.join(BLOCKS_DIR);
     let namespaces = blocking::list_dir(&blocks).unwrap_or_default().into_iter();
@@ -67,6 +71,7 @@ pub fn check_destination(dir: &Path, to: &str) -> Result<(), BackupError> {
             }));
         }
     }
+
     Ok(())
 }
 
@@ -94,6 +99,7 @@ fn resolve(path: &Path) -> Result<PathBuf, BackupError> {
             resolved = resolved.canonicalize().unwrap_or(resolved);
         }
     }
+
     Ok(resolved)
 }
 
@@ -106,8 +112,10 @@ mod tests {
         for path in ["/backup", "backup", "./gs:/b", "/mnt/12:30", "../x", "a/b:c"] {
             assert_eq!(Destination::parse(path).unwrap(), Destination::Dir(Path::new(path)));
         }
+
         let bucket = Destination::parse("s3://my.bucket/a/b/").unwrap();
         assert_eq!(bucket, Destination::S3 { bucket: "my.bucket", prefix: "a/b" });
+
         for text in [
             "",
             "gs://b/x",

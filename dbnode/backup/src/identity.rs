@@ -151,6 +151,7 @@ impl<'a> Check<'a> {
             let wanted = self.entry.bytes;
             return Err(self.corrupt(format!("it has {has} bytes instead of {wanted}")));
         }
+
         let what = std::mem::replace(&mut self.what, Checked::Bytes(Sha256::new()));
         let id = match what {
             Checked::Pages(pages) => {
@@ -160,6 +161,7 @@ impl<'a> Check<'a> {
             }
             Checked::Bytes(hash) => FileId { kind: Kind::Bytes, hash: hash.finalize().into() },
         };
+
         if id == self.entry.id {
             Ok(())
         } else {

@@ -81,9 +81,11 @@ fn read_hex(text: &str) -> Option<[u8; 32]> {
     if text.len() != 2 * hash.len() || !text.bytes().all(is_digit) {
         return None;
     }
+
     for (byte, at) in hash.iter_mut().zip((0..).step_by(2)) {
         *byte = u8::from_str_radix(&text[at..at + 2], 16).ok()?;
     }
+
     Some(hash)
 }
 
@@ -154,6 +156,7 @@ impl Manifest {
             writeln!(text, "{line}").expect("a string takes everything");
         };
         line(format_args!("taken {}", self.taken_ns));
+
         // Earlier readers of version 2 reject unknown lines, but accept any text in this one.
         let generation = self.generation.as_ref().map(|one| format!(" {one}")).unwrap_or_default();
         line(format_args!("program {}{generation}", self.program));
@@ -163,9 +166,11 @@ impl Manifest {
             restored_from.iter().for_each(|from| line(format_args!("restored-from {from}")));
             self.checked.iter().for_each(|id| line(format_args!("checked {id}")));
         }
+
         for Entry { path, bytes, id } in &self.files {
             line(format_args!("file {id} {bytes} {path}"));
         }
+
         let sum = Sha256::digest(text.as_bytes());
         let _ = writeln!(text, "sum {}", Hex(&sum));
         text.into_bytes()
@@ -188,6 +193,7 @@ impl Manifest {
         if Sha256::digest(format!("{body}\n"))[..] != sum {
             return Err(corrupt("its checksum is wrong"));
         }
+
         let version = text.strip_prefix(HEAD).and_then(|rest| rest.lines().next());
         let version = version.ok_or_else(|| corrupt("it has no manifest header"))?;
         if !version.parse().is_ok_and(|version| (1..=VERSION).contains(&version)) {
@@ -197,6 +203,7 @@ impl Manifest {
                 max: VERSION,
             });
         }
+
         let mut manifest = Self::default();
         let mut paths = BTreeSet::new();
         match body.lines().skip(1).find(|line| manifest.read_line(line, &mut paths).is_none()) {
@@ -221,6 +228,7 @@ impl Manifest {
         // The values are printed on terminals.
         let is_printable = line.bytes().all(|byte| (b' '..=b'~').contains(&byte));
         let (key, value) = line.split_once(' ').filter(|_| is_printable)?;
+
         match key {
             "taken" => self.taken_ns = value.parse().ok()?,
             "program" => {
@@ -322,6 +330,7 @@ mod tests {
         let written = manifest("blocks/00000000/a.block");
         let bytes = written.encode();
         assert_eq!(Manifest::decode("b", &bytes).unwrap(), written);
+
         for at in 0..bytes.len() {
             for bit in 0..8 {
                 let mut flipped = bytes.clone();
@@ -348,6 +357,7 @@ mod tests {
     fn hostile_paths_are_rejected() {
         let deep = "a/".repeat(DEPTH_MAX) + "a";
         let long = "a".repeat(NAME_BYTES_MAX + 1);
+
         for path in [
             "../etc/passwd",
             "blocks/../../x",
@@ -373,6 +383,7 @@ mod tests {
             let message = error_text(&manifest(path).encode());
             assert!(message.contains("corrupt"), "{path:?}: {message}");
         }
+
         let twice = manifest("kv/store.kv").encode();
         assert!(error_text(&twice).contains("kv/store.kv"), "the same path twice");
     }
@@ -381,6 +392,7 @@ mod tests {
     fn file_ids_have_one_canonical_spelling() {
         let id = FileId { kind: Kind::Block, hash: [0xab; 32] };
         assert_eq!(id.to_string().parse(), Ok(id));
+
         for name in [
             id.to_string().to_uppercase(),
             format!("block-{}", "+a".repeat(32)),

@@ -51,10 +51,12 @@ pub fn prune(
     let mut removed = Vec::new();
     let mut notes = Vec::new();
     let mut complete = 0;
+
     for backup in own.iter().rev() {
         let is_young = !keep.age.is_zero() && backup.taken_ns >= young_ns;
         let is_wanted = complete < keep.count.max(1) || is_young;
         complete += usize::from(backup.missing == 0);
+
         let saved = take_intact(store, backup, &mut lost)?;
         match saved {
             _ if is_wanted => {}
@@ -65,11 +67,13 @@ pub fn prune(
             None => removed.push(backup.name.clone()),
         }
     }
+
     removed.reverse();
     let others = catalog.backups.len() - own.len();
     if others > 0 {
         notes.push(format!("{others} backups of other data directories stay. {OTHER_DIRECTORIES}"));
     }
+
     notes.extend(catalog.unreadable.iter().map(|(name, why)| format!("{name} stays: {why}")));
     remove_all(store, removed, notes)
 }
@@ -124,6 +128,7 @@ pub(crate) fn sweep(store: &Store) -> Result<(usize, u64), BackupError> {
     let mut files = 0;
     let mut bytes = 0;
     let (mut names, mut unused) = find_unused(store)?;
+
     // A full bucket cannot store the lock. Files are removed one by one, largest first, until it
     // can; each removal first checks that no other process has the lock or has added a backup.
     loop {
@@ -131,6 +136,7 @@ pub(crate) fn sweep(store: &Store) -> Result<(usize, u64), BackupError> {
         if store.backups()? != names {
             (names, unused) = find_unused(store)?;
         }
+
         let count = if is_locked { unused.len() } else { unused.len().min(1) };
         let ids: Vec<_> = unused.iter().take(count).map(|(id, _)| *id).collect();
         store.remove_files(&ids)?;
@@ -159,6 +165,7 @@ fn find_unused(store: &Store) -> Result<(Vec<String>, SizedFiles), BackupError> 
             stored.remove(&file.id);
         }
     }
+
     let mut unused: Vec<_> = stored.into_iter().collect();
     unused.sort_by_key(|(_, bytes)| Reverse(*bytes));
     Ok((names, unused))

@@ -167,6 +167,7 @@ fn consequence(path: &str) -> String {
         let [from, to] = [name.start_ns, name.last_ns].map(|ns| Timestamp(ns).second());
         return format!("namespace number {} lacks samples from {from} to {to}", namespace.0);
     }
+
     let text = match path.rsplit('/').next().unwrap_or(path) {
         _ if is_segment(path) => "recent samples may be missing",
         m3_shard::tombstones::FILE_NAME => "deleted samples may be back",
@@ -209,12 +210,14 @@ fn check_empty(dir: &Path, note: &str) -> Result<bool, BackupError> {
             || name.starts_with('.')
             || name.strip_suffix(helper::PARTIAL) == Some(RESTORING)
     };
+
     // A folder may be the mount point of another disk, or a link to one.
     let is_prepared = |name: &str| {
         let inside = || blocking::list_dir(dir.join(name));
         NODE_DIRS.contains(&name)
             && inside().is_ok_and(|inside| inside.iter().all(|entry| is_nothing(&entry.name)))
     };
+
     let entries = blocking::list_dir(dir)?;
     let other = entries.iter().find(|entry| !is_nothing(&entry.name) && !is_prepared(&entry.name));
     let Some(other) = other else { return Ok(false) };
@@ -238,6 +241,7 @@ fn fetch(
 ) -> Result<Vec<(Entry, String)>, BackupError> {
     let folders: BTreeSet<_> = files.iter().filter_map(|f| Path::new(&f.path).parent()).collect();
     folders.iter().try_for_each(|folder| helper::create_dirs(dir, folder))?;
+
     let corrupt = find_corrupt(store, files, |file| {
         let path = dir.join(&file.path);
         // An earlier attempt gave a block file its name only after it was checked.
@@ -245,11 +249,13 @@ fn fetch(
         if file.id.kind == Kind::Block && is_done() {
             return Ok(());
         }
+
         check_there(there, file)?;
         let mut new = NewFile::create(&path)?;
         read_checked(store, file, &Throttle::default(), |piece| Ok(new.write_all(piece)?))?;
         Ok(new.finish()?)
     })?;
+
     folders.iter().try_for_each(|folder| sync_dir(&dir.join(folder)))?;
     Ok(corrupt)
 }

@@ -69,6 +69,7 @@ impl Contents {
         let entries = blocking::list_dir(dir.join(within))?;
         let names = entries.iter().map(|entry| entry.name.as_str());
         let log = (within == LOG_DIR).then(|| Listing::from_names(names));
+
         for entry in &entries {
             let name = &entry.name;
             let path = if within.is_empty() { name.clone() } else { format!("{within}/{name}") };
@@ -80,6 +81,7 @@ impl Contents {
             {
                 continue;
             }
+
             let is_nodes = path.split('/').next().is_some_and(|top| NODE_DIRS.contains(&top));
             let found = is_inside(&path).then(|| helper::metadata(&dir.join(&path)));
             match found {
@@ -92,6 +94,7 @@ impl Contents {
                 _ => self.foreign.push(path),
             }
         }
+
         Ok(())
     }
 }

@@ -166,6 +166,7 @@ impl Store {
         if all.iter().any(|found| found == name) {
             return Ok(name.to_owned());
         }
+
         Err(BackupError::UnknownBackup {
             name: name.to_owned(),
             destination: place.to_owned(),

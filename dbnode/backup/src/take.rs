@@ -76,17 +76,20 @@ pub fn take(
     for path in &contents.foreign {
         tracing::warn!(path, "is not in the backup: it cannot be a file of a node");
     }
+
     let mut files = Vec::new();
     for (path, _) in &contents.files {
         store.keep_lock()?;
         files.push(identify(dir, path, throttle)?);
     }
+
     files.extend(epoch_holder(dir));
     let catalog = Catalog::read(store)?;
     if catalog.backups.is_empty() {
         // A mistyped path, or a disk that is not mounted, looks like this.
         tracing::info!("the destination has no earlier backups: this one stores everything");
     }
+
     let origin = origin_at(&catalog, &moment);
     let directory = origin.directory.clone();
     let before = catalog.of(&directory).pop();
@@ -98,15 +101,18 @@ pub fn take(
     });
     let checked = recheck(store, reused, before.and_then(|before| before.checked), throttle)?;
     missing.extend(checked.corrupt_files.iter().cloned());
+
     let as_they_are = store_all(store, dir, &missing, throttle)?;
     for entry in files.iter_mut().chain(&mut missing) {
         if let Some(stored) = as_they_are.iter().find(|stored| stored.path == entry.path) {
             entry.clone_from(stored);
         }
     }
+
     if Contents::of(dir)?.files != contents.files {
         return Err(BackupError::SourceChanged(dir.to_owned()));
     }
+
     files.sort_by(|a, b| a.path.cmp(&b.path));
     let manifest = Manifest {
         taken_ns: moment.taken_ns,
@@ -121,13 +127,16 @@ pub fn take(
     if let Err(error) = clean_up(store, is_left, &checked.settled) {
         tracing::warn!(%error, "the backup succeeded, but unused files could not be removed");
     }
+
     let corrupt_files = manifest.files.iter().filter(|file| corrupt_block(file).is_some());
     let (quarantined, corrupt): (Vec<_>, Vec<_>) =
         corrupt_files.map(|file| file.path.clone()).partition(|path| path.ends_with(QUARANTINED));
     let repaired = checked.corrupt_files.into_iter().map(|file| file.path);
+
     // Only now can backups of version 1 be attributed to a data directory.
     let is_mixed = catalog.backups.iter().any(|one| one.directory != directory);
     let all = if is_mixed { Catalog::read(store).unwrap_or(catalog) } else { catalog };
+
     Ok(BackupReport {
         name,
         files: manifest.files.len(),
@@ -160,8 +169,10 @@ fn commit(store: &Store, manifest: &Manifest) -> Result<String, BackupError> {
         manifest.files.iter().try_for_each(|file| check_there(&there, file))
     };
     is_complete()?;
+
     let name = new_name(store, manifest.taken_ns)?;
     store.add_backup(&name, manifest)?;
+
     // The process may have been stopped for longer than its lock lasts.
     if let Err(error) = is_complete() {
         // If the manifest stays, list and verify name what it lacks.

@@ -28,6 +28,7 @@ impl Throttle {
         if self.bytes_per_second == 0 {
             return;
         }
+
         let ns = bytes as u128 * 1_000_000_000 / u128::from(self.bytes_per_second);
         let ns = u64::try_from(ns).unwrap_or(u64::MAX);
         let now = time::now().0;

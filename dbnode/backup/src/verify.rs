@@ -46,6 +46,7 @@ pub fn verify(
     if names.is_empty() {
         return Err(BackupError::NoBackup(store.place().to_owned()));
     }
+
     let there = store.files()?;
     let mut wanted: BTreeMap<FileId, Entry> = BTreeMap::new();
     let mut corrupt = Vec::new();
@@ -56,10 +57,12 @@ pub fn verify(
             Err(error) => return Err(error),
         }
     }
+
     let wanted: Vec<_> = wanted.into_values().collect();
     let is_bad = |file: &&Entry| corrupt_block(file).is_some() && !file.path.ends_with(QUARANTINED);
     let why = "it was already corrupt in the data directory";
     corrupt.extend(wanted.iter().filter(is_bad).map(|file| file.corrupt(why.into()).to_string()));
+
     let corrupt_files = find_corrupt(store, &wanted, |file| {
         check_there(&there, file)?;
         read_checked(store, file, throttle, |_| Ok(()))
@@ -67,6 +70,7 @@ pub fn verify(
     if let Err(error) = store.add_suspects(corrupt_files.iter().map(|(file, _)| file.id)) {
         tracing::warn!(%error, "cannot record the corrupt files for the next backup");
     }
+
     corrupt.extend(corrupt_files.into_iter().map(|(_, why)| why));
     corrupt.sort();
     let bytes = wanted.iter().map(|file| file.bytes).sum();
@@ -100,6 +104,7 @@ pub(crate) fn recheck(
         next_share(others, after, RECHECK_BYTES_MIN.max(bytes.div_ceil(RECHECK_ROUNDS)));
     let last = share.last().map(|file| file.id).or(after);
     chosen.append(&mut share);
+
     let unchecked_bytes = Mutex::new(bytes - chosen.iter().map(|file| file.bytes).sum::<u64>());
     let corrupt_files = find_corrupt(store, &chosen, |file| {
         match read_checked(store, file, throttle, |_| Ok(())) {
@@ -143,6 +148,7 @@ pub(crate) fn find_corrupt(
         }
         done => done,
     })?;
+
     let mut corrupt_files = corrupt_files.into_inner().expect("nothing panicked");
     corrupt_files.sort_by(|a, b| a.0.path.cmp(&b.0.path));
     Ok(corrupt_files)
@@ -190,12 +196,14 @@ mod tests {
         let bytes = files.iter().map(|file| file.bytes).sum::<u64>().div_ceil(RECHECK_ROUNDS);
         let mut after = Some(file(50).id);
         let mut seen = BTreeSet::new();
+
         for _ in 0..RECHECK_ROUNDS {
             let share = next_share(files.clone(), after, bytes);
             assert!(share.len() < files.len() / 3);
             after = share.last().map(|file| file.id);
             seen.extend(share.into_iter().map(|file| file.id));
         }
+
         assert_eq!(seen.len(), files.len());
     }
 }

@@ -135,6 +135,7 @@ impl Catalog {
         } else {
             all.sort_by_key(|n| (longest_first(n), !is_complete(n)));
         }
+
         if let Some(at) = all.iter().position(|n| is_complete(n)) {
             all.truncate(at + 1);
         }
@@ -149,6 +150,7 @@ impl Catalog {
         let Some(at) = sources.iter().position(|source| source.namespace == raw) else {
             return sources;
         };
+
         let has_samples = |n: &&Namespace| self.has_samples(n.id, start_ms, end_ms);
         let others = self.namespaces.iter().filter(|n| n.resolution.is_none() && n.id != raw);
         let others = others.filter(has_samples).map(|n| Source { namespace: n.id, ..sources[at] });

@@ -94,6 +94,7 @@ impl NamespaceNumbers {
     pub fn reconcile(&mut self, registered: &[NamespaceMetadata], uptime_ms: u64) -> bool {
         let before = self.clone();
         self.note_deleted(registered, uptime_ms);
+
         for namespace in registered {
             let kind = NamespaceKind::of(namespace);
             let number = match self.by_name.get(&namespace.name) {
@@ -103,6 +104,7 @@ impl NamespaceNumbers {
             self.by_name.insert(namespace.name.clone(), number);
             self.kinds.insert(number, kind);
         }
+
         let any = registered.iter().any(|n| resolution(n).is_none());
         if !any && self.implicit.is_none() {
             self.implicit = Some(self.give());
@@ -132,6 +134,7 @@ impl NamespaceNumbers {
             self.inputs = inputs.map(|inputs| (inputs, number)).or(self.inputs);
             return number;
         }
+
         let adopted = if is_aggregated { None } else { self.implicit.take() };
         adopted.unwrap_or_else(|| self.give())
     }
@@ -168,12 +171,15 @@ impl NamespaceNumbers {
         if let Some((inputs, source)) = self.inputs {
             line(format_args!("inputs {inputs} {source}"));
         }
+
         for (name, number) in &self.by_name {
             line(format_args!("namespace {number} {name}"));
         }
+
         for (number, kind) in &self.kinds {
             line(format_args!("kind {number} {} {}", kind.word(), kind.block.0));
         }
+
         for DeletionRecord { name, number, kind, inputs, since_ms } in &self.deleted {
             let word = kind.word();
             let block_ns = kind.block.0;
@@ -182,6 +188,7 @@ impl NamespaceNumbers {
                 line(format_args!("deleted-inputs {inputs} {number}"));
             }
         }
+
         text.into_bytes()
     }
 

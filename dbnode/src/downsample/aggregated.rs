@@ -86,6 +86,7 @@ impl Downsampler {
                 Destination::Rollup(self.targets.claim(key))
             }
         };
+
         let transforms = output.transforms.as_slice().into();
         let level = u8::try_from(level).expect("there are few levels");
         let reach = output.reach();
@@ -105,6 +106,7 @@ impl Downsampler {
             self.aggregated[slot as usize].as_mut().expect("the slot has just been found");
         aggregated.is_dropped = !plan.keep_raw;
         aggregated.version = self.version;
+
         let old = std::mem::replace(&mut aggregated.outputs, outputs.into());
         self.release(&old);
         slot
@@ -116,6 +118,7 @@ impl Downsampler {
             u32::try_from(self.aggregated.len() - 1).expect("a core has fewer series")
         });
         self.by_labels.insert(identity, slot);
+
         self.aggregated[slot as usize] = Some(AggregatedSeries {
             identity,
             ordinal: None,
@@ -165,6 +168,7 @@ impl Downsampler {
         if let Some(ordinal) = aggregated.ordinal {
             self.by_ordinal.set(ordinal, None);
         }
+
         self.levels.iter_mut().for_each(|windows| windows.clear(m3_aggregator::Slot(slot)));
         self.free.push(slot);
         Some(aggregated)

@@ -91,6 +91,7 @@ impl Downsampler {
         if builder.reads_history {
             return builder.unpreceded.contains_key(labels);
         }
+
         let slot = || self.by_labels.get(&self.identity(labels));
         if let Some(doubtful) = &builder.doubtful {
             return slot().is_some_and(|slot| doubtful.contains(slot));
@@ -98,12 +99,14 @@ impl Downsampler {
         if builder.job.is_every || builder.changed.contains_key(labels) {
             return true;
         }
+
         let feeds_changed = |output: &WatchedOutput| match output.to {
             Destination::Rollup(number) => {
                 self.targets.get(number).is_some_and(|target| builder.covers(target))
             }
             _ => false,
         };
+
         let known = slot().and_then(|slot| self.aggregated(*slot));
         match known.filter(|known| known.version == self.version) {
             Some(known) => known.outputs.iter().any(feeds_changed),
@@ -165,6 +168,7 @@ impl Downsampler {
             let series = Current { labels, outputs, is_dropped, is_complete: false };
             return work(series, &self.targets);
         }
+
         let plan = self.config.plan(&Labels::from_canonical(labels));
         let outputs = self.outputs(labels, &plan);
         let is_dropped = !plan.keep_raw;
@@ -245,6 +249,7 @@ impl WindowBuilder<'_> {
         let changed = self.changed.remove(series.labels);
         let level = self.level;
         let kept_ns = if series.is_dropped { self.job.inputs_first_ns } else { i64::MIN };
+
         for output in series.outputs.iter().filter(|output| output.level == level) {
             match &output.to {
                 Destination::Itself => self.store(output, series.labels, changed, kept_ns, out),
@@ -273,11 +278,13 @@ impl WindowBuilder<'_> {
         let (Lookback::Near, Source::Value(aggregation)) = (self.look, output.source) else {
             return;
         };
+
         let (first_ns, last_ns) = match changed {
             _ if job.is_every => (job.first_ns, job.last_ns),
             Some(own) => (own.first_ns.max(job.first_ns), own.last_ns.min(job.last_ns)),
             None => return,
         };
+
         let has_losses = changed.is_some_and(|changed| changed.has_losses);
         for end_ns in job.ends(first_ns.max(kept_ns), last_ns) {
             let at = self.windows.binary_search_by_key(&end_ns, |window| window.0).ok();
@@ -312,6 +319,7 @@ impl WindowBuilder<'_> {
                 merge_window(&mut self.shares[number], end_ns, &Summary::default());
             }
         }
+
         if !series.is_complete && self.look_for(output, first_ns) != self.look {
             let has_window = self.windows.last().is_some_and(|(end_ns, _)| *end_ns >= first_ns);
             if has_window && self.look == Lookback::Near {
@@ -319,11 +327,13 @@ impl WindowBuilder<'_> {
             }
             return;
         }
+
         let rates_ns = remembered_ns(job.resolution.0);
         let remembered_ns =
             if output.has_increase() { INCREASES_REMEMBER_NS.max(rates_ns) } else { rates_ns };
         let lost_ns = self.inputs_lost_ns.filter(|_| series.is_dropped);
         let mut seen_ns = i64::MIN;
+
         for &(end_ns, mut part) in &self.windows {
             if let Source::Value(aggregation) = output.source {
                 let value = part.value(aggregation).and_then(|value| {
@@ -332,6 +342,7 @@ impl WindowBuilder<'_> {
                         self.states.clear();
                         self.states.resize(output.transforms.len(), TransformState::default());
                     }
+
                     // The previous value may be among the lost samples, so this one only starts
                     // the series over.
                     if lost_ns.is_some_and(|lost_ns| {
@@ -340,6 +351,7 @@ impl WindowBuilder<'_> {
                     }) {
                         self.states.fill(TransformState::after(end_ns, f64::INFINITY));
                     }
+
                     seen_ns = end_ns;
                     transform::run(&output.transforms, &mut self.states, end_ns, value)
                 });

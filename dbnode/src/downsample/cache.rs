@@ -107,6 +107,7 @@ impl Downsampler {
         if job.is_recompute || !job.is_every || !self.has_summaries(builder) {
             return None;
         }
+
         let mut shares = Vec::new();
         if self.config.rules.has_rates_of_rollups() {
             let last_ns = job.rollups_first_ns - job.resolution.0;
@@ -116,12 +117,14 @@ impl Downsampler {
             };
             let at = self.past_shares.iter().position(is_wanted)?;
             shares = self.past_shares.swap_remove(at).shares;
+
             let first_ns = job.shares_first_ns(job.rollups_first_ns, true);
             shares.retain_mut(|share| {
                 share.windows.retain(|(end_ns, _)| *end_ns >= first_ns);
                 !share.windows.is_empty()
             });
         }
+
         builder.doubtful = Some(HashSet::new());
         Some(shares)
     }
@@ -163,17 +166,20 @@ impl Downsampler {
         let mut count = 0;
         let some = builder.next_slot..slots.min(builder.next_slot + SLOTS_AT_ONCE);
         builder.next_slot = some.end;
+
         for slot in some {
             let Some(series) = &self.aggregated[slot as usize] else { continue };
             if shards.is_some_and(|shards| !shards.contains_hash(series.hash)) {
                 continue;
             }
+
             builder.windows.clear();
             let range_ns = (job.first_ns, job.reach_ns);
             let mut found = windows.between(Slot(slot), range_ns, &mut builder.windows);
             if found.is_ok() && builder.windows.is_empty() {
                 continue;
             }
+
             let outputs = || series.outputs.iter().filter(|output| output.level == level);
             found = found.and_then(|()| match outputs().map(WatchedOutput::rates).max() {
                 None | Some(0) => Ok(()),
@@ -188,9 +194,11 @@ impl Downsampler {
                 // A rate of rates needs more than one earlier window.
                 Some(_) => Err(InDoubt),
             });
+
             let needs_labels = found.is_err() || outputs().any(|one| one.to == Destination::Itself);
             let labels = needs_labels.then(|| self.labels_of(series, store));
             let Some(labels) = labels.unwrap_or_else(|| Some(Default::default())) else { continue };
+
             if found.is_ok() {
                 let outputs = &series.outputs[..];
                 let is_dropped = series.is_dropped;
@@ -205,6 +213,7 @@ impl Downsampler {
                 }
             }
         }
+
         self.stats.cached_series += count;
         Ok(builder.next_slot < slots)
     }
@@ -217,6 +226,7 @@ impl Downsampler {
         let idle_ns = longest.saturating_mul(10).max(remembered_ns(longest) + IDLE_MARGIN.0);
         let mut forgotten = Vec::new();
         let slots = self.aggregated.len() as u32;
+
         if self.next_idle == 0 {
             // The clock may have gone back.
             if now_ns.abs_diff(self.swept_ns) < idle_ns.unsigned_abs() / SWEEPS_OF_IDLE {
@@ -224,8 +234,10 @@ impl Downsampler {
             }
             self.swept_ns = now_ns;
         }
+
         let some = self.next_idle..slots.min(self.next_idle + SLOTS_AT_ONCE);
         self.next_idle = if some.end < slots { some.end } else { 0 };
+
         for slot in some {
             let Some(aggregated) = self.aggregated_mut(slot) else { continue };
             if aggregated.seen_ns == i64::MIN {
@@ -239,6 +251,7 @@ impl Downsampler {
                     .extend(self.drop_aggregated(slot).and_then(|aggregated| aggregated.ordinal));
             }
         }
+
         Some(forgotten)
     }
 }

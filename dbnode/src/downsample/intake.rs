@@ -63,6 +63,7 @@ impl Downsampler {
         let inputs_from_ns = kept.map(|kept| now_ns.saturating_sub(kept.retention.0));
         let closed_ns = self.closed_until();
         let mut accepted = None;
+
         for (sample, extra) in samples.iter() {
             let Some(series) = sample.series.to_ordinal() else { continue };
             let route = match route_of(store, namespace, series) {
@@ -73,6 +74,7 @@ impl Downsampler {
                 here.push_with(sample, extra);
                 continue;
             }
+
             self.stats.dropped += 1;
             let ts_ns = sample.timestamp.0;
             let bits = sample.value_bits;
@@ -87,6 +89,7 @@ impl Downsampler {
                     continue;
                 }
             }
+
             match input {
                 // Its window belongs to a tier that keeps inputs for longer.
                 Input::Series(_) if inputs_from_ns.is_some_and(|from_ns| ts_ns < from_ns) => {
@@ -103,6 +106,7 @@ impl Downsampler {
                 }
             }
         }
+
         for (namespace, samples) in [(Some(namespace), here), (self.config.inputs, inputs)] {
             let store = namespace.and_then(|namespace| store.namespace_mut(namespace));
             if let Some(store) = store.filter(|_| !samples.is_empty()) {
@@ -125,6 +129,7 @@ impl Downsampler {
         let labels = Labels::from_canonical(&own.labels(SeriesOrdinal(series)));
         let plan = self.config.plan(&labels);
         let identity = self.identity(labels.as_bytes());
+
         let route = if plan.is_plain() {
             if let Some(slot) = self.by_labels.get(&identity).copied() {
                 self.drop_aggregated(slot);
@@ -136,6 +141,7 @@ impl Downsampler {
             let is_stored = plan.keep_raw || self.config.aggregator_retention.is_some();
             if is_stored { SampleRoute::Watched } else { SampleRoute::HandedBack }
         };
+
         if let Some(own) = store.namespace_mut(namespace) {
             own.set_route(series, route);
         }
@@ -157,6 +163,7 @@ impl Downsampler {
         if aggregated.outputs.is_empty() {
             return Input::Unused;
         }
+
         let labels = store.namespace(source).map(|own| own.labels(SeriesOrdinal(series)).to_vec());
         let inputs = inputs.and_then(|inputs| store.namespace_mut(inputs));
         let (Some(labels), Some(inputs)) = (labels, inputs) else { return Input::Unused };
@@ -175,22 +182,27 @@ impl Downsampler {
         // A sample that lost to an earlier write or a deletion is not what storage has.
         let are_stored = written.superseded_by.is_none();
         let mut accepted = None;
+
         for sample in &std::mem::take(&mut written.watched) {
             let entry = self.by_ordinal.get(sample.series);
             let Some(entry) = entry.or_else(|| self.find_for(store, namespace, sample)) else {
                 continue;
             };
+
             let mut levels = entry.levels;
             let mut is_late = false;
+
             while levels != 0 {
                 let number = levels.trailing_zeros();
                 levels &= levels - 1;
+
                 let windows = &mut self.levels[number as usize];
                 let slot = Slot(entry.slot);
                 let observed = match are_stored {
                     true => windows.observe(slot, sample.ts_ns, f64::from_bits(sample.bits)),
                     false => windows.mark_dirty(slot, sample.ts_ns),
                 };
+
                 if observed == Observed::Later {
                     self.stats.late += 1;
                     is_late = true;
@@ -202,6 +214,7 @@ impl Downsampler {
                 }
                 self.stats.samples += 1;
             }
+
             // No aggregate includes a NaN, and so none lacks it.
             if is_late && !f64::from_bits(sample.bits).is_nan() {
                 let accepted = accepted.get_or_insert_with(|| self.accepted_windows(now_ns));
@@ -295,6 +308,7 @@ impl Downsampler {
         if !is_source && self.config.inputs != Some(namespace) {
             return;
         }
+
         let current = |ordinal: u32| moved.current_ordinal(SeriesOrdinal(ordinal)).map(|now| now.0);
         for slot in 0..self.aggregated.len() as u32 {
             let Some(aggregated) = self.aggregated_mut(slot) else { continue };
@@ -307,6 +321,7 @@ impl Downsampler {
                 None => aggregated.labels = Some(moved.labels(SeriesOrdinal(old)).into()),
             }
         }
+
         if is_source {
             self.by_ordinal.remove_before(moved.ordinals().start);
         }

@@ -103,6 +103,7 @@ impl RollupShare {
         if earlier.is_empty() {
             return later;
         }
+
         let indexes: HashMap<_, _> =
             later.iter().enumerate().map(|(at, one)| ((one.policy, &one.rollup), at)).collect();
         let places: Vec<_> =
@@ -113,6 +114,7 @@ impl RollupShare {
                 None => later.push(share),
             }
         }
+
         later
     }
 }
@@ -136,10 +138,12 @@ impl WindowJob {
             config.rules.cover(self.resolution, &mut cover);
             config.carbon.iter().for_each(|_| cover.add_all());
         }
+
         self.changed.iter().for_each(|changed| cover.add(changed.labels.iter()));
         for rollup in self.changed_rollups(config) {
             cover.add(config.rules.common_labels(&rollup.labels));
         }
+
         cover.selector()
     }
 

@@ -192,6 +192,7 @@ impl DirtyWindows {
             }
             return None;
         }
+
         let new = || DirtyRange {
             series: BTreeMap::new(),
             every: None,
@@ -226,14 +227,17 @@ impl DirtyWindows {
         let next_ns = key.start_ns.saturating_add(resolution_ns * (WINDOWS_AT_ONCE + 1));
         let mut taken = self.ranges.remove(&key);
         self.series -= taken.as_ref().map_or(0, |range| range.series.len());
+
         for (level, extent) in &mut self.long {
             let is_inside = extent.first_ns > key.start_ns && extent.first_ns < next_ns;
             if *level != key.level || !is_inside {
                 continue;
             }
             let new = *extent;
+
             // The part after this range stays.
             extent.first_ns = next_ns;
+
             let range = taken.get_or_insert_with(|| DirtyRange {
                 series: BTreeMap::new(),
                 every: None,
@@ -243,6 +247,7 @@ impl DirtyWindows {
             range.whole.merge(&new);
             range.every.get_or_insert(new).merge(&new);
         }
+
         self.long.retain(|(level, extent)| {
             let is_closed = *level != key.level || extent.first_ns <= closed_ns;
             is_closed && extent.from(extent.first_ns).is_some()
@@ -264,12 +269,14 @@ impl DirtyWindows {
         if next_ns > closed_ns {
             return;
         }
+
         let of = (key.level, resolution_ns);
         for (slot, extent) in range.series {
             if let Some(left) = extent.from(next_ns) {
                 self.note(of, slot, left, range.noted_ns.1);
             }
         }
+
         // Long spans have already kept their remainder.
         if let Some(left) = range.every.and_then(|every| every.from(next_ns)) {
             self.mark_all_dirty(key.level, resolution_ns, left);
@@ -286,9 +293,11 @@ impl DirtyWindows {
         if let Some(every) = range.every {
             known.every.get_or_insert(every).merge(&every);
         }
+
         for (slot, extent) in range.series {
             known.series.entry(slot).or_insert(extent).merge(&extent);
         }
+
         self.series += known.series.len() - before;
     }
 
@@ -325,6 +334,7 @@ impl DirtyWindows {
         // Many slots are freed at a time, and few of them are dirty.
         let Some(word) = self.slots.get_mut(word).filter(|word| **word & bit != 0) else { return };
         *word &= !bit;
+
         let taken = self.taken.iter_mut().map(|(_, range)| range);
         for range in self.ranges.values_mut().chain(taken) {
             if let Some(extent) = range.series.remove(&slot) {
@@ -421,6 +431,7 @@ impl DirtyWindows {
         let mut named = Vec::new();
         let taken = self.taken.iter().map(|(key, range)| (key, range));
         let mut losses: BTreeMap<u32, (i64, i64)> = BTreeMap::new();
+
         for (key, range) in self.ranges.iter().chain(taken) {
             for (slot, extent) in &range.series {
                 let (from_ns, to_ns) = instants(resolution_ns(key.level), extent);
@@ -433,6 +444,7 @@ impl DirtyWindows {
                 }
             }
         }
+
         losses.into_iter().chain(named).collect()
     }
 
@@ -450,6 +462,7 @@ impl DirtyWindows {
             let (from_ns, to_ns) = instants(resolution_ns(level), extent);
             spans.add(from_ns, to_ns);
         }
+
         if spans != self.recorded {
             self.recorded = spans;
             self.changes += 1;

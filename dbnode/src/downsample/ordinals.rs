@@ -56,10 +56,12 @@ mod tests {
         let mut map = OrdinalMap::default();
         let far = 10 * PAGE as u32 + 3;
         assert_eq!(map.get(far), None);
+
         map.set(far, None);
         for ordinal in [0, 7, far] {
             map.set(ordinal, Some(SlotEntry { slot: ordinal + 1, levels: 5 }));
         }
+
         assert_eq!(map.get(7), Some(SlotEntry { slot: 8, levels: 5 }));
         assert_eq!((map.get(8), map.get(far).unwrap().slot), (None, far + 1));
         map.set(7, None);

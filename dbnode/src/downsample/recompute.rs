@@ -47,6 +47,7 @@ impl Downsampler {
                 ..RecomputeBacklog::default()
             };
         }
+
         let resolution_ns = self.resolution_ns();
         let due = self.late.due(&resolution_ns, now_ns);
         let due = due.map(|place| (place.start_ns, Span(resolution_ns(place.level))));
@@ -86,6 +87,7 @@ impl Downsampler {
             let resolution_ns = own.resolution().0;
             let first_ns = own.end_of(from_ns);
             let last_ns = own.end_of(to_ns.saturating_sub(1));
+
             // Later windows have not been computed yet.
             let last_ns = last_ns.min(own.closed_ns());
             if first_ns <= last_ns {
@@ -109,6 +111,7 @@ impl Downsampler {
         }
         let Some(level) = self.level_of(resolution) else { return Some(DirtyChanges::default()) };
         self.late.take(RangeKey { start_ns, level: level as u8 }, resolution.0, now_ns);
+
         let Some(taken) = self.late.taken() else { return Some(DirtyChanges::default()) };
         let changed = taken.series.iter().filter_map(|(slot, extent)| {
             let labels = Labels::from_canonical(&self.series_labels(*slot, store)?);

@@ -46,9 +46,11 @@ impl DirtyRecord {
         for (id, (from_ns, to_ns)) in &self.unsent {
             let _ = writeln!(text, "forward {id:016x} {from_ns} {to_ns}");
         }
+
         for (from_ns, to_ns) in &self.spans {
             let _ = writeln!(text, "{from_ns} {to_ns}");
         }
+
         for ((from_ns, to_ns), labels) in &self.losses {
             let _ = write!(text, "{from_ns} {to_ns} ");
             for byte in labels {
@@ -56,6 +58,7 @@ impl DirtyRecord {
             }
             text.push('\n');
         }
+
         text.into_bytes()
     }
 
@@ -64,6 +67,7 @@ impl DirtyRecord {
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let mut lines = std::str::from_utf8(bytes).ok()?.lines();
         lines.next().filter(|head| [HEAD, HEAD_WITH_TARGETS].contains(head))?;
+
         let mut record = Self::default();
         for line in lines {
             let mut words = line.split(' ').peekable();
@@ -79,6 +83,7 @@ impl DirtyRecord {
                 (None, None) => record.spans.push(span),
             }
         }
+
         Some(record)
     }
 }
@@ -145,11 +150,13 @@ impl Downsampler {
         let Some(slot) = self.slot_for(labels) else { return };
         self.samples_are_deleted(labels);
         self.changes += 1;
+
         let levels = self.aggregated(slot).map_or(0, super::AggregatedSeries::levels);
         for level in (0..self.levels.len()).filter(|level| levels & 1 << level != 0) {
             let windows = &self.levels[level];
             let level = level as u8;
             let resolution_ns = windows.resolution().0;
+
             // Include the previous window, whose value is deleted too if it is at `from_ns`.
             let first_ns = windows.end_of(from_ns.saturating_sub(1));
             let span = (first_ns, windows.end_of(to_ns.min(now_ns)));
@@ -165,6 +172,7 @@ impl Downsampler {
         for same in samples.chunk_by(|a, b| a.series == b.series) {
             let Some(slot) = self.slot_for(same[0].series.labels_in(buffer)) else { continue };
             let levels = self.aggregated(slot).map_or(0, super::AggregatedSeries::levels);
+
             for level in (0..self.levels.len()).filter(|level| levels & 1 << level != 0) {
                 let mut from_ns = i64::MAX;
                 let mut to_ns = i64::MIN;
@@ -174,6 +182,7 @@ impl Downsampler {
                         to_ns = to_ns.max(ts_ns);
                     }
                 }
+
                 if from_ns <= to_ns {
                     self.note_late((level as u8, slot), (from_ns, to_ns), now_ns);
                 }
@@ -189,10 +198,12 @@ impl Downsampler {
         if known.and_then(|slot| self.aggregated(slot)).is_some_and(|s| s.version == self.version) {
             return known;
         }
+
         let plan = self.config.plan(&Labels::from_canonical(labels));
         if plan.outputs.is_empty() {
             return None;
         }
+
         let slot = self.watch(labels, identity, &plan);
         self.aggregated_mut(slot)?.labels = Some(labels.into());
         Some(slot)
@@ -226,6 +237,7 @@ mod tests {
             DirtyRecord { spans: vec![(-600, 1200), (1800, 2400)], losses, unsent: vec![] };
         assert!(record.encode().starts_with(b"late windows 1\n-600 1200\n"));
         assert_eq!(DirtyRecord::decode(&record.encode()).as_ref(), Some(&record));
+
         record.unsent.push((255, (10, 20)));
         assert!(record.encode().starts_with(b"late windows 2\nforward 00000000000000ff 10 20\n"));
         assert_eq!(DirtyRecord::decode(&record.encode()), Some(record));

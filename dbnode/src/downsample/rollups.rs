@@ -70,6 +70,7 @@ impl<'a> RollupCombiner<'a> {
         if let Some(at) = indexes.get(&(policy, rollup)) {
             return *at;
         }
+
         let next =
             rollup.next.as_deref().map(|next| self.index_of(config, (policy, next), indexes));
         let output = |(aggregation, labels): (Aggregation, Labels)| {
@@ -106,12 +107,14 @@ impl<'a> RollupCombiner<'a> {
             for output in &outputs {
                 let mut states = vec![TransformState::default(); rollup.transforms.len()];
                 let mut has_continued = false;
+
                 for (end_ns, summary) in &windows {
                     // Earlier windows only serve rates.
                     let is_stored = *end_ns >= self.job.rollups_first_ns;
                     if is_stored && !std::mem::replace(&mut has_continued, true) {
                         output.resume(rollup, sums, &mut states);
                     }
+
                     let input = summary.value(output.aggregation);
                     let value = input.and_then(|one| {
                         transform::run(&rollup.transforms, &mut states, *end_ns, one)
@@ -121,13 +124,16 @@ impl<'a> RollupCombiner<'a> {
                         let part = Summary::of(value.map(|value| (*end_ns, value)));
                         merge_window(&mut self.rollups[next].windows, *end_ns, &part);
                     }
+
                     if !is_stored {
                         continue;
                     }
+
                     for (at, series) in &output.hidden_sums {
                         let sum = input.and(states[*at].previous()).map(|(_, sum)| sum);
                         store(series, *end_ns, sum, Some(&mut *sums), out);
                     }
+
                     let Some(series) = &output.stored else { continue };
                     store(series, *end_ns, value, continues(rollup).then_some(&mut *sums), out);
                     let zero_after = transform::zero_after(&rollup.transforms, self.job.resolution);

@@ -87,6 +87,7 @@ impl Downsampling {
         let raw_retention = raw.map(|raw| raw.options.retention).unwrap_or_default();
         let namespaces = namespaces.iter().filter_map(|n| Some((policy_of(n)?, n.id, n.holds_all)));
         let namespaces = namespaces.collect();
+
         Self {
             rules,
             carbon: None,

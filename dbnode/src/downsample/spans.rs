@@ -29,6 +29,7 @@ impl Spans {
         let mut from_ns = from_ns.saturating_sub(from_ns.rem_euclid(grid_ns));
         let mut to_ns = to_ns.max(from_ns.saturating_add(1));
         to_ns = to_ns.saturating_add((-to_ns).rem_euclid(grid_ns));
+
         // Absorb the spans that touch the new one.
         while let Some((begin_ns, end_ns)) = self.0.range(..=to_ns).next_back() {
             let begin_ns = *begin_ns;
@@ -40,6 +41,7 @@ impl Spans {
             from_ns = from_ns.min(begin_ns);
             to_ns = to_ns.max(end_ns);
         }
+
         self.0.insert(from_ns, to_ns);
         if self.0.len() > SPANS_MAX {
             self.join_nearest();

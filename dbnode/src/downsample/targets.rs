@@ -40,6 +40,7 @@ impl Targets {
             self.all[*number as usize].iter_mut().for_each(|known| known.users += 1);
             return *number;
         }
+
         let has_rates = key.rollup.has_rates();
         let key = Rc::new(key);
         let number = self.free.pop().unwrap_or_else(|| {

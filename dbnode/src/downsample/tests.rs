@@ -83,6 +83,7 @@ fn combine(
             sums.extend(last.map(|(end_ns, sum)| (series, (*end_ns, *sum))));
         }
     }
+
     combiner.finish(&mut sums, out);
     for (namespace, batch) in &out.stored {
         for sample in batch.samples.as_slice() {
@@ -99,6 +100,7 @@ impl Node {
         let mut store = CoreStore::new(CoreId(0), SHARDS, "blocks".into());
         let options = namespace(SOURCE, None).options;
         store.set_namespaces(&[(SOURCE, options), (AGGREGATED, options), (INPUTS, options)]);
+
         let downsampler = Downsampler::new(SHARDS);
         let payload = Payload::default();
         let mut node = Self {
@@ -119,9 +121,11 @@ impl Node {
         let policies = Policies { all: vec![policy], automatic: vec![policy] };
         let rules = CompiledRules::of_config(rules.clone(), &policies);
         assert_eq!(rules.problems, Vec::<String>::new());
+
         let config =
             Downsampling::new(rules, &all, (SOURCE, Some(INPUTS)), WindowProgress::default());
         assert_eq!(config.policies(), policies);
+
         let digest = self.downsampler.config.digest + 1;
         self.downsampler.set(Arc::new(Downsampling { digest, ..config }), BEGIN);
         let source = self.store.namespace_mut(SOURCE).unwrap();
@@ -143,6 +147,7 @@ impl Node {
         let ts_ns = BEGIN + second * 1_000_000_000;
         batch.append(series, Timestamp(ts_ns), value);
         self.newest_ns = self.newest_ns.max(Some(ts_ns));
+
         let source = self.store.namespace_mut(SOURCE).unwrap();
         let mut written = source.write(batch.samples.whole(), &batch.buffer, &mut self.payload);
         let Self { store, downsampler, payload, .. } = self;
@@ -175,12 +180,14 @@ impl Node {
             }
             selector = builder.next_pass();
         }
+
         for look in [Lookback::Near, Lookback::Far] {
             let Some(matchers) = selector else { break };
             builder.look = look;
             self.read(&mut builder, &matchers, |_| true, &mut out);
             selector = builder.next_pass();
         }
+
         self.read_history(&mut builder, |_| true, &mut out);
         let shares = self.downsampler.shares(&mut builder).unwrap();
         let shares = RollupShare::join(past.unwrap_or_default(), shares);
@@ -235,6 +242,7 @@ impl Node {
                 }
             }
         }
+
         if builder.look == Lookback::Near {
             self.downsampler.add_emptied(builder, |_| true, out);
         }
@@ -247,6 +255,7 @@ impl Node {
         let now_ns = closed_ns + 3600 * MINUTE;
         let mut made = Vec::new();
         let mut lost = Vec::new();
+
         while let Some(range) = self.downsampler.waiting(now_ns).due {
             let DirtyChanges { whole, is_every, changed } =
                 self.downsampler.take_late(range, &self.store, now_ns).unwrap();
@@ -258,11 +267,14 @@ impl Node {
             let out =
                 self.run(&WindowJob { reach_ns, is_recompute: true, is_every, changed, ..windows });
             made.extend(written(&out));
+
             for ((_, labels), ends) in out.lost.iter().filter(|((to, _), _)| *to == AGGREGATED) {
                 lost.extend(ends.iter().map(|end_ns| (name_of(labels), minute(*end_ns))));
             }
+
             self.downsampler.end_late(Span(MINUTE), Some((until_ns, closed_ns)));
         }
+
         (made, lost)
     }
 
@@ -308,11 +320,13 @@ fn dropped_samples_are_stored_as_inputs_only() {
                 {"rollup":{"metricName":"calm","groupBy":["a"],"aggregations":["Sum"]}}],
                 "storagePolicies":[{"resolution":"1m","retention":"6h"}]}]}"#,
     ));
+
     for (name, value) in [("noisy_1", 1.0), ("noisy_2", 2.0), ("plain", 4.0)] {
         for second in [1, 31] {
             assert_eq!(node.write(name, second, value).counts.accepted, 1);
         }
     }
+
     assert_eq!(node.series_in(SOURCE), ["plain"]);
     assert_eq!(node.series_in(INPUTS), ["noisy_1", "noisy_2"]);
     assert_eq!(node.close(1), [("plain".to_owned(), 1, 4.0), ("calm".to_owned(), 1, 6.0)]);
@@ -329,14 +343,17 @@ fn a_late_sample_recomputes_its_window() {
     node.write("up", 10, 1.0);
     assert_eq!(node.close(1), [row("up", 1, 1.0)]);
     assert_eq!(node.downsampler.waiting(BEGIN), RecomputeBacklog::default());
+
     node.write("up", 50, 2.0);
     assert!(node.downsampler.needs_saving());
     assert_eq!(node.downsampler.waiting(BEGIN + 100 * MINUTE).windows, 1);
     assert_eq!(node.recompute(1), (vec![row("up", 1, 2.0)], vec![]));
     assert_eq!(node.recompute(1), (vec![], vec![]));
+
     // The same time with another value, and with none.
     node.write("up", 50, 5.0);
     assert_eq!(node.recompute(1), (vec![row("up", 1, 5.0)], vec![]));
+
     node.write("once", 5, 1.0);
     node.recompute(1);
     node.write("once", 5, f64::NAN);
@@ -362,11 +379,13 @@ fn late_samples_are_in_rollups_with_those_that_were_there() {
     for (name, value) in [("pod_1", 1.0), ("pod_2", 2.0)] {
         node.write(name, 10, value);
     }
+
     assert_eq!(node.close(3), [row("all", 1, 3.0)]);
     // One counter continues while it is not tracked, as if the node had been down.
     for second in [20, 70, 130] {
         node.write("pod_3", second, 4.0);
     }
+
     node.write("pod_1", 70, 8.0);
     let (made, _) = node.recompute(3);
     assert_eq!(made, [row("all", 1, 7.0), row("all", 2, 12.0), row("all", 3, 4.0)]);
@@ -382,9 +401,11 @@ fn rollups_of_rollups_have_the_others_as_well() {
                 {"rollup":{"metricName":"most","groupBy":["a"],"aggregations":["Max"]}}],
                 "storagePolicies":[{"resolution":"1m","retention":"6h"}]}]}"#,
     ));
+
     for (name, value) in [("pod_1", 1.0), ("pod_2", 5.0), ("pod_2", 7.0)] {
         node.write(name, 10 + value as i64, value);
     }
+
     assert_eq!(node.close(1), [row("most", 1, 12.0)]);
     node.write("pod_1", 30, 2.0);
     assert_eq!(node.recompute(1), (vec![row("most", 1, 12.0)], vec![]));
@@ -399,13 +420,16 @@ fn running_sums_are_right_from_a_late_sample_to_the_next_window() {
     node.write("count_2", 10, 1.0);
     node.write("count_1", 70, 110.0);
     assert_eq!(node.close(2), [row("total", 1, 101.0), row("total", 2, 111.0)]);
+
     node.write("count_1", 250, 150.0);
     assert_eq!(node.close(5), [row("total", 5, 151.0)]);
+
     // It was reset in between, and the other one counted on.
     node.write("count_1", 130, 30.0);
     node.write("count_2", 130, 5.0);
     let (made, _) = node.recompute(5);
     assert_eq!(made, [row("total", 3, 115.0), row("total", 5, 235.0)]);
+
     node.write("count_1", 310, 151.0);
     node.write("count_2", 310, 7.0);
     assert_eq!(node.close(6), [row("total", 6, 238.0)]);
@@ -422,13 +446,16 @@ fn running_sums_of_single_series_continue_after_a_restart_and_a_late_sample() {
     let mut node = Node::new(&sums);
     let most =
         |rows: Vec<Row>| Vec::from_iter(rows.iter().filter(|row| row.0 == "most").map(|row| row.2));
+
     for (name, second, value) in [("count_1", 10, 5.0), ("count_2", 10, 7.0), ("count_1", 70, 9.0)]
     {
         node.write(name, second, value);
     }
+
     assert_eq!(most(node.close(2)), [7.0, 9.0]);
     node.downsampler = Downsampler::new(SHARDS);
     node.set_rules(&sums);
+
     // The counter is reset, and counts on.
     node.write("count_1", 130, 1.0);
     node.write("count_1", 190, 3.0);
@@ -448,21 +475,26 @@ fn windows_that_lost_their_samples_lose_their_values() {
     for (second, value) in [(10, 1.0), (70, 1000.0), (130, 3.0), (140, 999.0)] {
         node.write("pod", second, value);
     }
+
     node.close(3);
     let range_ns = (BEGIN + 70 * 1_000_000_000, BEGIN + 70 * 1_000_000_000);
     let labels = node.store.namespace(SOURCE).unwrap().labels(SeriesOrdinal(0)).to_vec();
     node.downsampler.hold();
     node.downsampler.note_loss(&labels, range_ns, BEGIN + 5 * MINUTE);
     assert!(node.downsampler.waiting(BEGIN + 50 * MINUTE).is_held);
+
     let (record, _) = node.downsampler.to_save(&node.store);
     assert_eq!(record.losses.len(), 1);
+
     let source = node.store.namespace_mut(SOURCE).unwrap();
     source.delete(&[0], range_ns, &mut node.payload).unwrap();
     node.downsampler.release_hold(BEGIN + 5 * MINUTE);
+
     let lost = vec![("most".to_owned(), 2), ("pod".to_owned(), 2)];
     let (made, mut found) = node.recompute(3);
     found.sort();
     assert_eq!((made, found), (vec![], lost.clone()));
+
     // A node that exited before that finds the same in its dirty-window file.
     node.downsampler.restore_late(&record, BEGIN + 5 * MINUTE);
     let (made, mut found) = node.recompute(3);
@@ -518,6 +550,7 @@ fn no_dirty_window_is_lost_at_the_memory_bound() {
     let mut node = Node::new(&Rules::default());
     node.write("up", 0, 1.0);
     node.close(1);
+
     let level = (0, MINUTE);
     let now_ns = BEGIN + 1000 * MINUTE;
     for slot in 0..(1 << 19) + 5 {
@@ -526,6 +559,7 @@ fn no_dirty_window_is_lost_at_the_memory_bound() {
             WindowRun { first_ns: end_ns, last_ns: end_ns, reach_ns: end_ns, has_losses: false };
         node.downsampler.late.note(level, slot, extent, now_ns);
     }
+
     let place = node.downsampler.waiting(now_ns + 100 * MINUTE).due.unwrap();
     let taken = node.downsampler.take_late(place, &node.store, now_ns + 100 * MINUTE).unwrap();
     assert!(taken.is_every);
@@ -566,11 +600,13 @@ fn series_that_move_in_memory_are_followed() {
     let source = node.store.namespace_mut(SOURCE).unwrap();
     source.begin_eviction();
     while source.collect(10) {}
+
     node.write("up", 20, 2.0);
     node.downsampler.follow_moves(&node.store, SOURCE);
     drop(node.store.namespace_mut(SOURCE).unwrap().end_eviction());
     node.write("up", 30, 3.0);
     assert_eq!(node.close(1), [("up".to_owned(), 1, 3.0)]);
+
     let ordinal = node.store.namespace(SOURCE).unwrap().ordinals().start;
     assert!(ordinal > 0, "the series has another ordinal");
     let labels = node.store.namespace(SOURCE).unwrap().labels(SeriesOrdinal(ordinal));
@@ -586,9 +622,11 @@ fn dropped_series_lose_nothing_while_series_leave_memory() {
                 "storagePolicies":[{"resolution":"1m","retention":"6h"}]}]}"#,
     ));
     node.write("noisy", 10, 1.0);
+
     let source = node.store.namespace_mut(SOURCE).unwrap();
     source.begin_eviction();
     while source.collect(10) {}
+
     node.write("noisy", 20, 2.0);
     node.downsampler.follow_moves(&node.store, SOURCE);
     drop(node.store.namespace_mut(SOURCE).unwrap().end_eviction());
@@ -605,6 +643,7 @@ fn a_series_with_samples_in_an_open_window_is_not_idle() {
     assert_eq!(node.close(1), [("hourly".to_owned(), 1, 1.0)]);
     let hour = 3600;
     node.write("hourly", hour + 5, 2.0);
+
     let now_ns = BEGIN + (hour + 61) * 1_000_000_000;
     assert_eq!(node.sweep(now_ns), Vec::<u32>::new());
     assert_eq!(node.close(61), [("hourly".to_owned(), 61, 2.0)]);
@@ -617,6 +656,7 @@ fn a_series_with_samples_in_an_open_window_is_not_idle() {
 fn idle_series_are_forgotten_while_new_ones_keep_coming() {
     let mut node = Node::new(&Rules::default());
     (0..20_000).for_each(|n| drop(node.write(&format!("burst{n}"), 5, 1.0)));
+
     for minute in 1..=300 {
         node.write(&format!("short{minute}"), minute * 60 - 5, 1.0);
         node.downsampler.close(Span(MINUTE), BEGIN + minute * MINUTE, i64::MIN);
@@ -647,6 +687,7 @@ fn windows_reopen_after_the_clock_was_ahead() {
     node.write("up", 70, 1.0);
     assert_eq!(node.close(2), [("up".to_owned(), 2, 1.0)]);
     assert_eq!(node.close(60), []);
+
     // Its window is closed, and then open again.
     node.write("up", 130, 2.0);
     assert_eq!(node.close(2), []);
@@ -669,14 +710,17 @@ fn rollups_that_nobody_contributes_to_give_their_numbers_back() {
             },
         }
     };
+
     assert_eq!([targets.claim(key("a")), targets.claim(key("b"))], [0, 1]);
     assert_eq!(targets.claim(key("a")), 0);
+
     targets.release(0);
     let pin = targets.pin();
     assert_eq!(targets.claim(key("c")), 2);
     targets.release(0);
     drop(targets.pin());
     assert_eq!(targets.claim(key("d")), 3, "a running job may mean the number");
+
     drop(pin);
     drop(targets.pin());
     assert_eq!((targets.claim(key("e")), targets.len()), (0, 4));
@@ -710,11 +754,13 @@ fn the_first_value_after_lost_inputs_has_no_increase() {
     node.write("count_1", 10, 100.0);
     assert_eq!(node.close(1), [row("total", 1, 100.0)]);
     node.set_rules(&rules(TOTAL));
+
     let config = Arc::get_mut(&mut node.downsampler.config).unwrap();
     config.inputs_lost_ns = Some(BEGIN + 5 * MINUTE);
     for (second, value) in [(310, 500.0), (370, 507.0)] {
         node.write("count_1", second, value);
         node.write("count_2", second, value);
     }
+
     assert_eq!(node.close(7), [row("total", 7, 114.0)]);
 }

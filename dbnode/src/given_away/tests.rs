@@ -53,12 +53,14 @@ fn a_shard_that_was_taken_without_a_move_is_never_freed() {
     for (epoch, moved_at) in [(0, 0), (20, 0), (20, 10)] {
         let mut record = holder();
         assert_eq!(observe(&mut record, epoch, &[(Role::None, moved_at); 3]), 2);
+
         // Later moves pass on what the new owners have, also by way of this node.
         for role in [Role::None, Copies, Role::None] {
             record.keep(&ShardSet::new(3), false);
             assert_eq!(observe(&mut record, 30, &[(role, 30), (Role::None, 30), MOVED[2]]), 0);
             assert!(due(&restarted(&record), u64::MAX, true).is_empty());
         }
+
         observe(&mut record, 40, &[(Holds, 40); 3]);
         observe(&mut record, 50, &[(Role::None, 50); 3]);
         assert_eq!(due(&record, DAY_MS, false), [0, 1, 2], "it has held them since");

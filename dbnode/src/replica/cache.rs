@@ -98,6 +98,7 @@ mod tests {
             |first_ns| DigestKey { block: block(first_ns), shard_count: 4, part: ShardRange::ALL };
         let mut cache = DigestCache::default();
         assert!(!cache.reaches(i64::MIN));
+
         let cells = [cache.cell(key(0)), cache.cell(key(10))];
         assert!(cache.reaches(19) && !cache.reaches(20));
         cache.forget(|of| of.touches(&[block(19)]));

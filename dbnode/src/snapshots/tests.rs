@@ -37,6 +37,7 @@ fn a_snapshot_has_its_files_until_it_is_removed() {
     fs::create_dir_all(data.join("kv")).unwrap();
     fs::write(data.join("kv/store.kv"), "0123456789").unwrap();
     fs::write(data.join("blocks/00000007/tombstones"), "abc").unwrap();
+
     let work = async {
         let manifest = Manifest {
             format: FORMAT,
@@ -47,6 +48,7 @@ fn a_snapshot_has_its_files_until_it_is_removed() {
             cores: 1,
             skips_head: false,
         };
+
         let mut made = Vec::new();
         for begun_ns in 1..3 {
             let snapshot =
@@ -55,17 +57,21 @@ fn a_snapshot_has_its_files_until_it_is_removed() {
             snapshot.add_documents().await.unwrap();
             made.push(snapshot.finish(manifest.clone()).await.unwrap());
         }
+
         PendingSnapshot::begin(&data, 3, Vec::new()).await.unwrap();
         assert_eq!(names(&data).await.unwrap(), made);
+
         let of_documents = |name: &String| {
             fs::metadata(data.join("snapshots").join(name).join(MANIFEST_FILE)).unwrap().len()
         };
         let documents: u64 = made.iter().map(of_documents).sum();
         assert_eq!(usage(&data).await.unwrap(), SnapshotUsage { snapshots: 2, bytes: documents });
+
         fs::remove_file(data.join("kv/store.kv")).unwrap();
         assert_eq!(usage(&data).await.unwrap().bytes, documents + 10);
         assert!(remove(&data, &made[0]).await.unwrap());
         assert!(!remove(&data, &made[0]).await.unwrap());
+
         let left = data.join("snapshots").join(&made[1]);
         assert_eq!(fs::read(left.join("kv/store.kv")).unwrap(), b"0123456789");
         assert_eq!(fs::metadata(left.join("blocks/00000007/tombstones")).unwrap().nlink(), 2);

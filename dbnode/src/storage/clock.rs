@@ -34,6 +34,7 @@ impl CoreState {
         if is_warned || ahead > LAG_MAX {
             return;
         }
+
         self.lag_warned_at.set(Some(time::now()));
         tracing::warn!(
             beyond_buffer_future = %ahead,

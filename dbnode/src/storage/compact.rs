@@ -61,10 +61,12 @@ impl Compactor {
             let Some(files) = volumes.to_merge(shards, files_max, has_ended) else { return false };
             (files, Rc::clone(volumes.dir()))
         };
+
         if !self.has_space(&dir, &files).await {
             time::sleep(RETRY_AFTER).await;
             return false;
         }
+
         match self.merge(namespace, files).await {
             Ok(()) => true,
             Err(error) => {
@@ -109,12 +111,14 @@ impl Compactor {
                 volumes.tombstones().last_number(),
             )
         };
+
         let merged = self.write_merged(namespace, &dir, list, &files).await?;
         let is_replaced = {
             let mut store = self.state.store.borrow_mut();
             let store = store.namespace_mut(namespace);
             store.map(|store| store.volumes_mut().replace(&files, merged, purged)).is_some()
         };
+
         if !is_replaced {
             // The namespace was deleted meanwhile.
             if let Some(merged) = merged {
@@ -122,10 +126,12 @@ impl Compactor {
             }
             return Ok(());
         }
+
         // Queries that started earlier still list the old files.
         while files.iter().any(|file| Rc::strong_count(file) > 1) {
             time::sleep(QUERIES_EVERY).await;
         }
+
         self.flusher.count(|stats| stats.merged += files.len() as u64);
         self.files.remove_files(&files, merged).await;
         Ok(())
@@ -145,6 +151,7 @@ impl Compactor {
         {
             return Ok(None);
         }
+
         let helper = &self.helper;
         let shards = self.state.shared.shards;
         compact::merge(helper, shards, namespace, dir, &list, files).await

@@ -61,12 +61,15 @@ impl Digests {
             self.scanner.reader_for(purpose, namespace, &[&[]], range_ns, scope, &mut budget);
         let (mut reader, _corrupt) = reader.await?;
         reader.want_details(true);
+
         let local = self.state.shared.shards;
         let mut made = T::default();
+
         for at in 0..reader.selection.len() {
             if !reader.gather(at, &mut budget).await? {
                 break;
             }
+
             reader.buffer.runs.settle();
             let store = self.state.store.borrow();
             let Some(store) = store.namespace(namespace) else { break };
@@ -77,6 +80,7 @@ impl Digests {
                 add(&mut made, ScannedSeries { hash, labels, runs })?;
             }
         }
+
         Ok(made)
     }
 
@@ -120,6 +124,7 @@ impl Digests {
             missing_samples.add(one, own.runs)
         });
         let mut missing_samples = missing_samples.await?;
+
         for (at, (place, one)) in theirs.iter().enumerate() {
             if !missing_samples.compared.contains(&place) {
                 missing_samples.add(&one, &Runs::default())?;
@@ -128,6 +133,7 @@ impl Digests {
                 yield_now().await;
             }
         }
+
         Ok(missing_samples.batch)
     }
 }
@@ -148,6 +154,7 @@ impl MissingSamples {
         united.want_details(true);
         theirs.read((i64::MIN, i64::MAX), united).map_err(|_| FetchError::Undecodable)?;
         united.unite(own);
+
         let mut own = points(own).peekable();
         let is_new = |point: &Point<'_>| {
             own.next_if(|held| held.ts_ns == point.ts_ns).is_none_or(|held| !held.is_same(point))
@@ -156,6 +163,7 @@ impl MissingSamples {
         if new.peek().is_none() {
             return Ok(());
         }
+
         let full = || FetchError::Limit("the series that differ exceed 4 GiB".to_owned());
         let series = batch.series_of_block(theirs.labels).ok_or_else(full)?;
         for Point { ts_ns, bits, histogram, details } in new {
@@ -166,6 +174,7 @@ impl MissingSamples {
             }
             batch.samples.note_details(details);
         }
+
         Ok(())
     }
 }

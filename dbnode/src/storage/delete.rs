@@ -176,6 +176,7 @@ impl Deleter {
                 (found, blocks, store.volumes().list())
             };
             let found: Vec<u32> = found.iter().map(|SeriesOrdinal(series)| series).collect();
+
             for series in found.chunks(SERIES_AT_ONCE) {
                 let erased = self.erase_series(namespace, series, cover).await;
                 self.state.digests.borrow_mut().forget(|block| block.touches(&blocks));
@@ -183,6 +184,7 @@ impl Deleter {
                 yield_now().await;
             }
         }
+
         Ok(())
     }
 
@@ -197,17 +199,20 @@ impl Deleter {
             let labels = |series: &u32| store.labels_len(SeriesOrdinal(*series));
             series.iter().map(labels).sum()
         });
+
         // A deletion entry is smaller than one sample per series.
         let room = self.state.log.room(Payload::added_bytes_max(series.len(), 0, label_bytes));
         if cover.stamp_ms == 0 {
             abort_on_panic_future(pin!(room)).await?;
         }
         self.state.check_usable()?;
+
         let mut stores = self.state.store.borrow_mut();
         let Some(store) = stores.namespace_mut(namespace) else { return Ok(()) };
         let mut downsampler = self.windows.downsampler.borrow_mut();
         let labels = series.iter().map(|series| store.labels(SeriesOrdinal(*series)));
         labels.for_each(|labels| downsampler.samples_are_deleted(&labels));
+
         let deleted = if cover.stamp_ms == 0 {
             store.delete(series, (cover.from_ns, cover.to_ns), &mut self.state.log.pending())
         } else {
@@ -225,6 +230,7 @@ impl Deleter {
             self.state.digests.borrow_mut().remove_shards(namespace, shards);
             self.postponed.borrow_mut().retain(|(of, _), _| *of != namespace);
         }
+
         if let Some(store) = self.state.store.borrow_mut().namespace_mut(namespace) {
             store.volumes_mut().set_tombstones(Rc::new(tombstones));
         }
@@ -237,6 +243,7 @@ impl Deleter {
         while self.flusher.is_writing() && time::now().since(begun) < FLUSH_WAIT {
             time::sleep(QUERIES_EVERY).await;
         }
+
         let _turn = self.compactor.lock.acquire(1).await;
         let files = self.state.with(namespace, |store| store.volumes().to_purge());
         let Some(files) = files else { return Ok(PurgeResult::nothing()) };
@@ -247,6 +254,7 @@ impl Deleter {
                 self.purge_file(volume, true, &mut purged).await?;
             }
         }
+
         purged.is_clean = purged.rewritten.is_empty()
             && !self.flusher.is_writing()
             && self.has_no_leftovers(namespace).await?;
@@ -272,6 +280,7 @@ impl Deleter {
             }
             Err(error) => return Err(error),
         };
+
         let listed = self.state.with(namespace, |store| {
             let volumes = store.volumes();
             let last = volumes.tombstones().last_number();
@@ -283,9 +292,11 @@ impl Deleter {
             volume.purged().update(|known| known.max(last));
             return Ok(true);
         }
+
         let has_rest = deleted.whole().len() < u64::from(open.summary().series);
         // Holding the list would keep the compacted file from being removed.
         drop((list, open));
+
         let files = vec![volume];
         if has_rest && !may_rewrite {
             return Ok(false);
@@ -293,12 +304,14 @@ impl Deleter {
         if has_rest && !self.compactor.has_space(&dir, &files).await {
             return Err(BlockError::Io(ErrorKind::StorageFull.into()));
         }
+
         let written = if name.part.is_of(self.state.shared.shards) {
             self.compactor.merge(namespace, files).await
         } else {
             let written = self.compactor.rewrite(namespace, &files).await;
             written.map(|by| purged.rewritten.push(RewrittenFile { name, by }))
         };
+
         match written {
             Err(error) if error.is_corruption() && self.files.quarantine(namespace).await => {}
             written => written?,
@@ -324,6 +337,7 @@ impl Deleter {
         while replaced.iter().any(|file| Rc::strong_count(file) > 1) {
             time::sleep(QUERIES_EVERY).await;
         }
+
         // The owner records the change; core 0 removes the files afterwards.
         let kept: Vec<_> =
             rewritten.iter().filter(|file| self.state.store.borrow().keeps(&file.name)).collect();
@@ -358,8 +372,10 @@ impl Deleter {
         if !file::exists(&dir).await? {
             return Ok(true);
         }
+
         // Without the sync, a power cut could bring back a removed file.
         file::sync_dir(&dir).await?;
+
         let entries = file::list_dir(&dir).await?;
         let store = self.state.store.borrow();
         let Some(store) = store.namespace(namespace) else { return Ok(true) };

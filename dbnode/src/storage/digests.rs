@@ -57,6 +57,7 @@ impl Digests {
         if !self.is_closed_block(range.period) {
             return self.compute(range).await;
         }
+
         let part = if range.part == self.part() { ShardRange::ALL } else { range.part };
         let key = DigestKey { block: range.period, shard_count: range.shards.of(), part };
         let cell = self.state.digests.borrow_mut().cell(key);
@@ -164,6 +165,7 @@ impl Digests {
     pub async fn save(&self) -> Result<(), SaveError> {
         let _turn = self.saving.acquire(1).await;
         self.state.digests.borrow_mut().forget(|block| !self.is_closed_block(block));
+
         let saved = |(key, sums): (DigestKey, &ShardDigests)| SavedDigests {
             key,
             signature: self.signature(key.block),
@@ -172,10 +174,12 @@ impl Digests {
         let all: Vec<SavedDigests> = self.state.digests.borrow().iter().map(saved).collect();
         let mut bytes = Vec::new();
         all.write(&mut bytes);
+
         let hash = Some(murmur3_32(0, &bytes));
         if self.state.digests.borrow().saved == hash {
             return Ok(());
         }
+
         // The digests may cover samples that are not durable yet.
         self.state.synced().await?;
         self.state_file("sums").write(&all).await?;
@@ -191,6 +195,7 @@ impl Digests {
         if std::mem::replace(&mut cache.is_restored, true) {
             return;
         }
+
         let in_memory = self.state.blocks_in_memory();
         for SavedDigests { key, signature, sums } in all {
             if !key.block.touches(&in_memory) && signature == self.signature(key.block) {

@@ -34,6 +34,7 @@ impl FlushManager {
         let may_be_due =
             |store: &mut NamespaceStore| store.is_eviction_due(store.series_count(), unused_min);
         self.state.with(namespace, may_be_due)?.then_some(())?;
+
         let unused = self.count_unused(namespace).await?;
         let _room = {
             let mut store = self.state.store.borrow_mut();
@@ -42,6 +43,7 @@ impl FlushManager {
             if !store.is_eviction_due(counted, unused_min) {
                 return None;
             }
+
             // Surviving series are in memory twice for a while.
             let count = u64::from(store.series_count());
             let bytes = store.label_bytes() + count * SERIES_BYTES;
@@ -51,12 +53,15 @@ impl FlushManager {
                 tracing::warn!(unused, "not enough memory to evict unused series");
                 return None;
             };
+
             store.begin_eviction();
             room
         };
+
         while self.state.with(namespace, |store| store.collect(SERIES_AT_ONCE))? {
             yield_now().await;
         }
+
         self.count(|stats| stats.series_left += u64::from(unused));
         tracing::info!(namespace = namespace.0, unused, "evicting unused series from memory");
         Some(())

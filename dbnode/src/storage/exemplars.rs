@@ -44,6 +44,7 @@ impl Exemplars {
             stored += self.take_exemplars(namespace, late, piece);
             yield_now().await;
         }
+
         if stored > 0 && self.state.log.acknowledged().await.is_err() {
             return 0;
         }
@@ -61,11 +62,13 @@ impl Exemplars {
         else {
             return 0;
         };
+
         // An exemplar from the future would block all that arrive after it.
         let now = Timestamp(time::wall_ns());
         let times = now - retention..now + AHEAD_MAX;
         let mut payload = self.state.log.pending();
         let mut stored = 0;
+
         for one in exemplars.iter().filter(|one| times.contains(&one.exemplar.timestamp)) {
             match stores.exemplars_mut().add(namespace, late, one.clone()) {
                 ExemplarOutcome::New => {
@@ -76,6 +79,7 @@ impl Exemplars {
                 ExemplarOutcome::Rejected => {}
             }
         }
+
         stored
     }
 
@@ -98,16 +102,19 @@ impl Exemplars {
         let mut budget = self.scanner.read_budget(pending.deadline()).await;
         let mut found = Vec::new();
         let mut last = None;
+
         loop {
             {
                 let store = self.state.store.borrow();
                 let place = (last.as_ref(), SERIES_AT_ONCE);
                 last = store.exemplars().find(*namespace, place, range_ns, matches, &mut found);
             }
+
             work.check()?;
             if last.is_none() {
                 return Ok(found);
             }
+
             work.refill();
             budget.look().await?;
         }

@@ -115,6 +115,7 @@ impl BlockFiles {
                 tracing::warn!(%error, "cannot remove a corrupt block file; the next startup repairs the block again");
             }
         }
+
         if let Some(store) = self.state.store.borrow_mut().namespace_mut(namespace) {
             store.volumes_mut().forget_corrupt(&name);
         }
@@ -131,8 +132,10 @@ impl BlockFiles {
             store.map_or_else(Vec::new, |store| store.volumes_mut().unlist_corrupt())
         };
         self.publish_corrupt();
+
         let blocks: Vec<_> = corrupt.iter().map(|file| block_of(namespace, &file.name)).collect();
         self.state.digests.borrow_mut().forget(|block| block.touches(&blocks));
+
         for volume in &corrupt {
             let path = volume.path();
             let to = path.with_file_name(volume.name.corrupt_name());
@@ -144,6 +147,7 @@ impl BlockFiles {
                 }
                 Ok(()) => {}
             }
+
             tracing::error!(
                 file = %to.display(),
                 "quarantined a corrupt block file; query results lack its samples and carry a \
@@ -151,6 +155,7 @@ impl BlockFiles {
             );
             self.corrupt_files.set(self.corrupt_files.get() + 1);
         }
+
         !corrupt.is_empty()
     }
 
@@ -161,6 +166,7 @@ impl BlockFiles {
         let Some((namespace, _)) = gone.first().copied() else { return };
         let new = by.map(|by| (namespace, by.name)).into_iter().collect();
         self.register.note(RegisterChange { gone, new, logs: Vec::new() }).await;
+
         let _no_snapshot = self.hold_snapshots().await;
         for volume in files {
             let path = volume.path();

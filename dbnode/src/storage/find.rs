@@ -199,6 +199,7 @@ impl Scanner {
         if let Some(open) = volume.opened() {
             return Ok(Some(open));
         }
+
         let opened = budget.wait(volume.open()).await?;
         match opened {
             Ok(open) => Ok(Some(open)),
@@ -234,6 +235,7 @@ impl Scanner {
                 budget.look().await?;
             }
         }
+
         Ok(ours.into_iter().collect())
     }
 
@@ -254,6 +256,7 @@ impl Scanner {
             }
             budget.look().await?;
         }
+
         Ok(within.into_iter().collect())
     }
 
@@ -268,6 +271,7 @@ impl Scanner {
         if found.files.is_empty() && theirs.is_empty() {
             return Ok(Selection::new(&found.memory, found.volumes));
         }
+
         let selection = self.combine(namespace, (&found, theirs), true, budget).await?;
         if self
             .state
@@ -278,6 +282,7 @@ impl Scanner {
         {
             return Ok(selection);
         }
+
         // An eviction renumbered series meanwhile, so ordinals no longer identify them.
         self.combine(namespace, (&found, theirs), false, budget).await
     }
@@ -293,6 +298,7 @@ impl Scanner {
         if uses_ordinals && let Some(store) = self.state.store.borrow().namespace(namespace) {
             selection.use_ordinals(store);
         }
+
         let in_memory = selection.len();
         for begin in (0..in_memory).step_by(LABELS_PER_LOOK) {
             {
@@ -305,6 +311,7 @@ impl Scanner {
             }
             budget.look().await?;
         }
+
         for FileRows { file, rows, deleted } in &found.files {
             selection.add_file(Rc::clone(file), Arc::clone(deleted));
             let rows: Vec<u32> = rows.iter().map(|SeriesOrdinal(row)| row).collect();
@@ -321,6 +328,7 @@ impl Scanner {
                 budget.look().await?;
             }
         }
+
         for begin in (0..theirs.len()).step_by(LABELS_PER_LOOK) {
             {
                 let store = self.state.store.borrow();
@@ -331,6 +339,7 @@ impl Scanner {
             }
             budget.look().await?;
         }
+
         selection.finish();
         Ok(selection)
     }
@@ -352,6 +361,7 @@ fn search_at_once(
             Err(_) => unchecked.push((matchers, search(&matchers.without_scans()))),
         }
     }
+
     (found.unwrap_or_default(), unchecked)
 }
 
@@ -367,6 +377,7 @@ async fn search_file(
     };
     let work = search_work_max(table.row_count().into());
     let mut rows = Postings::default();
+
     for matchers in selectors {
         let more = match matchers.search_within(work, |matchers| table.search(matchers)) {
             Ok(more) => more,
@@ -377,6 +388,7 @@ async fn search_file(
         rows = rows.or(&more);
         budget.look().await?;
     }
+
     Ok(rows)
 }
 
@@ -400,6 +412,7 @@ async fn keep(
             kept.push(series);
         }
     }
+
     Ok(kept.into_iter().collect())
 }
 
@@ -485,10 +498,12 @@ impl<'a> ReadBudget<'a> {
         if time::now() > self.deadline {
             return Err(FetchError::Timeout);
         }
+
         if self.turn.is_over() {
             if self.is_canceled.is_some_and(|is_canceled| is_canceled()) {
                 return Err(FetchError::Canceled);
             }
+
             if self.checks_memory && self.scanner.state.shared.memory.is_full() {
                 self.turn.end();
                 let until = time::now().plus(MEMORY_WAIT_MAX).min(self.deadline);
@@ -497,6 +512,7 @@ impl<'a> ReadBudget<'a> {
                 }
             }
             self.turn.next().await;
+
             // Other tasks ran, and one of their writes may have panicked.
             self.scanner.state.check_usable()?;
         }
@@ -524,6 +540,7 @@ mod tests {
         let mut files = [(0, 9), (20, 29), (10, 19)];
         order_by_time(&mut files, |span| *span);
         assert_eq!(files, [(0, 9), (10, 19), (20, 29)]);
+
         let mut random = Random::new("files_are_in_order_of_time");
         for _ in 0..2_000 {
             let mut files: Vec<_> = (0..random.below(9))
@@ -533,6 +550,7 @@ mod tests {
                 })
                 .collect();
             order_by_time(&mut files, |(_, first, last)| (*first, *last));
+
             for (at, (written, first, last)) in files.iter().enumerate() {
                 for (before, other_first, other_last) in &files[..at] {
                     let overlap = first <= other_last && other_first <= last;

@@ -278,6 +278,7 @@ impl FlushManager {
             let bytes = self.state.log.stats().bytes;
             self.is_idle.set(logged_bytes.replace(bytes) == Some(bytes) && !self.is_needed_soon());
             self.next_look(self.options.look_every).await;
+
             if self.is_flush_due() {
                 // The next log generation redefines all series, so renumbering them now costs
                 // nothing. An unreleased log may have samples of series that have none in memory,
@@ -287,6 +288,7 @@ impl FlushManager {
                 if may_evict {
                     self.evict_series(self.is_cleanup_pending()).await;
                 }
+
                 self.free_if_scarce().await;
                 self.flush().await?;
                 if may_evict {
@@ -294,11 +296,13 @@ impl FlushManager {
                 }
                 return Ok(());
             }
+
             if self.has_written.get() && self.unflushed_samples() >= self.options.log_bytes_max {
                 // Many series defer the flush, and memory has enough recent samples without these.
                 self.free_written(true).await;
                 self.has_written.set(false);
             }
+
             self.free_if_scarce().await;
             self.update_relief();
         }
@@ -325,10 +329,12 @@ impl FlushManager {
             let are_done = stats.flushes >= before.flushes + 2;
             are_done || stats.failures > before.failures || time::now() >= until
         };
+
         self.is_stopping.set(true);
         while self.is_log_long() && !should_stop() {
             time::sleep(self.options.look_every).await;
         }
+
         self.is_stopping.set(false);
     }
 
@@ -392,12 +398,14 @@ impl FlushManager {
         if bytes < log_bytes_max {
             return false;
         }
+
         let mut active = 0;
         let mut new_label_bytes = 0;
         for series in self.state.store.borrow().namespaces().map(NamespaceStore::active_series) {
             active += series.count;
             new_label_bytes += series.new_label_bytes;
         }
+
         // No flush frees the labels of active series.
         let kept = if active > series_per_log / FEW_SERIES_PART { new_label_bytes } else { 0 };
         let grown = (log_bytes_max.saturating_mul(active) / series_per_log).max(log_bytes_max);
@@ -419,9 +427,11 @@ impl FlushManager {
             let change = if is_rejecting { 1 } else { u32::MAX };
             count.fetch_add(change, Ordering::Relaxed);
         }
+
         if self.is_stopping.get() && self.is_log_long() {
             return true;
         }
+
         // After its first flush a core waits for the others, since it cannot release its log yet.
         let is_waiting = !self.are_old_logs_gone.get() && self.stats.get().flushes > 0;
         if self.is_cleanup_pending() && !is_waiting {
@@ -430,10 +440,12 @@ impl FlushManager {
         if self.unflushed_bytes() == 0 {
             return false;
         }
+
         // Old logs can go only when all cores have flushed.
         if self.state.shared.cores_rejecting.load(Ordering::Relaxed) > 0 {
             return true;
         }
+
         let has_ended = |store: &NamespaceStore| {
             let (_, last_ns) = store.block_bounds(self.begun_ns.get().saturating_sub(LATE_NS));
             time::wall_ns().saturating_sub(LATE_NS) > last_ns
@@ -450,6 +462,7 @@ impl FlushManager {
         self.begun_ns.set(time::wall_ns());
         self.unreleased_bytes.update(|bytes| bytes + self.unflushed_bytes());
         self.replayed_bytes.set(0);
+
         let (generation, exemplars) = {
             let _no_deletion = self.freezing.acquire(1).await;
             // No yield here: the frozen samples must be exactly those in the log before the cut.
@@ -459,12 +472,14 @@ impl FlushManager {
             self.repeated_bytes.set(0);
             (self.state.log.cut(), store.exemplars().numbers())
         };
+
         let mut written = Vec::new();
         self.is_writing.set(true);
         self.update_relief();
         for namespace in self.state.namespaces() {
             written.push((namespace, self.write_until_done(namespace).await));
         }
+
         let are_kept = self.log_exemplars(exemplars.clone()).await?;
         let is_released = self.are_old_logs_gone.get();
         self.is_log_released.set(is_released);
@@ -473,6 +488,7 @@ impl FlushManager {
             let _no_snapshot = self.files.hold_snapshots().await;
             self.state.log.release(generation).await?;
         }
+
         // On a full disk samples have priority; the release above may have made room.
         if !are_kept && !self.log_exemplars(exemplars).await? {
             tracing::warn!("the disk is full: exemplars are in memory only until the next flush");
@@ -481,6 +497,7 @@ impl FlushManager {
             self.unreleased_bytes.set(0);
         }
         self.free_written(false).await;
+
         let files: u64 = written.iter().map(|(_, files)| files.len() as u64).sum();
         for (namespace, files) in written {
             let is_deleted = {
@@ -492,12 +509,14 @@ impl FlushManager {
                 self.remove_orphans(namespace, &files).await;
             }
         }
+
         self.is_writing.set(false);
         self.has_written.set(true);
         self.count(|stats| {
             stats.flushes += 1;
             stats.files += files;
         });
+
         let took_ms = time::now().since(begun).as_millis() as u64;
         tracing::info!(files, took_ms, "flushed samples to block files");
         Ok(())
@@ -520,6 +539,7 @@ impl FlushManager {
             let until = seq + 1;
             ((epoch, core), Some(NeededSegments { from, until, since_ns }))
         };
+
         let files = written.iter().flat_map(|(namespace, files)| {
             files.iter().map(|file| (*namespace, file.name)).collect::<Vec<_>>()
         });
@@ -542,6 +562,7 @@ impl FlushManager {
         loop {
             self.number.set(self.number.get() + 1);
             let volume = Volume { epoch: self.epoch, number: self.number.get(), merges: 0 };
+
             match self.flusher.flush(&self.state.store, namespace, volume).await {
                 Ok(written) => return written,
                 Err(FlushError::Deleted) => return Vec::new(),
@@ -575,6 +596,7 @@ impl FlushManager {
     async fn free_written(&self, all: bool) {
         let frozen_at = self.frozen_at.get()[usize::from(!all)];
         self.in_memory_since.update(|since| since.max(frozen_at));
+
         for namespace in self.state.namespaces() {
             let (queries, ordinals) = {
                 let mut store = self.state.store.borrow_mut();
@@ -582,8 +604,10 @@ impl FlushManager {
                 let Some(queries) = store.volumes_mut().show_written() else { continue };
                 (queries, store.ordinals())
             };
+
             // Queries that started earlier do not know these files.
             queries.await;
+
             for begin in ordinals.clone().step_by(SERIES_AT_ONCE) {
                 {
                     let mut store = self.state.store.borrow_mut();
@@ -614,12 +638,14 @@ impl FlushManager {
                 }
                 return Ok(true);
             }
+
             match self.state.log.room(bytes).await {
                 Ok(()) => {}
                 Err(LogRejection::Full(_)) => return Ok(false),
                 Err(LogRejection::Failed(failed)) => return Err(failed),
             }
             numbers.start = piece.end;
+
             let mut payload = self.state.log.pending();
             let before = payload.len();
             self.state.store.borrow().exemplars().log(piece, &mut payload);

@@ -180,6 +180,7 @@ impl WindowManager {
         let Some(namespace) = read.sources.first().map(|one| one.namespace) else {
             return Ok(Some(0));
         };
+
         let is_canceled = || pending.reply.is_abandoned();
         let mut budget = self.budget_for(pending, &is_canceled).await;
         let (listed, classes) = self.own_series(set, read.shards.as_deref());
@@ -187,17 +188,20 @@ impl WindowManager {
         if shards.is_some_and(ShardSet::is_empty) {
             return Ok(Some(0));
         }
+
         let scope = Scope { shards, second: pending.second.as_deref() };
         let selectors = [read.matchers.as_slice()];
         let reader = self.scanner.reader(namespace, &selectors, range_ns, scope, &mut budget);
         let (mut reader, _) = reader.await?;
         reader.read_for_query(false);
         reader.want_details(true);
+
         let bytes_max = OUTPUT_BYTES + OUTPUT_BYTES_PER_SERIES * reader.selection.len();
         let mut picker = LabelPicker::new(None);
         let mut chosen = Chosen::default();
         let mut omitted = Vec::new();
         let mut omissions = 0;
+
         for at in 0..reader.selection.len() {
             if !reader.read(at, &mut budget).await? {
                 break;
@@ -205,6 +209,7 @@ impl WindowManager {
             if reader.buffer.values.is_empty() && reader.buffer.histograms.is_empty() {
                 continue;
             }
+
             let store = self.state.store.borrow();
             let Some(store) = store.namespace(namespace) else { break };
             let hash = || reader.selection.hash(store, at).ok();
@@ -216,11 +221,13 @@ impl WindowManager {
                     continue;
                 }
             }
+
             if *omits_late {
                 omitted.clear();
                 omitted.extend(self.late_samples.borrow().new_ranges(*target, range_ns, hash));
                 omissions += u64::from(!omitted.is_empty());
             }
+
             let samples = chosen.of(&reader.buffer, wanted, &omitted);
             if !samples.values.is_empty() || !samples.histograms.is_empty() {
                 sink.push(reader.selection.pick(store, at, &mut picker).0, &samples);
@@ -229,6 +236,7 @@ impl WindowManager {
                 return Ok(None);
             }
         }
+
         Ok(Some(omissions))
     }
 

@@ -63,14 +63,17 @@ impl Deleter {
     ) -> Result<(), DeleteError> {
         let all = Matchers::compile(&[])?;
         let map = self.state.shared.shards;
+
         // As long as the list is held, the ordinals stay valid.
         let search = |of: &mut NamespaceStore| (of.search_all_time(&all), of.volumes().list());
         let Some((found, _list)) = self.state.with(namespace, search) else { return Ok(()) };
         let found: Vec<u32> = found.iter().map(|SeriesOrdinal(series)| series).collect();
+
         for chunk in found.chunks(SERIES_AT_ONCE) {
             if serves() {
                 return Err(DeleteError::Served);
             }
+
             let leaving = self.state.with(namespace, |store| {
                 let hash = |series: u32| map.hash_of(&store.labels(SeriesOrdinal(series)));
                 let mut leaving = chunk.to_vec();
@@ -78,11 +81,13 @@ impl Deleter {
                 leaving.iter().for_each(|series| allow_eviction(store, *series));
                 leaving
             });
+
             if let Some(leaving) = leaving.filter(|leaving| !leaving.is_empty()) {
                 self.erase_series(namespace, &leaving, EVERYTHING).await?;
             }
             yield_now().await;
         }
+
         Ok(())
     }
 
@@ -90,10 +95,12 @@ impl Deleter {
     async fn drop_exemplars(&self, shards: &ShardSet) {
         let map = self.state.shared.shards;
         let is_leaving = |labels: &[u8]| shards.contains_hash(map.hash_of(labels));
+
         for namespace in self.state.namespaces() {
             let mut leaving = BTreeSet::new();
             let mut found = Vec::new();
             let mut last = None;
+
             loop {
                 {
                     let store = self.state.store.borrow();
@@ -101,12 +108,15 @@ impl Deleter {
                     let ever = (i64::MIN, i64::MAX);
                     last = store.exemplars().find(namespace, place, ever, is_leaving, &mut found);
                 }
+
                 leaving.extend(found.drain(..).map(|one| one.series));
                 if last.is_none() {
                     break;
                 }
+
                 yield_now().await;
             }
+
             let is_kept =
                 |of: NamespaceId, labels: &Labels| of != namespace || !leaving.contains(labels);
             self.state.store.borrow_mut().exemplars_mut().retain(is_kept);
@@ -124,6 +134,7 @@ impl Deleter {
         let mut purged = PurgeResult::nothing();
         let mut tried = BTreeSet::new();
         let until = time::now().plus(REWRITE_FOR);
+
         loop {
             let _turn = self.compactor.lock.acquire(1).await;
             let is_due =
@@ -137,6 +148,7 @@ impl Deleter {
             let Some(volume) = due.max_by_key(|file| file.name) else { break };
             let name = volume.name;
             tried.insert(name);
+
             let why = match self.purge_file(volume, name.last_ns >= soon_ns, &mut purged).await {
                 Ok(true) => None,
                 Ok(false) => Some(Postponed::Expiring),
@@ -151,6 +163,7 @@ impl Deleter {
                 break;
             }
         }
+
         // A compaction in progress may have read its inputs before the tombstone.
         let _turn = self.compactor.lock.acquire(1).await;
         purged.is_clean = !self.flusher.is_writing()
@@ -165,10 +178,12 @@ impl Deleter {
         let Some(volumes) = stores.namespace(namespace).map(NamespaceStore::volumes) else {
             return Vec::new();
         };
+
         let tombstones = volumes.tombstones();
         if tombstones.each().iter().all(|one| one.is_deletion()) {
             return Vec::new();
         }
+
         let mut files = volumes.to_purge();
         files.retain(|file| {
             stores.keeps(&file.name) && tombstones.have_left(&file.name, file.purged().get())

@@ -164,10 +164,12 @@ impl LabelCounts {
         if pair.name_number >= self.names.len() {
             self.names.resize_with(pair.name_number + 1, NameCount::default);
         }
+
         let count = &mut self.names[pair.name_number];
         if count.values == 0 {
             pair.name.clone_into(&mut count.name);
         }
+
         count.series += pair.series;
         count.values += 1;
         count.bytes += pair.series * (pair.name.len() + pair.value.len()) as u64;
@@ -195,21 +197,25 @@ impl Reads {
         let mut counts = Vec::with_capacity(pairs.len());
         let mut turn = self.scanner.turns.begin().await;
         let mut among = None;
+
         for (name, value) in &pairs {
             if turn.is_over() {
                 turn.next().await;
             }
+
             let store = self.state.store.borrow();
             let store = store.namespace(series.namespace);
             let Some((store, index)) = store.zip(store.and_then(NamespaceStore::index)) else {
                 counts.push(0);
                 continue;
             };
+
             // These selectors were used for the label count before, so they compile and are cheap.
             let among = among
                 .get_or_insert_with(|| series.find(store, index, u64::MAX).unwrap_or_default());
             counts.push(index.series_with(name, value, among.as_ref()));
         }
+
         reply.send(counts);
     }
 
@@ -233,6 +239,7 @@ impl Reads {
         let [mut metrics, mut pairs, mut focus] = [(); 3].map(|()| TopPairs::new(job.pairs_max));
         let mut among = None;
         let mut next = 0;
+
         loop {
             {
                 let store = self.state.store.borrow();
@@ -247,9 +254,11 @@ impl Reads {
                     }
                     counts.held = Some(self.reserve_hashes(job, index.pair_count())?);
                 }
+
                 if next >= index.pair_count() {
                     break;
                 }
+
                 let some = index.pairs(next, PAIRS_PER_LOOK, among.as_ref());
                 for pair in some.filter(|pair| pair.series > 0) {
                     counts.add(&pair, job.is_one_of_many);
@@ -262,9 +271,11 @@ impl Reads {
                     }
                 }
             }
+
             next += PAIRS_PER_LOOK;
             budget.look().await?;
         }
+
         counts.metrics = metrics.take();
         counts.pairs = pairs.take();
         counts.focus = focus.take();

@@ -26,6 +26,7 @@ impl WindowManager {
     pub async fn handle_late(&self, request: LateRequest) -> LateResponse {
         let now_ns = self.state.now_ns();
         let mut taken = None;
+
         match request {
             LateRequest::Look => {}
             LateRequest::Take(start_ns, resolution) => {
@@ -64,6 +65,7 @@ impl WindowManager {
         if !is_used || !self.inputs_of_windows().contains(&namespace) {
             return false;
         }
+
         self.downsampler.borrow_mut().hold();
         let range_ns = (from_ns.max(self.state.kept_from(namespace)), to_ns);
         let selectors: Vec<&[Matcher]> = selectors.iter().map(Vec::as_slice).collect();
@@ -71,6 +73,7 @@ impl WindowManager {
             tracing::warn!(%error, "cannot mark windows for recomputation; aggregated values may include deleted \
                  samples");
         }
+
         self.save_late().await;
         true
     }
@@ -87,6 +90,7 @@ impl WindowManager {
         let range_ns = (from_ns.saturating_sub(longest.map_or(0, |longest| longest.0)), to_ns);
         let mut budget = self.scanner.read_budget(time::now().plus(READ_MAX)).await;
         budget.ignore_memory_limit();
+
         let found = self
             .scanner
             .find(namespace, selectors, range_ns, None, Purpose::Labels, &mut budget)
@@ -97,6 +101,7 @@ impl WindowManager {
                 self.downsampler.borrow_mut().note_loss(labels, span, self.state.now_ns());
             }
         };
+
         let mut labels = Vec::new();
         for FileRows { file, rows, .. } in &found.files {
             let rows: Vec<u32> = rows.iter().map(|SeriesOrdinal(row)| row).collect();
@@ -107,6 +112,7 @@ impl WindowManager {
                 file.bounds(row).into_iter().for_each(|bounds| note(&labels, bounds));
             }
         }
+
         let memory: Vec<SeriesOrdinal> = found.memory.iter().collect();
         let mut buffer = ReadBuffer::default();
         for series in memory {
@@ -120,6 +126,7 @@ impl WindowManager {
                 note(&store.labels(series), (*first_ns, *last_ns));
             }
         }
+
         Ok(())
     }
 
@@ -199,12 +206,14 @@ impl WindowManager {
             if !self.needs_saving() {
                 return;
             }
+
             let (record, of_windows, of_targets) = self.to_save();
             if let Err(error) = self.write_late(&record).await {
                 tracing::warn!(%error, "cannot save the late-windows file; after a crash, aggregated values may \
                      lack late samples");
                 return;
             }
+
             self.downsampler.borrow_mut().set_saved(of_windows);
             self.late_samples.borrow_mut().set_saved(of_targets);
         }
@@ -215,8 +224,10 @@ impl WindowManager {
         let path = self.late_file(core);
         let dir = self.state.shared.data_dir.join(DIR);
         file::create_dir_all(&dir).await?;
+
         let written = file::replace_file(path, record.encode()).await;
         written.map_err(|error| std::io::Error::other(error.to_string()))?;
+
         if core == 0 {
             // Core 0 has taken over the dirty windows of cores that no longer exist.
             for other in self.late_files().await? {
@@ -267,11 +278,13 @@ impl WindowManager {
                 Err(error) if error.kind() == ErrorKind::NotFound => continue,
                 Err(_) => None,
             };
+
             let Some(record) = record else {
                 let path = path.display();
                 tracing::warn!(%path, "the late-windows file is corrupt: aggregated values may lack late samples");
                 continue;
             };
+
             self.add_record(&record);
         }
         self.is_restored.set(true);

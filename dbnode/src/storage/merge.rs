@@ -94,6 +94,7 @@ impl Scanner {
             let numbers = Vec::new();
             parts.push(NamespacePart { reader, resolution_ms, numbers, next: 0, is_present: true });
         }
+
         let len = match parts.as_slice() {
             [part] => part.reader.selection.len(),
             _ => self.unite(&mut parts, &mut budget).await?,
@@ -117,6 +118,7 @@ impl Scanner {
         if source.from_ms == i64::MIN {
             return source.from_ms;
         }
+
         let store = self.state.store.borrow();
         let kept_from = self.state.kept_from(source.namespace);
         let mut complete = sources.iter().filter(|o| o.resolution_ms > 0 && o.holds_all);
@@ -153,8 +155,10 @@ impl Scanner {
                 }
                 budget.look().await?;
             }
+
             parts[part].numbers = numbers;
         }
+
         for NamespacePart { reader, numbers, .. } in parts {
             reader.selection.arrange(numbers);
             budget.look().await?;
@@ -211,11 +215,13 @@ impl SeriesReader<'_> {
             self.take_starts();
             return Ok(is_there);
         }
+
         for part in &mut self.parts {
             let is_here = part.is_next(at);
             part.is_present = is_here && part.reader.read(part.next, &mut self.budget).await?;
             part.next += usize::from(is_here);
         }
+
         self.merge();
         self.take_starts();
         Ok(true)
@@ -288,6 +294,7 @@ impl SeriesReader<'_> {
             let times = |part: usize| parts[part].reader.buffer.times_ms.as_slice();
             self.choice.add(part, parts[part].resolution_ms, times);
         }
+
         self.merged.times_ms.clear();
         self.merged.values.clear();
         self.merged.histograms.clear();
@@ -298,6 +305,7 @@ impl SeriesReader<'_> {
             }
             add_histograms(&mut self.merged.histograms, &part.reader.buffer.histograms);
         }
+
         let mut pieces = self.choice.pieces.iter().peekable();
         while let Some(SampleRun { part, samples }) = pieces.next() {
             let buffer = &parts[*part].reader.buffer;
@@ -306,6 +314,7 @@ impl SeriesReader<'_> {
             self.merged.times_ms.extend_from_slice(times);
             self.merged.values.extend_from_slice(&buffer.values[samples.clone()]);
             let Some((last, earlier)) = times.split_last() else { continue };
+
             // The next sample is due after its own resolution: the last finer one is valid until
             // then.
             let next_ms = pieces.peek().map_or(0, |piece| parts[piece.part].resolution_ms);
@@ -314,6 +323,7 @@ impl SeriesReader<'_> {
             }
             self.resolutions.push((*last, resolution_ms.max(next_ms)));
         }
+
         if parts.iter().all(|part| part.resolution_ms == 0) {
             self.resolutions.clear();
             self.merged.details.sort_by_key(|(ms, _)| *ms);
@@ -409,16 +419,19 @@ impl ChosenRuns {
         // The next coarser sample, and the time of the newest finer one before it.
         let mut next = 0;
         let mut newest = None;
+
         // An unaggregated sample is only displaced by one with the same timestamp.
         let covered_ms = resolution_ms.max(1);
         let is_free = |time: i64, newest: Option<i64>| {
             newest.is_none_or(|newest| newest <= time.saturating_sub(covered_ms))
         };
         let mut pieces = std::mem::take(&mut self.finer);
+
         for SampleRun { part: finer, samples } in pieces.drain(..) {
             let fine = times(finer);
             let mut begin = samples.start;
             let mut at = begin;
+
             while let Some(time) = coarse.get(next).filter(|time| **time < fine[samples.end - 1]) {
                 at += fine[at..samples.end].partition_point(|fine| fine <= time);
                 newest = at
@@ -426,6 +439,7 @@ impl ChosenRuns {
                     .filter(|at| *at >= samples.start)
                     .map(|at| fine[at])
                     .or(newest);
+
                 if is_free(*time, newest) {
                     self.push(finer, begin..at);
                     self.push(part, next..next + 1);
@@ -433,9 +447,11 @@ impl ChosenRuns {
                 }
                 next += 1;
             }
+
             self.push(finer, begin..samples.end);
             newest = Some(fine[samples.end - 1]);
         }
+
         self.finer = pieces;
         next += coarse[next..].partition_point(|time| !is_free(*time, newest));
         self.push(part, next..coarse.len());
@@ -474,16 +490,19 @@ mod tests {
     fn coarser_samples_stand_where_no_finer_ones_are() {
         assert_eq!(chosen(&[]), []);
         assert_eq!(chosen(&[(0, &[]), (1, &[1, 2])]), [(1, 1), (1, 2)]);
+
         // The window from 20 to 30 has finer samples.
         assert_eq!(
             chosen(&[(0, &[25, 26, 28]), (10, &[10, 20, 30, 40])]),
             [(1, 10), (1, 20), (0, 25), (0, 26), (0, 28), (1, 40)]
         );
+
         // A hole is filled, and a time is there once.
         assert_eq!(
             chosen(&[(0, &[10, 40, 41]), (10, &[10, 20, 30, 40, 50])]),
             [(0, 10), (1, 20), (1, 30), (0, 40), (0, 41)]
         );
+
         // Samples that are as far apart as the windows leave no hole.
         assert_eq!(chosen(&[(0, &[5, 15, 25]), (10, &[10, 20, 30])]), [(0, 5), (0, 15), (0, 25)]);
         assert_eq!(
@@ -506,6 +525,7 @@ mod tests {
             let coarse = times(15, 9);
             let parts = [(0, fine.as_slice()), (5, &middle), (15, &coarse)];
             let mut wanted: Vec<(i64, usize)> = Vec::new();
+
             for (part, (resolution, times)) in parts.iter().enumerate() {
                 let finer = wanted.clone();
                 let is_free = |time: &&i64| {
@@ -514,6 +534,7 @@ mod tests {
                 };
                 wanted.extend(times.iter().filter(is_free).map(|time| (*time, part)));
             }
+
             wanted.sort_unstable();
             let wanted: Vec<_> = wanted.into_iter().map(|(time, part)| (part, time)).collect();
             assert_eq!(chosen(&parts), wanted, "{parts:?}");

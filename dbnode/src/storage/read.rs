@@ -128,6 +128,7 @@ impl Reads {
         let mut budget = self.scanner.read_budget(pending.deadline()).await;
         trace.note_turn();
         budget.cancel_if(&is_canceled);
+
         let sources = &request.sources;
         let selectors = [fragment.selection.matchers.as_slice()];
         let scope = Scope { shards: request.shards.as_deref(), second: pending.second.as_deref() };
@@ -145,14 +146,17 @@ impl Reads {
         if response.matched > request.series_max && !request.cut {
             return Err(FetchError::TooManySeries);
         }
+
         self.count_series(response.docs, response.matched.min(request.series_max))?;
         let mut evaluation = FragmentEval::new(fragment);
         let mut metrics = MetricCounts::default();
         let mut picker = LabelPicker::new(fragment.labels_used());
+
         'series: for at in 0..response.matched.min(request.series_max) as usize {
             if !series.read(at).await? {
                 break;
             }
+
             trace.note_disk(self.count_disk(&mut series)?);
             let begun;
             let weight = {
@@ -167,6 +171,7 @@ impl Reads {
                 }
                 weight
             };
+
             loop {
                 if let Some(held) = &mut held {
                     held.grow_to(evaluation.held_bytes())?;
@@ -174,15 +179,18 @@ impl Reads {
                 if !evaluation.has_steps_left() {
                     break;
                 }
+
                 series.look().await?;
                 let store = self.state.store.borrow();
                 // The namespace is gone, and no other series can be pushed before this one ends.
                 let Some((labels, _)) = series.pick(&store, &mut picker) else { break 'series };
                 evaluation.push_some(labels, &series.samples()).map_err(FetchError::Query)?;
             }
+
             trace.note_series(begun, weight);
             series.note_work(evaluation.take_work());
         }
+
         response.metrics = metrics.finish();
         response.trace = trace.end();
         response.held_bytes = held.map_or(0, Reservation::leave);
@@ -201,14 +209,17 @@ impl Reads {
     ) -> Result<(MetadataResponse, Vec<String>), FetchError> {
         let job = &pending.request;
         self.count_listed(0)?;
+
         let range = range_ns(job.start_ms, job.end_ms);
         let everything: [&[Matcher]; 1] = [&[]];
         let selectors: Vec<&[Matcher]> = job.selectors.iter().map(Vec::as_slice).collect();
         let selectors = if selectors.is_empty() { &everything[..] } else { &selectors };
         let deadline = pending.deadline();
+
         // Other replicas may have acknowledged a deletion that is still in progress here.
         let erased = time::timeout(pending.time_left, self.state.erasing.acquire(1));
         drop(erased.await.map_err(|_| FetchError::Timeout)?);
+
         let mut budget = self.scanner.read_budget(deadline).await;
         let mut found = self
             .scanner
@@ -221,6 +232,7 @@ impl Reads {
             self.count_listed(series.len() as u64)?;
             return Ok((MetadataResponse::Series(series), warnings));
         }
+
         let store = self.state.store.borrow();
         let Some(store) = store.namespace(job.namespace) else {
             let nothing = match &job.want {
@@ -229,6 +241,7 @@ impl Reads {
             };
             return Ok((nothing, warnings));
         };
+
         let response = match &job.want {
             MetadataQuery::Names => MetadataResponse::Names(names(store, &found)),
             MetadataQuery::Values(name) => {
@@ -259,6 +272,7 @@ impl Reads {
             let Some(store) = store.namespace(job.namespace) else { break };
             series.push(Labels::from_canonical(&selection.labels(store, at)));
         }
+
         Ok(series)
     }
 
@@ -312,16 +326,20 @@ impl Reads {
         let mut held = pending.budget.as_ref().map(QueryMemory::hold);
         let mut budget = self.scanner.read_budget(pending.deadline()).await;
         budget.cancel_if(&is_canceled);
+
         let selectors = [job.matchers.as_slice()];
         let scope = Scope { shards: job.shards.as_deref(), second: pending.second.as_deref() };
         let series = self.scanner.series(&job.sources, &selectors, reach, scope, budget);
         let mut series = series.await?;
         series.want_starts(job.for_query.is_some_and(|query| query.uses_starts));
+
         let mut warnings = std::mem::take(&mut series.warnings);
         warnings.extend(scope.second.iter().flat_map(|second| second.warnings()).cloned());
+
         let matched = series.len() as u64;
         let docs = self.docs(&job.sources, &series, reach.range_ns);
         let mut details = job.for_query.map(|_| ReadDetails { matched, docs, series: Vec::new() });
+
         if matched >= job.series_max && !job.cut {
             if details.is_some() {
                 // The caller rejects the query, with the counts of all cores.
@@ -334,25 +352,32 @@ impl Reads {
                 job.series_max
             )));
         }
+
         if job.is_counted {
             self.count_series(docs, matched.min(job.series_max))?;
         }
+
         let mut out = Vec::new();
         let mut samples = 0;
         let mut label_bytes = 0;
+
         for at in 0..matched.min(job.series_max) as usize {
             if !series.read(at).await? {
                 break;
             }
+
             if job.is_counted {
                 self.count_disk(&mut series)?;
             }
+
             let Samples { times_ms, values, histograms, starts, resolutions } = series.samples();
             if values.is_empty() && histograms.is_empty() {
                 continue;
             }
+
             let weights = histograms.iter().map(|(_, histogram)| histogram_weight(histogram));
             samples += values.len() as u64 + weights.sum::<u64>();
+
             if samples > job.samples_max {
                 if details.is_some() {
                     return Err(FetchError::Query(QueryError::TooManySamples));
@@ -363,6 +388,7 @@ impl Reads {
                     job.samples_max
                 )));
             }
+
             let store = self.state.store.borrow();
             let Some(labels) = series.labels(&store) else { continue };
             label_bytes += labels.len() as u64;
@@ -374,11 +400,13 @@ impl Reads {
                 let resolutions = resolutions.to_vec();
                 details.series.push(SeriesDetails { starts, resolutions });
             }
+
             let points = times_ms.iter().copied().zip(values.iter().copied());
             let labels = Labels::from_canonical(&labels);
             let histograms = histograms.to_vec();
             out.push(Series { labels, points: points.collect(), histograms });
         }
+
         Ok(SeriesRead { series: out, warnings, details })
     }
 
@@ -395,10 +423,12 @@ impl Reads {
         let mut held = pending.budget.as_ref().map(QueryMemory::hold);
         let mut budget = self.scanner.read_budget(pending.deadline()).await;
         budget.cancel_if(&is_canceled);
+
         let selectors = [request.matchers.as_slice()];
         let scope = Scope { shards: request.shards.as_deref(), second: None };
         let mut response = RawSeries::default();
         let mut bytes = 0;
+
         for source in &request.sources {
             let from_ms = self.scanner.serves_from_ms(source, &request.sources);
             let range_ns = request.reach.at(source.resolution_ms, from_ms);
@@ -408,11 +438,13 @@ impl Reads {
                 .await?;
             reader.want_details(request.has_details);
             response.warnings.extend(missing);
+
             let mut series = PackedSeries::default();
             for at in 0..reader.selection.len() {
                 if !reader.gather(at, &mut budget).await? {
                     break;
                 }
+
                 reader.buffer.runs.settle();
                 let store = self.state.store.borrow();
                 let Some(store) = store.namespace(source.namespace) else { break };
@@ -423,12 +455,14 @@ impl Reads {
                     held.grow_to(bytes + series.as_bytes().len() as u64)?;
                 }
             }
+
             bytes += series.as_bytes().len() as u64;
             if self.state.store.borrow().core() == CoreId::FIRST {
                 response.deletions.extend(self.state.deletions(source.namespace, range_ns));
             }
             response.sources.push(RawSource { namespace: source.namespace, from_ms, series });
         }
+
         if let Some(held) = held {
             let _ = held.leave();
         }
@@ -493,6 +527,7 @@ fn note_series(
     let weight = samples.values.len() as u64 + weights.sum::<u64>();
     response.bytes += label_bytes + 16 * weight;
     response.aggregated += u64::from(is_aggregated);
+
     if weight > 0 {
         response.with_samples += 1;
         for (_, resolution_ms) in samples.resolutions {

@@ -64,6 +64,7 @@ impl NamespaceReader<'_> {
         if !self.gather(at, budget).await? {
             return Ok(false);
         }
+
         if !self.theirs.is_empty() {
             self.theirs.unite(&self.selection, at, self.range_ns, &mut self.buffer.runs)?;
         }
@@ -75,6 +76,7 @@ impl NamespaceReader<'_> {
             let covers = tombstones.covers(&labels, self.range_ns);
             covers.for_each(|cover| self.buffer.runs.hide(cover));
         }
+
         self.buffer.finish();
         Ok(true)
     }
@@ -94,6 +96,7 @@ impl NamespaceReader<'_> {
             self.disk_bytes += loaded.bytes();
             self.loaded = (series, loaded);
         }
+
         let store = self.state.store.borrow();
         let Some(store) = store.namespace(self.namespace) else { return Ok(false) };
         self.selection
@@ -136,6 +139,7 @@ impl Scanner {
         let range_ns = (from_ns.max(self.visible_from(namespace, purpose)), to_ns);
         let loaded = (0..0, LoadedSamples::default());
         let buffer = ReadBuffer::default();
+
         let reader = NamespaceReader {
             state: &self.state,
             namespace,
@@ -173,6 +177,7 @@ impl Scanner {
                 each(&labels, &reader.buffer);
             }
         }
+
         Ok(())
     }
 
@@ -220,12 +225,14 @@ impl Scanner {
         let Some((second, store)) = scope.second.zip(store.namespace(namespace)) else {
             return Ok(None);
         };
+
         let own = store.volumes().tombstones();
         let missed = second.deletions(namespace).filter(|one| !one.is_among(own.each()));
         let missed: Vec<_> = missed.cloned().collect();
         if missed.is_empty() {
             return Ok((!own.each().is_empty()).then(|| Rc::clone(own)));
         }
+
         let both = with_deletions(own.each(), own.last_number() + 1, &missed, i64::MIN);
         let both = Tombstones::new(both.into()).map_err(|e| FetchError::Matcher(e.to_string()))?;
         Ok(Some(Rc::new(both)))

@@ -18,11 +18,13 @@ impl DbNode {
     pub async fn release_when_scarce(&self) {
         let memory = &self.state.shared.memory;
         let mut closed_at = time::now();
+
         loop {
             self.flusher.next_look(LOOK_EVERY).await;
             if !memory.is_scarce() {
                 continue;
             }
+
             if time::now().since(closed_at) >= CLOSE_EVERY {
                 closed_at = time::now();
                 self.retention.free_caches();

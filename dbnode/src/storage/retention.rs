@@ -105,6 +105,7 @@ impl Retention {
             if files.is_empty() {
                 continue;
             }
+
             let bytes: u64 = files.iter().map(|file| file.bytes).sum();
             tracing::warn!(
                 files = files.len(),
@@ -125,6 +126,7 @@ impl Retention {
         if snapshots::names(&self.state.shared.data_dir).await.is_ok_and(|names| names.is_empty()) {
             return found;
         }
+
         let namespaces: Vec<_> = self.retained.borrow().hidden.keys().copied().collect();
         for namespace in namespaces {
             let dir = block::directory(self.state.store.borrow().blocks_dir(), namespace);
@@ -133,6 +135,7 @@ impl Retention {
             let names = shared.filter_map(|entry| BlockName::parse(&entry.name));
             found.extend(names.map(|name| (namespace, name)));
         }
+
         found
     }
 
@@ -147,6 +150,7 @@ impl Retention {
             now.hidden.extend(hidden.map(|hidden| (namespace.id(), hidden)));
             now.kept_from.insert(namespace.id(), limit_ns);
         }
+
         let before = self.retained.replace(now);
         let now = self.retained.borrow();
         let came_back = |(id, limit_ns): (&NamespaceId, &i64)| {
@@ -156,6 +160,7 @@ impl Retention {
             // Cached results may lack samples that are visible again, or be based on a wrong clock.
             self.state.note_change();
         }
+
         for (id, hidden) in &now.hidden {
             let last_ns = before.hidden.get(id).map_or(i64::MIN, |before| before.range_ns.1);
             if hidden.range_ns.1 > last_ns {
@@ -169,6 +174,7 @@ impl Retention {
         let Some(namespace) = catalog.namespaces.iter().find(|namespace| namespace.id == id) else {
             return;
         };
+
         let HiddenFiles { files, bytes, range_ns } = *hidden;
         let [from, to] = [range_ns.0, range_ns.1].map(|ns| Timestamp(ns).second().to_string());
         let retention = namespace.options.retention;
@@ -183,6 +189,7 @@ impl Retention {
             );
             return;
         }
+
         let until = until(free_after);
         tracing::info!(
             namespace = name, core, %retention, files, bytes, from, to, until,
@@ -225,6 +232,7 @@ impl Retention {
                 part.max(OPEN_FILES_BYTES.min(2 * part))
             }
         };
+
         let cores = u64::from(self.state.shared.shards.core_count);
         let store = self.state.store.borrow();
         store.namespaces().for_each(|store| store.volumes().close_unused(bytes_max / cores));

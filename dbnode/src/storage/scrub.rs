@@ -38,6 +38,7 @@ impl Scrubber {
         if every.is_zero() {
             return;
         }
+
         let started_ns = time::wall_ns();
         loop {
             let mut files = self.own_files();
@@ -46,10 +47,12 @@ impl Scrubber {
                 (started_ns, name).hash(&mut hasher);
                 hasher.finish()
             });
+
             let bytes: u64 = files.iter().map(|(.., bytes)| bytes).sum();
             if files.is_empty() {
                 time::sleep(LOOK_EVERY_MAX.min(every)).await;
             }
+
             for (namespace, name, len) in files {
                 let span = every.mul_f64(len as f64 / bytes.max(1) as f64);
                 let pieces = u32::try_from(len.div_ceil(PIECE_BYTES)).unwrap_or(u32::MAX);
@@ -80,6 +83,7 @@ impl Scrubber {
             let Some(file) = self.listed(namespace, name) else { return };
             let was_open = file.opened().is_some();
             let read = async { file.open().await?.check_pages(page).await };
+
             next = match read.await {
                 Ok(next) => next,
                 Err(error) if error.is_corruption() => {
@@ -92,6 +96,7 @@ impl Scrubber {
                     return;
                 }
             };
+
             if !was_open {
                 file.close();
             }

@@ -72,11 +72,13 @@ impl Snapshotter {
         let Ok((_files, late)) = time::timeout(HOLD_WAIT_MAX, hold).await else {
             return held.send(Err(SnapshotError::Busy));
         };
+
         let are_saved = self.windows.link_late(&dir).await;
         held.send(are_saved.map_err(SnapshotError::Io));
         if go.await.is_err() {
             return;
         }
+
         let split = has_log.then(|| self.state.log.split());
         let moment_ns = time::wall_ns();
         drop(late);
@@ -92,10 +94,12 @@ impl Snapshotter {
             let last = self.state.log.split_off(split).await?;
             segments = self.link_log(dir, last).await?;
         }
+
         for namespace in self.state.namespaces() {
             let linked = self.link_blocks(dir, namespace).await?;
             files.extend(linked.into_iter().map(|name| (namespace, name)));
         }
+
         let owner = self.files.register.owner();
         let register = Register { owner, files, logs: register::all_of(&segments) };
         Ok(register::write_to(&dir.join("commitlog"), &register).await?)
@@ -118,6 +122,7 @@ impl Snapshotter {
             let to = segment::path(&dir.join("commitlog"), *id);
             file::link_or_copy(segment::path(&options.dir, *id), to).await?;
         }
+
         Ok(segments)
     }
 
@@ -129,13 +134,16 @@ impl Snapshotter {
         if !file::exists(&from).await? {
             return Ok(Vec::new());
         }
+
         let mut linked = Vec::new();
         let to = block::directory(&dir.join(BLOCKS_DIR), namespace);
+
         for DirEntry { name: text, .. } in file::list_dir(&from).await? {
             let name = BlockName::parse(&text).or_else(|| BlockName::parse_corrupt(&text));
             let Some(name) = name.filter(|name| self.state.store.borrow().keeps(name)) else {
                 continue;
             };
+
             match file::link_or_copy(from.join(&text), to.join(&text)).await {
                 Ok(()) => linked.push(name),
                 // Only the files of a failed flush can vanish here, and the commit log has their
@@ -144,6 +152,7 @@ impl Snapshotter {
                 Err(error) => return Err(error),
             }
         }
+
         Ok(linked)
     }
 }

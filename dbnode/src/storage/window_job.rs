@@ -141,6 +141,7 @@ impl WindowManager {
         let mut budget = self.budget_for(pending, &is_canceled).await;
         let shards = pending.request.read.shards.as_deref();
         let mut values = WindowValues::default();
+
         loop {
             let added = self.with_downsampler(|downsampler| {
                 downsampler.add_cached(builder, (&self.state.store.borrow(), shards), &mut values)
@@ -152,6 +153,7 @@ impl WindowManager {
             if !has_more {
                 return Ok(true);
             }
+
             budget.look().await?;
         }
     }
@@ -173,12 +175,14 @@ impl WindowManager {
             self.scanner.series(&read.sources, &selectors, range_ns.into(), scope, budget).await?;
         let mut samples = Vec::new();
         let mut values = WindowValues::default();
+
         for at in 0..series.len() {
             let is_needed = {
                 let store = self.state.store.borrow();
                 let labels = series.next_labels(&store, at);
                 labels.is_some_and(|labels| self.downsampler.borrow().is_needed(builder, &labels))
             };
+
             if !is_needed {
                 series.skip(at).await?;
                 continue;
@@ -186,6 +190,7 @@ impl WindowManager {
             if !series.read(at).await? {
                 break;
             }
+
             samples.clear();
             series.copy_samples(&mut samples);
             if let Some(labels) =
@@ -193,10 +198,12 @@ impl WindowManager {
             {
                 self.downsampler.borrow_mut().add_stored(builder, &labels, &samples, &mut values);
             }
+
             if values.count >= VALUES_AT_ONCE {
                 series.wait(deliver(std::mem::take(&mut values))).await?.map_err(not_stored)?;
             }
         }
+
         drop(series);
         let map = self.state.shared.shards;
         let serves = |labels: &[u8]| {
@@ -204,6 +211,7 @@ impl WindowManager {
             map.core_of(map.shard_of_hash(hash)) == self.state.core
                 && scope.shards.is_none_or(|shards| shards.contains_hash(hash))
         };
+
         if builder.look == Lookback::Near {
             self.downsampler.borrow_mut().add_emptied(builder, serves, &mut values);
         }

@@ -36,6 +36,7 @@ impl WindowManager {
     pub(super) fn new(state: Rc<CoreState>, scanner: Rc<Scanner>) -> Self {
         let mut downsampler = Downsampler::new(state.shared.shards);
         downsampler.set(Arc::clone(&state.catalog.borrow().downsampling), time::wall_ns());
+
         let downsampler = RefCell::new(downsampler);
         let late_file_lock = Semaphore::new(1);
         let late_writes = Gate::new();
@@ -66,6 +67,7 @@ impl WindowManager {
         let Some(version) = self.downsampler.borrow().pending_review() else { return };
         let namespace = self.state.catalog().unaggregated().id;
         let mut next = 0;
+
         // An eviction may renumber the series meanwhile, always upwards.
         while let Some(some) = self.state.with(namespace, |store| {
             let begin = next.max(store.ordinals().start);
@@ -79,6 +81,7 @@ impl WindowManager {
             next = some.end;
             yield_now().await;
         }
+
         let mut newest_ns = None;
         if self.state.catalog().downsampling.is_used() {
             for namespace in self.inputs_of_windows() {
@@ -106,6 +109,7 @@ impl WindowManager {
         let now_ns = self.state.now_ns();
         let mut budget = self.scanner.read_budget(time::now().plus(READ_MAX)).await;
         budget.ignore_memory_limit();
+
         let mut newest_ns = now_ns.min(last_block_ns);
         let mut each = |_: &[u8], buffer: &ReadBuffer| {
             newest_ns = buffer.runs.times().iter().copied().fold(newest_ns, i64::max);
@@ -122,6 +126,7 @@ impl WindowManager {
         while self.with_downsampler(|downsampler| downsampler.retire(resolution)) {
             yield_now().await;
         }
+
         let now_ns = self.state.now_ns();
         while let Some(idle) = self.with_downsampler(|downsampler| downsampler.forget_idle(now_ns))
         {

@@ -23,6 +23,7 @@ fn writes_have_the_core_between_two_slices_of_many_queries() {
         let slices = Rc::new(RefCell::new(Vec::new()));
         let writes = Rc::new(RefCell::new(Vec::new()));
         let turns = QueryTurns::default();
+
         let queries: Vec<_> = (0..4)
             .map(|_| {
                 let turns = turns.clone();
@@ -39,6 +40,7 @@ fn writes_have_the_core_between_two_slices_of_many_queries() {
                 })
             })
             .collect();
+
         let written = Rc::clone(&writes);
         let recorded = Rc::clone(&slices);
         let write = spawn_join(async move {
@@ -48,13 +50,16 @@ fn writes_have_the_core_between_two_slices_of_many_queries() {
                 yield_now().await;
             }
         });
+
         for query in queries {
             query.await;
         }
+
         write.await;
         let slices = slices.borrow();
         let writes = writes.borrow();
         assert_eq!(slices.len(), 40);
+
         for two in slices.windows(2) {
             let between = two[0].1..two[1].0;
             assert!(between.end.since(between.start) >= OTHERS_MAX, "{between:?}");

@@ -12,9 +12,11 @@ use m3_shard::column::histograms;
 pub(super) fn write(all: &[Series], out: &mut Vec<u8>) {
     all.len().write(out);
     let mut stream = Vec::new();
+
     for Series { labels, points, histograms } in all {
         labels.write(out);
         points.len().write(out);
+
         if let Some(((time_ms, value), rest)) = points.split_first() {
             let start = start(*time_ms, value.to_bits());
             stream.clear();
@@ -24,6 +26,7 @@ pub(super) fn write(all: &[Series], out: &mut Vec<u8>) {
             stream.len().write(out);
             out.extend_from_slice(&stream);
         }
+
         let pages =
             if histograms.is_empty() { Vec::new() } else { histograms::join(&[], histograms) };
         pages.len().write(out);
@@ -46,6 +49,7 @@ fn read_one(from: &mut Reader<'_>) -> Result<Series, WireError> {
     let count = usize::read(from)?;
     // A few bytes may stand for many equal samples.
     from.reserve(count.saturating_mul(size_of::<(i64, f64)>()))?;
+
     let mut points = Vec::with_capacity(count);
     if count > 0 {
         let (time_ms, value): (i64, f64) = Wire::read(from)?;
@@ -53,6 +57,7 @@ fn read_one(from: &mut Reader<'_>) -> Result<Series, WireError> {
         codec::decode_counted(start(time_ms, value.to_bits()), from.bytes()?, count, each)
             .map_err(|_| WireError::Malformed("samples of a series"))?;
     }
+
     let histograms = read_histograms(from)?;
     let ascends = points.is_sorted_by(|(a, _), (b, _)| a < b)
         && histograms.is_sorted_by(|(a, _), (b, _)| a < b);
@@ -69,6 +74,7 @@ fn read_histograms(from: &mut Reader<'_>) -> Result<Vec<(i64, Histogram)>, WireE
     let mut all = Vec::new();
     let (_, pages) = histograms::split(from.bytes()?).map_err(|_| BROKEN)?;
     let mut result = Ok(());
+
     let each = |time_ms, histogram: &Histogram| {
         // The list of them grows to twice its length.
         let buckets = histogram.positive.len() + histogram.negative.len();

@@ -44,6 +44,7 @@ impl Wire for WriteResponse {
             }
             None => counts.write(out),
         }
+
         learned.write(out);
         superseded_by.write(out);
     }
@@ -67,6 +68,7 @@ impl Wire for StoreSamples {
         let mut stamp_ms = 0_i64;
         let mut series = u32::MAX;
         let mut has_labels = false;
+
         coded.samples(self.samples.as_slice().iter().map(|sample| {
             let ordinal = sample.series.to_ordinal();
             has_labels |= ordinal.is_none();
@@ -74,6 +76,7 @@ impl Wire for StoreSamples {
             series = ordinal.unwrap_or(series.wrapping_add(1));
             SeriesSample { series, ts_ns: sample.timestamp.0, bits: sample.value_bits }
         }));
+
         let has_marks = has_labels || self.samples.whole().extras().next().is_some();
         for (position, (sample, extra)) in (0..).zip(self.samples.iter()).take_while(|_| has_marks)
         {
@@ -96,6 +99,7 @@ impl Wire for StoreSamples {
                 }
             }
         }
+
         coded.end_section(self.to.namespace);
         let coded = coded.take(Vec::new());
         let coded = &coded[FRAME_HEADER_BYTES..];
@@ -112,10 +116,12 @@ impl Wire for StoreSamples {
         let extras = Marks::new(from.bytes()?)?;
         let used = from.bytes()?;
         from.reserve(used.len())?;
+
         let stamps = Marks::new(from.bytes()?)?;
         let details = Details::NONE;
         let mut side = SideData { named, extras, stamps, used, consumed: 0, name: None, details };
         let mut samples = Samples::default();
+
         match Entries(coded).next() {
             Some(Ok(Entry::Samples { samples: coded_samples, .. })) => {
                 let count = coded_samples.remaining() as usize;
@@ -129,9 +135,11 @@ impl Wire for StoreSamples {
             Some(_) => return Err(WireError::Malformed("samples")),
             None => {}
         }
+
         if [side.named.next, side.extras.next, side.stamps.next] != [Marks::NONE; 3] {
             return Err(WireError::Malformed("mark of no sample"));
         }
+
         Ok(Self { to, samples, buffer: Arc::new(used.to_vec()) })
     }
 }
@@ -171,6 +179,7 @@ impl SideData<'_> {
             let timestamp = Timestamp(ts_ns);
             all.push(Sample { series, timestamp, value_bits });
         }
+
         let mut samples = Samples::from(all);
         for sample in coded {
             self.assemble(sample.map_err(malformed)?, &mut samples, from)?;
@@ -220,6 +229,7 @@ impl SideData<'_> {
             *stamp_ms = stamp_ms.wrapping_add(Wire::read(&mut self.stamps.rest)?);
             self.stamps.advance()?;
         }
+
         self.extras.advance()?;
         Ok(Extra { histogram, details: self.details })
     }

@@ -156,6 +156,7 @@ fn steps(random: &mut Random) -> Box<FragmentSteps> {
     let samples = number(random);
     let files = 3;
     let disk_bytes = number(random);
+
     Box::new(FragmentSteps {
         waited,
         searched,
@@ -241,6 +242,7 @@ fn series(random: &mut Random) -> Series {
             series.points.push((time_ms, f64::from(random.below(1000)) / 4.0));
         }
     }
+
     series
 }
 
@@ -270,8 +272,10 @@ fn raw_series(random: &mut Random) -> RawSeries {
             runs.settle();
             series.push(random.next() as u32, labels(random).as_bytes(), &runs).unwrap();
         }
+
         RawSource { namespace: NamespaceId(1), from_ms: time_ms(random), series }
     };
+
     let deletion = |random: &mut Random| {
         let [from_ns, to_ns, stamp_ms] = [(); 3].map(|()| time_ms(random));
         let cover = m3_shard::stamps::DeletionScope { from_ns, to_ns, stamp_ms };
@@ -352,6 +356,7 @@ fn send<R: DataRequest + Debug>(request: &R, result: &R::Response) -> Encoded {
     let bytes = bytes_of(|out| request.write(out));
     let there = R::read(&mut Reader::new(&bytes, MEMORY_MAX)).unwrap();
     assert_eq!(format!("{there:?}"), format!("{request:?}"));
+
     let name = type_name::<R>();
     let result = bytes_of(|out| R::write_result(result, out));
     Encoded { name, request: bytes, result, again }
@@ -415,6 +420,7 @@ fn older_messages_may_be_shorter() {
         let mut from = Reader::new(&bytes[..bytes.len() - added], MEMORY_MAX);
         assert_eq!(read_series(&mut random).read_result(&mut from), Ok(found.clone()));
     }
+
     let bytes = bytes_of(|out| StoreSamples::write_result(&Default::default(), out));
     let request = store::tests::request(&mut random);
     let read = request.read_result(&mut Reader::new(&bytes[..bytes.len() - 1], MEMORY_MAX));
@@ -475,6 +481,7 @@ fn corrupt_messages_do_no_harm() {
     let mut random = Random::new("corrupt_messages_do_no_harm");
     let mut rejected = 0;
     let mut accepted = 0;
+
     for _ in 0..20_000 {
         let Encoded { name, mut request, mut result, again } = sent(&mut random);
         let bytes = if random.below(2) == 0 { &mut request } else { &mut result };
@@ -488,6 +495,7 @@ fn corrupt_messages_do_no_harm() {
                 _ => bytes.extend_from_within(at..),
             }
         }
+
         match again(&request, &result, MEMORY_MAX) {
             Ok((request, result)) => {
                 accepted += 1;
@@ -498,6 +506,7 @@ fn corrupt_messages_do_no_harm() {
             Err(_) => rejected += 1,
         }
     }
+
     assert!(rejected > 2_000 && accepted > 2_000, "{rejected} rejected, {accepted} accepted");
 }
 
@@ -508,6 +517,7 @@ fn every_truncated_message_is_rejected() {
         let Encoded { name, request, result, again } = sent(&mut random);
         let cut = random.below(request.len());
         assert!(again(&request[..cut], &result, MEMORY_MAX).is_err(), "{name}");
+
         let cut = random.below(result.len());
         if let Ok((_, written)) = again(&request, &result[..cut], MEMORY_MAX) {
             // Without exactly its trailing fields it is the whole response of an earlier release.
@@ -527,6 +537,7 @@ fn a_message_takes_no_more_memory_than_allowed() {
         end_ms: 1,
         want: MetadataQuery::Names,
     };
+
     let result = || {
         let names = (0..1000).map(|n| n.to_string()).collect();
         Ok((MetadataResponse::Names(names), Vec::new()))
@@ -534,6 +545,7 @@ fn a_message_takes_no_more_memory_than_allowed() {
     let bytes = bytes_of(|out| SearchLabels::write_result(&result(), out));
     let read = |memory_max| request.read_result(&mut Reader::new(&bytes, memory_max)).map(|_| ());
     assert_eq!((read(28_000), read(26_000)), (Ok(()), Err(WireError::TooLarge)));
+
     let mut all = Vec::new();
     write_results::<SearchLabels>(&[result(), result()], &mut all);
     let read = |memory_max| {
@@ -565,6 +577,7 @@ fn messages_never_change() {
         let value_bits = (ns as f64 / 4.0).to_bits();
         samples.push(Sample { series, timestamp, value_bits });
     }
+
     samples.note_details(Details::begun(77));
     let to = Destination::new(NamespaceId(3), Origin::Direct);
     let store = StoreSamples { to, samples, buffer: Arc::new(buffer) };
@@ -572,6 +585,7 @@ fn messages_never_change() {
     let histogram = Histogram { count: 3.0, positive: vec![(1, 3.0)], ..Histogram::default() };
     let series = vec![Series { labels: series, points, histograms: vec![(50_000, histogram)] }];
     let found = Ok(SeriesRead { series, ..SeriesRead::default() });
+
     let search = SearchLabels {
         namespace: NamespaceId(3),
         selectors: vec![vec![Matcher { op: MatchOp::Regex, name: "a".into(), value: "b".into() }]],
@@ -579,12 +593,14 @@ fn messages_never_change() {
         end_ms: 300,
         want: MetadataQuery::Values("c".into()),
     };
+
     let messages = [
         bytes_of(|out| store.write(out)),
         bytes_of(|out| ReadSeries::write_result(&found, out)),
         bytes_of(|out| search.write(out)),
         bytes_of(|out| FetchError::Block("x".into()).write(out)),
     ];
+
     assert_eq!(
         messages.map(|message| hex(&message)),
         [

@@ -57,10 +57,12 @@ impl Core {
         let log_dir = dir.path().join("log");
         let blocks_dir = dir.path().join("blocks");
         std::fs::create_dir_all(&log_dir).expect("the directory is ours");
+
         let id = CoreId(core);
         let mut store = CoreStore::new(id, shards, blocks_dir);
         catalog.apply(&mut store);
         store.exemplars_mut().set_count_max(1000);
+
         let shared = Arc::new(Shared {
             shards,
             data_dir: dir.path().to_owned(),
@@ -72,12 +74,14 @@ impl Core {
             changes: CoreCounters::new(shards.core_count),
             corrupt_files: CoreCounters::new(shards.core_count),
         });
+
         let helper = |priority| Helper::start(0, priority).expect("a thread can be started");
         let flusher = Flusher { helper: helper(Priority::Normal), core: id, shards };
         let core_count = shards.core_count;
         let owner = RegisterOwner { epoch: 1, volume_epoch: 1, core, core_count };
         let register = Register { owner, files: Default::default(), logs: Default::default() };
         let register = RegisterFile::begin(&log_dir, register, &[]).await;
+
         let options = FlushOptions {
             log_bytes_max: u64::MAX,
             series_per_log: u64::MAX,
@@ -88,6 +92,7 @@ impl Core {
             unused_series_min: u32::MAX,
         };
         let flushing = FlushSetup::new((flusher, helper(Priority::Idle)), options, 1, register);
+
         let log = CommitLog::new(commitlog::Options {
             dir: log_dir,
             epoch: 1,
@@ -100,6 +105,7 @@ impl Core {
         });
         let node = Rc::new(DbNode::new(store, log, Arc::clone(catalog), shared, flushing));
         let writes = Rc::clone(&node);
+
         // At the end of a test the directory may go first.
         spawn(async move { drop(writes.log().run().await) });
         Self { node, dir }

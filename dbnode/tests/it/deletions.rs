@@ -92,13 +92,17 @@ fn searches_and_digests_follow_deletions() {
         let core = Core::start(MAP, 0, &catalog(&[namespace(0, None, true)])).await;
         core.node.become_replica();
         core.node.flusher.set_old_logs_gone();
+
         let mut stored: BTreeMap<Key, i64> = BTreeMap::new();
         let mut deletions: Vec<(u32, (i64, i64), i64)> = Vec::new();
+
         for now_ms in 100..500 {
             let series = random.below(4_u32);
             let ms = random_time(&mut random);
+
             // Writes and deletions reach a replica in any order.
             let stamp_ms = now_ms - random.below(50_i64);
+
             match random.below(10) {
                 0 => core.node.flusher.flush().await.unwrap(),
                 1..5 => {
@@ -112,10 +116,12 @@ fn searches_and_digests_follow_deletions() {
                     deletions.push((series, range_ms, stamp_ms));
                 }
             }
+
             for (series, (start_ms, end_ms), deleted_ms) in &deletions {
                 let covered = (*series, *start_ms)..=(*series, *end_ms);
                 stored.retain(|key, stamp_ms| !covered.contains(key) || *stamp_ms > *deleted_ms);
             }
+
             for block in 0..BLOCKS {
                 check_block(&core, FIRST_MS + block * HOUR_MS, &stored).await;
             }

@@ -63,10 +63,12 @@ impl Giver {
         let range = DigestRange { period, shards, part: ShardRange::ALL };
         let digests = self.core.node.digests.by_shard(&range).await.unwrap();
         assert_eq!(digests, self.core.node.digests.compute(&range).await.unwrap());
+
         let mut counts = [0, 0];
         for (shard, digest) in digests {
             counts[usize::from(!self.shards.contains(shard))] += digest.samples as usize;
         }
+
         counts
     }
 
@@ -150,12 +152,14 @@ fn files_are_rewritten_unless_they_expire_soon_or_can_be_removed() {
         giver.write(&giver.leaving, 41).await;
         giver.flush().await;
         giver.free().await;
+
         let deleter = &giver.core.node.deleter;
         let before = deleter.bytes_to_rewrite();
         let mut is_clean = false;
         while giver.rewrites().contains_key(&41) {
             is_clean = deleter.rewrite_freed(NAMESPACE).await.is_clean;
         }
+
         let space = m3_io::file::disk_space(giver.core.node.data_dir()).await.unwrap();
         let is_short = m3_dbnode::storage::lacking_bytes(space) > 0;
         assert_eq!(giver.rewrites(), BTreeMap::from([(0, 1), (1, 0), (40, u32::from(is_short))]));

@@ -79,6 +79,7 @@ impl Replica {
             }
             batch.samples.note_details(row.details);
         }
+
         for ((core, namespace), batch) in batches {
             self.cores[core].write(namespace, &batch).await;
         }
@@ -119,6 +120,7 @@ impl Replica {
             });
             responses.push(pending.await);
         }
+
         responses
     }
 }
@@ -155,6 +157,7 @@ impl Query {
             "m[30m]",
             "h[30m]",
         ];
+
         let text = random.of(&TEXTS);
         let whole = |at: usize| Source::whole(&namespaces[at]);
         let sources = match random.below(4) {
@@ -164,6 +167,7 @@ impl Query {
             // The newest samples are not aggregated yet.
             _ => vec![Source { from_ms: NOW_MS - 20 * MINUTE_MS, ..whole(0) }, whole(2)],
         };
+
         let end_ms = NOW_MS - random.below(SPAN_MS / 2);
         let instant = text.ends_with(']') || random.below(3) == 0;
         let start_ms = if instant { end_ms } else { end_ms - random.below(SPAN_MS / 2) };
@@ -184,6 +188,7 @@ impl Query {
         let plan = promql::plan(promql::parse(self.text).unwrap(), self.params()).unwrap();
         let mut outcome = Outcome::default();
         let mut partials = Vec::new();
+
         for fragment in plan.fragments() {
             let mut all = Vec::new();
             for Part { replica, shards, second } in parts {
@@ -203,10 +208,13 @@ impl Query {
                     all.push(response.partial.unwrap());
                 }
             }
+
             partials.push(all);
         }
+
         outcome.resolutions_ms.sort_unstable();
         outcome.resolutions_ms.dedup();
+
         let mut evaluation = Evaluation::new(plan, partials);
         outcome.value = loop {
             if let Step::Done(output) = evaluation.step() {
@@ -249,6 +257,7 @@ fn rows(random: &mut Random) -> Vec<Row> {
             let mut count = random.below(1000_u64);
             let mut ms = NOW_MS - SPAN_MS;
             ms -= ms % step_ms;
+
             while ms < NOW_MS {
                 count += random.below(9);
                 // Some come a little later than their time, and then some share a millisecond.
@@ -259,6 +268,7 @@ fn rows(random: &mut Random) -> Vec<Row> {
                     1 => f64::NAN.to_bits(),
                     _ => (count as f64).to_bits(),
                 };
+
                 let begun_ms = 1 + ms / (100 * MINUTE_MS) * (100 * MINUTE_MS);
                 rows.push(Row {
                     namespace: NamespaceId(namespace),
@@ -268,17 +278,20 @@ fn rows(random: &mut Random) -> Vec<Row> {
                     histogram: is_histogram.then_some(count),
                     details: Details::begun(if number % 2 == 0 { begun_ms } else { 0 }),
                 });
+
                 let is_twice = late_ns > 0 && late_ns < 999_999 && random.below(2) == 0;
                 if is_twice {
                     let again = rows.last().unwrap().clone();
                     let bits = (-1.0_f64).to_bits();
                     rows.push(Row { ts_ns: again.ts_ns + 1, bits, histogram: None, ..again });
                 }
+
                 // There are holes, too.
                 ms += step_ms * if random.below(40) == 0 { 20 } else { 1 };
             }
         }
     }
+
     let delay = |random: &mut Random| match random.below(12) {
         0 => random.below(90 * MINUTE_MS) * 1_000_000,
         _ => 0,
@@ -302,6 +315,7 @@ impl World {
         let mut raw = namespace(0, None, false);
         // Older samples are there aggregated only.
         raw.options.retention = Span::from_s(4 * 3600);
+
         let aggregated = namespace(2, Some(Span::from_ms(MINUTE_MS)), true);
         let namespaces = vec![raw, namespace(1, None, false), aggregated];
         let halves = [
@@ -311,12 +325,14 @@ impl World {
         let whole = Replica::start(1, &namespaces).await;
         let world = Self { namespaces, halves, whole };
         let rows = rows(random);
+
         for rows in rows.chunks(rows.len() / 6 + 1) {
             let mut parts = [Vec::new(), Vec::new()];
             for row in rows {
                 let to = random.below(3);
                 (0..2).filter(|half| to != *half).for_each(|half| parts[half].push(row.clone()));
             }
+
             for (half, rows) in world.halves.iter().zip(parts) {
                 half.write(&rows).await;
                 half.flush_some(random).await;
@@ -324,6 +340,7 @@ impl World {
             world.whole.write(rows).await;
             world.whole.flush_some(random).await;
         }
+
         world
     }
 }
@@ -381,6 +398,7 @@ fn shards_partition_a_result() {
     run(async {
         let world = World::start(&mut random).await;
         let [a, b] = &world.halves;
+
         for _ in 0..40 {
             let query = Query::random(&mut random, &world.namespaces);
             let sets = shards(&mut random);
@@ -393,6 +411,7 @@ fn shards_partition_a_result() {
             };
             let parts: Vec<_> = sets.iter().map(one).collect();
             same(&query.execute(&parts).await, &wanted, &(&query, &sets));
+
             // Each set has another primary.
             let merged = sets.iter().enumerate().map(|(at, set)| {
                 let (replica, second) = if at % 2 == 0 { (a, b) } else { (b, a) };
@@ -417,6 +436,7 @@ impl Replica {
             });
             all.extend(pending.await.unwrap().series);
         }
+
         all
     }
 }
@@ -427,9 +447,11 @@ fn whole_series_are_read_from_two_replicas() {
     run(async {
         let world = World::start(&mut random).await;
         let [a, b] = &world.halves;
+
         for _ in 0..40 {
             let query = Query::random(&mut random, &world.namespaces);
             let sets = shards(&mut random);
+
             let request = |shards| ReadSeries {
                 sources: query.sources.clone(),
                 matchers: vec![Matcher::new(MatchOp::NotEqual, "job", "1")],
@@ -444,10 +466,12 @@ fn whole_series_are_read_from_two_replicas() {
             };
             let wanted = world.whole.read(&request(None), None).await;
             let mut found = Vec::new();
+
             for (at, set) in sets.into_iter().enumerate() {
                 let (replica, second) = if at % 2 == 0 { (a, b) } else { (b, a) };
                 found.extend(replica.read(&request(Some(set)), Some(second)).await);
             }
+
             let text = |series| text_of(Value::Matrix(series));
             assert_eq!(text(found), text(wanted), "{query:?}");
         }
@@ -460,6 +484,7 @@ fn series_of_the_second_replica_count_for_the_limit() {
     run(async {
         let namespaces = [namespace(0, None, false)];
         let replicas = [Replica::start(1, &namespaces).await, Replica::start(2, &namespaces).await];
+
         let row = |name: &str| Row {
             namespace: NamespaceId(0),
             labels: Labels::from_pairs([("__name__", "m"), ("pod", name)]).unwrap(),
@@ -470,6 +495,7 @@ fn series_of_the_second_replica_count_for_the_limit() {
         };
         replicas[0].write(&[row("a"), row("b"), row("c")]).await;
         replicas[1].write(&[row("b"), row("c"), row("d"), row("e")]).await;
+
         let query = Query {
             text: "m",
             sources: vec![Source::whole(&namespaces[0])],
@@ -478,6 +504,7 @@ fn series_of_the_second_replica_count_for_the_limit() {
             instant: true,
         };
         let plan = promql::plan(promql::parse(query.text).unwrap(), query.params()).unwrap();
+
         let request = |series_max| EvaluateFragment {
             sources: query.sources.clone(),
             fragment: plan.fragments()[0].clone(),
@@ -486,6 +513,7 @@ fn series_of_the_second_replica_count_for_the_limit() {
             is_traced: false,
             shards: None,
         };
+
         for (series_max, is_enough) in [(5, true), (4, false)] {
             let responses = replicas[0].fragments(&request(series_max), Some(&replicas[1])).await;
             assert_eq!((responses.len(), responses[0].matched), (1, 5));

@@ -141,6 +141,7 @@ pub(super) fn bind_call(
     let params = function.params;
     let absent = |_| Argument { position, is_given: false, values: Vec::new() };
     let mut arguments: Vec<Argument> = params.iter().map(absent).collect();
+
     for (index, Written { name, position, value }) in written.into_iter().enumerate() {
         let slot = match name {
             Some(name) => params.iter().position(|param| param.name == name).ok_or_else(|| {
@@ -154,9 +155,11 @@ pub(super) fn bind_call(
         }?;
         let param = &params[slot];
         let argument = &mut arguments[slot];
+
         if matches!(value, Value::None) && !param.is_required {
             continue;
         }
+
         if !argument.is_given {
             argument.position = position;
             argument.is_given = true;
@@ -165,6 +168,7 @@ pub(super) fn bind_call(
             let signature = function.signature();
             return Err(Error::RepeatedArgument { position, parameter, signature });
         }
+
         argument.values.push(convert(value, param).map_err(|value| Error::InvalidArgument {
             position,
             function: function.name,
@@ -176,6 +180,7 @@ pub(super) fn bind_call(
             },
         })?);
     }
+
     for (param, argument) in params.iter().zip(&mut arguments).filter(|(_, it)| !it.is_given) {
         if param.is_required {
             let parameter = param.name;
@@ -188,6 +193,7 @@ pub(super) fn bind_call(
             Literal::Text(text) => Value::Text(text.to_owned()),
         }));
     }
+
     let source = match function.name {
         "seriesByTag" => Some(tag_source(&arguments[0].values)?),
         _ => None,
@@ -226,6 +232,7 @@ fn convert(value: Value, param: &Param) -> std::result::Result<Value, Value> {
         Value::Text(text) => text.trim().parse().ok().filter(|number: &f64| !number.is_nan()),
         _ => None,
     };
+
     let is_word = |word: &str| value.text().eq_ignore_ascii_case(word);
     match (param.kind, &value, number) {
         (Any, ..) | (SeriesList | SeriesLists, Value::Series(_), _) => Ok(value),

@@ -88,10 +88,12 @@ impl<'a> Evaluator<'a> {
         }
         self.work(target.len() * WORK_PER_TARGET_BYTE).await?;
         self.reserve_cached(target.len() * BYTES_PER_TARGET_BYTE)?;
+
         let compile = || bind(&syntax::parse(target, &self.syntax)?, self.lookup);
         let Value::Series(operand) = compile().map_err(|error| error.in_target(target))? else {
             unreachable!("a target is a path or a call");
         };
+
         let mut bytes = 0;
         let mut work = 0;
         operand.for_each_source(&mut |source| {
@@ -102,6 +104,7 @@ impl<'a> Evaluator<'a> {
                 work += filter.cost().work();
             }
         });
+
         self.reserve_cached(bytes)?;
         self.work(work).await?;
         Ok(operand)
@@ -126,9 +129,11 @@ impl<'a> Evaluator<'a> {
                     (bound.function.run)(&call).await?
                 }
             };
+
             for series in &list.series {
                 check(&NAME_BYTES, series.name.len())?;
             }
+
             self.resize(self.held_bytes.get(), held_before + list.bytes())?;
             self.work((list.series.len() + 1) * WORK_PER_SERIES).await?;
             Ok(list)
@@ -213,6 +218,7 @@ impl<'a> Evaluator<'a> {
                 fetched
             }
         };
+
         self.work(bytes(&fetched) / size_of::<f64>()).await?;
         Ok(fetched)
     }
@@ -232,6 +238,7 @@ impl<'a> Evaluator<'a> {
             self.resize(0, bytes(&fetched))?;
             return Ok(Some(fetched));
         }
+
         self.resize(0, bytes(fetched))?;
         Ok(Some(fetched.clone()))
     }
@@ -268,6 +275,7 @@ impl<'a> Evaluator<'a> {
                 list.series.push(series);
             }
         }
+
         list.series.sort_unstable_by(|a, b| a.name.cmp(&b.name));
         Ok(list)
     }

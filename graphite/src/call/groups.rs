@@ -83,6 +83,7 @@ impl Grouping {
             EXPORTED_NAME => vec!["name".to_owned(), tag.to_owned()],
             _ => vec![tag.to_owned()],
         };
+
         let of_part = |part: &NodeOrTag| match *part {
             NodeOrTag::Tag(ref tag) => Some(of_tag(tag)),
             NodeOrTag::Node(_) if shape.has_odd_path => None,
@@ -94,6 +95,7 @@ impl Grouping {
                 Some(node.map(node_label).into_iter().collect())
             }
         };
+
         let mut labels = match self {
             Self::By(parts) => parts.iter().map(of_part).collect::<Option<Vec<_>>>()?.concat(),
             Self::Tags(tags) => tags.iter().flat_map(|tag| of_tag(tag)).collect(),
@@ -136,6 +138,7 @@ impl Shape {
                 self.has_tags = true;
             }
         }
+
         self.has_odd_path |= nodes != end;
         self.nodes_min = self.nodes_min.min(nodes);
         self.nodes_max = self.nodes_max.max(nodes);
@@ -184,6 +187,7 @@ impl Call<'_> {
             _ => None,
         };
         let can_push = !matches!(need, Need::Series) && grouping.len() <= LABELS_PER_SERIES_MAX;
+
         let list = match source.filter(|_| can_push) {
             None => self.input().await?,
             Some(source) => match self.push_down(source, grouping, need).await? {
@@ -223,6 +227,7 @@ impl Call<'_> {
         let Some((by, parts)) = self.partition(&listed, grouping).await? else {
             return Ok(Err(None));
         };
+
         let mut keyed = BTreeMap::new();
         for (labels, part) in &parts {
             let mut series = self.evaluator.stored(source, part.first);
@@ -231,11 +236,13 @@ impl Call<'_> {
             self.reserve(key.len())?;
             self.work(grouping.len() * series.name.len()).await?;
             self.admit(&series).await?;
+
             // Different labels can give one key, as `a.b` and `c` do with `a` and `b.c`.
             if keyed.insert(key, (labels, part.size, series)).is_some() {
                 return Ok(Err(None));
             }
         }
+
         let mut values: HashMap<Labels, Vec<f64>> = HashMap::default();
         if let (Need::Aggregate(operation), false) = (need, listed.is_empty()) {
             match self.evaluator.fetch(source, self.range, Output::Groups { operation, by }).await?
@@ -252,6 +259,7 @@ impl Call<'_> {
                 }
             }
         }
+
         let mut groups = Groups::new();
         for (key, (labels, size, mut series)) in keyed {
             series.values = match values.remove(&Labels::from_canonical(labels)) {
@@ -264,6 +272,7 @@ impl Call<'_> {
             self.work(series.values.len()).await?;
             groups.insert(key, Members::Combined(series));
         }
+
         Ok(Ok(groups))
     }
 
@@ -280,14 +289,17 @@ impl Call<'_> {
             nodes.extend(batch.iter().map(|row| shape.add(&row.labels)));
             self.work(100 * batch.len()).await?;
         }
+
         // A path and a metric name can be equal, though their labels differ.
         let is_mixed = shape.nodes_min == 0 && shape.nodes_max > 0;
         let has_one_step = rows.iter().all(|row| row.step_ms == rows[0].step_ms);
         let Some(by) = grouping.labels(&shape).filter(|_| has_one_step && !is_mixed) else {
             return Ok(None);
         };
+
         let mut parts: HashMap<Vec<u8>, Part<'a>> = HashMap::default();
         let mut values = Vec::new();
+
         for (batch, nodes) in rows.chunks(ROWS_PER_BATCH).zip(nodes.chunks(ROWS_PER_BATCH)) {
             for (row, &nodes) in batch.iter().zip(nodes) {
                 values.clear();
@@ -296,6 +308,7 @@ impl Call<'_> {
                         values.extend_from_slice(field.bytes);
                     }
                 }
+
                 if let Some(part) = parts.get_mut(&values) {
                     part.add(&row.labels, nodes);
                 } else {
@@ -309,6 +322,7 @@ impl Call<'_> {
             }
             self.work(100 * batch.len()).await?;
         }
+
         Ok(Some((by, parts)))
     }
 }

@@ -29,6 +29,7 @@ fn arguments_are_found_by_name_or_position() {
     ] {
         assert_eq!(memory.show(target), "a: 2.5 3", "{target}");
     }
+
     assert_eq!(memory.show("groupByNode(a.*.v,0,None)"), "a: 1.75 3");
 }
 
@@ -106,6 +107,7 @@ fn downsampling_keeps_the_ends_and_the_peaks() {
         memory.request.max_data_points = Some(max);
         assert_eq!(memory.show("a"), expected);
     }
+
     assert_eq!(memory.render("a").unwrap()[0].step_ms, 150_000);
     memory.request.max_data_points = Some(5);
     memory.request.averages_points = true;

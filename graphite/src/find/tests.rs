@@ -27,6 +27,7 @@ fn find_returns_the_last_nodes_with_their_kinds() {
     assert_eq!(found("{a,c}.[!x]"), "{a,c}.y$");
     assert_eq!(found("a.**"), "a.m/ a.x/ a.y/");
     assert_eq!((found("**"), found("a.y.*")), (String::new(), String::new()));
+
     let all = run(index(&tree, Range::default())).unwrap();
     assert_eq!(all, ["a.x", "a.x.m", "a.y", "b.z.m", "c"]);
 }
@@ -40,6 +41,7 @@ fn expand_returns_the_prefixes_of_paths_that_match() {
             (0..length).map(|_| nodes[random.below(nodes.len() as u32) as usize]).collect();
         path.join(".")
     };
+
     for _ in 0..100 {
         let paths: Vec<_> = (0..20).map(|_| draw(&["a", "b", "c"])).collect();
         let tree = tree(&paths);

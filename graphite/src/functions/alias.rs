@@ -150,6 +150,7 @@ async fn by_nodes(call: &Call<'_>, parts: Vec<NodeOrTag>) -> Result<SeriesList> 
         call.work(series.name.len() + parts.len() + bytes).await?;
         series.name = texts.join(".");
     }
+
     Ok(list)
 }
 
@@ -180,6 +181,7 @@ async fn alias_query(call: &Call<'_>) -> Result<SeriesList> {
     let pattern = NamePattern::compile(call, "search", Captures::Keep).await?;
     let replacement = pattern.replacement(call.text("replace"), Dialect::GraphiteWeb);
     let mut list = call.input().await?;
+
     for series in &mut list.series {
         let target = pattern.replace(call, &series.name, &replacement).await?;
         let other = call.evaluate(&target, call.range).await?;
@@ -188,12 +190,14 @@ async fn alias_query(call: &Call<'_>) -> Result<SeriesList> {
             let found = format!("the target '{}', which has no value", excerpt(&target));
             return Err(call.invalid_as("replace", found, "a target with a value in the range"));
         }
+
         series.name = format_value(call.text("newName"), value).ok_or_else(|| {
             call.invalid("newName", "a text with at most one of %d, %f, %.2f, %g and %s")
         })?;
         call.reserve(series.name.len())?;
         call.work(series.name.len()).await?;
     }
+
     Ok(list)
 }
 
@@ -210,6 +214,7 @@ fn substr(call: &Call<'_>, name: &str) -> Result<String> {
         let expected = format!("less than {}, the nodes of '{}'", nodes.len(), excerpt(path));
         return Err(call.invalid("start", expected));
     }
+
     let stop = if stop == 0 { nodes.len() } else { stop.min(nodes.len()) };
     let nodes = nodes.get(start..stop).ok_or_else(|| call.invalid("stop", "a node after start"))?;
     let mut name = nodes.join(".");
@@ -221,10 +226,12 @@ async fn change_case(call: &Call<'_>, change: fn(&str) -> String) -> Result<Seri
     let number =
         |value: &Value| if let Value::Number(it) = value { Some(*it as i64) } else { None };
     let positions: HashSet<i64> = call.values("pos").iter().filter_map(number).collect();
+
     rename(call, |name| {
         if positions.is_empty() {
             return Ok(change(name));
         }
+
         let count = name.chars().count() as i64;
         let mut changed = String::with_capacity(name.len());
         for (character, index) in name.split_inclusive(|_| true).zip(0..) {
@@ -233,6 +240,7 @@ async fn change_case(call: &Call<'_>, change: fn(&str) -> String) -> Result<Seri
                 false => changed.push_str(character),
             }
         }
+
         Ok(changed)
     })
     .await

@@ -44,6 +44,7 @@ fn describe(function: &Function, name: &str) -> Value {
         "group": function.group.name(),
         "params": function.params.iter().map(describe_param).collect::<Value>(),
     });
+
     if !function.difference.is_empty() {
         described["difference"] = function.difference.into();
     }
@@ -56,6 +57,7 @@ fn describe_param(param: &Param) -> Value {
         (Kind::AggFunc | Kind::AggOrSeriesFunc, []) => reduce::NAMES,
         (_, options) => options,
     };
+
     let default = param.default.and_then(|default| match default {
         Literal::Bool(value) => Some(value.into()),
         Literal::Text(text) => Some(text.into()),
@@ -64,6 +66,7 @@ fn describe_param(param: &Param) -> Value {
         Literal::Number(number) if number.fract() == 0.0 => Some((number as i64).into()),
         Literal::Number(number) => Some(number.into()),
     });
+
     let fields: [(&str, Option<Value>); 6] = [
         ("name", Some(param.name.into())),
         ("type", Some(param.kind.name().into())),
@@ -85,6 +88,7 @@ pub fn reference() -> String {
     );
     let mut functions: Vec<&Function> = all().collect();
     functions.sort_by_key(|function| (function.group, function.name.to_lowercase()));
+
     for group in functions.chunk_by(|a, b| a.group == b.group) {
         page +=
             &format!("\n## {}\n\n| Function | Description |\n|---|---|\n", group[0].group.name());
@@ -99,6 +103,7 @@ pub fn reference() -> String {
             page += &format!("| `{}` | {} |\n", function.signature(), text.replace('|', "\\|"));
         }
     }
+
     page
 }
 

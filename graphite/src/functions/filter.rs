@@ -217,6 +217,7 @@ async fn by_name(call: &Call<'_>, keeps_matches: bool) -> Result<SeriesList> {
             kept.push(series);
         }
     }
+
     Ok(SeriesList { series: kept, ..list })
 }
 
@@ -265,6 +266,7 @@ async fn average_outside_percentile(call: &Call<'_>) -> Result<SeriesList> {
 async fn remove_between_percentile(call: &Call<'_>) -> Result<SeriesList> {
     /// Gathering a value and selecting two percentiles, in points.
     const WORK_PER_VALUE: usize = 10;
+
     let list = call.input().await?;
     let n = call.float("n");
     let mut is_kept = vec![false; list.series.len()];
@@ -278,6 +280,7 @@ async fn remove_between_percentile(call: &Call<'_>) -> Result<SeriesList> {
             *is_kept |= is_outside(*value);
         }
     }
+
     let mut is_kept = is_kept.into_iter();
     retain(call, list, |_| is_kept.next() == Some(true)).await
 }
@@ -294,6 +297,7 @@ async fn use_series_above(call: &Call<'_>) -> Result<SeriesList> {
             found.extend(list.map(|series| Series { path_expression: target.clone(), ..series }));
         }
     }
+
     Ok(found.into())
 }
 

@@ -112,16 +112,19 @@ impl Model {
         // For each step of a season, its distance from the level and its deviation.
         let length = ((self.season_ms / series.step_ms) as usize).clamp(1, series.values.len() + 1);
         call.reserve(length * size_of::<(f64, f64)>())?;
+
         let mut season = vec![(0.0, 0.0); length];
         let first = self.history_ms.and(series.values.first().copied());
         let mut level = f64::NAN;
         let mut trend = 0.0;
         let mut next = first.unwrap_or(f64::NAN);
         let mut position = 0;
+
         replace(series, |value| {
             let prediction = next;
             let here = position;
             position = if here + 1 == length { 0 } else { here + 1 };
+
             let (seasonal, deviation) = mem::take(&mut season[here]);
             if value.is_nan() {
                 level = f64::NAN;
@@ -129,15 +132,18 @@ impl Model {
                 next = f64::NAN;
                 return new(value, prediction, 0.0);
             }
+
             let last_level = if level.is_nan() { value } else { level };
             level = blend(LEVEL_WEIGHT, value - seasonal, last_level + trend);
             trend = blend(TREND_WEIGHT, level - last_level, trend);
             next = level + trend + season[position].0;
+
             let error = if prediction.is_nan() { value } else { value - prediction };
             let deviation = blend(SEASON_WEIGHT, error.abs(), deviation);
             season[here] = (blend(SEASON_WEIGHT, value - level, seasonal), deviation);
             new(value, prediction, deviation)
         });
+
         let history = (self.history_ms.unwrap_or(0) / series.step_ms) as usize;
         series.start_ms = series.time_ms(history);
         series.values.drain(..history.min(series.values.len()));
@@ -180,6 +186,7 @@ async fn bands(call: &Call<'_>, name: impl Fn(&mut Series, &str)) -> Result<Seri
         call.admit(&series).await?;
         list.series.extend([series.clone(), series]);
     }
+
     let [lower, upper] = ["holtWintersConfidenceLower", "holtWintersConfidenceUpper"];
     let delta = call.float("delta");
     let mut is_upper = true;
@@ -212,6 +219,7 @@ async fn aberration(call: &Call<'_>) -> Result<SeriesList> {
     let (model, list) = Model::with_input(call).await?;
     let naming = Naming::plain(call.name());
     let delta = call.float("delta");
+
     call.map(list, |series| {
         naming.apply(series);
         model.run(call, series, |value, prediction, deviation| {
@@ -273,6 +281,7 @@ async fn linear_regression(call: &Call<'_>) -> Result<SeriesList> {
         0 => return Ok(SeriesList::default()),
         _ => {}
     }
+
     let mut list = call.input().await?;
     let other = match source == call.range {
         true => None,
@@ -284,14 +293,17 @@ async fn linear_regression(call: &Call<'_>) -> Result<SeriesList> {
         lines.push(Line::fit(series));
         call.work(3 * series.values.len()).await?;
     }
+
     // Two ranges can have different series, and then only the name says which belong together.
     if sources.len() != list.series.len() {
         let by_name: HashMap<&str, Option<Line>> =
             sources.iter().map(|series| series.name.as_str()).zip(lines).collect();
         lines = list.series.iter().map(|series| *by_name.get(series.name.as_str())?).collect();
     }
+
     let mut has_line = lines.iter().map(Option::is_some);
     list.series.retain(|_| has_line.next() == Some(true));
+
     let times = format!("{}, {}", source.start_ms / 1_000, source.end_ms / 1_000);
     let naming = Naming::new(call.name(), format!(", {times}")).tag("linearRegressions", times);
     let mut lines = lines.into_iter().flatten();

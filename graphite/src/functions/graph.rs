@@ -87,6 +87,7 @@ async fn dashed(call: &Call<'_>) -> Result<SeriesList> {
     if length <= 0.0 {
         return Err(call.invalid("dashLength", "a positive number"));
     }
+
     call.map_input(|series| {
         series.tags.set("dashed", general(length));
         series.name = format!("dashed({}, {})", series.name, fixed(length));
@@ -101,6 +102,7 @@ async fn area_between(call: &Call<'_>) -> Result<SeriesList> {
         let found = format!("{} series", list.series.len());
         return Err(call.invalid_as(SERIES_LIST.name, found, "exactly 2 series"));
     };
+
     upper.tags.set("areaBetween", 1);
     upper.name = format!("areaBetween({})", upper.path_expression);
     lower.name = upper.name.clone();
@@ -112,6 +114,7 @@ async fn area_between(call: &Call<'_>) -> Result<SeriesList> {
 async fn stacked(call: &Call<'_>) -> Result<SeriesList> {
     let stack = if call.is_given("stack") { call.text("stack") } else { DEFAULT_STACK };
     let list = SeriesList { is_sorted: true, ..call.input().await? };
+
     call.map(list, |series| {
         let mut totals = call.stack(stack, series.values.len())?;
         for (value, total) in series.values.iter_mut().zip(totals.iter_mut()) {
@@ -120,6 +123,7 @@ async fn stacked(call: &Call<'_>) -> Result<SeriesList> {
                 *value = *total;
             }
         }
+
         if stack == DEFAULT_STACK {
             series.tags.set("stacked", stack);
             series.name = format!("stacked({})", series.name);

@@ -172,10 +172,12 @@ impl Size {
 async fn extended_input(call: &Call<'_>, size: Size) -> Result<(SeriesList, i64)> {
     let mut window_ms = size.ms(call.step_ms(call.range)?);
     window_ms = size.ms(call.step_ms(call.range.extended(window_ms))?);
+
     let mut evaluations = 0;
     loop {
         let mut list = call.series_over("seriesList", call.range.extended(window_ms)).await?;
         evaluations += 1;
+
         let Some(step_ms) = list.series.iter().map(|series| series.step_ms).max() else {
             return Ok((list, window_ms));
         };
@@ -183,11 +185,13 @@ async fn extended_input(call: &Call<'_>, size: Size) -> Result<(SeriesList, i64)
             window_ms = size.ms(step_ms);
             continue;
         }
+
         window_ms = size.ms(step_ms);
         if window_ms < step_ms {
             let expected = format!("at least the step of the series, {}s", step_ms as f64 / 1e3);
             return Err(call.invalid("windowSize", expected));
         }
+
         // As in M3, a series that does not reach beyond its first window is dropped.
         list.series.retain(|series| series.values.len() > window_points(series, window_ms));
         return Ok((list, window_ms));
@@ -213,6 +217,7 @@ async fn moving(call: &Call<'_>, function: &str, reducer: Reducer) -> Result<Ser
         let window = Window { points, reducer, total: points, factor };
         window.slide(call, &mut series.values, &mut reserved_bytes).await?;
     }
+
     name_all(call, list, &naming).await
 }
 
@@ -233,6 +238,7 @@ async fn moving_window(call: &Call<'_>) -> Result<SeriesList> {
         Reducer::AverageZero => Reducer::Average,
         reducer => reducer,
     };
+
     let name = Some(call.text("func")).filter(|name| *name != "avg").unwrap_or("average");
     let mut function = format!("moving{}", name.to_ascii_lowercase());
     function["moving".len()..][..1].make_ascii_uppercase();
@@ -248,6 +254,7 @@ async fn exponential(call: &Call<'_>) -> Result<SeriesList> {
         Size::Milliseconds(ms) => 2.0 / (ms / 1_000 + 1) as f64,
     };
     let (list, window_ms) = extended_input(call, size).await?;
+
     call.map(list, |series| {
         let points = window_points(series, window_ms);
         let first = Reducer::Average.reduce(&series.values[..points]);
@@ -255,6 +262,7 @@ async fn exponential(call: &Call<'_>) -> Result<SeriesList> {
         let first = round(average);
         series.start_ms = series.time_ms(points);
         series.values.drain(..points);
+
         // M3 puts the initial average in the place of the first value, which it then ignores.
         series.values[0] = f64::NAN;
         replace(series, |value| {
@@ -264,6 +272,7 @@ async fn exponential(call: &Call<'_>) -> Result<SeriesList> {
             average = weight * value + (1.0 - weight) * average;
             round(average)
         });
+
         series.values[0] = first;
         naming.apply(series);
         Ok(())
@@ -283,6 +292,7 @@ async fn stdev(call: &Call<'_>) -> Result<SeriesList> {
         let window = Window { points, reducer: Reducer::Stddev, total, factor };
         window.slide(call, &mut series.values, &mut reserved_bytes).await?;
     }
+
     name_all(call, list, &Naming::new("stddev", format!(",{total}")).tag("stdev", total)).await
 }
 

@@ -84,6 +84,7 @@ async fn time_shift(call: &Call<'_>) -> Result<SeriesList> {
     if call.boolean("alignDST") {
         shift_ms += daylight_saving_ms(&call.request().zone, call.range, shift_ms);
     }
+
     let naming = Naming::new("timeShift", format!(",{}", quote(&text))).tag("timeShift", &text);
     let list = call.series_over("seriesList", call.range.shifted(shift_ms)).await?;
     call.map(list, |series| {
@@ -104,12 +105,14 @@ async fn time_stack(call: &Call<'_>) -> Result<SeriesList> {
     let start = call.integer("timeShiftStart");
     let end = call.integer("timeShiftEnd");
     check(&FETCHES, end.saturating_sub(start).max(0) as usize)?;
+
     let mut all = SeriesList { series: Vec::new(), is_sorted: true };
     for multiple in start..end {
         let shift_ms = unit_ms.saturating_mul(multiple);
         if !(-MS_MAX..=MS_MAX).contains(&shift_ms) {
             return Err(call.invalid("timeShiftUnit", "shifts of less than 8000 years"));
         }
+
         let naming = Naming::new("timeShift", format!(", {unit}, {multiple}"))
             .tag("timeShiftUnit", &unit)
             .tag("timeShift", multiple);
@@ -121,6 +124,7 @@ async fn time_stack(call: &Call<'_>) -> Result<SeriesList> {
         });
         all.series.extend(list.await?.series);
     }
+
     Ok(all)
 }
 
@@ -131,6 +135,7 @@ async fn time_slice(call: &Call<'_>) -> Result<SeriesList> {
     let naming = Naming::new("timeSlice", format!(", {start}, {end}"))
         .tag("timeSliceStart", start_ms / 1_000)
         .tag("timeSliceEnd", end_ms / 1_000);
+
     call.map_input(|series| {
         let grid = series.grid();
         for (index, value) in series.values.iter_mut().enumerate() {

@@ -233,6 +233,7 @@ async fn sort_by_name(call: &Call<'_>) -> Result<SeriesList> {
         list.series.sort_by(|a, b| order.apply(a.name.cmp(&b.name)));
         return Ok(SeriesList { is_sorted: true, ..list });
     }
+
     let mut keys = Vec::with_capacity(list.series.len());
     for series in &list.series {
         let key = natural_key(&series.name);
@@ -240,6 +241,7 @@ async fn sort_by_name(call: &Call<'_>) -> Result<SeriesList> {
         call.work(key.len()).await?;
         keys.push(key);
     }
+
     Ok(sort_by_keys(list, keys, |a, b| order.apply(a.cmp(b))))
 }
 

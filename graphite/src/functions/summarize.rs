@@ -110,6 +110,7 @@ fn regroup(call: &Call<'_>, series: &mut Series, grid: Grid, reducer: Reducer) -
     let total = (grid.step_ms / series.step_ms).max(1) as usize;
     let mut results = call.nulls(grid.count)?;
     let mut start = first_point(0);
+
     for (step, result) in results.iter_mut().enumerate() {
         let values = &series.values[start..first_point(step + 1)];
         start += values.len();
@@ -118,6 +119,7 @@ fn regroup(call: &Call<'_>, series: &mut Series, grid: Grid, reducer: Reducer) -
             *result = reducer.reduce(values);
         }
     }
+
     series.start_ms = grid.start_ms;
     series.step_ms = grid.step_ms;
     series.values = results;
@@ -163,6 +165,7 @@ async fn summarize(call: &Call<'_>) -> Result<SeriesList> {
     let summary @ Summary { interval_ms, reducer, .. } = Summary::new(call)?;
     let is_from_start = call.boolean("alignToFrom");
     let naming = summary.naming(["summarize", "summarizeFunction"], is_from_start);
+
     call.map_input(|series| {
         let grid = if is_from_start {
             grid_from(series.start_ms, series, interval_ms)?
@@ -189,6 +192,7 @@ fn aligned_start_ms(call: &Call<'_>) -> Result<i64> {
     if is_boolean || matches!(call.value("alignTo"), Value::None | Value::Bool(_)) {
         return Ok(start_ms);
     }
+
     let unit = Unit::parse(text.trim_start_matches(|digit: char| digit.is_ascii_digit()));
     match (unit, text.as_bytes().last()) {
         (Some(Unit::Week), Some(day @ b'0'..=b'7')) => Ok(zone.start_of_week(start_ms, day - b'0')),
@@ -224,13 +228,16 @@ async fn hitcount(call: &Call<'_>) -> Result<SeriesList> {
     if let Some(unit) = unit.filter(|_| call.boolean("alignToInterval")) {
         range.start_ms = call.request().zone.start_of(range.start_ms, unit);
     }
+
     call.map(call.series_over("seriesList", range).await?, |series| {
         let duration_ms = series.step_ms.saturating_mul(series.values.len() as i64);
         let mut totals = call.nulls(intervals(duration_ms, interval_ms) as usize)?;
+
         // The first interval starts early, so that the last one ends with the series.
         let lead_ms = (-duration_ms).rem_euclid(interval_ms);
         let mut index = 0;
         let mut room_ms = interval_ms - lead_ms;
+
         for rate in &series.values {
             let mut rest_ms = series.step_ms;
             while let Some(total) = totals.get_mut(index).filter(|_| rest_ms > 0) {
@@ -239,6 +246,7 @@ async fn hitcount(call: &Call<'_>) -> Result<SeriesList> {
                     let hits = rate * (part_ms as f64 / 1_000.0);
                     *total = if total.is_nan() { hits } else { *total + hits };
                 }
+
                 rest_ms -= part_ms;
                 room_ms -= part_ms;
                 if room_ms == 0 {
@@ -247,6 +255,7 @@ async fn hitcount(call: &Call<'_>) -> Result<SeriesList> {
                 }
             }
         }
+
         series.start_ms = series.start_ms.saturating_sub(lead_ms);
         series.step_ms = interval_ms;
         series.values = totals;

@@ -36,18 +36,21 @@ pub(super) fn tokenize(text: &str) -> Result<Vec<Token>, GlobError> {
     if text.len() > GLOB_BYTES_MAX {
         return fail(1, Problem::TooLong);
     }
+
     let mut characters = text.chars().zip(1..).peekable();
     let mut tokens = Vec::with_capacity(text.len());
     let mut open_braces = Vec::new();
     let mut nodes = 1;
     let mut wildcards = 0;
     let mut dot_in_braces = None;
+
     while let Some((character, position)) = characters.next() {
         let token = match next_token(character, position, &mut characters)? {
             Token::Dot if !open_braces.is_empty() => Token::DotInBraces,
             Token::Or if open_braces.is_empty() => Token::Character(character),
             token => token,
         };
+
         match token {
             Token::Character(_) | Token::Or => {}
             Token::Dot if matches!(tokens.last(), None | Some(Token::Dot)) => {
@@ -67,6 +70,7 @@ pub(super) fn tokenize(text: &str) -> Result<Vec<Token>, GlobError> {
                 wildcards += 1;
             }
         }
+
         if nodes > NODES_MAX {
             return fail(position, Problem::TooManyNodes);
         } else if wildcards > WILDCARDS_MAX {
@@ -76,12 +80,14 @@ pub(super) fn tokenize(text: &str) -> Result<Vec<Token>, GlobError> {
         }
         tokens.push(token);
     }
+
     if let Some(position) = open_braces.pop() {
         return fail(position, Problem::Unclosed('{'));
     }
     if matches!(tokens.last(), None | Some(Token::Dot)) {
         return fail(text.chars().count() + 1, Problem::EmptyNode);
     }
+
     match dot_in_braces {
         Some(position) if !tokens.contains(&Token::AnyNodes) => {
             fail(position, Problem::DotInBraces)
@@ -130,9 +136,11 @@ fn class(start: usize, rest: &mut Characters) -> Result<String, GlobError> {
             None => return fail(start, Problem::Unclosed('[')),
         }
     }
+
     if members.is_empty() {
         return fail(start, Problem::EmptyClass);
     }
+
     let mut class = String::from(if is_negated { "[^" } else { "[" });
     let escaped = |member: char| regex_syntax::escape(member.encode_utf8(&mut [0; 4]));
     let mut members = members.as_slice();
@@ -147,6 +155,7 @@ fn class(start: usize, rest: &mut Characters) -> Result<String, GlobError> {
             members = after;
         }
     }
+
     class.push(']');
     Ok(class)
 }

@@ -35,6 +35,7 @@ impl<'a> Body<'a> {
             self.length_at_yield = length;
             self.storage.yield_now().await?;
         }
+
         if length + bytes > self.reserved {
             let is_allocated = length + bytes <= self.bytes.capacity();
             let grown = self.reserved + self.reserved / 2;

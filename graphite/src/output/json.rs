@@ -139,5 +139,6 @@ fn push_escaped(out: &mut Vec<u8>, text: &str, needs_escape: impl Fn(char) -> bo
         }
         .expect("writing to a vector cannot fail");
     }
+
     out.extend_from_slice(&text.as_bytes()[written..]);
 }

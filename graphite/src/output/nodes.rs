@@ -20,6 +20,7 @@ pub async fn find(
 ) -> Result<Vec<u8>> {
     let mut body = Body::new(storage);
     let interval = [range.start_ms, range.end_ms].map(seconds);
+
     match format {
         FindFormat::Tree { json, wildcards, both } => {
             write_tree(&mut body, json, nodes, *wildcards, *both).await?;
@@ -33,6 +34,7 @@ pub async fn find(
                 names.extend(nodes.iter().filter_map(|node| name_at(&node.id, *position)));
                 storage.yield_now().await?;
             }
+
             json.begin(body.record(0).await?, "{\"nodes\":[");
             for name in names {
                 let out = body.record(name.len()).await?;
@@ -74,6 +76,7 @@ async fn write_tree(
         is_branch: nodes.iter().any(|node| node.is_branch),
     });
     json.begin(body.record(0).await?, "[");
+
     for (node, is_leaf) in entries(wildcard.as_slice(), false).chain(entries(nodes, both)) {
         let out = body.record(node.id.len() + node.text.len()).await?;
         json.open(out, 1, b'{');
@@ -84,6 +87,7 @@ async fn write_tree(
         json.integer(out, 2, "allowChildren", (!is_leaf).into());
         json.close(out, 1, b'}');
     }
+
     json.end(body.record(0).await?, "]");
     Ok(())
 }
@@ -103,12 +107,14 @@ async fn write_completer(
         json.text(out, 2, "is_leaf", if is_leaf { "1" } else { "0" });
         json.close(out, 1, b'}');
     }
+
     let out = body.record(0).await?;
     if wildcards && nodes.len() > 1 {
         json.open(out, 1, b'{');
         json.text(out, 2, "name", "*");
         json.close(out, 1, b'}');
     }
+
     json.end(out, "]}");
     Ok(())
 }
@@ -126,6 +132,7 @@ async fn write_json(
         json.text(out, 2, "path", &node.id);
         json.key(out, 2, "is_leaf");
         out.extend_from_slice(if is_leaf { b"true" } else { b"false" });
+
         if is_leaf {
             json.key(out, 2, "intervals");
             out.extend_from_slice(b"[{");
@@ -136,6 +143,7 @@ async fn write_json(
         }
         json.close(out, 1, b'}');
     }
+
     json.end(body.record(0).await?, "]");
     Ok(())
 }
@@ -148,6 +156,7 @@ async fn write_pickle(body: &mut Body<'_>, nodes: &[Node], interval: [i64; 2]) -
         for text in ["path", &node.id, "is_leaf"] {
             pickle::push_text(out, text);
         }
+
         pickle::push_bool(out, is_leaf);
         if is_leaf {
             pickle::push_text(out, "intervals");
@@ -157,6 +166,7 @@ async fn write_pickle(body: &mut Body<'_>, nodes: &[Node], interval: [i64; 2]) -
         }
         out.extend_from_slice(pickle::END_DICT);
     }
+
     body.record(0).await?.extend_from_slice(pickle::END);
     Ok(())
 }

@@ -29,6 +29,7 @@ pub(super) fn push_rounded(out: &mut Vec<u8>, value: f64) {
     if size >= WHOLE_MAX {
         return push_exact(out, value);
     }
+
     let mut whole = size as i64;
     let fraction = size - whole as f64;
     let scaled = fraction * 1e6;
@@ -41,6 +42,7 @@ pub(super) fn push_rounded(out: &mut Vec<u8>, value: f64) {
     } else {
         rest > 0.5
     });
+
     if millionths == 1_000_000 {
         whole += 1;
         millionths = 0;
@@ -48,15 +50,18 @@ pub(super) fn push_rounded(out: &mut Vec<u8>, value: f64) {
     if value < 0.0 {
         out.push(b'-');
     }
+
     push_integer(out, whole);
     if millionths == 0 {
         return out.extend_from_slice(b".0");
     }
+
     let mut text = *b".000000";
     for digit in text[1..].iter_mut().rev() {
         *digit += (millionths % 10) as u8;
         millionths /= 10;
     }
+
     out.extend_from_slice(&text);
     while out.last() == Some(&b'0') {
         out.pop();

@@ -18,6 +18,7 @@ pub async fn render(storage: &dyn Storage, format: &Format, list: &[Series]) -> 
     let mut body = Body::new(storage);
     let bytes = |series: &Series| USUAL_SERIES_BYTES + USUAL_POINT_BYTES * series.values.len();
     body.allocate(list.iter().map(bytes).sum());
+
     match format {
         Format::Json { json, no_null_points, rounds, lists_null_series } => {
             let style = JsonStyle { json, no_null_points: *no_null_points, rounds: *rounds };
@@ -30,6 +31,7 @@ pub async fn render(storage: &dyn Storage, format: &Format, list: &[Series]) -> 
                     style.write(&mut body, series, values).await?;
                 }
             }
+
             json.end(body.record(0).await?, "]");
         }
         Format::Pickle => {
@@ -80,12 +82,14 @@ impl JsonStyle<'_> {
         for (tag, value) in series.tags.iter() {
             json.text(body.record(tag.len() + value.len()).await?, 3, tag, value);
         }
+
         let out = body.record(0).await?;
         json.close(out, 2, b'}');
         json.key(out, 2, "datapoints");
         out.push(b'[');
         let write = |out: &mut Vec<u8>, index, value| self.point(out, series.time_ms(index), value);
         body.points(values, POINT_BYTES_MAX, write).await?;
+
         let out = body.record(0).await?;
         json.close(out, 2, b']');
         json.integer(out, 2, "step_size_ms", series.step_ms);
@@ -99,8 +103,10 @@ impl JsonStyle<'_> {
         if is_null && self.no_null_points {
             return;
         }
+
         self.json.element(out, 3);
         out.push(b'[');
+
         if is_null {
             out.extend_from_slice(b"null");
         } else if self.rounds {
@@ -111,6 +117,7 @@ impl JsonStyle<'_> {
             // JSON has no infinity, but JavaScript and Python read this as one.
             out.extend_from_slice(if value > 0.0 { b"1e9999" } else { b"-1e9999" });
         }
+
         out.push(b',');
         push_integer(out, seconds(time_ms));
         out.push(b']');
@@ -128,14 +135,17 @@ async fn write_pickle(body: &mut Body<'_>, series: &Series) -> Result<()> {
     for text in ["name", &series.name, "pathExpression", &series.path_expression] {
         pickle::push_text(out, text);
     }
+
     for (key, value) in ["start", "end", "step"].into_iter().zip(start_end_step(series)) {
         pickle::push_text(out, key);
         pickle::push_integer(out, value);
     }
+
     pickle::push_text(out, "xFilesFactor");
     pickle::push_float(out, series.x_files_factor);
     pickle::push_text(out, "values");
     out.extend_from_slice(pickle::BEGIN_LIST);
+
     let write = |out: &mut Vec<u8>, _, value| pickle::push_float(out, value);
     body.points(&series.values, pickle::FLOAT_BYTES_MAX, write).await?;
     body.record(0).await?.extend([pickle::END_LIST, pickle::END_DICT].into_iter().flatten());
@@ -160,6 +170,7 @@ impl LocalClock<'_> {
             self.known = ms..midnight_ms.min(self.zone.next_change_ms(ms));
             self.date = format!("{:04}-{:02}-{:02} ", local.year, local.month, local.day);
         }
+
         let second = seconds(ms + self.offset_ms).rem_euclid(DAY_SECONDS);
         let digits = |part: i64| [b'0' + (part / 10) as u8, b'0' + (part % 10) as u8];
         let [[h0, h1], [m0, m1], [s0, s1]] =
@@ -208,10 +219,12 @@ async fn write_raw(body: &mut Body<'_>, series: &Series) -> Result<()> {
             if is_safe { out.push(byte) } else { out.extend(format!("%{byte:02X}").bytes()) }
         }
     }
+
     for number in start_end_step(series) {
         out.push(b',');
         push_integer(out, number);
     }
+
     out.push(b'|');
     let write = |out: &mut Vec<u8>, index, value: f64| {
         if index > 0 {

@@ -35,6 +35,7 @@ fn json_as_m3_and_as_graphite_web() {
     let written = |no_nulls, as_m3| text(&json_format(Json::default(), no_nulls, as_m3), &list);
     let rounded = object("a", "[1.0,60],[null,70],[-0.666667,80],[null,90]");
     assert_eq!(written(false, true), format!("[{rounded},{}]", object("b", "")));
+
     let exact = object("a", "[1.0,60],[null,70],[-0.6666666666666666,80],[1e9999,90]");
     assert_eq!(written(false, false), format!("[{exact},{}]", object("b", "[null,60]")));
     assert_eq!(written(true, true), format!("[{}]", object("a", "[1.0,60],[-0.666667,80]")));
@@ -49,6 +50,7 @@ fn rounding_is_that_of_printf() {
         1 => random.below(1_u64 << 53) as f64 / -(2_f64.powi(index % 70)),
         _ => f64::from_bits(random.below(0x7ff << 52)),
     });
+
     for value in edges.into_iter().chain(drawn) {
         let mut rounded = Vec::new();
         let mut exact = Vec::new();
@@ -71,6 +73,7 @@ fn names_stay_text_in_jsonp() {
         let inner = text.strip_prefix("app.$draw_1(").unwrap().strip_suffix(')').unwrap();
         assert_eq!(serde_json::from_str::<Value>(inner).unwrap()[0]["target"], HOSTILE);
     }
+
     for name in ["", "alert(1)//", "a b", "a..b", "1a", "<b>", "é", &"a".repeat(129)] {
         assert_eq!(Callback::parse(name), Err(OutputError::Callback), "{name}");
     }
@@ -128,24 +131,29 @@ fn formats_of_find() {
         let body = run(find(&Memory::new(&[]), &format, &nodes, range)).unwrap();
         serde_json::from_slice::<Value>(&body).unwrap()
     };
+
     let tree = |text: &str, leaf: i32| {
         let id = format!("a.{text}");
         let branch = 1 - leaf;
         json!({"id": id, "text": text, "leaf": leaf, "expandable": branch, "allowChildren": branch})
     };
+
     for pretty in [false, true] {
         let json = || Json { callback: None, pretty };
         let plain = found(FindFormat::Tree { json: json(), wildcards: false, both: false });
         assert_eq!(plain, json!([tree("b", 0), tree("c", 1)]));
         let full = found(FindFormat::Tree { json: json(), wildcards: true, both: true });
         assert_eq!(full, json!([tree("*", 0), tree("b", 1), tree("b", 0), tree("c", 1)]));
+
         let completer = found(FindFormat::Completer { json: json(), wildcards: true });
         assert_eq!(completer["metrics"][1], json!({"path": "a.b.", "name": "b", "is_leaf": "0"}));
         assert_eq!(completer["metrics"][3], json!({"name": "*"}));
+
         for (position, names) in [(0, json!(["a"])), (-1, json!(["b", "c"])), (i64::MIN, json!([]))]
         {
             assert_eq!(found(FindFormat::NodeList { json: json(), position })["nodes"], names);
         }
+
         let leaf = json!({"path": "a.c", "is_leaf": true, "intervals": [{"start": 1, "end": 2}]});
         assert_eq!(found(FindFormat::Json(json()))[2], leaf);
     }

@@ -18,10 +18,12 @@ pub fn general(number: f64) -> String {
             digits
         }
     }
+
     let scientific = format!("{number:.5e}");
     let Some((digits, exponent)) = scientific.split_once('e') else {
         return scientific.to_lowercase();
     };
+
     match exponent.parse::<i32>().expect("an exponent is an integer") {
         exponent @ -4..6 => trimmed(&format!("{number:.*}", (5 - exponent) as usize)).to_owned(),
         exponent => format!("{}e{exponent:+03}", trimmed(digits)),

@@ -82,6 +82,7 @@ impl<'a> Parser<'a> {
             let name = name.ok_or_else(|| self.expected("a function call after the pipe"))?;
             tree = self.call(name, position, Some(tree), depth)?;
         }
+
         Ok(tree)
     }
 
@@ -96,6 +97,7 @@ impl<'a> Parser<'a> {
         if depth >= DEPTH_MAX {
             return Err(Problem::TooDeep.at(position));
         }
+
         let mut args: Vec<NamedTree<'a>> = piped.into_iter().map(|tree| (None, tree)).collect();
         let mut is_closed = self.accept(')');
         while !is_closed {
@@ -105,6 +107,7 @@ impl<'a> Parser<'a> {
                 return Err(self.expected("',' or ')'"));
             }
         }
+
         let height = 1 + args.iter().map(|(_, tree)| tree.height).max().unwrap_or(0);
         if height > DEPTH_MAX {
             return Err(Problem::TooDeep.at(position));
@@ -120,11 +123,13 @@ impl<'a> Parser<'a> {
             self.advance(text.len() + 2);
             return Ok(Form::Text(self.unescape(text, quote)));
         }
+
         let word = word(self.rest);
         if word.is_empty() {
             let expected = if depth == 0 { "a path or a function call" } else { "an argument" };
             return Err(self.expected(expected));
         }
+
         self.advance(word.len());
         Ok(Form::Word(word))
     }
@@ -144,6 +149,7 @@ impl<'a> Parser<'a> {
             }
             value.push(character);
         }
+
         value
     }
 }

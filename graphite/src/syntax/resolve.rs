@@ -50,6 +50,7 @@ impl<'a> Resolver<'a> {
                     }
                     args.push(Argument { name: name.map(str::to_owned), value });
                 }
+
                 Kind::Call(Call { name: (*name).to_owned(), args })
             }
         };
@@ -64,6 +65,7 @@ impl<'a> Resolver<'a> {
             1..=VARIABLES_MAX => {}
             _ => return Err(Problem::TooManyVariables.at(at)),
         }
+
         for (index, (name, tree)) in values.iter().enumerate() {
             let value = match &tree.form {
                 Form::Text(text) => text.as_str(),
@@ -73,9 +75,11 @@ impl<'a> Resolver<'a> {
             let name = name.map_or_else(|| (index + 1).to_string().into(), Cow::Borrowed);
             self.variables.push((name, value));
         }
+
         self.variables.extend(self.request.iter().map(|(name, value)| (name.into(), &**value)));
         let mut expr = self.expression(body)?;
         self.variables.truncate(outer);
+
         // In `template($1, "a.b")`, the variable can only be meant as a path.
         if let (Form::Word(_), Kind::Text(text)) = (&body.form, &expr.kind) {
             expr.kind = self.path(text, expr.position, false)?;
@@ -94,8 +98,10 @@ impl<'a> Resolver<'a> {
         if let Some(constant) = constant(word) {
             return Ok(constant);
         }
+
         let mut text = String::new();
         let mut is_one_variable = false;
+
         for (index, part) in word.split('$').enumerate() {
             let (before, after) = match self.variable(part) {
                 _ if index == 0 => ("", part),
@@ -109,8 +115,10 @@ impl<'a> Resolver<'a> {
             if self.bytes > TARGET_BYTES_MAX {
                 return Err(Problem::TooLong.at(position));
             }
+
             text.extend([before, after]);
         }
+
         if is_one_variable {
             return Ok(number(&text).map_or(Kind::Text(text), Kind::Number));
         }
@@ -126,6 +134,7 @@ impl<'a> Resolver<'a> {
         if let Some((path, tags)) = text.split_once(';') {
             return tagged(path, tags, at);
         }
+
         let glob = Glob::parse_in_target(text).map_err(|error| {
             Problem::Glob(error.problem).at(at + if is_as_written { error.position - 1 } else { 0 })
         })?;
@@ -134,6 +143,7 @@ impl<'a> Resolver<'a> {
                 self.add_cost(pattern, at)?;
             }
         }
+
         Ok(Kind::Path(glob))
     }
 

@@ -27,6 +27,7 @@ fn pipes_templates_and_tagged_names_become_calls() {
     ] {
         assert_eq!(parsed(target).unwrap().to_string(), expected);
     }
+
     let options = Options { template: vec![("1".into(), "c".into())], ..Options::default() };
     for (target, expected) in
         [("template(a.$1, 'b')", "a.c"), ("template(a.$1)", "a.c"), ("a.$1", "a.$1")]
@@ -84,6 +85,7 @@ fn errors_say_where_and_what() {
 fn large_targets_hit_limits() {
     let nested = |depth| format!("{}a{}", "f(".repeat(depth), ")".repeat(depth));
     assert!(parsed(&nested(DEPTH_MAX)).is_ok());
+
     for (target, problem) in [
         (nested(DEPTH_MAX + 1), Problem::TooDeep),
         ("f(".repeat(50_000), Problem::TooDeep),

@@ -26,6 +26,7 @@ pub(super) fn name_before(text: &str, symbol: char) -> Option<&str> {
 pub(super) fn word(text: &str) -> &str {
     let mut depth = 0_usize;
     let mut is_escaped = false;
+
     for (index, byte) in text.bytes().enumerate() {
         match byte {
             _ if is_escaped => is_escaped = false,
@@ -39,6 +40,7 @@ pub(super) fn word(text: &str) -> &str {
             _ => {}
         }
     }
+
     text
 }
 
@@ -77,6 +79,7 @@ pub(super) fn split_string(text: &str, quote: u8) -> Option<(&str, &str)> {
 pub fn first_path(name: &str) -> Option<&str> {
     let mut rest = name;
     let mut is_in_call = false;
+
     loop {
         let word = word(rest);
         rest = match *rest.as_bytes().first()? {

@@ -68,9 +68,11 @@ pub async fn details(
     if search.labels(&query.selection(), 1).await?.is_empty() {
         return Ok(Value::Null);
     }
+
     if !filter.is_empty() {
         query.add(tag, MatchOp::Regex, filter)?;
     }
+
     let mut counts: BTreeMap<String, usize> = BTreeMap::new();
     let count = |series: Series| {
         if let Some(value) = series.tags.get(tag) {
@@ -78,6 +80,7 @@ pub async fn details(
         }
     };
     search.for_each_series(&query, count).await?;
+
     let counts = counts.into_iter().take(unless_zero(limit));
     storage.reserve(counts.len() * OBJECT_BYTES)?;
     let values = counts.map(|(value, count)| json!({ "value": value, "count": count }));
@@ -126,6 +129,7 @@ pub async fn complete_values(
     if !prefix.is_empty() {
         query.add(tag, MatchOp::Regex, &regex_syntax::escape(prefix))?;
     }
+
     let mut values = BTreeSet::new();
     if tag == NAME {
         let metrics = Selection::Labels(vec![query.metric_selector()]);
@@ -196,6 +200,7 @@ impl Search<'_> {
             }
             self.storage.yield_now().await?;
         }
+
         Ok(())
     }
 
@@ -222,6 +227,7 @@ impl Search<'_> {
         // The nodes above the current subtree, and for each of them its remaining siblings.
         let mut above = query.path_selector();
         let mut siblings: Vec<Vec<String>> = Vec::new();
+
         while paths.len() < count {
             let depth = siblings.len();
             let subtree = Selection::Labels(vec![above.clone()]);
@@ -233,15 +239,18 @@ impl Search<'_> {
                 let itself = [&above[..], &[node_is(depth, "")]].concat();
                 all = self.labels(&Selection::Labels(vec![itself]), 1).await?;
             }
+
             let add = |series: Series| paths.extend(series.tags.get(NAME).map(str::to_owned));
             self.visit(query, all, add).await?;
             siblings.push(children);
             while siblings.pop_if(|nodes| nodes.is_empty()).is_some() {
                 above.pop();
             }
+
             let Some(next) = siblings.last_mut().and_then(Vec::pop) else { break };
             above.push(node_is(siblings.len() - 1, &next));
         }
+
         Ok(paths)
     }
 }

@@ -29,6 +29,7 @@ fn expressions_select_as_in_graphite_web() {
     let free = "disk.free;dc=a;host=h1";
     let reads = "disk_reads;dc=b;exported_name=sda";
     let memory = memory();
+
     for (expressions, expected) in [
         ("name=disk.used", &used[..]),
         ("name=disk.used.", &[]),
@@ -91,6 +92,7 @@ fn tags_are_listed_with_their_values() {
     let tags = |filter, limit| run(list(&memory, range, filter, limit)).unwrap();
     assert_eq!(tags("", Some(2)), json!([{"tag": "dc"}, {"tag": "exported_name"}]));
     assert_eq!(tags("n|ob", None), json!([{"tag": "name"}]));
+
     let values = |tag, filter| run(details(&memory, range, tag, filter, None)).unwrap();
     let counts = json!([{"value": "a", "count": 3}, {"value": "b", "count": 2}]);
     assert_eq!(values("dc", ""), json!({"tag": "dc", "values": counts}));
@@ -112,6 +114,7 @@ fn tags_and_values_are_completed() {
         let tags = run(complete_tags(&memory, range, &strings(expressions), prefix, None));
         assert_eq!(tags.unwrap(), json!(strings(expected)), "{expressions} {prefix}");
     }
+
     let all = "café.x disk disk.free disk.used disk.used.max disk_reads up";
     for (expressions, tag, prefix, limit, expected) in [
         ("", "name", "", None, all),

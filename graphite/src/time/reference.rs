@@ -17,6 +17,7 @@ pub(super) fn parse(text: &str, now_ms: i64, zone: &Zone) -> Option<i64> {
     {
         return Some(seconds.saturating_mul(1_000));
     }
+
     let (minutes, rest) = time_of_day(text).unwrap_or((0, text));
     let day = day(rest, zone.day_of(now_ms))?;
     Some(zone.to_utc(day * Unit::Day.ms() + minutes * Unit::Minute.ms()))
@@ -29,6 +30,7 @@ fn time_of_day(text: &str) -> Option<(i64, &str)> {
             return Some((hour * 60, rest));
         }
     }
+
     let (hour, rest) = split_number(text).filter(|(hour, _)| *hour < 24)?;
     let (minute, rest) = match rest.strip_prefix(':') {
         Some(rest) => {
@@ -38,6 +40,7 @@ fn time_of_day(text: &str) -> Option<(i64, &str)> {
         None if rest.starts_with("am") || rest.starts_with("pm") => (0, rest),
         None => return None,
     };
+
     // Both graphite-web and M3 simply add 12 hours, so 12pm is midnight and 12am is noon.
     Some(match rest.strip_prefix("pm") {
         Some(rest) => ((hour + 12) % 24 * 60 + minute, rest),
@@ -52,12 +55,14 @@ fn day(text: &str, today: i64) -> Option<i64> {
     };
     let after_letters = text.trim_start_matches(|letter: char| letter.is_ascii_alphabetic());
     let calendar = DateTime::from_days(today, 0);
+
     match text {
         "" | "today" => return Some(today),
         "yesterday" => return Some(today - 1),
         "tomorrow" => return Some(today + 1),
         _ => {}
     }
+
     if let Some([month, day, year]) = three_numbers(text, '/') {
         date(year, month, day)
     } else if let Some([day, month, year]) = three_numbers(text, '.') {

@@ -81,6 +81,7 @@ fn dates_are_local_to_the_zone() {
     ] {
         assert_eq!(utc(parse_time(text, NOW_MS, zone).unwrap()), expected, "{text}");
     }
+
     let kolkata = Zone::parse("Asia/Kolkata").unwrap();
     assert_eq!(utc(kolkata.start_of(NOW_MS, Unit::Hour)), "2024-04-03T03:30:00");
     assert_eq!(utc(berlin.start_of(NOW_MS, Unit::Week)), "2024-03-31T22:00:00");

@@ -27,11 +27,13 @@ pub(super) fn build_info(version: &str, revision: &str) -> String {
         ("application", APPLICATION),
         ("applicationVersion", version),
     ];
+
     let mut json = String::from("{");
     for (index, (name, value)) in fields.into_iter().enumerate() {
         push_key(&mut json, index, name);
         push_string(&mut json, value);
     }
+
     json.push('}');
     json
 }

@@ -20,6 +20,7 @@ pub fn merge(request: &mut Request) -> Result<(), FormError> {
     if request.body.is_empty() {
         return Ok(());
     }
+
     let mut form = Params::default();
     match kind_of(request) {
         Some(Form::Plain) => {
@@ -40,6 +41,7 @@ fn kind_of(request: &Request) -> Option<Form<'_>> {
     if !matches!(request.method, Method::Post | Method::Put | Method::Patch) {
         return None;
     }
+
     let content_type = request.headers.get("content-type")?;
     let kind = content_type.split(';').next().unwrap_or_default().trim();
     if kind.eq_ignore_ascii_case("application/x-www-form-urlencoded") {

@@ -47,6 +47,7 @@ pub fn inflate_request(request: &mut Request, limit: usize) -> Result<(), ApiErr
     if request.body.is_empty() || encoding.eq_ignore_ascii_case("identity") {
         return Ok(());
     }
+
     // Remote read names snappy as its encoding, but the message itself is a snappy block.
     if encoding.eq_ignore_ascii_case("snappy") {
         return Ok(());
@@ -57,6 +58,7 @@ pub fn inflate_request(request: &mut Request, limit: usize) -> Result<(), ApiErr
             format!("unsupported Content-Encoding {encoding:?}: only gzip is understood"),
         ));
     }
+
     request.body = inflate(&request.body, limit)?;
     Ok(())
 }

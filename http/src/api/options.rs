@@ -56,6 +56,7 @@ pub fn query_options(
         }
         LimitParam::Fetch => {}
     }
+
     Ok(QueryOptions {
         engine: pinned.unwrap_or_else(|| engine(request)),
         timeout: timeout(request, default_timeout)?,
@@ -126,6 +127,7 @@ fn check_choices(request: &Request) -> Result<(), ApiError> {
              iterate_highest_frequency_value",
         ),
     ];
+
     for (header, name, choices) in CHOICES {
         let Some(given) = request.headers.filled(header) else { continue };
         if !choices.split(' ').any(|choice| choice == given) {
@@ -133,6 +135,7 @@ fn check_choices(request: &Request) -> Result<(), ApiError> {
             return Err(ApiError::bad_data(words));
         }
     }
+
     Ok(())
 }
 
@@ -170,6 +173,7 @@ pub fn write_options(request: &Request) -> Result<WriteOptions, ApiError> {
             return Err(ApiError::bad_data(format!("unrecognized write type: {other}")));
         }
     };
+
     let is_forwarded = request.headers.get("m3-forwarded") == Some("true");
     let is_import = request.headers.get("m3-import") == Some("true");
     let forwarded_by = request.headers.get("m3-forwarded-by");
@@ -272,6 +276,7 @@ fn lookback(request: &Request) -> Result<Option<i64>, ApiError> {
                 ApiError::bad_parameter(name, "\"step\" needs the parameter step")
             })?;
         }
+
         let ns = duration::parse_any(text).map_err(|_| {
             ApiError::bad_parameter(
                 name,
@@ -282,6 +287,7 @@ fn lookback(request: &Request) -> Result<Option<i64>, ApiError> {
         if ms <= 0 {
             return Err(ApiError::bad_parameter(name, "must be a positive duration"));
         }
+
         return Ok(Some(ms));
     }
     Ok(None)
@@ -295,6 +301,7 @@ fn check_instance_multiple(request: &Request) -> Result<(), ApiError> {
     if number.is_some_and(|number| number.is_finite() && number >= 0.0) {
         return Ok(());
     }
+
     Err(ApiError::bad_data(format!(
         "could not parse instance multiple: input={text}, err=strconv.ParseFloat: parsing {}: \
          invalid syntax",
@@ -308,6 +315,7 @@ fn fetch_limits(request: &Request) -> Result<FetchLimits, ApiError> {
     let flag = |header, param, name| {
         either(request, header, param).map(|text| parse_flag(text, name)).transpose()
     };
+
     let range_ms = match either(request, "m3-limit-max-range", "rangeLimit") {
         None => None,
         Some(text) => {
@@ -320,9 +328,11 @@ fn fetch_limits(request: &Request) -> Result<FetchLimits, ApiError> {
             if ns < 0 {
                 return Err(reject(&"it is negative, and a range is not"));
             }
+
             Some(ns / 1_000_000)
         }
     };
+
     Ok(FetchLimits {
         series: request.headers.filled("m3-limit-max-series").map(parse_count).transpose()?,
         docs: count("m3-limit-max-docs", "docsLimit")?,
@@ -347,6 +357,7 @@ fn fetch_limits(request: &Request) -> Result<FetchLimits, ApiError> {
 fn result_limit(request: &Request) -> Result<Option<u64>, ApiError> {
     let Some(text) = request.query.filled("limit") else { return Ok(None) };
     let reject = |why: &str| Err(ApiError::bad_parameter("limit", why));
+
     match text.parse::<i64>() {
         Ok(limit) => match u64::try_from(limit) {
             Ok(limit) => Ok(Some(limit)),
@@ -374,6 +385,7 @@ pub fn parse_count(text: &str) -> Result<u64, ApiError> {
         } else {
             "invalid syntax"
         };
+
         ApiError::bad_data(format!(
             "could not parse value: input={text}, err=strconv.Atoi: parsing {}: {why}",
             quote(text)
@@ -414,8 +426,10 @@ fn storage_restrictions(request: &Request) -> Result<Vec<StorageRestriction>, Ap
         }
         return restrictions_by_policies(several);
     }
+
     let invalid =
         |why: String| ApiError::bad_data(format!("could not validate restrict options: err={why}"));
+
     match (kind, policy) {
         (None, None) => Ok(Vec::new()),
         (Some("unaggregated"), None) => Ok(vec![StorageRestriction::Unaggregated]),
@@ -451,6 +465,7 @@ fn restrictions_by_policies(text: &str) -> Result<Vec<StorageRestriction>, ApiEr
             policies.len()
         )));
     }
+
     Ok(policies)
 }
 
@@ -463,6 +478,7 @@ fn related_queries(request: &Request) -> Result<Option<i64>, ApiError> {
             "could not parse related query options: err=invalid 'M3-Related-Queries': {why}"
         ))
     };
+
     let mut from_ms = i64::MAX;
     for pair in text.split(';') {
         // As in M3, only Unix seconds can be written here: other forms have colons.
@@ -471,6 +487,7 @@ fn related_queries(request: &Request) -> Result<Option<i64>, ApiError> {
                 "expected colon-separated pair of start/end timestamps, but got {pair}"
             )));
         };
+
         let time = |text: &str| {
             let parsed = parse_exact(text);
             parsed.ok_or_else(|| invalid(format!("Cannot parse {text} to time in pair {pair}")))
@@ -480,8 +497,10 @@ fn related_queries(request: &Request) -> Result<Option<i64>, ApiError> {
         if start > end {
             return Err(invalid(format!("startTime after endTime in pair {pair}")));
         }
+
         from_ms = from_ms.min(start.to_ms());
     }
+
     let storage = ["m3-metrics-type", "m3-storage-policy", "m3-restrict-by-storage-policies"];
     if storage.into_iter().any(|name| request.headers.filled(name).is_some()) {
         return Err(ApiError::bad_data(
@@ -489,6 +508,7 @@ fn related_queries(request: &Request) -> Result<Option<i64>, ApiError> {
              and M3-Storage-Policy headers",
         ));
     }
+
     Ok(Some(from_ms))
 }
 
@@ -511,6 +531,7 @@ fn tag_restriction(request: &Request) -> Result<Option<TagRestriction>, ApiError
         Json::Object(fields) => fields,
         _ => return Err(bad("expected an object".to_owned())),
     };
+
     let list = |name: &str| match fields.get(name) {
         None | Some(Json::Null) => Ok(None),
         Some(Json::Array(items)) if items.len() <= RESTRICT_MATCHERS_MAX => Ok(Some(items)),
@@ -520,6 +541,7 @@ fn tag_restriction(request: &Request) -> Result<Option<TagRestriction>, ApiError
     for item in list("match")?.into_iter().flatten() {
         matchers.push(tag_matcher(item)?);
     }
+
     let strip = match list("strip")? {
         None => matchers.iter().map(|matcher| matcher.name.clone()).collect(),
         Some(items) => items
@@ -535,6 +557,7 @@ fn tag_matcher(item: &Json) -> Result<Matcher, ApiError> {
     let field = |name: &str| item.get(name).and_then(Json::as_str).unwrap_or_default();
     let name = field("name");
     let value = field("value");
+
     let (op, value) = match field("type") {
         "EQUAL" => (MatchOp::Equal, value),
         "NOTEQUAL" => (MatchOp::NotEqual, value),
@@ -549,9 +572,11 @@ fn tag_matcher(item: &Json) -> Result<Matcher, ApiError> {
             return Err(ApiError::bad_data(format!("matcher type {other} not recognized")));
         }
     };
+
     if name.is_empty() {
         return Err(ApiError::bad_data("name must be set unless using MatchAll"));
     }
+
     Ok(Matcher::new(op, name, value))
 }
 

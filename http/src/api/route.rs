@@ -78,6 +78,7 @@ impl Api {
         if listener == Listener::Sites {
             request.headers.push("m3-fanout", b"none");
         }
+
         let path = std::mem::take(&mut request.path);
         let routed = match table::find(listener, &path, request.method) {
             Ok((kind, target)) => {
@@ -89,6 +90,7 @@ impl Api {
             }
             Err(error) => Routed { shape: ReplyFormat::plain(request), call: Err(error) },
         };
+
         request.path = path;
         routed
     }
@@ -109,6 +111,7 @@ impl Api {
             Kind::Series => self.settings.series_need_range,
             _ => false,
         };
+
         let missing = |name: &&str| request.query.filled(name).is_none();
         match ["start", "end"].iter().find(|name| needed && missing(name)) {
             Some(name) => Err(ApiError::bad_parameter(
@@ -141,11 +144,13 @@ impl Api {
                 if pinned.is_none() {
                     shape.echo_engine(options::engine(request));
                 }
+
                 let options = self.query_options(request, pinned, LimitParam::Truncate)?;
                 shape.follow(&options);
                 if kind == Kind::Query {
                     return calls::query(request, now, options).map(Call::Query);
                 }
+
                 let call = calls::query_range(request, now, options)?;
                 if call.options.engine == EngineName::M3Query {
                     shape.step_size_ms = Some(call.step_ms);
@@ -159,6 +164,7 @@ impl Api {
                 let options = self.query_options(request, None, LimitParam::Truncate)?;
                 shape.follow(&options);
                 self.check_range_given(kind, request)?;
+
                 let metadata = calls::metadata(request, now, options)?;
                 match kind {
                     Kind::Labels => Ok(Call::Labels(metadata)),
@@ -221,11 +227,13 @@ impl Api {
     ) -> Result<Call, ApiError> {
         let limit = READ_REQUEST_BYTES_MAX.min(self.settings.body_decoded_bytes_max);
         self.inflate(request, limit)?;
+
         let options = self.fetch_options(request, None, LimitParam::Fetch)?;
         shape.follow(&options);
         if kind == Kind::Fragments {
             return Ok(Call::Fragments(QueryOptions { is_local: true, ..options }));
         }
+
         let call = calls::remote_read(request, now, options, limit)?;
         shape.is_streamed = call.is_streamed;
         Ok(Call::RemoteRead(call))
@@ -281,6 +289,7 @@ impl Api {
         if let Some(name) = target.id {
             return Ok(Call::Snapshot(SnapshotCall::Remove(name.to_owned())));
         }
+
         self.read_form(request)?;
         let skips_head = request.query.filled("skip_head").map(options::parse_bool).transpose();
         let skips_head = skips_head.map_err(|why| {

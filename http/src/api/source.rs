@@ -27,6 +27,7 @@ pub(super) fn source_of(request: &Request) -> QuerySource {
         address.push_str(", X-Forwarded-For: ");
         address.push_str(shorten(behind));
     }
+
     let given = HEADERS.into_iter().filter_map(|(header, name)| {
         Some((name, shorten(request.headers.filled(header)?).to_owned()))
     });

@@ -20,6 +20,7 @@ pub fn parse_ms(text: &str, now: Timestamp) -> Option<i64> {
         "now" => return Some(now.to_ms()),
         _ => {}
     }
+
     if let Ok(seconds) = text.parse::<f64>() {
         if !seconds.is_finite() {
             return None;
@@ -30,6 +31,7 @@ pub fn parse_ms(text: &str, now: Timestamp) -> Option<i64> {
         #[allow(clippy::cast_possible_truncation, reason = "casts of floats saturate")]
         return Some((ms as i64).clamp(TIME_MS_MIN, TIME_MS_MAX));
     }
+
     parse_rfc3339(text)
         .map(|ns| ns.div_euclid(1_000_000))
         .map(|ms| i64::try_from(ms).unwrap_or(i64::MAX).clamp(TIME_MS_MIN, TIME_MS_MAX))

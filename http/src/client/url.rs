@@ -49,6 +49,7 @@ impl FromStr for Url {
         if !rest.bytes().all(|byte| byte.is_ascii_graphic()) {
             return Err(UrlError::Escape);
         }
+
         let rest = rest.split_once('#').map_or(rest, |(before, _)| before);
         let (rest, query) = rest.split_at(rest.find('?').unwrap_or(rest.len()));
         let (rest, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
@@ -59,6 +60,7 @@ impl FromStr for Url {
             }
             None => (None, rest),
         };
+
         let (host, port) = match authority.rsplit_once(':').filter(|_| !authority.ends_with(']')) {
             Some((host, port)) => (host, port.parse().ok().filter(|port: &u16| *port > 0)),
             None => (authority, Some(if is_tls { 443 } else { 80 })),
@@ -70,6 +72,7 @@ impl FromStr for Url {
         if host.is_empty() || !is_host {
             return Err(UrlError::Host);
         }
+
         let address = format!("{host}:{}", port.ok_or(UrlError::Port)?);
         let authority = authority.into();
         let path = path.into();
@@ -97,6 +100,7 @@ impl Url {
         if below.is_empty() {
             return format!("{}{query}", if path.is_empty() { "/" } else { path });
         }
+
         let separator = match (query.is_empty(), below.contains('?')) {
             (true, _) => "",
             (false, true) => "&",

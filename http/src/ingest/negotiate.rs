@@ -32,12 +32,14 @@ pub fn remote_write(headers: &Headers) -> Result<Format, ApiError> {
             CONTENT_TYPES[0]
         ));
     }
+
     let mut format = Format::RemoteWrite;
     for parameter in content_type {
         let Some((name, value)) = parameter.split_once('=') else { continue };
         if !name.trim().eq_ignore_ascii_case("proto") {
             continue;
         }
+
         match value.trim().trim_matches('"') {
             "prometheus.WriteRequest" => {}
             remote_write2::MESSAGE => format = Format::RemoteWrite2,
@@ -50,6 +52,7 @@ pub fn remote_write(headers: &Headers) -> Result<Format, ApiError> {
             }
         }
     }
+
     match headers.filled("content-encoding") {
         None => Ok(format),
         Some(encoding) if encoding.eq_ignore_ascii_case("snappy") => Ok(format),
@@ -77,6 +80,7 @@ mod tests {
             headers.push(name, value.as_bytes());
             remote_write(&headers).map_err(|e| e.kind.status())
         };
+
         assert_eq!(remote_write(&Headers::default()), Ok(Format::RemoteWrite));
         assert_eq!(check("Content-Encoding", "snappy"), Ok(Format::RemoteWrite));
         assert_eq!(check("Content-Encoding", "zstd"), Ok(Format::RemoteWriteZstd));
@@ -86,6 +90,7 @@ mod tests {
             check("Content-Type", "application/x-protobuf;proto=prometheus.WriteRequest"),
             Ok(Format::RemoteWrite)
         );
+
         assert_eq!(
             check(
                 "Content-Type",
@@ -94,9 +99,11 @@ mod tests {
             Ok(Format::RemoteWrite2)
         );
         assert_eq!(check("Content-Type", "application/x-protobuf;proto=other"), Err(415));
+
         let form = "application/x-www-form-urlencoded";
         assert_eq!(check("Content-Type", form), Ok(Format::RemoteWrite));
         assert_eq!(check("Content-Type", "application/json"), Err(415));
+
         let mut both = Headers::default();
         both.push("Content-Type", b"application/x-protobuf;proto=io.prometheus.write.v2.Request");
         both.push("Content-Encoding", b"zstd");

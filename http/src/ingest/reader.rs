@@ -149,6 +149,7 @@ impl BodyReader {
         if !self.known.may_try() {
             return None;
         }
+
         let mut batch = self.spare.take();
         let is_read = if call.format == Format::RemoteWrite2 {
             // The whole message is decompressed, into a buffer outside the batch.
@@ -158,6 +159,7 @@ impl BodyReader {
         } else {
             self.remote_write.borrow_mut().read_packed(body, key, &mut batch)
         };
+
         if is_read {
             if let (Some(prints), Some(map)) = (prints, &call.map) {
                 relabel(&mut batch, prints);
@@ -166,6 +168,7 @@ impl BodyReader {
             batch.date(call.arrival());
             return Some(batch);
         }
+
         self.recycle(batch);
         self.note_known(false);
         None
@@ -224,6 +227,7 @@ impl BodyReader {
         self.plain(call, body, |body, limits, batch| {
             let now = call.now;
             let to = Output { batch, naming };
+
             let read = match call.format {
                 Format::Influx(precision) => {
                     let bad = influx::decode(body, precision, now, limits, to)?.rejected;
@@ -278,6 +282,7 @@ impl BodyReader {
                 self.translate(call, body, naming).map(|read| read.with_overwritten(call.format))
             }
         };
+
         let mut read = read.map_err(|error| hint_at_text_endpoints(error, call.format, body))?;
         if let Some(metric_type) = call.metric_type {
             read.families.set_type(metric_type, &read.batch);
@@ -319,6 +324,7 @@ impl BodyReader {
     ) -> Result<(WriteBatch, T), ApiError> {
         let mut batch = self.spare.take();
         let mut bytes = len.saturating_mul(USUAL_GROWTH).max(BATCH_BYTES_UNRESERVED);
+
         loop {
             bytes = bytes.min(self.decoded_bytes_max);
             let limits = DecodeLimits { decoded_bytes: bytes, ..DecodeLimits::default() };
@@ -349,6 +355,7 @@ impl BodyReader {
             })?;
             return Ok(Self::dated(call, batch, (outcome, families), labels_unchecked));
         }
+
         let declared = declared_len(body, self.decoded_bytes_max)?;
         let mut batch = self.spare.take();
         let read = self.reserve(declared, &batch).and_then(|_reserved| {
@@ -358,6 +365,7 @@ impl BodyReader {
             self.map_labels(call, &mut batch)?;
             Ok(read)
         });
+
         match read {
             Ok(read) => Ok(Self::dated(call, batch, read, labels_unchecked)),
             Err(error) => {
@@ -409,6 +417,7 @@ impl BodyReader {
         if wanted == 0 || reservation.extend(wanted) {
             return Ok(reservation);
         }
+
         Err(self.no_memory(declared))
     }
 
@@ -423,6 +432,7 @@ impl BodyReader {
 fn hint_at_text_endpoints(mut error: ApiError, format: Format, body: &[u8]) -> ApiError {
     let is_remote_write =
         matches!(format, Format::RemoteWrite | Format::RemoteWriteZstd | Format::RemoteWrite2);
+
     // Protobuf has control bytes in its first fields, and compression leaves those as they are.
     let is_text = |byte: &u8| !byte.is_ascii_control() || byte.is_ascii_whitespace();
     if is_remote_write

@@ -33,6 +33,7 @@ impl TagMap {
                 let why = format!("{text:?} is not of the form name=value");
                 return Err(ApiError::bad_parameter("extra_label", &why));
             };
+
             let Self(pairs) = map.get_or_insert_with(|| Self(Vec::new()));
             if pairs.len() >= MAPPERS_MAX {
                 let why = format!("more than {MAPPERS_MAX} labels for every series");
@@ -40,6 +41,7 @@ impl TagMap {
             }
             pairs.push((name.to_owned(), value.to_owned()));
         }
+
         Ok(map)
     }
 
@@ -53,6 +55,7 @@ impl TagMap {
             ))
         };
         let json: Json = serde_json::from_str(text).map_err(|e| bad(&e.to_string()))?;
+
         let mappers = match json.get("tagMappers") {
             None | Some(Json::Null) if json.is_object() => return Ok(None),
             Some(Json::Array(mappers)) if mappers.len() <= MAPPERS_MAX => mappers,
@@ -60,11 +63,13 @@ impl TagMap {
             _ => return Err(bad("tagMappers is not a list")),
         };
         let mut pairs = Vec::with_capacity(mappers.len());
+
         for mapper in mappers {
             let fields = mapper.as_object().ok_or_else(|| bad("a tag mapper is not an object"))?;
             let mut operations = OPERATIONS.iter().filter_map(|(name, words)| {
                 fields.get(*name).filter(|body| !body.is_null()).map(|body| (words, body))
             });
+
             let (Some((words, body)), None) = (operations.next(), operations.next()) else {
                 let count =
                     OPERATIONS.iter().filter(|(name, _)| fields.contains_key(*name)).count();
@@ -76,12 +81,14 @@ impl TagMap {
                 let words = format!("{name} operation is not yet supported");
                 return Err(ApiError::bad_data(words));
             }
+
             let field = |name: &str| body.get(name).and_then(Json::as_str).unwrap_or_default();
             if field("tag").is_empty() || field("value").is_empty() {
                 return Err(bad("tag and value of write must not be empty"));
             }
             pairs.push((field("tag").to_owned(), field("value").to_owned()));
         }
+
         Ok((!pairs.is_empty()).then_some(Self(pairs)))
     }
 
@@ -130,9 +137,11 @@ impl TagMap {
     ) -> Result<Option<Labels>, ApiError> {
         let merged = self.find_merge(batch);
         batch.fingerprints.clear();
+
         // The samples of one series are adjacent, so it is enough to remember the last span.
         let mut last: Option<(SeriesRef, SeriesRef)> = None;
         let mut print = None;
+
         for at in 0..batch.samples.len() {
             let series = batch.samples.as_slice()[at].series;
             let mapped = match last {
@@ -143,11 +152,13 @@ impl TagMap {
                 let sent = series.labels_in(&batch.buffer);
                 print = prints.and_then(|prints| prints.fingerprint(sent));
             }
+
             // Fingerprints are usable only if every sample has one.
             batch.fingerprints.extend(print);
             last = Some((series, mapped));
             batch.samples.as_mut_slice()[at].series = mapped;
         }
+
         self.apply_to_exemplars(batch);
         Ok(merged)
     }
@@ -205,9 +216,11 @@ impl TagMap {
                  once",
             )
         };
+
         if batch.buffer.len() + bytes.len() > bytes_max.saturating_mul(2) {
             return Err(too_large());
         }
+
         batch.series_of_block(bytes).ok_or_else(too_large)
     }
 }

@@ -11,6 +11,7 @@ fn outcomes_have_m3_s_status_and_text() {
     outcome.bad.add(1, "datapoint too far in past");
     assert_eq!(status_of(&outcome), 400);
     assert_eq!(text_of(&outcome), "bad_request_errors: count=2, last=datapoint too far in past");
+
     outcome.retryable.add(1, "disk full");
     assert_eq!(status_of(&outcome), 500);
     assert_eq!(
@@ -18,10 +19,12 @@ fn outcomes_have_m3_s_status_and_text() {
         "retryable_errors: count=1, last=disk full, \
          bad_request_errors: count=2, last=datapoint too far in past"
     );
+
     outcome.exhausted.add(1, "too many new series");
     assert_eq!(status_of(&outcome), 500, "the sender must not drop what it can send again");
     assert!(text_of(&outcome).starts_with("retryable_errors: count=2, last=too many new series"));
     assert_eq!(outcome.accepted, 5);
+
     let mut limited = WriteOutcome::default();
     limited.exhausted.add(1, "too many new series");
     assert_eq!(status_of(&limited), 429);

@@ -11,6 +11,7 @@ fn headers_keep_their_order_and_cannot_split_a_response() {
     assert_eq!(headers.get("a"), Some("1"));
     assert_eq!(headers.filled("B"), None);
     assert_eq!(headers.iter().count(), 3);
+
     headers.clear();
     assert_eq!(headers.iter().count(), 0);
     let mut response = Response::new(200);
@@ -26,11 +27,13 @@ fn memory_of_a_large_request_is_released() {
     request.headers.push("a", &[b'x'; 100]);
     request.release_memory(1000);
     assert!(request.path.capacity() >= 100 && request.headers.text.capacity() >= 100);
+
     request.path = "a".repeat(2000);
     request.headers.push("b", &[b'x'; 2000]);
     for n in 0..1000 {
         request.query.push(n.to_string(), "x".repeat(100));
     }
+
     request.release_memory(1000);
     assert_eq!((request.path.capacity(), request.headers.text.capacity()), (0, 0));
     assert!(request.query.0.capacity() < 100, "{}", request.query.0.capacity());

@@ -47,6 +47,7 @@ impl ExportEncoder {
             }
             _ => {}
         }
+
         Self {
             format,
             line_samples_max,
@@ -80,12 +81,14 @@ impl ExportEncoder {
     pub fn add(&mut self, mut series: Vec<Series>) -> Result<(), ApiError> {
         let holds_floats_only =
             matches!(self.format, ExportFormat::Text | ExportFormat::Csv(_) | ExportFormat::Native);
+
         for one in series.iter_mut().filter(|one| !one.histograms.is_empty()) {
             if self.skips_histograms {
                 one.histograms = Vec::new();
             } else if holds_floats_only {
                 let mut name = String::new();
                 push_series(&mut name, &one.labels);
+
                 let how = match self.format {
                     ExportFormat::Native => " (in vmctl, with --vm-native-disable-binary-protocol)",
                     _ => "",
@@ -96,6 +99,7 @@ impl ExportEncoder {
                 )));
             }
         }
+
         series.retain(|one| !one.points.is_empty() || !one.histograms.is_empty());
         self.series.extend(series);
         Ok(())
@@ -108,6 +112,7 @@ impl ExportEncoder {
         {
             let points = &series.points[self.written.0..];
             let histograms = &series.histograms[self.written.1..];
+
             let more = match self.format {
                 ExportFormat::JsonLines => self.push_line(out, &series, points, histograms),
                 ExportFormat::Matrix => self.push_element(&series, points, histograms),
@@ -121,6 +126,7 @@ impl ExportEncoder {
                     (native::put_block(out, &series.labels, points), 0)
                 }
             };
+
             move_text(&mut self.text, out);
             if more == (points.len(), histograms.len()) {
                 self.written = (0, 0);
@@ -162,8 +168,10 @@ impl ExportEncoder {
             let most = histograms.len().min(self.line_samples_max).min(LINE_HISTOGRAMS_MAX);
             return (0, push_histogram_line(text, &histograms[..most]));
         }
+
         let points = &points[..points.len().min(self.line_samples_max)];
         text.push_str(",\"values\":[");
+
         // Most values equal the one before them, and copying is cheaper than formatting.
         for run in points.chunk_by(|a, b| a.1.to_bits() == b.1.to_bits()) {
             let begin = text.len();
@@ -174,6 +182,7 @@ impl ExportEncoder {
                 text.extend_from_within(begin..text.len().min(begin + end - text.len()));
             }
         }
+
         text.pop();
         text.push_str("],\"timestamps\":[");
         move_text(text, out);
@@ -201,6 +210,7 @@ impl ExportEncoder {
             text.push_str(",\"values\":");
             push_list(text, points, |text, (ms, value)| push_sample(text, *ms, *value));
         }
+
         push_histograms(text, histograms);
         text.push_str("}\n");
         (points.len(), histograms.len())
@@ -214,6 +224,7 @@ impl ExportEncoder {
             ExportFormat::Csv(writer) => writer.set_series(&series.labels),
             _ => push_series(&mut name, &series.labels),
         }
+
         for (count, (ms, value)) in (1..).zip(points) {
             if let ExportFormat::Csv(writer) = &self.format {
                 writer.push_row(text, *ms, *value);
@@ -226,6 +237,7 @@ impl ExportEncoder {
                 return count;
             }
         }
+
         points.len()
     }
 }
@@ -256,6 +268,7 @@ fn push_histogram_line(text: &mut String, histograms: &[(i64, Histogram)]) -> us
         push_histogram(text, &histograms[count].1);
         count += 1;
     }
+
     text.push_str("],\"timestamps\":");
     push_list(text, &histograms[..count], |text, (ms, _)| {
         text.push_str(itoa::Buffer::new().format(*ms));
@@ -269,11 +282,13 @@ fn push_histogram(text: &mut String, histogram: &Histogram) {
     let Histogram { schema, count, sum, zero_threshold, zero_count, .. } = *histogram;
     write!(text, "{{\"schema\":{schema},\"reset_hint\":{}", histogram.reset_hint as u8)
         .expect("writing to a String succeeds");
+
     let names = ["count", "sum", "zero_threshold", "zero_count"];
     for (name, value) in names.into_iter().zip([count, sum, zero_threshold, zero_count]) {
         text.extend([",\"", name, "\":"]);
         push_value(text, value);
     }
+
     for (name, buckets) in [("positive", &histogram.positive), ("negative", &histogram.negative)] {
         text.extend([",\"", name, "\":"]);
         push_list(text, buckets, |text, (index, count)| {
@@ -282,6 +297,7 @@ fn push_histogram(text: &mut String, histogram: &Histogram) {
             text.push(']');
         });
     }
+
     text.push_str(",\"bounds\":");
     push_list(text, &histogram.bounds, |text, bound| push_value(text, *bound));
     text.push('}');

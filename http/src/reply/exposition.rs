@@ -121,6 +121,7 @@ impl Exposition {
             }
             self.push_sample(&mut out, metric, sample);
         }
+
         if is_open_metrics {
             out.push_str("# EOF\n");
         }
@@ -132,22 +133,26 @@ impl Exposition {
         if !is_quoted {
             self.push_name(out, metric, true);
         }
+
         let mut before = '{';
         if is_quoted {
             out.push('{');
             self.push_name(out, metric, true);
             before = ',';
         }
+
         for (name, value) in sample.labels.iter().filter(|(name, _)| *name != METRIC_NAME) {
             out.push(before);
             self.push_name(out, name, false);
             push_value(out, value);
             before = ',';
         }
+
         if instance_is_missing(&sample.labels) {
             out.push(before);
             out.push_str("instance=\"\"");
         }
+
         out.push_str("} ");
         push_number(out, sample.value);
         out.push(' ');
@@ -204,18 +209,21 @@ mod tests {
             value,
             histogram: None,
         };
+
         let samples = [
             sample(&[("__name__", "a"), ("instance", "x"), ("job", "\"\\\n")], 1.0),
             sample(&[("__name__", "a"), ("job", "y")], f64::INFINITY),
             sample(&[("__name__", "b.c"), ("d.e", "z")], 2.5),
             sample(&[("job", "nameless")], 3.0),
         ];
+
         let text = Exposition::default();
         let any = Exposition { takes_any_name: true, ..Exposition::default() };
         let wanted = "# TYPE a untyped\na{instance=\"x\",job=\"\\\"\\\\\\n\"} 1 1500\n\
                       a{job=\"y\",instance=\"\"} +Inf 1500\n# TYPE b_c untyped\n\
                       b_c{d_e=\"z\",instance=\"\"} 2.5 1500\n";
         assert_eq!(text.text(&samples), wanted);
+
         let wanted = "# TYPE \"b.c\" untyped\n{\"b.c\",\"d.e\"=\"z\",instance=\"\"} 2.5 1500\n";
         assert_eq!(any.text(&samples[2..]), wanted);
         let open = Exposition { language: Syntax::OpenMetrics, ..text };
@@ -230,6 +238,7 @@ mod tests {
             value: 0.0,
             histogram: Some(Box::new(Histogram::default())),
         };
+
         let page = |language| {
             Exposition { language, ..Exposition::default() }.page(std::slice::from_ref(&histogram))
         };
@@ -247,6 +256,7 @@ mod tests {
             headers.push("accept", accept.as_bytes());
             Exposition::of(&Request { headers, ..Request::default() }).language
         };
+
         for (accept, wanted) in [
             ("", Syntax::Text),
             ("*/*", Syntax::Text),

@@ -13,6 +13,7 @@ pub fn push_string(out: &mut String, text: &str) {
         out.push_str(text);
         return out.push('"');
     }
+
     let mut plain = 0;
     for (at, byte) in text.bytes().enumerate() {
         let escape = match byte {
@@ -24,6 +25,7 @@ pub fn push_string(out: &mut String, text: &str) {
             0..0x20 => "",
             _ => continue,
         };
+
         out.push_str(&text[plain..at]);
         plain = at + 1;
         if escape.is_empty() {
@@ -32,6 +34,7 @@ pub fn push_string(out: &mut String, text: &str) {
             out.push_str(escape);
         }
     }
+
     out.push_str(&text[plain..]);
     out.push('"');
 }
@@ -156,6 +159,7 @@ pub fn to_ascii(json: &str) -> String {
             }
         }
     }
+
     out
 }
 

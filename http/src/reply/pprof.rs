@@ -131,6 +131,7 @@ pub fn of_cpu(profile: &Profile) -> Vec<u8> {
     let count = writer.kind("samples", "count");
     let cpu = writer.kind("cpu", "nanoseconds");
     let period = i64::try_from(PERIOD.as_nanos()).unwrap_or(i64::MAX);
+
     for (number, place) in profile.places.iter().enumerate() {
         let line = |function: &m3_io::profile::Function| Line {
             function_id: writer.function(&function.name, &function.file),
@@ -140,6 +141,7 @@ pub fn of_cpu(profile: &Profile) -> Vec<u8> {
         let id = number as u64 + 1;
         writer.file.location.push(Location { id, address: place.address, line });
     }
+
     let sample = |(stack, count): &(Vec<usize>, u64)| {
         let count = i64::try_from(*count).unwrap_or(i64::MAX);
         Sample {
@@ -169,6 +171,7 @@ pub fn of_amounts((kind, unit): (&str, &str), now_ns: i64, amounts: &[(String, u
         let value = vec![i64::try_from(*amount).unwrap_or(i64::MAX)];
         writer.file.sample.push(Sample { location_id: vec![id], value });
     }
+
     writer.file.sample_type = vec![kind];
     writer.file.period_type = Some(kind);
     writer.file.period = 1;
@@ -196,6 +199,7 @@ mod tests {
             file: "a.rs".to_owned(),
             line,
         };
+
         let place = |address, functions| CodeLocation { address, functions };
         let profile = Profile {
             places: vec![
@@ -208,8 +212,10 @@ mod tests {
         let file = read(&of_cpu(&profile));
         let text = |number: i64| file.string_table[number as usize].as_str();
         assert_eq!((text(0), file.function.len()), ("", 2));
+
         let sample = &file.sample[0];
         assert_eq!((sample.location_id.as_slice(), sample.value[1]), (&[1, 2][..], 30_000_000));
+
         let called = file.location[1].line[0];
         assert_eq!(
             (called, file.location[0].line[1].function_id),

@@ -36,6 +36,7 @@ fn value(value: Value) -> Reply {
 fn query_responses_match_prometheus() {
     let mut shape = shape(Family::Query);
     shape.echo_engine(EngineName::Prometheus);
+
     let response = shape.render(Ok(value(matrix())));
     assert_eq!(
         text(&response),
@@ -43,6 +44,7 @@ fn query_responses_match_prometheus() {
          {\"metric\":{\"__name__\":\"r\",\"instance\":\"a\"},\"values\":[[1,\"1\"],[2.5,\"NaN\"]]},\
          {\"metric\":{\"__name__\":\"r\",\"instance\":\"b\"},\"values\":[[1,\"1\"],[2.5,\"NaN\"]]}]}}\n"
     );
+
     assert_eq!(response.header("content-type"), Some("application/json"));
     assert_eq!(response.header("m3-engine"), Some("prometheus"));
     assert_eq!(response.header("m3-timeout"), Some("30s"));
@@ -50,8 +52,10 @@ fn query_responses_match_prometheus() {
         response.header("m3-returned-data-limited"),
         Some("{\"Series\":2,\"Datapoints\":4,\"TotalSeries\":2,\"Limited\":false}")
     );
+
     shape.step_size_ms = Some(30_000);
     assert!(text(&shape.render(Ok(value(matrix())))).contains("]],\"step_size_ms\":30000}"));
+
     let notes = Notes {
         warnings: vec!["w".to_owned()],
         infos: vec!["i".to_owned()],
@@ -65,6 +69,7 @@ fn query_responses_match_prometheus() {
         }),
         ..Notes::default()
     };
+
     let element =
         Element { labels: Labels::default(), time_ms: 1500, value: f64::INFINITY, histogram: None };
     let response = shape.render(Ok(Reply::Value { value: Value::Vector(vec![element]), notes }));
@@ -73,6 +78,7 @@ fn query_responses_match_prometheus() {
         "{\"status\":\"success\",\"data\":{\"resultType\":\"vector\",\"result\":[\
          {\"metric\":{},\"value\":[1.5,\"+Inf\"]}]},\"warnings\":[\"w\"],\"infos\":[\"i\"]}\n"
     );
+
     assert_eq!(response.header("m3-results-limited"), Some("a,b"));
     assert_eq!(response.header("m3-fetched-bytes-estimate"), Some("377"));
     assert_eq!(response.header("m3-unaggregated-series-count"), Some("2"));
@@ -82,6 +88,7 @@ fn query_responses_match_prometheus() {
             "{\"k\\u00fcche\":{\"NoSamples\":0,\"WithSamples\":0,\"Aggregated\":0,\"Unaggregated\":0}}"
         )
     );
+
     for (plain, want) in [
         (Value::Scalar { time_ms: 0, value: 2.0 }, "\"scalar\",\"result\":[0,\"2\"]}}\n"),
         (
@@ -144,6 +151,7 @@ fn returned_limits_leave_out_whole_series() {
         let response = shape.render(Ok(value(matrix())));
         response.header("m3-returned-data-limited").unwrap().to_owned()
     };
+
     let limited = |series, samples, limited| {
         format!(
             "{{\"Series\":{series},\"Datapoints\":{samples},\"TotalSeries\":2,\"Limited\":{limited}}}"
@@ -164,24 +172,28 @@ fn metadata_is_counted_and_cut() {
     let mut metadata = shape(Family::Metadata);
     let response = metadata.render(Ok(names()));
     assert_eq!(text(&response), "{\"status\":\"success\",\"data\":[\"a\",\"b\",\"c\"]}\n");
+
     let header = "m3-returned-metadata-limited";
     assert_eq!(
         response.header(header),
         Some("{\"Results\":3,\"TotalResults\":3,\"Limited\":false}")
     );
     assert_eq!(response.header("m3-engine"), None);
+
     metadata.limits.returned_metadata = Some(1);
     let response = metadata.render(Ok(names()));
     assert_eq!(
         response.header(header),
         Some("{\"Results\":1,\"TotalResults\":3,\"Limited\":true}")
     );
+
     metadata.limits.returned_metadata = None;
     metadata.truncate = Some(2);
     assert_eq!(
         text(&metadata.render(Ok(names()))),
         "{\"status\":\"success\",\"data\":[\"a\",\"b\"],\"warnings\":[\"results truncated due to limit\"]}\n"
     );
+
     let series = Reply::Series {
         series: vec![labels(&[("a", "1"), ("b", "2")]), labels(&[("a", "2")])],
         notes: Notes::default(),
@@ -195,6 +207,7 @@ fn metadata_is_counted_and_cut() {
         response.header(header),
         Some("{\"Results\":3,\"TotalResults\":3,\"Limited\":false}")
     );
+
     let search = || Reply::Search {
         tags: vec![("a".into(), vec!["1".into(), "2".into()]), ("b".into(), vec!["3".into()])],
         notes: Notes::default(),
@@ -208,9 +221,11 @@ fn metadata_is_counted_and_cut() {
         response.header(header),
         Some("{\"Results\":3,\"TotalResults\":3,\"Limited\":false}")
     );
+
     let mut names_only = shape(Family::Metadata);
     names_only.names_only = true;
     assert_eq!(text(&names_only.render(Ok(search()))), "[\"a\",\"b\"]\n");
+
     names_only.names_only = false;
     names_only.limits.returned_metadata = Some(1);
     assert_eq!(
@@ -228,10 +243,12 @@ fn errors_have_prometheus_s_type_but_not_on_admin_routes() {
         text(&response),
         "{\"status\":\"error\",\"errorType\":\"bad_data\",\"error\":\"a \\\"b\\\"\"}\n"
     );
+
     let response =
         shape(Family::Admin).render(Err(ApiError::not_found("placement does not exist")));
     assert_eq!(response.status, 404);
     assert_eq!(text(&response), "{\"status\":\"error\",\"error\":\"placement does not exist\"}\n");
+
     let status = |error: ApiError| shape(Family::Query).render(Err(error)).status;
     assert_eq!(status(ApiError::execution("x")), 422);
     assert_eq!(status(ApiError::timeout("x")), 503);
@@ -246,12 +263,14 @@ fn write_responses_are_empty_or_say_what_was_lost() {
     assert_eq!((response.status, response.body.len(), response.headers.len()), (200, 0, 0));
     let mut bad = WriteOutcome::default();
     bad.bad.add(1, "datapoint too far in past: x");
+
     let response = shape(Family::Write).render(Ok(Reply::Write(bad.clone())));
     assert_eq!(response.status, 400);
     assert!(
         text(&response)
             .contains("\"bad_request_errors: count=1, last=datapoint too far in past: x\"")
     );
+
     let response = shape(Family::JsonWrite).render(Ok(Reply::Write(bad)));
     assert!(text(&response).contains("\"error\":\"datapoint too far in past: x\""));
     let mut full = WriteOutcome::default();
@@ -272,6 +291,7 @@ fn each_write_format_has_its_own_responses() {
     };
     let render =
         |family, outcome: &WriteOutcome| shape(family).render(Ok(Reply::Write(outcome.clone())));
+
     let families = [
         Family::RemoteWrite2,
         Family::TextWrite,
@@ -280,6 +300,7 @@ fn each_write_format_has_its_own_responses() {
         Family::Otlp,
         Family::OtlpJson,
     ];
+
     for (outcome, statuses) in [
         (outcome(5, 0, 0, 0, 0), [204, 204, 204, 204, 200, 200]),
         (outcome(5, 1, 0, 0, 0), [400, 400, 400, 400, 200, 200]),
@@ -295,6 +316,7 @@ fn each_write_format_has_its_own_responses() {
             assert_eq!(says_when, matches!(status, 429 | 503), "{family:?}: {outcome:?}");
         }
     }
+
     let partial = outcome(5, 2, 0, 0, 0);
     let bodies = families.map(|family| render(family, &partial).body);
     let texts = bodies.map(|body| String::from_utf8(body).unwrap());
@@ -305,6 +327,7 @@ fn each_write_format_has_its_own_responses() {
         texts[5],
         "{\"partialSuccess\":{\"rejectedDataPoints\":\"2\",\"errorMessage\":\"why\"}}\n"
     );
+
     let error = shape(Family::Otlp).render(Err(ApiError::unavailable("starting", 3)));
     assert_eq!((error.status, error.body.as_slice()), (503, &b"\x08\x0e\x12\x08starting"[..]));
     assert_eq!(error.header("retry-after"), Some("3"));
@@ -327,6 +350,7 @@ fn a_rejected_zstd_write_does_not_look_like_an_encoding_error() {
 fn readiness_and_health() {
     let plain = shape(Family::Metadata);
     assert_eq!(text(&plain.render(Ok(Reply::Ready(Readiness::default())))), "{}\n");
+
     let namespace =
         ReadyNamespace { id: "default".into(), retention_ns: 43_200_000_000_000, resolution_ns: 0 };
     let mut readiness = Readiness { ready_reads: vec![namespace.clone()], ..Readiness::default() };
@@ -336,8 +360,10 @@ fn readiness_and_health() {
         "{\"readyReads\":[{\"id\":\"default\",\"attributes\":{\"metricsType\":\"unaggregated\",\
          \"retention\":\"12h0m0s\",\"resolution\":\"0s\"}}]}\n"
     );
+
     readiness.not_ready_writes.push(namespace);
     assert_eq!(plain.render(Ok(Reply::Ready(readiness))).status, 500);
+
     let health = Reply::Health { uptime: Duration::from_millis(62_300), now: Timestamp(0) };
     let response = plain.render(Ok(health));
     assert_eq!(
@@ -345,6 +371,7 @@ fn readiness_and_health() {
         "{\"uptime\":\"1m2.3s\",\"now\":\"1970-01-01T00:00:00Z\",\"name\":\"influxdb\",\"status\":\"pass\"}\n"
     );
     assert_eq!(response.header("content-type"), Some(TEXT));
+
     let routes = plain.render(Ok(Reply::Routes(vec!["/a", "/b"])));
     assert_eq!(text(&routes), "{\"routes\":[\"/a\",\"/b\"]}\n");
     let admin = plain.render(Ok(admin_json(200, b"{\"deleted\":true}".to_vec())));
@@ -366,8 +393,10 @@ fn remote_reads_return_json_or_protobuf() {
         }],
         notes: Notes::default(),
     };
+
     let mut request = Request::default();
     request.query.push("format".to_owned(), "json".to_owned());
+
     let response = ReplyFormat::new("/x", Family::RemoteRead, &request).render(Ok(result()));
     assert_eq!(
         text(&response),
@@ -376,6 +405,7 @@ fn remote_reads_return_json_or_protobuf() {
          \"start\":\"1970-01-01T00:00:00Z\",\"end\":\"1970-01-01T00:01:00Z\",\"tags\":[[\"__name__\",\"t\"]],\
          \"datapoints\":[{\"val\":\"-0.0215\",\"ts\":\"1970-01-01T00:00:30.5Z\"}]}]}]}\n"
     );
+
     let response = shape(Family::RemoteRead).render(Ok(result()));
     assert_eq!(response.header("content-encoding"), Some("snappy"));
     let back = m3_formats::remote_read::decode_response(&response.body, 1000).unwrap();
@@ -394,12 +424,14 @@ fn exemplars_have_the_json_of_prometheus() {
     let series = vec![SeriesExemplars { series: labels(&[("__name__", "t")]), exemplars }];
     let reply = |series| Reply::Exemplars { series, notes: Notes::default() };
     let response = shape(Family::Metadata).render(Ok(reply(series)));
+
     assert_eq!(
         text(&response),
         "{\"status\":\"success\",\"data\":[{\"seriesLabels\":{\"__name__\":\"t\"},\"exemplars\":[\
          {\"labels\":{\"trace_id\":\"EpTxMJ40\"},\"value\":\"6\",\"timestamp\":1600096945.479},\
          {\"labels\":{},\"value\":\"+Inf\",\"timestamp\":5}]}]}\n"
     );
+
     let response = shape(Family::Metadata).render(Ok(reply(Vec::new())));
     assert_eq!(text(&response), "{\"status\":\"success\",\"data\":[]}\n");
 }
@@ -414,6 +446,7 @@ fn a_long_error_is_cut() {
     let error = json["error"].as_str().unwrap();
     assert!(error.len() < 9000 && error.starts_with("a\u{1f600}"), "{}", error.len());
     assert!(error.ends_with("... (1048577 bytes in all)"), "{error:.100}");
+
     let whole = "x".repeat(8 << 10);
     let body = shape.render(Err(ApiError::bad_data(&whole))).body;
     assert!(String::from_utf8(body).unwrap().contains(&format!("\"{whole}\"")));

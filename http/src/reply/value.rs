@@ -28,6 +28,7 @@ pub(super) fn exemplars(series: &[SeriesExemplars], notes: &Notes) -> String {
         push_seconds(body, timestamp.to_ms());
         body.push('}');
     };
+
     let mut body = String::from("{\"status\":\"success\",\"data\":");
     push_list(&mut body, series, |body, SeriesExemplars { series, exemplars }| {
         body.push_str("{\"seriesLabels\":");
@@ -36,6 +37,7 @@ pub(super) fn exemplars(series: &[SeriesExemplars], notes: &Notes) -> String {
         push_list(body, exemplars, push);
         body.push('}');
     });
+
     push_notes(&mut body, notes);
     body.push_str("}\n");
     body
@@ -71,6 +73,7 @@ pub(super) fn render(
     let begun = notes.trace.as_ref().map(|_| time::now());
     let mut body = String::with_capacity(256);
     body.push_str("{\"status\":\"success\",\"data\":{\"resultType\":");
+
     let returned = match value {
         Value::Scalar { time_ms, value } => {
             body.push_str("\"scalar\",\"result\":");
@@ -103,15 +106,18 @@ pub(super) fn render(
             returned
         }
     };
+
     if let Some(stats) = &notes.stats {
         body.push_str(",\"stats\":");
         push_stats(&mut body, stats);
     }
+
     body.push('}');
     push_notes(&mut body, notes);
     if let (Some(trace), Some(begun)) = (&notes.trace, begun) {
         push_trace(&mut body, trace, time::now().since(begun), &returned);
     }
+
     body.push_str("}\n");
     (body, returned)
 }
@@ -125,6 +131,7 @@ fn choose(lengths: impl Iterator<Item = usize>, limits: &FetchLimits) -> Returne
     let series_max = bound(limits.returned_series);
     let samples_max = bound(limits.returned_samples);
     let mut returned = ReturnedCounts::default();
+
     for length in lengths {
         returned.total += 1;
         let fits =
@@ -136,6 +143,7 @@ fn choose(lengths: impl Iterator<Item = usize>, limits: &FetchLimits) -> Returne
             returned.limited = true;
         }
     }
+
     returned
 }
 
@@ -150,6 +158,7 @@ fn push_stats(body: &mut String, stats: &QueryStats) {
     timings.plain("queryPreparationTime", seconds(stats.fetched));
     timings.plain("innerEvalTime", seconds(stats.evaluated));
     timings.plain("execQueueTime", 0).plain("execTotalTime", total).end();
+
     let mut samples = Object::begin(object.key("samples"));
     let push_steps = |out: &mut String, of: fn(&StepSamples) -> u64| {
         push_list(out, &stats.steps, |out, step| {
@@ -158,13 +167,16 @@ fn push_stats(body: &mut String, stats: &QueryStats) {
             write!(out, ",{}]", of(step)).expect("writing to a String succeeds");
         });
     };
+
     if !stats.steps.is_empty() {
         push_steps(samples.key("totalQueryableSamplesPerStep"), |step| step.queryable);
     }
+
     samples.plain("totalQueryableSamples", stats.samples_queryable);
     if !stats.steps.is_empty() {
         push_steps(samples.key("samplesReadPerStep"), |step| step.read);
     }
+
     samples.plain("samplesRead", stats.samples_read);
     samples.plain("peakSamples", stats.samples_held_max).end();
     object.end();
@@ -230,6 +242,7 @@ impl StepTexts {
 fn push_series(body: &mut String, series: &Series, shared: &StepTexts, step_size_ms: Option<i64>) {
     body.push_str("{\"metric\":");
     push_labels(body, &series.labels);
+
     if !series.points.is_empty() || series.histograms.is_empty() {
         body.push_str(",\"values\":");
         let mut steps = shared.steps.iter();
@@ -242,6 +255,7 @@ fn push_series(body: &mut String, series: &Series, shared: &StepTexts, step_size
             body.push_str("\"]");
         });
     }
+
     push_histograms(body, &series.histograms);
     if let Some(step) = step_size_ms {
         write!(body, ",\"step_size_ms\":{step}").expect("writing to a String succeeds");
@@ -282,6 +296,7 @@ fn push_histogram(body: &mut String, ms: i64, histogram: &Histogram) {
     push_seconds(body, ms);
     push(body, ",{\"count\":\"", histogram.count);
     push(body, ",\"sum\":\"", histogram.sum);
+
     let mut lead = ",\"buckets\":[[";
     for bucket in histogram.buckets().filter(|bucket| bucket.count != 0.0) {
         body.push_str(std::mem::replace(&mut lead, ",["));
@@ -291,10 +306,12 @@ fn push_histogram(body: &mut String, ms: i64, histogram: &Histogram) {
             (false, false) => '2',
             (true, true) => '3',
         });
+
         push(body, ",\"", bucket.lower);
         push(body, ",\"", bucket.upper);
         push(body, ",\"", bucket.count);
         body.push(']');
     }
+
     body.push_str(if lead == ",[" { "]}]" } else { "}]" });
 }

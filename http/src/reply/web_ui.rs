@@ -17,11 +17,13 @@ pub(super) fn render(file: &WebUiFile) -> Response {
         None => Response::new(304),
     };
     response.push_header("ETag", file.tag);
+
     // The browser revalidates each time, so that it picks up an upgrade of the node.
     response.push_header("Cache-Control", "no-cache");
     response.push_header("Vary", "Accept-Encoding");
     response.push_header("Content-Security-Policy", POLICY);
     response.push_header("X-Content-Type-Options", "nosniff");
+
     // With no-referrer, some browsers send the UI's own requests with `Origin: null`.
     response.push_header("Referrer-Policy", "same-origin");
     if file.is_gzip && file.body.is_some() {

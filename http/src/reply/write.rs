@@ -53,14 +53,17 @@ pub(super) fn response(family: Family, outcome: &WriteOutcome) -> Response {
             })
         }
     };
+
     if status == 429 || status == 503 {
         response.push_header("Retry-After", RETRY_AFTER);
     }
+
     let RejectedSamples { count, last } = &outcome.overwritten;
     if *count > 0 && !matches!(family, Family::Otlp | Family::OtlpJson) {
         let last: String = last.iter().flat_map(|last| last.chars()).take(EXAMPLE_CHARS).collect();
         response.push_header(OVERWRITTEN, format!("count={count}, last={last}"));
     }
+
     if family == Family::RemoteWrite2 {
         // Without these counts a client assumes that the receiver ignored its samples.
         let floats = outcome.accepted.saturating_sub(outcome.histograms).to_string();
@@ -89,6 +92,7 @@ pub(super) fn filtered(
     if is_remote_write && is_standby && outcome.is_whole() {
         response.status = 202;
     }
+
     push_dropped(&mut response, dropped);
     response
 }
@@ -215,6 +219,7 @@ fn object(pairs: &[(&str, &str)]) -> Vec<u8> {
 fn exported(family: Family, outcome: &WriteOutcome) -> Response {
     let mut bad = outcome.overwritten.clone();
     bad += outcome.bad.clone();
+
     let why = shorten(bad.last.as_deref().unwrap_or_default());
     if family == Family::OtlpJson {
         let mut body = String::from("{");
@@ -226,9 +231,11 @@ fn exported(family: Family, outcome: &WriteOutcome) -> Response {
             push_string(&mut body, &why);
             body.push('}');
         }
+
         body.push_str("}\n");
         return Response::with_body(200, JSON, body.into_bytes());
     }
+
     let mut body = Vec::new();
     if bad.count > 0 {
         let mut partial = Vec::new();

@@ -14,9 +14,11 @@ pub fn archive(files: &[(&str, Vec<u8>)]) -> Vec<u8> {
     let size = |bytes: usize| u32::try_from(bytes).expect("an archive is small").to_le_bytes();
     let mut out = Vec::new();
     let mut directory = Vec::new();
+
     for (name, content) in files {
         let mut crc = Crc::new();
         crc.update(content);
+
         // The fields that a member's local header and its directory entry share.
         let mut common = vec![20, 0, 0, 0, 0, 0];
         common.extend(DATE);
@@ -34,6 +36,7 @@ pub fn archive(files: &[(&str, Vec<u8>)]) -> Vec<u8> {
         out.extend(name.as_bytes());
         out.extend(content);
     }
+
     let start = size(out.len());
     let count = size(files.len());
     out.extend(&directory);

@@ -66,10 +66,12 @@ impl<'a> BodyStream<'a> {
         if self.is_complete() {
             return Ok(None);
         }
+
         if self.inbound.is_empty() {
             self.receive().await?;
         }
         self.piece.clear();
+
         let taken = match &mut self.rest {
             Rest::Bytes(left) => {
                 let len = self.inbound.len().min(*left);
@@ -86,6 +88,7 @@ impl<'a> BodyStream<'a> {
                 taken
             }
         };
+
         self.inbound.drain(..taken);
         self.received += taken as u64;
         Ok(Some(&self.piece))
@@ -97,6 +100,7 @@ impl<'a> BodyStream<'a> {
         let span = allowed.saturating_sub(self.waited).min(self.limits.body_timeout);
         let mut buffer = std::mem::take(self.inbound);
         buffer.reserve(READ_BYTES);
+
         let stream = self.stream;
         let begun = time::now();
         let expects_continue = std::mem::take(&mut self.expects_continue);
@@ -107,6 +111,7 @@ impl<'a> BodyStream<'a> {
             }
             stream.read(buffer).await
         };
+
         let Ok((result, buffer)) = time::timeout(span, read).await else {
             self.stats.note_timeout();
             let pause_s = self.limits.body_timeout.as_secs_f64();
@@ -116,8 +121,10 @@ impl<'a> BodyStream<'a> {
             );
             return Err(ApiError::unavailable(why, TOO_SLOW_RETRY_S));
         };
+
         self.waited += time::now().since(begun);
         *self.inbound = buffer;
+
         match result {
             Ok(len) if len > 0 => {
                 self.stats.note_in(len);

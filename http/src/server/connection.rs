@@ -55,11 +55,13 @@ fn grow(
     if buffer.capacity() - buffer.len() >= room {
         return true;
     }
+
     // The old buffer is freed only after its bytes are copied to the new one.
     let whole = buffer.len() + room;
     if whole > small && !reservation.extend(whole as u64) {
         return false;
     }
+
     buffer.reserve_exact(room);
     reservation.settle(buffer.len() as u64);
     true
@@ -122,6 +124,7 @@ pub(super) async fn run<H: Handler>(shared: &ServerState<H>, stream: TcpStream, 
         Request { peer: Some(peer), connection: Some(stream.clone()), ..Request::default() };
     let mut connection =
         Connection { shared, stream, inbound: Vec::new(), start: 0, outbound: Vec::new(), request };
+
     loop {
         let last = match connection.serve_one().await {
             Ok(true) => continue,
@@ -134,11 +137,13 @@ pub(super) async fn run<H: Handler>(shared: &ServerState<H>, stream: TcpStream, 
             }
             Err(CloseReason::Last(response)) => response,
         };
+
         if connection.send(last, Method::Get, false, true).await.is_ok() {
             connection.linger().await;
         }
         return;
     }
+
     let _ = connection.stream.shutdown();
 }
 
@@ -149,6 +154,7 @@ pub(super) async fn reject<H: Handler>(shared: &ServerState<H>, stream: TcpStrea
         "too many connections to this worker thread: try again, or raise the limit of connections",
     );
     response.push_header("Retry-After", "1");
+
     let request = Request::default();
     let mut connection =
         Connection { shared, stream, inbound: Vec::new(), start: 0, outbound: Vec::new(), request };
@@ -173,6 +179,7 @@ impl<H: Handler> Connection<'_, H> {
             Err(error_response) => self.without_body(&head, begun, error_response).await?,
         };
         self.request.release_memory(SMALL_HEAD_BYTES);
+
         let body = std::mem::take(&mut self.request.body);
         self.shared.keep_body(body);
         if response.rest.is_some() {
@@ -181,6 +188,7 @@ impl<H: Handler> Connection<'_, H> {
             }
             response = stream::needs_http_1_1(response.route);
         }
+
         if head.accepts_gzip && response::has_body(self.request.method, response.status) {
             let mut deflated = Box::pin(async {
                 gzip::deflate_response(&mut response).await;
@@ -189,6 +197,7 @@ impl<H: Handler> Connection<'_, H> {
             caught(deflated.as_mut()).await?;
             drop(deflated);
         }
+
         let keep_alive = head.keep_alive && !self.shared.stop.is_closed();
         let route = response.route;
         let status = response.status;
@@ -205,6 +214,7 @@ impl<H: Handler> Connection<'_, H> {
         if self.request.method == Method::Options {
             return Ok(Ok(()));
         }
+
         let admitted = pin!(self.shared.handler.admit(&mut self.request));
         match race(panics::catch_future(admitted), self.shared.connections.closed()).await {
             Either::Left(Ok(admitted)) => Ok(admitted),
@@ -235,6 +245,7 @@ impl<H: Handler> Connection<'_, H> {
             caught(pin!(self.read_body(head))).await?;
             return Ok(error_response);
         }
+
         let route = error_response.route;
         let status = error_response.status;
         self.shared.stats.note_response(route, status, time::now().since(begun));
@@ -265,6 +276,7 @@ impl<H: Handler> Connection<'_, H> {
         if body.is_complete() {
             return Ok(response);
         }
+
         shared.stats.note_response(response.route, response.status, time::now().since(begun));
         Err(CloseReason::Last(response))
     }
@@ -290,18 +302,22 @@ impl<H: Handler> Connection<'_, H> {
         let mut scanner = Scanner::default();
         let mut deadline: Option<Monotonic> = None;
         let mut reservation = self.shared.budget.nothing();
+
         loop {
             let waiting = &self.inbound[self.start..];
             if let Some(len) = scanner.scan(waiting, limits.head_bytes)? {
                 return self.parse_head(len, &mut reservation);
             }
+
             let idle = waiting.is_empty();
             if idle && self.shared.connections.is_closed() {
                 return Err(CloseReason::Silent);
             }
+
             // Only before more is read: if many requests arrived at once, the first must not move
             // all the others.
             self.compact();
+
             let span = if idle {
                 limits.idle_timeout
             } else {
@@ -309,6 +325,7 @@ impl<H: Handler> Connection<'_, H> {
                 deadline.get_or_insert_with(|| now.plus(limits.head_timeout)).since(now)
             };
             self.grow_inbound(limits.head_bytes, &mut reservation)?;
+
             let before = self.inbound.len();
             let begun = begun_request(&self.inbound);
             self.fill(span, idle, |this| {
@@ -332,6 +349,7 @@ impl<H: Handler> Connection<'_, H> {
             let begun = begun_request(&self.inbound[self.start..]);
             return Err(self.no_memory(&begun, "head", len));
         }
+
         let bytes = &self.inbound[self.start..self.start + len];
         let head = match head::parse(bytes, self.shared.limits.body_bytes, &mut self.request) {
             // Only the parsed head tells whether the limit applies.
@@ -342,6 +360,7 @@ impl<H: Handler> Connection<'_, H> {
             }
             parsed => parsed?,
         };
+
         self.start += len;
         if self.start == self.inbound.len() {
             self.compact();
@@ -373,9 +392,11 @@ impl<H: Handler> Connection<'_, H> {
         if head.framing == Framing::Length(0) {
             return Ok(());
         }
+
         if self.request.body.capacity() == 0 {
             self.request.body = self.shared.bodies.take();
         }
+
         let here = self.inbound.len() - self.start;
         let wanted = match head.framing {
             Framing::Length(len) => here < len,
@@ -387,6 +408,7 @@ impl<H: Handler> Connection<'_, H> {
             let bytes = std::mem::take(&mut self.outbound);
             self.outbound = self.write(bytes).await?;
         }
+
         let begun = time::now();
         match head.framing {
             Framing::Length(len) => self.read_length(len, begun).await,
@@ -399,14 +421,17 @@ impl<H: Handler> Connection<'_, H> {
         let mut body = std::mem::take(&mut self.request.body);
         body.extend_from_slice(&self.inbound[self.start..self.start + here]);
         self.start += here;
+
         let mut reservation = self.shared.budget.nothing();
         while body.len() < len {
             let room = body.len().max(BODY_READ_BYTES).min(len - body.len());
             begun = begun.plus(self.grow_body(&mut body, room, &mut reservation).await?);
+
             let span = self.body_span(begun, body.len())?;
             let read = time::timeout(span, self.stream.read(body)).await;
             let Ok((result, back)) = read else { return Err(self.body_too_slow()) };
             body = back;
+
             match result {
                 Ok(0) | Err(_) => return Err(CloseReason::Silent),
                 Ok(read) => {
@@ -415,6 +440,7 @@ impl<H: Handler> Connection<'_, H> {
                 }
             }
         }
+
         // A pooled buffer may have had room for more than the body: the bytes after it begin the
         // next request.
         if body.len() > len {
@@ -422,6 +448,7 @@ impl<H: Handler> Connection<'_, H> {
             self.inbound.extend_from_slice(&body[len..]);
             body.truncate(len);
         }
+
         self.request.body = body;
         Ok(())
     }
@@ -431,6 +458,7 @@ impl<H: Handler> Connection<'_, H> {
         let mut chunked = Chunked::default();
         let mut received = 0;
         let mut reservation = self.shared.budget.nothing();
+
         loop {
             let input = &self.inbound[self.start..];
             let mut body = std::mem::take(&mut self.request.body);
@@ -439,6 +467,7 @@ impl<H: Handler> Connection<'_, H> {
                 let room = body.len().min(most).max(input.len());
                 begun = begun.plus(self.grow_body(&mut body, room, &mut reservation).await?);
             }
+
             let before = body.len();
             let (taken, done) = chunked.feed(input, &mut body, limit)?;
             reservation.settle((body.len() - before) as u64);
@@ -448,6 +477,7 @@ impl<H: Handler> Connection<'_, H> {
             if done {
                 return Ok(());
             }
+
             self.compact();
             let span = self.body_span(begun, received)?;
             self.fill(span, false, Self::body_too_slow).await?;
@@ -465,11 +495,13 @@ impl<H: Handler> Connection<'_, H> {
         if grow(body, room, SMALL_BODY_BYTES, reservation) {
             return Ok(Duration::ZERO);
         }
+
         let waiting_since = time::now();
         let whole = (body.len() + room) as u64;
         if write_format(&self.request).is_none() || !reservation.extend_soon(whole).await {
             return Err(self.no_memory(&self.request, "body", body.len()));
         }
+
         body.reserve_exact(room);
         reservation.settle(body.len() as u64);
         Ok(time::now().since(waiting_since))
@@ -513,6 +545,7 @@ impl<H: Handler> Connection<'_, H> {
     ) -> Result<(), CloseReason> {
         let mut buffer = std::mem::take(&mut self.inbound);
         buffer.reserve(READ_BYTES);
+
         let read = time::timeout(span, self.stream.read(buffer));
         let outcome = if idle {
             match race(read, self.shared.connections.closed()).await {
@@ -522,11 +555,13 @@ impl<H: Handler> Connection<'_, H> {
         } else {
             read.await
         };
+
         let Ok((result, buffer)) = outcome else {
             let end = if idle { CloseReason::Silent } else { too_slow(self) };
             self.start = 0;
             return Err(end);
         };
+
         self.inbound = buffer;
         match result {
             Ok(0) | Err(_) => Err(CloseReason::Silent),
@@ -558,11 +593,13 @@ impl<H: Handler> Connection<'_, H> {
         let mut out = std::mem::take(&mut self.outbound);
         out.clear();
         response::write_head(&mut out, &response, &self.shared.date, keep_alive, is_1_1);
+
         let has_body = response::has_body(method, response.status);
         let joined = response.body.len() <= response::JOIN_BYTES_MAX;
         if has_body && joined {
             out.extend_from_slice(&response.body);
         }
+
         self.outbound = self.write(out).await?;
         if has_body && !joined {
             self.write(std::mem::take(&mut response.body)).await?;
@@ -587,6 +624,7 @@ impl<H: Handler> Connection<'_, H> {
         shared.handler.complete(&mut response);
         let mut out = Vec::new();
         response::write_head(&mut out, &response, &shared.date, keep_alive, true);
+
         let Response { status, body, rest, route, .. } = response;
         let sending = async {
             let mut out = self.write(out).await?;
@@ -594,16 +632,20 @@ impl<H: Handler> Connection<'_, H> {
             else {
                 return Ok(true);
             };
+
             chunks.open(&mut out).extend(body);
             let mut next = Ok(true);
+
             loop {
                 chunks.close(&mut out, &next).await.ok_or(CloseReason::Silent)?;
                 out = self.write_within(out, shared.limits.body_timeout).await?;
                 if next != Ok(true) {
                     return Ok(next.is_ok());
                 }
+
                 // A write that the kernel takes at once lets no other task run.
                 m3_io::yield_now().await;
+
                 let filled = pin!(rest.next(chunks.open(&mut out)));
                 next = match race(panics::catch_future(filled), self.request.client_gone()).await {
                     Either::Left(next) => next.unwrap_or_else(|panic| Err(panic.to_string())),
@@ -611,6 +653,7 @@ impl<H: Handler> Connection<'_, H> {
                 };
             }
         };
+
         let sent = match race(sending, shared.drained()).await {
             Either::Left(sent) => sent,
             Either::Right(()) => Err(CloseReason::Silent),
@@ -634,11 +677,13 @@ impl<H: Handler> Connection<'_, H> {
         let begun = time::now();
         let mut bytes = bytes;
         let mut sent = 0;
+
         while sent < bytes.len() {
             // Bytes that only fill the kernel's buffers do not show that the client reads, so they
             // earn it no time.
             let whole = limits.write_timeout.max(limits.body_timeout);
             let span = begun.plus(whole).since(time::now()).min(pause_max);
+
             match time::timeout(span, self.stream.write_from(bytes, sent)).await {
                 Ok((Err(e), back)) if e.kind() == std::io::ErrorKind::Interrupted => bytes = back,
                 Ok((Ok(0) | Err(_), _)) => return Err(CloseReason::Silent),
@@ -653,6 +698,7 @@ impl<H: Handler> Connection<'_, H> {
                 }
             }
         }
+
         Ok(bytes)
     }
 
@@ -662,11 +708,13 @@ impl<H: Handler> Connection<'_, H> {
         if self.stream.shutdown().is_err() {
             return;
         }
+
         let limits = self.shared.limits;
         let until = time::now().plus(limits.linger_timeout);
         let mut left = limits.linger_bytes;
         self.start = self.inbound.len();
         self.compact();
+
         let mut buffer = std::mem::take(&mut self.inbound);
         loop {
             buffer.clear();
@@ -675,6 +723,7 @@ impl<H: Handler> Connection<'_, H> {
             if span.is_zero() || left == 0 || self.shared.connections.is_closed() {
                 return;
             }
+
             match time::timeout(span, self.stream.read(buffer)).await {
                 Ok((Ok(read), back)) if read > 0 => {
                     left = left.saturating_sub(read);

@@ -25,6 +25,7 @@ fn line(second: i64) -> String {
     const DAYS: [&str; 7] = ["Sun", "Mon", "Tue", "Wed", "Thu", "Fri", "Sat"];
     const MONTHS: [&str; 12] =
         ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
+
     let at = DateTime::from_seconds(second);
     let weekday = DAYS[at.weekday as usize];
     let month = MONTHS[at.month as usize - 1];
@@ -51,6 +52,7 @@ mod tests {
         for _ in 0..2 {
             assert_eq!(at(0), "Date: Thu, 01 Jan 1970 00:00:00 GMT\r\n");
         }
+
         assert_eq!(at(784_111_777), "Date: Sun, 06 Nov 1994 08:49:37 GMT\r\n");
         assert_eq!(at(784_111_776), "Date: Sun, 06 Nov 1994 08:49:36 GMT\r\n");
     }

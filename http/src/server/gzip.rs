@@ -22,6 +22,7 @@ pub(super) async fn deflate_response(response: &mut Response) {
     if response.body.len() <= COMPRESS_BYTES_MIN || response.header("content-encoding").is_some() {
         return;
     }
+
     let mut gzip = Gzip::fast();
     let mut compressed = Vec::new();
     let Some(()) = gzip.push(&response.body, &mut compressed, true).await else { return };
@@ -71,6 +72,7 @@ impl Gzip {
         if stream.total_out() == 0 {
             out.extend_from_slice(&[0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 4, 0xff]);
         }
+
         for (index, slice) in part.chunks(SLICE_BYTES).enumerate() {
             if index > 0 {
                 m3_io::yield_now().await;
@@ -78,9 +80,11 @@ impl Gzip {
             crc.update(slice);
             push(stream, slice, out, FlushCompress::None)?;
         }
+
         if !is_last {
             return push(stream, &[], out, FlushCompress::Sync);
         }
+
         push(stream, &[], out, FlushCompress::Finish)?;
         out.extend_from_slice(&crc.sum().to_le_bytes());
         out.extend_from_slice(&crc.amount().to_le_bytes());
@@ -100,6 +104,7 @@ fn push(
         let status = stream.compress_vec(slice, out, flush).ok()?;
         let taken = usize::try_from(stream.total_in() - before).ok()?;
         slice = slice.get(taken..)?;
+
         let finished = match flush {
             FlushCompress::Finish => status == Status::StreamEnd,
             FlushCompress::Sync => out.len() < out.capacity(),

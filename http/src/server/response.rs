@@ -39,6 +39,7 @@ pub(super) fn write_head(
         out.extend_from_slice(value.as_bytes());
         out.extend_from_slice(b"\r\n");
     }
+
     if response.rest.is_some() {
         out.extend_from_slice(b"Transfer-Encoding: chunked\r\n");
     } else if !matches!(status, 204 | 304) {
@@ -46,6 +47,7 @@ pub(super) fn write_head(
         write!(out, "Content-Length: {}\r\n", response.body.len())
             .expect("writing to a Vec succeeds");
     }
+
     if !keep_alive {
         out.extend_from_slice(b"Connection: close\r\n");
     } else if !is_1_1 {

@@ -72,6 +72,7 @@ impl ServerStats {
     pub fn snapshot(&self) -> StatsSnapshot {
         let totals = self.totals.get();
         let connections = self.connections.counts();
+
         StatsSnapshot {
             connections_opened: connections.opened,
             connections_open: connections.opened - connections.closed,

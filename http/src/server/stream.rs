@@ -55,6 +55,7 @@ impl Chunks {
             gzip.push(plain, out, is_last).await?;
             plain.clear();
         }
+
         match out.len() - NO_SIZE.len() {
             // An empty chunk would be the final one.
             0 => out.clear(),
@@ -63,6 +64,7 @@ impl Chunks {
                 out.extend_from_slice(b"\r\n");
             }
         }
+
         if is_last {
             out.extend_from_slice(b"0\r\n\r\n");
         }

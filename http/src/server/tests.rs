@@ -41,10 +41,12 @@ impl Handler for Echo {
             }
             _ => {}
         }
+
         let params: Vec<_> = request.query.iter().map(|(n, v)| format!("{n}={v}")).collect();
         let mut text =
             format!("{} {} [{}] ", request.method.name(), request.path, params.join(" "));
         text.push_str(&String::from_utf8_lossy(&request.body));
+
         let mut response = Response::with_body(200, crate::reply::TEXT, text.into_bytes());
         response.route = if request.method == Method::Get { "get" } else { "other" };
         response
@@ -90,6 +92,7 @@ fn with_server_within(
             let any = "127.0.0.1:0".parse().unwrap();
             let listener = TcpListener::bind(any, Options::default()).unwrap();
             sender.send(listener.local_addr()).unwrap();
+
             let stop = Gate::new();
             let handler = Rc::new(Echo { stop: stop.clone() });
             let stats = Rc::new(ServerStats::default());
@@ -100,8 +103,10 @@ fn with_server_within(
         })
         .unwrap()
     });
+
     let addr = receiver.recv().unwrap();
     client(addr);
+
     // The client may have stopped it already.
     if let Ok(mut last) = Client::connect(addr) {
         let _ = last.write_all(b"GET /stop HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
@@ -152,6 +157,7 @@ fn responses_leave_in_order_when_pipelined() {
         );
         let response = exchange(addr, bytes.as_bytes());
         assert_eq!(statuses(&response), [200; 5], "{response}");
+
         let places: Vec<_> = ["GET /slow [a=1 a=2] ", "POST /two [] hello", "POST /three [] abcde"]
             .iter()
             .map(|text| response.find(text).unwrap_or_else(|| panic!("{text} not in {response}")))
@@ -164,6 +170,7 @@ fn responses_leave_in_order_when_pipelined() {
         assert!(response.contains("Access-Control-Allow-Origin: *\r\n"));
     });
     assert_eq!(stats.connections_open, 0);
+
     let get = stats.routes.iter().find(|route| route.route == "get").unwrap();
     assert_eq!(get.by_class[1], 3);
     assert_eq!(get.buckets.iter().sum::<u64>(), 3);
@@ -196,16 +203,19 @@ fn a_client_may_wait_for_continue() {
         let head =
             format!("POST /e HTTP/1.1\r\nExpect: 100-continue\r\nContent-Length: 2\r\n{CLOSE}\r\n");
         client.write_all(head.as_bytes()).unwrap();
+
         let mut first = [0; 25];
         client.read_exact(&mut first).unwrap();
         assert_eq!(&first, b"HTTP/1.1 100 Continue\r\n\r\n");
         client.write_all(b"ok").unwrap();
         assert!(read_all(&mut client).ends_with("POST /e [] ok"));
+
         // A body that is too large is rejected without `100 Continue`.
         let head = format!(
             "POST /e HTTP/1.1\r\nExpect: 100-continue\r\nContent-Length: 100001\r\n{CLOSE}\r\n"
         );
         assert_eq!(statuses(&exchange(addr, head.as_bytes())), [413]);
+
         let head =
             format!("POST /e HTTP/1.1\r\nExpect: wonders\r\nContent-Length: 2\r\n{CLOSE}\r\n");
         assert_eq!(statuses(&exchange(addr, head.as_bytes())), [417]);
@@ -221,6 +231,7 @@ fn old_clients_and_keep_alive() {
         let response = exchange(addr, two);
         assert_eq!(statuses(&response), [200, 200]);
         assert!(response.contains("Connection: keep-alive\r\n"), "{response}");
+
         let preflight = format!("OPTIONS /api HTTP/1.1\r\nOrigin: http://x\r\n{CLOSE}\r\n");
         let response = exchange(addr, preflight.as_bytes());
         assert_eq!(statuses(&response), [204]);
@@ -238,6 +249,7 @@ fn slow_and_idle_clients_time_out() {
         let mut client = connect(addr);
         client.write_all(b"GET / HTTP/1.1\r\nHos").unwrap();
         assert_eq!(statuses(&read_all(&mut client)), [408]);
+
         // A head that comes a byte at a time gets no more time.
         let mut client = connect(addr);
         let begun = Instant::now();
@@ -246,16 +258,19 @@ fn slow_and_idle_clients_time_out() {
             sent += 1;
             std::thread::sleep(Duration::from_millis(50));
         }
+
         assert!(sent < 40, "{sent} bytes were taken");
         // A body that does not come.
         let mut client = connect(addr);
         client.write_all(b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\nabc").unwrap();
         assert_eq!(statuses(&read_all(&mut client)), [408]);
+
         let mut client = connect(addr);
         client
             .write_all(b"POST / HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nab")
             .unwrap();
         assert_eq!(statuses(&read_all(&mut client)), [408]);
+
         // An idle connection is closed without a response.
         let mut client = connect(addr);
         assert_eq!(read_all(&mut client), "");
@@ -317,6 +332,7 @@ fn ambiguous_requests_are_rejected() {
         ("POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 99999999999999999999\r\n\r\n", 400),
         ("POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 9999999999999999999\r\n\r\n", 413),
     ];
+
     let stats = with_server(short(), |addr| {
         for (bytes, status) in cases {
             // What follows must not be taken for a request.
@@ -331,12 +347,14 @@ fn ambiguous_requests_are_rejected() {
                 "{bytes:?}: {response}"
             );
         }
+
         let long = format!("GET /{} HTTP/1.1\r\n{CLOSE}\r\n", "x".repeat(17 << 10));
         assert_eq!(statuses(&exchange(addr, long.as_bytes())), [431]);
         let endless = "GET / HTTP/1.1\r\nHost: x\r\nA: ".to_owned() + &"y".repeat(40 << 10);
         assert_eq!(statuses(&exchange(addr, endless.as_bytes())), [431]);
         let many = format!("GET / HTTP/1.1\r\n{}{CLOSE}\r\n", "A: b\r\n".repeat(200));
         assert_eq!(statuses(&exchange(addr, many.as_bytes())), [431]);
+
         // A client that sends the whole of a body that is too large sees the response.
         let mut client = connect(addr);
         client.write_all(b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 900000\r\n\r\n").unwrap();
@@ -359,12 +377,14 @@ fn excess_connections_get_an_error() {
                 client
             })
             .collect();
+
         let mut third = connect(addr);
         let response = read_all(&mut third);
         assert_eq!(statuses(&response), [503], "{response}");
         assert!(
             response.contains("Retry-After: 1\r\n") && response.contains("too many connections")
         );
+
         drop(open);
         std::thread::sleep(Duration::from_millis(100));
     });
@@ -380,12 +400,14 @@ fn responses_are_compressed_if_the_client_accepts_gzip() {
         client.write_all(request_text.as_bytes()).unwrap();
         let mut out = Vec::new();
         client.read_to_end(&mut out).unwrap();
+
         let end = out.windows(4).position(|four| four == b"\r\n\r\n").unwrap() + 4;
         let head = String::from_utf8_lossy(&out[..end]).into_owned();
         assert!(head.contains("Content-Encoding: gzip\r\n"), "{head}");
         let plain = m3_formats::encoding::inflate(&out[end..], 10 << 20).unwrap();
         assert!(plain.starts_with(b"0,1,2,") && plain.ends_with(b"199999,"));
         assert!(out.len() < plain.len() * 2 / 3);
+
         // Clients that do not accept gzip do not get it, and short responses are not compressed.
         let request_text = format!("GET /big HTTP/1.1\r\nAccept-Encoding: gzip;q=0\r\n{CLOSE}\r\n");
         assert!(!exchange(addr, request_text.as_bytes()).contains("Content-Encoding"));
@@ -398,25 +420,30 @@ fn responses_are_compressed_if_the_client_accepts_gzip() {
 fn shutdown_finishes_started_requests_and_closes_the_rest() {
     let limits = ServerLimits { drain_timeout: Duration::from_secs(2), ..short() };
     let begun = Instant::now();
+
     with_server(limits, |addr| {
         let mut idle = connect(addr);
         idle.write_all(b"GET /a HTTP/1.1\r\nHost: x\r\n\r\n").unwrap();
         let mut byte = [0; 1];
         idle.read_exact(&mut byte).unwrap();
+
         let mut slow = connect(addr);
         slow.write_all(b"GET /slow HTTP/1.1\r\nHost: x\r\n\r\n").unwrap();
         let mut stuck = connect(addr);
         stuck.write_all(b"GET /stuck HTTP/1.1\r\nHost: x\r\n\r\n").unwrap();
         std::thread::sleep(Duration::from_millis(50));
+
         let mut stop = connect(addr);
         stop.write_all(b"GET /stop HTTP/1.1\r\nHost: x\r\n\r\n").unwrap();
         let response = read_all(&mut stop);
         assert!(response.contains("Connection: close\r\n"), "{response}");
+
         let response = read_all(&mut slow);
         assert_eq!(statuses(&response), [200], "{response}");
         let mut rest = Vec::new();
         idle.read_to_end(&mut rest).unwrap();
         std::thread::spawn(move || drop(read_all(&mut stuck)));
+
         // The next connection of the helper finds a closed port.
         std::thread::sleep(Duration::from_millis(50));
     });
@@ -438,14 +465,17 @@ fn a_write_that_cannot_be_received_gets_a_retryable_status() {
         ("/api/v1/otlp/v1/metrics", "application/x-protobuf", "\u{8}\u{e}\u{12}"),
         ("/api/v1/otlp/v1/metrics", "application/json; charset=utf-8", "{\"code\":14,"),
     ];
+
     let check = |response: &str, path: &str, form: &str, why: &str| {
         assert_eq!(statuses(response), [503], "{path}: {response}");
         assert!(response.contains("Retry-After: "), "{path}: {response}");
         assert!(response.contains(form) && response.contains(why), "{path}: {response}");
     };
+
     let head = |path: &str, kind: &str, more: &str| {
         format!("POST {path} HTTP/1.1\r\n{CLOSE}Content-Type: {kind}\r\n{more}")
     };
+
     let stats = with_server(short(), |addr| {
         let stalled = cases.map(|(path, kind, _)| {
             ["Content-Length: 9\r\n\r\nab", "Transfer-Encoding: chunked\r\n\r\n5\r\nab"].map(
@@ -456,16 +486,19 @@ fn a_write_that_cannot_be_received_gets_a_retryable_status() {
                 },
             )
         });
+
         for (clients, (path, _, form)) in stalled.into_iter().zip(cases) {
             for mut client in clients {
                 check(&read_all(&mut client), path, form, "the request's body arrived too slowly");
             }
         }
+
         let mut client = connect(addr);
         client.write_all(head(cases[0].0, cases[0].1, "Content-").as_bytes()).unwrap();
         check(&read_all(&mut client), cases[0].0, cases[0].2, "the request headers did not arrive");
     });
     assert_eq!(stats.timeouts, 17);
+
     with_server_within(1 << 20, ServerLimits::default(), |addr| {
         for (path, kind, form) in cases {
             let request =
@@ -483,6 +516,7 @@ fn at_the_memory_limit_a_large_body_is_rejected_before_it_is_held() {
         let post = |framing: &str| format!("POST /x HTTP/1.1\r\n{CLOSE}{framing}\r\n\r\n");
         let small = exchange(addr, (post("Content-Length: 4") + "abcd").as_bytes());
         assert_eq!(statuses(&small), [200], "{small}");
+
         let body = "x".repeat(1 << 20);
         let chunked = format!("{}100000\r\n{body}\r\n", post("Transfer-Encoding: chunked"));
         for request in [post("Content-Length: 1048576") + &body, chunked] {

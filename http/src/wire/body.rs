@@ -57,6 +57,7 @@ impl Chunked {
                 if out.len() + take > limit {
                     return Err(WireError::BodyTooLong { limit });
                 }
+
                 out.extend_from_slice(&input[at..at + take]);
                 at += take;
                 self.left -= take as u64;
@@ -65,6 +66,7 @@ impl Chunked {
                 }
                 continue;
             }
+
             self.state = self.step(input[at])?;
             at += 1;
             // A chunk that cannot fit is rejected before its data is sent.
@@ -72,6 +74,7 @@ impl Chunked {
                 return Err(WireError::BodyTooLong { limit });
             }
         }
+
         Ok((at, self.state == State::Done))
     }
 
@@ -115,10 +118,12 @@ impl Chunked {
         if self.digits == 0 {
             self.left = 0;
         }
+
         self.digits += 1;
         if self.digits > 15 {
             return Err(WireError::BadRequest("a chunk's size has too many digits"));
         }
+
         self.left = self.left << 4 | u64::from(digit);
         Ok(State::Size)
     }

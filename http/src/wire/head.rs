@@ -55,6 +55,7 @@ impl Scanner {
         if bytes.get(blank).is_some_and(|first| !first.is_ascii_uppercase() && *first != b'\r') {
             return Err(WireError::BadRequest("the request does not begin with an HTTP method"));
         }
+
         for at in self.seen.max(blank)..bytes.len() {
             if bytes[at] != b'\n' {
                 continue;
@@ -62,6 +63,7 @@ impl Scanner {
             if at == 0 || bytes[at - 1] != b'\r' {
                 return Err(WireError::BadRequest("a line ends without a carriage return"));
             }
+
             if at >= blank + 3 && bytes[at - 3..at] == *b"\r\n\r" {
                 let len = at + 1;
                 return if len > limit {
@@ -71,6 +73,7 @@ impl Scanner {
                 };
             }
         }
+
         self.seen = bytes.len();
         if bytes.len() >= limit { Err(WireError::HeadTooLong { limit }) } else { Ok(None) }
     }
@@ -97,18 +100,22 @@ pub fn parse(bytes: &[u8], body_max: usize, request: &mut Request) -> Result<Hea
         Ok(_) => return Err(WireError::BadRequest("the headers end early")),
         Err(error) => return Err(translate(error)),
     }
+
     let is_1_1 = parsed.version == Some(1);
     let method = parsed.method.unwrap_or_default();
     request.method = Method::from_name(method)
         .ok_or_else(|| WireError::UnknownMethod(method.chars().take(32).collect()))?;
+
     let raw_target = parsed.path.unwrap_or_default();
     target::split(raw_target, &mut request.path, &mut request.query)?;
     request.headers.clear();
+
     let mut meaning = FramingHeaders::default();
     for header in parsed.headers.iter() {
         meaning.note(header.name, header.value)?;
         request.headers.push(header.name, header.value);
     }
+
     meaning.conclude(bytes.len(), is_1_1, body_max)
 }
 
@@ -192,12 +199,14 @@ impl FramingHeaders {
                 "Content-Length and Transfer-Encoding are both given",
             ));
         }
+
         if self.chunked && !is_1_1 {
             return Err(WireError::BadRequest("HTTP/1.0 has no Transfer-Encoding"));
         }
         if let Some(expectation) = self.unknown_expectation.filter(|_| is_1_1) {
             return Err(WireError::UnknownExpectation(expectation));
         }
+
         let framing = if self.chunked {
             Framing::Chunked
         } else {
@@ -207,6 +216,7 @@ impl FramingHeaders {
             }
             Framing::Length(length)
         };
+
         Ok(Head {
             len,
             framing,

@@ -67,6 +67,7 @@ pub fn read_params(
     if boundary.is_empty() || boundary.len() > BOUNDARY_BYTES_MAX {
         return Err(MultipartError::Boundary);
     }
+
     let mut parts = PartReader::open(body, &boundary)?;
     let mut count = 0;
     while let Some(FormPart { head, value }) = parts.next()? {
@@ -79,6 +80,7 @@ pub fn read_params(
             params.push(name, value.to_owned());
         }
     }
+
     Ok(())
 }
 
@@ -110,6 +112,7 @@ impl<'a> PartReader<'a> {
     fn open(body: &'a [u8], boundary: &str) -> Result<Self, MultipartError> {
         let mark = [b"--", boundary.as_bytes()].concat();
         let mut line = body;
+
         loop {
             for newline in [b"\r\n".as_slice(), b"\n"] {
                 let after_boundary =
@@ -122,6 +125,7 @@ impl<'a> PartReader<'a> {
                 let delimiter = [newline, &mark].concat();
                 return Ok(Self { rest, delimiter, newline, is_last });
             }
+
             let end = line.iter().position(|byte| *byte == b'\n');
             line = &line[end.ok_or(MultipartError::NoParts)? + 1..];
         }
@@ -132,14 +136,18 @@ impl<'a> PartReader<'a> {
         if self.is_last {
             return Ok(None);
         }
+
         let part = self.rest;
         let head_len = head_len(part, self.newline)?;
+
         // The line end before a boundary belongs to the boundary, even if it is that of the empty
         // line: then there is no value at all.
         let mut at = head_len - self.newline.len();
+
         loop {
             let found = find(&part[at..], &self.delimiter).ok_or(MultipartError::Unfinished)? + at;
             let value_end = found.max(head_len);
+
             match after_boundary(&part[found + self.delimiter.len()..], self.newline) {
                 Some(AfterBoundary::FormPart(rest)) => self.rest = rest,
                 Some(AfterBoundary::End) => self.is_last = true,
@@ -150,6 +158,7 @@ impl<'a> PartReader<'a> {
                     continue;
                 }
             }
+
             let head = &part[..head_len];
             let value = &part[head_len..value_end];
             return Ok(Some(FormPart { head, value }));
@@ -191,10 +200,12 @@ fn name_of(head: &[u8]) -> Result<Option<String>, MultipartError> {
     let head = std::str::from_utf8(head).map_err(|_| MultipartError::NoUtf8)?;
     let mut name = None;
     let mut is_file = false;
+
     for line in head.split('\n').map(|line| line.trim_end_matches('\r')) {
         if line.is_empty() {
             continue;
         }
+
         let (header, value) = line.split_once(':').ok_or(MultipartError::PartHeader)?;
         if header.eq_ignore_ascii_case("content-disposition") {
             let (kind, fields) = value.split_once(';').ok_or(MultipartError::NoName)?;
@@ -210,6 +221,7 @@ fn name_of(head: &[u8]) -> Result<Option<String>, MultipartError> {
             }
         }
     }
+
     let name = name.filter(|name| !name.is_empty()).ok_or(MultipartError::NoName)?;
     Ok((!is_file).then_some(name))
 }
@@ -225,6 +237,7 @@ fn field(fields: &str, wanted: &str) -> Option<String> {
             rest = after;
             continue;
         };
+
         let (value, after_boundary) = match after.strip_prefix('"') {
             Some(quoted) => unquote(quoted)?,
             None => {
@@ -235,6 +248,7 @@ fn field(fields: &str, wanted: &str) -> Option<String> {
         if name.trim().eq_ignore_ascii_case(wanted) {
             return Some(value);
         }
+
         rest = after_boundary;
     }
 }
@@ -250,6 +264,7 @@ fn unquote(quoted: &str) -> Option<(String, &str)> {
             letter => value.push(letter),
         }
     }
+
     None
 }
 

@@ -110,6 +110,7 @@ impl ResponseReader {
                 }
                 Err(_) => return Err(ResponseError::Malformed("the status line or a header")),
             };
+
             let status = parsed.code.unwrap_or_default();
             let is_1_1 = parsed.version == Some(1);
             let mut headers = Headers::default();
@@ -119,6 +120,7 @@ impl ResponseReader {
                 self.skipped += len;
                 continue;
             }
+
             self.begin_body(status, is_1_1, &headers)?;
             let ends_with_connection = matches!(self.framing, Framing::UntilClose);
             return Ok(Some(ResponseHead { status, headers, ends_with_connection }));
@@ -150,6 +152,7 @@ impl ResponseReader {
             given.any(|given| given.eq_ignore_ascii_case(token.as_bytes()))
         };
         self.keep_alive = is_1_1 && !has("connection", "close");
+
         self.framing = match (&all("transfer-encoding")[..], &all("content-length")[..]) {
             _ if matches!(status, 204 | 304) => Framing::Length(0),
             ([], []) => Framing::UntilClose,
@@ -162,6 +165,7 @@ impl ResponseReader {
                 return Err(ResponseError::Malformed(why));
             }
         };
+
         let is_compressed = has("content-encoding", "gzip") && !self.is_transferred();
         self.gzip = is_compressed.then(Gzip::new);
         Ok(())
@@ -177,9 +181,11 @@ impl ResponseReader {
         } else {
             self.unframe(out)?;
         }
+
         if out.len() > before {
             return Ok(Progress::Piece);
         }
+
         match (self.is_transferred(), &self.gzip) {
             (true, None | Some(Gzip { is_complete: true, .. })) => Ok(Progress::Done),
             (false, _) if !self.is_closed => Ok(Progress::Starved),
@@ -208,6 +214,7 @@ impl ResponseReader {
                 self.input.len()
             }
         };
+
         self.input.drain(..taken);
         Ok(())
     }
@@ -255,9 +262,11 @@ impl Gzip {
             self.input.drain(..(self.stream.total_in() - before.0) as usize);
             out.extend_from_slice(&self.piece[..(self.stream.total_out() - before.1) as usize]);
         }
+
         if self.is_complete && !self.input.is_empty() {
             return Err(ResponseError::Malformed("bytes follow the end of the gzip stream"));
         }
+
         Ok(())
     }
 }

@@ -22,6 +22,7 @@ pub const PARAMS_MAX: usize = 4_096;
 pub fn split(target: &str, path: &mut String, query: &mut Params) -> Result<(), WireError> {
     path.clear();
     query.clear();
+
     let target = without_authority(target)?;
     let (raw_path, raw_query) = match target.split_once('?') {
         Some((raw_path, raw_query)) => (raw_path, raw_query),
@@ -41,12 +42,14 @@ fn clean(path: &str) -> Cow<'_, str> {
     if !path.contains("//") {
         return Cow::Borrowed(path);
     }
+
     let mut clean = String::with_capacity(path.len());
     for letter in path.chars() {
         if letter != '/' || !clean.ends_with('/') {
             clean.push(letter);
         }
     }
+
     Cow::Owned(clean)
 }
 
@@ -77,12 +80,14 @@ pub fn read_params(text: &[u8], params: &mut Params) -> Result<(), WireError> {
         };
         params.push(decode(name, true)?, decode(value, true)?);
     }
+
     Ok(())
 }
 
 pub(crate) fn decode(text: &[u8], plus_is_space: bool) -> Result<String, WireError> {
     let mut out = Vec::with_capacity(text.len());
     let mut at = 0;
+
     while let Some(&byte) = text.get(at) {
         at += 1;
         match byte {
@@ -98,12 +103,14 @@ pub(crate) fn decode(text: &[u8], plus_is_space: bool) -> Result<String, WireErr
                     let shown = String::from_utf8_lossy(&text[at - 1..end]).into_owned();
                     return Err(WireError::BadEscape(shown));
                 };
+
                 out.push(decoded);
                 at += 2;
             }
             _ => out.push(byte),
         }
     }
+
     String::from_utf8(out).map_err(|e| {
         let shown: String = e.into_bytes().escape_ascii().map(char::from).take(40).collect();
         WireError::BadEscape(shown)

@@ -22,6 +22,7 @@ fn lists_return_appended_ordinals() {
         let mut list = List::before(next);
         append(&mut tails, &mut list, next);
         ordinals.push(next);
+
         for _ in 0..12_000 {
             let long = random.below(100) == 0 && spread > 1;
             next += 1 + u32::try_from(random.below(spread)).unwrap();
@@ -32,6 +33,7 @@ fn lists_return_appended_ordinals() {
             }
             next += length - 1;
         }
+
         let parts = tails.parts(list);
         let mut all: Vec<u32> = parts.bitmap.iter().flat_map(|bitmap| bitmap.iter()).collect();
         all.extend(parts.runs.flatten());

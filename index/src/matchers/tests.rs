@@ -14,6 +14,7 @@ fn an_absent_label_is_the_empty_value() {
     use MatchOp::{Equal, NotEqual, NotRegex, Regex};
     let with = [("a", "x"), ("b", "y")];
     let without = [("b", "y")];
+
     // (operator, value, matches a="x", matches without a)
     let table = [
         (Equal, "", false, true),
@@ -34,6 +35,7 @@ fn an_absent_label_is_the_empty_value() {
         (NotRegex, "x", false, true),
         (NotRegex, "y", true, true),
     ];
+
     for (op, value, present, absent) in table {
         assert_eq!(matches(&with, op, "a", value), present, "a{}{value:?}", op.symbol());
         assert_eq!(matches(&without, op, "a", value), absent, "absent a{}{value:?}", op.symbol());
@@ -57,10 +59,13 @@ fn errors_name_the_label_the_pattern_and_the_fault() {
         compile("a(b"),
         "error parsing regexp: missing closing ): `a(b` (pattern \"a(b\" of label \"job\")"
     );
+
     let text = compile(r"\pL{1000}|\pN{1000}|\pS{1000}");
     assert!(text.contains("too large together") && text.contains("max=250000"), "{text}");
+
     let text = compile(&"a".repeat(200_000));
     assert_eq!(text, "regular expression of label \"job\" is too long: bytes=200000, max=131072");
+
     let many = vec![Matcher::new(MatchOp::Equal, "a", "b"); MATCHERS_MAX + 1];
     assert_eq!(
         Matchers::compile(&many).unwrap_err(),

@@ -73,6 +73,7 @@ impl Glob {
         if !value.starts_with(&self.prefix) {
             return false;
         }
+
         let mut at = self.prefix.len();
         // Taking the leftmost match of each literal leaves the most room for the rest.
         for piece in &self.middle {
@@ -80,6 +81,7 @@ impl Glob {
             let Some(found) = piece.finder.find(rest) else { return false };
             at += piece.gap + found + piece.finder.needle().len();
         }
+
         value.len() >= at + self.gap + self.suffix.len() && value.ends_with(&self.suffix)
     }
 }

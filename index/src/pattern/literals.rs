@@ -26,6 +26,7 @@ pub(crate) fn plain(pattern: &str) -> Option<Vec<Literal>> {
         let inner = inner.strip_prefix("?:").unwrap_or(inner);
         (is_word(prefix) && is_word(suffix)).then_some((prefix, inner, suffix))
     });
+
     let (prefix, inner, suffix) = grouped.unwrap_or(("", pattern, ""));
     let whole = |literal: &[u8]| {
         [prefix.as_bytes(), literal, suffix.as_bytes()].concat().into_boxed_slice()
@@ -33,6 +34,7 @@ pub(crate) fn plain(pattern: &str) -> Option<Vec<Literal>> {
     let mut set = Vec::new();
     let mut literal = Vec::new();
     let mut bytes = inner.bytes();
+
     while let Some(byte) = bytes.next() {
         match byte {
             b'|' => {
@@ -47,6 +49,7 @@ pub(crate) fn plain(pattern: &str) -> Option<Vec<Literal>> {
             return None;
         }
     }
+
     set.push(whole(&literal));
     set.sort_unstable();
     set.dedup();
@@ -82,6 +85,7 @@ fn expand(hir: &Hir) -> Option<Vec<Vec<u8>>> {
                 }
                 bounded(&all)?;
             }
+
             Some(all)
         }
         HirKind::Concat(parts) => {
@@ -116,10 +120,12 @@ fn product(heads: Vec<Vec<u8>>, tails: &[Vec<u8>]) -> Option<Vec<Vec<u8>>> {
     if heads.len() > 1 && tails.len() > 1 && heads.len() * tails.len() > PRODUCT_MAX {
         return None;
     }
+
     let bytes = |set: &[Vec<u8>]| set.iter().map(Vec::len).sum::<usize>();
     if bytes(&heads) * tails.len() + bytes(tails) * heads.len() > LITERAL_SET_BYTES_MAX {
         return None;
     }
+
     Some(
         heads
             .iter()

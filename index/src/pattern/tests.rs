@@ -102,6 +102,7 @@ fn pattern_limits_are_enforced() {
     assert!(matches!(Pattern::regex(&nested), Err(RegexError::TooDeep)), "too deep");
     let many: Vec<String> = (0..super::LITERAL_SET_MAX).map(|i| format!("x{i:05}")).collect();
     assert_eq!(class(&many.join("|")), format!("set of {}", super::LITERAL_SET_MAX));
+
     let huge = "((((((a{60}){60}){60}){60}){60}){60})";
     assert!(matches!(Pattern::regex(huge), Err(RegexError::Syntax(_))), "counts multiply");
     assert!(matches!(
@@ -138,6 +139,7 @@ fn every_form_agrees_with_the_regex_crate() {
         "[^a]",
         "(?:a.*b)*",
     ];
+
     let values = ["|", "a", "b", "A", "B", "\u{e9}", "\n", "ab"];
     for _ in 0..6_000 {
         let count = 1 + random.below(5);

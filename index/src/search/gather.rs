@@ -67,6 +67,7 @@ impl<'a> UnionBuilder<'a> {
                 set(&mut self.bits, self.all.start, run);
                 continue;
             }
+
             self.runs.push(run);
             if self.runs.len() > RUNS_MIN + self.all.len() / SERIES_PER_RUN {
                 self.bits = vec![0; self.all.len().div_ceil(8)];
@@ -158,10 +159,12 @@ impl<'a> SeriesFilter<'a> {
         if run.is_empty() {
             return false;
         }
+
         self.tested.set(self.tested.get().saturating_add(1));
         if run.end - run.start > RUN_BITS_MAX || self.tested.get() <= RUNS_WITHOUT_BITS_MAX {
             return self.set.range(run).next().is_some();
         }
+
         let run = &(run.start - self.span.start..run.end - self.span.start);
         let bits = self.bits.get_or_init(|| self.to_bits());
         let bits = &bits[run.start as usize / 8..(run.end as usize).div_ceil(8)];
@@ -195,6 +198,7 @@ fn set(bits: &mut [u8], origin: u32, run: Range<u32>) {
         bits[first] |= low & high;
         return;
     }
+
     bits[first] |= low;
     bits[first + 1..last].fill(0xff);
     bits[last] |= high;

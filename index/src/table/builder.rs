@@ -161,6 +161,7 @@ impl TableBuilder {
         std::mem::swap(&mut self.row, &mut self.row_before);
         self.row.clear();
         self.number_labels(canonical);
+
         let mut metric = 0;
         for &Label { name, number, .. } in &self.last_labels {
             if Some(name) == self.metric_name {
@@ -169,12 +170,14 @@ impl TableBuilder {
                 self.row.push((name, number));
             }
         }
+
         // A reader relies on the rows of a group being different (see `layout`).
         let must_close =
             metric != self.open_metric || self.row == self.row_before || self.is_sparse_with_row();
         if self.open.rows > 0 && must_close {
             self.close();
         }
+
         self.open_metric = metric;
         self.add_row();
     }
@@ -184,9 +187,11 @@ impl TableBuilder {
     fn number_labels(&mut self, canonical: &[u8]) {
         let mut labels = std::mem::take(&mut self.labels);
         labels.clear();
+
         let mut rest = canonical;
         let mut place = 0;
         let mut offset = 0;
+
         loop {
             let mut equal = equal_bytes_len(rest, &self.last_bytes[offset..]);
             while let Some(label) = self.last_labels.get(place).filter(|label| label.len <= equal) {
@@ -196,9 +201,11 @@ impl TableBuilder {
                 place += 1;
                 offset += label.len;
             }
+
             if rest.is_empty() {
                 break;
             }
+
             let before = rest.len();
             let (text, value) = next_label(&mut rest);
             let has_name = |label: &Label| *self.names[label.name as usize].text == *text;
@@ -214,6 +221,7 @@ impl TableBuilder {
             let number = self.names[name as usize].number(&self.hasher, value);
             labels.push(Label { name, number, len: before - rest.len() });
         }
+
         self.labels = std::mem::replace(&mut self.last_labels, labels);
         canonical.clone_into(&mut self.last_bytes);
     }
@@ -223,6 +231,7 @@ impl TableBuilder {
         if let Some(id) = self.name_numbers.get(text) {
             return *id;
         }
+
         let id = u32::try_from(self.names.len()).expect("label names are bounded");
         self.names.push(Name { text: text.into(), ..Name::default() });
         self.name_numbers.insert(text.into(), id);
@@ -253,6 +262,7 @@ impl TableBuilder {
             }
             numbers.push(number);
         }
+
         self.open_labels += self.row.len();
         self.open.rows += 1;
     }
@@ -269,6 +279,7 @@ impl TableBuilder {
             }
             column.numbers.shrink_to_fit();
         }
+
         group.columns.sort_unstable_by_key(|column| column.name);
         let hash = self.hasher.hash_one(&group);
         let groups = &self.groups;
@@ -340,6 +351,7 @@ impl TableBuilder {
             values.iter().zip(1..).for_each(|(&number, place)| rank[number as usize] = place);
             ranks.push(rank);
         }
+
         for group in &mut self.groups {
             for column in &mut group.columns {
                 column.name = places[column.name as usize];
@@ -348,6 +360,7 @@ impl TableBuilder {
             }
             group.columns.sort_unstable_by_key(|column| column.name);
         }
+
         let metric = order.iter().position(|&id| *self.names[id].text == *METRIC_NAME.as_bytes());
         if let Some(metric) = metric {
             self.parts.iter_mut().for_each(|(number, _)| *number = ranks[metric][*number as usize]);
@@ -377,6 +390,7 @@ fn count(len: usize) -> u32 {
 fn write_group(head: &mut Vec<u8>, body: &mut Vec<u8>, group: &Group, counts: &[u32]) {
     write_varint(head, u64::from(group.rows));
     write_varint(head, group.columns.len() as u64);
+
     let mut next = 0;
     for Column { name, numbers, map } in &group.columns {
         let skipped = u64::from(name - next) << 2;
@@ -391,6 +405,7 @@ fn write_group(head: &mut Vec<u8>, body: &mut Vec<u8>, group: &Group, counts: &[
             write_varint(head, u64::from(number));
             continue;
         }
+
         let form = Form::of(numbers, counts[*name as usize]);
         if let Some(list) = form.list {
             write_varint(head, skipped | LISTED);
@@ -424,6 +439,7 @@ impl Form {
         list.dedup();
         list.sort_unstable();
         list.dedup();
+
         let base = list[0];
         let last = list[list.len() - 1];
         let near = width_of(last - base);
@@ -432,6 +448,7 @@ impl Form {
         let listed_bytes =
             packed_bytes(list.len(), width_of(values)) + packed_bytes(numbers.len(), listed);
         let distinct = list.len();
+
         if listed_bytes < near_bytes {
             return Self {
                 list: Some(list),
@@ -441,6 +458,7 @@ impl Form {
                 bytes: listed_bytes,
             };
         }
+
         Self { list: None, base, width: near, distinct, bytes: near_bytes }
     }
 }

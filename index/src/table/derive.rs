@@ -48,6 +48,7 @@ pub(super) fn derive(groups: &mut [Group], counts: &[u32]) -> Vec<Map> {
     for column in groups.iter().flat_map(|group| &group.columns) {
         uses[column.name as usize] += column.numbers.len() as u64;
     }
+
     let may_lead = |name: u32| uses[name as usize] >= USES_MIN * u64::from(counts[name as usize]);
     let longest = counts.iter().max().map_or(0, |&count| count as usize + 1);
     let mut finder = Finder { follows: vec![UNKNOWN; longest], ..Finder::default() };
@@ -64,6 +65,7 @@ impl Finder {
         let mut varied: Vec<(usize, Form)> = varied.map(|(at, c)| (at, form(c))).collect();
         // The sort is stable, so equal columns always lead in the order of their names.
         varied.sort_by_key(|(_, form)| std::cmp::Reverse(form.distinct));
+
         let mut sources: Vec<usize> = Vec::new();
         for (at, form) in varied {
             let columns = &group.columns;
@@ -93,16 +95,19 @@ impl Finder {
                 break;
             }
         }
+
         pairs.iter().for_each(|&(from, _)| self.follows[from as usize] = UNKNOWN);
         if !agree {
             return None;
         }
+
         let places = self.by_names.entry((source.name, target.name)).or_default();
         let fits = |map: &Map| {
             let known = |from: u32| map.numbers[from as usize];
             pairs.iter().all(|&(from, to)| known(from) == UNKNOWN || known(from) == to)
         };
         let place = places.iter().copied().find(|&place| fits(&self.maps[place]));
+
         let place = match place {
             Some(place) => place,
             None if places.len() == MAPS_PER_PAIR => return None,
@@ -115,6 +120,7 @@ impl Finder {
                 self.maps.len() - 1
             }
         };
+
         let numbers = &mut self.maps[place].numbers;
         pairs.iter().for_each(|&(from, to)| numbers[from as usize] = to);
         Some(place)
@@ -132,6 +138,7 @@ impl Finder {
                 kept.push(map);
             }
         }
+
         for column in groups.iter_mut().flat_map(|group| &mut group.columns) {
             column.map = column.map.and_then(|map| places[map as usize]);
         }

@@ -126,16 +126,19 @@ impl Layout {
         if !bytes.starts_with(MAGIC) {
             return Err(CorruptTable("it does not begin like a label table of version 1"));
         }
+
         let mut reader = Reader { bytes, at: MAGIC.len() };
         let mut layout = Self { rows: reader.up_to(TABLE_ROWS_MAX)?, ..Self::default() };
         layout.read_names(&mut reader)?;
         layout.read_maps(&mut reader)?;
         layout.read_groups(&mut reader)?;
         layout.read_parts(&mut reader)?;
+
         let end = layout.place(reader.at);
         if end.checked_add(PAD_BYTES) != Some(bytes.len()) {
             return Err(CorruptTable("its length is not what its directory says"));
         }
+
         layout.columns.shrink_to_fit();
         layout.groups.shrink_to_fit();
         layout.parts.shrink_to_fit();
@@ -151,15 +154,18 @@ impl Layout {
             if self.names.last().is_some_and(|last| &bytes[last.text.clone()] >= name) {
                 return Err(CorruptTable("its names are not in order"));
             }
+
             if name == METRIC_NAME.as_bytes() {
                 self.metric = u32::try_from(self.names.len()).ok();
             }
+
             let count = reader.up_to(self.rows)?;
             let len = reader.len()?;
             let offsets = Packed { at: 0, width: offset_width(len) };
             let block_len = block_len(count, self.rows);
             self.names.push(Name { text, texts: Texts { count, block_len, offsets, at: 0, len } });
         }
+
         Ok(())
     }
 
@@ -195,6 +201,7 @@ impl Layout {
                 next = column.name + 1;
                 self.columns.push(column);
             }
+
             self.link_derived(first)?;
             let differs = |column: &Column| match column.values {
                 Values::Near { width, .. } => width > 0,
@@ -204,6 +211,7 @@ impl Layout {
             if rows > 1 && !self.columns[first..].iter().any(differs) {
                 return Err(CorruptTable("rows of a group are equal"));
             }
+
             let place = |at| u32::try_from(at).map_err(|_| CorruptTable("it has too many columns"));
             let columns = place(first)?..place(self.columns.len())?;
             self.groups.push(Group { rows, columns });
@@ -218,6 +226,7 @@ impl Layout {
         let known = name.filter(|&name| (name as usize) < self.names.len());
         let name = known.ok_or(CorruptTable("a column has no name"))?;
         let count = self.names[name as usize].texts.count;
+
         let values = match head & 3 {
             SAME => Values::Same(reader.up_to(count)?),
             NEAR => {
@@ -236,6 +245,7 @@ impl Layout {
             let Column { name, values: Values::Derived { map, .. } } = self.columns[at] else {
                 continue;
             };
+
             let Map { source, target, .. } = self.maps[map as usize];
             let place = self.columns[first..].binary_search_by_key(&source, |column| column.name);
             let place = place.ok().map(|place| first + place);
@@ -254,9 +264,11 @@ impl Layout {
         let mut start = 0_u32;
         let mut metric = 0;
         let mut groups = 0_u32;
+
         while start < self.rows {
             let head = reader.number()?;
             metric = if head & 1 == 0 { metric + 1 } else { reader.up_to(metrics)? };
+
             // 0 is the first group that no part had yet, 1 the one before it, and so on.
             let back = u32::try_from(head >> 1).unwrap_or(u32::MAX);
             let known = groups.checked_sub(back);
@@ -264,13 +276,16 @@ impl Layout {
             let group = group.ok_or(CorruptTable("rows have no group"))?;
             groups += u32::from(back == 0);
             self.parts.push(MetricRows { start, metric, group });
+
             let rows = self.groups[group as usize].rows;
             let fits = metric <= metrics && rows > 0 && rows <= self.rows - start;
             if !fits {
                 return Err(CorruptTable("its groups do not fit its rows"));
             }
+
             start += rows;
         }
+
         Ok(())
     }
 
@@ -281,10 +296,12 @@ impl Layout {
             texts.offsets.at = take(&mut at, packed_bytes(offsets, texts.offsets.width));
             texts.at = take(&mut at, texts.len);
         }
+
         for map in &mut self.maps {
             let count = self.names[map.source as usize].texts.count as usize + 1;
             map.numbers.at = take(&mut at, packed_bytes(count, map.numbers.width));
         }
+
         for group in &self.groups {
             let rows = group.rows as usize;
             for column in
@@ -304,6 +321,7 @@ impl Layout {
                 }
             }
         }
+
         at
     }
 }

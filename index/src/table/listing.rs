@@ -13,19 +13,23 @@ impl LabelTable {
         let Some(among) = among else {
             return names.map(|name| text(&self.bytes[name.text.clone()])).collect();
         };
+
         let mut seen = vec![false; names.len()];
         for (part, group) in self.parts() {
             if !has_any(among, part, group) {
                 continue;
             }
+
             if let Some(metric) = self.layout.metric {
                 seen[metric as usize] |= part.metric > 0;
             }
+
             for column in self.columns(group) {
                 let seen = &mut seen[column.name as usize];
                 *seen = *seen || self.any_number(among, (part, group), column, |number| number > 0);
             }
         }
+
         let named = names.zip(seen).filter(|(_, seen)| *seen);
         named.map(|(name, _)| text(&self.bytes[name.text.clone()])).collect()
     }
@@ -37,6 +41,7 @@ impl LabelTable {
         let texts = &self.layout.names[name as usize].texts;
         let seen = among.map(|among| self.numbers_among(name, among));
         let mut values = Vec::new();
+
         match seen {
             // Reading one value decodes half of its block.
             Some((seen, count)) if count as usize * texts.block_len < texts.count as usize => {
@@ -71,6 +76,7 @@ impl LabelTable {
             count += u32::from((1..=all).contains(&number) && seen.insert(number));
             count == all
         };
+
         for (part, group) in self.parts() {
             let is_complete = if self.layout.metric == Some(name) {
                 has_any(among, part, group) && completes(part.metric)
@@ -84,6 +90,7 @@ impl LabelTable {
                 break;
             }
         }
+
         (seen, count)
     }
 
@@ -100,6 +107,7 @@ impl LabelTable {
         if let Values::Same(number) = column.values {
             return test(number);
         }
+
         let ends = self.run_ends(group, column);
         while !test(self.number(column, row - part.start)) {
             if let Some(ends) = ends {
@@ -109,6 +117,7 @@ impl LabelTable {
             let Some(next) = rows.next() else { return false };
             row = next;
         }
+
         true
     }
 

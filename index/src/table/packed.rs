@@ -33,6 +33,7 @@ pub(super) fn pack<N: Into<u64>>(
             filled -= 8;
         }
     }
+
     if filled > 0 {
         out.push(low_byte(bits));
     }
@@ -78,6 +79,7 @@ impl Packed {
             let bit = |place: usize| u64::from(test(self.get(bytes, index + place))) << place;
             return (0..64).fold(0, |bits, place| bits | bit(place));
         };
+
         let mask = (1_u64 << width) - 1;
         let mut bits = 0;
         for place in 0..64 {
@@ -88,6 +90,7 @@ impl Packed {
             let number = (eight >> (bit % 8) & mask) as u32;
             bits |= u64::from(test(number)) << place;
         }
+
         bits
     }
 }

@@ -65,6 +65,7 @@ impl LabelTable {
                 }
             }
         }
+
         ends.push(rows);
         ends.into()
     }

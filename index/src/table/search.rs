@@ -77,18 +77,22 @@ impl LabelTable {
                 (condition, Some(name)) => conditions.push((name, condition)),
             }
         }
+
         if conditions.is_empty() && metrics.is_none() {
             return Some(Postings::range(0..self.layout.rows));
         }
+
         let fits =
             |part: &&MetricRows| metrics.as_ref().is_none_or(|fits| fits.contains(part.metric));
         let parts = || self.layout.parts.iter().filter(fits);
         let groups = &self.layout.groups;
         let mut remains = vec![false; groups.len()];
         parts().for_each(|part| remains[part.group as usize] = true);
+
         let remaining =
             || groups.iter().zip(&remains).filter(|(_, is)| **is).map(|(group, _)| group);
         let rows: u64 = remaining().map(|group| u64::from(group.rows)).sum();
+
         let step = |(name, condition): (u32, &Condition)| {
             let count = self.layout.names[name as usize].texts.count;
             let numbers = if must_scan(condition) && rows < u64::from(count) {
@@ -96,6 +100,7 @@ impl LabelTable {
             } else {
                 self.fitting(name, condition, budget)
             };
+
             let has_all_values = matches!(parts_of(condition), ([], [], false));
             Step {
                 name,
@@ -104,6 +109,7 @@ impl LabelTable {
             }
         };
         let mut steps: Vec<Step> = conditions.into_iter().map(step).collect();
+
         // Metrics that share a group share its result.
         let mut known = vec![None; groups.len()];
         let mut result = Rows::default();
@@ -113,6 +119,7 @@ impl LabelTable {
                 known[part.group as usize].get_or_insert_with(|| self.matching(group, &mut steps));
             result.add(part.start, group.rows, found);
         }
+
         Some(result.finish())
     }
 
@@ -129,6 +136,7 @@ impl LabelTable {
         let count = self.layout.names[name as usize].texts.count;
         let (all, none, absent) = parts_of(condition);
         let mut fits = Numbers::new(count);
+
         if let Some((first, others)) = all.split_first() {
             self.each_match(name, first, budget, |number, value| {
                 if fits_all(others, none, value, budget) {
@@ -141,6 +149,7 @@ impl LabelTable {
                 self.each_match(name, pattern, budget, |number, _| fits.remove(number));
             }
         }
+
         if absent {
             fits.insert(0);
         } else {
@@ -162,6 +171,7 @@ impl LabelTable {
         let mut seen = Numbers::new(texts.count);
         let mut fits = Numbers::new(texts.count);
         let mut value = Vec::new();
+
         let mut check = |number: u32| {
             if number == 0 || !seen.insert(number) {
                 return;
@@ -172,6 +182,7 @@ impl LabelTable {
                 fits.insert(number);
             }
         };
+
         for group in groups {
             match self.column(group, name) {
                 None => {}
@@ -181,6 +192,7 @@ impl LabelTable {
                 }
             }
         }
+
         if absent {
             fits.insert(0);
         }
@@ -198,8 +210,10 @@ impl LabelTable {
         if budget.check().is_err() {
             return;
         }
+
         let texts = &self.layout.names[name as usize].texts;
         let bytes = &self.bytes;
+
         match pattern.reach() {
             Candidates::Literals(literals) => {
                 for literal in literals {
@@ -241,21 +255,26 @@ impl LabelTable {
                 Some(column) => scans.push((column, step)),
             }
         }
+
         if scans.is_empty() {
             return GroupMatch::All;
         }
+
         let mut words: Box<[u64]> = all_rows(group.rows).collect();
         // Columns with runs come first, since the scans then skip the rows that they exclude.
         scans.retain(|(column, step)| !self.keep_runs(&mut words, group, column, &step.fits));
+
         for (column, step) in scans {
             let Values::Derived { map, source } = column.values else {
                 self.keep(&mut words, column, &step.fits);
                 continue;
             };
+
             let Map { source: name, numbers, .. } = &self.layout.maps[map as usize];
             let count = self.layout.names[*name as usize].texts.count;
             let (read, fits) = step.derived.entry(map).or_default();
             *read = read.saturating_add(group.rows);
+
             if fits.is_none() && *read >= count {
                 let mut from = Numbers::new(count);
                 for number in 0..=count {
@@ -265,6 +284,7 @@ impl LabelTable {
                 }
                 *fits = Some(ValueSet::new(from));
             }
+
             let source = &self.layout.columns[source as usize];
             match fits {
                 Some(fits) => self.keep(&mut words, source, fits),
@@ -273,6 +293,7 @@ impl LabelTable {
                 }),
             }
         }
+
         let Some(first) = words.iter().position(|&word| word != 0) else { return GroupMatch::None };
         let last = words.iter().rposition(|&word| word != 0).unwrap_or(first);
         GroupMatch::Some { words, used: first..last + 1 }
@@ -310,6 +331,7 @@ impl LabelTable {
             }
             start = end;
         }
+
         clear(words, unfit, start);
         true
     }
@@ -382,6 +404,7 @@ fn clear(words: &mut [u64], start: u32, end: u32) {
     if start == end {
         return;
     }
+
     let first = start as usize / 64;
     let last = (end - 1) as usize / 64;
     let from_start = u64::MAX << (start % 64);
@@ -434,6 +457,7 @@ impl Rows {
         if self.words.is_empty() {
             self.start = start / 64 * 64;
         }
+
         let shift = start % 64;
         let first = (start - self.start) as usize / 64;
         self.words.resize(self.words.len().max(first + words.len() + 1), 0);

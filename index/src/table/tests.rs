@@ -85,18 +85,21 @@ fn check(random: &mut Random, series: &[Labels], searches: usize) {
     let index = index(series);
     let table = LabelTable::parse(build(series)).unwrap();
     assert_eq!(table.row_count() as usize, series.len());
+
     let mut out = Vec::new();
     for (labels, row) in series.iter().zip(0..) {
         out.clear();
         table.labels(row, &mut out).unwrap();
         assert_eq!(out, labels.as_bytes(), "row {row}: {labels:?}");
     }
+
     assert!(table.labels(table.row_count(), &mut out).is_err());
     let names = index.label_names(None);
     assert_eq!(table.label_names(None), names);
     for name in &names {
         assert_eq!(table.label_values(name, None), index.label_values(name, None), "{name}");
     }
+
     for _ in 0..searches {
         let matchers: Vec<_> = (0..random.below(4)).map(|_| random_matcher(random)).collect();
         let compiled = Matchers::compile(&matchers).unwrap();
@@ -190,6 +193,7 @@ fn use_all(bytes: Vec<u8>) {
         let _ = table.labels(row, &mut out);
         out.clear();
     }
+
     for (op, name, value) in [
         (MatchOp::Equal, "__name__", "metric_3"),
         (MatchOp::Regex, "pod", ".*1.*"),
@@ -212,6 +216,7 @@ fn corrupt_tables_do_not_panic() {
         for end in 0..bytes.len().min(300) {
             assert!(LabelTable::parse(bytes[..end].to_vec()).is_err());
         }
+
         for _ in 0..1_500 {
             let mut corrupt = bytes.clone();
             for _ in 0..=random.below(3) {

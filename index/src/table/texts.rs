@@ -28,6 +28,7 @@ pub(super) fn write_texts<'a>(
     let start = out.len();
     let mut offsets = Vec::new();
     let mut before: &[u8] = &[];
+
     for (number, text) in texts.into_iter().enumerate() {
         let shared = if number.is_multiple_of(block_len) {
             if number > 0 {
@@ -43,6 +44,7 @@ pub(super) fn write_texts<'a>(
         out.extend_from_slice(&text[shared..]);
         before = text;
     }
+
     offsets
 }
 
@@ -150,12 +152,14 @@ impl Texts {
         if number > self.count {
             return None;
         }
+
         let start = out.len();
         let place = number.checked_sub(1)? as usize;
         let mut block = self.block(bytes, place / self.block_len);
         for _ in 0..=place % self.block_len {
             block.next()?.replace(out, start);
         }
+
         Some(())
     }
 

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 pub(crate) fn block(number: u32, random: &mut Random) -> Vec<u8> {
     let pod = number / 40;
     let metric = number % 40;
+
     let pairs = [
         ("__name__", format!("container_network_metric_{:03}_total", metric + 40 * (pod % 12))),
         ("cluster", "production-eu-west-1".to_owned()),
@@ -27,6 +28,7 @@ pub(crate) fn block(number: u32, random: &mut Random) -> Vec<u8> {
         ("pod", format!("deployment-{}-7d9f8b6c5d-{pod:05x}", pod % 200)),
         ("service", "prometheus-kubelet".to_owned()),
     ];
+
     let labels = Labels::from_pairs(pairs.iter().map(|(n, v)| (*n, v.as_str()))).unwrap();
     labels.as_bytes().to_vec()
 }
@@ -54,10 +56,12 @@ fn measure() {
         bytes.extend(block(number, &mut random));
         ends.push(bytes.len());
     }
+
     let resident = resident_kb();
     let mut index = Index::new();
     let mut slowest = Duration::ZERO;
     let mut chunks: Vec<Duration> = Vec::new();
+
     for chunk in (0..count).collect::<Vec<_>>().chunks(1000) {
         let start = now();
         let mut last = start;
@@ -68,8 +72,10 @@ fn measure() {
             slowest = slowest.max(time - last);
             last = time;
         }
+
         chunks.push(start.elapsed() / u32::try_from(chunk.len()).unwrap());
     }
+
     chunks.sort_unstable();
     let best = chunks[chunks.len() / 20];
     let median = chunks[chunks.len() / 2];
@@ -80,6 +86,7 @@ fn measure() {
         index.memory_bytes() / u64::from(count),
         grown / u64::from(count)
     );
+
     searches(&index);
     assert!(index.memory_bytes() / u64::from(count) < 400);
 }
@@ -89,6 +96,7 @@ fn searches(index: &Index) {
     let set: Vec<String> =
         (0..1000).map(|n| format!("deployment-{}-7d9f8b6c5d-{n:05x}", n % 200)).collect();
     let set = set.join("|");
+
     let table: &[&[(MatchOp, &str, &str)]] = &[
         &[(Equal, "pod", "deployment-3-7d9f8b6c5d-00003")],
         &[(Equal, "cluster", "production-eu-west-1")],
@@ -114,6 +122,7 @@ fn searches(index: &Index) {
         ],
         &[(Regex, "device", "eth[0-2]")],
     ];
+
     for matchers in table {
         let matchers: Vec<Matcher> =
             matchers.iter().map(|&(op, name, value)| Matcher::new(op, name, value)).collect();
@@ -124,6 +133,7 @@ fn searches(index: &Index) {
         let found = black_box(index.search(&compiled)).len();
         let first = start.elapsed();
         (0..40).for_each(|_| drop(black_box(index.search(&compiled))));
+
         let timed = |_| {
             let start = now();
             drop(black_box(index.search(&compiled)));
@@ -136,11 +146,13 @@ fn searches(index: &Index) {
             "{found:>8} first {first:>10.1?} later {later:>10.1?} compile {compile:>9.1?}  {shown}"
         );
     }
+
     for name in ["pod", "id"] {
         let start = now();
         let values = index.label_values(name, None).len();
         eprintln!("{values:>8} values of {name} in {:?}", start.elapsed());
     }
+
     let start = now();
     let some = Matchers::compile(&[Matcher::new(Equal, "namespace", "namespace-0")]).unwrap();
     let some = index.search(&some);

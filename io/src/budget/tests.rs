@@ -12,6 +12,7 @@ fn reservations_are_within_the_limit_all_together() {
     assert_eq!(budget.used(), 900, "what is rejected is not counted");
     assert!(first.extend(100) && !first.extend(1));
     assert!(budget.is_full());
+
     first.settle(300);
     assert!(!budget.is_full());
     let second = budget.reserve(300);

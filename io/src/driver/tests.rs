@@ -30,6 +30,7 @@ fn every_probe_failure_names_cause_and_remedy() {
     let filtered = || System { filtered: true, disabled: Some(0), ..plain() };
     let disabled = |n| System { disabled: Some(n), ..plain() };
     let memlock = System { memlock: Some(65536), ..plain() };
+
     for (code, around, cause, cure) in [
         (libc::EPERM, filtered(), "seccomp filter", "--security-opt seccomp="),
         (libc::EPERM, disabled(2), "io_uring_disabled is 2", "sysctl -w"),
@@ -70,19 +71,23 @@ fn rings_become_smaller_where_little_memory_may_be_locked() {
         assert!(passed && stderr.contains("all of it worked"), "{stderr}");
         return;
     }
+
     let none = rustix::thread::CapabilitySet::empty();
     let sets =
         rustix::thread::CapabilitySets { effective: none, permitted: none, inheritable: none };
     rustix::thread::set_capabilities(None, sets).unwrap();
+
     let limit = Some(128 << 10);
     let limit = rustix::process::Rlimit { current: limit, maximum: limit };
     rustix::process::setrlimit(rustix::process::Resource::Memlock, limit).unwrap();
+
     let report = probe(DriverChoice::Auto, 2, 1024).unwrap();
     assert!(report.ring_entries <= 1024);
     if report.ring_entries < 1024 {
         eprintln!("{} entries", report.ring_entries);
         assert_eq!(report.driver, Driver::IoUring);
     }
+
     everything_works(&report);
     eprintln!("all of it worked");
 }
@@ -110,6 +115,7 @@ fn forbid_uring(errno: i32) {
         allow,
     ];
     let program = libc::sock_fprog { len: filter.len() as u16, filter: filter.as_mut_ptr() };
+
     // SAFETY: plain integers.
     assert_eq!(unsafe { libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) }, 0);
     // SAFETY: the program and its filter outlive the call, which copies them.
@@ -121,17 +127,20 @@ fn forbid_uring(errno: i32) {
 fn everything_works(report: &DriverReport) {
     let dir = TempDir::new("io");
     let path = dir.path().join("state");
+
     on_two(report, move |core| {
         let path = path.with_extension(core.to_string());
         Box::pin(async move {
             file::replace_file(&path, b"kept".to_vec()).await.unwrap();
             assert_eq!(file::read_file(&path, 10).await.unwrap(), b"kept");
+
             let log = file::File::open_write(&path).await.unwrap();
             log.allocate(1 << 16).await.unwrap();
             log.write_all_at(vec![1; 200], 4).await.0.unwrap();
             log.sync_data().await.unwrap();
             log.close().await.unwrap();
             time::sleep(Duration::from_millis(5)).await;
+
             let any = "127.0.0.1:0".parse().unwrap();
             let listener = net::TcpListener::bind(any, net::Options::default()).unwrap();
             let addr = listener.local_addr();
@@ -140,6 +149,7 @@ fn everything_works(report: &DriverReport) {
                 let (_, buf) = stream.read(Vec::with_capacity(10)).await;
                 stream.write_all(buf).await.0.unwrap();
             });
+
             let stream = net::TcpStream::connect(addr).await.unwrap();
             stream.write_all(b"echo".to_vec()).await.0.unwrap();
             let (_, buf) = stream.read(Vec::with_capacity(10)).await;
@@ -147,6 +157,7 @@ fn everything_works(report: &DriverReport) {
             assert!(core <= CoreId(1));
         })
     });
+
     storm(report, 512);
     starve(report, SHORT);
 }
@@ -158,6 +169,7 @@ fn falls_back(name: &str, errno: i32) {
         assert!(rejected.contains("seccomp") && rejected.contains("or epoll"), "{rejected}");
         let report = probe(DriverChoice::Auto, 2, 1024).unwrap();
         assert_eq!(report.driver, Driver::Epoll);
+
         let reason = report.reason.as_deref().unwrap();
         assert!(reason.contains("seccomp filter on this process"), "{reason}");
         assert!(report.remedy.is_some());
@@ -165,6 +177,7 @@ fn falls_back(name: &str, errno: i32) {
         eprintln!("all of it worked");
         return;
     }
+
     let (passed, stderr) = run_child(name);
     assert!(passed && stderr.contains("all of it worked"), "{stderr}");
 }

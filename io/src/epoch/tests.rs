@@ -14,6 +14,7 @@ fn an_epoch_drains_when_its_last_holder_drops() {
         let drained = epoch.end();
         let later = epoch.clone();
         assert!(!later.is(&holders[0]) && later.is(&epoch));
+
         let count = Rc::new(Cell::new(2));
         let left = Rc::clone(&count);
         spawn(async move {
@@ -23,6 +24,7 @@ fn an_epoch_drains_when_its_last_holder_drops() {
                 drop(holder);
             }
         });
+
         // Several may wait.
         let other = spawn_join(drained.clone());
         drained.await;

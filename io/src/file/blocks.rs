@@ -88,12 +88,15 @@ mod tests {
                 blocks.drop_front(gone);
                 expected.drain(..gone);
             }
+
             assert!(blocks.bytes() == expected, "after {n}");
             assert_eq!(blocks.bytes().as_ptr().align_offset(BLOCK_BYTES), 0, "after {n}");
         }
+
         let len = blocks.len();
         blocks.resize(len.next_multiple_of(BLOCK_BYTES));
         assert!(blocks.bytes()[..len] == expected && blocks.bytes()[len..].iter().all(|b| *b == 0));
+
         blocks.resize(3);
         assert!(blocks.bytes() == &expected[..3] && !blocks.is_empty());
         blocks.drop_front(3);

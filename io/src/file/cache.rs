@@ -139,6 +139,7 @@ impl KeptFile {
     async fn begin(&self) -> io::Result<InUse> {
         let kept = KEPT.with(Rc::clone);
         let opened = self.slot.file.borrow().clone();
+
         let file = match opened {
             Some(file) => {
                 kept.open.borrow_mut().remove(&self.slot.used.get());
@@ -154,6 +155,7 @@ impl KeptFile {
                 file
             }
         };
+
         let use_number = kept.uses.get() + 1;
         kept.uses.set(use_number);
         self.slot.used.set(use_number);
@@ -225,11 +227,13 @@ mod tests {
         std::fs::create_dir_all(dir.path()).unwrap();
         let path = |number: u8| dir.path().join(number.to_string());
         (0..50).for_each(|number| std::fs::write(path(number), [number; 8]).unwrap());
+
         let open_here = || {
             let entries = std::fs::read_dir("/proc/self/fd").unwrap();
             let links = entries.filter_map(|entry| std::fs::read_link(entry.unwrap().path()).ok());
             links.filter(|to| to.starts_with(dir.path())).count()
         };
+
         on_each(|_| async {
             keep_open(4, 4);
             let mut files = Vec::new();
@@ -237,6 +241,7 @@ mod tests {
                 files.push(Rc::new(KeptFile::open(path(number)).await.unwrap()));
                 assert!(open_here() <= 4);
             }
+
             for round in 0..2 {
                 let read = |(number, file): (usize, &Rc<KeptFile>)| {
                     let file = Rc::clone(file);
@@ -252,10 +257,12 @@ mod tests {
                     assert!(open_here() <= 4, "round {round}");
                 }
             }
+
             // The readers opened their files in any order. These four displace the first file.
             for file in &files[46..] {
                 file.len().await.unwrap();
             }
+
             std::fs::remove_file(path(0)).unwrap();
             let gone = files[0].len().await.unwrap_err();
             assert_eq!(gone.kind(), io::ErrorKind::NotFound);

@@ -52,6 +52,7 @@ impl File {
             let unknown = io::Error::new(io::ErrorKind::Unsupported, text);
             return Err(error::at_path("open", path.as_ref(), unknown));
         }
+
         let mut options = OpenOptions::new();
         options.read(true).write(true).custom_flags(libc::O_DIRECT | libc::O_DSYNC);
         File::open(path.as_ref(), &options, OpenMode::OpenDirect).await
@@ -70,6 +71,7 @@ impl File {
         let len = usize::try_from(file.len().await.ok().filter(|len| *len <= max_bytes)?).ok()?;
         blocks.resize(0);
         blocks.reserve(len);
+
         let reading = spawn_join(async move {
             let Blocks { mut memory, begin } = blocks;
             let end = begin + len.next_multiple_of(BLOCK_BYTES);
@@ -81,6 +83,7 @@ impl File {
             }
             Some(Blocks { memory, begin })
         });
+
         // The task hands its read to the ring, and then the ring is submitted.
         yield_now().await;
         give_way(Duration::ZERO).await;
@@ -97,9 +100,11 @@ impl File {
         let Blocks { mut memory, begin } = blocks;
         let mut at = begin;
         let mut retries = 0;
+
         while at < memory.len() {
             let (result, back) = self.write_part(memory, at, offset + (at - begin) as u64).await;
             memory = back;
+
             match advance(result) {
                 // Direct writes through a ring have been seen to fail like this; nothing was
                 // written.
@@ -111,6 +116,7 @@ impl File {
                 Err(e) => return (Err(self.context("write")(e)), Blocks { memory, begin }),
             }
         }
+
         (Ok(()), Blocks { memory, begin })
     }
 }

@@ -46,11 +46,13 @@ async fn copy(from: &Path, to: &Path) -> io::Result<()> {
     let copy = File::create_new(to).await?;
     let mut at = 0;
     let mut bytes = Vec::with_capacity(PIECE_BYTES);
+
     loop {
         let (read, mut piece) = source.read_at(bytes, at).await;
         if read? == 0 {
             break;
         }
+
         let len = piece.len() as u64;
         let written;
         (written, piece) = copy.write_all_at(piece, at).await;
@@ -59,6 +61,7 @@ async fn copy(from: &Path, to: &Path) -> io::Result<()> {
         piece.clear();
         bytes = piece;
     }
+
     copy.sync_all().await?;
     copy.close().await
 }
@@ -82,9 +85,11 @@ pub async fn remove_all(path: impl AsRef<Path>) -> io::Result<()> {
         }
         at += 1;
     }
+
     // A directory's entries follow it in the list.
     for dir in dirs.iter().rev() {
         remove_dir(dir).await?;
     }
+
     Ok(())
 }

@@ -85,12 +85,14 @@ impl File {
             OpenMode::Open | OpenMode::OpenDirect => "open",
             OpenMode::CreateNew | OpenMode::Create => "create",
         };
+
         #[cfg(debug_assertions)]
         if let Some(world) = crate::sim::current() {
             let opened = crate::sim::SimFile::open(world, path, how).await;
             let opened = opened.map_err(|e| at_path(what, path, e))?;
             return Ok(File { backend: Backend::Sim(opened), path: path.to_owned() });
         }
+
         let open = async || {
             let _permit = pool::read_permit().await;
             options.open(path).await
@@ -152,6 +154,7 @@ impl File {
             let most = end - buf.len();
             return (sim.read(&mut buf, most, at).await, buf);
         }
+
         let begin = buf.len();
         let _permit = pool::read_permit().await;
         let inner = self.real();
@@ -165,6 +168,7 @@ impl File {
         in_world!(self, _sim => false);
         let begin = buf.len();
         buf.resize(begin + len, 0);
+
         let into = &mut [io::IoSliceMut::new(&mut buf[begin..])];
         let read = rustix::io::preadv2(self.real(), into, offset, ReadWriteFlags::NOWAIT);
         // The read that follows a failure reports it.
@@ -188,11 +192,13 @@ impl File {
         let end = buf.len() + len;
         let first = buf.len();
         buf.reserve_exact(len);
+
         while buf.len() < end {
             let at = offset + (buf.len() - first) as u64;
             let missing = end - buf.len();
             let (result, back) = self.read_part(buf, end, at).await;
             buf = back;
+
             match result {
                 Ok(0) => {
                     let e = io::Error::new(
@@ -206,6 +212,7 @@ impl File {
                 Err(e) => return (Err(self.context("read")(e)), buf),
             }
         }
+
         (Ok(()), buf)
     }
 
@@ -223,6 +230,7 @@ impl File {
                 Err(e) => return (Err(self.context("write")(e)), buf),
             }
         }
+
         (Ok(()), buf)
     }
 
@@ -271,14 +279,17 @@ impl File {
         if len == 0 {
             return Ok(());
         }
+
         #[cfg(debug_assertions)]
         if let Backend::Sim(_) = &self.backend {
             return if self.len().await? < len { self.truncate(len).await } else { Ok(()) };
         }
+
         let permit = pool::write_permit().await;
         let op = Allocate::new(self.real().to_shared_fd(), len);
         let result = compio::runtime::submit(op).await.0;
         drop(permit);
+
         match result {
             Ok(_) => Ok(()),
             Err(e) if matches!(e.raw_os_error(), Some(libc::EOPNOTSUPP | libc::ENOSYS)) => {

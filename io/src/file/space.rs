@@ -28,12 +28,14 @@ pub(super) fn statvfs(path: &Path) -> io::Result<DiskSpace> {
         return world.disk_space(path);
     }
     let path = c_path(path)?;
+
     // SAFETY: all-zero is a valid statvfs, which is plain numbers.
     let mut found: libc::statvfs = unsafe { std::mem::zeroed() };
     // SAFETY: the path ends in a zero byte and both outlive the call.
     if unsafe { libc::statvfs(path.as_ptr(), &mut found) } != 0 {
         return Err(io::Error::last_os_error());
     }
+
     let bytes = |blocks: u64| blocks.saturating_mul(found.f_frsize);
     Ok(DiskSpace { total: bytes(found.f_blocks), available: bytes(found.f_bavail) })
 }
@@ -46,12 +48,14 @@ pub(super) fn kind(path: &Path) -> io::Result<u32> {
         return Ok(0xef53);
     }
     let path = c_path(path)?;
+
     // SAFETY: all-zero is a valid statfs, which is plain numbers.
     let mut found: libc::statfs = unsafe { std::mem::zeroed() };
     // SAFETY: the path ends in a zero byte and both outlive the call.
     if unsafe { libc::statfs(path.as_ptr(), &mut found) } != 0 {
         return Err(io::Error::last_os_error());
     }
+
     // The kernel's numbers have 32 bits, whatever the type of the field is.
     Ok(found.f_type as u32)
 }

@@ -53,6 +53,7 @@ fn flags(path: &std::path::Path) -> Vec<i32> {
             found.push(flags & (libc::O_DIRECT | libc::O_DSYNC));
         }
     }
+
     found.sort_unstable();
     found
 }
@@ -63,29 +64,35 @@ fn direct_writes_take_whole_blocks_and_nothing_else() {
         let dir = TempDir::new("io");
         let file = File::create_new(dir.path().join("log")).await.unwrap();
         file.allocate(1 << 20).await.unwrap();
+
         // Writes through the page cache need not be whole blocks.
         let mut blocks = Blocks::default();
         blocks.extend(b"cached");
         let (done, blocks) = file.write_blocks_at(blocks, 8190).await;
         done.unwrap();
         assert_eq!(blocks.bytes(), b"cached");
+
         let direct = match File::open_direct(file.path()).await {
             Err(error) if is_unsupported(&error) => {
                 return m3_testing::outside::unable("no direct I/O in the temporary directory");
             }
             opened => opened.unwrap(),
         };
+
         // These flags make a frame durable. No other test would notice if one was missing.
         assert_eq!(flags(file.path()), [0, libc::O_DIRECT | libc::O_DSYNC]);
         let (done, blocks) = direct.write_blocks_at(blocks, 0).await;
         let error = done.unwrap_err();
         assert!(is_unsupported(&error) && error.to_string().contains("log"), "{error}");
+
         let mut whole = Blocks::default();
         whole.extend(blocks.bytes());
         whole.resize(2 * BLOCK_BYTES);
+
         let (done, whole) = direct.write_blocks_at(whole, 2 * BLOCK_BYTES as u64).await;
         done.unwrap();
         assert!(whole.len() == 2 * BLOCK_BYTES && whole.bytes().starts_with(b"cached"));
+
         let (_, got) = file.read_exact_at(Vec::new(), 3 * BLOCK_BYTES, 8190).await;
         assert_eq!(&got[..8], b"cacached", "one view of the file, whoever wrote");
         assert!(got[8..].iter().all(|byte| *byte == 0));
@@ -113,8 +120,10 @@ fn allocate_and_truncate_set_the_length_and_keep_the_data() {
         file.write_all_at(b"kept".to_vec(), 0).await.0.unwrap();
         file.allocate(1 << 20).await.unwrap();
         assert_eq!(file.len().await.unwrap(), 1 << 20);
+
         file.allocate(10).await.unwrap();
         assert_eq!(file.len().await.unwrap(), 1 << 20, "it never shrinks");
+
         let (_, got) = file.read_exact_at(Vec::new(), 6, 0).await;
         assert_eq!(got, b"kept\0\0");
         file.truncate(2).await.unwrap();
@@ -130,6 +139,7 @@ fn concurrent_operations_do_not_interfere() {
         let dir = TempDir::new("io");
         let file = File::create_new(dir.path().join("many")).await.unwrap();
         let file = std::rc::Rc::new(file);
+
         let writes: Vec<_> = (0..200u64)
             .map(|n| {
                 let file = std::rc::Rc::clone(&file);
@@ -142,6 +152,7 @@ fn concurrent_operations_do_not_interfere() {
                 })
             })
             .collect();
+
         for write in writes {
             write.await;
         }
@@ -153,6 +164,7 @@ fn replace_is_atomic_and_leaves_no_temporary_file() {
     on_each(|_| async {
         let dir = TempDir::new("io");
         let path = dir.path().join("state");
+
         // The remains of a replacement that crashed half way do no harm.
         let torn = File::create(&dir.path().join("state.tmp")).await.unwrap();
         torn.write_all_at(b"torn".to_vec(), 0).await.0.unwrap();
@@ -162,11 +174,13 @@ fn replace_is_atomic_and_leaves_no_temporary_file() {
             replace_file(&path, next.clone()).await.unwrap();
             assert!(read_file(&path, 1 << 20).await.unwrap() == next);
         }
+
         let names: Vec<_> = list_dir(dir.path()).await.unwrap();
         let [DirEntry { name, len: 19_000, is_dir: false, links: 1, .. }] = &names[..] else {
             panic!("{names:?}");
         };
         assert_eq!(name, "state");
+
         // If the new file cannot be written, the old one stays.
         let missing = dir.path().join("no/such");
         let error = replace_file(&missing, Vec::new()).await.unwrap_err();
@@ -185,17 +199,21 @@ fn paths_are_made_listed_renamed_and_removed() {
         create_dir_all(&deep).await.unwrap();
         create_dir_all(&deep).await.unwrap();
         assert!(exists(&deep).await.unwrap());
+
         let file = File::create_new(deep.join("1")).await.unwrap();
         let again = File::create_new(deep.join("1")).await.unwrap_err();
         assert_eq!(again.kind(), io::ErrorKind::AlreadyExists);
+
         file.close().await.unwrap();
         rename(deep.join("1"), deep.join("2")).await.unwrap();
         sync_dir(&deep).await.unwrap();
         assert!(!exists(deep.join("1")).await.unwrap());
+
         let error = create_dir_all(deep.join("2/x")).await.unwrap_err();
         assert!(error.to_string().contains("2/x"), "{error}");
         remove(deep.join("2")).await.unwrap();
         assert_eq!(list_dir(&deep).await.unwrap(), []);
+
         remove_dir(&deep).await.unwrap();
         assert!(!exists(&deep).await.unwrap());
         let missing = File::open_read(deep.join("2")).await.unwrap_err();
@@ -209,12 +227,14 @@ fn a_file_beyond_the_bound_is_rejected_not_read() {
         let dir = TempDir::new("io");
         let path = dir.path().join("big");
         replace_file(&path, vec![0; 1001]).await.unwrap();
+
         let error = read_file(&path, 1000).await.unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::FileTooLarge);
         assert!(error.to_string().contains("1000 bytes allowed"), "{error}");
         assert_eq!(read_file(&path, 1001).await.unwrap().len(), 1001);
         assert!(crate::blocking::read_file(&path, 1000).is_err());
         assert_eq!(crate::blocking::read_file(&path, 1001).unwrap().len(), 1001);
+
         // The kernel's own files report a length of 0 but are not empty.
         assert!(!read_file("/proc/self/status", 1 << 20).await.unwrap().is_empty());
     });
@@ -228,6 +248,7 @@ fn a_directory_has_one_holder() {
         let error = lock_dir(dir.path()).await.unwrap_err();
         let me = std::process::id();
         assert!(matches!(error, IoError::DirLocked { holder: Some(pid), .. } if pid == me));
+
         let text = error.to_string();
         assert!(text.contains("LOCK") && text.contains(&me.to_string()), "{text}");
         assert!(text.contains("another data directory"), "{text}");
@@ -266,6 +287,7 @@ fn what_is_read_ahead_is_the_whole_file_whatever_the_memory_held() {
             memory = reading.await.unwrap();
             assert!(memory.bytes() == bytes, "{len} bytes");
         }
+
         assert!(File::read_ahead(&path, 1 << 20, memory).await.is_none(), "it is too large");
     });
 }

@@ -76,6 +76,7 @@ pub async fn exists(path: impl AsRef<Path>) -> io::Result<bool> {
     if let Some(world) = crate::sim::current() {
         return Ok(world.exists(path.as_ref()));
     }
+
     let _permit = pool::read_permit().await;
     match compio::fs::metadata(path.as_ref()).await {
         Ok(_) => Ok(true),
@@ -92,8 +93,10 @@ pub async fn read_file(path: impl AsRef<Path>, max_bytes: u64) -> io::Result<Vec
     if len > max_bytes {
         return Err(too_large());
     }
+
     // One byte more than the file has, so that the first read shows its end.
     let mut buf = Vec::with_capacity(usize::try_from(len).unwrap_or(usize::MAX - 1) + 1);
+
     loop {
         let at = buf.len() as u64;
         let (result, back) = file.read_at(buf, at).await;
@@ -105,6 +108,7 @@ pub async fn read_file(path: impl AsRef<Path>, max_bytes: u64) -> io::Result<Vec
             Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
             Err(e) => return Err(e),
         }
+
         if buf.len() == buf.capacity() {
             buf.reserve(8192);
         }

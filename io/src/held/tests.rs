@@ -32,6 +32,7 @@ fn a_released_resource_is_acquired() {
         lock_dir(dir.path())
     });
     assert_eq!(tries, 3);
+
     let reserved = patience.until_free(|| Reservation::take(addr)).unwrap();
     assert_eq!(reserved.addr(), addr);
     drop(lock.unwrap());

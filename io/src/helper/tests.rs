@@ -15,12 +15,15 @@ fn a_file_gets_its_name_only_when_complete() {
     let mut begun = NewFile::create(&path).unwrap();
     begun.write_all(&vec![7; SYNCED_EVERY as usize + 1]).unwrap();
     assert_eq!(names(&dir), ["a.partial"]);
+
     drop(begun);
     assert!(names(&dir).is_empty(), "an abandoned file is removed");
+
     let mut whole = NewFile::create(&path).unwrap();
     whole.write_all(b"whole").unwrap();
     whole.finish().unwrap();
     assert_eq!(names(&dir), ["a"]);
+
     let mut text = String::new();
     Source::open(&path).unwrap().read_to_string(&mut text).unwrap();
     assert_eq!(text, "whole");
@@ -49,6 +52,7 @@ fn after_a_failure_nothing_is_begun() {
     };
     assert_eq!(each(1, &items, work), Err(10));
     assert_eq!(done.load(Ordering::Relaxed), 11);
+
     done.store(0, Ordering::Relaxed);
     assert_eq!(each(4, &items[11..], work), Ok(()));
     assert_eq!(done.load(Ordering::Relaxed), 989, "each item once");

@@ -21,6 +21,7 @@ fn a_helper_takes_owned_data_and_gives_it_back() {
                 .await
                 .unwrap();
         }
+
         assert_eq!(data, [1, 2, 3]);
         let name = helper.run(|| thread::current().name().map(str::to_owned)).await.unwrap();
         assert_eq!(name, Some(format!("idle-{}", affinity()[0])));

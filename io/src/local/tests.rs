@@ -42,6 +42,7 @@ fn permits_limit_concurrency_in_fifo_order() {
         let most = Rc::new(Cell::new(0));
         let order = Rc::new(RefCell::new(Vec::new()));
         let mut handles = Vec::new();
+
         for (id, count) in [1usize, 2, 3, 1, 99, 1].into_iter().enumerate() {
             let permits = permits.clone();
             let order = Rc::clone(&order);
@@ -56,6 +57,7 @@ fn permits_limit_concurrency_in_fifo_order() {
                 running.set(running.get() - permit.count());
             }));
         }
+
         for handle in handles {
             timeout(Duration::from_secs(180), handle).await.unwrap();
         }
@@ -71,12 +73,14 @@ fn a_canceled_waiter_lets_the_next_one_through() {
         let permits = Semaphore::new(2);
         let mut held = permits.try_acquire(2).unwrap();
         assert!(permits.try_acquire(1).is_none());
+
         let big = permits.clone();
         let canceled =
             spawn_join(
                 async move { timeout(Duration::from_millis(20), big.acquire(2)).await.is_err() },
             );
         yield_now().await;
+
         let small = permits.clone();
         let next = spawn_join(async move { small.acquire(1).await.count() });
         yield_now().await;
@@ -84,6 +88,7 @@ fn a_canceled_waiter_lets_the_next_one_through() {
         assert!(permits.try_acquire(1).is_none(), "who waits comes first");
         assert!(canceled.await);
         assert_eq!(timeout(Duration::from_secs(180), next).await, Ok(1));
+
         drop(held);
         assert_eq!(permits.available(), 2);
     });
@@ -103,6 +108,7 @@ fn a_gate_waits_for_all_who_entered_and_lets_nobody_in_after() {
                 finished.set(finished.get() + 1);
             });
         }
+
         assert!(timeout(Duration::from_millis(10), gate.drained()).await.is_err());
         gate.close();
         assert!(gate.enter().is_none() && gate.is_closed());

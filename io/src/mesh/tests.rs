@@ -17,11 +17,13 @@ fn a_full_inbox_holds_the_sender_back_until_there_is_room() {
         port.send(me, 1).await.unwrap();
         port.send(me, 2).await.unwrap();
         assert_eq!(port.try_send(me, 3), Err(NotSent::Full(3)));
+
         let sender = std::rc::Rc::clone(&port);
         let sent = spawn_join(async move { sender.send(me, 3).await });
         for _ in 0..10 {
             yield_now().await;
         }
+
         assert!(!sent.is_finished(), "the sender should wait for room");
         let mut got = Vec::new();
         assert_eq!(port.recv_batch(&mut got, 1).await, 1);
@@ -38,9 +40,11 @@ fn a_batch_takes_at_most_what_was_asked_and_a_dropped_wait_loses_nothing() {
         let mut got = Vec::new();
         let waited = timeout(Duration::from_millis(5), port.recv_batch(&mut got, 10)).await;
         assert!(waited.is_err() && got.is_empty());
+
         for n in 0..5 {
             port.send(CoreId(0), n).await.unwrap();
         }
+
         assert_eq!(port.recv_batch(&mut got, 0).await, 0);
         assert_eq!(port.recv_batch(&mut got, 3).await, 3);
         assert_eq!(port.recv_batch(&mut got, 3).await, 2);
@@ -67,6 +71,7 @@ fn messages_of_one_sender_arrive_once_and_in_order_across_cores() {
     for report in drivers() {
         let ports = mesh::<u64>(2, 16);
         let ports = Arc::new(Mutex::new(ports.into_iter().map(Some).collect::<Vec<_>>()));
+
         let got = on_two(&report, move |core| {
             let ports = Arc::clone(&ports);
             Box::pin(async move {
@@ -79,16 +84,19 @@ fn messages_of_one_sender_arrive_once_and_in_order_across_cores() {
                         sender.send(other, n).await.unwrap();
                     }
                 });
+
                 let mut got = Vec::new();
                 while got.len() < COUNT as usize {
                     port.recv_batch(&mut got, 64).await;
                 }
+
                 sending.await;
                 // Keeps the inbox open until the other side has sent everything.
                 sleep(Duration::from_millis(20)).await;
                 got
             })
         });
+
         for got in got.into_iter().flatten() {
             assert!(got.iter().copied().eq(0..COUNT), "lost, doubled or reordered");
         }

@@ -105,6 +105,7 @@ pub async fn serve<S: Server>(
     if result.is_err() {
         stop.closed().await;
     }
+
     let connections = server.connections();
     connections.close();
     if time::timeout(pauses.drain_timeout, connections.drained()).await.is_err() {
@@ -170,6 +171,7 @@ fn begin<S: Server>(server: &Rc<S>, stream: TcpStream, peer: SocketAddr, tls: Op
     if admission != Admission::Serve {
         server.counter().update(|counts| counts.rejected += 1);
     }
+
     let theirs = Rc::clone(server);
     let started = match admission {
         Admission::Drop => return,
@@ -189,6 +191,7 @@ fn begin<S: Server>(server: &Rc<S>, stream: TcpStream, peer: SocketAddr, tls: Op
             drop(pass);
         }),
     };
+
     if let Err(error) = started {
         server.counter().update(|counts| counts.rejected += 1);
         tracing::debug!(%error, "a connection was dropped");

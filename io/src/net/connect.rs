@@ -42,6 +42,7 @@ impl Rotation {
             let text = format!("the name of {to} is not resolved within {most:?}");
             io::Error::new(io::ErrorKind::TimedOut, text)
         })??);
+
         let mut last = late();
         for untried in (1..=self.addresses.len()).rev() {
             let share = left(deadline) / u32::try_from(untried).unwrap_or(u32::MAX);
@@ -55,6 +56,7 @@ impl Rotation {
                 Err(_) => last = late(),
             }
         }
+
         Err(last)
     }
 
@@ -96,6 +98,7 @@ pub async fn secure(
     if crate::sim::current().is_some() {
         return Ok(());
     }
+
     let host = to.rsplit_once(':').map_or(to, |(host, _)| host);
     let context = |error: io::Error| {
         io::Error::new(error.kind(), format!("the TLS handshake with {to} failed: {error}"))
@@ -122,6 +125,7 @@ mod tests {
             [&[1, 2, 3], &[1, 3, 2], &[2, 1, 3], &[3, 2, 1], &[1, 2, 4], &[1, 2, 4]];
         assert_eq!(lookups.map(&mut next), [1, 2, 3, 1, 4, 2]);
         assert!(rotation.has_several());
+
         rotation.update(vec!["[::1]:1".parse().unwrap(), "127.0.0.1:1".parse().unwrap()]);
         assert!(!rotation.has_several());
     }

@@ -79,6 +79,7 @@ impl AsyncRead for PolledStream {
             this.taken = 0;
             read?;
         }
+
         let rest = &this.read[this.taken..];
         let count = rest.len().min(into.remaining());
         into.put_slice(&rest[..count]);
@@ -98,11 +99,13 @@ impl AsyncWrite for PolledStream {
         if count == 0 {
             return Poll::Ready(Ok(0));
         }
+
         let mut buffer = std::mem::take(&mut self.spare);
         buffer.clear();
         buffer.extend_from_slice(&bytes[..count]);
         let stream = self.stream.clone();
         self.writing = Some(Box::pin(async move { stream.write_all(buffer).await }));
+
         // This starts the write; a flush waits for it.
         match self.poll_sent(cx) {
             Poll::Ready(Err(error)) => Poll::Ready(Err(error)),

@@ -81,12 +81,14 @@ impl TcpListener {
             let tls = CurrentTls::default();
             return Ok(TcpListener { backend, addr, tls });
         }
+
         let listen = || {
             let socket = new_socket(addr, Type::STREAM, Protocol::TCP)?;
             // A restart must not wait until connections of the last run time out.
             socket.set_reuse_address(true)?;
             bind(&socket, addr, options.reuse_port)?;
             socket.listen(i32::try_from(options.backlog).unwrap_or(i32::MAX))?;
+
             let inner = compio::net::TcpListener::from_std(socket.into())?;
             let addr = inner.local_addr()?;
             let backend = ListenerBackend::Real(inner);
@@ -129,6 +131,7 @@ impl TcpListener {
                 }
                 let (inner, addr) = accepted?;
                 task::spend(1).await;
+
                 let Some(place) = ConnectionSlot::take() else { continue };
                 let stream = TcpStream::new(StreamBackend::Real(inner), Some(place));
                 stream.shared.note_idle();
@@ -302,11 +305,13 @@ impl TcpStream {
     pub async fn connect(addr: SocketAddr) -> io::Result<TcpStream> {
         let context =
             |e: io::Error| io::Error::new(e.kind(), format!("cannot connect to {addr}: {e}"));
+
         #[cfg(debug_assertions)]
         if let Some(world) = crate::sim::current() {
             let stream = crate::sim::SimStream::connect(world, addr).await.map_err(context)?;
             return Ok(TcpStream::new(StreamBackend::Sim(stream), None));
         }
+
         let socket = new_socket(addr, Type::STREAM, Protocol::TCP).map_err(context)?;
         let socket = compio::net::TcpSocket::from_std_stream(socket.into()).map_err(context)?;
         let inner = socket.connect(addr).await.map_err(context)?;
@@ -328,6 +333,7 @@ impl TcpStream {
         if let Some(session) = self.shared.tls.get() {
             return self.read_secured(session, buf).await;
         }
+
         let in_flight = self.begin();
         #[cfg(debug_assertions)]
         if let StreamBackend::Sim(sim) = &self.shared.backend {
@@ -337,6 +343,7 @@ impl TcpStream {
             in_flight.done();
             return (result, buf);
         }
+
         self.shared.note_idle();
         let mut inner = self.shared.real();
         let BufResult(result, buf) = inner.read(buf.uninit()).await;
@@ -363,6 +370,7 @@ impl TcpStream {
                 Err(e) => return (Err(e), buf),
             }
         }
+
         task::spend(1).await;
         (Ok(()), buf)
     }
@@ -379,6 +387,7 @@ impl TcpStream {
         if let Some(session) = self.shared.tls.get() {
             return (self.write_secured(session, &buf[begin..]).await, buf);
         }
+
         let in_flight = self.begin();
         #[cfg(debug_assertions)]
         if let StreamBackend::Sim(sim) = &self.shared.backend {
@@ -386,6 +395,7 @@ impl TcpStream {
             in_flight.done();
             return (result, buf);
         }
+
         let mut inner = self.shared.real();
         let BufResult(result, slice) = inner.write(buf.slice(begin..)).await;
         self.shared.is_quiet.set(true);
@@ -446,6 +456,7 @@ impl TcpStream {
             // The close is an encrypted record, so pending bytes must be read.
             return session.borrow_mut().is_peer_closed(&self.shared.socket());
         }
+
         match self.shared.peek() {
             Ok(count) => count == 0,
             Err(e) => {

@@ -29,6 +29,7 @@ fn a_read_appends_behind_what_the_buffer_holds_and_never_grows_it() {
         client.write_all(b"hello world".to_vec()).await.0.unwrap();
         let mut buf = Vec::with_capacity(16);
         buf.extend_from_slice(b"POST ");
+
         let room = buf.capacity();
         let at = buf.as_ptr();
         while buf.len() < 16 {
@@ -36,10 +37,12 @@ fn a_read_appends_behind_what_the_buffer_holds_and_never_grows_it() {
             buf = back;
             assert!(got.unwrap() > 0);
         }
+
         assert_eq!(buf, b"POST hello world");
         assert_eq!((buf.capacity(), buf.as_ptr()), (room, at));
         let full = server.read(buf).await;
         assert_eq!(full.0.unwrap_err().kind(), io::ErrorKind::InvalidInput);
+
         client.shutdown().unwrap();
         let (end, _) = server.read(Vec::with_capacity(1)).await;
         assert_eq!(end.unwrap(), 0);
@@ -61,6 +64,7 @@ fn large_bodies_pass_whole_in_both_directions_at_once() {
                 end.shutdown().unwrap();
             });
         }
+
         for end in [client, server] {
             let mut got = Vec::with_capacity(SIZE + 1);
             loop {
@@ -82,6 +86,7 @@ fn a_peer_that_leaves_is_noticed() {
         assert!(!server.is_peer_closed());
         drop(client);
         timeout(Duration::from_secs(180), server.peer_closed()).await.unwrap();
+
         // Writing to it returns an error and raises no signal.
         let mut result = Ok(());
         for _ in 0..100 {
@@ -90,6 +95,7 @@ fn a_peer_that_leaves_is_noticed() {
                 break;
             }
         }
+
         assert!(result.is_err());
     });
 }
@@ -150,12 +156,14 @@ fn a_reserved_address_is_shared_by_the_cores_and_by_nobody_else() {
         let share = Options { reuse_port: true, ..Options::default() };
         let cores: Vec<_> =
             (0..2).map(|_| TcpListener::bind(reserved.addr(), share).unwrap()).collect();
+
         // Another process finds the address taken, and the reservation gets no connections.
         let second = Reservation::take(reserved.addr()).unwrap_err();
         assert!(matches!(second, IoError::AddressInUse { .. }), "{second}");
         for listener in cores {
             spawn(async move { while listener.accept().await.is_ok() {} });
         }
+
         for _ in 0..50 {
             let stream = TcpStream::connect(reserved.addr()).await.unwrap();
             let end = timeout(Duration::from_secs(180), stream.read(Vec::with_capacity(1))).await;
@@ -173,9 +181,11 @@ fn a_reserved_address_is_rejected_to_others_before_anyone_listens() {
             assert_eq!(any, v6, "only IPv6 may be missing");
             continue;
         };
+
         let addr = reserved.addr();
         let again = Reservation::take(addr).unwrap_err();
         assert!(matches!(again, IoError::AddressInUse { .. }), "{again}");
+
         // Other programs bind with SO_REUSEADDR, as std does, or without.
         let port = addr.port();
         assert!(std::net::TcpListener::bind(("127.0.0.1", port)).is_err(), "{addr}");
@@ -214,6 +224,7 @@ fn connections_of_the_last_run_do_not_hold_an_address() {
             let (server, _) = listener.accept().await.unwrap();
             server.shutdown().unwrap();
             assert_eq!(client.read(Vec::with_capacity(1)).await.0.unwrap(), 0);
+
             drop((client, server, listener));
             sleep(Duration::from_millis(20)).await;
             let reserved = Reservation::take(addr).unwrap();
@@ -247,6 +258,7 @@ fn the_connection_that_is_idle_for_the_longest_time_makes_room() {
             let client = TcpStream::connect(addr).await.unwrap();
             (client, listener.accept().await.unwrap().0)
         };
+
         let echo = |server: TcpStream| {
             spawn(async move {
                 loop {
@@ -257,29 +269,35 @@ fn the_connection_that_is_idle_for_the_longest_time_makes_room() {
                 }
             });
         };
+
         let exchange = async |client: &TcpStream| {
             let sent = client.write_all(b"ask".to_vec()).await.0;
             let (read, bytes) = client.read(Vec::with_capacity(8)).await;
             sent.is_ok() && read.is_ok() && bytes == b"ask"
         };
         connection_limit::limit(3);
+
         let [(first, a), (second, b), (busy, c)] =
             [connect().await, connect().await, connect().await];
+
         // It has sent a part of a request, and has no response yet.
         busy.write_all(b"half".to_vec()).await.0.unwrap();
         assert_eq!(c.read(Vec::with_capacity(8)).await.1, b"half");
         [a, b].into_iter().for_each(echo);
         assert!(exchange(&second).await && exchange(&first).await);
+
         let (fourth, d) = connect().await;
         echo(d);
         assert!(exchange(&first).await && exchange(&fourth).await, "they were used later");
         assert!(!exchange(&second).await, "it has made room");
+
         let (_fifth, e) = connect().await;
         let (_sixth, f) = connect().await;
         // Those that have something to say stay, and the listener can tell that there are too many.
         for half in [&e, &f] {
             assert!(!half.is_peer_closed());
         }
+
         c.write_all(b"done".to_vec()).await.0.unwrap();
         assert_eq!(busy.read(Vec::with_capacity(8)).await.1, b"done");
         connection_limit::limit(usize::MAX / 2);
@@ -313,6 +331,7 @@ fn a_busy_peer_does_not_starve_other_tasks() {
         let stop = Rc::new(std::cell::Cell::new(false));
         let feeding = Rc::clone(&stop);
         let reading = Rc::clone(&stop);
+
         spawn(async move {
             let mut buf = vec![1u8; 65536];
             while !feeding.get() {
@@ -323,6 +342,7 @@ fn a_busy_peer_does_not_starve_other_tasks() {
                 }
             }
         });
+
         spawn(async move {
             let mut buf = Vec::with_capacity(1);
             while !reading.get() {
@@ -334,12 +354,14 @@ fn a_busy_peer_does_not_starve_other_tasks() {
                 }
             }
         });
+
         let mut took = Vec::new();
         for _ in 0..21 {
             let start = now();
             sleep(Duration::from_millis(5)).await;
             took.push(now().since(start));
         }
+
         stop.set(true);
         // A single one may be late because the machine was busy. If the core starves them, all are.
         took.sort();
@@ -369,13 +391,16 @@ fn datagrams_that_wait_are_taken_together() {
         let b = UdpSocket::bind(loopback(), Options::default()).unwrap();
         let taken = UdpReservation::take(b.local_addr()).unwrap_err();
         assert!(matches!(taken, IoError::AddressInUse { .. }), "{taken}");
+
         for number in 0..100 {
             a.send_to(format!("n{number}:1|c").into_bytes(), b.local_addr()).await.0.unwrap();
         }
+
         a.send_to(Vec::new(), b.local_addr()).await.0.unwrap();
         a.send_to(vec![b'x'; 60_000], b.local_addr()).await.0.unwrap();
         let (none, _) = b.recv_many(Vec::with_capacity(DATAGRAM_BYTES_MAX), b'\n').await;
         assert_eq!(none.unwrap_err().kind(), io::ErrorKind::InvalidInput);
+
         let mut count = 0;
         let mut all = Vec::new();
         let mut calls = 0;
@@ -386,6 +411,7 @@ fn datagrams_that_wait_are_taken_together() {
             all.extend_from_slice(&buf);
             calls += 1;
         }
+
         assert!(calls < 20, "{calls} calls for {count} datagrams");
         let lines: Vec<_> = all.split(|byte| *byte == b'\n').collect();
         assert_eq!((lines.len(), lines[99], lines[100]), (103, &b"n99:1|c"[..], &b""[..]));

@@ -81,6 +81,7 @@ impl Acceptor {
         let mut config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(certified)));
         config.alpn_protocols = vec![HTTP_1_1.to_vec()];
         config.session_storage = Arc::new(NoServerSessionStorage {});
+
         if requests_certificate {
             config.send_tls13_tickets = 0;
         } else {

@@ -44,6 +44,7 @@ impl UdpSocket {
             let (sim, addr) = crate::sim::SimUdpSocket::bind(&world, addr, options.reuse_port)?;
             return Ok(UdpSocket { backend: Backend::Sim(sim), addr });
         }
+
         let open = || {
             let socket = new_socket(addr, Type::DGRAM, Protocol::UDP)?;
             // The kernel gives what it may; a smaller buffer only loses more of a flood.
@@ -99,16 +100,19 @@ impl UdpSocket {
         if !has_room(&buf) {
             return (Err(no_room()), buf);
         }
+
         let (first, mut buf) = self.recv_from(buf).await;
         if let Err(error) = first {
             return (Err(error), buf);
         }
+
         buf.push(end);
         let mut count = 1;
         while count < DATAGRAMS_MAX && has_room(&buf) && self.recv_now(&mut buf) {
             buf.push(end);
             count += 1;
         }
+
         (Ok(count), buf)
     }
 
@@ -160,6 +164,7 @@ impl UdpReservation {
             let free = crate::sim::SimUdpSocket::bind(&world, addr, false);
             return free.map(|_| UdpReservation(Mutex::default()));
         }
+
         let open = || {
             let socket = Socket::new(Domain::for_address(addr), Type::DGRAM, Some(Protocol::UDP))?;
             // Without SO_REUSEPORT this fails if anybody has the address. With it our cores get in.

@@ -21,6 +21,7 @@ fn work_that_panics_becomes_an_error_and_its_values_are_dropped() {
             self.0.set(true);
         }
     }
+
     let dropped = Rc::new(Cell::new(false));
     let held = Held(Rc::clone(&dropped));
     let before = caught();
@@ -48,6 +49,7 @@ fn scopes_nest_and_are_restored_when_work_panics() {
         inner.unwrap_err().text
     });
     assert!(seen.unwrap().starts_with("within"));
+
     // Code whose panic ends the process gets through every catcher that respects it. The test must
     // survive, so only the scope is checked here.
     let ended = catch_unwind(AssertUnwindSafe(|| abort_on_panic(|| panic!("the end"))));
@@ -70,9 +72,11 @@ fn a_future_is_caught_at_whichever_poll_it_panics() {
         crate::runtime::run_here(crate::driver::Driver::Epoll, catch_future(pin!(work)))
             .expect("epoll is there")
     };
+
     for turn in 0..3 {
         assert!(run(turn).unwrap_err().text.contains("at a turn"));
     }
+
     assert_eq!(run(9), Ok(9));
     assert_eq!(scope(), Scope::Ends);
 }

@@ -16,6 +16,7 @@ fn the_figures_of_this_process_are_plausible() {
 fn a_name_with_spaces_and_brackets_shifts_no_field() {
     let stat = "7 (a ) b) S 1 7 7 0 -1 4 0 0 0 0 250 50 0 0 20 0 9 0 1000 8192 3 0";
     let usage = parse_stat(stat, 100.0);
+
     let expected = Usage {
         cpu_seconds: 3.0,
         virtual_bytes: 8192,

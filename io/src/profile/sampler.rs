@@ -92,8 +92,10 @@ impl Sampler {
         let watched = threads.iter().map(|_| ThreadSamples::new()).collect();
         let shared = Box::new(Shared { number, threads: watched, regions: regions(&maps) });
         install().map_err(failed("the signal handler"))?;
+
         let mut sampler = Self { shared, timers: Vec::with_capacity(threads.len()) };
         SAMPLER.store(ptr::from_mut(&mut *sampler.shared), SeqCst);
+
         let mut rejected = None;
         for (at, thread) in threads.iter().enumerate() {
             match start_timer(*thread, number << 16 | at, period) {
@@ -102,6 +104,7 @@ impl Sampler {
                 Err(error) => rejected = Some(error),
             }
         }
+
         match rejected {
             Some(error) if sampler.timers.is_empty() => Err(failed("a timer")(error)),
             _ => Ok(sampler),
@@ -180,22 +183,26 @@ fn install() -> io::Result<()> {
 fn start_timer(thread: i32, value: usize, period: Duration) -> io::Result<libc::timer_t> {
     // The clock of a thread's CPU time, as the kernel numbers it (CPUCLOCK_PERTHREAD, _SCHED).
     let clock = !thread << 3 | 6;
+
     // SAFETY: an all-zero sigevent is valid.
     let mut event: libc::sigevent = unsafe { std::mem::zeroed() };
     event.sigev_notify = libc::SIGEV_THREAD_ID;
     event.sigev_signo = libc::SIGPROF;
     event.sigev_value = libc::sigval { sival_ptr: value as *mut libc::c_void };
     event.sigev_notify_thread_id = thread;
+
     let mut timer: libc::timer_t = ptr::null_mut();
     // SAFETY: event and timer outlive the call.
     if unsafe { libc::timer_create(clock, &mut event, &mut timer) } != 0 {
         return Err(io::Error::last_os_error());
     }
+
     let period = libc::timespec {
         tv_sec: period.as_secs() as libc::time_t,
         tv_nsec: libc::c_long::from(period.subsec_nanos() as i32),
     };
     let every = libc::itimerspec { it_interval: period, it_value: period };
+
     // SAFETY: the timer was just created; the times outlive the call.
     if unsafe { libc::timer_settime(timer, 0, &every, ptr::null_mut()) } != 0 {
         let error = io::Error::last_os_error();
@@ -203,6 +210,7 @@ fn start_timer(thread: i32, value: usize, period: Duration) -> io::Result<libc::
         unsafe { libc::timer_delete(timer) };
         return Err(error);
     }
+
     Ok(timer)
 }
 
@@ -234,14 +242,17 @@ impl Shared {
             return;
         }
         let Some(place) = thread.places.get(made % SLOTS) else { return };
+
         // SAFETY: the slot is free, and only this thread's handler fills it.
         let sample = unsafe { &mut *place.get() };
         read_registers(context, sample);
+
         // The stack of the main thread grows downwards, out of the region that it had.
         let from = sample.stack_from;
         let at = self.regions.partition_point(|(_, end)| *end <= from);
         let Some((_, end)) = self.regions.get(at) else { return };
         sample.len = (end.wrapping_sub(from) as usize).min(STACK_BYTES);
+
         // SAFETY: from the stack pointer to the end of its region is this thread's stack, which is
         // mapped and does not change while the handler runs on it.
         unsafe {
@@ -261,10 +272,12 @@ fn read_registers(context: &libc::ucontext_t, sample: &mut Sample) {
         REG_RAX, REG_RDX, REG_RCX, REG_RBX, REG_RSI, REG_RDI, REG_RBP, REG_RSP, REG_R8, REG_R9,
         REG_R10, REG_R11, REG_R12, REG_R13, REG_R14, REG_R15,
     ];
+
     let all = &context.uc_mcontext.gregs;
     for (register, number) in sample.registers.iter_mut().zip(ORDER) {
         *register = all[number as usize].cast_unsigned();
     }
+
     sample.instruction = all[REG_RIP as usize].cast_unsigned();
     sample.stack_from = all[REG_RSP as usize].cast_unsigned();
 }

@@ -29,8 +29,10 @@ impl Symbols {
             let name = format!("{address:#x} in {}", module.name);
             return vec![Function { name, ..Function::default() }];
         };
+
         let in_file = address.wrapping_sub(module.bias);
         let mut functions = Vec::new();
+
         if let Ok(mut frames) = loader.find_frames(in_file) {
             while let Ok(Some(frame)) = frames.next() {
                 let Some(function) = frame.function else { continue };
@@ -44,6 +46,7 @@ impl Symbols {
                 });
             }
         }
+
         if functions.is_empty() {
             let name = loader.find_symbol(in_file);
             let named = |name| Function {

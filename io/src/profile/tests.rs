@@ -44,15 +44,18 @@ fn a_busy_thread_is_seen_with_its_callers() {
         let first = crate::spawn_join(take(Duration::from_millis(700)));
         crate::yield_now().await;
         assert!(matches!(take(Duration::ZERO).await, Err(ProfileError::Busy)));
+
         let profile = first.await.unwrap();
         IS_DONE.store(true, Ordering::Relaxed);
         busy.join().unwrap();
+
         let (count, is_called) = seen(&profile, "burn_cpu");
         assert!(count >= 5 && is_called, "{count} of {:?}", profile.stacks);
         let line = |place: &super::CodeLocation| {
             place.functions.iter().any(|f| f.file.ends_with("tests.rs"))
         };
         assert!(profile.places.iter().any(line), "files and lines are known");
+
         // It can be repeated, and late signals of the first do no harm.
         let idle = take(Duration::from_millis(50)).await.unwrap();
         assert_eq!(seen(&idle, "burn_cpu").0, 0);

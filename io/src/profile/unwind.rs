@@ -77,6 +77,7 @@ impl Unwinder {
             // A call may be the last instruction of a function.
             instruction = back - 1;
         }
+
         stack
     }
 
@@ -84,6 +85,7 @@ impl Unwinder {
         if let Some(known) = self.rules.get(&instruction) {
             return *known;
         }
+
         let low = |module: &&Module| module.range.0;
         let high = |module: &&Module| module.range.1;
         let is_here = |module: &&Module| (low(module)..high(module)).contains(&instruction);
@@ -127,19 +129,23 @@ impl Rules {
             let bytes = sample.stack().get(at..at.checked_add(8)?)?;
             Some(u64::from_ne_bytes(bytes.try_into().ok()?))
         };
+
         let back = match self.back {
             Some(offset) => read(offset)?,
             None => *registers.get(SPECIAL.1)?,
         };
+
         // Each caller's frame is further up, or the tables are not about this stack.
         if frame <= registers[SPECIAL.0] && self.back.is_some() {
             return None;
         }
+
         for (register, offset) in KEPT.into_iter().zip(self.kept) {
             if let Some(offset) = offset {
                 registers[register] = read(offset)?;
             }
         }
+
         registers[SPECIAL.0] = frame;
         Some(back)
     }
@@ -156,6 +162,7 @@ pub(super) fn modules() -> Vec<Module> {
         unsafe { (*modules.cast::<Vec<Module>>()).extend(module(&*info)) };
         0
     }
+
     let mut modules: Vec<Module> = Vec::new();
     // SAFETY: `add` uses the pointer only during the call.
     unsafe { libc::dl_iterate_phdr(Some(add), (&raw mut modules).cast()) };
@@ -169,6 +176,7 @@ unsafe fn module(info: &libc::dl_phdr_info) -> Option<Module> {
         return None;
     }
     let bias = info.dlpi_addr;
+
     // SAFETY: the loader's headers are so many.
     let headers =
         unsafe { std::slice::from_raw_parts(info.dlpi_phdr, usize::from(info.dlpi_phnum)) };
@@ -179,8 +187,10 @@ unsafe fn module(info: &libc::dl_phdr_info) -> Option<Module> {
     let loaded: Vec<_> = headers.iter().filter(|h| h.p_type == libc::PT_LOAD).map(place).collect();
     let range = (loaded.iter().map(|l| l.0).min()?, loaded.iter().map(|l| l.1).max()?);
     let tables = headers.iter().find(|h| h.p_type == libc::PT_GNU_EH_FRAME).map(place);
+
     // SAFETY: as the caller promises, what the headers name is mapped and stays so.
     let tables = tables.and_then(|header| unsafe { tables_at(header, &loaded) });
+
     let name = if info.dlpi_name.is_null() {
         String::new()
     } else {

@@ -26,6 +26,7 @@ pub(super) fn without_signals<T>(spawn: impl FnOnce() -> T) -> T {
         before
     };
     let started = spawn();
+
     // SAFETY: as above.
     unsafe { libc::pthread_sigmask(libc::SIG_SETMASK, &before, std::ptr::null_mut()) };
     started

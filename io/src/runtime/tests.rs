@@ -29,6 +29,7 @@ fn a_quota_of_cpu_time_bounds_the_cores() {
             assert!(cpus.len() == cores && cpus.is_sorted_by(|a, b| a < b), "{quota}: {cpus:?}");
         }
     }
+
     assert_eq!(within_quota(&sixteen, None, 3), sixteen);
     assert_eq!(within_quota(&[4, 6, 9], Some(2.0), 2), [4, 9]);
     assert!(within_quota(&[], Some(2.0), 2).is_empty());
@@ -39,6 +40,7 @@ fn lists_of_cpus() {
     let read = |text| parse_cpu_list(text).map_err(|e| e.to_string());
     assert_eq!(read("0-3,8"), Ok(vec![0, 1, 2, 3, 8]));
     assert_eq!(read(" 5 , 1-2, 2"), Ok(vec![1, 2, 5]));
+
     for (bad, why) in [
         ("", "a number is missing"),
         ("1,,2", "a number is missing"),
@@ -51,6 +53,7 @@ fn lists_of_cpus() {
         let text = read(bad).unwrap_err();
         assert!(text.contains(why) && text.contains("write it as 0-3,8"), "{bad}: {text}");
     }
+
     assert_eq!(crate::error::format_cpus(&[0, 1, 2, 5, 8, 9]), "0-2,5,8-9");
 }
 
@@ -81,6 +84,7 @@ fn each_core_is_pinned_to_its_own_cpu() {
                 (current_core(), core, current_driver(), name, list.unwrap().trim().to_owned())
             })
         });
+
         for (i, seen) in seen.into_iter().flatten().enumerate() {
             let core = CoreId(i as u16);
             let name = Some(format!("core-{i}"));
@@ -152,6 +156,7 @@ async fn starved(
 ) -> Delays {
     let listener = TcpListener::bind("127.0.0.1:0".parse().unwrap(), Default::default()).unwrap();
     sender.send(listener.local_addr()).unwrap();
+
     spawn(async move {
         let (stream, _) = listener.accept().await.unwrap();
         let mut buf = Vec::with_capacity(64);
@@ -161,6 +166,7 @@ async fn starved(
             buf.clear();
         }
     });
+
     spawn(async move {
         let mut pings = Vec::new();
         loop {
@@ -168,6 +174,7 @@ async fn starved(
             pings.drain(..).for_each(|ping| ping.send(()));
         }
     });
+
     let burning: Vec<_> = slices.iter().map(|slice| spawn_join(busy(*slice))).collect();
     let mut delays = Delays::default();
     let end = time::now().plus(BUSY);
@@ -176,6 +183,7 @@ async fn starved(
         time::sleep_until(due).await;
         delays.add(time::now().since(due));
     }
+
     for task in burning {
         task.await;
     }
@@ -190,6 +198,7 @@ async fn guests(port: Port<Ping>, addr: SocketAddr) -> (Delays, Delays) {
     let echoes = spawn_join(async move {
         let stream = TcpStream::connect(addr).await.unwrap();
         stream.set_nodelay(true).unwrap();
+
         let mut delays = Delays::default();
         while time::now() < end {
             let start = time::now();
@@ -198,8 +207,10 @@ async fn guests(port: Port<Ping>, addr: SocketAddr) -> (Delays, Delays) {
             delays.add(time::now().since(start));
             time::sleep(BEAT).await;
         }
+
         delays
     });
+
     let mut delays = Delays::default();
     while time::now() < end {
         let start = time::now();
@@ -209,6 +220,7 @@ async fn guests(port: Port<Ping>, addr: SocketAddr) -> (Delays, Delays) {
         delays.add(time::now().since(start));
         time::sleep(BEAT).await;
     }
+
     (delays, echoes.await)
 }
 
@@ -231,6 +243,7 @@ fn measure_starving(report: &DriverReport, slices: &'static [Duration]) -> Vec<S
     let ports = Ports::<Ping>::new(64);
     let (sender, receiver) = mpsc::channel();
     let receiver = Arc::new(Mutex::new(receiver));
+
     let seen = on_two(report, move |core| {
         let ports = ports.clone();
         let sender = sender.clone();
@@ -245,6 +258,7 @@ fn measure_starving(report: &DriverReport, slices: &'static [Duration]) -> Vec<S
             vec![("message", messages), ("tcp", echoes)]
         })
     });
+
     let mut faults = Vec::new();
     for (what, delays) in seen.into_iter().flatten().flatten() {
         eprintln!("starve {} {slices:?}: {what} {delays:?}", report.driver);
@@ -252,6 +266,7 @@ fn measure_starving(report: &DriverReport, slices: &'static [Duration]) -> Vec<S
             faults.push(format!("{what} {delays:?} in {BUSY:?}"));
         }
     }
+
     faults
 }
 
@@ -273,6 +288,7 @@ fn starve_with_several_long_tasks() {
 pub(crate) fn storm(report: &DriverReport, tasks: usize) {
     const ROUNDS: usize = 20;
     let ports = Ports::<Vec<Ping>>::new(4);
+
     let woken = on_two(report, move |core| {
         let ports = ports.clone();
         Box::pin(async move {
@@ -280,6 +296,7 @@ pub(crate) fn storm(report: &DriverReport, tasks: usize) {
             let other = CoreId(1 - core.0);
             let woken = Rc::new(Cell::new(0));
             let mut inbox = Vec::new();
+
             for _ in 0..ROUNDS {
                 let (pings, pongs): (Vec<Ping>, Vec<PendingReply<()>>) =
                     (0..tasks).map(|_| oneshot()).unzip();
@@ -291,21 +308,25 @@ pub(crate) fn storm(report: &DriverReport, tasks: usize) {
                     })
                 });
                 let waiting: Vec<_> = waiting.collect();
+
                 // All tasks must be asleep, or waking them has no effect.
                 yield_now().await;
                 port.send(other, pings).await.unwrap();
                 while inbox.is_empty() {
                     port.recv_batch(&mut inbox, 1).await;
                 }
+
                 inbox.drain(..).flatten().for_each(|ping| ping.send(()));
                 for task in waiting {
                     task.await;
                 }
             }
+
             time::sleep(Duration::from_millis(20)).await;
             woken.get()
         })
     });
+
     for woken in woken.into_iter().flatten() {
         assert_eq!(woken, tasks * ROUNDS);
     }
@@ -338,9 +359,11 @@ fn a_panic_on_one_core_ends_the_process() {
         });
         return;
     }
+
     if affinity().len() < 2 {
         return m3_testing::outside::unable("only one CPU");
     }
+
     let (passed, stderr) = run_child(SELF);
     assert!(!passed, "the process should have failed: {stderr}");
     assert!(!stderr.contains("a core did not end in time"), "{stderr}");
@@ -363,12 +386,15 @@ fn sigterm_is_seen_once_and_the_cores_end_in_order() {
                     eprintln!("work is done");
                     drop(pass);
                 });
+
                 let stop = spawn_join(crate::signal::terminate());
                 yield_now().await;
+
                 let pid = std::process::id().to_string();
                 let kill =
                     std::process::Command::new("sh").args(["-c", "kill -TERM $0", &pid]).status();
                 assert!(kill.unwrap().success());
+
                 eprintln!("stopping on {:?}", stop.await.unwrap());
                 gate.close();
                 gate.drained().await;
@@ -378,6 +404,7 @@ fn sigterm_is_seen_once_and_the_cores_end_in_order() {
         .unwrap();
         return;
     }
+
     let (passed, stderr) = run_child(SELF);
     assert!(passed, "{stderr}");
     let lines = ["stopping on Terminate", "work is done", "stopped"];
@@ -403,6 +430,7 @@ fn every_sighup_is_reported_and_none_kills() {
         .unwrap();
         return;
     }
+
     let (passed, stderr) = run_child(SELF);
     assert!(passed && stderr.contains("reload 2"), "{stderr}");
 }

@@ -118,9 +118,11 @@ impl Disk {
             next: 0,
             size: DISK_BYTES,
         };
+
         for root in ["/", "."] {
             disk.dirs.insert(PathBuf::from(root), Dir::default());
         }
+
         disk
     }
 
@@ -175,9 +177,11 @@ impl Disk {
             move_dirs(&mut self.dirs, from, to);
             self.renamed.push((from.to_owned(), to.to_owned()));
         }
+
         if from_dir == to_dir {
             return self.change_dir(&to_dir, DirChange::Rename(from_name, to_name, entry));
         }
+
         self.change_dir(&to_dir, DirChange::Set(to_name, entry))?;
         self.change_dir(&from_dir, DirChange::Unset(from_name))
     }
@@ -211,6 +215,7 @@ impl Disk {
     pub(super) fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
         let dir = self.dirs.get(path).ok_or_else(|| os(libc::ENOENT))?;
         let links = self.links();
+
         let entry = |(name, entry): (&String, &Entry)| {
             let name = name.clone();
             match entry {
@@ -356,6 +361,7 @@ impl Disk {
             }
             *dir = Dir { durable: names.clone(), names, ..Dir::default() };
         }
+
         for (from, to) in std::mem::take(&mut self.renamed).into_iter().rev() {
             let has = |path: &Path| {
                 let parent =
@@ -366,6 +372,7 @@ impl Disk {
                 move_dirs(&mut dirs, &to, &from);
             }
         }
+
         for (path, dir) in dirs {
             // If the entry of a directory is lost, everything in it is lost. Parents come first
             // here.
@@ -381,6 +388,7 @@ impl Disk {
                 self.dirs.insert(path, dir);
             }
         }
+
         // A directory that was removed may be there again.
         let named = |(path, dir): (&PathBuf, &Dir)| {
             let dirs = dir.names.iter().filter(|(_, entry)| **entry == Entry::Dir);
@@ -390,6 +398,7 @@ impl Disk {
         for path in named {
             self.dirs.entry(path).or_default();
         }
+
         let files = |dir: &Dir| -> Vec<Entry> { dir.names.values().copied().collect() };
         let live: BTreeSet<u64> = (self.dirs.values().flat_map(files))
             .filter_map(|entry| match entry {
@@ -398,6 +407,7 @@ impl Disk {
             })
             .collect();
         self.inodes.retain(|inode, _| live.contains(inode));
+
         for inode in self.inodes.values_mut() {
             inode.cut(survivors, rng);
         }
@@ -465,9 +475,11 @@ impl Inode {
         for change in &self.changes {
             sectors(change).for_each(|sector| *touched.entry(sector).or_default() += 1);
         }
+
         for states in touched.values_mut() {
             *states = survivors.state(*states, rng);
         }
+
         for change in std::mem::take(&mut self.changes) {
             match &change {
                 Change::Write { at, bytes } => {
@@ -484,6 +496,7 @@ impl Inode {
                 Change::Len(_) => {}
             }
         }
+
         self.content.clone_from(&self.durable);
         self.settled = 0;
     }

@@ -124,8 +124,10 @@ impl Executor {
             (task.place, task.work.take()?, Arc::clone(&task.ticket))
         };
         ticket.is_queued.store(false, Ordering::Relaxed);
+
         let waker = Waker::from(ticket);
         self.current.set(Some(place));
+
         // After a panic the task stays without its future, and its location is still known.
         let polled = work.as_mut().poll(&mut Context::from_waker(&waker));
         match polled {
@@ -140,6 +142,7 @@ impl Executor {
                 self.tasks.borrow_mut().remove(&id);
             }
         }
+
         self.current.set(None);
         Some(place)
     }
@@ -157,6 +160,7 @@ impl Executor {
             let is_its = |place: TaskLocation| place.host == host && place.core.is_some();
             tasks.iter().filter(|(_, task)| is_its(task.place)).map(|(id, _)| *id).collect()
         };
+
         self.at(TaskLocation { host, core: None }, || {
             for id in ids {
                 let task = self.tasks.borrow_mut().remove(&id);

@@ -53,6 +53,7 @@ impl SimFile {
                 }
             }
         };
+
         let is_direct = how == OpenMode::OpenDirect;
         Ok(SimFile { world, path: path.to_owned(), entry, is_direct })
     }
@@ -68,6 +69,7 @@ impl SimFile {
     pub(crate) async fn read(&self, buf: &mut Vec<u8>, most: usize, at: u64) -> io::Result<usize> {
         self.world.take(1_000, 200_000).await;
         self.world.may_read()?;
+
         let inode = self.inode()?;
         let disk = self.world.disk().borrow();
         let content = disk.content(inode);
@@ -85,11 +87,13 @@ impl SimFile {
         if !self.is_direct {
             return self.write_part(bytes, at, self.world.portion(bytes.len())).await;
         }
+
         let memory = bytes.as_ptr().align_offset(BLOCK_BYTES);
         let is_whole = memory == 0 && (at | bytes.len() as u64).is_multiple_of(BLOCK_BYTES as u64);
         if !is_whole || self.world.here().rejects_direct() {
             return Err(rejected());
         }
+
         let most = self.world.portion(bytes.len()).next_multiple_of(BLOCK_BYTES);
         let count = self.write_part(bytes, at, most).await?;
         self.sync().await?;

@@ -64,6 +64,7 @@ impl World {
             Ok(Entry::File(_)) => return Err(io::Error::from_raw_os_error(libc::ENOTDIR)),
             Err(_) => {}
         }
+
         let parent = parent_of(path);
         self.create_dir_all(parent)?;
         self.may_write()?;

@@ -243,11 +243,13 @@ impl Host {
         if drift == 0 {
             return shown;
         }
+
         let about = i128::from(shown) * 1_000_000 / (1_000_000 + drift);
         let mut when = u64::try_from(about).unwrap_or(u64::MAX);
         while when < u64::MAX && self.monotonic(when) < shown {
             when += 1;
         }
+
         when
     }
 

@@ -165,6 +165,7 @@ impl World {
         if to.borrow().is_unread {
             return self.send_reset(to, back);
         }
+
         let NetworkFaults { reset, stall, stall_max } = self.net().borrow().links.trouble;
         if self.with_rng(|rng| rng.chance(stall)) {
             let span = self.with_rng(|rng| rng.below(stall_max.as_nanos() as u64));

@@ -67,10 +67,12 @@ impl Net {
             let detached: Vec<_> = detached.collect();
             (queued, accepted, detached)
         };
+
         for (_, queue) in queued {
             let waiting = std::mem::take(&mut queue.borrow_mut().waiting);
             waiting.iter().for_each(|stream| stream.reset());
         }
+
         accepted.iter().filter(|stream| stream.host() == host).for_each(|stream| stream.reset());
         drop(detached);
     }
@@ -138,6 +140,7 @@ impl SimReservation {
         if net.reserved.contains_key(&at) {
             return Err(IoError::AddressInUse { addr });
         }
+
         net.reservations += 1;
         let number = net.reservations;
         net.reserved.insert(at, number);
@@ -179,6 +182,7 @@ impl SimListener {
         if !there.is_empty() && !reuse_port {
             return Err(IoError::AddressInUse { addr });
         }
+
         let queue = Rc::default();
         there.push((number, Rc::clone(&queue)));
         Ok((SimListener { at, number, queue }, addr))
@@ -263,6 +267,7 @@ impl Drop for SimStream {
         if is_rude {
             return self.reset();
         }
+
         self.end();
         if !self.is_remote() {
             self.incoming.borrow_mut().end(Ending::Closed);
@@ -279,6 +284,7 @@ impl SimStream {
         } else {
             Self::reach(&world, here, there).await?;
         }
+
         let mut net = world.net().borrow_mut();
         let listening = net.listeners_at((there, addr));
         let listening =
@@ -290,6 +296,7 @@ impl SimStream {
         let pipe = |from, to| Rc::new(RefCell::new(Pipe { from, to, ..Pipe::default() }));
         let to = pipe(here, there);
         let from = pipe(there, here);
+
         let end = |incoming: &Rc<_>, outgoing: &Rc<_>, local, peer| SimStream {
             world: Rc::clone(&world),
             incoming: Rc::clone(incoming),
@@ -302,9 +309,11 @@ impl SimStream {
         if here != there {
             net.links.add(&to, &from);
         }
+
         net.accepted.retain(|stream| stream.strong_count() > 0);
         net.accepted.push(Rc::downgrade(&theirs));
         drop(net);
+
         let waker = {
             let mut queue = queue.borrow_mut();
             queue.waiting.push_back(theirs);
@@ -342,6 +351,7 @@ impl SimStream {
             self.incoming.borrow_mut().end(Ending::Reset);
             return self.outgoing.borrow_mut().end(Ending::Reset);
         }
+
         {
             let mut incoming = self.incoming.borrow_mut();
             incoming.is_unread = true;
@@ -366,6 +376,7 @@ impl SimStream {
         if before == Some(Ending::Reset) || before == Some(how) {
             return;
         }
+
         self.outgoing.borrow_mut().write_end = Some(how);
         let arrives = self.world.arrival(&self.outgoing.borrow());
         if let Some(arrives) = arrives {
@@ -416,6 +427,7 @@ impl SimStream {
     fn take_piece(&self, buf: &mut Vec<u8>, most: usize) -> Option<usize> {
         let mut pipe = self.incoming.borrow_mut();
         let (when, piece) = pipe.pieces.pop_front()?;
+
         let mut piece = match piece {
             Piece::Bytes(bytes) => bytes,
             Piece::Ending(how) => {
@@ -428,14 +440,17 @@ impl SimStream {
                 return None;
             }
         };
+
         let most = most.min(piece.len());
         let is_part = self.world.with_rng(|rng| rng.chance(200));
         let count = if is_part { self.world.with_rng(|rng| 1 + rng.index(most)) } else { most };
         let rest = piece.split_off(count);
+
         buf.extend_from_slice(&piece);
         if !rest.is_empty() {
             pipe.pieces.push_front((when, Piece::Bytes(rest)));
         }
+
         pipe.bytes -= count;
         pipe.writer.take().into_iter().for_each(Waker::wake);
         Some(count)
@@ -455,11 +470,13 @@ impl SimStream {
             Poll::Ready(Ok(PIPE_BYTES_MAX - pipe.bytes))
         })
         .await?;
+
         let count = bytes.len().min(room);
         if self.is_remote() {
             self.world.send(&self.outgoing, &self.incoming, &bytes[..count]);
             return Ok(count);
         }
+
         let latency = self.world.with_rng(|rng| rng.between(5_000, 300_000));
         let arrives = self.world.now() + latency;
         self.outgoing.borrow_mut().push(arrives, Piece::Bytes(bytes[..count].to_vec()));

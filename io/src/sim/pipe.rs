@@ -115,6 +115,7 @@ impl Pipe {
                 self.pieces.push_back((when, Piece::Bytes(bytes)));
             }
         }
+
         self.write_end = Some(Ending::Reset);
         self.push(when, Piece::Ending(Ending::Reset));
         self.wake();

@@ -54,10 +54,12 @@ impl World {
     {
         let host = self.here();
         assert!(!host.is_running(), "{host:?} runs a program already");
+
         let incarnation = Rc::new(Incarnation { left: Cell::new(cores), end: RefCell::default() });
         host.crash.set(None);
         host.signalled.set(false);
         Net::power_on(self, host.id);
+
         for core in (0..=u16::MAX).map(CoreId).take(cores) {
             let running = body(core);
             let incarnation = Rc::clone(&incarnation);
@@ -67,6 +69,7 @@ impl World {
             };
             self.executor.spawn(TaskLocation { host: host.id, core: Some(core) }, Box::pin(root));
         }
+
         *host.running.borrow_mut() = Some(Rc::clone(&incarnation));
         Program { world: Rc::clone(self), incarnation }
     }
@@ -125,6 +128,7 @@ impl World {
         if is_cut {
             self.net().borrow_mut().power_off(host.id);
         }
+
         self.take_down(host);
         if is_cut {
             host.disk.borrow_mut().cut(&mut self.rng.borrow_mut());
@@ -132,6 +136,7 @@ impl World {
         if let Some(incarnation) = host.running.take() {
             *incarnation.end.borrow_mut() = Some(end.clone());
         }
+
         *host.end.borrow_mut() = end;
         let waiting = std::mem::take(&mut *host.ended.borrow_mut());
         waiting.into_iter().for_each(Waker::wake);

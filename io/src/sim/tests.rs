@@ -59,20 +59,25 @@ fn give_way_returns_at_once_on_an_idle_core() {
 fn a_full_disk_takes_what_needs_no_space_and_more_when_a_file_is_gone() {
     let world = World::new(3);
     let is_done = Rc::new(Cell::new(false));
+
     world.enter(|| {
         let disk = Rc::clone(&world);
         let done = Rc::clone(&is_done);
+
         world.spawn(async move {
             let file = File::create_new("/held").await.unwrap();
             file.allocate(1000).await.unwrap();
+
             let other = File::create_new("/other").await.unwrap();
             other.allocate(500).await.unwrap();
             disk.fill_disk(Some(10));
             assert_eq!(file::disk_space("/").await.unwrap().available, 10);
             file.write_all_at(vec![1; 1010], 0).await.0.unwrap();
+
             let full = file.write_all_at(vec![1; 2], 1009).await.0.unwrap_err();
             assert!(file::is_full(&full), "{full}");
             assert!(file::is_full(&file.allocate(1011).await.unwrap_err()));
+
             file::remove("/other").await.unwrap();
             file.allocate(1500).await.unwrap();
             disk.fill_disk(None);
@@ -87,15 +92,18 @@ fn a_full_disk_takes_what_needs_no_space_and_more_when_a_file_is_gone() {
 fn echo(seed: u64) -> (u64, usize) {
     let world = World::new(seed);
     let back = Rc::new(Cell::new(0));
+
     world.enter(|| {
         let count = Rc::clone(&back);
         let client = Rc::clone(&world);
+
         world.spawn(async move {
             time::sleep(Duration::from_millis(1)).await;
             for round in 0..20_u8 {
                 let stream = TcpStream::connect(addr()).await.unwrap();
                 stream.write_all(vec![round; 3000]).await.0.unwrap();
                 stream.shutdown().unwrap();
+
                 let mut all = Vec::with_capacity(4096);
                 loop {
                     let (read, buf) = stream.read(all).await;
@@ -104,11 +112,14 @@ fn echo(seed: u64) -> (u64, usize) {
                         break;
                     }
                 }
+
                 assert_eq!(all, vec![round; 3000]);
                 count.set(count.get() + all.len());
             }
+
             client.crash(Crash::Process);
         });
+
         let body = |_: CoreId| -> std::pin::Pin<Box<dyn Future<Output = ()>>> {
             Box::pin(async {
                 let options = Options { reuse_port: true, ..Options::default() };
@@ -158,6 +169,7 @@ where
             })
         };
         assert_eq!(node(&world, 1, body), End::Crashed(Crash::Power));
+
         let left = blocking::read_file("/data/file", 1 << 20).unwrap();
         assert!(left.chunks(512).all(|s| s.iter().all(|byte| *byte == s[0])), "torn below 512");
         left.chunks(512).map(|sector| sector[0]).collect()
@@ -196,6 +208,7 @@ fn a_cut_keeps_what_was_synced_and_any_part_of_the_rest() {
         assert_eq!(left.len(), 4);
         seen.insert(left);
     }
+
     assert!(seen.contains(&vec![1; 4]) && seen.contains(&vec![3; 4]));
     // There are mixtures: each sector has a state of its own.
     assert!(seen.len() > 20, "{seen:?}");
@@ -208,6 +221,7 @@ async fn writes_directly(world: Rc<World>) {
     file.write_all_at(vec![1; 8192], 0).await.0.unwrap();
     file.sync_all().await.unwrap();
     file::sync_dir("/data").await.unwrap();
+
     let direct = File::open_direct("/data/file").await.unwrap();
     let block = |value: u8| {
         let mut block = Blocks::default();
@@ -240,10 +254,12 @@ fn a_file_system_rejects_direct_writes_when_it_is_told_to_and_bytes_that_are_no_
     {
         let world = World::new(1);
         world.set_direct(direct);
+
         let body = move |_: CoreId| -> std::pin::Pin<Box<dyn Future<Output = ()>>> {
             Box::pin(async move {
                 file::create_dir_all("/data").await.unwrap();
                 File::create_new("/data/file").await.unwrap();
+
                 let file = match File::open_direct("/data/file").await {
                     Err(error) => {
                         return assert!(!opens && file::is_unsupported(&error), "{error}");
@@ -251,11 +267,13 @@ fn a_file_system_rejects_direct_writes_when_it_is_told_to_and_bytes_that_are_no_
                     Ok(file) => file,
                 };
                 assert!(opens);
+
                 let mut bytes = Blocks::default();
                 bytes.resize(512);
                 let (done, mut bytes) = file.write_blocks_at(bytes, 0).await;
                 assert!(file::is_unsupported(&done.unwrap_err()));
                 bytes.resize(BLOCK_BYTES);
+
                 let (done, bytes) = file.write_blocks_at(bytes, 512).await;
                 assert!(file::is_unsupported(&done.unwrap_err()));
                 let (done, _) = file.write_blocks_at(bytes, 0).await;
@@ -287,11 +305,13 @@ fn a_name_without_a_sync_of_its_directory_may_be_lost_and_a_rename_is_whole() {
                 })
             };
             node(&world, 1, body);
+
             let found = blocking::read_file("/data/kv", 1 << 10).unwrap();
             assert!(found == b"old" || found == b"new", "{found:?}");
             kept[usize::from(found == b"new")] += 1;
         });
     }
+
     assert!(kept.iter().all(|count| *count > 10), "{kept:?}");
 }
 
@@ -316,9 +336,11 @@ fn a_replacement_that_failed_late_is_in_doubt_and_one_that_failed_early_changed_
     for seed in 0..300 {
         let world = World::new(seed);
         let outcome = Rc::new(Cell::new(3));
+
         world.enter(|| {
             let report = AssertCore(Rc::clone(&outcome));
             let failing = AssertCore(Rc::clone(&world));
+
             let body = move |_: CoreId| -> std::pin::Pin<Box<dyn Future<Output = ()>>> {
                 let report = report.clone();
                 let failing = failing.clone();
@@ -332,8 +354,10 @@ fn a_replacement_that_failed_late_is_in_doubt_and_one_that_failed_early_changed_
                     });
                 })
             };
+
             node(&world, 1, body);
             world.set_faults(Faults::default());
+
             let found = blocking::read_file("/kv", 1 << 10).unwrap();
             match outcome.get() {
                 0 => assert_eq!(found, b"new"),
@@ -343,6 +367,7 @@ fn a_replacement_that_failed_late_is_in_doubt_and_one_that_failed_early_changed_
         });
         seen[outcome.get()] += 1;
     }
+
     assert!(seen.iter().all(|count| *count > 10), "{seen:?}");
 }
 
@@ -366,9 +391,11 @@ fn a_panic_on_a_core_ends_the_node_with_its_text() {
 fn faults_are_reported_and_counted_and_a_failed_sync_is_permanent() {
     let world = World::new(3);
     let seen = Rc::new(RefCell::new(Vec::new()));
+
     world.enter(|| {
         world.set_faults(Faults { sync: 1000, ..Faults::default() });
         let cutting = AssertCore(Rc::clone(&world));
+
         let body = move |_: CoreId| -> std::pin::Pin<Box<dyn Future<Output = ()>>> {
             let cutting = cutting.clone();
             Box::pin(async move {
@@ -379,15 +406,18 @@ fn faults_are_reported_and_counted_and_a_failed_sync_is_permanent() {
                 file::sync_dir("/").await.unwrap();
                 file.write_all_at(vec![9; 512], 0).await.0.unwrap();
                 cutting.0.set_faults(Faults { sync: 1000, ..faults });
+
                 let error = file.sync_data().await.unwrap_err();
                 assert!(error.to_string().contains("/file"), "{error}");
                 cutting.0.set_faults(faults);
+
                 // As with a real kernel, the next sync finds nothing to write and succeeds.
                 file.sync_data().await.unwrap();
                 cutting.0.crash(Crash::Power);
                 time::sleep(Duration::from_secs(1)).await;
             })
         };
+
         node(&world, 1, body);
         seen.borrow_mut().push(blocking::read_file("/file", 1 << 10).unwrap());
         assert_eq!(world.injected(), 1);
@@ -416,9 +446,11 @@ fn datagrams(seed: u64, count: u8, len: usize) -> Vec<u8> {
     let world = World::new(seed);
     let got = Rc::new(RefCell::new(Vec::new()));
     let is_done = Rc::new(Cell::new(false));
+
     world.enter(|| {
         let socket = UdpSocket::bind(addr(), Options::default()).unwrap();
         assert!(UdpReservation::take(addr()).is_err());
+
         let all = Rc::clone(&got);
         let done = Rc::clone(&is_done);
         world.spawn(async move {
@@ -433,6 +465,7 @@ fn datagrams(seed: u64, count: u8, len: usize) -> Vec<u8> {
             let _ = time::timeout(Duration::from_secs(1), reading).await;
             done.set(true);
         });
+
         world.spawn(async move {
             let sender = UdpSocket::bind("127.0.0.1:0".parse().unwrap(), Options::default());
             let sender = sender.unwrap();

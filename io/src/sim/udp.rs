@@ -73,6 +73,7 @@ impl SimUdpSocket {
         if !there.is_empty() && !reuse_port {
             return Err(IoError::AddressInUse { addr });
         }
+
         let inbox = Rc::default();
         there.push((number, Rc::clone(&inbox)));
         Ok((SimUdpSocket { world: Rc::clone(world), at, number, inbox }, addr))
@@ -83,6 +84,7 @@ impl SimUdpSocket {
         if datagram.len() > DATAGRAM_BYTES_MAX {
             return Err(io::Error::from_raw_os_error(libc::EMSGSIZE));
         }
+
         let arrives = self.world.now() + self.world.with_rng(|rng| rng.between(5_000, 300_000));
         let number = self.world.number();
         let (here, addr) = self.at;
@@ -91,6 +93,7 @@ impl SimUdpSocket {
         let is_lost = host != here && !net.connects(here, host);
         let there = net.datagrams.get(&(host, to)).filter(|there| !there.is_empty() && !is_lost);
         let Some(there) = there else { return Ok(datagram.len()) };
+
         // As Linux does it: one sender always reaches the same socket of a group.
         let (_, inbox) = &there[usize::from(addr.port()) % there.len()];
         let mut inbox = inbox.borrow_mut();
@@ -114,9 +117,11 @@ impl SimUdpSocket {
                 Poll::Pending
             })
             .await;
+
             if arrives > self.world.now() {
                 Rc::clone(&self.world).sleep_until(arrives).await;
             }
+
             let taken = self.inbox.borrow_mut().take(self.world.now());
             if let Some((datagram, from)) = taken {
                 self.world.note(datagram.len() as u64);

@@ -28,6 +28,7 @@ fn tasks_are_counted_and_bounded() {
     let options = crate::driver::DriverReport::assume(Driver::Epoll);
     let mut options = crate::testing::options(&options, 1);
     options.tasks_max = 3;
+
     let (sender, receiver) = std::sync::mpsc::channel();
     crate::runtime::run_cores(options, move |_| {
         let sender = sender.clone();
@@ -40,6 +41,7 @@ fn tasks_are_counted_and_bounded() {
         })
     })
     .unwrap();
+
     let (before, results, rejected, after) = receiver.recv().unwrap();
     assert_eq!((before, after), (1, 1), "only the body's task is left");
     assert_eq!(results, [true, true, false, false, false]);
@@ -61,9 +63,11 @@ fn giving_way_lets_the_others_run_in_turn() {
                 })
             })
             .collect();
+
         for handle in handles {
             handle.await;
         }
+
         assert_eq!(*order.borrow(), [0, 1, 2, 0, 1, 2, 0, 1, 2, 0, 1, 2]);
     });
 }

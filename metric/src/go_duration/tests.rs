@@ -150,6 +150,7 @@ fn the_longer_units_of_prometheus_and_m3_are_read_too() {
     ] {
         assert_eq!(parse(text), Ok(hours * HOUR), "{text}");
     }
+
     let words = "time: invalid duration \"300y\"";
     assert_eq!(parse("300y").unwrap_err().to_string(), words);
 }

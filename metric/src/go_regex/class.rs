@@ -31,6 +31,7 @@ impl<'a> Translator<'a> {
         if self.take_text("^") {
             self.out.push('^');
         }
+
         let mut is_first = true;
         while is_first || !self.take_text("]") {
             is_first = false;
@@ -38,6 +39,7 @@ impl<'a> Translator<'a> {
                 self.range(start)?;
             }
         }
+
         self.out.push(']');
         Ok(())
     }
@@ -56,6 +58,7 @@ impl<'a> Translator<'a> {
     fn unicode_class(&mut self) -> Result<(), SyntaxError> {
         let start = self.rest;
         self.rest = &start[2..];
+
         let name = if self.take_text("{") {
             let (name, rest) = self.rest.split_once('}').unwrap_or_default();
             self.rest = rest;
@@ -68,12 +71,14 @@ impl<'a> Translator<'a> {
         let (name, is_not) = name.strip_prefix('^').map_or((name, false), |name| (name, true));
         let letter = if start.starts_with("\\p") == is_not { 'P' } else { 'p' };
         let class = format!("\\{letter}{{{name}}}");
+
         // Go's names have one spelling each. The `regex` crate takes any, and more than names.
         let is_name = name.starts_with(|c: char| c.is_ascii_uppercase())
             && name.bytes().all(|b| b == b'_' || b.is_ascii_alphanumeric());
         if !is_name || regex_syntax::parse(&class).is_err() {
             return reject("invalid character class range", self.since(start));
         }
+
         self.out.push_str(&class);
         Ok(())
     }
@@ -87,12 +92,14 @@ impl<'a> Translator<'a> {
             self.may_end_posix = false;
             return Ok(false);
         };
+
         let start = self.rest;
         self.rest = rest;
         let class = self.since(start);
         if !POSIX.contains(&name.strip_prefix('^').unwrap_or(name)) {
             return reject("invalid character class range", class);
         }
+
         self.out.push_str(class);
         Ok(true)
     }
@@ -102,14 +109,17 @@ impl<'a> Translator<'a> {
         let start = self.rest;
         let low = self.member(class)?;
         self.push_member(low);
+
         // A `-` at the end of the class is a character.
         if self.rest.len() < 2 || self.rest.starts_with("-]") || !self.take_text("-") {
             return Ok(());
         }
+
         let high = self.member(class)?;
         if high < low {
             return reject("invalid character class range", self.since(start));
         }
+
         self.out.push('-');
         self.push_member(high);
         Ok(())

@@ -30,6 +30,7 @@ pub fn compile_cost(pattern: &str) -> u64 {
     while let Some(byte) = weigher.take() {
         weigher.one(byte);
     }
+
     let groups = std::mem::take(&mut weigher.open);
     let is_plain = !pattern.bytes().any(|byte| br"\.+*?()[]{}^$".contains(&byte));
     let whole = if is_plain { weigher.sum } else { weigher.sum.saturating_add(ENGINE) };
@@ -133,6 +134,7 @@ impl CostEstimator<'_> {
             self.take();
             cost += WIDE_CLASS;
         }
+
         let mut is_first = true;
         while let Some(byte) = self.take() {
             cost = cost.saturating_add(match byte {
@@ -149,6 +151,7 @@ impl CostEstimator<'_> {
             });
             is_first = false;
         }
+
         cost
     }
 
@@ -159,6 +162,7 @@ impl CostEstimator<'_> {
         if self.rest[end] != b'}' {
             return None;
         }
+
         let text = std::str::from_utf8(&self.rest[..end]).ok()?;
         let (least, most) = text.split_once(',').unwrap_or((text, text));
         let number = |digits: &str| {

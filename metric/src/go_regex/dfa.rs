@@ -69,6 +69,7 @@ impl States {
         let bytes: Vec<u8> = classes.filter_map(|class| class.as_u8()).collect();
         let mut pending = vec![self.start(dfa, budget)?];
         let mut seen = HashSet::default();
+
         while let Some(state) = pending.pop() {
             if state.is_tagged() || !seen.insert(state) {
                 continue;
@@ -80,6 +81,7 @@ impl States {
                 }
             }
         }
+
         Ok(())
     }
 

@@ -13,6 +13,7 @@ impl<'a> Translator<'a> {
             quoted.chars().for_each(|c| self.literal(c));
             return Ok(if quoted.is_empty() { self.before } else { Preceding::Item });
         }
+
         // A word is made of ASCII in Go.
         let assertions =
             [("\\A", "\\A"), ("\\z", "\\z"), ("\\b", "(?-u:\\b)"), ("\\B", "(?-u:\\B)")];
@@ -32,6 +33,7 @@ impl<'a> Translator<'a> {
         let Some(c) = self.take() else {
             return reject("trailing backslash at end of expression", "");
         };
+
         let code = match c {
             'a' => Some(7),
             't' => Some(9),
@@ -46,6 +48,7 @@ impl<'a> Translator<'a> {
             _ if c.is_ascii() && !c.is_ascii_alphanumeric() => Some(u32::from(c)),
             _ => None,
         };
+
         match code.and_then(char::from_u32) {
             Some(c) => Ok(c),
             None => reject("invalid escape sequence", self.since(start)),
@@ -71,6 +74,7 @@ impl<'a> Translator<'a> {
             let low = self.take();
             return Some(high?.to_digit(16)? * 16 + low?.to_digit(16)?);
         }
+
         let mut code = None;
         loop {
             match self.take()? {

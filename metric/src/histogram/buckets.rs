@@ -111,6 +111,7 @@ fn exponential_bound(index: i32, schema: i8) -> f64 {
         // Infinity is the bound of the bucket after the one that holds the largest number.
         return if exponent == 1024 { f64::MAX } else { scaled(1.0, exponent) };
     }
+
     let whole = index >> schema;
     let part = index & ((1 << schema) - 1);
     let part = part << (8 - schema);
@@ -120,6 +121,7 @@ fn exponential_bound(index: i32, schema: i8) -> f64 {
             fraction *= root;
         }
     }
+
     if part == 0 && whole == 1024 { f64::MAX } else { scaled(fraction, whole + 1) }
 }
 
@@ -141,12 +143,14 @@ mod tests {
         assert_eq!(exponential_bound(1, 1).to_string(), "1.414213562373095");
         assert_eq!(exponential_bound(3, -2), 4096.0);
         assert_eq!(exponential_bound(-5, 2), 0.420_448_207_626_857_2);
+
         for schema in 0..=8 {
             let last = 1024 << schema;
             assert_eq!(exponential_bound(last, schema), f64::MAX);
             assert_eq!(exponential_bound(last + 1, schema), f64::INFINITY);
             assert_eq!(exponential_bound(i32::MIN, schema), 0.0);
         }
+
         assert_eq!(exponential_bound(64, -4), f64::MAX);
         assert_eq!(exponential_bound(65, -4), f64::INFINITY);
     }
@@ -161,6 +165,7 @@ mod tests {
             ..Histogram::default()
         };
         let found: Vec<_> = histogram.buckets().map(|b| (b.lower, b.upper, b.count)).collect();
+
         assert_eq!(
             found,
             [

@@ -33,19 +33,23 @@ pub fn changes<'a>(
         if equal == old.len() && equal == new.len() {
             return None;
         }
+
         let mut at = 0;
         let mut kept = 0;
         while let Some(end) = label_end(old, at).filter(|end| *end <= equal) {
             at = end;
             kept += 1;
         }
+
         old = &old[at..];
         new = &new[at..];
+
         let (before, Some(Field { name, value, bytes })) = (fields(old).next(), fields(new).next())
         else {
             old = &old[label_end(old, 0)?..];
             return Some((kept, LabelChange::Remove));
         };
+
         let order = before.map_or(Ordering::Greater, |before| compare_names(before.name, name));
         if order.is_le() {
             old = &old[before?.bytes.len()..];
@@ -53,6 +57,7 @@ pub fn changes<'a>(
         if order.is_ge() {
             new = &new[bytes.len()..];
         }
+
         Some(match order {
             Ordering::Less => (kept, LabelChange::Remove),
             Ordering::Equal => (kept, LabelChange::Replace { value }),
@@ -101,8 +106,10 @@ impl<'a> LabelEditor<'a> {
         for _ in 0..kept {
             (self.last, at) = (self.new.len() + at, label_end(self.old, at)?);
         }
+
         self.new.extend_from_slice(self.old.split_off(..at)?);
         let next = fields(self.old).next();
+
         let (name, value) = match change {
             LabelChange::Remove => return self.old.split_off(..next?.bytes.len()).map(drop),
             LabelChange::Replace { value } => {
@@ -117,6 +124,7 @@ impl<'a> LabelEditor<'a> {
                 is_ordered.then_some((name, value))?
             }
         };
+
         self.last = self.new.len();
         write_field(self.new, literal(name)?, literal(value)?);
         (self.new.len() <= LABEL_BLOCK_BYTES_MAX).then_some(())
@@ -162,6 +170,7 @@ mod tests {
         let mut random = Random::or_seed("the_changes_turn_one_series_into_the_next", 1);
         let mut old = Labels::default();
         let mut edited = Vec::new();
+
         for _ in 0..5_000 {
             let new = labels(&mut random);
             let mut editor = LabelEditor::new(old.as_bytes(), &mut edited);
@@ -170,6 +179,7 @@ mod tests {
                 editor.apply(kept, change).unwrap();
                 count += 1;
             }
+
             editor.finish().unwrap();
             assert_eq!(edited, new.as_bytes(), "{old:?} to {new:?}");
             assert_eq!(count, NAMES.iter().filter(|name| old.get(name) != new.get(name)).count());
@@ -183,6 +193,7 @@ mod tests {
         let texts: [&[u8]; 8] = [b"", b"\xff", b"_", b"a", b"aa", b"b", b"le", b"z"];
         let mut edited = Vec::new();
         let mut accepted = 0;
+
         for _ in 0..20_000 {
             let old = labels(&mut random);
             let mut editor = LabelEditor::new(old.as_bytes(), &mut edited);
@@ -194,11 +205,13 @@ mod tests {
                 let change = random.of(&[LabelChange::Remove, insert, replace]);
                 editor.apply(random.below(3), change)
             });
+
             if applied.and_then(|()| editor.finish()).is_some() {
                 assert!(is_canonical(&edited), "{old:?} became {edited:?}");
                 accepted += 1;
             }
         }
+
         assert!(accepted > 5_000, "{accepted}");
     }
 

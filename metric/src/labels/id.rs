@@ -24,6 +24,7 @@ const COPIED_BYTES: usize = 48;
 pub fn quoted_id(canonical: &[u8]) -> String {
     let mut id = String::with_capacity(canonical.len() + 2);
     id.push('{');
+
     for (i, (name, value)) in iter_canonical(canonical).enumerate() {
         if i > 0 {
             id.push(',');
@@ -33,6 +34,7 @@ pub fn quoted_id(canonical: &[u8]) -> String {
         push_literal(&mut id, value);
         id.push('"');
     }
+
     id.push('}');
     id
 }
@@ -52,6 +54,7 @@ pub fn id_hash(seed: u32, canonical: &[u8]) -> u32 {
 fn usual_id<'a>(mut rest: &[u8], buffer: &'a mut [u8; USUAL_ID_BYTES]) -> Option<&'a [u8]> {
     let mut end = 0;
     let mut quotes = 0_u16;
+
     while !rest.is_empty() {
         let (name, value, after) = short_label(rest)?;
         // The two bytes between name and value are copied with them, and overwritten.
@@ -62,14 +65,17 @@ fn usual_id<'a>(mut rest: &[u8], buffer: &'a mut [u8; USUAL_ID_BYTES]) -> Option
             Some(bytes) if len <= COPIED_BYTES => to[1..=COPIED_BYTES].copy_from_slice(bytes),
             _ => to[1..=len].copy_from_slice(&from[..len]),
         }
+
         (to[0], to[1 + name.len()], to[2 + name.len()], to[1 + len]) = (b',', b'=', b'"', b'"');
         end = end + len + 2;
         quotes += 2;
         rest = after;
     }
+
     buffer[0] = b'{';
     *buffer.get_mut(end.max(1))? = b'}';
     let id = &buffer[..=end.max(1)];
+
     // Counted in bytes, which a vector has most of.
     let count = |odd: u8, byte: &u8| odd.wrapping_add(u8::from(is_odd(*byte)));
     let odd: u16 = id.chunks(224).map(|some| u16::from(some.iter().fold(0, count))).sum();

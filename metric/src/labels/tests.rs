@@ -35,6 +35,7 @@ fn invalid_labels_get_m3s_messages() {
         rejected(&[("a", "1"), ("b", "2"), ("a", "3")]),
         "tags duplicate: 'a' appears more than once in 'a: 1, a: 3, b: 2'"
     );
+
     let long = "x".repeat(LABEL_LITERAL_BYTES_MAX + 1);
     assert!(rejected(&[("a", &long)]).starts_with("label literal is too long: nameLength=1"));
     assert_eq!(Labels::parse(&[]).unwrap_err().to_string(), "no tags");
@@ -113,10 +114,12 @@ fn canonical_is_what_parse_would_give() {
     agree(&wire(&[("b", "1"), ("a", "1")]));
     agree(&wire(&[("a", "1"), ("a", "1")]));
     agree(&wire(&[("a", "")]));
+
     // The value before the name, and a length with a needless byte.
     agree(&[0x0a, 6, 0x12, 1, b'v', 0x0a, 1, b'n']);
     agree(&[0x0a, 0x86, 0x00, 0x0a, 1, b'n', 0x12, 1, b'v']);
     agree(&[0x0a, 7, 0x0a, 0x81, 0x00, b'n', 0x12, 1, b'v']);
+
     // Each byte changed.
     for at in 0..good.len() {
         for bit in 0..8 {
@@ -155,6 +158,7 @@ fn the_hash_of_an_id_is_that_of_its_text() {
         for _ in 0..random.below(25_usize) {
             builder.set(&text(&mut random), &text(&mut random));
         }
+
         let labels = builder.finish();
         let wanted = crate::murmur3::murmur3_32(7, labels.quoted_id().as_bytes());
         assert_eq!(id_hash(7, labels.as_bytes()), wanted, "{labels:?}");

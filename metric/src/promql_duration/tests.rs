@@ -48,6 +48,7 @@ fn every_length_that_is_printed_can_be_read() {
             write_ms(f, self.0)
         }
     }
+
     for (ms, wanted) in [
         (0, "0s"),
         (1_500, "1s500ms"),
@@ -63,6 +64,7 @@ fn every_length_that_is_printed_can_be_read() {
             assert_eq!(Printed(-ms).to_string(), format!("-{wanted}"));
         }
     }
+
     assert!(Printed(i64::MIN).to_string().starts_with("-"));
 }
 

@@ -106,6 +106,7 @@ fn every_character_is_quoted_as_go_and_m3_quote_it() {
         texts.push_str(&quote(&text));
         ids.push_str(&id_of(&format!("n{c}"), &text));
     }
+
     assert_eq!(murmur3_32(0, texts.as_bytes()), 0xb515_a2da, "strconv.Quote");
     assert_eq!(murmur3_32(0, ids.as_bytes()), 0x702c_ee9d, "M3's ids");
     let mut empty = ('\u{40000}'..'\u{e0000}').chain('\u{e1000}'..'\u{10ff00}');

@@ -20,6 +20,7 @@ fn mixed() -> Samples {
         }
         samples.note_details(Details::begun(i64::from(number % 5 == 0)));
     }
+
     samples
 }
 
@@ -39,6 +40,7 @@ fn extras_follow_their_samples_through_splits_and_filters() {
     for (sample, extra) in samples.iter() {
         parts[usize::from(sample.timestamp.0 % 7 < 3)].push_with(sample, extra);
     }
+
     for part in &mut parts {
         part.retain(|sample, extra| {
             assert_whole(sample, extra);
@@ -50,6 +52,7 @@ fn extras_follow_their_samples_through_splits_and_filters() {
             assert_whole(sample, part.extra(position));
         }
     }
+
     assert_eq!(parts.map(|part| part.len()).iter().sum::<usize>(), 88);
 }
 
@@ -64,6 +67,7 @@ fn a_part_ends_before_it_has_too_many_histograms() {
         lens.push(part.len());
         begin += part.len();
     }
+
     assert_eq!(lens, [30, 30, 30, 10]);
     assert_eq!(samples.part(0..30).with_histograms(10).len(), 30);
 }

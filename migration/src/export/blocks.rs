@@ -37,12 +37,14 @@ pub(super) fn write(stream: Stream<'_>, dir: &Path) -> Result<ExportCounts, Migr
     let failed = |error| unwritable(Some(dir), error);
     drop(Waiting(dir.join(WAITING)));
     blocking::create_dir_all(dir).map_err(failed)?;
+
     let waiting = Waiting(dir.join(WAITING));
     let mut series_counter = SeriesCounter::default();
     let mut written = Vec::new();
     let mut open: Option<(i64, BlockWriter)> = None;
     let mut times_ms = Vec::new();
     let mut values = Vec::new();
+
     stream.each_series(|message| {
         let series = decode(message)?;
         let first_ms = series.points.first().map(|(ms, _)| *ms);
@@ -51,6 +53,7 @@ pub(super) fn write(stream: Stream<'_>, dir: &Path) -> Result<ExportCounts, Migr
         if let Some((_, writer)) = open.take_if(|(open_day, _)| *open_day != day) {
             written.extend(writer.finish()?);
         }
+
         let (_, writer) = match &mut open {
             Some(open) => open,
             None => {
@@ -59,6 +62,7 @@ pub(super) fn write(stream: Stream<'_>, dir: &Path) -> Result<ExportCounts, Migr
                 open.insert((day, BlockWriter::create(&waiting.0, times_ms)?))
             }
         };
+
         let labels = series.labels.as_bytes();
         series_counter.add(labels);
         times_ms.clear();
@@ -68,9 +72,11 @@ pub(super) fn write(stream: Stream<'_>, dir: &Path) -> Result<ExportCounts, Migr
         writer.floats(labels, &times_ms, &values)?;
         writer.histograms(labels, &series.histograms)
     })?;
+
     if let Some((_, writer)) = open {
         written.extend(writer.finish()?);
     }
+
     let mut counts = ExportCounts { series: series_counter.count(), ..ExportCounts::default() };
     for block in written {
         let name = block.path.file_name().unwrap_or_default();
@@ -79,6 +85,7 @@ pub(super) fn write(stream: Stream<'_>, dir: &Path) -> Result<ExportCounts, Migr
         counts.samples += block.samples;
         counts.bytes += block.bytes;
     }
+
     helper::sync_dir(dir).map_err(failed)?;
     Ok(counts)
 }

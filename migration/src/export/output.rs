@@ -61,6 +61,7 @@ impl Target {
         if found.is_ok_and(|found| found.is_fifo() || found.is_char_device()) {
             return Ok(Self::Stream(Box::new(helper::open_pipe(path).map_err(failed)?)));
         }
+
         let extension = path.extension().and_then(|text| text.to_str()).unwrap_or_default();
         if OTHER_COMPRESSIONS.contains(&extension) {
             let why = format!(
@@ -69,6 +70,7 @@ impl Target {
             );
             return Err(MigrationError::Unsuitable { name: path.display().to_string(), why });
         }
+
         check_absent(path)?;
         let file = NewFile::create(path).map_err(failed)?;
         Ok(match extension {
@@ -101,6 +103,7 @@ impl Output {
     pub(super) fn finish(mut self) -> Result<u64, MigrationError> {
         let failed = |error| unwritable(self.path.as_deref(), error);
         self.target.flush().map_err(failed)?;
+
         let (file, path) = match (self.target.into_parts().0, &self.path) {
             (Target::File(file), Some(path)) => (file, path),
             (Target::Gzip(file), Some(path)) => (file.finish().map_err(failed)?, path),
@@ -108,6 +111,7 @@ impl Output {
         };
         check_absent(path)?;
         file.finish().map_err(failed)?;
+
         let dir = path.parent().filter(|dir| *dir != Path::new(""));
         helper::sync_dir(dir.unwrap_or(Path::new("."))).map_err(failed)?;
         Ok(helper::metadata(path).map_err(failed)?.len())

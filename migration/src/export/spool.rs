@@ -37,10 +37,12 @@ impl Spool {
         let path = path.join(&name);
         let failed = |error| unwritable(Some(&path), error);
         let mut out = BufWriter::with_capacity(256 << 10, NewFile::create(&path).map_err(failed)?);
+
         // Without a name the file goes away however the process ends.
         let partial = path.with_file_name(name + PARTIAL);
         let file = Source::open(&partial).map_err(failed)?;
         helper::remove(&partial).map_err(failed)?;
+
         let mut last = HashMap::new();
         let mut offset = 0;
         stream.each_series(|message| {
@@ -51,6 +53,7 @@ impl Spool {
             written.and_then(|()| out.write_all(message)).map_err(failed)
         })?;
         out.flush().map_err(failed)?;
+
         let mut series: Vec<(Labels, u64)> = last.into_iter().collect();
         series.sort_unstable_by(|(a, _), (b, _)| {
             a.get(METRIC_NAME).cmp(&b.get(METRIC_NAME)).then_with(|| a.cmp(b))
@@ -72,11 +75,14 @@ impl Spool {
             let [previous, len] = head.map(u64::from_le_bytes);
             records.push((std::mem::replace(&mut last, previous) + HEAD_BYTES as u64, len));
         }
+
         let mut message = Vec::new();
         let mut part = Series::default();
+
         for (offset, len) in records.into_iter().rev() {
             message.resize(len as usize, 0);
             self.file.read_exact_at(&mut message, offset).map_err(failed)?;
+
             let mut next = decode(&message)?;
             // Series overlap if a restriction has removed the labels in which they differ.
             let ends = part.points.last().zip(next.points.first());
@@ -88,6 +94,7 @@ impl Spool {
                 each(&std::mem::replace(&mut part, next))?;
             }
         }
+
         each(&part)
     }
 }

@@ -54,6 +54,7 @@ impl<'a> Stream<'a> {
                 self.start = line.end() + 1;
                 return Ok(Some(&self.buffer[line]));
             }
+
             searched = self.waiting().len();
             if !self.fill()? {
                 return Ok(None);
@@ -69,6 +70,7 @@ impl<'a> Stream<'a> {
         loop {
             self.check_reason()?;
             let mut rest = self.waiting();
+
             // The line with a reason is no frame.
             let is_text = rest.starts_with(ERROR_START);
             let frame = if is_text { None } else { Frame::take(&mut rest).map_err(malformed)? };
@@ -101,6 +103,7 @@ impl<'a> Stream<'a> {
         if self.end > FRAME_READ_BYTES_MAX {
             return Err(malformed(format_args!("a line has over {FRAME_READ_BYTES_MAX} bytes")));
         }
+
         self.buffer.resize(self.buffer.len().max(self.end + READ_BYTES), 0);
         match self.body.read(&mut self.buffer[self.end..]) {
             Ok(0) if self.end > 0 => Err(malformed("it ends within a line or a frame")),

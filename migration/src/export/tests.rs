@@ -36,6 +36,7 @@ fn frames() -> Vec<u8> {
         points: points.to_vec(),
         histograms: Vec::new(),
     };
+
     let b = [("A", "007"), ("__name__", "b")];
     let a = [("__name__", "a")];
     streamed::encode([vec![
@@ -68,9 +69,11 @@ fn text_has_each_series_in_one_place_and_the_rest_is_counted() {
         (text, [counts.series, counts.samples], omitted)
     };
     assert_eq!(text(ExportFormat::JsonLines), (LINES.to_owned(), [2, 4], [0, 0, 0]));
+
     let want =
         "a -0 0.001\na +Inf 86400\nb{A=\"007\"} 1 1\nb{A=\"007\"} 2 2\nb{A=\"007\"} 3 3\n# EOF\n";
     assert_eq!(text(ExportFormat::OpenMetrics), (want.to_owned(), [2, 5], [1, 1, 1]));
+
     let want = "\u{feff}__name__,A,__g0__,__timestamp__,__value__\n\
         ,,'=x,1970-01-01T00:00:00.000Z,0.5\n\
         a,,,1970-01-01T00:00:00.001Z,-0\n\

@@ -16,19 +16,23 @@ pub(super) fn write_csv(spool: &Spool, out: &mut Output) -> Result<ExportCounts,
     for (labels, _) in &spool.series {
         names.extend(labels.iter().map(|(name, _)| name).filter(|name| *name != METRIC_NAME));
     }
+
     if let Some(name) = [TIME, VALUE].into_iter().find(|name| names.contains(name)) {
         let why = "CSV has a column of that name already: export these series as jsonl".to_owned();
         return Err(MigrationError::Unsuitable { name: format!("the label {name}"), why });
     }
+
     let names = [METRIC_NAME].into_iter().chain(names).map(str::to_owned);
     let mut writer = CsvWriter::for_spreadsheet(names);
     let mut row = String::new();
     writer.push_header(&mut row);
     out.write(row.as_bytes())?;
+
     let mut counts = ExportCounts::default();
     for (labels, last) in &spool.series {
         let before = counts.samples;
         writer.set_series(labels);
+
         spool.read(*last, |part| {
             counts.samples += part.points.len() as u64;
             counts.omitted_histograms += part.histograms.len() as u64;
@@ -40,6 +44,7 @@ pub(super) fn write_csv(spool: &Spool, out: &mut Output) -> Result<ExportCounts,
         })?;
         counts.series += u64::from(counts.samples > before);
     }
+
     Ok(counts)
 }
 
@@ -50,13 +55,16 @@ pub(super) fn write_open_metrics(
 ) -> Result<ExportCounts, MigrationError> {
     let mut counts = ExportCounts::default();
     let mut line = String::new();
+
     for (labels, last) in &spool.series {
         line.clear();
         push_series(&mut line, labels);
         line.push(' ');
+
         let name_len = line.len();
         let before = counts.samples;
         let has_name = labels.get(METRIC_NAME).is_some();
+
         spool.read(*last, |part| {
             counts.omitted_histograms += part.histograms.len() as u64;
             for (ms, value) in &part.points {
@@ -75,10 +83,12 @@ pub(super) fn write_open_metrics(
                     out.write(line.as_bytes())?;
                 }
             }
+
             Ok(())
         })?;
         counts.series += u64::from(counts.samples > before);
     }
+
     out.write(b"# EOF\n")?;
     Ok(counts)
 }

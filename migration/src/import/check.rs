@@ -77,6 +77,7 @@ impl<'a> Scan<'a> {
         if parts.iter().any(may_be_too_old) {
             self.observer.note("checking whether the node accepts the oldest samples");
         }
+
         self.shows_progress = false;
         self.read(source, parts, |part, has_found| !has_found && may_be_too_old(part))?;
         self.advice(parts).map_or(Ok(()), |advice| Err(MigrationError::TooOld(advice)))

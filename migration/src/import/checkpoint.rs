@@ -53,12 +53,14 @@ impl Checkpoint {
             Some(before.clone())
         });
         self.digests = chain.collect();
+
         let bytes = blocking::read_file(&self.path, FILE_BYTES_MAX).ok()?;
         let saved: Value = serde_json::from_slice(&bytes).ok()?;
         let number = |key: &str| saved[key].as_u64();
         let part = self.digests.iter().position(|digest| saved["parts"] == **digest)?;
         let last = saved["reason"].as_str().map(str::to_owned);
         let rejected = RejectedSamples { count: number("rejected")?, last };
+
         let counts = Counts {
             read: number("read")?,
             stored: number("stored")?,
@@ -75,6 +77,7 @@ impl Checkpoint {
         let (Some(parts), Some(dir)) = (self.digests.get(*part), self.path.parent()) else {
             return Ok(());
         };
+
         let saved = json!({
             "parts": parts,
             "samples": samples,
@@ -86,6 +89,7 @@ impl Checkpoint {
             "discarded": counts.discarded,
             "reason": counts.rejected.last,
         });
+
         blocking::create_dir_all(dir)?;
         helper::write_file(&self.path, format!("{saved}\n").as_bytes())
     }

@@ -53,6 +53,7 @@ impl Target {
     pub fn open(node: Node, name: Option<&str>, query: &str) -> Result<Self, MigrationError> {
         let wanted = "ask the node what it accepts";
         let request = NodeRequest::new("GET", STATUS_ROUTE, Permission::Write, wanted);
+
         let text = match node.exchange(request).map_err(failed)? {
             (404, _) => {
                 return Err(failed(format!(
@@ -62,23 +63,27 @@ impl Target {
             }
             response => node.accept(wanted, response).map_err(failed)?,
         };
+
         let status: Value = serde_json::from_str(&text).unwrap_or_default();
         let status = &status["data"];
         let malformed = || failed(format!("the response of {STATUS_ROUTE} is not a node's"));
         let all = status["namespaces"].as_array().ok_or_else(malformed)?;
         let is_wanted =
             |one: &&Value| name.map_or(one["storagePolicy"].is_null(), |name| one["name"] == name);
+
         let Some(found) = all.iter().find(is_wanted) else {
             let names: Vec<_> = all.iter().filter_map(|one| one["name"].as_str()).collect();
             let name = name.unwrap_or_default();
             let names = names.join(", ");
             return Err(failed(format!("the node has no namespace {name:?}; it has {names}")));
         };
+
         let number = |of: &Value, key: &str| of[key].as_i64().ok_or_else(malformed);
         let now_ms = number(status, "now")?;
         let retention_ms = number(found, "retentionMs")?;
         let has_cold_writes = found["coldWrites"] == true;
         let directory = &status["directory"];
+
         Ok(Self {
             node,
             route: [WRITE_ROUTE, query].join(if query.is_empty() { "" } else { "?" }),
@@ -112,6 +117,7 @@ impl Target {
             shown(oldest_ms),
             shown(self.oldest_ms),
         );
+
         if oldest_ms < 1000 * DAY_MS {
             text.push_str("\n  A time before 1973 usually has the wrong unit.");
         }
@@ -122,6 +128,7 @@ impl Target {
                  option; it keeps its data."
             ));
         }
+
         if age_ms > self.retention_ms && self.is_implicit {
             text.push_str(&format!("\n  To keep them, restart the node with --retention {days}d."));
         } else if age_ms > self.retention_ms {
@@ -131,6 +138,7 @@ impl Target {
                  {{\"retentionPeriodDuration\":\"{days}d\"}}}}}}"
             ));
         }
+
         if self.has_cold_writes {
             // The limit moves while the import runs.
             let start = shown((self.oldest_ms.div_euclid(HOUR_MS) + 2) * HOUR_MS);
@@ -150,10 +158,12 @@ impl Target {
         if let Some(policy) = &self.policy {
             headers.extend([("M3-Metrics-Type", "aggregated"), ("M3-Storage-Policy", policy)]);
         }
+
         let request = NodeRequest::new("POST", &self.route, Permission::Write, wanted);
         let request = NodeRequest { headers: &headers, body, ..request };
         let begun = time::now();
         let [mut pause, pause_max] = RETRY_AFTER;
+
         let (response, headers) = loop {
             let response = self.node.exchange_with_headers(request);
             let patience = match response {
@@ -164,9 +174,11 @@ impl Target {
             if time::now().since(begun) >= patience {
                 break response.map_err(failed)?;
             }
+
             helper::sleep(pause);
             pause = pause_max.min(pause * 2);
         };
+
         if let Some((halves, _)) = (response.0 == 413).then(|| split(body)).flatten() {
             let mut counts = Counts::default();
             for (body, samples) in halves {
@@ -174,6 +186,7 @@ impl Target {
             }
             return Ok(counts);
         }
+
         let rejected = match (response.0, rejected_in(&response.1)) {
             (400, Some(all)) => RejectedSamples { count: all.count.min(samples), ..all },
             _ => self
@@ -182,6 +195,7 @@ impl Target {
                 .map(|_| RejectedSamples::default())
                 .map_err(failed)?,
         };
+
         let dropped = headers.get("M3-Samples-Dropped").and_then(|value| value.to_str().ok());
         let names = ["deduplicated=", "relabeled=", "discarded="];
         let [deduplicated, relabeled, discarded] = names.map(|name| {

@@ -103,6 +103,7 @@ impl<'a> Writer<'a> {
         self.parts = parts;
         self.to_skip = start.samples;
         self.done = start;
+
         let read = parts.iter().enumerate().skip(first).try_for_each(|(at, selected)| {
             (self.open.part, self.open.samples_of_part) = (at, self.to_skip);
             if !self.is_ordered {
@@ -114,6 +115,7 @@ impl<'a> Writer<'a> {
             self.progress(selected.part.size);
             Ok(())
         });
+
         // What was read before a corrupt place is stored too, so that the counts add up.
         let sent = if self.has_failed { Ok(()) } else { self.flush().and_then(|()| self.wait()) };
         let result = read.and(sent);
@@ -137,11 +139,13 @@ impl<'a> Writer<'a> {
         });
         self.message.clear();
         self.wait()?;
+
         let next = Batch { sent: 0, rejected: RejectedSamples::default(), ..self.open };
         let batch = std::mem::replace(&mut self.open, next);
         if let Some(body) = body {
             self.link.requests.send((body, batch.sent)).expect("the sender outlives the writer");
         }
+
         self.in_flight = Some(batch);
         Ok(())
     }
@@ -154,6 +158,7 @@ impl<'a> Writer<'a> {
                 self.link.responses.recv().expect("the sender outlives the writer");
             self.done.counts += response.inspect_err(|_| self.has_failed = true)?;
         }
+
         let Position { part, samples, counts } = &mut self.done;
         *part = batch.part;
         *samples = batch.samples_of_part;
@@ -170,6 +175,7 @@ impl<'a> Writer<'a> {
         if self.done.counts.read == 0 || !self.is_ordered && self.done.samples > 0 {
             return;
         }
+
         if let Err(error) = self.checkpoint.save(&self.done) {
             self.observer.warn(&format!(
                 "an interrupted import will start over, unless XDG_STATE_HOME names a writable \

@@ -25,9 +25,11 @@ pub fn scan_commit_log(
     let mut pending = Vec::new();
     let mut series = HashSet::new();
     let mut offset = 0;
+
     while file.bytes() - offset >= HEAD_BYTES {
         head.clear();
         append(file, (offset, HEAD_BYTES), &mut head)?;
+
         let [len, of_len, of_content] =
             [0, 1, 2].map(|at| u32::from_le_bytes(head.as_chunks().0[at]));
         let len = u64::from(len);
@@ -38,10 +40,12 @@ pub fn scan_commit_log(
         if len > file.bytes() - offset - HEAD_BYTES {
             break;
         }
+
         append(file, (offset + HEAD_BYTES, len), &mut pending)?;
         if checksum(&pending[before..]) != of_content {
             return Err(corrupt(file, offset, "a chunk has a wrong checksum"));
         }
+
         let mut rest = pending.as_slice();
         while let Some(record) = take_record(&mut rest) {
             let entry =
@@ -54,10 +58,12 @@ pub fn scan_commit_log(
                 each(entry.written_ns, entry.time_ns);
             }
         }
+
         let taken = pending.len() - rest.len();
         pending.drain(..taken);
         offset += HEAD_BYTES + len;
     }
+
     Ok(())
 }
 

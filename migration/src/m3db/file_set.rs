@@ -86,13 +86,16 @@ impl FileSet {
         append(checkpoint, (0, 4), &mut bytes)?;
         append(digest, (0, 20), &mut bytes)?;
         append(info, (0, info.bytes().min(INFO_BYTES_MAX)), &mut bytes)?;
+
         let sum = |at: usize| u32::from_le_bytes(bytes.as_chunks().0[at]);
         if checksum(&bytes[4..24]) != sum(0) {
             let why = format!("its checksum is not the one in {}", checkpoint.name());
             return Err(corrupt(digest, 0, why));
         }
+
         let mut records = Records::new(&bytes[24..]);
         let found = records.info().map_err(|why| corrupt(info, records.position() as u64, why))?;
+
         if checksum(&bytes[24..]) != sum(1) {
             return Err(corrupt(
                 info,
@@ -104,6 +107,7 @@ impl FileSet {
             let why = format!("it has version {}, and only 1 can be read", found.major_version);
             return Err(MigrationError::Unsuitable { name: info.name().to_owned(), why });
         }
+
         Ok(Self { info: found, checkpoint: sum(0), index_checksum: sum(2) })
     }
 
@@ -124,16 +128,19 @@ impl FileSet {
         if self.each_entry(index, |_, _| Ok(()))? != self.index_checksum {
             return Err(corrupt(index, 0, "its checksum is not the one in the digest file"));
         }
+
         let mut labels = Default::default();
         let mut stream = Default::default();
         let mut samples = Default::default();
         let mut done_bytes = 0_u64;
+
         self.each_entry(index, |entry, offset| {
             done_bytes = done_bytes.saturating_add(entry.len);
             let named = tags::write_labels(entry.id, entry.tags, &mut labels);
             if named == Err(tags::MALFORMED) {
                 return Err(corrupt(index, offset, "the tags of a series are invalid"));
             }
+
             if named.is_err() || (selection.has_series)(&labels) {
                 self.read_series(data, entry, &mut stream, &mut samples)?;
                 if samples.is_rounded {
@@ -142,11 +149,13 @@ impl FileSet {
                          samples of a series in one millisecond, the last is kept",
                     );
                 }
+
                 match named {
                     Ok(()) => sink.floats(&labels, &samples.times_ms, &samples.values)?,
                     Err(error) => sink.reject(samples.values.len() as u64, &error.to_string()),
                 }
             }
+
             sink.progress(done_bytes.min(data.bytes()));
             Ok(())
         })?;
@@ -168,6 +177,7 @@ impl FileSet {
                  be read; leave it out with a selector"
             )));
         }
+
         stream.clear();
         append(data, (offset, len), stream)?;
         if i64::from(checksum(stream)) != entry.checksum {
@@ -177,6 +187,7 @@ impl FileSet {
                 format!("a series of {len} bytes has a wrong checksum"),
             ));
         }
+
         // Nothing on disk names the encoding. A protobuf stream begins with its version, 1, and
         // M3TSZ with a time, which would then be in 1972.
         if stream.first() == Some(&1) && self.info.start_ns >> 57 != 0 {
@@ -186,6 +197,7 @@ impl FileSet {
                     .to_owned(),
             ));
         }
+
         tsz::decode(stream, samples).map_err(|(at, why)| corrupt(data, offset + at as u64, why))
     }
 
@@ -201,10 +213,12 @@ impl FileSet {
         let mut offset = 0;
         let mut sum = 1;
         let mut left = self.info.series;
+
         while left > 0 {
             let mut records = Records::new(&buffer[at..]);
             let pending = buffer.len() - at;
             let unread = index.bytes() - offset - pending as u64;
+
             match records.index_entry() {
                 Ok(entry) => {
                     each(entry, offset)?;
@@ -222,6 +236,7 @@ impl FileSet {
                 Err(why) => return Err(corrupt(index, offset, why)),
             }
         }
+
         if offset < index.bytes() {
             return Err(corrupt(index, offset, "there are bytes after the last entry"));
         }

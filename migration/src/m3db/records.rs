@@ -88,11 +88,13 @@ impl<'a> Records<'a> {
         let start = self.at;
         let fields = self.begin(INDEX_ENTRY, 5)?;
         self.skip(1)?;
+
         let id = self.bytes()?;
         let len = self.integer()?.cast_unsigned();
         let offset = self.integer()?.cast_unsigned();
         let of_data = self.integer()?;
         let tags = if fields >= 6 { self.bytes()? } else { &[] };
+
         if fields >= 7 {
             // The checksum remains the last field when others are added.
             self.skip(fields - 7)?;
@@ -109,6 +111,7 @@ impl<'a> Records<'a> {
         if Records::new(&self.bytes[self.at..]).begin(LOG_INFO, 0).is_ok() {
             return Ok(None);
         }
+
         self.begin(LOG_ENTRY, 7)?;
         let series = self.integer()?;
         let written_ns = self.integer()?;
@@ -161,6 +164,7 @@ impl<'a> Records<'a> {
         let code = self.take(1)?[0];
         // The number of bytes that follow, in a group of codes that begins with one byte.
         let width = |first: u8| 1_u64 << (code - first);
+
         Ok(match code {
             0x00..=0x7f | 0xe0..=0xff => Item::Integer(code.cast_signed().into()),
             0x90..=0x9f => Item::Array((code & 0x0f).into()),

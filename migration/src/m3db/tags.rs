@@ -28,6 +28,7 @@ pub(super) fn write_labels(
             write_label(out, text(literal(&mut tags)?)?, text(literal(&mut tags)?)?);
         }
     }
+
     if out.is_empty() {
         write_label(out, METRIC_NAME, text(id)?);
     }

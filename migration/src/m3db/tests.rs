@@ -50,6 +50,7 @@ fn written(is_wanted: impl Fn(&str) -> bool) -> Samples {
         let ms = ns.parse::<i64>().ok()? / 1_000_000;
         Some(((Labels::from_pairs(pairs).ok()?, ms), value.parse::<f64>().ok()?.to_bits()))
     };
+
     text.lines()
         .filter(|line| !line.starts_with('#') && is_wanted(line))
         .map(|line| sample(line).expect(line))
@@ -116,6 +117,7 @@ fn a_file_set_that_m3db_replaces_meanwhile_is_read_from_the_new_one() {
     for kind in KINDS {
         helper::rename(&file(&dir, 2, kind), &file(&dir, 10, kind)).unwrap();
     }
+
     (0..parts.len()).try_for_each(|part| source.read(part, &selection, &mut found)).unwrap();
     assert_eq!(samples(&found), in_file_sets());
 }
@@ -128,6 +130,7 @@ fn of_several_namespaces_one_has_to_be_chosen() {
     assert!(error.ends_with("--source-namespace: fixture, other"), "{error}");
     let error = import(dir.path(), Some("third")).unwrap_err();
     assert!(error.ends_with("no namespace \"third\", but these: fixture, other"), "{error}");
+
     let other = import(dir.path(), Some("other")).unwrap();
     assert!(!other.floats.is_empty() && !other.warnings.concat().contains("commit log"));
     let error = import(&dir.path().join("commitlogs"), None).unwrap_err();
@@ -157,6 +160,7 @@ fn every_cut_and_every_changed_byte_is_an_error_with_the_file_and_the_offset() {
             let mut changed = whole.clone();
             cut[kind].truncate(at);
             changed[kind][at] ^= 1 << (at % 8);
+
             for files in [cut, changed] {
                 let error = read_set(&files).unwrap_err();
                 let MigrationError::Corrupt { name, offset, why } = &error else {
@@ -181,6 +185,7 @@ fn first_format(series: &[(&[u8], &[u8])]) -> [Vec<u8>; 5] {
         index.extend([stream.len(), data.len(), checksum(stream) as usize].map(number).concat());
         data.extend(*stream);
     }
+
     let fields = [1 << 60, 1 << 40, series.len(), 1].map(number).concat();
     let info = [&[1, 0x92, 2, 0x96][..], &fields, &[0x91, 1, 0x92, 1, 1]].concat();
     let digest =

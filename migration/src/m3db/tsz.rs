@@ -70,6 +70,7 @@ impl Times {
             if marker >> 2 != MARKER || marker & 3 == 3 {
                 break;
             }
+
             bits.take(MARKER_BITS)?;
             match marker & 3 {
                 0 => return Ok(None),
@@ -81,6 +82,7 @@ impl Times {
                 }
             }
         }
+
         let (unit_ns, widest) = match self.unit {
             1 => (NS_PER_S, 32),
             2 => (NS_PER_MS, 32),
@@ -88,6 +90,7 @@ impl Times {
             4 => (1, 64),
             _ => return Err(NO_UNIT),
         };
+
         let change_ns = if has_new_unit {
             bits.take(64)?.cast_signed()
         } else {
@@ -130,6 +133,7 @@ fn skip_annotation(bits: &mut BitReader<'_>) -> Result<(), &'static str> {
             break;
         }
     }
+
     Err("an annotation has an invalid length")
 }
 
@@ -154,6 +158,7 @@ impl Values {
             self.changed = self.float;
             return Ok(self.value());
         }
+
         if bits.is_set()? {
             self.width = if bits.is_set()? { bits.take(6)? as u32 + 1 } else { 0 };
         }
@@ -163,6 +168,7 @@ impl Values {
                 return Err("a value has an invalid exponent");
             }
         }
+
         self.add_difference(bits)?;
         Ok(self.value())
     }
@@ -196,6 +202,7 @@ impl Values {
             self.changed = 0;
             return Ok(());
         }
+
         let (leading, width) = if bits.is_set()? {
             (bits.take(6)? as u32, bits.take(6)? as u32 + 1)
         } else {

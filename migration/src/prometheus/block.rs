@@ -54,6 +54,7 @@ impl Block {
             let dir = self.dir.display();
             sink.warn(&format!("{dir} lacks its file tombstones, so deleted samples are imported"));
         }
+
         let mut index = Index::open(&self.dir)?;
         let mut segments = Segments::new(&self.dir);
         let external: Vec<_> = self.meta.external_labels().collect();
@@ -61,6 +62,7 @@ impl Block {
         let mut piece = Piece::default();
         let (first_ms, last_ms) = selection.times_ms.clone().into_inner();
         let mut series_read = 0;
+
         while index.next(&mut entry)? {
             piece.set_labels(&entry.labels, &index.symbols, &external);
             if (selection.has_series)(&piece.labels) {
@@ -75,14 +77,17 @@ impl Block {
                         piece.pass(deleted, selection, sink)?;
                     }
                 }
+
                 piece.pass(deleted, selection, sink)?;
             }
+
             series_read += 1;
             if series_read % 64 == 0 || series_read == index.series_count {
                 let share = series_read as f64 / index.series_count as f64;
                 sink.progress((self.bytes as f64 * share) as u64);
             }
         }
+
         Ok(())
     }
 }
@@ -111,10 +116,12 @@ impl Piece {
                 write_label(&mut self.labels, name, value);
             }
         }
+
         self.invalid = (!symbols.are_utf8(own)).then_some(LabelError::NotUtf8);
         if is_canonical(&self.labels) {
             return;
         }
+
         let some = || pairs().take(LABELS_PER_SERIES_MAX + 1);
         let labels = Labels::from_pairs(some()).unwrap_or_else(|error| {
             self.invalid = Some(error);
@@ -139,6 +146,7 @@ impl Piece {
             points.retain(|(ms, _)| is_kept(*ms));
             histograms.retain(|(ms, _)| is_kept(*ms));
         }
+
         if let Some((samples, error)) = std::mem::take(&mut self.decoded).rejected {
             sink.reject(samples, &error.to_string());
         }
@@ -148,6 +156,7 @@ impl Piece {
                 sink.reject(samples as u64, &error.to_string());
             }
         }
+
         if !points.is_empty() {
             self.times_ms.clear();
             self.times_ms.extend(points.iter().map(|(ms, _)| *ms));
@@ -155,6 +164,7 @@ impl Piece {
             self.values.extend(points.drain(..).map(|(_, value)| value));
             sink.floats(&self.labels, &self.times_ms, &self.values)?;
         }
+
         if !histograms.is_empty() {
             // A chunk's hint is about the chunk that was before it when it was written. Prometheus
             // does not rely on that either.

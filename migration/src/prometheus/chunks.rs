@@ -67,6 +67,7 @@ impl<'a> Segments<'a> {
     ) -> Result<(), MigrationError> {
         let segment = reference >> 32;
         let at = u64::from(reference as u32);
+
         let file = match &mut self.open {
             Some((open, file)) if *open == segment => file,
             other => {
@@ -76,6 +77,7 @@ impl<'a> Segments<'a> {
             }
         };
         let chunk = file.record(at, 1, "a chunk")?;
+
         decode(chunk[0].into(), &chunk[1..], series, decoded).map_err(|error| match error {
             ResponseError::Encoding(number) => {
                 let why = format!(

@@ -50,6 +50,7 @@ impl Input {
             let why = format!("unknown format version {version}, the latest known is {last}");
             return Err(self.corrupt(4, why));
         }
+
         Ok(version)
     }
 
@@ -75,12 +76,14 @@ impl Input {
             let why = format!("{len} bytes are expected here, but the file has {}", self.len);
             return Err(self.corrupt(at, why));
         }
+
         let held = self.buffer.len() as u64;
         let is_sequential = (self.start..=self.start + held + READ_BYTES_MIN).contains(&at);
         let ahead = if is_sequential { 2 * held } else { 0 };
         let wanted = ahead.clamp(READ_BYTES_MIN, READ_BYTES_MAX).max(len).min(self.len - at);
         self.buffer.resize(wanted as usize, 0);
         self.start = at;
+
         let read = self.file.read_exact_at(&mut self.buffer, at);
         read.inspect_err(|_| self.buffer.clear()).map_err(io_error("read", &self.path))
     }
@@ -113,6 +116,7 @@ impl Input {
             let why = format!("{what} has {len} bytes, at most {RECORD_BYTES_MAX} are allowed");
             return Err(self.corrupt(at, why));
         }
+
         let range = self.load(from, len + CHECKSUM_BYTES)?;
         let (contents, checksum) = self.buffer[range].split_at(len as usize);
         if checksum != crc32c::crc32c(contents).to_be_bytes() {
@@ -126,11 +130,13 @@ impl Input {
         if range.end.saturating_add(CHECKSUM_BYTES) > self.len {
             return Err(self.corrupt(range.start, format!("{what} ends after the file")));
         }
+
         let mut checksum = 0;
         for at in range.clone().step_by(READ_BYTES_MAX as usize) {
             let piece = self.bytes(at, READ_BYTES_MAX.min(range.end - at))?;
             checksum = crc32c::crc32c_append(checksum, piece);
         }
+
         if self.u32(range.end)? != checksum {
             return Err(self.corrupt(range.start, format!("{what} has a wrong checksum")));
         }

@@ -56,23 +56,27 @@ impl Symbols {
         let mut symbols = Self { offsets: (version == 1).then(Vec::new), ..Self::default() };
         let (count, Range { start: mut at, end }) = section(file, at, "the symbol table")?;
         symbols.text.reserve_exact((end - at) as usize);
+
         for number in 0..count as usize {
             let begin = at;
             let len = file.varint(&mut at)?;
             if at.saturating_add(len) > end {
                 return Err(file.corrupt(begin, "a symbol ends after the symbol table"));
             }
+
             // What is longer is rejected anyway.
             let kept = len.min(LABEL_LITERAL_BYTES_MAX as u64 + 1);
             let text = String::from_utf8_lossy(file.bytes(at, kept)?);
             if kept == len && matches!(text, std::borrow::Cow::Owned(_)) {
                 symbols.invalid.push(number);
             }
+
             symbols.text.push_str(&text);
             symbols.ends.push(symbols.text.len());
             symbols.offsets.iter_mut().for_each(|offsets| offsets.push(begin));
             at += len;
         }
+
         Ok(symbols)
     }
 
@@ -112,6 +116,7 @@ impl Index {
         let version = file.version(MAGIC, VERSION_MAX)?;
         let at = file.len.saturating_sub(CONTENTS_BYTES + CHECKSUM_BYTES);
         file.verify(at..at + CONTENTS_BYTES, "the table of contents at the end")?;
+
         let contents = file.bytes(at, CONTENTS_BYTES)?;
         let symbols_at = big_endian(&contents[..8]);
         let table_at = big_endian(&contents[40..]);
@@ -121,6 +126,7 @@ impl Index {
         if 4 * u64::from(count) != ids.end - ids.start {
             return Err(file.corrupt(list_at, "a postings list does not have its stated length"));
         }
+
         Ok(Self {
             symbols,
             series: Input::open(file.path.clone())?,
@@ -168,11 +174,13 @@ fn all_postings_at(file: &mut Input, table_at: u64) -> Result<u64, MigrationErro
             at = at.saturating_add(len);
             is_empty &= len == 0;
         }
+
         let offset = file.varint(&mut at)?;
         if is_empty {
             return Ok(offset);
         }
     }
+
     Err(file.corrupt(table_at, "the postings offset table has no list of all series"))
 }
 
@@ -183,8 +191,10 @@ fn read_entry(mut bytes: &[u8], symbols: &Symbols, entry: &mut Entry) -> Result<
         let mut symbol = || symbols.number(next()?).ok_or("a series has an unknown symbol");
         entry.labels.push([symbol()?, symbol()?]);
     }
+
     entry.chunks.clear();
     let mut before = ChunkMeta::default();
+
     for number in 0..next()? {
         let gap = next()?;
         let length = next()?;
@@ -198,5 +208,6 @@ fn read_entry(mut bytes: &[u8], symbols: &Symbols, entry: &mut Entry) -> Result<
         before = ChunkMeta { min_ms, max_ms: min_ms.wrapping_add_unsigned(length), reference };
         entry.chunks.push(before);
     }
+
     Ok(())
 }

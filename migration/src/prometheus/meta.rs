@@ -45,6 +45,7 @@ impl Meta {
             let before: usize = lines.take(error.line().saturating_sub(1)).map(<[u8]>::len).sum();
             corrupt(&path, (before + error.column()) as u64, error.to_string())
         })?;
+
         Self::from_json(&json, crc32c::crc32c(&bytes)).map_err(|(key, expected)| {
             let key = format!("\"{key}\"");
             let offset = memchr::memmem::find(&bytes, key.as_bytes()).unwrap_or(0);
@@ -57,12 +58,14 @@ impl Meta {
         if json["version"] != 1 {
             return Err(("version", "1"));
         }
+
         let ulid_of = |json: &Value| json.as_str().filter(|text| is_ulid(text)).map(str::to_owned);
         let time = |key| json[key].as_i64().ok_or((key, "a time in milliseconds"));
         let times_ms = time("minTime")?..time("maxTime")?;
         if times_ms.start > times_ms.end {
             return Err(("maxTime", "after \"minTime\""));
         }
+
         let compaction = &json["compaction"];
         let thanos = &json["thanos"];
         let list = |key| compaction[key].as_array().into_iter().flatten();
@@ -71,6 +74,7 @@ impl Meta {
         let mut sources = sources.ok_or(("sources", "a list of ULIDs"))?;
         sources.sort_unstable();
         sources.dedup();
+
         let label = |(name, value): (&String, &Value)| Some((name.clone(), value.as_str()?.into()));
         let labels = match &thanos["labels"] {
             Value::Null => Some(Vec::new()),
@@ -78,10 +82,12 @@ impl Meta {
         };
         let mut labels = labels.ok_or(("labels", "an object of strings"))?;
         labels.sort_unstable();
+
         let resolution = match &thanos["downsample"]["resolution"] {
             Value::Null => 0,
             other => other.as_u64().ok_or(("resolution", "a number of milliseconds"))?,
         };
+
         Ok(Self {
             ulid: ulid_of(&json["ulid"]).ok_or(("ulid", "a ULID"))?,
             times_ms,

@@ -108,12 +108,14 @@ fn write_one(dir: &Path, pairs: &[(&str, &str)], times_ms: &[i64], value: f64) -
 fn delete(block: &Path, ranges: &[(i64, i64)]) {
     let mut entry = index::Entry::default();
     assert!(index::Index::open(block).and_then(|mut index| index.next(&mut entry)).is_ok());
+
     let mut file = tombstones::empty_file()[..5].to_vec();
     for (min_ms, max_ms) in ranges {
         write_varint(&mut file, entry.id);
         write_signed(&mut file, *min_ms);
         write_signed(&mut file, *max_ms);
     }
+
     write_checksum(&mut file, 5);
     fs::write(block.join("tombstones"), file).expect("a block's file");
 }
@@ -130,6 +132,7 @@ fn histogram(kind: &str, n: f64, scale: f64) -> Histogram {
             ..common
         };
     }
+
     Histogram {
         schema: 3,
         reset_hint: if kind == "gauge" { ResetHint::Gauge } else { ResetHint::Unknown },
@@ -156,13 +159,16 @@ fn every_encoding_of_prometheus_3_is_read() {
         (.., 1) => -1e300 / i as f64,
         _ => (i * i) as f64 / 8.0,
     };
+
     let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/src/prometheus/tests/block-of-3.16.0");
     let kept = read(Path::new(dir)).unwrap();
     let mut encodings = BTreeMap::new();
+
     for (labels, found) in &kept.series {
         let [kind, encoding, starts] =
             ["__name__", "encoding", "starts"].map(|name| labels.get(name).unwrap());
         *encodings.entry(encoding).or_insert(0) += 1;
+
         let scale = if encoding.starts_with("float") { 0.5 } else { 1.0 };
         let sample = |i: i64| match (kind, i) {
             ("float", _) => Sample::Float(float(i).to_bits()),
@@ -174,6 +180,7 @@ fn every_encoding_of_prometheus_3_is_read() {
         let all = (0..if kind == "float" { 140 } else { 20 }).filter(is_kept);
         assert_eq!(*found, all.map(|i| (time(i), sample(i))).collect(), "{labels:?}");
     }
+
     assert_eq!(encodings.into_values().collect::<Vec<_>>(), [1, 4, 3, 6, 3, 6]);
     assert!(kept.rejected.is_empty() && kept.warnings.is_empty());
 }
@@ -186,6 +193,7 @@ fn what_is_written_in_any_order_is_read_again() {
         let mut expected = Kept::default();
         let span = random.of(&[50_i64, 5_000, 1 << 40]);
         let mut writer = BlockWriter::create(dir.path(), -span..span + 900).unwrap();
+
         for _ in 0..1 + random.below(40) {
             let number = random.below(12).to_string();
             let long = "é\n\"".repeat(random.of(&[1, 60]));
@@ -194,6 +202,7 @@ fn what_is_written_in_any_order_is_read_again() {
             let step = random.of(&[0, 1, 3]);
             let mut times: Vec<_> = (0..=random.below(300_i64)).map(|i| begin + i * step).collect();
             times.rotate_left(random.of(&[0, 0, 1]));
+
             let kind = random.of(&["float", "float", "counter", "custom", "gauge"]);
             let any = [STALE_NAN_BITS, random.next(), random.next(), 0];
             let values: Vec<_> = times.iter().map(|_| f64::from_bits(random.of(&any))).collect();
@@ -208,9 +217,11 @@ fn what_is_written_in_any_order_is_read_again() {
                 }
             }
         }
+
         let block = writer.finish().unwrap().unwrap();
         let found = read(dir.path()).unwrap();
         assert!(found.series == expected.series, "round {round}");
+
         let samples = expected.series.values().map(BTreeMap::len).sum::<usize>();
         assert_eq!(found.calls.iter().sum::<usize>(), samples, "no sample is there twice");
         assert_eq!((block.series, block.samples), (expected.series.len() as u64, samples as u64));
@@ -239,6 +250,7 @@ fn an_unfinished_or_empty_block_leaves_no_files() {
     let labels = labels(&[("a", "b")]);
     writer.floats(labels.as_bytes(), &[0, 9], &[1.0, 2.0]).unwrap();
     assert!(read(dir.path()).unwrap_err().to_string().contains("no TSDB blocks"));
+
     let error = writer.floats(labels.as_bytes(), &[10], &[1.0]).unwrap_err();
     assert!(error.to_string().contains("10 ms is outside of the block"), "{error}");
     drop(writer);
@@ -253,8 +265,10 @@ fn a_long_series_is_passed_in_pieces_without_what_was_deleted() {
     let block = write_one(dir.path(), &[("a", "b")], &times, 1.0);
     let few = read_selected(&block, &|_| true, 2_039..=2_040).unwrap();
     assert_eq!(few.calls, [240], "only the two chunks with these times are read");
+
     let ranges = [(49_000, i64::MAX), (i64::MIN, 0), (100, 900), (200, 300), (850, 1_000), (7, 7)];
     delete(&block, &ranges);
+
     let kept = read(&block).unwrap();
     let is_kept = |ms: &&i64| !ranges.iter().any(|(min, max)| (min..=max).contains(ms));
     assert!(kept.series[&labels(&[("a", "b")])].keys().eq(times.iter().filter(is_kept)));
@@ -271,11 +285,13 @@ fn damage_gives_an_error_with_name_and_offset_or_the_same_samples() {
         sink.histograms(labels(&[("h", "1")]).as_bytes(), &[(4, histogram("counter", 2.0, 1.0))])
     });
     delete(&block, &[(2, 2)]);
+
     let expected = read(&block).unwrap().series;
     for name in ["index", "chunks/000001", "tombstones", "meta.json"] {
         let path = block.join(name);
         let whole = fs::read(&path).unwrap();
         let changed = |at: usize, byte: u8| [&whole[..at], &[byte], &whole[at + 1..]].concat();
+
         for at in 0..whole.len() {
             let bytes = [0, !whole[at], whole[at] ^ 3];
             let cut = whole[..at].to_vec();
@@ -291,8 +307,10 @@ fn damage_gives_an_error_with_name_and_offset_or_the_same_samples() {
                 }
             }
         }
+
         fs::write(&path, whole).unwrap();
     }
+
     fs::remove_file(block.join("chunks/000001")).unwrap();
     let error = read(&block).unwrap_err().to_string();
     assert!(
@@ -340,6 +358,7 @@ fn index_version_1_is_read_and_invalid_labels_are_rejected() {
         write_checksum(file, at + 4);
         at as u64
     };
+
     // At the offsets 13, 14, 16 and 18.
     let symbols_at = section(&mut file, 4, b"\x00\x01a\x01b\x01\xff");
     let mut ids = Vec::new();
@@ -349,12 +368,14 @@ fn index_version_1_is_read_and_invalid_labels_are_rejected() {
         file.extend([&[9, 2][..], &labels, &[1, 2, 1, 8]].concat());
         write_checksum(&mut file, from);
     }
+
     let list_at = section(&mut file, 3, &ids) as u8;
     let table_at = section(&mut file, 2, &[2, 1, b'a', 1, b'b', 0, 2, 0, 0, list_at]);
     let contents_at = file.len();
     file.extend([symbols_at, 0, 0, 0, 0, table_at].map(u64::to_be_bytes).as_flattened());
     write_checksum(&mut file, contents_at);
     fs::write(block.join("index"), file).unwrap();
+
     let kept = read(&block).unwrap();
     assert_eq!((kept.names(), kept.calls), (vec![r#"{a="b"}"#.to_owned()], vec![2]));
     let [(2, not_utf8), (2, twice)] = &kept.rejected[..] else { panic!("{:?}", kept.rejected) };

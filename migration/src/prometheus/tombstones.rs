@@ -39,6 +39,7 @@ impl Tombstones {
             }
             other => other?,
         };
+
         if file.len > FILE_BYTES_MAX {
             let why = format!(
                 "it has over {FILE_BYTES_MAX} bytes; have Prometheus apply it with \
@@ -46,11 +47,13 @@ impl Tombstones {
             );
             return Err(unsuitable(&file.path, why));
         }
+
         file.version(MAGIC, 1)?;
         let mut at = HEADER_BYTES;
         let end = (file.len - CHECKSUM_BYTES).max(HEADER_BYTES);
         let checksum = file.verify(at..end, "the list of tombstones")?;
         let mut all = Vec::new();
+
         while at < end {
             let begin = at;
             let series = file.varint(&mut at)?;
@@ -61,6 +64,7 @@ impl Tombstones {
             }
             all.extend((min_ms <= max_ms).then_some(Tombstone { series, min_ms, max_ms }));
         }
+
         all.sort_unstable();
         all.dedup_by(|next, kept| {
             let overlaps = next.series == kept.series && next.min_ms <= kept.max_ms;

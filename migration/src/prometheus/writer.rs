@@ -92,12 +92,14 @@ impl BlockWriter {
         if series.is_empty() {
             return Ok(None);
         }
+
         let dir = &temporary.0;
         scratch.finish()?;
         let mut scratch = Input::open(dir.join(SCRATCH_FILE))?;
         let series = series.into_iter().map(|(bytes, last)| (Labels::from_canonical(&bytes), last));
         let mut series: Vec<_> = series.collect();
         series.sort_unstable();
+
         let mut index = IndexWriter::create(dir, series.iter().map(|(labels, _)| labels))?;
         let mut segments = SegmentWriter::create(dir)?;
         for (labels, last) in &series {
@@ -105,10 +107,12 @@ impl BlockWriter {
             index.add(labels, &segments.of_series)?;
             segments.of_series.clear();
         }
+
         helper::remove(&scratch.path).map_err(io_error("remove", &scratch.path))?;
         let SegmentWriter { file, samples, chunks, bytes, min_ms, max_ms, .. } = segments;
         let series = series.len() as u64;
         let bytes = bytes + file.finish()? + index.finish()?;
+
         // The times are those of the samples: Prometheus takes no sample before its newest block's
         // end.
         let json = serde_json::json!({
@@ -120,13 +124,16 @@ impl BlockWriter {
             "version": 1,
         });
         let json = format!("{json:#}\n").into_bytes();
+
         for (name, bytes) in [(tombstones::FILE, tombstones::empty_file()), (meta::FILE, json)] {
             let path = dir.join(name);
             helper::write_file(&path, &bytes).map_err(io_error("write", &path))?;
         }
+
         let sync = |dir: &Path| helper::sync_dir(dir).map_err(io_error("sync", dir));
         sync(&dir.join(chunks::DIR))?;
         sync(dir)?;
+
         let path = dir.with_file_name(&ulid);
         helper::rename(dir, &path).map_err(io_error("rename", dir))?;
         sync(&path.join(".."))?;
@@ -137,6 +144,7 @@ impl BlockWriter {
     fn add(&mut self, labels: &[u8], mut series: Series) -> Result<(), MigrationError> {
         keep_last(&mut series.points);
         keep_last(&mut series.histograms);
+
         let mut body = Vec::new();
         let mut times = None;
         for chunk in chunks(&series) {
@@ -147,11 +155,13 @@ impl BlockWriter {
             body.extend_from_slice(head.map(u64::to_be_bytes).as_flattened());
             body.extend_from_slice(&chunk.data);
         }
+
         let Some((min_ms, max_ms)) = times else { return Ok(()) };
         if let Some(ms) = [min_ms, max_ms].iter().find(|ms| !self.times_ms.contains(ms)) {
             let why = format!("a sample at {ms} ms is outside of the block, {:?}", self.times_ms);
             return Err(unsuitable(&self.temporary.0, why));
         }
+
         let at = self.scratch.len();
         let before = match self.series.get_mut(labels) {
             Some(last) => std::mem::replace(last, at),
@@ -242,12 +252,15 @@ fn copy_series(
         pieces.push(Piece { min_ms: min.cast_signed(), max_ms: max.cast_signed(), chunks });
         last = before;
     }
+
     if let [piece] = pieces.as_slice() {
         return piece.each_chunk(scratch, |times, kind, data| segments.add(times, kind, data));
     }
+
     pieces.sort_unstable_by_key(|piece| piece.min_ms);
     let mut rest = pieces.as_mut_slice();
     let mut series = Series::default();
+
     while let Some(first) = rest.first() {
         let mut max_ms = first.max_ms;
         let overlaps = |piece: &&Piece| {
@@ -259,6 +272,7 @@ fn copy_series(
         let (overlapping, later) = std::mem::take(&mut rest).split_at_mut(count);
         rest = later;
         merge(scratch, overlapping, &mut series)?;
+
         let mut encoded: Vec<_> = chunks(&series).collect();
         // The last chunk may have room for the samples that follow.
         let from_ms = encoded.pop_if(|_| !rest.is_empty()).map_or(i64::MAX, |chunk| chunk.min_ms);
@@ -268,6 +282,7 @@ fn copy_series(
             segments.add((chunk.min_ms, chunk.max_ms), chunk.encoding as u8, &chunk.data)?;
         }
     }
+
     Ok(())
 }
 
@@ -290,6 +305,7 @@ fn merge(
         let boxed = |(ms, histogram)| (ms, (0.0, Some(Box::new(histogram))));
         samples.extend(one.histograms.into_iter().map(boxed));
     }
+
     keep_last(&mut samples);
     for (ms, (value, histogram)) in samples {
         match histogram {
@@ -297,6 +313,7 @@ fn merge(
             None => series.points.push((ms, value)),
         }
     }
+
     Ok(())
 }
 
@@ -341,6 +358,7 @@ impl<'a> SegmentWriter<'a> {
     fn add(&mut self, times: (i64, i64), encoding: u8, data: &[u8]) -> Result<(), MigrationError> {
         self.record.clear();
         write_varint(&mut self.record, data.len() as u64);
+
         let from = self.record.len();
         self.record.push(encoding);
         self.record.extend_from_slice(data);
@@ -350,6 +368,7 @@ impl<'a> SegmentWriter<'a> {
             let next = Self::create_file(self.block, self.segment)?;
             self.bytes += std::mem::replace(&mut self.file, next).finish()?;
         }
+
         let (min_ms, max_ms) = times;
         let reference = self.segment << 32 | self.file.len();
         self.of_series.push(ChunkMeta { min_ms, max_ms, reference });

@@ -105,15 +105,18 @@ impl<'a> ResponseReader<'a> {
         if read.map_err(|error| Failure::of_body(&error))? > RESPONSE_BYTES_MAX {
             return Err(too_large());
         }
+
         let message = decompress(&compressed, RESPONSE_BYTES_MAX).map_err(|error| {
             let not_snappy = || ResponseError::Malformed("it is not a snappy block").into();
             if error.is_too_large() { too_large() } else { not_snappy() }
         })?;
         drop(compressed);
+
         let mut results = messages(&message, 1);
         let (Some(result), None) = (results.next(), results.next()) else {
             return Err(ResponseError::Malformed("it does not have one result").into());
         };
+
         for message in messages(result?, 1) {
             let message = message?;
             if let Err(error) = labels_of(message)? {
@@ -123,6 +126,7 @@ impl<'a> ResponseReader<'a> {
                 self.pass(&mut sampled_series(message, &mut Held::default())?)?;
             }
         }
+
         Ok(())
     }
 
@@ -133,6 +137,7 @@ impl<'a> ResponseReader<'a> {
             let read = body.by_ref().take(PIECE_BYTES).read_to_end(&mut buffer);
             let is_end = read.map_err(|error| Failure::of_body(&error))? == 0;
             let mut rest = buffer.as_slice();
+
             loop {
                 match Frame::take(&mut rest) {
                     Ok(Some(frame)) => frame.series().try_for_each(|one| self.read_chunks(one?))?,
@@ -147,6 +152,7 @@ impl<'a> ResponseReader<'a> {
                     Err(error) => return Err(ends_with(rest, error)),
                 }
             }
+
             let taken = buffer.len() - rest.len();
             buffer.drain(..taken);
         }
@@ -155,6 +161,7 @@ impl<'a> ResponseReader<'a> {
     fn read_chunks(&mut self, message: &[u8]) -> Result<(), ReadError> {
         let mut series = Series::default();
         let invalid = labels_of(message)?.map(|labels| series.labels = labels).err();
+
         for chunk in chunks_of(message) {
             let mut held = Held::default();
             add_chunk(chunk?, &mut series, &mut held)?;
@@ -164,6 +171,7 @@ impl<'a> ResponseReader<'a> {
             if let Some((samples, error)) = held.rejected {
                 self.sink.reject(samples, &error.to_string());
             }
+
             if let Some(error) = &invalid {
                 self.keep_wanted(&mut series);
                 let samples = series.points.len() + series.histograms.len();
@@ -171,9 +179,11 @@ impl<'a> ResponseReader<'a> {
             } else {
                 self.pass(&mut series)?;
             }
+
             series.points.clear();
             series.histograms.clear();
         }
+
         Ok(())
     }
 
@@ -193,6 +203,7 @@ impl<'a> ResponseReader<'a> {
             self.values.extend(series.points.iter().map(|point| point.1));
             self.sink.floats(labels, &self.times_ms, &self.values).map_err(ReadError::Sink)?;
         }
+
         if !series.histograms.is_empty() {
             self.has_passed = true;
             self.sink.histograms(labels, &series.histograms).map_err(ReadError::Sink)?;

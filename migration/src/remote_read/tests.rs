@@ -83,6 +83,7 @@ fn source(url: &str, tenant: &str) -> Result<RemoteReadSource, MigrationError> {
 fn import(server: impl Fn(&Seen) -> Vec<u8> + Sync) -> Result<Collected, String> {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
     let address = listener.local_addr().expect("it is bound");
+
     std::thread::scope(|scope| {
         scope.spawn(|| {
             for (number, mut stream) in listener.incoming().flatten().enumerate() {
@@ -91,8 +92,10 @@ fn import(server: impl Fn(&Seen) -> Vec<u8> + Sync) -> Result<Collected, String>
                 let _ = stream.write_all(&server(&seen));
             }
         });
+
         let source = source(&format!("http://{address}"), "team");
         let read = source.and_then(|mut source| read_all(&mut source, WANTED_MS));
+
         // A connection without a request ends the server.
         drop(TcpStream::connect(address));
         read.map_err(|error| error.to_string())
@@ -105,6 +108,7 @@ fn assert_complete(found: Result<Collected, String>, warning: Option<&str>) {
     let mut found = found.expect("the import succeeds");
     assert_eq!(found.warnings.is_empty(), warning.is_none(), "{:?}", found.warnings);
     assert!(found.warnings.iter().all(|text| text.contains(warning.unwrap_or_default())));
+
     for Series { labels, points, .. } in all(*WANTED_MS.start()..WANTED_MS.end() + 1) {
         let mut passed = found.floats.remove(&labels).unwrap_or_default();
         if warning.is_some() {
@@ -161,6 +165,7 @@ fn a_failed_or_cut_response_is_read_again() {
         _ => seen.samples(),
     };
     assert_complete(import(unavailable), None);
+
     let cut = |seen: &Seen| {
         let stream = seen.stream();
         let whole = respond(200, STREAM, &stream);
@@ -196,6 +201,7 @@ fn what_cannot_be_read_is_an_error_with_advice() {
         assert!(error.starts_with("cannot read 2027-01-15T08:00:01.5Z to"), "{error}");
         assert!(error.contains(expected), "{error}");
     }
+
     let error = source("http://me:hunter2@localhost", "").unwrap_err().to_string();
     assert!(error.contains("M3RING_SOURCE_PASSWORD") && !error.contains("hunter2"), "{error}");
     let open = read_all(&mut source("http://localhost", "").unwrap(), i64::MIN..=i64::MAX);

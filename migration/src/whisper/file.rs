@@ -44,6 +44,7 @@ pub fn whisper_points(
         let why = "it has go-carbon's compressed format; convert it to standard whisper first";
         return Err(MigrationError::Unsuitable { name, why: why.to_owned() });
     }
+
     let archives =
         archives(bytes).and_then(|all| all.iter().try_for_each(Archive::check).map(|()| all));
     let archives =
@@ -51,8 +52,10 @@ pub fn whisper_points(
     let times = archives.iter().flat_map(Archive::points).map(|(time_s, _)| time_s);
     let last_s = times.filter(|time_s| *time_s <= now_s + AHEAD_S_MAX).max().unwrap_or(now_s);
     let mut points: Vec<(i64, f64)> = Vec::new();
+
     // The finer archives cover what is after this.
     let mut finer_after_s = i64::MAX;
+
     for archive in &archives {
         let stale_s = last_s - last_s % archive.step_s - archive.retention_s();
         // Points that were too old for the finer archives when they arrived are only here.
@@ -62,6 +65,7 @@ pub fn whisper_points(
         };
         let is_wanted = |(time_s, _): &(i64, f64)| *time_s > stale_s && !is_in_finer(*time_s);
         let mut more: Vec<_> = archive.points().filter(is_wanted).collect();
+
         if word(bytes, 0) == SUM {
             // The finer archives may begin within a step, whose total includes their points.
             for (time_s, total) in &mut more {
@@ -70,10 +74,12 @@ pub fn whisper_points(
                 *total = within.fold(*total, |rest, point| rest - point.1);
             }
         }
+
         points.append(&mut more);
         points.sort_by_key(|point| point.0);
         finer_after_s = finer_after_s.min(stale_s);
     }
+
     Ok(points)
 }
 
@@ -95,6 +101,7 @@ fn archives(bytes: &[u8]) -> Result<Vec<Archive<'_>>, Corrupt> {
     let header = part("its header", 0, HEADER_BYTES)?;
     let aggregation = word(header, 0);
     let count = word(header, 3) as usize;
+
     if !(1..=8).contains(&aggregation) {
         return Err((0, format!("whisper has no aggregation with the number {aggregation}")));
     } else if !(0.0..=1.0).contains(&f32::from_bits(word(header, 2))) {
@@ -102,9 +109,11 @@ fn archives(bytes: &[u8]) -> Result<Vec<Archive<'_>>, Corrupt> {
     } else if count == 0 {
         return Err((12, "it has no archive".to_owned()));
     }
+
     let descriptions = part("its header", HEADER_BYTES, count * SLOT_BYTES)?;
     let mut archives: Vec<Archive<'_>> = Vec::new();
     let mut end = HEADER_BYTES + descriptions.len();
+
     for (index, description) in descriptions.chunks(SLOT_BYTES).enumerate() {
         let [offset, step_s, slots] = [0, 1, 2].map(|at| word(description, at));
         let offset = offset as usize;
@@ -116,10 +125,12 @@ fn archives(bytes: &[u8]) -> Result<Vec<Archive<'_>>, Corrupt> {
                 format!("an archive cannot have {slots} points of {step_s}s at offset {offset}");
             return Err((HEADER_BYTES + index * SLOT_BYTES, why));
         }
+
         let slots = part("an archive", offset, slots as usize * SLOT_BYTES)?;
         end += slots.len();
         archives.push(Archive { offset, step_s, slots: slots.as_chunks().0 });
     }
+
     Ok(archives)
 }
 
@@ -150,6 +161,7 @@ impl Archive<'_> {
             }
             due_s += self.step_s;
         }
+
         Ok(())
     }
 }

@@ -24,6 +24,7 @@ fn file(archives: &[(u32, u32, &[i64])]) -> Vec<u8> {
         }
         rings.extend(ring);
     }
+
     head.into_iter().flat_map(u32::to_be_bytes).chain(rings.concat()).collect()
 }
 
@@ -68,6 +69,7 @@ fn a_truncated_or_corrupt_file_is_named_with_the_offset() {
         let offset = format!("at offset {len}:");
         assert!(error.starts_with("a.wsp") && error.contains(&offset), "{error}");
     }
+
     for (changed, offset) in [(0, 0), (8, 8), (19, 16), (35, 28), (54, 52)] {
         let mut bytes = bytes.clone();
         bytes[changed] ^= 0x41;

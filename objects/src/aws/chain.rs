@@ -125,9 +125,11 @@ fn profile(settings: &Settings<'_>, name: &str, depth: usize) -> Link {
     if depth > PROFILE_DEPTH_MAX {
         return Err(AwsConfigError::ProfileDepth(PROFILE_DEPTH_MAX).into());
     }
+
     let get = |key: &str| section.get(key).cloned();
     let own_key = profile_key(name, section)?;
     let own_key = own_key.map(|_| Source::Profile(settings.files.clone(), name.to_owned()));
+
     // The key of a source profile ends the chain, even if that profile has a role as well.
     let Some(arn) = get("role_arn").filter(|_| depth == 0 || own_key.is_none()) else {
         let found = own_key.or_else(|| get("credential_process").map(Source::Process));
@@ -136,6 +138,7 @@ fn profile(settings: &Settings<'_>, name: &str, depth: usize) -> Link {
         }
         return Ok(found);
     };
+
     let role = Role {
         arn,
         session_name: get("role_session_name"),
@@ -145,6 +148,7 @@ fn profile(settings: &Settings<'_>, name: &str, depth: usize) -> Link {
     if let Some(file) = get("web_identity_token_file") {
         return Ok(Some(Source::WebIdentity(role, file.into())));
     }
+
     let source = match (get("source_profile"), get("credential_source").as_deref()) {
         (Some(other), None) if other == name => own_key,
         (Some(other), None) => profile(settings, &other, depth + 1)?,
@@ -153,6 +157,7 @@ fn profile(settings: &Settings<'_>, name: &str, depth: usize) -> Link {
         (None, Some("Ec2InstanceMetadata")) => instance(settings)?,
         _ => None,
     };
+
     match source {
         Some(source) => Ok(Some(Source::AssumedRole(role, Box::new(source)))),
         None => Err(AwsConfigError::RoleWithoutSource(name.to_owned()).into()),
@@ -169,11 +174,13 @@ fn container(settings: &Settings<'_>) -> Link {
     let Some(url) = url.or_else(|| settings.var("AWS_CONTAINER_CREDENTIALS_FULL_URI")) else {
         return Ok(None);
     };
+
     let host = host_of(&url)?;
     let is_loopback = host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback());
     if !(url.starts_with("https://") || is_loopback || CONTAINER_HOSTS.contains(&host.as_str())) {
         return Err(AwsConfigError::InsecureContainerUri(host).into());
     }
+
     let token = settings.var("AWS_CONTAINER_AUTHORIZATION_TOKEN");
     let token_file = settings.var("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE").map(PathBuf::from);
     Ok(Some(Source::Container { url, token, token_file }))
@@ -187,6 +194,7 @@ fn instance(settings: &Settings<'_>) -> Link {
     if let Some(url) = settings.setting("ec2_metadata_service_endpoint") {
         return Ok(Some(Source::Instance(url.trim_end_matches('/').to_owned())));
     }
+
     let storage = host_of(&settings.endpoint("s3"))?;
     let is_aws = [".amazonaws.com", ".amazonaws.com.cn"].iter().any(|end| storage.ends_with(end));
     let is_ipv6 = is(settings.setting("ec2_metadata_service_endpoint_mode"), "ipv6");
@@ -226,6 +234,7 @@ mod tests {
             ("AWS_CONTAINER_CREDENTIALS_FULL_URI", "http://127.0.0.1:1/"),
             ("AWS_EC2_METADATA_SERVICE_ENDPOINT", "http://127.0.0.1:2/"),
         ];
+
         let config = "[profile p]\naws_access_key_id = a\naws_secret_access_key = b\n";
         for (from, expected) in [
             (0, "the environment"),
@@ -274,6 +283,7 @@ mod tests {
         ] {
             assert!(name(&profile, config).contains(expected), "{}", name(&profile, config));
         }
+
         let plain = [("AWS_CONTAINER_CREDENTIALS_FULL_URI", "http://elsewhere.test/")];
         assert!(name(&plain, "").contains("without TLS"));
     }

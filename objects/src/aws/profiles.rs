@@ -35,12 +35,14 @@ impl Profiles {
                 Err(error) => return Err(error.into()),
             }
         }
+
         Ok(profiles)
     }
 
     fn add(&mut self, text: &str, is_config: bool) {
         let mut section = String::new();
         let mut parent = None;
+
         for raw in text.trim_start_matches('\u{feff}').lines() {
             let line = without_comment(raw).trim();
             if let Some((name, _)) = line.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
@@ -87,6 +89,7 @@ mod tests {
         profiles.add(config, true);
         profiles.add("[b]\nkey = a=b#c\n", false);
         assert_eq!(profiles.section("profile", "default").unwrap()["region"], "one");
+
         let found = profiles.section("profile", "b").unwrap().iter();
         let found: Vec<_> = found.map(|(key, value)| format!("{key} {value}")).collect();
         assert_eq!(found, ["key a=b#c", "region two", "s3.endpoint_url nested"]);

@@ -161,6 +161,7 @@ impl Fetcher {
         while let Source::AssumedRole(_, before) = first {
             first = before;
         }
+
         let tls = match first {
             Source::Container { url, .. } | Source::Instance(url) => {
                 settings.tls_for(&parse_url(url)?)?
@@ -212,6 +213,7 @@ impl Fetcher {
             let body = (method == "PUT").then_some(&[][..]);
             text_of(exchange(&self.metadata, method, &url, &[header], body)?)
         };
+
         let token =
             fetch_text("PUT", "api/token", ("x-aws-ec2-metadata-token-ttl-seconds", "300"))?;
         let token = ("x-aws-ec2-metadata-token", token.trim());
@@ -235,6 +237,7 @@ fn run(command: &str) -> Result<String, Failure> {
     let failed = |error: std::io::Error| Failure::permanent(&error);
     let mut shell = Command::new("sh");
     shell.args(["-c", command]).stdin(Stdio::null()).stdout(Stdio::piped());
+
     let mut child = shell.spawn().map_err(failed)?;
     let begun = time::now();
     while child.try_wait().map_err(failed)?.is_none() {
@@ -244,6 +247,7 @@ fn run(command: &str) -> Result<String, Failure> {
         }
         helper::sleep(PROCESS_POLL);
     }
+
     let output = child.wait_with_output().map_err(failed)?;
     if !output.status.success() {
         return Err(Failure::permanent(&format!("it exited with {}", output.status)));

@@ -38,6 +38,7 @@ impl<'a> Settings<'a> {
             profile: String::new(),
         };
         let home = settings.var("HOME").map(PathBuf::from);
+
         let file = |variable: &str, name: &str| match settings.var(variable) {
             Some(path) => match path.strip_prefix("~/").zip(home.as_ref()) {
                 Some((below, home)) => Some((home.join(below), true)),
@@ -49,6 +50,7 @@ impl<'a> Settings<'a> {
         let credentials = file("AWS_SHARED_CREDENTIALS_FILE", "credentials");
         settings.files = Files { config, credentials };
         settings.profiles = Profiles::read(&settings.files)?;
+
         let named = settings.var("AWS_PROFILE").or_else(|| settings.var("AWS_DEFAULT_PROFILE"));
         settings.profile = named.unwrap_or_else(|| "default".to_owned());
         Ok(settings)
@@ -107,6 +109,7 @@ impl<'a> Settings<'a> {
         if url.scheme_str() != Some("https") {
             return Ok(None);
         }
+
         let read = |path: &Path| blocking::read_file(path, BUNDLE_BYTES_MAX);
         let named = self.setting("ca_bundle").map(|path| ("AWS_CA_BUNDLE", path));
         let named = named.or_else(|| Some(("SSL_CERT_FILE", self.var("SSL_CERT_FILE")?)));
@@ -115,6 +118,7 @@ impl<'a> Settings<'a> {
             let pem = read(Path::new(&path)).map_err(|error| unusable(error.into()))?;
             return Ok(Some(Client::trusting(&pem).map_err(|error| unusable(error.into()))?));
         }
+
         let system = SYSTEM_BUNDLES.iter().find_map(|path| read(Path::new(path)).ok());
         let mut pem = system.unwrap_or_default();
         for dir in self.var("SSL_CERT_DIR").iter().flat_map(|dirs| dirs.split(':')) {
@@ -123,6 +127,7 @@ impl<'a> Settings<'a> {
                 pem.extend(read(&Path::new(dir).join(entry.name)).unwrap_or_default());
             }
         }
+
         Ok(Client::trusting(&pem).ok())
     }
 }

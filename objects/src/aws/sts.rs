@@ -48,6 +48,7 @@ impl Sts {
             ("ExternalId", role.external_id.as_deref().filter(|_| token.is_none())),
             ("WebIdentityToken", token),
         ];
+
         let field =
             |(name, value): (&str, Option<&str>)| Some(format!("{name}={}", escape(value?)));
         let body = fields.into_iter().filter_map(field).collect::<Vec<_>>().join("&");
@@ -61,6 +62,7 @@ impl Sts {
             authorization = sign(key, &self.region, &date, self.url.path(), &headers, &body);
             headers.push(("authorization", &authorization));
         }
+
         let url = self.url.to_string();
         text_of(exchange(&self.agent, "POST", &url, &headers, Some(body.as_bytes()))?)
     }

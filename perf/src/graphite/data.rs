@@ -35,6 +35,7 @@ impl DataSet {
             let metric = number % 10;
             (format!("servers.dc{}.host{host:05}.{group}.m{metric}", host % 10), number % COLUMNS)
         };
+
         let value = |column: usize, step: usize| {
             let mixed = ((column * steps + step) as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15);
             let noise = ((mixed ^ mixed >> 29).wrapping_mul(0xbf58_476d_1ce4_e5b9) >> 40) % 500;
@@ -70,6 +71,7 @@ impl DataSet {
                 }
             }
         }
+
         let mut stream = out.into_inner()?;
         stream.shutdown(Shutdown::Write)?;
         stream.read_to_end(&mut Vec::new()).map(drop)
@@ -80,6 +82,7 @@ impl DataSet {
     pub(crate) fn write_whisper(&self, root: &Path, end_s: i64) -> io::Result<()> {
         let mut written: BTreeMap<usize, PathBuf> = BTreeMap::new();
         let mut made = PathBuf::new();
+
         for (path, column) in &self.paths {
             let file = root.join(path.replace('.', "/") + ".wsp");
             if let Some(directory) = file.parent().filter(|directory| *directory != made) {
@@ -90,12 +93,14 @@ impl DataSet {
                 fs::hard_link(equal, file)?;
                 continue;
             }
+
             let (bytes, length) = self.whisper(&self.columns[*column], end_s);
             let mut created = File::create(&file)?;
             created.write_all(&bytes)?;
             created.set_len(length)?;
             written.insert(*column, file);
         }
+
         Ok(())
     }
 
@@ -104,17 +109,20 @@ impl DataSet {
         const AVERAGE: u32 = 1;
         const HEADER_BYTES: u32 = 28;
         const POINT_BYTES: u32 = 12;
+
         let points = (values.len() + SPARE_STEPS) as u32;
         let step_s = STEP_S as u32;
         // Aggregation, retention, xFilesFactor, archives; the archive's offset, step and points.
         let header = [AVERAGE, points * step_s, 0, 1, HEADER_BYTES, step_s, points];
         let mut bytes: Vec<u8> = header.into_iter().flat_map(u32::to_be_bytes).collect();
+
         // The first point says where all others are, so it cannot be a missing one.
         let points_in_order = values.iter().zip(self.times(end_s));
         for (value, time) in points_in_order.skip_while(|(value, _)| !value.is_finite()) {
             bytes.extend(if value.is_finite() { time as u32 } else { 0 }.to_be_bytes());
             bytes.extend(value.to_be_bytes());
         }
+
         (bytes, u64::from(HEADER_BYTES + points * POINT_BYTES))
     }
 }

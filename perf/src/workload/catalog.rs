@@ -110,10 +110,12 @@ pub(crate) fn slots() -> Vec<Slot> {
     list.histograms();
     list.counters();
     list.gauges();
+
     let flags = SERIES_PER_TARGET - list.slots.len();
     for flag in 0..flags {
         list.add("feature_enabled", Kind::Constant, [("feature", format!("flag-{flag}"))]);
     }
+
     list.slots.sort_by_key(|slot| slot.name);
     list.slots
 }
@@ -159,6 +161,7 @@ impl List {
     fn histogram(&mut self, names: [&'static str; 3], own: [(&'static str, &str); 2]) {
         let group = self.groups;
         self.groups += 1;
+
         let mean = 0.01 * f64::from(group + 1);
         let [a, b] = own.map(|(name, value)| (name, value.to_owned()));
         for bound in BOUNDS {
@@ -166,6 +169,7 @@ impl List {
             let le = ("le", bound.to_string());
             self.add(names[0], Kind::Bucket { group, share }, [a.clone(), le, b.clone()]);
         }
+
         let all = Kind::Bucket { group, share: 1.0 };
         self.add(names[0], all, [a.clone(), ("le", "+Inf".to_owned()), b.clone()]);
         self.add(names[1], all, [a.clone(), b.clone()]);
@@ -187,6 +191,7 @@ impl List {
                 }
             }
         }
+
         for call in CALLS {
             for result in RESULTS {
                 let own = [
@@ -197,32 +202,38 @@ impl List {
                 self.add("grpc_server_handled_total", Kind::Counter, own);
             }
         }
+
         for name in NETWORK {
             for interface in 0..4 {
                 self.add(name, Kind::Counter, [("interface", format!("eth{interface}"))]);
             }
         }
+
         for name in DISK {
             for device in DEVICES {
                 self.add(name, Kind::Counter, [("device", text(device))]);
             }
         }
+
         for operation in OPERATIONS {
             for table in TABLES {
                 let own = [("operation", text(operation)), ("table", text(table))];
                 self.add("db_queries_total", Kind::Counter, own);
             }
         }
+
         for topic in TOPICS {
             for partition in 0..8 {
                 let own = [("partition", partition.to_string()), ("topic", text(topic))];
                 self.add("kafka_consumer_records_total", Kind::Counter, own);
             }
         }
+
         for cpu in 0..4 {
             let own = [("cpu", format!("cpu{cpu:02}"))];
             self.add("container_cpu_usage_seconds_total", Kind::Seconds, own);
         }
+
         self.add("process_cpu_seconds_total", Kind::Seconds, []);
         for name in GO_COUNTERS {
             self.add(name, Kind::Counter, []);
@@ -236,15 +247,18 @@ impl List {
         for name in LEVELS {
             self.add(name, Kind::Level, []);
         }
+
         for pool in POOLS {
             for state in STATES {
                 let own = [("pool", pool.to_owned()), ("state", state.to_owned())];
                 self.add("db_connections", Kind::Level, own);
             }
         }
+
         for queue in 0..20 {
             self.add("queue_depth", Kind::Level, [("queue", format!("queue-{queue}"))]);
         }
+
         for cache in 0..10 {
             let own = [("cache", format!("cache-{cache}"))];
             self.add("cache_bytes", Kind::Bytes, own.clone());

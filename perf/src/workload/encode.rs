@@ -105,6 +105,7 @@ impl Chunk {
     ) -> Body {
         let Self { first, series, facts } = self;
         message.clear();
+
         let mut generation = 0;
         for (index, one) in (*first..).zip(series.iter_mut()) {
             if index == *first || index.is_multiple_of(SERIES_PER_TARGET) {
@@ -113,6 +114,7 @@ impl Chunk {
             if generation != one.generation {
                 *one = fresh(model, index, generation);
             }
+
             let value = model.value(index, round, one.value);
             facts.samples += 1;
             facts.labels += one.labels;
@@ -123,6 +125,7 @@ impl Chunk {
             one.value = Some(value);
             push(message, &[&one.fields], model.time_ms(index, round), value);
         }
+
         let body = finish(message, series.len(), round, target);
         facts.message_bytes += body.message().len() as u64;
         body
@@ -155,12 +158,14 @@ pub(crate) fn push(message: &mut Vec<u8>, fields: &[&[u8]], time_ms: i64, value:
         sample.push(0x10);
         write_varint(&mut sample, time_ms.cast_unsigned());
     }
+
     let labels: usize = fields.iter().map(|part| part.len()).sum();
     message.push(0x0a);
     write_varint(message, (labels + 2 + sample.len()) as u64);
     for part in fields {
         message.extend_from_slice(part);
     }
+
     // A sample is shorter than 128 bytes, so its length takes one byte.
     message.extend_from_slice(&[0x12, sample.len() as u8]);
     message.extend_from_slice(&sample);

@@ -27,6 +27,7 @@ fn closing(labels: &str) -> Option<usize> {
             _ => {}
         }
     }
+
     None
 }
 
@@ -42,11 +43,13 @@ pub(crate) fn labels(series: &str) -> Option<Labels> {
         None => (series, ""),
     };
     let mut labels = vec![("__name__".to_owned(), name.to_owned())];
+
     loop {
         rest = rest.trim_start_matches([',', ' ']);
         if rest.is_empty() {
             return Some(labels);
         }
+
         let (label, after) = rest.split_once("=\"")?;
         let mut value = String::new();
         let mut chars = after.char_indices();
@@ -60,6 +63,7 @@ pub(crate) fn labels(series: &str) -> Option<Labels> {
                 (_, other) => value.push(other),
             }
         };
+
         labels.push((label.trim().to_owned(), value));
         rest = &after[end..];
     }

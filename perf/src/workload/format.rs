@@ -91,22 +91,27 @@ impl Bodies {
         if format == Format::RemoteWrite {
             return Ok(());
         }
+
         let mut decoder = Decoder::new(DecodeLimits::default());
         let mut batch = WriteBatch::default();
         let mut bytes = 0;
+
         for body in self.lanes.iter_mut().flatten() {
             let read = decoder.decompress(body.message(), &mut batch);
             let read = read.and_then(|len| decoder.split(len, &mut batch, Mode::Strict));
             read.map_err(|error| error.to_string())?;
+
             let samples: Vec<_> =
                 batch.samples.as_slice().iter().map(|one| sample(&batch, one)).collect();
             let message = format.encode(&samples);
             bytes += message.len() as u64;
+
             let Body { request, head, .. } = body;
             *request = target.head(format.headers(), message.len()).into_bytes();
             *head = request.len();
             request.extend_from_slice(&message);
         }
+
         self.facts.message_bytes = bytes;
         Ok(())
     }
@@ -123,6 +128,7 @@ fn sample<'a>(batch: &'a WriteBatch, record: &m3_metric::Sample) -> Sample<'a> {
             label => labels.push((label, text(value))),
         }
     }
+
     let value = f64::from_bits(record.value_bits);
     Sample { name, labels, time_ms: record.timestamp.to_ms(), value }
 }
@@ -156,18 +162,21 @@ fn export(samples: &[Sample<'_>]) -> Vec<u8> {
         parts.iter().for_each(|part| out.extend_from_slice(part));
         out
     }
+
     let point = |sample: &Sample<'_>| {
         let mut point = Vec::new();
         for (name, value) in &sample.labels {
             let value = field(2, &[&field(1, &[value.as_bytes()])]);
             point.extend(field(7, &[&field(1, &[name.as_bytes()]), &value]));
         }
+
         point.push(3 << 3 | 1);
         point.extend((sample.time_ms * 1_000_000).to_le_bytes());
         point.push(4 << 3 | 1);
         point.extend(sample.value.to_le_bytes());
         field(1, &[&point])
     };
+
     let metric = |run: &[Sample<'_>]| {
         let points: Vec<u8> = run.iter().flat_map(point).collect();
         field(2, &[&field(1, &[run[0].name.as_bytes()]), &field(5, &[&points])])

@@ -76,6 +76,7 @@ impl Model {
         for at in (1..targets).rev() {
             ranks.swap(at, (mix(seed ^ at as u64, 77) % (at as u64 + 1)) as usize);
         }
+
         Self {
             shape: options.shape,
             series: options.series,
@@ -118,6 +119,7 @@ impl Model {
         let name = NAMES[app % NAMES.len()];
         let app_name = if app < NAMES.len() { name.to_owned() } else { format!("{name}-worker") };
         let node = target / TARGETS_PER_NODE;
+
         let common = [
             ("instance", address(incarnation)),
             ("job", app_name.clone()),
@@ -132,6 +134,7 @@ impl Model {
             ("endpoint", "https-metrics".to_owned()),
             ("zone", format!("eu-west-1{}", ["a", "b", "c"][node % 3])),
         ];
+
         let mut labels = vec![("__name__".to_owned(), slot.name.to_owned())];
         labels.extend(slot.own.iter().map(|(n, v)| ((*n).to_owned(), v.clone())));
         extend(&mut labels, common, self.labels - OWN_LABELS);
@@ -145,6 +148,7 @@ impl Model {
             ("job".to_owned(), "kubernetes-nodes-cadvisor".to_owned()),
             ("interface".to_owned(), format!("eth{}", metric % 4)),
         ];
+
         let more = [
             ("cluster", "prod-eu-west-1".to_owned()),
             ("container", format!("payments-{}", target % 40)),
@@ -174,6 +178,7 @@ impl Model {
             }
             Shape::Plain => target % self.round_ms as u64,
         };
+
         let jitters = if self.shape == Shape::Noisy { 3 } else { 9 };
         let jitter = self.noise(target, round as u64) % jitters;
         let late = if self.is_late(index, round) { LATE_MS } else { 0 };
@@ -212,6 +217,7 @@ impl Model {
             1.0 + 59.0 * fraction(histogram ^ 0x6f62_7300_0000)
         };
         let before = before.unwrap_or(0.0);
+
         match self.slots[index % SERIES_PER_TARGET].kind {
             Kind::Constant | Kind::Level | Kind::Ratio => 100.0 * own,
             Kind::Bytes => 1e9 * (1.0 + own),
@@ -226,8 +232,10 @@ impl Model {
         let slot = &self.slots[index % SERIES_PER_TARGET];
         let noise = self.noise(index as u64, round as u64);
         let steady = self.noise(index as u64, 0x6b69_6e64);
+
         // A target that has run for long has counted much; a replacement begins at zero.
         let begin = |scale: u64| if round == 0 { (steady / 7 % scale) as f64 } else { 0.0 };
+
         match slot.kind {
             Kind::Constant => 1.0 + (steady % 3) as f64,
             Kind::Counter if steady.is_multiple_of(2) => before.unwrap_or_else(|| begin(1000)),

@@ -68,6 +68,7 @@ impl Capture {
                 break;
             }
         }
+
         capture.rounds.truncate(wanted);
         Ok(capture)
     }
@@ -78,6 +79,7 @@ impl Capture {
         for ((job, text), &number) in &self.by_text {
             (columns[number].0, columns[number].1) = (&self.jobs[*job], text);
         }
+
         for (round, scrapes) in self.rounds.iter().enumerate() {
             for &(number, value) in scrapes.iter().flat_map(|scrape| &scrape.samples) {
                 columns[number].2[round] = value;
@@ -95,6 +97,7 @@ impl Capture {
         });
         let mut histograms = BTreeSet::new();
         let mut samples = Vec::new();
+
         for line in text.lines() {
             if let Some(of) =
                 line.strip_prefix("# TYPE ").and_then(|l| l.strip_suffix(" histogram"))
@@ -106,6 +109,7 @@ impl Capture {
             let value = exposition::value(rest).ok_or_else(|| format!("no value in {line:?}"))?;
             samples.push((self.number(job, series, &histograms)?, value));
         }
+
         let stands = |round: &Vec<Scrape>| round.iter().any(|scrape| scrape.job == job);
         if self.rounds.last().is_none_or(stands) {
             self.rounds.push(Vec::new());
@@ -125,6 +129,7 @@ impl Capture {
         if let Some(number) = self.by_text.get(&(job, text.to_owned())) {
             return Ok(*number);
         }
+
         let labels = exposition::labels(text).ok_or_else(|| format!("not a series: {text:?}"))?;
         let mut sorted = BTreeMap::from([("job".to_owned(), self.jobs[job].clone())]);
         for (name, value) in labels {
@@ -136,8 +141,10 @@ impl Capture {
             let is_taken = name == "job" || name == "instance";
             sorted.insert(if is_taken { format!("exported_{name}") } else { name }, value);
         }
+
         let name = sorted["__name__"].clone();
         self.names.insert(name.clone());
+
         let suffixes = ["_bucket", "_sum", "_count"];
         let is_of = |suffix| name.strip_suffix(suffix).is_some_and(|of| histograms.contains(of));
         let is_histogram = suffixes.into_iter().any(is_of);
@@ -158,6 +165,7 @@ impl Capture {
         let round_ms = ((last_ms - first_ms) / (count as i64 - 1).max(1)).max(1);
         let end_ms = options.start_ms(0);
         let start_ms = end_ms - (last_ms - first_ms) - round_ms;
+
         let mut bodies = Bodies {
             lanes: (0..options.connections).map(|_| Vec::new()).collect(),
             series: self.rounds.iter().map(|r| samples_of(r) * options.targets).max().unwrap_or(0),
@@ -169,16 +177,20 @@ impl Capture {
             names: self.names.iter().cloned().collect(),
             facts: Facts::default(),
         };
+
         let instances: Vec<_> = (0..options.targets).map(instance).collect();
         let mut bytes = 0;
+
         for (number, round) in std::mem::take(&mut self.rounds).iter().enumerate() {
             let mut lanes: Vec<Lane> = Vec::new();
             lanes.resize_with(options.connections, Lane::default);
+
             for scrape in round {
                 self.count(&mut bodies.facts, scrape, &instances);
                 for (copy, instance) in instances.iter().enumerate() {
                     let offset = round_ms * copy as i64 / options.targets as i64;
                     let time_ms = scrape.time_ms - first_ms + start_ms + offset;
+
                     // A target uses the same lane in every round.
                     let lane = (copy * self.jobs.len() + scrape.job) % options.connections;
                     let lane = &mut lanes[lane];
@@ -193,6 +205,7 @@ impl Capture {
                     }
                 }
             }
+
             for (to, mut lane) in bodies.lanes.iter_mut().zip(lanes) {
                 lane.finish(number, target);
                 bytes += lane.done.iter().map(|body| body.request.len()).sum::<usize>();
@@ -200,8 +213,10 @@ impl Capture {
                 bodies.facts.message_bytes += packed.sum::<u64>();
                 to.append(&mut lane.done);
             }
+
             check_memory(bytes, (number + 1) as f64 / count as f64, options)?;
         }
+
         Ok(bodies)
     }
 
@@ -262,6 +277,7 @@ impl Unpacked {
         if file.extension().is_none_or(|extension| extension != "zst") {
             return Ok(Self { bytes: Box::new(opened), zstd: None });
         }
+
         let mut zstd = Command::new("zstd");
         // Captures are compressed with a window of 128 MiB.
         zstd.args(["-dcq", "--long=27"]).stdin(opened).stdout(Stdio::piped());

@@ -42,6 +42,7 @@ type Sample = (u32, BTreeMap<String, String>, i64, f64);
 fn decode(bodies: &Bodies) -> Vec<Vec<Sample>> {
     let mut decoder = Decoder::new(DecodeLimits::default());
     let mut lanes = Vec::new();
+
     for lane in &bodies.lanes {
         let mut samples = Vec::new();
         for body in lane {
@@ -53,8 +54,10 @@ fn decode(bodies: &Bodies) -> Vec<Vec<Sample>> {
                 batch.samples.as_slice().iter().map(|record| sample(body.round, &batch, record)),
             );
         }
+
         lanes.push(samples);
     }
+
     lanes
 }
 
@@ -69,6 +72,7 @@ fn sample(round: u32, batch: &WriteBatch, record: &m3_metric::Sample) -> Sample 
         before.clone_from(&name);
         assert!(labels.insert(name, value).is_none());
     }
+
     let ms = record.timestamp.0 / 1_000_000;
     (round, labels, ms, f64::from_bits(record.value_bits))
 }
@@ -95,15 +99,18 @@ fn bodies_decode_to_the_requested_workload() {
         assert_eq!(samples.len(), 1_650 * 8);
         assert_eq!(bodies.facts.samples, 1_650 * 8);
         assert_eq!(bodies.samples_before(2), 1_650 * 2);
+
         for round in 0..8 {
             let of: BTreeSet<_> = samples.iter().filter(|s| s.0 == round).map(|s| &s.1).collect();
             assert_eq!(of.len(), 1_650, "round {round}");
         }
+
         assert_eq!(bodies.identities, 1_650);
         let names: BTreeSet<_> = samples.iter().map(|s| &s.1["__name__"]).collect();
         assert!(names.iter().copied().eq(bodies.names.iter().collect::<BTreeSet<_>>()));
         let labels = bodies.facts.mean(bodies.facts.labels);
         assert!((labels - 13.0).abs() < 0.3, "{labels} labels");
+
         let times = samples.iter().map(|s| s.2);
         let first = times.clone().min().unwrap();
         let last = times.max().unwrap();
@@ -124,6 +131,7 @@ fn a_series_stays_on_its_connection_and_in_order() {
             assert!(before.is_none_or(|(r, t)| r < round && t < ms));
         }
     }
+
     // Lanes have equally many requests, give or take one.
     let sizes: Vec<_> = bodies.lanes.iter().map(Vec::len).collect();
     assert_eq!(sizes, [24, 24, 24]);
@@ -143,6 +151,7 @@ fn requests_of_all_lanes_have_one_order() {
         let length = format!("Content-Length: {}\r\n\r\n", body.message().len());
         assert!(head.starts_with("POST /api/v1/write HTTP/1.1\r\n") && head.ends_with(&length));
     }
+
     assert_eq!(before, 1_650 * 8);
 }
 
@@ -151,10 +160,12 @@ fn histograms_are_cumulative_and_a_real_share() {
     let bodies = encode(&options());
     let share = bodies.facts.mean(bodies.facts.histogram);
     assert!((0.35..0.45).contains(&share), "{share}");
+
     let mut buckets: BTreeMap<_, Vec<(f64, f64)>> = BTreeMap::new();
     let mut counts = BTreeMap::new();
     let mut newest = HashMap::new();
     let mut moved = 0;
+
     for (round, mut labels, _, value) in decode(&bodies).into_iter().flatten() {
         let is_counting = ["_bucket", "_count", "_sum", "_total"];
         if is_counting.iter().any(|end| labels["__name__"].ends_with(end)) {
@@ -162,6 +173,7 @@ fn histograms_are_cumulative_and_a_real_share() {
             assert!(before.is_none_or(|before| before <= value), "{labels:?}: {before:?}, {value}");
             moved += usize::from(before.is_some_and(|before| before < value));
         }
+
         let name = labels.remove("__name__").unwrap();
         if let Some(of) = name.strip_suffix("_bucket") {
             let le = labels.remove("le").unwrap().parse().unwrap();
@@ -170,6 +182,7 @@ fn histograms_are_cumulative_and_a_real_share() {
             counts.insert((round, of.to_owned(), labels), value);
         }
     }
+
     assert!(moved > 1000, "{moved}");
     // The last target is incomplete, so a histogram may be cut there.
     let whole = buckets.iter().filter(|(key, _)| counts.contains_key(key));
@@ -182,6 +195,7 @@ fn histograms_are_cumulative_and_a_real_share() {
         assert_eq!(buckets[11], (f64::INFINITY, counts[key]), "{key:?}");
         checked += 1;
     }
+
     assert!(checked >= 3 * 14 * 8, "{checked}");
 }
 
@@ -189,6 +203,7 @@ fn histograms_are_cumulative_and_a_real_share() {
 fn the_noisy_shape_has_the_series_of_a_cluster_with_other_samples() {
     let noisy = encode(&Options { shape: Shape::Noisy, ..options() });
     assert_eq!(noisy.facts.unchanged, 0);
+
     let mut newest = HashMap::new();
     let mut scrapes = HashMap::new();
     let mut intervals = BTreeSet::new();
@@ -202,6 +217,7 @@ fn the_noisy_shape_has_the_series_of_a_cluster_with_other_samples() {
             assert!(!is_counter || before < value);
         }
     }
+
     assert!(intervals.len() > 2 && intervals.iter().all(|ms| (14_998..=15_002).contains(ms)));
 }
 
@@ -218,10 +234,12 @@ fn churn_replaces_its_share_of_the_targets() {
             reset += usize::from(is_new && labels["__name__"].ends_with("_count") && value < 60.0);
             seen[round as usize].insert(labels);
         }
+
         // 10 targets, 2 of them replaced in each round, one after another.
         for round in 1..5 {
             let new: Vec<_> = seen[round].difference(&seen[round - 1]).collect();
             assert_eq!(new.len(), 2 * SERIES_PER_TARGET, "round {round}");
+
             let same_node = |labels: &&&BTreeMap<String, String>| {
                 seen[round - 1].iter().any(|old| {
                     old["node"] == labels["node"]
@@ -231,6 +249,7 @@ fn churn_replaces_its_share_of_the_targets() {
             };
             assert!(new.first().iter().all(same_node));
         }
+
         let all: BTreeSet<_> = seen.iter().flatten().collect();
         assert_eq!((all.len(), bodies.identities), (9_000, 9_000));
         assert!(reset > 0 || shape == Shape::Plain);
@@ -260,6 +279,7 @@ fn late_samples_are_older_than_what_came_before() {
         *before = ms.max(*before);
         all += 1;
     }
+
     let share = late as f64 / f64::from(all);
     assert!((0.07..0.11).contains(&share), "{share}");
     let recorded = bodies.facts.mean(bodies.facts.late);
@@ -291,6 +311,7 @@ fn the_plain_shape_does_not_change() {
     assert_eq!(of("__name__"), "container_network_receive_0_total");
     assert_eq!(of("instance"), "10.0.0.3:9100");
     assert_eq!(of("pod"), "payments-daa66d13-00003");
+
     let mut value = None;
     let mut of = |round| {
         value = Some(model.value(1_505, round, value));
@@ -335,25 +356,30 @@ fn a_capture_is_sent_for_every_target() {
     let options = Options { targets: 3, batch: 5, warm: 1, rounds: 3, ..options() };
     let mut capture = capture(4);
     assert_eq!(capture.rounds.len(), 4);
+
     let bodies = capture.encode(&options, &target()).unwrap();
     assert_eq!((bodies.series, bodies.identities, bodies.round_ms), (42, 42, 5_022));
     assert_eq!(bodies.selectors, ["{job=\"a\"}", "{job=\"b\"}"]);
     assert_eq!(bodies.names.len(), 5);
+
     let facts = bodies.facts;
     assert_eq!((facts.samples, facts.histogram), (4 * 42, 4 * 24));
     assert_eq!(facts.unchanged, 3 * 42);
     let lanes = decode(&bodies);
     let samples: Vec<_> = lanes.iter().flatten().collect();
     assert_eq!(samples.len(), 4 * 42);
+
     let all: BTreeSet<_> = samples.iter().map(|s| (s.1.clone(), s.2)).collect();
     assert_eq!(all.len(), 4 * 42, "no sample twice");
     assert!(all.iter().all(|(_, ms)| (bodies.start_ms..bodies.end_ms).contains(ms)));
+
     let odd: Vec<_> = samples.iter().filter(|s| s.1.contains_key("exported_job")).collect();
     assert_eq!(odd.len(), 4 * 6);
     assert!(samples.iter().all(|s| s.1.values().all(|value| !value.is_empty())));
     assert_eq!(odd[0].1["path"], "C:\\a \"b}\" {c");
     assert_eq!((&*odd[0].1["exported_instance"], odd[0].3.is_nan()), ("me", true));
     assert!(["10.0.0.0:9100", "10.0.0.1:9100", "10.0.0.2:9100"].contains(&&*odd[0].1["instance"]));
+
     for (lane, samples) in lanes.iter().enumerate() {
         let targets: BTreeSet<_> =
             samples.iter().map(|s| (&s.1["job"], &s.1["instance"])).collect();

@@ -114,6 +114,7 @@ impl Note {
                 named()
             )
         };
+
         match self {
             Self::MixedWindow => {
                 format!("encountered a mix of histograms and floats for metric name {}", named())

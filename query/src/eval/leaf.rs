@@ -67,6 +67,7 @@ impl LeafTask {
         if self.folds.len() == 1 && self.folds[0].unsettled() > 0 {
             return self.folds[0].settle_one();
         }
+
         let at = usize::from(self.folds.len() > 1);
         let part = self.folds[at].split_off(GROUPS_AT_ONCE).or_else(|| self.folds.remove(at));
         let part = part.expect("a fold is left");
@@ -106,6 +107,7 @@ impl LeafTask {
                 break;
             }
         }
+
         if self.sorted.len() > first + 1 {
             let equal = self.sorted.split_off(first);
             self.sorted.extend(merge_equal(equal)?);

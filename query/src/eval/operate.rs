@@ -30,6 +30,7 @@ impl Evaluation {
         let source_grid = args.first().map_or(grid, |a| self.plan.nodes[*a].grid);
         let mut inputs = args.iter().map(|a| self.take(*a)).collect::<Vec<_>>().into_iter();
         let mut next = || inputs.next().expect("the planner gave every input");
+
         Ok(match op {
             Op::Empty(ValueType::Scalar) => done(Data::Scalar(Vec::new())),
             Op::Empty(_) | Op::Nothing => Start::empty(),

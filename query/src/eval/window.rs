@@ -88,6 +88,7 @@ impl WindowTask {
             }
         };
         self.row = Row { labels, drops_name, ..Row::default() };
+
         // Inside a subquery, the enclosing windows do the counting.
         if matches!(self.counting, Counting::BySteps | Counting::AtOnce) {
             self.count_windows(&mut cx.counts);
@@ -103,6 +104,7 @@ impl WindowTask {
         let counting = self.counting;
         let windows = self.call.windows();
         found.add_windows(counting, windows, times.len(), |at| times[at], |_| 1);
+
         let weight = |at: usize| histograms[at].1.weight().max(1) as u64;
         found.add_windows(counting, windows, histograms.len(), |at| histograms[at].0, weight);
         if !is_read {
@@ -120,6 +122,7 @@ impl WindowTask {
             floats: Floats { times: &self.times, values: &self.values, resolutions: &[] },
             histograms: &histograms,
         };
+
         let emit = |step, sample| row.push_sample(step, sample);
         let notes = &mut cx.annotations;
         walk_mixed(&self.call, &self.args, &series, &mut self.scratch, notes, emit)?;
@@ -152,6 +155,7 @@ impl Pieces for WindowTask {
         if !self.scratch.portion.is_resumed() {
             self.begin_series(index - self.pauses, cx);
         }
+
         let mut row = std::mem::take(&mut self.row);
         let labels = std::mem::take(&mut row.labels);
         let name = labels.get(METRIC_NAME).unwrap_or_default();
@@ -162,12 +166,14 @@ impl Pieces for WindowTask {
         } else {
             self.mixed(name, &mut row, cx)?;
         }
+
         let touched = self.times.len() + self.call.lookup.count + self.scratch.portion.take_spent();
         if self.scratch.portion.has_more() {
             self.pauses += 1;
             self.row = Row { labels, ..row };
             return Ok(touched);
         }
+
         if !row.values.is_empty() {
             let function = self.call.function;
             if function.wants_counter() && row.has_floats() && !looks_like_counter(name) {

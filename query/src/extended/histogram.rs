@@ -51,24 +51,29 @@ impl ExtendedCall {
         let mut notes = Notes::default();
         let weight = histograms.iter().map(|(_, h)| h.weight()).sum::<usize>();
         portion.begin(floats.times.len() + weight, self.lookup.count);
+
         for step in 0..self.lookup.count {
             if portion.ends_at(step) {
                 break;
             }
+
             let window = self.window(step);
             let floats = self.samples(&mut of_floats, window, all.floats.times, resolutions);
             let histograms = self.samples(&mut of_histograms, window, &all.histogram_times, &[]);
             if portion.is_done(step) {
                 continue;
             }
+
             let weights = all.histograms[histograms.clone()].iter().map(|(_, h)| h.weight());
             let held = floats.len() + weights.sum::<usize>();
             most = most.max(held);
             portion.spend(held);
+
             let is_counted = matches!(
                 self.wanted,
                 WindowOutput::Result(RangeFunction::Changes | RangeFunction::Resets)
             );
+
             let sample = if is_counted {
                 self.counted(&all, floats, histograms, window).map(Sample::Float)
             } else if all.is_mixed(self.seen(window)) {
@@ -80,10 +85,12 @@ impl ExtendedCall {
                 self.of_histograms(&all.histograms[histograms], window, &mut notes)
                     .map(Sample::from)
             };
+
             if let Some(sample) = sample {
                 emit(step, sample);
             }
         }
+
         (most, notes)
     }
 
@@ -111,10 +118,12 @@ impl ExtendedCall {
             let older = if first_float < first_histogram { &mut floats } else { &mut histograms };
             older.start = older.end.min(older.start + 1);
         }
+
         let samples = all.stored(floats, histograms);
         if samples.last().is_none_or(|(time, _)| *time <= start_ms) {
             return None;
         }
+
         let is_change = self.wanted == WindowOutput::Result(RangeFunction::Changes);
         let counts = |pair: &&[(i64, Stored<'_>)]| match (pair[0].1, pair[1].1) {
             (Stored::Float(a), Stored::Float(b)) if is_change => {
@@ -160,6 +169,7 @@ impl ExtendedCall {
         if last_ms <= start_ms || first_ms > end_ms {
             return Ok(None);
         }
+
         let is_counter = function != RangeFunction::Delta;
         for (_, histogram) in histograms {
             if histogram.is_custom() != first.is_custom() {
@@ -168,12 +178,15 @@ impl ExtendedCall {
             let is_gauge = histogram.reset_hint == ResetHint::Gauge;
             notes.add_if(is_counter && is_gauge, Note::NotCounter);
         }
+
         let (left, right) = self.at_edges(histograms, window, is_counter, notes)?;
         let gauges = [&left, &right].map(|edge| edge.reset_hint == ResetHint::Gauge);
         notes.add_if(!is_counter && gauges.contains(&false), Note::NotGauge);
+
         let mut sum = Sum::new(&right);
         let added = sum.add(&left, -1.0)?;
         notes.add_if(added.is_reconciled, Note::ReconciledInDifference);
+
         if is_counter {
             let inside = histograms.iter().filter(|(ms, _)| *ms > start_ms && *ms < end_ms);
             let mut before = &left;
@@ -181,6 +194,7 @@ impl ExtendedCall {
             // sample of a series cannot be a reset.
             let is_between = self.edges == Edges::Smoothed && first_ms < start_ms;
             let mut is_known = is_between || first_ms > start_ms;
+
             // Likewise for the last sample, if it is the value at the end.
             let is_last = last_ms < end_ms;
             let inside = inside.map(|(_, histogram)| *histogram);
@@ -193,6 +207,7 @@ impl ExtendedCall {
                 is_known = false;
             }
         }
+
         if function == RangeFunction::Rate {
             let length = seconds(self.range_ms);
             sum.change(|count| count / length);
@@ -215,6 +230,7 @@ impl ExtendedCall {
         } else {
             first.clone()
         };
+
         let right = if last_ms > end_ms && histograms.len() > 1 {
             let before = histograms[histograms.len() - 2];
             between(before, (last_ms, last), end_ms, is_counter, notes)?
@@ -239,6 +255,7 @@ impl ExtendedCall {
             notes.add(Note::MixedWindow);
             return None;
         }
+
         let seen = self.samples(&mut Cursor::default(), window, &all.histogram_times, &[]);
         let seen = &all.histograms[seen];
         if seen.last().is_none_or(|(time, _)| *time <= window.start_ms) {
@@ -248,6 +265,7 @@ impl ExtendedCall {
             notes.add(Note::MixedSchemas);
             return Some(Vec::new());
         };
+
         let inside =
             seen.iter().filter(|(time, _)| *time > window.start_ms && *time < window.end_ms);
         let mut points = vec![(window.start_ms, Arc::new(left))];
@@ -293,10 +311,12 @@ fn between(
     if is_counter && is_reset(to, from) {
         return Ok(scaled(to, share));
     }
+
     let mut sum = Sum::new(to);
     let added = sum.add(from, -1.0)?;
     notes.add_if(added.is_reconciled, Note::ReconciledInDifference);
     sum.change(|count| count * share);
+
     let added = sum.add(from, 1.0)?;
     notes.add_if(added.is_reconciled, Note::ReconciledInSum);
     Ok(sum.finish())

@@ -42,11 +42,13 @@ fn defined(call: &ExtendedCall, samples: &[(i64, f64)], step: usize) -> Option<f
     if last <= start_ms || first > end_ms {
         return None;
     }
+
     let is_counter = call.wanted == WindowOutput::Result(RangeFunction::Increase);
     let inside = seen.iter().filter(|(time, _)| *time > start_ms && *time < end_ms);
     let mut values = vec![at_edge(&seen, start_ms, call.edges, is_counter)];
     values.extend(inside.map(|(_, value)| *value));
     values.push(at_edge(&seen, end_ms, call.edges, is_counter));
+
     let grown =
         |pair: &[f64]| if is_counter && pair[1] < pair[0] { pair[1] } else { pair[1] - pair[0] };
     Some(values.windows(2).map(grown).sum())
@@ -56,6 +58,7 @@ fn defined(call: &ExtendedCall, samples: &[(i64, f64)], step: usize) -> Option<f
 fn a_difference_is_that_of_the_edges() {
     let mut random = Random::or_seed("a_difference_is_that_of_the_edges", 7);
     let mut found = 0;
+
     for _ in 0..2_000 {
         let mut times = Vec::new();
         let mut values = Vec::new();
@@ -67,6 +70,7 @@ fn a_difference_is_that_of_the_edges() {
             let value = f64::from(random.below(100));
             values.push(if is_end { f64::from_bits(m3_metric::STALE_NAN_BITS) } else { value });
         }
+
         let samples: Vec<_> = times.iter().copied().zip(values.iter().copied()).collect();
         let samples: Vec<_> = samples.into_iter().filter(|(_, value)| !is_stale(*value)).collect();
         let lookup = Grid::new(-20, 1_000, 1 + random.below(90));
@@ -79,6 +83,7 @@ fn a_difference_is_that_of_the_edges() {
         let wanted: Vec<_> = wanted.collect();
         let is_same =
             |(a, b): (&(usize, f64), &(usize, f64))| a.0 == b.0 && (a.1 - b.1).abs() < 1e-9;
+
         assert_eq!(got.len(), wanted.len(), "{call:?} of {samples:?}");
         assert!(
             got.iter().zip(&wanted).all(is_same),
@@ -86,6 +91,7 @@ fn a_difference_is_that_of_the_edges() {
         );
         found += got.len();
     }
+
     assert!(found > 10_000, "{found}");
 }
 
@@ -101,6 +107,7 @@ fn downsampled_samples_cover_the_time_between_them() {
     let got = run(&call, Floats { times: &times, values: &values, resolutions: &resolutions });
     assert_eq!(got.len(), lookup.count);
     assert!(got.iter().all(|(_, value)| (value - 5.0).abs() < 1e-9), "{got:?}");
+
     // Raw samples do not: only windows that hold one have a result.
     assert!(
         run(&call, Floats { times: &times, values: &values, resolutions: &[] }).len()

@@ -78,6 +78,7 @@ impl HistogramCells {
     pub(super) fn write(&self, out: &mut Vec<u8>) {
         let is_own = self.others.is_empty() && self.results.is_empty();
         assert!(is_own, "folds are settled where the parts are put together");
+
         self.cells.len().write(out);
         self.cells.iter().for_each(|(at, many)| {
             at.write(out);
@@ -137,14 +138,17 @@ impl Fold {
             floats.keep_floats();
             self.add(&floats);
         }
+
         if !matches!(self.op, AggregateOp::Sum | AggregateOp::Avg) {
             self.histograms.notes.add(Note::IgnoredInGroup);
             return;
         }
+
         let metric = row.labels.get(METRIC_NAME).unwrap_or_default();
         if self.histograms.metric != metric {
             metric.clone_into(&mut self.histograms.metric);
         }
+
         let mean = self.op == AggregateOp::Avg;
         let group = self.group_of(row.labels.as_bytes());
         for (step, histogram) in row.histograms.iter() {
@@ -167,6 +171,7 @@ impl Fold {
             cells.merge_one(at, more, mean);
             return touched;
         }
+
         let Some((at, many)) = cells.cells.pop_first() else { return 0 };
         let touched = weight(&many);
         let finish = |many: Accumulator| {
@@ -190,8 +195,10 @@ impl Fold {
             if histograms.peek().is_none_or(|((next, _), _)| *next != group) {
                 return row;
             }
+
             let mut out = Row::new(row.labels.clone());
             let mut floats = row.samples().peekable();
+
             while let Some(((_, step), result)) =
                 histograms.next_if(|((next, _), _)| *next == group)
             {
@@ -205,11 +212,14 @@ impl Fold {
                     out.push_histogram(step, histogram);
                 }
             }
+
             floats.for_each(|(step, value)| out.push(step, value));
             out
         });
+
         let merged = merged.collect();
         annotations.note(cells.notes, op.name(), pos);
+
         let mut misfit = Notes::default();
         misfit.add(Note::MixedSchemas);
         cells.incompatible_metrics.iter().for_each(|metric| annotations.note(misfit, metric, pos));

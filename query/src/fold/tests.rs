@@ -28,10 +28,12 @@ fn parts_merge_to_the_whole() {
         let grouping = Grouping::new(&["host".to_owned()], false);
         let mut whole = Fold::new(op, grouping.clone());
         rows.iter().for_each(|r| whole.add(r));
+
         let mut parts = [Fold::new(op, grouping.clone()), Fold::new(op, grouping.clone())];
         rows.iter().enumerate().for_each(|(i, r)| parts[i % 2].add(r));
         let [mut first, second] = parts;
         first.merge(second);
+
         let bits = |rows: Vec<Row>| -> Vec<(Labels, Vec<u64>)> {
             let bits = |r: &Row| r.values.iter().map(|v| v.to_bits()).collect();
             let mut all: Vec<_> = rows.iter().map(|r| (r.labels.clone(), bits(r))).collect();

@@ -81,6 +81,7 @@ impl StepCounts {
                 0
             }
         };
+
         if step >= self.0.len() {
             self.0.resize(step + 1, SampleCounts::default());
         }
@@ -114,10 +115,12 @@ impl StepCounts {
         if counting == Counting::No || len == 0 {
             return;
         }
+
         let sum = |range: std::ops::Range<usize>| range.map(&weight).sum::<u64>();
         let mut low = 0;
         let mut high = 0;
         let mut held = 0_u64;
+
         for step in 0..windows.lookup.count {
             let time_ms = windows.lookup.time(step);
             let start_ms = time_ms.saturating_sub(windows.before_ms);
@@ -126,6 +129,7 @@ impl StepCounts {
             let high_before = high;
             high += (high..len).take_while(|at| times(*at) <= end_ms).count();
             low += (low..high).take_while(|at| times(*at) <= start_ms).count();
+
             let entered = sum(high_before.max(low)..high);
             held = held + entered - sum(low_before..low.min(high_before));
             if held > 0 {

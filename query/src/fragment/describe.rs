@@ -17,6 +17,7 @@ impl fmt::Display for Fragment {
             write_ms(f, range_ms)?;
             f.write_str("]")?;
         }
+
         match &self.work.series {
             SeriesWork::Range { call, .. } => write!(f, ", {:?}", call.function)?,
             SeriesWork::Extended(call) => {
@@ -28,6 +29,7 @@ impl fmt::Display for Fragment {
             SeriesWork::Start { .. } => f.write_str(", start")?,
             SeriesWork::Instant { .. } | SeriesWork::Timestamp { .. } | SeriesWork::Raw { .. } => {}
         }
+
         match &self.work.aggregation {
             Some(aggregation) => write!(f, ", {}", aggregation.op.name()),
             None => Ok(()),

@@ -112,6 +112,7 @@ impl FragmentEval {
         assert_eq!(samples.times_ms.len(), samples.values.len(), "each value has its time");
         debug_assert!(samples.times_ms.is_sorted_by(|a, b| a < b), "times ascend");
         debug_assert!(samples.histograms.is_sorted_by(|(a, _), (b, _)| a < b), "times ascend");
+
         if !self.has_steps_left() {
             self.series_fetched += 1;
             self.samples_fetched += (samples.values.len() + samples.histograms.len()) as u64;
@@ -125,9 +126,11 @@ impl FragmentEval {
             return self
                 .push_floats(labels, Floats { times: &times, values: &starts, resolutions });
         }
+
         if self.fragment.options.uses_starts {
             self.scratch.starts.set(samples.starts);
         }
+
         let pushed = if samples.histograms.is_empty() {
             self.push_floats(labels, samples.floats())
         } else {
@@ -142,6 +145,7 @@ impl FragmentEval {
     fn push_floats(&mut self, canonical: &[u8], floats: Floats<'_>) -> Result<(), QueryError> {
         let mut row = self.next_row();
         let mut window_most = 0;
+
         match &self.fragment.work.series {
             SeriesWork::Instant { lookup, lookback_ms }
             | SeriesWork::Start { lookup, lookback_ms } => {
@@ -166,10 +170,12 @@ impl FragmentEval {
             }
             SeriesWork::Raw { .. } => unreachable!("taken as they are"),
         }
+
         if self.scratch.portion.has_more() {
             self.begun = Some(row);
             return self.check(window_most as u64);
         }
+
         if self.fragment.options.counting != Counting::No {
             self.counts.add_floats(&self.fragment, &row, floats);
         }
@@ -177,6 +183,7 @@ impl FragmentEval {
             self.row = row.values;
             return Ok(());
         }
+
         self.check_counter_name(canonical);
         let is_done = match &mut self.sink {
             Sink::Fold(fold) => {
@@ -186,10 +193,12 @@ impl FragmentEval {
             Sink::Ranking(ranking) => !ranking.may_enter(canonical, &row),
             _ => false,
         };
+
         if !is_done {
             row.labels = self.output_labels(canonical);
             return self.take_row(row, window_most as u64);
         }
+
         self.count_cells();
         self.row = row.values;
         self.check(window_most as u64)
@@ -216,12 +225,14 @@ impl FragmentEval {
             }) => (*function, *pos),
             _ => return,
         };
+
         if !function.wants_counter() {
             return;
         }
         if name_of(canonical) == self.checked_name.as_bytes() {
             return;
         }
+
         let name = metric_of(canonical);
         name.clone_into(&mut self.checked_name);
         let is_stripped = self.fragment.work.strip.iter().any(|name| name == METRIC_NAME);
@@ -277,6 +288,7 @@ impl FragmentEval {
                     self.annotations.note(notes, aggregation.op.name(), aggregation.pos);
                     row.keep_floats();
                 }
+
                 ranking.add(&row);
                 self.held = ranking.samples();
                 self.row = row.values;
@@ -352,6 +364,7 @@ impl Sink {
                 Self::Rows(Vec::new())
             };
         };
+
         let grouping = grouping_of(fragment, aggregation);
         if aggregation.is_ranked() {
             let largest = aggregation.op == AggregateOp::Topk;

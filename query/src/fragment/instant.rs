@@ -36,6 +36,7 @@ impl Instants {
         if self.times != times || self.resolutions != resolutions {
             self.find(lookup, lookback_ms, floats);
         }
+
         let times = &times[..values.len()];
         row.values.extend(self.taken.iter().map(|at| match values.get(*at) {
             // Values are rarely one of the two that a row reserves.
@@ -44,6 +45,7 @@ impl Instants {
             _ => ABSENT,
         }));
         while row.values.pop_if(|value| is_absent(*value)).is_some() {}
+
         let stale = row.values.iter().take_while(|value| is_absent(**value)).count();
         row.values.drain(..stale);
         row.first = self.first + stale;
@@ -56,13 +58,16 @@ impl Instants {
         times.clone_into(&mut self.times);
         resolutions.clone_into(&mut self.resolutions);
         self.taken.clear();
+
         let mut next = 0;
         let mut passed = 0;
         let mut next_time = lookup.start_ms;
+
         for step in 0..lookup.count {
             let time = next_time;
             next_time = time.saturating_add(lookup.step_ms);
             next = first_after(time, times, next, &mut passed);
+
             let Some(at) = next.checked_sub(1) else { continue };
             let is_too_old = times[at] <= time.saturating_sub(lookback_ms)
                 && (resolutions.is_empty()
@@ -70,6 +75,7 @@ impl Instants {
             if is_too_old && next == times.len() {
                 break;
             }
+
             if self.taken.is_empty() {
                 self.first = step;
             }

@@ -27,11 +27,13 @@ impl FragmentEval {
             totals = without_buckets(samples.histograms);
             samples.histograms = &totals;
         }
+
         let floats = samples.floats();
         let histograms = samples.histograms;
         let metric = metric_of(canonical);
         let mut window_most = 0;
         let mut row = self.next_row();
+
         match &self.fragment.work.series {
             SeriesWork::Instant { lookup, lookback_ms } => {
                 newest(lookup, *lookback_ms, &samples, SampleOutput::Sample, &mut row);
@@ -68,10 +70,12 @@ impl FragmentEval {
             }
             SeriesWork::Start { .. } | SeriesWork::Raw { .. } => unreachable!("taken as floats"),
         }
+
         if self.scratch.portion.has_more() {
             self.begun = Some(row);
             return self.check(window_most as u64);
         }
+
         if self.fragment.options.counting != Counting::No {
             self.counts.add_floats(&self.fragment, &row, floats);
             self.counts.add_histograms(&self.fragment, histograms);
@@ -80,6 +84,7 @@ impl FragmentEval {
             self.row = row.values;
             return Ok(());
         }
+
         if row.has_floats() {
             self.check_counter_name(canonical);
         }
@@ -114,6 +119,7 @@ fn without_buckets(histograms: &[(i64, Histogram)]) -> Vec<(i64, Histogram)> {
             }
             before = Some(histogram);
         }
+
         let Histogram { schema, count, sum, .. } = *histogram;
         (*time, Histogram { schema, reset_hint, count, sum, ..Histogram::default() })
     });
@@ -135,12 +141,14 @@ fn merged<'a>(samples: &Samples<'a>) -> Vec<(i64, Option<Stored<'a>>)> {
         .iter()
         .map(|(time, found)| (*time, (!is_end(found)).then_some(Stored::Histogram(found))))
         .peekable();
+
     for (time, value) in samples.times_ms.iter().zip(samples.values) {
         while let Some(before) = histograms.next_if(|(other, _)| other < time) {
             all.push(before);
         }
         all.push((*time, (!is_stale(*value)).then_some(Stored::Float(*value))));
     }
+
     all.extend(histograms);
     all
 }
@@ -167,20 +175,24 @@ fn newest(
     let times: Vec<i64> = samples.iter().map(|(time, _)| *time).collect();
     let ends: Vec<f64> =
         samples.iter().map(|(_, found)| if found.is_none() { ABSENT } else { 0.0 }).collect();
+
     // First the times are found, in milliseconds, which floats hold exactly.
     #[allow(clippy::cast_precision_loss, reason = "see above")]
     let time_of = |time_ms: i64, _: f64| time_ms as f64;
     let mut found = Row::default();
     let floats = Floats { times: &times, values: &ends, resolutions };
     Instants::default().select(lookup, lookback_ms, floats, &mut found, time_of);
+
     // A histogram that is the newest at several steps is copied once.
     let mut at = 0;
     let mut last = None;
+
     for (step, time_ms) in found.samples() {
         #[allow(clippy::cast_possible_truncation, reason = "see above")]
         let time_ms = time_ms as i64;
         let before = at;
         at += times[at..].partition_point(|time| *time < time_ms);
+
         match samples[at].1 {
             Some(Stored::Float(value)) if wanted == SampleOutput::Sample => row.push(step, value),
             Some(Stored::Histogram(histogram)) if wanted != SampleOutput::Time => {

@@ -25,6 +25,7 @@ pub(super) fn as_values(samples: &Samples<'_>) -> (Vec<i64>, Vec<f64>) {
     let ends = samples.histograms.iter().map(|(time, histogram)| (*time, is_end(histogram)));
     let mut all: Vec<(i64, bool)> = floats.chain(ends).collect();
     all.sort_unstable();
+
     let starts = starts_along(samples.starts, all.iter().map(|(time, _)| *time));
     let started = |((time, ends), start): (&(i64, bool), i64)| {
         (*time, if *ends { f64::from_bits(STALE_NAN_BITS) } else { seconds(start) })

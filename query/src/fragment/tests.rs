@@ -37,6 +37,7 @@ fn an_aggregation_travels_as_one_row_per_group() {
         eval.push(labels.as_bytes(), &Samples::of_floats(&[600_000, 660_000], &[0.0, 60.0]))
             .unwrap();
     }
+
     let partial = eval.finish();
     assert_eq!((partial.series_fetched, partial.samples_fetched), (50, 100));
     let Body::Fold(fold) = partial.body else { panic!("not folded") };
@@ -53,6 +54,7 @@ fn too_many_samples_are_rejected_on_the_core() {
         eval.push(series("m", host).as_bytes(), &Samples::of_floats(&[500_000], &[1.0]))
     };
     assert_eq!(push(&mut eval, "a"), Ok(()));
+
     let error = push(&mut eval, "b").unwrap_err();
     assert_eq!(error, QueryError::TooManySamples);
     assert_eq!(
@@ -67,6 +69,7 @@ fn a_restriction_adds_matchers_and_strips_labels() {
     let only = Matcher::new(MatchOp::Equal, "host", "a");
     plan.restrict(std::slice::from_ref(&only), &["host".to_owned()]);
     assert!(plan.fragments().iter().all(|f| f.selection.matchers.last() == Some(&only)));
+
     let partials = ["m", "n"].iter().zip(plan.fragments()).map(|(name, fragment)| {
         let mut eval = FragmentEval::new(fragment);
         eval.push(series(name, "a").as_bytes(), &Samples::of_floats(&[600_000], &[1.0])).unwrap();
@@ -86,6 +89,7 @@ fn series_that_a_restriction_makes_equal_are_one_or_rejected() {
     let evaluate = |text: &str, second_ms: i64| {
         let mut plan = planned(text, 1000);
         plan.restrict(&[], &["host".to_owned()]);
+
         let partials = plan.fragments().iter().map(|fragment| {
             let push = |host, times: &[i64], values: &[f64]| {
                 let mut eval = FragmentEval::new(fragment);
@@ -96,12 +100,14 @@ fn series_that_a_restriction_makes_equal_are_one_or_rejected() {
             let stale = f64::from_bits(m3_metric::STALE_NAN_BITS);
             vec![push("a", &[600_000, 720_000], &[1.0, stale]), push("b", &[second_ms], &[2.0])]
         });
+
         let partials = partials.collect();
         match Evaluation::new(plan, partials).step() {
             Step::Done(result) => result,
             Step::Yield => panic!("a small query is one step"),
         }
     };
+
     for text in ["m", "-m", "topk(1, m)", "m * 2", "max_over_time(m[1m])"] {
         let Value::Matrix(all) = evaluate(text, 720_000).unwrap().value else {
             panic!("no matrix")
@@ -111,6 +117,7 @@ fn series_that_a_restriction_makes_equal_are_one_or_rejected() {
         let last = all[0].points.last().unwrap().0;
         assert_eq!((first, last >= 720_000), (600_000, true), "{text}");
     }
+
     for text in ["m", "-m", "topk(1, m)", "m * 2"] {
         assert_eq!(evaluate(text, 660_000), Err(QueryError::same_labelset()), "{text}");
     }
@@ -124,6 +131,7 @@ fn long_work_yields() {
         eval.push(series("m", &i.to_string()).as_bytes(), &Samples::of_floats(&[600_000], &[1.0]))
             .unwrap();
     }
+
     let mut evaluation = Evaluation::new(plan, vec![vec![eval.finish()]]);
     let mut yields = 0;
     while matches!(evaluation.step(), Step::Yield) {
@@ -153,6 +161,7 @@ fn value_at(
         .take_while(|sampled| *sampled <= minute)
         .map(|sampled| (sampled * MINUTE_MS, sampled as f64))
         .unzip();
+
     let params = QueryParams {
         start_ms: time_ms,
         end_ms: time_ms,
@@ -164,6 +173,7 @@ fn value_at(
     let labels = series("m_total", "a");
     let samples = Samples { resolutions, ..Samples::of_floats(&times, &values) };
     eval.push(labels.as_bytes(), &samples).unwrap();
+
     let Body::Rows(rows) = eval.finish().body else { panic!("not rows") };
     rows.first().and_then(|row| row.samples().next()).map(|(_, value)| value)
 }
@@ -175,6 +185,7 @@ fn aggregated_samples_are_valid_until_the_next_is_there() {
     let at = |text: &str, minute: i64, resolutions: Resolutions<'_>| {
         value_at(text, minute, [0, 60, 120].into_iter().chain(121..=190), resolutions)
     };
+
     for (text, minute, wanted) in [
         ("m_total", 59, Some(0.0)),
         ("m_total", 100, Some(60.0)),
@@ -196,6 +207,7 @@ fn aggregated_samples_are_valid_until_the_next_is_there() {
         let is_same = found.zip(wanted).is_none_or(|(a, b)| (a - b).abs() < 1e-9);
         assert!(found.is_some() == wanted.is_some() && is_same, "{text} at {minute}: {found:?}");
     }
+
     assert_eq!(at("m_total", 100, &[]), None, "a sample that was sent is gone after 5 minutes");
 }
 
@@ -205,6 +217,7 @@ fn a_rate_does_not_dip_where_the_resolution_changes() {
     let hour_ms = 60 * MINUTE_MS;
     // Hourly until 2:00, then each minute from `begin` to 3:10, then hourly from 5:00 on.
     let resolutions = [(120 * MINUTE_MS, hour_ms), (189 * MINUTE_MS, 0), (i64::MAX, hour_ms)];
+
     for begin in [121, 123] {
         for minute in 61..=420 {
             for (text, wanted) in [
@@ -221,6 +234,7 @@ fn a_rate_does_not_dip_where_the_resolution_changes() {
             }
         }
     }
+
     // A series that returns after a long time counts as new.
     let late = [0, 60, 120].into_iter().chain(1003..=1100);
     let found = value_at("increase(m_total[5m])", 1004, late, &resolutions[..1]);

@@ -66,6 +66,7 @@ impl Wire for Fragment {
         if !is_known {
             return Err(WireError::Malformed("aggregation"));
         }
+
         Ok(Self { selection, work, options: Wire::read(from)? })
     }
 }
@@ -88,6 +89,7 @@ impl Partial {
                 rows.write(out);
             }
         }
+
         self.counts.0.write(out);
         self.annotations.write(out);
     }
@@ -106,6 +108,7 @@ impl Partial {
         let steps = fragment.work.series.steps();
         let is_raw = fragment.work.series.is_raw();
         let folded = fragment.work.aggregation.as_ref().filter(|found| !found.is_ranked());
+
         let body = match (u8::read(from)?, folded) {
             (0, None) if !is_raw => {
                 let len = from.len(size_of::<Row>())?;
@@ -128,6 +131,7 @@ impl Partial {
             }
             _ => return Err(WireError::Malformed("a result for another fragment")),
         };
+
         let counts = StepCounts(Wire::read(from)?);
         let annotations = Wire::read(from)?;
         Ok(Self { series_fetched, samples_fetched, counts, body, annotations })
@@ -149,6 +153,7 @@ fn read_row(steps: usize, from: &mut Reader<'_>) -> Result<Row, WireError> {
     if first.checked_add(cells.len()).is_none_or(|end| end > steps) {
         return Err(WireError::Malformed("step"));
     }
+
     row.first = first;
     row.values = cells;
     for at in 0..row.values.len() {
@@ -156,6 +161,7 @@ fn read_row(steps: usize, from: &mut Reader<'_>) -> Result<Row, WireError> {
             row.set_histogram(first + at, Wire::read(from)?);
         }
     }
+
     Ok(row)
 }
 
@@ -171,6 +177,7 @@ impl Wire for RawRow {
         let labels = Wire::read(from)?;
         let times_ms: Vec<i64> = Wire::read(from)?;
         from.reserve(times_ms.len() * size_of::<f64>())?;
+
         let values = times_ms.iter().map(|_| f64::read(from)).collect::<Result<_, _>>()?;
         let histograms: Vec<(i64, Arc<Histogram>)> = Wire::read(from)?;
         let ascends =

@@ -77,15 +77,18 @@ impl HistogramTask {
         let mut members: Vec<Vec<(f64, usize)>> = Vec::new();
         let mut malformed = Vec::new();
         let mut natives = Vec::new();
+
         for (i, row) in rows.iter_mut().enumerate() {
             if !row.histograms.is_empty() {
                 let histograms = row.take_histograms();
                 natives.push(Native { labels: row.labels.clone(), histograms, twin: None });
             }
+
             let Some(bound) = row.labels.get(BUCKET_LABEL).and_then(parse_bound) else {
                 malformed.push(i);
                 continue;
             };
+
             let others = row.labels.filtered(|name| name != BUCKET_LABEL);
             let at = groups.number(others.as_bytes());
             if at == members.len() {
@@ -93,16 +96,20 @@ impl HistogramTask {
             }
             members[at].push((bound, i));
         }
+
         for list in &mut members {
             list.sort_by(|a, b| a.0.total_cmp(&b.0));
         }
+
         for native in &mut natives {
             native.twin = groups.find(native.labels.as_bytes());
         }
+
         let out = Vec::new();
         let buckets = Vec::new();
         let native_out = Vec::new();
         let notes = BTreeMap::new();
+
         let mut task = Self {
             call,
             grid,
@@ -117,6 +124,7 @@ impl HistogramTask {
             notes,
             delays_names,
         };
+
         task.out = groups.labels.iter().flat_map(|labels| task.results(labels)).collect();
         task
     }
@@ -128,6 +136,7 @@ impl HistogramTask {
         let HistogramFunction::Quantiles { label } = &self.call.function else {
             return vec![row];
         };
+
         let with = |q: &Vec<f64>| {
             let mut builder = row.labels.to_builder();
             builder.set(label, &open_metrics(q.first().copied().unwrap_or(f64::NAN)));
@@ -207,6 +216,7 @@ impl Pieces for HistogramTask {
         if let Some(native) = group.checked_sub(self.members.len()) {
             return Ok(self.native(native));
         }
+
         let twin = self.natives.iter().position(|native| native.twin == Some(group));
         for step in 0..self.grid.count {
             self.gather(group, step);
@@ -219,20 +229,24 @@ impl Pieces for HistogramTask {
                 self.out[group].push(step, fraction(lower, upper, &self.buckets));
                 continue;
             }
+
             for i in 0..self.args.len() {
                 let q = self.arg(i, step);
                 if i > 0 {
                     self.gather(group, step);
                 }
+
                 let (value, correction) = quantile(q, &mut self.buckets, self.grid.time(step));
                 if let Some(correction) = correction {
                     let metric = self.subject(&self.rows[self.members[group][0].1].labels);
                     cx.annotations.corrected(correction, metric, self.call.vector_pos);
                 }
+
                 let at = group * self.out.len() / self.members.len() + i;
                 self.out[at].push(step, value);
             }
         }
+
         Ok(self.members[group].len() * self.grid.count * 2)
     }
 
@@ -259,18 +273,22 @@ fn quantile(q: f64, buckets: &mut [Bucket], time_ms: i64) -> (f64, Option<Correc
     if q > 1.0 {
         return (f64::INFINITY, None);
     }
+
     let last = buckets.len() - 1;
     if buckets[last].upper != f64::INFINITY {
         return (f64::NAN, None);
     }
+
     let correction = make_monotonic(buckets, time_ms);
     let observations = buckets[last].count;
     if last == 0 || observations == 0.0 {
         return (f64::NAN, correction);
     }
+
     let mut rank = q * observations;
     // Everything that is not below counts, so NaN falls into the highest bucket, as in Prometheus.
     let found = buckets[..last].iter().position(|b| b.count >= rank).unwrap_or(last);
+
     let value = if found == last {
         buckets[last - 1].upper
     } else if found == 0 && buckets[0].upper <= 0.0 {
@@ -293,17 +311,20 @@ fn quantile(q: f64, buckets: &mut [Bucket], time_ms: i64) -> (f64, Option<Correc
 fn make_monotonic(buckets: &mut [Bucket], time_ms: i64) -> Option<Correction> {
     let mut correction: Option<Correction> = None;
     let mut highest = buckets[0].count;
+
     for bucket in &mut buckets[1..] {
         let count = bucket.count;
         #[allow(clippy::float_cmp, reason = "equal counts need no correction")]
         if count == highest {
             continue;
         }
+
         if almost_equal(highest, count, TOLERANCE) {
             bucket.count = highest;
         } else if count < highest {
             bucket.count = highest;
             let difference = highest - count;
+
             let all = correction.get_or_insert(Correction {
                 time_ms,
                 bucket_min: f64::INFINITY,
@@ -317,6 +338,7 @@ fn make_monotonic(buckets: &mut [Bucket], time_ms: i64) -> Option<Correction> {
             highest = count;
         }
     }
+
     correction
 }
 
@@ -326,6 +348,7 @@ fn fraction(lower: f64, upper: f64, buckets: &[Bucket]) -> f64 {
     if last.upper != f64::INFINITY {
         return f64::NAN;
     }
+
     let total = last.count;
     if total == 0.0 || lower.is_nan() || upper.is_nan() {
         return f64::NAN;
@@ -333,9 +356,11 @@ fn fraction(lower: f64, upper: f64, buckets: &[Bucket]) -> f64 {
     if lower >= upper {
         return 0.0;
     }
+
     let below = |bound: f64| {
         let mut rank = 0.0;
         let mut start = if buckets[0].upper <= 0.0 { f64::NEG_INFINITY } else { 0.0 };
+
         for bucket in buckets {
             if start >= bound {
                 return rank;
@@ -347,11 +372,14 @@ fn fraction(lower: f64, upper: f64, buckets: &[Bucket]) -> f64 {
                     rank + (bucket.count - rank) * (bound - start) / (bucket.upper - start)
                 };
             }
+
             rank = bucket.count;
             start = bucket.upper;
         }
+
         total
     };
+
     let cap = |rank: f64| if rank > total { total } else { rank };
     (cap(below(upper)) - cap(below(lower))) / total
 }

@@ -36,6 +36,7 @@ impl InfoCall {
                 return Ok(false);
             }
         }
+
         Ok(true)
     }
 }
@@ -66,6 +67,7 @@ impl InfoTask {
                 by_identity.entry(identity).or_default().entry(name).or_default().push(i);
             }
         }
+
         Self { call, rows, infos, by_identity, out: Vec::new() }
     }
 
@@ -80,6 +82,7 @@ impl InfoTask {
             if is_histogram(time) {
                 return Err(QueryError::Execution("info sample should be float".to_owned()));
             }
+
             match best {
                 Some((newest, other)) if newest.to_bits() == time.to_bits() => {
                     return Err(QueryError::Execution(format!(
@@ -94,6 +97,7 @@ impl InfoTask {
                 _ => best = Some((time, info)),
             }
         }
+
         Ok(best.map(|(_, info)| info))
     }
 
@@ -110,11 +114,13 @@ impl InfoTask {
                 if added.get(name).is_some_and(|v| *v != value) {
                     return Err(QueryError::Execution(format!("conflicting label: {name}")));
                 }
+
                 if base.get(name).is_none() {
                     added.insert(name, value);
                 }
             }
         }
+
         let mut builder = base.to_builder();
         for (name, value) in added {
             builder.set(name, value);
@@ -137,19 +143,23 @@ impl Pieces for InfoTask {
             self.out.push(row);
             return Ok(cost);
         }
+
         let none = BTreeMap::new();
         let names = self.by_identity.get(&identity(&row.labels)).unwrap_or(&none);
         let mut found: Vec<usize> = Vec::new();
         let mut current: Option<Vec<usize>> = None;
         let mut parts: Vec<Row> = Vec::new();
+
         for (step, value) in row.samples() {
             found.clear();
             for candidates in names.values() {
                 found.extend(self.newest(candidates, step)?);
             }
+
             if found.is_empty() && !self.call.keeps_unmatched {
                 continue;
             }
+
             if current.as_ref() != Some(&found) {
                 let labels = self.joined(&row.labels, &found)?;
                 parts.push(Row { drops_name: row.drops_name, ..Row::new(labels) });
@@ -157,6 +167,7 @@ impl Pieces for InfoTask {
             }
             parts.last_mut().expect("just pushed").push_from(&row, step, value);
         }
+
         self.out.extend(parts);
         Ok(cost)
     }

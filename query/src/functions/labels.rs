@@ -105,6 +105,7 @@ fn runs(text: &str) -> impl Iterator<Item = &str> {
 pub(crate) fn natural(a: &str, b: &str) -> Ordering {
     let mut left = runs(a);
     let mut right = runs(b);
+
     loop {
         let order = match (left.next(), right.next()) {
             (None, None) => return a.cmp(b),

@@ -31,9 +31,11 @@ impl Sum {
             other.keep_bounds(&bounds);
             return;
         }
+
         loop {
             let ours = self.shape.zero_threshold;
             let theirs = other.shape.zero_threshold;
+
             // A bucket that contains the wider threshold is absorbed whole, which moves the
             // threshold.
             if ours < theirs {
@@ -44,6 +46,7 @@ impl Sum {
                 break;
             }
         }
+
         let schema = self.shape.schema.min(other.shape.schema);
         self.reduce(schema);
         other.reduce(schema);
@@ -61,11 +64,13 @@ impl Sum {
         {
             edge = shape.bound(*index);
         }
+
         let mut swallowed = Number::default();
         for side in [positive, negative] {
             let inside = side.iter().take_while(|(index, _)| below(*index) < edge).count();
             side.drain(..inside).for_each(|(_, count)| swallowed.take(count));
         }
+
         zero_count.take(swallowed);
         shape.zero_threshold = edge;
     }

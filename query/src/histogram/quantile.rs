@@ -27,6 +27,7 @@ pub(crate) fn quantile(q: f64, histogram: &Histogram) -> (f64, Option<QuantileNo
     if histogram.count == 0.0 || q.is_nan() {
         return (f64::NAN, None);
     }
+
     // The shorter way to the bucket is the more precise one, but NaN is at the far end.
     let has_nan = histogram.sum.is_nan();
     let is_forward = has_nan || q < 0.5;
@@ -36,6 +37,7 @@ pub(crate) fn quantile(q: f64, histogram: &Histogram) -> (f64, Option<QuantileNo
     } else {
         find(histogram.buckets().rev(), rank)
     };
+
     if histogram.is_custom() {
         if bucket.lower == f64::NEG_INFINITY {
             if bucket.upper <= 0.0 {
@@ -48,10 +50,12 @@ pub(crate) fn quantile(q: f64, histogram: &Histogram) -> (f64, Option<QuantileNo
     } else if bucket.lower < 0.0 && bucket.upper > 0.0 {
         bucket = one_sided(histogram, bucket);
     }
+
     let seen = if seen > histogram.count { histogram.count } else { seen };
     if seen < rank {
         return if has_nan { (f64::NAN, Some(QuantileNote::IsNan)) } else { (bucket.upper, None) };
     }
+
     let rank = if is_forward { rank - (seen - bucket.count) } else { seen - rank };
     let is_skewed = has_nan && histogram.buckets().map(|b| b.count).sum::<f64>() < histogram.count;
     let note = is_skewed.then_some(QuantileNote::IsSkewed);
@@ -69,6 +73,7 @@ fn find(buckets: impl Iterator<Item = Bucket>, rank: f64) -> (Bucket, f64) {
             break;
         }
     }
+
     (last, seen)
 }
 
@@ -88,6 +93,7 @@ fn at_share(histogram: &Histogram, bucket: Bucket, share: f64) -> f64 {
     if histogram.is_custom() || (lower <= 0.0 && upper >= 0.0) {
         return lower + (upper - lower) * share;
     }
+
     let low = lower.abs().log2();
     let high = upper.abs().log2();
     if lower > 0.0 {
@@ -118,10 +124,12 @@ pub(crate) fn fraction(lower: f64, upper: f64, histogram: &Histogram) -> (f64, b
     if lower >= upper {
         return (0.0, false);
     }
+
     let mut all = histogram.count;
     if histogram.sum.is_nan() {
         all = histogram.buckets().map(|bucket| bucket.count).sum();
     }
+
     let below = |value: f64| {
         let rank = below(histogram, value).unwrap_or(all);
         if rank > all { all } else { rank }
@@ -147,8 +155,10 @@ fn below(histogram: &Histogram, value: f64) -> Option<f64> {
             let is_linear = histogram.is_custom() || is_around_zero;
             return Some(rank + bucket.count * share_below(&bucket, value, is_linear));
         }
+
         rank += bucket.count;
     }
+
     None
 }
 
@@ -168,5 +178,6 @@ pub(crate) fn variance(histogram: &Histogram) -> f64 {
         let distance = middle - mean;
         (sum, lost) = add_compensated(count * distance * distance, sum, lost);
     }
+
     (sum + lost) / histogram.count
 }

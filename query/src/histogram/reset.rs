@@ -13,6 +13,7 @@ pub(crate) fn is_reset(current: &Histogram, previous: &Histogram) -> bool {
         ResetHint::NoReset => return false,
         ResetHint::Unknown | ResetHint::Gauge => {}
     }
+
     if current.count < previous.count {
         return true;
     }
@@ -22,18 +23,21 @@ pub(crate) fn is_reset(current: &Histogram, previous: &Histogram) -> bool {
     {
         return true;
     }
+
     if current.schema == previous.schema
         && current.zero_threshold == previous.zero_threshold
         && current.bounds == previous.bounds
     {
         return has_fallen(current, previous);
     }
+
     let mut before = Sum::new(previous);
     if current.is_custom() {
         let mut now = Sum::new(current);
         now.align(&mut before);
         return has_fallen(&now.finish(), &before.finish());
     }
+
     before.widen(current.zero_threshold);
     if before.shape.zero_threshold != current.zero_threshold {
         return true;

@@ -113,11 +113,13 @@ impl Sum {
         if shape.is_custom() != other.is_custom() {
             return Err(Incompatible);
         }
+
         #[allow(clippy::float_cmp, reason = "layouts are equal or they are not")]
         let is_aligned = shape.schema == other.schema
             && shape.zero_threshold == other.zero_threshold
             && shape.bounds == other.bounds;
         let collides = self.take_hint(other.reset_hint);
+
         if is_aligned {
             self.accumulate(other, factor);
         } else {
@@ -145,6 +147,7 @@ impl Sum {
         self.zero_count.add(other.zero_count * factor);
         self.count.add(other.count * factor);
         self.sum.add(other.sum * factor);
+
         for (side, other) in
             [(&mut self.positive, &other.positive), (&mut self.negative, &other.negative)]
         {
@@ -153,6 +156,7 @@ impl Sum {
             for ((_, number), (_, count)) in side.iter_mut().zip(&other[..same]) {
                 number.add(count * factor);
             }
+
             let len = side.len();
             let mut at = same;
             for (index, count) in &other[same..] {
@@ -165,6 +169,7 @@ impl Sum {
                     side.push((*index, Number::new(count * factor)));
                 }
             }
+
             if side.len() > len {
                 // Two ascending runs, which this sort merges.
                 side.sort_by_key(|(index, _)| *index);
@@ -266,6 +271,7 @@ impl Accumulator {
         if !self.is_mean && fits(count + other.count) && fits(sum + other.sum) {
             return false;
         }
+
         self.become_mean();
         let share = self.len / (self.len + more);
         self.sum.change(|count| count * share);
@@ -283,16 +289,19 @@ impl Accumulator {
     pub(crate) fn merge(&mut self, other: Self, mean: bool) -> Result<bool, Incompatible> {
         self.has_reset |= other.has_reset;
         self.has_no_reset |= other.has_no_reset;
+
         let len = other.len;
         let was_mean = other.is_mean;
         if was_mean {
             self.become_mean();
         }
+
         let mut more = other.sum.finish();
         if mean && self.make_room(&more, len) {
             let all = self.len + len;
             more = if was_mean { scaled(&more, len / all) } else { divided(&more, all) };
         }
+
         self.len += len;
         self.sum.add(&more, 1.0).map(|added| added.is_reconciled)
     }

@@ -67,10 +67,12 @@ fn resets_are_found() {
     assert!(after(&[(2, 9.0)]), "a bucket has gone");
     assert!(!is_reset(&exponential(-1, &[(1, 5.0)]), &before), "coarser, but with all of it");
     assert!(is_reset(&exponential(1, &[(2, 9.0), (4, 9.0)]), &before), "finer");
+
     let with_hint = |reset_hint| Histogram { reset_hint, ..before.clone() };
     assert!(is_reset(&with_hint(ResetHint::Reset), &before));
     let empty = Histogram { reset_hint: ResetHint::NoReset, ..Histogram::default() };
     assert!(!is_reset(&empty, &before));
+
     let custom_before = custom(&[1.0, 2.0], &[(0, 1.0), (1, 4.0)]);
     assert!(!is_reset(&custom(&[2.0, 3.0], &[(0, 5.0)]), &custom_before));
     assert!(is_reset(&custom(&[2.0, 3.0], &[(0, 4.0), (1, 9.0)]), &custom_before));

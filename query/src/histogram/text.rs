@@ -18,6 +18,7 @@ pub(crate) fn describe(histogram: &Histogram) -> String {
         text.push(if has_upper { ']' } else { ')' });
         text.push_str(&format!(":{}", number(count)));
     }
+
     text.push('}');
     text
 }

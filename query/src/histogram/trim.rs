@@ -11,6 +11,7 @@ use m3_metric::histogram::{Bucket, Buckets};
 pub(crate) fn trim(histogram: &Histogram, value: f64, below: bool) -> Histogram {
     let cut = Cut { value, below, is_linear: histogram.is_custom() };
     let mut all = Totals::default();
+
     let mut side = |entries: &Buckets, is_positive: bool| -> Buckets {
         let kept = entries.iter().map(|entry| {
             let bucket = if is_positive {
@@ -25,6 +26,7 @@ pub(crate) fn trim(histogram: &Histogram, value: f64, below: bool) -> Histogram 
     let positive = side(&histogram.positive, true);
     let negative = side(&histogram.negative, false);
     let mut zero_count = histogram.zero_count;
+
     if zero_count > 0.0 {
         let mut zero = histogram.zero_bucket();
         match (histogram.negative.is_empty(), histogram.positive.is_empty()) {
@@ -34,9 +36,11 @@ pub(crate) fn trim(histogram: &Histogram, value: f64, below: bool) -> Histogram 
         }
         zero_count = all.keep(zero_count, cut.of_zero_bucket(&zero));
     }
+
     if !all.is_trimmed {
         return histogram.clone();
     }
+
     Histogram {
         zero_count,
         positive,
@@ -94,6 +98,7 @@ impl Cut {
         if lower == f64::NEG_INFINITY || upper == f64::INFINITY {
             return self.of_endless(bucket);
         }
+
         let under = count * share_below(bucket, value, self.is_linear);
         if self.below {
             Remainder { count: under, middle: self.middle(lower, value, is_positive) }
@@ -114,6 +119,7 @@ impl Cut {
                 Remainder { count, middle: value }
             };
         }
+
         let begins_at_zero = upper > 0.0 && upper < f64::INFINITY;
         match self.below {
             true if begins_at_zero && value > 0.0 => {

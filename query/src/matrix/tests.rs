@@ -35,6 +35,7 @@ fn equal_rows_merge_unless_they_overlap() {
     let merged = merged.unwrap();
     assert_eq!(merged.len(), 2);
     assert_eq!(merged[0].samples().collect::<Vec<_>>(), [(1, 2.0), (4, 1.0)]);
+
     let clash = merge_equal(vec![labelled("x", &[(1, 1.0)]), labelled("x", &[(1, 1.0)])]);
     assert_eq!(clash, Err(QueryError::same_labelset()));
 }

@@ -32,6 +32,7 @@ fn dates_follow_the_calendar() {
     assert_eq!((at.month, at.day, at.weekday, at.yearday), (2, 29, 4, 60));
     assert_eq!((civil(-1).year, civil(-1).yearday), (1969, 365));
     assert_eq!(rfc3339(0), "1970-01-01T00:00:00Z");
+
     // Far out the clock wraps, but nothing panics.
     for seconds in [i64::MIN, i64::MAX, to_integer(f64::NAN), to_integer(1e300)] {
         civil(seconds);

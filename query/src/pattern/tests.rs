@@ -50,5 +50,6 @@ fn a_simple_pattern_matches_the_empty_text_if_its_automaton_does() {
         );
         simple += 1;
     }
+
     assert!(simple > 500, "{simple}");
 }

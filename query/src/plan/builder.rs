@@ -59,6 +59,7 @@ impl PlanBuilder {
     ) -> usize {
         let Leaf { matchers, work, repeats, drops_name, open_end, only_totals } = leaf;
         assert!(!work.is_raw() || aggregation.is_none(), "windows come before aggregations");
+
         let (start_ms, end_ms) = work.needs_ms();
         let keeps_meaning = self.params.keeps_metric_names
             && matches!(&work, SeriesWork::Range { call, .. } if call.function.keeps_meaning());
@@ -70,6 +71,7 @@ impl PlanBuilder {
             keeps_names,
             uses_starts: self.params.uses_starts && work.may_use_starts(),
         };
+
         let fragment = self.fragments.len();
         let op = if work.is_raw() {
             Op::RawLeaf { fragment }
@@ -77,6 +79,7 @@ impl PlanBuilder {
             let renamed = drops_name && (aggregation.is_none() || keeps_names);
             Op::Leaf { fragment, repeats, renamed }
         };
+
         self.fragments.push(Fragment {
             selection: Selection { matchers, start_ms, end_ms, open_end },
             work: Work { series: work, aggregation, strip: Vec::new() },

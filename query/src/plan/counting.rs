@@ -9,6 +9,7 @@ impl Plan {
     pub fn count_samples(&mut self) {
         let Some(root) = self.nodes.len().checked_sub(1) else { return };
         self.nodes[root].counting = Counting::BySteps;
+
         // Inputs come before the node that uses them, and have no other.
         for at in (0..=root).rev() {
             let counting = self.nodes[at].counting;
@@ -16,6 +17,7 @@ impl Plan {
             for arg in &args {
                 self.nodes[*arg].counting = counting;
             }
+
             match &self.nodes[at].op {
                 Op::Leaf { fragment, .. } | Op::RawLeaf { fragment } => {
                     self.fragments[*fragment].options.counting = counting;

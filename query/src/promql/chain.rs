@@ -42,6 +42,7 @@ pub(crate) fn group<C, I, O, T, E>(
             last = combine(cx, last, op, right)?;
         }
     }
+
     while let Some((left, op)) = open.pop() {
         last = combine(cx, left, op, last)?;
     }

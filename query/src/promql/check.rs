@@ -99,9 +99,11 @@ impl Checker<'_> {
                 return self.fail(pos, message);
             }
         }
+
         if any || !self.match_all.contains(&selector.pos.start) {
             return Ok(());
         }
+
         self.fail(pos, "vector selector must contain at least one non-empty matcher")
     }
 
@@ -119,6 +121,7 @@ impl Checker<'_> {
         if matches!(got, ValueType::Scalar | ValueType::InstantVector) {
             return Ok(got);
         }
+
         self.fail(
             pos,
             format!(
@@ -163,6 +166,7 @@ impl Checker<'_> {
         if is_info && args.len() > 1 {
             self.info_labels(pos, &args[1])?;
         }
+
         let place = || format!("call to function {}", quote(function.name));
         for (index, arg) in args.iter_mut().enumerate() {
             let Some(wanted) = function.arg(index) else { break };
@@ -175,6 +179,7 @@ impl Checker<'_> {
                 self.mismatch(arg.pos, wanted, &place(), got)?;
             }
         }
+
         Ok(function.returns)
     }
 
@@ -208,6 +213,7 @@ impl Checker<'_> {
         if self.text.as_bytes().get(selector.pos.start as usize) == Some(&b'{') {
             return Ok(());
         }
+
         self.fail(arg.pos, "expected label selectors only, got vector selector instead")
     }
 
@@ -240,6 +246,7 @@ impl Checker<'_> {
             let message = "bool modifier can only be used on comparison operators";
             return self.fail(op_pos(), message);
         }
+
         let both = |wanted| types == (wanted, wanted);
         if op.is_comparison() && !*return_bool && both(ValueType::Scalar) {
             let message = "comparisons between scalars must use BOOL modifier";
@@ -249,21 +256,25 @@ impl Checker<'_> {
             let symbol = quote(op.symbol());
             return self.fail(pos, format!("operator {symbol} not allowed for Scalar operations"));
         }
+
         if let Some(matching) = matching {
             self.matching_labels(op_pos(), matching)?;
         }
+
         for side in [left, right] {
             if !matches!(side.value_type, ValueType::Scalar | ValueType::InstantVector) {
                 let message = "binary expression must contain only scalar and instant vector types";
                 return self.fail(side.pos, message);
             }
         }
+
         if both(ValueType::InstantVector) {
             if let Some(matching) = matching.as_mut().filter(|_| op.is_set()) {
                 self.set_matching(pos, op, matching)?;
             }
             return Ok(Side { pos, value_type: ValueType::InstantVector });
         }
+
         if let Some(matching) = matching.take() {
             self.no_matching(pos, &matching)?;
         }
@@ -274,6 +285,7 @@ impl Checker<'_> {
             );
             return self.fail(pos, message);
         }
+
         let value_type =
             if both(ValueType::Scalar) { ValueType::Scalar } else { ValueType::InstantVector };
         Ok(Side { pos, value_type })

@@ -83,6 +83,7 @@ impl DurationExpr {
         if out_of_range(seconds) {
             return fail(DurationProblem::OutOfRange);
         }
+
         Ok((seconds * 1e3) as i64)
     }
 }

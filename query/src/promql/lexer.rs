@@ -184,6 +184,7 @@ impl<'a> Lexer<'a> {
             (_, Some('/')) => (Kind::Op(BinaryOp::TrimLower), 1),
             _ => (Kind::Op(BinaryOp::Gtr), 0),
         };
+
         self.at += len;
         Ok(kind)
     }
@@ -209,6 +210,7 @@ impl<'a> Lexer<'a> {
                     self.start = self.at;
                     return self.fail("unexpected repeated colon in duration expression");
                 }
+
                 self.colon = true;
                 Kind::Colon
             }
@@ -323,6 +325,7 @@ impl<'a> Lexer<'a> {
         if !self.accept(b"smhdwy") {
             return false;
         }
+
         // Accepts `ms`. That `hs` is wrong is detected when the duration is parsed.
         self.accept(b"s");
         while self.accept(b"0123456789") {
@@ -332,6 +335,7 @@ impl<'a> Lexer<'a> {
             }
             self.accept(b"s");
         }
+
         match self.peek_char() {
             Some(c) if is_alpha(c) || c.is_ascii_digit() => {
                 // The message includes the character that is too many.
@@ -349,10 +353,13 @@ impl<'a> Lexer<'a> {
             self.accept(b"_");
             digits = b"0123456789abcdefABCDEF";
         }
+
         self.accept(b".");
         self.accept(digits);
+
         let mut dot = false;
         let mut exponent = false;
+
         while let Some(next) = self.peek_byte() {
             let is_digit = digits.contains(&next);
             match next {
@@ -385,6 +392,7 @@ impl<'a> Lexer<'a> {
                 _ => break,
             }
         }
+
         !self.peek_char().is_some_and(|c| is_alpha(c) || c.is_ascii_digit())
     }
 
@@ -429,6 +437,7 @@ impl<'a> Lexer<'a> {
                 return self.fail(format!("unknown escape sequence {}", code_point(other)));
             }
         };
+
         let mut code = 0u32;
         for _ in 0..digits {
             let Some(c) = self.bump() else { return self.fail("escape sequence not terminated") };
@@ -438,6 +447,7 @@ impl<'a> Lexer<'a> {
             };
             code = code.wrapping_mul(radix).wrapping_add(digit);
         }
+
         if code > max || (0xd800..0xe000).contains(&code) {
             return self.fail("escape sequence is an invalid Unicode code point");
         }

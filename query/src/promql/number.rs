@@ -46,9 +46,11 @@ fn parse_float(word: &str) -> Result<f64, NumberProblem> {
         "nan" => return Ok(f64::NAN),
         _ => {}
     }
+
     if word.starts_with("0x") || word.starts_with("0X") || !underscores_ok(word) {
         return Err(NumberProblem::Syntax);
     }
+
     let value: f64 = word.replace('_', "").parse().map_err(|_| NumberProblem::Syntax)?;
     if value.is_infinite() { Err(NumberProblem::OutOfRange) } else { Ok(value) }
 }

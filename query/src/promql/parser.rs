@@ -281,6 +281,7 @@ impl<'a> Parser<'a> {
         } else {
             return unexpected(token);
         };
+
         self.expect(Kind::End)?;
         Ok(selector.to_matchers())
     }
@@ -317,10 +318,12 @@ impl<'a> Parser<'a> {
         if sign.is_some() {
             self.take()?;
         }
+
         let token = self.peek()?;
         if !matches!(token.kind, Kind::Number | Kind::Duration) {
             return unexpected(token);
         }
+
         self.take()?;
         Ok(self.number(token)? * sign.unwrap_or(1.0))
     }
@@ -358,6 +361,7 @@ impl<'a> Parser<'a> {
             expr.pos = pos;
             return Ok(expr);
         }
+
         self.grow(self.height)?;
         Ok(Expr { pos, kind: ExprKind::Unary { negative, expr: Box::new(expr) } })
     }
@@ -404,6 +408,7 @@ impl<'a> Parser<'a> {
     fn named(&mut self, name: Token) -> Outcome<Expr> {
         use Keyword::{End, MaxOf, MinOf, Range, Start, Step};
         self.take()?;
+
         let next = self.peek()?.kind;
         match name.kind {
             Kind::Aggregate(op)

@@ -45,6 +45,7 @@ pub fn plan(expr: Expr, params: QueryParams) -> Result<Plan, QueryError> {
             value_type.name()
         )));
     }
+
     let grid = if params.instant {
         Grid::single(params.start_ms)
     } else {
@@ -53,6 +54,7 @@ pub fn plan(expr: Expr, params: QueryParams) -> Result<Plan, QueryError> {
     let plan = PlanBuilder::new(params);
     let mut planner = Planner { plan, fetch_end_ms: 0, buckets: Buckets::Unknown };
     planner.fetch_end_ms = planner.query_end_ms();
+
     let root = planner.node(&expr, grid)?;
     if value_type == ValueType::InstantVector {
         planner.without_names(root, grid);
@@ -133,6 +135,7 @@ impl Planner {
         if let Some(value) = self.constant(expr) {
             return Ok(self.plan.add(Op::Number(value), vec![], grid));
         }
+
         match &expr.kind {
             ExprKind::Number(value) => Ok(self.plan.add(Op::Number(*value), vec![], grid)),
             ExprKind::String(text) => Ok(self.plan.add(Op::Text(text.clone()), vec![], grid)),
@@ -177,6 +180,7 @@ impl Planner {
         if rest.iter().any(|operation| uses(operation.op)) {
             self.buckets = Buckets::Used;
         }
+
         let first = self.side(first, grid)?;
         let operand = |planner: &mut Self, operation| planner.operand(operation, grid);
         let combine = |planner: &mut Self, left, operation, right| {
@@ -215,6 +219,7 @@ impl Planner {
                 Op::VectorScalar(VectorScalarCall { op, return_bool, scalar_left, pos })
             }
         };
+
         let is_scalar = is_scalar == [true, true];
         let value_type = if is_scalar { ValueType::Scalar } else { ValueType::InstantVector };
         Side { node: self.plan.add(op, vec![left.node, right.node], grid), value_type, pos }
@@ -247,10 +252,12 @@ impl Planner {
             pos: aggregation.pos,
             steps: grid.count,
         };
+
         let mut args = Vec::new();
         if let Some(param) = param {
             args.push(self.node(param, grid)?);
         }
+
         if (is_ranked || Fold::merges(aggregation.op))
             && let Some(leaf) = self.leaf(inner, grid)?
             && (!leaf.drops_name || is_name_fixed(&leaf.matchers) || self.delays_names())
@@ -311,6 +318,7 @@ impl Planner {
         let Some(ExprKind::Vector(selector)) = args.first().map(|arg| &bare(arg).kind) else {
             return Ok(None);
         };
+
         let Lookup { lookup, repeats } = self.place(selector, grid)?;
         let lookback_ms = self.lookback_ms();
         let work = if is_start {
@@ -341,6 +349,7 @@ impl Planner {
                 },
             }
         }
+
         let Some((selector, range)) = window else { return Ok(None) };
         let range_ms = self.positive(range)?;
         let pos = args.first().map(|a| bare(a).pos).unwrap_or_default();
@@ -348,12 +357,14 @@ impl Planner {
             let wanted = WindowOutput::Result(function);
             return self.extended_leaf(selector, edges, pos, wanted, range_ms, grid).map(Some);
         }
+
         let Lookup { mut lookup, mut repeats } = self.place(selector, grid)?;
         if function == RangeFunction::PredictLinear && repeats {
             // The window is fixed, but the time that the prediction starts from moves.
             lookup = Grid { step_ms: 0, count: grid.count, ..lookup };
             repeats = false;
         }
+
         let call = self.range_call(function, range_ms, lookup, grid, pos);
         let work = SeriesWork::Range { call, args: scalars };
         let leaf = self.leaf_of(selector, work, repeats, grid);
@@ -429,31 +440,37 @@ impl Planner {
         let ExprKind::Subquery { expr: inner, range, step, offset, at } = &expr.kind else {
             unreachable!("the caller matched a subquery");
         };
+
         let range_ms = self.positive(range)?;
         let step_ms = match step {
             Some(step) => self.positive(step)?,
             None => self.plan.params().default_step_ms,
         }
         .max(1);
+
         let offset_ms = self.offset(offset.as_ref())?;
         let ends = match at.map(|at| self.at(at)) {
             Some(at) => Grid { start_ms: at, step_ms: 0, count: grid.count },
             None => grid,
         }
         .earlier(offset_ms);
+
         // Inner steps are multiples of the step, the first one after the left edge.
         let edge = ends.start_ms.saturating_sub(range_ms).saturating_sub(self.edge_ms());
         let mut start_ms = edge / step_ms * step_ms;
         if start_ms <= edge {
             start_ms = start_ms.saturating_add(step_ms);
         }
+
         let inner_grid = Grid::new(start_ms, ends.end_ms(), step_ms);
         if inner_grid.count as u64 > self.plan.params().samples_max {
             return Err(QueryError::TooManySamples);
         }
+
         let outer_end_ms = self.fetch_end_ms;
         let end_ms = at.map_or(outer_end_ms, |at| self.at(at));
         self.fetch_end_ms = end_ms.saturating_sub(offset_ms);
+
         // Resets must be found between the steps too, for which buckets are needed.
         let outer_buckets = std::mem::replace(&mut self.buckets, Buckets::Used);
         let inner = self.node(inner, inner_grid);

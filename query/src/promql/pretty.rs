@@ -112,6 +112,7 @@ fn lay_out(out: &mut String, expr: &Expr, level: usize, indented: bool) {
         ExprKind::Call { name, args, .. } => {
             begin(out);
             push(out, format_args!("{name}(\n"));
+
             for (index, arg) in args.iter().enumerate() {
                 out.push_str(if index > 0 { ",\n" } else { "" });
                 match info_labels(name, index, arg) {
@@ -122,6 +123,7 @@ fn lay_out(out: &mut String, expr: &Expr, level: usize, indented: bool) {
                     None => lay_out(out, arg, level + 1, true),
                 }
             }
+
             end(out, level);
         }
         ExprKind::Aggregate { op, expr, param, grouping, without } => {
@@ -173,6 +175,7 @@ fn lay_out_from_left(
     if write!(line, "{first}").is_ok() {
         joined = rest.iter().take_while(|operation| write!(line, "{operation}").is_ok()).count();
     }
+
     let deepest = level + rest.len() - joined;
     if joined == 0 {
         lay_out(out, first, deepest, indented);
@@ -181,6 +184,7 @@ fn lay_out_from_left(
         push(out, first);
         rest[..joined].iter().for_each(|operation| push(out, operation));
     }
+
     for (index, operation) in rest[joined..].iter().enumerate() {
         let level = deepest - index - 1;
         push_operator(out, operation, level);
@@ -207,9 +211,11 @@ fn lay_out_from_right(
             indent(out, level);
             return push(out, whole);
         }
+
         lay_out(out, operand, level + 1, indented || index > 0);
         push_operator(out, operation, level);
         operand = &operation.operand;
     }
+
     lay_out(out, operand, level + rest.len(), true);
 }

@@ -44,6 +44,7 @@ impl Display for ExprKind {
                         None => arg.fmt(f)?,
                     }
                 }
+
                 f.write_str(")")
             }
             Self::Aggregate { op, expr, param, grouping, without } => {
@@ -179,6 +180,7 @@ fn write_node(f: &mut Formatter<'_>, node: &DurationNode) -> Result {
                 _ => false,
             };
             write_operand(f, first, wrap(first))?;
+
             rest.iter().try_for_each(|(op, operand)| {
                 write!(f, " {} ", op.symbol())?;
                 // A bare zero to the right of a division is rejected, but one in parentheses is
@@ -284,18 +286,21 @@ fn write_matchers(
 ) -> Result {
     let name_at = matchers.iter().position(|matcher| is_name(selector, matcher));
     f.write_str("{")?;
+
     for (index, matcher) in matchers.iter().enumerate() {
         f.write_str(if index > 0 { "," } else { "" })?;
         if name_at == Some(index) {
             f.write_str(&matcher.value.quoted())?;
             continue;
         }
+
         match matcher.name.as_str() {
             Some(name) => write_label(f, name)?,
             None => f.write_str(&matcher.name.quoted())?,
         }
         write!(f, "{}{}", matcher.op.symbol(), matcher.value.quoted())?;
     }
+
     f.write_str("}")
 }
 
@@ -344,16 +349,19 @@ fn write_matching(f: &mut Formatter<'_>, matching: &Matching) -> Result {
         write_labels(f, &matching.labels)?;
         f.write_str(")")?;
     }
+
     if let Some(side) = side {
         write!(f, " group_{side} (")?;
         write_labels(f, &matching.include)?;
         f.write_str(")")?;
     }
+
     let fill = |f: &mut Formatter<'_>, name: &str, value: f64| {
         write!(f, " {name} (")?;
         write_number(f, value)?;
         f.write_str(")")
     };
+
     match (matching.fill_left, matching.fill_right) {
         (Some(left), Some(right)) if left.to_bits() == right.to_bits() => fill(f, "fill", left),
         (left, right) => {

@@ -39,12 +39,14 @@ pub(super) fn unquote(token: &str) -> Literal {
     if token.starts_with('`') || !inner.contains('\\') {
         return inner.into();
     }
+
     let mut bytes = Vec::with_capacity(inner.len());
     let mut rest = inner;
     while let Some(at) = rest.find('\\') {
         bytes.extend_from_slice(&rest.as_bytes()[..at]);
         rest = unescape(&rest[at + 1..], &mut bytes);
     }
+
     bytes.extend_from_slice(rest.as_bytes());
     bytes.into()
 }
@@ -72,8 +74,10 @@ fn unescape<'a>(rest: &'a str, bytes: &mut Vec<u8>) -> &'a str {
             return &rest[1..];
         }
     };
+
     let code = u32::from_str_radix(&rest[skip..skip + digits], radix)
         .expect("the lexer has checked the digits");
+
     if matches!(first, b'u' | b'U') {
         let c = char::from_u32(code).expect("the lexer has checked the code point");
         bytes.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes());

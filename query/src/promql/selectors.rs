@@ -9,6 +9,7 @@ impl Expr {
         let mut found = Vec::new();
         // The last one is next, so that the stack does not depend on how deep the tree is.
         let mut open = vec![self];
+
         while let Some(expr) = open.pop() {
             match &expr.kind {
                 ExprKind::Number(_) | ExprKind::String(_) => {}
@@ -29,6 +30,7 @@ impl Expr {
                 }
             }
         }
+
         found
     }
 }

@@ -79,10 +79,12 @@ pub(super) fn keyword(word: &str) -> Option<Kind> {
     if word.len() > LONGEST {
         return None;
     }
+
     let mut lower = [0u8; LONGEST];
     let lower = &mut lower[..word.len()];
     lower.copy_from_slice(word.as_bytes());
     lower.make_ascii_lowercase();
+
     Some(match &*lower {
         b"and" => Kind::Op(BinaryOp::And),
         b"or" => Kind::Op(BinaryOp::Or),

@@ -24,9 +24,11 @@ impl Bounds {
         if self.call.as_ref() == Some(call) && self.times == times {
             return false;
         }
+
         self.call = Some(*call);
         times.clone_into(&mut self.times);
         self.samples.clear();
+
         let mut low = 0;
         let mut high = 0;
         let mut most = 0;
@@ -36,6 +38,7 @@ impl Bounds {
         let mut next_ms = call.lookup.start_ms;
         let reach_ms = call.reach_ms();
         let wanted = call.function.samples_min();
+
         for step in 0..call.lookup.count {
             let end_ms = next_ms;
             next_ms = end_ms.saturating_add(call.lookup.step_ms);
@@ -46,12 +49,14 @@ impl Bounds {
             if high - low < wanted && high == times.len() {
                 break;
             }
+
             if most < wanted {
                 first_step = step + 1;
             } else {
                 self.samples.push((low, high));
             }
         }
+
         while self.samples.pop_if(|(low, high)| *high - *low < wanted).is_some() {}
         self.most = most;
         self.first_step = first_step;
@@ -81,6 +86,7 @@ fn search(time_ms: i64, times: &[i64], at: usize, passed: &mut usize) -> usize {
     while rest.get(end - 1).is_some_and(is_passed) {
         end *= 2;
     }
+
     let count = end / 2 + rest[end / 2..rest.len().min(end - 1)].partition_point(is_passed);
     // After one advance too few and one too many, the usual one lies between them.
     *passed = if count.abs_diff(*passed) == 2 { count.midpoint(*passed) } else { count };

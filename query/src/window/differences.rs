@@ -27,6 +27,7 @@ impl Factors {
         let length = if is_divided { seconds(call.range_ms) } else { 1.0 };
         let mut end_ms = call.lookup.time(windows.first_step);
         let [mut to_start, mut sampled, mut to_end, mut intervals] = [[0.0; MANY]; 4];
+
         for bounds in windows.samples.chunks(MANY) {
             for (at, (low, high)) in (0..MANY).zip(bounds) {
                 if let window @ [first, .., last] = &times[*low..*high] {
@@ -48,6 +49,7 @@ impl Factors {
                 let to_start = if to_start >= limit { half } else { to_start };
                 let to_end = if to_end >= limit { half } else { to_end };
                 let factor = (sampled + to_start + to_end) / sampled;
+
                 // The second is more than `to_start / sampled`, however that is rounded.
                 (factor / length, factor - 0.999)
             }));
@@ -91,8 +93,10 @@ impl Walker<'_> {
         if windows.update(call, self.times) {
             factors.find(call, self.times, &windows);
         }
+
         row.first = windows.first_step;
         row.values.resize(windows.samples.len(), ABSENT);
+
         let mut at = 0;
         loop {
             let cells = &mut row.values[at..];
@@ -102,11 +106,13 @@ impl Walker<'_> {
                 let present = cells[..count].iter_mut().filter(|cell| !is_absent(**cell));
                 present.for_each(|cell| *cell /= seconds(call.range_ms));
             }
+
             at += count;
             let Some((low, high)) = windows.samples.get(at) else { break };
             row.values[at] = self.one_difference(row.first + at, *low, *high);
             at += 1;
         }
+
         self.scratch.bounds = windows;
         self.scratch.factors = factors;
         self.scratch.bounds.most
@@ -133,6 +139,7 @@ impl Walker<'_> {
             }
             *cell = difference * factor;
         }
+
         bounds.len()
     }
 

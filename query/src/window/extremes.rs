@@ -66,6 +66,7 @@ impl Extremes {
             self.end = high;
             self.later = none::<IS_MAX>();
         }
+
         self.later = extreme_after::<IS_MAX>(self.later, &values[self.end..high]);
         self.end = high;
         let best = beyond::<IS_MAX>(self.earlier[self.pivot - 1 - low], self.later);
@@ -119,6 +120,7 @@ mod tests {
     fn extremes_are_those_of_a_scan_to_the_bit() {
         let mut random = Random::new("extremes_are_those_of_a_scan_to_the_bit");
         let all = [f64::NAN, f64::NEG_INFINITY, -0.0, 0.0, -1.0, 2.5, 7.0, f64::INFINITY];
+
         for _ in 0..1_000 {
             let kinds = &all[..1 + random.below(all.len())];
             let values: Vec<f64> = (0..200).map(|_| random.of(kinds)).collect();
@@ -126,6 +128,7 @@ mod tests {
             let mut low = 0;
             let mut high = 1;
             let advance = random.of(&[2, 5, 40]);
+
             while high <= values.len() {
                 let scan = |is_beyond: fn(f64, f64) -> bool| {
                     let next =
@@ -139,6 +142,7 @@ mod tests {
                 assert_eq!(b.of_separate::<true>(&values, window).to_bits(), max);
                 assert_eq!(c.of_overlapping::<false>(&values, window).to_bits(), min);
                 assert_eq!(d.of_separate::<false>(&values, window).to_bits(), min);
+
                 high += random.below(advance);
                 low = (low + random.below(advance)).min(high - 1);
             }

@@ -43,6 +43,7 @@ pub(crate) fn walk_mixed(
     let mut results = results.samples().peekable();
     let starts = scratch.starts.along(histograms.iter().map(|(time, _)| *time));
     let float_starts = scratch.starts.along(times.iter().copied());
+
     let mut resets = match call.function {
         RangeFunction::Rate | RangeFunction::Increase | RangeFunction::Resets => {
             let pairs = histograms.windows(2);
@@ -53,19 +54,23 @@ pub(crate) fn walk_mixed(
     for (at, pair) in starts.windows(2).enumerate() {
         resets[at + 1] |= pair[1].is_reset_after(pair[0]);
     }
+
     let mut notes = Notes::default();
     let mut of_floats = 0..0;
     let mut of_histograms = 0..0;
     let weight = histograms.iter().map(|(_, h)| h.weight()).sum::<usize>();
     scratch.portion.begin(times.len() + weight, call.lookup.count);
+
     for step in 0..call.lookup.count {
         if scratch.portion.ends_at(step) {
             break;
         }
+
         let end_ms = call.lookup.time(step);
         let start_ms = end_ms.saturating_sub(call.reach_ms());
         advance(&mut of_floats, times.len(), |at| times[at], start_ms, end_ms);
         advance(&mut of_histograms, histograms.len(), |at| histograms[at].0, start_ms, end_ms);
+
         let result = results.next_if(|(at, _)| *at == step).map(|(_, value)| value);
         if scratch.portion.is_done(step) {
             continue;
@@ -76,6 +81,7 @@ pub(crate) fn walk_mixed(
             }
             continue;
         }
+
         let window = Window {
             call,
             times: &times[of_floats.clone()],
@@ -86,6 +92,7 @@ pub(crate) fn walk_mixed(
             float_starts: float_starts.get(of_floats.clone()).unwrap_or_default(),
             end_ms,
         };
+
         let held = window.histograms.iter().map(|(_, h)| h.weight()).sum::<usize>();
         most = most.max(of_floats.len() + held);
         scratch.portion.spend(of_floats.len() + held);
@@ -94,6 +101,7 @@ pub(crate) fn walk_mixed(
             emit(step, sample);
         }
     }
+
     annotations.note(notes, series.metric, call.pos);
     Ok(most)
 }
@@ -144,6 +152,7 @@ impl Window<'_> {
         let is_mixed = !self.times.is_empty();
         let number = |value| Some(Sample::Float(value));
         let histogram = |found: Option<Histogram>| found.map(Sample::from);
+
         match self.call.function {
             F::Rate | F::Increase | F::Delta | F::Sum | F::Avg if is_mixed => {
                 notes.add(Note::MixedWindow);
@@ -240,6 +249,7 @@ impl Window<'_> {
                 }
             }
         }
+
         notes.add_if(many.collides(), Note::CollidedInGroup);
         Some(many.finish(mean))
     }
@@ -254,6 +264,7 @@ impl Window<'_> {
         if count < 2 && zero_ms.is_none() {
             return None;
         }
+
         let is_counter = self.call.function != RangeFunction::Delta;
         let is_gauge = |histogram: &Histogram| histogram.reset_hint == ResetHint::Gauge;
         if is_counter {
@@ -262,12 +273,14 @@ impl Window<'_> {
         } else {
             notes.add_if(!is_gauge(first) || !is_gauge(last), Note::NotGauge);
         }
+
         let difference =
             if count < 2 { Some(Sum::new(first)) } else { self.difference(is_counter, notes) };
         let Some(mut difference) = difference else {
             notes.add(Note::MixedSchemas);
             return None;
         };
+
         let all = difference.count();
         let share = (is_counter && all > 0.0 && first.count >= 0.0).then_some(first.count / all);
         let sampled = Sampled { first_ms, last_ms, count };
@@ -282,9 +295,11 @@ impl Window<'_> {
             }
             None => extrapolation(sampled, window, EdgeResolutions::default(), share),
         };
+
         if self.call.function == RangeFunction::Rate {
             factor /= seconds(self.call.range_ms);
         }
+
         difference.change(|count| count * factor);
         Some(Histogram { reset_hint: ResetHint::Gauge, ..difference.finish() })
     }
@@ -295,11 +310,13 @@ impl Window<'_> {
         let (_, first) = self.histograms[0];
         let (_, last) = self.histograms[self.histograms.len() - 1];
         let mut sum = Sum::new(last);
+
         // What came before a reset at the second histogram has no part in the difference.
         if !(is_counter && self.resets[1]) {
             let added = sum.add(first, -1.0).ok()?;
             notes.add_if(added.is_reconciled, Note::ReconciledInDifference);
         }
+
         if is_counter {
             for (pair, is_reset) in self.histograms[1..].windows(2).zip(&self.resets[2..]) {
                 if pair[0].1.is_custom() != last.is_custom() {
@@ -319,6 +336,7 @@ impl Window<'_> {
         let is_rate = self.call.function == RangeFunction::Irate;
         let mut last_two = [None; 2];
         self.stored().for_each(|sample| last_two = [last_two[1], Some(sample)]);
+
         let [Some((before_ms, before)), Some((last_ms, last))] = last_two else { return None };
         let (before, last, is_reset_after) = match (before, last) {
             (Stored::Float(..), Stored::Float(..)) => return result.map(Sample::Float),
@@ -330,12 +348,14 @@ impl Window<'_> {
                 return None;
             }
         };
+
         let gauges = [before, last].map(|one| one.reset_hint == ResetHint::Gauge);
         if is_rate {
             notes.add_if(gauges.contains(&true), Note::NotCounter);
         } else {
             notes.add_if(gauges.contains(&false), Note::NotGauge);
         }
+
         let mut sum = Sum::new(last);
         if !is_rate || !(is_reset_after || is_reset(last, before)) {
             match sum.add(before, -1.0) {
@@ -346,6 +366,7 @@ impl Window<'_> {
                 }
             }
         }
+
         let mut change = sum.finish();
         if is_rate {
             change = divided(&change, seconds(last_ms - before_ms));

@@ -11,6 +11,7 @@ fn line(times: &[i64], values: &[f64], intercept_ms: i64) -> (f64, f64) {
     if constant {
         return if first.is_infinite() { (f64::NAN, f64::NAN) } else { (0.0, first) };
     }
+
     let mut x = (0.0, 0.0);
     let mut y = (0.0, 0.0);
     let mut xy = (0.0, 0.0);
@@ -22,6 +23,7 @@ fn line(times: &[i64], values: &[f64], intercept_ms: i64) -> (f64, f64) {
         xy = add_compensated(at * value, xy.0, xy.1);
         xx = add_compensated(at * at, xx.0, xx.1);
     }
+
     let n = float(values.len());
     let x = x.0 + x.1;
     let y = y.0 + y.1;
@@ -63,9 +65,11 @@ pub(super) fn double_exponential_smoothing(
             )));
         }
     }
+
     if values.len() < 2 {
         return Ok(None);
     }
+
     let mut before = 0.0;
     let mut level = values[0];
     let mut slope = values[1] - values[0];
@@ -77,5 +81,6 @@ pub(super) fn double_exponential_smoothing(
         before = level;
         level = next;
     }
+
     Ok(Some(level))
 }

@@ -25,6 +25,7 @@ impl Walker<'_> {
         let bounds = &self.scratch.bounds;
         let extremes = &mut self.scratch.extremes;
         let values = self.values;
+
         match (self.call.function, self.call.has_separate_windows()) {
             (F::Max, true) => fill(bounds, row, |of| extremes.of_separate::<true>(values, of)),
             (F::Min, true) => fill(bounds, row, |of| extremes.of_separate::<false>(values, of)),

@@ -37,6 +37,7 @@ impl Sums {
         let mut largest = 0.0_f64;
         self.before.clear();
         self.before.resize(values.len() + 1, (0.0, 0.0));
+
         for (sums, values) in self.before[1..].chunks_mut(LOOSE).zip(values.chunks(LOOSE)) {
             for (to, value) in sums.iter_mut().zip(values) {
                 let (next, lost) = exact_sum(sum, *value);
@@ -47,6 +48,7 @@ impl Sums {
             }
             (sum, rest) = exact_sum(sum, rest);
         }
+
         if !(sum + rest).is_finite() {
             self.before.clear();
         }
@@ -77,6 +79,7 @@ pub(super) fn average(values: &[f64]) -> f64 {
     if let Some((total, rest)) = sum_in_lanes(values) {
         return total / float(values.len()) + rest / float(values.len());
     }
+
     let mut total = values[0];
     let mut c = 0.0;
     for (i, &value) in values.iter().enumerate().skip(1) {
@@ -87,6 +90,7 @@ pub(super) fn average(values: &[f64]) -> f64 {
         total = next;
         c = next_c;
     }
+
     let count = float(values.len());
     total / count + c / count
 }
@@ -107,6 +111,7 @@ fn sum_in_lanes(values: &[f64]) -> Option<(f64, f64)> {
     if values.len() < 8 * LANES {
         return None;
     }
+
     let (chunks, last) = values.as_chunks::<LANES>();
     let mut sums = [0.0; LANES];
     let mut rests = [0.0; LANES];
@@ -117,6 +122,7 @@ fn sum_in_lanes(values: &[f64]) -> Option<(f64, f64)> {
             *rest += lost;
         }
     }
+
     let mut sum = 0.0;
     let mut rest = rests.iter().sum::<f64>();
     for value in sums.iter().chain(last) {
@@ -124,6 +130,7 @@ fn sum_in_lanes(values: &[f64]) -> Option<(f64, f64)> {
         sum = next;
         rest += lost;
     }
+
     (sum + rest).is_finite().then_some((sum, rest))
 }
 
@@ -145,6 +152,7 @@ mod tests {
         let mut random = Random::or_seed("sums_are_those_of_the_samples", 3);
         let mut sums = Sums::default();
         let mut found = 0;
+
         for _ in 0..500 {
             let scale = 10_f64.powi(random.below(40_i32) - 20);
             let mut value = || match random.below(40) {
@@ -154,6 +162,7 @@ mod tests {
             };
             let values: Vec<f64> = (0..200).map(|_| value()).collect();
             sums.prepare(&values);
+
             for low in 0..values.len() {
                 let high = (low + 30).min(values.len());
                 let expected = sum(&values[low..high]);
@@ -165,6 +174,7 @@ mod tests {
                 );
             }
         }
+
         assert!(found > 50_000, "{found}");
     }
 

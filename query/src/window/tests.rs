@@ -24,12 +24,14 @@ fn counters_that_share_their_times_have_their_own_rates() {
     let mut scratch = Scratch::default();
     let mut times: Vec<i64> = (0..120).map(|at| at * 15_000).collect();
     let lookup = Grid::new(-50_000, 2_000_000, 20_000);
+
     for _ in 0..150 {
         let function = random.of(&[F::Rate, F::Increase, F::Delta]);
         let range_ms = random.of(&[20_000, 60_000, 300_000]);
         let edge_ms = random.below(2);
         let call =
             RangeCall { function, range_ms, edge_ms, lookup, eval: lookup, pos: Pos::default() };
+
         for _ in 0..4 {
             times[random.below(120_usize)] += random.of(&[0, 0, 3]);
             let mut value: f64 = random.of(&[-9.0, 0.0, 1.0, 1e6]);
@@ -53,6 +55,7 @@ fn moving_windows_equal_single_windows() {
     use RangeFunction as F;
     let mut random = Random::or_seed("moving_windows_equal_single_windows", 7);
     let mut scratch = Scratch::default();
+
     for function in [
         F::Rate,
         F::Increase,
@@ -90,6 +93,7 @@ fn moving_windows_equal_single_windows() {
                     n => f64::from(n * random.below(5)),
                 });
             }
+
             let lookup = Grid::new(-20, 1_000, 1 + random.below(90));
             let range_ms = 1 + random.below(200);
             let call = RangeCall {
@@ -102,6 +106,7 @@ fn moving_windows_equal_single_windows() {
             };
             let moving = run(&call, &times, &values, &mut scratch);
             let mut single = Vec::new();
+
             for step in 0..lookup.count {
                 let at = Grid::single(lookup.time(step));
                 let one = RangeCall { lookup: at, eval: at, ..call };
@@ -113,6 +118,7 @@ fn moving_windows_equal_single_windows() {
                 let result = run(&one, &kept_times, &kept_values, &mut Scratch::default());
                 single.extend(result.first().map(|(_, v)| (step, *v)));
             }
+
             let bits = |v: &[(usize, f64)]| -> Vec<(usize, u64)> {
                 v.iter().map(|(s, v)| (*s, if v.is_nan() { 0 } else { v.to_bits() })).collect()
             };
@@ -133,6 +139,7 @@ fn a_rate_is_carried_to_the_edges_but_not_below_zero() {
     // Five seconds to the zero of the counter, ten to the right edge.
     assert_eq!(run(&increase, &times, &[5.0, 15.0, 25.0], &mut scratch), [(0, 35.0)]);
     assert_eq!(run(&increase, &times, &[15.0, 25.0, 5.0], &mut scratch), [(0, 30.0)]);
+
     let delta = call(RangeFunction::Delta, 40_000, 40_000);
     assert_eq!(run(&delta, &times, &[15.0, 25.0, 5.0], &mut scratch), [(0, -20.0)]);
     assert_eq!(run(&increase, &times[..1], &[1.0], &mut scratch), []);

@@ -49,6 +49,7 @@ fn the_longest_chains_are_evaluated() {
             let wanted = wanted(operands as f64);
             assert_eq!(values(&store, &text), vec![vec![wanted; 5]; series], "{text:.60}");
         };
+
         let all = QUERY_OPERATORS_MAX;
         // Scalars that are known before, and scalars that are not.
         for one in ["1", "(1)", "scalar(vector(1))"] {
@@ -58,10 +59,12 @@ fn the_longest_chains_are_evaluated() {
             check(chain("==bool ", one, all), &|_| 1.0, 1);
             check(chain("^", one, all), &|_| 1.0, 1);
         }
+
         // From the right: 2 ^ (0 ^ (0 ^ ...)), which alternates.
         let (zeros, operands) = chain("^", "0", all);
         let wanted = if operands % 2 == 0 { 1.0 } else { 2.0 };
         assert_eq!(values(&store, &zeros.replacen('0', "2", 1)), [[wanted; 5]]);
+
         // Computed vectors, and stored series.
         check(chain(" + ", "vector(1)", all), &|count| count, 1);
         check(chain(" or ", "vector(1)", all), &|_| 1.0, 1);
@@ -69,6 +72,7 @@ fn the_longest_chains_are_evaluated() {
         check(chain(" unless ", "vector(1)", all - all % 2), &|_| 1.0, 0);
         check(chain(" >= ", "vector(1)", all), &|_| 1.0, 1);
         check(chain("+1", "m", 0), &|_| 1.0, 2);
+
         let selectors = QUERY_SELECTORS_MAX - 1;
         for (operator, wanted) in
             [("+", selectors), (" or ", 0), (" and ", 0), ("*", 0), ("^", 0), ("==", 0), ("/", 0)]

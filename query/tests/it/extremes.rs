@@ -26,6 +26,7 @@ fn expressions() -> Vec<String> {
             found.extend(words.last().map(str::to_owned));
         }
     }
+
     found
 }
 
@@ -33,9 +34,11 @@ fn expressions() -> Vec<String> {
 fn stretched(text: &str, choice: &mut Random) -> String {
     let mut out = String::new();
     let mut rest = text;
+
     while let Some(at) = rest.find(|c: char| c.is_ascii_digit()) {
         let (before, tail) = rest.split_at(at);
         out.push_str(before);
+
         let end = tail.find(|c: char| !c.is_ascii_alphanumeric()).unwrap_or(tail.len());
         let (word, after) = tail.split_at(end);
         let is_name = before.ends_with(|c: char| c.is_alphabetic() || c == '_' || c == '"');
@@ -47,6 +50,7 @@ fn stretched(text: &str, choice: &mut Random) -> String {
         });
         rest = after;
     }
+
     out + rest
 }
 
@@ -63,6 +67,7 @@ fn store(choice: &mut Random) -> Store {
             }
         }
     }
+
     store
 }
 
@@ -71,6 +76,7 @@ fn times(choice: &mut Random) -> Times {
     if choice.below(2) == 0 {
         return Times::Instant(choice.of(&ends));
     }
+
     let one = choice.of(&ends);
     let other = choice.of(&ends);
     let start_ms = one.min(other);
@@ -92,6 +98,7 @@ fn no_request_causes_a_panic() {
         all.push(format!("{}(3, m[5m], 2)", function.name));
         all.push(format!("{}(m)", function.name));
     }
+
     for text in [
         "sum_over_time((m offset 5m)[1h:1m] offset -1d)",
         "topk(3, m) offset 5m",
@@ -110,9 +117,11 @@ fn no_request_causes_a_panic() {
     ] {
         all.push(text.to_owned());
     }
+
     assert!(all.len() > 200);
     let mut succeeded = 0;
     let mut rejected = 0;
+
     for round in 0..setting("M3RING_EXTREMES", 4000) {
         let text = stretched(&all[choice.below(all.len())], &mut choice);
         let times = times(&mut choice);
@@ -125,6 +134,7 @@ fn no_request_causes_a_panic() {
             Err(_) => panic!("SEED={seed} round {round}: {text} at {times:?} on {cores} cores"),
         }
     }
+
     println!("{succeeded} succeeded, {rejected} rejected");
     assert!(succeeded > 500 && rejected > 100, "{succeeded} succeeded, {rejected} rejected");
 }

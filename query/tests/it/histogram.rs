@@ -11,6 +11,7 @@ pub(crate) fn parse(text: &str) -> (Histogram, bool) {
     let mut offsets = (0, 0);
     let mut is_hinted = false;
     let mut rest = text.trim();
+
     while let Some((key, tail)) = rest.split_once(':') {
         let end = match tail.strip_prefix('[') {
             Some(list) => list.find(']').unwrap() + 2,
@@ -18,12 +19,14 @@ pub(crate) fn parse(text: &str) -> (Histogram, bool) {
         };
         let (value, tail) = tail.split_at(end);
         rest = tail.trim_start();
+
         let number = || value.parse::<f64>().unwrap();
         let list = || -> Vec<f64> {
             let inner = value.trim_start_matches('[').trim_end_matches(']');
             inner.split_whitespace().map(|word| word.parse().unwrap()).collect()
         };
         let buckets = || (0..).zip(list()).collect::<Buckets>();
+
         match key {
             "schema" => histogram.schema = value.parse().unwrap(),
             "sum" => histogram.sum = number(),
@@ -48,6 +51,7 @@ pub(crate) fn parse(text: &str) -> (Histogram, bool) {
             other => panic!("histogram with {other}"),
         }
     }
+
     for (side, offset) in
         [(&mut histogram.positive, offsets.0), (&mut histogram.negative, offsets.1)]
     {
@@ -67,6 +71,7 @@ pub(crate) fn plus(histogram: &Histogram, more: &Histogram, factor: f64) -> Hist
         }
         sums.into_iter().filter(|(_, count)| *count != 0.0).collect()
     };
+
     let hints = (histogram.reset_hint, more.reset_hint);
     Histogram {
         schema: histogram.schema,
@@ -91,6 +96,7 @@ pub(crate) fn hint(before: Option<&Histogram>, next: &mut Histogram) {
     if next.reset_hint == ResetHint::Gauge {
         return;
     }
+
     let goes_on = before.is_some_and(|before| {
         let has_all = |before: &Buckets, next: &Buckets| {
             before.iter().all(|(index, count)| {
@@ -132,8 +138,10 @@ pub(crate) fn of_classic<'a>(
         if suffix == "_bucket" && bound.is_none() {
             continue;
         }
+
         let mut builder = labels.filtered(|name| name != "le").to_builder();
         builder.set("__name__", base);
+
         let times = all.entry(builder.finish()).or_default();
         for (at, value) in samples {
             let classic = times.entry(at).or_default();
@@ -144,14 +152,17 @@ pub(crate) fn of_classic<'a>(
             }
         }
     }
+
     let native = |classic: Classic| {
         let mut buckets = classic.buckets;
         buckets.sort_by(|a, b| a.0.total_cmp(&b.0));
         buckets.dedup_by_key(|bucket| bucket.0);
+
         let count = classic.count.or(buckets.last().map(|last| last.1)).unwrap_or_default();
         if buckets.last().is_none_or(|last| last.0 != f64::INFINITY) {
             buckets.push((f64::INFINITY, count));
         }
+
         let below = std::iter::once(0.0).chain(buckets.iter().map(|bucket| bucket.1));
         let counts = buckets.iter().zip(below).map(|(bucket, below)| bucket.1 - below);
         Histogram {
@@ -163,6 +174,7 @@ pub(crate) fn of_classic<'a>(
             ..Histogram::default()
         }
     };
+
     let times = |times: BTreeMap<usize, Classic>| {
         times.into_iter().map(|(at, classic)| (at, native(classic))).collect()
     };

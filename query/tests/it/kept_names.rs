@@ -43,10 +43,12 @@ fn names_of(text: &str, names: &str, mode: Mode) -> Result<Vec<String>, QueryErr
         let labels = Labels::from_pairs([("__name__", name), ("host", host)]).unwrap();
         (0..30).for_each(|step| store.add(&labels, i64::from(step) * 10_000, f64::from(step)));
     }
+
     let text = text.replace('V', &format!("{{__name__=~'{names}'}}"));
     let Value::Vector(all) = store.query_in(&text, Times::Instant(290_000), 3, mode)?.value else {
         panic!("{text}")
     };
+
     let name = |labels: &Labels| labels.get("__name__").unwrap_or_default().to_owned();
     let mut names: Vec<_> = all.iter().map(|one| name(&one.labels)).collect();
     names.sort();
@@ -60,16 +62,19 @@ fn only_functions_that_keep_the_meaning_keep_the_name() {
         for text in KEEPING.map(|text| text.replace('W', window)) {
             let names = |text: &str| names_of(text, "a|b", mode).unwrap();
             assert_eq!(names(&text), ["a", "a", "b", "b"], "{text}");
+
             for outer in
                 ["max by (__name__) (", "stddev by (__name__) (", "topk by (__name__) (1, "]
             {
                 assert_eq!(names(&format!("{outer}{text})")), ["a", "b"], "{outer}{text})");
             }
+
             assert_eq!(names(&format!("sum without (host) ({text})")), [""], "{text}");
             if !text.starts_with("first") && !text.starts_with("last") {
                 assert_eq!(names_of(&text, "a", Mode::default()).unwrap(), ["", ""], "{text}");
             }
         }
+
         for text in DROPPING.map(|text| text.replace('W', window)) {
             assert_eq!(names_of(&text, "a", mode).unwrap(), ["", ""], "{text}");
             assert!(names_of(&text, "a|b", mode).is_err(), "{text}");

@@ -100,6 +100,7 @@ fn assert_equal_to_short_queries(store: &Store, text: &str) {
         points.extend(part.points);
         histograms.extend(part.histograms);
     }
+
     assert!(points.len() + histograms.len() > 700, "{text}");
     assert!(whole.points == points && whole.histograms == histograms, "{text}");
 }
@@ -146,6 +147,7 @@ fn many_groups_are_charged_for_and_merged_with_pauses() {
     for text in ["sum by (n) (m)", "topk by (n) (1, m)", "sum_over_time({n!=''}[1m])"] {
         let params = QueryParams { instant: true, ..QueryParams::range(0, 0, 1) };
         let plan = promql::plan(promql::parse(text).unwrap(), params).unwrap();
+
         let of_core = |core: &str| {
             let mut eval = FragmentEval::new(&plan.fragments()[0]);
             for n in (0..GROUPS).map(|n| (n * 7919 % GROUPS).to_string()) {
@@ -159,6 +161,7 @@ fn many_groups_are_charged_for_and_merged_with_pauses() {
         let partials = vec![vec![of_core("a"), of_core("b")]];
         let mut evaluation = Evaluation::new(plan, partials);
         let mut pauses = 0;
+
         let output = loop {
             match evaluation.step() {
                 Step::Yield => pauses += 1,
@@ -166,8 +169,10 @@ fn many_groups_are_charged_for_and_merged_with_pauses() {
             }
         };
         assert!(pauses >= 10, "{text}: {pauses}");
+
         let Value::Vector(all) = output.value else { panic!("{text}") };
         assert!(all.is_sorted_by_key(|one| one.labels.get("n")), "{text}");
+
         let copies = if text.starts_with("topk") { 1 } else { 2 };
         assert_eq!(
             all.iter().map(|one| one.value).sum::<f64>(),

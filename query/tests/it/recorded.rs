@@ -31,6 +31,7 @@ fn recorded_responses() {
             Err(why) => failures.push(format!("{}\n    {why}", record["query"])),
         }
     }
+
     let total = responses.lines().count();
     if std::env::var_os("M3RING_VERBOSE").is_some() {
         failures.iter().for_each(|f| println!("{f}"));
@@ -59,6 +60,7 @@ fn labels(object: &Value) -> Labels {
     for (name, value) in pairs {
         builder.set(name, value);
     }
+
     builder.finish()
 }
 
@@ -72,6 +74,7 @@ fn load(text: &str) -> Store {
             store.add(&labels, sample[0].as_i64().unwrap(), value);
         }
     }
+
     store
 }
 
@@ -110,6 +113,7 @@ fn compare(
             if response["errorType"] != kind {
                 return Err(format!("{kind} ({error}) instead of {}", response["error"]));
             }
+
             let text = response["error"].as_str().unwrap();
             let text = text.strip_prefix("invalid parameter \"query\": ").unwrap_or(text);
             if text != error.to_string() {
@@ -121,6 +125,7 @@ fn compare(
             return Ok(());
         }
     };
+
     for (name, ours) in [("warnings", &output.warnings), ("infos", &output.infos)] {
         let mut theirs: Vec<&str> =
             response[name].as_array().into_iter().flatten().map(|t| t.as_str().unwrap()).collect();
@@ -131,6 +136,7 @@ fn compare(
             return Err(format!("{name} {ours:?} instead of {theirs:?}"));
         }
     }
+
     values(record["query"].as_str().unwrap(), &response["data"], &output.value)
 }
 
@@ -139,6 +145,7 @@ type Points = Vec<(i64, f64)>;
 fn values(query: &str, data: &Value, value: &QueryValue) -> Result<(), String> {
     let result = &data["result"];
     let point = |p: &Value| (ms(&p[0]), number(p[1].as_str().unwrap()));
+
     let (kind, mut ours): (&str, Vec<(Labels, Points)>) = match value {
         QueryValue::Scalar { time_ms, value } => {
             ("scalar", vec![(Labels::default(), vec![(*time_ms, *value)])])
@@ -154,9 +161,11 @@ fn values(query: &str, data: &Value, value: &QueryValue) -> Result<(), String> {
             ("matrix", series.iter().map(|s| (s.labels.clone(), s.points.clone())).collect())
         }
     };
+
     if data["resultType"] != kind {
         return Err(format!("{kind} instead of {}", data["resultType"]));
     }
+
     let mut theirs: Vec<(Labels, Points)> = match kind {
         "scalar" => vec![(Labels::default(), vec![point(result)])],
         _ => {
@@ -172,10 +181,12 @@ fn values(query: &str, data: &Value, value: &QueryValue) -> Result<(), String> {
                 .collect()
         }
     };
+
     if !ORDERED.iter().any(|name| query.starts_with(name)) || kind == "matrix" {
         theirs.sort_by(|a, b| a.0.cmp(&b.0));
         ours.sort_by(|a, b| a.0.cmp(&b.0));
     }
+
     let same = theirs.len() == ours.len()
         && theirs.iter().zip(&ours).all(|(a, b)| {
             a.0 == b.0
@@ -211,6 +222,7 @@ fn difference(theirs: &[(Labels, Points)], ours: &[(Labels, Points)]) -> String 
             }
         }
     }
+
     let extra: Vec<_> =
         ours.iter().filter(|o| !theirs.iter().any(|t| t.0 == o.0)).take(2).collect();
     format!("{} instead of {} series or another order, extra {extra:?}", ours.len(), theirs.len())

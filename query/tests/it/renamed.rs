@@ -32,6 +32,7 @@ fn store() -> Store {
             store.add(&labels, step * STEP_MS - 23_000, step as f64 * 10.0);
         }
     };
+
     for inst in ["x", "y", "z"] {
         // The address sorts before the name that is dropped.
         let labels = |name| [("__address__", "h"), ("__name__", name), ("inst", inst)];
@@ -41,10 +42,12 @@ fn store() -> Store {
         add(&labels("m_2"), 15..31);
         add(&[("__name__", "b"), ("inst", inst)], 1..31);
     }
+
     for le in ["1", "2", "+Inf"] {
         add(&[("__name__", "h_1_bucket"), ("le", le)], 1..8);
         add(&[("__name__", "h_2_bucket"), ("le", le)], 23..31);
     }
+
     add(&[("__name__", "l"), ("i", "1")], 1..8);
     add(&[("__name__", "l"), ("i", "2")], 23..31);
     store
@@ -69,6 +72,7 @@ fn expressions(selector: &str) -> Vec<String> {
             all.push(format!("{}({})", function.name, args.join(", ")));
         }
     }
+
     for op in ["+", "-", "*", "/", "%", "^", "atan2"] {
         all.push(format!("{selector} {op} 2"));
         all.push(format!("2 {op} {selector}"));
@@ -76,24 +80,29 @@ fn expressions(selector: &str) -> Vec<String> {
         all.push(format!("b {op} on (inst) group_right () {selector}"));
         all.push(format!("{selector} {op} on (inst) group_left (i) b"));
     }
+
     for op in ["==", "!=", "<", ">", "<=", ">="] {
         all.push(format!("{selector} {op} bool 100"));
         all.push(format!("{selector} {op} 100"));
         all.push(format!("{selector} {op} bool ignoring (__address__) b"));
     }
+
     for op in ["and", "or", "unless"] {
         all.push(format!("-{selector} {op} on (inst) b"));
         all.push(format!("b {op} -{selector}"));
     }
+
     for op in ["sum", "avg", "min", "max", "count", "group", "stddev", "topk", "quantile"] {
         let param = if ["topk", "quantile"].contains(&op) { "1, " } else { "" };
         all.push(format!("{op} by (inst) ({param}max_over_time({selector}[1m]))"));
         all.push(format!("{op} without (inst) ({param}-{selector})"));
     }
+
     all.push(format!("-{selector}"));
     all.push(format!("timestamp({selector})"));
     all.push(format!("rate((-{selector})[2m:30s])"));
     all.push(format!("-rate({selector}[1m]) or abs(ceil({selector}))"));
+
     let histogram = "{__name__=~\"h_[12]_bucket\"}";
     all.push(format!("histogram_quantile(0.5, rate({histogram}[2m]))"));
     all.push(format!("histogram_quantile(0.5, {histogram})"));
@@ -115,6 +124,7 @@ fn points(value: Value) -> Points {
         assert!(names.windows(2).all(|two| two[0] < two[1]), "{labels:?}");
         assert!(all.insert(labels, points).is_none(), "labels come twice");
     };
+
     match value {
         Value::Scalar { time_ms, value } => add(Labels::default(), vec![(time_ms, value)]),
         Value::Vector(all) => {
@@ -151,6 +161,7 @@ fn check(store: &Store, expressions: &[String]) -> (usize, usize) {
     let mut succeeded = 0;
     let mut rejected = 0;
     let times = Times::Range { start_ms: 0, end_ms: STEPS * STEP_MS, step_ms: STEP_MS };
+
     for text in expressions {
         for closed_windows in [false, true] {
             let wanted = stepwise(store, text, closed_windows);
@@ -165,6 +176,7 @@ fn check(store: &Store, expressions: &[String]) -> (usize, usize) {
                     _ => assert_eq!(got, wanted, "{place}"),
                 }
             }
+
             match wanted {
                 Ok(_) => succeeded += 1,
                 Err(why) => {
@@ -177,6 +189,7 @@ fn check(store: &Store, expressions: &[String]) -> (usize, usize) {
             }
         }
     }
+
     (succeeded, rejected)
 }
 

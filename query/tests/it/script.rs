@@ -124,6 +124,7 @@ impl Eval {
             if expected.is_empty() {
                 continue;
             }
+
             let fits = |message: &Message, text: &String| message.fits(text, delays_names);
             if let Some(missing) = expected.iter().find(|m| !texts.iter().any(|t| fits(m, t))) {
                 return Err(format!("{missing:?} is not among {texts:?}"));
@@ -132,6 +133,7 @@ impl Eval {
                 return Err(format!("unexpected {more}"));
             }
         }
+
         Ok(())
     }
 }
@@ -163,10 +165,12 @@ pub(crate) fn read(text: &str) -> Vec<Command> {
         text.lines().map(|l| if l.trim().starts_with('#') { "" } else { l.trim() }).collect();
     let mut commands = Vec::new();
     let mut at = 0;
+
     while at < lines.len() {
         let line = lines[at];
         let end = (at + 1..lines.len()).find(|i| lines[*i].is_empty()).unwrap_or(lines.len());
         let first = line.split_whitespace().next().unwrap_or_default().to_lowercase();
+
         if first == "clear" {
             commands.push(Command::Clear);
         } else if first.starts_with("load") {
@@ -182,6 +186,7 @@ pub(crate) fn read(text: &str) -> Vec<Command> {
         }
         at += 1;
     }
+
     commands
 }
 
@@ -200,6 +205,7 @@ fn load(line: &str, body: &[&str]) -> Command {
             None => series.push(description(line)),
         }
     }
+
     Command::Load { step_ms, series, with_native, starts }
 }
 
@@ -208,6 +214,7 @@ fn expand_offset(word: &str) -> Vec<Option<i64>> {
     if word == "_" {
         return vec![None];
     }
+
     let (body, times) = word.split_once('x').unwrap_or((word, "0"));
     let (first, step) = body.split_at(body[1..].find(['+', '-']).map_or(body.len(), |at| at + 1));
     let mut offset_ms = signed_offset(first);
@@ -252,6 +259,7 @@ fn eval(line: &str, number: usize, body: &[&str]) -> (Eval, usize) {
         _ => {}
     }
     header(&mut eval, rest.trim());
+
     let mut used = 0;
     for line in body {
         used += 1;
@@ -276,6 +284,7 @@ fn eval(line: &str, number: usize, body: &[&str]) -> (Eval, usize) {
             eval.series.push(description(line));
         }
     }
+
     (eval, used)
 }
 
@@ -303,9 +312,11 @@ fn header(eval: &mut Eval, rest: &str) {
             }
             None => rest.clone_into(&mut eval.query),
         }
+
         eval.end_ms = eval.start_ms;
         return;
     }
+
     let mut rest = rest.strip_prefix("range").unwrap().trim();
     let mut word = |keyword: &str| {
         rest = rest.trim().strip_prefix(keyword).unwrap().trim();
@@ -341,6 +352,7 @@ fn description(line: &str) -> (Labels, Vec<Item>) {
     let mut braces = 0;
     let mut end = line.len();
     let mut escaped = false;
+
     for (i, c) in line.char_indices() {
         match quoted {
             Some(_) if escaped => escaped = false,
@@ -357,6 +369,7 @@ fn description(line: &str) -> (Labels, Vec<Item>) {
             None => {}
         }
     }
+
     let (metric, values) = line.split_at(end);
     let mut builder = m3_metric::LabelsBuilder::default();
     if metric != "{}" {
@@ -370,8 +383,10 @@ fn description(line: &str) -> (Labels, Vec<Item>) {
             builder.set(&matcher.name, &matcher.value);
         }
     }
+
     let mut items = Vec::new();
     let mut rest = values.trim_start();
+
     while !rest.is_empty() {
         let mut braces = 0;
         let ends = |c: char| {
@@ -386,6 +401,7 @@ fn description(line: &str) -> (Labels, Vec<Item>) {
         }
         rest = tail.trim_start();
     }
+
     (builder.finish(), items)
 }
 
@@ -403,9 +419,11 @@ fn expand_histogram(word: &str, items: &mut Vec<Item>) {
         is_hinted = hinted;
         times = rest;
     }
+
     if rest.starts_with('-') {
         factor = -1.0;
     }
+
     let times = times.strip_prefix('x').map_or(0, |times| times.parse::<usize>().unwrap());
     let mut current = first;
     for _ in 0..=times {
@@ -443,6 +461,7 @@ fn expand(word: &str, items: &mut Vec<Item>) {
         items.push(Some(Sample::Float(value(word))));
         return;
     };
+
     let bytes = body.as_bytes();
     let sign = (1..body.len()).rev().find(|i| {
         matches!(bytes[*i], b'+' | b'-') && !matches!(bytes[*i - 1], b'e' | b'E' | b'+' | b'-')

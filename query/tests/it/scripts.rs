@@ -41,6 +41,7 @@ fn own_scripts() {
         let counts = run(&path, &[is_delayed], &mut failures);
         total += counts.passed + counts.failed;
     }
+
     assert!(total > 0, "no scripts in {}", folder.display());
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
@@ -58,11 +59,13 @@ fn prometheus_scripts() {
         all.passed += counts.passed;
         all.delayed += counts.delayed;
     }
+
     rows.push(all.row("all"));
     if std::env::var_os("M3RING_VERBOSE").is_some() {
         rows.iter().for_each(|row| println!("{row}"));
     }
     assert!(failures.is_empty(), "{}", failures.join("\n"));
+
     let readme = Path::new(env!("CARGO_MANIFEST_DIR")).join("README.md");
     let readme = std::fs::read_to_string(readme).unwrap();
     let other: Vec<_> = rows.iter().filter(|row| !readme.contains(row.as_str())).collect();
@@ -77,6 +80,7 @@ fn run(path: &Path, modes: &[bool], failures: &mut Vec<String>) -> Counts {
     let mut starts = Starts::new();
     let mut store = Store::default();
     let mut counts = Counts::default();
+
     for command in read(&text) {
         match command {
             Command::Clear => {
@@ -96,6 +100,7 @@ fn run(path: &Path, modes: &[bool], failures: &mut Vec<String>) -> Counts {
                     let mode = Mode { delays_names: *delays_names, ..Mode::default() };
                     evaluate(&store, &eval, mode).map_err(|why| (mode, why))
                 };
+
                 match modes.map(evaluate).collect::<Result<Vec<()>, _>>() {
                     Ok(_) => {
                         counts.passed += 1;
@@ -110,6 +115,7 @@ fn run(path: &Path, modes: &[bool], failures: &mut Vec<String>) -> Counts {
             }
         }
     }
+
     counts
 }
 
@@ -119,6 +125,7 @@ fn evaluate(store: &Store, eval: &Eval, mode: Mode) -> Result<(), String> {
         Some(step_ms) => Times::Range { start_ms: eval.start_ms, end_ms: eval.end_ms, step_ms },
     };
     let result = store.query_in(&eval.query, times, 1, mode);
+
     for cores in [2, 3] {
         let other = store.query_in(&eval.query, times, cores, mode);
         let equal = match (&result, &other) {
@@ -128,10 +135,12 @@ fn evaluate(store: &Store, eval: &Eval, mode: Mode) -> Result<(), String> {
             (Err(a), Err(b)) => a == b,
             _ => false,
         };
+
         if !equal {
             return Err(format!("{cores} cores return {other:?}, one {result:?}"));
         }
     }
+
     check(eval, &result, mode)?;
     if eval.step_ms.is_none() && eval.points.is_none() && eval.text.is_none() && !eval.ordered {
         check_as_range(store, eval, &result, mode)?;
@@ -150,12 +159,15 @@ fn check_as_range(
     if matches!(output.value, Value::Matrix(_) | Value::String { .. }) {
         return Ok(());
     }
+
     // If the query's own range is visible, the two differ by nature.
     if ["start()", "end()", "range()", "step()", "sort"].iter().any(|w| eval.query.contains(w)) {
         return Ok(());
     }
+
     let at = eval.start_ms;
     let times = Times::Range { start_ms: at - 60_000, end_ms: at + 60_000, step_ms: 60_000 };
+
     // A neighboring step may fail where this one does not.
     let Ok(range) = store.query_in(&eval.query, times, 2, mode) else { return Ok(()) };
     let Value::Matrix(series) = range.value else { return Err("no matrix".to_owned()) };
@@ -166,6 +178,7 @@ fn check_as_range(
         let value = point.or(histogram.is_some().then_some(0.0))?;
         Some(Element { labels: one.labels, time_ms: at, value, histogram })
     });
+
     let ours = match output.value.clone() {
         Value::Vector(elements) => elements,
         Value::Scalar { value, .. } => {
@@ -173,6 +186,7 @@ fn check_as_range(
         }
         _ => return Ok(()),
     };
+
     let sorted = |mut elements: Vec<Element>| {
         elements.sort_by(|a, b| a.labels.cmp(&b.labels));
         Value::Vector(elements)
@@ -200,6 +214,7 @@ fn check(eval: &Eval, result: &Result<QueryOutput, QueryError>, mode: Mode) -> R
         }
         (None, Ok(output)) => output,
     };
+
     eval.check_notes(&output.warnings, &output.infos, mode.delays_names)?;
     check_value(eval, &output.value)
 }
@@ -222,6 +237,7 @@ fn check_value(eval: &Eval, value: &Value) -> Result<(), String> {
             if eval.number.is_some() || elements.len() != eval.series.len() {
                 return wrong();
             }
+
             for (i, (labels, items)) in eval.series.iter().enumerate() {
                 let expected = items.first().cloned().flatten();
                 let found = if eval.ordered {
@@ -229,6 +245,7 @@ fn check_value(eval: &Eval, value: &Value) -> Result<(), String> {
                 } else {
                     elements.iter().find(|e| e.labels == *labels)
                 };
+
                 let is_right = found.is_some_and(|found| {
                     is_expected(found.value, found.histogram.as_deref(), expected.as_ref())
                 });
@@ -236,12 +253,14 @@ fn check_value(eval: &Eval, value: &Value) -> Result<(), String> {
                     return Err(format!("{labels:?} should be {expected:?}: {elements:?}"));
                 }
             }
+
             Ok(())
         }
         Value::Matrix(series) => {
             if eval.number.is_some() || series.len() != eval.series.len() {
                 return wrong();
             }
+
             let (start_ms, step_ms) =
                 eval.points.unwrap_or((eval.start_ms, eval.step_ms.unwrap_or(1)));
             for (labels, items) in &eval.series {
@@ -251,6 +270,7 @@ fn check_value(eval: &Eval, value: &Value) -> Result<(), String> {
                 check_points(found, items, start_ms, step_ms)
                     .map_err(|why| format!("{labels:?}: {why}"))?;
             }
+
             Ok(())
         }
     }
@@ -273,6 +293,7 @@ fn check_points(found: &Series, items: &[Item], start_ms: i64, step_ms: i64) -> 
     let histograms = found.histograms.iter().map(|(time, found)| (*time, 0.0, Some(found)));
     let mut all: Vec<_> = floats.chain(histograms).collect();
     all.sort_by_key(|(time, ..)| *time);
+
     let same = all.iter().all(|(time, value, histogram)| {
         expected.next().is_some_and(|(at, item)| {
             *time == start_ms + at * step_ms && is_expected(*value, *histogram, item.as_ref())

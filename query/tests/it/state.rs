@@ -43,6 +43,7 @@ pub(crate) fn load(
         });
         floats.push((labels, own.collect::<Vec<_>>()));
     }
+
     if with_native {
         for (labels, histograms) in of_classic(floats.into_iter()) {
             let sample = |histogram| Sample::Histogram(Box::new(histogram), false);
@@ -50,6 +51,7 @@ pub(crate) fn load(
             state.entry(labels).or_default().extend(samples);
         }
     }
+
     for samples in state.values_mut() {
         let mut before: Option<Histogram> = None;
         for sample in samples.values_mut() {

@@ -70,10 +70,12 @@ impl Store {
                     }
                 }
             }
+
             if !histograms.is_empty() {
                 store.histograms.insert(labels.clone(), histograms);
             }
         }
+
         store
     }
 
@@ -123,6 +125,7 @@ impl Store {
             Times::Instant(at) => (at, at, 1, true),
             Times::Range { start_ms, end_ms, step_ms } => (start_ms, end_ms, step_ms, false),
         };
+
         let params = QueryParams {
             instant,
             samples_max,
@@ -134,6 +137,7 @@ impl Store {
         };
         let plan = promql::plan(expr, params)?.with_text(text);
         let mut partials = Vec::new();
+
         for fragment in plan.fragments() {
             let Selection { matchers, start_ms, end_ms, .. } = &fragment.selection;
             // Every other core belongs to another node.
@@ -142,12 +146,14 @@ impl Store {
             let mut evals: Vec<FragmentEval> =
                 (0..cores).map(|core| FragmentEval::new(fragment_of(core))).collect();
             let matchers: Vec<_> = matchers.iter().map(Compiled::new).collect();
+
             for (i, (labels, samples)) in self.series.iter().enumerate() {
                 if !matchers.iter().all(|m| m.matches(labels)) {
                     continue;
                 }
                 let wanted = samples.range(*start_ms..=*end_ms.max(start_ms));
                 let (times, values): (Vec<i64>, Vec<f64>) = wanted.unzip();
+
                 // Distributed unevenly, so that no two cores have similar shares.
                 let core = (i * i + i / 3) % cores;
                 let all = self.histograms.get(labels).map(Vec::as_slice).unwrap_or_default();
@@ -158,12 +164,14 @@ impl Store {
                 let samples = Samples { histograms, starts, ..Samples::of_floats(&times, &values) };
                 evals[core].push(labels.as_bytes(), &samples)?;
             }
+
             let partials_of_cores = evals.into_iter().enumerate().map(|(core, eval)| {
                 let partial = eval.finish();
                 if core % 2 == 1 { returned(fragment, &partial) } else { partial }
             });
             partials.push(partials_of_cores.collect());
         }
+
         let mut evaluation = Evaluation::new(plan, partials);
         loop {
             if let Step::Done(result) = evaluation.step() {

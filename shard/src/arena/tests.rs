@@ -34,6 +34,7 @@ fn blocks_that_are_not_copied_are_freed() {
     let mut places: Vec<_> =
         (0..2500).map(|number| (number, arena.push(&[&block(number)]))).collect();
     let most = arena.memory_bytes();
+
     for round in 0..50 {
         arena.begin_generation();
         places.retain(|(number, _)| number % 3 != round % 3);
@@ -41,6 +42,7 @@ fn blocks_that_are_not_copied_are_freed() {
             let old = arena.from(*place)[..block(*number).len()].to_vec();
             *place = arena.push(&[&old]);
         }
+
         let count = places.len();
         let begin = 10_000 * (round + 1);
         places.extend((begin..begin + 2500 - count).map(|at| (at, arena.push(&[&block(at)]))));
@@ -49,7 +51,9 @@ fn blocks_that_are_not_copied_are_freed() {
             let want = block(*number);
             assert_eq!(arena.from(*place)[..want.len()], want, "block {number}");
         }
+
         assert!(arena.memory_bytes() < most * 2, "round {round}");
     }
+
     assert!(arena.pieces.len() < 100, "numbers are used again: {}", arena.pieces.len());
 }

@@ -96,8 +96,10 @@ impl BlockBuilder {
             start_ns: name.start_ns.into(),
             last_ns: name.last_ns.into(),
         };
+
         let mut pages = PageWriter::new(name.identity(namespace));
         pages.write(header.as_bytes());
+
         Self {
             pages,
             block_start_ns: name.start_ns,
@@ -142,6 +144,7 @@ impl BlockBuilder {
     ) {
         assert!(!times_ns.is_empty(), "a series in a block has samples");
         let timeline = self.timelines.number_of(times_ns);
+
         self.bits.clear();
         self.bits.extend(values.iter().map(|value| value.to_bits()));
         self.column.clear();
@@ -155,11 +158,13 @@ impl BlockBuilder {
             self.stamp_ms_max = stamps_ms.fold(self.stamp_ms_max, i64::max);
             self.summary.digest += Digest::of_stamps(hash, times_ns, details);
         }
+
         self.pages.write(&self.column);
         write_varint(&mut self.rows, self.column.len() as u64);
         write_varint(&mut self.rows, zigzag(i64::from(timeline) - i64::from(self.last_timeline)));
         self.last_timeline = timeline;
         self.labels.push(labels);
+
         let summary = &mut self.summary;
         summary.series += 1;
         summary.samples += times_ns.len() as u64;
@@ -188,12 +193,14 @@ impl BlockBuilder {
         self.pages.write(&self.labels.finish());
         let timelines_at = self.pages.position();
         self.pages.write(&self.timelines.directory(self.block_start_ns));
+
         let rows_at = self.pages.position();
         self.pages.write(&self.rows);
         let rows_end = self.pages.position();
         if self.content == Content::Stamps {
             self.pages.write(&self.stamp_ms_max.to_le_bytes());
         }
+
         let footer = Footer {
             times_at: times_at.into(),
             labels_at: labels_at.into(),
@@ -208,6 +215,7 @@ impl BlockBuilder {
             digest: self.summary.digest.0.to_le_bytes(),
             magic: FOOTER_MAGIC,
         };
+
         self.pages.pad_before(footer.as_bytes().len());
         self.pages.write(footer.as_bytes());
         (self.pages.take(), self.summary)
@@ -218,6 +226,7 @@ impl Timelines {
     fn number_of(&mut self, times_ns: &[i64]) -> u32 {
         let hash = self.hasher.hash_one(times_ns);
         let Self { bytes, each, by_hash, decoded_ns, .. } = self;
+
         // Decoding a known timeline takes a tenth of the time of encoding this one.
         let is_same = |(other, number): &(u64, u32)| {
             let timeline = &mut each[*number as usize];
@@ -227,6 +236,7 @@ impl Timelines {
             if let Some(at) = timeline.decoded_at {
                 return decoded_ns[at as usize..].starts_with(times_ns);
             }
+
             let at = decoded_ns.len();
             let encoded = &bytes[timeline.bytes.clone()];
             let is_same = column::times::decode(encoded, timeline.count, decoded_ns).is_ok()
@@ -238,12 +248,15 @@ impl Timelines {
             }
             is_same
         };
+
         if let Some((_, number)) = by_hash.find(hash, is_same) {
             return *number;
         }
+
         let number = u32::try_from(each.len()).expect("no more timelines than series");
         let begin = bytes.len();
         column::times::encode(times_ns, bytes);
+
         each.push(Timeline {
             bytes: begin..bytes.len(),
             count: times_ns.len(),
@@ -266,6 +279,7 @@ impl Timelines {
                 timeline.last_ns.wrapping_sub(timeline.first_ns).cast_unsigned(),
             );
         }
+
         out
     }
 }

@@ -66,6 +66,7 @@ impl Digest {
             let low = mix(mix(ts_ns.cast_unsigned() ^ a) ^ bits);
             sum = sum.wrapping_add(u128::from(mix(low ^ b)) << 64 | u128::from(low));
         }
+
         Self(sum)
     }
 

@@ -140,6 +140,7 @@ impl BlockFile {
         if page_count == 0 || !len.is_multiple_of(PAGE_BYTES as u64) {
             return Err(BlockError::corrupt(page_count));
         }
+
         // First the header, since a later version may have another footer.
         let header = pages::read(&file, identity, 0..HEADER_BYTES as u64).await?;
         let (content, shards) = check_header(&header)?;
@@ -151,6 +152,7 @@ impl BlockFile {
             // The file was cut after this page.
             return Err(BlockError::corrupt(page_count));
         }
+
         let places = [footer.labels_at, footer.timelines_at, footer.rows_at, footer.rows_end];
         let [labels_at, timelines_at, rows_at, rows_end] = places.map(u64::from);
         let times_at = footer.times_at.get();
@@ -159,12 +161,14 @@ impl BlockFile {
         if !ascend.is_sorted() || rows_end > end - stamp_bytes {
             return Err(BlockError::Unknown("a footer with positions that do not ascend"));
         }
+
         let mut labels = pages::read(&file, identity, labels_at..rows_end + stamp_bytes).await?;
         let stamp = labels.split_off((rows_end - labels_at) as usize);
         let stamp_ms_max = stamp.try_into().map_or(0, i64::from_le_bytes);
         let rows = labels.split_off((rows_at - labels_at) as usize);
         let timelines = labels.split_off((timelines_at - labels_at) as usize);
         labels.shrink_to_fit();
+
         let labels = LabelTable::parse(labels)
             .map_err(|_| BlockError::Unknown("labels that cannot be decoded"))?;
         let times = times_at..labels_at;
@@ -175,6 +179,7 @@ impl BlockFile {
         if labels.row_count() != footer.series.get() {
             return Err(BlockError::Unknown("more or fewer labels than series"));
         }
+
         let summary = BlockSummary {
             series: footer.series.get(),
             samples: footer.samples.get(),
@@ -182,6 +187,7 @@ impl BlockFile {
             last_ns: footer.last_ns.get(),
             digest: Digest(u128::from_le_bytes(footer.digest)),
         };
+
         let labels = Arc::new(labels);
         Ok(Self {
             file,
@@ -262,6 +268,7 @@ impl BlockFile {
         if part == ShardRange::ALL {
             return Postings::range(0..self.summary.series);
         }
+
         let places = self.shards.places(part);
         let mut found = Vec::new();
         for row in 0..self.summary.series {
@@ -274,6 +281,7 @@ impl BlockFile {
                 yield_now().await;
             }
         }
+
         found.into_iter().collect()
     }
 
@@ -282,6 +290,7 @@ impl BlockFile {
         if shards.is_all() {
             return Postings::range(0..self.summary.series);
         }
+
         let mut found = Vec::new();
         for row in 0..self.summary.series {
             if shards.contains_hash(self.hash(row, self.shards).unwrap_or_default()) {
@@ -291,6 +300,7 @@ impl BlockFile {
                 yield_now().await;
             }
         }
+
         found.into_iter().collect()
     }
 
@@ -301,8 +311,10 @@ impl BlockFile {
         if known != 0 && is_alike {
             return Ok(known);
         }
+
         let mut labels = Vec::new();
         self.labels_of(row, &mut labels)?;
+
         let hash = shards.hash_of(&labels);
         let mut hashes = self.hashes.borrow_mut();
         if hashes.is_empty() {
@@ -368,8 +380,10 @@ impl BlockFile {
                 places.push((*row, place));
             }
         }
+
         wanted.sort_unstable();
         wanted.dedup();
+
         let values = self.read_pieces(places.iter().map(|(_, place)| place.bytes.clone())).await?;
         let timeline_bytes = |number: &u32| self.timelines[*number as usize].bytes.clone();
         let encoded = self.read_pieces(wanted.iter().map(timeline_bytes)).await?;
@@ -384,6 +398,7 @@ impl BlockFile {
             }
             timelines.push((number, times));
         }
+
         let deleted = Arc::default();
         let bytes = (values.bytes.len() + encoded.bytes.len()) as u64;
         Ok(LoadedRows { places, values, timelines, bytes, range_ns, deleted })
@@ -398,6 +413,7 @@ impl BlockFile {
         let len: u64 = ranges.iter().map(|range| range.end - range.start).sum();
         let places = Vec::with_capacity(ranges.len());
         let mut pieces = Pieces { places, bytes: Vec::with_capacity(len as usize) };
+
         for near in ranges.chunk_by(|a, b| b.start <= a.end + GAP_BYTES) {
             let begin = near[0].start;
             let end = near[near.len() - 1].end;
@@ -409,6 +425,7 @@ impl BlockFile {
                     .extend_from_slice(&read[(start - begin) as usize..(end - begin) as usize]);
             }
         }
+
         Ok(pieces)
     }
 }
@@ -420,6 +437,7 @@ fn check_header(bytes: &[u8]) -> Result<(Content, ShardMap), BlockError> {
     if header.magic != HEADER_MAGIC {
         return Err(BlockError::Unknown("it does not begin with a header"));
     }
+
     let content = Content::of_version(header.version.get()).ok_or(BlockError::LaterVersion)?;
     let shards = ShardMap {
         // This program never writes a file with zero shards or cores.
@@ -490,6 +508,7 @@ impl LoadedRows {
         if begin == end {
             return Ok(());
         }
+
         let unknown = |_| BlockError::Unknown("histograms that cannot be decoded");
         let unknown_details = |_| BlockError::Unknown("details that cannot be decoded");
         let column = self.values.slice(&place.bytes);
@@ -502,6 +521,7 @@ impl LoadedRows {
             out_values.truncate(before);
             return Err(BlockError::Unknown("values that cannot be decoded"));
         }
+
         out_times.extend_from_slice(&times[begin..end]);
         self.deleted.strip(row, out);
         out.end();
@@ -509,6 +529,7 @@ impl LoadedRows {
             out.push_histogram(ts_ns, histogram.clone());
         })
         .map_err(unknown)?;
+
         let details = details.decode(times.len(), out.wants_details());
         if let Some(all) = details.map_err(unknown_details)? {
             out.push_each_details(&times[begin..end], &all[begin..end]);

@@ -133,6 +133,7 @@ mod tests {
         assert_eq!(BlockName::parse_unfinished(&name.unfinished_name()), Some(name));
         assert_eq!(BlockName::parse_corrupt(&name.corrupt_name()), Some(name));
         assert_eq!(BlockName::parse(&name.unfinished_name()), None);
+
         let no_part = text.replace("core00001of00002", "core00002of00002");
         assert_eq!(BlockName::parse(&no_part), None);
         for stranger in ["", ".block", "1_2_core1of2_3-4-0.block", &text[1..], &text[..20]] {

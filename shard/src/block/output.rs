@@ -52,6 +52,7 @@ impl<'a> Files<'a> {
     pub async fn append(&mut self, output: Output) -> io::Result<()> {
         let Output { name, bytes, is_last } = output;
         let path = self.dir.join(name.unfinished_name());
+
         let (file, before) = match self.unfinished.get_mut(&name) {
             Some((file, len)) => match file.take() {
                 Some(file) => (file, *len),
@@ -66,14 +67,17 @@ impl<'a> Files<'a> {
                 (file, 0)
             }
         };
+
         let len = before + bytes.len() as u64;
         file.write_all_at(bytes, before).await.0?;
+
         if is_last {
             self.unfinished.remove(&name);
             self.done.push(FinishedFile { name, bytes: len });
             file.sync_all().await?;
             return file.close().await;
         }
+
         let open = self.unfinished.values().filter(|(file, _)| file.is_some()).count();
         let file = if open < file::written_at_once_max() {
             Some(file)

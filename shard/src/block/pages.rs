@@ -53,6 +53,7 @@ impl PageWriter {
             self.out.extend_from_slice(&bytes[..count]);
             self.filled += count;
             bytes = &bytes[count..];
+
             if self.filled == PAYLOAD_BYTES {
                 let payload = &self.out[self.out.len() - PAYLOAD_BYTES..];
                 let crc = checksum(self.identity, self.whole, payload);
@@ -98,6 +99,7 @@ async fn read_once(
     if range.is_empty() {
         return Ok(Vec::new());
     }
+
     let payload = PAYLOAD_BYTES as u64;
     let first = range.start / payload;
     let last = (range.end - 1) / payload;
@@ -106,6 +108,7 @@ async fn read_once(
     let (read, pages) =
         file.read_exact_at(Vec::with_capacity(bytes), bytes, first * PAGE_BYTES as u64).await;
     read.map_err(BlockError::Io)?;
+
     let mut stream = Vec::with_capacity(count * PAYLOAD_BYTES);
     let mut skipped = (range.start - first * payload) as usize;
     for (number, page) in (first..).zip(pages.chunks_exact(PAGE_BYTES)) {
@@ -115,6 +118,7 @@ async fn read_once(
         }
         stream.extend_from_slice(&content[std::mem::take(&mut skipped)..]);
     }
+
     stream.truncate((range.end - range.start) as usize);
     Ok(stream)
 }
@@ -145,6 +149,7 @@ impl PageCheck {
             if self.page.len() == PAGE_BYTES {
                 self.page.clear();
             }
+
             let (piece, rest) = bytes.split_at(bytes.len().min(PAGE_BYTES - self.page.len()));
             self.page.extend_from_slice(piece);
             bytes = rest;

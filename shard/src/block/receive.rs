@@ -70,6 +70,7 @@ async fn receive_one<E: From<BlockError>>(
     let identities = [from.name, name].map(|name| name.identity(namespace));
     let mut at = 0;
     let mut synced = 0;
+
     loop {
         let mut bytes = next().await?;
         let page = at / PIECE_ALIGN;
@@ -77,8 +78,10 @@ async fn receive_one<E: From<BlockError>>(
         if len == 0 || !len.is_multiple_of(PIECE_ALIGN) || len > from.bytes - at {
             return Err(BlockError::corrupt(page).into());
         }
+
         rename_pages(&mut bytes, page, identities, &name)?;
         at += len;
+
         let last_ns =
             (at == from.bytes).then(|| last_ns_of(&bytes, at / PIECE_ALIGN)).transpose()?;
         let output = Output { name, bytes, is_last: last_ns.is_some() };
@@ -86,6 +89,7 @@ async fn receive_one<E: From<BlockError>>(
         if let Some(last_ns) = last_ns {
             return Ok(last_ns);
         }
+
         if at - synced >= UNSYNCED_BYTES_MAX {
             out.sync_unfinished().await.map_err(BlockError::Io)?;
             synced = at;
@@ -118,10 +122,12 @@ fn rename_header(payload: &mut [u8], name: &BlockName) -> Result<(), BlockError>
     let header = header.filter(|header| header.magic == HEADER_MAGIC);
     let header = header.ok_or(BlockError::Unknown("it does not begin with a header"))?;
     Content::of_version(header.version.get()).ok_or(BlockError::LaterVersion)?;
+
     // The directory of timelines counts from the start of the block.
     if (header.start_ns.get(), header.last_ns.get()) != (name.start_ns, name.last_ns) {
         return Err(BlockError::Unknown("it is of another block"));
     }
+
     header.core = name.part.number.into();
     header.cores = name.part.of.into();
     header.epoch = name.volume.epoch.into();
@@ -152,6 +158,7 @@ impl BlockFile {
                 yield_now().await;
             }
         }
+
         true
     }
 }

@@ -32,6 +32,7 @@ impl Timeline {
     ) -> Result<Vec<Self>, BlockError> {
         let mut all = Vec::with_capacity((count as usize).min(bytes.len() / 4 + 1));
         let mut at = place.start;
+
         for _ in 0..count {
             let [len, count, first, span] = [(); 4].map(|()| read_varint(&mut bytes).ok());
             let len = len.ok_or(BROKEN)?;
@@ -42,9 +43,11 @@ impl Timeline {
             if count == 0 || count >= COUNT_MAX {
                 return Err(BROKEN);
             }
+
             all.push(Self { bytes: at..end, count: count as u32, first_ns, last_ns });
             at = end;
         }
+
         if at == place.end && bytes.is_empty() { Ok(all) } else { Err(BROKEN) }
     }
 }
@@ -85,11 +88,13 @@ impl Rows {
         let mut rest = bytes.as_slice();
         let mut at = place.start;
         let mut timeline = 0;
+
         for row in 0..count {
             if row % ROWS_PER_MARK == 0 {
                 let entry = u32::try_from(bytes.len() - rest.len()).map_err(|_| BROKEN)?;
                 marks.push((entry, at, timeline));
             }
+
             let entry = read_row(&mut rest, at, timeline).ok_or(BROKEN)?;
             at = entry.bytes.end;
             timeline = entry.timeline;
@@ -97,6 +102,7 @@ impl Rows {
                 return Err(BROKEN);
             }
         }
+
         if at == place.end && rest.is_empty() {
             Ok(Self { bytes, count, marks, last: Cell::new((u32::MAX, Mark::default())) })
         } else {
@@ -109,6 +115,7 @@ impl Rows {
         if row >= self.count {
             return None;
         }
+
         let marked = (row - row % ROWS_PER_MARK, self.marks[(row / ROWS_PER_MARK) as usize]);
         let last = Some(self.last.get()).filter(|(last, _)| (marked.0..=row).contains(last));
         let (known, (entry, mut at, mut timeline)) = last.unwrap_or(marked);
@@ -118,6 +125,7 @@ impl Rows {
             at = before.bytes.end;
             timeline = before.timeline;
         }
+
         let entry = u32::try_from(self.bytes.len() - rest.len()).ok()?;
         self.last.set((row, (entry, at, timeline)));
         read_row(&mut rest, at, timeline)

@@ -57,6 +57,7 @@ fn build(namespace: NamespaceId, name: &BlockName, series: &[Series]) -> (Vec<u8
             bytes.extend(builder.take());
         }
     }
+
     let (rest, summary) = builder.finish();
     bytes.extend(rest);
     (bytes, summary)
@@ -117,6 +118,7 @@ fn random_times(random: &mut Random) -> Vec<i64> {
     let mut times = Vec::new();
     let count_max = random.of(&[1, 20, 480, 1500]);
     let count = 1 + random.below(count_max);
+
     while times.len() < count && ts < START_NS + BLOCK_NS {
         times.push(ts);
         ts += step * SECOND_NS;
@@ -127,6 +129,7 @@ fn random_times(random: &mut Random) -> Vec<i64> {
             _ => {}
         }
     }
+
     times
 }
 
@@ -136,6 +139,7 @@ fn random_values(random: &mut Random, count: usize) -> Vec<f64> {
     let kind = random.below(5);
     let odd_every = random.of(&[2, 30, 5000]);
     let mut total = 0.0;
+
     let value = |_| {
         total += f64::from(random.below(1000_u32));
         match kind {
@@ -166,6 +170,7 @@ fn random_series(random: &mut Random, count: usize) -> Vec<Series> {
             Series(labels.unwrap(), times, values)
         })
         .collect();
+
     all.sort_by(|a, b| table_order(a.0.as_bytes(), b.0.as_bytes()));
     all
 }
@@ -180,6 +185,7 @@ fn samples_round_trip_bit_for_bit() {
             let series = random_series(&mut random, count);
             let summary = write(dir.path(), &name, &series);
             assert_eq!(read_all(dir.path(), NAMESPACE, &name).await.unwrap(), all_of(&series));
+
             let file = BlockFile::open(dir.path(), NAMESPACE, &name).await.unwrap();
             assert_eq!(*file.summary(), summary);
             assert_eq!(summary, summary_of(&series));
@@ -196,6 +202,7 @@ fn summary_of(series: &[Series]) -> BlockSummary {
     for Series(labels, times, values) in series.iter().rev() {
         digest += Digest::of_series(LabelsHash::of(labels.as_bytes()), times, values, &[]);
     }
+
     let times = || series.iter().flat_map(|series| &series.1).copied();
     BlockSummary {
         series: series.len() as u32,
@@ -219,6 +226,7 @@ async fn check_some(file: &BlockFile, series: &[Series], random: &mut Random) {
     let matching = (0..).zip(series).filter(|(_, s)| matchers.matches(s.0.as_bytes()));
     let (wanted, series): (Vec<u32>, Vec<&Series>) = matching.unzip();
     assert_eq!(rows, wanted);
+
     let from_ns = START_NS + random.below(BLOCK_NS);
     let to_ns = from_ns + random.below(BLOCK_NS / 4);
     for range in [(from_ns, to_ns), (from_ns, from_ns), (to_ns, from_ns), (i64::MIN, START_NS - 1)]

@@ -91,6 +91,7 @@ pub(crate) fn to_fixed(start: Start, tokens: &[u8]) -> Option<Vec<u8>> {
     if tokens.len() < FIXED_BYTES_MIN {
         return None;
     }
+
     // A sample takes a byte at least, unless times and values are both on a line.
     let most = tokens.len().min(fixed::SAMPLES_MAX);
     let mut times = Vec::with_capacity(most);
@@ -166,6 +167,7 @@ impl Chunk {
             Decoder { unit_ns: start.unit.ns(), ts: start.ts_ns, step: 0, bits: start.bits };
         self.len = 0;
         self.push(start.ts_ns, start.bits);
+
         while rest.len() > WINDOW && last.ts < range_ns.1 {
             let before = rest.len();
             let bits = last.bits;
@@ -173,6 +175,7 @@ impl Chunk {
                 Some(whole) => self.usual_tokens::<true>(&mut last, whole, rest),
                 None => self.usual_tokens::<false>(&mut last, bits as i64, rest),
             };
+
             if self.len >= CHUNK {
                 self.hand_over(range_ns, &mut out);
             } else if rest.len() == before && rest[0] & 7 == CLASS_RUN {
@@ -186,6 +189,7 @@ impl Chunk {
                 last.token(&mut rest, &mut |ts_ns, bits| self.push(ts_ns, bits))?;
             }
         }
+
         self.hand_over(range_ns, &mut out);
         if rest.len() < WINDOW { Err(CorruptStream) } else { Ok(()) }
     }
@@ -207,34 +211,41 @@ impl Chunk {
         let float = |value: i64| if IS_WHOLE { value as f64 } else { f64::from_bits(value as u64) };
         let Decoder { unit_ns, mut ts, mut step, .. } = *last;
         let mut at = self.len;
+
         while at < CHUNK
             && let Some(token) = rest.first_chunk::<WINDOW>()
         {
             let control = usize::from(token[0]);
             let len = usize::from(TABLE.len[usize::from(IS_WHOLE)][control]);
+
             if !(1..=WINDOW).contains(&len) {
                 let count = control >> 3;
                 let step_ns = step.wrapping_mul(unit_ns);
                 if token[0] & 7 != CLASS_RUN || count > SHORT_RUN {
                     break;
                 }
+
                 let mut next = ts;
                 for time in &mut self.times[at..at + SHORT_RUN] {
                     next = next.wrapping_add(step_ns);
                     *time = next;
                 }
+
                 self.values[at..at + SHORT_RUN].fill(float(value));
                 ts = ts.wrapping_add(step_ns.wrapping_mul(count as i64));
                 at += count;
                 rest = &rest[1..];
                 continue;
             }
+
             let changed = step.wrapping_add(TABLE.step[control].read(word(token, 1)));
             if u32::try_from(changed).is_err() {
                 break;
             }
+
             step = changed;
             ts = ts.wrapping_add(step.wrapping_mul(unit_ns));
+
             let part = word(token, usize::from(TABLE.value_at[control] & 7));
             value = if IS_WHOLE {
                 value.wrapping_add(TABLE.difference[control].read(part))
@@ -245,6 +256,7 @@ impl Chunk {
             at += 1;
             rest = &rest[len..];
         }
+
         *last = Decoder { unit_ns, ts, step, bits: float(value).to_bits() };
         self.len = at;
         rest

@@ -47,6 +47,7 @@ pub(crate) fn encode(
     // The line of times must not wrap around: it is searched, and its scale is no power of two.
     let reach = times[count - 1].checked_sub(times[0])?.checked_mul(4)?;
     times[0].checked_sub(reach).and(times[0].checked_add(reach))?;
+
     let error = |value: f64| (value + BIAS - BIAS).to_bits() ^ value.to_bits();
     let inexact = values.iter().fold(0, |all, v| all | error(*v) | u64::from(v.is_nan()));
     let numbers: Vec<i64> = match inexact {
@@ -60,6 +61,7 @@ pub(crate) fn encode(
     if count * (of_times.width + of_values.width) > bytes_max {
         return None;
     }
+
     let shift = of_values.scale.trailing_zeros();
     let mut out = Vec::with_capacity(bytes_max);
     out.push(MARKER);
@@ -69,6 +71,7 @@ pub(crate) fn encode(
         Unit::Millisecond => of_times.write(times, |ns| ns / 1_000_000, &mut out),
         Unit::Nanosecond => of_times.write(times, |ns| ns, &mut out),
     }
+
     of_values.write(&numbers, |distance| distance >> shift, &mut out);
     (out.len() <= bytes_max).then_some(out)
 }
@@ -102,6 +105,7 @@ impl Line {
         let first = numbers[0];
         let steps = numbers.len() as i64 - 1;
         let rise = numbers[numbers.len() - 1].wrapping_sub(first) / scale;
+
         // Rounded, since the jitter of the last scrape must not change the interval.
         let slope = (rise.saturating_add(steps / 2).div_euclid(steps)).wrapping_mul(scale);
         let mut on_line = first;
@@ -113,6 +117,7 @@ impl Line {
             most = distance.max(most);
             on_line = on_line.wrapping_add(slope);
         }
+
         let largest = most.abs_diff(least) / scale as u64;
         let width = (u64::BITS - largest.leading_zeros()).div_ceil(8) as usize;
         Self { start: first.wrapping_add(least), slope, scale, width }
@@ -189,6 +194,7 @@ impl<'a> Column<'a> {
         if width == 0 {
             return out.extend(range.map(move |_| each(0)));
         }
+
         let distances = &self.distances[range.start * width..range.end * width];
         of_width!(width, read_distances(distances, each, out));
     }
@@ -267,6 +273,7 @@ impl<'a> FixedStream<'a> {
             Some(after) if after < slope.saturating_mul(self.count as i64) => after / slope + 1,
             _ => self.count as i64,
         } as usize;
+
         let mut low = 0;
         let mut middle = high.saturating_sub(1);
         while low < high {
@@ -274,6 +281,7 @@ impl<'a> FixedStream<'a> {
                 if self.times.get(middle) <= ts_ns { (middle + 1, high) } else { (low, middle) };
             middle = low.midpoint(high);
         }
+
         low
     }
 
@@ -287,6 +295,7 @@ impl<'a> FixedStream<'a> {
             on_line.wrapping_add(units.wrapping_mul(u64::from(unit_ns as u32)) as i64)
         };
         self.times.append(range.clone(), time, times);
+
         let float = move |on_line: i64, distance: u64| {
             f64::from_bits((on_line as u64).wrapping_add(distance << shift))
         };

@@ -16,6 +16,7 @@ fn round_trip(samples: &[(i64, u64)], unit: Unit) {
         last_ts = ts;
         last_bits = bits;
     }
+
     let mut seen = Vec::new();
     let start = Start { ts_ns: first.0, bits: first.1, unit };
     decode(start, &stream, |ts, bits| seen.push((ts, bits))).unwrap();
@@ -46,6 +47,7 @@ fn columns_have_the_samples_of_any_range() {
         let mut samples = Vec::new();
         let fraction = random.of(&[1.0, 0.5, 0.1]);
         let run_max = random.of(&[1, 3, 12, 200]);
+
         while samples.len() < 500 {
             let step = usual + random.of(&[0, 0, 1, 7, 300, 70_000]);
             value += fraction * random.of(&[0.0, 1.0, -200.0, 1e5, -1e9, 1e14]);
@@ -54,10 +56,12 @@ fn columns_have_the_samples_of_any_range() {
                 samples.push((ts, value.to_bits()));
             }
         }
+
         let start = Start { ts_ns: samples[0].0, bits: samples[0].1, unit };
         let mut stream = vec![];
         encode_all(start, samples[1..].iter().copied(), &mut stream);
         assert_eq!(columns(start, &stream, (i64::MIN, i64::MAX)).unwrap(), samples);
+
         let [from, to] = [(); 2].map(|()| random.of(&samples).0 + random.of(&[-1, 0, 1]));
         samples.retain(|(ts, _)| (from..=to).contains(ts));
         assert_eq!(columns(start, &stream, (from, to)).unwrap(), samples);
@@ -83,6 +87,7 @@ fn every_bit_pattern_round_trips() {
         0.1f64.to_bits(),
         1.0f64.to_bits(),
     ];
+
     let mut samples = Vec::new();
     for (i, a) in odd.iter().enumerate() {
         for (j, b) in odd.iter().enumerate() {
@@ -91,6 +96,7 @@ fn every_bit_pattern_round_trips() {
             samples.push((at + 1_000_000, *b));
         }
     }
+
     round_trip(&samples, Unit::Millisecond);
 }
 
@@ -102,6 +108,7 @@ fn random_walks_round_trip() {
         let mut ts = 1_700_000_000_000i64 * 1_000_000;
         let mut value = 0f64;
         let mut samples = Vec::new();
+
         for _ in 0..300 {
             let width = random.below(62_u64);
             let step = (random.next() >> (63 - width.min(50))) as i64 + 1;
@@ -109,6 +116,7 @@ fn random_walks_round_trip() {
             if ts > i64::MAX / 4 {
                 break;
             }
+
             value = match random.below(5) {
                 0 => value,
                 1 => value + f64::from(random.below(1000)),
@@ -118,6 +126,7 @@ fn random_walks_round_trip() {
             };
             samples.push((ts, value.to_bits()));
         }
+
         round_trip(&samples, unit);
     }
 }
@@ -126,11 +135,13 @@ fn random_walks_round_trip() {
 fn a_token_is_written_at_any_offset_and_keeps_the_bytes_before_it() {
     let mut random = Random::new("a_token_is_written_at_any_offset");
     let mut sizes = std::collections::BTreeSet::new();
+
     for _ in 0..2_000 {
         let step = random.of(&[1000, 999, 300, 70_000, 1 << 40]);
         let token = encode(1000, step, 0, random.next() << (8 * random.below(8_u32)));
         let token = random.of(&[token, token, encode_run(3), encode_run(300)]);
         sizes.insert(token.size());
+
         for at in 0..=18 - token.size() {
             let mut written = [0xa5; 18];
             let mut want = vec![0xa5; at];
@@ -139,6 +150,7 @@ fn a_token_is_written_at_any_offset_and_keeps_the_bytes_before_it() {
             assert_eq!(written[..want.len()], want);
         }
     }
+
     assert!(sizes.into_iter().eq(1..=TOKEN_BYTES_MAX));
 }
 
@@ -149,6 +161,7 @@ fn runs_repeat_step_and_value() {
     for count in [1u16, 30, 31, 65535] {
         encode_run(count).append_to(&mut stream);
     }
+
     let mut times = Vec::new();
     let start = Start { ts_ns: 0, bits: 7, unit: Unit::Millisecond };
     decode(start, &stream, |ts, bits| {
@@ -181,6 +194,7 @@ fn a_stream_of_fixed_width_has_the_samples_of_its_tokens() {
     let mut random = Random::new("a_stream_of_fixed_width_has_the_samples_of_its_tokens");
     let odd =
         [f64::NAN, f64::from_bits(0x7ff0_0000_0000_0002), -0.0, f64::INFINITY, f64::MIN, 9e15];
+
     for _ in 0..3_000 {
         let unit = random.of(&[Unit::Millisecond, Unit::Nanosecond]);
         let usual = random.of(&[1, 15_000, 1 << 27]);
@@ -192,11 +206,13 @@ fn a_stream_of_fixed_width_has_the_samples_of_its_tokens() {
         let mut ts = random.of(&[-40_000, 1 << 40]) * unit.ns();
         let mut samples = Vec::new();
         let odd_one = random.below(1_200);
+
         for at in 0..2 + random.below(400) {
             ts += (usual + random.below(jitter)) * unit.ns();
             value += scale * f64::from(random.below(spread) - drift);
             samples.push((ts, if at == odd_one { random.of(&odd) } else { value }.to_bits()));
         }
+
         let start = Start { ts_ns: samples[0].0, bits: samples[0].1, unit };
         let floats = samples.iter().map(|(ts, bits)| (*ts, f64::from_bits(*bits)));
         let (times, values): (Vec<_>, Vec<_>) = floats.unzip();
@@ -204,11 +220,13 @@ fn a_stream_of_fixed_width_has_the_samples_of_its_tokens() {
         let mut seen = Vec::new();
         decode(start, &stream, |ts, bits| seen.push((ts, bits))).unwrap();
         assert_eq!(seen, samples);
+
         let mut tokens = Vec::new();
         encode_all(start, samples[1..].iter().copied(), &mut tokens);
         if let Some(closed) = to_fixed(start, &tokens) {
             assert!(closed == stream && closed.len() <= tokens.len());
         }
+
         let mut limit = || match random.below(8) {
             0 => random.of(&[i64::MIN, i64::MAX]),
             _ => random.of(&samples).0 + random.of(&[-1, 0, 1]),
@@ -217,6 +235,7 @@ fn a_stream_of_fixed_width_has_the_samples_of_its_tokens() {
         let to = limit();
         let found = FixedStream::parse(start, &stream).unwrap().find(from);
         assert_eq!(found, samples.iter().find(|(ts, _)| *ts == from).map(|(_, bits)| *bits));
+
         samples.retain(|(ts, _)| (from..=to).contains(ts));
         assert_eq!(columns(start, &stream, (from, to)).unwrap(), samples);
     }

@@ -85,6 +85,7 @@ impl<'a> BitWriter<'a> {
             self.pending_bits = filled;
             return;
         }
+
         self.out.extend_from_slice(&self.pending.to_le_bytes());
         let written = 64 - self.pending_bits;
         self.pending = number.checked_shr(written as u32).unwrap_or(0);
@@ -119,6 +120,7 @@ pub(super) fn unpack(
     // Words may extend past the packed bytes; the masks discard those bits.
     let all = source.0;
     source.take((into.len() * bits).div_ceil(8))?;
+
     macro_rules! unpack_known {
         ($($known:literal)*) => {
             match bits {
@@ -128,6 +130,7 @@ pub(super) fn unpack(
             }
         };
     }
+
     unpack_known!(1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19 20 21 22 23 24 25 26 27 28 29 30
         31 32 33 34 35 36 37 38 39 40 41 42 43 44 45 46 47 48 49 50 51 52 53 54 55 56);
     Ok(())
@@ -148,6 +151,7 @@ fn unpack_groups<const BITS: usize>(bytes: &[u8], into: &mut [i64]) {
                 window[start / 8..].first_chunk().map_or(0, |word| u64::from_le_bytes(*word));
             ((word >> (start % 8)) & ((1 << BITS) - 1)) as i64
         };
+
         if let Some(group) = group.as_mut_array::<8>() {
             // The length is known, so this is unrolled. An array's `map` stays a call.
             group.iter_mut().enumerate().for_each(|(index, to)| *to = number(index));

@@ -58,12 +58,14 @@ fn round(value: f64) -> i64 {
 pub(super) fn exponent(bits: &[u64]) -> Option<u8> {
     let step = bits.len().div_ceil(SAMPLE_LEN);
     let mut best = None;
+
     for (exponent, power) in (0..).zip(POWERS) {
         // A further digit takes 3.3 bits.
         let digits_cost = 33 * usize::from(exponent);
         if best.is_some_and(|(least, _)| digits_cost >= least) {
             break;
         }
+
         let mut count = 0;
         let mut distance_bits = 0;
         for &value in bits.iter().step_by(step) {
@@ -72,9 +74,11 @@ pub(super) fn exponent(bits: &[u64]) -> Option<u8> {
                 distance_bits += width(distance.unsigned_abs());
             }
         }
+
         if count == 0 {
             break;
         }
+
         let cost = distance_bits * 10 / count + digits_cost;
         if best.is_none_or(|(least, _)| cost < least) {
             best = Some((cost, exponent));
@@ -83,5 +87,6 @@ pub(super) fn exponent(bits: &[u64]) -> Option<u8> {
             break;
         }
     }
+
     best.map(|(_, exponent)| exponent)
 }

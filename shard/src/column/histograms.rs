@@ -108,6 +108,7 @@ pub fn join(values: &[u8], histograms: &[(i64, Histogram)]) -> Vec<u8> {
     let mut out = vec![KIND];
     write_varint(values.len() as u64, &mut out);
     out.extend_from_slice(values);
+
     for of_page in histograms.chunks(PAGE_HISTOGRAMS) {
         let Some(((first_ns, first), rest)) = of_page.split_first() else { continue };
         let mut writer = PageWriter::new(*first_ns, first);
@@ -118,6 +119,7 @@ pub fn join(values: &[u8], histograms: &[(i64, Histogram)]) -> Vec<u8> {
         write_varint(page.last_ns.wrapping_sub(page.first_ns).cast_unsigned(), &mut out);
         out.extend_from_slice(&page.bytes);
     }
+
     out
 }
 
@@ -154,12 +156,14 @@ fn read_page(
     if first_ns > to_ns || last_ns < from_ns {
         return Ok(());
     }
+
     let first = Histogram::decode(&mut bytes).map_err(|_| CorruptColumn)?;
     let mut before = Predictor::new(first_ns, 0, first);
     loop {
         if before.ts_ns > to_ns {
             return Ok(());
         }
+
         if before.ts_ns >= from_ns {
             each(before.ts_ns, &before.histogram);
         }
@@ -252,6 +256,7 @@ impl Predictor {
             _ if is_ms => STEP_IN_MS,
             _ => 0,
         };
+
         let is_alike = self.is_like(histogram);
         let sum = histogram.sum;
         let before = self.histogram.sum;
@@ -263,6 +268,7 @@ impl Predictor {
         } else {
             control |= WHOLE;
         }
+
         out.push(control);
         if change != 0 {
             write_varint(zigzag(if is_ms { change / NS_PER_MS } else { change }), out);
@@ -272,16 +278,19 @@ impl Predictor {
             *self = Self::new(ts_ns, step_ns, histogram.clone());
             return;
         }
+
         if is_count_apart {
             out.extend_from_slice(&histogram.count.to_le_bytes());
         }
         let mut bits = BitWriter::new(out);
         let of_sum = &mut self.sums[usize::from(is_integer_sum)];
         of_sum.write(step(before, sum, is_integer_sum), &mut bits);
+
         let steps = counts(&self.histogram).zip(counts(histogram));
         for ((before, now), expected) in steps.zip(&mut self.counts) {
             expected.write(step(before, now, self.is_integral), &mut bits);
         }
+
         bits.finish();
         // The buckets are the same, so nothing is allocated.
         let Histogram { positive, negative, .. } = &mut self.histogram;
@@ -303,6 +312,7 @@ impl Predictor {
             let change = source.signed()?.wrapping_mul(scale);
             self.step_ns = self.step_ns.wrapping_add(change);
         }
+
         self.ts_ns = self.ts_ns.wrapping_add(self.step_ns);
         if control & WHOLE != 0 {
             *bytes = source.0;
@@ -310,19 +320,23 @@ impl Predictor {
             *self = Self::new(self.ts_ns, self.step_ns, histogram);
             return Ok(());
         }
+
         let mut count_apart = None;
         if control & COUNT_APART != 0 {
             count_apart = source.take(8)?.first_chunk().map(|bytes| f64::from_le_bytes(*bytes));
         }
+
         let mut bits = Bits { bytes: source.0, at: 0 };
         let is_integer_sum = control & INTEGER_SUM != 0;
         let change = self.sums[usize::from(is_integer_sum)].read(&mut bits)?;
         self.histogram.sum = after(self.histogram.sum, change, is_integer_sum);
+
         let Histogram { zero_count, positive, negative, .. } = &mut self.histogram;
         let buckets = positive.iter_mut().chain(negative).map(|(_, count)| count);
         for (count, expected) in std::iter::once(zero_count).chain(buckets).zip(&mut self.counts) {
             *count = after(*count, expected.read(&mut bits)?, self.is_integral);
         }
+
         self.histogram.count = count_apart.unwrap_or_else(|| count_of(&self.histogram));
         *bytes = bits.rest();
         Ok(())

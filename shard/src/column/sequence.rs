@@ -54,6 +54,7 @@ impl Predicted<'_> {
         if least >= 0 {
             return best;
         }
+
         let best = best.or(self.plan_with(step, None));
         // A counter reset must not widen all other steps.
         let rising = differences().filter(|&difference| difference >= 0);
@@ -126,6 +127,7 @@ fn encode_within<const LEN: usize>(numbers: &[i64], is_schedule: bool, out: &mut
     let mut ways = [Predicted { predictor: ZERO, numbers }; 4];
     let mut known = 1;
     let mut slope = 0;
+
     if count > 2 {
         steps = [0; LEN];
         subtract_last(numbers, &mut steps[..count]);
@@ -135,6 +137,7 @@ fn encode_within<const LEN: usize>(numbers: &[i64], is_schedule: bool, out: &mut
         ways[1] = Predicted { predictor: LAST, numbers: &steps[..count] };
         ways[2] = Predicted { predictor: LAST_STEP, numbers: &turns[..count] };
         known = 3;
+
         if is_schedule {
             slope = numbers[count - 1].wrapping_sub(numbers[0]) / (count as i64 - 1);
             lags = [0; LEN];
@@ -145,6 +148,7 @@ fn encode_within<const LEN: usize>(numbers: &[i64], is_schedule: bool, out: &mut
             known = 4;
         }
     }
+
     // An odd stride avoids aliasing with events that recur every minute.
     let step = (count / SAMPLE_LEN) | 1;
     let mut best = &ways[0];
@@ -156,6 +160,7 @@ fn encode_within<const LEN: usize>(numbers: &[i64], is_schedule: bool, out: &mut
             plan = other;
         }
     }
+
     if step > 1 {
         plan = best.plan(1);
     }
@@ -167,9 +172,11 @@ fn write(best: &Predicted, plan: &Plan, slope: i64, positives: &mut [u64], out: 
     if best.predictor == LINE {
         write_varint(zigzag(slope), out);
     }
+
     for &number in best.numbers[..starts(best.predictor)].iter().chain(&plan.least) {
         write_varint(zigzag(number), out);
     }
+
     let differences = best.differences();
     for (to, &difference) in positives.iter_mut().zip(differences) {
         *to = positive(difference, plan.least);
@@ -185,10 +192,12 @@ pub(super) fn decode(source: &mut Source, into: &mut [i64]) -> Result<(), Corrup
     if head > (LINE | ZIGZAG) || apart > into.len() {
         return Err(CorruptColumn);
     }
+
     let slope = if predictor == LINE { source.signed()? } else { 0 };
     for number in &mut into[..apart] {
         *number = source.signed()?;
     }
+
     let least = if head & ZIGZAG == 0 { Some(source.signed()?) } else { None };
     let differences = &mut into[apart..];
     layers::read(source, differences)?;
@@ -197,6 +206,7 @@ pub(super) fn decode(source: &mut Source, into: &mut [i64]) -> Result<(), Corrup
         Some(least) => differences.iter_mut().for_each(|n| *n = n.wrapping_add(least)),
         None => differences.iter_mut().for_each(|n| *n = unzigzag(*n as u64)),
     }
+
     match predictor {
         LAST => add_last(into),
         LAST_STEP => {

@@ -9,6 +9,7 @@ fn values_len(values: &[f64], random: &mut Random) -> usize {
     let bits: Vec<u64> = values.iter().map(|value| value.to_bits()).collect();
     let mut bytes = vec![7];
     values::encode(&bits, &mut bytes);
+
     let count = bits.len();
     let middle = random.below(count);
     for range in [0..count, middle..count, 0..middle, middle..middle + 1, count..count] {
@@ -17,6 +18,7 @@ fn values_len(values: &[f64], random: &mut Random) -> usize {
         let found: Vec<u64> = found[1..].iter().map(|value| value.to_bits()).collect();
         assert_eq!(found, bits[range], "{values:?}");
     }
+
     bytes.len() - 1
 }
 
@@ -27,6 +29,7 @@ fn column(count: usize, random: &mut Random) -> Vec<f64> {
     let scale = 10_f64.powi(digits);
     let spread = 1_u64 << random.below(60);
     let mut last = random.below(spread) as f64;
+
     let mut values: Vec<f64> = (0..count)
         .map(|_| {
             let noise = random.below(spread);
@@ -46,12 +49,14 @@ fn column(count: usize, random: &mut Random) -> Vec<f64> {
             last
         })
         .collect();
+
     let odd = [0x7ff0_0000_0000_0002, f64::NAN.to_bits(), u64::MAX, 1, 1 << 63].map(f64::from_bits);
     let odd = [odd.as_slice(), &[f64::INFINITY, f64::NEG_INFINITY, f64::MAX, 0.0]].concat();
     let odd = [odd.as_slice(), &[i64::MAX as f64, i64::MIN as f64, 0.1 + 0.2]].concat();
     for _ in 0..[0, 0, 1, 3, count / 2][random.below(5_usize)] {
         values[random.below(count)] = random.of(&odd);
     }
+
     values
 }
 
@@ -91,14 +96,17 @@ fn a_stale_marker_costs_some_bytes() {
         last += f64::from(at % 2 * 500 + random.below(500_u32));
         values.push(last);
     }
+
     let plain = values_len(&values, &mut random);
     assert!(plain <= 480 * 10 / 8 + 16, "{plain}");
+
     for at in [0, 200, 479] {
         let mut values = values.clone();
         values[at] = f64::from_bits(0x7ff0_0000_0000_0002);
         let with = values_len(&values, &mut random);
         assert!(with <= plain + 16, "{plain} {with}");
     }
+
     // Likewise for a counter that resets.
     let reset: Vec<f64> =
         values.iter().map(|v| if *v < 100_000.0 { *v } else { v - 1e5 }).collect();
@@ -119,16 +127,20 @@ fn time_columns_round_trip() {
                 time
             })
             .collect();
+
         let mut bytes = Vec::new();
         times::encode(&times, &mut bytes);
+
         let mut found = Vec::new();
         times::decode(&bytes, count, &mut found).unwrap();
         assert_eq!(found, times);
+
         let bits = match jitter {
             1 => 0,
             9 => 5,
             _ => 11,
         };
+
         let pages = count.div_ceil(PAGE_LEN);
         assert!(
             bytes.len() <= 12 + pages * 14 + count * bits / 8,
@@ -155,6 +167,7 @@ fn arbitrary_bytes_do_not_panic() {
             let times: Vec<i64> = (0..count as i64).map(|i| i * 15_000 + i % 7).collect();
             times::encode(&times, &mut bytes);
         }
+
         for _ in 0..random.below(5) {
             let at = random.below(bytes.len());
             match random.below(3) {
@@ -163,11 +176,13 @@ fn arbitrary_bytes_do_not_panic() {
                 _ => bytes.truncate(at.max(1)),
             }
         }
+
         let claimed = [count, 1, 1 + random.below(2000_usize)][random.below(3_usize)];
         let start = random.below(claimed);
         let mut values = Vec::new();
         let _ = values::decode(&bytes, claimed, start..claimed, &mut values);
         assert!(values.len() <= claimed - start);
+
         let mut times = Vec::new();
         let _ = times::decode(&bytes, claimed, &mut times);
         assert!(times.len() <= claimed);
@@ -184,6 +199,7 @@ fn columns_md_says_what_is_written() {
         examples.push_str(&format!("{what:<28}{}\n", hex.join(" ")));
     };
     let stale = f64::from_bits(0x7ff0_0000_0000_0002);
+
     for (what, values) in [
         ("values 1 1 1", vec![1.0; 3]),
         ("values 0.25 0.25", vec![0.25; 2]),
@@ -196,10 +212,12 @@ fn columns_md_says_what_is_written() {
         values::encode(&bits, &mut bytes);
         add(what, &bytes);
     }
+
     let times = [0, 15_000, 30_002, 45_001].map(|ms| (1_700_000_000_000 + ms) * 1_000_000);
     let mut bytes = Vec::new();
     times::encode(&times, &mut bytes);
     add("times +0 15000 30002 45001", &bytes);
+
     let begun = m3_metric::Details::begun(1_700_000_000_000);
     add("1 1 1, begun at 1.7e12 ms", &super::details::join(&[0, 2], &[begun; 3]));
     let stamped = m3_metric::Details::stamped(1_700_000_000_000);

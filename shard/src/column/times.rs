@@ -19,8 +19,10 @@ pub fn encode(times_ns: &[i64], out: &mut Vec<u8>) {
     let fits = |unit: i64| times_ns.iter().all(|time| time % unit == 0);
     let (kind, unit) = (0..).zip(UNITS_NS).find(|&(_, unit)| fits(unit)).expect("1 ns always fits");
     out.push(kind);
+
     let first = times_ns[0] / unit;
     write_varint(zigzag(first), out);
+
     write_pages(times_ns.len(), out, |page, out| {
         let mut numbers = [0; PAGE_LEN];
         let times = &times_ns[page * PAGE_LEN..];
@@ -46,5 +48,6 @@ pub fn decode(bytes: &[u8], count: usize, out: &mut Vec<i64>) -> Result<(), Corr
         sequence::decode(&mut pages, numbers)?;
         out.extend(numbers.iter().map(|n| n.wrapping_add(first).wrapping_mul(unit)));
     }
+
     Ok(())
 }

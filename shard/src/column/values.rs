@@ -43,15 +43,18 @@ pub fn encode(bits: &[u64], out: &mut Vec<u8>) {
     if bits.iter().all(|&value| value == bits[0]) {
         return encode_one(bits[0], out);
     }
+
     let start = out.len();
     let is_near = decimal::exponent(bits).is_some_and(|exponent| {
         let column = Decimals::of(bits, exponent);
         column.write(bits, out);
         column.distance_max < DISTANCE_NEAR
     });
+
     if !is_near {
         let mut other = Vec::with_capacity(size_of_val(bits) + 32);
         other.push(POSITIONS);
+
         let positions: Vec<i64> = bits.iter().map(|&value| position(value)).collect();
         write_pages(bits.len(), &mut other, |page, out| {
             sequence::encode(page_of(&positions, page), false, out);
@@ -75,6 +78,7 @@ fn encode_one(bits: u64, out: &mut Vec<u8>) {
         Some((mantissa, 0)) => Some((exponent, mantissa)),
         _ => None,
     });
+
     match exact.next() {
         Some((exponent, mantissa)) if zigzag(mantissa) < 1 << 49 => {
             out.push(ONE_DECIMAL | exponent);
@@ -110,6 +114,7 @@ impl Decimals {
         let mut distance_max = 0;
         let first = bits.iter().find_map(|&value| decimal::split(value, power));
         let mut last = first.map_or(0, |(mantissa, _)| mantissa);
+
         for (index, &value) in bits.iter().enumerate() {
             if let Some((mantissa, distance)) = decimal::split(value, power) {
                 last = mantissa;
@@ -120,6 +125,7 @@ impl Decimals {
             }
             mantissas[index] = last;
         }
+
         let (unit, offset) = take_unit(&mut mantissas, &mut apart);
         Self { exponent, mantissas, distances, distance_max, apart, unit, offset }
     }
@@ -131,11 +137,13 @@ impl Decimals {
         if self.unit > 1 {
             write_varint(self.offset as u64, out);
         }
+
         write_pages(bits.len(), out, |page, out| {
             sequence::encode(page_of(&self.mantissas, page), false, out);
             if has_distances {
                 sequence::encode(page_of(&self.distances, page), false, out);
             }
+
             let start = page * PAGE_LEN;
             let apart = self.apart.iter().filter(|&&index| index / PAGE_LEN == page);
             let exception = |&index: &usize| {
@@ -158,9 +166,11 @@ fn take_unit(mantissas: &mut [i64], apart: &mut Vec<usize>) -> (u64, i64) {
     let later = &mantissas[mantissas.len() / 2..];
     let later_unit = unit_of(later);
     let later = later[0];
+
     if later_unit / unit >= UNIT_GAIN_MIN {
         let is_odd = |mantissa: i64| mantissa.wrapping_sub(later) % later_unit != 0;
         let odd_max = mantissas.len() / 64 + 1;
+
         if mantissas.iter().filter(|&&m| is_odd(m)).take(odd_max + 1).count() <= odd_max {
             unit = later_unit;
             let mut last = later;
@@ -171,14 +181,17 @@ fn take_unit(mantissas: &mut [i64], apart: &mut Vec<usize>) -> (u64, i64) {
                 }
                 last = *mantissa;
             }
+
             // A value that was apart already had the mantissa of one that is odd.
             apart.sort_unstable();
             apart.dedup();
         }
     }
+
     if unit == 1 {
         return (1, 0);
     }
+
     let offset = mantissas[0].rem_euclid(unit);
     mantissas.iter_mut().for_each(|mantissa| *mantissa = (*mantissa - offset) / unit);
     (unit as u64, offset)
@@ -195,13 +208,16 @@ fn unit_of(mantissas: &[i64]) -> i64 {
         } else if unit > 0 {
             other %= unit;
         }
+
         while other != 0 {
             (unit, other) = (other, unit % other);
         }
+
         if unit == 1 {
             break;
         }
     }
+
     i64::try_from(unit).unwrap_or(1).max(1)
 }
 
@@ -222,6 +238,7 @@ pub fn decode(
     if range.is_empty() {
         return Ok(());
     }
+
     let mut source = Source(bytes);
     let head = source.byte()?;
     let power = power(head & !KIND).ok_or(CorruptColumn)?;
@@ -234,21 +251,25 @@ pub fn decode(
         }
         _ => None,
     };
+
     if let Some(value) = one {
         out.resize(out.len() + range.len(), value);
         return Ok(());
     }
+
     let grid = match kind {
         DECIMALS | NEAR_DECIMALS => Some(Grid::read(&mut source, power)?),
         POSITIONS => None,
         _ => return Err(CorruptColumn),
     };
+
     for page in range.start / PAGE_LEN..range.end.div_ceil(PAGE_LEN) {
         let start = page * PAGE_LEN;
         let mut source = Source(page_from(source.0, count, page)?);
         let mut numbers = [0; PAGE_LEN];
         let numbers = &mut numbers[..PAGE_LEN.min(count - start)];
         sequence::decode(&mut source, numbers)?;
+
         let wanted = range.start.max(start) - start..range.end.min(start + PAGE_LEN) - start;
         match &grid {
             None => {
@@ -266,6 +287,7 @@ pub fn decode(
             }
         }
     }
+
     Ok(())
 }
 
@@ -315,6 +337,7 @@ fn put_apart(
     if apart > count {
         return Err(CorruptColumn);
     }
+
     let mut places = [0; PAGE_LEN];
     let mut numbers = [0; PAGE_LEN];
     sequence::decode(source, &mut places[..apart])?;
@@ -325,5 +348,6 @@ fn put_apart(
             *value = f64::from_bits((number as u64).wrapping_add(STALE_MARKER));
         }
     }
+
     Ok(())
 }

@@ -30,6 +30,7 @@ pub fn check(id: SegmentId, bytes: &[u8], mut each: impl FnMut(&Entry<'_>)) -> S
         Ok(_) => report.corruption.push((0, "this is the content of another segment".to_owned())),
         Err(error) => report.corruption.push((0, error.to_string())),
     }
+
     let mut at = SEGMENT_HEADER_BYTES;
     loop {
         let rest = bytes.get(at..).unwrap_or_default();
@@ -41,6 +42,7 @@ pub fn check(id: SegmentId, bytes: &[u8], mut each: impl FnMut(&Entry<'_>)) -> S
             at = next;
             continue;
         };
+
         let offset = at as u64;
         at += found.bytes;
         report.bytes = at as u64;
@@ -48,6 +50,7 @@ pub fn check(id: SegmentId, bytes: &[u8], mut each: impl FnMut(&Entry<'_>)) -> S
             report.is_sealed = true;
             return report;
         }
+
         report.frames += 1;
         if let Err(BadEntry(what)) = count(&mut report, found.payload, &mut each) {
             report.corruption.push((offset, what.to_owned()));
@@ -64,6 +67,7 @@ fn count(
     for entry in Entries(payload) {
         let entry = last.expand(entry?)?;
         each(&entry);
+
         match entry {
             Entry::Series { .. } => report.series += 1,
             Entry::Deletion { .. } => report.deletions += 1,
@@ -79,5 +83,6 @@ fn count(
             }
         }
     }
+
     Ok(())
 }

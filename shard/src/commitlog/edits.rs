@@ -76,11 +76,13 @@ impl LastSeries {
             bytes.clone_into(&mut self.labels);
             return Ok(());
         }
+
         let mut editor = LabelEditor::new(&self.labels, &mut self.spare);
         while !bytes.is_empty() {
             let (kept, change) = read(&mut bytes).ok_or(BadEntry("a broken edit"))?;
             editor.apply(kept, change).ok_or(BAD_EDITS)?;
         }
+
         editor.finish().ok_or(BAD_EDITS)?;
         std::mem::swap(&mut self.labels, &mut self.spare);
         Ok(())

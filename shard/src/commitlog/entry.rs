@@ -121,6 +121,7 @@ impl Payload {
             }
         }
         canonical.clone_into(&mut self.last_labels);
+
         let (entry, labels) = written;
         self.bytes.push(entry);
         write_varint(&mut self.bytes, u64::from(namespace.0));
@@ -151,6 +152,7 @@ impl Payload {
         let mut at = self.section.len();
         self.section_count += u32::try_from(all.len()).expect("a request's samples are bounded");
         self.section.resize(at + all.len() * USUAL_SAMPLE_BYTES, 0);
+
         for sample in all {
             if self.section.len() < at + SAMPLE_ROOM {
                 self.section.resize(at + at / 4 + SAMPLE_ROOM, 0);
@@ -159,6 +161,7 @@ impl Payload {
             at += write_sample(sample, last, room);
             last = sample;
         }
+
         self.section.truncate(at);
         self.last = Some(last);
     }
@@ -200,6 +203,7 @@ impl Payload {
         if all.is_empty() {
             return;
         }
+
         let mut encoded = Vec::new();
         let mut last = SeriesDetails::default();
         for one in all {
@@ -210,6 +214,7 @@ impl Payload {
             write_varint(&mut encoded, zigzag(start_ms));
             last = *one;
         }
+
         self.bytes.push(ENTRY_STARTS);
         write_varint(&mut self.bytes, u64::from(namespace.0));
         write_varint(&mut self.bytes, all.len() as u64);
@@ -235,6 +240,7 @@ impl Payload {
         if self.section_count == 0 {
             return;
         }
+
         self.write_stamp(namespace);
         self.bytes.push(ENTRY_SAMPLES);
         write_varint(&mut self.bytes, u64::from(namespace.0));
@@ -254,6 +260,7 @@ impl Payload {
         write_varint(&mut self.bytes, zigzag(range_ns.0));
         write_varint(&mut self.bytes, zigzag(range_ns.1));
         write_varint(&mut self.bytes, series.len() as u64);
+
         let mut last = 0;
         for series in series {
             write_varint(&mut self.bytes, u64::from(series - last));
@@ -290,6 +297,7 @@ fn write_sample(sample: SeriesSample, last: SeriesSample, room: &mut [u8; SAMPLE
         room[at] = number as u8;
         at += 1;
     };
+
     if sample.series != last.series.wrapping_add(1) {
         flags ^= NEXT_SERIES;
         put(zigzag(i64::from(sample.series) - i64::from(last.series)));
@@ -300,6 +308,7 @@ fn write_sample(sample: SeriesSample, last: SeriesSample, room: &mut [u8; SAMPLE
         flags ^= SAME_TIME | if is_in_ms { TIME_IN_MS } else { 0 };
         put(zigzag(if is_in_ms { change / 1_000_000 } else { change }));
     }
+
     room[0] = flags | class;
     room[at..at + 8].copy_from_slice(&value.to_le_bytes());
     at + usize::from(VALUE_BYTES[usize::from(class & 7)])
@@ -317,6 +326,7 @@ fn value_class(bits: u64, last: u64) -> (u8, u64) {
     if bits & 0x3f != 0 && bits != last {
         return (6, bits);
     }
+
     let whole = f64::from_bits(bits) as i64;
     let is_integer = ((whole as f64).to_bits() == bits) & (whole.unsigned_abs() < 1 << 47);
     let size = (whole ^ whole >> 63) as u64;
@@ -407,6 +417,7 @@ impl<'a> Iterator for Entries<'a> {
 fn read_entry<'a>(rest: &mut &'a [u8]) -> Result<Entry<'a>, BadEntry> {
     let kind = byte(rest)?;
     let namespace = NamespaceId(number(rest)?);
+
     match kind {
         ENTRY_SERIES | ENTRY_EDITED_SERIES => {
             let are_edits = kind == ENTRY_EDITED_SERIES;
@@ -458,12 +469,14 @@ fn read_entry<'a>(rest: &mut &'a [u8]) -> Result<Entry<'a>, BadEntry> {
             if count > rest.len() {
                 return Err(BadEntry("series past end"));
             }
+
             let mut series = Vec::with_capacity(count);
             let mut last = 0u32;
             for _ in 0..count {
                 last = last.checked_add(number(rest)?).ok_or(BadEntry("series out of range"))?;
                 series.push(last);
             }
+
             Ok(Entry::Deletion { namespace, range_ns, series })
         }
         _ => Err(BadEntry("unknown entry")),
@@ -484,6 +497,7 @@ fn read_details(mut bytes: &[u8], count: usize) -> Result<Vec<SeriesDetails>, Ba
         };
         all.push(last);
     }
+
     if bytes.is_empty() { Ok(all) } else { Err(BadEntry("bytes after the last start")) }
 }
 
@@ -513,11 +527,13 @@ impl Samples<'_> {
             let series = i64::from(sample.series).saturating_add(change);
             sample.series = u32::try_from(series).map_err(|_| BadEntry("series out of range"))?;
         }
+
         if control & SAME_TIME == 0 {
             let change = unzigzag(varint(&mut self.bytes)?);
             let scale = if control & TIME_IN_MS == 0 { 1 } else { 1_000_000 };
             sample.ts_ns = sample.ts_ns.wrapping_add(change.wrapping_mul(scale));
         }
+
         sample.bits = self.read_value(control & 7)?;
         self.last = sample;
         Ok(sample)
@@ -545,6 +561,7 @@ impl Iterator for Samples<'_> {
             return (!std::mem::take(&mut self.bytes).is_empty())
                 .then_some(Err(BadEntry("bytes after the last sample")));
         }
+
         self.count -= 1;
         let sample = self.read();
         if sample.is_err() {

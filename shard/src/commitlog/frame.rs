@@ -73,6 +73,7 @@ impl SegmentHeader {
         out[32..40].copy_from_slice(&self.first_frame.to_le_bytes());
         out[40..44].copy_from_slice(&self.id_version.to_le_bytes());
         out[44..48].copy_from_slice(&self.generation.to_le_bytes());
+
         let crc = crc32c::crc32c(&out[..60]);
         out[60..64].copy_from_slice(&crc.to_le_bytes());
         out
@@ -85,15 +86,18 @@ impl SegmentHeader {
         if bytes[0..8] != SEGMENT_MAGIC {
             return Err(BadHeader::NotASegment);
         }
+
         let expected = u32_at(bytes, 60);
         let got = crc32c::crc32c(&bytes[..60]);
         if expected != got {
             return Err(BadHeader::Checksum { expected, got });
         }
+
         let version = u32_at(bytes, 8);
         if !(1..=VERSION).contains(&version) {
             return Err(BadHeader::Version(version));
         }
+
         let id =
             SegmentId { epoch: u32_at(bytes, 12), core: u16_at(bytes, 20), seq: u32_at(bytes, 16) };
         Ok(Self {
@@ -136,6 +140,7 @@ pub fn encode_header(
     out[16..24].copy_from_slice(&number.to_le_bytes());
     out[24..28].copy_from_slice(&id.epoch.to_le_bytes());
     out[28..32].copy_from_slice(&id.seq.to_le_bytes());
+
     let crc = crc32c::crc32c_append(crc32c::crc32c(&out), payload);
     out[8..12].copy_from_slice(&crc.to_le_bytes());
     out
@@ -159,19 +164,23 @@ pub fn decode(id: SegmentId, bytes: &[u8]) -> Option<Frame<'_>> {
     if header[0..4] != FRAME_MAGIC {
         return None;
     }
+
     let len = u32_at(header, 4) as usize;
     let found =
         SegmentId { epoch: u32_at(header, 24), core: u16_at(header, 14), seq: u32_at(header, 28) };
     if len > PAYLOAD_BYTES_MAX || found != id {
         return None;
     }
+
     let payload = bytes.get(FRAME_HEADER_BYTES..FRAME_HEADER_BYTES + len)?;
     let mut blank = *header;
     blank[8..12].fill(0);
+
     let crc = crc32c::crc32c_append(crc32c::crc32c(&blank), payload);
     if crc != u32_at(header, 8) {
         return None;
     }
+
     let kind = match header[12] {
         1 => FrameKind::Data,
         2 => FrameKind::Seal,

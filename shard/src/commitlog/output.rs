@@ -75,6 +75,7 @@ impl Output {
         };
         let mut end = offset;
         let before = tail.bytes().to_vec();
+
         for piece in bytes.chunks(COPIED_BYTES_MAX) {
             if let Err(error) = append_piece(file, tail, piece, end).await {
                 tail.resize(0);
@@ -83,6 +84,7 @@ impl Output {
             }
             end += piece.len() as u64;
         }
+
         (Ok(()), bytes)
     }
 
@@ -110,6 +112,7 @@ async fn append_piece(file: &File, tail: &mut Blocks, piece: &[u8], offset: u64)
     blocks.extend(piece);
     let len = blocks.len();
     blocks.resize(len.next_multiple_of(BLOCK_BYTES));
+
     let (written, mut blocks) = file.write_blocks_at(blocks, begin).await;
     blocks.resize(len);
     blocks.drop_front(len - len % BLOCK_BYTES);
@@ -153,6 +156,7 @@ impl Zeros {
             written?;
             at += piece;
         }
+
         output.sync().await
     }
 }

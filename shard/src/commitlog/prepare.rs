@@ -93,6 +93,7 @@ pub(super) async fn reserve(
 async fn reusable(options: &Options) -> io::Result<Vec<(DirEntry, bool)>> {
     let mut written = Vec::new();
     let mut reserved = Vec::new();
+
     for entry in file::list_dir(&options.dir).await? {
         let was_segment = match segment::parse_name(&entry.name) {
             Some(Name::Free(_)) => true,
@@ -108,6 +109,7 @@ async fn reusable(options: &Options) -> io::Result<Vec<(DirEntry, bool)>> {
             reserved.push((entry, false));
         }
     }
+
     written.append(&mut reserved);
     Ok(written)
 }
@@ -146,6 +148,7 @@ async fn take(log: &CommitLog, id: SegmentId, room: u64) -> io::Result<PreparedF
     let next = options.dir.join(segment::next_name(id));
     let reusable = reusable(options).await?;
     check_space(&options.dir, &reusable, room).await?;
+
     for (DirEntry { name, .. }, is_written) in reusable {
         // If another core has taken it meanwhile, the rename fails and the next file is tried.
         if file::rename(options.dir.join(name), &next).await.is_ok() {
@@ -154,6 +157,7 @@ async fn take(log: &CommitLog, id: SegmentId, room: u64) -> io::Result<PreparedF
             return open(log, &next, is_written).await;
         }
     }
+
     // A failed attempt may have left the file there. Opening it here only creates it; how it is
     // written is decided later.
     match File::create_new(&next).await {
@@ -188,11 +192,13 @@ pub(super) async fn run(log: CommitLog, id: SegmentId, mut from: Option<Prepared
                 if !std::mem::replace(&mut is_logged, true) {
                     tracing::warn!(core = options.core, "{full}");
                 }
+
                 log.set_next(NextSegment::Full(full));
                 log.rest(RETRY_EVERY).await;
                 if !log.is_closing() {
                     continue;
                 }
+
                 NextSegment::Failed
             }
             Err(error) => {
@@ -200,6 +206,7 @@ pub(super) async fn run(log: CommitLog, id: SegmentId, mut from: Option<Prepared
                 NextSegment::Failed
             }
         };
+
         if is_logged && matches!(next, NextSegment::Ready(_)) {
             tracing::info!(core = log.options().core, "the disk has space again: writes resume");
         }

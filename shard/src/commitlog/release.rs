@@ -41,6 +41,7 @@ pub async fn old_logs(dir: &Path, epoch: u32, corrupt: &[SegmentId]) -> io::Resu
     for (last, disposal) in listing.released.iter().filter(|(last, _)| is_old(*last)) {
         once_there_is_space(async || finish(dir, *last, *disposal).await).await?;
     }
+
     let is_of_log = |a: &SegmentId, b: &SegmentId| (a.epoch, a.core) == (b.epoch, b.core);
     // Oldest first, so that a crash never leaves only values that were overwritten later.
     for log in listing.segments.chunk_by(is_of_log) {
@@ -60,6 +61,7 @@ pub async fn old_logs(dir: &Path, epoch: u32, corrupt: &[SegmentId]) -> io::Resu
             release_through(dir, last, disposal).await?;
         }
     }
+
     Ok(())
 }
 
@@ -91,6 +93,7 @@ async fn finish(dir: &Path, last: SegmentId, disposal: Disposal) -> io::Result<(
     let mut free = Listing::from_names(entries.iter().map(|entry| entry.name.as_str())).free;
     let last_name = segment::released_name(last, disposal);
     let last_links = entries.iter().find(|entry| entry.name == last_name).map_or(1, |e| e.links);
+
     for entry in entries {
         let Some(Name::Segment(id) | Name::Released(id, Disposal::Free)) =
             segment::parse_name(&entry.name)
@@ -100,6 +103,7 @@ async fn finish(dir: &Path, last: SegmentId, disposal: Disposal) -> io::Result<(
         if (id.epoch, id.core) != (last.epoch, last.core) || id.seq >= last.seq {
             continue;
         }
+
         let from = dir.join(&entry.name);
         match disposal {
             Disposal::Free => reuse(dir, &from, id, entry.links, &mut free).await?,
@@ -108,6 +112,7 @@ async fn finish(dir: &Path, last: SegmentId, disposal: Disposal) -> io::Result<(
             }
         }
     }
+
     file::sync_dir(dir).await?;
     if disposal == Disposal::Free {
         let from = dir.join(segment::released_name(last, disposal));
@@ -149,6 +154,7 @@ pub async fn recycle(dir: &Path, segments: &[SegmentId]) -> io::Result<()> {
     if segments.is_empty() {
         return Ok(());
     }
+
     let entries = file::list_dir(dir).await?;
     let mut free = Listing::from_names(entries.iter().map(|entry| entry.name.as_str())).free;
     for id in segments.iter().rev() {
@@ -157,6 +163,7 @@ pub async fn recycle(dir: &Path, segments: &[SegmentId]) -> io::Result<()> {
             reuse(dir, &dir.join(name), *id, entry.links, &mut free).await?;
         }
     }
+
     file::sync_dir(dir).await
 }
 

@@ -104,10 +104,12 @@ impl Listing {
     pub fn from_names<'a>(names: impl Iterator<Item = &'a str>) -> Self {
         let mut listing = Self::default();
         let mut released = BTreeMap::new();
+
         for name in names.filter_map(parse_name) {
             let (Name::Segment(id) | Name::Free(id) | Name::Next(id) | Name::Released(id, _)) =
                 name;
             listing.last_epoch = listing.last_epoch.max(id.epoch);
+
             match name {
                 Name::Segment(id) => listing.segments.push(id),
                 Name::Free(_) | Name::Next(_) => listing.free += 1,
@@ -119,6 +121,7 @@ impl Listing {
                 }
             }
         }
+
         listing.segments.retain(|id| {
             released.get(&(id.epoch, id.core)).is_none_or(|(last, _)| id.seq > last.seq)
         });
@@ -155,6 +158,7 @@ mod tests {
         assert_eq!(parse_name(&file_name(id)), Some(Name::Segment(id)));
         assert_eq!(parse_name(&free_name(id)), Some(Name::Free(id)));
         assert_eq!(parse_name(&next_name(id)), Some(Name::Next(id)));
+
         for (disposal, name) in [
             (Disposal::Free, "gone-00000003-0001-00000012.log"),
             (Disposal::Corrupt, "damaged-00000003-0001-00000012.log"),
@@ -162,6 +166,7 @@ mod tests {
             assert_eq!(released_name(id, disposal), name);
             assert_eq!(parse_name(name), Some(Name::Released(id, disposal)));
         }
+
         let strangers = [
             "3-1-12.log",
             "00000003-0001-00000012",
@@ -171,6 +176,7 @@ mod tests {
             "4294967295-0000-00000000.log",
             "-0000-00000000.log",
         ];
+
         for name in strangers {
             assert_eq!(parse_name(name), None, "{name}");
         }
@@ -185,6 +191,7 @@ mod tests {
         assert_eq!(epoch(&["next-00000009-0003-00000000.log"]), 10);
         assert_eq!(epoch(&["gone-00000009-0003-00000000.log"]), 10);
         assert_eq!(epoch(&["damaged-00000009-0003-00000000.log"]), 10);
+
         let names = ["00000002-0000-00000000.log", "00000001-0001-00000000.log"];
         let listing = Listing::from_names(names.into_iter());
         assert_eq!((listing.segments[0].epoch, listing.free), (1, 0));

@@ -146,9 +146,11 @@ pub(crate) async fn replay_all(
     let listing = listing(dir);
     let shards = ShardMap { num_shards: 64, core_count: plan.cores, hash_seed: plan.hash_seed };
     let mut out = Vec::new();
+
     for core in 0..plan.cores {
         let mut store = CoreStore::new(CoreId(core), shards, "blocks".into());
         store.set_namespaces(&plan.namespaces);
+
         let options = ReplayOptions {
             dir: dir.to_owned(),
             core,
@@ -157,10 +159,12 @@ pub(crate) async fn replay_all(
             namespaces_below: plan.namespaces_below,
             is_direct: true,
         };
+
         let store = std::cell::RefCell::new(store);
         let stats = replay::replay(&options, &listing, &store).await?;
         out.push((store.into_inner(), stats));
     }
+
     Ok(out)
 }
 
@@ -170,6 +174,7 @@ impl Cores {
         let epoch = listing(dir).next_epoch();
         let shards = ShardMap { num_shards: 64, core_count: plan.cores, hash_seed: plan.hash_seed };
         let mut cores = Vec::new();
+
         for (store, replay) in replay_all(dir, plan).await.unwrap() {
             release::recycle(dir, &replay.recyclable).await.unwrap();
             let log = CommitLog::new(Options {
@@ -186,6 +191,7 @@ impl Cores {
             let running = spawn_join(async move { writing.run().await });
             cores.push(Core { store, log, replay, running });
         }
+
         Self { cores, epoch, shards }
     }
 
@@ -201,6 +207,7 @@ impl Cores {
             let timestamp = Timestamp(ms * 1_000_000);
             batch.samples.push(Sample { series, timestamp, value_bits: *bits });
         }
+
         for (core, WriteBatch { samples, buffer, .. }) in self.cores.iter_mut().zip(&batches) {
             let store = core.store.namespace_mut(namespace).unwrap();
             let outcome = store.write(samples.whole(), buffer, &mut core.log.pending());
@@ -247,10 +254,12 @@ impl Cores {
     pub(crate) fn flush(&mut self, blocks: &mut SampleMap) -> Vec<Generation> {
         overlay(blocks, &self.read(NAMESPACE));
         let shards = self.shards;
+
         let flush = |(id, core): (u16, &mut Core)| {
             let old = core.store.namespace(NAMESPACE).unwrap();
             let mut store = CoreStore::new(CoreId(id), shards, "blocks".into());
             store.set_namespaces(&[(NAMESPACE, *old.options())]);
+
             let new = store.namespace_mut(NAMESPACE).unwrap();
             for series in 0..old.series_count() {
                 let shard = old.shard(SeriesOrdinal(series));
@@ -258,6 +267,7 @@ impl Cores {
                 let found = new.replay_series(shard, ValueKind::Float, &labels);
                 assert_eq!(found, Some(series));
             }
+
             core.store = store;
             core.log.cut()
         };
@@ -290,6 +300,7 @@ pub(crate) fn read_stores<'a>(
     let mut held = SampleMap::new();
     let mut buffer = ReadBuffer::default();
     let everything = Matchers::compile(&[]).unwrap();
+
     for store in stores {
         let Some(store) = store.namespace(namespace) else { continue };
         for series in store.search(&everything, i64::MIN / 2, i64::MAX / 2).iter() {
@@ -303,6 +314,7 @@ pub(crate) fn read_stores<'a>(
             }
         }
     }
+
     held
 }
 
@@ -389,6 +401,7 @@ pub(crate) async fn generations(dir: &Path) -> Vec<(Vec<Written>, SegmentId)> {
         let _ = node.flush(&mut SampleMap::new());
         parts.push(part);
     }
+
     node.stop().await;
     let segments = listing(dir).segments;
     let ends = segments

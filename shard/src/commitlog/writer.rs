@@ -333,6 +333,7 @@ impl CommitLog {
             state.taken + u64::from(!state.pending.is_empty())
         };
         self.0.work.notify_waiters();
+
         loop {
             {
                 let mut state = self.0.state.borrow_mut();
@@ -362,6 +363,7 @@ impl CommitLog {
     pub async fn close(&self) -> Result<(), LogFailed> {
         self.0.state.borrow_mut().closing = true;
         self.0.work.notify_waiters();
+
         loop {
             {
                 let state = self.0.state.borrow();
@@ -389,6 +391,7 @@ impl CommitLog {
             Ok(()) => state.closed = true,
             Err(failed) => state.failed = Some(failed.clone()),
         }
+
         drop(state);
         self.0.done.notify_waiters();
         result
@@ -479,6 +482,7 @@ impl Writer {
         if state.pending.is_empty() {
             return if state.closing { Work::Close } else { Work::Nothing };
         }
+
         self.expected = std::mem::take(&mut state.waiting);
         let payload = state.take_pending();
         state.generations.written(payload.len() - FRAME_HEADER_BYTES);
@@ -494,6 +498,7 @@ impl Writer {
             work.await;
             return Ok(());
         }
+
         let left = BUFFERED_SYNC_EVERY.saturating_sub(m3_io::time::now().since(self.synced));
         if m3_io::time::timeout(left, work).await.is_err() {
             self.sync().await?;
@@ -507,29 +512,36 @@ impl Writer {
         self.make_room(bytes).await?;
         let number = self.number;
         self.write_ahead(bytes).await?;
+
         let open = self.open.as_ref().expect("make_room opens a segment");
         let payload = &frame[FRAME_HEADER_BYTES..];
         let header = frame::encode_header(open.id, number, FrameKind::Data, payload);
         frame[..FRAME_HEADER_BYTES].copy_from_slice(&header);
+
         let frame = self.write_frame(frame).await?;
         let open = self.open.as_mut().expect("still open");
         open.offset += bytes;
+
         let offset = open.offset;
         self.number += 1;
         if self.unsynced && m3_io::time::now().since(self.synced) >= BUFFERED_SYNC_EVERY {
             self.sync().await?;
         }
+
         let took = m3_io::time::now().since(begun);
         self.note_frame(begun, took);
+
         let mut state = self.log.0.state.borrow_mut();
         self.expected += state.waiting;
         state.acked += 1;
         state.place.offset = Some(offset);
         state.place.writing = 0;
+
         // The memory of one huge request is not kept forever.
         if frame.capacity() <= 2 * self.log.0.options.pending_bytes_max {
             state.spare = frame;
         }
+
         state.stats.frames += 1;
         state.stats.bytes += bytes;
         state.stats.commit_ns += took.as_nanos() as u64;
@@ -546,6 +558,7 @@ impl Writer {
             let open = self.open.as_mut().expect("a segment is open");
             let (mut done, back) = open.file.append(frame, open.offset).await;
             frame = back;
+
             let step = if done.is_ok() { Step::Sync } else { Step::Write };
             if is_durable && done.is_ok() {
                 done = open.file.sync().await;
@@ -556,6 +569,7 @@ impl Writer {
                 Err(error) => self.wait_for_space(step, &error).await?,
             }
         }
+
         self.log.note_space();
         Ok(frame)
     }
@@ -600,6 +614,7 @@ impl Writer {
         if needed <= open.written {
             return Ok(());
         }
+
         let mut end = needed.next_multiple_of(WRITE_AHEAD_BYTES).min(open.room).max(needed);
         let begin = open.written.max(open.offset);
         while let Err(error) = self.zeros.write(&open.file, begin, end).await {
@@ -607,6 +622,7 @@ impl Writer {
             end = needed;
             open = self.open.as_mut().expect("still open");
         }
+
         open.written = end;
         Ok(())
     }
@@ -646,6 +662,7 @@ impl Writer {
         let path = segment::path(&options.dir, id);
         let room = options.segment_room(bytes);
         self.log.0.state.borrow_mut().place.is_beginning = true;
+
         let result = async {
             let (mut file, written) = self.make_segment(id, room).await?;
             file::sync_dir(&options.dir).await?;
@@ -654,6 +671,7 @@ impl Writer {
                 if file.is_direct() { BLOCK_BYTES } else { frame::SEGMENT_HEADER_BYTES };
             Ok((file, written.max(header_end as u64)))
         };
+
         let (file, written) = result.await.map_err(|e: io::Error| {
             LogFailed::after(format_args!("begin segment {}", path.display()), &e)
         })?;
@@ -661,9 +679,11 @@ impl Writer {
         if !is_direct {
             self.log.disable_direct();
         }
+
         let offset = frame::SEGMENT_HEADER_BYTES as u64;
         self.open = Some(Open { file, id, offset, written, room });
         self.next.seq += 1;
+
         let mut state = self.log.0.state.borrow_mut();
         state.stats.segments += 1;
         state.stats.is_direct = is_direct;
@@ -687,6 +707,7 @@ impl Writer {
             id_version: QUOTED_ID_VERSION,
             generation: self.generation,
         };
+
         let next = options.dir.join(segment::next_name(id));
         loop {
             let prepared = self.log.take_next().await;
@@ -698,6 +719,7 @@ impl Writer {
                 file::rename(&next, segment::path(&options.dir, id)).await?;
                 Ok((file, written))
             };
+
             match begun.await {
                 Err(error) if prepare::may_pass(&error) && self.log.try_again(room) => {
                     self.log.rest(prepare::RETRY_EVERY).await;

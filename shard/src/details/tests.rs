@@ -17,11 +17,13 @@ fn each_sample_has_the_details_that_were_written_last() {
         let runs: Vec<DetailRun> = (0..random.below(6)).map(|_| run(&mut random)).collect();
         let mut all = vec![Details::begun(7)];
         assign(&runs, &times, &mut all);
+
         let covers = |run: &&DetailRun, ts| run.first_ns <= ts && ts <= run.last_ns;
         let last = |ts: &i64| runs.iter().rev().find(|run| covers(run, *ts));
         let of = |ts| last(ts).map_or(Details::NONE, |run| run.details);
         let wanted: Vec<Details> = times.iter().map(of).collect();
         assert_eq!(all, wanted, "{runs:?}");
+
         let mut packed = Vec::new();
         let mut again = Vec::new();
         runs_of(&times, &all, |run| packed.push(run));
@@ -38,12 +40,14 @@ fn a_counter_takes_one_run_until_it_resets() {
     (1..=100).for_each(|ts| starts.note(start(ts, 1)));
     let after_one = starts.memory_bytes();
     (101..=200).for_each(|ts| starts.note(start(ts, 100)));
+
     let run = |first_ns, last_ns, start_ms| {
         let details = of(start_ms);
         DetailRun { first_ns, last_ns, details }
     };
     assert!(starts.of(3).eq([run(1, 100, 1), run(101, 200, 100)]));
     assert!(starts.memory_bytes() > after_one);
+
     starts.rename(3, 4);
     assert_eq!((starts.of(3).count(), starts.of(4).count()), (0, 2));
     starts.expire(101);

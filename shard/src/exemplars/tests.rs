@@ -29,6 +29,7 @@ fn all(exemplars: &Exemplars, range_ns: (i64, i64)) -> Vec<(String, Vec<i64>)> {
             break;
         }
     }
+
     let name = |series: &Labels| series.get("__name__").unwrap().to_owned();
     let times = |of: &SeriesExemplars| of.exemplars.iter().map(|e| e.timestamp.0).collect();
     found.iter().map(|of| (name(&of.series), times(of))).collect()
@@ -58,6 +59,7 @@ fn only_newer_exemplars_are_accepted() {
         ExemplarOutcome::New,
         "another one of the same time"
     );
+
     assert_eq!(
         exemplars.add(HERE, LateExemplarPolicy::Reject, one("a", 5, 1.5)),
         ExemplarOutcome::Rejected
@@ -67,6 +69,7 @@ fn only_newer_exemplars_are_accepted() {
         ExemplarOutcome::New,
         "series do not matter to others"
     );
+
     assert_eq!(
         exemplars.add(NamespaceId(4), LateExemplarPolicy::Reject, one("a", 1, 1.0)),
         ExemplarOutcome::New
@@ -85,10 +88,12 @@ fn the_oldest_go_first() {
     for (name, ns) in [("a", 1), ("b", 2), ("a", 3), ("c", 4), ("a", 5)] {
         exemplars.add(HERE, LateExemplarPolicy::Reject, one(name, ns, 1.0));
     }
+
     assert_eq!(exemplars.numbers(), 2..5);
     assert_eq!(all(&exemplars, (0, 10)), [named("a", &[3, 5]), named("c", &[4])]);
     exemplars.set_count_max(1);
     assert_eq!(all(&exemplars, (0, 10)), [named("a", &[5])]);
+
     exemplars.set_count_max(0);
     assert!(exemplars.is_empty() && exemplars.by_series.is_empty());
     assert_eq!(exemplars.memory_bytes(), 0);
@@ -130,8 +135,10 @@ fn replay_restores_exemplars_in_any_order() {
             one(if ns % 2 == 0 { "a" } else { "b" }, ns, 1.0),
         );
     }
+
     let mut payload = Payload::default();
     exemplars.log(15..20, &mut payload);
+
     let mut numbers = exemplars.numbers();
     while !numbers.is_empty() {
         let (piece, bytes) = exemplars.log_piece(&numbers, 200);
@@ -140,6 +147,7 @@ fn replay_restores_exemplars_in_any_order() {
         assert!(!piece.is_empty() && (payload.len() - before) as u64 <= bytes);
         numbers.start = piece.end;
     }
+
     let payload = payload.take(Vec::new()).split_off(FRAME_HEADER_BYTES);
     let mut again = keeping(10);
     for _ in 0..100 {
@@ -148,6 +156,7 @@ fn replay_restores_exemplars_in_any_order() {
             again.collect(namespace, exemplar);
         }
     }
+
     again.settle();
     let last = [named("a", &[10, 12, 14, 16, 18]), named("b", &[11, 13, 15, 17, 19])];
     assert_eq!(all(&again, (0, 100)), last);
@@ -163,15 +172,19 @@ fn out_of_order_exemplars_are_inserted_in_order() {
         assert_eq!(add(&mut exemplars, "a", ns), ExemplarOutcome::New);
         assert_eq!(add(&mut exemplars, "a", ns), ExemplarOutcome::Known);
     }
+
     assert_eq!(all(&exemplars, (0, 100)), [named("a", &[20, 30, 40, 50])]);
     assert_eq!(all(&exemplars, (25, 45)), [named("a", &[30, 40])]);
+
     // There are as many as allowed. The first to go is the one that came first, which is newer.
     assert_eq!(add(&mut exemplars, "a", 10), ExemplarOutcome::Rejected);
     assert_eq!(add(&mut exemplars, "a", 60), ExemplarOutcome::New);
     assert_eq!(all(&exemplars, (0, 100)), [named("a", &[20, 30, 40, 60])]);
+
     for ns in [61, 62, 63] {
         assert_eq!(add(&mut exemplars, "b", ns), ExemplarOutcome::New);
     }
+
     assert_eq!(all(&exemplars, (0, 100)), [named("a", &[60]), named("b", &[61, 62, 63])]);
     assert_eq!(add(&mut exemplars, "b", 64), ExemplarOutcome::New);
     assert_eq!((exemplars.by_series.len(), exemplars.len()), (1, 4));

@@ -50,12 +50,14 @@ impl Encoder {
             let mut values = samples.values();
             let mut histograms = samples.histograms();
             let mut details = samples.details();
+
             while let Some(first) = times.first() {
                 let (start_ns, last_ns) = self.blocks.bounds(*first);
                 let count = times.partition_point(|ts| *ts <= last_ns);
                 let builder = self.builder(start_ns, last_ns);
                 let of_block = histograms.partition_point(|(ts, _)| *ts <= last_ns);
                 let (contents, later) = histograms.split_at(of_block);
+
                 // There are as many as samples, or none.
                 let (first_details, more) = details.split_at(count.min(details.len()));
                 let first_times = &times[..count];
@@ -67,6 +69,7 @@ impl Encoder {
                 details = more;
             }
         })?;
+
         let full = self.builders.values_mut().filter(|(_, b)| b.ready_bytes() >= WRITE_BYTES);
         let output = |(name, builder): &mut (BlockName, BlockBuilder)| Output {
             name: *name,

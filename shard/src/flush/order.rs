@@ -28,6 +28,7 @@ pub(super) async fn update(store: &RefCell<CoreStore>, namespace: NamespaceId) -
     if order.end == ordinals.end && !have_moved {
         return Some(order);
     }
+
     let (sorted, new) = if have_moved {
         let (sorted, new) = follow_moves(store, namespace, &order, &ordinals).await?;
         (Rc::new(sorted), new)
@@ -61,6 +62,7 @@ async fn follow_moves(
         })?;
         yield_now().await;
     }
+
     let new = ordinals.clone().zip(is_new).filter(|(_, is_new)| *is_new);
     Some((sorted, new.map(|(series, _)| series).collect()))
 }
@@ -81,6 +83,7 @@ async fn sort(
 ) -> Option<Vec<u32>> {
     let mut metrics = BTreeMap::<Vec<u8>, Vec<u32>>::new();
     let mut labels = LabelList::default();
+
     for some in series.chunks(SERIES_AT_ONCE) {
         with(store, namespace, |store| labels.load(store, some))?;
         let names: Vec<_> = labels.iter().map(metric_name).zip(some.iter().copied()).collect();
@@ -92,10 +95,13 @@ async fn sort(
                 None => _ = metrics.insert(name.to_vec(), series.collect()),
             }
         }
+
         yield_now().await;
     }
+
     series.clear();
     let mut since_yield = 0;
+
     for mut of_metric in metrics.into_values() {
         for run in of_metric.chunks_mut(SERIES_AT_ONCE) {
             with(store, namespace, |store| labels.load(store, run))?;
@@ -110,6 +116,7 @@ async fn sort(
         }
         merge_runs(store, namespace, &of_metric, &mut series).await?;
     }
+
     Some(series)
 }
 
@@ -151,9 +158,11 @@ async fn merge_runs(
         out.extend_from_slice(runs);
         return Some(());
     }
+
     // No labels are empty, so every run comes up once at the beginning, to have its first loaded.
     let unread = |run| Reverse((Vec::new(), run));
     let mut heads: BinaryHeap<_> = runs.chunks(SERIES_AT_ONCE).map(unread).collect();
+
     while !heads.is_empty() {
         with(store, namespace, |store| {
             for _ in 0..SERIES_AT_ONCE {
@@ -171,6 +180,7 @@ async fn merge_runs(
         })?;
         yield_now().await;
     }
+
     Some(())
 }
 
@@ -198,6 +208,7 @@ async fn merge(
         })?;
         yield_now().await;
     }
+
     out.extend_from_slice(a);
     out.extend_from_slice(b);
     Some(out)

@@ -68,6 +68,7 @@ fn write_from(
             3..5 => random.below(20),
             _ => 0,
         };
+
         let ms = now_ms - ago * MINUTE_MS;
         let odd = [0x7ff0_0000_0000_0002, 1 << 63, f64::INFINITY.to_bits(), random.next()];
         let bits = if random.below(4) == 0 { random.of(&odd) } else { (ago as f64).to_bits() };
@@ -77,6 +78,7 @@ fn write_from(
         batch.samples.note_details(details_of(labels.as_bytes(), ms));
         held.entry(labels.as_bytes().to_vec()).or_default().insert(ms, bits);
     }
+
     store_all(store, &batch);
     write_histograms(store, random, first, now_ms, held);
 }
@@ -129,6 +131,7 @@ fn write_histograms(
         batch.samples.note_details(details_of(labels.as_bytes(), ms));
         held.entry(labels.as_bytes().to_vec()).or_default().insert(ms, HISTOGRAM | number);
     }
+
     store_all(store, &batch);
 }
 
@@ -181,6 +184,7 @@ async fn read_by(
     if uses_ordinals {
         with(store, |store| selection.use_ordinals(store));
     }
+
     with(store, |store| selection.index(store, 0..selection.len()));
     for volume in volumes.iter().filter(|file| file.name.overlaps(range_ns.0, range_ns.1)) {
         let file = volume.open().await.unwrap();
@@ -190,6 +194,7 @@ async fn read_by(
         let rows = rows.iter().map(|SeriesOrdinal(row)| row);
         with(store, |store| selection.add_rows(store, rows)).unwrap();
     }
+
     selection.finish();
     let loaded = selection.load(0..selection.len(), range_ns).await.unwrap();
     with(store, |store| decode(store, &selection, &loaded, range_ns))
@@ -208,17 +213,20 @@ fn decode(
     let mut held = SampleMap::new();
     let mut buffer = ReadBuffer::default();
     buffer.runs.want_details(true);
+
     for at in 0..selection.len() {
         selection.read(store, at, loaded, range_ns, &mut buffer).unwrap();
         let bits = buffer.values.iter().map(|value| value.to_bits());
         let mut samples: BTreeMap<_, _> = buffer.times_ms.iter().copied().zip(bits).collect();
         assert!(samples.len() == buffer.times_ms.len() && buffer.times_ms.is_sorted());
         assert!(buffer.histograms.is_sorted_by(|a, b| a.0 < b.0));
+
         for (ms, found) in &buffer.histograms {
             let number = found.sum as u64;
             assert_eq!(*found, histogram(number));
             assert!(samples.insert(*ms, HISTOGRAM | number).is_none(), "two samples of a time");
         }
+
         if !samples.is_empty() {
             let labels = selection.labels(store, at).to_vec();
             let starts = samples.keys().filter_map(|ms| Some((*ms, start_of(&labels, *ms)?)));
@@ -227,12 +235,14 @@ fn decode(
             assert!(held.insert(labels, samples).is_none(), "a series twice");
         }
     }
+
     held
 }
 
 async fn check(store: &RefCell<CoreStore>, random: &mut Random, held: &SampleMap) {
     let everything = Matchers::compile(&[]).unwrap();
     assert_eq!(read(store, &everything, EVER).await, *held);
+
     let job = format!("{}", random.below(4));
     let matchers = Matchers::compile(&[Matcher::new(MatchOp::Equal, "job", &job)]).unwrap();
     let from_ms = NOW_NS / 1_000_000 - random.below(40 * 60) * MINUTE_MS;
@@ -272,6 +282,7 @@ async fn merge(store: &RefCell<CoreStore>, helper: &Helper, random: &mut Random)
     let Some(files) = files else { return };
     let merged = compact::merge(helper, SHARDS, NAMESPACE, &dir, &list, &files).await.unwrap();
     with(store, |store| store.volumes_mut().replace(&files, merged, purged));
+
     for file in files.iter().filter(|_| random.below(3) > 0) {
         file::remove(file.path()).await.unwrap();
     }
@@ -294,9 +305,11 @@ async fn delete(
             (from_ms, from_ms + random.below(300) * MINUTE_MS)
         }
     };
+
     for (_, samples) in held.iter_mut().filter(|(labels, _)| matchers.matches(labels)) {
         samples.retain(|ms, _| *ms < from_ms || *ms > to_ms);
     }
+
     held.retain(|_, samples| !samples.is_empty());
     let range_ns = (from_ms * 1_000_000, to_ms * 1_000_000 + 999_999);
     let (dir, before) = with(store, |store| {
@@ -305,10 +318,12 @@ async fn delete(
         store.delete(&series, range_ns, &mut Payload::default()).unwrap();
         (store.volumes().dir().clone(), store.volumes().tombstones().each().clone())
     });
+
     let last = FileNumber { epoch, number };
     let next = before.last().map_or(1, |last| last.number + 1);
     let after = tombstones::with(&before, next, &[selector], range_ns, &[last], i64::MIN);
     tombstones::write(&dir, NAMESPACE, &after).await.unwrap();
+
     let after = Tombstones::new(Arc::new(after)).unwrap();
     with(store, |store| store.volumes_mut().set_tombstones(Rc::new(after)));
 }
@@ -319,6 +334,7 @@ fn series_are_in_the_order_of_label_tables_however_they_came() {
         let mut random = Random::new("series_are_in_the_order_of_label_tables");
         let dir = TempDir::in_memory("order");
         let store = start(dir.path(), 0).await;
+
         for count in [5000, 3, 0, 700] {
             let mut batch = WriteBatch::default();
             for _ in 0..count {
@@ -331,6 +347,7 @@ fn series_are_in_the_order_of_label_tables_however_they_came() {
                 let series = batch.series(&labels).unwrap();
                 batch.samples.push(Sample { series, timestamp: Timestamp(NOW_NS), value_bits: 0 });
             }
+
             store_all(&store, &batch);
             let order = order::update(&store, NAMESPACE).await.unwrap();
             with(&store, |store| {
@@ -351,19 +368,23 @@ fn the_last_write_wins_across_memory_and_files() {
         let flusher = flusher();
         let mut held = SampleMap::new();
         let mut now_ms = NOW_NS / 1_000_000 - 600 * MINUTE_MS;
+
         for epoch in 1..6 {
             let store = start(dir.path(), epoch - 1).await;
             check(&store, &mut random, &held).await;
+
             for number in 1..6 {
                 for _ in 0..random.below(4) {
                     write(&store, &mut random, now_ms, &mut held);
                     now_ms += random.below(30) * MINUTE_MS;
                     check(&store, &mut random, &held).await;
                 }
+
                 if random.below(3) == 0 {
                     delete(&store, &mut random, &mut held, (epoch, number - 1)).await;
                     check(&store, &mut random, &held).await;
                 }
+
                 store.borrow_mut().freeze();
                 write(&store, &mut random, now_ms, &mut held);
                 check(&store, &mut random, &held).await;
@@ -371,6 +392,7 @@ fn the_last_write_wins_across_memory_and_files() {
                     delete(&store, &mut random, &mut held, (epoch, number - 1)).await;
                     write(&store, &mut random, now_ms, &mut held);
                 }
+
                 let volume = Volume { epoch, number, merges: 0 };
                 let names = flusher.flush(&store, NAMESPACE, volume).await.unwrap();
                 write(&store, &mut random, now_ms, &mut held);
@@ -378,6 +400,7 @@ fn the_last_write_wins_across_memory_and_files() {
                     delete(&store, &mut random, &mut held, (epoch, number)).await;
                     write(&store, &mut random, now_ms, &mut held);
                 }
+
                 free_written(&store, false);
                 with(&store, |store| store.volumes_mut().written(names));
                 check(&store, &mut random, &held).await;
@@ -390,6 +413,7 @@ fn the_last_write_wins_across_memory_and_files() {
                     check(&store, &mut random, &held).await;
                 }
             }
+
             store.borrow_mut().freeze();
             flusher.flush(&store, NAMESPACE, Volume { epoch, number: 6, merges: 0 }).await.unwrap();
         }

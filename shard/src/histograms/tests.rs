@@ -33,6 +33,7 @@ fn the_last_histogram_of_a_timestamp_wins() {
     let mut histograms = Histograms::default();
     let mut wanted = BTreeMap::new();
     let mut front = 0;
+
     for number in 1..4_000 {
         front += random.below(2);
         let ts_ns = front - if random.below(5) == 0 { random.below(100) } else { 0 };
@@ -45,11 +46,13 @@ fn the_last_histogram_of_a_timestamp_wins() {
             wanted.retain(|ts_ns, _| *ts_ns < from || *ts_ns > to);
         }
     }
+
     let all = |wanted: &BTreeMap<i64, f64>| wanted.clone().into_iter().collect::<Vec<_>>();
     assert_eq!(read(&histograms, 7, -100..front + 1), all(&wanted));
     histograms.expire(front / 2);
     wanted.retain(|ts_ns, _| *ts_ns >= front / 2);
     assert_eq!(read(&histograms, 7, front / 2..front + 1), all(&wanted));
+
     histograms.rename(7, 8);
     assert_eq!(read(&histograms, 7, -100..front + 1), []);
     assert_eq!(read(&histograms, 8, front / 2..front + 1), all(&wanted));
@@ -74,6 +77,7 @@ impl Store {
     fn write(&mut self, ts_ns: i64, what: Result<f64, i32>) -> usize {
         let Self(store, batch) = self;
         batch.clear();
+
         let series = batch.series(&Labels::from_pairs([("a", "b")]).unwrap()).unwrap();
         let mut log = Payload::default();
         match what {
@@ -82,6 +86,7 @@ impl Store {
                 assert!(batch.append_histogram(series, Timestamp(ts_ns), &histogram(number)));
             }
         }
+
         let written = store.write(batch.samples.whole(), &batch.buffer, &mut log);
         assert_eq!(written.counts.accepted, 1, "{:?}", written.counts);
         log.len()
@@ -107,12 +112,15 @@ fn floats_and_histograms_replace_each_other() {
         assert!(store.write(ns, what) > 0, "it is in the log");
         assert_eq!(store.read(), [(ms, what)]);
     }
+
     store.write(ns + 1_000_000, Ok(7.0));
     store.write(ns - 1_000_000, Err(8));
     assert_eq!(store.read(), [(ms - 1, Err(8)), (ms, Err(4)), (ms + 1, Ok(7.0))]);
+
     // In the same millisecond only the last one is seen.
     store.write(ns + 1_000_100, Err(9));
     assert_eq!(store.read().last(), Some(&(ms + 1, Err(9))));
+
     store.write(ns + 1_000_200, Ok(10.0));
     assert_eq!(store.read().last(), Some(&(ms + 1, Ok(10.0))));
     assert!(store.write(ns + 2_000_000, Err(11)) > 0);
@@ -149,11 +157,13 @@ fn histograms_expire_with_their_samples() {
     for hour in (0..48).rev() {
         store.write(NOW_NS - hour * HOUR_NS + 1_000_000, Err(hour as i32 + 1));
     }
+
     let held = store.0.memory_bytes();
     store.0.expire(NOW_NS - 18 * HOUR_NS);
     let all = store.read();
     assert!(all.iter().all(|(_, what)| what.is_err()), "a stand-in was left: {all:?}");
     assert!((17..=20).contains(&all.len()), "{}", all.len());
+
     store.0.expire(NOW_NS + 12 * HOUR_NS);
     assert_eq!(store.read(), []);
     assert!(store.0.memory_bytes() < held);

@@ -41,25 +41,30 @@ impl LabelPicker {
         if let Some(whole) = store.whole(labels) {
             return whole;
         }
+
         let Self { names, found, picked } = self;
         picked.clear();
         let Some(names) = names else {
             store.append_to(labels, picked);
             return picked;
         };
+
         for (at, (own, shared)) in store.ranges(labels).enumerate() {
             if !append_named(own, names, picked) {
                 break;
             }
+
             if at == found.len() {
                 found.push(PickedRange::default());
             }
+
             let found = found[at].within(shared, names);
             picked.extend_from_slice(&found.labels);
             if found.is_last {
                 break;
             }
         }
+
         picked
     }
 }

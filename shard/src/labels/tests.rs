@@ -47,6 +47,7 @@ fn labels_round_trip_and_equal_no_others() {
     let all: Vec<_> = (0..3000).map(|_| any_series(&mut random)).collect();
     let stored: Vec<_> = all.iter().map(|labels| store.push(labels)).collect();
     assert!(stored.iter().any(|stored| store.whole(*stored).is_none()), "some have a base");
+
     for (labels, stored) in all.iter().zip(stored) {
         assert_eq!(*store.get(stored), **labels);
         assert!(store.is(stored.place, labels));
@@ -66,6 +67,7 @@ fn the_longest_labels_round_trip() {
     };
     let longest = with(60_000, 11_000 + LABEL_BLOCK_BYTES_MAX - with(60_000, 11_000).len());
     assert_eq!(longest.len(), LABEL_BLOCK_BYTES_MAX);
+
     // Short ones after long ones, too: what they share lies beyond 64 KiB of the base.
     let all = [with(1, 1), with(2, 5000), with(60_000, 5000), with(3, 5000), longest];
     let mut store = LabelStore::default();
@@ -92,6 +94,7 @@ fn labels_outlive_the_base_that_they_had() {
     let all: Vec<_> = (0..100).map(|number| series_of_pod(1, number)).collect();
     let stored: Vec<_> = all.iter().map(|labels| store.push(labels)).collect();
     store.begin_generation();
+
     let mut move_one = |old: &LabelRef| {
         let labels = store.get(*old).into_owned();
         store.push(&labels)
@@ -109,6 +112,7 @@ fn picked_labels_are_those_of_each_series() {
     let mut stores = [LabelStore::default(), LabelStore::default()];
     let all: Vec<_> = (0..2000).map(|at| (at % 2, any_series(&mut random))).collect();
     let stored: Vec<_> = all.iter().map(|(store, labels)| stores[*store].push(labels)).collect();
+
     for _ in 0..20 {
         let names = ["zone", "A", "__name__", "le", "instance", "none"].map(str::to_owned);
         let names: Vec<_> = names.into_iter().filter(|_| random.below(2) == 0).collect();

@@ -73,13 +73,16 @@ impl NamespaceStore {
             self.deferred = None;
             return false;
         };
+
         for SeriesSample { series, ts_ns, bits } in write.floats {
             self.append(series, ts_ns, bits);
         }
+
         for (series, ts_ns, content) in write.histograms {
             let histogram = Histogram::decode(&mut &*content).expect("its write has decoded it");
             self.append_histogram(series, ts_ns, &histogram);
         }
+
         for one in write.details {
             self.details[State::Current as usize].note(one);
         }
@@ -98,8 +101,10 @@ impl NamespaceStore {
         let mut written = StoreOutcome::default();
         let mut write = DeferredWrite::default();
         write.floats.reserve_exact(samples.len());
+
         let mut previous = NO_SUCCESSOR;
         let mut lookahead = Lookahead::default();
+
         for (position, (sample, extra)) in (0u32..).zip(samples.iter()) {
             let rest = &samples.as_slice()[position as usize..];
             let series = match sample.series.to_ordinal() {
@@ -116,6 +121,7 @@ impl NamespaceStore {
                 },
             };
             previous = series;
+
             let ts_ns = sample.timestamp.0;
             if let Some(histogram) = extra.and_then(|extra| extra.histogram) {
                 let content = histogram.bytes_in(buffer);
@@ -137,6 +143,7 @@ impl NamespaceStore {
                 written.watched.extend((route == SampleRoute::Watched).then_some(sample));
                 write.floats.push(sample);
             }
+
             written.counts.accepted += 1;
             self.log_series(series, payload);
             if let Some(extra) = extra.filter(|extra| extra.details.start_ms != 0) {
@@ -144,6 +151,7 @@ impl NamespaceStore {
                 write.details.push(SeriesDetails { series, ts_ns, details });
             }
         }
+
         let conflicts = self.resolve_conflicts(samples, &mut written);
         write.histograms.retain(|(series, ts_ns, _)| !conflicts.ends_with_float(*series, *ts_ns));
         self.stats.accepted += written.counts.accepted;

@@ -67,6 +67,7 @@ impl NamespaceStore {
             spared.sort_unstable();
             self.remove_samples(series, range_ns, &spared)?;
         }
+
         Ok(())
     }
 
@@ -92,6 +93,7 @@ impl NamespaceStore {
             (range_ns.0..=range_ns.1).contains(&ts_ns) && spared.binary_search(&ts_ns).is_err()
         };
         self.catch_up(series);
+
         let (hot, cold) = self.table.entry(series);
         let late = self.late.iter_mut().filter_map(|late| late.delete(series, is_gone));
         let late = late.max_by_key(|(ts_ns, _)| *ts_ns);
@@ -101,6 +103,7 @@ impl NamespaceStore {
         for stamps in &mut self.stamps {
             stamps.remove(series, is_gone);
         }
+
         self.histograms.iter_mut().try_for_each(|histograms| histograms.delete(series, is_gone))
     }
 

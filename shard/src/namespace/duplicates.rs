@@ -84,6 +84,7 @@ impl NamespaceStore {
         let cold = self.table.cold(series);
         let mut search = self.searches.get(series).copied();
         let mut held = None;
+
         for state in State::ALL.into_iter().rev() {
             let late = self.late[state as usize].find(series, ts_ns);
             let found = late.map_or_else(
@@ -99,6 +100,7 @@ impl NamespaceStore {
                 break;
             }
         }
+
         // A replica looks up the sender's next sample also if this one was new.
         if search.is_some() && (held.is_some() || self.volumes.is_replica()) {
             *self.searches.entry(series) = search;
@@ -140,6 +142,7 @@ impl NamespaceStore {
         if let Some(held) = current.find(series, ts_ns) {
             return held == details;
         }
+
         self.catch_up(series);
         match self.held(series, ts_ns) {
             None | Some((State::Current, _)) => false,

@@ -139,6 +139,7 @@ impl NamespaceStore {
         let successor = self.table.hot(series).next;
         let ordinal = self.table.relocate(series);
         self.index.insert(SeriesOrdinal(ordinal), &self.table.labels(ordinal));
+
         let hot = self.table.hot(ordinal);
         let cold = self.table.cold(ordinal);
         let late = self.late.iter().flat_map(|late| late.times(series));
@@ -149,10 +150,12 @@ impl NamespaceStore {
                 self.active.entry(block).or_default().extend([SeriesOrdinal(ordinal)]);
             }
         }
+
         self.late.iter_mut().for_each(|late| late.rename(series, ordinal));
         self.histograms.iter_mut().for_each(|histograms| histograms.rename(series, ordinal));
         self.details.iter_mut().for_each(|details| details.rename(series, ordinal));
         self.stamps.iter_mut().for_each(|stamps| stamps.rename(series, ordinal));
+
         // Senders repeat their series in the order in which they came first, so the next to move
         // is most often the successor.
         let Some(eviction) = &mut self.eviction else { return };
@@ -167,6 +170,7 @@ impl NamespaceStore {
         if let Some(ordinal) = self.table.current(series) {
             return ordinal;
         }
+
         let labels = self.table.labels(series).into_owned();
         let ordinal = self.table.find(&labels).unwrap_or_else(|| {
             let shard = self.table.cold(series).shard;

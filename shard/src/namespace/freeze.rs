@@ -54,6 +54,7 @@ impl NamespaceStore {
         self.unflushed[0] = std::mem::take(&mut self.unflushed[1]);
         self.late.rotate_left(1);
         self.histograms.rotate_left(1);
+
         // Entries of evicted series may remain.
         self.histograms[State::Current as usize].clear();
         self.details.rotate_left(1);
@@ -106,6 +107,7 @@ impl NamespaceStore {
         if hot.is_behind(self.is_odd) {
             hot.freeze(cold, &mut self.cells);
         }
+
         let streams = out.streams.len();
         let late = out.late.len();
         for part in cold.parts(State::Frozen) {
@@ -113,20 +115,25 @@ impl NamespaceStore {
             out.bytes.extend_from_slice(part.bytes());
             out.streams.push((part.start(), begin..out.bytes.len()));
         }
+
         self.late[State::Frozen as usize].copy(series, &mut out.late);
         if out.streams.len() == streams && out.late.len() == late {
             return;
         }
+
         let histograms = out.histograms.len();
         self.histograms[State::Frozen as usize].copy(series, &mut out.histograms);
+
         let details = out.details.len();
         out.details.extend(self.details[State::Frozen as usize].of(series));
         if self.volumes.is_replica() {
             // On a replica the latest start time of a sample wins.
             out.details[details..].sort_by_key(|run| run.details.start_ms);
         }
+
         let stamps = out.stamps.len();
         out.stamps.extend(self.stamps[State::Frozen as usize].of(series, (i64::MIN, i64::MAX)));
+
         let begin = out.bytes.len();
         self.append_labels(series, &mut out.bytes);
         out.series.push(FrozenSeries {
@@ -149,6 +156,7 @@ impl NamespaceStore {
             self.remember_last_value(series);
             self.late[..states.len()].iter_mut().for_each(|late| late.remove(series));
         }
+
         let (_, cold) = self.table.entry(series);
         let histograms = self.histograms[..states.len()].iter_mut();
         let details = self.details[..states.len()].iter_mut();
@@ -204,24 +212,29 @@ impl FrozenBatch {
     ) -> Result<(), CorruptStream> {
         let mut runs = Runs::default();
         runs.want_details(true);
+
         let labels: Vec<_> = self.series.iter().map(|of| &self.bytes[of.labels.clone()]).collect();
         let hashed = labels.iter().copied().zip(LabelsHash::of_each(&labels));
+
         for (series, labels) in self.series.iter().zip(hashed) {
             runs.clear();
             for (start, bytes) in &self.streams[series.streams.clone()] {
                 runs.push_closed(*start, &self.bytes[bytes.clone()], (i64::MIN, i64::MAX))?;
             }
+
             runs.end();
             self.late[series.late.clone()].iter().for_each(|(ts, bits)| runs.push(*ts, *bits));
             runs.end();
             for page in &self.histograms[series.histograms.clone()] {
                 read_page(page, (i64::MIN, i64::MAX), &mut runs)?;
             }
+
             runs.push_details(self.details[series.details.clone()].iter().copied());
             runs.push_stamps(self.stamps[series.stamps.clone()].iter().copied());
             runs.settle();
             each(labels, &runs);
         }
+
         Ok(())
     }
 }

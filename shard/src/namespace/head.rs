@@ -87,6 +87,7 @@ impl NamespaceStore {
                 high = middle;
             }
         }
+
         low
     }
 

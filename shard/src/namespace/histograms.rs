@@ -70,6 +70,7 @@ impl NamespaceStore {
         if ts_ns < now_ns.saturating_sub(self.options.retention.0) {
             return Ok(());
         }
+
         if self.volumes.is_replica() {
             let sample = SeriesSample { series, ts_ns, bits: PLACEHOLDER };
             self.join(sample, Some(&histogram), Details::stamped(stamp_ms));

@@ -37,6 +37,7 @@ impl NamespaceStore {
             // Otherwise the open stream began after the freeze.
             *cell = select_unpredictable(is_behind, head, NO_CELL);
         }
+
         let labels = || all.iter().map(|series| table.hot(*series).labels());
         let last = || all.iter().filter_map(|series| table.cold(*series).closed().last());
         labels().for_each(|labels| read ^= touch(store.first_bytes(labels)));
@@ -55,11 +56,13 @@ impl NamespaceStore {
     ) {
         let mut ordinals = [None; WARMED_AT_ONCE];
         ordinals.iter_mut().zip(all).for_each(|(to, series)| *to = self.table.current(series.0));
+
         let mut read = 0;
         let store = self.table.label_store();
         let labels = ordinals.map(|series| series.map(|series| self.table.hot(series).labels()));
         labels.iter().flatten().for_each(|labels| read ^= touch(store.first_bytes(*labels)));
         labels.iter().flatten().for_each(|labels| read ^= touch(store.further_bytes(*labels)));
+
         if let Some((from_ns, to_ns)) = range_ns {
             let colds = ordinals.map(|series| series.map(|series| self.table.cold(series)));
             let mut cells = colds.map(|cold| cold.map_or(NO_CELL, |cold| cold.head_until(to_ns)));
@@ -68,6 +71,7 @@ impl NamespaceStore {
             while cells != [NO_CELL; WARMED_AT_ONCE] {
                 cells.iter_mut().for_each(|cell| *cell = self.cells.touch(*cell, &mut read));
             }
+
             for parts in closed() {
                 let recent = parts.iter().rev().take(STREAMS_MAX);
                 let wanted = recent.take_while(|part| part.last_ts_ns >= from_ns);

@@ -40,6 +40,7 @@ impl ReadBuffer {
         if self.runs.wants_details() && !self.runs.details().is_empty() {
             self.finish_details();
         }
+
         self.runs.take_histograms(&mut self.histograms);
         self.values.clear();
         self.values.extend_from_slice(self.runs.values());
@@ -58,6 +59,7 @@ impl ReadBuffer {
         } else {
             self.times_ms.extend(times.iter().map(|ts_ns| Timestamp(*ts_ns).to_ms()));
         }
+
         let pairs = self.times_ms.iter().zip(self.times_ms.iter().skip(1));
         // Folded without an early exit, so that the compiler can use SIMD.
         if pairs.fold(false, |found, (before, now)| found | (before == now)) {
@@ -85,6 +87,7 @@ impl ReadBuffer {
             self.times_ms[kept - 1] = self.times_ms[at];
             self.values[kept - 1] = self.values[at];
         }
+
         self.times_ms.truncate(kept);
         self.values.truncate(kept);
     }
@@ -132,6 +135,7 @@ impl NamespaceStore {
             }
             return self.read_generations(series, range_ns, runs);
         }
+
         runs.unite_read(place, |runs| {
             self.read_generations(series, range_ns, runs)?;
             self.stamps.iter().for_each(|stamps| runs.push_stamps(stamps.of(series, range_ns)));
@@ -156,6 +160,7 @@ impl NamespaceStore {
     ) -> Result<(), CorruptStream> {
         let hot = self.table.hot(series);
         let cold = self.table.cold(series);
+
         for state in State::ALL {
             for held_as in held_as(state, hot.is_behind(self.is_odd)) {
                 // From the end, since most queries are about the last hour.
@@ -164,11 +169,13 @@ impl NamespaceStore {
                 for part in &parts[too_early.map_or(0, |at| at + 1)..] {
                     part.read(range_ns, runs)?;
                 }
+
                 if *held_as == State::Current {
                     hot.read_open(cold, &self.cells, range_ns, runs)?;
                 }
                 runs.end();
             }
+
             self.late[state as usize].read(series, range_ns, runs);
             runs.end();
             self.histograms[state as usize].read(series, range_ns, runs)?;
@@ -176,6 +183,7 @@ impl NamespaceStore {
                 runs.push_details(self.details[state as usize].of(series));
             }
         }
+
         Ok(())
     }
 }

@@ -52,6 +52,7 @@ impl NamespaceStore {
             written.counts.histograms += u64::from(histogram.is_some());
             return;
         }
+
         if let Some(histogram) = histogram {
             let content = histogram.bytes_in(joining.buffer);
             if !self.write_joined_histogram(sample, content, details, written, payload) {
@@ -63,10 +64,12 @@ impl NamespaceStore {
                 let series = SeriesRef::ordinal(series);
                 return written.handed_back.push_with(Sample { series, ..sent }, extra);
             }
+
             written.counts.accepted += 1;
             if !self.join(sample, None, details) {
                 return;
             }
+
             if route == SampleRoute::Watched {
                 written.watched.push(sample);
             }
@@ -74,6 +77,7 @@ impl NamespaceStore {
             payload.set_stamp(self.id, details.stamp_ms);
             payload.sample(sample);
         }
+
         if details.start_ms != 0 {
             let details = Details::begun(details.start_ms);
             joining.starts.push(SeriesDetails { series, ts_ns: sample.ts_ns, details });
@@ -100,6 +104,7 @@ impl NamespaceStore {
         };
         written.counts.accepted += 1;
         written.counts.histograms += 1;
+
         let sample = SeriesSample { bits: PLACEHOLDER, ..sample };
         let is_stored = self.join(sample, Some(&histogram), details);
         if is_stored {
@@ -123,9 +128,11 @@ impl NamespaceStore {
             joining.covers.clear();
             joining.covers.extend(self.volumes.tombstones().covers(&labels, (i64::MIN, i64::MAX)));
         }
+
         let taking = joining.covers.iter().filter(|cover| cover.takes(sample.ts_ns, stamp_ms));
         let deleted_ms = taking.map(|cover| cover.stamp_ms).max();
         self.superseded_by = self.superseded_by.max(deleted_ms);
+
         // The series may have been added for this sample. Searches have to leave it out.
         self.has_idle |= deleted_ms.is_some();
         deleted_ms.is_some()
@@ -144,6 +151,7 @@ impl NamespaceStore {
         if !self.append_unless(series, ts_ns, bits, is_idle) {
             return false;
         }
+
         if stamp_ms != 0 {
             self.stamps[State::Current as usize].set(series, Stamp { ts_ns, stamp_ms });
         }
@@ -176,6 +184,7 @@ impl NamespaceStore {
             // The stamp decides, so no stream has to be searched.
             return true;
         }
+
         drop(stamps);
         let Some((state, bits)) = self.held(series, ts_ns) else { return true };
         let state = state as usize;
@@ -183,6 +192,7 @@ impl NamespaceStore {
         let stamp_ms = stamp.map_or(0, |stamp| stamp.stamp_ms);
         let content =
             if bits == PLACEHOLDER { self.histograms[state].find(series, ts_ns) } else { None };
+
         match rank.compare(&Rank { stamp_ms, bits, histogram: content.as_ref() }) {
             Ordering::Equal if start_ms != 0 => {
                 self.details[state].find(series, ts_ns).is_none_or(|held| held.start_ms < start_ms)

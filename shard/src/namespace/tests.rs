@@ -67,6 +67,7 @@ fn a_repeated_request_is_followed_not_looked_up() {
             3
         );
     }
+
     let found = store.stats().found;
     assert_eq!((found.parsed, found.looked_up, found.followed), (3, 9, 18));
     assert_eq!(read(&store, "b").len(), 10);
@@ -110,6 +111,7 @@ fn any_order_any_repeats_the_last_write_wins() {
         assert_eq!(write(&mut store, &[(name, ts, value)]).counts.accepted, 1);
         wanted.entry(name).or_default().insert(ts / 1_000_000, value.to_bits());
     }
+
     let check = |store: &NamespaceStore| {
         for (name, samples) in &wanted {
             let want: Vec<_> = samples.iter().map(|(t, v)| (*t, *v)).collect();
@@ -117,6 +119,7 @@ fn any_order_any_repeats_the_last_write_wins() {
         }
     };
     check(&store);
+
     let smaller = StoreOptions { block: Span::from_s(1800), ..options(None) };
     store.set_options(smaller);
     check(&store);
@@ -134,6 +137,7 @@ fn a_value_that_comes_back_wins_over_the_one_between() {
         let earlier: Vec<_> = (1..=late_ones).map(|k| ("a", at - k * 1_000_000, 0.0)).collect();
         write(&mut store, &earlier);
         assert_eq!(write(&mut store, &[("a", at, 1.0), ("a", at, 1.0)]).counts.accepted, 2);
+
         let last = read(&store, "a").last().copied();
         assert_eq!(last, Some((at / 1_000_000, 1.0f64.to_bits())), "{late_ones} late ones");
         write(&mut store, &[("a", at, 2.0)]);
@@ -156,6 +160,7 @@ fn windows_reject_as_m3_does() {
         &[("a", NOW - 600 * s, 1.0), ("a", NOW - 600 * s - 1, 2.0), ("a", NOW + 120 * s, 3.0)],
     );
     assert_eq!((outcome.counts.accepted, outcome.counts.bad.count), (1, 2));
+
     assert_eq!(
         outcome.counts.bad.last.unwrap(),
         "datapoint too far in future: id={__name__=\"a\",job=\"test\"}, off_by=0s, \
@@ -190,6 +195,7 @@ fn without_a_window_retention_and_a_day_ahead_are_the_limits() {
     ];
     let outcome = write(&mut store, &samples);
     assert_eq!((outcome.counts.accepted, outcome.counts.bad.count), (2, 2));
+
     assert!(
         outcome
             .counts
@@ -232,6 +238,7 @@ fn expired_blocks_are_dropped_and_searches_keep_to_their_range() {
         &mut store,
         &[("old", NOW - 40 * hour, 1.0), ("new", NOW, 1.0), ("old", NOW - 39 * hour, 2.0)],
     );
+
     let all = Matchers::compile(&[Matcher::new(MatchOp::Equal, "job", "test")]).unwrap();
     assert_eq!(store.search(&all, NOW - hour, NOW).len(), 1);
     assert_eq!(store.search(&all, NOW - 47 * hour, NOW).len(), 2);
@@ -247,6 +254,7 @@ fn repeated_option_changes_do_not_change_results() {
     let mut store = store(ONE);
     let mut wanted: Map<&str, Map<i64, u64>> = Map::new();
     let mut front = NOW - 40 * 3600 * 1_000_000_000;
+
     for step in 0..6_000 {
         if step % 100 == 0 {
             let block = [60, 420, 1800, 7200, 86_400][random.below(5)];
@@ -254,16 +262,19 @@ fn repeated_option_changes_do_not_change_results() {
         }
         let name = ["a", "b", "c"][random.below(3)];
         front = (front + random.below(60_000) * 1_000_000).min(NOW + 3600 * 1_000_000_000);
+
         let behind = if random.below(3) == 0 { random.below(100_000) } else { 0 };
         let ts = (front - behind * 1_000_000_000).max(NOW - 47 * 3600 * 1_000_000_000);
         let value = f64::from(random.below(9));
         assert_eq!(write(&mut store, &[(name, ts, value)]).counts.accepted, 1);
         wanted.entry(name).or_default().insert(ts / 1_000_000, value.to_bits());
     }
+
     let mut buffer = ReadBuffer::default();
     for (name, samples) in &wanted {
         let want: Vec<_> = samples.iter().map(|(t, v)| (*t, *v)).collect();
         assert_eq!(read(&store, name), want, "series {name}");
+
         let by_name = [Matcher::new(MatchOp::Equal, "__name__", *name)];
         let matchers = Matchers::compile(&by_name).unwrap();
         for (ms, bits) in samples {
@@ -275,6 +286,7 @@ fn repeated_option_changes_do_not_change_results() {
             assert_eq!((&buffer.times_ms[..], buffer.values[0].to_bits()), (&[*ms][..], *bits));
         }
     }
+
     assert_eq!(store.stats().broken_streams, 0);
     // What is older than the retention goes, whatever blocks it lies in.
     store.expire(NOW + 152 * 3600 * 1_000_000_000);
@@ -291,6 +303,7 @@ fn a_block_that_was_dropped_takes_samples_again() {
     write(&mut store, &[("a", at, 1.0)]);
     store.expire(NOW - 42 * h);
     assert_eq!(read(&store, "a"), []);
+
     let longer = StoreOptions { retention: Span::from_s(96 * 3600), ..options(None) };
     store.set_options(longer);
     assert_eq!(write(&mut store, &[("a", at + 1_000_000, 2.0)]).counts.accepted, 1);
@@ -305,6 +318,7 @@ fn flush(store: &mut NamespaceStore, files: &mut Map<Vec<u8>, Samples>, drops_al
     store.freeze();
     let mut batch = FrozenBatch::default();
     store.ordinals().for_each(|series| store.copy_frozen(&[series], &mut batch));
+
     let keep = |(labels, _): (&[u8], _), runs: &crate::runs::Runs| {
         files.entry(labels.to_vec()).or_default().extend(runs.samples());
     };
@@ -321,14 +335,17 @@ fn samples_sent_again_are_neither_lost_nor_kept_twice() {
     const STEP: i64 = 1_000_000;
     let mut random = Random::or_seed("samples_sent_again", 17);
     let mut known = 0;
+
     for _ in 0..60 {
         let mut store = store(ONE);
         let mut files = Map::new();
         let mut wanted = Samples::new();
         let mut front = NOW - 10_000 * STEP;
         let mut sent = Vec::new();
+
         // Long runs, short ones, and hardly any.
         let values = [1, 2, 50][random.below(3)];
+
         for _ in 0..random.below(3_000) {
             let again = random.below(3) == 0 && !sent.is_empty();
             let (ts, value) = if again {
@@ -340,23 +357,28 @@ fn samples_sent_again_are_neither_lost_nor_kept_twice() {
                 (front - late * STEP + [0, 7][random.below(30) / 29], random.below(values) as f64)
             };
             sent.push((ts, value));
+
             let request = request(&[("a", ts, value)]);
             let mut payload = Payload::default();
             let duplicates = store.stats().duplicate;
             let written = store_all(&mut store, &request, &mut payload);
             assert_eq!(written.counts.accepted, 1);
+
             let is_new = wanted.insert(ts, value.to_bits()) != Some(value.to_bits());
             assert!(!payload.is_empty() || !is_new, "a new sample is logged");
             assert_eq!(payload.is_empty(), store.stats().duplicate > duplicates);
+
             known += u64::from(payload.is_empty());
             if random.below(400) == 0 {
                 flush(&mut store, &mut files, random.below(2) == 0);
             }
         }
+
         flush(&mut store, &mut files, true);
         assert_eq!(files.into_values().next().unwrap_or_default(), wanted);
         assert_eq!(store.stats().broken_streams, 0);
     }
+
     assert!(known > 10_000, "{known} were known");
 }
 
@@ -366,11 +388,13 @@ fn samples_sent_again_are_neither_lost_nor_kept_twice() {
 fn a_last_value_that_comes_back_is_stored_whatever_was_flushed() {
     let mut random = Random::new("a_last_value_that_comes_back");
     let fold_count = crate::out_of_order::FOLD_COUNT as i64;
+
     for _ in 0..100 {
         let mut store = store(ONE);
         let mut files = Map::new();
         let mut wanted = 0.0;
         write(&mut store, &[("a", NOW, wanted)]);
+
         for step in 0..20 {
             match random.below(4) {
                 0 => flush(&mut store, &mut files, random.below(3) == 0),
@@ -383,6 +407,7 @@ fn a_last_value_that_comes_back_is_stored_whatever_was_flushed() {
                     write(&mut store, &[("a", NOW, wanted)]);
                 }
             }
+
             let in_memory = read(&store, "a").pop().filter(|(ms, _)| *ms == NOW / 1_000_000);
             let in_files = files.values().next().map(|samples| samples[&NOW]);
             assert_eq!(in_memory.map(|(_, bits)| bits).or(in_files), Some(wanted.to_bits()));
@@ -402,6 +427,7 @@ fn duplicates_cost_no_memory_and_are_not_logged() {
     };
     let mut store = store(ONE);
     (0..1_000).for_each(|at| drop(write(&mut store, &round(at))));
+
     let held = store.memory_bytes();
     let duplicates = store.stats().duplicate;
     for at in (0..1_000).chain([3, 999, 998, 0]) {
@@ -410,6 +436,7 @@ fn duplicates_cost_no_memory_and_are_not_logged() {
         let written = store_all(&mut store, &request, &mut payload);
         assert_eq!((written.counts.accepted, payload.len()), (50, 0), "round {at}");
     }
+
     assert_eq!(store.stats().duplicate - duplicates, 50 * 1004);
     assert!(store.memory_bytes() - held < 50 * 200, "{} more", store.memory_bytes() - held);
 }
@@ -420,12 +447,14 @@ fn duplicates_cost_no_memory_and_are_not_logged() {
 fn requests_in_any_order_are_stored_once() {
     const STEP: i64 = 20_000_000_000;
     let mut random = Random::new("requests_in_any_order_are_stored_once");
+
     for (length, disorder) in [(1, 2), (10, 8), (25, 200), (1, 5_000), (700, 4)] {
         let mut store = store(ONE);
         let mut files = Map::new();
         let mut wanted = Samples::new();
         let mut order: Vec<i64> = (0..5_000 / length).collect();
         order.sort_by_cached_key(|number| number + random.below(disorder));
+
         for at in 0..order.len() {
             let number = order[if random.below(8) == 0 { random.below(at + 1) } else { at }];
             let factor = random.below(3);
@@ -433,6 +462,7 @@ fn requests_in_any_order_are_stored_once() {
             let samples: Vec<_> = (number * length..(number + 1) * length).map(sample).collect();
             write(&mut store, &samples);
             wanted.extend(samples.iter().map(|(_, ts_ns, value)| (*ts_ns, value.to_bits())));
+
             let mut payload = Payload::default();
             store_all(&mut store, &request(&samples), &mut payload);
             assert!(payload.is_empty(), "request {number} of {length} samples is logged again");
@@ -440,11 +470,13 @@ fn requests_in_any_order_are_stored_once() {
                 flush(&mut store, &mut files, false);
             }
         }
+
         let all = Matchers::compile(&[Matcher::new(MatchOp::Equal, "job", "test")]).unwrap();
         assert!(wanted.keys().all(|ts_ns| store.search(&all, *ts_ns, *ts_ns).len() == 1));
         let in_memory = read(&store, "a");
         assert!(in_memory.iter().all(|(ms, bits)| wanted[&(ms * 1_000_000)] == *bits));
         assert!(in_memory.is_sorted_by(|a, b| a.0 < b.0));
+
         flush(&mut store, &mut files, true);
         assert_eq!(files.into_values().next(), Some(wanted));
         assert_eq!(store.stats().broken_streams, 0);
@@ -455,11 +487,13 @@ fn requests_in_any_order_are_stored_once() {
 fn details_sent_again_are_not_logged_again() {
     let mut store = store(ONE);
     let at = |n: i64| NOW + n * 1_000_000;
+
     // How many bytes a sample of the series and its start add to the log.
     let mut write_with = |n: i64, start_ms: i64| {
         let mut request = request(&[("a", at(n), 1.0)]);
         let mut payload = Payload::default();
         store_all(&mut store, &request, &mut payload);
+
         let before = payload.len();
         request.samples.note_details(Details::begun(start_ms));
         store_all(&mut store, &request, &mut payload);
@@ -468,11 +502,13 @@ fn details_sent_again_are_not_logged_again() {
         }
         (before, payload.len() - before)
     };
+
     let all: Vec<(i64, i64)> = (1..100).map(|n| (n, 1 + n / 10)).collect();
     for (n, start_ms) in &all {
         let added = write_with(*n, *start_ms);
         assert!(added.0 > 0 && added.1 > 0, "{n}: {added:?}");
     }
+
     all.iter().for_each(|(n, start_ms)| assert_eq!(write_with(*n, *start_ms), (0, 0), "{n}"));
     assert!(write_with(70, 9).1 > 0, "another start is news");
 }
@@ -494,6 +530,7 @@ fn memory_counts_the_samples_of_closed_streams() {
                 held_early = store.memory_bytes();
             }
         }
+
         let each = (store.memory_bytes() - held_early) / (count * (rounds as u64 - 128));
         assert!((7..14).contains(&each), "{each} bytes a sample of {count} series");
     }

@@ -55,6 +55,7 @@ impl TimeRejection {
         let ts = self.timestamp;
         let limit = self.limit;
         let by = (limit - ts).abs();
+
         let remedy = match (self.past, self.retention) {
             (true, false) => {
                 "; a namespace that is created with coldWritesEnabled accepts out-of-order samples \
@@ -66,6 +67,7 @@ impl TimeRejection {
             }
             (true, true) => "",
         };
+
         format!(
             "datapoint too far in {side}{out}: id={id}, off_by={by}, timestamp={}, \
              {side}_limit={}, timestamp_unix_nanos={}, {side}_limit_unix_nanos={}{remedy}",
@@ -106,8 +108,10 @@ impl StoreOptions {
             }
             return if timestamp >= ahead { reject(false, true, ahead) } else { Ok(()) };
         };
+
         let past = (now - window.past).second();
         let future = (now + window.future).second();
+
         if timestamp < past {
             if !window.cold_writes {
                 return reject(true, false, past);
@@ -121,6 +125,7 @@ impl StoreOptions {
             let ahead = now + window.future_retention;
             return if timestamp >= ahead { reject(false, true, ahead) } else { Ok(()) };
         }
+
         Ok(())
     }
 }

@@ -56,13 +56,16 @@ impl NamespaceStore {
         let mut joining = ReplicaWrite::new(buffer);
         self.superseded_by = None;
         self.lookups.begin_write();
+
         let mut written = StoreOutcome::default();
         let mut with_extra = Vec::new();
         let mut previous = NO_SUCCESSOR;
         let mut followed = 0;
+
         // The last label bytes that were found. An import has many samples for each.
         let mut found = (SeriesRef::ordinal(0), 0);
         let mut lookahead = Lookahead::default();
+
         for (position, (sample, extra)) in (0u32..).zip(samples.iter()) {
             let series = if let Some(ordinal) = sample.series.to_ordinal() {
                 followed += 1;
@@ -86,6 +89,7 @@ impl NamespaceStore {
                 }
             };
             previous = series;
+
             if IS_REPLICA {
                 // Compiled twice, so that the usual sample has no steps for histograms and stamps.
                 let joining = &mut joining;
@@ -98,6 +102,7 @@ impl NamespaceStore {
                 }
                 continue;
             }
+
             let is_histogram = extra.is_some_and(|extra| extra.histogram.is_some());
             let is_here =
                 is_histogram || self.write_float(series, sample, extra, &mut written, payload);
@@ -105,6 +110,7 @@ impl NamespaceStore {
                 with_extra.push(WithExtra { series, ts_ns: sample.timestamp.0, extra });
             }
         }
+
         payload.end_section(self.id);
         if IS_REPLICA {
             payload.set_stamp(self.id, 0);
@@ -112,6 +118,7 @@ impl NamespaceStore {
             written.superseded_by = self.superseded_by;
         }
         self.stats.found.followed += followed;
+
         let conflicts = self.resolve_conflicts(samples, &mut written);
         if !with_extra.is_empty() {
             self.write_extras((with_extra, &conflicts), buffer, &mut written, payload);
@@ -139,6 +146,7 @@ impl NamespaceStore {
             written.handed_back.push_with(Sample { series, ..sample }, extra);
             return false;
         }
+
         written.counts.accepted += 1;
         let ts_ns = sample.timestamp.0;
         let bits = sample.value_bits;

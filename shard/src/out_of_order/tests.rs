@@ -47,6 +47,7 @@ fn a_lookup_finds_the_last_value_whether_the_list_is_sorted_or_not() {
     let mut random = Random::new("a_lookup_finds_the_last_value");
     let mut late = OutOfOrder::default();
     let mut wanted = BTreeMap::new();
+
     for bits in 0..5_000_u64 {
         let ts_ns = if bits % 500 < 100 { bits as i64 } else { random.below(bits as i64) };
         late.push(7, 0, ts_ns, bits);
@@ -56,6 +57,7 @@ fn a_lookup_finds_the_last_value_whether_the_list_is_sorted_or_not() {
             wanted.retain(|ts_ns, _| ts_ns % 3 != 0);
             assert_eq!(last, wanted.last_key_value().map(|(ts_ns, bits)| (*ts_ns, *bits)));
         }
+
         for ts_ns in [ts_ns, random.below(bits as i64 + 2)] {
             assert_eq!(late.find(7, ts_ns), wanted.get(&ts_ns).copied());
         }

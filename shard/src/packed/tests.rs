@@ -12,6 +12,7 @@ const EVER: (i64, i64) = (i64::MIN, i64::MAX);
 fn samples(random: &mut Random) -> Runs {
     let mut runs = Runs::default();
     runs.want_details(true);
+
     let unit = random.of(&[1, 1_000_000, 15_000_000_000]);
     let mut ts = match random.below(9) {
         0 => i64::MIN,
@@ -20,9 +21,11 @@ fn samples(random: &mut Random) -> Runs {
     let mut value = 0.0;
     let has_histograms = random.below(3) == 0;
     let mut starts = Vec::new();
+
     for _ in 0..random.below(400) {
         ts += unit * if random.below(5) == 0 { 1 + random.below(1000) } else { 1 };
         value += f64::from(random.below(3_u32));
+
         let bits = if random.below(30) == 0 { random.next() } else { f64::to_bits(value) };
         if has_histograms && random.below(2) == 0 {
             runs.push(ts, PLACEHOLDER);
@@ -33,6 +36,7 @@ fn samples(random: &mut Random) -> Runs {
         }
         starts.push(Details::begun(if random.below(50) == 0 { 7 } else { 0 }));
     }
+
     let mut of_details = Vec::new();
     runs_of(runs.times(), &starts, |run| of_details.push(run));
     runs.push_details(of_details);
@@ -55,12 +59,14 @@ fn series_round_trip() {
     let mut random = Random::new("packed::series_round_trip");
     let mut read = Runs::default();
     read.want_details(true);
+
     for _ in 0..300 {
         let series: Vec<_> = (0..random.below(5)).map(|_| samples(&mut random)).collect();
         let mut packed = PackedSeries::default();
         for (hash, one) in (0..).zip(&series) {
             packed.push(hash, &[b'l'; 200][..hash as usize * 40], one).unwrap();
         }
+
         let packed = PackedSeries::parse(packed.as_bytes().to_vec()).unwrap();
         let mut wanted = (0..).zip(&series).filter(|(_, one)| !one.times().is_empty());
         for (place, one) in packed.iter() {
@@ -73,6 +79,7 @@ fn series_round_trip() {
             one.read((range, range), &mut read).unwrap();
             assert_eq!(read.times(), [range]);
         }
+
         assert!(wanted.next().is_none(), "every series with samples is there");
     }
 }
@@ -82,9 +89,11 @@ fn corrupt_bytes_do_not_panic() {
     let mut random = Random::new("packed::corrupt_bytes_do_not_panic");
     let mut read = Runs::default();
     read.want_details(true);
+
     for _ in 0..3_000 {
         let mut packed = PackedSeries::default();
         packed.push(1, b"labels", &samples(&mut random)).unwrap();
+
         let mut bytes = packed.as_bytes().to_vec();
         for _ in 0..random.below(4) {
             if !bytes.is_empty() {
@@ -92,9 +101,11 @@ fn corrupt_bytes_do_not_panic() {
                 bytes[at] = random.next() as u8;
             }
         }
+
         if random.below(3) == 0 {
             bytes.truncate(random.below(bytes.len() + 1));
         }
+
         let Ok(packed) = PackedSeries::parse(bytes) else { continue };
         for (_, one) in packed.iter() {
             if one.read(EVER, &mut read).is_ok() {

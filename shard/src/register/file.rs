@@ -52,6 +52,7 @@ impl RegisterFile {
             end: Cell::default(),
             end_max: Cell::default(),
         };
+
         let written = async {
             for dir in block_dirs {
                 if file::exists(dir).await? {
@@ -83,8 +84,10 @@ impl RegisterFile {
         if change == RegisterChange::default() {
             return;
         }
+
         let _turn = self.writing.acquire(1).await;
         self.register.borrow_mut().apply(&change);
+
         let record = encode_change(&change);
         let written = match self.end.get() {
             Some(end) if end + record.len() as u64 <= self.end_max.get() => {
@@ -155,6 +158,7 @@ pub async fn read_all(dir: &Path) -> io::Result<Vec<RegisterHistory>> {
         if core_of(&entry.name).is_none() {
             continue;
         }
+
         let path = dir.join(&entry.name);
         match file::read_file(&path, BYTES_MAX).await {
             Ok(bytes) => match RegisterHistory::decode(&bytes) {
@@ -165,6 +169,7 @@ pub async fn read_all(dir: &Path) -> io::Result<Vec<RegisterHistory>> {
             Err(error) => return Err(error),
         }
     }
+
     Ok(found)
 }
 

@@ -74,10 +74,12 @@ pub async fn find(
     if !file::exists(&log_dir).await? {
         return Ok(Vec::new());
     }
+
     let registers = read_all(&log_dir).await?;
     if registers.is_empty() {
         return Ok(Vec::new());
     }
+
     let mut found = DirContents::default();
     for namespace in namespaces {
         let dir = block::directory(&data_dir.join(BLOCKS_DIR), *namespace);
@@ -90,6 +92,7 @@ pub async fn find(
             found.files.extend(name.map(|name| (*namespace, name)));
         }
     }
+
     let entries = file::list_dir(&log_dir).await?;
     found.log = Listing::from_names(entries.iter().map(|entry| entry.name.as_str()));
     Ok(missing(registers, &found, is_kept))
@@ -104,12 +107,14 @@ fn missing(
     let Some(last) = owners().max_by_key(|owner| (owner.epoch, Reverse(owner.core))) else {
         return Vec::new();
     };
+
     let volume_epoch = owners().map(|owner| owner.volume_epoch).max().unwrap_or_default();
     let is_newer = |(_, name): &NamespaceFile| name.volume.epoch > volume_epoch;
     if found.log.last_epoch > last.epoch || found.files.iter().any(is_newer) {
         // A version without registers has run on the directory since.
         return Vec::new();
     }
+
     // Each core writes its register before anything changes. Until all have, the earlier registers
     // apply. A start that ended before it wrote a segment has the epoch of the next one, and may
     // have left the registers of further cores.
@@ -120,6 +125,7 @@ fn missing(
     if registers.iter().filter(|history| is_of_last(history)).count() >= last.core_count.into() {
         registers.retain(is_of_last);
     }
+
     let named: BTreeSet<NamespaceFile> =
         registers.iter().flat_map(|history| history.register.files.iter().copied()).collect();
     let look = Checker { found, named: &named };
@@ -130,6 +136,7 @@ fn missing(
         missing.extend(lacking.map(|(namespace, name)| MissingData::File(*namespace, *name)));
         missing.extend(look.missing_log(history));
     }
+
     missing.into_iter().collect()
 }
 
@@ -146,6 +153,7 @@ impl Checker<'_> {
         if self.found.files.contains(file) || self.is_merged_since(file) {
             return true;
         }
+
         let steps = history.steps[..until].iter().enumerate();
         let Some((at, step)) = steps.rev().find(|(_, step)| step.change.new.contains(file)) else {
             return self.has_source(file);
@@ -153,6 +161,7 @@ impl Checker<'_> {
         if step.change.gone.is_empty() {
             return self.has_logs_of(step, history.register.owner);
         }
+
         step.change.gone.iter().all(|source| self.has(source, history, at))
     }
 
@@ -223,6 +232,7 @@ impl Checker<'_> {
             let last = last_named.entry(name.part).or_default();
             *last = name.volume.number.max(*last);
         }
+
         let mut found = self.found.files.iter().map(|(_, name)| name).filter(is_of_run);
         found.any(|name| last_named.get(&name.part).is_none_or(|last| name.volume.number > *last))
     }
@@ -231,6 +241,7 @@ impl Checker<'_> {
         if self.is_of_later_moment(history.register.owner) {
             return Vec::new();
         }
+
         let lacking = history.register.logs.iter().filter_map(|(log, needed)| {
             let log = *log;
             let since_ns = needed.since_ns;

@@ -51,6 +51,7 @@ impl RegisterHistory {
         };
         let (whole, mut at) = decode_record(bytes, HEADER_BYTES).ok_or(BadRegister::Corrupt)?;
         register.apply(&whole);
+
         let mut steps = Vec::new();
         while let Some((change, end)) = decode_record(bytes, at) {
             let logs_before = register.logs.clone();
@@ -58,6 +59,7 @@ impl RegisterHistory {
             steps.push(RegisterStep { change, logs_before });
             at = end;
         }
+
         let later = (at..bytes.len()).step_by(ALIGN).skip(1);
         let mut later = later.filter(|at| bytes[*at..].starts_with(&RECORD_MAGIC)).take(LOOKS_MAX);
         if later.any(|at| decode_record(bytes, at).is_some()) {
@@ -105,6 +107,7 @@ fn decode_change(mut body: &[u8]) -> Option<RegisterChange> {
     let gone = decode_files(body)?;
     let new = decode_files(body)?;
     let mut logs = Vec::new();
+
     for _ in 0..read_varint(body).ok()? {
         let log = (short(body)?, u16::try_from(short(body)?).ok()?);
         let needed = match short(body)? {
@@ -117,6 +120,7 @@ fn decode_change(mut body: &[u8]) -> Option<RegisterChange> {
         };
         logs.push((log, needed));
     }
+
     body.is_empty().then_some(RegisterChange { gone, new, logs })
 }
 
@@ -135,5 +139,6 @@ fn decode_files(body: &mut &[u8]) -> Option<Vec<NamespaceFile>> {
         let volume = Volume { epoch: short(body)?, number: short(body)?, merges: short(body)? };
         files.push((namespace, BlockName { start_ns, last_ns, part, volume }));
     }
+
     Some(files)
 }

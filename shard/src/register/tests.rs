@@ -45,6 +45,7 @@ fn format_md_matches_the_encoding() {
         format!("{:04x}  {}", line * 16, bytes.join(" "))
     });
     assert!(bytes == expected, "the code writes:\n{}", lines.collect::<Vec<_>>().join("\n"));
+
     let read = RegisterHistory::decode(&expected).unwrap();
     let mut after = register();
     after.apply(&merge());
@@ -66,6 +67,7 @@ fn a_corrupt_register_decodes_to_an_earlier_state_or_fails() {
         now.apply(change);
         states.push(now.clone());
     }
+
     for _ in 0..5000 {
         let mut tampered = bytes.clone();
         let at = random.below(bytes.len() as u64) as usize;
@@ -74,15 +76,18 @@ fn a_corrupt_register_decodes_to_an_earlier_state_or_fails() {
             1 => tampered[at] ^= 1 << random.below(8),
             _ => tampered[at..].fill(0),
         }
+
         if let Ok(read) = RegisterHistory::decode(&tampered) {
             assert!(states.contains(&read.register), "harmed at {at}");
         }
     }
+
     let mut tampered = bytes.clone();
     tampered[register().encode().len() + 20] ^= 1;
     assert_eq!(RegisterHistory::decode(&tampered), Err(BadRegister::Corrupt));
     tampered = bytes;
     tampered[8] = 2;
+
     let crc = crc32c::crc32c(&tampered[..HEADER_BYTES - 4]).to_le_bytes();
     tampered[HEADER_BYTES - 4..HEADER_BYTES].copy_from_slice(&crc);
     assert_eq!(RegisterHistory::decode(&tampered), Err(BadRegister::Version(2)));

@@ -73,6 +73,7 @@ mod tests {
             let series = random.of(&starts) + random.below(100) as u32;
             assert_eq!(ordinals.find(series), wanted.get(&series).copied().unwrap_or(UNKNOWN));
         }
+
         assert!(ordinals.groups.len() < 40, "neighbors lie together");
     }
 }

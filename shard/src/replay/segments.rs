@@ -33,6 +33,7 @@ impl<'a> Segments<'a> {
         if at == 0 {
             self.begin(0).await;
         }
+
         let read = match self.ahead.take() {
             Some(reading) => reading.await,
             None => None,
@@ -43,6 +44,7 @@ impl<'a> Segments<'a> {
             self.direct = read;
             return Ok(self.direct.bytes());
         }
+
         let path = segment::path(self.dir, self.all[at]);
         self.cached = file::read_file(&path, SEGMENT_BYTES_READ_MAX).await?;
         Ok(&self.cached)

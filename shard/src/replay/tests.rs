@@ -23,10 +23,12 @@ fn samples_round_trip_bit_for_bit() {
         let dir = TempDir::new("log");
         let plan = Plan::default();
         let mut written = Vec::new();
+
         for run in 0..4 {
             let mut node = Cores::start(dir.path(), &plan).await;
             assert_eq!(node.read(NAMESPACE), held(&written), "run {run}");
             assert_eq!((node.corruption(), node.epoch), (Vec::new(), run + 1));
+
             for request in 0..40 {
                 // Known and new series, out-of-order samples, and times that were written before.
                 let new = format!("new_{run}_{request}");
@@ -36,6 +38,7 @@ fn samples_round_trip_bit_for_bit() {
                 node.write(&part).await;
                 written.extend(part);
             }
+
             assert_eq!(node.read(NAMESPACE), held(&written));
             assert!(node.cores[0].log.stats().segments > 1, "the test fills several segments");
             if run % 2 == 0 {
@@ -50,6 +53,7 @@ fn a_log_of_any_number_of_cores_is_read_by_any_other_exactly_once() {
     on_each(|| async {
         let dir = TempDir::new("log");
         let mut written = Vec::new();
+
         // Another seed assigns series to other shards, so that series of one request move to other
         // cores.
         for (run, (cores, hash_seed)) in
@@ -61,11 +65,13 @@ fn a_log_of_any_number_of_cores_is_read_by_any_other_exactly_once() {
             assert_eq!(node.corruption(), []);
             let taken: u64 = node.cores.iter().map(|core| core.replay.samples).sum();
             assert_eq!(taken, written.len() as u64, "each sample by one core");
+
             let names: Vec<String> = (0..20 + run).map(|n| format!("s{n}")).collect();
             let names: Vec<&str> = names.iter().map(String::as_str).collect();
             let part = samples(&names, run as i64 * 10_000, 4);
             node.write(&part).await;
             written.extend(part);
+
             // The last write of a timestamp wins, whichever core logged it.
             let again: Vec<Written> =
                 names.iter().map(|n| ((*n).to_owned(), NOW_MS, run as u64)).collect();
@@ -87,6 +93,7 @@ fn a_log_with_another_id_quoting_is_resharded() {
         let shards = ShardMap { num_shards: 64, core_count: 2, hash_seed: 0 };
         let names = ["C:\\dir", "e\u{301}", "\u{e34}", "del\u{7f}", "plain", "say \"x\""];
         let mut written = Vec::new();
+
         for core in 0..2u16 {
             let mut payload = Payload::default();
             for (series, name) in (0..).zip(names) {
@@ -96,21 +103,25 @@ fn a_log_with_another_id_quoting_is_resharded() {
                 if shards.local_core(ShardId(shard)) != Some(CoreId(core)) {
                     continue;
                 }
+
                 payload.series(NAMESPACE, series, shard, ValueKind::Float, labels.as_bytes());
                 let bits = value_of(u64::from(series), NOW_MS);
                 payload.sample(SeriesSample { series, ts_ns: NOW, bits });
                 written.push((name.to_owned(), NOW_MS, bits));
             }
+
             payload.end_section(NAMESPACE);
             let payload = payload.take(Vec::new()).split_off(frame::FRAME_HEADER_BYTES);
             let id = SegmentId { epoch: 1, core, seq: 0 };
             segment_of(dir.path(), SegmentHeader { id_version: 0, ..header_of(id, 2) }, &payload);
         }
+
         for run in 0..3i64 {
             let mut node = Cores::start(dir.path(), &plan).await;
             assert_eq!((node.read(NAMESPACE), node.corruption()), (held(&written), Vec::new()));
             let taken: u64 = node.cores.iter().map(|core| core.replay.samples).sum();
             assert_eq!(taken, written.len() as u64, "each sample by one core");
+
             // Written again they are the same series.
             let part = samples(&names, run * 1000, 1);
             node.write(&part).await;
@@ -175,6 +186,7 @@ fn a_bounded_number_of_files_is_kept_for_reuse() {
         node.write_requests(3 * FREE_FILES_MAX as i64, &["a", "b"], 8000, 8).await;
         node.stop().await;
         assert!(segments(dir.path()).len() > 2 * FREE_FILES_MAX);
+
         let later = Plan { now_ns: NOW + 3 * 86_400 * 1_000_000_000, ..plan };
         drop(Cores::start(dir.path(), &later).await);
         let found = listing(dir.path());
@@ -230,12 +242,14 @@ fn a_longer_retention_does_not_serve_what_expired_and_a_shorter_one_cuts() {
         let part = samples(&["a"], 0, 10);
         node.write(&part).await;
         node.stop().await;
+
         // Half of them are older than the retention.
         let mut options = namespace_options();
         options.retention = Span((NOW_MS - part[5].1) * 1_000_000);
         let short = Plan { namespaces: vec![(NAMESPACE, options)], ..Plan::default() };
         let node = Cores::start(dir.path(), &short).await;
         assert_eq!(node.read(NAMESPACE), held(&part[5..]));
+
         node.stop().await;
         let node = Cores::start(dir.path(), &Plan::default()).await;
         assert_eq!(node.read(NAMESPACE), held(&part), "the log still has them");
@@ -257,6 +271,7 @@ fn a_frame_larger_than_a_segment_has_a_segment_to_itself() {
             node.write(&part).await;
             written.extend(part);
         }
+
         let paths = segments(dir.path());
         assert_eq!(paths.len(), 3);
         assert!(std::fs::metadata(&paths[1]).unwrap().len() > 4 * 4096);
@@ -357,12 +372,15 @@ fn another_version_is_rejected_and_left_alone() {
         let mut node = Cores::start(dir.path(), &Plan::default()).await;
         node.write(&samples(&["a"], 0, 3)).await;
         node.stop().await;
+
         let path = segments(dir.path()).pop().unwrap();
         let mut bytes = std::fs::read(&path).unwrap();
         bytes[8..12].copy_from_slice(&7u32.to_le_bytes());
+
         let crc = crc32c::crc32c(&bytes[..60]).to_le_bytes();
         bytes[60..64].copy_from_slice(&crc);
         std::fs::write(&path, &bytes).unwrap();
+
         for cores in [1, 2] {
             let plan = Plan { cores, ..Plan::default() };
             let Err(error) = replay_all(dir.path(), &plan).await else { panic!("it was read") };
@@ -371,6 +389,7 @@ fn another_version_is_rejected_and_left_alone() {
             assert!(text.contains(name) && text.contains("format version 7"), "{text}");
             assert!(text.contains("start the program that wrote it"), "{text}");
         }
+
         assert_eq!(std::fs::read(&path).unwrap(), bytes);
     });
 }
@@ -383,6 +402,7 @@ fn random_runs_crashes_and_numbers_of_cores_lose_nothing_acknowledged() {
             let dir = TempDir::in_memory("log");
             let mut written: Vec<Written> = Vec::new();
             let mut clock = 0;
+
             for run in 0..60 {
                 let plan = Plan {
                     cores: 1 + random.below(4) as u16,
@@ -392,6 +412,7 @@ fn random_runs_crashes_and_numbers_of_cores_lose_nothing_acknowledged() {
                 let mut node = Cores::start(dir.path(), &plan).await;
                 assert_eq!(node.corruption(), [], "run {run}");
                 assert_eq!(node.read(NAMESPACE), held(&written), "run {run}");
+
                 for _ in 0..random.below(12) {
                     let mut part = Vec::new();
                     for _ in 0..1 + random.below(30) {
@@ -402,9 +423,11 @@ fn random_runs_crashes_and_numbers_of_cores_lose_nothing_acknowledged() {
                         let ms = NOW_MS - 3_600_000 + clock - late;
                         part.push((name, ms, value_of(random.below(1 << 16), ms)));
                     }
+
                     node.write(&part).await;
                     written.extend(part);
                 }
+
                 match random.below(3) {
                     0 => node.stop().await,
                     1 => drop(node),
@@ -430,9 +453,11 @@ fn tear(path: &Path, random: &mut Random) {
         return;
     }
     let end = found.last().map_or(frame::SEGMENT_HEADER_BYTES, |(at, len, _)| at + len);
+
     // Missing bytes read as zeros, so the frame must not end with a zero, or it would be whole.
     let mut payload: Vec<u8> = (0..=random.below(900)).map(|_| random.next() as u8).collect();
     *payload.last_mut().expect("at least a byte") |= 1;
+
     let mut torn = frame::encode_header(id, 99, FrameKind::Data, &payload).to_vec();
     torn.extend(payload);
     torn.truncate(random.below(torn.len() as u64) as usize);
@@ -462,8 +487,10 @@ fn format_md_says_what_is_written() {
     let mut payload = Payload::default();
     let labels = m3_metric::Labels::from_pairs([("__name__", "up"), ("job", "x")]).unwrap();
     payload.series(NamespaceId(0), 7, 21, ValueKind::Float, labels.as_bytes());
+
     let labels = m3_metric::Labels::from_pairs([("__name__", "on"), ("le", "1")]).unwrap();
     payload.series(NamespaceId(0), 8, 22, ValueKind::Float, labels.as_bytes());
+
     let mut sample = |series, ms: i64, ns: i64, value: f64| {
         let ts_ns = ms * 1_000_000 + ns;
         payload.sample(SeriesSample { series, ts_ns, bits: value.to_bits() });
@@ -475,20 +502,24 @@ fn format_md_says_what_is_written() {
     sample(6, 1_700_000_000_001, 5, 0.5);
     sample(7, 1_700_000_000_001, 5, 0.0);
     payload.end_section(NamespaceId(0));
+
     let payload = payload.take(Vec::new()).split_off(frame::FRAME_HEADER_BYTES);
     let mut bytes = header.encode().to_vec();
     bytes.extend(frame::encode_header(id, 100, FrameKind::Data, &payload));
     bytes.extend(payload);
     bytes.resize(bytes.len().next_multiple_of(frame::FRAME_ALIGN), 0);
     bytes.extend(frame::encode_header(id, 101, FrameKind::Seal, &[]));
+
     let mut dump = String::new();
     for (line, bytes) in bytes.chunks(16).enumerate() {
         let hex: Vec<String> = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
         dump.push_str(&format!("{:04x}  {}\n", line * 16, hex.join(" ")));
     }
+
     let advice = "the bytes of the log changed: change FORMAT.md, and VERSION unless old logs still \
                   read; the example is now";
     assert!(text.contains(&dump), "{advice}\n\n{dump}");
+
     for constant in [
         format!("version {}", frame::VERSION),
         format!("{} bytes of header", frame::SEGMENT_HEADER_BYTES),

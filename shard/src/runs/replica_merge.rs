@@ -133,6 +133,7 @@ impl Runs {
             theirs.next_if(|one| one.ts_ns == next.ts_ns);
             self.push_whole(next);
         }
+
         ours.chain(theirs).for_each(|one| self.push_whole(one));
     }
 

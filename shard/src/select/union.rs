@@ -48,6 +48,7 @@ impl Union {
         if let Some((_, number)) = self.by_hash.find(hash, is_same) {
             return *number;
         }
+
         let number = self.origins.len() as u32;
         self.origins.push((selection, at));
         self.by_hash.insert_unique(hash, (hash, number), |(hash, _)| *hash);
@@ -61,8 +62,10 @@ impl Selection {
         if numbers.is_sorted() {
             return;
         }
+
         let mut order: Vec<u32> = (0..numbers.len() as u32).collect();
         order.sort_unstable_by_key(|at| numbers[*at as usize]);
+
         let mut places = vec![0; order.len()];
         let mut series = Vec::with_capacity(order.len());
         for (place, at) in order.iter().enumerate() {
@@ -70,11 +73,13 @@ impl Selection {
             let gone = Origin::File(0..0);
             series.push(std::mem::replace(&mut self.series[*at as usize], gone));
         }
+
         self.series = series;
         self.by_hash.clear();
         for (series, _, _) in &mut self.rows {
             *series = places[*series as usize];
         }
+
         self.finish();
         numbers.sort_unstable();
     }
@@ -106,9 +111,11 @@ mod tests {
         found.extend([5, 6, 7].map(SeriesOrdinal));
         let mut selection = Selection::new(&found, VolumeList::default());
         selection.rows = vec![(0, 0, 10), (1, 0, 11), (1, 1, 12), (2, 0, 13)];
+
         let mut numbers = [2, 3, 0];
         selection.arrange(&mut numbers);
         assert_eq!(numbers, [0, 2, 3]);
+
         let ordinal = |origin: &Origin| match origin {
             Origin::Memory(series) => series.0,
             Origin::File(_) => u32::MAX,

@@ -21,6 +21,7 @@ impl Hot {
         if self.flags & FLAG_SEEN == 0 || !is_deleted {
             return Ok(());
         }
+
         // The deleted sample may be written again, and is no duplicate then.
         let last = cold.last_sample()?.into_iter().chain(late).max_by_key(|(ts_ns, _)| *ts_ns);
         (self.last_ts_ns, self.last_bits) = last.unwrap_or((i64::MIN, 0));
@@ -41,14 +42,17 @@ impl Cold {
         if self.parts.iter().all(is_apart) {
             return Ok(());
         }
+
         let flushed = self.flushed as usize;
         let frozen = self.frozen as usize;
         let mut kept = Vec::with_capacity(self.parts.len());
+
         for (at, part) in self.parts.iter().enumerate() {
             if is_apart(part) {
                 kept.push(part.clone());
                 continue;
             }
+
             let mut rest = Vec::new();
             if part.first_ts_ns < from_ns || part.last_ts_ns > to_ns || !spared.is_empty() {
                 codec::decode(part.start(), part.bytes(), |ts_ns, bits| {
@@ -57,6 +61,7 @@ impl Cold {
                     }
                 })?;
             }
+
             if rest.is_empty() {
                 self.flushed -= u32::from(at < flushed);
                 self.frozen -= u32::from(at < frozen);
@@ -64,6 +69,7 @@ impl Cold {
                 kept.push(ClosedStream::encode(part.block, &rest));
             }
         }
+
         kept.shrink_to_fit();
         self.parts = kept;
         Ok(())

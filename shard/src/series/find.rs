@@ -55,6 +55,7 @@ impl Hot {
     ) -> Result<Option<u64>, CorruptStream> {
         let (start_ns, bits) = cold.open_start;
         let is_open = self.flags & FLAG_OPEN != 0 && state == State::Current;
+
         if is_open && (start_ns..=self.last_ts_ns).contains(&ts_ns) {
             let start = Start { ts_ns: start_ns, bits, unit: self.unit() };
             let at = search.insert(Search::resume(*search, (state, cold.head), start, ts_ns));
@@ -62,6 +63,7 @@ impl Hot {
             if at.cell.0 == NO_CELL {
                 at.cell = (cold.head, 0);
             }
+
             for most in [NEAR_BYTES, usize::MAX] {
                 at.cell = cells.seek(at.cell, at.place.at());
                 let from = (at.cell.0, at.place.at() - at.cell.1);
@@ -73,8 +75,10 @@ impl Hot {
                     return found;
                 }
             }
+
             return Err(CorruptStream);
         }
+
         let parts = cold.parts(state);
         let before = parts.partition_point(|part| part.first_ts_ns <= ts_ns);
         let Some(part) = parts[..before].last().filter(|part| ts_ns <= part.last_ts_ns) else {
@@ -83,6 +87,7 @@ impl Hot {
         if let Some(fixed) = part.as_fixed()? {
             return Ok(fixed.find(ts_ns));
         }
+
         let at = search.insert(Search::resume(*search, (state, NO_CELL), part.start(), ts_ns));
         at.place.find(part.bytes().get(at.place.at()..).ok_or(CorruptStream)?, ts_ns)
     }

@@ -55,10 +55,12 @@ impl Lookahead {
         if let Some(hash) = self.hashes.get(self.left_at_first.wrapping_sub(rest.len())) {
             return *hash;
         }
+
         // After a single miss, the next series most likely follows again.
         if left_before != rest.len() + 1 {
             return table.hash(rest[0].series.labels_in(buffer));
         }
+
         self.hashes = table.fetch(rest.iter().map(|sample| sample.series.labels_in(buffer)));
         self.left_at_first = rest.len();
         self.hashes[0]

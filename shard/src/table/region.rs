@@ -32,6 +32,7 @@ impl SeriesTable {
         let labels = self.labels(series).into_owned();
         let hash = self.hash(&labels);
         let place = self.labels.push(&labels).place;
+
         // The successor is known already if it was moved before.
         let next = match old.next {
             NO_SUCCESSOR => NO_SUCCESSOR,
@@ -42,6 +43,7 @@ impl SeriesTable {
         let cold = std::mem::replace(cold, rest);
         let ordinal = self.push(old.moved(place, next), cold);
         self.entry(series).0.go(ordinal);
+
         let entry = self.by_hash.find_mut(spread(hash), |entry| entry.1 == series);
         entry.expect("a living series is found by its hash").1 = ordinal;
         ordinal

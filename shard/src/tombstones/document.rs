@@ -38,6 +38,7 @@ pub async fn read(dir: &Path, namespace: NamespaceId) -> io::Result<Vec<Tombston
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
         Err(error) => return Err(error),
     };
+
     decode(&bytes, namespace).map_err(|what| {
         let path = path.display();
         let text = format!(
@@ -77,6 +78,7 @@ pub(super) fn encode(each: &[Tombstone], namespace: NamespaceId) -> Vec<u8> {
     let mut body = Vec::new();
     let version = each.iter().map(version_for).max().unwrap_or(VERSION_WHOLE);
     write_varint(&mut body, each.len() as u64);
+
     for tombstone in each {
         write_varint(&mut body, tombstone.number);
         write_varint(&mut body, zigzag(tombstone.from_ns));
@@ -91,11 +93,13 @@ pub(super) fn encode(each: &[Tombstone], namespace: NamespaceId) -> Vec<u8> {
         if version >= VERSION_SHARDS {
             write_shards(&mut body, tombstone.shards.as_ref());
         }
+
         write_varint(&mut body, tombstone.last_files.len() as u64);
         for FileNumber { epoch, number } in &tombstone.last_files {
             write_varint(&mut body, u64::from(*epoch));
             write_varint(&mut body, u64::from(*number));
         }
+
         write_varint(&mut body, tombstone.matchers.len() as u64);
         for Matcher { op, name, value } in &tombstone.matchers {
             let code = OPS.iter().position(|other| other == op);
@@ -106,6 +110,7 @@ pub(super) fn encode(each: &[Tombstone], namespace: NamespaceId) -> Vec<u8> {
             }
         }
     }
+
     let mut bytes = MAGIC.to_vec();
     bytes.extend_from_slice(&version.to_le_bytes());
     bytes.extend_from_slice(&checksum(namespace, &body).to_le_bytes());
@@ -143,6 +148,7 @@ pub(super) fn decode(bytes: &[u8], namespace: NamespaceId) -> Result<Vec<Tombsto
     if head[..8] != MAGIC {
         return Err(DecodeError::Magic);
     }
+
     let version = (VERSION_WHOLE..=VERSION_SHARDS).find(|known| head[8..12] == known.to_le_bytes());
     let version = version.ok_or(DecodeError::LaterVersion)?;
     if head[12..] != checksum(namespace, body).to_le_bytes() {
@@ -154,6 +160,7 @@ pub(super) fn decode(bytes: &[u8], namespace: NamespaceId) -> Result<Vec<Tombsto
 fn read_all(rest: &mut &[u8], version: u32) -> Option<Vec<Tombstone>> {
     let count = read_count(rest)?;
     let mut each = Vec::with_capacity(count.min(TOMBSTONES_MAX));
+
     for _ in 0..count {
         let number = read_varint(rest).ok()?;
         let from_ns = unzigzag(read_varint(rest).ok()?);
@@ -169,6 +176,7 @@ fn read_all(rest: &mut &[u8], version: u32) -> Option<Vec<Tombstone>> {
         });
         let last_files = last_files.collect::<Option<_>>()?;
         let matchers = (0..read_count(rest)?).map(|_| read_matcher(rest)).collect::<Option<_>>()?;
+
         each.push(Tombstone {
             number,
             matchers,
@@ -180,6 +188,7 @@ fn read_all(rest: &mut &[u8], version: u32) -> Option<Vec<Tombstone>> {
             stamp_ms,
         });
     }
+
     Some(each)
 }
 

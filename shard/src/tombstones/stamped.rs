@@ -47,6 +47,7 @@ pub fn with_deletions(
         if new.is_among(&each) {
             continue;
         }
+
         each.retain(|old| !(new.cover.includes(&old.cover()) && old.matchers == new.matchers));
         let DeletionScope { from_ns, to_ns, stamp_ms } = new.cover;
         each.push(Tombstone {
@@ -60,6 +61,7 @@ pub fn with_deletions(
             stamp_ms,
         });
     }
+
     each.retain(|one| one.to_ns >= kept_from_ns);
     each
 }

@@ -28,6 +28,7 @@ fn shards(of: u32, each: &[u32]) -> ShardSet {
 fn a_tombstone_concerns_what_was_written_before_it() {
     let selectors = [selector("x")];
     let all = with(&[], 1, &selectors, (100, 200), &last_files(&[(5, 7), (5, 0)]), 0);
+
     let is_concerned = |core: u16, epoch, number, start_ns| {
         all[0].concerns(&BlockName {
             start_ns,
@@ -37,6 +38,7 @@ fn a_tombstone_concerns_what_was_written_before_it() {
             volume: Volume { epoch, number, merges: 3 },
         })
     };
+
     assert!(is_concerned(0, 5, 7, 100) && is_concerned(0, 5, 7, 91) && is_concerned(0, 5, 7, 200));
     assert!(!is_concerned(0, 5, 7, 90) && !is_concerned(0, 5, 7, 201), "another time");
     assert!(!is_concerned(0, 5, 8, 100) && !is_concerned(0, 6, 1, 100), "written later");
@@ -98,6 +100,7 @@ fn deletions_with_stamps_have_version_3_and_replace_what_they_include() {
     let first = with_deletions(&[], 3, &[deletion(5, 9)], 0);
     assert_eq!(encode(&first, NAMESPACE)[16..], [1, 3, 2, 10, 0, 1, 18, 0, 0]);
     check_file(&first, 3);
+
     let numbers = |new, kept_from_ns| -> Vec<u64> {
         with_deletions(&first, 4, &[new], kept_from_ns).iter().map(|one| one.number).collect()
     };
@@ -132,6 +135,7 @@ fn check_file(all: &[Tombstone], version: u8) {
     assert_eq!(bytes[8], version);
     assert_eq!(decode(&bytes, NAMESPACE).as_deref(), Ok(all));
     assert!(decode(&bytes, NamespaceId(8)).is_err(), "the file of another namespace");
+
     for at in 0..bytes.len() {
         let mut changed = bytes.clone();
         changed[at] ^= 1 << (at % 8);

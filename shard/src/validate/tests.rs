@@ -38,6 +38,7 @@ fn batch_validation_agrees_with_the_per_sample_check() {
         let wanted: Vec<i64> = times.iter().filter(is_taken).copied().collect();
         let mut batch = batch(&times);
         assert_eq!(validate.takes_all(&batch.samples), wanted.len() == times.len(), "{validate:?}");
+
         let result = validate.validate(&mut batch);
         assert_eq!(result.rejected.bad.count as usize, times.len() - wanted.len());
         let kept: Vec<i64> = batch.samples.as_slice().iter().map(|one| one.timestamp.0).collect();
@@ -52,6 +53,7 @@ fn histograms_cannot_go_to_aggregated_namespaces_only() {
     let mut mixed = batch(&[NOW_NS, NOW_NS]);
     let series = mixed.samples.as_slice()[0].series;
     assert!(mixed.append_histogram(series, Timestamp(NOW_NS), &Histogram::default()));
+
     for (is_aggregate_only, rejected) in [(false, 0), (true, 1)] {
         let validate = SampleValidator { options, now_ns: NOW_NS, is_aggregate_only };
         let result = validate.validate(&mut mixed);

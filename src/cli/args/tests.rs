@@ -36,12 +36,14 @@ fn every_command_has_its_own_help() {
     for setting in SETTINGS.iter().filter(|setting| !setting.flag.is_empty()) {
         assert!(overview.contains(&format!("--{} ", setting.flag)), "{overview}");
     }
+
     for command in COMMANDS {
         let found = Invocation::parse(words(&format!("{} --help", command.name))).unwrap();
         assert_eq!(found.command.name, command.name);
         let text = help::text(command);
         assert!(text.starts_with(&format!("usage: m3ring {}", command.name)), "{text}");
         assert!(text.contains(command.summary) && overview.contains(command.summary), "{text}");
+
         for prefix in command.settings.unwrap_or_default() {
             assert!(
                 SETTINGS.iter().any(|setting| setting.names[0].starts_with(prefix)),
@@ -60,6 +62,7 @@ db:
   discovery: { type: m3db_cluster, m3dbCluster: { endpoints: ["${ETCD}:2379"] } }
 coordinator: { listenAddress: "127.0.0.1:${API}", metrics: { prometheus: { listenAddress: ":${METRICS}" } } }
 "#;
+
     let load = |line: &str, set: &[&str]| {
         let env = |name: &str| set.contains(&name).then(|| "7301".to_owned());
         let config = load_config(words(&format!("{line} -f n.yml")), env, |_| Ok(file.to_owned()));
@@ -69,12 +72,14 @@ coordinator: { listenAddress: "127.0.0.1:${API}", metrics: { prometheus: { liste
         assert!(load(line, &["ETCD"]).is_ok(), "{line}");
         assert!(load(line, &[]).unwrap_err().starts_with("n.yml:5: the variable ETCD is not set"));
     }
+
     for line in ["cluster status", "health"] {
         assert_eq!(load(line, &["ETCD", "API"]), Ok(7301));
         assert_eq!(load(&format!("{line} --http.listen :7401"), &["ETCD"]), Ok(7401));
         let error = load(line, &["ETCD"]).unwrap_err();
         assert!(error.starts_with("n.yml:6: the variable API is not set"), "{error}");
     }
+
     assert!(load("backup a", &["ETCD", "API"]).unwrap_err().contains("\"ID\""));
     for line in ["", "config", "--check", "health --check"] {
         assert!(load(line, &["ETCD", "API"]).unwrap_err().contains("the variable NODE"), "{line}");

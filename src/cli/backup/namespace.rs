@@ -34,6 +34,7 @@ pub(super) fn choose(dir: &Path, name: &str) -> io::Result<BTreeSet<String>> {
             helper::remove(&log.join(entry.name))?;
         }
     }
+
     let path = dir.join("kv").join("store.kv");
     let work = async {
         let kv = FileKv::open(path.clone()).await?;
@@ -41,6 +42,7 @@ pub(super) fn choose(dir: &Path, name: &str) -> io::Result<BTreeSet<String>> {
     };
     let done = runtime::run_here(Driver::Epoll, work).map_err(io::Error::other)?;
     let number = done.map_err(io::Error::other)?;
+
     // The KV store has replaced its file, with the default mode and this process's owner.
     helper::write_file(&path, &blocking::read_file(&path, u64::MAX)?)?;
     let directory = block::directory(Path::new(""), NamespaceId(number));
@@ -61,6 +63,7 @@ async fn keep_only(kv: &dyn Kv, name: &str) -> Result<u32, ChooseError> {
             known: names.map(str::to_owned).collect(),
         });
     };
+
     for other in Registry::load(kv).await?.iter().filter(|other| other.name != name) {
         let request = AdminRequest {
             id: Some(other.name.clone()),
@@ -68,6 +71,7 @@ async fn keep_only(kv: &dyn Kv, name: &str) -> Result<u32, ChooseError> {
         };
         handle(kv, request, time::wall_ns()).await;
     }
+
     numbers.by_name.retain(|other, _| other == name);
     numbers.kinds.retain(|other, _| *other == number);
     numbers.implicit = implicit;

@@ -14,6 +14,7 @@ pub(super) fn taken(taken: &BackupReport, to: &str) -> String {
     let unchecked = (*unchecked_bytes > 0).then(|| {
         format!("{unchecked_bytes} bytes of earlier backups were not read back this time")
     });
+
     // A misspelled subcommand is a valid relative directory, so the full path is shown.
     let path = std::path::absolute(to).ok().filter(|_| !to.starts_with("s3://"));
     let to = path.as_deref().unwrap_or(Path::new(to)).display();

@@ -10,16 +10,19 @@ use std::time::Duration;
 fn server(pieces: &'static [&'static [u8]]) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let addr = listener.local_addr().unwrap();
+
     std::thread::Builder::new()
         .spawn(move || {
             let (mut stream, _) = listener.accept().unwrap();
             let mut request = [0; 4096];
             let read = stream.read(&mut request).unwrap();
             assert!(request[..read].starts_with(b"GET /health HTTP/1.1\r\nHost: "));
+
             stream.set_nodelay(true).unwrap();
             for piece in pieces {
                 stream.write_all(piece).unwrap();
             }
+
             // Keeps the connection open until the client has read the response.
             let _ = stream.read(&mut request);
         })

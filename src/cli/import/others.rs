@@ -43,6 +43,7 @@ pub(super) fn remote_read(invocation: &Invocation, url: &str) -> Opened {
         given: step.to_owned(),
         expected: "a duration such as 30m or 1d",
     })?;
+
     let headers = source_headers(invocation)?;
     let agent = agent_for(url, client::tls_clients(SOURCE, None)?.pop(), &env)?;
     let url = url.to_owned();
@@ -78,5 +79,6 @@ fn source_headers(invocation: &Invocation) -> Result<Vec<(String, String)>, Usag
         ))?;
         headers.push((name.trim().to_owned(), value.trim().to_owned()));
     }
+
     Ok(headers)
 }

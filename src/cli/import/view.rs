@@ -41,6 +41,7 @@ impl View {
         if now.since(self.shown) < self.pause {
             return;
         }
+
         self.shown = now;
         if self.is_terminal {
             eprint!("\r{}\x1b[K", line());

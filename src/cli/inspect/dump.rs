@@ -30,10 +30,12 @@ async fn dump_block(block: &BlockPath, out: &mut dyn Write) -> Result<(), Inspec
     let Some(open) = block.open().await.map_err(failed)? else {
         return Err(InspectError::NoFile(block.path.clone()));
     };
+
     let rows: Vec<u32> = (0..open.summary().series).collect();
     let mut runs = Runs::default();
     let mut labels = Vec::new();
     let mut histograms = Vec::new();
+
     for rows in rows.chunks(ROWS_AT_ONCE) {
         let loaded = open.load(rows, (i64::MIN, i64::MAX)).await.map_err(failed)?;
         for row in rows {
@@ -43,16 +45,19 @@ async fn dump_block(block: &BlockPath, out: &mut dyn Write) -> Result<(), Inspec
             histograms.clear();
             runs.take_histograms(&mut histograms);
             open.labels_of(*row, &mut labels).map_err(failed)?;
+
             let series = series(&labels);
             for (ts_ns, value) in runs.times().iter().zip(runs.values()) {
                 writeln!(out, "{series} {} {}", number(*value), seconds(*ts_ns))?;
             }
+
             for (ms, histogram) in &histograms {
                 let at = seconds(ms.saturating_mul(1_000_000));
                 writeln!(out, "# {series} {} {at}", content(histogram))?;
             }
         }
     }
+
     writeln!(out, "# EOF")?;
     Ok(())
 }
@@ -73,10 +78,12 @@ fn series(canonical: &[u8]) -> String {
         let _ = write!(text, "{{{}", quoted(name));
         between = ",";
     }
+
     for (name, value) in iter_canonical(canonical).filter(|(name, _)| *name != METRIC_NAME) {
         let _ = write!(text, "{between}{name}={}", quoted(value));
         between = ",";
     }
+
     if between == "," {
         text.push('}');
     }
@@ -118,6 +125,7 @@ async fn dump_segment(path: &Path, id: SegmentId, out: &mut dyn Write) -> Result
     let Some(bytes) = read_segment(path).await? else {
         return Err(InspectError::NoFile(path.to_owned()));
     };
+
     let mut written = Ok(());
     let report = check(id, &bytes, |entry| {
         if written.is_ok() {
@@ -128,6 +136,7 @@ async fn dump_segment(path: &Path, id: SegmentId, out: &mut dyn Write) -> Result
     for (offset, what) in &report.corruption {
         writeln!(out, "# corruption at offset {offset}: {what}")?;
     }
+
     Ok(())
 }
 

@@ -21,6 +21,7 @@ struct BlockTotals {
 pub(super) async fn list(dir: &Path, out: &mut dyn Write) -> Result<(), InspectError> {
     let catalog = catalog(dir).await?;
     let blocks = blocks(dir).await?;
+
     for namespace in catalog.namespaces.iter().chain(&catalog.deleted) {
         write!(out, "namespace {} (number {}): ", namespace.name, namespace.id.0)?;
         if catalog.is_deleted(namespace.id) {
@@ -30,6 +31,7 @@ pub(super) async fn list(dir: &Path, out: &mut dyn Write) -> Result<(), InspectE
             writeln!(out, "kept for {retention}, blocks of {block}")?;
         }
         list_blocks(&blocks, namespace, out).await?;
+
         let dir = block::directory(&dir.join(BLOCKS_DIR), namespace.id);
         let each = tombstones::read(&dir, namespace.id).await?;
         let deletions = each.iter().filter(|one| one.is_deletion()).count();
@@ -38,10 +40,12 @@ pub(super) async fn list(dir: &Path, out: &mut dyn Write) -> Result<(), InspectE
             let of = shards.of();
             writeln!(out, "  {count} of {of} shards are freed, but may still be in block files")?;
         }
+
         if deletions > 0 {
             writeln!(out, "  {deletions} deletions that are not yet applied on disk")?;
         }
     }
+
     list_log(dir, out).await
 }
 
@@ -53,6 +57,7 @@ async fn list_blocks(
     let ours: Vec<_> = blocks.iter().filter(|block| block.namespace == namespace.id).collect();
     let extent = Extent::default();
     ours.iter().for_each(|block| extent.add(block.name.start_ns, block.name.last_ns));
+
     let kept_from_ns = extent.kept_from(time::wall_ns(), namespace.options.retention);
     for files in ours.chunk_by(|a, b| a.bounds() == b.bounds()) {
         let mut totals = BlockTotals::default();
@@ -69,6 +74,7 @@ async fn list_blocks(
                 Err(_) => totals.unreadable += 1,
             }
         }
+
         let (start_ns, last_ns) = files[0].bounds();
         let [start, last] = [start_ns, last_ns].map(|ns| Timestamp(ns).second());
         let BlockTotals { files, series, samples, bytes, unreadable } = totals;
@@ -77,6 +83,7 @@ async fn list_blocks(
             "  block {start} to {last}: {files} files, {series} series or more, {samples} samples, \
              {bytes} bytes"
         )?;
+
         if last_ns < kept_from_ns {
             write!(out, ", hidden since it is older than the retention")?;
         }
@@ -85,6 +92,7 @@ async fn list_blocks(
         }
         writeln!(out)?;
     }
+
     Ok(())
 }
 
@@ -105,6 +113,7 @@ async fn list_log(dir: &Path, out: &mut dyn Write) -> Result<(), InspectError> {
         total.series += report.series;
         total.bytes += report.bytes;
     }
+
     writeln!(
         out,
         "commit log: {count} segments, {} samples since the last flushes, {} series, {} bytes",

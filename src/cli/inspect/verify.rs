@@ -25,6 +25,7 @@ pub(super) async fn all(dir: &Path, out: &mut dyn Write) -> Result<bool, Inspect
         }
         Err(error) => problems.push(error.to_string()),
     }
+
     problems.iter().try_for_each(|problem| writeln!(out, "{problem}"))?;
     let mut files = 0u64;
     let mut found = 0u64;
@@ -34,6 +35,7 @@ pub(super) async fn all(dir: &Path, out: &mut dyn Write) -> Result<bool, Inspect
         files += 1;
         found += u64::from(!one(&file, out).await?);
     }
+
     writeln!(out, "{files} files were read, {found} are corrupt")?;
     Ok(problems.is_empty() && found == 0)
 }

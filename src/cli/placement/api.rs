@@ -84,6 +84,7 @@ impl Api {
         if self.is_tier() && ["placement does not exist", "key not found"].iter().any(is_absent) {
             return Err(ClientError::NoTier);
         }
+
         // The node's errors name the parameter of the API.
         let text = if status < 400 { text } else { text.replace("?force=true", "--force") };
         parse(&self.node.accept(wanted, (status, text))?)

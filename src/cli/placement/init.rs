@@ -108,6 +108,7 @@ fn check_named(api: &Api, instances: &[Instance], existing: &Value) -> Result<()
     let is_missing = |one: &&Instance| existing["placement"]["instances"].get(&one.id).is_none();
     let missing: Vec<&Instance> = instances.iter().filter(is_missing).collect();
     let Some(first) = missing.first() else { return Ok(()) };
+
     // The status lists only aggregators that are in a tier. A dry run asks the node itself.
     let body = json!({ "instances": documents(&[Instance::clone(first)]) }).to_string();
     let why = api.send("POST", "", &body, true).err().map(|error| error.to_string());
@@ -116,6 +117,7 @@ fn check_named(api: &Api, instances: &[Instance], existing: &Value) -> Result<()
     {
         return Err(PlacementError::IsAggregator { id: first.id.clone() });
     }
+
     let ids: Vec<&str> = missing.iter().map(|one| one.id.as_str()).collect();
     print(&format!(
         "warning: the placement does not have {}. Storage nodes join with m3ring placement add, \
@@ -143,6 +145,7 @@ impl Retrying<'_> {
         let body = &body.map(|body| body.to_string()).unwrap_or_default();
         let request = NodeRequest::admin(method, route, body, wanted);
         let mut is_reported = false;
+
         loop {
             let response = self.api.node.exchange(request);
             let status = response.as_ref().ok().map(|(status, _)| *status);
@@ -157,6 +160,7 @@ impl Retrying<'_> {
                 Err(error) if !is_reported => print(&format!("retrying: {error}\n")),
                 Err(_) => {}
             }
+
             is_reported = true;
             helper::sleep(RETRY_AFTER);
         }

@@ -36,6 +36,7 @@ impl Moves {
                 }
             }
         }
+
         Self(moves)
     }
 
@@ -112,6 +113,7 @@ pub(super) fn describe(
     for ((from, to), shards) in canceled.counts() {
         text += &format!("{cancel} the move of {shards} shards from {from} to {to}\n");
     }
+
     if !started.is_empty() {
         let rows = started.counts().into_iter().map(|((from, to), shards)| {
             vec![from.clone(), to.clone(), shards.to_string(), format!("~{}", estimate(shards))]

@@ -44,12 +44,14 @@ pub(super) fn follow(api: &Api, mut pending: Moves) -> Result<(Placement, usize)
         "Ctrl-C does not stop the moves; m3ring placement cancel{} does.\n",
         api.flag()
     ));
+
     let begun = time::now();
     let mut targets = pending.targets();
     let mut view = View::new();
     let mut canceled = 0;
     let mut responded = begun;
     let mut pause = POLL_EVERY[0];
+
     loop {
         match api.placement().and_then(|placement| Ok((placement, api.status()?))) {
             Ok((placement, mut status)) => {
@@ -58,6 +60,7 @@ pub(super) fn follow(api: &Api, mut pending: Moves) -> Result<(Placement, usize)
                 pending.keep_pending(&placement);
                 targets.extend(pending.targets());
                 status.moves.retain(|report| targets.contains(&report.instance));
+
                 // The status lists a move until the node has adopted its end.
                 if pending.is_empty() && status.moves.is_empty() {
                     view.erase();
@@ -67,6 +70,7 @@ pub(super) fn follow(api: &Api, mut pending: Moves) -> Result<(Placement, usize)
                     }
                     return Ok((placement, canceled));
                 }
+
                 view.show(status.moves.iter().map(describe).collect());
             }
             Err(error) if time::now().since(responded) > UNAVAILABLE_MAX => {
@@ -74,6 +78,7 @@ pub(super) fn follow(api: &Api, mut pending: Moves) -> Result<(Placement, usize)
             }
             Err(error) => view.show(vec![(String::new(), format!("retrying: {error}"))]),
         }
+
         helper::sleep(pause);
         pause = POLL_EVERY[1].min(pause * 2);
     }
@@ -111,6 +116,7 @@ impl View {
             self.drawn = text.lines().count();
             return;
         }
+
         let now = time::now();
         self.printed.retain(|_, at| now.since(*at) < PRINT_EVERY);
         for (key, text) in texts {

@@ -75,6 +75,7 @@ pub(super) fn create(
     if !instances.len().is_multiple_of(members as usize) {
         return Err(TierError::PartialSet { named: instances.len(), members }.into());
     }
+
     // With `switchAfter` the node rejects instances that do not respond, instead of taking them for
     // M3's aggregators.
     let body = json!({ "numShards": invocation.count("shards")?.unwrap_or(SHARDS_DEFAULT),
@@ -83,17 +84,20 @@ pub(super) fn create(
     if let Some(existing) = existing {
         return keep(&read_placement(existing)?, instances);
     }
+
     let sets = instances.len() / members as usize;
     let groups = || instances.iter().map(|one| &one.isolation_group);
     let is_crowded = |group: &&String| groups().filter(|other| other == group).count() > sets;
     if let Some(group) = groups().find(is_crowded) {
         return Err(TierError::SameGroup { group: group.clone() }.into());
     }
+
     let response = api.send("POST", "/init", &body.to_string(), invocation.has("dry-run"))?;
     let mut placement = read_placement(&response)?;
     if !invocation.has("dry-run") {
         placement = wait_until_available(api)?;
     }
+
     print(&describe(&placement));
     report(invocation, "aggregators", &response);
     show(if invocation.has("dry-run") { "dry run: nothing was changed\n" } else { "" })
@@ -105,6 +109,7 @@ fn keep(tier: &Placement, named: &[Instance]) -> Outcome {
     if tier.cutover_ns == 0 {
         return Err(TierError::OtherPlacement.into());
     }
+
     let missing = named.iter().filter(|one| !tier.instances.contains_key(&one.id));
     let ids: Vec<String> = missing.map(|one| one.id.clone()).collect();
     if !ids.is_empty() {
@@ -141,6 +146,7 @@ pub(in crate::cli) fn delete(invocation: &Invocation) -> Outcome {
         return Err(UsageError::Combination(why).into());
     }
     let route = format!("?switchAfter={after}&force={}", invocation.has("force"));
+
     // With `--force`, a tier that is deleted already may be deleted again.
     let ids = api.placement().unwrap_or_default().instances;
     let response = api.send("DELETE", &route, "", invocation.has("dry-run"))?;
@@ -148,6 +154,7 @@ pub(in crate::cli) fn delete(invocation: &Invocation) -> Outcome {
         let verb = if invocation.has("dry-run") { "would delete" } else { "deleted" };
         return show(&format!("{verb} a placement that was no aggregator tier\n"));
     }
+
     report(invocation, "storage nodes", &response);
     if invocation.has("force") {
         print(
@@ -155,9 +162,11 @@ pub(in crate::cli) fn delete(invocation: &Invocation) -> Outcome {
              missing, and running sums lack them\n",
         );
     }
+
     if invocation.has("dry-run") {
         return show("dry run: nothing was changed\n");
     }
+
     let has_aggregators =
         || api.status().map(|status| status.nodes.iter().any(|one| ids.contains_key(&one.id)));
     if has_aggregators()? {
@@ -166,10 +175,12 @@ pub(in crate::cli) fn delete(invocation: &Invocation) -> Outcome {
             return Ok(true);
         }
     }
+
     let mut pause = POLL_EVERY;
     while has_aggregators()? {
         helper::sleep(pause);
         pause = (POLL_EVERY * 8).min(pause * 2);
     }
+
     show("the tier is deleted, and its aggregators can be stopped\n")
 }

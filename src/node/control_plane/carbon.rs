@@ -29,11 +29,13 @@ impl CarbonRules for IngesterRules {
         let path = path_of(labels)?;
         let policies: Vec<_> = policies.collect();
         let mut outputs: Vec<Output> = Vec::new();
+
         for aggregated in self.0.aggregations_of(&path) {
             let kind: Aggregation = aggregated.kind.parse().ok()?;
             let is_meant = |policy: &StoragePolicy| {
                 aggregated.policies.is_empty() || aggregated.policies.contains(policy)
             };
+
             for policy in policies.iter().copied().filter(is_meant) {
                 // A series has one value for each policy: that of the first rule.
                 if outputs.iter().all(|output| output.policy != policy) {
@@ -46,6 +48,7 @@ impl CarbonRules for IngesterRules {
                 }
             }
         }
+
         Some(Plan { keep_raw: outputs.is_empty(), outputs })
     }
 }

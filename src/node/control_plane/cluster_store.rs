@@ -89,6 +89,7 @@ impl ClusterStore {
         let discovery = &config.discovery;
         let mut options = options(discovery, membership.cluster).await?;
         options.writer = Some(membership.node.clone());
+
         let path = copy_path(config);
         let store = CachedKv::open(path, options).await?;
         let watch = Cell::new(Some(store.watch("")));
@@ -97,6 +98,7 @@ impl ClusterStore {
             true => Some(Checkpoints::open(&config.data_dir, shared.incarnation).await),
             false => None,
         };
+
         Ok(Self {
             is_complete: Cell::new(marker.is_set().await),
             changing: Semaphore::new(1),
@@ -181,6 +183,7 @@ impl ClusterStore {
         if next.cluster.is_some() {
             return Ok(next.cluster);
         }
+
         next.cluster = match self.has_shards() {
             true => Some(self.store.identity().await?),
             false => self.find_identity().await?,
@@ -211,11 +214,13 @@ impl ClusterStore {
             self.warn("etcd cannot be followed: the node goes on with the documents that it has");
             return false;
         }
+
         // Other events may come from the copy of another node, while etcd is down.
         let is_first = matches!(event, Event::Resynced(_));
         if is_first && self.stale_since.take().is_some() {
             tracing::info!("etcd is followed again");
         }
+
         let mut watched = self.watched.borrow_mut();
         let mut is_news = is_first;
         for (key, value) in event.into_changes() {
@@ -228,6 +233,7 @@ impl ClusterStore {
                 None => drop(watched.remove(&key)),
             }
         }
+
         is_news
     }
 
@@ -309,6 +315,7 @@ impl ClusterStore {
     ) -> Result<(), Error> {
         let registry_key = self.scope.namespaces_key();
         let numbers_key = self.numbers_key();
+
         for _ in 0..ATTEMPTS_MAX {
             let registry = self.etcd().get(&registry_key).await?;
             let found = self.etcd().get(&numbers_key).await?;
@@ -319,6 +326,7 @@ impl ClusterStore {
             if numbers == before {
                 return Ok(());
             }
+
             let version = |found: &Option<Versioned>| found.as_ref().map_or(0, |one| one.version);
             // Compare both, or a node with an older registry would take new namespaces for deleted.
             let when = vec![
@@ -330,6 +338,7 @@ impl ClusterStore {
                 return Ok(());
             }
         }
+
         let reason = format!("others changed it {ATTEMPTS_MAX} times while this node did");
         Err(Error::BadDocument { key: numbers_key, reason })
     }

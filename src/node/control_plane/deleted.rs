@@ -59,6 +59,7 @@ impl ControlPlane {
         if self.free_after.is_zero() || !is_due {
             return;
         }
+
         self.grace_saved_ms.set(uptime_ms);
         let document = {
             let extents = self.extents.borrow();
@@ -83,13 +84,16 @@ impl ControlPlane {
         if let Some(cluster_store) = &self.cluster_store {
             return self.purge_in_cluster(cluster_store, &numbers).await;
         }
+
         let _turn = self.turn.acquire(1).await;
         self.follow(port).await?;
+
         let Some(numbers) = self.without_purged(is_short) else { return Ok(()) };
         if let Err(error) = self.kv.set(NUMBERS_KEY, numbers.encode()).await {
             if !is_short {
                 return Err(error.into());
             }
+
             // A full disk has no space for the KV until files are removed.
             let kept: Vec<_> = numbers.deleted.iter().map(|deleted| deleted.number).collect();
             let before = self.numbers.borrow().deleted.clone();
@@ -99,6 +103,7 @@ impl ControlPlane {
             volumes::remove_deleted(&self.blocks_dir, is_gone).await?;
             self.kv.set(NUMBERS_KEY, numbers.encode()).await?;
         }
+
         let before = self.numbers.replace(numbers);
         for DeletionRecord { name, number, .. } in &before.deleted {
             if !self.numbers.borrow().deleted.iter().any(|kept| kept.number == *number) {
@@ -106,6 +111,7 @@ impl ControlPlane {
                 tracing::info!(namespace = name, number, why, "a deleted namespace is removed");
             }
         }
+
         self.is_behind.set(true);
         self.follow(port).await
     }
@@ -147,10 +153,12 @@ impl ControlPlane {
         if is_short && !numbers.deleted.is_empty() {
             numbers.deleted.remove(0);
         }
+
         let is_empty = |number| {
             let extents = self.extents.borrow();
             extents.get(&NamespaceId(number)).is_none_or(|extent| extent.is_empty())
         };
+
         // In a cluster another node may have samples of it.
         let is_standalone = self.cluster_store.is_none();
         let has_other = is_standalone && numbers.kinds.values().any(|kind| !kind.is_aggregated);
@@ -162,6 +170,7 @@ impl ControlPlane {
     pub(super) async fn log_deletions(&self, before: &NamespaceNumbers) {
         let now = self.numbers.borrow().clone();
         let was_there = |number| before.by_name.values().any(|known| *known == number);
+
         for DeletionRecord { name, number, .. } in
             now.deleted.iter().filter(|d| was_there(d.number))
         {
@@ -180,6 +189,7 @@ impl ControlPlane {
                  gets them back"
             );
         }
+
         for DeletionRecord { name, number, .. } in &before.deleted {
             if now.by_name.get(name) == Some(number) {
                 tracing::info!(
@@ -189,6 +199,7 @@ impl ControlPlane {
                 );
             }
         }
+
         if self.free_after.is_zero() {
             let is_gone = |name: &&String| !now.by_name.contains_key(*name);
             for name in before.by_name.keys().filter(is_gone) {

@@ -32,15 +32,18 @@ fn documents(registered: &[NamespaceMetadata], numbers: &NamespaceNumbers) -> BT
         }
         (number, document)
     };
+
     let mut all = BTreeMap::new();
     for namespace in registered {
         let Some(number) = numbers.by_name.get(&namespace.name) else { continue };
         let more = json!({ "name": namespace.name, "options": namespace.options.to_canonical() });
         all.extend([document(*number, "registered", more)]);
     }
+
     all.extend(numbers.implicit.map(|number| document(number, "implicit", json!({}))));
     let inputs = |(inputs, of)| document(inputs, "inputs", json!({ "of": of }));
     all.extend(numbers.inputs.map(inputs));
+
     for deleted in &numbers.deleted {
         let DeletionRecord { name, number, kind, .. } = deleted;
         let is_aggregated = kind.is_aggregated;
@@ -49,6 +52,7 @@ fn documents(registered: &[NamespaceMetadata], numbers: &NamespaceNumbers) -> BT
         all.extend([document(*number, "deleted", more)]);
         all.extend(deleted.inputs.map(|number| inputs((number, deleted.number))));
     }
+
     all
 }
 
@@ -65,6 +69,7 @@ impl Recovered {
         let number = |name: &str| u32::try_from(document[name].as_u64()?).ok();
         let own = number("number")?;
         let name = || document["name"].as_str().map(str::to_owned);
+
         match document["state"].as_str()? {
             "registered" => {
                 self.namespaces.insert(name()?, document["options"].clone());
@@ -89,6 +94,7 @@ impl Recovered {
             }
             _ => return None,
         }
+
         self.numbers.next = self.numbers.next.max(own.checked_add(1)?);
         Some(())
     }
@@ -106,16 +112,19 @@ pub(super) async fn restore(kv: &dyn Kv, blocks: &Path) -> Result<(), Error> {
             tracing::warn!(path, "the namespace's document cannot be understood and is ignored");
         }
     }
+
     let Recovered { namespaces, numbers } = found;
     if numbers.by_name.is_empty() && numbers.deleted.is_empty() {
         return Ok(());
     }
+
     let names: Vec<_> = namespaces.keys().cloned().collect();
     let registry = Registry::from_json(&json!({ "namespaces": namespaces }));
     let registry = registry.map_err(|error| Error::BadDocument {
         key: format!("{}/*/{NAMESPACE_FILE}", blocks.display()),
         reason: format!("{error}; remove the document to begin without its namespace"),
     })?;
+
     // Numbers first: without them the registry would give the directories to others.
     kv.set(NUMBERS_KEY, numbers.encode()).await?;
     restore_registry(kv, &registry).await?;
@@ -138,6 +147,7 @@ async fn read_all(blocks: &Path) -> std::io::Result<Vec<(String, Value)>> {
     if !file::exists(blocks).await? {
         return Ok(all);
     }
+
     for entry in file::list_dir(blocks).await? {
         let Ok(number) = entry.name.parse().map(NamespaceId) else { continue };
         let path = block::directory(blocks, number).join(NAMESPACE_FILE);
@@ -149,6 +159,7 @@ async fn read_all(blocks: &Path) -> std::io::Result<Vec<(String, Value)>> {
             all.push((path.display().to_string(), document));
         }
     }
+
     all.sort_by_key(|(path, document)| (document["state"] != "deleted", path.clone()));
     Ok(all)
 }
@@ -168,6 +179,7 @@ impl ControlPlane {
             }
             self.documents.borrow_mut().insert(*number, document.clone());
         }
+
         self.documents.borrow_mut().retain(|number, _| wanted.contains_key(number));
     }
 
@@ -197,6 +209,7 @@ mod tests {
                 "aggregationOptions": { "aggregations": [aggregations] },
             })
         };
+
         let aggregated =
             json!({ "aggregated": true, "attributes": { "resolutionNanos": "60000000000" } });
         let all = json!({ "namespaces": {
@@ -211,21 +224,26 @@ mod tests {
     fn namespaces_come_back_from_their_documents() {
         let all = registered();
         let mut numbers = NamespaceNumbers::default();
+
         for registered in [&all[..], &all[1..], &all[..1], &all[..], &[]] {
             numbers.reconcile(registered, 0);
             let mut documents: Vec<_> = documents(registered, &numbers).into_values().collect();
             documents.sort_by_key(|document| document["state"] != "deleted");
+
             let mut found = Recovered {
                 numbers: NamespaceNumbers { implicit: None, ..NamespaceNumbers::default() },
                 ..Recovered::default()
             };
             documents.iter().for_each(|document| found.add(document).unwrap());
+
             let registry = Registry::from_json(&json!({ "namespaces": found.namespaces })).unwrap();
             let names: Vec<_> = registry.namespaces.keys().collect();
             assert_eq!(names, registered.iter().map(|n| &n.name).collect::<Vec<_>>());
+
             // The kinds follow from the registry. The last number may be of inputs that are gone.
             found.numbers.kinds.clone_from(&numbers.kinds);
             assert!((numbers.next - 1..=numbers.next).contains(&found.numbers.next));
+
             found.numbers.next = numbers.next;
             found.numbers.deleted.sort_by_key(|deleted| deleted.number);
             numbers.deleted.sort_by_key(|deleted| deleted.number);

@@ -26,6 +26,7 @@ impl ControlPlane {
         let Some(cluster_store) = &self.cluster_store else { return };
         let Some(mut watch) = cluster_store.watch.take() else { return };
         let mut is_behind = true;
+
         loop {
             if let Either::Left(event) = race(watch.next(), time::sleep(RETRY_AFTER)).await {
                 is_behind |= cluster_store.take(event);
@@ -34,6 +35,7 @@ impl ControlPlane {
                 self.is_behind.set(true);
                 is_behind = true;
             }
+
             is_behind |= cluster_store.is_complete.get() && cluster_store.is_incomplete_in_view();
             if is_behind {
                 is_behind = !self.try_adopt(cluster_store, Some(port)).await;
@@ -84,6 +86,7 @@ impl ControlPlane {
             // The watch will deliver the new numbers.
             return Ok(false);
         };
+
         let is_copied = self.copy(cluster_store, &watched, &numbers).await?;
         self.is_behind.set(self.is_behind.get() || is_copied);
         match port {
@@ -94,6 +97,7 @@ impl ControlPlane {
                 self.is_behind.set(false);
             }
         }
+
         let _turn = cluster_store.changing.acquire(1).await;
         let before = cluster_store.view.borrow().clone();
         let host = (&cluster_store.scope, cluster_store.host_id());
@@ -104,6 +108,7 @@ impl ControlPlane {
             // a joining replica has been promised it does not.
             cluster_store.store.save().await?;
         }
+
         let needs_shards = cluster_store.has_shards();
         let is_aggregator = cluster_store.service() == Service::M3aggregator;
         cluster_store.set_view(ClusterView { needs_shards, is_aggregator, ..view }, port).await?;
@@ -113,6 +118,7 @@ impl ControlPlane {
         if let Some(port) = port {
             self.follow(port).await?;
         }
+
         cluster_store.adopted.replace(watched);
         cluster_store.has_news.set(true);
         cluster_store.has_adopted.notify_waiters();
@@ -131,6 +137,7 @@ impl ControlPlane {
         if numbers.next < own.next {
             return Err(ControlError::OlderNumbers { in_etcd: numbers.next, own: own.next });
         }
+
         let had = own.by_name.iter().chain(own.deleted.iter().map(|one| (&one.name, &one.number)));
         for (name, number) in had {
             if let Some((other, _)) = numbers.by_name.iter().find(|now| now.1 == number)
@@ -142,6 +149,7 @@ impl ControlPlane {
                 });
             }
         }
+
         for deleted in &mut numbers.deleted {
             let known = own.deleted.iter().find(|known| known.number == deleted.number);
             deleted.since_ms = known.map_or(uptime_ms, |known| known.since_ms);
@@ -170,6 +178,7 @@ impl ControlPlane {
                 changes.push(Change::set(key, value.value.to_vec()));
             }
         }
+
         changes.extend(known.into_keys().map(Change::delete));
         let numbers = numbers.encode();
         let stored = self.kv.get(NUMBERS_KEY).await?;
@@ -177,6 +186,7 @@ impl ControlPlane {
             changes.push(Change::set(NUMBERS_KEY, numbers));
         }
         let is_changed = !changes.is_empty();
+
         // Save the copy first: a start without etcd would adopt an older one, and undo the changes.
         let saved = cluster_store.store.save().await;
         if is_changed {
@@ -198,10 +208,12 @@ impl ControlPlane {
         if !is_change || reply.status >= 300 {
             return reply;
         }
+
         // A coordinator has nothing to adopt until a storage node has founded the cluster.
         if !cluster_store.has_shards() && matches!(cluster_store.find_identity().await, Ok(None)) {
             return reply;
         }
+
         let uptime_ms = self.grace_periods.borrow().uptime_ms();
         let numbered = cluster_store.assign_numbers(uptime_ms).await;
         let adopted = match numbered {

@@ -92,6 +92,7 @@ impl Founding<'_> {
         let stored = etcd.get(&key).await?;
         let placement = stored.as_ref().map(|stored| read_placement(&key, stored)).transpose()?;
         let ids: Vec<_> = placement.iter().flat_map(|one| one.instances.keys().cloned()).collect();
+
         // A node publishes a checkpoint as soon as it runs as a member.
         let is_own = is_begun
             && ids == std::slice::from_ref(id)
@@ -101,9 +102,11 @@ impl Founding<'_> {
             environment: scope.environment.clone(),
             what,
         };
+
         if stored.is_some() && !is_own {
             return Err(in_use(format!("a placement of [{}]", ids.join(", "))));
         }
+
         let mut when = vec![Compare::version(key, stored.map_or(0, |one| one.version))];
         for (key, what) in [
             (Owners::key(&scope), "nodes that hold the shards of a deleted placement"),
@@ -116,6 +119,7 @@ impl Founding<'_> {
             }
             when.push(Compare::version(key, stored.map_or(0, |one| one.version)));
         }
+
         Ok(when)
     }
 
@@ -134,6 +138,7 @@ impl Founding<'_> {
         let scope = self.config.discovery.scope();
         let when = self.check_unused(&own, &etcd).await?;
         copy_documents(&own, &etcd, &scope).await?;
+
         let numbers = decode_numbers(NUMBERS_KEY, own.get(NUMBERS_KEY).await?.as_ref())?;
         let mut then = vec![
             Change::set(scope.own_key(NUMBERS), numbers.encode()),
@@ -144,10 +149,12 @@ impl Founding<'_> {
         if !etcd.txn(when, then).await?.is_done {
             return Err(FoundingError::Conflict);
         }
+
         // All samples are in synced files, however the node acknowledges writes.
         let synced = Config { ack: Ack::Durable, ..self.config.clone() };
         let marker = CompleteMarker::of(&synced).expect("the configuration names a cluster");
         marker.set(0).await.map_err(ControlError::from)?;
+
         let node = self.config.host.id.clone();
         Membership { cluster: Some(cluster), node, has_served: true, ..Membership::default() }
             .save(&own)
@@ -163,6 +170,7 @@ async fn copy_documents(own: &FileKv, etcd: &EtcdKv, scope: &Scope) -> Result<()
             [Service::M3aggregator, Service::M3coordinator].map(|one| scope.placement_key(one));
         [scope.setting_key(""), scope.topic_key(""), aggregator, coordinator]
     };
+
     for (from, to) in prefixes(&Scope::default()).into_iter().zip(prefixes(scope)) {
         for (key, stored) in own.list(&from).await? {
             let key = key.replacen(&from, &to, 1);
@@ -171,6 +179,7 @@ async fn copy_documents(own: &FileKv, etcd: &EtcdKv, scope: &Scope) -> Result<()
             }
         }
     }
+
     // All environments share this key.
     if let Some(stored) = own.get(INFLUX_DATABASES_KEY).await? {
         let then = vec![Change::set(INFLUX_DATABASES_KEY, &*stored.value)];

@@ -15,6 +15,7 @@ pub(super) async fn open(
     if !config.ha.is_enabled {
         return Ok(None);
     }
+
     let store = match shared {
         Some(shared) => Store {
             kv: Box::new(shared.etcd().uncounted()),
@@ -28,6 +29,7 @@ pub(super) async fn open(
             prefix: Scope::default().ha_prefix(),
         },
     };
+
     let timing = Timing::new(config.ha.failover_timeout);
     Ok(Some(Box::new(Arbiter::new(store, timing, config.ha.pairs_max))))
 }

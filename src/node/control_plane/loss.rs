@@ -43,6 +43,7 @@ impl ControlPlane {
         };
         let Some(seen) = seen.filter(|seen| !checkpoints.has(*seen)) else { return Ok(()) };
         let _turn = cluster_store.changing.acquire(1).await;
+
         if cluster_store.is_complete.replace(false) {
             tracing::error!(
                 peer,
@@ -50,6 +51,7 @@ impl ControlPlane {
                  snapshot, or is a copy. It is not read until it has bootstrapped from the other replicas"
             );
         }
+
         cluster_store.refresh_view(port).await?;
         cluster_store.marker.remove().await?;
         checkpoints.accept(seen);

@@ -63,6 +63,7 @@ impl Membership {
             "node": self.node,
             "hasServed": self.has_served,
         });
+
         if self.is_aggregator {
             document["role"] = AGGREGATOR.into();
         }

@@ -74,6 +74,7 @@ async fn choose(
     if name == misread || !has_data(misread).await? {
         return Ok(());
     }
+
     let cause = format!("{setting} is {name}, which earlier versions read as {misread}");
     if has_data(name).await? {
         warnings.push(format!(

@@ -50,8 +50,10 @@ pub fn restore_kv(config: &Config) -> Result<String, RestoreKvError> {
     if !config.discovery.is_cluster() {
         return Err(RestoreKvError::NoEtcd);
     }
+
     let path = copy_path(config);
     let etcd = config.discovery.endpoints.join(", ");
+
     let work = async {
         let (source, advice) = match file::exists(&path).await {
             Ok(false) => (read_settings(config).await?, NO_PLACEMENT),
@@ -76,14 +78,17 @@ pub fn restore_kv(config: &Config) -> Result<String, RestoreKvError> {
 async fn read_settings(config: &Config) -> Result<RestoreSource, RestoreKvError> {
     let path = config.data_dir.join("kv").join("store.kv");
     let scope = config.discovery.scope();
+
     let read = async {
         if !file::exists(&path).await.unwrap_or(true) {
             return Ok(None);
         }
+
         let kv = FileKv::open(&path).await?;
         let Some(id) = Membership::load(&kv).await?.and_then(|found| found.cluster) else {
             return Ok(None);
         };
+
         let prefix = Scope::default().setting_key("");
         let settings = kv.list(&prefix).await?.into_iter();
         let settings =
@@ -93,6 +98,7 @@ async fn read_settings(config: &Config) -> Result<RestoreSource, RestoreKvError>
             settings.chain(numbers).map(|(key, stored)| Change::set(key, &*stored.value));
         RestoreSource::of(&scope.environment, id, documents.collect()).map(Some)
     };
+
     let source: Result<_, Error> = read.await;
     source?.ok_or_else(|| RestoreKvError::NotOfCluster(config.data_dir.clone()))
 }

@@ -48,6 +48,7 @@ impl ControlPlane {
                 cluster_store.has_news.set(true);
                 cluster_store.warn(&format!("this node's state is not in etcd yet: {why}"));
             }
+
             let pause = if cluster_store.owns_address() { RETRY_AFTER } else { CONFIRMED_EVERY };
             race(adopted, time::sleep(pause)).await;
         }
@@ -81,6 +82,7 @@ impl ControlPlane {
         let etcd = cluster_store.etcd();
         let key = cluster_store.scope.placement_key(cluster_store.service());
         let mut attempts = 0;
+
         loop {
             let Some(stored) = etcd.get(&key).await? else { return Ok(false) };
             let mut placement = read_placement(&key, &stored)?;
@@ -89,6 +91,7 @@ impl ControlPlane {
                 // A step from an outdated placement could undo one that nodes have adopted.
                 return Err(Error::RolledBack.into());
             }
+
             let is_changed = step(&mut placement);
             if is_changed {
                 let document = placement.to_document().into_bytes();
@@ -100,6 +103,7 @@ impl ControlPlane {
                     result => result?,
                 };
             }
+
             let epoch = placement.cutover_ns;
             let has_epoch = || self.view().is_some_and(|view| view.own_epoch() >= epoch);
             cluster_store.wait_until(time::now().plus(ADOPTED_WITHIN), has_epoch).await?;
@@ -150,15 +154,18 @@ impl ControlPlane {
         else {
             return;
         };
+
         let advance = async {
             loop {
                 time::sleep(CHECKPOINT_EVERY).await;
                 checkpoints.advance().await;
             }
         };
+
         let publish = async {
             let mut published = None::<Monotonic>;
             let mut pause = Duration::ZERO;
+
             loop {
                 let since = published.map(|at| time::now().since(at));
                 if since.is_some_and(|since| since > QUIET) {
@@ -174,6 +181,7 @@ impl ControlPlane {
                     }
                     pause = PAUSE_MAX.min(pause + PAUSE_STEP);
                 }
+
                 let is_waiting = published.is_none() && !cluster_store.owns_address();
                 time::sleep(if is_waiting { CONFIRMED_EVERY } else { CHECKPOINT_EVERY }).await;
             }
@@ -229,6 +237,7 @@ impl ClusterStore {
             placement.mark_available(self.host_id());
             then.push(Change::set(key.as_str(), placement.to_document()));
         }
+
         let recorded = self.adopted.borrow().get(&owners_key).cloned();
         if self.service() == Service::M3db
             && let Some(owners) = Owners::of(&placement).map(|owners| owners.encode())
@@ -236,9 +245,11 @@ impl ClusterStore {
         {
             then.push(Change::set(owners_key.as_str(), owners));
         }
+
         if then.is_empty() {
             return Ok(());
         }
+
         let recorded = recorded.map_or(0, |recorded| recorded.version);
         let when = vec![Compare::version(key, version), Compare::version(owners_key, recorded)];
         // If another node wins, the watch delivers its change, and this node tries again.

@@ -28,6 +28,7 @@ impl Retention {
         let namespace = catalog.unaggregated();
         let own = namespace.registered.then_some(namespace.options.retention);
         let is_new = self.overridden_by.replace(own) != own;
+
         if let Some(retention) = own.filter(|_| is_new) {
             tracing::warn!(
                 namespace = namespace.name,

@@ -123,6 +123,7 @@ impl<T> Section<T> {
             self.in_etcd.replace(None);
             return Ok(());
         };
+
         let document: Value = serde_json::from_slice(&stored.value).unwrap_or_default();
         let key = self.key;
         let node = &document["node"];
@@ -131,6 +132,7 @@ impl<T> Section<T> {
             tracing::error!(key, %node, "this release cannot read the rules of another node");
             return Ok(());
         }
+
         let is_news = self.in_etcd.replace(Some(rules.clone())).as_ref() != Some(rules);
         if is_news && self.is_shared.get() && self.own.as_ref().is_some_and(|own| own != rules) {
             tracing::warn!(key, %node, "a node has started with other rules: they hold for all");

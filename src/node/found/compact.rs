@@ -50,14 +50,17 @@ pub(super) fn compact_blocks(
     for namespace in &namespaces {
         groups.extend(run(find_groups(&blocks, *namespace, log_epoch))?);
     }
+
     let bytes = groups.iter().map(Group::bytes).sum::<u64>().max(1);
     if !groups.is_empty() {
         report(FoundStep::Compacting(groups.iter().map(|group| group.files.len()).sum(), bytes));
     }
+
     let shards =
         ShardMap { num_shards: LOCAL_SHARDS, core_count: 1, hash_seed: settings.hash_seed };
     let next = AtomicUsize::new(0);
     let done = AtomicU64::new(0);
+
     let take_turns = async |encoder: Helper| {
         while let Some(group) = groups.get(next.fetch_add(1, Ordering::Relaxed)) {
             if let Err(reason) = group.replace(&blocks, &encoder, shards).await {
@@ -66,6 +69,7 @@ pub(super) fn compact_blocks(
                 let file = dir.join(group.files[0].name.file_name());
                 return Err(FoundError::Compact { file, reason });
             }
+
             let before = done.fetch_add(group.bytes(), Ordering::Relaxed);
             let [before, now] = [before, before + group.bytes()].map(|done| done * 100 / bytes);
             if now / REPORT_EVERY_PERCENT > before / REPORT_EVERY_PERCENT {
@@ -74,6 +78,7 @@ pub(super) fn compact_blocks(
         }
         Ok(())
     };
+
     helper::each(settings.cpus.len(), &settings.cpus, |cpu| {
         settings.shares.apply();
         run(take_turns(Helper::start(*cpu, Priority::Normal)?))
@@ -115,6 +120,7 @@ async fn find_groups(
         .filter_map(|one| Some(FinishedFile { name: BlockName::parse(&one.name)?, bytes: one.len }))
         .collect();
     let tombstones = Arc::new(tombstones::read(&dir, namespace).await?);
+
     // No tombstone concerns the files of a later run.
     let deletions = tombstones.iter().flat_map(|one| &one.last_files).map(|last| last.epoch);
     let epochs = files.iter().map(|file| file.name.volume.epoch).chain(deletions);
@@ -123,6 +129,7 @@ async fn find_groups(
     groups.retain(|files| {
         files.len() > 1 || tombstones.iter().any(|one| one.concerns(&files[0].name))
     });
+
     let group = |(files, number)| Group {
         namespace,
         files,
@@ -146,6 +153,7 @@ fn overlapping(mut files: Vec<FinishedFile>) -> Vec<Vec<FinishedFile>> {
         let joined = joined.chain([file]).collect();
         open.push(joined);
     }
+
     ended.extend(open);
     ended
 }
@@ -166,6 +174,7 @@ impl Group {
         let tombstones = Tombstones::new(Arc::clone(&self.tombstones)).map_err(io::Error::other)?;
         volumes.set_tombstones(Rc::new(tombstones));
         volumes.found(self.files.clone());
+
         let list = volumes.list();
         let dir = &**volumes.dir();
         if let [only] = &list[..]
@@ -173,6 +182,7 @@ impl Group {
         {
             return Ok(());
         }
+
         let names = || list.iter().map(|file| file.name);
         let start_ns = names().map(|name| name.start_ns).fold(i64::MAX, i64::min);
         let last_ns = names().map(|name| name.last_ns).fold(i64::MIN, i64::max);
@@ -183,6 +193,7 @@ impl Group {
             let target = CopyTarget { dir, namespace: self.namespace, name, parts: &[part] };
             compact::copy(encoder, shards, target, &list, &list).await?;
         }
+
         for input in list.iter() {
             file::remove(input.path()).await?;
         }

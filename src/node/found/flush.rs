@@ -41,14 +41,17 @@ pub(super) fn flush_logs(settings: &Settings) -> Result<Flushed, FoundError> {
     let config = &settings.config;
     let log_dir = config.data_dir.join("commitlog");
     blocking::create_dir_all(&log_dir)?;
+
     let entries = blocking::list_dir(&log_dir)?;
     let listing = Listing::from_names(entries.iter().map(|entry| entry.name.as_str()));
     let cores = settings.cpus.len();
     let driver = driver::probe(config.io_driver, cores, runtime::RING_ENTRIES_DEFAULT)?;
+
     // The runtime rejects a count that does not fit.
     let core_count = u16::try_from(cores).unwrap_or(u16::MAX);
     let shared = Arc::new(shared(settings, (core_count, 0), driver.clone()));
     let ports = mesh(cores, MESH_CAPACITY).into_iter().zip(mesh(cores, MESH_CAPACITY));
+
     let plans = ports.zip(mesh(cores, MESH_CAPACITY)).map(|((port, data), shares)| CorePlan {
         shared: Arc::clone(&shared),
         listing: listing.clone(),
@@ -67,12 +70,14 @@ pub(super) fn flush_logs(settings: &Settings) -> Result<Flushed, FoundError> {
         shares,
     });
     let plans: Arc<Mutex<Vec<_>>> = Arc::new(Mutex::new(plans.map(Some).collect()));
+
     let options = runtime::Options {
         cpus: settings.cpus.clone(),
         ring_entries: driver.ring_entries,
         driver,
         tasks_max: runtime::TASKS_MAX_DEFAULT,
     };
+
     let results = Arc::new(Mutex::new(Vec::new()));
     let of_cores = Arc::clone(&results);
     let cores = runtime::start_cores(options, move |id| {
@@ -85,6 +90,7 @@ pub(super) fn flush_logs(settings: &Settings) -> Result<Flushed, FoundError> {
         })
     });
     cores?.join();
+
     let mut results = std::mem::take(&mut *results.lock().expect("no core panicked"));
     // `Closed` only follows from the error of another core.
     results.sort_by_key(|result| matches!(result, Err(FoundError::Start(StartError::Closed))));
@@ -105,6 +111,7 @@ async fn flush_core(id: CoreId, plan: &CorePlan) -> Result<Vec<SegmentId>, Found
         }
     };
     let log = started.node.log().clone();
+
     // A failure also ends the flush or the closing, which report it.
     spawn(async move { drop(log.run().await) });
     started.node.flusher.flush().await?;

@@ -18,15 +18,18 @@ pub(super) fn membership(text: &mut Exposition, s: &Scrape<'_>) {
     let Some(state) = s.cores.iter().find_map(|core| core.cluster) else { return };
     let help = "Whether the node is a full member of its cluster. If not, /ready gives the reason.";
     text.gauge("m3ring_cluster_is_member", help, f64::from(state.is_full_member));
+
     let has_loss = state.has_unrecovered_loss || lost_files(s.cores) > 0;
     let help = "Whether the node has lost samples that no replica could restore, until m3ring \
                 cluster accept-loss.";
     text.gauge("m3ring_cluster_unrecovered_loss", help, f64::from(has_loss));
+
     let stale_s = state.stale_for.map_or(0.0, |span| span.as_secs_f64());
     let help = "How long the node has been unable to watch etcd; 0 if it is in sync.";
     text.gauge("m3ring_etcd_stale_seconds", help, stale_s);
     let help = "The newest etcd revision that the node has applied.";
     text.gauge("m3ring_etcd_revision", help, state.revision as f64);
+
     let help = "Shards that have moved to other nodes and stay on this one for blocks.freeAfter.";
     text.gauge("m3ring_shards_to_free", help, s.sum(|c| c.to_free.0) as f64);
     let help = "Size of the block files that are yet to be rewritten without freed shards.";
@@ -92,25 +95,31 @@ pub(super) fn links(text: &mut Exposition, s: &Scrape<'_>) {
     if peers.is_empty() {
         return;
     }
+
     let results = [("won", s.sum(|c| c.hedges.won)), ("lost", s.sum(|c| c.hedges.lost))];
     let help = "Reads that were also sent to other replicas because one was slow: won if the \
                 others were faster, else lost.";
     text.by(COUNTER, "m3ring_read_hedges_total", "result", help, &results);
+
     let all = s.cores.iter().flat_map(|core| &core.heartbeats);
     let up = all.clone().map(|one| ([&*one.node], f64::from(one.clock_offset_s.is_some())));
     let help = "Whether a peer in the placement responds to heartbeats.";
     text.family(GAUGE, "m3ring_peer_up", ["peer"], help, up);
+
     let offsets = all.filter_map(|one| Some(([&*one.node], one.clock_offset_s?)));
     let help = "A lower bound on how far a peer's clock is ahead of this node's.";
     text.family(GAUGE, "m3ring_peer_clock_offset_seconds", ["peer"], help, offsets);
+
     let out = |of: fn(&LinkCounts) -> u64| peers.iter().map(|(out, _)| of(out)).sum::<u64>();
     let into = |of: fn(&ListenerCounts) -> u64| peers.iter().map(|(_, into)| of(into)).sum::<u64>();
     let up = [("out", out(|c| c.up as u64)), ("in", into(|c| c.up as u64))];
     let help = "Open connections with peers, by direction: out or in.";
     text.by(GAUGE, "m3ring_links", "direction", help, &up);
+
     let held = [("out", out(|c| c.held_bytes as u64)), ("in", into(|c| c.held_bytes as u64))];
     let help = "Memory of the requests and responses that are buffered on connections with peers.";
     text.by(GAUGE, "m3ring_link_held_bytes", "direction", help, &held);
+
     let results = [
         ("answered", out(|c| c.responses)),
         ("refused", out(|c| c.rejected)),
@@ -118,14 +127,17 @@ pub(super) fn links(text: &mut Exposition, s: &Scrape<'_>) {
     ];
     let help = "Requests sent to peers, by result: answered, refused or given_up (canceled).";
     text.by(COUNTER, "m3ring_link_questions_total", "result", help, &results);
+
     let help = "Requests received from peers.";
     text.counter("m3ring_link_questions_received_total", help, into(|c| c.requests));
     let bytes = [("out", out(|c| c.request_bytes)), ("in", out(|c| c.response_bytes))];
     let help = "Bytes of requests to peers (out) and of their responses (in).";
     text.by(COUNTER, "m3ring_link_bytes_total", "direction", help, &bytes);
+
     let failed = [("out", out(|c| c.not_connected)), ("in", into(|c| c.handshake_failures))];
     let help = "Connections with peers that failed before they could be used.";
     text.by(COUNTER, "m3ring_link_failures_total", "direction", help, &failed);
+
     let ended = |of: fn(&EndCounts) -> u64| {
         peers.iter().map(|(out, into)| of(&out.ended) + of(&into.ended)).sum::<u64>()
     };
@@ -136,6 +148,7 @@ pub(super) fn links(text: &mut Exposition, s: &Scrape<'_>) {
         ("dismissed", ended(|ends| ends.dismissed)),
         ("stopped", ended(|ends| ends.stopped)),
     ];
+
     let help = "Connections with peers that ended, by reason: closed or dismissed by the peer, \
                 silent (timeout), broken (corrupt data), or stopped by this node.";
     text.by(COUNTER, "m3ring_links_ended_total", "reason", help, &reasons);
@@ -150,23 +163,28 @@ pub(super) fn repair(text: &mut Exposition, s: &Scrape<'_>) {
         let most = behind.entry([peer]).or_default();
         *most = most.max(span.as_secs_f64());
     }
+
     let help = "Replication lag: for how long the node may have lacked samples that a peer has.";
     text.family(GAUGE, "m3ring_replica_behind_seconds", ["peer"], help, behind);
     let help = "Completed repair passes, each of which compares all blocks with all other \
                 replicas.";
     text.counter("m3ring_repair_sweeps_total", help, sweeps);
+
     let sum = |of: fn(&AntiEntropyStats) -> u64| all.iter().map(|core| of(core)).sum::<u64>();
     let help = "Blocks that repair found to differ from another replica.";
     text.counter("m3ring_repair_differing_blocks_total", help, sum(|c| c.differing_blocks));
+
     let help = "Series that repair found to differ from another replica.";
     text.counter("m3ring_repair_differing_series_total", help, sum(|c| c.differing_series));
     let help = "Missing samples that the node fetched from other replicas.";
     text.counter("m3ring_repair_samples_total", help, sum(|c| c.pulled_samples));
+
     let help = "Bytes of series data that the node fetched from other replicas.";
     text.counter("m3ring_repair_series_bytes_total", help, sum(|c| c.pulled_bytes));
     let help = "Bytes of series digests that the node sent to other replicas to find missing \
                 samples.";
     text.counter("m3ring_repair_digest_bytes_total", help, sum(|c| c.digest_bytes));
+
     let help = "Reads served by one replica, after a digest read of a second showed that it lacks \
                 nothing.";
     text.counter("m3ring_replica_reads_witnessed_total", help, sum(|c| c.digest_reads));

@@ -90,6 +90,7 @@ impl Exposition {
         let bounds = LATENCY_BOUNDS_S.iter().map(f64::to_string).chain(["+Inf".to_owned()]);
         let bounds = bounds.collect::<Vec<_>>();
         let buckets = format!("{name}_bucket");
+
         for (texts, latency) in series {
             let own: Vec<_> = labels.into_iter().zip(texts).collect();
             let mut count = 0;

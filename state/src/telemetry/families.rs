@@ -101,6 +101,7 @@ pub fn render(
         cache_hits: cache.found,
         cache_misses: cache.missed,
     };
+
     let mut text = Exposition::default();
     let scrape = Scrape { cores, catalog, space, node };
     SECTIONS.iter().for_each(|(_, write)| write(&mut text, &scrape));
@@ -114,32 +115,39 @@ fn process(text: &mut Exposition, s: &Scrape<'_>) {
     let help = "The node's version; always 1.";
     text.family(GAUGE, "coordinator_build_information", labels, help, build);
     text.gauge("m3ring_uptime_seconds", "Seconds since the node started.", s.node.uptime_s);
+
     let help = "The machine's clock as Unix time. The timestamps of samples are validated against \
                 it.";
     text.gauge("m3ring_clock_seconds", help, m3_io::time::wall_ns() as f64 / 1e9);
+
     let help = "The I/O driver in use, and the reason if it is not io_uring; always 1.";
     let driver = [(s.node.driver.each_ref(), 1.0)];
     text.family(GAUGE, "m3ring_io_driver", ["driver", "reason"], help, driver);
     text.gauge("m3ring_cores", "Number of worker threads.", s.cores.len() as f64);
     let help = "Requests that failed because of a panic; the server log has the details.";
     text.counter("m3ring_request_panics_total", help, s.sum(|c| c.panics));
+
     let per_core = |of: fn(&CoreStats) -> u64| {
         s.cores.iter().enumerate().map(move |(at, core)| ([at.to_string()], of(core) as f64))
     };
     let help = "Live async tasks per worker thread.";
     text.family(GAUGE, "m3ring_tasks", ["core"], help, per_core(|c| c.tasks));
+
     let help = "Messages waiting in a worker thread's inbox.";
     text.family(GAUGE, "m3ring_mesh_backlog", ["core"], help, per_core(|c| c.backlog));
+
     let usage = m3_io::process::usage();
     let help = "User and system CPU time of the process.";
     text.single(COUNTER, "process_cpu_seconds_total", help, usage.cpu_seconds);
     text.gauge("process_open_fds", "Open file descriptors.", usage.open_fds as f64);
     text.gauge("process_max_fds", "Limit on open file descriptors.", usage.max_fds as f64);
+
     let help = "Resident memory of the process.";
     text.gauge("process_resident_memory_bytes", help, usage.resident_bytes as f64);
     let help = "Virtual memory of the process.";
     text.gauge("process_virtual_memory_bytes", help, usage.virtual_bytes as f64);
     text.gauge("process_virtual_memory_max_bytes", "Virtual memory limit; -1 for none.", -1.0);
+
     let help = "Unix time of the process start.";
     text.gauge("process_start_time_seconds", help, usage.start_seconds);
 }
@@ -153,21 +161,25 @@ fn latency(s: &Scrape<'_>, of: fn(&CoreStats) -> &Latency) -> [([&'static str; 0
 fn writes(text: &mut Exposition, s: &Scrape<'_>) {
     let help = "Samples that were stored and acknowledged.";
     text.counter("coordinator_write_success", help, s.sum(|c| c.calls.samples));
+
     let bad = s.sum(|c| c.calls.samples_bad);
     let retryable = s.sum(|c| c.calls.samples_retryable);
     let help = "Samples that were not stored, by type: bad_request or retryable.";
     let errors = [("bad_request", bad), ("retryable", retryable)];
     text.by(COUNTER, "coordinator_write_errors", "type", help, &errors);
+
     let overwritten = s.sum(|c| c.calls.samples_overwritten);
     let help = "Samples that were overwritten within one request by a sample of equal series and \
                 timestamp.";
     text.counter("m3ring_samples_overwritten_total", help, overwritten);
+
     let help = "Exemplars that were rejected: malformed, too old, too many, or out of order in \
                 remote write.";
     text.counter("m3ring_exemplars_refused_total", help, s.sum(|c| c.calls.exemplars_rejected));
     let results = [("ok", s.sum(|c| c.calls.writes)), ("error", s.sum(|c| c.calls.write_errors))];
     let help = "Write requests, by result: ok or error.";
     text.by(COUNTER, "m3ring_write_requests_total", "result", help, &results);
+
     let help = "Seconds from decoding a write request to acknowledging it.";
     let seconds = latency(s, |c| &c.calls.write_latency);
     text.histogram("coordinator_write_batch_latency", [], help, seconds);
@@ -179,19 +191,23 @@ fn queries(text: &mut Exposition, s: &Scrape<'_>) {
     text.gauge("m3ring_queries_running", "Running queries.", s.sum(|c| c.queries.running) as f64);
     let help = "Queries that took longer than coordinator.middleware.logging.threshold.";
     text.counter("m3ring_slow_queries_total", help, s.sum(|c| c.queries.slow));
+
     let help = "Query duration in seconds.";
     let seconds = latency(s, |c| &c.calls.query_latency);
     text.histogram("coordinator_engine_all_duration_seconds", [], help, seconds);
+
     let per_limit = |of: fn(&ReadTotal) -> u64| {
         s.node.reads.iter().map(move |total| ([total.name], of(total) as f64))
     };
     let help = "Amount that queries read, in the unit of each limit in db.limits.";
     text.family(COUNTER, "m3ring_query_limit_read_total", ["limit"], help, per_limit(|t| t.read));
+
     let help = "Queries that a limit in db.limits rejected, counted once per worker thread.";
     let rejected = per_limit(|t| t.rejected);
     text.family(COUNTER, "m3ring_query_limit_refused_total", ["limit"], help, rejected);
     let help = "Estimated memory of the results of running queries.";
     text.gauge("m3ring_queries_memory_bytes", help, s.node.queries_bytes as f64);
+
     let help = "Estimated memory of the cache for range query results.";
     text.gauge("m3ring_query_cache_bytes", help, s.node.cache_bytes);
     let results = [("found", s.node.cache_hits), ("missed", s.node.cache_misses)];
@@ -213,22 +229,26 @@ fn http(text: &mut Exposition, s: &Scrape<'_>) {
         let one = Latency { buckets: route.buckets, sum_s: route.latency_us as f64 / 1e6 };
         latencies.entry([route.route]).or_default().add(&one);
     }
+
     let name = "coordinator_http_handler_http_handler_request";
     let help = "HTTP requests, by endpoint and status class.";
     text.family(COUNTER, name, ["path", "status"], help, counts);
     let help = "Seconds from an HTTP request to its response, by endpoint.";
     text.histogram("coordinator_http_handler_http_handler_latency", ["path"], help, latencies);
+
     let sum = |of: fn(&StatsSnapshot) -> u64| s.sum(|core| of(&core.api) + of(&core.metrics));
     let help = "Open HTTP connections.";
     text.gauge("m3ring_http_connections", help, sum(|h| h.connections_open) as f64);
     let help = "HTTP connections that were rejected because too many were open.";
     text.counter("m3ring_http_connections_refused_total", help, sum(|h| h.connections_rejected));
+
     let help = "Failures to accept an HTTP connection because no file descriptor was left.";
     text.counter("m3ring_http_accept_exhausted_total", help, sum(|h| h.accept_exhausted));
     let help = "HTTP requests that were rejected before they reached an endpoint.";
     text.counter("m3ring_http_bad_requests_total", help, sum(|h| h.bad_requests));
     let help = "Attempts to use TLS on a plain HTTP port. They also count as bad requests.";
     text.counter("m3ring_http_tls_requests_total", help, sum(|h| h.tls_requests));
+
     let help = "HTTP connections that were closed because the client was too slow.";
     text.counter("m3ring_http_timeouts_total", help, sum(|h| h.timeouts));
     let help = "Bytes received over HTTP.";
@@ -241,16 +261,20 @@ fn security(text: &mut Exposition, s: &Scrape<'_>) {
     let help = "Requests that failed authentication, by reason: wrong credentials, or busy \
                 verifying too many passwords.";
     text.by(COUNTER, "m3ring_login_failures_total", "reason", help, &reasons);
+
     let is_good = !s.cores.iter().any(|core| core.access.is_file_bad);
     let help = "Whether the last reload of the web configuration file succeeded.";
     text.gauge("m3ring_web_config_is_good", help, f64::from(is_good));
+
     let mut sum = HandshakeCounts::default();
     for server in s.cores.iter().flat_map(|core| [&core.api, &core.metrics]) {
         sum.add(&server.handshakes);
     }
+
     text.counter("m3ring_tls_handshakes_total", "Successful TLS handshakes.", sum.done);
     let help = "Successful TLS handshakes that resumed an earlier session.";
     text.counter("m3ring_tls_resumed_total", help, sum.resumed);
+
     let failed = HandshakeFailure::ALL.map(|why| (why.name(), sum.failed(why)));
     let help = "Failed TLS handshakes, by reason. One per minute is logged.";
     text.by(COUNTER, "m3ring_tls_handshake_failures_total", "reason", help, &failed);
@@ -265,19 +289,23 @@ fn lines(text: &mut Exposition, s: &Scrape<'_>) {
     let help = "Carbon samples that match no rule, StatsD values that a mapping drops, and StatsD \
                 events.";
     text.counter("m3ring_lines_unwanted_total", help, sum(|l| l.unwanted));
+
     let help = "Malformed carbon and StatsD lines. One per minute is logged.";
     let malformed = sum(|l| l.malformed + l.sockets.too_long + l.sockets.other_protocol);
     text.counter("m3ring_lines_malformed_total", help, malformed);
+
     let help = "Carbon and StatsD samples that could not be stored, or totals that were lowered.";
     text.counter("m3ring_lines_lost_total", help, sum(|l| l.lost));
     let open = sum(|l| l.sockets.connections_opened) - sum(|l| l.sockets.connections_closed);
     text.gauge("m3ring_lines_connections", "Open carbon and StatsD connections.", open as f64);
+
     let rejected = sum(|l| l.sockets.connections_rejected);
     let help = "Carbon and StatsD connections that were rejected because too many were open.";
     text.counter("m3ring_lines_connections_refused_total", help, rejected);
     let taken = sum(|l| l.sockets.packets - l.sockets.packets_shed);
     let help = "Carbon and StatsD UDP packets that were accepted.";
     text.counter("m3ring_lines_packets_total", help, taken);
+
     let shed = sum(|l| l.sockets.packets_shed + l.packets_dropped);
     let help = "Carbon and StatsD UDP packets that the node or the kernel dropped because a queue \
                 was full.";
@@ -297,25 +325,30 @@ fn namespaces(text: &mut Exposition, s: &Scrape<'_>) {
     each(GAUGE, "m3ring_block_files", "Block files on disk.", |n| n.files);
     each(GAUGE, "m3ring_block_bytes", "Size of the block files on disk.", |n| n.file_bytes);
     each(COUNTER, "m3ring_samples_stored_total", "Samples stored.", |n| n.writes.accepted);
+
     let help = "Samples that were rejected because their timestamps were too old or too new.";
     each(COUNTER, "m3ring_samples_refused_total", help, |n| n.writes.rejected);
     let help = "Samples of new series that limits.seriesPerNamespaceMax rejected.";
     each(COUNTER, "m3ring_samples_exhausted_total", help, |n| n.writes.exhausted);
     each(COUNTER, "m3ring_samples_late_total", "Out-of-order samples stored.", |n| n.writes.late);
+
     let help = "Duplicates of samples that were already stored.";
     each(COUNTER, "m3ring_samples_duplicate_total", help, |n| n.writes.duplicate);
     let help = "Series lookups on write that the sender's usual order predicted (fastest).";
     each(COUNTER, "m3ring_series_followed_total", help, |n| n.writes.found.followed);
+
     let help = "Series lookups on write that used the hash table.";
     each(COUNTER, "m3ring_series_looked_up_total", help, |n| n.writes.found.looked_up);
     let help = "Series lookups on write that had to parse the labels (slowest).";
     each(COUNTER, "m3ring_series_parsed_total", help, |n| n.writes.found.parsed);
+
     let help = "Compressed series in memory that failed to decode; 0 unless memory is corrupt.";
     each(COUNTER, "m3ring_broken_streams_total", help, |n| n.writes.broken_streams);
     hidden(text, s);
     text.gauge("m3ring_exemplars", "Exemplars in memory.", s.sum(|c| c.exemplars.0) as f64);
     let help = "Estimated memory of exemplars.";
     text.gauge("m3ring_exemplar_bytes", help, s.sum(|c| c.exemplars.1) as f64);
+
     // Thanos' sidecar reads this. Without a sample it is the end of time, as in Prometheus.
     let shown = s.namespaces().filter(|n| s.catalog.namespaces.iter().any(|one| one.id == n.id));
     let first_ms = shown.filter_map(|n| n.first_ns).min().map_or(i64::MAX, |ns| ns / NS_PER_MS);
@@ -338,6 +371,7 @@ fn hidden(text: &mut Exposition, s: &Scrape<'_>) {
             *bytes += hidden.1;
         }
     }
+
     let each =
         |of: fn(&(u64, u64)) -> u64| all.iter().map(move |(key, sum)| (*key, of(sum) as f64));
     let help = "Expired or deleted block files that stay on disk for blocks.freeAfter.";
@@ -353,15 +387,18 @@ fn block_files(text: &mut Exposition, s: &Scrape<'_>) {
     text.counter("m3ring_flushes_total", help, s.sum(|c| c.flushes.flushes));
     let help = "Failed flushes to block files. The samples stay in the commit log.";
     text.counter("m3ring_flush_failures_total", help, s.sum(|c| c.flushes.failures));
+
     let running = s.cores.iter().map(|core| core.flushes.running_s).max().unwrap_or_default();
     let help = "Age of the longest running flush; 0 if none is running.";
     text.gauge("m3ring_flush_running_seconds", help, running as f64);
     let help = "Corrupt block files that were found. The server log names them.";
     text.counter("m3ring_block_damage_total", help, s.sum(|c| c.corrupt_files));
+
     let help = "Bytes of block files read to detect corruption; see blocks.scrubEvery.";
     text.counter("m3ring_block_scrubbed_bytes_total", help, s.sum(|c| c.scrubbed_bytes));
     let help = "Block files that compaction has merged.";
     text.counter("m3ring_block_files_merged_total", help, s.sum(|c| c.flushes.merged));
+
     let help = "Series evicted from memory because all their samples are in block files.";
     text.counter("m3ring_series_left_total", help, s.sum(|c| c.flushes.series_left));
     let help = "Data files that were missing at startup, usually because the data directory was \
@@ -376,19 +413,23 @@ fn commit_log(text: &mut Exposition, s: &Scrape<'_>) {
     text.counter("m3ring_commitlog_bytes_total", help, s.sum(|c| c.log.bytes));
     let help = "Syncs of the commit log.";
     text.counter("m3ring_commitlog_syncs_total", help, s.sum(|c| c.log.syncs));
+
     let seconds = s.sum(|c| c.log.commit_ns) as f64 / 1e9;
     let help = "Seconds spent writing and syncing the commit log.";
     text.single(COUNTER, "m3ring_commitlog_seconds_total", help, seconds);
     let help = "Commit log segments started.";
     text.counter("m3ring_commitlog_segments_total", help, s.sum(|c| c.log.segments));
+
     let help = "Worker threads whose commit log uses direct I/O.";
     text.gauge("m3ring_commitlog_direct", help, s.sum(|c| u64::from(c.log.is_direct)) as f64);
     let help = "Samples replayed from the commit log at startup.";
     text.counter("m3ring_replay_samples_total", help, s.sum(|c| c.replay.samples));
+
     let help = "Corrupt regions of the commit log found at startup. The server log names the file \
                 and offset.";
     let regions = s.sum(|c| c.replay.corruption.len() as u64);
     text.counter("m3ring_commitlog_damage_total", help, regions);
+
     let help = "Bytes of torn writes truncated from the commit log at startup. They were never \
                 acknowledged.";
     text.counter("m3ring_commitlog_cut_bytes_total", help, s.sum(|c| c.replay.cut_bytes));
@@ -400,6 +441,7 @@ fn resources(text: &mut Exposition, s: &Scrape<'_>) {
     let help = "Request bodies and responses that were rejected because they did not fit into the \
                 memory limit.";
     text.counter("m3ring_memory_promises_refused_total", help, s.node.reservations_rejected);
+
     let rejected = [("write", s.node.memory_rejected.0), ("query", s.node.memory_rejected.1)];
     let help = "Requests that were rejected at the memory limit, by kind: write or query.";
     text.by(COUNTER, "m3ring_memory_refused_total", "what", help, &rejected);
@@ -409,19 +451,23 @@ fn resources(text: &mut Exposition, s: &Scrape<'_>) {
         let help = "Size of the data directory's file system.";
         text.gauge("m3ring_disk_total_bytes", help, total as f64);
     }
+
     let help = "Writes that were rejected because the disk is full, counted once per worker \
                 thread.";
     text.counter("m3ring_disk_full_refused_total", help, s.sum(|c| c.log.rejected));
+
     let help = "Snapshots in the data directory.";
     text.gauge("m3ring_snapshots", help, s.sum(|c| c.snapshots.snapshots) as f64);
     let help = "Disk space that removing all snapshots would free.";
     text.gauge("m3ring_snapshots_held_bytes", help, s.sum(|c| c.snapshots.bytes) as f64);
+
     // Only core 0 runs backups, so the others have zeros.
     let last_ns = s.cores.iter().map(|core| core.backups.last_ns).max().unwrap_or(0);
     let help = "Unix time of the last successful scheduled backup; 0 if there is none.";
     text.gauge("m3ring_backup_last_success_timestamp_seconds", help, last_ns as f64 / 1e9);
     let help = "Failed scheduled backups.";
     text.counter("m3ring_backup_failures_total", help, s.sum(|c| c.backups.failures));
+
     let help = "Bytes that scheduled backups have stored.";
     text.counter("m3ring_backup_bytes_total", help, s.sum(|c| c.backups.bytes));
     let seconds = s.cores.iter().map(|core| core.backups.took.as_secs_f64()).sum();
@@ -435,22 +481,26 @@ fn downsampling(text: &mut Exposition, s: &Scrape<'_>) {
     text.gauge("m3ring_downsample_series", help, sum(|d| d.series) as f64);
     let help = "Samples aggregated into downsampling windows, once per resolution.";
     text.counter("m3ring_downsample_samples_total", help, sum(|d| d.samples));
+
     let help = "Samples that arrived after their downsampling window closed. The window is \
                 recomputed.";
     text.counter("m3ring_downsample_late_samples_total", help, sum(|d| d.late));
     let help =
         "Late samples left out of aggregates, because their window's other samples are gone.";
     text.counter("m3ring_downsample_too_late_samples_total", help, sum(|d| d.too_late));
+
     let help = "Closed downsampling windows that wait to be recomputed because their samples \
                 changed.";
     text.gauge("m3ring_downsample_waiting_windows", help, sum(|d| d.waiting_windows) as f64);
     let waiting = s.cores.iter().map(|core| core.downsampled.waiting_s).max().unwrap_or_default();
     let help = "The longest that a downsampling window has been waiting to be recomputed.";
     text.gauge("m3ring_downsample_waiting_seconds", help, waiting as f64);
+
     let resolutions = || s.cores.iter().flat_map(|core| &core.windows.resolutions);
     let behind = resolutions().map(|one| one.behind.to_ms()).max().unwrap_or_default();
     let help = "Downsampling lag: seconds of windows that are due but not computed yet.";
     text.gauge("m3ring_downsample_behind_seconds", help, behind as f64 / 1e3);
+
     let flushed = resolutions()
         .filter_map(|one| Some(([one.resolution.to_string()], one.flushed_ns? as f64 / 1e9)));
     let help = "The Unix time at which the last stored window of a resolution ends.";
@@ -461,11 +511,13 @@ fn downsampling(text: &mut Exposition, s: &Scrape<'_>) {
         help,
         flushed,
     );
+
     let is_leader = s.cores.iter().any(|core| core.windows.is_leader);
     let help = "Whether the node was the downsampling leader when windows were last due.";
     text.gauge("m3ring_downsample_is_leader", help, f64::from(is_leader));
     let help = "Samples that a drop rule kept out of the unaggregated namespace.";
     text.counter("m3ring_downsample_dropped_samples_total", help, sum(|d| d.dropped));
+
     let sources = [("memory", sum(|d| d.cached_series)), ("storage", sum(|d| d.read_series))];
     let help = "Series whose windows the node computed, by source: memory, or storage if samples \
                 had to be read again.";

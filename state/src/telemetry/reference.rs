@@ -30,14 +30,17 @@ fn the_metrics_reference_is_up_to_date() {
         }),
         ..CoreStats::default()
     };
+
     let catalog = Default::default();
     let space = Some(DiskSpace { total: 0, available: 0 });
     let scrape = Scrape { cores: &[core], catalog: &catalog, space, node: NodeStats::default() };
     let mut page = INTRODUCTION.to_owned();
+
     for (title, write) in SECTIONS {
         let mut text = Exposition::default();
         write(&mut text, &scrape);
         assert!(!text.declared.is_empty(), "{title}");
+
         page += &format!(
             "\n## {title}\n\n| Metric | Type | Labels | Description |\n|---|---|---|---|\n"
         );
@@ -46,5 +49,6 @@ fn the_metrics_reference_is_up_to_date() {
             page += &format!("| `{name}` | {kind} | {labels} | {help} |\n");
         }
     }
+
     check_page("metrics.md", &page);
 }

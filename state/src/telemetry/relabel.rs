@@ -10,18 +10,22 @@ pub(super) fn relabeling(text: &mut Exposition, s: &Scrape<'_>) {
     let help = "Whether the last reload of the file of relabeling rules succeeded.";
     let is_good = first.is_none_or(|of| !of.is_file_bad);
     text.gauge("m3ring_relabel_config_is_good", help, f64::from(is_good));
+
     let help = "Samples of series that relabeling rules drop. Senders are told that they were \
                 written.";
     let dropped = s.sum(|core| core.relabeling.rewrites.dropped);
     text.counter("m3ring_relabel_dropped_samples_total", help, dropped);
+
     let help = "Series that relabeling merged with another one, so that their samples mix. \
                 Each worker thread counts those that it sees.";
     let merged = s.sum(|core| core.relabeling.rewrites.merged);
     text.counter("m3ring_relabel_merged_series_total", help, merged);
+
     let help = "Series that were new to a worker thread, and for which it evaluated the relabeling \
                 rules and the labels of HA pairs.";
     let evaluated = s.sum(|core| core.relabeling.rewrites.evaluated);
     text.counter("m3ring_relabel_evaluated_series_total", help, evaluated);
+
     let help = "Estimated memory in which the results of relabeling are kept.";
     let bytes = s.sum(|core| core.relabeling.rewrites.memory_bytes);
     text.gauge("m3ring_relabel_cache_bytes", help, bytes as f64);

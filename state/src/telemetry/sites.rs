@@ -16,6 +16,7 @@ pub(super) fn remotes(text: &mut Exposition, s: &Scrape<'_>) {
     };
     let help = "Requests to another site, for queries and searches.";
     each("m3ring_remote_requests_total", help, |r| r.requests);
+
     let help = "Requests to another site that failed or timed out.";
     each("m3ring_remote_failures_total", help, |r| r.failures);
     let help = "Bytes of the responses of another site.";
@@ -29,18 +30,21 @@ pub(super) fn forwarding(text: &mut Exposition, s: &Scrape<'_>) {
     let help = "Forwarding lag: a target has been sent all samples that are older, except late \
                 ones.";
     text.family(GAUGE, "m3ring_forwarding_lag_seconds", ["target"], help, lags);
+
     let mut each = |name: &str, help: &str, of: fn(&TargetStatus) -> u64| {
         let samples = targets.iter().map(|target| ([&target.name], of(target) as f64));
         text.family(COUNTER, name, ["target"], help, samples);
     };
     let help = "Forwarded samples that a target has accepted.";
     each("m3ring_forwarding_samples_total", help, |t| t.samples);
+
     let help = "Forwarded samples that a target has rejected. They are not sent again.";
     each("m3ring_forwarding_rejected_samples_total", help, |t| t.rejected_samples);
     let help = "Forwarded samples of which a target does not say whether it has stored them.";
     each("m3ring_forwarding_unconfirmed_samples_total", help, |t| t.unconfirmed_samples);
     let help = "Remote write requests to a forwarding target.";
     each("m3ring_forwarding_requests_total", help, |t| t.requests);
+
     let help = "Requests to a forwarding target that failed and were sent again.";
     each("m3ring_forwarding_retries_total", help, |t| t.retries);
     let help = "Compressed bytes of the requests that a forwarding target has accepted.";

@@ -51,6 +51,7 @@ fn greetings() {
     put("peer_frames", "ticket", &Ticket(wanted).encode());
     let hello = Hello { me: me.clone(), versions: 1..=1, wanted, response_bytes_max: 1 << 20 };
     put("peer_frames", "hello", &hello.encode());
+
     let welcome = Welcome {
         me,
         version: 1,
@@ -59,6 +60,7 @@ fn greetings() {
         request_bytes_max: 1 << 20,
     };
     put("peer_frames", "welcome", &welcome.encode());
+
     let mut outgoing = Outgoing::new();
     outgoing.agree(1);
     for (number, kind) in
@@ -66,6 +68,7 @@ fn greetings() {
     {
         outgoing.push(Message::about(number, kind, b"body".repeat(number as usize)));
     }
+
     let mut frames = Vec::new();
     outgoing.fill(&mut frames);
     put("peer_frames", "frames", &frames);
@@ -79,6 +82,7 @@ fn fragments() {
         let mut bytes = vec![u8::try_from(number).unwrap()];
         requested.encode(&mut bytes);
         put("fragment", &format!("request_{number}"), &bytes);
+
         let mut core = FragmentEval::new(requested);
         let times: Vec<i64> = (0..20).map(|n| 500_000 + n * 20_000).collect();
         let values: Vec<f64> = (0..20).map(|n| f64::from(n * 7 % 50)).collect();
@@ -92,6 +96,7 @@ fn fragments() {
         for (job, samples) in [("a", Samples::of_floats(&times, &values)), ("b", native)] {
             core.push(&labels(&[("__name__", "c"), ("j", job)]), &samples).unwrap();
         }
+
         bytes.truncate(1);
         core.finish().encode(&mut bytes);
         put("fragment", &format!("response_{number}"), &bytes);
@@ -153,12 +158,14 @@ fn remote_writes() {
     put("histogram_and_exemplar", &series(&up, &[(4, b""), (3, b"x"), (2, &one)]));
     put("metadata", &[message(&[(3, b"m")]), writer.message().to_vec()].concat());
     put("unknown_field", &series(&up, &[(101, b"m3"), (2, &one)]));
+
     // Label bytes whose end looks like a sample, so the fast path's assumption is wrong.
     let mut tail = b"v".to_vec();
     tail.extend(message(&[(2, &one)]));
     let mut inner = message(&[(1, b"n")]);
     put_bytes(&mut inner, 2, &tail);
     put("label_that_ends_as_a_sample", &message(&[(1, &message(&[(1, &inner)]))]));
+
     let both = [writer.message().to_vec(), message(&[(1, &message(&[(1, &inner)]))])].concat();
     put("true_and_false_claims", &both);
     put("label_not_a_message", &series(&[0x0a, 1, 0xff], &[(2, &one)]));
@@ -169,6 +176,7 @@ fn remote_writes() {
     put("nan_payload", &series(&up, &[(2, &sample(TS, f64::from_bits(0x7ff0_0000_0000_0002)))]));
     put("group", &[0x0b, 0x0c]);
     put("length_past_the_end", &[0x0a, 0xff, 0xff, 0xff, 0xff, 0x0f]);
+
     let many: Vec<u8> =
         (0..65).flat_map(|_| series(&labels(&[("a", "b")]), &[(2, &one)])).collect();
     put("too_many_samples_snappy", &snappy(&many));
@@ -186,24 +194,29 @@ fn remote_reads() {
         put_bytes(&mut out, 3, value.as_bytes());
         out
     };
+
     let mut query = Vec::new();
     put_varint(&mut query, 1, TS.cast_unsigned());
     put_varint(&mut query, 2, (TS + 1000).cast_unsigned());
+
     let all = [("=", 0), ("!=", 1), ("=~", 2), ("!~", 3)];
     for (name, kind) in all {
         put_bytes(&mut query, 3, &matcher(kind, name, "a|b"));
     }
+
     put("request_typical", &message(&[(1, &query)]));
     put("request_typical_snappy", &snappy(&message(&[(1, &query), (1, &query)])));
     put("request_empty_query", &message(&[(1, b"")]));
     put("request_for_chunks", &message(&[(1, &query), (2, &[1, 0])]));
     put("request_for_unknown", &message(&[(1, &query), (2, &[9, 0x80])]));
     put("request_unknown_type", &message(&[(1, &message(&[(3, &matcher(9, "a", "b"))]))]));
+
     let mut ends = Vec::new();
     put_varint(&mut ends, 1, i64::MIN.cast_unsigned());
     put_varint(&mut ends, 2, i64::MAX.cast_unsigned());
     put("request_all_time", &message(&[(1, &ends)]));
     put("request_wrong_wire_type", &message(&[(1, &message(&[(1, b"x")]))]));
+
     let up = labels(&[("__name__", "up"), ("job", "a")]);
     let points = [sample(TS, 1.5), sample(-1, f64::NAN)];
     let one = series(&up, &[(2, &points[0]), (2, &points[1])]);
@@ -251,6 +264,7 @@ fn payload(first: u32, times: &[i64]) -> Vec<u8> {
         let labels = Labels::from_pairs([("__name__", name.as_str())]).unwrap();
         payload.series(namespace, series, 0, ValueKind::default(), labels.as_bytes());
     }
+
     for (at, ms) in times.iter().enumerate() {
         let bits = [0, 1.0_f64.to_bits(), (-300.5_f64).to_bits(), f64::NAN.to_bits()][at % 4];
         payload.sample(SeriesSample {
@@ -259,6 +273,7 @@ fn payload(first: u32, times: &[i64]) -> Vec<u8> {
             bits,
         });
     }
+
     payload.end_section(namespace);
     payload.take(Vec::new()).split_off(FRAME_HEADER_BYTES)
 }
@@ -276,12 +291,14 @@ fn segments() {
     put("segment_torn", &segment.bytes[..segment.bytes.len() - 9]);
     segment.frame(FrameKind::Seal, &[]);
     put("segment_sealed", &segment.bytes);
+
     let mut flipped = segment.bytes.clone();
     flipped[64 + FRAME_HEADER_BYTES + 3] ^= 1;
     put("segment_corrupt", &flipped);
     let mut version = segment.bytes.clone();
     version[8] = 3;
     put("segment_version_unknown", &version);
+
     let mut strange = Segment::new();
     strange.frame(FrameKind::Data, &[2, 0, 255, 255, 255, 255, 15, 0]);
     strange.frame(FrameKind::Data, &[1, 0, 255, 255, 255, 255, 15, 0, 0, 0]);
@@ -300,11 +317,13 @@ fn programs() {
     put("program_plain", &[series, samples, frame, samples, late, frame]);
     put("program_two_segments", &[series, samples, seal, samples, frame]);
     put("program_sealed", &[series, samples, seal]);
+
     let cut: &[u8] = &[24];
     put("program_two_generations", &[series, samples, cut, samples, late, cut, samples]);
     put("program_flip_then_cut", &[series, samples, &[10, 100, 0, 1], cut, samples, frame]);
     put("program_two_logs", &[series, samples, restart, series, samples, frame]);
     put("program_other_shards", &[&[14, 7], restart, series, samples, frame]);
+
     let namespace = |number: u8| [7, number];
     let all: Vec<Vec<u8>> = (0..4).map(|n| [&namespace(n)[..], series, samples].concat()).collect();
     let all: Vec<&[u8]> = all.iter().map(Vec::as_slice).collect();
@@ -333,12 +352,14 @@ fn block(series: &[BlockSeries<'_>]) -> (Vec<u8>, Vec<u8>) {
         part: ShardRange::ALL,
         volume: Volume { epoch: 1, number: 1, merges: 0 },
     };
+
     let shards = ShardMap { num_shards: 64, core_count: 1, hash_seed: 0 };
     let mut builder = BlockBuilder::new(Content::Floats, NamespaceId(1), &name, shards);
     for (pairs, times_ns, values) in series {
         let labels = Labels::from_pairs(pairs.iter().copied()).unwrap();
         builder.push(labels.as_bytes(), times_ns, values);
     }
+
     let pages = builder.finish().0;
     let mut stream: Vec<u8> = pages.chunks(4096).flat_map(|page| &page[..4092]).copied().collect();
     let footer = stream.split_off(stream.len() - 96);
@@ -375,16 +396,19 @@ fn blocks() {
         (&[("__name__", "x"), ("job", "b"), ("pod", "b-1")], seconds(600, 1), counter(600)),
     ]);
     put("file", 0, &[stream.as_slice(), &footer].concat());
+
     let mut later = stream.clone();
     later[8] = 2;
     put("file_of_a_later_version", 0, &[later.as_slice(), &footer].concat());
     put("file_that_was_cut", 0, &stream);
     let parts = parts(&stream, &footer);
     put("parts", 1, &parts[1..]);
+
     let mut many = parts.clone();
     many[1..5].fill(0xff);
     put("parts_with_more_series_than_bytes", 1, &many[1..]);
     put("labels", 2, &stream[number(&footer[8..16])..number(&footer[16..24])]);
+
     for (name, count) in [("few", 5), ("two_pages", 600)] {
         let mut column = (count as u16).to_le_bytes().to_vec();
         let times_ns: Vec<i64> = seconds(count, 15);
@@ -396,6 +420,7 @@ fn blocks() {
         values::encode(&bits, &mut column);
         put(&format!("values_{name}"), 3, &column);
     }
+
     let numbers: Vec<u8> = [0_u64, 1 << 63, 0x7ff0_0000_0000_0002, 0x3ff0_0000_0000_0000, 7]
         .iter()
         .flat_map(|bits| bits.to_le_bytes())

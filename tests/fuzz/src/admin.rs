@@ -25,6 +25,7 @@ pub fn run(data: &[u8]) {
         let before = everything(&kv);
         let reply = ready(handle(&kv, request, NOW));
         check(&reply);
+
         let same = before == everything(&kv);
         if !(200..300).contains(&reply.status) || is_read(route) {
             assert!(same && !reply.changed, "{route:?}, dry {dry_run}: {reply:?}");
@@ -42,6 +43,7 @@ fn request(letter: u8, rest: &[u8]) -> Option<AdminRequest> {
         None if letter.is_ascii_uppercase() => (Service::M3aggregator, rest),
         None => (Service::M3db, rest),
     };
+
     let kind = if letter.is_ascii_uppercase() { RuleKind::Rollup } else { RuleKind::Mapping };
     let route = match letter.to_ascii_lowercase() {
         b'c' => Route::DatabaseCreate,
@@ -83,6 +85,7 @@ fn request(letter: u8, rest: &[u8]) -> Option<AdminRequest> {
         _ => return None,
     };
     let mut request = AdminRequest::new(route);
+
     // An id is in angle brackets before the body. A header or parameter is a single character.
     let body = match rest.split_first() {
         Some((b'<', inner)) => {
@@ -104,6 +107,7 @@ fn request(letter: u8, rest: &[u8]) -> Option<AdminRequest> {
         }
         _ => rest,
     };
+
     request.body = body.to_vec();
     Some(request)
 }
@@ -111,6 +115,7 @@ fn request(letter: u8, rest: &[u8]) -> Option<AdminRequest> {
 const fn is_read(route: AdminRoute) -> bool {
     use AdminRoute as Route;
     use RulesRoute as Rules;
+
     matches!(
         route,
         Route::NamespaceGet
@@ -143,6 +148,7 @@ fn shown(kv: &MemoryKv) {
     let wrong = |problem: &&String| !problem.contains("no aggregated namespace has");
     let problems = CompiledRules::new(&rules).problems;
     assert_eq!(problems.iter().find(wrong), None, "stored rules can be applied");
+
     for debug in ["false", "true"] {
         let mut show = AdminRequest::new(AdminRoute::NamespaceGet);
         show.params.push(("debug".to_owned(), debug.to_owned()));

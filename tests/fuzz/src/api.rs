@@ -19,8 +19,10 @@ pub fn run(data: &[u8]) {
         if parse(&data[..len], BODY_MAX, &mut request).is_err() {
             return;
         }
+
         // Another target checks where the body ends; here it is everything that follows.
         request.body = data[len..].to_vec();
+
         let settings = ApiSettings { body_decoded_bytes_max: BODY_MAX, ..ApiSettings::default() };
         let routed = Api::new(settings).route(listener, &mut request, NOW);
         match routed.call {

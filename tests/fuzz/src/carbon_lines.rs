@@ -57,5 +57,6 @@ fn written(batch: &WriteBatch) -> String {
         let time = if ms % 1000 == 0 { ms / 1000 } else { ms };
         out.push_str(&format!("{path} {value} {time}\n"));
     }
+
     out
 }

@@ -18,6 +18,7 @@ pub fn run(data: &[u8]) {
         for cut in Cut::all(data) {
             assert_eq!(whole, read(data, cut, limit), "cut as {cut:?}");
         }
+
         let naive = naive(data);
         match &whole {
             Ok(Some((body, taken))) => {
@@ -47,6 +48,7 @@ fn read(data: &[u8], cut: Cut, limit: usize) -> Read {
         }
         assert_eq!(at, end, "all is taken until the body ends");
     }
+
     Ok(None)
 }
 
@@ -54,16 +56,19 @@ fn read(data: &[u8], cut: Cut, limit: usize) -> Read {
 fn naive(data: &[u8]) -> Option<(Vec<u8>, usize)> {
     let mut body = Vec::new();
     let mut at = 0;
+
     loop {
         let line = line(data, &mut at)?;
         let digits = line.split(|byte| *byte == b';').next()?;
         if digits.len() > 15 || digits.first() == Some(&b'+') {
             return None;
         }
+
         let size = usize::from_str_radix(std::str::from_utf8(digits).ok()?, 16).ok()?;
         if size == 0 {
             break;
         }
+
         let end = at.checked_add(size)?;
         body.extend_from_slice(data.get(at..end)?);
         at = end;
@@ -71,6 +76,7 @@ fn naive(data: &[u8]) -> Option<(Vec<u8>, usize)> {
             return None;
         }
     }
+
     loop {
         let line = line(data, &mut at)?;
         match line.first() {

@@ -30,6 +30,7 @@ pub fn run(data: &[u8]) {
         assert_eq!(disk.files(), log.files);
         return;
     };
+
     check_corruption(&first, &log.files);
     let after = disk.files();
     check_files(&first, &log.files, &after);
@@ -37,6 +38,7 @@ pub fn run(data: &[u8]) {
         check_served(&first.held, &log);
         check_whole(&first, &log);
     }
+
     let second = replay(disk.path()).expect("what was read once can be read again");
     assert_eq!(second.held, first.held, "a second start serves the same");
     assert_eq!(second.stats.corruption, first.stats.corruption, "and reports the same");
@@ -61,6 +63,7 @@ fn check_corruption(replayed: &Replayed, files: &Files) {
 fn check_files(replayed: &Replayed, before: &Files, after: &Files) {
     assert!(before.keys().eq(after.keys()), "no file comes or goes");
     let changed: Vec<_> = before.iter().filter(|(name, bytes)| after[*name] != **bytes).collect();
+
     for (name, bytes) in &changed {
         let Some(Name::Segment(id)) = parse_name(name) else { panic!("{name} is no segment") };
         let log = file_name(id)[..13].to_owned();
@@ -70,6 +73,7 @@ fn check_files(replayed: &Replayed, before: &Files, after: &Files) {
         let is_corrupt =
             replayed.stats.corruption.iter().any(|corruption| is_of_log(&corruption.file));
         assert!(!is_corrupt, "{name} is corrupt and was changed");
+
         let now = &after[*name];
         let kept = now.len().saturating_sub(32).min(bytes.len());
         assert_eq!(now[..kept], bytes[..kept], "{name}: what was read stays");

@@ -23,6 +23,7 @@ impl Cut {
         let mut ends = Vec::new();
         let mut at = 0;
         let mut state = 0;
+
         while at < len {
             at += match self {
                 Self::Whole => len,
@@ -36,9 +37,11 @@ impl Cut {
                     size
                 }
             };
+
             at = at.min(len);
             ends.push(at);
         }
+
         ends
     }
 }

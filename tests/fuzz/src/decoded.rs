@@ -54,6 +54,7 @@ pub(crate) fn check_names(data: &[u8], decode: impl Fn(&[u8], Output<'_>) -> boo
     let mut batch = WriteBatch::default();
     let mut at = data.iter().map(|byte| usize::from(*byte)).sum::<usize>();
     let mut body = data.to_vec();
+
     for _ in 0..data.len().min(3) {
         let is_whole = decode(&body, Output { batch: &mut batch, naming: Naming::Both(&KEY) });
         let wanted = samples(&batch);
@@ -61,6 +62,7 @@ pub(crate) fn check_names(data: &[u8], decode: impl Fn(&[u8], Output<'_>) -> boo
         for (name, (labels, ..)) in batch.fingerprints.iter().zip(&wanted) {
             assert_eq!(known.entry(*name).or_insert_with(|| labels.clone()), labels);
         }
+
         if decode(&body, Output { batch: &mut batch, naming: Naming::Names(&KEY) }) {
             let named = batch.samples.as_slice().iter().zip(&batch.fingerprints);
             let found = named.map(|(one, name)| {
@@ -71,6 +73,7 @@ pub(crate) fn check_names(data: &[u8], decode: impl Fn(&[u8], Output<'_>) -> boo
                 assert_eq!((found, is_whole), (wanted, true));
             }
         }
+
         at = (at * 31 + 7) % data.len();
         body[at] ^= 1;
     }

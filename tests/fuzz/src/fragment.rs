@@ -58,12 +58,14 @@ pub fn run(data: &[u8]) {
         let again = Fragment::decode(&bytes, MEMORY_MAX).expect("it was written here");
         assert_eq!(bytes_of(|out| again.encode(out)), bytes);
     }
+
     let plan = plan(QUERIES[usize::from(*query) % QUERIES.len()]);
     let fragment = &plan.fragments()[0];
     let Ok(partial) = Partial::decode(fragment, message, MEMORY_MAX) else { return };
     let bytes = bytes_of(|out| partial.encode(out));
     let again = Partial::decode(fragment, &bytes, MEMORY_MAX).expect("it was written here");
     assert_eq!(bytes_of(|out| again.encode(out)), bytes);
+
     let mut partials = vec![vec![partial, again]];
     partials.resize(plan.fragments().len(), Vec::new());
     evaluate(plan, partials);

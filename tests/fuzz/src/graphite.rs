@@ -11,6 +11,7 @@ use m3_metric::{MatchOp, Matcher};
 pub fn run(data: &[u8]) {
     let Ok(text) = std::str::from_utf8(data) else { return };
     assert!(first_path(text).is_none_or(|path| text.contains(path)));
+
     let (text, paths) = text.split_once('\n').unwrap_or((text, "a\na.b\na.b.c"));
     let positions = 1..=text.chars().count() + 1;
     for escape_all in [false, true] {
@@ -19,6 +20,7 @@ pub fn run(data: &[u8]) {
             Err(error) => assert!(positions.contains(&error.position), "{error}"),
         }
     }
+
     match Glob::parse(text) {
         Ok(glob) => check_glob(&glob, paths),
         Err(error) => assert!(positions.contains(&error.position), "{error}"),

@@ -27,11 +27,13 @@ pub fn run(data: &[u8]) {
         averages_points: variant % 8 > 3,
         ..Request::default()
     };
+
     let store = Store::default();
     let settings = Settings::default();
     let result = finish(render(&store, &settings, &request));
     let again = finish(render(&Store::default(), &settings, &request));
     assert!(summary(&result) == summary(&again), "{target} has two results");
+
     let Ok(list) = result else { return };
     let value_bytes: usize = list.iter().map(|series| 8 * series.values.len()).sum();
     assert!(store.reserved() >= value_bytes, "{target} has memory that is not reserved");
@@ -63,6 +65,7 @@ fn check_formats(list: &[Series], zone: &Zone) {
         let names = read.iter().map(|series| series["target"].as_str());
         assert!(names.eq(list.iter().map(|series| Some(&*series.name))) && !body.contains(&b'<'));
     }
+
     if let Ok(body) = write(Format::Raw) {
         let count = |wanted| body.iter().filter(|byte| **byte == wanted).count();
         assert_eq!((count(b'\n'), count(b'|')), (list.len(), list.len()));

@@ -14,6 +14,7 @@ pub fn run(data: &[u8]) {
     let Some((before, request)) = Election::decode(election).zip(Request::decode(request)) else {
         return;
     };
+
     assert_eq!(Election::decode(&before.encode()).as_ref(), Some(&before));
     let timing = Timing::new(Duration::from_secs(30));
     let held = before.hold(&request.claim, timing);

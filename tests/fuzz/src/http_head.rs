@@ -24,6 +24,7 @@ pub fn run(data: &[u8]) {
             (whole, other) => panic!("{whole:?} at once, {other:?} cut as {cut:?}"),
         }
     }
+
     if let Ok(Some(len)) = whole {
         assert!(len <= HEAD_MAX && len <= data.len());
         assert!(data[..len].ends_with(b"\r\n\r\n"));
@@ -45,22 +46,26 @@ fn scan(data: &[u8], cut: Cut) -> Result<Option<usize>, WireError> {
 fn head(bytes: &[u8]) {
     let mut request = Request::default();
     let read = parse(bytes, BODY_MAX, &mut request);
+
     // A connection reuses its request; nothing of the previous one may remain.
     let mut used = used_request();
     assert_eq!(parse(bytes, BODY_MAX, &mut used), read);
     let Ok(head) = read else { return };
     assert_eq!(show(&request), show(&used));
     assert_eq!(head.len, bytes.len());
+
     let count = request.headers.iter().count();
     let size: usize = request.headers.iter().map(|(name, value)| name.len() + value.len()).sum();
     // A byte that is not UTF-8 becomes a character of three bytes.
     assert!(count <= HEADERS_MAX && size <= bytes.len() * 3);
     assert!(request.path.len() <= bytes.len());
     assert!(request.path.starts_with('/') || matches!(request.path.as_str(), "" | "*"));
+
     for (name, value) in request.headers.iter() {
         assert!(!name.is_empty() && name.bytes().all(|byte| byte.is_ascii_graphic()));
         assert!(!value.contains(['\r', '\n', '\0']), "{value:?}");
     }
+
     framing(&head, &request);
     again(head, &request);
 }
@@ -75,6 +80,7 @@ fn framing(head: &Head, request: &Request) {
     let codings = all("transfer-encoding");
     assert!(!head.is_1_1 || all("host").len() == 1);
     assert!(lengths.len() + codings.len() <= 1, "two ends of one body");
+
     match head.framing {
         Framing::Chunked => {
             assert!(head.is_1_1 && codings[0].eq_ignore_ascii_case("chunked"));
@@ -92,6 +98,7 @@ fn again(head: Head, request: &Request) {
     let mut text = String::from(request.method.name());
     let at = if request.path.is_empty() { " http://h" } else { " " };
     text.push_str(at);
+
     // A slash behind another one is part of a path only if it is escaped.
     let path = escape(&request.path, b"/").replace("//", "/%2F");
     text.push_str(if request.path == "*" { "*" } else { &path });
@@ -99,10 +106,12 @@ fn again(head: Head, request: &Request) {
         text.push('?');
         text.push_str(&written(&request.query));
     }
+
     text.push_str(if head.is_1_1 { " HTTP/1.1\r\n" } else { " HTTP/1.0\r\n" });
     for (name, value) in request.headers.iter() {
         write!(text, "{name}: {value}\r\n").expect("writing to a String succeeds");
     }
+
     text.push_str("\r\n");
     let mut second = Request::default();
     let read = parse(text.as_bytes(), BODY_MAX, &mut second);

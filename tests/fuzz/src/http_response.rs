@@ -33,6 +33,7 @@ fn read(data: &[u8], cut: Cut) -> Result<(Response, usize), ResponseError> {
     let mut at = 0;
     ends.push(data.len());
     ends.reverse();
+
     let mut push = |reader: &mut ResponseReader| {
         let end = ends.pop().expect("nothing is awaited from a closed connection");
         reader.push(&data[std::mem::replace(&mut at, end)..end]);
@@ -43,6 +44,7 @@ fn read(data: &[u8], cut: Cut) -> Result<(Response, usize), ResponseError> {
             break head;
         }
     };
+
     let mut body = Vec::new();
     loop {
         let before = body.len();
@@ -52,6 +54,7 @@ fn read(data: &[u8], cut: Cut) -> Result<(Response, usize), ResponseError> {
             Progress::Done => break,
         }
     }
+
     assert!(!(head.ends_with_connection && reader.is_reusable()));
     let headers = head.headers.iter().map(|(name, value)| (name.into(), value.into())).collect();
     let status = head.status;

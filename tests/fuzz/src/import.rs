@@ -45,6 +45,7 @@ fn check(layout: &Layout, data: &[u8]) {
     else {
         return;
     };
+
     // How much is read before corrupt compression shows depends on the cuts, and so does whether a
     // line is too long.
     let is_exact = |(_, errors): &(_, Vec<ReadError>)| {
@@ -63,6 +64,7 @@ fn read(layout: &Layout, data: &[u8], cut: Cut) -> Option<(Vec<Sample>, Vec<Read
     let mut errors = Vec::new();
     let mut ends = cut.ends(data.len()).into_iter();
     let mut start = 0;
+
     for _ in 0..STEPS_MAX {
         match reader.read(&mut rows) {
             _ if rows.is_full() => break,
@@ -78,6 +80,7 @@ fn read(layout: &Layout, data: &[u8], cut: Cut) -> Option<(Vec<Sample>, Vec<Read
             }
         }
     }
+
     None
 }
 
@@ -87,6 +90,7 @@ fn samples(rows: &Rows) -> Vec<Sample> {
         assert!(labels::is_canonical(series), "{}", series.escape_ascii());
         read.extend(times_ms.iter().zip(values).map(|(ms, v)| (series.to_vec(), *ms, v.to_bits())));
     }
+
     let mut decoder = Decoder::new(DecodeLimits::default());
     let mut batch = WriteBatch::default();
     let mut written = Vec::new();
@@ -96,6 +100,7 @@ fn samples(rows: &Rows) -> Vec<Sample> {
         let sample = |one| (batch.labels_of(one).to_vec(), one.timestamp.to_ms(), one.value_bits);
         written.extend(batch.samples.as_slice().iter().map(sample));
     }
+
     // Histograms follow the floats.
     assert_eq!(written.get(..read.len()), Some(&read[..]));
     read

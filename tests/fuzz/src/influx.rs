@@ -12,6 +12,7 @@ pub fn run(data: &[u8]) {
         decode(body, precision, Timestamp(NOW), LIMITS, to)
             .is_ok_and(|read| read.rejected.count == 0)
     });
+
     let read = |body: &[u8]| {
         let mut batch = WriteBatch::default();
         let read = decode(body, precision, Timestamp(NOW), LIMITS, &mut batch);
@@ -22,13 +23,16 @@ pub fn run(data: &[u8]) {
     };
     let Some((whole, contents)) = read(data) else { return };
     assert_eq!(contents.samples, whole.len() as u64);
+
     let why = &contents.rejected.last;
     assert_eq!(contents.rejected.count > 0, why.is_some());
     assert!(why.as_ref().is_none_or(|why| why.len() < 2000), "an error is short");
+
     if data.contains(&b'"') {
         // Text in quotes may hold the end of a line.
         return;
     }
+
     let mut parts = Vec::new();
     let mut rejected = 0;
     for line in data.split(|byte| *byte == b'\n') {
@@ -36,5 +40,6 @@ pub fn run(data: &[u8]) {
         parts.extend(samples);
         rejected += contents.rejected.count;
     }
+
     assert_eq!((parts, rejected), (whole, contents.rejected.count));
 }

@@ -14,12 +14,14 @@ pub fn run(data: &[u8]) {
         assert!(!why.is_empty() && why.len() <= 2 * data.len() + 1000, "{} bytes", why.len());
         return;
     }
+
     assert!(data.len() <= JSON_WRITE_BYTES_MAX && batch.samples.len() == 1);
     let record = batch.samples.as_slice()[0];
     let block = batch.labels_of(&record);
     assert!(block.len() == batch.buffer.len() && labels::is_canonical(block));
     let value = f64::from_bits(record.value_bits);
     assert!(value.is_finite(), "JSON has no other numbers");
+
     let Some(timestamp) = seconds(record.timestamp.0) else { return };
     let tags: Map<String, Value> = labels::iter_canonical(block)
         .map(|(name, value)| (name.to_owned(), value.into()))

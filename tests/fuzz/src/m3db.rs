@@ -45,6 +45,7 @@ fn read(info: &[u8], index: &[u8], data: &[u8]) -> Option<usize> {
         ("index", index),
         ("data", data),
     ];
+
     let mut sink = Collected::default();
     let set = FileSet::new(&files[0], &files[1], &files[2]);
     match set.and_then(|set| set.read((&files[3], &files[4]), &everything(), &mut sink)) {

@@ -24,6 +24,7 @@ impl Message {
             put_varint(out, 3, self.time_ns.cast_unsigned());
             put_fixed64(out, 4, self.value_bits);
         });
+
         let policy = pair(&number(self.policy.resolution_ns), &number(self.policy.retention_ns));
         let metric = message(|out| put_bytes(out, 1, &pair(&timed, &policy)));
         let metadata = message(|out| {
@@ -68,6 +69,7 @@ pub fn metric_id(tags: &[(&str, &str)]) -> Vec<u8> {
 pub fn read_ack(ack: &[u8]) -> Vec<MessageId> {
     let mut ids = Vec::new();
     let mut all = Reader::new(ack);
+
     while let Some(field) = all.next().expect("an Ack is protobuf") {
         let (1, Value::Bytes(metadata)) = (field.number, field.value) else { panic!("{field:?}") };
         let mut id = MessageId::default();
@@ -79,8 +81,10 @@ pub fn read_ack(ack: &[u8]) -> Vec<MessageId> {
                 _ => panic!("{field:?}"),
             }
         }
+
         ids.push(id);
     }
+
     ids
 }
 
@@ -88,6 +92,7 @@ pub fn read_ack(ack: &[u8]) -> Vec<MessageId> {
 fn read(mut stream: &[u8]) -> (Vec<Message>, usize) {
     let mut valid = Vec::new();
     let mut invalid = 0;
+
     loop {
         let before = stream.len();
         let messages = Messages::read(&mut stream);
@@ -95,14 +100,17 @@ fn read(mut stream: &[u8]) -> (Vec<Message>, usize) {
             valid.sort();
             return (valid, invalid);
         }
+
         assert!(messages.batches.len() <= POLICIES_MAX);
         assert!(messages.invalid_ids.len() as u64 <= messages.invalid.count);
+
         invalid += usize::try_from(messages.invalid.count).expect("64 bits");
         for one in &messages.batches {
             assert_eq!(one.ids.len(), one.batch.samples.len());
             assert!(one.batch.buffer.len() <= 3 * (before - stream.len()));
             let ack = message(|out| write_ack(out, &one.ids));
             assert_eq!((&framed(&ack[4..]), &read_ack(&ack[4..])), (&ack, &one.ids));
+
             for (id, sample) in one.ids.iter().zip(one.batch.samples.as_slice()) {
                 let block = one.batch.labels_of(sample);
                 assert!(labels::is_canonical(block));
@@ -121,6 +129,7 @@ pub fn run(data: &[u8]) {
     let id = MessageId::default();
     let metric_id = data.to_vec();
     let with_id = Message { id, policy, metric_id, time_ns: 3, value_bits: 4 }.frame();
+
     for stream in [data, &framed(data), &with_id] {
         let (valid, invalid) = read(stream);
         let mut rest = stream;
@@ -134,6 +143,7 @@ pub fn run(data: &[u8]) {
             rest = after;
             frames += 1;
         }
+
         one_by_one.sort();
         assert_eq!((&one_by_one, valid.len() + invalid), (&valid, frames));
         let written: Vec<u8> = valid.iter().flat_map(Message::frame).collect();

@@ -16,11 +16,13 @@ pub fn run(data: &[u8]) {
     let read = read_params(&content_type, body, &mut params);
     let size: usize = params.iter().map(|(name, value)| name.len() + value.len()).sum();
     assert!(size <= body.len() && params.iter().count() <= PARAMS_MAX);
+
     request(&content_type, body, &read, &params);
     if let Err(why) = read {
         assert!(why.to_string().len() < 500, "{why}");
         return;
     }
+
     for newline in ["\r\n", "\n"] {
         let boundary = boundary(&params);
         let mut again = Params::default();
@@ -38,10 +40,12 @@ fn request(content_type: &str, body: &[u8], read: &Result<(), MultipartError>, p
     if !kind.eq_ignore_ascii_case("multipart/form-data") || body.is_empty() {
         return;
     }
+
     let mut request = Request { method: Method::Post, body: body.to_vec(), ..Request::default() };
     request.headers.push("Content-Type", content_type.as_bytes());
     request.query.push("url".to_owned(), "first".to_owned());
     assert_eq!(form::merge(&mut request), read.clone().map_err(form::FormError::from));
+
     if read.is_ok() {
         let all = [("url", "first")].into_iter().chain(params.iter());
         assert!(request.query.iter().eq(all));
@@ -66,5 +70,6 @@ fn written(params: &Params, boundary: &str, newline: &str) -> String {
         )
         .expect("writing to a String succeeds");
     }
+
     text + "--" + boundary + "--"
 }

@@ -44,6 +44,7 @@ pub fn run(data: &[u8]) {
     let lines = text.lines().filter(fits).take(LINES_MAX);
     let lines: Vec<String> = lines.map(str::to_owned).collect();
     let caught = panics::caught();
+
     // Every other input runs on two cores, so that samples are sent between them.
     let cores = 1 + data.len() % 2;
     Session::with(1, |session| {
@@ -116,6 +117,7 @@ impl Model {
         let mut body = WriteRequestWriter::default();
         let mut all_stored = Some(true);
         let times = times.iter().filter_map(|text| text.parse::<i64>().ok());
+
         for (series, ms) in times.map(|ms| from_ms.saturating_add(ms)).enumerate() {
             self.value += 1.0;
             let name = series.to_string();
@@ -124,6 +126,7 @@ impl Model {
                 self.undated.push(self.value);
                 continue;
             }
+
             let stored = is_stored(ms, now);
             self.sent.insert((series, ms), (self.value, stored));
             all_stored = match (all_stored, stored) {
@@ -132,6 +135,7 @@ impl Model {
                 _ => None,
             };
         }
+
         let response = self.send("POST", "/api/v1/prom/remote/write", &body.body()).await;
         match all_stored {
             _ if self.is_changed => assert!(matches!(response.status, 200 | 400)),
@@ -156,6 +160,7 @@ impl Model {
         let response =
             self.send("POST", "/api/v1/prom/remote/read", &encode_request(&[query])).await;
         response.assert_status(200);
+
         let mut results = decode_response(&response.body, 1 << 20).expect("a read response");
         let mut found = BTreeMap::new();
         for series in results.remove(0) {
@@ -163,11 +168,13 @@ impl Model {
             let number: usize = number.expect("the series has its number");
             found.extend(series.points.iter().map(|(ms, value)| ((number, *ms), *value)));
         }
+
         found.retain(|_, value| !self.undated.contains(value));
         for (key, value) in &found {
             let (sent, stored) = self.sent.get(key).expect("what is read was sent");
             assert_eq!((sent, *stored == Some(false)), (value, false), "{key:?}");
         }
+
         for (key, (_, stored)) in &self.sent {
             assert!(*stored != Some(true) || found.contains_key(key), "{key:?} is lost");
         }

@@ -13,6 +13,7 @@ pub fn run(data: &[u8]) {
         let read = decode(body, &options(data.len() % 2 == 1), Timestamp(NOW), LIMITS, to);
         read.is_ok_and(|read| read.contents.rejected.count == 0)
     });
+
     let Some((whole, rejected)) = read(data, true) else { return };
     if let Some((plain, also_rejected)) = read(data, false) {
         let content = |all: &[Sample]| all.iter().map(|one| (one.1, one.2)).collect::<Vec<_>>();
@@ -20,9 +21,11 @@ pub fn run(data: &[u8]) {
             assert_eq!(content(&plain), content(&whole));
         }
     }
+
     if data.starts_with(b"{") {
         return;
     }
+
     let mut parts = Vec::new();
     let mut sum = 0;
     let mut reader = Reader::new(data);
@@ -34,6 +37,7 @@ pub fn run(data: &[u8]) {
         parts.extend(samples);
         sum += rejected;
     }
+
     assert_eq!((parts, sum), (whole, rejected));
 }
 
@@ -50,6 +54,7 @@ fn read(data: &[u8], promotes_scopes: bool) -> Option<(Vec<Sample>, u64)> {
         is_empty(&batch);
         return None;
     };
+
     let contents = read.contents;
     let samples = samples(&batch);
     assert_eq!(contents.samples, samples.len() as u64);

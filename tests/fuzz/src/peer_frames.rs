@@ -41,6 +41,7 @@ fn greetings(data: &[u8]) {
 fn frames(data: &[u8]) -> Vec<u8> {
     let mut out = Vec::new();
     let mut rest = data;
+
     while let Some(([kind, flags, number, length], after)) =
         rest.split_first_chunk::<RECORD_BYTES>()
     {
@@ -58,6 +59,7 @@ fn frames(data: &[u8]) -> Vec<u8> {
         out.extend(body);
         rest = later;
     }
+
     out
 }
 
@@ -66,30 +68,37 @@ fn check(bytes: &[u8]) {
     for cut in Cut::all(bytes) {
         assert!(whole == read(bytes, cut), "cut as {cut:?}");
     }
+
     let mut outgoing = Outgoing::new();
     outgoing.agree(VERSION);
     whole.0.iter().for_each(|message| outgoing.push(message.clone()));
+
     let mut again = Vec::new();
     while !outgoing.is_empty() {
         outgoing.fill(&mut again);
     }
+
     assert!(read(&again, Cut::Whole) == (whole.0, None), "written and read again");
 }
 
 fn read(bytes: &[u8], cut: Cut) -> Read {
     let mut incoming = Incoming::new();
     incoming.agree(VERSION, BODY_BYTES_MAX);
+
     let mut found = Vec::new();
     let mut at = 0;
+
     for end in cut.ends(bytes.len()) {
         while at < end {
             let mut buffer = incoming.buffer();
             let room = buffer.capacity() - buffer.len();
             assert!(room > 0, "there is room to read into");
+
             let next = end.min(at + room);
             buffer.extend_from_slice(&bytes[at..next]);
             incoming.put(buffer);
             at = next;
+
             loop {
                 match incoming.next() {
                     Ok(Some(message)) => {
@@ -100,8 +109,10 @@ fn read(bytes: &[u8], cut: Cut) -> Read {
                     Err(error) => return (found, Some(error)),
                 }
             }
+
             assert!(incoming.held_bytes() <= MEMORY_MAX, "{} bytes", incoming.held_bytes());
         }
     }
+
     (found, None)
 }

@@ -10,21 +10,25 @@ pub fn run(data: &[u8]) {
     check_names(data, |body, to| {
         decode(body, Timestamp(NOW), LIMITS, to).is_ok_and(|(read, _)| read.rejected.count == 0)
     });
+
     let mut batch = WriteBatch::default();
     let Ok((contents, families)) = decode(data, Timestamp(NOW), LIMITS, &mut batch) else {
         is_empty(&batch);
         return;
     };
+
     let read = samples(&batch);
     assert_eq!(contents.samples, read.len() as u64);
     let metadata: usize = families.as_slice().iter().map(|f| f.help.len() + f.unit.len()).sum();
     assert!(metadata <= data.len(), "metadata is a part of the page");
+
     // With all names quoted, a page may be longer than the limit.
     let mut page = String::new();
     read.iter().for_each(|sample| write_line(&mut page, sample));
     if page.len() > LIMITS.decoded_bytes {
         return;
     }
+
     let mut again = WriteBatch::default();
     decode(page.as_bytes(), Timestamp(0), LIMITS, &mut again).expect("it was written right");
     assert_eq!(samples(&again), read, "{page}");
@@ -36,6 +40,7 @@ fn write_line(page: &mut String, (labels, ns, bits): &Sample) {
     for (name, value) in iter_canonical(labels) {
         let _ = write!(page, "{}={},", quoted(name), quoted(value));
     }
+
     let sign = if *ns < 0 { "-" } else { "" };
     let ns = ns.unsigned_abs();
     let value = f64::from_bits(*bits);

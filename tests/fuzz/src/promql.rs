@@ -24,6 +24,7 @@ fn check_tree(text: &str, mut expr: Expr) {
     let mut again =
         parse(&written).unwrap_or_else(|error| panic!("{text:?} is written {written:?}: {error}"));
     strip(&mut again, &written);
+
     // Compared as text, since NaN is not equal to itself.
     let first = format!("{expr:?}");
     let second = format!("{again:?}");

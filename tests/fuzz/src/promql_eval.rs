@@ -22,6 +22,7 @@ pub fn run(data: &[u8]) {
     else {
         return;
     };
+
     let store = store();
     for (instant, end_ms) in [(true, 600_000), (false, 900_000)] {
         for (closed_windows, delays_names) in [(false, false), (true, false), (false, true)] {
@@ -39,6 +40,7 @@ pub fn run(data: &[u8]) {
             if let Ok(output) = &result {
                 check(output, &params);
             }
+
             let again = evaluate(&store, expr.clone(), params);
             assert_eq!(format!("{result:?}"), format!("{again:?}"));
         }
@@ -63,9 +65,11 @@ fn store() -> Vec<Stored> {
     add("c", &[("j", "b"), ("i", "0")], &|k| k as f64 / 7.0);
     add("g", &[("j", "a")], &|k| if k % 9 == 0 { f64::NAN } else { -(k as f64) });
     add("g", &[("j", "b")], &|k| if k % 5 == 0 { f64::INFINITY } else { 1e300 * k as f64 });
+
     for (le, share) in [("0.1", 1), ("1", 3), ("+Inf", 4)] {
         add("h_bucket", &[("le", le)], &|k| (k * share) as f64);
     }
+
     add("info", &[("j", "a"), ("v", "1.2")], &|_| 1.0);
     for (name, job, layout) in [("n", "a", 0), ("n", "b", 1), ("n", "c", 2), ("x", "a", 3)] {
         let labels = Labels::from_pairs([("__name__", name), ("j", job)]).expect("good labels");
@@ -75,6 +79,7 @@ fn store() -> Vec<Stored> {
         let values = times.iter().map(|ms| *ms as f64).collect();
         store.push((labels, times, values, histograms.filter(|(ms, _)| !is_float(*ms)).collect()));
     }
+
     store
 }
 
@@ -91,11 +96,13 @@ fn histogram(layout: i32, k: i64) -> Histogram {
         negative: vec![(layout, count)],
         ..Histogram::default()
     };
+
     if layout == 1 {
         histogram.reset_hint = ResetHint::Gauge;
         histogram.count = f64::MAX;
         histogram.sum = -1e308;
     }
+
     if layout == 2 && k % 29 != 0 {
         histogram = Histogram {
             schema: SCHEMA_CUSTOM,
@@ -119,6 +126,7 @@ fn evaluate(store: &[Stored], expr: Expr, params: QueryParams) -> Result<QueryOu
             return result;
         }
     }
+
     panic!("the evaluation does not end");
 }
 
@@ -135,6 +143,7 @@ fn fetch(store: &[Stored], fragment: &Fragment) -> Result<Vec<Partial>, QueryErr
         let eval = &mut evals[index % CORES];
         eval.push(labels.as_bytes(), &Samples { histograms: &histograms[from..to], ..floats })?;
     }
+
     Ok(evals.into_iter().map(FragmentEval::finish).collect())
 }
 
@@ -168,6 +177,7 @@ fn check(output: &QueryOutput, params: &QueryParams) {
             let mut all: Vec<&Labels> = series.iter().map(|one| &one.labels).collect();
             all.sort_unstable();
             assert!(all.windows(2).all(|two| two[0] != two[1]), "a series twice");
+
             for one in series {
                 assert!(one.points.windows(2).all(|two| two[0].0 < two[1].0), "times ascend");
                 let within = params.start_ms..=params.end_ms;

@@ -26,10 +26,12 @@ pub fn run(data: &[u8]) {
             [Ok(capturing), Ok(plain)] => (capturing, plain),
             [capturing, plain] => return assert_eq!(capturing, plain, "{pattern:?}"),
         };
+
     for translated in [&capturing, &plain] {
         let is_bounded = translated.len() <= GROWTH_MAX * pattern.len();
         assert!(is_bounded, "{pattern:?} grows to {translated:?}");
     }
+
     if cost > COST_MAX {
         return;
     }

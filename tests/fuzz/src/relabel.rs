@@ -39,10 +39,12 @@ fn relabel(rules: &Rules, sent: &Labels) {
         }
         Effect::Dropped => is_dropped = true,
     });
+
     let stepped = stepped.finish();
     let Ok(stored) = rules.apply(sent, &Labels::default()) else { return };
     assert_eq!(stored, Some(stepped).filter(|labels| !is_dropped && !labels.is_empty()));
     assert!(stored.as_ref().is_none_or(|labels| is_canonical(labels.as_bytes())));
+
     let tenant = Labels::from_pairs([("job", "mine")]).expect("the label is valid");
     if let Ok(of_tenant) = rules.apply(sent, &tenant) {
         assert_eq!(of_tenant.as_ref().map(|of| of.get("job")), stored.map(|_| Some("mine")));

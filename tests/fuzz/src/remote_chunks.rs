@@ -30,6 +30,7 @@ impl Account for Allowance {
 pub fn run(data: &[u8]) {
     check(data);
     check(&frame(data));
+
     let Some((first, rest)) = data.split_first() else { return };
     let mut chunk = Vec::new();
     let mut series = Vec::new();
@@ -52,6 +53,7 @@ fn frame(message: &[u8]) -> Vec<u8> {
 pub fn decode(mut stream: &[u8], bytes_max: usize) -> Result<Vec<(u64, Series)>, ResponseError> {
     let mut all = Vec::<(u64, Series)>::new();
     let mut allowance = Allowance(bytes_max, 0);
+
     while let Some(frame) = Frame::take(&mut stream)? {
         for message in frame.series() {
             let message = message?;
@@ -63,9 +65,11 @@ pub fn decode(mut stream: &[u8], bytes_max: usize) -> Result<Vec<(u64, Series)>,
             for chunk in chunks_of(message) {
                 add_chunk(chunk?, &mut series, &mut allowance)?;
             }
+
             all.push((query, series));
         }
     }
+
     let samples = all.iter().map(|(_, series)| series.points.len() + series.histograms.len());
     assert_eq!(samples.sum::<usize>(), allowance.1, "every sample is charged");
     if stream.is_empty() { Ok(all) } else { Err(ResponseError::Malformed("an incomplete frame")) }
@@ -77,10 +81,12 @@ fn check(stream: &[u8]) {
         assert!(series.points.is_sorted_by(|a, b| a.0 < b.0));
         assert!(series.histograms.is_sorted_by(|a, b| a.0 < b.0));
         assert!(series.histograms.iter().all(|(_, histogram)| histogram.check().is_ok()));
+
         // A site only sends what it can store.
         let times = TIME_MS_MIN..=TIME_MS_MAX;
         series.points.retain(|(ms, _)| times.contains(ms));
         series.histograms.retain(|(ms, _)| times.contains(ms));
+
         let again = decode(&streamed::encode([vec![series.clone()]]), usize::MAX);
         let again = again.expect("what was written can be read").pop().unwrap_or_default().1;
         assert_eq!(samples_of(&again), samples_of(&series), "samples come back bit for bit");

@@ -13,6 +13,7 @@ pub fn run(data: &[u8]) {
     for body in [data, &compressed.expect("inputs are far below 4 GiB")] {
         read(body, false);
     }
+
     let mut frame = Vec::new();
     write_varint(&mut frame, data.len() as u64);
     frame.extend(crc32c::crc32c(data).to_be_bytes());

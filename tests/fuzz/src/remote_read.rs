@@ -29,11 +29,13 @@ fn request(body: &[u8]) {
     let Ok(request) = decode_request(body, LIMIT) else { return };
     let ReadRequest { queries, is_streamed } = &request;
     assert!(queries.len() <= READ_QUERIES_MAX);
+
     for query in queries {
         let times = TIME_MS_MIN..=TIME_MS_MAX;
         assert!(times.contains(&query.start_ms) && times.contains(&query.end_ms));
         assert!(query.matchers.len() <= READ_MATCHERS_MAX);
     }
+
     // The written form contains every field, so it may be longer than the original.
     let encode = if *is_streamed { encode_streamed_request } else { encode_request };
     assert_eq!(decode_request(&encode(queries), 64 * LIMIT), Ok(request));
@@ -49,6 +51,7 @@ fn response(body: &[u8]) {
         let bytes = series.labels.as_bytes();
         assert!(bytes.is_empty() || labels::is_canonical(bytes));
     }
+
     frames(&results);
     let written = write(&results);
     let again = decode_response(&written, 64 * LIMIT).expect("what was written can be read");

@@ -32,6 +32,7 @@ fn body(body: &[u8]) {
         assert!(!is_packed && batch.buffer.capacity() <= LIMITS.decoded_bytes);
         return;
     };
+
     assert!(len <= LIMITS.decoded_bytes && batch.buffer.capacity() <= LIMITS.decoded_bytes);
     let message = batch.buffer[..len].to_vec();
     let strict = split(&mut decoder, &message, Mode::Strict);
@@ -41,13 +42,16 @@ fn body(body: &[u8]) {
             batch.samples.as_slice().iter().all(|record| is_label_fields(batch.labels_of(record)))
         );
     }
+
     let Ok((fast, found)) = split(&mut decoder, &message, Mode::Fast) else {
         assert!(!is_packed);
         return;
     };
+
     if is_packed {
         same(&packed, &fast, &key);
     }
+
     check(&fast, &found, &message);
     if fast.samples.as_slice().iter().all(|record| is_label_fields(fast.labels_of(record))) {
         let (strict, strict_found) = strict.as_ref().expect("all claims are true");
@@ -107,6 +111,7 @@ fn stored(fast: &WriteBatch, strict: &Result<(WriteBatch, Contents), FormatError
     let outcome = write(&mut store, fast);
     let total = outcome.counts.accepted + outcome.counts.bad.count;
     assert_eq!(total, fast.samples.len() as u64, "every record has one outcome");
+
     // A wrong assumption is never stored, because such label bytes break the grammar of labels.
     if let Ok((strict, _)) = strict {
         if outcome.counts.malformed > 0 {

@@ -21,10 +21,12 @@ fn body(body: &[u8]) {
     if read.is_err() {
         is_empty(&batch);
     }
+
     let wanted: Vec<_> = samples(&batch)
         .into_iter()
         .map(|(labels, ns, bits)| (key.fingerprint(&labels), labels.len(), ns, bits))
         .collect();
+
     // The second time the labels are remembered, and the third time they are found.
     for _ in 0..3 {
         let mut known = WriteBatch::default();
@@ -32,10 +34,12 @@ fn body(body: &[u8]) {
             assert!(known.samples.is_empty() && known.fingerprints.is_empty());
             continue;
         }
+
         let (contents, _) = read.as_ref().expect("what is read without labels is sound");
         assert!(contents.outcome().is_whole());
         assert_eq!(known.exemplars.as_slice(), batch.exemplars.as_slice());
         assert_eq!(extras(&known), extras(&batch));
+
         let found =
             known.samples.as_slice().iter().zip(&known.fingerprints).map(|(sample, print)| {
                 let len = sample.series.labels_len() as usize;

@@ -26,6 +26,7 @@ pub fn run(data: &[u8]) {
         mapped.chain(rules.rollup.iter().flat_map(|rule| &rule.policies)).copied().collect();
     let set = RuleSet::new(&rules.mapping, &rules.rollup, &policies, &policies);
     let set = set.unwrap_or_else(|error| panic!("{error}"));
+
     for line in lines.take(SERIES_MAX) {
         let pairs = line.split(' ').filter_map(|pair| pair.split_once('='));
         if let Ok(labels) = Labels::from_pairs(pairs) {
@@ -40,10 +41,12 @@ fn check(rules: &Rules, set: &RuleSet, labels: &Labels) {
     assert_eq!(plan.keep_raw, explanation.raw_dropped_by.is_none(), "{labels:?}");
     let explained = |output: &Output| explanation.outputs.iter().any(|o| o.output == *output);
     assert!(plan.outputs.iter().all(explained), "{labels:?}: {plan:?}");
+
     for output in &plan.outputs {
         assert!(!output.stored().is_empty(), "{output:?}");
         assert!(output.source != Source::Samples || output.transforms.is_empty(), "{output:?}");
     }
+
     // The plan uses an index of the rules, this does not.
     let matching = rules.rollup.iter().filter(|rule| rule.filter.matches(labels));
     let wanted: usize = matching.map(|rule| rule.policies.len()).sum();

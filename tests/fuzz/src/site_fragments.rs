@@ -21,6 +21,7 @@ fn request(data: &[u8]) {
     if let Ok(Some(plan)) = request.plan(SAMPLES_MAX) {
         assert!(request.fragments.iter().all(|(number, _)| *number < plan.fragments().len()));
     }
+
     // A fuzzer does not find digests, but a client can compute them.
     request.fragments.clear();
     if let Ok(Some(plan)) = request.plan(SAMPLES_MAX) {

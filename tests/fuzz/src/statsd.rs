@@ -53,6 +53,7 @@ fn mappings() -> Mappings {
     with_labels.name = "app_$1".to_owned();
     with_labels.labels = [("part".to_owned(), "$2".to_owned())].into();
     with_labels.scale = Some(1000.0);
+
     let mut dropped = mapping();
     dropped.pattern = "noise.*".to_owned();
     dropped.action = Some("drop".to_owned());
@@ -66,19 +67,23 @@ pub fn run(data: &[u8]) {
     let mut together = Calls::default();
     let mut counts = Counts::default();
     statsd.read_lines(data, &mut together, &mut counts);
+
     let mut apart = Calls::default();
     let mut sum = Counts::default();
     // The second time the names are known.
     for line in data.split_inclusive(|byte| *byte == b'\n') {
         statsd.read_lines(line, &mut apart, &mut sum);
     }
+
     assert_eq!((&together, &counts), (&apart, &sum));
     let mut values = Values::default();
     let mut replayed = Calls::default();
     statsd.read_lines(data, &mut values, &mut Counts::default());
+
     let mut encoded = values.into_bytes();
     Values::give_encoded(&encoded, &mut replayed).expect("they were encoded here");
     assert_eq!(together, replayed);
+
     // Behind valid labels the input reaches the operands.
     encoded.extend_from_slice(data);
     let _ = Values::give_encoded(&encoded, &mut Values::default());

@@ -44,6 +44,7 @@ pub fn tombstones(data: &[u8]) {
         let [min, max] = [min, max].map(|ms| (ms >> 1).cast_signed() ^ -(ms & 1).cast_signed());
         expected.retain(|ms| id != SERIES_ID || !(min..=max).contains(ms));
     }
+
     assert_eq!(found, expected, "exactly the samples without a tombstone are read");
 }
 
@@ -72,9 +73,11 @@ fn index_file(version: u8, count: u8, symbols: &[u8], series: &[u8]) -> Vec<u8> 
     let mut file = vec![0xba, 0xaa, 0xd7, 0x00, version];
     let symbols_at = section(&mut file, count, symbols);
     file.resize(file.len().next_multiple_of(16), 0);
+
     let id = file.len() as u32 / if version == 1 { 1 } else { 16 };
     write_varint(&mut file, series.len() as u64);
     file.extend(checked(series));
+
     let mut table = vec![2, 0, 0];
     write_varint(&mut table, section(&mut file, 1, &id.to_be_bytes()));
     let table_at = section(&mut file, 1, &table);
@@ -86,12 +89,14 @@ fn index_file(version: u8, count: u8, symbols: &[u8], series: &[u8]) -> Vec<u8> 
 fn read_with(name: &str, bytes: &[u8]) -> Option<Vec<i64>> {
     let dir = TempDir::in_memory("fuzz");
     fs::create_dir(dir.path().join("chunks")).expect("a directory in memory");
+
     let index = index_file(2, 2, SYMBOLS, SERIES);
     let segment = segment_file(CHUNK);
     let valid = [("meta.json", META.as_bytes()), ("index", &index), ("chunks/000001", &segment)];
     for (name, bytes) in valid.into_iter().chain([(name, bytes)]) {
         fs::write(dir.path().join(name), bytes).expect("a file in memory");
     }
+
     let has_series = |labels: &[u8]| Labels::from_canonical(labels).get("skipped").is_none();
     let all = Selection { selectors: &[], has_series: &has_series, times_ms: i64::MIN..=i64::MAX };
     let mut source = PrometheusSource::new(dir.path());
@@ -100,6 +105,7 @@ fn read_with(name: &str, bytes: &[u8]) -> Option<Vec<i64>> {
         (0..parts.len()).try_for_each(|part| source.read(part, &all, &mut times))
     });
     let Err(error) = read else { return Some(times.0) };
+
     // An index can point to chunks that are not there.
     let file = dir.path().join(if name == "index" { "" } else { name });
     assert!(error.to_string().contains(&*file.to_string_lossy()), "{error} does not name {name}");

@@ -16,6 +16,7 @@ pub fn run(data: &[u8]) {
     let printed = config.text();
     let again = load(&printed)
         .unwrap_or_else(|error| panic!("what is printed can be read: {error}\n{printed}"));
+
     // Keys without a meaning here appear only in a comment.
     let mut wanted = Config { ignored_keys: Vec::new(), unsupported_keys: Vec::new(), ..config };
     // The secrets of other sites are not printed, and `Debug` hides them too.
@@ -30,6 +31,7 @@ fn load(text: &str) -> Result<Config, ConfigError> {
         "EMPTY" => Some(String::new()),
         _ => None,
     };
+
     let read = |path: &Path| -> io::Result<String> {
         if path == Path::new(FILE) {
             Ok(text.to_owned())
@@ -43,6 +45,7 @@ fn load(text: &str) -> Result<Config, ConfigError> {
 pub(crate) fn check(text: &str, error: &ConfigError) {
     let words = error.to_string();
     assert!(!words.is_empty() && words.len() <= 4 * text.len() + 1000, "{} bytes", words.len());
+
     let (ConfigError::Yaml { location, .. }
     | ConfigError::Variable { location, .. }
     | ConfigError::UnknownKey { location, .. }
@@ -53,6 +56,7 @@ pub(crate) fn check(text: &str, error: &ConfigError) {
     };
     let Location::File { file, line } = location else { panic!("no flag was given: {location}") };
     assert_eq!(file, &PathBuf::from(FILE));
+
     // A reader may count one more line at the end, and any of YAML's line breaks.
     let breaks =
         text.chars().filter(|c| matches!(c, '\n' | '\r' | '\u{85}' | '\u{2028}' | '\u{2029}'));

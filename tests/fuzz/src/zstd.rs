@@ -13,6 +13,7 @@ pub fn run(data: &[u8]) {
         assert!(!data.is_empty() && out.len() <= LIMIT);
     }
     assert!(out.capacity() <= 2 * LIMIT);
+
     // The decoder is reused, whatever it has just seen.
     let frame = frame(data);
     decoder.decompress(&frame, LIMIT, &mut out).expect("inputs are short");

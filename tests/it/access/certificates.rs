@@ -22,6 +22,7 @@ fn certified() -> Arc<TempDir> {
     let save = |name: String, text: String| fs::write(dir.path().join(name), text).unwrap();
     let mut params = CertificateParams::default();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+
     let ca = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
     save("ca.pem".to_owned(), ca.pem());
     for name in ["node", "grafana"] {
@@ -30,6 +31,7 @@ fn certified() -> Arc<TempDir> {
         save(format!("{name}.pem"), params.signed_by(&key, &ca).unwrap().pem());
         save(format!("{name}.key"), key.serialize_pem());
     }
+
     dir
 }
 
@@ -93,11 +95,13 @@ fn the_probe_follows_the_node_and_not_its_files() {
         };
         assert!(check(&with_file("web.yml")).ends_with("is healthy\n"));
         check(&bare);
+
         // Files that the node has not loaded.
         for text in ["", "user: 1", TLS, &TLS.replace("node.", "grafana.")] {
             fs::write(dir.path().join("other.yml"), text).unwrap();
             check(&with_file("other.yml"));
         }
+
         fs::copy(dir.path().join("grafana.pem"), dir.path().join("node.pem")).unwrap();
         check(&with_file("web.yml"));
         fs::remove_file(file).unwrap();
@@ -112,10 +116,12 @@ fn unsupported_keys_and_certificates_are_explained() {
     let Some(openssl) = peer("openssl") else { return };
     let dir = certified();
     write_file(&dir, TLS);
+
     let error = || {
         let checked = run(&program(), &dir, "--check --web.config.file web.yml");
         String::from_utf8(checked.stderr).unwrap()
     };
+
     // Version 1 is version 3 with another number, and no signature is checked here.
     let key = KeyPair::generate().unwrap();
     let mut der = CertificateParams::default().self_signed(&key).unwrap().der().to_vec();
@@ -123,12 +129,14 @@ fn unsupported_keys_and_certificates_are_explained() {
     der[version + 4] = 0;
     fs::write(dir.path().join("old.der"), der).unwrap();
     fs::write(dir.path().join("node.key"), key.serialize_pem()).unwrap();
+
     let openssl = |words: &str| {
         let done = run(openssl.to_str().unwrap(), &dir, words);
         assert!(done.status.success(), "{done:?}");
     };
     openssl("x509 -inform der -in old.der -out node.pem");
     assert!(error().contains("X.509 version 1"), "{}", error());
+
     for kind in ["ec -pkeyopt ec_paramgen_curve:secp521r1", "rsa:1024", "ed448"] {
         openssl(&format!(
             "req -x509 -nodes -subj /CN=a -keyout node.key -out node.pem -newkey {kind}"
@@ -143,6 +151,7 @@ fn cluster_status_needs_only_the_configuration_and_a_token() {
     let reader = super::user("reader", "rights: [read]");
     let users = super::section(&[&reader]);
     write_file(&dir, &format!("{TLS}{CLIENTS}  client_allowed_sans: [grafana]\n{users}"));
+
     let node = Node::start_in(&dir, &ARGS);
     let token = reader.proof.strip_prefix("Bearer ").unwrap();
     let error = super::commands::status(&node, &ARGS[2..], &[("M3RING_TOKEN", token)]);

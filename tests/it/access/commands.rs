@@ -31,6 +31,7 @@ fn credentials_may_have_the_line_end_of_their_file() {
         let error = status(&node, &[], &[("M3RING_USER", &name), ("M3RING_PASSWORD", &password)]);
         assert!(error.contains(ADMITTED), "{error}");
     }
+
     let error = status(&node, &[], &[("M3RING_TOKEN", &format!("{}{token}", reader.line))]);
     assert!(error.contains("M3RING_TOKEN must be") && !error.contains(token), "{error}");
 }

@@ -7,6 +7,7 @@ use m3_testing::Etcd;
 fn an_m3_cluster_in_the_same_etcd_is_logged_and_not_changed() {
     let Some(etcd) = Etcd::start("etcd-of-m3") else { return };
     etcd.ctl(&["put", "_sd.placement/production/m3db", "of M3"]);
+
     let before = etcd.ctl(&["get", "--prefix", "_"]);
     let config = format!(
         "db:\n  listenAddress: 127.0.0.1:0\n  discovery: {{type: m3db_cluster, m3dbCluster: {{env: \

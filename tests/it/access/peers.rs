@@ -112,6 +112,7 @@ fn vmagent_writes_with_tls_password_and_token() {
     let token = all.proof.strip_prefix("Bearer ").unwrap();
     let password = "-remoteWrite.basicAuth.username=alice -remoteWrite.basicAuth.password=geheim";
     let bearer = format!("-remoteWrite.bearerToken={token}");
+
     for (via, proof) in [("password", password), ("token", &bearer)] {
         let own = free_addr();
         let scrape = format!(
@@ -119,6 +120,7 @@ fn vmagent_writes_with_tls_password_and_token() {
              [{{targets: ['{own}']}}]}}]"
         );
         fs::write(dir.path().join("scrape.yml"), scrape).unwrap();
+
         let args = format!(
             "-httpListenAddr={own} -promscrape.config=scrape.yml -remoteWrite.tmpDataPath={via} \
              -remoteWrite.url=https://{}/api/v1/write -remoteWrite.tlsCAFile=cert.pem {proof}",

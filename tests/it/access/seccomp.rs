@@ -23,6 +23,7 @@ fn the_profile_allows_what_the_program_calls() {
         let done = command.env_clear().current_dir(dir.path()).output().unwrap();
         assert!(done.status.success(), "{words}: {done:?}");
     };
+
     // io_uring does much without a system call.
     for driver in ["auto", "epoll"] {
         let args = [&["--cores", "0", "--io.driver", driver][..], &FLUSH].concat();
@@ -31,6 +32,7 @@ fn the_profile_allows_what_the_program_calls() {
         // The traced node would outlive a killed strace.
         let traced = SignalOnDrop(children.unwrap().trim().parse().unwrap(), "TERM");
         write_until_flushed(&node, &[0], 1.0);
+
         let mut client = node.client();
         client.get("/api/v1/labels").expect(200);
         client.get("/debug/pprof/profile?seconds=1").expect(200);
@@ -40,6 +42,7 @@ fn the_profile_allows_what_the_program_calls() {
         drop(traced);
         until("the node stops", PATIENCE, || node.ended());
     }
+
     for words in [
         "backup verify backups",
         "backup prune backups --backup.keep 1 --backup.keepFor 0s",
@@ -49,6 +52,7 @@ fn the_profile_allows_what_the_program_calls() {
     ] {
         command(words);
     }
+
     let profile: Json = serde_json::from_str(PROFILE).unwrap();
     let groups = profile["syscalls"].as_array().unwrap().iter();
     let names = groups.flat_map(|group| group["names"].as_array().unwrap());
@@ -58,6 +62,7 @@ fn the_profile_allows_what_the_program_calls() {
     let calls = trace.lines().filter_map(|line| line.split_whitespace().nth(1)?.split_once('('));
     let called: BTreeSet<_> = calls.map(|(name, _)| name).collect();
     assert!(called.contains("linkat"), "{called:?}");
+
     let missing: Vec<_> = called.difference(&allowed).collect();
     assert!(missing.is_empty(), "deploy/docker/seccomp.json lacks {missing:?}");
 }

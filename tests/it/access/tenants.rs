@@ -115,6 +115,7 @@ fn write_all(client: &mut Client, marker: Marker, ms: i64) {
             let response = client.send("POST", &format!("{path}{params}"), &headers, body);
             assert!((200..300).contains(&response.status), "{path}: {}", response.text());
         };
+
         let name = |format: &str| format!("{word}_{format}_{way}");
         let trace = Exemplar::new([("trace_id", word)], Timestamp::from_ms(ms).unwrap(), value);
         let mut writer = WriteRequestWriter::default();
@@ -129,9 +130,11 @@ fn write_all(client: &mut Client, marker: Marker, ms: i64) {
             ];
             writer.push(&labels, &[(ms, value)]).push_exemplars(&labels, &[trace.clone().unwrap()]);
         }
+
         // Twice, since a known series is read in another way.
         let body = writer.body();
         (0..2).for_each(|_| send("/api/v1/prom/remote/write", "application/x-protobuf", &body));
+
         let mut writer = Request2Writer::default();
         let symbols = [writer.symbol(&format!("help of {word}"))];
         let metadata: Vec<u8> = [&[0x08, 0x02, 0x18][..], &symbols.map(|at| at as u8)].concat();
@@ -140,14 +143,17 @@ fn write_all(client: &mut Client, marker: Marker, ms: i64) {
             &[(ms, value)],
             &[(5, &metadata)],
         );
+
         let kind = "application/x-protobuf;proto=io.prometheus.write.v2.Request";
         let body = writer.body();
         (0..2).for_each(|_| send("/api/v1/write", kind, &body));
+
         let line =
             format!("{},team=b,secret={word} value={value} {}", name("influx"), ms * 1_000_000);
         for path in ["/write", "/api/v1/influxdb/write", "/api/v2/write"] {
             send(path, "text/plain", line.as_bytes());
         }
+
         let metric = name("text");
         let page = format!(
             "# HELP {metric} help of {word}\n# TYPE {metric} gauge\n{metric}{{team=\"b\",secret=\"{word}\"}} \
@@ -155,14 +161,17 @@ fn write_all(client: &mut Client, marker: Marker, ms: i64) {
              {value} {ms}\n"
         );
         send("/api/v1/import/prometheus", "text/plain", page.as_bytes());
+
         let line = serde_json::json!({"values": [value], "timestamps": [ms],
             "metric": {"__name__": name("lines"), "team": "b", "secret": word}});
         send("/api/v1/import", "application/json", line.to_string().as_bytes());
         let table = format!("time,team,secret,{}\n{ms},b,{word},{value}\n", name("csv"));
         send("/api/v1/import/csv?extra_label=team=b", "text/csv", table.as_bytes());
+
         let json = serde_json::json!({"tags": {"__name__": name("json"), "team": "b", "secret": word},
             "timestamp": (ms / 1000).to_string(), "value": value});
         send("/api/v1/json/write", "application/json", json.to_string().as_bytes());
+
         let point = serde_json::json!({"timeUnixNano": (ms * 1_000_000).to_string(), "asDouble": value,
             "attributes": [{"key": "team", "value": {"stringValue": "b"}},
                 {"key": "secret", "value": {"stringValue": word}}]});
@@ -221,6 +230,7 @@ fn generate(random: &mut Random, path: &str, method: &str, operation: &Json, ms:
         let part = random.of(&["team", "secret", "__name__", "default", "b"]);
         target = format!("{before}{part}{after}");
     }
+
     let mut fields = Vec::new();
     for param in operation["parameters"].as_array().unwrap() {
         let name = param["name"].as_str().unwrap();
@@ -233,6 +243,7 @@ fn generate(random: &mut Random, path: &str, method: &str, operation: &Json, ms:
             fields.push((name, value_of(random, name, kind.as_str().unwrap(), ms)));
         }
     }
+
     let pairs: Vec<_> = fields.iter().map(|(name, value)| (*name, value.as_str())).collect();
     let form = encode_form(&pairs);
     let mut headers = Vec::new();
@@ -246,6 +257,7 @@ fn generate(random: &mut Random, path: &str, method: &str, operation: &Json, ms:
     if random.below(8) == 0 {
         headers.push(("M3-Engine", "m3query".to_owned()));
     }
+
     let is_form = method != "GET" && random.below(2) == 0;
     if is_form {
         headers.push(("Content-Type", "application/x-www-form-urlencoded".to_owned()));
@@ -261,10 +273,12 @@ fn generate(random: &mut Random, path: &str, method: &str, operation: &Json, ms:
             encode_streamed_request(&query)
         };
     }
+
     if !is_form && !form.is_empty() {
         target = format!("{target}?{form}");
     }
     let has = |name: &str| fields.iter().any(|(field, _)| *field == name);
+
     // The nodes are called one after the other, and without a time they report the current one.
     let takes_time =
         operation["parameters"].as_array().unwrap().iter().any(|p| p["name"] == "time");
@@ -279,11 +293,13 @@ fn text_of(response: &Response) -> String {
     if response.header("content-encoding") == Some("snappy") {
         body = snap::raw::Decoder::new().decompress_vec(&body).unwrap();
     }
+
     let text = String::from_utf8_lossy(&body);
     // A range without an end lasts until the moment of the request, which an error may quote.
     if let Some((before, rest)) = text.split_once("range_matched=") {
         return format!("{before}{}", rest.split_once(':').map_or("", |(_, after)| after));
     }
+
     let headers = response.headers.iter().filter(|(name, _)| name != "date");
     format!("{:?}\n{text}", headers.collect::<Vec<_>>())
 }
@@ -327,11 +343,13 @@ fn a_tenant_cannot_reach_the_data_of_another() {
     write_all(&mut real.theirs, THEIRS, ms);
     write_all(&mut real.ours, OURS, ms);
     write_all(&mut reference.ours, OURS, ms);
+
     let before = seen_by(&mut real.theirs, ms);
     for list in &before {
         let text = list.to_string();
         assert!(text.contains(THEIRS.word) && !text.contains(OURS.word), "{text}");
     }
+
     let document = real.node.client().get("/api/v1/openapi.yaml").expect(200).json();
     let mut generate_for = |permission: &str| {
         let mut requests = VecDeque::new();
@@ -348,16 +366,21 @@ fn a_tenant_cannot_reach_the_data_of_another() {
                 }
             }
         }
+
         requests
     };
+
     let mut compared = 0;
     let mut full = 0;
+
     for permission in PERMISSIONS {
         let mut requests = generate_for(permission);
         let mut rounds = 1;
+
         while let Some(request) = requests.pop_front() {
             let text = text_of(&request.send(&mut real.ours));
             assert!(!THEIRS.is_in(&text), "{request:?}\n{text}");
+
             let other = request.send(&mut reference.ours);
             if request.is_comparable {
                 let other = text_of(&other);
@@ -365,6 +388,7 @@ fn a_tenant_cannot_reach_the_data_of_another() {
                 compared += 1;
                 full += usize::from(text.contains(OURS.word));
             }
+
             // How many of a round's reads find samples depends on the seed.
             if requests.is_empty() && full <= 40 && rounds < ROUNDS_MAX && permission == "read" {
                 requests = generate_for(permission);
@@ -373,6 +397,7 @@ fn a_tenant_cannot_reach_the_data_of_another() {
             }
         }
     }
+
     assert!(compared > 200 && full > 40, "{compared}, {full} of them with samples");
     assert_eq!(seen_by(&mut real.theirs, ms), before, "nothing of theirs is gone or changed");
     assert_eq!(seen_by(&mut real.ours, ms), seen_by(&mut reference.ours, ms));
@@ -395,6 +420,7 @@ fn node_wide_endpoints_reject_a_restricted_user() {
         let response = client.get(path).expect(403);
         assert!(response.text().contains("is restricted to one"), "{path}: {}", response.text());
     }
+
     let mut labels = Vec::new();
     put_bytes(&mut labels, 1, b"a");
     client.send("POST", "/api/v1/write", &[], &labels).expect(400);

@@ -47,6 +47,7 @@ impl Clients {
     fn write(&self, writer: usize) {
         let (sent, acked) = &self.counts[writer];
         let mut client = Client::new(self.api);
+
         while !self.is_over.load(Ordering::Relaxed) {
             let first = acked.load(Ordering::SeqCst);
             let mut body = WriteRequestWriter::default();
@@ -57,6 +58,7 @@ impl Clients {
                 let labels = [("__name__", "moments"), ("series", &series), ("writer", &writer)];
                 body.push(&labels, &(first..first + BATCH).map(sample).collect::<Vec<_>>());
             }
+
             sent.fetch_max(first + BATCH, Ordering::SeqCst);
             match client.try_remote_write(&body.body()) {
                 Ok(response) if response.status == 200 => {
@@ -81,6 +83,7 @@ impl Clients {
         let range = (self.begin_ms, now_ms() + 3_600_000);
         let found = read_within(&mut node.client(), vec![vec![matcher]], range).remove(0);
         let mut all = BTreeMap::new();
+
         for series in &found {
             let mut numbers = iter_canonical(series.labels.as_bytes()).skip(1);
             let mut number = || numbers.next().unwrap().1.parse::<usize>().unwrap();
@@ -92,6 +95,7 @@ impl Clients {
             }
             all.insert((writer, of), series.points.len() as i64);
         }
+
         for writer in 0..WRITERS {
             for of in 0..SERIES {
                 let has = all.get(&(writer, of)).copied().unwrap_or(0);
@@ -104,6 +108,7 @@ impl Clients {
                 );
             }
         }
+
         all.values().sum::<i64>() as usize
     }
 }
@@ -139,6 +144,7 @@ fn names(to: &Path) -> Vec<String> {
 fn a_backup_is_consistent_whatever_is_killed() {
     let rounds = setting("M3RING_BACKUP_ROUNDS", 20);
     let mut random = Random::new("a_backup_has_one_moment");
+
     // Small commit logs, so that many backups overlap with flushes and compactions. Clients go on
     // writing while the node is down, so no other test's node may get its port.
     let api = free_addr().to_string();
@@ -147,18 +153,22 @@ fn a_backup_is_consistent_whatever_is_killed() {
     let place = TempDir::new("moments");
     let to = place.path();
     let data = node.dir().path().join("data");
+
     let clients = Clients {
         begin_ms: now_ms() - 7_200_000,
         api: node.api,
         is_over: AtomicBool::new(false),
         counts: Default::default(),
     };
+
     let mut made = 0;
     let mut samples = 0;
+
     std::thread::scope(|scope| {
         let clients = &clients;
         let _end = SetOnDrop(&clients.is_over);
         (0..WRITERS).for_each(|writer| drop(scope.spawn(move || clients.write(writer))));
+
         for round in 0..rounds {
             let trouble = FAULTS[(round as usize) % FAULTS.len()];
             let what = format!("round {round}, {trouble:?}");
@@ -166,6 +176,7 @@ fn a_backup_is_consistent_whatever_is_killed() {
             if trouble == Fault::NodeDead {
                 node.kill();
             }
+
             let before = names(to);
             let must = clients.acked();
             let mut backup =
@@ -173,6 +184,7 @@ fn a_backup_is_consistent_whatever_is_killed() {
             let backup = backup.stdout(Stdio::piped()).stderr(Stdio::piped());
             let mut backup = backup.spawn().unwrap();
             let pause = Duration::from_micros(random.below(150_000));
+
             match trouble {
                 Fault::Nothing | Fault::NodeDead => {}
                 Fault::BackupKilled => {
@@ -192,16 +204,19 @@ fn a_backup_is_consistent_whatever_is_killed() {
                     );
                 }
             }
+
             let outcome = backup.wait_with_output().unwrap();
             let may = clients.sent();
             let error = String::from_utf8_lossy(&outcome.stderr).into_owned();
             let is_undisturbed = [Fault::Nothing, Fault::NodeDead].contains(&trouble);
             assert!(outcome.status.success() || !is_undisturbed, "{what}: {error}");
+
             let new: Vec<_> = names(to).into_iter().filter(|name| !before.contains(name)).collect();
             assert!(
                 new.len() == 1 || !outcome.status.success() && new.is_empty(),
                 "{what}: {error}"
             );
+
             if node.ended().is_some() {
                 node.restart(&args);
             }
@@ -211,6 +226,7 @@ fn a_backup_is_consistent_whatever_is_killed() {
             }
         }
     });
+
     m3ring(&["backup", "verify", text(to)]).good();
     println!(
         "{made} backups of {rounds} rounds were restored, the last one with {samples} samples"

@@ -34,6 +34,7 @@ fn the_next_backup_repairs_the_stored_files() {
     let to = text(place.path());
     let backup = || back_up(to, &dir).good();
     backup();
+
     for is_verified in [false, true] {
         files(&place.path().join("files"))
             .iter()
@@ -43,10 +44,12 @@ fn the_next_backup_repairs_the_stored_files() {
             m3ring(&["backup", "verify", to]).bad();
             assert!(place.path().join("damaged").exists());
         }
+
         assert!(backup().contains(".block was corrupt in earlier backups, and is repaired"));
         m3ring(&["backup", "verify", to]).good();
         assert!(!place.path().join("damaged").exists());
     }
+
     assert_eq!(restored_content(&[to, &names(to)[0]]), expected);
 }
 
@@ -82,20 +85,25 @@ fn a_partial_restore_saves_what_is_intact_whichever_file_is_corrupt() {
     let place = TempDir::new("backups");
     let to = text(place.path());
     back_up(to, &dir).good();
+
     let mut all = stored(to);
     // One file of each kind.
     all.dedup_by_key(|(path, _)| path.replace(|c: char| c.is_ascii_digit(), ""));
+
     let name = names(to).remove(0);
     all.push(("manifest".to_owned(), place.path().join("backups").join(&name)));
+
     for (path, file) in all {
         flip(&file);
         let (restored, outcome) = restore(&[to, &name]);
         let outcome = outcome.bad();
         assert!(outcome.contains(&path) && outcome.contains("--partial"), "{path}: {outcome}");
+
         let data = restored.path().join("data");
         let outcome =
             m3ring(&["restore", to, &name, "--partial", "--data-dir", text(&data)]).good();
         assert!(outcome.contains(&path) && outcome.contains("is partial"), "{path}: {outcome}");
+
         let node = Node::start_in(&restored, &FLUSHING);
         let query = "sum(count_over_time({job=\"test\"}[1d]))";
         let result = node.client().query(query, now_ms() as f64 / 1e3 + 3600.0).expect(200).json();
@@ -128,11 +136,13 @@ fn a_backup_that_cannot_be_restored_does_not_count_as_kept() {
     fs::remove_file(stored(to).into_iter().find(|(path, _)| path == "note.txt").unwrap().1)
         .unwrap();
     backup("loses its manifest");
+
     let all = names(to);
     flip(&place.path().join("backups").join(&all[3]));
     assert!(restore(&[to]).1.bad().contains("cannot be read"));
     let outcome = m3ring(&["backup", "prune", to, "--backup.keep", "1"]).good();
     assert!(outcome.contains("3 backups are left, 1 files"), "{outcome}");
+
     restore(&[to, &all[1]]).1.good();
     backup("goes on");
     m3ring(&["backup", "remove", to, &all[3]]).good();

@@ -51,6 +51,7 @@ fn list(variables: &[(&str, &str)]) -> (CommandOutput, String) {
         *noted.lock().unwrap() = signer(request);
         None
     });
+
     let outcome =
         output(bucket.command(&["backup", "list", PLACE]).envs(variables.iter().copied()));
     assert!(!format!("{outcome:?}").contains("hunter2"), "{outcome:?}");
@@ -80,6 +81,7 @@ fn profiles_give_keys_regions_and_roles() {
     });
     let printed = save(&dir, "printed", &json("printed", HOUR_MS));
     fs::create_dir(dir.path().join(".aws")).unwrap();
+
     let config = format!(
         "[default]\nregion = eu-west-1\n[profile role]\nrole_arn = arn:role\nexternal_id = x\n\
          source_profile = default\n[profile process]\ncredential_process = cat {printed}\n"
@@ -90,6 +92,7 @@ fn profiles_give_keys_regions_and_roles() {
         ".aws/credentials",
         "[default]\naws_access_key_id=first\naws_secret_access_key=hunter2",
     );
+
     let home = [
         ("HOME", text(dir.path())),
         ("AWS_CONFIG_FILE", ""),
@@ -100,6 +103,7 @@ fn profiles_give_keys_regions_and_roles() {
     assert_eq!(signer_with(&home), "first eu-west-1");
     assert_eq!(signer_with(&with("role")), "assumed us-east-1 token-of-assumed");
     assert_eq!(signer_with(&with("process")), "printed us-east-1 token-of-printed");
+
     let older_name = [&home[..], &[("AWS_DEFAULT_PROFILE", "process")]].concat();
     assert_eq!(signer_with(&older_name), "printed us-east-1 token-of-printed");
     assert!(list(&with("other")).0.bad().contains("no profile other"));
@@ -114,6 +118,7 @@ fn a_web_identity_is_exchanged_at_sts() {
             && body.ends_with("WebIdentityToken=a.b%2Bc");
         if is_right { xml("pod") } else { Reply::error(400, "InvalidIdentityToken", "It is odd.") }
     });
+
     let token = save(&dir, "token", "a.b+c\n");
     let variables = [
         ("AWS_WEB_IDENTITY_TOKEN_FILE", &*token),
@@ -121,6 +126,7 @@ fn a_web_identity_is_exchanged_at_sts() {
         ("AWS_ENDPOINT_URL_STS", &sts),
     ];
     assert_eq!(signer_with(&variables), "pod us-east-1 token-of-pod");
+
     save(&dir, "token", "hunter2");
     let outcome = list(&variables).0.bad();
     assert!(outcome.contains("InvalidIdentityToken") && outcome.contains("arn:role"), "{outcome}");
@@ -145,6 +151,7 @@ fn an_instance_gives_its_role_unless_that_is_disabled() {
             _ => Reply::Whole(401, Vec::new()),
         }
     });
+
     let endpoint = ("AWS_EC2_METADATA_SERVICE_ENDPOINT", &*service);
     let enabled = [endpoint, ("AWS_EC2_METADATA_DISABLED", "false")];
     assert_eq!(signer_with(&enabled), "instance us-east-1 token-of-instance");
@@ -156,6 +163,7 @@ fn an_instance_gives_its_role_unless_that_is_disabled() {
 fn credentials_are_renewed_before_they_expire_and_when_they_are_rejected() {
     let (node, _) = stopped(100);
     let data = node.path().join("data");
+
     for (first_ms, is_rejected) in [(4000, false), (HOUR_MS, true)] {
         let file = save(&node, "token", "0\n");
         let issued = Arc::new(AtomicU64::new(0));
@@ -170,6 +178,7 @@ fn credentials_are_renewed_before_they_expire_and_when_they_are_rejected() {
             fs::write(&rotated, &key).unwrap();
             Reply::ok(json(&key, if before == 0 { first_ms } else { HOUR_MS }))
         });
+
         let bucket = Bucket::start();
         bucket.intercept(move |_, request| {
             let is_first = signer(request).starts_with("1 ");
@@ -180,6 +189,7 @@ fn credentials_are_renewed_before_they_expire_and_when_they_are_rejected() {
             let is_late = is_first && is_rejected && request.is("PUT", "/files/");
             is_late.then(|| Reply::error(400, "ExpiredToken", ""))
         });
+
         let mut backup = bucket.command(&["backup", PLACE, "--data-dir", text(&data)]);
         backup.env("AWS_CONTAINER_CREDENTIALS_FULL_URI", format!("{service}/v1/credentials"));
         backup.env("AWS_CONTAINER_AUTHORIZATION_TOKEN", "the file counts");

@@ -60,14 +60,17 @@ fn stray_files_at_the_destination_are_no_backups() {
     let to = text(place.path());
     fs::write(place.path().join("Thumbs.db"), "").unwrap();
     back_up(to, &dir).good();
+
     let name = names(to).remove(0);
     let stray = ["backups/desktop.ini", &format!("backups/{name}.bak"), "files/README"];
     stray.iter().for_each(|path| fs::write(place.path().join(path), "mine").unwrap());
+
     let begun = place.path().join(format!("files/bytes-{}.partial", "ab".repeat(32)));
     fs::write(&begun, "of a killed backup").unwrap();
     m3ring(&["backup", "prune", to, "--backup.keep", "1"]).good();
     assert_eq!(names(to), [&*name]);
     assert!(stray.iter().all(|path| place.path().join(path).exists()) && !begun.exists());
+
     restore(&[to]).1.good();
     let among = m3ring(&["restore", to, "--data-dir", text(&place.path().join("files/x"))]).bad();
     assert!(among.contains("holds the backups"), "{among}");
@@ -93,6 +96,7 @@ fn backups_and_restores_are_private_and_belong_to_the_owner_of_their_directory()
     let (dir, _) = stopped(500);
     let path = |name: &str| dir.path().join(name);
     let owner = if own_user(&dir) == 0 { NOBODY } else { own_user(&dir) };
+
     for (name, exists) in [("prepared", true), ("new", false)] {
         let to = path(&format!("{name}-backups"));
         let into = path(&format!("{name}-data"));
@@ -101,10 +105,12 @@ fn backups_and_restores_are_private_and_belong_to_the_owner_of_their_directory()
             set_mode(top, 0o755);
             chown(top, Some(owner), None).unwrap();
         }
+
         m3ring(&["backup", text(&to), "--data-dir", text(&path("data"))]).good();
         let outcome = m3ring(&["restore", text(&to), "--data-dir", text(&into)]).good();
         let expected = if exists { owner } else { own_user(&dir) };
         assert_eq!(outcome.contains("chown"), expected == 0, "{outcome}");
+
         for file in [files(&to), files(&into)].concat() {
             let folder = file.parent().filter(|folder| !exists || ![&*to, &*into].contains(folder));
             for entry in folder.into_iter().chain([&*file]) {
@@ -124,6 +130,7 @@ fn backups_and_restores_are_private_and_belong_to_the_owner_of_their_directory()
 fn reading_the_data_directory_is_enough() {
     let mut node = Node::start(&FLUSHING);
     fill(&node, 0, 100);
+
     let expected = content(&node);
     let dir = Arc::clone(node.dir());
     let data = dir.path().join("data");
@@ -132,6 +139,7 @@ fn reading_the_data_directory_is_enough() {
     set_mode(&to, 0o777);
     set_mode(dir.path(), 0o755);
     set_mode(&data.join("LOCK"), 0o444);
+
     let api = node.api.to_string();
     let words = ["backup", text(&to), "--data-dir", text(&data), "--http.listen", &api];
     let backup = || {
@@ -145,6 +153,7 @@ fn reading_the_data_directory_is_enough() {
     };
     backup().good();
     assert!(node.terminate().0.success());
+
     backup().good();
     assert_eq!(restored_content(&[text(&to)]), expected);
 }
@@ -159,11 +168,13 @@ fn a_snapshot_that_another_backup_reads_is_not_removed() {
     let snapshot = data.join("snapshots").join(made["data"]["name"].as_str().unwrap());
     // No process here has this id, as for one in another container.
     fs::write(snapshot.join("taken-by"), "8388608\n").unwrap();
+
     let in_use = fs::File::open(snapshot.join("snapshot.json")).unwrap();
     in_use.lock_shared().unwrap();
     let words = ["backup", text(place.path()), "--data-dir", text(&data), "--http.listen", &api];
     m3ring(&words).good();
     assert!(snapshot.exists());
+
     in_use.unlock().unwrap();
     m3ring(&words).good();
     assert!(!snapshot.exists());

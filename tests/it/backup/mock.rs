@@ -114,6 +114,7 @@ impl Objects {
         let key = request.path.trim_start_matches("/bucket").trim_start_matches('/').to_owned();
         let mut objects = self.whole.lock().unwrap();
         let mut parts = self.parts.lock().unwrap();
+
         match (&*request.method, request.param("uploadId"), request.param("partNumber")) {
             ("POST", None, _) => return Reply::ok("<Result><UploadId>1</UploadId></Result>"),
             ("PUT", Some(_), Some(number)) => {

@@ -64,9 +64,11 @@ fn a_restored_directory_succeeds_the_original_until_that_goes_on() {
     let place = TempDir::new("backups");
     let to = text(place.path());
     back_up(to, &original).good();
+
     let (restored, outcome) = restore(&[to]);
     outcome.good();
     run_schedule(&restored, to);
+
     let both = names(to);
     assert_eq!(both.len(), 2, "it prunes only its own");
     assert!(restore(&[to]).1.good().contains(&format!("restored {} ", both[1])));
@@ -240,6 +242,7 @@ fn a_clock_that_was_ahead_does_not_make_an_old_backup_the_newest() {
     let place = TempDir::new("backups");
     let to = text(place.path());
     back_up(to, &dir).good();
+
     let ahead = "2200-01-01T000000Z";
     rewrite(to, &names(to)[0], ahead, |line| {
         Some(if line.starts_with("taken") { "taken 7258118400000000000" } else { line }.to_owned())

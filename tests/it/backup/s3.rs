@@ -36,6 +36,7 @@ fn port() -> u16 {
 fn seaweed(dir: &TempDir) -> Option<(Program, String)> {
     let weed = peer("weed")?;
     std::fs::write(dir.path().join("users.json"), USERS).unwrap();
+
     let [master, volume, filer, s3] = [(); 4].map(|()| port());
     let words = format!(
         "server -dir={} -ip=127.0.0.1 -ip.bind=127.0.0.1 -master.port={master} \
@@ -45,6 +46,7 @@ fn seaweed(dir: &TempDir) -> Option<(Program, String)> {
     );
     let words: Vec<_> = words.split_whitespace().map(str::to_owned).collect();
     let server = Program::run(&weed, &words, dir.path());
+
     until("SeaweedFS", PATIENCE, || {
         TcpStream::connect(("127.0.0.1", s3)).ok()?;
         // Its buckets are folders of its files.
@@ -232,6 +234,7 @@ fn a_full_bucket_is_pruned_unless_somebody_has_the_lock() {
         std::fs::write(data.join("note.txt"), format!("only in backup {round}")).unwrap();
         backup().good();
     }
+
     let prune = || bucket.run(&["backup", "prune", PLACE, "--backup.keep", "1"]);
     let reject = |status, code: &'static str| {
         bucket.intercept(move |_, r| (r.method == "PUT").then(|| Reply::error(status, code, "")));
@@ -240,10 +243,12 @@ fn a_full_bucket_is_pruned_unless_somebody_has_the_lock() {
     prune().bad();
     reject(507, "XMinioStorageFull");
     assert!(backup().bad().contains("m3ring backup prune"));
+
     let name = "node/lock/0123456789abcdef";
     let note = "until 9000000000000000000\n";
     bucket.objects.whole.lock().unwrap().insert(name.into(), note.into());
     assert!(prune().bad().contains("is running in"));
+
     bucket.objects.whole.lock().unwrap().remove(name);
     assert!(prune().good().contains("1 backups are left, 2 files"));
     bucket.run(&["backup", "verify", PLACE]).good();
@@ -253,6 +258,7 @@ fn a_full_bucket_is_pruned_unless_somebody_has_the_lock() {
 fn a_rejection_gets_the_advice_that_fits() {
     let bucket = Bucket::start();
     assert!(bucket.run(&["backup", "verify", PLACE]).bad().contains("there is no backup"));
+
     for (code, message, advice) in [
         ("ExpiredToken", "The provided token has expired.", "AWS_SESSION_TOKEN"),
         ("AccessDenied", "Request has expired", "clocks differ"),
@@ -270,11 +276,13 @@ fn only_the_proxy_of_the_scheme_is_used() {
     let bucket = Bucket::start();
     let requests = Arc::new(AtomicU64::new(0));
     let counted = Arc::clone(&requests);
+
     // It lets the client through, and then is the storage itself.
     let proxy = super::mock::serve(move |request| {
         counted.fetch_add(1, Ordering::Relaxed);
         if request.method == "CONNECT" { Reply::ok("") } else { Reply::error(403, "Proxy", "") }
     });
+
     for (variables, is_direct) in [
         (&[("HTTPS_PROXY", &*proxy)][..], true),
         (&[("http_proxy", &*proxy), ("NO_PROXY", "localhost, 127.0.0.0/8")], true),

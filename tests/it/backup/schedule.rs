@@ -18,16 +18,20 @@ fn the_node_makes_backups_and_remembers_the_last_one() {
     let file = scheduled(&place, text(&to));
     let mut node = Node::start(&FLUSHING);
     fill(&node, 0, 300);
+
     let expected = content(&node);
     let args = [&FLUSHING[..], &["-f", &file]].concat();
     node.restart(&args);
+
     let last = "m3ring_backup_last_success_timestamp_seconds";
     let time = until("a backup", PATIENCE, || Some(node.metric(last)).filter(|time| *time > 0.0));
     assert!(node.metric("m3ring_backup_bytes_total") > 0.0);
     assert_eq!(node.metric("m3ring_backup_failures_total"), 0.0);
     assert!(node.stderr().contains("backup"), "{}", node.stderr());
+
     // The next one is due in an hour, counted from the one at the destination.
     node.restart(&args);
+
     let again =
         until("the last backup", PATIENCE, || Some(node.metric(last)).filter(|time| *time > 0.0));
     assert!((again - time).abs() < 30.0, "{again} is another one than {time}");

@@ -133,6 +133,7 @@ fn a_node_that_was_down_gets_what_it_missed_and_no_more() {
     for from_ms in [now_ms() - 1000, replicas.block_ms(1) + 500, replicas.block_ms(9)] {
         replicas.write("kept", from_ms);
     }
+
     // Who took the writes is gone.
     replicas.three.kill(0);
     replicas.three.revive(2);
@@ -163,6 +164,7 @@ fn a_bootstrap_needs_the_samples_of_all_other_replicas() {
         replicas.three.revive(0);
         replicas.three.wait_until_ready(1);
         replicas.three.kill(0);
+
         let count = until("the others read it", PATIENCE, || replicas.count(2));
         assert_eq!(count, hours as f64 * WRITTEN);
         replicas.three.revive(0);
@@ -175,14 +177,17 @@ fn corrupt_files_are_repaired_and_no_result_is_wrong() {
     let mut random = Random::new("corrupt_files");
     let Some(mut replicas) = Replicas::start("{enabled: false}") else { return };
     (1..21).for_each(|hours| replicas.write("kept", replicas.block_ms(hours)));
+
     for _ in 0..setting("M3RING_CLUSTER_DAMAGE", 1) {
         replicas.flush();
         let whole = replicas.wait_until_equal();
+
         for hit in [&[(1, 1..6)][..], &[(0, 6..11), (1, 11..16), (2, 16..21)]] {
             hit.iter().for_each(|(at, blocks)| replicas.corrupt(*at, blocks.clone(), &mut random));
             let begun = Instant::now();
             let mut correct = 0;
             let mut rejected = 0;
+
             wait_until("all is repaired", || {
                 let is_repaired = |at: usize| {
                     let count = replicas.count(at);
@@ -194,9 +199,11 @@ fn corrupt_files_are_repaired_and_no_result_is_wrong() {
                 };
                 [0, 1, 2].map(is_repaired) == [true; 3]
             });
+
             let pulled =
                 hit.iter().map(|(at, _)| replicas.metric(*at, "m3ring_repair_samples_total"));
             assert_eq!(pulled.sum::<f64>(), 5.0 * WRITTEN * hit.len() as f64);
+
             println!(
                 "{} blocks on {} nodes repaired in {:?}; {correct} results correct, {rejected} rejected",
                 5 * hit.len(),
@@ -205,10 +212,12 @@ fn corrupt_files_are_repaired_and_no_result_is_wrong() {
             );
         }
     }
+
     // What nobody has any more is not passed over in silence.
     replicas.flush();
     (0..3).for_each(|at| replicas.three.kill(at));
     (0..3).for_each(|at| replicas.corrupt(at, 1..2, &mut random));
+
     wait_until("responses warn of the corruption", || {
         assert_eq!(replicas.count(0), None);
         let response =
@@ -226,18 +235,22 @@ fn a_sweep_finds_what_was_removed_by_hand() {
     (2..6).for_each(|hours| replicas.write("kept", replicas.block_ms(hours)));
     replicas.flush();
     replicas.wait_for_positions();
+
     // The nodes keep sums of the block now, which this outdates.
     replicas.write("kept", replicas.block_ms(3) + 500);
     replicas.flush();
     replicas.wait_for_positions();
+
     let whole = replicas.wait_until_equal();
     replicas.three.kill(2);
     let files = [replicas.block_files(2, 4), replicas.files(2, "commitlog", "register")];
     files.iter().flatten().for_each(|path| fs::remove_file(path).unwrap());
     replicas.three.revive(2);
+
     let counted = |name: &str| replicas.metric(2, &format!("m3ring_repair_{name}_total"));
     wait_until("a sweep has ended", || counted("sweeps") >= 1.0);
     assert_eq!(replicas.three.digests(2), whole);
+
     let found = ["differing_blocks", "differing_series", "samples"].map(counted);
     assert_eq!(found, [1.0, SERIES as f64, WRITTEN]);
     let [series, digests] = ["series_bytes", "digest_bytes"].map(counted);

@@ -70,6 +70,7 @@ fn a_correction_that_a_node_missed_counts_everywhere() {
     three.kill(2);
     write(&three, 1, "late", then, 2.0);
     write(&three, 1, "punctual", soon, 2.0);
+
     // The only stamps that are left come from a log.
     three.kill(0);
     three.kill(1);
@@ -79,6 +80,7 @@ fn a_correction_that_a_node_missed_counts_everywhere() {
         assert_eq!(mean(&three, at, "majority", "late", then), 2.0, "the later one");
         assert_eq!(mean(&three, at, "majority", "punctual", soon), 2.0, "the later one");
     }
+
     until_equal(&three, [1, 2]);
     three.kill(1);
     assert_eq!(mean(&three, 2, "one", "late", then), 2.0);
@@ -88,6 +90,7 @@ fn a_correction_that_a_node_missed_counts_everywhere() {
 fn the_last_write_wins_as_on_a_standalone_node() {
     let Some(three) = TestCluster::start(3) else { return };
     let stale = f64::from_bits(0x7ff0_0000_0000_0002);
+
     // Ahead of the clock it is punctual however slow the machine is; the other is late.
     for (name, time_ms) in [("punctual", now_ms() + 60_000), ("late", now_ms() - 300_000)] {
         for (at, value) in [5.0, 3.0, -1.0, 2.0, stale, 4.0].into_iter().enumerate() {
@@ -95,6 +98,7 @@ fn the_last_write_wins_as_on_a_standalone_node() {
             let expected = if value.is_nan() { 0.0 } else { value };
             assert_eq!(mean(&three, (at + 1) % 3, "majority", name, time_ms), expected, "{name}");
         }
+
         let labels = [("__name__", name), ("n", "0")];
         let twice = write_body(&[
             (&labels, &[(time_ms, 9.0)]),
@@ -103,10 +107,12 @@ fn the_last_write_wins_as_on_a_standalone_node() {
         three.client(0).remote_write(&twice).expect(200);
         assert_eq!(mean(&three, 1, "majority", name, time_ms), 3.9, "within one request");
     }
+
     let now = now_ms();
     write(&three, 0, "again", now, 7.0);
     admin(&three, 1, "delete_series?match[]=again").expect(204);
     assert_eq!(mean(&three, 2, "majority", "again", now), 0.0);
+
     write(&three, 2, "again", now, 7.0);
     assert_eq!(mean(&three, 0, "majority", "again", now), 7.0, "written after its deletion");
     crate::histograms::check_conflicts(&mut three.client(0));
@@ -120,6 +126,7 @@ fn what_is_deleted_while_a_node_is_down_does_not_come_back() {
     for (name, time_ms) in [("gone", then), ("gone", now), ("again", then), ("kept", then)] {
         write(&three, 2, name, time_ms, 7.0);
     }
+
     three.kill(2);
     admin(&three, 0, "delete_series?match[]=gone&match[]=again").expect(204);
     write(&three, 0, "again", then, 2.0);
@@ -130,13 +137,16 @@ fn what_is_deleted_while_a_node_is_down_does_not_come_back() {
     three.kill(1);
     three.revive(1);
     three.revive(2);
+
     // The first search that meets its level comes before the node polls for deletions.
     assert_eq!(names(&three, 2), json!(["again", "kept"]));
+
     for at in [1, 2] {
         let samples = [("gone", then), ("gone", now), ("again", then), ("kept", then)];
         let found = samples.map(|(name, time_ms)| mean(&three, at, "majority", name, time_ms));
         assert_eq!(found, [0.0, 0.0, 2.0, 7.0], "queried {at}");
     }
+
     wait_until("the node has taken over the deletion", || {
         let names = three.client(2).get("/api/v1/label/__name__/values").json();
         names["data"] == json!(["again", "kept"])

@@ -65,16 +65,19 @@ fn fill_standalone(spec: &NodeSpec, then: i64) -> Node {
     for name in ["kept", "in_files", "in_log", "gone", "again"] {
         write(&mut node.client(), name, then, 9.0);
     }
+
     write(&mut node.client(), "gone", then - 30 * HOUR_MS, 9.0);
     write_until_flushed(&node, &[0], 4.0);
     node.restart(&flushing("0"));
     let mut client = node.client();
     create_namespace(&mut client, "default", &json!({ "aggregated": false }));
+
     let delete = [("match[]", "gone"), ("match[]", "again")];
     client.post_form("/api/v1/admin/tsdb/delete_series", &delete).expect(204);
     for name in ["in_files", "in_log", "again"] {
         write(&mut client, name, then, 5.0);
     }
+
     write_until_flushed(&node, &[0], 1.0);
     write(&mut client, "in_log", then, 4.0);
     write(&mut client, "in_log", then, 3.0);
@@ -90,6 +93,7 @@ fn totals(client: &mut Client, time_ms: i64) -> Vec<[Json; 2]> {
         let response = client.send("GET", &format!("/api/v1/query?{form}"), &headers, b"");
         response.expect(200).json()["data"]["result"][0]["value"][1].clone()
     };
+
     let names = ["kept", "in_files", "in_log", "gone", "again"];
     let mut all = names.map(|name| [total("count", name), total("sum", name)]).to_vec();
     all.push([total("count", "noise"), total("max", "noise").is_string().into()]);
@@ -174,11 +178,13 @@ fn running_sums_continue_in_a_founded_cluster() {
     create_seconds(&mut client);
     add_mapping(&mut client);
     add_rollups(&mut client, &ROLLUPS);
+
     let mut hits = Hits::since(12, &ROLLUPS);
     hits.write(&mut client, 100, 2);
     hits.wait_until_exact(&mut client);
     node.kill();
     succeeds(&a, "cluster found --shards 10", &["only member"]);
+
     let node = a.start();
     let open = hits.current_window() - 12;
     hits.write_into(&mut node.client(), 100, open..open + 2);
@@ -229,11 +235,13 @@ fn init_expires_no_samples_of_a_founded_cluster_by_accident() {
     write(&mut node.client(), "kept", now_ms(), 1.0);
     node.kill();
     succeeds(&a, "cluster found --shards 10", &["kept forever"]);
+
     let node = a.start();
     wait_until("the node is ready", || node.client().get("/ready").status == 200);
     for line in [named(&a), format!("{} --retention 1d", named(&b))] {
         fails(&a, &format!("placement init {line}"), 1, &["could expire"]);
     }
+
     succeeds(&a, &format!("placement init {} --retention 1d", named(&a)), &["retention of 1d"]);
 }
 

@@ -18,6 +18,7 @@ fn start<const N: usize>(members: usize, replicas: u32) -> Option<(TestCluster<N
     let (etcd, mut specs) = prepare_many::<N>()?;
     specs[0].cores = "0,1";
     specs.iter().for_each(|spec| spec.configure(CONFIG));
+
     let cluster = TestCluster::start_some(etcd, specs, members, replicas, SHARDS);
     let now = now_ms();
     for age_h in AGES_H {
@@ -25,6 +26,7 @@ fn start<const N: usize>(members: usize, replicas: u32) -> Option<(TestCluster<N
         let sample = |at: i64| (now - age_h * HOUR_MS + at * 1000, (at as f64 + 0.5).sqrt());
         write(&cluster, &(0..SAMPLES).map(sample).collect::<Vec<_>>());
     }
+
     let all_bytes = f64::from(SERIES) * SAMPLES as f64 * 3.0 * 4.5;
     let share = f64::from(replicas) / members as f64;
     wait_until("the samples are in block files", || {
@@ -107,10 +109,12 @@ fn a_node_that_was_replaced_while_it_was_down_frees_everything() {
     let Some((mut cluster, now)) = start::<4>(3, 3) else { return };
     cluster.kill(2);
     cluster.revive(3);
+
     let replace =
         json!({ "leavingInstanceIDs": ["c"], "candidates": [cluster.specs[3].instance()] });
     wait_until("the node is replaced", || cluster.change(0, "/replace", &replace).status == 200);
     cluster.wait_for_moves(0);
+
     // The files are those of a run with another number of cores.
     cluster.specs[2].cores = "0,1";
     cluster.revive(2);
@@ -123,6 +127,7 @@ fn a_node_that_was_replaced_while_it_was_down_frees_everything() {
 fn a_placement_that_is_created_wrongly_frees_nothing() {
     let Some((mut cluster, now)) = start::<3>(1, 1) else { return };
     (1..3).for_each(|at| cluster.revive(at));
+
     let create = |at: usize| {
         let path = format!("{PLACEMENT}?force=true");
         cluster.client(0).send("DELETE", &path, &[], b"").expect(200);
@@ -133,6 +138,7 @@ fn a_placement_that_is_created_wrongly_frees_nothing() {
     };
     create(1);
     cluster.node(0).wait_for_log("no move has copied them");
+
     // The shards move on, without the samples.
     let replace =
         json!({ "leavingInstanceIDs": ["b"], "candidates": [cluster.specs[2].instance()] });
@@ -140,6 +146,7 @@ fn a_placement_that_is_created_wrongly_frees_nothing() {
     cluster.wait_for_moves(0);
     cluster.wait_until_linked_at(&[0]);
     assert_eq!(cluster.node(0).metric("m3ring_shards_to_free"), 0.0);
+
     create(0);
     assert_has_all(&cluster, now, 0);
 }

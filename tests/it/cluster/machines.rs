@@ -110,11 +110,13 @@ impl NodeSpec {
         if self.is_aggregator() {
             args.extend(["--aggregator.listen", &status]);
         }
+
         // These nodes start often and hold little: clearing huge pages would dominate their work.
         let mut through = vec!["env", "MIMALLOC_ALLOW_THP=0"];
         if let Some(program) = &self.program {
             through.extend(["sh", "-c", r#"shift; exec "$0" "$@""#, program]);
         }
+
         let started = Node::try_start_through(&through, &self.dir, &args);
         started.unwrap_or_else(|rejected| panic!("{}\n{}", rejected.status, rejected.stderr))
     }
@@ -251,6 +253,7 @@ impl<const N: usize> TestCluster<N> {
             let path = format!("/api/v1/services/m3db/{path}");
             self.client(0).post_change(&path, &body.to_string());
         }
+
         self.wait_until_linked_at(&(0..members).collect::<Vec<_>>());
     }
 

@@ -41,11 +41,13 @@ fn a_node_that_missed_a_change_gets_it_without_etcd_and_hides_nothing() {
     let Some(mut three) = with_cold_writes() else { return };
     three.kill(2);
     set_retention(&three, 0, "720h").expect(200);
+
     let then = now_ms() - 20 * 86_400_000;
     write(&three, 0, "new", now_ms(), 1.0);
     write(&three, 0, "old", then, 7.0);
     three.etcd.kill(0);
     three.revive(2);
+
     wait_until("the node has the newer retention", || {
         for at in [0, 1] {
             assert_eq!(mean(&three, at, "majority", "old", then), 7.0, "queried {at}");
@@ -66,6 +68,7 @@ fn a_deleted_placement_comes_back_only_with_its_owners() {
         let text = init_placement(&three, ids, replicas).expect(400).text();
         assert!(text.contains("[a, b, c], which still hold the data"), "{text}");
     }
+
     // A node that was wiped meanwhile must not count as complete.
     three.kill(2);
     three.specs[2].wipe();
@@ -107,6 +110,7 @@ fn a_disk_that_was_rolled_back_is_not_read() {
     three.kill(1);
     assert!(Command::new("cp").arg("-a").args([&data, &snapshot]).status().unwrap().success());
     three.kill(2);
+
     let checkpoint =
         |three: &TestCluster| three.etcd.ctl(&["get", "m3ring/_checkpoint/default_env/b"]);
     let incarnation = |three: &TestCluster| {
@@ -115,6 +119,7 @@ fn a_disk_that_was_rolled_back_is_not_read() {
     let before = incarnation(&three);
     three.revive(1);
     wait_until("etcd knows of this run", || incarnation(&three) != before);
+
     let now = now_ms();
     write(&three, 0, "after", now, 7.0);
     three.kill(1);
@@ -125,10 +130,12 @@ fn a_disk_that_was_rolled_back_is_not_read() {
     three.revive(1);
     three.revive(2);
     until_unready(&three.specs[1], "lost samples");
+
     let partial = three.client(2).query("after", now as f64 / 1e3).expect(200);
     assert_eq!(partial.header("m3-results-limited"), Some("read_consistency_not_met"));
     three.revive(0);
     three.wait_until_ready(1);
+
     // Otherwise the read may go to the third node, which need not have caught up yet.
     [0, 2].into_iter().for_each(|at| three.kill(at));
     assert_eq!(mean(&three, 1, "one", "after", now), 7.0);

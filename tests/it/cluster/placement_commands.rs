@@ -76,12 +76,15 @@ fn start() -> Option<TestCluster<5>> {
     let line = format!("placement init {} --shards 64 --retention 2d", members.join(" "));
     let early = Running::start(&specs[0], &line);
     wait_until("the command has tried", || early.stdout().contains("retrying"));
+
     let nodes = start_together(&specs);
     assert_contains(&early.end(0).0, &["with 64 shards", "retention of 2d", "is ready"]);
+
     succeeds(&specs[1], &line, &["placement, which is kept", "namespaces, which are kept"]);
     let other = format!("placement init {}", named(&specs[3]));
     succeeds(&specs[1], &other, &["warning: the placement does not have", "placement add"]);
     fails(&specs[1], "placement show --service m3aggregator", 1, &["no aggregator tier", "init"]);
+
     let cluster = TestCluster { etcd, specs, nodes };
     cluster.wait_until_linked();
     Some(cluster)

@@ -23,6 +23,7 @@ fn a_rolling_restart_that_waits_for_ready_fails_no_request() {
     let Some(mut three) = TestCluster::start(3) else { return };
     let now = now_ms();
     let mut written = 0.0;
+
     for at in [0, 1, 2, 0] {
         three.nodes[at].take().unwrap().terminate();
         // At once, so that the node which was restarted before is needed.
@@ -34,6 +35,7 @@ fn a_rolling_restart_that_waits_for_ready_fails_no_request() {
             assert_eq!(client.query(count, now as f64 / 1e3).header("m3-results-limited"), None);
             assert_eq!(value(&mut client, count, now), Some(written));
         }
+
         three.revive(at);
         three.wait_until_ready(at);
     }
@@ -45,9 +47,11 @@ fn namespace_ready_waits_for_a_node_that_starts_late() {
     let nodes = [Some(specs[0].start()), Some(specs[1].start()), None];
     let mut three = TestCluster { etcd, specs, nodes };
     three.create_database(3);
+
     let mut client = Client::new(three.specs[1].api());
     let path = "/api/v1/services/m3db/namespace/ready";
     let request = std::thread::spawn(move || client.post_json(path, r#"{"name":"default"}"#));
+
     // Longer than a node waits for its own adoption of a change.
     std::thread::sleep(std::time::Duration::from_secs(6));
     three.revive(2);

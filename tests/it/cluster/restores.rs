@@ -27,12 +27,14 @@ fn empty_etcd(three: &mut TestCluster) {
 fn nodes_keep_their_documents_when_etcd_is_rolled_back_and_one_command_repairs_it() {
     let Some(mut three) = with_cold_writes() else { return };
     three.etcd.snapshot();
+
     // This node has only what the snapshot has.
     three.kill(2);
     wait_until("etcd is back", || set_retention(&three, 0, "720h").status == 200);
     let then = now_ms() - 20 * 86_400_000;
     write(&three, 0, "old", then, 7.0);
     three.etcd.roll_back();
+
     // Other users of etcd take its revision beyond all that the nodes have seen.
     (0..20).for_each(|_| drop(three.etcd.ctl(&["put", "other", "x"])));
     three.kill(0);
@@ -42,6 +44,7 @@ fn nodes_keep_their_documents_when_etcd_is_rolled_back_and_one_command_repairs_i
         let text = problems(&three, 1);
         ["a", "b", "c"].iter().all(|id| text.contains(&format!("that node {id} has")))
     });
+
     for at in 0..3 {
         assert_eq!(mean(&three, at, "majority", "old", then), 7.0, "queried {at}");
         let rejected = set_retention(&three, at, "1000h").expect(503).text();
@@ -49,6 +52,7 @@ fn nodes_keep_their_documents_when_etcd_is_rolled_back_and_one_command_repairs_i
         let listed = three.client(at).get("/api/v1/services/m3db/namespace?debug=true");
         assert!(listed.expect(200).text().contains("720h"));
     }
+
     succeed(&three.specs[0], &["kv", "restore"]);
     wait_until("nothing is wrong", || problems(&three, 1) == "[]");
     set_retention(&three, 2, "1000h").expect(200);
@@ -63,10 +67,12 @@ fn a_new_coordinator_founds_no_cluster_in_an_emptied_etcd() {
     empty_etcd(&mut three);
     let spec = NodeSpec::new("k", &three.etcd);
     spec.configure("role: coordinator");
+
     let coordinator = spec.start();
     coordinator.wait_for_log("founds none");
     until_unready(&spec, "has no cluster");
     assert_eq!(three.etcd.ctl(&["get", "--prefix", "--keys-only", "m3ring/"]).trim(), "");
+
     succeed(&three.specs[1], &["kv", "restore"]);
     wait_until("it joins", || coordinator.client().get("/ready").status == 200);
     assert_eq!(super::value(&mut coordinator.client(), "avg(kept)", now), Some(7.0));
@@ -78,10 +84,12 @@ fn restore_from_backups(then: impl Fn(&NodeSpec)) -> Option<(TestCluster, i64, S
     let backups = TempDir::new("backups");
     let now = now_ms();
     write(&three, 0, "kept", now, 7.0);
+
     let [.., procedure] = super::blocks("bash")[..] else { panic!("the page has no commands") };
     let [backup, restore, kv_restore] = procedure.lines().collect::<Vec<_>>()[..] else {
         panic!("the procedure has other steps: {procedure}")
     };
+
     let typed = |line: &str, spec: &NodeSpec| {
         let (line, _) = line.split_once(" -f n.yml").unwrap();
         let line = line.replace("/backups/a", &format!("{}/{}", backups.path().display(), spec.id));
@@ -90,12 +98,14 @@ fn restore_from_backups(then: impl Fn(&NodeSpec)) -> Option<(TestCluster, i64, S
     three.specs.iter().for_each(|spec| drop(typed(backup, spec)));
     (0..3).for_each(|at| three.kill(at));
     empty_etcd(&mut three);
+
     for spec in &three.specs {
         std::fs::remove_dir_all(spec.dir.path().join("data")).unwrap();
         typed(restore, spec);
         spec.configure("db: {client: {writeTimeout: 1s}}");
         then(spec);
     }
+
     let output = typed(kv_restore, &three.specs[0]);
     (0..3).for_each(|at| three.revive(at));
     Some((three, now, output))

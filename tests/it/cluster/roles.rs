@@ -41,6 +41,7 @@ fn describe(config: &Config) -> String {
 fn sections_set_the_role_but_only_in_a_cluster() {
     let apart = clusters("127.0.0.1:1");
     let listen = "db: {httpNodeListenAddress: '127.0.0.1:9102'}";
+
     let cases: [(&[&str], &[&str], &str); 12] = [
         (&[listen], &[], "shards clients 7201"),
         (&["coordinator: {}"], &[], "shards clients 7201"),
@@ -55,11 +56,13 @@ fn sections_set_the_role_but_only_in_a_cluster() {
         (&[DB, "lookbackDuration: 1m"], &[], "cluster shards clients 7201"),
         (&[DB], &["--http.listen", "127.0.0.1:80"], "cluster shards clients 80"),
     ];
+
     for (files, flags, expected) in cases {
         let config = load(files, flags).unwrap();
         assert_eq!(describe(&config), expected, "{files:?} {flags:?}");
         assert_eq!(describe(&load(&[&config.text()], &[]).unwrap()), expected, "as it is printed");
     }
+
     let config = load(&[&apart], &[]).unwrap();
     assert_eq!((&*config.client.read_level, config.unsupported_keys_line()), ("majority", None));
     assert!(load(&[], &["--role", "storage"]).unwrap_err().contains("belongs to no cluster"));

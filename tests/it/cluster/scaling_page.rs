@@ -126,9 +126,11 @@ fn the_commands_of_the_manual_grow_and_shrink_a_cluster() {
     let now = now_ms();
     let Some(mut reader) = Reader::start(STANDALONE, SCALING, now) else { return };
     println!("{}", reader.wait_for("the page has ended", || {}));
+
     // Node f was added last.
     let mut client = reader.client("7601");
     assert_eq!(value(&mut client, "count(kept)", now), Some(100.0));
+
     let status = until("all is well", PATIENCE, || {
         let status = client.get("/api/v1/status/cluster").expect(200).json()["data"].take();
         (status["moves"] == json!([]) && status["problems"] == json!([])).then_some(status)
@@ -142,6 +144,7 @@ fn the_commands_of_the_manual_grow_and_shrink_a_cluster() {
 fn the_commands_of_the_manual_run_a_tier_that_loses_no_window() {
     let Some(mut reader) = Reader::start(CLUSTER, AGGREGATORS, now_ms()) else { return };
     reader.wait_for("the aggregators will compute the windows from now on", || {});
+
     let mut client = reader.client("7201");
     let mut seconds = BTreeSet::new();
     let output = reader.wait_for("the page has ended", || {
@@ -153,6 +156,7 @@ fn the_commands_of_the_manual_run_a_tier_that_loses_no_window() {
         seconds.insert(now / 1000);
     });
     println!("{output}");
+
     for line in [
         "then their other replicas: 511 more moves",
         "j is no longer in the placement and can be stopped",
@@ -162,6 +166,7 @@ fn the_commands_of_the_manual_run_a_tier_that_loses_no_window() {
     ] {
         assert!(output.contains(line), "{line}");
     }
+
     let headers = [("M3-Metrics-Type", "aggregated"), ("M3-Storage-Policy", "1s:48h")];
     let mut shown = BTreeSet::new();
     until("every second has its window", PATIENCE, || {

@@ -108,11 +108,13 @@ fn a_node_logs_in_to_etcd_and_shows_nobody_the_password() {
     ] {
         etcd.ctl(&line.split(' ').collect::<Vec<_>>());
     }
+
     let spec = NodeSpec::new("a", &etcd);
     spec.configure("db: {discovery: {m3dbCluster: {auth: {username: m3, passwordFile: word}}}}");
     let rejected = rejection(&spec, &["--cores", "0", "-f", "n.yml", "-f", "more.yml"]);
     assert!(rejected.contains("the login to etcd: cannot read word: No such"), "{rejected}");
     write(&spec, "word", "sesame\n");
+
     let node = spec.start();
     create(&mut node.client(), std::slice::from_ref(&spec));
     write_until_accepted(&mut node.client(), "x", now_ms());

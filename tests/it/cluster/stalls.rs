@@ -30,8 +30,10 @@ fn reads_are_hedged_around_a_stalled_node() {
     let query = |text: &str| format!("/api/v1/query?query={text}&time={}", now_ms() / 1000 + 1);
     let both = hedged(&three, &query("sum(found)%2Bcount(found)"), &[]);
     assert_eq!(both["result"][0]["value"][1], "375", "each series counts once");
+
     let series = hedged(&three, "/api/v1/series?match%5B%5D=found", &[]);
     assert_eq!(series.as_array().unwrap().len(), 150);
+
     // A truncated result needs a second round, which must go to the replicas that served the first.
     let cut = [("M3-Limit-Max-Series", "120"), ("M3-Limit-Require-Exhaustive", "false")];
     assert_eq!(hedged(&three, &query("count(found)"), &cut)["result"][0]["value"][1], "120");

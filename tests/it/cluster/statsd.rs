@@ -43,6 +43,7 @@ impl Sender {
                     [("jobs", "1|c"), ("queue", "+1|g"), ("took", "1|ms"), ("users", &user)];
                 parts.map(|(name, value)| format!("{name},n={n}:{value}\n")).concat()
             });
+
             let taken = || cluster.node(*at).metric("m3ring_lines_taken_total");
             let expected = taken() + 4.0 * METRICS as f64;
             let mut stream = TcpStream::connect(&self.addresses[at]).unwrap();
@@ -56,6 +57,7 @@ impl Sender {
     fn wait_until_exact(&self, client: &mut Client, case: &str) {
         let begun = Instant::now();
         let sent = f64::from(self.sent);
+
         loop {
             let mut found = Vec::<f64>::new();
             for name in ["jobs", "queue"] {
@@ -64,9 +66,11 @@ impl Sender {
                     found.extend(values.last());
                 }
             }
+
             for selector in [r#"took{agg="count"}"#, "users"] {
                 found.extend(series(client, selector, &[]).iter().map(|of| of.iter().sum::<f64>()));
             }
+
             assert!(found.iter().all(|value| *value <= sent), "{case}: {found:?} of {sent}");
             if found == [sent; 4 * METRICS] {
                 return println!("{case}: exact after {:?}", begun.elapsed());
@@ -173,6 +177,7 @@ fn a_sole_owner_stores_its_open_interval_when_it_stops() {
     let Some((etcd, specs)) = prepare_many::<1>() else { return };
     let mut sender = Sender::default();
     sender.listen(&specs, 0, "24h");
+
     let mut cluster = TestCluster::start_some(etcd, specs, 1, 1, 16);
     for case in ["the first restart", "the second restart"] {
         sender.send(&cluster, &[0, 0]);

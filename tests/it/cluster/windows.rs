@@ -81,6 +81,7 @@ impl Hits {
             let samples: Vec<_> = times().map(|ms| (self.begin_ms + ms, value(pod, ms))).collect();
             series.push(([("__name__", "hits"), ("app", "shop"), ("pod", name.as_str())], samples));
         }
+
         let series: Vec<_> = series.iter().map(|(labels, all)| (&labels[..], &all[..])).collect();
         write_body(&series)
     }
@@ -93,6 +94,7 @@ impl Hits {
             *values.entry((pod.to_string(), ms / 1000)).or_default() += value;
             last.entry(ms / 1000).or_default().insert(*pod, *value);
         }
+
         let mut so_far = BTreeMap::new();
         for (window, of_window) in last {
             so_far.extend(of_window.clone());
@@ -102,6 +104,7 @@ impl Hits {
                 values.insert(((*name).to_owned(), window), pods.values().sum());
             }
         }
+
         values
     }
 
@@ -123,6 +126,7 @@ impl Hits {
             if wrong.is_empty() {
                 return;
             }
+
             wrong.sort_by_key(|one| one.0);
             let windows: BTreeSet<_> = wrong.iter().map(|one| one.0).collect();
             assert!(
@@ -167,6 +171,7 @@ pub fn read_windows(client: &mut Client, query: &str, begin_ms: i64) -> Option<V
     let response =
         Some(client.send("GET", &path, &headers, b"")).filter(|one| one.status == 200)?;
     let mut values = Values::new();
+
     for series in response.json()["data"]["result"].as_array().unwrap() {
         let label = |name: &str| series["metric"][name].as_str();
         let name = label("pod").or(label("__name__")).unwrap_or_default();
@@ -176,6 +181,7 @@ pub fn read_windows(client: &mut Client, query: &str, begin_ms: i64) -> Option<V
             assert_eq!(values.insert((name.to_owned(), window), value), None, "{series}");
         }
     }
+
     Some(values)
 }
 
@@ -213,6 +219,7 @@ fn configured_rules(steps: Steps) -> Json {
             "aggregations": ["Sum"] } }),
         _ => json!({ "transform": { "type": step } }),
     };
+
     json!({ "rules": {
         "mappingRules": [
             { "name": "drop", "filter": "__name__:hits", "drop": true },
@@ -366,10 +373,12 @@ fn configured_rules_come_and_go_with_their_node_and_running_sums_survive_a_resta
     three.specs[2].configure(&rules.to_string());
     three.restart(&[2]);
     create_aggregated(&three, false, 2);
+
     let mut hits = Hits::since(12, &[("hits_by_app", ADD_FIRST)]);
     hits.write(&mut three.client(0), 100, 2);
     hits.wait_until_exact(&mut three.client(0));
     three.restart(&[0, 1, 2]);
+
     let open = hits.current_window() - 12;
     hits.write_into(&mut three.client(0), 100, open..open + 2);
     hits.wait_until_exact(&mut three.client(1));

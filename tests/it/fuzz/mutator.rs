@@ -76,6 +76,7 @@ impl Mutator {
             let number = [1, 1, 1, 1, 2, 2, 2, 3, 4, 16][self.below(10)];
             let wire = [2, 2, 2, 2, 2, 2, 2, 0, 1, 5][self.below(10)];
             write_varint(&mut message, number << 3 | wire);
+
             match wire {
                 0 => write_varint(&mut message, self.next() >> self.below(64)),
                 1 => message.extend(((self.next() >> 40) as f64).to_le_bytes()),
@@ -87,6 +88,7 @@ impl Mutator {
                 }
             }
         }
+
         message
     }
 
@@ -105,6 +107,7 @@ impl Mutator {
         let b = self.below(data.len() + 1);
         let from = a.min(b);
         let to = a.max(b);
+
         match self.below(8) {
             0 if from < data.len() => data[from] ^= 1 << self.below(8),
             1 if from < data.len() => data[from] = self.next() as u8,

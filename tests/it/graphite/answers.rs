@@ -79,11 +79,13 @@ fn check(client: &mut Client, record: &Json, hour_s: i64) -> Result<(), String> 
     let response = ask(client, record, &texts, hour_s);
     let other_spelling =
         ACCEPTED.iter().find(|(text, _)| texts == [*text]).map(|(_, other)| *other);
+
     // Every 500 in the recording is a client's mistake.
     let status = if record["status"] == 200 || other_spelling.is_some() { 200 } else { 400 };
     if response.status != status {
         return Err(format!("status {}, not {status}: {}", response.status, response.text()));
     }
+
     let mut ours = response.json();
     if let Some(other) = other_spelling {
         let mut expected = ask(client, record, &[other], hour_s).expect(200).json();
@@ -98,8 +100,10 @@ fn check(client: &mut Client, record: &Json, hour_s: i64) -> Result<(), String> 
         let has_text = ours["error"].as_str().is_some_and(|text| !text.is_empty());
         return if has_text && ours["status"] == "error" { Ok(()) } else { Err(ours.to_string()) };
     }
+
     // M3 has no tags.
     remove(&mut ours, &["tags"]);
+
     let has_times_as_values =
         ["identity(", "time(", "timeFunction("].iter().any(|call| texts[0].starts_with(call));
     let all_points = ours.as_array_mut().unwrap().iter_mut();
@@ -109,6 +113,7 @@ fn check(client: &mut Client, record: &Json, hour_s: i64) -> Result<(), String> 
             point[0] = json!(point[0].as_f64().unwrap() + (RECORDED_S - hour_s) as f64);
         }
     }
+
     compare(&ours, &record["answer"])
 }
 

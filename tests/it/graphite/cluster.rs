@@ -58,6 +58,7 @@ fn two_sites_give_the_results_of_one_node() {
     let whole = site_with(&series);
     let mut own = site_with(&eu);
     let other = site_with(&us);
+
     for (options, endpoint) in
         [(json!({ "owns": { "dc": ["us"] } }), "fragment"), (json!({}), "read")]
     {
@@ -84,6 +85,7 @@ fn a_site_is_read_in_the_aggregated_namespaces_that_it_has() {
         add_namespace_of(client, "minute", (48, "2h"), Some(("1m", false)));
         store(client, Some("1m:48h"), path, &[(until - 180, 1.0), (until - 60, 2.0)]);
     }
+
     let client = &mut own.client();
     add_namespace_of(client, "only_here", (48, "2h"), Some(("10s", false)));
     let sum = render_exactly(client, "sumSeries(a.*)", (until - 180, until));

@@ -150,6 +150,7 @@ fn searches(client: &mut Client) {
         nodes.as_array().unwrap().iter().map(|node| json!([node["text"], node["leaf"]])).collect()
     };
     assert_eq!(texts(json("/metrics/find/?query=a.*")), [json!(["b", 0]), json!(["d", 1])]);
+
     let leaves = json("/metrics/find?query=a.*&leavesOnly=1&wildcards=1&from=-1&until=-1");
     assert_eq!(texts(leaves), [json!(["*", 1]), json!(["b", 1]), json!(["d", 1])]);
     assert_eq!(
@@ -168,6 +169,7 @@ fn searches(client: &mut Client) {
     assert_eq!(json("/tags/?filter=na"), json!([{"tag": "name"}]));
     assert_eq!(json("/tags/example.org/team"), Json::Null, "no series has this tag");
     assert!(json("/functions/?grouped=1")["Combine"]["sumSeries"].is_object());
+
     let paths = [("path", "disk.used;host=a;dc=b"), ("path", "plain")];
     let names = client.post_form("/tags/tagMultiSeries", &paths).expect(200).json();
     assert_eq!(names, json!(["disk.used;dc=b;host=a", "plain"]));
@@ -180,6 +182,7 @@ fn rejects_mistakes(client: &mut Client) {
         let response = client.get(&format!("{GRAPHITE}/render?target={target}")).expect(200);
         assert_eq!(response.json(), json!([]), "{target}");
     }
+
     for (request, status, words) in [
         ("render", 400, "no 'target' specified"),
         ("render?target=a&format=png", 400, "draws no images; write json, pickle, csv or raw"),
@@ -207,6 +210,7 @@ fn rejects_mistakes(client: &mut Client) {
         assert!(error["error"].as_str().unwrap().contains(words), "{request}: {error}");
         assert_eq!(error["status"], "error");
     }
+
     let unread = client.post_json("/render", r#"{"target":"a.b"}"#).expect(400).text();
     assert_contains(&unread, &["application/x-www-form-urlencoded"]);
 }
@@ -216,10 +220,12 @@ fn parses_what_is_described(client: &mut Client) {
     let document = client.get("/api/v1/openapi").expect(200).json();
     let paths = document["paths"].as_object().unwrap().iter();
     let mut checked = 0;
+
     for (path, item) in paths.filter(|(_, item)| item["get"]["tags"][0] == "graphite") {
         let path = path.replace("{name}", "scale").replace("{tag}", "name");
         let valid = encode_form(&[("target", "a"), ("query", "a"), ("expr", "a=b"), ("tag", "a")]);
         client.get(&format!("{path}?{valid}")).expect(200);
+
         for param in item["get"]["parameters"].as_array().unwrap() {
             let name = param["name"].as_str().unwrap();
             if param["schema"]["type"] != "string" || ["from", "until", "tz"].contains(&name) {
@@ -229,6 +235,7 @@ fn parses_what_is_described(client: &mut Client) {
             }
         }
     }
+
     assert!(checked > 100, "{checked}");
 }
 

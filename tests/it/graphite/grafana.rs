@@ -59,6 +59,7 @@ impl Grafana {
         let branch =
             json!({"id": "servers.a", "text": "a", "leaf": 0, "expandable": 1, "allowChildren": 1});
         assert_eq!(find("query=servers.{a,c}").expect(200).json(), json!([branch]));
+
         let leaves = find("query=servers.*.l*").expect(200).json();
         assert_eq!((&leaves[0]["text"], &leaves[0]["expandable"]), (&json!("load"), &json!(0)));
         assert_eq!(
@@ -74,6 +75,7 @@ impl Grafana {
         assert_eq!(self.get(tags, &[("expr", "dc=eu"), ("tagPrefix", "h")]), json!(["host"]));
         assert_eq!(self.get(values, &[("tag", "dc"), ("limit", "10000")]), json!(["eu", "us"]));
         assert_eq!(self.get(values, &[("tag", "dc"), ("limit", "1")]), json!(["eu"]));
+
         let narrowed = [("expr", "name=disk.used"), ("expr", "dc!=eu"), ("tag", "host")];
         assert_eq!(self.get(values, &narrowed), json!(["b"]));
         let names = self.get(values, &[("tag", "name"), ("valuePrefix", "disk")]);
@@ -85,12 +87,14 @@ impl Grafana {
     fn loads_the_editor(&mut self) {
         let functions = self.get("/functions", &[]);
         assert!(functions.as_object().unwrap().len() > 150);
+
         for (name, function) in functions.as_object().unwrap() {
             assert!(function["name"] == *name && function["group"].is_string(), "{function}");
             for param in function["params"].as_array().unwrap() {
                 assert!(param["name"].is_string() && param["type"].is_string(), "{function}");
             }
         }
+
         assert_eq!(self.get("/functions/scale", &[]), functions["scale"]);
         let version = self.client.get(&format!("{}/version", self.url)).expect(200).text();
         assert!(version.starts_with("1.1."), "Grafana needs 1.1 for tags: {version}");
@@ -109,6 +113,7 @@ fn the_requests_of_grafanas_data_source_work() {
         ("disk.used;host=b;dc=us", 4.0),
     ];
     send_lines(&node, &series.map(|(path, value)| lines_of(path, [(now - 60, value)])).concat());
+
     for url in [GRAPHITE, ""] {
         let mut grafana = Grafana { client: node.client(), url, now };
         grafana.checks_health_and_queries();

@@ -41,6 +41,7 @@ const AGGREGATIONS: [&str; 10] = [
 pub fn random_tree(random: &mut Random) -> (Vec<Stored>, (i64, i64)) {
     let until = now_rounded(10) - 60;
     let from = until - 10 * STEPS;
+
     let series = (0..48).map(|number| {
         let branch = ["a", "b", "odd"][number % 3];
         let host = number / 3 % 8;
@@ -48,6 +49,7 @@ pub fn random_tree(random: &mut Random) -> (Vec<Stored>, (i64, i64)) {
         let dc = ["eu", "us"][host % 2];
         let mut samples = Vec::new();
         let mut ms = from * 1000 + i64::from(random.below(20_000_u32));
+
         while ms < until * 1000 && number % 11 != 0 {
             let value = match random.below(8) {
                 0 if branch == "odd" => f64::NAN,
@@ -57,6 +59,7 @@ pub fn random_tree(random: &mut Random) -> (Vec<Stored>, (i64, i64)) {
             samples.push((ms, value));
             ms += random.of(&[1, 4_999, 10_000, 10_000, 35_000]);
         }
+
         samples.push((until * 1000, 1e6));
         (format!("top.{branch}.h{host}{deeper}.m{};dc={dc}", number / 24), samples)
     });
@@ -97,6 +100,7 @@ pub fn all_targets() -> impl Iterator<Item = String> {
 pub fn assert_same(found: &Json, wanted: &Json, target: &str) {
     assert_eq!(targets(found), targets(wanted), "{target}");
     assert!(!targets(found).is_empty(), "{target}");
+
     for (found, wanted) in found.as_array().unwrap().iter().zip(wanted.as_array().unwrap()) {
         let is_close = |(a, b): (Option<f64>, Option<f64>)| match a.zip(b) {
             Some((a, b)) => (a - b).abs() <= 1e-9 * b.abs().max(1.0),
@@ -228,12 +232,14 @@ fn a_restriction_applies_to_every_fetch_and_search() {
     store(client, None, "a.x;team=red", &[(range.0, 1.0)]);
     store(client, None, "a.x;team=green", &[(range.0, 2.0), (range.0 + 10, 3.0)]);
     store(client, None, "a.secret.y;team=blue", &[(range.0, 100.0)]);
+
     let restrict = |kind: &str, value: &str| {
         let matcher = json!({ "name": "team", "type": kind, "value": value });
         json!({ "match": [matcher], "strip": ["team"] }).to_string()
     };
     let red = restrict("EQUAL", "red");
     let two = restrict("NOTEQUAL", "blue");
+
     for (restriction, wanted) in [(&red, "10s [1.0]"), (&two, "10s [")] {
         let headers = [("M3-Restrict-By-Tags-JSON", restriction.as_str())];
         let series = summary(render_with(client, "**", range, &headers));
@@ -241,11 +247,13 @@ fn a_restriction_applies_to_every_fetch_and_search() {
             series.starts_with(&format!("a.x {wanted}")) && !series.contains(", a"),
             "{series}"
         );
+
         let sum = summary(render_with(client, "sumSeries(**)", range, &headers));
         assert!(
             sum.starts_with(&format!("sumSeries(**) {wanted}")) && !sum.contains("100"),
             "{sum}"
         );
+
         for search in ["find?query=a.*", "find?query=a.**", "expand?query=*.*", "index.json"] {
             let path = format!("{GRAPHITE}/metrics/{search}");
             let found = client.send("GET", &path, &headers, b"").expect(200).text();

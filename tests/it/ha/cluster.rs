@@ -24,11 +24,13 @@ fn configure(specs: &[NodeSpec], failover_timeout_ms: i64) {
 fn start_exporter() -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let addr = listener.local_addr().unwrap();
+
     std::thread::spawn(move || {
         for (count, mut stream) in listener.incoming().flatten().enumerate() {
             // A Prometheus that is paused may send nothing.
             let patience = std::time::Duration::from_millis(SCRAPE_INTERVAL_MS.unsigned_abs());
             stream.set_read_timeout(Some(patience)).unwrap();
+
             let lines = BufReader::new(&stream).lines().map_while(Result::ok);
             let head: Vec<_> = lines.take_while(|line| !line.is_empty()).collect();
             let Some(scraper) = head.first().and_then(|line| line.get(5..6)) else { continue };
@@ -79,39 +81,46 @@ fn two_real_prometheus_servers_give_one_series_without_resets() {
     let Some(program) = peer("prometheus") else { return };
     let Some((etcd, specs)) = prepare() else { return };
     configure(&specs, FAILOVER_TIMEOUT_MS);
+
     let three = TestCluster::start_at(etcd, specs, 3);
     let exporter = start_exporter();
     let links = [0, 1].map(|at| Link::to(three.specs[at].api()));
     let mut replicas = [0, 1].map(|at| Some(start_replica(&program, at, exporter, &links[at])));
     let client = &mut three.client(2);
+
     // Twice, so that it happens to each of them.
     for fault in ["paused", "paused", "delayed", "delayed", "killed"] {
         wait_for_samples(client, None);
         let at = leader(client);
         println!("replica {at} leads, and is {fault}");
+
         let pid = replicas[at].as_ref().unwrap().pid();
         match fault {
             "paused" => signal(pid, "STOP"),
             "delayed" => links[at].set(LinkState::Silent),
             _ => replicas[at] = None,
         }
+
         wait_for_samples(client, Some(1 - at));
         links[at].set(LinkState::Open);
         if fault == "paused" {
             signal(pid, "CONT");
         }
     }
+
     let now = now_ms();
     let resets = client.instant("resets(scrapes_total[1h])", now)["data"]["result"].take();
     let labels = json!({ "cluster": "c", "instance": exporter.to_string(), "job": "j" });
     assert_eq!(resets.as_array().unwrap().len(), 1, "{resets}");
     assert_eq!((&resets[0]["metric"], &resets[0]["value"][1]), (&labels, &json!("0")));
+
     let scrapers = client.instant("scraper[1h]", now)["data"]["result"][0]["values"].take();
     let samples = scrapers.as_array().unwrap();
     let gap_ms = |[a, b]: &[Json; 2]| (b[0].as_f64().unwrap() - a[0].as_f64().unwrap()) * 1e3;
     let gaps_ms: Vec<_> =
         samples.array_windows().filter(|[a, b]| a[1] != b[1]).map(gap_ms).collect();
     println!("{} samples, no reset; gaps at failovers in ms: {gaps_ms:.0?}", samples.len());
+
     let do_not_overlap = gaps_ms.iter().all(|gap_ms| *gap_ms > FAILOVER_TIMEOUT_MS as f64 / 6.0);
     assert!(gaps_ms.len() >= 5 && do_not_overlap, "{scrapers}");
     let survivor = replicas.iter_mut().flatten().next().unwrap();

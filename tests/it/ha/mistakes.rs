@@ -64,6 +64,7 @@ fn a_series_that_only_the_standby_sends_is_a_problem() {
         client.remote_write(&scrape("b", &[("up", now_ms(), 1.0), ("other", now_ms(), 1.0)]));
         status(&mut client)["problems"] != json!([])
     });
+
     let problems = status(&mut client)["problems"].to_string();
     assert_contains(&problems, &["sends series that the elected replica does not"]);
     assert_eq!(node.metric(r#"m3ring_problems{topic="ha"}"#), 1.0);
@@ -150,6 +151,7 @@ fn an_extra_label_that_merges_series_is_a_problem() {
 fn the_status_of_a_cluster_names_a_setting_that_differs() {
     let Some((etcd, specs)) = prepare() else { return };
     specs[..2].iter().for_each(|spec| spec.configure("ha: {enabled: true}"));
+
     let cluster = TestCluster::start_at(etcd, specs, 3);
     let problems =
         || cluster.client(2).get("/api/v1/status/cluster").json()["data"]["problems"].take();

@@ -2,7 +2,7 @@
 
 use super::{PATIENCE, REMOTE_WRITE, until, write_body};
 use serde_json::Value as Json;
-use std::io::{self, BufRead, BufReader, Read, Write};
+use std::io::{self, BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpStream};
 
 #[derive(Clone, Debug)]
@@ -165,9 +165,11 @@ impl Client {
         if let Some(proof) = &self.proof {
             head.push_str(&format!("Authorization: {proof}\r\n"));
         }
+
         for (name, value) in headers {
             head.push_str(&format!("{name}: {value}\r\n"));
         }
+
         if !body.is_empty() || method == "POST" || method == "PUT" {
             head.push_str(&format!("Content-Length: {}\r\n", body.len()));
         }
@@ -221,10 +223,12 @@ pub fn read_response(from: &mut impl BufRead, is_head: bool) -> io::Result<Respo
         let (name, value) = line.split_once(':').ok_or_else(|| malformed(&line))?;
         headers.push((name.to_ascii_lowercase(), value.trim().to_owned()));
     }
+
     let mut response = Response { status, headers, body: Vec::new() };
     if is_head || status == 204 || status == 304 || status < 200 {
         return Ok(response);
     }
+
     if response.header("transfer-encoding").is_some_and(|value| value.contains("chunked")) {
         loop {
             let line = read_line(from)?;
@@ -233,6 +237,7 @@ pub fn read_response(from: &mut impl BufRead, is_head: bool) -> io::Result<Respo
             let start = response.body.len();
             response.body.resize(start + len, 0);
             from.read_exact(&mut response.body[start..])?;
+
             let end = read_line(from)?;
             if !end.is_empty() {
                 return Err(malformed("a chunk does not end with CRLF"));
@@ -242,6 +247,7 @@ pub fn read_response(from: &mut impl BufRead, is_head: bool) -> io::Result<Respo
             }
         }
     }
+
     match response.header("content-length") {
         Some(len) => {
             let len = len.parse().map_err(|_| malformed(len))?;
@@ -284,5 +290,6 @@ pub fn escape(text: &str) -> String {
             _ => out.push_str(&format!("%{byte:02X}")),
         }
     }
+
     out
 }

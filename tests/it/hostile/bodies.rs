@@ -54,8 +54,10 @@ fn exemplars_without_end() {
     let labels = label(b"__name__", &[b'x'; 60_000]);
     let many = remote(&snappy(&field(1, &[labels.clone(), empty.clone()].concat())));
     arena.shots("a million exemplars of one series", count, &[200], "", &many);
+
     let bad = field(1, &[label(b"", &[b'x'; 60_000]), empty].concat());
     arena.shots("a million of a series without a name", count, &[200], "", &remote(&snappy(&bad)));
+
     let time = [b"\x18".to_vec(), varint(now_ms() as u64)].concat();
     let one = |n: usize| {
         let labels = [label(b"__name__", &[b'x'; 30_000]), label(b"n", n.to_string().as_bytes())];
@@ -63,6 +65,7 @@ fn exemplars_without_end() {
     };
     let each: Vec<u8> = (0..1000).flat_map(one).collect();
     arena.shots("exemplars with long labels", count, &[200], "", &remote(&snappy(&each)));
+
     let wide = field(1, &field(1, &field(2, b"x")).repeat(1 << 20));
     let wide = field(1, &[labels, field(3, &wide)].concat());
     arena.shots("an exemplar of a million labels", count, &[200], "", &remote(&snappy(&wide)));
@@ -83,6 +86,7 @@ fn otlp_without_end() {
     let metrics = [scope(b"a", &empty), scope(b"b", &empty)].concat();
     arena.shots("otlp: two million empty metrics", count, &[200], "", &export(&metrics));
     arena.shots("otlp: a million empty scopes", count, &[200], "", &export(&empty));
+
     let points = [field(1, b"m"), field(5, &field(1, b"").repeat(1 << 16))].concat();
     let points = [scope(b"a", &field(2, &points)), scope(b"b", &field(2, &points))].concat();
     let text = "without a value";
@@ -154,14 +158,17 @@ fn protobuf_garbage() {
     one("protobuf: a group", &[0x0b, 0x0c]);
     one("protobuf: 100,000 nested groups", &[0x1b; 100_000]);
     one("protobuf: a series of the wrong type", &[0x08, 0x01]);
+
     let mut deep = Vec::new();
     for _ in 0..2_000 {
         deep = field(1, &deep);
     }
+
     // Labels without a sample, whose name is a deep message: nothing is stored.
     arena.shots("protobuf: 2,000 deep", count, &[200], "", &remote(&snappy(&deep)));
     let unknown: Vec<u8> = (0..500_000).flat_map(|_| [0x78, 0x01]).collect();
     arena.shots("protobuf: 500,000 unknown fields", 4, &[200], "", &remote(&snappy(&unknown)));
+
     let queries = field(1, &[]).repeat(1001);
     let read =
         post("/api/v1/prom/remote/read", &[("Content-Encoding", "snappy")], &snappy(&queries));
@@ -227,27 +234,33 @@ fn json_and_forms() {
     let write = |body: &str| post("/api/v1/json/write", &[], body.as_bytes());
     let deep = "[".repeat(1_000_000);
     arena.shots("JSON: a million [", count, &[400], "invalid JSON", &write(&deep));
+
     let big = format!(
         "{{\"tags\":{{\"a\":\"b\"}},\"timestamp\":\"1\",\"value\":{}}}",
         "9".repeat(900_000)
     );
     arena.shots("JSON: a number of 900,000 digits", count, &[400], "", &write(&big));
+
     let big = "{\"tags\":{\"a\":\"b\"},\"timestamp\":\"1\",\"value\":1e999999999}";
     arena.shots("JSON: 1e999999999", count, &[400], "", &write(big));
     let long = format!("\"{}\"", "\\u0041".repeat(200_000));
     arena.shots("JSON: a text of 1.2 MB", count, &[400, 413], "too large", &write(&long));
+
     let route = "/api/v1/services/m3db/namespace";
     let deep = post(route, &[], "{\"a\":".repeat(200_000).as_bytes());
     arena.shots("admin JSON: 200,000 deep", count, &[400], "", &deep);
+
     let wide = format!("[{}0]", "0,".repeat(8 << 20));
     let wide = post(route, &[], wide.as_bytes());
     let bounds = Bounds { peak_mib: 128, ..Bounds::default() };
     arena.case("admin JSON: 8 million numbers", bounds, |arena| {
         shoot(arena.addr(), &wide).expect("wide", &[413], "too large")
     });
+
     let form = [("Content-Type", "application/x-www-form-urlencoded")];
     let many = post("/api/v1/query", &form, "a=1&".repeat(1_000_000).as_bytes());
     arena.shots("a form of a million parameters", count, &[400, 413], "", &many);
+
     let long = post("/api/v1/query", &form, format!("query={}", "a".repeat(16 << 20)).as_bytes());
     arena.shots("a form of 16 MiB", count, &[400, 413], "", &long);
     let mapped = format!("{{\"tagMappers\":{}1{}}}", "[".repeat(3000), "]".repeat(3000));

@@ -95,6 +95,7 @@ fn large_bodies_at_the_same_moment() {
     let request = write(&large_body());
     let bounds = Bounds { stays_mib: 160, peak_mib: limit + SLACK_MIB };
     let name = format!("{count} bodies of 30 MiB at once, in {GIVEN_MIB} MB");
+
     for round in ["", ", again"] {
         arena.case(&format!("{name}{round}"), bounds, |arena| {
             let others = Barrier::new(count);
@@ -107,6 +108,7 @@ fn large_bodies_at_the_same_moment() {
                 }
                 *kinds.entry(got.shown().chars().take(40).collect()).or_default() += 1;
             }
+
             assert!(peak < limit + SLACK_MIB, "{peak} MiB, the limit is {limit}: {kinds:?}");
             let known = |kind: &String| kind.starts_with("503") || kind.starts_with("200");
             assert!(kinds.keys().all(known), "{kinds:?}");
@@ -114,6 +116,7 @@ fn large_bodies_at_the_same_moment() {
             format!("{kinds:?}")
         });
     }
+
     assert_eq!(cgroup.as_ref().map_or(0, Cgroup::kills), 0);
 }
 
@@ -147,6 +150,7 @@ fn large_heads_from_many_connections() {
     let head = large_head();
     let (last, first) = head.split_last().unwrap();
     let bounds = Bounds { peak_mib: limit + SLACK_MIB, ..Bounds::default() };
+
     for round in ["", ", again"] {
         arena.case(&format!("{count} heads of 1 MB at once{round}"), bounds, |arena| {
             let streams: Vec<_> = (0..count)
@@ -156,9 +160,11 @@ fn large_heads_from_many_connections() {
                     stream
                 })
                 .collect();
+
             // The kernel takes more than a head at once: the node is to have read them all first.
             until_all_is_read(arena, count * first.len() / 4);
             streams.iter().for_each(|mut stream| drop(stream.write_all(&[*last])));
+
             let mut kinds: BTreeMap<String, usize> = BTreeMap::new();
             for got in streams.iter().map(read_outcome) {
                 if let Outcome::Response(429, text, retry) = &got {
@@ -166,16 +172,20 @@ fn large_heads_from_many_connections() {
                 }
                 *kinds.entry(got.shown().chars().take(20).collect()).or_default() += 1;
             }
+
             let peak = arena.node.peak_mib();
             assert!(peak < limit + SLACK_MIB, "{peak} MiB, the limit is {limit}: {kinds:?}");
             let known = |kind: &String| kind.starts_with("429") || kind.starts_with("404");
             assert!(kinds.keys().all(known), "{kinds:?}");
+
             for status in ["429", "404"] {
                 assert!(kinds.keys().any(|kind| kind.starts_with(status)), "{kinds:?}");
             }
+
             format!("{kinds:?}")
         });
     }
+
     shoot(arena.addr(), &get("/health")).expect("the node survives", &[200], "uptime");
 }
 
@@ -187,6 +197,7 @@ fn connections_that_idle_after_a_large_head() {
     let head = large_head();
     let mut idle = Vec::new();
     let name = format!("{count} connections idle after a head of 1 MB");
+
     arena.case(&name, Bounds::default(), |arena| {
         for _ in 0..count {
             let stream = connect(arena.addr());
@@ -210,11 +221,13 @@ fn ten_times_what_fits() {
     let large = write(&large_body());
     let wide = format!("[{}0]", "0,".repeat(1 << 20));
     let wide = post("/api/v1/services/m3db/namespace", &[], wide.as_bytes());
+
     arena.case(&format!("ten times what fits, for {lasts:?}"), bounds, |arena| {
         let stop = AtomicBool::new(false);
         let next = AtomicUsize::new(0);
         let kinds: std::sync::Mutex<BTreeMap<String, usize>> = std::sync::Mutex::default();
         let health: std::sync::Mutex<Vec<f64>> = std::sync::Mutex::default();
+
         let note = |what: &str, got: &Outcome| {
             let status = match got {
                 Outcome::Closed => "closed".to_owned(),
@@ -222,6 +235,7 @@ fn ten_times_what_fits() {
             };
             *kinds.lock().unwrap().entry(format!("{what} {status}")).or_default() += 1;
         };
+
         let repeat = |what: &str, request: &dyn Fn() -> Vec<u8>| {
             while !stop.load(Ordering::Relaxed) {
                 note(what, &shoot(arena.addr(), &request()));
@@ -232,6 +246,7 @@ fn ten_times_what_fits() {
             let query = escape(query);
             get(&format!("/api/v1/query_range?query={query}&start={}&end={end}&step=0.1", end - 60))
         };
+
         std::thread::scope(|scope| {
             for _ in 0..8 {
                 scope.spawn(|| {
@@ -241,6 +256,7 @@ fn ten_times_what_fits() {
                     });
                 });
             }
+
             for _ in 0..4 {
                 scope.spawn(|| repeat("range", &|| ranges("flood")));
                 scope.spawn(|| repeat("sorted", &|| ranges("sort(flood*2)")));
@@ -248,6 +264,7 @@ fn ten_times_what_fits() {
                 scope.spawn(|| repeat("body", &|| large.clone()));
                 scope.spawn(|| repeat("wide", &|| wide.clone()));
             }
+
             scope.spawn(|| {
                 while !stop.load(Ordering::Relaxed) {
                     let begun = Instant::now();
@@ -257,17 +274,21 @@ fn ten_times_what_fits() {
                     std::thread::sleep(Duration::from_millis(10));
                 }
             });
+
             std::thread::sleep(lasts);
             stop.store(true, Ordering::Relaxed);
         });
+
         let peak = arena.node.peak_mib();
         let kinds = kinds.into_inner().unwrap();
         assert!(peak < limit + SLACK_MIB, "{peak} MiB, the limit is {limit}: {kinds:?}");
+
         let mut health = health.into_inner().unwrap();
         health.sort_by(f64::total_cmp);
         let p99 = health[health.len() * 99 / 100];
         format!("{kinds:?}, /health p99 {p99:.0} ms, {} healthy rejected", arena.rejected())
     });
+
     assert_eq!(cgroup.as_ref().map_or(0, Cgroup::kills), 0);
     shoot(arena.addr(), &get("/health")).expect("the node survives", &[200], "uptime");
 }

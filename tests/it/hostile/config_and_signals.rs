@@ -11,11 +11,13 @@ fn rejection(name: &str, text: &str) -> String {
     let file = dir.path().join("m3ring.yml");
     std::fs::write(&file, text).unwrap();
     let begun = Instant::now();
+
     // If the node accepted it, `--check` would only check.
     let line = "ulimit -v 1048576; exec \"$0\" --check -f \"$1\"";
     let output = Command::new("sh").args(["-c", line, &program()]).arg(&file).output().unwrap();
     let error = String::from_utf8_lossy(&output.stderr).into_owned();
     assert_eq!(output.status.code(), Some(64), "{name}: {} {error:.400}", output.status);
+
     let error: String = error.lines().next().unwrap_or_default().chars().take(160).collect();
     println!("HOSTILE | {name} | rejected in {} ms: {error} |", begun.elapsed().as_millis());
     error
@@ -28,9 +30,11 @@ fn configuration_bombs() {
         let before = format!("*a{}", n - 1);
         laughs.push_str(&format!("a{n}: &a{n} [{}]\n", [before.as_str(); 9].join(", ")));
     }
+
     rejection("YAML: a billion laughs", &laughs);
     rejection("YAML: 100,000 [", &"[".repeat(100_000));
     rejection("YAML: 100,000 maps in maps", &"{a: ".repeat(100_000));
+
     let deep: String = (0..3000).map(|n| format!("{}a:\n", " ".repeat(n))).collect();
     rejection("YAML: 3,000 levels by indentation", &deep);
     rejection("YAML: 64 MiB", &"#".repeat(64 << 20));

@@ -30,6 +30,7 @@ fn new_series_beyond_the_limit_of_a_namespace() {
     let rounds = scaled(50, 2500);
     let bounds = Bounds { stays_mib: 96, ..Bounds::default() };
     let name = format!("{} new series where {MOST} may be", rounds * 2000);
+
     arena.case(&name, bounds, |arena| {
         let mut taken = 0;
         let mut rejected = String::new();
@@ -39,6 +40,7 @@ fn new_series_beyond_the_limit_of_a_namespace() {
                 got => rejected = got.expect("flood", &[429], "limits.seriesPerNamespaceMax"),
             }
         }
+
         assert_eq!(series_of(arena), MOST as f64, "the limit is exact once all cores are full");
         format!("{taken} x 200, {} x {rejected}", rounds - taken)
     });
@@ -57,6 +59,7 @@ fn tiny_series() {
         assert_eq!(series_of(arena), (count + super::HEALTHY_SERIES) as f64);
         shown
     });
+
     let one = |n: usize| {
         let mut writer = WriteRequestWriter::default();
         let now = now_ms();
@@ -67,6 +70,7 @@ fn tiny_series() {
     };
     let request = one((1 << 20) + 1);
     arena.shots("2^20 + 1 samples in a request", 4, &[413], "too many samples", &request);
+
     let rounds = scaled(4, 500);
     arena.case(&format!("all values of a label, {rounds} times"), bounds, |arena| {
         let begun = Instant::now();
@@ -95,10 +99,12 @@ fn series_that_share_a_shard() {
             }
         }
     }
+
     let body = |metric: &str, values: &[String]| {
         write(&varied_body(&[("__name__", metric)], "n", values.iter(), &[(now_ms(), 1.0)]))
     };
     let bounds = Bounds { stays_mib: 128, ..Bounds::default() };
+
     arena.case(&format!("{count} series aimed at one shard"), bounds, |arena| {
         let took = |bytes: &[u8]| {
             let before = arena.node.cpu();

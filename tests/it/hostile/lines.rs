@@ -43,6 +43,7 @@ fn nonsense_in_lines_harms_nobody() {
             format!("{} MiB taken", send_all(at(name), &vec![b'x'; 16 << 20]) >> 20)
         });
     }
+
     assert!(count("m3ring_lines_malformed_total") > 100_000.0);
     assert_eq!(count("m3ring_request_panics_total"), 0.0);
 }
@@ -53,9 +54,11 @@ fn a_flood_of_packets_is_shed_while_others_are_served() {
     // The samples that get through are stored: the faster the machine, the more of them.
     let bounds = Bounds { peak_mib: 128, stays_mib: FLAT_MIB };
     let mut all = 0;
+
     for (name, line) in [("carbon", "flood.path 1 -1\n"), ("statsd", "flood:1|c\n")] {
         let to = listener_addr(&arena.node, name);
         let packet = line.repeat(1000 / line.len());
+
         arena.case(&format!("a flood of packets to {name}"), bounds, |_| {
             let flood = |_| {
                 let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
@@ -69,6 +72,7 @@ fn a_flood_of_packets_is_shed_while_others_are_served() {
             let sent: u64 = in_parallel(2, flood).into_iter().sum();
             let count = |name: &str| arena.node.metric(&format!("m3ring_lines_{name}_total"));
             all += sent;
+
             wait_until("every packet is taken or counted as lost", || {
                 let got = count("packets");
                 let shed = count("packets_shed");
@@ -78,6 +82,7 @@ fn a_flood_of_packets_is_shed_while_others_are_served() {
             format!("{sent} sent, {} shed until now", count("packets_shed"))
         });
     }
+
     wait_until("the values are stored", || {
         let response = arena.node.client().get("/api/v1/query?query=flood").expect(200);
         response.text().contains("\"value\"")

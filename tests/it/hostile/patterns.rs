@@ -152,6 +152,7 @@ fn lines_that_make_a_rule_too_expensive_are_rejected() {
         "carbon": { "ingester": { "listenAddress": "127.0.0.1:0", "rules": [
             { "pattern": pattern, "policies": [{ "resolution": "10s", "retention": "1h" }] }] } },
     }});
+
     let text = letters(&mut Random::new("lines_that_make_a_rule_too_expensive"), 60_000);
     for (listener, line) in
         [("statsd", format!("{text}:1|c\n")), ("carbon", format!("{text} 1 -1\n"))]

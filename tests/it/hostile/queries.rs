@@ -32,6 +32,7 @@ fn texts() {
     let arena = Arena::start("");
     let now = now_ms();
     store(&arena, 2000, now);
+
     let count = scaled(4, 500);
     let one = |name: &str, part: &str, text: &str| {
         arena.shots(name, count, &[400], part, &form(text));
@@ -44,6 +45,7 @@ fn texts() {
     one("PromQL: 100,000 minuses", deep, &format!("{}1", "-".repeat(100_000)));
     one("PromQL: 5,000 functions", deep, &nested("abs(", ")", 5_000));
     one("PromQL: 5,000 aggregations", deep, &nested("sum(", ")", 5_000));
+
     let many = "too many selectors";
     one("PromQL: a chain of 10,000 or", many, &format!("a{}", " or a".repeat(10_000)));
     one("PromQL: a chain of 10,001 ^", "too many operators", &format!("2{}", "^2".repeat(10_001)));
@@ -51,32 +53,39 @@ fn texts() {
     one("PromQL: subqueries, 3,000 deep", "", &format!("a{}", "[1m:1s]".repeat(3_000)));
     one("PromQL: 128 KiB + 1", "at most 131072 are allowed", &"1".repeat((128 << 10) + 1));
     one("PromQL: a text without end", "parse error", &format!("a{{b=\"{}", "x".repeat(100_000)));
+
     let matchers: Vec<_> = (0..5000).map(|n| format!("l{n}=~\".+\"")).collect();
     one("PromQL: 5,000 patterns", "too large together", &format!("a{{{}}}", matchers.join(",")));
     let wide = "many{n=~\"(\\\\pL{1000}){1000}\"}";
     one("regex: 1,000 times 1,000 letters", "", wide);
+
     let nested = format!("many{{n=~\"{}{}\"}}", "(".repeat(3000), ")".repeat(3000));
     one("regex: 3,000 groups deep", "", &nested);
     let steps = "/api/v1/query_range?query=up&start=0&end=11001&step=1";
     let points = "exceeded maximum resolution of 11,000 points";
     arena.shots("11,001 steps", count, &[400], points, &get(steps));
+
     let ever = "/api/v1/query_range?query=up&start=-9e15&end=9e15&step=1e14";
     arena.shots("a range of all time", count, &[200, 400], "", &get(ever));
+
     let step = "/api/v1/query_range?query=up&start=0&end=1e9&step=1e-9";
     arena.shots("a step of a nanosecond", count, &[400], "", &get(step));
     let endless = |name: &str, text: &str| arena.shots(name, count, &[422], "", &form(text));
     endless("a subquery of 3e12 steps", "max_over_time(vector(1)[100y:1ms])");
     endless("a subquery of 3e12 steps over series", "max_over_time(many[100y:1ms])");
+
     let ok = |name: &str, text: &str| {
         arena.shots(name, count, &[200, 400, 422], "", &form(text));
     };
     ok("regex: catastrophic elsewhere", "many{n=~\"(a+)+b|([0-9]*)*x|(.*)*y\"}");
     let branches: Vec<_> = (0..10_000).map(|n| format!("x{n}.*")).collect();
     ok("regex: 10,000 branches", &format!("many{{n=~\"{}\"}}", branches.join("|")));
+
     let regexes: Vec<_> = (0..250).map(|n| format!("n!~\"\\\\pL{{100}}{n}\"")).collect();
     let together = "too large together";
     one("regex: 250 of 100 letters", together, &format!("many{{{}}}", regexes.join(",")));
     one("regex: 30,000 classes", together, &format!("many{{n=~\"{}\"}}", "\\\\pL".repeat(30_000)));
+
     let regexes: Vec<_> = (0..250).map(|n| format!("n!~\"(\\\\pL{{30}}{n}){{10}}\"")).collect();
     ok("regex: 250 large ones", &format!("many{{{}}}", regexes.join(",")));
     let branches: Vec<_> = (0..14).map(|_| "(\\\\pL|\\\\pN|a)").collect();
@@ -89,6 +98,7 @@ fn texts() {
 fn introspection_endpoints() {
     let arena = Arena::start("");
     store(&arena, 2000, now_ms());
+
     let count = scaled(4, 500);
     let form = [("Content-Type", "application/x-www-form-urlencoded")];
     let shown = |name: &str, text: &str| {
@@ -100,10 +110,13 @@ fn introspection_endpoints() {
     };
     shown("a chain of 10,000 +", &format!("2{}", "+2".repeat(9_999)));
     shown("a chain of 10,000 ^", &format!("2{}", "^2".repeat(9_999)));
+
     let deep = format!("{}{}{}", "abs(".repeat(120), "a".repeat(100_000), ")".repeat(120));
     shown("120 functions around a long name", &deep);
+
     let labels: Vec<_> = (0..20_000).map(|n| format!("l{n}")).collect();
     shown("20,000 labels", &format!("sum by ({}) (a)", labels.join(",")));
+
     for (name, path) in [
         ("all labels", "/api/v1/status/tsdb?limit=10000&focusLabel=n"),
         ("some labels", "/api/v1/status/tsdb?limit=10000&match[]={n=~%22.*1.*%22}&focusLabel=n"),
@@ -114,17 +127,20 @@ fn introspection_endpoints() {
     ] {
         arena.shots(name, count, &[200, 429], "", &get(path));
     }
+
     let texts = format!("&search[]={}b", "1a".repeat(2_000)).repeat(32);
     for how in ["subsequence", "jarowinkler&fuzz_threshold=1"] {
         let path = format!("/api/v1/search/label_values?label=n&fuzz_alg={how}{texts}");
         // So many comparisons may take longer than a query may.
         arena.shots("values like long texts", 1, &[200, 429, 503], "status", &get(&path));
     }
+
     // The lists of queries keep the beginnings of long texts, and so many of them.
     for number in 0..scaled(50, 5_000) {
         let text = format!("{number}{}", " + 1".repeat(9_000));
         arena.node.client().post_form("/api/v1/query", &[("query", &text)]).expect(200);
     }
+
     let all = "/api/v1/status/top_queries?topN=100000";
     arena.shots("long queries", count, &[200], "topByCount", &get(all));
 }
@@ -147,6 +163,7 @@ fn everything_at_once() {
     let arena = Arena::start_through(&[], &config, true);
     let now = now_ms();
     store(&arena, series, now);
+
     let clients = scaled(8, 200);
     let rounds = scaled(2, 10);
     let end = now / 1000;
@@ -154,6 +171,7 @@ fn everything_at_once() {
     let range = |query: &str, step: &str| {
         format!("/api/v1/query_range?query={}&start={start}&end={end}&step={step}", escape(query))
     };
+
     let queries = [
         range("many", "1"),
         range("many*2+many", "1"),
@@ -165,8 +183,10 @@ fn everything_at_once() {
         "/api/v1/search?query=n:.*".to_owned(),
         format!("/api/v1/query?query={}", escape("{__name__=~\".+\"}[1h]")),
     ];
+
     let name = format!("everything of {series} series, {clients} clients at once");
     let bounds = Bounds { stays_mib: 120, peak_mib: limit + super::budget::SLACK_MIB };
+
     arena.case(&name, bounds, |arena| {
         let mut kinds: BTreeMap<u16, usize> = BTreeMap::new();
         let begun = Instant::now();
@@ -181,10 +201,12 @@ fn everything_at_once() {
             assert!(*status != 429 || *retry, "a 429 without Retry-After");
             *kinds.entry(*status).or_default() += 1;
         }
+
         let peak = arena.node.peak_mib();
         assert!(peak < limit + super::budget::SLACK_MIB, "{peak} MiB, the limit is {limit}");
         format!("{kinds:?} in {:.1} s", begun.elapsed().as_secs_f64())
     });
+
     // Memory of queries is returned, and writes that were rejected for it are accepted again.
     wait_until("writes to be accepted again", || {
         let got = shoot(arena.addr(), &write(&numbered("after", 0, 10)));

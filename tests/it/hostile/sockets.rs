@@ -41,6 +41,7 @@ fn slow_and_silent_clients() {
         };
         (0..count).map(stream).collect()
     };
+
     // A byte now and then, until nobody takes one any more.
     let drip = |streams: &mut [TcpStream], lasts: Duration| {
         let until = Instant::now() + lasts;
@@ -51,6 +52,7 @@ fn slow_and_silent_clients() {
             sleep(Duration::from_millis(400));
         }
     };
+
     let post = |path| format!("POST {path} HTTP/1.1\r\nHost: x\r\nContent-Length: 1000000\r\n\r\n");
     for (what, head, expected) in [
         ("heads", "GET /health HTTP/1.1\r\nHost: x\r\nX: ".to_owned(), "408 the request headers"),
@@ -65,17 +67,20 @@ fn slow_and_silent_clients() {
             ends
         });
     }
+
     arena.case(&format!("silent after the connect, {count} clients"), bounds(count), |_| {
         let ends = ends(&open(""));
         assert_eq!(ends, format!("{count} x closed"));
         ends
     });
+
     arena.case(&format!("silent within a body, {count} clients"), bounds(count), |_| {
         let head = "POST /api/v1/write HTTP/1.1\r\nHost: x\r\nContent-Length: 30000000\r\n\r\nx";
         let ends = ends(&open(head));
         assert!(ends.starts_with(&format!("{count} x 503")), "{ends}");
         ends
     });
+
     arena.case(&format!("half-closed and gone, {count} clients"), bounds(count), |_| {
         let streams = open("GET /health HTTP/1.1\r\nHo");
         streams.iter().for_each(|stream| stream.shutdown(Shutdown::Write).unwrap());
@@ -97,8 +102,10 @@ fn connection_storms() {
         }
         format!("{} taken, {failed} not", rounds - failed)
     });
+
     let count = sockets(300, 3000);
     let bounds = Bounds { peak_mib: 64, ..Bounds::default() };
+
     arena.case(&format!("{count} connections where 100 may be"), bounds, |arena| {
         let streams: Vec<_> = (0..count).map(|_| connect(arena.addr())).collect();
         let mut kinds: BTreeMap<String, usize> = BTreeMap::new();
@@ -112,11 +119,13 @@ fn connection_storms() {
             let kind = if shown.starts_with("200") { "200" } else { shown.as_str() };
             *kinds.entry(kind.to_owned()).or_default() += 1;
         }
+
         let served = kinds.get("200").copied().unwrap_or(0);
         assert!((1..=100).contains(&served), "{kinds:?}");
         assert!(kinds.keys().any(|kind| kind.starts_with("503 too many connections")), "{kinds:?}");
         kinds.iter().map(|(kind, n)| format!("{n} x {kind}")).collect::<Vec<_>>().join(", ")
     });
+
     wait_until("the listener to be open again", || {
         let got = shoot(arena.addr(), &get("/health"));
         matches!(got, Outcome::Response(200, ..))
@@ -142,11 +151,13 @@ fn clients_that_do_not_read() {
     let path = store_wide(&arena);
     let count = sockets(10, 100);
     let peak = Bounds { peak_mib: 200 + 14 * count as u64, stays_mib: 64 };
+
     arena.case(&format!("responses of 4 MB that {count} clients do not read"), peak, |arena| {
         let before = std::fs::read_dir(format!("/proc/{}/fd", arena.node.pid())).unwrap().count();
         let streams: Vec<_> = (0..count).map(|_| connect(arena.addr())).collect();
         streams.iter().for_each(|mut stream| stream.write_all(&get(&path)).unwrap());
         let open = || std::fs::read_dir(format!("/proc/{}/fd", arena.node.pid())).unwrap().count();
+
         // Not by descriptors: the first connection may time out before the last one is accepted.
         streams.iter().for_each(|stream| assert_eq!(stream.peek(&mut [0]).unwrap(), 1));
         let begun = Instant::now();
@@ -154,6 +165,7 @@ fn clients_that_do_not_read() {
         wait_until("the node to close them", || open() < before + 5);
         format!("closed after {:.1} s", begun.elapsed().as_secs_f64())
     });
+
     arena.case(&format!("{count} clients that vanish in a response"), peak, |arena| {
         for _ in 0..count {
             let mut stream = connect(arena.addr());
@@ -163,6 +175,7 @@ fn clients_that_do_not_read() {
         }
         "reset".to_owned()
     });
+
     let requests = scaled(10_000, 100_000);
     let few = Bounds { peak_mib: 64, ..Bounds::default() };
     arena.case(&format!("{requests} requests at once, no response read"), few, |arena| {
@@ -179,6 +192,7 @@ fn clients_that_do_not_read() {
 fn requests_behind_a_body() {
     let arena = Arena::start("");
     let behind = scaled(20_000, 60_000);
+
     arena.case(&format!("{behind} requests behind a body"), Bounds::default(), |arena| {
         let cpu = arena.node.cpu();
         for _ in 0..3 {
@@ -188,6 +202,7 @@ fn requests_behind_a_body() {
             let mut bytes = format!("{head}3000000\r\n\r\n{}", " ".repeat(3_000_000)).into_bytes();
             bytes.extend_from_slice(format!("{head}2\r\n\r\n{{}}").as_bytes());
             bytes.extend(b"GET /nosuch HTTP/1.1\r\nHost: x\r\n\r\n".repeat(behind));
+
             let expected = behind + 2;
             let responses = std::thread::scope(|scope| {
                 scope.spawn(|| (&stream).write_all(&bytes).unwrap());
@@ -198,6 +213,7 @@ fn requests_behind_a_body() {
             assert_eq!(responses.len(), expected);
             assert!(responses[2..].iter().all(|status| *status == 404));
         }
+
         let cpu = (arena.node.cpu() - cpu).as_secs_f64() * 1e6 / (3 * behind) as f64;
         format!("{behind} x 404 | CPU {cpu:.1} us each")
     });

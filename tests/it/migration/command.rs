@@ -84,6 +84,7 @@ fn nothing_is_missing_or_doubled_after_the_importer_or_the_node_is_killed() {
     let mut node = Node::start(&args);
     let start_ms = now_ms() - 3 * DAY_MS;
     save(&node, "a", 300, &Vec::from_iter((0..2000).map(|at| (start_ms + at * 99_000, at as f64))));
+
     for victim in ["importer", "both", "importer", "both", "node"] {
         let before = total(&node, "count", "a");
         let mut import = command(&node, &["import", "jsonl", "a"]);
@@ -95,6 +96,7 @@ fn nothing_is_missing_or_doubled_after_the_importer_or_the_node_is_killed() {
         if victim != "importer" {
             node.kill();
         }
+
         if victim != "node" {
             import.kill().unwrap();
         }
@@ -103,6 +105,7 @@ fn nothing_is_missing_or_doubled_after_the_importer_or_the_node_is_killed() {
         }
         import.wait().unwrap();
     }
+
     let (code, text) = run(&node, &["import", "jsonl", "a"]);
     assert!(code == Some(0) && text.contains("600000 samples read, 600000 stored"), "{text}");
     assert_eq!(total(&node, "count", "a"), 600_000.0);
@@ -131,15 +134,18 @@ fn a_year_that_is_imported_twice_compacts_to_the_size_of_one_that_was_written_li
     for hours in samples.chunks(70) {
         client.remote_write(&numbered_body("a", SERIES, hours)).expect(200);
     }
+
     // One series after the other, so that every flush has a part of every block.
     save(&imported, "a", SERIES, &samples);
     for _ in 0..2 {
         assert_eq!(run(&imported, &["import", "jsonl", "a"]).0, Some(0));
     }
+
     // Samples stay in memory for one more flush, and their files are not compacted until then.
     for node in [&live, &imported] {
         write_until_flushed(node, &[0], 3.0);
     }
+
     wait_until("each imported day is one file", || files_before(&imported, end_ms).0 == 365);
     let [(_, live_bytes), (_, bytes)] = [&live, &imported].map(|node| files_before(node, end_ms));
     assert!(bytes <= live_bytes + live_bytes / 100, "{bytes} and {live_bytes}");

@@ -34,6 +34,7 @@ fn generate(random: &mut Random, series: usize, times_ms: &[i64]) -> Samples {
     let names = ["up", "up", "up", "up_too", "a.b|c", ""];
     let texts = ["007", "1e5", "=1+1", "'a", "a,\"b\"\n\\é", " a;b ", "+Inf", "TRUE"];
     let values = [STALE, f64::NAN, f64::INFINITY, f64::NEG_INFINITY, -0.0, 5e-324, 1e21, 0.1, 1.0];
+
     let one = |number: usize| {
         let labels =
             [("__name__", random.of(&names)), ("n", &number.to_string()), ("x", random.of(&texts))];
@@ -74,6 +75,7 @@ fn write_histogram(client: &mut Client, name: &str, ms: i64) {
         negative: vec![(-1, 2.0)],
         ..Histogram::default()
     };
+
     let mut writer = WriteRequestWriter::default();
     writer.push_histograms(&[("__name__", name)], &[(ms, histogram)]);
     client.remote_write(&writer.body()).expect(200);
@@ -91,11 +93,13 @@ fn parse(text: &str) -> Samples {
         };
         let [times, values] = ["timestamps", "values"].map(|key| line[key].as_array().unwrap());
         assert_eq!(times.len(), values.len());
+
         let points =
             times.iter().zip(values).map(|(t, v)| (t.as_i64().unwrap(), value(v).to_bits()));
         let labels = serde_json::from_value(line["metric"].clone()).unwrap();
         all.entry(labels).or_default().extend(points);
     }
+
     all
 }
 
@@ -146,6 +150,7 @@ fn each_format_holds_a_sample_or_says_that_it_cannot() {
     let points = [(1500, 0.5), (2000, f64::INFINITY), (3000, STALE)];
     client.remote_write(&write_body(&[(&[("__name__", "a"), ("x", "=1,")], &points)])).expect(200);
     write_histogram(client, "h", 1000);
+
     let mut text = |path, form: &[_], status| client.post_form(path, form).expect(status).text();
     assert_eq!(
         text(EXPORT, &[ALL], 200),
@@ -155,11 +160,13 @@ fn each_format_holds_a_sample_or_says_that_it_cannot() {
          \"count\":6,\"sum\":2.5,\"zero_threshold\":0.25,\"zero_count\":1,\
          \"positive\":[[0,2],[3,1]],\"negative\":[[-1,2]],\"bounds\":[]}],\"timestamps\":[1000]}\n"
     );
+
     let matrix: Json =
         serde_json::from_str(&text(EXPORT, &[ALL, ("format", "promapi")], 200)).unwrap();
     let result = &matrix["data"]["result"];
     assert_eq!(result[0]["values"], json!([[1.5, "0.5"], [2, "+Inf"], [3, "NaN"]]));
     assert_eq!(result[1]["histograms"][0][1]["count"], "6");
+
     let lines = "a{x=\"=1,\"} 0.5 1500\na{x=\"=1,\"} +Inf 2000\na{x=\"=1,\"} NaN 3000\n";
     let rows =
         "x,__value__,__timestamp__:unix_s\n\"'=1,\",0.5,1\n\"'=1,\",+Inf,2\n\"'=1,\",NaN,3\n";
@@ -170,6 +177,7 @@ fn each_format_holds_a_sample_or_says_that_it_cannot() {
         assert_contains(&error, &["native histograms of h", "skip_histograms=true"]);
         assert_eq!(text(path, &[ALL, ("format", format), ("skip_histograms", "1")], 200), want);
     }
+
     assert_contains(&text(NATIVE, &[ALL], 422), &["histograms of h", "disable-binary-protocol"]);
     for (path, form, words) in [
         (EXPORT, &[][..], "match[]"),
@@ -227,10 +235,12 @@ fn an_aggregated_namespace_is_exported_only_by_name() {
     let ms = now_ms() - 3 * DAY_MS;
     add_namespace_of(client, "raw", (48, "2h"), None);
     add_namespace_of(client, "long", (240, "24h"), Some(("1m", true)));
+
     let headers = [("M3-Metrics-Type", "aggregated"), ("M3-Storage-Policy", "1m:240h")];
     let body = write_body(&[(&[("__name__", "up")], &[(ms, 1.0)])]);
     client.send("POST", "/api/v1/prom/remote/write", &headers, &body).expect(200);
     assert_eq!(export(client, &[ALL]), Samples::new());
+
     let named = export(client, &[ALL, ("namespace", "long")]);
     assert_eq!(named.values().collect::<Vec<_>>(), [&[(ms, 1.0_f64.to_bits())]]);
     let by_headers = client.send("GET", &format!("{EXPORT}?match=up"), &headers, b"");
@@ -301,6 +311,7 @@ fn an_export_waits_for_memory() {
     let waiting = &mut node.client();
     let path = format!("{EXPORT}?{}", encode_form(&[ALL]));
     waiting.write_raw(format!("GET {path} HTTP/1.1\r\nHost: x\r\n\r\n").as_bytes()).unwrap();
+
     let impatient = node.client().get(&format!("{path}&timeout=1s"));
     assert!([429, 503].contains(&impatient.status), "{}", impatient.status);
     drop(holder);
@@ -317,6 +328,7 @@ fn replicas_are_merged_in_pieces_that_fit_the_memory_of_one_query() {
              coordinator: {limits: {perQuery: {maxMemoryBytes: 300000}}}",
         );
     }
+
     let cluster = TestCluster::start_with_cold_writes(etcd, specs);
     let start_ms = now_ms() - DAY_MS;
     let times: Vec<_> = (0..200).map(|at| start_ms + at * 1000).collect();
@@ -364,9 +376,11 @@ fn a_cluster_exports_every_sample_once_or_fails() {
     let body = body_of(&sent);
     wait_until("the write is accepted", || cluster.client(0).remote_write(&body).status == 200);
     assert!(export(&mut cluster.client(1), &[ALL]) == sent);
+
     cluster.wait_until_linked();
     cluster.kill(1);
     assert!(export(&mut cluster.client(2), &[ALL]) == sent);
+
     cluster.kill(0);
     let at_level = |level| -> Response {
         let path = format!("{EXPORT}?{}", encode_form(&[ALL]));

@@ -15,6 +15,7 @@ fn the_file_sets_of_m3db_are_queried_with_promql_and_graphite() {
     assert_contains(&text, &["it has no namespace \"default\", but these: fixture"]);
     let (_, text) = run(&node, &["import", "m3", FIXTURE, "--prefix", "servers"]);
     assert_contains(&text, &["--prefix is only for m3ring import whisper"]);
+
     for _ in 0..2 {
         let (code, text) = run(&node, &["import", "m3", FIXTURE]);
         assert_eq!(code, Some(0), "{text}");

@@ -80,6 +80,7 @@ fn a_real_prometheus_opens_our_blocks() {
     let node = Node::start(&["--cores", "0"]);
     let mut ours = node.client();
     ours.remote_write(&body(NOW)).expect(200);
+
     let dir = TempDir::new("prometheus");
     let expected = samples(&mut ours);
     let mut writer = BlockWriter::create(&dir.path().join("tsdb"), 0..NOW).unwrap();
@@ -90,9 +91,11 @@ fn a_real_prometheus_opens_our_blocks() {
         }
         writer.histograms(labels.as_bytes(), histograms).unwrap();
     }
+
     assert_eq!(writer.finish().unwrap().unwrap().samples, 23 * 300);
     let mut theirs = Prometheus::run_in(dir, &program, free_addr(), "", &OPTIONS);
     assert_same(&samples(&mut theirs.client), &expected, "exported samples");
+
     for query in [
         r#"count(float{n=~"0.|19",n!="03"})"#,
         r#"max(float{n="07"})"#,
@@ -103,6 +106,7 @@ fn a_real_prometheus_opens_our_blocks() {
         let at = NOW - 400_500;
         assert_eq!(theirs.client.number(query, at), ours.number(query, at), "{query}");
     }
+
     for path in ["/api/v1/labels", "/api/v1/label/n/values"] {
         let path = format!("{path}?start={}&end={}", NOW / 1000 - 3600, NOW / 1000);
         let list = |client: &mut Client| client.get(&path).expect(200).json()["data"].clone();

@@ -55,6 +55,7 @@ impl Source for Generated {
             to.floats(labels.as_bytes(), &times_ms, &vec![self.version.into(); times_ms.len()])?;
             to.reject(1, "unreadable");
         }
+
         Ok(())
     }
 }
@@ -98,8 +99,10 @@ fn an_interrupted_import_resumes_and_counts_each_sample_once() {
             source.fails_at = Some(part * SERIES + 1 + rng.below(SERIES - 1));
             assert_eq!(import(&node, &mut source, false).unwrap_err(), "interrupted");
         }
+
         source.fails_at = None;
         source.parts_read = Vec::new();
+
         let counts = import(&node, &mut source, false).unwrap();
         let unreadable = PARTS as u64 * SERIES;
         assert_eq!((counts.read, counts.stored), (ALL + unreadable, ALL));

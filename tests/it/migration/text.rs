@@ -149,11 +149,13 @@ fn every_format_gives_the_same_samples_by_command_and_by_endpoint() {
     let utf16: Vec<u8> = table.encode_utf16().flat_map(u16::to_le_bytes).collect();
     let files = [("jsonl", gzip(json.as_bytes())), ("openmetrics", page.into()), ("csv", utf16)];
     let mut ways = Vec::new();
+
     for (kind, bytes) in files {
         fs::write(node.dir().path().join("file"), &bytes).unwrap();
         let (code, text) = run(&node, &["import", kind, "file", "--label", &format!("by={kind}")]);
         assert_eq!(code, Some(0), "{text}");
         assert_contains(&text, &["2 samples read, 2 stored, 0 rejected"]);
+
         let mut piped = command(&node, &["import", kind, "-", "--label", &format!("by=-{kind}")]);
         let mut child = piped
             .stdin(Stdio::piped())
@@ -165,6 +167,7 @@ fn every_format_gives_the_same_samples_by_command_and_by_endpoint() {
         assert!(child.wait().unwrap().success());
         ways.extend([kind.to_owned(), format!("-{kind}")]);
     }
+
     let described = "/csv?format=1:time:unix_ms,2:label:host,3:metric:load&";
     for (n, (path, body)) in
         [("?", &json), ("/csv?", &table), (described, &table)].iter().enumerate()
@@ -174,6 +177,7 @@ fn every_format_gives_the_same_samples_by_command_and_by_endpoint() {
         assert_eq!(response.header("m3-warnings").is_some(), n > 0, "a title is skipped");
         ways.push(n.to_string());
     }
+
     for way in ways {
         let values = json!([[s, "0.30000000000000004"], [later as f64 / 1000.0, "-Inf"]]);
         let metric = json!({"__name__": "load", "host": "é", "by": way});
@@ -227,22 +231,26 @@ fn an_intact_file_is_not_called_corrupt_and_an_empty_one_fails() {
         assert!(code == Some(1) && !text.contains("truncated"), "{text}");
         text
     };
+
     let files = [
         ("jsonl", line("a", 1..3)),
         ("openmetrics", "a{b=\"c\",d=\"e\"} 1 1700000000\n# EOF\n".to_owned()),
         ("csv", "time,a\n1700000000,1\n".to_owned()),
     ];
+
     for (right, text) in &files {
         for (kind, _) in files.iter().filter(|(kind, _)| kind != right) {
             let advice = format!("use m3ring import {right}");
             assert_contains(&import(kind, text.as_bytes()), &["file: line 1 (offset 0)", &advice]);
         }
     }
+
     for row in ["1700000000,12%", "1700000000,#DIV/0!", "2026-03-04 09:00 CST,1"] {
         let text = import("csv", format!("time,a\n{row}\n").as_bytes());
         assert_contains(&text, &["file: line 2 (offset 7)"]);
         assert_eq!(text.contains("--label-columns"), row.ends_with('%'), "{text}");
     }
+
     for (kind, path) in [("jsonl", "/api/v1/import"), ("csv", "/api/v1/import/csv")] {
         assert_contains(&import(kind, &gzip(b"")), &["file: it is empty"]);
         let (code, text) = run(&node, &["import", kind, "-"]);

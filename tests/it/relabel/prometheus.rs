@@ -38,6 +38,7 @@ fn rule(random: &mut Random) -> Json {
     let sources: Vec<_> = (0..random.below(3)).map(|_| random.of(&NAMES)).collect();
     let target = random.of(&NAMES);
     let regex = random.of(&PATTERNS);
+
     match random.below(14) {
         0 => json!({ "action": random.of(&["keep", "drop"]), "source_labels": [target],
             "regex": regex }),
@@ -91,6 +92,7 @@ fn results_equal_those_of_prometheus() {
         rules.push(json!({ "target_label": "list", "replacement": number.to_string() }));
         Json::from(rules)
     };
+
     let lists: Vec<_> = (0..setting("M3RING_RELABEL_LISTS", 60)).map(list).collect();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let target = listener.local_addr().unwrap().to_string();
@@ -101,6 +103,7 @@ fn results_equal_those_of_prometheus() {
     let config = json!({ "scrape_configs": Json::from_iter(jobs) }).to_string();
     let page: String = series.iter().map(|series| format!("{series} 1\n")).collect();
     let stop = AtomicBool::new(false);
+
     let theirs = std::thread::scope(|scope| {
         let _stop = SetOnDrop(&stop);
         scope.spawn(|| serve(&listener, &page, &stop));
@@ -112,6 +115,7 @@ fn results_equal_those_of_prometheus() {
         });
         prometheus.client.get("/api/v1/series?match[]=metric").expect(200).json()["data"].take()
     });
+
     let node = Node::start(&["--cores", "0"]);
     let mut client = node.client();
     let mut compared = 0;
@@ -125,6 +129,7 @@ fn results_equal_those_of_prometheus() {
         assert_eq!(ours, theirs.collect(), "{rules}");
         compared += ours.len();
     }
+
     println!("{compared} series of {} lists are equal", lists.len());
     assert!(compared > SERIES * lists.len() / 4, "{compared}");
 }

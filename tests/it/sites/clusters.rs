@@ -38,6 +38,7 @@ impl TwoClusters {
         let prepared = [prepare()?, prepare()?];
         let link = |at: usize| Link::to_any(prepared[at].1.iter().map(NodeSpec::api).collect());
         let [query_links, write_links] = [(); 2].map(|()| [0, 1].map(link));
+
         for (own, (_, specs)) in prepared.iter().enumerate() {
             let other = 1 - own;
             let name = NAMES[1 - own];
@@ -53,6 +54,7 @@ impl TwoClusters {
                 spec.configure(&merged(merged(remotes, &forwarding), &dialect).to_string());
             }
         }
+
         let clusters = std::thread::scope(|scope| {
             let start =
                 |(etcd, specs)| scope.spawn(|| TestCluster::start_some(etcd, specs, 3, 3, 8));
@@ -98,6 +100,7 @@ impl TwoClusters {
         let whole = &mut self.whole.client();
         let end_ms = now_ms();
         same_query_results(whole, views, &mut self.random, (8, end_ms));
+
         let searches = searches(&mut self.random, end_ms);
         same_responses(whole, views, &searches[self.random.below(searches.len())..][..1]);
     }
@@ -129,6 +132,7 @@ impl TwoClusters {
             assert!(warnings.is_some_and(|all| all.contains(&warning)), "{response}");
             assert_eq!(response["data"]["result"][0]["value"][1], wanted, "{response}");
         }
+
         self.query_links.iter().for_each(|link| link.set(LinkState::Open));
     }
 
@@ -139,9 +143,11 @@ impl TwoClusters {
         (0..3).for_each(|_| self.scrape_now());
         // Now each cluster has only the older part of the other's series.
         self.compare_queries();
+
         // These belong to windows that were forwarded long ago.
         let late_ms = now_ms() - 3_600_000;
         self.write(|workload| workload.scrape([late_ms]));
+
         let lost = (number % 2 == 1).then(|| self.random.below(3));
         match lost {
             Some(node) => {
@@ -150,10 +156,12 @@ impl TwoClusters {
             }
             None => self.clusters[victim].restart(&[0, 1, 2]),
         }
+
         self.scrape_now();
         self.write_links.iter().for_each(|link| link.set(LinkState::Open));
         self.wait_for_arrival();
         println!("round {number}: {} lost {lost:?}; took {:?}", NAMES[victim], begun.elapsed());
+
         let cluster = &mut self.clusters[victim];
         lost.into_iter().for_each(|node| cluster.revive(node));
         (0..3).for_each(|node| cluster.wait_until_ready(node));

@@ -23,6 +23,7 @@ pub fn outcome(client: &mut Client, request: &Request) -> Json {
             list.sort_by_cached_key(|one| one.get("metric").unwrap_or(one).to_string());
         }
     }
+
     // An error names the series that it meets first, so only its beginning is the same.
     let error = body["error"].as_str().map(|text| String::from_iter(text.chars().take(20)));
     json!({ "status": response.status, "error": error, "data": body["data"].take(),
@@ -36,6 +37,7 @@ pub fn difference(wanted: &Json, found: &Json) -> Option<String> {
         let both = number(one).zip(number(other));
         both.is_some_and(|(one, other)| (one - other).abs() <= 1e-9 * one.abs().max(1.0))
     };
+
     match (wanted, found) {
         _ if wanted == found => None,
         (Json::String(one), Json::String(other)) if is_close(one, other) => None,
@@ -97,6 +99,7 @@ pub fn searches(random: &mut Random, end_ms: i64) -> Vec<Request> {
             requests.push(Request { path: format!("/api/v1/{path}"), form });
         }
     }
+
     requests
 }
 
@@ -115,6 +118,7 @@ pub fn read_all(
     let response = client.send("POST", "/api/v1/read", &headers, &body);
     let response = Some(response).filter(|response| response.status == 200)?;
     let mut samples = BTreeMap::new();
+
     for series in decode_response(&response.body, 1 << 30).unwrap().remove(0) {
         let floats = series.points.iter().map(|(ms, value)| (*ms, Err(value.to_bits())));
         let histograms = series.histograms.into_iter().map(|(ms, mut histogram)| {
@@ -123,11 +127,13 @@ pub fn read_all(
             }
             (ms, Ok(histogram))
         });
+
         for (ms, sample) in floats.chain(histograms) {
             let earlier = samples.insert((series.labels.clone(), ms), sample);
             assert!(earlier.is_none(), "{:?} has two samples at {ms}", series.labels);
         }
     }
+
     Some(samples)
 }
 

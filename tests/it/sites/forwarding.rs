@@ -124,9 +124,11 @@ impl Strict {
     fn start() -> Self {
         let series = Arc::new(Mutex::new(BTreeMap::<Labels, Vec<Stored>>::new()));
         let shared = Arc::clone(&series);
+
         let url = serve(move |request| {
             let mut all = shared.lock().unwrap();
             let mut changed = BTreeMap::new();
+
             for one in decode(&request.body) {
                 let known = all.get(&one.labels).cloned().unwrap_or_default();
                 let stored: &mut Vec<_> = changed.entry(one.labels).or_insert(known);
@@ -140,6 +142,7 @@ impl Strict {
                     }
                 }
             }
+
             all.extend(changed);
             Reply::Whole(204, Vec::new())
         });
@@ -206,16 +209,19 @@ fn only_the_rejected_samples_of_a_request_are_skipped() {
     let strict = Strict::start();
     let down = Target::start();
     down.respond_with(503);
+
     let no_retry = target("down", down.addr, &json!({ "noRetry": true }));
     let (site, _) = site_with(&[target("strict", strict.addr, &json!({})), no_retry]);
     let ms = now_ms() - 1000;
     let good = [(ms, 1.0), (ms + 2, 3.0)];
     site.client().remote_write(&numbered_body("good", 100, &good)).expect(200);
+
     let with_bad = [good[0], (ms + 1, BAD), good[1]];
     site.client().remote_write(&numbered_body("partly", 3, &with_bad)).expect(200);
     wait_for_all(&site, 0);
     assert_eq!(strict.samples("good"), vec![stored(&good); 100]);
     assert_eq!(strict.samples("partly"), vec![stored(&good); 3]);
+
     let counts = |at| ["samples", "rejectedSamples", "retries"].map(|key| number(&site, at, key));
     assert_eq!(counts(0), [206.0, 3.0, 0.0]);
     assert!(site.status()["targets"][0]["lastError"].as_str().unwrap().contains("400: bad"));
@@ -237,12 +243,14 @@ fn a_wrong_path_loses_nothing_and_a_right_one_skips_what_the_target_rejects() {
         wait_until("the URL is blamed", || error().contains("check that its url"));
         assert_eq!(number(&site, 0, "rejectedSamples"), 0.0);
     }
+
     site.start(&with_targets(&[config("/api/v1/write")]));
     let mut wide = WriteRequestWriter::default();
     wide.push(&[("__name__", "m"), ("a", "1"), ("b", "2")], &[(now_ms(), 1.0)]);
     site.client().remote_write(&wide.body()).expect(200);
     wait_for_all(&site, 0);
     assert_eq!(number(&site, 0, "rejectedSamples"), 1.0);
+
     let count = receiver.client().value("count_over_time(m[1h])", now_ms());
     assert_eq!(count, written.len().to_string());
 }
@@ -260,8 +268,10 @@ fn a_selector_and_a_shadow_choose_the_same_series_whenever_samples_come() {
     for (name, i) in ["m", "other"].into_iter().flat_map(|name| (0..200).map(move |i| (name, i))) {
         body.push(&[("__name__", name), ("i", &i.to_string())], &samples);
     }
+
     site.client().remote_write(&body.body()).expect(200);
     wait_until("the last sample is in the past", || now_ms() > samples[1].0);
+
     let series_at = |at, target: &Target| {
         wait_for_all(&site, at);
         let mut all = BTreeMap::<_, Vec<_>>::new();
@@ -271,8 +281,10 @@ fn a_selector_and_a_shadow_choose_the_same_series_whenever_samples_come() {
         assert!(all.values().all(|points| *points == samples), "{all:?}");
         all.into_keys().collect::<Vec<_>>()
     };
+
     let labels = |i: u32| Labels::from_pairs([("__name__", "m"), ("i", &*i.to_string())]).unwrap();
     assert_eq!(series_at(0, &selected), (10..20).map(labels).collect::<Vec<_>>());
+
     // So many have an XXH64 of `__name__=m,i=1` that is below 2,500 modulo 10,000, as in M3.
     assert_eq!(series_at(1, &shadowed).len(), 80);
 }

@@ -53,6 +53,7 @@ impl Mock {
             closed: AtomicUsize::default(),
         });
         let serving = Arc::clone(&mock);
+
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
                 let mock = Arc::clone(&serving);
@@ -161,6 +162,7 @@ fn frame(encoding: u64, data: &[u8]) -> Vec<u8> {
     let mut frame = Vec::new();
     put_varint(&mut chunk, 3, encoding);
     put_bytes(&mut chunk, 4, data);
+
     let mut content = series().labels.as_bytes().to_vec();
     put_bytes(&mut content, 2, &chunk);
     put_bytes(&mut message, 1, &content);
@@ -197,11 +199,13 @@ fn a_cut_or_invalid_response_is_never_used() {
     let failing = site_of(&mock, &json!({}));
     let warning = site_of(&mock, &json!({ "errorBehavior": "warn" }));
     warning.client().write("m", &[(AT_MS, 1.0)]).expect(200);
+
     let kind = streamed::CONTENT_TYPE;
     let two = [stream(), stream()].concat();
     let chunked = head(kind, "Transfer-Encoding: chunked\r\n");
     let mut corrupt = two.clone();
     *corrupt.last_mut().unwrap() ^= 1;
+
     let cut = |bytes: &[u8], lost: usize| bytes[..bytes.len() - lost].to_vec();
     let cases = [
         (Vec::new(), "closed without a response"),
@@ -224,6 +228,7 @@ fn a_cut_or_invalid_response_is_never_used() {
         (rejection(302, ""), "redirects are not followed"),
         (rejection(404, ""), "no remote read endpoint"),
     ];
+
     for (bytes, words) in cases {
         mock.set_bytes(bytes);
         assert_fails(query(&mut failing.client(), &[]), 503, words);
@@ -231,10 +236,12 @@ fn a_cut_or_invalid_response_is_never_used() {
         assert_eq!(partial.header("m3-results-limited"), Some("remote_store_eu_fetch_data_error"));
         assert_value(partial, "1");
     }
+
     for body in ["{\"status\":\"success\",\"data\":[\"a\"", "{\"status\":\"error\"}", "[1]"] {
         mock.set_bytes([&head(JSON, "")[..], body.as_bytes()].concat());
         assert_fails(failing.client().get("/api/v1/labels"), 503, "not the JSON of a search");
     }
+
     mock.set_bytes(whole(kind, "", &stream()));
     assert_value(query(&mut failing.client(), &[]), "7");
     assert_value(query(&mut warning.client(), &[]), "8");
@@ -290,6 +297,7 @@ fn gigabytes_and_bombs_take_only_the_memory_of_a_query() {
     let zeros = vec![0; 1 << 16];
     // 65,535 floats of two bits each.
     let floats = frame(1, &[&[0xff, 0xff][..], &zeros[..17_000]].concat());
+
     // 65,535 histograms of four bits each.
     let histograms = frame(2, &[&[0xff, 0xff][..], &zeros[..33_000]].concat());
     let declared = |bytes: u64| {
@@ -297,6 +305,7 @@ fn gigabytes_and_bombs_take_only_the_memory_of_a_query() {
         write_varint(&mut first, bytes);
         first
     };
+
     for (first, repeated, status, words) in [
         (endless_head(kind), stream().repeat(1000), 422, "maxMemoryBytes"),
         (endless_head(kind), floats, 422, "maxMemoryBytes"),
@@ -312,14 +321,17 @@ fn gigabytes_and_bombs_take_only_the_memory_of_a_query() {
         assert_fails(query(&mut site.client(), &[]), status, words);
         mock.wait_until_closed();
     }
+
     let search = || site.client().get("/api/v1/labels");
     mock.set_endless(endless_head(JSON), zeros, Duration::ZERO);
     assert_fails(search(), 422, "more than 134217728 bytes");
     mock.set_bytes(whole(JSON, "Content-Encoding: gzip\r\n", &gzip(&vec![b' '; 32 << 20])));
     assert_fails(search(), 422, "maxMemoryBytes");
+
     let empty_names = format!("{{\"data\":[{}\"\"]}}", "\"\",".repeat(1 << 20));
     mock.set_bytes(whole(JSON, "", empty_names.as_bytes()));
     assert_fails(search(), 422, "maxMemoryBytes");
+
     let grown = site.node().peak_mib() - before;
     assert!(grown < 150, "the node has grown by {grown} MiB");
     mock.set_bytes(whole(kind, "", &stream()));
@@ -333,11 +345,13 @@ fn partial_results_are_checked_like_samples() {
     let fails = |status, words| assert_fails(query(&mut site.client(), &[]), status, words);
     mock.set_bytes(whole(FRAGMENTS, "", b"\x01\x01\x01garbage"));
     fails(503, "partial results");
+
     // On its own this byte would decline the request.
     mock.set_bytes([&head(FRAGMENTS, "Content-Length: 100\r\n")[..], &[1]].concat());
     fails(503, "closed before the end");
     mock.set_bytes(whole(FRAGMENTS, "Content-Encoding: gzip\r\n", &gzip(&vec![1; 32 << 20])));
     fails(422, "maxMemoryBytes");
+
     // No partials, and two million empty warnings.
     let mut dense = vec![1, 1, 0, 0];
     write_varint(&mut dense, 2 << 20);
@@ -358,6 +372,7 @@ fn a_server_with_only_m3s_remote_read_serves_queries_and_searches() {
             _ => rejection(404, "404 page not found"),
         })
     });
+
     let mut site = Site::new();
     std::fs::write(site.dir.path().join("password"), "hunter2\n").unwrap();
     site.start(&with_remotes(&[json!({
@@ -368,15 +383,18 @@ fn a_server_with_only_m3s_remote_read_serves_queries_and_searches() {
         "basicAuth": { "username": "me", "passwordFile": "password" },
         "headers": { "X-Scope-OrgID": "hunter2" },
     })]));
+
     let mut client = site.client();
     let limits = [("M3-Limit-Max-Series", "9"), ("M3-Limit-Require-Exhaustive", "false")];
     let response = query(&mut client, &[limits[0], limits[1], ("M3-Timeout", "200s")]);
     assert_eq!(response.header("m3-results-limited"), Some("one, of two,other"));
     assert_contains(&response.text(), &["it is late"]);
     assert_value(response, "7");
+
     let requests = mock.take_requests();
     let paths: Vec<_> = requests.iter().map(|request| &request.path[10..]).collect();
     assert_eq!(paths, ["/fragment", "/read", "/prom/remote/read"]);
+
     for Request { headers, .. } in &requests {
         let names = ["m3-fanout", "m3-limit-max-series", "m3-limit-require-exhaustive"];
         assert_eq!(names.map(|name| &headers[name]), ["none", "9", "false"]);
@@ -385,15 +403,18 @@ fn a_server_with_only_m3s_remote_read_serves_queries_and_searches() {
         let left_ms: u64 = headers["m3-timeout"].strip_suffix("ms").unwrap().parse().unwrap();
         assert!((100_000..=200_000).contains(&left_ms), "{left_ms} ms");
     }
+
     let read = decode_request(&requests[2].body, 1000).unwrap();
     assert!(read.queries[0].end_ms > AT_MS, "M3 excludes the end of a range");
     assert_value(query(&mut client, &[]), "7");
     assert_eq!(mock.take_requests().len(), 1, "the endpoint is remembered");
+
     let mut found = |path: &str| client.get(path).expect(200).json()["data"].take();
     assert_eq!(found("/api/v1/labels"), json!(["__name__", "dc"]));
     assert_eq!(found("/api/v1/label/dc/values"), json!(["eu"]));
     assert_eq!(found("/api/v1/series?match[]=m"), json!([{ "__name__": "m", "dc": "eu" }]));
     assert_eq!(mock.opened.load(SeqCst), 1, "one connection serves all requests");
+
     let shown = ["config", "flags", "sites"].map(|page| found(&format!("/api/v1/status/{page}")));
     assert!(!format!("{shown:?}{}", site.node().stderr()).contains("hunter2"));
 }
@@ -420,14 +441,17 @@ fn the_listener_for_sites_only_reads_the_own_site() {
     let site =
         Site::started(&merged(with_remotes(&[remote("eu", mock.addr, &json!({}))]), &listener));
     site.client().write("m", &[(AT_MS, 1.0)]).expect(200);
+
     let mut client = Client::new(addr);
     assert_value(query(&mut client, &[]), "1");
     assert_value(query(&mut site.client(), &[("M3-Fanout", "none")]), "1");
+
     query(&mut site.client(), &[("M3-Fanout", "some")]).expect(400);
     for path in ["write", "admin/tsdb/delete_series", "status/config", "placement", "namespace"] {
         let response = client.send("POST", &format!("/api/v1/{path}"), &[], b"").expect(404);
         assert_contains(&response.text(), &["only serves reads"]);
     }
+
     client.send("POST", "/api/v1/fragment", &[], b"\x01\xff garbage").expect(400);
     client.send("POST", "/api/v1/fragment", &[], &vec![0; 5 << 20]).expect(413);
     assert!(mock.take_requests().is_empty());

@@ -162,6 +162,7 @@ impl Shared {
     ) -> io::Result<()> {
         let mut chunk = vec![0; 64 << 10];
         let mut carried = 0;
+
         while let len @ 1.. = from.read(&mut chunk)? {
             let is_held = |state: &mut State| state.link == LinkState::Silent;
             let mut state = self.changed.wait_while(self.lock(), is_held).unwrap();
@@ -175,8 +176,10 @@ impl Shared {
             if allowed < len {
                 break;
             }
+
             carried += len;
         }
+
         Ok(())
     }
 }

@@ -157,6 +157,7 @@ fn check_restrictions(client: &mut Client, ms: i64) {
             labels.as_object_mut().unwrap().retain(|name, _| is_kept(name));
             labels
         }));
+
         for path in query_paths("numbered", ms) {
             let response =
                 client.send("GET", &path, &[("M3-Restrict-By-Tags-JSON", &restriction)], b"");

@@ -58,6 +58,7 @@ fn a_request_is_not_split_for_a_target_that_stores_its_valid_samples() {
         });
         let mut site = Site::new();
         site.start(&with_targets(&[json!({ "url": url, "partialWrites": has_key })]));
+
         let body = numbered_body("m", 500, &[(now_ms() - 60_000, 1.0)]);
         site.client().remote_write(&body).expect(200);
         assert_eq!(counts(&site), [0.0, 1.0, 499.0]);

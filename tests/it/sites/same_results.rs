@@ -54,6 +54,7 @@ impl Three {
             data[first].push(head);
             data[second].extend(tail);
         }
+
         Self::start([json!({}), json!({})], &data)
     }
 
@@ -75,6 +76,7 @@ impl Three {
                 data[(owner + 1 + random.below(2)) % 3].push(copy);
             }
         }
+
         Self::start(owned.map(|values| json!({ "owns": { label: values } })), &data)
     }
 
@@ -147,14 +149,17 @@ fn floats_and_histograms_are_read_as_from_one_node() {
     let layouts = Layouts::start(&series, ("dc", [&["us"], &["ap", "sa"]]), random);
     let whole = &mut layouts.whole.client();
     let views = &mut layouts.views();
+
     // First, since it returns only what is at most five minutes old.
     let wanted = federated(whole);
     assert!(wanted.0.len() > 10, "{:?}", wanted.0);
+
     for (name, client) in views.iter_mut() {
         let found = federated(client);
         assert_eq!(found.0, wanted.0, "{name}");
         assert!(found.1 == wanted.1, "{name}: the protobuf responses differ");
     }
+
     let before = layouts.pushdown.count(READ_REQUEST);
     same_query_results(whole, views, random, (rounds(60), end_ms));
     layouts.assert_paths(before);
@@ -170,10 +175,12 @@ fn the_site_that_is_asked_decides_whether_metric_names_are_kept() {
         points: vec![(now - 1000, 1.0)],
         histograms: Vec::new(),
     };
+
     let keeps = |keeps: bool| json!({ "coordinator": { "query": { "keepMetricNames": keeps } } });
     for is_kept in [true, false] {
         let other = Site::started(&keeps(!is_kept));
         write(&mut other.client(), &[series("a"), series("b")]);
+
         let link = Link::to(other.addr);
         let remotes =
             with_remotes(&[remote("us", link.addr, &json!({ "owns": { "dc": ["us"] } }))]);
@@ -186,6 +193,7 @@ fn the_site_that_is_asked_decides_whether_metric_names_are_kept() {
         } else {
             assert!(response.expect(422).text().contains("same labelset"));
         }
+
         assert!(link.requests().contains(FRAGMENT_REQUEST));
         assert!(!link.requests().contains(READ_REQUEST));
     }
@@ -204,6 +212,7 @@ fn recorded_queries_have_the_results_of_one_node() {
     }));
     let owned: [&[&str]; 2] = [&["cart-0:800", "shop-1:801", "shop-2:802"], &["cart-1:801"]];
     let layouts = Layouts::start(&series, ("instance", owned), random);
+
     let request = |record: Json| {
         let mut query = record["query"].as_str().unwrap().to_owned();
         if ORDER_DEPENDENT.iter().any(|name| query.contains(name)) {
@@ -214,6 +223,7 @@ fn recorded_queries_have_the_results_of_one_node() {
         let path = format!("/api/v1/{}", record["kind"].as_str().unwrap());
         Request { path, form: times.chain([("query", query)]).collect() }
     };
+
     let chosen = records.lines().filter(|_| random.below(20) < rounds(1));
     let requests = Vec::from_iter(chosen.map(parse).map(request));
     same_responses(&mut layouts.whole.client(), &mut layouts.views(), &requests);

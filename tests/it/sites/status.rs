@@ -72,6 +72,7 @@ fn every_node_shows_what_its_cluster_has_forwarded() {
     for spec in &specs {
         spec.configure(&with_targets(&[target("copy", copy.addr, &json!({}))]).to_string());
     }
+
     let three = TestCluster::start_at(etcd, specs, 3);
     let body = numbered_body("up", 100, &[(now_ms(), 1.0)]);
     wait_until("the samples are stored", || three.client(0).remote_write(&body).status == 200);

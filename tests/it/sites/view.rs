@@ -97,6 +97,7 @@ fn a_failed_site_fails_the_read_and_is_named() {
         for response in sites.read_all(&[]) {
             assert_contains(&response.expect(503).text(), &["remote site eu: "]);
         }
+
         assert_eq!(sites.us.status()["remotes"][0]["failures"], 4);
         let own = sites.query("sum(m{dc=\"us\"})", &[]);
         assert_eq!(own.status == 200, path["owns"].is_object(), "an owner has no other series");
@@ -110,12 +111,14 @@ fn with_warn_this_site_answers_from_what_it_has() {
     let mut sites = Sites::start();
     // One series has been forwarded.
     write(&sites.us, "eu", &[10.0], sites.ms);
+
     for path in paths() {
         sites.configure(&merged(path, &json!({ "errorBehavior": "warn" })), &json!({}));
         sites.link.set(LinkState::Open);
         let before = sites.link.response_bytes();
         let whole = sites.query("sum(m)", &[]);
         assert_eq!((value(&whole), whole.header(LIMITED)), (73.0, None));
+
         let almost_all = LinkState::CutAfter(sites.link.response_bytes() - before - 20);
         for state in [almost_all, LinkState::Cut] {
             sites.link.set(state);
@@ -123,6 +126,7 @@ fn with_warn_this_site_answers_from_what_it_has() {
             assert_eq!((value(&response), response.header(LIMITED)), (13.0, Some(MISSING)));
             assert_eq!(response.json()["warnings"][0], MISSING);
         }
+
         for response in sites.read_all(&[]) {
             assert_eq!(response.expect(200).header(LIMITED), Some(MISSING));
         }
@@ -161,6 +165,7 @@ fn filters_choose_the_sites() {
         (["allow_none", "allow_all"], ["", "eu us"]),
         (["allow_all", "local_only"], ["eu us", "us"]),
     ];
+
     for (([read, tags], [series, labels]), path) in cases.into_iter().zip(paths().iter().cycle()) {
         sites.configure(path, &json!({ "filter": { "read": read, "completeTags": tags } }));
         assert_eq!(sites.seen(&[]), [series, series, series, labels], "{read} {tags}");
@@ -178,19 +183,23 @@ fn a_restriction_holds_at_every_site() {
     let team = only("team", "b").to_string();
     let site = only("dc", "eu").to_string();
     let [team, site] = [&team, &site].map(|text| [("M3-Restrict-By-Tags-JSON", text.as_str())]);
+
     for path in paths() {
         sites.configure(&path, &json!({}));
         assert_eq!(value(&sites.query("sum(m)", &team)), 22.0);
         assert_eq!(value(&sites.query("topk(1, m)", &team)), 20.0);
         assert_eq!(value(&sites.query("sum(m)", &site)), 70.0);
+
         for response in sites.read_all(&team) {
             let text = response.expect(200).text();
             let is_hidden = !text.contains("team") && !text.contains("\"0\"");
             assert!(text.contains("\"eu\"") && is_hidden, "{text}");
         }
+
         let numbers = get(&sites.us, "/api/v1/label/n/values", &[], &team);
         assert_eq!(numbers.json()["data"], json!(["1"]));
     }
+
     // The remote adds its own.
     sites.eu.start(&json!({ "coordinator": { "query": { "restrictTags": only("team", "a") } } }));
     assert_eq!(value(&sites.query("sum(m)", &[])), 53.0);
@@ -207,6 +216,7 @@ fn sites_that_list_each_other_ask_once() {
         assert_eq!(sites.us.status()["remotes"][0]["requests"], 1, "all selectors in one request");
         assert_eq!(sites.seen(&[]), ["eu us"; 4]);
     }
+
     assert_eq!(back.request_bytes(), 0);
     let before = sites.link.request_bytes();
     assert_eq!(value(&get(&sites.eu, "/api/v1/query", &[("query", "sum(m)")], &[])), 73.0);
@@ -228,12 +238,14 @@ fn limits_apply_at_each_site() {
         let own = sites.query("count(m{dc=\"us\"})", &[most("2")]).expect(400);
         assert_contains(&own.text(), &["query exceeded limit", "series_matched=2"]);
     }
+
     let many: Vec<_> = (0..50_000).map(|at| (sites.ms - 50_000 + at, 1.0)).collect();
     let labels = [("__name__", "dense"), ("dc", "eu")];
     sites.eu.client().remote_write(&write_body(&[(&labels, &many)])).expect(200);
     let small = json!({ "limits": { "perQuery": { "maxMemoryBytes": "512KiB" } } });
     let [raw, owner] = paths();
     sites.configure(&raw, &small);
+
     let rejected = sites.query("count_over_time(dense[1h])", &[]).expect(422);
     assert_contains(&rejected.text(), &["remote site eu: ", "maxMemoryBytes"]);
     sites.configure(&owner, &small);
@@ -247,6 +259,7 @@ fn results_of_other_sites_are_traced_and_not_cached() {
     let start = (old_ms / 1000).to_string();
     let end = (old_ms / 1000 + 60).to_string();
     let form = [("query", "sum(m)"), ("start", &start), ("end", &end), ("step", "60")];
+
     for (path, span) in paths().iter().zip(["site eu: read raw series", "site eu, core 1: "]) {
         sites.configure(path, &json!({}));
         for written in [5.0, 6.0] {
@@ -271,6 +284,7 @@ fn a_counter_that_two_sites_scrape_has_no_resets() {
         let samples: Vec<_> = (0..rounds).map(sample).collect();
         site.client().remote_write(&write_body(&[(&labels, &samples)])).expect(200);
     }
+
     sites.configure(&json!({}), &json!({}));
     let mut client = sites.us.client();
     for ms in (0..8).map(|minutes| sites.ms - minutes * MINUTE_MS) {
@@ -288,6 +302,7 @@ fn own_downsampled_samples_keep_their_lookback() {
     let mut client = sites.us.client();
     add_namespace_of(&mut client, "raw", (4, "1h"), None);
     add_namespace_of(&mut client, "hourly", (8760, "24h"), Some(("1h", true)));
+
     let hour_ms = (sites.ms - DAY_MS) / HOUR_MS * HOUR_MS;
     let body = write_body(&[(&[("__name__", "load")], &[(hour_ms, 7.0)])]);
     let headers = [("M3-Metrics-Type", "aggregated"), ("M3-Storage-Policy", "1h:8760h")];

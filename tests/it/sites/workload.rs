@@ -49,11 +49,13 @@ impl Workload {
     pub fn scrape(&mut self, times: impl IntoIterator<Item = i64>) -> Vec<Series> {
         let times = Vec::from_iter(times);
         let random = &mut self.random;
+
         let scrape = |(number, (labels, count)): (usize, &mut (Labels, f64))| {
             let mut series = Series { labels: labels.clone(), ..Series::default() };
             for &ms in &times {
                 let is_reset = random.below(25) == 0;
                 *count = if is_reset { 0.0 } else { *count } + f64::from(1 + random.below(9));
+
                 match (random.below(30), labels.get("__name__").unwrap()) {
                     (0, _) if ms > times[0] => {}
                     (1, _) if ms > times[0] => {
@@ -67,6 +69,7 @@ impl Workload {
                     (_, name) => series.histograms.push((ms, histogram(name, number, *count))),
                 }
             }
+
             series
         };
         self.series.iter_mut().enumerate().map(scrape).collect()
@@ -78,6 +81,7 @@ fn histogram(name: &str, number: usize, count: f64) -> Histogram {
     let shift = (number % 3) as i32;
     let sum = count * 2.5;
     let plain = Histogram { count: 3.0 * count, sum, ..Histogram::default() };
+
     match name {
         "latency" => Histogram {
             schema: shift as i8,
@@ -115,6 +119,7 @@ pub fn bodies(series: &[Series]) -> Vec<Vec<u8>> {
                 writer.push(&labels, &one.points);
             }
         }
+
         writer.body()
     };
     series.chunks(SERIES_PER_BODY).map(body).collect()
@@ -141,6 +146,7 @@ pub fn any_query(random: &mut Random, end_ms: i64) -> Request {
         1..5 => histograms(random, depth),
         _ => floats(random, depth),
     };
+
     let seconds = |ms: i64| (ms as f64 / 1e3).to_string();
     let back_ms = if random.below(3) == 0 { 0 } else { random.below(SCRAPES * SCRAPE_MS / 2) };
     let is_instant = query.ends_with(']') || random.below(2) == 0;
@@ -150,6 +156,7 @@ pub fn any_query(random: &mut Random, end_ms: i64) -> Request {
         form.push(("time", seconds(end_ms)));
         return Request { path: "/api/v1/query".to_owned(), form };
     }
+
     let step = random.of(&["30s", "47s", "2m"]).to_owned();
     form.extend([("start", seconds(end_ms - 240_000)), ("end", seconds(end_ms)), ("step", step)]);
     Request { path: "/api/v1/query_range".to_owned(), form }
@@ -194,8 +201,10 @@ fn floats(random: &mut Random, depth: u32) -> String {
             _ => leaf(random, &["temperature"], &gauges),
         };
     };
+
     let inner = floats(random, depth);
     let by = grouping(random);
+
     match random.below(12) {
         0..4 => {
             let how = random.of(&["sum", "avg", "min", "max", "count", "group", "stdvar"]);
@@ -230,6 +239,7 @@ fn histograms(random: &mut Random, depth: u32) -> String {
             _ => leaf(random, &["latency", "latency", "size"], &["rate", "increase", "irate"]),
         };
     };
+
     let inner = histograms(random, depth);
     let by = grouping(random);
     match random.below(6) {

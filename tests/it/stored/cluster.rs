@@ -42,6 +42,7 @@ fn same_results(nodes: &[Node], commit: &Path, when: &str) {
             node.client().get("/ready").status == 200
         });
     }
+
     let recorded = json(&commit.join("cluster.json"));
     for (node, (name, _)) in nodes.iter().zip(NODES) {
         let mut found = differences_from(node, &recorded);

@@ -104,6 +104,7 @@ impl Client {
         };
         self.stream = None;
         stream.write_all(request).await.0.ok()?;
+
         let mut buf = Vec::with_capacity(4096);
         let head_end = loop {
             if let Some(end) = buf.windows(4).position(|four| four == b"\r\n\r\n") {
@@ -111,6 +112,7 @@ impl Client {
             }
             buf = more(&stream, buf).await?;
         };
+
         let head = String::from_utf8_lossy(&buf[..head_end]).into_owned();
         let status = head.split(' ').nth(1)?.parse().ok()?;
         let length = head.lines().find_map(|line| {
@@ -119,9 +121,11 @@ impl Client {
         });
         let end = head_end + length.unwrap_or(0);
         assert!(end <= RESPONSE_BYTES_MAX, "a response of {end} bytes");
+
         while buf.len() < end {
             buf = more(&stream, buf).await?;
         }
+
         let is_last = head.to_ascii_lowercase().contains("connection: close");
         self.stream = (!is_last).then_some(stream);
         Some(Response { status, body: buf[head_end..end].to_vec() })

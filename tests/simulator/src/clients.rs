@@ -144,9 +144,11 @@ impl Clients {
         for number in 0..rng.between(1, 3) as u32 {
             world.spawn(write(actor(rng), number));
         }
+
         for _ in 0..rng.between(1, 2) {
             world.spawn(read(actor(rng)));
         }
+
         world.spawn(administer(actor(rng)));
         world.spawn(delete_series(actor(rng)));
         if rng.chance(SNAPSHOTS) {
@@ -181,6 +183,7 @@ impl Clients {
         let client = Client::new(self.addr);
         let mut actor = Actor { state, client, rng: Rng::new(0) };
         let world_too = Rc::clone(world);
+
         world.spawn(async move {
             // Clients that still wait for a response from an earlier incarnation time out first.
             time::sleep(Duration::from_secs(6)).await;
@@ -192,6 +195,7 @@ impl Clients {
                     time::sleep(Duration::from_millis(50)).await;
                 }
             }
+
             actor.check_nothing_is_missing().await;
             actor.state.borrow_mut().is_compared = true;
             world_too.terminate();
@@ -250,6 +254,7 @@ impl Actor {
         if namespace == Namespace::Agg && !self.enter_agg() {
             return true;
         }
+
         let before = self.state.borrow_mut().ledger(namespace).before();
         let generation = self.state.borrow().generation;
         let found = read_namespace(&mut self.client, namespace, writer, generation).await;
@@ -260,6 +265,7 @@ impl Actor {
                 Err(text) => panic!("{namespace:?}: {text}"),
             }
         }
+
         self.leave(namespace);
         found.is_some()
     }
@@ -300,6 +306,7 @@ pub(crate) async fn read_namespace(
     if let Some(writer) = writer {
         matchers.push(Matcher::new(MatchOp::Equal, "writer", writer.to_string()));
     }
+
     let now = now_ms();
     let query = Query { start_ms: now - 3_600_000, end_ms: now + 3_600_000, matchers };
     let mut headers =
@@ -307,6 +314,7 @@ pub(crate) async fn read_namespace(
     if namespace == Namespace::Agg {
         headers.extend(POLICY);
     }
+
     let body = encode_request(&[query]);
     let response = client.send("POST", "/api/v1/prom/remote/read", &headers, &body).await;
     let response = response.ok().filter(|response| response.status < 500)?;
@@ -381,6 +389,7 @@ pub(crate) fn push_sample(
 async fn write(mut actor: Actor, writer: u32) {
     let mut own = WriterSeries::default();
     let mut unacked = Vec::new();
+
     while !actor.is_last() {
         actor.pause(8).await;
         if !unacked.is_empty() && actor.rng.chance(700) {
@@ -427,6 +436,7 @@ fn request(
     if actor.rng.chance(30) {
         own.first = actor.rng.below(SERIES_MAX);
     }
+
     for _ in 0..actor.rng.between(1, 25) {
         let number = (own.first + actor.rng.below(SERIES_AT_ONCE)) % SERIES_MAX;
         let series = writer << 16 | number as u32;
@@ -440,14 +450,17 @@ fn request(
                 *newest
             }
         };
+
         let mut state = actor.state.borrow_mut();
         state.value += 1;
+
         let bits = (state.value as f64).to_bits();
         let is_other = chosen.iter().all(|(key, _)| *key != (series, ms));
         if is_other && state.ledger(namespace).send((series, ms), bits, incarnation) {
             chosen.push(((series, ms), bits));
         }
     }
+
     chosen
 }
 
@@ -459,6 +472,7 @@ async fn send(actor: &mut Actor, namespace: Namespace, keys: &[(SampleKey, u64)]
         true => Body::Import(String::new()),
         false => Body::RemoteWrite(WriteRequestWriter::default()),
     };
+
     for ((series, ms), bits) in keys {
         let writer = (series >> 16).to_string();
         let number = (series & 0xffff).to_string();
@@ -470,18 +484,21 @@ async fn send(actor: &mut Actor, namespace: Namespace, keys: &[(SampleKey, u64)]
             ("some_longer_label", "that makes the bytes of a series cross a sector"),
             ("writer", &writer),
         ];
+
         let value = f64::from_bits(*bits);
         if actor.rng.chance(30) {
             body.push(&labels, *ms, OVERWRITTEN[usize::from(histogram_of(value).is_none())]);
         }
         body.push(&labels, *ms, value);
     }
+
     // Sometimes adds a sample that nobody could store, which must not affect the others.
     let is_mixed = actor.rng.chance(100);
     if is_mixed {
         let far = FAR_TIMES_MS[actor.rng.index(FAR_TIMES_MS.len())];
         body.push(&[("__name__", "simulated"), ("number", "never")], far, 1.0);
     }
+
     // Sometimes adds a sample that expires when a namespace with a retention adopts the implicit
     // one.
     let is_old = namespace == Namespace::Raw && actor.rng.chance(100);
@@ -489,6 +506,7 @@ async fn send(actor: &mut Actor, namespace: Namespace, keys: &[(SampleKey, u64)]
         let ms = now_ms() - OLD_MS - actor.rng.below(86_400_000) as i64;
         body.push(&[("__name__", "old"), ("number", "1")], ms, 1.0);
     }
+
     let headers: &[_] = if namespace == Namespace::Agg { &POLICY } else { &[] };
     let (path, body, success) = body.finish();
     let begun = time::now();
@@ -498,12 +516,14 @@ async fn send(actor: &mut Actor, namespace: Namespace, keys: &[(SampleKey, u64)]
         let is_quick = took < WRITE_TAKES || !actor.state.borrow().are_writes_quick;
         assert!(is_quick, "a write took {took:?}: {response}");
     }
+
     let response = response.ok().filter(|response| response.status < 500);
     if let Some(response) = &response {
         let is_good = response.status == if is_mixed { 400 } else { success }
             || is_old && response.status == 400;
         assert!(is_good, "a write to {namespace:?}: {response}");
     }
+
     let mut state = actor.state.borrow_mut();
     for (key, _) in keys {
         match response {
@@ -511,10 +531,12 @@ async fn send(actor: &mut Actor, namespace: Namespace, keys: &[(SampleKey, u64)]
             None => state.ledger(namespace).unknown(*key, incarnation),
         }
     }
+
     if response.is_some() {
         state.counts.note(Event::SampleAcked, keys.len() as u64);
         state.counts.note(Event::JsonImport, is_import.into());
     }
+
     drop(state);
     if actor.rng.chance(50) {
         actor.client.close();
@@ -535,6 +557,7 @@ async fn read(mut actor: Actor) {
             let _ = actor.client.get(&format!("/api/v1/{query}")).await;
             continue;
         }
+
         let namespace = if actor.rng.chance(300) { Namespace::Agg } else { Namespace::Raw };
         let writer = actor.rng.chance(300).then(|| actor.rng.below(3) as u32);
         if actor.rng.chance(250) {
@@ -557,6 +580,7 @@ async fn delete_series(mut actor: Actor) {
             }
             continue;
         }
+
         let Some(namespace) = actor.enter_any() else { continue };
         if actor.rng.chance(400) {
             searches::empty_series(&mut actor, namespace).await;
@@ -591,22 +615,26 @@ async fn delete_range(
         selector.push_str(&format!(",number=\"{number}\""));
         series = (writer << 16 | number, writer << 16 | number);
     }
+
     let mut path = format!("/api/v1/admin/tsdb/delete_series?match[]={selector}}}");
     let times = range_ms.unwrap_or((i64::MIN, i64::MAX));
     if range_ms.is_some() {
         let [start, end] = [times.0, times.1].map(seconds);
         path.push_str(&format!("&start={start}&end={end}"));
     }
+
     let range = (series.0, series.1, times.0, times.1);
     let incarnation = actor.state.borrow().incarnation;
     if !actor.state.borrow_mut().ledger(namespace).delete(range, incarnation) {
         return;
     }
+
     let response = actor.client.send("POST", &path, namespace.headers(), b"").await;
     let response = response.ok().filter(|response| response.status < 500);
     if let Some(response) = &response {
         assert!(response.status == 204, "a deletion: {response}");
     }
+
     let mut state = actor.state.borrow_mut();
     state.ledger(namespace).deleted(response.is_some());
     state.counts.note(Event::Deletion, u64::from(response.is_some()));
@@ -660,6 +688,7 @@ async fn settle(actor: &mut Actor, is_done: bool, is_there: bool) {
             .note(if is_there { Event::NamespaceCreated } else { Event::NamespaceDeleted }, 1);
         return;
     }
+
     // The request may still be in flight.
     time::sleep(Duration::from_millis(500)).await;
     actor.learn_namespaces().await;

@@ -123,6 +123,7 @@ impl Simulation {
         let (aggregators, machines) =
             plan.node_hosts().map(&mut machine).partition(|node| plan.is_aggregator(node.id));
         let site = plan.site.map(|host| site::Site::new(host, machine));
+
         Self {
             world: Rc::clone(world),
             site,
@@ -151,6 +152,7 @@ impl Simulation {
         changes::prepare(&self).await;
         writers::write_history(&self).await;
         Box::pin(windows::prepare(&self)).await;
+
         let site_tasks = site::start(&self);
         match self.plan.moves {
             Moves::Scripted(scenario) => {
@@ -159,11 +161,13 @@ impl Simulation {
             }
             _ => Box::pin(Rc::clone(&self).play_at_random()).await,
         }
+
         self.etcd.hold(&[]);
         self.is_calm.set(true);
         for task in site_tasks {
             task.await;
         }
+
         settle::check(&self).await;
     }
 
@@ -181,10 +185,12 @@ impl Simulation {
             spawn_join(windows::read(Rc::clone(&self))),
             spawn_join(statsd::send(Rc::clone(&self))),
         ];
+
         for node in &self.machines {
             tasks.push(spawn_join(writers::write(Rc::clone(&self), Rc::clone(node))));
             tasks.push(spawn_join(readers::read(Rc::clone(&self), Rc::clone(node))));
         }
+
         outages::inject(&self).await;
         self.is_calm.set(true);
         for task in tasks {

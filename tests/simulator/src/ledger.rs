@@ -114,9 +114,11 @@ impl Ledger {
         {
             return false;
         }
+
         for (_, writes) in self.keys.iter_mut().filter(|(key, _)| covers(range, **key)) {
             writes.attempts.push(Attempt { value: None, state: WriteState::Sent });
         }
+
         self.deletion = Some((range, incarnation));
         true
     }
@@ -132,6 +134,7 @@ impl Ledger {
                 writes.unsettled = if is_acked { writes.unsettled } else { Some(incarnation) };
             }
         }
+
         if is_acked {
             self.deletion = None;
         }

@@ -81,6 +81,7 @@ pub fn run(seed: u64) -> Result<Report, Failure> {
             report.note(Event::WindowCompared, compared);
             return report;
         }
+
         let world = World::new(seed);
         world.enter(|| NodeRunner::new(&world, seed).all())
     })
@@ -102,6 +103,7 @@ pub fn run_seeds(seeds: Range<u64>, threads: u64, run: RunSeed) -> Summary {
     let shared = Mutex::new((seeds, Summary::default()));
     let lock = || shared.lock().expect("no thread panics with the lock");
     let next_seed = || lock().0.next();
+
     let work = || {
         while let Some(seed) = next_seed() {
             let result = run(seed);
@@ -118,6 +120,7 @@ pub fn run_seeds(seeds: Range<u64>, threads: u64, run: RunSeed) -> Summary {
             }
         }
     };
+
     std::thread::scope(|scope| (0..threads).for_each(|_| drop(scope.spawn(work))));
     std::mem::take(&mut lock().1)
 }
@@ -193,11 +196,13 @@ impl NodeRunner {
         if self.rng.chance(FULL_DISKS) {
             self.fill_disk_sometimes();
         }
+
         // On a full disk, deleted namespaces go early.
         let are_kept = !self.has_full_disk && self.rng.chance(500);
         if !are_kept {
             self.settings.config.free_after = Duration::ZERO;
         }
+
         self.clients.expect_deleted_back(are_kept);
         for _ in 0..self.rng.between(2, INCARNATIONS_MAX) {
             self.one();
@@ -205,6 +210,7 @@ impl NodeRunner {
                 self.open_snapshot();
             }
         }
+
         self.last();
         while self.open_snapshot() {}
         self.report.note(Event::BlockFile, block_files());
@@ -217,13 +223,16 @@ impl NodeRunner {
         self.settings.cpus = (0..self.rng.between(1, 3) as usize).collect();
         let faults = self.faults();
         self.world.set_faults(faults);
+
         // After another error the commit log finds out only by writing whether there is space.
         let is_healthy = faults == Faults { short: faults.short, ..Faults::default() };
         self.clients.expect_quick_writes(self.has_full_disk && is_healthy);
+
         let before = self.world.injected();
         let ends = Rc::new(Cell::new(false));
         self.end_some_time(&ends);
         let ended = self.start();
+
         // If its end has not been due yet, it must not come in the next incarnation.
         ends.set(true);
         let injected = self.world.injected() - before;
@@ -243,6 +252,7 @@ impl NodeRunner {
             3 => Faults { read: 3, write: 3, full: 3, sync: 5, ..none },
             _ => none,
         };
+
         if self.has_full_disk {
             // Random errors would report a full disk where there is space.
             faults.full = 0;
@@ -257,6 +267,7 @@ impl NodeRunner {
         let world = Rc::clone(&self.world);
         let mut rng = Rng::new(self.rng.next_u64());
         let is_last = Rc::clone(&self.is_last);
+
         self.world.spawn(async move {
             while !is_last.get() {
                 time::sleep(Duration::from_micros(rng.below(1_500_000))).await;
@@ -282,6 +293,7 @@ impl NodeRunner {
             7..16 => Some(Crash::Power),
             _ => None,
         };
+
         let world = Rc::clone(&self.world);
         let is_over = Rc::clone(is_over);
         self.world.spawn(async move {
@@ -312,6 +324,7 @@ impl NodeRunner {
         // A request that panics gets a response, so no client would notice.
         let caught = m3_io::panics::caught() - self.caught_before;
         assert_eq!(caught, 0, "the work of requests panicked");
+
         let event = match (ended, self.world.end()) {
             (Some(Ok(())), _) => Event::Stop,
             (Some(Err(error)), _) => {
@@ -344,6 +357,7 @@ impl NodeRunner {
         settings.config.http_listen = "127.0.0.1:7211".parse().expect("an address");
         settings.config.metrics_listen = "127.0.0.1:7213".parse().expect("an address");
         self.world.set_faults(Faults::default());
+
         let is_validated = Rc::new(Cell::new(false));
         let world = Rc::clone(&self.world);
         let validated = Rc::clone(&is_validated);
@@ -353,6 +367,7 @@ impl NodeRunner {
             validated.set(true);
             world.terminate();
         });
+
         let ended = run_node(&settings)
             .unwrap_or_else(|| panic!("the node on snapshot {name} ended: {:?}", self.world.end()));
         assert!(ended.is_ok() && is_validated.get(), "snapshot {name} is not opened: {ended:?}");
@@ -367,6 +382,7 @@ impl NodeRunner {
         self.is_last.set(true);
         self.world.fill_disk(None);
         self.clients.compare_and_stop(&self.world);
+
         let ended = self.start();
         assert!(
             matches!(ended, Some(Ok(()))),
@@ -395,6 +411,7 @@ fn settings(rng: &mut Rng) -> Settings {
     let config = Config::default();
     let mut settings = Settings::from_config(&config).expect("the default configuration is good");
     settings.config.data_dir = PathBuf::from("/data");
+
     // So few that block files are closed and opened again.
     settings.shares = DescriptorShares { files: 6, connections: 1000 };
     settings.config.http_listen = "127.0.0.1:7201".parse().expect("an address");

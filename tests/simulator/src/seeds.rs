@@ -35,6 +35,7 @@ pub(crate) fn main() -> ExitCode {
     if plan.is_logged {
         show_log();
     }
+
     let run = plan.run.unwrap_or(m3_sim::run);
     let result = if let Some(seed) = plan.seed {
         run(seed).map(|report| eprintln!("seed {seed} holds: {report:?}"))
@@ -44,10 +45,12 @@ pub(crate) fn main() -> ExitCode {
         eprintln!("{passed} seeds from {} hold: {report:?}", plan.from);
         failure.map_or(Ok(()), Err)
     };
+
     if let Err(failure) = result {
         eprintln!("{failure}");
         return ExitCode::FAILURE;
     }
+
     ExitCode::SUCCESS
 }
 
@@ -81,6 +84,7 @@ fn plan(mut args: impl Iterator<Item = String>) -> Result<Plan, String> {
             _ => return Err(format!("there is no flag {flag}")),
         }
     }
+
     if plan.seed.is_none() && plan.seeds == 0 {
         return Err("no seed is given".to_owned());
     }

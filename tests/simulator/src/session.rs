@@ -94,10 +94,12 @@ impl Session {
             done.set(true);
             world.terminate();
         });
+
         if let Some(Err(error)) = run_node(&self.settings) {
             panic!("the node did not start: {error}");
         }
         let end = self.world.end();
+
         // If the node exited early, the script must still end before the next incarnation.
         self.world.run(|| !is_done.get());
         end

@@ -109,6 +109,7 @@ impl Namespace {
         if let Some(policy) = &policy {
             headers = vec![("M3-Metrics-Type", "aggregated"), ("M3-Storage-Policy", policy)];
         }
+
         let response = client.send("GET", &path, &headers, b"").await.ok()?;
         response.assert_status(200);
         let json = response.json();
@@ -148,6 +149,7 @@ impl Scenario {
             let state = Rc::new(Progress::default());
             let scenario = Rc::new(self);
             let mut rng = Rng::new(seed.wrapping_add(0x3d0));
+
             for incarnation in 0..=CRASHES {
                 let crash = (crashes && incarnation < CRASHES).then(|| {
                     let how = if rng.chance(500) { Crash::Process } else { Crash::Power };
@@ -158,11 +160,13 @@ impl Scenario {
                         rng.chance(750).then_some(aim),
                     )
                 });
+
                 let what = format!("seed {seed}, incarnation {incarnation}");
                 let cores = rng.between(1, 3) as usize;
                 let world = Rc::clone(session.world());
                 let played = Rc::clone(&state);
                 let scenario = Rc::clone(&scenario);
+
                 let end = session.run_node(cores, |client| async move {
                     let playing = scenario.resume(client, played, what);
                     let Some((how, after, aim)) = crash else { return playing.await };
@@ -177,10 +181,12 @@ impl Scenario {
                     m3_io::race(playing, crash).await;
                 });
                 assert!(crash.is_some() || end == End::Returned, "seed {seed}: {end:?}");
+
                 if state.compared.get() > 0 {
                     return state.compared.get();
                 }
             }
+
             panic!("seed {seed}: the last incarnation compared nothing");
         })
     }
@@ -190,8 +196,10 @@ impl Scenario {
         if state.begin_s.get() == 0 && !self.create(&mut client, &state).await {
             return;
         }
+
         let begin_s = state.begin_s.get();
         let rounds = self.rounds();
+
         while let Some((due, second)) = rounds.get(state.next.get()) {
             wait_until(begin_s + due).await;
             if let Some((_, selector, range)) = self.deleted.as_ref().filter(|at| at.0 == *second) {
@@ -203,6 +211,7 @@ impl Scenario {
                 let Ok(response) = client.post(&path, b"").await else { return };
                 response.assert_status(204);
             }
+
             let body = self.body(*second, begin_s);
             match client.write(&[], &body).await {
                 Ok(response) => assert_eq!(response.status, 200, "{what}: {}", response.text()),
@@ -211,9 +220,11 @@ impl Scenario {
             }
             state.next.set(state.next.get() + 1);
         }
+
         wait_until(begin_s + rounds.last().expect("something is sent").0 + SETTLE_S).await;
         // This incarnation may have begun after that.
         time::sleep(RECOVERY).await;
+
         let mut compared = 0;
         for namespace in &self.namespaces {
             let Some(found) = namespace.read_all(&mut client, begin_s).await else { return };
@@ -222,6 +233,7 @@ impl Scenario {
             }
             compared += found.values().map(|samples| samples.len() as u64).sum::<u64>();
         }
+
         state.compared.set(compared);
     }
 

@@ -41,6 +41,7 @@ fn weave_all(patches: impl Iterator<Item = String>) -> Result<(), String> {
         }
         git(&["apply", "--reverse", &patch])?;
     }
+
     for (path, all) in files {
         let woven = weave(&read(&path)?, &all).map_err(|text| format!("{path}: {text}"))?;
         fs::write(&path, woven).map_err(|error| format!("{path}: {error}"))?;
@@ -61,6 +62,7 @@ fn weave(original: &str, all: &[Mutated]) -> Result<String, String> {
             return Err(format!("{mutant} changes more than the bodies of functions"));
         }
     }
+
     let mut woven = String::new();
     for (at, piece) in own.iter().enumerate() {
         let changed = theirs.iter().filter(|(_, pieces)| pieces[at] != *piece);
@@ -68,6 +70,7 @@ fn weave(original: &str, all: &[Mutated]) -> Result<String, String> {
         woven +=
             &if arms.is_empty() { (*piece).to_owned() } else { format!("{arms}{{\n{piece}}}\n") };
     }
+
     Ok(woven)
 }
 
@@ -93,6 +96,7 @@ fn pieces(text: &str) -> Vec<&str> {
 fn first_body(text: &str) -> Option<Range<usize>> {
     let mut start = 0;
     let mut indent = None;
+
     for line in text.split_inclusive('\n') {
         start += line.len();
         let code = line.trim();
@@ -108,5 +112,6 @@ fn first_body(text: &str) -> Option<Range<usize>> {
             _ => {}
         }
     }
+
     None
 }

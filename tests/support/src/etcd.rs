@@ -87,6 +87,7 @@ impl Etcd {
         let all: Vec<_> = all.map(|(n, member)| format!("m{n}={}", url(member.peers))).collect();
         let log = self.dir.path().join(format!("m{number}.log"));
         let log = File::options().create(true).append(true).open(log).unwrap();
+
         let child = Command::new(&self.etcd)
             .arg(format!("--name=m{number}"))
             .arg("--data-dir")
@@ -175,6 +176,7 @@ impl Etcd {
             };
             field("Leader").is_some() && field("Leader") == field("MemberID")
         };
+
         // On a busy machine the members hold elections without a reason.
         let running =
             (0..self.members.len()).filter(|number| self.members[*number].child.is_some());

@@ -56,6 +56,7 @@ pub fn shared_text(name: &str) -> Option<String> {
         let text = std::fs::read_to_string(&path);
         return Some(text.unwrap_or_else(|error| panic!("{}: {error}", path.display())));
     }
+
     let zstd = peer("zstd")?;
     let output = Command::new(zstd).arg("-dc").arg(&path).output();
     let output = output.unwrap_or_else(|error| panic!("zstd {}: {error}", path.display()));

@@ -29,6 +29,7 @@ fn errors_name_rule_key_and_remedy() {
     let rollup = |steps: &str| {
         format!("{{rollupRules: [{{name: x, filter: 'a:b', transforms: [{steps}], {POLICY}}}]}}")
     };
+
     for (yaml, words) in [
         (mapping(POLICY), ["mapping rule \"x\"", "filter", "__name__:*"]),
         (

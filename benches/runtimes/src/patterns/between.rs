@@ -69,6 +69,7 @@ async fn send_requests(port: Port<Message>, size: Size) {
         port.recv_batch(&mut responses, BATCH).await;
         responses.clear();
     }
+
     figure("a message there and back, ns", ns_each(begun, count));
     let count = size.count(2_000_000);
     let begun = Instant::now();
@@ -76,6 +77,7 @@ async fn send_requests(port: Port<Message>, size: Size) {
         let part = Message::Part { is_last: number + 1 == count };
         port.send(CoreId(1), part).await.expect("the other core listens");
     }
+
     port.recv_batch(&mut responses, BATCH).await;
     figure("a message of a stream, ns", ns_each(begun, count));
     done()
@@ -108,15 +110,18 @@ async fn wake_each_other<R: Runtime>(core: usize, port: Port<Vec<ReplyTo<()>>>, 
     let rounds = size.count(200);
     let mut inbox = Vec::new();
     let mut begun = Instant::now();
+
     for round in 0..=rounds {
         if round == 1 {
             begun = Instant::now();
         }
+
         let (wakes, sleeps): (Vec<ReplyTo<()>>, Vec<PendingReply<()>>) =
             (0..TASKS).map(|_| oneshot()).unzip();
         let (all_awake, awake) = oneshot();
         let left = Rc::new(Cell::new(TASKS));
         let all_awake = Rc::new(Cell::new(Some(all_awake)));
+
         for sleep in sleeps {
             let left = Rc::clone(&left);
             let all_awake = Rc::clone(&all_awake);
@@ -128,6 +133,7 @@ async fn wake_each_other<R: Runtime>(core: usize, port: Port<Vec<ReplyTo<()>>>, 
                 }
             });
         }
+
         // All tasks must be asleep, or waking them has no effect.
         R::yield_now().await;
         port.send(other, wakes).await.expect("the other core listens");
@@ -135,6 +141,7 @@ async fn wake_each_other<R: Runtime>(core: usize, port: Port<Vec<ReplyTo<()>>>, 
         inbox.drain(..).flatten().for_each(|wake: ReplyTo<()>| wake.send(()));
         awake.await.expect("the last task says so");
     }
+
     if core == 0 {
         figure("512 wakes each way, ns a wake", ns_each(begun, rounds * TASKS as u64));
         // The other core may have a last wake to go.

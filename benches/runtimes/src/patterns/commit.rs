@@ -35,6 +35,7 @@ async fn measure<R: Runtime>(path: PathBuf, writers: usize, size: Size) {
     for _ in 0..writers {
         R::spawn(write(Rc::clone(&port)));
     }
+
     let mut log = R::open(&path).await.expect("the file can be written past the page cache");
     let record = vec![0xa5; RECORD_BYTES];
     let mut frame = Vec::new();
@@ -44,6 +45,7 @@ async fn measure<R: Runtime>(path: PathBuf, writers: usize, size: Size) {
     let span = size.span(Duration::from_millis(1500));
     let begun = Instant::now();
     let cpu_ns = process_cpu_ns();
+
     while begun.elapsed() < span {
         port.recv_batch(&mut waiting, writers).await;
         frame.clear();
@@ -51,11 +53,13 @@ async fn measure<R: Runtime>(path: PathBuf, writers: usize, size: Size) {
         if offset + frame.len() > FILE_BYTES {
             offset = 0;
         }
+
         R::write(&mut log, &frame, offset as u64).await.expect("the file can be written");
         offset += frame.len();
         records += waiting.len();
         waiting.drain(..).for_each(|writer| writer.send(()));
     }
+
     let mib = (records * RECORD_BYTES) as f64 / f64::from(1 << 20);
     let name = format!("{writers} x 64 KiB, durable");
     figure(&format!("{name}, MiB/s"), mib / begun.elapsed().as_secs_f64());

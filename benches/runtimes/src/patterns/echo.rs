@@ -31,6 +31,7 @@ pub(super) fn run<R: Runtime>(size: Size) -> Result<(), String> {
             done();
         }
     });
+
     R::run(1, move |_| {
         let bound = bound.clone();
         let threads = threads.clone();
@@ -48,6 +49,7 @@ fn send_requests(server: i32, address: SocketAddr, size: Size) -> io::Result<()>
         stream.set_nodelay(true).map(|()| stream)
     };
     let mut streams = (0..CONNECTIONS).map(connect).collect::<io::Result<Vec<_>>>()?;
+
     for (name, bytes) in [("64 B", 64), ("32 KiB", 32 << 10)] {
         rounds(&mut streams, bytes, size.span(Duration::from_millis(200)))?;
         let begun = Instant::now();
@@ -58,6 +60,7 @@ fn send_requests(server: i32, address: SocketAddr, size: Size) -> io::Result<()>
         figure(&format!("{name} sent back, µs of CPU a request"), cpu_us / requests as f64);
         figure(&format!("{name} sent back, requests/s"), rate);
     }
+
     Ok(())
 }
 
@@ -87,17 +90,21 @@ pub(super) fn starve<R: Runtime>(size: Size) -> Result<(), String> {
             let _ = tcp.send(("a TCP request", connect_again_and_again(address, span)));
         }
     });
+
     thread::spawn(move || {
         for (what, worst) in reported.into_iter().take(3) {
             figure(&format!("{what} beside a busy task, worst ms"), worst.ms());
         }
         done();
     });
+
     let ports = Ports::of_two();
     let given = Arc::new(Mutex::new((bound, delays)));
+
     R::run(2, move |core| {
         let port = ports.take(core);
         let (bound, delays) = given.lock().expect("no core panicked").clone();
+
         Box::pin(async move {
             if core == 1 {
                 let worst = ping::<R>(port, span).await;
@@ -111,10 +118,12 @@ pub(super) fn starve<R: Runtime>(size: Size) -> Result<(), String> {
                         pings.drain(..).for_each(|ping: ReplyTo<()>| ping.send(()));
                     }
                 });
+
                 R::spawn(async move {
                     let worst = beat::<R>(span).await;
                     let _ = delays.send(("a timer", worst));
                 });
+
                 // The others begin before the busy task.
                 R::sleep(4 * BEAT).await;
                 R::spawn_busy(work::<R>(span));
@@ -159,6 +168,7 @@ async fn ping<R: Runtime>(port: m3_io::mesh::Port<ReplyTo<()>>, span: Duration) 
         worst.add(sent.elapsed());
         R::sleep(BEAT).await;
     }
+
     worst
 }
 
@@ -176,5 +186,6 @@ fn connect_again_and_again(address: SocketAddr, span: Duration) -> Worst {
         worst.add(sent.elapsed());
         thread::sleep(BEAT);
     }
+
     worst
 }

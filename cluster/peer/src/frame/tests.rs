@@ -43,16 +43,20 @@ fn what_this_release_does_not_know_is_rejected_by_name() {
         number: 1,
         time_left_ms: 0,
     };
+
     let rejected = |head: Head| Head::decode(&head.encode(), 1).unwrap_err();
     let version = rejected(Head { version: 2, ..known });
     assert_eq!(version, FrameError::Version { found: 2, spoken: 1 });
+
     for kind in [0, 8, 15] {
         assert_eq!(rejected(Head { kind: Kind(kind), ..known }), FrameError::Kind(kind));
     }
+
     let length = FRAME_BYTES_MAX as u32 + 1;
     assert_eq!(rejected(Head { length, ..known }), FrameError::Length(length));
     let mut flags = known.encode();
     flags[6] = 2;
+
     let crc = crc32c::crc32c(&flags[..28]);
     flags[28..].copy_from_slice(&crc.to_le_bytes());
     assert_eq!(Head::decode(&flags, 1), Err(FrameError::Flags(2)));

@@ -15,11 +15,13 @@ fn greetings_are_read_as_they_were_written_and_later_fields_are_skipped() {
         bytes.extend(b"a later release");
         assert_eq!(Hello::decode(&bytes), Ok(hello));
     }
+
     let welcome =
         Welcome { me: me(), version: 3, requests_max: 5, window_bytes: 6, request_bytes_max: 7 };
     let mut bytes = welcome.encode();
     bytes.extend(b"a later release");
     assert_eq!(Welcome::decode(&bytes), Ok(welcome.clone()));
+
     let whole = welcome.encode();
     for length in 0..whole.len() {
         assert!(Welcome::decode(&whole[..length]).is_err(), "{length} bytes");

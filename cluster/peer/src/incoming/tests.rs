@@ -11,20 +11,24 @@ const MAX: usize = 4 << 20;
 fn read(bytes: &[u8], random: &mut Random) -> Result<Vec<Message>, FrameError> {
     let mut incoming = Incoming::new();
     incoming.agree(1, MAX);
+
     let mut found = Vec::new();
     let mut rest = bytes;
     while !rest.is_empty() {
         let mut buffer = incoming.buffer();
         let room = buffer.capacity() - buffer.len();
         assert!(room > 0, "there is always room to read into");
+
         let (now, later) = rest.split_at(1 + random.below(room.min(rest.len())));
         buffer.extend_from_slice(now);
         incoming.put(buffer);
         while let Some(message) = incoming.next()? {
             found.push(message);
         }
+
         rest = later;
     }
+
     Ok(found)
 }
 
@@ -41,6 +45,7 @@ fn messages_arrive_whole_however_they_were_cut() {
     for _ in 0..20 {
         let mut outgoing = Outgoing::new();
         outgoing.agree(1);
+
         let mut sent = Vec::new();
         let mut bytes = Vec::new();
         for number in 1..=random.below(12_u64) + 1 {
@@ -51,9 +56,11 @@ fn messages_arrive_whole_however_they_were_cut() {
                 outgoing.fill(&mut bytes);
             }
         }
+
         while !outgoing.is_empty() {
             outgoing.fill(&mut bytes);
         }
+
         assert_eq!(outgoing.bytes(), 0);
         let mut found = read(&bytes, &mut random).unwrap();
         found.sort_by_key(|message| message.number);
@@ -70,6 +77,7 @@ fn a_flipped_bit_never_gives_another_message() {
         let sent = Message::about(9, Kind::RESPONSE, vec![7; random.below(200_usize)]);
         outgoing.push(sent.clone());
         outgoing.push(sent.clone());
+
         let mut bytes = Vec::new();
         outgoing.fill(&mut bytes);
         let bit = random.below(bytes.len() * 8);
@@ -117,6 +125,7 @@ fn invalid_sequences_of_frames_are_rejected() {
 fn a_quiet_link_holds_little_memory() {
     let mut incoming = Incoming::new();
     incoming.agree(1, MAX);
+
     for round in 0..4 {
         let body = if round == 0 { vec![1; 1 << 20] } else { Vec::new() };
         let kind = if round == 0 { Kind(16) } else { Kind::PING };
@@ -131,6 +140,7 @@ fn a_quiet_link_holds_little_memory() {
             while incoming.next().unwrap().is_some() {}
         }
     }
+
     let buffer = incoming.buffer();
     incoming.put(buffer);
     assert!(incoming.held_bytes() <= READ_BYTES_QUIET, "{} bytes", incoming.held_bytes());

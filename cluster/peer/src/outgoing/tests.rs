@@ -15,12 +15,14 @@ fn short(number: u64) -> Message {
 fn order(outgoing: &mut Outgoing, mut between: impl FnMut(&mut Outgoing, usize)) -> Vec<u64> {
     let mut incoming = Incoming::new();
     incoming.agree(GREETING_VERSION, 1 << 30);
+
     let mut found = Vec::new();
     for round in 0.. {
         between(outgoing, round);
         if outgoing.is_empty() {
             break;
         }
+
         let mut buffer = incoming.buffer();
         outgoing.fill(&mut buffer);
         incoming.put(buffer);
@@ -28,6 +30,7 @@ fn order(outgoing: &mut Outgoing, mut between: impl FnMut(&mut Outgoing, usize))
             found.push(message.number);
         }
     }
+
     found
 }
 
@@ -51,11 +54,13 @@ fn what_was_not_sent_can_be_taken_back() {
     [long(1), long(2), short(3)].into_iter().for_each(|message| outgoing.push(message));
     assert_eq!(outgoing.withdraw(response, 3), Withdrawn::All);
     assert_eq!(outgoing.withdraw(response, 3), Withdrawn::Nothing);
+
     outgoing.fill(&mut Vec::new());
     assert_eq!(outgoing.withdraw(response, 2), Withdrawn::All);
     assert_eq!(outgoing.bytes(), PART_BYTES * 3);
     assert_eq!(outgoing.withdraw(response, 1), Withdrawn::Rest);
     assert_eq!((outgoing.bytes(), outgoing.is_empty()), (0, true));
+
     outgoing.push(long(4));
     assert_eq!(order(&mut outgoing, |_, _| {}), [4]);
 }

@@ -50,12 +50,14 @@ fn a_node_that_dies_during_a_response_fails_it_at_once() {
         let links = links_at(proxy.addr);
         links.meet("b", SOON).await.unwrap();
         proxy.faults.cut_after.set(Some(1 << 20));
+
         let size = (4_u64 << 20).to_le_bytes().to_vec();
         let begun = time::now();
         let error = links.call(To::node("b"), SIZED, |_| size, LONG).await.unwrap_err();
         assert!(matches!(error, LinkError::Lost { .. }), "{error}");
         assert!(!error.is_without_effect());
         assert!(time::now().since(begun) < LONG / 2, "it was waited for");
+
         // The node is there, so the next request finds it.
         until(|| links.peer("b").is_some_and(|info| info.is_up)).await;
         links.call(To::node("b"), ECHO, |_| vec![], SOON).await.unwrap();
@@ -75,14 +77,17 @@ fn a_node_that_is_down_is_not_waited_for_and_returns_as_a_new_incarnation() {
         peer.end().await;
         until(|| links.peer("b").is_some_and(|info| !info.is_up)).await;
         time::sleep(Duration::from_millis(300)).await;
+
         let begun = time::now();
         let error = links.call(ordinals, ECHO, |_| vec![], LONG).await.unwrap_err();
         assert!(time::now().since(begun) < at_once(), "it was waited for");
+
         let LinkError::Down { since, down_for, .. } = &error else { panic!("{error}") };
         assert_eq!(Some(*since), links.peer("b").map(|info| info.since));
         assert!(*down_for >= Duration::from_millis(200), "{down_for:?}");
         assert!(error.to_string().contains("has been down for"), "{error}");
         assert!(error.is_without_effect());
+
         let peer = TestNode::start_at(
             addr,
             NodeIdentity { cores: 2, ..me("b", 8) },
@@ -90,6 +95,7 @@ fn a_node_that_is_down_is_not_waited_for_and_returns_as_a_new_incarnation() {
             Options::default(),
         );
         until(|| links.peer("b").is_some_and(|info| info.is_up)).await;
+
         let second = links.peer("b").unwrap();
         assert_eq!((second.incarnation, second.cores), (8, 2));
         let error = links.call(ordinals, ECHO, |_| vec![], SOON).await.unwrap_err();
@@ -110,6 +116,7 @@ fn nodes_that_are_not_the_ones_that_were_meant_are_named() {
         let text = "node a belongs to cluster c1, node b to cluster c2";
         assert!(error.to_string().ends_with(text), "{error}");
         assert!(foreign.server.counts().handshake_failures >= 1);
+
         let wrong = TestNode::start("x", Options::default());
         let error =
             links_at(wrong.addr).call(To::node("b"), ECHO, |_| vec![], SOON).await.unwrap_err();
@@ -122,6 +129,7 @@ fn nodes_that_are_not_the_ones_that_were_meant_are_named() {
 async fn knock(addr: std::net::SocketAddr, first: Vec<u8>) -> Option<Message> {
     let stream = TcpStream::connect(addr).await.unwrap();
     stream.write_all(first).await.0.unwrap();
+
     let mut incoming = Incoming::new();
     loop {
         if let Some(message) = incoming.next().unwrap() {
@@ -143,12 +151,14 @@ fn a_release_without_a_common_version_gets_upgrade_advice() {
         let later = Hello { me: me("z", 5), versions: 7..=8, wanted, response_bytes_max: 1 };
         let mut outgoing = Outgoing::new();
         outgoing.push(Message::about(0, Kind::HELLO, later.encode()));
+
         let mut first = Ticket(wanted).encode().to_vec();
         outgoing.fill(&mut first);
         let reply = timeout(SOON, knock(peer.addr, first)).await.unwrap().unwrap();
         assert_eq!(reply.kind, Kind::BYE);
         let text = String::from_utf8(reply.body).unwrap();
         assert!(text.contains("node z versions 7 to 8: upgrade one release at a time"), "{text}");
+
         // A browser is no node.
         let request = b"GET / HTTP/1.1\r\n\r\n".to_vec();
         assert_eq!(timeout(SOON, knock(peer.addr, request)).await.unwrap(), None);
@@ -172,6 +182,7 @@ fn bits_that_are_flipped_on_the_way_are_noticed() {
             assert!(matches!(error, LinkError::Lost { .. }), "{error}");
             assert_eq!(links.counts().ended.broken, u64::from(round), "{error}");
         }
+
         assert_eq!(proxy.faults.flipped.get(), 8);
     });
 }
@@ -183,20 +194,24 @@ fn a_node_that_stalls_is_down_after_three_seconds() {
         let proxy = Proxy::start(peer.addr);
         let links = links_at(proxy.addr);
         links.meet("b", SOON).await.unwrap();
+
         // Pings keep an idle link up.
         time::sleep(Duration::from_secs(4)).await;
         assert_eq!(links.counts().ended, Default::default());
         proxy.faults.is_stalled.set(true);
+
         let begun = time::now();
         let error = links.call(To::node("b"), STUCK, |_| vec![], LONG).await.unwrap_err();
         let took = time::now().since(begun);
         assert!(took > Duration::from_secs(1) && took < Duration::from_secs(20), "{took:?}");
         assert!(error.to_string().contains("nothing came from it for 3."), "{error}");
         assert_eq!(links.counts().ended.silent, 1);
+
         let begun = time::now();
         let error = links.call(To::node("b"), ECHO, |_| vec![], LONG).await.unwrap_err();
         assert!(matches!(error, LinkError::Down { .. }), "{error}");
         assert!(time::now().since(begun) < at_once(), "it was waited for");
+
         // The other end closes its half as well.
         peer.until(|counts| counts.ended.silent >= 1 && counts.in_progress == 0).await;
         proxy.faults.is_stalled.set(false);

@@ -69,6 +69,7 @@ pub(super) fn everywhere<F: Future<Output = ()> + 'static>(test: impl Fn(u64) ->
 pub(super) fn in_world(seed: u64, test: impl Future<Output = ()> + 'static) {
     eprintln!("world {seed}");
     IS_SIMULATED.set(true);
+
     let world = World::new(seed);
     let is_done = Rc::new(Cell::new(false));
     let done = Rc::clone(&is_done);
@@ -208,6 +209,7 @@ impl Cores {
             let server = PeerListener::on(core, me.clone(), Options::default(), handle, hand_over);
             listeners.borrow_mut().push(server);
         }
+
         let any = "127.0.0.1:0".parse().unwrap();
         let listener = TcpListener::bind(any, net::Options::default()).unwrap();
         let addr = listener.local_addr();

@@ -15,6 +15,7 @@ fn requests_above_the_limits_wait() {
         let few = Options { requests_max: 5, window_bytes: 100_000, ..Options::default() };
         let peer = TestNode::start("b", few);
         let links = links_to(&[&peer]);
+
         // By number, by bytes, and one that is longer than the window and goes alone.
         for (count, bytes, at_once) in [(12, 10, 5), (12, 40_000, 2), (3, 150_000, 1)] {
             let requests: Vec<_> = (0..count)
@@ -26,14 +27,17 @@ fn requests_above_the_limits_wait() {
                 .collect();
             peer.until(|counts| counts.in_progress == at_once).await;
             time::sleep(Duration::from_millis(50)).await;
+
             // After a stall the first ones may have ended.
             assert!(peer.server.counts().in_progress <= at_once);
             let most = at_once * bytes + 300_000;
             assert!(peer.server.counts().held_bytes < most, "{:?}", peer.server.counts());
+
             for requests in requests {
                 assert_eq!(requests.await.unwrap().len(), bytes);
             }
         }
+
         assert_eq!(peer.server.counts().ended, Default::default());
     });
 }
@@ -51,6 +55,7 @@ fn a_waiting_request_fails_when_the_link_ends() {
         };
         let first = call(STUCK);
         peer.until(|counts| counts.in_progress == 1).await;
+
         let second = call(ECHO);
         time::sleep(Duration::from_millis(20)).await;
         links.set_nodes([].into());
@@ -71,6 +76,7 @@ fn bodies_over_a_limit_are_rejected_with_the_limit() {
             error.to_string(),
             "a request of 1001 bytes is more than the 1000 that node b accepts"
         );
+
         let size = (300_u64 << 20).to_le_bytes().to_vec();
         let error = links.call(To::node("b"), SIZED, |_| size, LONG).await.unwrap_err();
         assert!(error.to_string().contains("the response has 314572800 bytes"), "{error}");

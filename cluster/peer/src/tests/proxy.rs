@@ -54,15 +54,18 @@ async fn pass(from: TcpStream, to: TcpStream, faults: Rc<Faults>, is_back: bool)
         while faults.is_stalled.get() {
             time::sleep(Duration::from_millis(10)).await;
         }
+
         if !matches!(read, Ok(1..)) || is_back && faults.harm(&mut bytes) {
             break;
         }
+
         let (written, back) = to.write_all(bytes).await;
         buffer = back;
         if written.is_err() {
             break;
         }
     }
+
     let _ = (from.abort(), to.abort());
 }
 
@@ -78,6 +81,7 @@ impl Faults {
                 self.flip_after.set(Some(left - count));
             }
         }
+
         if let Some(left) = self.cut_after.take() {
             if left < count {
                 return true;

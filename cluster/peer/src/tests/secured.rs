@@ -29,6 +29,7 @@ fn both(peer: &TestNode, links: &Links, theirs: &(String, String), ours: &(Strin
 fn links_with_tls_carry_the_same_requests() {
     let theirs = certificate();
     let ours = certificate();
+
     on_sockets(|_| {
         let theirs = theirs.clone();
         let ours = ours.clone();
@@ -49,9 +50,11 @@ fn links_with_tls_carry_the_same_requests() {
 fn a_node_without_the_right_certificate_gets_no_request() {
     let theirs = certificate();
     let ours = certificate();
+
     on_sockets(|_| {
         let theirs = theirs.clone();
         let ours = ours.clone();
+
         async move {
             let peer = TestNode::start("b", Options::default());
             let plain = links_to(&[&peer]);
@@ -59,11 +62,13 @@ fn a_node_without_the_right_certificate_gets_no_request() {
             both(&peer, &links, &theirs, &ours);
             let other = Connector::new(ours.0.as_bytes(), None, &[]).unwrap();
             links.set_tls(Some(other));
+
             let error = links.call(To::node("b"), ECHO, |_| vec![], LONG).await.unwrap_err();
             assert!(
                 error.to_string().contains("the TLS handshake with 127.0.0.1 failed"),
                 "{error}"
             );
+
             plain.call(To::node("b"), ECHO, |_| vec![], LONG).await.unwrap_err();
             assert_eq!(peer.server.counts().requests, 0);
         }

@@ -81,6 +81,7 @@ impl Cluster {
         let admin = Admin { host_id: "a".to_owned(), is_cluster: true, probe, ..Admin::default() };
         let mut request = request_of(line).unwrap();
         request.force = request.is_set("force");
+
         let reply = ready(admin.handle(&self.kv, request, 1 + self.seconds.get() * 1_000_000_000));
         let document: Value = serde_json::from_str(&reply.body).unwrap();
         match reply.status {
@@ -163,8 +164,10 @@ fn instances_must_respond_before_shards_move() {
         assert_rejected(cluster.add("d", true), text);
         assert_eq!(cluster.placement(), before);
     }
+
     let nowhere = json!({ "instances": [{ "id": "d", "zone": "embedded" }] });
     assert_rejected(cluster.send("POST", "", &nowhere), "expected host:port");
+
     let replace = json!({ "leavingInstanceIDs": ["c"], "candidates": instances("d") });
     cluster.send("POST", "/replace", &replace).unwrap();
     cluster.finish("d", 64);
@@ -182,6 +185,7 @@ fn an_operation_that_loses_a_race_is_applied_again_with_its_guards() {
     cluster.store(&before);
     cluster.racing.replace(Some(rival.clone()));
     assert_rejected(cluster.add("e", false), "do not have all shards available: [a, b, c, d]");
+
     cluster.store(&before);
     cluster.racing.replace(Some(rival.clone()));
     let both = cluster.add("e", true).unwrap();
@@ -193,11 +197,13 @@ fn an_operation_that_loses_a_race_is_applied_again_with_its_guards() {
 fn set_gives_no_instance_a_shard_whose_data_it_lacks() {
     let cluster = Rc::new(Cluster::default());
     cluster.init("", "abc", 3).unwrap();
+
     let renamed = cluster.set(|next| {
         let taken = next.instances.remove("c").unwrap();
         next.instances.insert("d".to_owned(), Instance { id: "d".to_owned(), ..taken });
     });
     assert_rejected(renamed, "instance d does not have the data");
+
     let marked = cluster.set(|next| instance(next, "b").shards[7].state = ShardState::Available);
     assert_rejected(marked, "the data of shard 7");
     assert_rejected(cluster.set(|next| next.instances.retain(|id, _| id == "a")), "has 1 owners");
@@ -212,11 +218,13 @@ fn set_starts_and_cancels_moves_and_keeps_their_rules() {
     let before = cluster.placement();
     let wanted = Placement { cutover_ns: 0, ..cluster.add("d", false).unwrap() };
     cluster.store(&before);
+
     let mut moving = cluster.set(|next| *next = wanted.clone()).unwrap();
     assert!(moving.instances == wanted.instances && moving.cutover_ns > 0);
     let first = moving.instances["d"].shards[0].clone();
     moving.freeze("d", &[first.id], 0);
     cluster.store(&moving);
+
     let rejects = |text: &str, change: &dyn Fn(&mut Placement)| {
         assert_rejected(cluster.set(change), text);
     };
@@ -234,6 +242,7 @@ fn set_starts_and_cancels_moves_and_keeps_their_rules() {
     rejects("different groups", &|next| instance(next, "d").isolation_group = "a".to_owned());
     rejects("their number cannot be changed", &|next| next.shards = 65);
     assert_eq!(cluster.set(|_| {}).unwrap(), moving);
+
     let canceled = cluster.set(|next| next.instances = before.instances.clone()).unwrap();
     let served_again = &canceled.instances[&first.source].shards[first.id as usize];
     assert!(
@@ -247,10 +256,12 @@ fn a_deleted_placement_comes_back_with_the_shards_that_have_moved() {
     cluster.add("d", false).unwrap();
     let half = cluster.finish("d", 20);
     assert_rejected(cluster.send("DELETE", "", &Value::Null), "28 shards are moving");
+
     cluster.send("DELETE", "?force=true", &Value::Null).unwrap();
     for (ids, replicas) in [("abc", 3), ("abcde", 3), ("abcd", 2)] {
         assert_rejected(cluster.init("", ids, replicas), "[a, b, c, d], which still hold the data");
     }
+
     let again = cluster.init("", "abcd", 3).unwrap();
     assert_eq!(holders(&again), holders(&half));
     assert!(again.unavailable().is_empty() && again.cutover_ns > half.cutover_ns);

@@ -45,6 +45,7 @@ pub(super) async fn follow(client: Rc<Client>) {
     unless(&stop, async {
         let mut heard = time::now();
         let mut warned_at: Option<Monotonic> = None;
+
         loop {
             let link = &client.link;
             let channel = match timeout(GAP_MAX, link.connected()).await {
@@ -55,6 +56,7 @@ pub(super) async fn follow(client: Rc<Client>) {
                 }
             };
             let Err(stopped) = follow_on(&client, &channel, &mut heard).await;
+
             match stopped {
                 WatchEnd::Compacted => tracing::debug!(
                     "the watched etcd revision was compacted; listing all keys again"
@@ -191,6 +193,7 @@ async fn next(
         if left.is_zero() {
             return Err(silent(SILENCE_MAX));
         }
+
         match timeout(left.min(PROGRESS_EVERY), responses.next()).await {
             Ok(response) => {
                 return response?

@@ -77,15 +77,18 @@ impl Channel {
     pub(super) async fn open(stream: TcpStream, authority: &str) -> Result<Self, CallError> {
         let mut builder = h2::client::Builder::new();
         builder.initial_window_size(WINDOW_BYTES).initial_connection_window_size(WINDOW_BYTES);
+
         // h2 expires reset streams by the system's clock, so a simulation would depend on the speed
         // of its machine. It keeps only the last few anyway.
         builder.reset_stream_duration(Duration::MAX);
+
         let shaken = builder.enable_push(false).handshake(PolledStream::new(stream)).await;
         let (requests, connection) = shaken.map_err(not_sent)?;
         let ended = Gate::new();
         let calls = Semaphore::new(usize::MAX);
         let end = ended.clone();
         let in_flight = calls.clone();
+
         spawn(async move {
             let drained = async {
                 end.closed().await;
@@ -125,6 +128,7 @@ impl Channel {
         if let Some(token) = &self.token {
             request = request.header("token", token);
         }
+
         let request = request.body(()).map_err(not_sent)?;
         let mut requests = self.requests.clone().ready().await.map_err(not_sent)?;
         let (response, outgoing) = requests.send_request(request, false).map_err(not_sent)?;
@@ -174,6 +178,7 @@ impl<A: Message + Default> Responses<A> {
             check_status(response.headers())?;
             self.body = Some(response.into_body());
         }
+
         let Some(body) = &mut self.body else { return Ok(None) };
         loop {
             if let Some(message) = take(&mut self.incoming)? {
@@ -185,6 +190,7 @@ impl<A: Message + Default> Responses<A> {
             self.incoming.extend_from_slice(&piece);
             body.flow_control().release_capacity(piece.len()).map_err(lost)?;
         }
+
         let trailers = body.trailers().await.map_err(lost)?;
         self.body = None;
         check_status(&trailers.unwrap_or_default())?;
@@ -197,6 +203,7 @@ fn take(incoming: &mut BytesMut) -> Result<Option<Bytes>, CallError> {
     let Some((&[flag, ref len @ ..], _)) = incoming.split_first_chunk::<PREFIX_BYTES>() else {
         return Ok(None);
     };
+
     let len = u32::from_be_bytes(*len) as usize;
     if flag != 0 || len > STORE_BYTES_MAX {
         let text = format!(
@@ -208,6 +215,7 @@ fn take(incoming: &mut BytesMut) -> Result<Option<Bytes>, CallError> {
     if incoming.len() < PREFIX_BYTES + len {
         return Ok(None);
     }
+
     let mut message = incoming.split_to(PREFIX_BYTES + len);
     Ok(Some(message.split_off(PREFIX_BYTES).freeze()))
 }
@@ -225,6 +233,7 @@ fn check_status(headers: &HeaderMap) -> Result<(), CallError> {
 fn unescape(text: &str) -> String {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();
+
     while let Some((&first, after)) = rest.split_first() {
         let escaped = after.get(..2).filter(|_| first == b'%');
         let escaped = escaped.and_then(|digits| std::str::from_utf8(digits).ok());
@@ -239,6 +248,7 @@ fn unescape(text: &str) -> String {
             }
         }
     }
+
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
@@ -259,6 +269,7 @@ mod tests {
                 came.push(LeaseRequest::decode(message).unwrap());
             }
         }
+
         assert_eq!(came, sent);
         let mut huge = BytesMut::from(&[0, 0xff, 0xff, 0xff, 0xff][..]);
         assert!(take(&mut huge).unwrap_err().to_string().starts_with("a message of 4294967295"));

@@ -25,6 +25,7 @@ pub(super) async fn begin(kv: &EtcdKv, ttl: Duration) -> Result<Lease, Error> {
     let sent = time::now();
     let seconds = ttl.as_millis().div_ceil(1000).max(1);
     let request = LeaseGrantRequest { ttl: i64::try_from(seconds).unwrap_or(i64::MAX) };
+
     // A lease whose grant response was lost expires by itself.
     let method = "/etcdserverpb.Lease/LeaseGrant";
     let granted: LeaseResponse = kv.client.link.call(method, &request, Retry::Always).await?;
@@ -42,6 +43,7 @@ fn valid_until(sent: Monotonic, ttl: Duration) -> Monotonic {
 async fn keep(kv: EtcdKv, pass: Pass, id: i64, mut valid: Monotonic, ttl: Duration) {
     let lost = pass.gate().clone();
     let request = LeaseRequest { id };
+
     unless(&lost, async {
         let mut pause = ttl / 3;
         loop {
@@ -49,6 +51,7 @@ async fn keep(kv: EtcdKv, pass: Pass, id: i64, mut valid: Monotonic, ttl: Durati
             let sent = time::now();
             let method = "/etcdserverpb.Lease/LeaseKeepAlive";
             let called = kv.client.link.call::<LeaseResponse>(method, &request, Retry::Always);
+
             match timeout(until(valid), called).await {
                 Ok(Ok(renewed)) if renewed.ttl > 0 => {
                     valid = valid_until(sent, ttl);
@@ -65,6 +68,7 @@ async fn keep(kv: EtcdKv, pass: Pass, id: i64, mut valid: Monotonic, ttl: Durati
     })
     .await;
     lost.close();
+
     let method = "/etcdserverpb.Lease/LeaseRevoke";
     let revoked = kv.client.link.call::<Empty>(method, &request, Retry::Always);
     // If this fails, the lease expires at its TTL.

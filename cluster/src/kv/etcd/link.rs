@@ -96,20 +96,24 @@ impl Link {
     async fn connect_forever(self: Rc<Self>) {
         let endpoints = &self.options.endpoints;
         let mut chance = time::wall_ns().unsigned_abs();
+
         // Nodes begin at different endpoints.
         let mut next = chance as usize % endpoints.len();
         let mut failed = 0;
         let mut pause = PAUSE_MIN;
         let mut rotations: Vec<_> = endpoints.iter().map(|_| Rotation::default()).collect();
+
         loop {
             let endpoint = &endpoints[next];
             let rotation = &mut rotations[next];
             next = (next + 1) % endpoints.len();
+
             let begun = time::now();
             match self.connect(endpoint, rotation).await {
                 Ok(channel) => {
                     self.has_others.set(endpoints.len() > 1 || rotation.has_several());
                     tracing::debug!(endpoint = %endpoint.address, "connected to etcd");
+
                     let ended = channel.ended.clone();
                     self.channel.replace(Some(Rc::new(channel)));
                     self.changed.notify_waiters();
@@ -126,6 +130,7 @@ impl Link {
                     self.set_reason(format!("{}: {failure}", endpoint.address));
                 }
             }
+
             failed += 1;
             if failed % endpoints.len() == 0 {
                 let wanted = self.wanted.notified();
@@ -151,6 +156,7 @@ impl Link {
                 "it begins with https://, but no CA is given".to_owned(),
             ));
         }
+
         let stream = rotation.connect(&endpoint.address, tls, CONNECT_TIMEOUT).await;
         let stream = stream.map_err(|error| CallError::NotSent(error.to_string()))?;
         let begin = async {
@@ -160,6 +166,7 @@ impl Link {
             }
             Ok(channel)
         };
+
         let late =
             |_| CallError::NotSent("it accepts the connection, but does not respond".to_owned());
         timeout(CALL_TIMEOUT, begin).await.map_err(late)?

@@ -23,6 +23,7 @@ pub(super) async fn warn_if_present(client: Rc<Client>) {
             }
         }
     });
+
     if let Some(key) = found.await.flatten() {
         tracing::warn!(
             key,
@@ -43,5 +44,6 @@ async fn find_key(channel: &Channel, environment: &str) -> Result<Option<String>
             return Ok(Some(key));
         }
     }
+
     Ok(None)
 }

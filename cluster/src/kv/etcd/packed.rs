@@ -40,6 +40,7 @@ pub(super) async fn unpack(stored: Vec<u8>) -> Vec<u8> {
     if !stored.starts_with(&MAGIC) {
         return stored;
     }
+
     let mut value = Vec::new();
     let mut packed = GzDecoder::new(stored.as_slice());
     loop {
@@ -71,6 +72,7 @@ mod tests {
             assert!(back == value, "{} bytes changed", value.len());
             assert!(stored.len() <= PLAIN_BYTES_MAX, "{} bytes", stored.len());
         }
+
         let foreign = run_here(Driver::Epoll, unpack(b"\x1f\x8b\x08 is no gzip".to_vec()));
         assert_eq!(foreign.unwrap(), b"\x1f\x8b\x08 is no gzip");
     }

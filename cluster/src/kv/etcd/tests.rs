@@ -75,6 +75,7 @@ fn etcd_keeps_the_contract() {
         let kv = CachedKv::open(dir.path().join("kv/cache.kv"), options(&etcd)).await.unwrap();
         contract::check(&kv).await;
     });
+
     let keys = etcd.ctl(&["get", "--prefix", "--keys-only", ""]);
     let strays: Vec<_> = keys.lines().filter(|key| !key.is_empty()).collect();
     assert!(strays.iter().all(|key| key.starts_with(ROOT)), "{strays:?}");
@@ -156,11 +157,13 @@ fn a_lease_is_lost_before_etcd_may_end_it() {
         let lease = kv.lease(ttl).await.unwrap();
         let leads = election::campaign(&kv, "e", b"me", &lease).await.unwrap();
         etcd.kill(0);
+
         let killed = time::now();
         soon("the loss", lease.lost().closed()).await;
         let lost = time::now().since(killed);
         assert!(lost < ttl, "it was acted on for {lost:?} without a renewal");
         etcd.restart(0);
+
         // The holder notices the loss, even if etcd still has the key.
         let again = election::campaign(&kv, "e", b"me", &lease).await;
         assert!(again.is_err(), "{again:?}");
@@ -176,11 +179,13 @@ fn compaction_under_a_watch_loses_nothing() {
         for n in 0..5 {
             kv.set("a", vec![b'0' + n]).await.unwrap();
         }
+
         let mut watch = kv.watch("");
         wait_for(&mut watch, "a", "4").await;
         let revision = kv.get("a").await.unwrap().unwrap().revision;
         assert_eq!(&*kv.get_version("a", 2).await.unwrap().unwrap().value, b"1");
         etcd.ctl(&["compact", &revision.to_string()]);
+
         let error = kv.get_version("a", 2).await.unwrap_err();
         assert!(matches!(error, Error::Compacted { version: 2, .. }), "{error}");
         assert_eq!(&*kv.get_version("a", 5).await.unwrap().unwrap().value, b"4");
@@ -194,12 +199,14 @@ fn a_node_starts_without_etcd() {
     let Some(mut etcd) = Etcd::start("etcd-cache") else { return };
     let dir = TempDir::new("etcd-cache-file");
     let path = dir.path().join("kv/cache.kv");
+
     let id = run(async {
         let kv = CachedKv::open(&path, options(&etcd)).await.unwrap();
         let id = kv.identity().await.unwrap();
         let lease = kv.lease(Duration::from_secs(60)).await.unwrap();
         let then = vec![Change::set("kept", "1"), Change::set_under(&lease, "held", "2")];
         kv.txn(Vec::new(), then).await.unwrap();
+
         let is_kept = || {
             let bytes = m3_io::blocking::read_file(&path, 1 << 20).unwrap_or_default();
             bytes.windows(4).any(|part| part == b"kept")
@@ -212,6 +219,7 @@ fn a_node_starts_without_etcd() {
         soon("the file", written).await;
         id
     });
+
     etcd.kill(0);
     run(async {
         let kv = CachedKv::open(&path, options(&etcd)).await.unwrap();
@@ -219,9 +227,11 @@ fn a_node_starts_without_etcd() {
         assert_eq!(&*kv.get("kept").await.unwrap().unwrap().value, b"1");
         assert_eq!(kv.get("held").await.unwrap(), None, "nobody knows whether it is still held");
         assert!(kv.etcd().get("kept").await.is_err(), "admin requests see no copy");
+
         let mut watch = kv.watch("kept");
         let first = soon("the copy", watch.next()).await;
         assert!(matches!(&first, Event::Resynced(all) if all.len() == 1), "{first:?}");
+
         wait_for_stale(&mut watch).await;
         etcd.restart(0);
         set_in_the_end(&kv, "kept", "2").await;
@@ -297,12 +307,14 @@ fn a_killed_leader_costs_no_change() {
         kv.set("n", b"0".to_vec()).await.unwrap();
         let mut watch = kv.watch("");
         wait_for(&mut watch, "n", "0").await;
+
         let lease = kv.lease(Duration::from_secs(10)).await.unwrap();
         let leader = etcd.leader();
         etcd.kill(leader);
         for n in 1..=20 {
             set_in_the_end(&kv, "n", &n.to_string()).await;
         }
+
         wait_for(&mut watch, "n", "20").await;
         assert!(!lease.lost().is_closed());
         etcd.restart(leader);
@@ -318,6 +330,7 @@ fn a_hung_member_causes_failover() {
         let kv = EtcdKv::connect(options(&etcd));
         kv.set("n", b"0".to_vec()).await.unwrap();
         let mut watch = kv.watch("");
+
         // One of the members is the connected one, and one is the leader.
         for member in 0..3_u8 {
             etcd.hang(member.into(), true);
@@ -331,6 +344,7 @@ fn a_hung_member_causes_failover() {
             soon("a change", made).await;
             etcd.hang(member.into(), false);
         }
+
         wait_for(&mut watch, "n", "3").await;
         assert_eq!(kv.get("n").await.unwrap().unwrap().version, 4, "each was made once");
     });
@@ -344,6 +358,7 @@ fn a_change_in_flight_survives_the_failure_of_a_watch() {
         kv.set("a", b"1".to_vec()).await.unwrap();
         let channel = kv.client.link.connected().await;
         etcd.hang(0, true);
+
         let failure = async {
             sleep(Duration::from_millis(100)).await;
             kv.client.link.leave(&channel, "the watch has ended".to_owned());
@@ -351,6 +366,7 @@ fn a_change_in_flight_survives_the_failure_of_a_watch() {
             etcd.hang(0, false);
             std::future::pending::<()>().await;
         };
+
         match m3_io::race(kv.set("a", b"2".to_vec()), failure).await {
             m3_io::Either::Left(result) => assert!(result.is_ok(), "{result:?}"),
             m3_io::Either::Right(()) => unreachable!("it never ends"),

@@ -46,6 +46,7 @@ impl Kv for Forgetful {
             if fate == Some(Fate::Lost) {
                 return Err(Error::InDoubt { reason: "lost".to_owned() });
             }
+
             let key = then[0].key().to_owned();
             let txn = self.kv.txn(when, then).await?;
             if fate == Some(Fate::Overtaken) {

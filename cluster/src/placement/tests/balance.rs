@@ -59,6 +59,7 @@ fn per_core(placement: &Placement, core_count: u16) -> f64 {
         }
         loads.extend(cores);
     }
+
     largest_over_mean(&loads)
 }
 
@@ -115,6 +116,7 @@ fn figures_of_balance() {
     };
     let usual = (3..=48_u32).map(|nodes| dealt(nodes, nodes, (64 * nodes).next_power_of_two()));
     show("init, 64 per node rounded up", &usual.collect::<Vec<_>>());
+
     for shards in [256, SHARDS_DEFAULT, 1024, 4096] {
         let all: Vec<_> = (3..=48).map(|nodes| dealt(nodes, nodes, shards)).collect();
         show(&format!("init, {shards}"), &all);
@@ -134,11 +136,13 @@ fn figures_of_scale() {
         for shard in placement.instances.values_mut().flat_map(|one| &mut one.shards) {
             shard.cutover_ns = 1_800_000_000_000_000_000 + shard.cutover_ns * 987_654_321_987;
         }
+
         let document = placement.to_json().to_string().into_bytes();
         let record = Owners::of(&placement).unwrap().encode();
         let began = std::time::Instant::now();
         let read = Placement::from_json(&serde_json::from_slice(&document).unwrap()).unwrap();
         crate::Topology::new(&read).unwrap();
+
         println!(
             "{nodes} nodes, {shards} shards: {} bytes, {} packed; record {}, {} packed; adopted in \
              {:?}; {:.3} per node; {} sets, {} if dealt",
@@ -151,6 +155,7 @@ fn figures_of_scale() {
             replica_sets(&placement),
             replica_sets(&dealt(nodes, nodes, shards)),
         );
+
         let new = vec![node(nodes, nodes + 1)];
         let old = vec![node(0, 1).id];
         let replace = Operation::Replace { leaving: old.clone(), candidates: new.clone() };
@@ -159,6 +164,7 @@ fn figures_of_scale() {
             ("replace", replace),
             ("remove", Operation::Remove(old)),
         ];
+
         for (name, operation) in operations {
             let began = std::time::Instant::now();
             let next = placement.apply(&operation, "", false, 0).unwrap();

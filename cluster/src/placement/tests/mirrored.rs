@@ -44,8 +44,10 @@ fn settle(mut tier: Placement) -> String {
         tier.check_moves(&tier).unwrap();
         assert_eq!(tier.copies_left(), left - shards.len());
     }
+
     let mut sets = BTreeMap::<u32, Vec<&Instance>>::new();
     tier.instances.values().for_each(|one| sets.entry(one.shard_set).or_default().push(one));
+
     let describe = |members: Vec<&Instance>| {
         let shards = |one: &Instance| one.shards.iter().map(|its| its.id).collect::<Vec<_>>();
         let first = shards(members[0]);
@@ -102,6 +104,7 @@ fn a_new_set_whose_member_dies_can_be_repaired_or_removed() {
     finish(&mut half, "b1", &shards);
     assert!(half.apply(&Operation::Cancel(Vec::new()), "", false, 0).is_err());
     assert_eq!(settle(forced(&half, &Operation::Remove(names("b1 b2")))), "a1a2:12");
+
     for (dead, result) in
         [("b1", "a1a2:6 b2c3:6"), ("b2", "a1a2:6 b1c3:6"), ("a2", "a1c3:6 b1b2:6")]
     {
@@ -120,9 +123,11 @@ fn any_sequence_of_operations_keeps_the_data_and_ends_with_whole_sets() {
         let set = |letter: char| (1..=replicas).map(move |group| format!("{letter}{group}"));
         let ids = |letters: &str| letters.chars().flat_map(set).collect::<Vec<_>>().join(" ");
         let mut tier = tier(&ids("ab"), replicas);
+
         for letter in 'c'..='z' {
             let one = tier.instances.values().nth(random.below(tier.instances.len())).unwrap();
             let members = tier.instances.values().filter(|its| its.shard_set == one.shard_set);
+
             let operation = match random.below(8_usize) {
                 0 => Operation::Add(nodes(&ids(&letter.to_string()))),
                 1 => Operation::Remove(members.map(|its| its.id.clone()).collect()),
@@ -137,9 +142,11 @@ fn any_sequence_of_operations_keeps_the_data_and_ends_with_whole_sets() {
                 }
             };
             let Ok(next) = tier.apply(&operation, "", true, 0) else { continue };
+
             for (one, shard) in all(&tier).filter(|(_, shard)| shard.is_held()) {
                 assert!(find(&next, &one.id, shard.id).is_some_and(Shard::is_held));
             }
+
             settle(next.clone());
             tier = next;
         }

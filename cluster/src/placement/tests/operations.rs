@@ -56,6 +56,7 @@ fn guards_come_in_the_order_of_m3() {
     ] {
         assert_eq!(rejection(&moving, &operation, false), text);
     }
+
     let three = served(&nodes("abc"), 64, 3);
     for operation in [
         Operation::Remove(names("a")),
@@ -65,6 +66,7 @@ fn guards_come_in_the_order_of_m3() {
     ] {
         assert!(rejection(&three, &operation, true).starts_with("not enough isolation groups"));
     }
+
     assert!(rejection(&three, &replace("ab", nodes("de")), true).contains("after the other"));
     let lower = Operation::Raise { replicas: 2, added: Vec::new() };
     assert!(rejection(&three, &lower, true).contains("cannot be lowered"));
@@ -77,10 +79,12 @@ fn only_the_shards_of_the_named_instance_move() {
         let own: Vec<u32> = five.instances["a"].shards.iter().map(|shard| shard.id).collect();
         let replaced = forced(&five, &replace("a", nodes("f")));
         assert_eq!((joining(&replaced, "f"), replaced.moving_count()), (own.clone(), own.len()));
+
         let removed = forced(&five, &Operation::Remove(names("a")));
         assert_eq!(removed.moving_count(), own.len());
         let added = forced(&five, &Operation::Add(nodes("f")));
         assert_eq!(added.moving_count(), joining(&added, "f").len());
+
         // A removal cannot be as even, since most instances may take only some of the shards.
         for (next, count, spread_max) in [(replaced, 5, 1), (removed, 4, 3), (added, 6, 1)] {
             let loads = loads(&settled(next));
@@ -133,6 +137,7 @@ fn an_update_without_instances_finishes_a_large_addition() {
 fn a_canceled_or_redirected_move_ends_its_freeze() {
     let mut moving = forced(&served(&nodes("abc"), 8, 3), &replace("c", nodes("d")));
     moving.freeze("d", &[1], 0);
+
     let cutovers = |placement: &Placement, id: &str| {
         [0, 1].map(|shard| find(placement, id, shard).unwrap().cutover_ns)
     };
@@ -141,11 +146,13 @@ fn a_canceled_or_redirected_move_ends_its_freeze() {
     assert_eq!(cutovers(&redirected, "c"), [0, redirected.cutover_ns]);
     assert_eq!(cutovers(&redirected, "e"), [0, 0]);
     assert_eq!(find(&redirected, "e", 1).unwrap().source, "c");
+
     for operation in [Operation::Cancel(names("c")), Operation::Remove(names("d"))] {
         let canceled = moving.apply(&operation, "", false, 0).unwrap();
         assert!(canceled.unavailable().is_empty() && !canceled.instances.contains_key("d"));
         assert_eq!(cutovers(&canceled, "c"), [moving.cutover_ns + 1; 2]);
     }
+
     assert_eq!(loads(&forced(&moving, &Operation::Add(nodes("c")))), [8; 3]);
 }
 
@@ -157,10 +164,12 @@ fn a_raise_can_be_canceled_until_a_shard_has_finished() {
     assert_eq!((raising.replicas, loads(&raising)), (2, vec![8, 4, 4]));
     assert!(rejection(&raising, &raise(3, ""), true).contains("while shards move"));
     assert!(rejection(&raising, &Operation::Cancel(names("b")), true).contains("as a whole"));
+
     let canceled = forced(&raising, &Operation::Cancel(Vec::new()));
     assert_eq!((canceled.replicas, &canceled.instances), (1, &one.instances));
     let first = joining(&raising, "b")[0];
     finish(&mut raising, "b", &[first]);
+
     let text = rejection(&raising, &Operation::Cancel(Vec::new()), true);
     assert!(text.starts_with("1 of 8 shards already have"), "{text}");
     assert_eq!(loads(&settled(forced(&settled(raising), &raise(3, "")))), [8; 3]);
@@ -188,6 +197,7 @@ fn random_operation(random: &mut Random, placement: &Placement, fresh: &str) -> 
     let new = draw(fresh);
     let second = draw(&format!("{fresh}+"));
     let changed = draw(&some);
+
     match random.below(12) {
         0 | 1 => Operation::Add(vec![new]),
         2 => Operation::Add(vec![new, second]),
@@ -212,13 +222,16 @@ fn check_step(before: &Placement, operation: &Operation, next: &Placement) {
             .collect()
     };
     assert_eq!(held(before), held(next), "only nodes change who holds a shard");
+
     let is_new = |(_, its): &(&Instance, &Shard)| !its.is_held() && !its.is_joining();
     assert!(all(next).filter(is_new).count() <= all(before).filter(is_new).count());
     let is_changed = !all(before).map(|(_, its)| its).eq(all(next).map(|(_, its)| its));
     assert!(next.cutover_ns >= before.cutover_ns + i64::from(is_changed));
+
     for (one, its) in all(next).filter(|(_, its)| its.frozen_at().is_some()) {
         assert_eq!(find(before, &one.id, its.id), Some(its), "a freeze was invented");
     }
+
     for (one, was) in all(before).filter(|(_, was)| was.frozen_at().is_some()) {
         let now = find(next, &one.id, was.id).filter(|now| now.source == was.source);
         assert!(now.is_none_or(|now| now == was), "a move that goes on lost its freeze");
@@ -227,9 +240,11 @@ fn check_step(before: &Placement, operation: &Operation, next: &Placement) {
             assert_eq!(find(next, &was.source, was.id).unwrap().cutover_ns, next.cutover_ns);
         }
     }
+
     for one in next.instances.values().filter(|one| one.is_leaving()) {
         assert!(before.instances[&one.id].is_leaving() || operation.leaving().contains(&one.id));
     }
+
     if before.unavailable().is_empty() {
         let mut joiners = all(next).filter(|(_, its)| its.is_joining());
         assert!(joiners.all(|(one, its)| match operation {
@@ -245,12 +260,14 @@ fn check_step(before: &Placement, operation: &Operation, next: &Placement) {
 fn random_operations_and_steps_keep_the_invariants() {
     let mut random = Random::new("random_operations_and_steps_keep_the_invariants");
     let mut applied = 0;
+
     for round in 0..150 {
         let shards = random.of(&[1, 7, 12, 64, 100]);
         let replicas = 1 + random.below(3_i64);
         let first = nodes(&"abcdef"[..3 + random.below(4_usize)]);
         let mut placement = init(PlacementKind::Sharded, &first, shards, replicas).unwrap();
         first.iter().skip(random.below(2)).for_each(|one| placement.mark_available(&one.id));
+
         for step in 0..30 {
             let operation = random_operation(&mut random, &placement, &format!("n{step}"));
             match placement.apply(&operation, "", true, 0) {
@@ -270,6 +287,7 @@ fn random_operations_and_steps_keep_the_invariants() {
                 ) => panic!("round {round}, step {step}: {operation:?} broke a rule: {error}"),
                 Err(_) => {}
             }
+
             let id = random.of(&placement.instances.keys().collect::<Vec<_>>()).clone();
             let mut some = joining(&placement, &id);
             some.retain(|_| random.below(2) == 0);
@@ -282,5 +300,6 @@ fn random_operations_and_steps_keep_the_invariants() {
             }
         }
     }
+
     assert!(applied > 1500, "only {applied} operations were accepted");
 }

@@ -23,6 +23,7 @@ fn a_series_follows_the_rules_of_its_namespace() {
     let current = CurrentRules { sets, policies };
     let compiled = CompiledRules::new(&current);
     assert_eq!(compiled.problems, Vec::<String>::new());
+
     let stored = |namespace: Option<&str>| {
         let mut pairs = vec![("__name__", "m"), ("app", "a")];
         pairs.extend(namespace.map(|name| (NAMESPACE_LABEL, name)));
@@ -47,6 +48,7 @@ fn a_rule_without_a_namespace_for_its_samples_does_nothing_and_says_so() {
         compiled.problems,
         ["mapping rule \"r\" of default: no aggregated namespace has 5m:1y"]
     );
+
     let series = labels(&[("__name__", "m"), ("app", "a")]);
     let plan = compiled.of(&series).plan(&series);
     assert_eq!(plan.outputs.len(), 1, "what every series gets");

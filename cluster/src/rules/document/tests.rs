@@ -18,8 +18,10 @@ fn a_recreated_rule_keeps_its_id() {
     assert_ne!(id, other);
     assert_eq!(id.len(), 36);
     assert_eq!(document.add(rule("a", "x:2"), 2).unwrap_err().status, 409);
+
     let is_taken = document.change(&other, rule("a", "x:2"), 2).unwrap_err();
     assert_eq!(is_taken.message, "mapping rule 'a' already exists");
+
     document.change(&id, rule("a", "x:2"), 2).unwrap();
     document.remove::<MappingRule>(&id, 3).unwrap();
     assert_eq!(
@@ -29,6 +31,7 @@ fn a_recreated_rule_keeps_its_id() {
     assert_eq!(document.rule::<MappingRule>(&id).unwrap_err().status, 404);
     assert_eq!(document.view(9).mapping_rules.len(), 1);
     assert_eq!(document.add(rule("a", "x:5"), 5).unwrap(), id);
+
     let states = document.history::<MappingRule>(&id).unwrap();
     let history_rows: Vec<_> = states
         .iter()

@@ -24,6 +24,7 @@ fn an_explanation_names_every_rule_and_the_reason() {
         rollup_rules: vec![rule],
         ..Default::default()
     };
+
     let compiled = CompiledRules::new(&CurrentRules { sets: vec![set], policies });
     let explain_body =
         |body: &str| parse_series(body.as_bytes()).map(|series| explain(&compiled, &series));
@@ -40,6 +41,7 @@ fn an_explanation_names_every_rule_and_the_reason() {
         json!([{ "rule": { "kind": "rollup rule", "name": "by app" }, "storagePolicy": "1m:2d",
             "stored": [{ "__name__": "requests_by_app", "__rollup__": "true", "app": "api" }] }])
     );
+
     let mut explanation = explanation;
     add_namespaces(&mut explanation, "raw", |policy| {
         (policy == "1m:2d").then(|| "minutes".to_owned())
@@ -49,6 +51,7 @@ fn an_explanation_names_every_rule_and_the_reason() {
         json!([{ "namespace": "raw", "storagePolicy": null, "rule": null },
             { "namespace": "minutes", "storagePolicy": "1m:2d", "rule": "by app" }])
     );
+
     let explanation = explain_body(r#"{"labels":{"__name__":"requests","app":"web"}}"#).unwrap();
     assert_eq!(explanation["outputs"], json!([]));
     assert_eq!(explanation["rules"][0]["reason"], "app is \"web\", which \"a*\" does not match");
@@ -79,19 +82,23 @@ fn a_dry_run_counts_what_matches_and_what_results() {
     let mut run = read(&body).unwrap().expect("a rule of R2");
     let matchers: Vec<_> = run.matchers()[0].iter().map(ToString::to_string).collect();
     assert_eq!(matchers, ["__name__=\"requests\"", "app!=\"\"", "pod!=\"\""]);
+
     for pod in 0..20 {
         run.try_on(&series("api", &pod.to_string()), 0);
         run.try_on(&series("auth", &pod.to_string()), 0);
         run.try_on(&series("web", &pod.to_string()), 0);
     }
+
     let report = run.report();
     assert_eq!((&report["seriesMatched"], &report["seriesResulting"]), (&json!(40), &json!(2)));
     assert_eq!(report["examples"].as_array().unwrap().len(), 10);
     assert_eq!(report["examples"][0]["stored"][0]["labels"]["app"], "api");
     assert_eq!(report["problems"], json!(["no aggregated namespace has 1m:2d: create it first"]));
+
     for bad in [r#"{"mappingRule":{}}"#, r#"{"mappingRule":{"filter":"a:b"}}"#] {
         assert_eq!(read(bad).unwrap_err().status, 400);
     }
+
     for other in ["", "{}", "a: b", r#"{"rollupRule":{"transforms":[]}}"#] {
         assert!(read(other).unwrap().is_none(), "{other}");
     }
@@ -112,6 +119,7 @@ fn a_series_that_several_rules_concern_counts_once() {
             run.try_on(&series(app, pod), at);
         }
     }
+
     let report = run.report();
     assert_eq!((&report["seriesMatched"], &report["originalsDropped"]), (&json!(3), &json!(3)));
 }

@@ -40,6 +40,7 @@ fn null_is_absent_and_unknown_fields_do_not_matter() {
             "storagePolicies": ["1m:2d"], "dropPolicy": 0, "tags": [], "lastUpdatedBy": "",
             "lastUpdatedAtMillis": 0 })
     );
+
     let plain = r#"{"name":"n","filter":"a:b","tags":[{"name":"c","value":"d"}]}"#;
     let rule: MappingRule = parse_rule(plain.as_bytes()).unwrap();
     assert_eq!(rule.head.tags, [Tag { name: "c".to_string(), value: "d".to_string() }]);
@@ -57,9 +58,11 @@ fn policies_and_aggregations_are_shown_as_m3_writes_them() {
             ..Rollup::default()
         }),
     ];
+
     rule.make_canonical();
     assert_eq!(rule.targets[0].storage_policies, ["1m:2d", "odd"]);
     assert_eq!(rule.targets[0].pipeline[0], Operation::Aggregation("Max".to_string()));
+
     let shown = serde_json::to_value(&rule.targets[0].pipeline[1]).unwrap();
     assert_eq!(
         (&shown["rollup"]["tags"], &shown["rollup"]["aggregation"]),

@@ -95,10 +95,12 @@ fn groups_count_as_shards_do() {
         for _ in 0..random.below(8_u32) {
             touched.insert(random.below(topology.shard_count()));
         }
+
         let mut acks = Acks::new(&topology, level, touched.clone());
         let mut acked = Vec::<&str>::new();
         let mut failed = Vec::<&str>::new();
         let nodes: Vec<&str> = topology.instances().map(|id| &**id).collect();
+
         for _ in 0..random.below(12_u32) {
             let node = nodes[random.below(nodes.len())];
             let verdict = if random.below(2_u32) == 0 {
@@ -110,6 +112,7 @@ fn groups_count_as_shards_do() {
             };
             assert_eq!(verdict, acks.verdict());
         }
+
         let hoped: Vec<&str> =
             nodes.iter().copied().filter(|id| acked.contains(id) || !failed.contains(id)).collect();
         let is_right = match acks.verdict() {
@@ -120,6 +123,7 @@ fn groups_count_as_shards_do() {
             }
             Verdict::Failed(_) => !by_shard(&topology, level, &touched, &hoped),
         };
+
         let verdict = acks.verdict();
         assert!(is_right, "{verdict:?} of {level} after {acked:?}, {failed:?}: {topology:#?}");
         assert_ne!(acks.fail_pending("late"), Verdict::Waiting);

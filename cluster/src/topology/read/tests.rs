@@ -97,6 +97,7 @@ fn every_shard_has_one_primary_and_enough_second_replicas() {
         let planned = read_plan(&topology, level, "n0", &is_up);
         let failed =
             shards.clone().filter(|shard| up(*shard) < level.needed(owners(*shard)) as usize);
+
         let plan = match planned {
             Err(error) => {
                 assert_eq!(error.shards as usize, failed.count(), "{error}");
@@ -106,6 +107,7 @@ fn every_shard_has_one_primary_and_enough_second_replicas() {
             Ok(plan) => plan,
         };
         assert_eq!(failed.count(), 0, "{level} without {away:?}: {topology:#?}");
+
         let mut not_met = 0;
         for shard in shards {
             let mut parts = plan.parts.iter().filter(|part| part.shards.contains(shard));
@@ -113,12 +115,14 @@ fn every_shard_has_one_primary_and_enough_second_replicas() {
                 [&part.primary].into_iter().chain(&part.second).map(|id| &**id).collect()
             });
             assert!(parts.next().is_none(), "shard {shard} has two primaries: {plan:?}");
+
             let wanted = level.wanted(owners(shard)) as usize;
             assert_eq!(asked.len(), up(shard).min(wanted), "shard {shard}: {plan:?}");
             assert!(asked.iter().all(|id| is_up(id) && topology.is_served_by(shard, id)));
             assert!((1..asked.len()).all(|at| !asked[..at].contains(&asked[at])), "{plan:?}");
             not_met += u32::from(asked.len() < wanted);
         }
+
         assert_eq!(plan.not_met, not_met);
         let mut known: Vec<_> =
             plan.parts.iter().map(|part| (&part.primary, &part.second)).collect();

@@ -116,12 +116,14 @@ impl Status {
         let reports = self.reports(view, is_on_side);
         let mut resolutions: Vec<_> =
             reports.flat_map(|(_, of)| &of.resolutions).cloned().collect();
+
         // The node that has heard of the latest window comes first, and stays.
         resolutions.sort_by(|a, b| {
             let [of_a, of_b] = [a, b].map(|one| one.flushed_until.unwrap_or(f64::MIN));
             a.resolution_seconds.total_cmp(&b.resolution_seconds).then(of_b.total_cmp(&of_a))
         });
         resolutions.dedup_by(|a, b| a.resolution == b.resolution);
+
         let shard_set = |id: u32| {
             let is_member = |node: &NodeStatus| node.shard_set == Some(id);
             let members = self.nodes.iter().filter(|node| is_member(node));
@@ -133,6 +135,7 @@ impl Status {
                 flushed_until: times.max_by(f64::total_cmp),
             }
         };
+
         let ids: BTreeSet<u32> = view.shard_sets.values().copied().collect();
         Downsampling {
             side,

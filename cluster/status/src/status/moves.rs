@@ -55,6 +55,7 @@ impl Status {
         for one in topology.moves() {
             by_instance.entry(&one.to).or_default().push(one);
         }
+
         let report = |(instance, moves): (&str, Vec<&Move>)| {
             let progress = match self.node(instance).and_then(|node| node.report.as_ref()) {
                 Some(report) => report.joining.clone().unwrap_or_default(),
@@ -62,6 +63,7 @@ impl Status {
             };
             let sources: BTreeSet<&str> = moves.iter().map(|one| &*one.source).collect();
             let cause = self.why_stuck((service, topology), (instance, &moves), &progress, now_ns);
+
             MoveReport {
                 instance: instance.to_owned(),
                 service: service.name().to_owned(),
@@ -93,6 +95,7 @@ impl Status {
         if progress.phase == Phase::Unreachable {
             return Some(format!("that node is down. Start it, or {cancel}"));
         }
+
         if let Some(id) = moves.iter().find_map(|one| self.missing_holder(topology, one)) {
             let is_down = self.node(id).is_none_or(|node| node.state == State::Down);
             return Some(if is_down {
@@ -101,6 +104,7 @@ impl Status {
                 format!("it needs node {id}, and goes on when that node is ready")
             });
         }
+
         let frozen_at = moves.iter().filter_map(|one| one.frozen_at).min();
         let frozen_s = frozen_at.map_or(0, |at| now_ns.saturating_sub(at) / NS_PER_S);
         if frozen_s > FROZEN_S_MAX {
@@ -114,6 +118,7 @@ impl Status {
         if let Some(why) = &progress.problem {
             return Some(format!("{why}. It is retried until you {cancel}"));
         }
+
         let stalled_s = progress.stalled_seconds;
         (stalled_s > STALLED_S_MAX).then(|| {
             format!("it has made no progress for {stalled_s} s. Check that node's log, or {cancel}")
@@ -135,6 +140,7 @@ impl Status {
         let nodes = self.nodes.iter().filter(|node| node.role == role);
         let reports = nodes.filter_map(|node| Some((&*node.id, node.report.as_ref()?)));
         epochs.extend(reports.map(|(id, report)| (id, report.epoch)));
+
         let newest = epochs.values().copied().max().unwrap_or_default();
         let is_overdue = now_ns.saturating_sub(newest) / NS_PER_S > EPOCH_LAG_S_MAX;
         let lagging = epochs.into_iter().filter(|(_, epoch)| is_overdue && *epoch < newest);
@@ -174,6 +180,7 @@ mod tests {
             let isolation_group = (*id).to_owned();
             ((*id).to_owned(), Instance { shards, isolation_group, ..Instance::local(id, 9000) })
         };
+
         let placement = Placement {
             instances: holders.iter().chain(&["d"]).map(instance).collect(),
             replicas,
@@ -182,6 +189,7 @@ mod tests {
             cutover_ns: EPOCH,
             ..Placement::default()
         };
+
         let scope = m3_cluster::Scope::default();
         let empty = ClusterView::new("1".parse().unwrap(), (&scope, "a"), &BTreeMap::new(), None);
         ClusterView {

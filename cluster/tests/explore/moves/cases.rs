@@ -75,6 +75,7 @@ fn a_disk_is_lost_during_a_move() {
     ] {
         explore(Case { only_loser: Some(node), stale: Some(B), ..LOSS }, &[bug]);
     }
+
     let case = Case { has_other_shards: true, only_loser: Some(N), stale: Some(B), ..LOSS };
     explore(case, &[SeededBug::BootstrapSkipsFrozenShard]);
 }
@@ -98,12 +99,14 @@ fn moves_and_faults_follow_each_other() {
     const TWO: &[Move] = &[N_FOR_L, Move { joins: M, leaves: Some(B) }];
     const ANOTHER: &[Move] = &[N_FOR_L, Move { joins: M, leaves: Some(L) }];
     const FOURTH: &[Move] = &[Move { joins: N, leaves: None }];
+
     explore(Case { moves: BACK, thaws: 1, ..ONE_REPLICA }, &[]);
     explore(Case { moves: ANOTHER, cancels: 1, ..ONE_REPLICA }, &[]);
     explore(Case { other_changes: 1, thaws: 1, ..ONE_REPLICA }, &[]);
     if !crate::wants_larger_cases() {
         return;
     }
+
     let faults = Case { has_begun: false, crashes: 1, ..LOSS };
     for case in [
         faults,

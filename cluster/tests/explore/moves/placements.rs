@@ -79,10 +79,12 @@ pub fn histories(case: &Case) -> Vec<History> {
     let replicas = case.holders.len().try_into().unwrap();
     let mut placement = Placement::init(PlacementKind::Sharded, instances, 1, replicas).unwrap();
     case.holders.iter().for_each(|node| placement.mark_available(id(*node)));
+
     let mut left = *case;
     if case.has_begun {
         apply(Change::Begin, &mut placement, &mut left).unwrap();
     }
+
     let mut all = Vec::new();
     extend(&mut all, &[placement], left);
     all
@@ -93,6 +95,7 @@ fn extend(all: &mut Vec<History>, placements: &[Placement], left: Case) -> u8 {
     let topologies: Vec<_> = placements.iter().map(|one| Topology::new(one).unwrap()).collect();
     let epochs: Vec<_> = topologies.iter().map(Topology::epoch).collect();
     assert!(epochs.is_sorted_by(|earlier, later| earlier < later), "epochs {epochs:?}");
+
     let number = all.len();
     let last = placements.len() - 1;
     let mut rules = [Rules::default(); EPOCHS_MAX];
@@ -100,6 +103,7 @@ fn extend(all: &mut Vec<History>, placements: &[Placement], left: Case) -> u8 {
         rules[epoch] = Rules::new(topology, &epochs);
         rules[epoch].seed_bug(&left);
     }
+
     all.push(History { rules, epoch: last as u8, after: Default::default() });
     for change in CHANGES {
         let mut next = placements[last].clone();
@@ -109,6 +113,7 @@ fn extend(all: &mut Vec<History>, placements: &[Placement], left: Case) -> u8 {
             all[number].after[change as usize] = Some(longer);
         }
     }
+
     number.try_into().unwrap()
 }
 
@@ -116,12 +121,14 @@ fn extend(all: &mut Vec<History>, placements: &[Placement], left: Case) -> u8 {
 fn apply(change: Change, placement: &mut Placement, left: &mut Case) -> Option<()> {
     let topology = Topology::new(placement).unwrap();
     let moving = topology.moves().first();
+
     match change {
         Change::Begin => {
             let (next, later) = left.moves.split_first()?;
             let holds = |node| topology.held_by(id(node)).contains(SHARD);
             only_if(moving.is_none() && !holds(next.joins) && next.leaves.is_none_or(holds))?;
             left.moves = later;
+
             let added = vec![instance(next.joins)];
             let operation = match next.leaves {
                 Some(node) => {
@@ -172,6 +179,7 @@ impl Rules {
             moving.is_some() && topology.is_enough(SHARD, |id| set >> number(id) & 1 == 1)
         };
         let serving = topology.serving(SHARD).map(|one| number(&one.instance)).collect();
+
         Self {
             holders: topology.holders(SHARD).map(|one| number(&one.instance)).collect(),
             serving,

@@ -100,9 +100,11 @@ impl<'a> Transition<'a> {
             Step::CatchUp { node, peer } => self.catch_up(node, peer),
             Step::DigestRead { node, peer } => self.digest_read(node, peer),
         }?;
+
         if let Some(epoch) = self.state.read.epoch {
             self.state.is_missed = self.state.read.empty.len() >= self.rules(epoch).read_quorum;
         }
+
         self.forget_what_has_no_effect();
         Some(())
     }
@@ -201,6 +203,7 @@ impl<'a> Transition<'a> {
         let at = node as usize;
         self.state.epochs[at] = epoch;
         self.state.bootstrapped[at] = Members::NONE;
+
         let keeps_positions = before.last_gains[at] == self.rules(epoch).last_gains[at]
             || self.case.has(SeededBug::PositionsOutliveFinish)
             || self.case.has(SeededBug::PositionsOutliveThaw) && before.holders.contains(node);
@@ -239,6 +242,7 @@ impl<'a> Transition<'a> {
         let is_older = self.case.has(SeededBug::OldEpochAfterLoss) && epoch < self.history.epoch;
         only_if(epoch == self.history.epoch || is_older)?;
         spend(&mut self.state.losses_left)?;
+
         let Rules { holders, keeping, .. } = *self.history.current();
         let counted = if self.state.finishing.is_some() { keeping } else { holders };
         only_if(holders.len() > 1 && self.state.complete.contains_all(counted))?;
@@ -249,6 +253,7 @@ impl<'a> Transition<'a> {
         if self.case.has(SeededBug::CompleteWithoutShards) && !holders.contains(node) {
             self.state.complete.insert(node);
         }
+
         self.state.write.precedes_loss = true;
         Some(())
     }
@@ -258,6 +263,7 @@ impl<'a> Transition<'a> {
         if self.state.round.freeze.is_some_and(|at| self.rules(at).joiner == Some(node)) {
             self.state.round = Round::default();
         }
+
         let state = &mut self.state;
         state.epochs[node as usize] = epoch;
         state.bootstrapped[node as usize] = Members::NONE;
@@ -290,6 +296,7 @@ impl<'a> Transition<'a> {
     fn complete(&mut self, node: u8) -> Option<()> {
         only_if(self.state.waited.contains(node))?;
         let Rules { holders, joiner, frozen_at, .. } = *self.adopted(node);
+
         // A finish that it sent before the loss may still be on its way.
         let may_finish = joiner == Some(node)
             && frozen_at.is_some()
@@ -299,6 +306,7 @@ impl<'a> Transition<'a> {
         } else {
             only_if(self.case.has_other_shards)?;
         }
+
         self.state.complete.insert(node);
         self.state.waited.remove(node);
         self.state.bootstrapped[node as usize] = Members::NONE;
@@ -389,6 +397,7 @@ impl<'a> Transition<'a> {
         let is_joining =
             self.case.has(SeededBug::PositionsOutliveFinish) && rules.joiner == Some(node);
         only_if(rules.serving.contains(peer) && (rules.serving.contains(node) || is_joining))?;
+
         let has_same_epoch = self.epoch(peer) == self.epoch(node);
         only_if(has_same_epoch || self.case.has(SeededBug::PositionIgnoresEpoch))?;
         self.pull(node, peer);
@@ -421,6 +430,7 @@ impl<'a> Transition<'a> {
         {
             self.state.read = Read::default();
         }
+
         if let Some(freeze) = round.freeze
             && let Some(joiner) = self.rules(freeze).joiner
             && self.adopted(joiner).frozen_at != round.freeze
@@ -436,6 +446,7 @@ impl<'a> Transition<'a> {
             EpochNotDurable, OldEpochAfterLoss, OwnNodeIgnoresEpoch, ReadCheckedOnce,
             ReadHasNewestEpoch,
         };
+
         let may_serve_older = matches!(
             self.case.bug,
             Some(
@@ -446,6 +457,7 @@ impl<'a> Transition<'a> {
                     | ReadHasNewestEpoch
             )
         );
+
         let mut possible = self.rules(epoch).read_from;
         for node in 0..NODES as u8 {
             if self.epoch(node) > epoch && !may_serve_older && !self.state.read.empty.contains(node)
@@ -453,6 +465,7 @@ impl<'a> Transition<'a> {
                 possible.remove(node);
             }
         }
+
         possible.len()
     }
 }

@@ -45,12 +45,14 @@ pub(super) fn labels(path: &str, tags: Option<Tags<'_>>) -> Result<Labels, Sampl
     if pairs.iter().any(|(_, part)| part.is_empty()) {
         return Err(SampleError::EmptyPart);
     }
+
     if let Some(tags) = tags {
         let parts = pairs.len();
         read_tags(tags, |tag, value| {
             if part_number(tag).is_some() || tag == METRIC_NAME {
                 return Err(SampleError::ReservedTag);
             }
+
             // Of duplicate tags the last one wins, and a tag without a value is dropped.
             if let Some(before) = pairs.iter().skip(parts).position(|(before, _)| before == tag) {
                 pairs.remove(parts.saturating_add(before));
@@ -61,6 +63,7 @@ pub(super) fn labels(path: &str, tags: Option<Tags<'_>>) -> Result<Labels, Sampl
             Ok(())
         })?;
     }
+
     Labels::from_pairs(pairs.iter().map(|(name, part)| (&**name, &**part)))
         .map_err(SampleError::Labels)
 }
@@ -153,6 +156,7 @@ pub fn path_of(labels: &Labels) -> Option<String> {
             tags.extend([";", name, "=", value]);
         }
     }
+
     parts.sort_unstable();
     let is_whole = (0..).zip(&parts).all(|(number, (given, _))| number == *given);
     let parts: Vec<&str> = parts.into_iter().map(|(_, part)| part).collect();
@@ -175,6 +179,7 @@ pub(super) fn clean<'a>(path: &[u8], out: &'a mut Vec<u8>) -> &'a [u8] {
         out.extend(kept);
         before = byte;
     }
+
     while out.last() == Some(&b'.') {
         out.pop();
     }

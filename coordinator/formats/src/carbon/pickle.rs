@@ -91,12 +91,14 @@ impl Reader {
         self.memo.clear();
         self.pairs.clear();
         self.lists.clear();
+
         let all = self.run(message);
         if let Ok(all) = all {
             for element in self.items(all).unwrap_or_default() {
                 each(self.sample(message, *element));
             }
         }
+
         if message.len() > KEEP_BYTES {
             *self = Self::default();
         }
@@ -162,6 +164,7 @@ impl Reader {
             }
             _ => input.scalar(code)?,
         };
+
         self.stack.push(value);
         Ok(())
     }
@@ -173,6 +176,7 @@ impl Reader {
         if place > input.message.len() {
             return Err(PickleError::Broken);
         }
+
         if place >= self.memo.len() {
             self.memo.resize(place.saturating_add(1), Value::Other);
         }

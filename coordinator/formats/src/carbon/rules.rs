@@ -157,6 +157,7 @@ impl Rules {
         if documents.is_empty() {
             return Ok(Self::default());
         }
+
         let mut rules = Vec::new();
         let mut targets = Vec::new();
         for (number, document) in (1..).zip(documents) {
@@ -171,6 +172,7 @@ impl Rules {
             let target = u16::try_from(at).map_err(|_| reject(RuleProblem::TooManyTargets))?;
             rules.push(Rule { matches, goes_on: document.goes_on, target, aggregated });
         }
+
         Ok(Self { rules, targets })
     }
 
@@ -213,6 +215,7 @@ impl Rules {
                 }
             }
         }
+
         budget.check().map(|()| found)
     }
 }
@@ -260,9 +263,11 @@ fn read_target(document: &RuleDocument) -> Result<(Target, Option<Aggregated>), 
     if policies.is_empty() {
         return Err(RuleProblem::NoPolicies);
     }
+
     let AggregationDocument { enabled, kind } = &document.aggregation;
     let is_aggregated = enabled.unwrap_or(true);
     policies.sort_unstable();
+
     for two in policies.windows(2) {
         if two[0] == two[1] {
             return Err(RuleProblem::DuplicatePolicy(two[0]));
@@ -271,6 +276,7 @@ fn read_target(document: &RuleDocument) -> Result<(Target, Option<Aggregated>), 
             return Err(RuleProblem::MixedResolutions(two[0], two[1]));
         }
     }
+
     if !is_aggregated {
         return Ok((Target::Namespaces(policies), None));
     }

@@ -40,6 +40,7 @@ fn a_line_is_a_path_a_value_and_seconds() {
     let lines = b"servers.a.load 0.75 1700000000\nb  -3e2   1700000001 \r\nb 7 1700000002.9\n\
                   trailing.dot. 1 1700000003\nnow 2 -1\nnone 3 0\nnone 4 0.0\n\nlast 5 1700000004";
     let (samples, skipped, _) = read(&mut carbon(), lines);
+
     let want = [
         ("servers.a.load", 1_700_000_000, 0.75),
         ("b", 1_700_000_001, -300.0),
@@ -52,6 +53,7 @@ fn a_line_is_a_path_a_value_and_seconds() {
     ];
     assert_eq!(samples, want.map(|(path, seconds, value)| (path.to_owned(), seconds, value)));
     assert_eq!(skipped, 0);
+
     let mut out = Samples::default();
     carbon().read_lines(b"ms 1 1700000000123\nms 1 1.700000000123e12", NOW, &mut out);
     let times = out.batches[0].samples.as_slice().iter().map(|record| record.timestamp.0);
@@ -82,10 +84,12 @@ fn series_of(carbon: &mut Carbon, paths: &[&str]) -> String {
     let mut out = Samples::default();
     carbon.read_lines(lines.as_bytes(), NOW, &mut out);
     assert_eq!((out.skipped.example, out.skipped.count), (None, 0), "{paths:?}");
+
     let batch = &out.batches[0];
     let id = |record| Labels::from_canonical(batch.labels_of(record)).quoted_id();
     let mut ids: Vec<String> = batch.samples.as_slice().iter().map(id).collect();
     assert_eq!(ids.len(), paths.len());
+
     ids.dedup();
     let [id] = ids.try_into().expect("one series");
     id
@@ -102,6 +106,7 @@ fn tags_become_labels_in_whatever_order_and_form_they_come() {
     ];
     assert_eq!(series_of(&mut carbon(), &paths), used);
     assert_eq!(series_of(&mut Carbon::new(Rules::default(), true), &paths), used);
+
     let odd = series_of(&mut carbon(), &["a;k8s.pod-name=x=y,{z};b=~c"]);
     assert_eq!(odd, r#"{__g0__="a",b="~c",k8s.pod-name="x=y,{z}"}"#);
     let odd = series_of(&mut carbon(), &[r#"a{b="c;d\"e\\"}"#]);
@@ -156,12 +161,14 @@ fn bad_lines_are_counted_and_the_others_are_accepted() {
         (b"a{host=\"b\"c=\"d\"} 1 1", "tag=value"),
         (b"a{host=\"b\\\"} 1 1", "tag=value"),
     ];
+
     for (line, why) in cases {
         let lines = [b"good 1 1\n", line, b"\ngood 2 2\n"].concat();
         let (samples, skipped, example) = read(&mut carbon(), &lines);
         assert_eq!((samples.len(), skipped), (2, 1), "{example}");
         assert!(example.contains(why), "{example}");
     }
+
     let (_, _, example) = read(&mut carbon(), &[b'x'; 100_000]);
     assert!(example.len() < 300, "{example}");
 }
@@ -180,6 +187,7 @@ fn cleanup_repairs_what_m3_repairs() {
     ] {
         assert_eq!(path::clean(path.as_bytes(), &mut out), want.as_bytes(), "{path}");
     }
+
     let mut carbon = Carbon::new(Rules::default(), true);
     let (samples, skipped, _) = read(&mut carbon, b"..a\xffb..c. 1 1\n... 1 1\n");
     assert_eq!((samples, skipped), (vec![("a_b.c".to_owned(), 1, 1.0)], 1));
@@ -218,6 +226,7 @@ fn the_first_rule_decides_unless_it_continues() {
         rule(".*", "never", false, None, &["1m:60d"]),
     ]);
     assert!(rules.is_err(), "a rule has either a pattern or a text");
+
     let rules = Rules::new(&[
         rule(r"^servers\.\d+\.", "", true, Some("max"), &["10s:2d"]),
         rule("", ".raw.", false, None, &["10s:2d", "10s:30d"]),
@@ -226,6 +235,7 @@ fn the_first_rule_decides_unless_it_continues() {
         rule("", "load", false, Some("last"), &["1h:1y"]),
     ])
     .expect("they are good");
+
     let kinds = |path| {
         let found = rules.aggregations_of(path).into_iter();
         found.map(|found| format!("{} {}", found.kind, found.policies[0])).collect::<Vec<_>>()
@@ -235,12 +245,14 @@ fn the_first_rule_decides_unless_it_continues() {
     assert_eq!(kinds("x.raw.y"), [""; 0]);
     assert_eq!(rules.targets().len(), 2);
     assert!(matches!(&rules.targets()[1], Target::Namespaces(policies) if policies.len() == 2));
+
     let mut carbon = Carbon::new(rules, false);
     let mut out = Samples::default();
     for round in 1..3 {
         out.clear();
         let lines = b"servers.7.raw.load 1 1\nx.raw.y 1 1\nload 1 1\nnobody 1 1\n";
         carbon.read_lines(lines, NOW, &mut out);
+
         let names = |target| {
             let all = samples(&out, target).into_iter();
             all.map(|(path, _, _)| path).collect::<Vec<_>>()
@@ -249,6 +261,7 @@ fn the_first_rule_decides_unless_it_continues() {
         assert_eq!(names(1), ["servers.7.raw.load", "x.raw.y"]);
         assert_eq!(out.unmatched, 1);
     }
+
     carbon.set_rules(Rules::default());
     let mut out = Samples::default();
     carbon.read_lines(b"nobody 1 1", NOW, &mut out);
@@ -262,6 +275,7 @@ fn labels_lead_back_to_their_path_and_others_do_not() {
     assert_eq!(path_of(&labels), Some(path.join(".")));
     let tagged = Labels::from_pairs([("job", "b"), ("__g0__", "a"), ("dc", "c")]).expect("labels");
     assert_eq!(path_of(&tagged).as_deref(), Some("a;dc=c;job=b"));
+
     for other in [
         &[("__g0__", "a"), ("__name__", "b")][..],
         &[("__g0__", "a"), ("__g2__", "b")],
@@ -349,6 +363,7 @@ fn a_pickle_that_calls_a_function_is_rejected_and_the_next_one_is_read() {
     let mut out = Samples::default();
     carbon().read_pickles(&stream, NOW, &mut out);
     assert_eq!((samples(&out, 0).len(), out.skipped.count), (2, 3));
+
     let why = out.skipped.example.expect("the first");
     assert!(
         why.contains("operation 'c'") && why.contains("[(path, (seconds, value)), ...]"),
@@ -366,8 +381,10 @@ fn a_long_path_cannot_be_repeated_without_end() {
     pickle.extend_from_slice(b"J\x00\xf1SeK\x01\x86\x86q\x02");
     pickle.extend_from_slice(&b"h\x02".repeat(400_000));
     pickle.extend_from_slice(b"e.");
+
     let mut out = Samples::default();
     carbon().read_pickles(&[message(&pickle), message(PICKLED[4].1)].concat(), NOW, &mut out);
+
     let bytes: usize = out.batches.iter().map(|batch| batch.buffer.len()).sum();
     let count = samples(&out, 0).len() as u64;
     assert!((1 << 20..20 << 20).contains(&bytes), "{bytes} bytes");
@@ -380,6 +397,7 @@ fn a_long_path_cannot_be_repeated_without_end() {
 fn corrupt_pickles_are_rejected() {
     let mut random = Random::new("corrupt_pickles_are_rejected");
     let mut reader = pickle::Reader::default();
+
     for _ in 0..20_000 {
         let (_, pickle) = random.of(&PICKLED);
         let mut corrupt = pickle[..=random.below(pickle.len())].to_vec();
@@ -387,6 +405,7 @@ fn corrupt_pickles_are_rejected() {
             let at = random.below(corrupt.len());
             corrupt[at] = random.next() as u8;
         }
+
         let mut samples = 0;
         let _ = reader.read(&corrupt, |sample| {
             samples += 1;

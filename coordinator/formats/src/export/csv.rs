@@ -92,6 +92,7 @@ impl CsvWriter {
     pub fn set_series(&mut self, labels: &Labels) {
         self.cells.clear();
         self.end.clear();
+
         for (at, (_, column)) in self.columns.iter().enumerate() {
             self.end.extend((at > 0).then_some(','));
             if let Column::Label(name) = column {
@@ -101,6 +102,7 @@ impl CsvWriter {
                 self.cells.push((std::mem::take(&mut self.end), at));
             }
         }
+
         self.end.push('\n');
     }
 
@@ -176,6 +178,7 @@ fn looks_like_a_value(text: &str) -> bool {
     if text.starts_with('#') || is_one_of(text, &["true", "false"]) {
         return true;
     }
+
     let is_month = |word: &str| {
         let begins =
             |month: &&str| month.get(..word.len()).is_some_and(|at| is_one_of(word, &[at]));
@@ -233,6 +236,7 @@ mod tests {
                        1-Mar|2024-02-29T00:00:00Z|TRUE|#N/A";
         guarded.split('|').for_each(|text| assert_eq!(cell(text), format!("'{text}")));
         "|api|host-1|e|may|v1.2|a=b|é1".split('|').for_each(|text| assert_eq!(cell(text), text));
+
         for (text, want) in [
             ("a,b", "\"a,b\""),
             ("a;=b", "\"a;=b\""),

@@ -29,6 +29,7 @@ impl Decimal {
         if !value.is_finite() {
             return None;
         }
+
         let mut buffer = zmij::Buffer::new();
         let text = buffer.format_finite(value.abs());
         let (number, exponent) = text.split_once('e').unwrap_or((text, "0"));
@@ -40,6 +41,7 @@ impl Decimal {
             digits /= 10;
             exponent += 1;
         }
+
         (digits != 0)
             .then_some(Self { digits: if value < 0.0 { -digits } else { digits }, exponent })
     }
@@ -59,6 +61,7 @@ pub fn put_header(out: &mut Vec<u8>) {
 pub fn put_block(out: &mut Vec<u8>, labels: &Labels, points: &[(i64, f64)]) -> usize {
     let mut decimals = Vec::new();
     let mut range = None;
+
     for (_, value) in points.iter().take(BLOCK_SAMPLES_MAX) {
         let decimal = Decimal::of(*value);
         if let Some(decimal) = decimal {
@@ -72,6 +75,7 @@ pub fn put_block(out: &mut Vec<u8>, labels: &Labels, points: &[(i64, f64)]) -> u
         }
         decimals.push(decimal);
     }
+
     let points = &points[..decimals.len()];
     let (Some(first), Some(last)) = (points.first(), points.last()) else { return 0 };
     let scale = range.map_or(0, |(low, _)| low);
@@ -82,11 +86,13 @@ pub fn put_block(out: &mut Vec<u8>, labels: &Labels, points: &[(i64, f64)]) -> u
         None => *value as i64,
     };
     let integers: Vec<_> = points.iter().zip(decimals).map(integer).collect();
+
     put_part(out, |out| {
         put_text(out, labels.get(METRIC_NAME).unwrap_or_default());
         let others = labels.iter().filter(|(name, _)| *name != METRIC_NAME);
         others.flat_map(<[&str; 2]>::from).for_each(|text| put_text(out, text));
     });
+
     put_part(out, |out| {
         let head = [first.0, last.0, integers[0]].map(zigzag);
         for number in head.into_iter().chain([points.len() as u64, zigzag(scale.into())]) {

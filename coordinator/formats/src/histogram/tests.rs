@@ -34,6 +34,7 @@ fn histograms_round_trip() {
         bounds: vec![-1.0, 0.5],
         ..Histogram::default()
     };
+
     // Calculated by a query, which may lose observations.
     let few = Histogram { count: 5.0, ..latencies() };
     for histogram in [latencies(), floats, custom, few, Histogram::default()] {
@@ -50,10 +51,12 @@ fn what_other_clients_write_is_understood() {
     let mut message = Vec::new();
     put_varint(&mut message, 1, 10);
     put_varint(&mut message, 4, zigzag(10));
+
     let mut span = Vec::new();
     put_varint(&mut span, 1, zigzag(-1));
     put_varint(&mut span, 2, 7);
     put_bytes(&mut message, 11, &span);
+
     // The counts 1, 0, 2, 3, 0, 0, 4 of the buckets -1 to 5.
     [1, -1, 2, 1, -3, 0, 4].iter().for_each(|d| put_varint(&mut message, 12, zigzag(*d)));
     let sent = decode(&message).unwrap().histogram.unwrap().unwrap();
@@ -71,20 +74,24 @@ fn mistakes_are_named() {
     let rejected = |histogram: &Histogram| again(0, histogram).histogram.unwrap_err();
     assert_eq!(rejected(&Histogram { schema: -9, ..latencies() }), HistogramError::Schema(-9));
     assert_eq!(rejected(&Histogram { schema: 53, ..latencies() }), HistogramError::Schema(53));
+
     let mut message = Vec::new();
     encode(0, &latencies(), &mut message);
     put_varint(&mut message, 1, 5);
     let few = decode(&message).unwrap().histogram;
     assert_eq!(few, Err(HistogramError::Sum { buckets: 19.0, count: 5.0 }));
+
     // A span of four billion buckets, and one count.
     let mut message = Vec::new();
     put_bytes(&mut message, 11, b"\x10\xff\xff\xff\xff\x0f");
     put_bytes(&mut message, 12, b"\x02");
     assert_eq!(decode(&message).unwrap().histogram, Err(HistogramError::Malformed));
+
     let mut message = Vec::new();
     put_bytes(&mut message, 12, &[0; 5000]);
     assert_eq!(decode(&message).unwrap().histogram, Err(HistogramError::Buckets(4097)));
     assert!(decode(b"\x0a\x00").is_err());
+
     let mut message = Vec::new();
     encode(0, &latencies(), &mut message);
     for at in 0..message.len() {

@@ -90,9 +90,11 @@ fn convert_utf16(raw: &[u8], is_big_endian: bool, out: &mut Vec<u8>) -> Result<u
     {
         pairs = before;
     }
+
     for c in char::decode_utf16(pairs.iter().copied().map(unit)) {
         push(out, c.map_err(|_| Fault::corrupt("the UTF-16 text has half of a character"))?);
     }
+
     Ok(pairs.len() * 2)
 }
 

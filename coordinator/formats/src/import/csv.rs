@@ -127,6 +127,7 @@ impl Parser {
             let Some((ahead, is_last)) = ahead else { return Step::Lookahead };
             return self.begin(ahead, is_last, rows);
         };
+
         let step = match self.row.read(text, table.dialect, is_last) {
             None => Step::Incomplete,
             Some(len) if table.is_of_export && !self.row.has_line_end => {
@@ -142,6 +143,7 @@ impl Parser {
                 (Err(open), Some(ahead)) => Step::Done(0, self.resolve(open, &table, ahead, rows)),
             },
         };
+
         self.table = Some(table);
         step
     }
@@ -184,6 +186,7 @@ impl Parser {
             }
             if needs_mark { mark.is_none() } else { order.is_none() }
         });
+
         match open {
             RowError::NoMark { .. } if mark.is_some() => {}
             RowError::NoOrder { .. } if order.is_some() => {}
@@ -209,9 +212,11 @@ impl Parser {
         let Some(at) = table.columns.iter().position(|column| *column == Column::Time) else {
             return row.is_comment();
         };
+
         let has_digit = |cell: &str| cell.contains(|c: char| c.is_ascii_digit());
         let first = row.cells().find(|cell| !cell.is_empty()).unwrap_or_default();
         let is_total = |word: &&str| first.trim_end_matches(':').eq_ignore_ascii_case(word);
+
         let what = if row.flaw.is_some() || time::is_time(row.get(at), &self.options.time_format) {
             return false;
         } else if row.is_comment() {
@@ -228,6 +233,7 @@ impl Parser {
         } else {
             return false;
         };
+
         rows.note(what);
         true
     }
@@ -236,10 +242,12 @@ impl Parser {
         if self.row.is_blank() {
             return Ok(());
         }
+
         self.check_shape(table)?;
         let ns = self.read_time(table)?;
         self.labels.clear();
         self.values.clear();
+
         for (at, column) in table.columns.iter().enumerate() {
             let cell = self.row.get(at);
             match column {
@@ -261,12 +269,15 @@ impl Parser {
                 Column::Skipped | Column::Unnamed | Column::Time | Column::Clock => {}
             }
         }
+
         self.write_series(table)?;
         let ms = ns.div_euclid(NS_PER_MS);
         let mut start = 0;
+
         for ((_, value), end) in self.values.iter().zip(&self.series_ends) {
             let series = &self.series[start..*end];
             rows.push(series, &[ms], &[*value]);
+
             if self.conflicts.is_first(series, ms, *value) {
                 rows.note(&format!(
                     "line {line} is the first with a second value for the same series and time, \
@@ -277,6 +288,7 @@ impl Parser {
             }
             start = *end;
         }
+
         if ns % NS_PER_MS != 0 {
             rows.note(NOTE_ROUNDED);
         }
@@ -285,6 +297,7 @@ impl Parser {
                 "the last line has no line end: if the file is truncated, so is its last cell",
             );
         }
+
         self.has_samples = true;
         Ok(())
     }
@@ -296,12 +309,14 @@ impl Parser {
         if let Some(flaw) = row.flaw {
             return Err(Fault::malformed(table::describe(flaw, options)));
         }
+
         let is_named = |column: &Column| *column != Column::Unnamed;
         let wanted = table.columns.iter().rposition(is_named).map_or(0, |at| at + 1);
         let found = row.len();
         if found < wanted {
             return Err(Fault::malformed(format!("expected {wanted} columns, found {found}")));
         }
+
         // As in VictoriaMetrics, a format need not describe the last columns.
         let is_extra = |at: &usize| {
             !row.get(*at).is_empty()
@@ -314,6 +329,7 @@ impl Parser {
         } else {
             "a cell with a separator or a decimal comma in it needs quotes".to_owned()
         };
+
         let number = at + 1;
         let cell = shown(row.get(at));
         Err(Fault::malformed(format!(
@@ -330,11 +346,13 @@ impl Parser {
         let Some(cell) = cell_of(Column::Time) else {
             return Ok(self.options.arrival_ms.unwrap_or_default().saturating_mul(NS_PER_MS));
         };
+
         let joined = cell_of(Column::Clock).map(|clock| format!("{cell} {clock}"));
         let cell = joined.as_deref().unwrap_or(cell);
         if let Some(ns) = self.last_time.filter(|_| self.last_time_cell == cell) {
             return Ok(ns);
         }
+
         let Options { time_format, order, zone, .. } = &mut self.options;
         let ns = time::parse(cell, time_format, order, zone.as_ref().or(table.zone.as_ref()));
         let ns = ns.map_err(|error| time_error(cell, error, &self.options))?;
@@ -349,8 +367,10 @@ impl Parser {
         let Self { labels, values, series, series_ends, scratch, .. } = self;
         series.clear();
         series_ends.clear();
+
         let rejected = |why| Fault::rejected(values.len(), &why);
         labels.seal().map_err(rejected)?;
+
         for (at, _) in values.iter() {
             let Column::Value(own) = &table.columns[*at] else { continue };
             let written = match &own[..] {
@@ -361,6 +381,7 @@ impl Parser {
                 [(name, value)] => labels.write(&[(name, value)], scratch),
                 _ => labels.write(&Vec::from_iter(own.iter().map(|(n, v)| (&**n, &**v))), scratch),
             };
+
             written.map_err(rejected)?;
             series.extend_from_slice(scratch);
             series_ends.push(series.len());
@@ -370,6 +391,7 @@ impl Parser {
                 )));
             }
         }
+
         Ok(())
     }
 
@@ -378,6 +400,7 @@ impl Parser {
         let hint = |value| self.options.hint("decimal", value);
         let name = table.header.as_ref().map(|header| shown(header.get(at)));
         let cell = format!("{} in column {}", shown(text), name.unwrap_or((at + 1).to_string()));
+
         match error {
             NumberError::Ambiguous(point, comma) => {
                 let fault = Fault::unsuitable(format!(
@@ -424,6 +447,7 @@ fn check_zones(cell: &str, ns: i64, table: &Table, options: &Options) -> Result<
     {
         return Ok(());
     }
+
     Err(Fault::unsuitable(format!(
         "the column {} names another time zone than {}: correct one of them",
         shown(&named.column),
@@ -439,6 +463,7 @@ fn time_error(cell: &str, error: TimeError, options: &Options) -> RowError {
         None => hint("time-format", value),
     };
     let orders = format!("{} or {}", hint("date-order", "dmy"), hint("date-order", "mdy"));
+
     let fault = match error {
         TimeError::Invalid => Fault::malformed(format!(
             "{cell} is not a time in the expected format: write 2026-03-04T12:00:00Z, or describe \

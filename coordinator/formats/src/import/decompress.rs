@@ -144,6 +144,7 @@ impl Decompressor {
         if input.waiting().len() < MAGIC_BYTES && !input.is_complete {
             return Ok(State::NeedsInput);
         }
+
         let input = std::mem::take(input);
         let first = input.waiting();
         let encoding = match self.declared {
@@ -152,6 +153,7 @@ impl Decompressor {
             Encoding::Identity if zstd::is_frame(first) || is_skippable(first) => Encoding::Zstd,
             declared => declared,
         };
+
         self.stream = match encoding {
             Encoding::Identity => Stream::Plain(input),
             Encoding::Gzip => Stream::Gzip(Box::new(MultiGzDecoder::new(input))),
@@ -159,6 +161,7 @@ impl Decompressor {
             Encoding::Zstd => Stream::Zstd(Box::new(Zstd::new(input, self.window_bytes_max))),
             Encoding::Snappy => return Err("snappy is not supported: use gzip or zstd".to_owned()),
         };
+
         if self.is_compressed() {
             self.scratch = vec![0; STEP_BYTES];
         }

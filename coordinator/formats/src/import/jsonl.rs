@@ -39,13 +39,16 @@ impl Parser {
         if line.is_empty() {
             return Ok(());
         }
+
         let Self { labels, series, times_ms, values } = self;
         labels.clear();
         times_ms.clear();
         values.clear();
+
         let mut json = Json(line);
         let mut histograms = Vec::new();
         let mut missing = [Some("metric"), Some("values"), Some("timestamps")];
+
         json.object(|json, key| {
             let place = match key {
                 "metric" => 0,
@@ -68,6 +71,7 @@ impl Parser {
                 None => Err(Fault::malformed(format!("{key:?} repeats what the line has already"))),
             }
         })?;
+
         if !json.0.is_empty() {
             return Err(json.expected("the end of the line"));
         }
@@ -76,6 +80,7 @@ impl Parser {
                 "the key {key:?} is missing: a line has \"metric\", \"values\" and \"timestamps\""
             )));
         }
+
         let count = values.len() + histograms.len();
         let times = times_ms.len();
         if count != times {
@@ -83,6 +88,7 @@ impl Parser {
                 "there are {count} values, but {times} timestamps"
             )));
         }
+
         let written = labels.seal().and_then(|()| labels.write(&[], series));
         written.map_err(|why| Fault::rejected(count, &why))?;
         if histograms.is_empty() {
@@ -130,12 +136,14 @@ impl<'a> Json<'a> {
         if !self.take(open) {
             return Err(self.expected(if open == b'{' { "an object" } else { "a list" }));
         }
+
         while !self.take(close) {
             item(self)?;
             if !self.take(b',') && self.0.as_bytes().first() != Some(&close) {
                 return Err(self.expected(&format!(", or {}", char::from(close))));
             }
         }
+
         Ok(())
     }
 
@@ -198,6 +206,7 @@ impl<'a> Json<'a> {
     fn histogram(&mut self) -> Result<Histogram, Fault> {
         use ResetHint::{Gauge, NoReset, Reset, Unknown};
         let mut one = Histogram { count: f64::NAN, ..Histogram::default() };
+
         self.object(|json, key| {
             match key {
                 "schema" => one.schema = json.integer("a schema")?,
@@ -218,6 +227,7 @@ impl<'a> Json<'a> {
             }
             Ok(())
         })?;
+
         one.check().map_err(|why| Fault::malformed(why.to_string()))?;
         Ok(one)
     }
@@ -258,22 +268,26 @@ impl<'a> Json<'a> {
         if !self.take(b'"') {
             return Err(self.expected("a string in quotes"));
         }
+
         let mut unescaped = Vec::new();
         loop {
             let Some(end) = memchr::memchr2(b'"', b'\\', self.0.as_bytes()) else {
                 return Err(Self("").expected("a closing quote"));
             };
+
             let plain = &self.0[..end];
             let is_last = self.0.as_bytes()[end] == b'"';
             self.0 = &self.0[end + 1..];
             if is_last && unescaped.is_empty() {
                 return Ok(Cow::Borrowed(plain));
             }
+
             unescaped.extend_from_slice(plain.as_bytes());
             if is_last {
                 let text = String::from_utf8(unescaped).map(Cow::Owned);
                 return text.map_err(|_| Fault::malformed("a string's escapes are not UTF-8"));
             }
+
             let start = Self(self.0);
             self.escape(&mut unescaped).ok_or_else(|| start.expected("an escape after \\"))?;
         }
@@ -283,6 +297,7 @@ impl<'a> Json<'a> {
     fn escape(&mut self, out: &mut Vec<u8>) -> Option<()> {
         let (kind, rest) = self.0.split_at_checked(1)?;
         self.0 = rest;
+
         let code = match kind.as_bytes()[0] {
             same @ (b'"' | b'\\' | b'/' | b'\'') => same.into(),
             b'a' => 7,
@@ -307,6 +322,7 @@ impl<'a> Json<'a> {
             },
             _ => return None,
         };
+
         out.extend_from_slice(char::from_u32(code)?.encode_utf8(&mut [0; 4]).as_bytes());
         Some(())
     }

@@ -23,6 +23,7 @@ pub(super) fn guess(first: &[u8]) -> Option<&'static str> {
         && line
             .split_once([',', ';', '\t'])
             .is_some_and(|(cell, _)| !cell.contains(['{', '[', '<', '#']));
+
     if line.strip_prefix('{').is_some_and(|rest| rest.trim_start().starts_with("\"metric\":")) {
         Some(JSON_LINES)
     } else if is_sample || is_comment {

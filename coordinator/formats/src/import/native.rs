@@ -62,6 +62,7 @@ impl Parser {
             self.wanted_ms = Some(time()?..=time()?);
             return Some(Ok(()));
         };
+
         let mut parts = [&[][..]; 2];
         for part in &mut parts {
             let len = u32::from_be_bytes(take(rest)?) as usize;
@@ -73,6 +74,7 @@ impl Parser {
             }
             *part = rest.split_off(..len)?;
         }
+
         Some(self.block(parts, &wanted_ms, rows))
     }
 
@@ -85,10 +87,12 @@ impl Parser {
         let scale =
             self.decode(block).ok_or_else(|| Fault::malformed("its samples are corrupt"))?;
         self.read_labels(series).ok_or_else(|| Fault::malformed("its labels are corrupt"))?;
+
         let first = self.times_ms.partition_point(|ms| ms < wanted_ms.start());
         let end = self.times_ms.partition_point(|ms| ms <= wanted_ms.end()).max(first);
         let written = self.labels.seal().and_then(|()| self.labels.write(&[], &mut self.series));
         written.map_err(|why| Fault::rejected(end - first, &why))?;
+
         let power = power_of_ten(scale.unsigned_abs());
         self.values.clear();
         self.values.extend(self.integers[first..end].iter().map(|integer| match *integer {
@@ -99,6 +103,7 @@ impl Parser {
             integer if scale < 0 => integer as f64 / power,
             integer => integer as f64 * power,
         }));
+
         rows.push(&self.series, &self.times_ms[first..end], &self.values);
         Ok(())
     }
@@ -114,6 +119,7 @@ impl Parser {
         let [time_kind, value_kind, precision_bits] = take(rest)?;
         self.columns.read(rest, time_kind, (first_ms, count), &mut self.times_ms)?;
         self.columns.read(rest, value_kind, (first_value, count), &mut self.integers)?;
+
         if precision_bits < UNROUNDED_BITS {
             // The times were rounded, which may have changed their order.
             let mut floor = first_ms;
@@ -123,6 +129,7 @@ impl Parser {
             }
             *self.times_ms.last_mut()? = last_ms;
         }
+
         let is_in_order = self.times_ms.is_sorted() && *self.times_ms.last()? <= last_ms;
         let is_valid = is_in_order && is_storable(first_ms) && is_storable(last_ms);
         (is_valid && first_ms <= last_ms && rest.is_empty()).then_some(scale)
@@ -162,10 +169,12 @@ impl Columns {
             self.zstd.decompress(bytes, limit, &mut self.decompressed).ok()?;
             bytes = &self.decompressed;
         }
+
         let mut delta = if kind == 2 { signed(&mut bytes)? } else { 0 };
         let mut value = first;
         out.clear();
         out.push(value);
+
         for _ in 1..count {
             delta = match kind {
                 // A constant difference, or none.
@@ -178,6 +187,7 @@ impl Columns {
             value = value.wrapping_add(delta);
             out.push(value);
         }
+
         bytes.is_empty().then_some(())
     }
 }

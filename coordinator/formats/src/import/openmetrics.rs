@@ -37,8 +37,10 @@ impl Parser {
             if line.is_empty() {
                 return Ok(());
             }
+
             let comment = line.strip_prefix('#').map(str::trim_ascii_start);
             self.is_ended = comment == Some("EOF");
+
             match comment {
                 Some(comment) => {
                     self.read_type(comment);
@@ -97,6 +99,7 @@ impl Parser {
                 rest
             }
         };
+
         let (rest, exemplar) = rest.split_once('#').map_or((rest, None), |(a, b)| (a, Some(b)));
         let mut words = rest.split_ascii_whitespace();
         let value = words.next().unwrap_or_default();
@@ -104,17 +107,21 @@ impl Parser {
             value_of(value.as_bytes()).ok_or_else(|| expected("a number as value", value))?;
         let time = words.next().unwrap_or_default();
         let ns = time_ns(time).ok_or_else(|| expected("a time in seconds since 1970", time))?;
+
         if let Some(more) = words.next() {
             return Err(expected("the end of the line", more).into());
         }
+
         if exemplar.is_some() {
             rows.note("exemplars are not imported");
         }
+
         // A time that went through a float is a fraction of a microsecond off.
         let ms = ns.saturating_add(500).div_euclid(NS_PER_MS);
         if ns.abs_diff(ms * NS_PER_MS) > 500 {
             rows.note(NOTE_ROUNDED);
         }
+
         rows.push(&self.series, &[ms], &[value]);
         Ok(())
     }
@@ -126,6 +133,7 @@ fn bound_text(bound: f64) -> String {
     let Some((digits, exponent)) = scientific.split_once('e') else {
         return scientific.replace("-inf", "-Inf").replace("inf", "+Inf");
     };
+
     match exponent.parse::<i32>().expect("an exponent is a number") {
         _ if bound == 0.0 => "0.0".to_owned(),
         -4..6 if bound.fract() == 0.0 => format!("{bound}.0"),

@@ -43,10 +43,12 @@ impl Rows {
         if times_ms.is_empty() {
             return;
         }
+
         if self.starts.last().is_none_or(|(start, _)| self.labels[*start..] != *labels) {
             self.starts.push((self.labels.len(), self.times_ms.len()));
             self.labels.extend_from_slice(labels);
         }
+
         self.times_ms.extend_from_slice(times_ms);
         self.values.extend_from_slice(values);
         if let Some(floats) = self.later_floats.get_mut(labels) {
@@ -120,6 +122,7 @@ impl Rows {
         let mut histograms =
             self.histograms().flat_map(|(labels, all)| all.chunks(1).map(move |one| (labels, one)));
         let mut message = Vec::new();
+
         std::iter::from_fn(move || {
             message.clear();
             while let Some((labels, times_ms, values)) = rest {
@@ -129,6 +132,7 @@ impl Rows {
                 if count == 0 {
                     break;
                 }
+
                 append_floats(&mut message, labels, &times_ms[..count], &values[..count]);
                 rest = if count < times_ms.len() {
                     Some((labels, &times_ms[count..], &values[count..]))
@@ -136,6 +140,7 @@ impl Rows {
                     runs.next()
                 };
             }
+
             // The size of a histogram is known only afterwards, so half of the room is left for it.
             while rest.is_none()
                 && message.len() <= bytes_max / 2
@@ -143,6 +148,7 @@ impl Rows {
             {
                 append_histograms(&mut message, labels, one);
             }
+
             (!message.is_empty()).then(|| compress(&message))
         })
     }

@@ -21,6 +21,7 @@ fn read_pieces(layout: &Layout, bytes: &[u8], piece: usize, limits: Limits) -> C
     let mut rows = Rows::default();
     let mut found = Contents::default();
     let mut pieces = bytes.chunks(piece);
+
     loop {
         match reader.read(&mut rows) {
             Ok(State::More) => {}
@@ -32,6 +33,7 @@ fn read_pieces(layout: &Layout, bytes: &[u8], piece: usize, limits: Limits) -> C
             Err(error) => found.errors.push(error.to_string()),
         }
     }
+
     for (labels, times_ms, values) in rows.floats() {
         let labels: Vec<_> = iter_canonical(labels).map(|(n, v)| format!("{n}={v}")).collect();
         for (ms, value) in times_ms.iter().zip(values) {
@@ -39,6 +41,7 @@ fn read_pieces(layout: &Layout, bytes: &[u8], piece: usize, limits: Limits) -> C
             found.samples.push(format!("{} {ms} {value}", labels.join(",")));
         }
     }
+
     found.histograms = rows.histograms().flat_map(|(_, all)| all.to_vec()).collect();
     found.notes = rows.take_notes().to_vec();
     found
@@ -79,6 +82,7 @@ fn json_lines_are_read_as_victoria_metrics_and_vmctl_write_them() {
     );
     let found = read(&Layout::JsonLines, text);
     let odd = "a=\u{1}\u{7}é😀😀\"\\";
+
     let wanted = [
         "__name__=up,job=a 1 0.1".to_owned(),
         "__name__=up,job=a 2 stale".to_owned(),
@@ -123,6 +127,7 @@ fn an_invalid_line_is_named_and_the_others_are_read() {
         assert_error(&found, &[&format!("line 2 (offset {}): ", good.len()), why]);
         assert_eq!(found.samples.len(), 2, "{bad}");
     }
+
     let failed = read(&Layout::JsonLines, r#"{"status":"error","error":"disk"}"#);
     assert_error(&failed, &["the export failed here: \"disk\""]);
 }
@@ -139,6 +144,7 @@ fn compressed_and_utf_16_files_give_the_same() {
     let text = lines(6000) + "{\"metric\":{\"a\":\"😀\"},\"values\":[1],\"timestamps\":[1]}\n";
     let wanted = read(&Layout::JsonLines, &text);
     assert_eq!(wanted.samples.len(), 6001);
+
     let (first, second) = text.as_bytes().split_at(1234);
     let skippable = b"\x50\x2a\x4d\x18\x02\0\0\0ab".to_vec();
     let marked = format!("\u{feff}{text}");
@@ -183,6 +189,7 @@ fn openmetrics_has_times_in_seconds() {
                 a_total{x=\"1 # \\\"\"} +Inf 1700000000.123 # {id=\"7\"} 1\n\
                 a 2 1.700000000123e9\na {x=\"y\"} 3 1700000000123\n{\"a.b\"} NaN 5\n# EOF\n";
     let found = read(&Layout::OpenMetrics, text);
+
     let wanted = [
         "__name__=a_total,x=1 # \" 4000000000000 1.0",
         "__name__=a_total,x=1 # \" 1700000000123 inf",
@@ -192,11 +199,13 @@ fn openmetrics_has_times_in_seconds() {
     ];
     assert_eq!((found.samples, found.errors.len()), (wanted.map(String::from).to_vec(), 0));
     assert_eq!(found.notes, ["exemplars are not imported"]);
+
     for at in 0..text.len() - 1 {
         let cut = read(&Layout::OpenMetrics, &text[..at]);
         assert_error(&cut, &["# EOF"]);
         assert_eq!(cut.samples, wanted[..cut.samples.len()], "no sample of a cut line");
     }
+
     let undated = read(&Layout::OpenMetrics, "a 1 1\na 1\n# EOF");
     assert_error(&undated, &["line 2 (offset 6): expected a time in seconds"]);
 }

@@ -61,10 +61,12 @@ impl<'a> PlainLines<'a> {
         if measurement.first()?.is_ascii_digit() || !matches!(rest.first()?, b',' | b' ') {
             return None;
         }
+
         if measurement != self.measurement {
             self.measurement = measurement;
             self.fields.clear();
         }
+
         let (tags, rest) = rest.split_at(memchr::memchr3(b' ', b'\\', b'\n', rest)?);
         let mut rest = rest.strip_prefix(b" ")?;
         let mut count = 0;
@@ -78,6 +80,7 @@ impl<'a> PlainLines<'a> {
             let [b',', after @ ..] = rest else { break };
             rest = after;
         }
+
         let (timestamp, rest) = self.time(rest)?;
         let common = NamePart::common(self.key, Spelling::Influx, &[], tags)?;
         let fields = self.fields.get(..count)?.iter().map(|field| (field.name, field.value));
@@ -92,11 +95,13 @@ impl<'a> PlainLines<'a> {
         if key.is_empty() || rest.first() != Some(&b'=') {
             return None;
         }
+
         let (metric, label) = &mut self.scratch;
         metric.clear();
         metric.push_str(str::from_utf8(self.measurement).ok()?);
         metric.push('_');
         metric.push_str(str::from_utf8(key).ok()?);
+
         let name = NamePart::own(self.key, &[(METRIC_NAME, metric)], label)?;
         let field = Field { key: text.get(..=key.len())?, name, value: 0.0 };
         match self.fields.get_mut(at) {
@@ -161,6 +166,7 @@ fn value(text: &[u8]) -> Option<(f64, &[u8])> {
     if !(1..=EXACT_DIGITS_MAX).contains(&count) {
         return any_value(text);
     }
+
     match rest {
         [b'i' | b'u', after @ ..] => Some((digits as f64, after)),
         [b',' | b' ' | b'\n', ..] => Some((digits as f64, rest)),

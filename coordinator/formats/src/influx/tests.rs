@@ -71,6 +71,7 @@ fn names_become_those_of_prometheus_as_m3_makes_them() {
             (id, 1_574_838_670_386_469_000 + ns, value)
         })
     );
+
     assert_eq!(one("1m,2t=x 3f=1 1").0, "{__name__=\"_m_3f\",_t=\"x\"}");
     assert_eq!(one("k\u{fc}che,\u{fc}=\u{fc} t=1 1").0, "{__=\"\u{fc}\",__name__=\"k__che_t\"}");
 }
@@ -80,10 +81,12 @@ fn escapes_and_quotes() {
     let id = one(r"my\ m,a\=b=c\ d\,e\=f v\ w=1 1").0;
     assert_eq!(id, r#"{__name__="my_m_v_w",a_b="c d,e=f"}"#);
     assert_eq!(one(r"m,path=C:\dir\\x v=1 1").0, r#"{__name__="m_v",path="C:\dir\\x"}"#);
+
     // Text may hold everything, also the end of a line.
     let (samples, contents) = run("m s=\"a, b=\\\"c\\\"\nd\",v=2 7\nm v=3 8\nbad\n");
     assert_eq!(samples.iter().map(|s| (s.1, s.2)).collect::<Vec<_>>(), [(7, 2.0), (8, 3.0)]);
     assert!(error_of(&contents).contains("(line 4)"), "{contents:?}");
+
     // A quote that is never closed costs its own line only.
     let (samples, contents) = run("m s=\"open,v=2 7\nm v=3 8\n");
     assert_eq!((samples.len(), contents.rejected.count), (1, 1));
@@ -105,6 +108,7 @@ fn times_have_the_request_s_precision() {
         let times: Vec<i64> = samples.iter().map(|sample| sample.1).collect();
         assert_eq!(times, [-5 * ns, 12 * ns, NOW.0 / ns * ns], "{precision}");
     }
+
     assert!(Precision::parse("d").unwrap_err().to_string().contains("use n, ns, u"));
     let (_, contents) = run_as(b"m v=1 9223372036854775807", "s");
     assert!(error_of(&contents).contains("time outside range"));
@@ -157,6 +161,7 @@ fn valid_lines_are_kept_and_bad_ones_reported_as_influx_does() {
         assert!(error.starts_with("unable to parse"), "{error}");
         assert!(error.ends_with("(line 4)"), "{error}");
     }
+
     let (samples, contents) = run_as(b"m v=1 1\nm,a=\xff v=1 1\n\n", "");
     assert_eq!((samples.len(), contents.rejected.count), (1, 1));
     // The first field of a rejected line is not stored either.
@@ -209,6 +214,7 @@ fn a_backslash_at_the_end_of_a_tag_does_not_swallow_the_next() {
     ] {
         assert_eq!(one(&format!("disk,{tags} free=1 1")).0, id(drive), "{tags}");
     }
+
     assert!(why(r"disk,drive=D:\,host=a free=1 1").ends_with("invalid tag format (line 1)"));
     assert!(why(r"disk,host=a,drive=D:\ free=1 1").contains("line 1"));
 }
@@ -221,11 +227,13 @@ fn names_outside_of_ascii_stay_apart() {
         let name = |id: &str| id.split('"').nth(1).unwrap().to_owned();
         samples.iter().map(|sample| name(&sample.0)).collect::<Vec<_>>()
     };
+
     // Nothing of these would be left.
     assert_eq!(
         names("\u{5ba4} \u{6e29}=1 1\n\u{5916} \u{6e7f}=2 1"),
         ["\u{5ba4}_\u{6e29}", "\u{5916}_\u{6e7f}"]
     );
+
     // These would be equal.
     assert_eq!(names("m \u{6e29}1=1,\u{6e7f}1=2,t=\"\" 1"), ["m_\u{6e29}1", "m_\u{6e7f}1"]);
     assert_eq!(names("m a-b=1,a_b=2,c-d=3 1"), ["m_a-b", "m_a_b", "m_c_d"]);
@@ -249,12 +257,14 @@ fn known_series_are_read_alike_without_their_labels() {
         999999999999999i 9007199254740993i 99999999999999999999i 0.1234567890123456789 1e999";
     let values: Vec<&str> = values.split(' ').collect();
     let endings = ["", " ", " 1700", " 17000", " -5", " 1700 ", "  1700", " 1700\r", "\r", " x"];
+
     for _ in 0..2_000 {
         let mut body = String::new();
         for _ in 0..4 {
             // Mostly the first few of each, which are plain.
             let spread = random.of(&[3, 6, 100]);
             body += random.of(&series[..spread.min(series.len())]);
+
             for at in 0..=random.below(3_usize) {
                 let whole = random.below(100_000_u64);
                 let places = random.below(14_usize);
@@ -265,9 +275,11 @@ fn known_series_are_read_alike_without_their_labels() {
                 let value = if random.below(2_u32) == 0 { random.of(&values) } else { &decimal };
                 body += &format!("{}{key}={value}", if at == 0 { ' ' } else { ',' });
             }
+
             body += random.of(&endings[..spread.min(endings.len())]);
             body.push('\n');
         }
+
         let [with_labels, without] = [Naming::Both(&key), Naming::Names(&key)].map(|naming| {
             let mut batch = WriteBatch::default();
             let limits = DecodeLimits::default();

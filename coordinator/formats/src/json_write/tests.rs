@@ -18,6 +18,7 @@ fn a_document_is_one_sample() {
             "{{\"tags\":{{\"room\":\"k\u{fc}che\",\"__name__\":\"t\"}},\"timestamp\":{ts},\"value\":{value}}}"
         )
     };
+
     let want = Ok((id, 1_534_952_005_500_000_000, -21.5e-3));
     assert_eq!(run(&body("\"1534952005.5\"", "-21.5e-3")), want);
     assert_eq!(run(&body("1534952005.5", "-21.5e-3")), want);
@@ -56,6 +57,7 @@ fn errors_have_m3_texts() {
     ] {
         assert_eq!(run(body).unwrap_err(), want, "{body}");
     }
+
     for (body, part) in [
         ("zzz", "invalid JSON"),
         ("[]", "found a list"),
@@ -75,6 +77,7 @@ fn errors_have_m3_texts() {
         let error = run(body).unwrap_err();
         assert!(error.contains(part), "{body}: {error}");
     }
+
     assert!(run(&"[".repeat(10_000)).is_err());
     assert!(run(&" ".repeat(JSON_WRITE_BYTES_MAX + 1)).unwrap_err().contains("too large"));
 }
@@ -93,6 +96,7 @@ fn a_missing_or_invalid_timestamp_is_explained() {
     ] {
         assert_eq!(run(body).unwrap_err(), format!("invalid timestamp for {what} {TIME_HINT}"));
     }
+
     for example in ["1700000000.5", "2023-11-14T22:13:20Z"] {
         assert!(TIME_HINT.contains(example) && time::parse_exact(example).is_some());
     }

@@ -38,10 +38,12 @@ impl ResourceLabels {
         let mut target = Self::default();
         let mut name = None;
         let mut namespace = None;
+
         for attribute in attributes {
             // An invalid attribute does not affect the resource's others.
             let Ok((key, value)) = pair(attribute) else { continue };
             let value = value.into_owned();
+
             match key {
                 NAME => name = Some(value),
                 NAMESPACE => namespace = Some(value),
@@ -55,6 +57,7 @@ impl ResourceLabels {
                 }
             }
         }
+
         if let Some(name) = name {
             let job = namespace.map_or_else(|| name.clone(), |space| format!("{space}/{name}"));
             target.identity.push(("job", job));
@@ -89,16 +92,19 @@ impl ResourceLabels {
                 labels.push(&name, &value);
             }
         }
+
         scope.iter().for_each(|(name, value)| labels.push(name, value));
         self.finish(labels);
         match labels.seal() {
             Err(LabelError::Duplicate { .. }) => {}
             result => return result,
         }
+
         // Different attributes can map to the same label name. Prometheus joins their values.
         let mut sorted =
             attributes.iter().map(|bytes| pair(bytes)).collect::<Result<Vec<_>, _>>()?;
         sorted.sort_by_key(|(key, _)| *key);
+
         let mut joined = BTreeMap::<String, String>::new();
         for (key, value) in sorted {
             let entry = joined.entry(names::label(key).into_owned()).or_default();
@@ -107,6 +113,7 @@ impl ResourceLabels {
             }
             entry.push_str(&value);
         }
+
         labels.clear();
         joined.iter().filter(|(name, _)| !is_own(name)).for_each(|(name, value)| {
             labels.push(name, value);
@@ -136,12 +143,14 @@ impl ResourceLabels {
         if self.identity.is_empty() || self.others.is_empty() {
             return false;
         }
+
         labels.clear();
         for (name, value) in &self.others {
             if !labels.has(name) && !self.is_identity(name) {
                 labels.push(name, value);
             }
         }
+
         self.identity.iter().for_each(|(name, value)| labels.push(name, value));
         labels.seal().is_ok()
     }
@@ -162,9 +171,11 @@ pub(super) fn pair(attribute: &[u8]) -> Result<(&str, Cow<'_, str>), LabelError>
     if let Some((key, value)) = short_pair(attribute) {
         return Ok((text(key)?, text(value)?.into()));
     }
+
     let mut key = "";
     let mut value = Cow::Borrowed("");
     let mut reader = Reader::new(attribute);
+
     while let Some(field) = reader.next().map_err(LabelError::Malformed)? {
         match (field.number, field.value) {
             (1, Value::Bytes(bytes)) => key = text(bytes)?,
@@ -183,6 +194,7 @@ pub(super) fn pair(attribute: &[u8]) -> Result<(&str, Cow<'_, str>), LabelError>
             _ => {}
         }
     }
+
     Ok((key, value))
 }
 

@@ -34,6 +34,7 @@ impl Export<'_> {
     pub(super) fn bucket_exemplars(&mut self, when: PointTime, point: &HistogramPoint, name: &str) {
         self.count_exemplars(&point.exemplars);
         let mut le = String::new();
+
         for message in &point.exemplars {
             if !self.sink.takes_exemplars() {
                 return;
@@ -41,6 +42,7 @@ impl Export<'_> {
             let Some(exemplar) = read(message, when.time) else { continue };
             let at = point.bounds.partition_point(|bound| *bound < exemplar.value());
             le.clear();
+
             // Writing to a String cannot fail.
             let _ = match point.bounds.get(at) {
                 Some(bound) if *bound < f64::INFINITY => write!(le, "{bound}"),
@@ -70,6 +72,7 @@ fn read(message: &Bytes, of_point: Timestamp) -> Option<Exemplar> {
         // Prometheus knows milliseconds only.
         ns => Timestamp::from_ms_saturating(Timestamp(i64::try_from(ns).ok()?).to_ms()),
     };
+
     let ids = [("trace_id", hex(&point.trace_id)?), ("span_id", hex(&point.span_id)?)];
     let ids = || ids.iter().map(|(name, id)| (*name, id.as_str()));
     let others: Option<Vec<(&str, Cow<'_, str>)>> =

@@ -157,6 +157,7 @@ pub(super) fn to_protobuf(body: &[u8]) -> Result<Vec<u8>, FormatError> {
         let hint = "protobuf may be larger";
         return Err(FormatError::JsonTooLarge { bytes, limit: JSON_BYTES_MAX, hint });
     }
+
     let mut state = State::default();
     let mut reader = serde_json::Deserializer::from_slice(body);
     let request = Value { kind: Kind::Message(&REQUEST), is_element: true, state: &mut state };
@@ -240,6 +241,7 @@ impl<'de> Visitor<'de> for Value<'_> {
         if self.is_element {
             return self.scalar(&Scalar::Null);
         }
+
         let number = self.state.number;
         loop {
             self.state.number = number;
@@ -255,11 +257,13 @@ impl<'de> Visitor<'de> for Value<'_> {
         let Self { state, .. } = self;
         let number = state.number;
         let outer = std::mem::take(&mut state.out);
+
         while let Some(field) = map.next_key_seed(Name(fields))? {
             let Some((name, number, kind)) = field else {
                 map.next_value::<IgnoredAny>()?;
                 continue;
             };
+
             state.number = *number;
             let value = Value { kind: *kind, is_element: false, state: &mut *state };
             if let Err(error) = map.next_value_seed(value) {
@@ -267,10 +271,12 @@ impl<'de> Visitor<'de> for Value<'_> {
                 return Err(error);
             }
         }
+
         // The request itself is no field.
         if number == 0 {
             return Ok(());
         }
+
         let inner = std::mem::replace(&mut state.out, outer);
         put_bytes(&mut state.out, number, &inner);
         Ok(())

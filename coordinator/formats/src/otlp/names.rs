@@ -64,12 +64,14 @@ pub(super) fn metric(name: &str, unit: &str, kind: Kind) -> String {
     if words.is_empty() {
         return String::new();
     }
+
     let (main, per) = unit_names(unit);
     for unit in [main, per] {
         if !unit.is_empty() && !words.iter().any(|word| *word == unit) {
             words.push(unit.into());
         }
     }
+
     let last = match kind {
         Kind::Counter => "total",
         // Counters often have the unit 1, but are not ratios.
@@ -80,6 +82,7 @@ pub(super) fn metric(name: &str, unit: &str, kind: Kind) -> String {
         words.retain(|word| word != last);
         words.push(last.into());
     }
+
     let joined = words.join("_");
     if joined.starts_with(|c: char| c.is_ascii_digit()) { format!("_{joined}") } else { joined }
 }
@@ -109,6 +112,7 @@ fn unit_names(unit: &str) -> (String, String) {
             None => words(unit).collect::<Vec<_>>().join("_"),
         }
     };
+
     let main = name(main, &UNITS);
     let per = name(per, &UNITS_PER);
     (main, if per.is_empty() { per } else { format!("per_{per}") })
@@ -122,12 +126,14 @@ pub(super) fn label(name: &str) -> Cow<'_, str> {
     } else {
         name.chars().map(|c| if may_stand(c) { c } else { '_' }).collect::<String>().into()
     };
+
     if clean.starts_with(|c: char| c.is_ascii_digit()) {
         return format!("key_{clean}").into();
     }
     if clean.starts_with('_') && !clean.starts_with("__") {
         return format!("key{clean}").into();
     }
+
     clean
 }
 
@@ -170,6 +176,7 @@ mod tests {
         ] {
             assert_eq!(metric(name, unit, kind), wanted, "{name} {unit} {kind:?}");
         }
+
         assert_eq!((unit("By/s").as_str(), unit("1").as_str()), ("bytes_per_second", ""));
     }
 

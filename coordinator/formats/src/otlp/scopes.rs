@@ -37,6 +37,7 @@ impl Scope {
         let text =
             |bytes| std::str::from_utf8(bytes).map_err(|_| malformed("a scope is not UTF-8"));
         let mut scope = Self::default();
+
         for field in messages(frame) {
             let (number, bytes) = field?;
             match number {
@@ -62,6 +63,7 @@ impl Scope {
                 _ => {}
             }
         }
+
         scope.labels.sort();
         Ok(scope)
     }
@@ -135,6 +137,7 @@ impl Export<'_> {
         let mut shared = SharedPoints::default();
         let mut frames = Vec::new();
         let mut scopes = HashMap::new();
+
         for field in messages(request) {
             let (1, resource) = field? else { continue };
             for field in messages(resource) {
@@ -150,17 +153,21 @@ impl Export<'_> {
                 }
             }
         }
+
         if scopes.len() < 2 {
             return Ok(shared);
         }
+
         let mut metrics = Vec::new();
         let mut last: Option<(&[u8], u64)> = None;
+
         for (resource, scope, frame) in frames {
             let identity = match last.filter(|last| std::ptr::eq(last.0, resource)) {
                 Some((_, identity)) => identity,
                 None => self.target_of(resource)?.identify(&shared.state),
             };
             last = Some((resource, identity));
+
             for field in messages(frame) {
                 if let (2, metric) = field? {
                     if metrics.len() >= METRICS_MAX {
@@ -171,8 +178,10 @@ impl Export<'_> {
                 }
             }
         }
+
         metrics.sort_unstable_by_key(|(key, scope, ..)| (*key, *scope));
         let mut seen = HashMap::new();
+
         for equal in metrics.chunk_by(|a, b| a.0 == b.0) {
             if equal.first().map(|first| first.1) == equal.last().map(|last| last.1) {
                 continue;
@@ -187,6 +196,7 @@ impl Export<'_> {
                 })?;
             }
         }
+
         Ok(shared)
     }
 
@@ -199,11 +209,13 @@ impl Export<'_> {
         for field in messages(metric) {
             let (number @ (5 | 7 | 9 | 10 | 11), data) = field? else { continue };
             let (at, _) = super::series::fields_of(number);
+
             for field in messages(data) {
                 let (1, point) = field? else { continue };
                 if point.len() > POINT_BYTES_MAX {
                     continue;
                 }
+
                 let mut attributes: Vec<Bytes> = Vec::new();
                 for field in messages(point) {
                     let (number, attribute) = field?;
@@ -211,6 +223,7 @@ impl Export<'_> {
                         attributes.push(self.body.slice_ref(attribute));
                     }
                 }
+
                 // A point with invalid labels is rejected when it is decoded.
                 if self.target.labels_of(&attributes, &[], &mut self.labels).is_ok() {
                     look(&self.labels);

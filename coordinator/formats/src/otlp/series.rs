@@ -44,6 +44,7 @@ fn survey(data: u64, point: &[u8]) -> Option<(Range<usize>, bool)> {
         has_exemplars |= Some(field.number) == exemplars;
         at = reader.position();
     }
+
     Some((span, has_exemplars))
 }
 
@@ -57,16 +58,19 @@ impl Export<'_> {
             self.attributes = Attributes::Unnamed;
             return [point, &[]];
         };
+
         if self.context.is_empty() {
             let always: &[_] =
                 if self.options.promotes_scopes { self.scope.promoted() } else { &[] };
             self.context = self.target.describe(always);
         }
+
         self.sink.set_sent(Spelling::Otlp, self.context.as_bytes(), &point[span.clone()]);
         if has_exemplars || self.sink.needs_labels() {
             self.attributes = Attributes::Named;
             return [point, &[]];
         }
+
         self.attributes = Attributes::Skipped;
         [&point[..span.start], &point[span.end..]]
     }
@@ -80,6 +84,7 @@ impl Export<'_> {
         if self.attributes == Attributes::Skipped {
             return Ok(());
         }
+
         let always: &[_] = if self.options.promotes_scopes { self.scope.promoted() } else { &[] };
         self.target.labels_of(attributes, always, &mut self.labels)?;
         if self.shared.has(metric.sent, &self.labels) {

@@ -124,11 +124,13 @@ fn the_example_of_the_protocol_in_json() {
     assert_eq!(samples, wanted.map(|(id, value)| (id.to_owned(), NS as i64, value)));
     assert_eq!(contents.exemplars, 1);
     assert_eq!((contents.histograms, contents.outcome().bad), (1, Default::default()));
+
     let metadata: Vec<_> = families
         .as_slice()
         .iter()
         .map(|f| (f.family.as_str(), f.metric_type, f.help.as_str(), f.unit.as_str()))
         .collect();
+
     assert_eq!(
         metadata,
         [
@@ -149,6 +151,7 @@ fn resources_become_labels_and_target_info() {
         word("deployment.environment", "test"),
         attribute("process.pid", Any::Int(42)),
     ];
+
     let point = number(1.0, vec![word("http.route", "/a"), word("job", "mine")]);
     let body = export(&resource, "hits", "", 5, 0, &[point]);
     let identity = r#"instance="i-1",job="shop/cart""#;
@@ -163,12 +166,14 @@ fn resources_become_labels_and_target_info() {
             ),
         ]
     );
+
     let promoted = Options::promoting("a, deployment.environment");
     let (samples, ..) = run_with(&body, &promoted).unwrap();
     assert_eq!(
         samples[0].0,
         format!(r#"{{__name__="hits",deployment_environment="test",http_route="/a",{identity}}}"#)
     );
+
     // Points of a whole day: `target_info` is there for queries within it, and is bounded.
     let points = [NS - 86_400_000_000_000, NS].map(|time_ns| {
         let value = Some(Number::Int(1));
@@ -188,6 +193,7 @@ fn attributes_of_every_type() {
             AnyValue { value: None },
         ],
     });
+
     let map = Any::Map(messages::KeyValueList { values: vec![word("z", "1"), word("a", "\"")] });
     let attributes = vec![
         attribute("b", Any::Bool(true)),
@@ -200,9 +206,11 @@ fn attributes_of_every_type() {
         word("same_name", "2"),
         word("same.name", "1"),
     ];
+
     let body = export(&[], "m", "", 5, 0, &[number(1.0, attributes)]);
     let mut batch = WriteBatch::default();
     decode(&body, &Options::default(), NOW, DecodeLimits::default(), &mut batch).unwrap();
+
     let labels = Labels::from_canonical(&batch.buffer);
     let found: Vec<_> = labels.iter().collect();
     assert_eq!(
@@ -227,6 +235,7 @@ fn summaries_and_ended_series() {
         SummaryPoint { time_ns: NS, count: 3, sum: 4.5, quantiles, ..SummaryPoint::default() };
     let (samples, ..) = run(&export(&[], "s", "ms", 11, 0, &[point.encode_to_vec()]));
     let found: Vec<_> = samples.iter().map(|sample| (sample.0.as_str(), sample.2)).collect();
+
     assert_eq!(
         found,
         [
@@ -236,6 +245,7 @@ fn summaries_and_ended_series() {
             ("{__name__=\"s_milliseconds\",quantile=\"1\"}", 9.0),
         ]
     );
+
     let ended = NumberPoint { time_ns: NS, flags: 1, ..NumberPoint::default() };
     let (samples, ..) = run(&export(&[], "g", "", 5, 0, &[ended.encode_to_vec()]));
     assert_eq!(samples[0].2.to_bits(), STALE_NAN_BITS);
@@ -245,6 +255,7 @@ fn summaries_and_ended_series() {
 fn exponential_histograms_become_native_ones() {
     let buckets =
         |offset, counts: &[u64]| Some(ExponentialBuckets { offset, counts: counts.to_vec() });
+
     let point = ExponentialPoint {
         time_ns: NS,
         count: 11,
@@ -256,6 +267,7 @@ fn exponential_histograms_become_native_ones() {
         negative: buckets(7, &[4]),
         ..ExponentialPoint::default()
     };
+
     let wrong = ExponentialPoint { count: 12, ..point.clone() };
     let coarse = ExponentialPoint { scale: -5, ..point.clone() };
     let ended = ExponentialPoint { time_ns: NS, flags: 1, ..ExponentialPoint::default() };
@@ -267,9 +279,11 @@ fn exponential_histograms_become_native_ones() {
     assert_eq!((contents.histograms, contents.samples, contents.rejected.count), (1, 1, 2));
     assert!(contents.rejected.last.unwrap().contains("\"a.b\": histogram schema -5"));
     assert_eq!(families.as_slice()[0].metric_type, MetricType::Histogram);
+
     let [native, marker] = batch.samples.as_slice() else { panic!("two samples") };
     assert_eq!(marker.value_bits, STALE_NAN_BITS);
     assert_eq!(batch.labels_of(native), batch.labels_of(marker));
+
     let wanted = Histogram {
         schema: 8,
         zero_threshold: 1e-128,
@@ -280,6 +294,7 @@ fn exponential_histograms_become_native_ones() {
         negative: vec![(4, 4.0)],
         ..Histogram::default()
     };
+
     let place = batch.samples.extra(0).and_then(|extra| extra.histogram).unwrap();
     assert_eq!(Histogram::decode(&mut place.bytes_in(&batch.buffer)), Ok(wanted));
 }
@@ -299,6 +314,7 @@ fn what_cannot_be_stored_is_counted_with_its_name() {
         assert!(samples.is_empty() && bad.count == 2, "{bad:?}");
         assert!(bad.last.as_ref().unwrap().contains(wanted), "{bad:?}");
     }
+
     let empty = NumberPoint { time_ns: NS, ..NumberPoint::default() }.encode_to_vec();
     let late = NumberPoint { time_ns: u64::MAX, ..NumberPoint::default() }.encode_to_vec();
     let not_utf8 = KeyValue { key: Bytes::from_static(b"\xff"), value: None };
@@ -322,8 +338,10 @@ fn malformed_bodies_are_rejected() {
     assert!(
         rejected(&export(&[], "m", "", 5, 0, &[vec![0x3a, 9]])).contains("malformed OTLP request")
     );
+
     let large = export(&[], "m", "", 5, 0, &[vec![0; POINT_BYTES_MAX + 1]]);
     assert!(rejected(&large).contains("a data point or resource of 1048577 bytes"));
+
     for (body, wanted) in [
         ("{", "invalid JSON"),
         (r#"{"resourceMetrics":[1]}"#, "resourceMetrics: expected an object"),
@@ -339,6 +357,7 @@ fn malformed_bodies_are_rejected() {
         let why = rejected(body.as_bytes());
         assert!(why.contains(wanted), "{why}");
     }
+
     assert_eq!(run(b"").0, []);
     assert_eq!(run(b"{}").0, []);
 }
@@ -367,6 +386,7 @@ fn scopes_are_labels_where_they_are_needed() {
         assert_eq!(contents.rejected.count, 0);
         samples.into_iter().map(|sample| sample.0).collect::<Vec<_>>()
     };
+
     let labels = |name: &str, version: &str| {
         format!(
             "{{__name__=\"m\",a=\"b\",otel_scope_name=\"{name}\",\
@@ -374,21 +394,26 @@ fn scopes_are_labels_where_they_are_needed() {
              otel_scope_version=\"{version}\"}}"
         )
     };
+
     let plain = |name: &str| format!("{{__name__=\"{name}\",a=\"b\"}}");
     let default = Options::default();
     let body = scoped(&[("x", "1", "m", 1.0), ("y", "1", "n", 2.0)]);
     assert_eq!(ids(&body, &default), [plain("m"), plain("n")]);
+
     let all = Options { promotes_scopes: true, ..Options::default() };
     assert_eq!(ids(&body, &all)[0], labels("x", "1"));
     let body = scoped(&[("x", "1", "m", 1.0), ("y", "1", "m", 2.0), ("x", "1", "n", 3.0)]);
     assert_eq!(ids(&body, &default), [labels("x", "1"), labels("y", "1"), plain("n")]);
+
     // One library in two versions.
     let body = scoped(&[("x", "1", "m", 1.0), ("x", "2", "m", 2.0)]);
     assert_eq!(ids(&body, &default), [labels("x", "1"), labels("x", "2")]);
+
     // A collector that has not put the parts of a resource together.
     let mut parts = scoped(&[("x", "1", "m", 1.0)]);
     parts.extend(scoped(&[("y", "1", "m", 2.0)]));
     assert_eq!(ids(&parts, &default), [labels("x", "1"), labels("y", "1")]);
+
     // A scope in two parts is one, and a scope without a name is distinct from others.
     let body = scoped(&[("x", "1", "m", 1.0), ("x", "1", "m", 2.0)]);
     assert_eq!(ids(&body, &default), [plain("m"), plain("m")]);
@@ -407,12 +432,14 @@ fn a_histogram_is_one_point_with_one_last_bucket() {
         bounds,
         ..HistogramPoint::default()
     };
+
     let many: Vec<_> = (0..127).map(|n| word(&format!("l{n}"), "v")).collect();
     // With the name it has as many labels as a series may have, and one more in a bucket.
     let wide = HistogramPoint { attributes: encoded(&many), ..point.clone() };
     let points = [point, wide].map(|point| point.encode_to_vec());
     let (samples, contents, _) = run(&export(&[], "h", "", 9, 2, &points));
     let found: Vec<_> = samples.iter().map(|sample| (sample.0.as_str(), sample.2)).collect();
+
     assert_eq!(
         found,
         [
@@ -459,8 +486,10 @@ fn deltas_are_stored_as_counters_that_reset() {
     let read = decode(&body, &options, NOW, DecodeLimits::default(), &mut batch).unwrap();
     assert_eq!((read.contents.samples, read.contents.rejected.count), (1, 2));
     assert!(read.contents.rejected.last.unwrap().contains("needs a start before its time"));
+
     let details = batch.samples.extra(0).unwrap().details;
     assert_eq!(details.start_ms, start_ns as i64 / 1_000_000);
+
     // Nothing adds up native histograms by their starts.
     let (_, contents, _) = run_with(&export(&[], "e", "", 10, 1, &[vec![]]), &options).unwrap();
     assert!(contents.rejected.last.unwrap().contains("delta temporality is not supported yet"));

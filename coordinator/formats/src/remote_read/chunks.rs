@@ -51,6 +51,7 @@ pub struct Chunk {
 pub fn chunks(series: &Series) -> impl Iterator<Item = Chunk> + '_ {
     let mut points = series.points.as_slice();
     let mut histograms = series.histograms.as_slice();
+
     std::iter::from_fn(move || {
         let next_ms = histograms.first().map(|(ms, _)| *ms);
         let is_before = |(ms, _): &&(i64, f64)| next_ms.is_none_or(|next| *ms < next);
@@ -60,6 +61,7 @@ pub fn chunks(series: &Series) -> impl Iterator<Item = Chunk> + '_ {
             points = rest;
             return Some(of_floats(taken));
         }
+
         histograms.first()?;
         let next_ms = points.first().map(|(ms, _)| *ms);
         let (count, layout) = alike(histograms, next_ms);
@@ -86,9 +88,11 @@ impl Bits {
                 self.bytes.push(0);
                 self.free = 8;
             }
+
             let taken = left.min(self.free);
             left -= taken;
             self.free -= taken;
+
             let part = (value >> left) & ((1 << taken) - 1);
             if let Some(last) = self.bytes.last_mut() {
                 *last |= (part << self.free).to_le_bytes()[0];
@@ -171,6 +175,7 @@ impl XorFloat {
         if changed == 0 {
             return out.push(0, 1);
         }
+
         // Five bits hold the number of leading zeros.
         let leading = changed.leading_zeros().min(31);
         let trailing = changed.trailing_zeros();
@@ -181,10 +186,12 @@ impl XorFloat {
             out.push(0b10, 2);
             return out.push(changed >> after, 64 - before - after);
         }
+
         self.window = Some((leading, trailing));
         let length = 64 - leading - trailing;
         out.push(0b11, 2);
         out.push(u64::from(leading), 5);
+
         // 64 does not fit into six bits, and is written as the zero that cannot occur.
         out.push(u64::from(length % 64), 6);
         out.push(changed >> trailing, length);
@@ -223,6 +230,7 @@ fn of_floats(points: &[(i64, f64)]) -> Chunk {
     let mut out = Bits { bytes: vec![0; 2], free: 0 };
     out.varint(zigzag(first_ms));
     out.push(first.to_bits(), 64);
+
     let mut time = DeltaOfDelta::new(first_ms);
     let mut value = XorFloat::new(first);
     for (index, &(ms, next)) in points[1..].iter().enumerate() {
@@ -234,6 +242,7 @@ fn of_floats(points: &[(i64, f64)]) -> Chunk {
         }
         value.put(&mut out, next);
     }
+
     finish(Encoding::Xor, (first_ms, time.value), points.len(), out.bytes)
 }
 
@@ -281,20 +290,24 @@ impl Layout {
 fn alike(histograms: &[(i64, Histogram)], until_ms: Option<i64>) -> (usize, Layout) {
     let mut layout = Layout::default();
     layout.add(&histograms[0].1);
+
     let mut count = 1;
     for pair in histograms.windows(2).take(CHUNK_SAMPLES_MAX - 1) {
         let [(_, before), (ms, next)] = pair else { break };
         if until_ms.is_some_and(|until| *ms >= until) || !continues(before, next) {
             break;
         }
+
         let mut wider = layout.clone();
         wider.add(next);
         if (count + 1) * wider.len() > CHUNK_BUCKETS_MAX {
             break;
         }
+
         layout = wider;
         count += 1;
     }
+
     (count, layout)
 }
 
@@ -334,6 +347,7 @@ fn of_histograms(histograms: &[(i64, Histogram)], layout: &Layout) -> Chunk {
     let mut out = Bits { bytes: vec![0, 0, reset], free: 0 };
     put_layout(&mut out, first, layout);
     out.int(*first_ms);
+
     let encoding = if first.is_of_integers() {
         put_integers(&mut out, histograms, layout);
         Encoding::Histogram
@@ -349,6 +363,7 @@ fn of_histograms(histograms: &[(i64, Histogram)], layout: &Layout) -> Chunk {
 fn put_layout(out: &mut Bits, first: &Histogram, layout: &Layout) {
     put_zero_threshold(out, first.zero_threshold);
     out.int(i64::from(first.schema));
+
     for side in [&layout.positive, &layout.negative] {
         let spans = || side.chunk_by(|a, b| a.checked_add(1) == Some(*b));
         out.uint(spans().count() as u64);
@@ -359,6 +374,7 @@ fn put_layout(out: &mut Bits, first: &Histogram, layout: &Layout) {
             next = i64::from(span[0]) + span.len() as i64;
         }
     }
+
     if first.schema == SCHEMA_CUSTOM {
         out.uint(first.bounds.len() as u64);
         first.bounds.iter().for_each(|bound| put_bound(out, *bound));
@@ -408,10 +424,12 @@ fn put_integers(out: &mut Bits, histograms: &[(i64, Histogram)], layout: &Layout
         };
         counts.enumerate().map(step).collect::<Vec<_>>()
     };
+
     let (first_ms, first) = &histograms[0];
     out.uint(integer(first.count));
     out.uint(integer(first.zero_count));
     out.push(first.sum.to_bits(), 64);
+
     let begin = |count: f64| DeltaOfDelta::new(integer(count).cast_signed());
     let mut time = DeltaOfDelta::new(*first_ms);
     let mut sum = XorFloat::new(first.sum);
@@ -419,6 +437,7 @@ fn put_integers(out: &mut Bits, histograms: &[(i64, Histogram)], layout: &Layout
     let mut zeros = begin(first.zero_count);
     let mut buckets: Vec<DeltaOfDelta> = steps(first).into_iter().map(DeltaOfDelta::new).collect();
     buckets.iter().for_each(|bucket| out.int(bucket.value));
+
     for (ms, histogram) in &histograms[1..] {
         out.int(time.next(*ms));
         out.int(count.next(integer(histogram.count).cast_signed()));

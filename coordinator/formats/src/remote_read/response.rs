@@ -73,6 +73,7 @@ pub fn messages(message: &[u8], number: u64) -> impl Iterator<Item = Result<&[u8
                 Err(why) => break why,
             }
         };
+
         reader = Reader::new(&[]);
         Some(Err(ResponseError::Malformed(why)))
     })
@@ -89,6 +90,7 @@ pub fn empty_series<A: Account>(message: &[u8], account: &mut A) -> Result<Serie
         }
         put_bytes(&mut block, 1, label);
     }
+
     account.charge(0, size_of::<Series>() + block.len())?;
     if block.is_empty() {
         return Ok(Series::default());
@@ -103,6 +105,7 @@ pub fn sampled_series<A: Account>(message: &[u8], account: &mut A) -> Result<Ser
     let count = messages(message, 2).count();
     account.charge(count, count * size_of::<(i64, f64)>())?;
     series.points.reserve_exact(count);
+
     for sample in messages(message, 2) {
         let mut reader = Reader::new(sample?);
         let mut point = (0, 0.0);
@@ -113,8 +116,10 @@ pub fn sampled_series<A: Account>(message: &[u8], account: &mut A) -> Result<Ser
                 _ => {}
             }
         }
+
         series.points.push(point);
     }
+
     for sample in messages(message, 4) {
         let sent = histogram::decode(sample?).map_err(ResponseError::Malformed)?;
         let histogram = sent.histogram.map_err(ResponseError::Histogram)?;
@@ -135,6 +140,7 @@ pub(super) fn push_histogram<A: Account>(
         series.points.push((ms, f64::from_bits(STALE_NAN_BITS)));
         return Ok(());
     };
+
     let buckets = histogram.positive.capacity() + histogram.negative.capacity();
     let held = buckets * size_of::<(i32, f64)>() + histogram.bounds.capacity() * size_of::<f64>();
     account.charge(1, size_of::<(i64, Histogram)>() + held)?;
@@ -167,6 +173,7 @@ impl<'a> Frame<'a> {
         if checksum != crc32c::crc32c(message).to_be_bytes() {
             return Err(ResponseError::Malformed("a frame has a wrong checksum"));
         }
+
         let mut reader = Reader::new(message);
         let mut query = 0;
         while let Some(field) = reader.next().map_err(ResponseError::Malformed)? {
@@ -174,6 +181,7 @@ impl<'a> Frame<'a> {
                 query = number;
             }
         }
+
         *stream = rest;
         Ok(Some(Self { query, message }))
     }
@@ -205,6 +213,7 @@ pub fn add_chunk<A: Account>(
             _ => {}
         }
     }
+
     chunks::decode::decode(encoding, data, series, account)
 }
 
@@ -227,6 +236,7 @@ pub fn normalize(series: &mut Series) {
         }
         samples.shrink_to_fit();
     }
+
     let Series { points, histograms, .. } = series;
     ascending(points);
     histograms.retain(|(ms, _)| points.binary_search_by_key(ms, |point| point.0).is_err());

@@ -51,6 +51,7 @@ pub fn put_series(out: &mut Vec<u8>, query: u64, series: &Series) {
         }
         put_chunk(&mut content, &chunk);
     }
+
     if content.len() > labels.len() {
         put_frame(out, query, &content);
     }

@@ -34,6 +34,7 @@ fn the_client_chooses_between_samples_and_chunks() {
         decode_request(&body, 1000).map(|request| request.is_streamed)
     };
     assert_eq!(wants_stream(&[]), Ok(false));
+
     for (packed, is_streamed) in
         [(&[1][..], true), (&[1, 0], true), (&[0, 1], false), (&[7, 1], true), (&[], false)]
     {
@@ -43,6 +44,7 @@ fn the_client_chooses_between_samples_and_chunks() {
         let one_by_one: Vec<u8> = packed.iter().flat_map(|code| [0x10, *code]).collect();
         assert_eq!(wants_stream(&one_by_one), Ok(is_streamed), "{packed:?}");
     }
+
     for bad in [&[0x10, 7][..], &[0x12, 1, 0x80], &[0x15, 0, 0, 0, 0]] {
         assert!(matches!(wants_stream(bad), Err(FormatError::Message { .. })), "{bad:?}");
     }
@@ -76,6 +78,7 @@ fn corrupt_messages_never_panic() {
             let _ = decode_response(&body, 1000);
         }
     }
+
     let many = snap::raw::Encoder::new().compress_vec(&b"\x0a\x00".repeat(1001)).unwrap();
     assert!(matches!(decode_request(&many, 10_000), Err(FormatError::TooMany { .. })));
 }

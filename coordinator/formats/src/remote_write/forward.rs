@@ -27,6 +27,7 @@ pub fn append_floats(message: &mut Vec<u8>, labels: &[u8], times_ms: &[i64], val
     message.push(0x0a);
     write_varint(message, (labels.len() + samples) as u64);
     message.extend_from_slice(labels);
+
     for (ms, value) in times_ms.iter().zip(values) {
         // Assembled in an array, so that the message grows once for each sample.
         let mut field = [0; SAMPLE_BYTES + 10];
@@ -37,6 +38,7 @@ pub fn append_floats(message: &mut Vec<u8>, labels: &[u8], times_ms: &[i64], val
         for (at, byte) in field[SAMPLE_BYTES..].iter_mut().enumerate() {
             *byte = (ms.cast_unsigned() >> (7 * at)) as u8 | 0x80;
         }
+
         let end = message.len() + len;
         message.extend_from_slice(&field);
         message.truncate(end);
@@ -94,6 +96,7 @@ pub fn without_histograms(body: &[u8]) -> (Vec<u8>, u64) {
             count += floats;
         }
     }
+
     (compress(&kept), count)
 }
 
@@ -129,8 +132,10 @@ pub fn split(body: &[u8]) -> Option<Halves> {
         let (first, second) = samples.split_at(ends[(ends.len() / 2).checked_sub(1)?]);
         all = vec![(labels, first), (labels, second)];
     }
+
     let (first, second) = all.split_at(all.len() / 2);
     let share_a_series = first.last()?.0 == second.first()?.0;
+
     let encode = |half: &[(&[u8], &[u8])]| {
         let mut message = Vec::new();
         let mut count = 0;

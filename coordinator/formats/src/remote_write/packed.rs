@@ -47,11 +47,14 @@ impl PackedReader {
         let mut window = Window::new(&mut self.window, elements);
         let content_max = CONTENT_GROWTH.saturating_mul(declared).min(KNOWN_CONTENT_BYTES_MAX);
         let mut pass = Pass { read: 0, key, samples_max, content_max };
+
         // Bytes before the window.
         let mut before = 0;
+
         loop {
             window.fill()?;
             pass.series(window.content(), batch)?;
+
             let filled = window.content().len();
             if before + filled > declared {
                 return None;
@@ -59,6 +62,7 @@ impl PackedReader {
             if window.has_ended() {
                 return (pass.read == filled && before + filled == declared).then_some(());
             }
+
             let dropped = window.slide(pass.read);
             before += dropped;
             pass.read -= dropped;
@@ -82,6 +86,7 @@ impl Pass<'_> {
         while let Some((begin, len)) = header(&window[self.read..])? {
             let begin = self.read + begin;
             let Some(frame) = window.get(begin..begin + len) else { break };
+
             if let Some(Tail { labels, mut earlier, timestamp, value_bits }) = split_tail(frame) {
                 let series = series_at(0, labels);
                 let fingerprint = self.key.fingerprint(&frame[..labels])?;
@@ -89,6 +94,7 @@ impl Pass<'_> {
                     batch.samples.push(Sample { series, timestamp, value_bits });
                     batch.fingerprints.push(fingerprint);
                 }
+
                 if batch.samples.len() >= self.samples_max {
                     return None;
                 }
@@ -114,11 +120,13 @@ fn others(frame: &[u8], key: &FingerprintKey, batch: &mut WriteBatch) -> Option<
     let mut fingerprint = None;
     let mut has_exemplar = false;
     let mut reader = Reader::new(frame);
+
     loop {
         let begin = reader.position();
         let Some(field) = reader.next().ok()? else {
             return (fingerprint.is_some() || has_exemplar).then_some(());
         };
+
         match field {
             Field { number: 1, value: Value::Bytes(_) } if labels == begin => {
                 labels = reader.position();
@@ -139,9 +147,11 @@ fn others(frame: &[u8], key: &FingerprintKey, batch: &mut WriteBatch) -> Option<
                     }
                     fingerprint = Some(key.fingerprint(labels_bytes)?);
                 }
+
                 let series = series_at(0, labels);
                 let sent = histogram::decode(message).ok()?;
                 let timestamp = Timestamp::from_ms(sent.ms)?;
+
                 match sent.histogram.ok()? {
                     Some(histogram) => {
                         batch.append_histogram(series, timestamp, &histogram).then_some(())?;
@@ -174,6 +184,7 @@ fn header(bytes: &[u8]) -> Option<Option<(usize, usize)>> {
     if tag != TAG {
         return None;
     }
+
     let mut len = 0;
     for (place, &byte) in rest.iter().take(3).enumerate() {
         len |= usize::from(byte & 0x7f) << (7 * place);
@@ -181,6 +192,7 @@ fn header(bytes: &[u8]) -> Option<Option<(usize, usize)>> {
             return (len <= SERIES_BYTES_MAX).then_some(Some((place + 2, len)));
         }
     }
+
     if rest.len() < 3 { Some(None) } else { None }
 }
 

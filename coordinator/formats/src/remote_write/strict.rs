@@ -52,11 +52,13 @@ impl Walk<'_> {
     pub(super) fn request(&mut self, mode: Mode) -> Result<(), FormatError> {
         let body = self.body;
         let mut reader = Reader::new(body);
+
         loop {
             self.at = reader.position();
             let Some(field) = reader.next().map_err(|what| self.malformed(what))? else {
                 return Ok(());
             };
+
             match (field.number, field.value) {
                 (1, Value::Bytes(frame)) => {
                     let start = reader.position() - frame.len();
@@ -134,6 +136,7 @@ impl Walk<'_> {
                 return false;
             }
         }
+
         let labels = frame.len() - rest.len();
         let before = self.samples.len();
         let series = series_at(start, labels);
@@ -144,6 +147,7 @@ impl Walk<'_> {
                 return true;
             }
         }
+
         self.samples.truncate(before);
         false
     }
@@ -154,13 +158,16 @@ impl Walk<'_> {
         if self.usual_series(start, frame) {
             return Ok(());
         }
+
         let (offset, labels) = self.labels(start, frame)?;
         let mut reader = Reader::new(frame);
+
         while let Some(field) = reader.next().map_err(|what| self.malformed(what))? {
             match (field.number, field.value) {
                 (2, Value::Bytes(sample)) => {
                     let (ms, value_bits, start_ms) = self.sample(sample)?;
                     self.claim_one()?;
+
                     match Timestamp::from_ms(ms) {
                         Some(timestamp) if labels <= LABEL_BLOCK_BYTES_MAX => {
                             let series = series_at(offset, labels);
@@ -187,6 +194,7 @@ impl Walk<'_> {
                 _ => {}
             }
         }
+
         Ok(())
     }
 
@@ -200,6 +208,7 @@ impl Walk<'_> {
         let HistogramSample { ms, start_ms, histogram } =
             histogram::decode(message).map_err(|what| self.malformed(what))?;
         self.claim_one()?;
+
         let timestamp = Timestamp::from_ms(ms).filter(|_| labels <= LABEL_BLOCK_BYTES_MAX);
         let (timestamp, histogram) = match (timestamp, histogram) {
             (Some(timestamp), Ok(Some(histogram))) => (timestamp, histogram),
@@ -218,13 +227,16 @@ impl Walk<'_> {
                 return Ok(());
             }
         };
+
         let begin = self.gathered.len();
         histogram.encode(self.gathered);
+
         let bytes = self.gathered.len();
         let limit = self.gathered_max;
         if bytes > limit {
             return Err(FormatError::ContentTooLarge { bytes: Some(bytes), limit });
         }
+
         let place =
             HistogramRef { offset: narrow(self.body.len() + begin), len: narrow(bytes - begin) };
         self.samples.push_histogram(series_at(offset, labels), timestamp, place);
@@ -239,6 +251,7 @@ impl Walk<'_> {
         let mut end = 0;
         let mut together = true;
         let mut reader = Reader::new(frame);
+
         loop {
             let before = reader.position();
             let Some(field) = reader.next().map_err(|what| self.malformed(what))? else { break };
@@ -252,6 +265,7 @@ impl Walk<'_> {
             }
             end = reader.position();
         }
+
         // Bytes that are not a label message make the request malformed. A label that breaks a rule
         // affects only its series, and the owner rejects that one.
         let (offset, labels) =
@@ -273,6 +287,7 @@ impl Walk<'_> {
                 self.gathered.extend_from_slice(label);
             }
         }
+
         Ok((self.body.len() + start, self.gathered.len() - start))
     }
 
@@ -291,6 +306,7 @@ impl Walk<'_> {
                 _ => {}
             }
         }
+
         Ok((ms, value_bits, start_ms))
     }
 

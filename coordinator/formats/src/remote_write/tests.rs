@@ -69,6 +69,7 @@ fn packed(body: &[u8]) -> bool {
         assert!(batch.exemplars.as_slice().is_empty());
         return false;
     }
+
     let mut fast = WriteBatch::default();
     let len = decoder.decompress(body, &mut fast).expect("what is read packed is sound");
     let found = decoder.split(len, &mut fast, Mode::Fast).expect("what is read packed is sound");
@@ -92,6 +93,7 @@ fn usual(count: usize) -> Vec<u8> {
         let pairs = [("__name__", name.as_str()), ("path", &path), ("pod", &pod)];
         writer.push(&pairs, &[(TS + n as i64 % 5, value)]);
     }
+
     writer.message().to_vec()
 }
 
@@ -116,6 +118,7 @@ fn histograms_beside_floats_are_read_packed() {
             writer.push_histograms(&[("a", "native"), ("pod", &pod)], &histograms);
         }
     }
+
     assert!(packed(&writer.body()));
     let mut decoder = Decoder::new(DecodeLimits { samples: 3000, ..DecodeLimits::default() });
     let mut batch = WriteBatch::default();
@@ -130,11 +133,13 @@ fn what_is_not_the_usual_is_not_read_packed() {
         parts.iter().for_each(|(number, bytes)| put_bytes(&mut frame, *number, bytes));
         frame
     };
+
     let one = sample(TS, 1.5);
     let usual = frame(&[(2, &one)]);
     let is_packed =
         |message: &[u8]| packed(&snap::raw::Encoder::new().compress_vec(message).unwrap());
     assert!(is_packed(&request(&[usual.clone(), usual.clone()])));
+
     for odd in [
         frame(&[]),
         frame(&[(2, &one), (3, b"")]),
@@ -145,6 +150,7 @@ fn what_is_not_the_usual_is_not_read_packed() {
     ] {
         assert!(!is_packed(&request(&[usual.clone(), odd, usual.clone()])));
     }
+
     let mut metadata = request(std::slice::from_ref(&usual));
     put_bytes(&mut metadata, 3, b"");
     assert!(!is_packed(&metadata));
@@ -159,6 +165,7 @@ fn every_kind_of_snappy_element_is_read_or_left_to_others() {
         m3_metric::labels::write_varint(&mut out, len as u64);
         out
     };
+
     // A body that begins with the message's first bytes and goes on with `elements`.
     let with = |len: usize, elements: &[&[u8]]| [&varint(len), &elements.concat()[..]].concat();
     let literal = |bytes: &[u8]| match bytes.len() - 1 {
@@ -167,19 +174,23 @@ fn every_kind_of_snappy_element_is_read_or_left_to_others() {
     };
     let all = literal(&message);
     assert!(packed(&with(message.len(), &[&all])));
+
     // The same message again, as copies of 64 bytes and one of the rest.
     let far = (message.len() as u16).to_le_bytes();
     let copy = |len: usize| [&[(len as u8 - 1) << 2 | 2], &far[..]].concat();
     let mut copies = vec![copy(64); message.len() / 64];
     copies.push(copy(message.len() % 64));
+
     let copies = copies.concat();
     assert!(packed(&with(message.len() * 2, &[&all, &copies])));
+
     // A label value that repeats one letter is a copy that overlaps its own output.
     let mut writer = WriteRequestWriter::default();
     for near in 1..20 {
         let text: String = ('a'..='s').take(near).collect::<String>().repeat(40);
         writer.push(&[("__name__", "up"), ("x", &text)], &[(TS, 1.0)]);
     }
+
     assert!(packed(&snap::raw::Encoder::new().compress_vec(writer.message()).unwrap()));
     for (what, len, elements) in [
         ("a copy before the beginning", message.len() + 4, vec![&all[..], &[0xe1, 0xff]]),
@@ -194,6 +205,7 @@ fn every_kind_of_snappy_element_is_read_or_left_to_others() {
     ] {
         assert!(!packed(&with(len, &elements)), "{what}");
     }
+
     assert!(!packed(&[]) && !packed(&[0xff; 9]));
 }
 
@@ -203,6 +215,7 @@ fn corrupt_bodies_are_read_packed_only_where_they_are_sound() {
     let bodies =
         [3, 40, 1500].map(|count| snap::raw::Encoder::new().compress_vec(&usual(count)).unwrap());
     let mut read = 0;
+
     for round in 0..3000 {
         let mut body = bodies[if round % 100 == 0 { 2 } else { round % 2 }].clone();
         for _ in 0..=random.below(3) {
@@ -213,8 +226,10 @@ fn corrupt_bodies_are_read_packed_only_where_they_are_sound() {
                 _ => body.truncate(at.max(1)),
             }
         }
+
         read += usize::from(packed(&body));
     }
+
     println!("{read} of 3000 were read");
     assert!(read > 100 && read < 2900);
 }
@@ -246,13 +261,16 @@ fn a_client_s_body_is_split_without_decoding_labels() {
     writer.push(&up, &[(TS, f64::from_bits(STALE_NAN_BITS))]);
     let (batch, found) = both(writer.message());
     assert_eq!(found, Contents { samples: 4, ..Contents::default() });
+
     let bits: Vec<_> = batch.samples.as_slice().iter().map(|r| r.value_bits).collect();
     let wanted = [1.5f64.to_bits(), 0, (-0.0f64).to_bits(), STALE_NAN_BITS];
     assert_eq!(bits, wanted);
     assert_eq!(batch.buffer.len(), writer.message().len(), "nothing was copied");
+
     for record in batch.samples.as_slice() {
         assert_eq!(batch.labels_of(record), labels(&up));
     }
+
     assert_eq!(batch.samples.as_slice()[2].timestamp.0, (TS + 1) * 1_000_000);
 }
 
@@ -264,6 +282,7 @@ fn odd_shapes_mean_the_same() {
         parts.iter().for_each(|(number, bytes)| put_bytes(&mut frame, *number, bytes));
         frame
     };
+
     let one = &up[2..usize::from(up[1]) + 2];
     let two = &up[usize::from(up[1]) + 4..];
     let s = sample(TS, 2.0);
@@ -273,25 +292,30 @@ fn odd_shapes_mean_the_same() {
     let (batch, found) = both(&request(&[split, first]));
     assert_eq!(found.samples, 2);
     assert!(batch.samples.as_slice().iter().all(|record| batch.labels_of(record) == up));
+
     // Several samples, exemplars, M3's own fields, an unknown one, early and negative times.
     let mut frame = up.clone();
     for ms in [1, -5, TS] {
         put_bytes(&mut frame, 2, &sample(ms, 3.0));
     }
+
     put_bytes(&mut frame, 3, b"\x09\x00\x00\x00\x00\x00\x00\x00\x00");
     put_varint(&mut frame, 101, 2);
     put_varint(&mut frame, 102, 1);
     put_varint(&mut frame, 1001, 3);
     put_bytes(&mut frame, 77, b"whatever");
+
     let mut message = request(&[frame]);
     put_bytes(&mut message, 3, b"\x12\x02up");
     let (batch, found) = both(&message);
     assert_eq!(found, Contents { samples: 3, exemplars: 1, metadata: 1, ..Contents::default() });
     let times: Vec<_> = batch.samples.as_slice().iter().map(|r| r.timestamp.to_ms()).collect();
     assert_eq!(times, [1, -5, TS]);
+
     // An empty sample is zero at the epoch; a series without labels is rejected by the owner.
     let (batch, _) = both(&request(&[with(&[(2, b"")])]));
     assert_eq!(meaning(&batch), [(&b""[..], (Timestamp(0), 0, None, 0))]);
+
     // A start timestamp (field 3 of a sample) is ignored.
     let mut started = sample(TS, 7.0);
     put_varint(&mut started, 3, 5);
@@ -309,14 +333,17 @@ fn histograms_are_samples_with_content() {
     let mut writer = WriteRequestWriter::default();
     writer.push_histograms(&[("a", "b")], &[(1000, good.clone()), (2000, bad), (3000, stale)]);
     writer.push(&[("a", "c")], &[(1000, 1.0)]);
+
     let (batch, found) = both(writer.message());
     assert_eq!((found.histograms, found.samples), (1, 2));
     let labels = Labels::from_pairs([("a", "b")]).unwrap();
     let [(series, (time, _, Some(mut content), _)), marker, _] = meaning(&batch)[..] else {
         panic!("a histogram, a marker and a float")
     };
+
     assert_eq!((series, time), (labels.as_bytes(), Timestamp::from_ms(1000).unwrap()));
     assert_eq!(Histogram::decode(&mut content), Ok(good));
+
     // A stale marker is one, whatever it ends.
     let time = Timestamp::from_ms(3000).unwrap();
     assert_eq!(marker, (labels.as_bytes(), (time, STALE_NAN_BITS, None, 0)));
@@ -343,14 +370,17 @@ fn a_false_split_is_found_out() {
     // it. The fast path cannot know, but its span is not label fields, which reveals it.
     let mut tail = vec![0x12, 0x10];
     tail.extend_from_slice(&sample(TS, 9.0));
+
     let mut frame = Vec::new();
     put_bytes(&mut frame, 1, b"\x0a\x01a\x12\x01b");
     put_bytes(&mut frame, 2, &sample(TS, 1.0));
     put_bytes(&mut frame, 77, &tail);
+
     let message = request(&[frame]);
     let (fast, _) = decode(&message, Mode::Fast).unwrap();
     assert_eq!(fast.samples.as_slice()[0].value_bits, 9f64.to_bits());
     assert!(!is_label_fields(fast.labels_of(&fast.samples.as_slice()[0])));
+
     let (strict, _) = decode(&message, Mode::Strict).unwrap();
     assert_eq!(strict.samples.as_slice()[0].value_bits, 1f64.to_bits());
     assert_eq!(strict.labels_of(&strict.samples.as_slice()[0]), labels(&[("a", "b")]));
@@ -367,16 +397,20 @@ fn hostile_bodies_are_rejected_before_memory_is_accepted() {
     };
     assert_eq!(reject(b""), snappy::CORRUPT);
     assert_eq!(reject(b"hello world"), snappy::CORRUPT);
+
     // Declares 4 GiB - 1, then 1 MiB out of nothing, then more than a varint.
     let huge = FormatError::ContentTooLarge { bytes: Some(u32::MAX as usize), limit: 1 << 20 };
     assert_eq!(reject(&[0xff, 0xff, 0xff, 0xff, 0x0f, 0]), huge);
     assert_eq!(reject(&[0x80, 0x80, 0x40, 0]), snappy::CORRUPT);
     assert_eq!(reject(&[0xff; 12]), snappy::CORRUPT);
+
     let over = snap::raw::Encoder::new().compress_vec(&vec![0; (1 << 20) + 1]).unwrap();
     assert!(matches!(reject(&over), FormatError::ContentTooLarge { .. }));
+
     // The memory of many tiny samples would need more memory than the request.
     let mut frame = labels(&[("a", "b")]);
     (0..101).for_each(|_| put_bytes(&mut frame, 2, b""));
+
     let message = request(&[frame]);
     let body = snap::raw::Encoder::new().compress_vec(&message).unwrap();
     let len = decoder.decompress(&body, &mut batch).unwrap();
@@ -413,19 +447,23 @@ fn an_out_of_range_timestamp_rejects_only_its_sample() {
         let frames = [series("1", &[TS]), series("2", &[ms]), series("3", &[TS])];
         let (batch, contents) = both(&request(&frames));
         assert_eq!((batch.samples.len(), contents.rejected.count), (2, 1), "{ms}");
+
         let bad = contents.outcome().bad;
         let wanted = format!("id={{__name__=\"up\",i=\"2\"}}, timestamp_unix_millis={ms}");
         assert!(bad.count == 1 && bad.last.as_ref().unwrap().contains(&wanted), "{bad:?}");
+
         // The same among other samples of the series.
         let message = request(&[series("2", &[TS, ms, TS + 1])]);
         let (batch, contents) = decode(&message, Mode::Strict).unwrap();
         assert_eq!((batch.samples.len(), contents.rejected.count), (2, 1), "{ms}");
     }
+
     // The extreme times of nanoseconds become samples; the namespace decides about them.
     let mut frame = labels(&[("a", "b")]);
     for ms in [-9_223_372_036_854, 9_223_372_036_854] {
         put_bytes(&mut frame, 2, &sample(ms, 1.0));
     }
+
     assert_eq!(both(&request(&[frame])).0.samples.len(), 2);
 }
 
@@ -448,6 +486,7 @@ fn random_frame(random: &mut Random) -> Vec<u8> {
         let label = labels(&[(&name, &value)]);
         fields.push((1, label[2..].to_vec()));
     }
+
     for _ in 0..[1, 1, 1, 1, 0, 2, 3][random.below(7)] {
         let value = if random.below(4) == 0 { 0.0 } else { f64::from_bits(random.next()) };
         let mut bytes = Vec::new();
@@ -457,6 +496,7 @@ fn random_frame(random: &mut Random) -> Vec<u8> {
         put_varint(&mut bytes, 2, TS.cast_unsigned() + random.next() % 1000);
         fields.push((2, bytes));
     }
+
     if random.below(6) == 0 {
         fields.push(([3, 4, 77][random.below(3)], sample(TS, 4.0)));
     }
@@ -465,6 +505,7 @@ fn random_frame(random: &mut Random) -> Vec<u8> {
         let b = random.below(fields.len());
         fields.swap(a, b);
     }
+
     let mut frame = Vec::new();
     fields.iter().for_each(|(number, bytes)| put_bytes(&mut frame, *number, bytes));
     frame
@@ -476,6 +517,7 @@ fn fast_and_strict_agree_on_random_and_mutated_bodies() {
     let mut agreed = 0;
     let mut rejected = 0;
     let mut found_out = 0;
+
     for round in 0..20_000 {
         let frames: Vec<_> = (0..1 + random.below(4)).map(|_| random_frame(&mut random)).collect();
         let mut message = request(&frames);
@@ -489,6 +531,7 @@ fn fast_and_strict_agree_on_random_and_mutated_bodies() {
                 }
             }
         }
+
         let fast = decode(&message, Mode::Fast);
         let strict = decode(&message, Mode::Strict);
         if let Ok((batch, _)) = &strict {
@@ -496,6 +539,7 @@ fn fast_and_strict_agree_on_random_and_mutated_bodies() {
                 assert!(is_label_fields(batch.labels_of(record)), "{message:?}");
             }
         }
+
         match (fast, strict) {
             (Err(_), Err(_)) => rejected += 1,
             (Ok((fast, found)), strict) => {
@@ -513,6 +557,7 @@ fn fast_and_strict_agree_on_random_and_mutated_bodies() {
             (Err(error), Ok(_)) => panic!("{error}: {message:?}"),
         }
     }
+
     println!("agreed {agreed}, rejected {rejected}, found out {found_out}");
     assert!(agreed > 5_000 && rejected > 100 && found_out > 10);
 }
@@ -525,6 +570,7 @@ fn memory_is_reused() {
     for n in 0..500 {
         writer.push(&[("__name__", "up"), ("n", &n.to_string())], &[(TS, f64::from(n))]);
     }
+
     let body = writer.body();
     let mut run = |batch: &mut WriteBatch| {
         let len = decoder.decompress(&body, batch).unwrap();
@@ -533,6 +579,7 @@ fn memory_is_reused() {
     };
     let first = run(&mut batch);
     assert_eq!(run(&mut batch), first);
+
     let parsed = Labels::parse(batch.labels_of(&batch.samples.as_slice()[7])).unwrap();
     assert_eq!(parsed.get("n"), Some("7"));
 }

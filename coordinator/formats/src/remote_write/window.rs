@@ -109,6 +109,7 @@ impl<'a> Window<'a> {
         let bytes = &mut *self.bytes;
         let mut filled = self.filled;
         let mut elements = self.elements;
+
         while filled < FILL
             && let Some([first, rest @ ..]) = elements.first_chunk::<{ 1 + ELEMENT_MAX }>()
         {
@@ -121,10 +122,12 @@ impl<'a> Window<'a> {
             let moved = *select_unpredictable(kind == 0, rest, earlier);
             bytes[filled..filled + ELEMENT_MAX].copy_from_slice(&moved);
             filled += len;
+
             // Computed without the table, since the next element would wait for that load.
             let used = select_unpredictable(kind == 0, usize::from(first >> 2) + 1, kind);
             elements = &elements[1 + used..];
         }
+
         self.filled = filled;
         self.elements = elements;
     }
@@ -138,6 +141,7 @@ impl<'a> Window<'a> {
             word[..extra.len()].copy_from_slice(extra);
             len = usize::try_from(u64::from_le_bytes(word)).ok()?.checked_add(1)?;
         }
+
         let (text, rest) = rest.split_at_checked(len)?;
         self.bytes[self.filled..].get_mut(..len)?.copy_from_slice(text);
         self.filled += len;
@@ -151,12 +155,14 @@ impl<'a> Window<'a> {
         let offset = tag.offset([*behind.first()?, *behind.last()?]);
         let from = self.filled.checked_sub(offset).filter(|_| offset > 0)?;
         let end = self.filled + usize::from(tag.len);
+
         // The output so far is repeated, so each step can copy twice as much.
         while self.filled < end {
             let len = (self.filled - from).min(end - self.filled);
             self.bytes.copy_within(from..from + len, self.filled);
             self.filled += len;
         }
+
         self.elements = rest;
         Some(())
     }

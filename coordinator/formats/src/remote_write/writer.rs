@@ -20,6 +20,7 @@ impl WriteRequestWriter {
         for (name, value) in labels {
             write_label(&mut self.frame, name, value);
         }
+
         let mut inner = Vec::with_capacity(20);
         for &(ms, value) in samples {
             inner.clear();
@@ -31,6 +32,7 @@ impl WriteRequestWriter {
             }
             put_bytes(&mut self.frame, 2, &inner);
         }
+
         put_bytes(&mut self.message, 1, &self.frame);
         self
     }
@@ -58,6 +60,7 @@ impl WriteRequestWriter {
             put_varint(&mut inner, 3, exemplar.timestamp.to_ms().cast_unsigned());
             put_bytes(&mut self.frame, 3, &inner);
         }
+
         put_bytes(&mut self.message, 1, &self.frame);
         self
     }

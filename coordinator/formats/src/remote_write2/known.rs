@@ -111,11 +111,13 @@ impl Tables {
             self.tables.push_front(table);
             return read;
         }
+
         let start = symbols_end(message)?;
         let mut pass = Pass { message, start, limits, keeps_starts, labels: 0, key, block, batch };
         if !self.was_seen(message.get(..start)?, key) {
             return pass.series(None, None);
         }
+
         let symbols = message.get(..start)?.to_vec();
         let mut table = Table { symbols, ..Table::default() };
         pass.series(None, Some(&mut table))?;
@@ -146,6 +148,7 @@ impl Tables {
         if table.bytes() > TABLES_BYTES_MAX / 4 {
             return;
         }
+
         self.bytes = self.bytes.saturating_add(table.bytes());
         self.tables.push_front(table);
         while self.bytes > TABLES_BYTES_MAX
@@ -187,6 +190,7 @@ impl<'a> Pass<'a> {
         let mut texts = None;
         let mut known = known.map(|table| (table.refs.as_slice(), 0, table.series.iter()));
         let mut reader = Reader::new(rest);
+
         while let Some(field) = reader.next().ok()? {
             let Field { number: 5, value: Value::Bytes(frame) } = field else { return None };
             let usual = usual(frame);
@@ -200,6 +204,7 @@ impl<'a> Pass<'a> {
                 *start = guess.refs_end;
                 (its_refs == &*refs).then_some(*guess)
             });
+
             let series = match guess {
                 Some(series) => series,
                 None => {
@@ -209,6 +214,7 @@ impl<'a> Pass<'a> {
                     Series { refs_end: 0, labels_len, fingerprint }
                 }
             };
+
             if let Some(table) = new.as_mut() {
                 table.refs.extend_from_slice(&refs);
                 table.series.push(Series { refs_end: table.refs.len(), ..series });
@@ -221,6 +227,7 @@ impl<'a> Pass<'a> {
                 None => self.samples(frame, &series, (&refs, &mut texts))?,
             }
         }
+
         Some(())
     }
 
@@ -235,9 +242,11 @@ impl<'a> Pass<'a> {
         let (symbols, _) = self.message.split_at_checked(self.start)?;
         let before = self.labels;
         self.claim(series)?;
+
         let mut is_used = false;
         let mut has_labels = false;
         let mut reader = Reader::new(frame);
+
         while let Some(field) = reader.next().ok()? {
             match (field.number, field.value) {
                 (2, Value::Bytes(sample)) => {
@@ -249,11 +258,13 @@ impl<'a> Pass<'a> {
                     let sent = histogram::decode(message).ok()?;
                     let timestamp = Timestamp::from_ms(sent.ms)?;
                     is_used = true;
+
                     let Some(histogram) = sent.histogram.ok()? else {
                         self.push(series, timestamp, STALE_NAN_BITS, 0)?;
                         add_one(&mut self.batch.histogram_markers);
                         continue;
                     };
+
                     self.histogram(series, timestamp, &histogram)?;
                     self.note_start(sent.start_ms);
                 }
@@ -268,6 +279,7 @@ impl<'a> Pass<'a> {
                 _ => {}
             }
         }
+
         if !is_used {
             self.labels = before;
         }
@@ -339,12 +351,14 @@ fn usual(frame: &[u8]) -> Option<(&[u8], Timestamp, u64, i64)> {
     let [0x12, len @ (16 | 23), 0x09, value @ .., 0x10, _, _, _, _, _, _] = sample else {
         return None;
     };
+
     let mut start_ms = 0;
     if *len == 23 {
         let ([0x18, start @ ..], after) = rest.split_first_chunk::<7>()? else { return None };
         start_ms = time_of(start)?.to_ms();
         rest = after;
     }
+
     match rest {
         [] => {}
         [0x2a, len @ ..0x80, metadata @ ..] if metadata.len() == usize::from(*len) => {}

@@ -57,9 +57,11 @@ impl<'a> Symbols<'a> {
     pub(super) fn read(message: &'a [u8]) -> Result<Self, FormatError> {
         let mut symbols = Vec::new();
         let mut reader = Reader::new(message);
+
         loop {
             let at = reader.position();
             let malformed = |why| malformed(why, at);
+
             match reader.next().map_err(malformed)? {
                 None => return Ok(Self { symbols, encoded: Vec::new() }),
                 Some(Field { number: 4, value: Value::Bytes(text) }) => {
@@ -125,6 +127,7 @@ impl<'a> Symbols<'a> {
         let mut rest = refs;
         let mut before = None;
         let mut count = 0_usize;
+
         while !rest.is_empty() {
             let (name, value) = self.pair(&mut rest)?;
             let is_usual = count < LABELS_PER_SERIES_MAX
@@ -136,6 +139,7 @@ impl<'a> Symbols<'a> {
             before = Some(name);
             count = count.saturating_add(1);
         }
+
         if count == 0 {
             return Err(LabelError::None.into());
         }
@@ -172,6 +176,7 @@ impl<'a> Symbols<'a> {
             out.extend_from_slice(&self.encoded[start..start.saturating_add(len as usize)]);
             return Ok(true);
         }
+
         let name = self.text(name)?;
         let text = self.text(value)?;
         if name.is_empty()
@@ -180,8 +185,10 @@ impl<'a> Symbols<'a> {
         {
             return Ok(false);
         }
+
         let before = out.len();
         write_label(out, name, text);
+
         let field = &out[before..];
         // A value that several names have is remembered for the first only.
         if known == NONE && self.encoded.len().saturating_add(field.len()) <= ENCODED_BYTES_MAX {
@@ -198,12 +205,14 @@ impl<'a> Symbols<'a> {
     fn write_unusual(&self, refs: &[u8], out: &mut Vec<u8>) -> Result<(), BadLabels> {
         let mut rest = refs;
         let mut pairs = Vec::new();
+
         while !rest.is_empty() {
             if pairs.len() > LABELS_PER_SERIES_MAX {
                 let count = pairs.len();
                 let max = LABELS_PER_SERIES_MAX;
                 return Err(LabelError::TooMany { count, max }.into());
             }
+
             let (name, value) = self.pair(&mut rest)?;
             let name = self.text(name)?;
             let value = self.text(value)?;
@@ -212,6 +221,7 @@ impl<'a> Symbols<'a> {
                 pairs.push((name, value));
             }
         }
+
         let labels = Labels::from_pairs(pairs)?;
         out.clear();
         out.extend_from_slice(labels.as_bytes());

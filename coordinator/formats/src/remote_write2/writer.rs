@@ -54,14 +54,17 @@ impl Request2Writer {
             write_varint(&mut refs, self.symbol(name));
             write_varint(&mut refs, self.symbol(value));
         }
+
         let mut frame = Vec::with_capacity(refs.len() + 32);
         put_bytes(&mut frame, 1, &refs);
+
         let mut inner = Vec::with_capacity(20);
         for &(ms, value) in samples {
             inner.clear();
             put_sample(&mut inner, (ms, value), 0);
             put_bytes(&mut frame, 2, &inner);
         }
+
         others.iter().for_each(|(number, message)| put_bytes(&mut frame, *number, message));
         put_bytes(&mut self.series, 5, &frame);
         self
@@ -82,6 +85,7 @@ impl Request2Writer {
             put_sample(&mut message, (*ms, *value), start(*ms));
             messages.push((2, message));
         }
+
         for (ms, histogram) in histograms {
             let mut message = Vec::new();
             histogram::encode(*ms, histogram, &mut message);
@@ -90,6 +94,7 @@ impl Request2Writer {
             }
             messages.push((3, message));
         }
+
         let messages: Vec<_> = messages.iter().map(|(number, m)| (*number, m.as_slice())).collect();
         self.push_with(labels, &[], &messages)
     }

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 fn a_series_has_the_common_labels_and_its_own() {
     let mut random = Random::new("labels");
     let names = ["A", "__name__", "a", "job", "le", "z"];
+
     for _ in 0..2000 {
         let mut common = CommonLabels::default();
         let mut wanted = BTreeMap::new();
@@ -17,16 +18,19 @@ fn a_series_has_the_common_labels_and_its_own() {
             common.push(name, "common");
             wanted.insert(*name, "common");
         }
+
         common.seal().unwrap();
         let own: Vec<_> =
             names.iter().filter(|_| random.below(3) == 0).map(|name| (*name, "own")).collect();
         wanted.extend(own.iter().copied());
+
         let mut block = Vec::new();
         let result = common.write(&own, &mut block);
         if wanted.is_empty() {
             assert_eq!(result, Err(LabelError::None));
             continue;
         }
+
         assert!(result.is_ok() && is_canonical(&block));
         assert_eq!(Labels::from_canonical(&block), Labels::from_pairs(wanted).unwrap());
     }
@@ -38,15 +42,18 @@ fn rules_of_labels_hold() {
     common.push("a", "1");
     common.push("b", "");
     common.push("a", "2");
+
     let why = common.seal().unwrap_err().to_string();
     assert!(why.contains("duplicate") && why.contains("a: 1, a: 2"), "{why}");
     common.clear();
     (0..128).for_each(|at| common.push(&format!("l{at}"), "v"));
     common.seal().unwrap();
+
     let mut block = Vec::new();
     assert!(common.write(&[("l5", "w")], &mut block).is_ok(), "it replaces a label");
     let many = LabelError::TooMany { count: 129, max: 128 };
     assert_eq!(common.write(&[("m", "w")], &mut block), Err(many));
+
     common.clear();
     common.push("long", &"x".repeat(65_536));
     assert!(matches!(common.seal(), Err(LabelError::LiteralTooLong { .. })));
@@ -57,6 +64,7 @@ fn a_batch_is_bounded_in_samples_and_in_label_bytes() {
     let mut common = CommonLabels::default();
     common.push("a", &"x".repeat(1000));
     common.seal().unwrap();
+
     let mut batch = WriteBatch::default();
     for (limits, wanted) in [
         (DecodeLimits { decoded_bytes: 1 << 20, samples: 3 }, "too many samples"),

@@ -78,6 +78,7 @@ impl ValueGroup<'_> {
             all.count = 1;
             return if self.values.is_empty() { Err(LineError::Value) } else { Ok(all) };
         }
+
         for text in self.values.split(|byte| *byte == b':') {
             let value = number::parse(text).ok_or(LineError::Value)? * scale.times / scale.by;
             let has_sign = !self.is_dogstatsd && matches!(text.first(), Some(b'+' | b'-'));
@@ -88,8 +89,10 @@ impl ValueGroup<'_> {
             if !(value.is_finite() && all.sum.is_finite() && all.gauge.is_finite()) {
                 return Err(LineError::Value);
             }
+
             numbers.push(value);
         }
+
         Ok(all)
     }
 }
@@ -104,6 +107,7 @@ impl<'a> ValueGroups<'a> {
     pub(super) fn of(line: &'a [u8]) -> Result<(&'a [u8], Self), LineError> {
         let (mut name, mut rest) =
             cut(line, b':').filter(|(name, _)| !name.is_empty()).ok_or(LineError::Shape)?;
+
         // Tags in brackets may have colons.
         let is_open = memchr::memrchr2(b'[', b']', name).is_some_and(|at| name[at] == b'[');
         if is_open
@@ -128,11 +132,13 @@ impl<'a> ValueGroups<'a> {
             b"s" => (Kind::Set, false),
             _ => return Err(LineError::Kind),
         };
+
         let rate = 1.0;
         let tags = [].as_slice();
         let time = None;
         let is_dogstatsd = false;
         let mut part = ValueGroup { values, kind, is_in_ms, rate, tags, time, is_dogstatsd };
+
         while end == Some(b'|') {
             let field;
             if rest.first() == Some(&b'@') {
@@ -143,10 +149,12 @@ impl<'a> ValueGroups<'a> {
                     .ok_or(LineError::Rate)?;
                 continue;
             }
+
             (field, end, rest) = match cut(rest, b'|') {
                 Some((field, after)) => (field, Some(b'|'), after),
                 None => (rest, None, &[][..]),
             };
+
             part.is_dogstatsd |= match field {
                 [b'#', tags @ ..] => {
                     part.tags = tags;
@@ -160,6 +168,7 @@ impl<'a> ValueGroups<'a> {
                 field => [&b"c:"[..], b"e:", b"card:"].iter().any(|key| field.starts_with(key)),
             };
         }
+
         self.rest = (end == Some(b':')).then_some(rest);
         Ok(part)
     }

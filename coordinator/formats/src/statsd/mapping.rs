@@ -199,6 +199,7 @@ impl Mappings {
                 why,
             })?);
         }
+
         let is_ordered = !document.defaults.glob_disable_ordering;
         mappings.sort_by_cached_key(|mapping| match &mapping.matches {
             Matches::Regex(_) => (true, Vec::new()),
@@ -221,15 +222,18 @@ impl Mappings {
         for (tag, value) in pairs(tags_in_name).filter(|(_, value)| !value.is_empty()) {
             labels.insert(escape(tag), value.to_owned());
         }
+
         for tag in tags.split(',').filter(|tag| !tag.is_empty()) {
             let (tag, value) = tag.split_once(':').unwrap_or((tag, "true"));
             if !value.is_empty() {
                 labels.insert(escape(tag), value.to_owned());
             }
         }
+
         let budget = Budget::default();
         let found = self.mappings.iter().find_map(|one| one.captures(&name, part.kind, &budget));
         budget.check().map_err(LineError::Mappings)?;
+
         let (name, scale) = match found {
             None => (escape(&name), None),
             Some((None, _)) => return Ok(None),
@@ -245,6 +249,7 @@ impl Mappings {
             }
         };
         labels.insert(METRIC_NAME.to_owned(), name);
+
         let pairs = labels.iter().map(|(name, value)| (name.as_str(), value.as_str()));
         let labels = Labels::from_pairs(pairs).map_err(LineError::Labels)?;
         let by = if part.is_in_ms && self.is_given && scale.is_none() { 1000.0 } else { 1.0 };
@@ -260,6 +265,7 @@ impl Mapping {
             "regex" => read_regex(&entry.pattern)?,
             other => return Err(MappingProblem::MatchType(other.to_owned())),
         };
+
         let kind = match entry.match_metric_type.as_deref() {
             None | Some("") => None,
             Some("counter") => Some(Kind::Counter),
@@ -268,6 +274,7 @@ impl Mapping {
             Some("set") => Some(Kind::Set),
             Some(other) => return Err(MappingProblem::MetricType(other.to_owned())),
         };
+
         let target = match entry.action.as_deref() {
             None | Some("" | "map") => Some(read_target(entry, &matches)?),
             Some("drop") => None,
@@ -287,6 +294,7 @@ impl Mapping {
         if self.kind.is_some_and(|only| only != kind) {
             return None;
         }
+
         let mut captures = vec![name];
         match &self.matches {
             Matches::Glob(parts) => {
@@ -299,6 +307,7 @@ impl Mapping {
                         Some(_) => return None,
                     }
                 }
+
                 if given.next().is_some() {
                     return None;
                 }
@@ -341,17 +350,20 @@ fn read_target(entry: &MappingDocument, matches: &Matches) -> Result<Target, Map
     if entry.name.is_empty() {
         return Err(MappingProblem::NoName);
     }
+
     let captures = matches.captures();
     let scale = entry.scale;
     if scale.is_some_and(|scale| !scale.is_finite()) {
         return Err(MappingProblem::Scale);
     }
+
     let label = |(name, value): (&String, &String)| {
         if name.is_empty() || escape(name) != *name {
             return Err(MappingProblem::LabelName(name.clone()));
         }
         Ok((name.clone(), Template::new(value, captures)?))
     };
+
     Ok(Target {
         name: Template::new(&entry.name, captures)?,
         labels: entry.labels.iter().map(label).collect::<Result<_, _>>()?,
@@ -367,6 +379,7 @@ fn escape(name: &str) -> String {
     if name.starts_with(|first: char| first.is_ascii_digit()) {
         out.push('_');
     }
+
     let mut before = ' ';
     for character in name.chars() {
         if character.is_ascii_alphanumeric() {
@@ -376,5 +389,6 @@ fn escape(name: &str) -> String {
         }
         before = character;
     }
+
     out
 }

@@ -18,6 +18,7 @@ pub(super) fn cut_tags(name: &str) -> (Cow<'_, str>, &str) {
     {
         return ([before, after].concat().into(), tags);
     }
+
     match name.split_once(['#', ',']) {
         Some((name, tags)) if !name.is_empty() && has_pair(tags) => (name.into(), tags),
         _ => (name.into(), ""),

@@ -58,6 +58,7 @@ fn every_type_reaches_the_sink() {
     let lines = "jobs:3|c\njobs:3|c|@0.1\njobs:-1|c\ndepth:7|g\ndepth:-2|g\ndepth:+2.5|g\n\
                  took:12|ms|@0.5\ntook:12|h\ntook:12|d\nusers:ann:b|s\njobs:4|m\n";
     let (calls, counts) = read(&mut plain(), lines);
+
     let want = [
         r#"{"jobs"} +3"#,
         r#"{"jobs"} +30"#,
@@ -71,6 +72,7 @@ fn every_type_reaches_the_sink() {
         r#"{"users"} has ann:b"#,
         r#"{"jobs"} +4"#,
     ];
+
     assert_eq!(calls, want);
     assert_eq!(counts, Counts { values: 11, ..Counts::default() });
 }
@@ -147,6 +149,7 @@ fn tags_may_be_part_of_the_name() {
     ] {
         assert_eq!(read(&mut plain(), line).0, [want], "{line}");
     }
+
     let mut statsd = mapped(vec![mapping("app.*", "jobs", &[("app", "$1"), ("env", "none")])]);
     let want = r#"{"jobs",app="web",env="none",zone="eu"} +1"#;
     assert_eq!(read(&mut statsd, "app.web,env=prod,zone=eu:1|c").0, [want]);
@@ -198,6 +201,7 @@ fn bad_lines_are_counted_and_the_others_are_accepted() {
         let example = counts.skipped.example.expect("the line");
         assert!(example.contains(why), "{example}");
     }
+
     let mut counts = Counts::default();
     plain().read_lines(b"a\xff:1|c", &mut Calls::default(), &mut counts);
     assert!(counts.skipped.example.is_some_and(|why| why.contains("UTF-8")));
@@ -235,11 +239,13 @@ fn mappings_make_labels_of_names() {
         scale: Some(0.001),
         ..mapping(r"^web\.(\w+)--(?P<code>\d+)$", "web_$1", &[("code", "$2")])
     };
+
     let timers = MappingDocument {
         match_metric_type: Some("timer".to_owned()),
         honor_labels: true,
         ..mapping("only.*", "timers", &[("env", "$1"), ("cost", "5$")])
     };
+
     let mut statsd = mapped(vec![
         regex,
         mapping("test.*.*.counter", "${2}_total", &[("provider", "$1"), ("job", "${1}_server")]),
@@ -247,10 +253,12 @@ fn mappings_make_labels_of_names() {
         timers,
         mapping("test.a.b.*", "later", &[]),
     ]);
+
     for _ in 0..2 {
         let lines = "test.a.b.counter:1|c|#provider:sent,x:y\ntest.a.b.gauge:1|g\ntest.a.counter:1|c\n\
                      noise.x:1|c\nweb.get--200:5|ms\nonly.x:1|c\nonly.x:1|ms|#env:sent\n";
         let (calls, counts) = read(&mut statsd, lines);
+
         let want = [
             r#"{"b_total",job="a_server",provider="a",x="y"} +1"#,
             r#"{"later"} is 1"#,
@@ -270,6 +278,7 @@ fn milliseconds_are_seconds_where_there_are_mappings() {
     let own = MappingDocument { scale: Some(1.0), ..mapping("own", "own", &[]) };
     let mut statsd = mapped(vec![mapping("a.*", "a", &[]), own]);
     let (calls, _) = read(&mut statsd, "a.b:35|ms\na.b:35|h\na.b:35|d\nother:250|ms\nown:35|ms");
+
     let want = [
         r#"{"a"} took 0.035 x1"#,
         r#"{"a"} took 35 x1"#,

@@ -81,6 +81,7 @@ fn replay(
     let from = &mut Reader::new(bytes, usize::MAX);
     let mut id = [].as_slice();
     let mut numbers = Vec::new();
+
     while !from.is_empty() {
         let operation = u8::read(from)?;
         match from.bytes()? {
@@ -88,6 +89,7 @@ fn replay(
             next if !next.is_empty() && is_valid(next) => id = next,
             _ => return Err(WireError::Malformed("labels")),
         }
+
         match operation {
             COUNTER => sink.counter(id, Wire::read(from)?),
             COUNTER_AT => sink.counter_at(id, Wire::read(from)?, Wire::read(from)?),
@@ -108,6 +110,7 @@ fn replay(
             _ => return Err(WireError::Malformed("StatsD operation")),
         }
     }
+
     Ok(())
 }
 

@@ -62,10 +62,12 @@ fn what_is_too_large_is_rejected() {
     let too_large = |bytes, limit| Err(FormatError::ContentTooLarge { bytes: Some(bytes), limit });
     assert_eq!(run(FRAME, 221), too_large(222, 221), "by its declared size");
     assert_eq!(run(STREAMED, 221), too_large(222, 221), "by what it holds");
+
     // 16 MiB of zeros in some hundred bytes: blocks that repeat one byte.
     let mut bomb = b"\x28\xb5\x2f\xfd\x00\x58".to_vec();
     (0..128).for_each(|_| bomb.extend([0x02, 0x00, 0x10, 0]));
     bomb.extend([0x03, 0x00, 0x10, 0]);
+
     let mut out = Vec::new();
     let rejected = ZstdDecoder::default().decompress(&bomb, 1 << 20, &mut out);
     assert!(
@@ -73,6 +75,7 @@ fn what_is_too_large_is_rejected() {
         "{rejected:?}"
     );
     assert!(out.capacity() <= 2 << 20);
+
     // A window of 2 GiB.
     assert_eq!(run(b"\x28\xb5\x2f\xfd\x00\xa8\x01\x00\x00", 1 << 20), Err(CORRUPT));
     assert_eq!(run(b"\x28\xb5\x2f\xfd\xe0\xff\xff\xff\xff\xff\xff\xff\xff", 1 << 20), Err(CORRUPT));

@@ -116,6 +116,7 @@ fn an_election_keeps_a_bounded_number_of_terms() {
 fn documents_that_break_the_invariants_are_rejected() {
     let election = after([claim("a", 0, 0, 0), claim("b", 40, 40, 40)]);
     assert_eq!(Election::decode(&election.encode()), Some(election.clone()));
+
     let changes: [fn(&mut Election); 3] = [
         |election| election.terms.reverse(),
         |election| election.terms[1].until_ms = i64::MAX,
@@ -139,12 +140,14 @@ fn no_claim_changes_the_replica_of_a_time() {
             let newest_s = oldest_s + random.of(&[0, 0, 10, 200]);
             let mut claim = claim(replica, oldest_s, newest_s, now_s * 10);
             claim.marker_ms = random.of(&[None, Some((newest_s + 40) * S)]);
+
             let Some(next) = election.grant(&claim, TIMING) else { continue };
             assert!(next.is_valid() && next.changed_ms > election.changed_ms, "{next:?}");
             for term in &election.terms {
                 let grown = next.term_at(term.from_ms).unwrap();
                 assert!(grown.replica == term.replica && grown.until_ms >= term.until_ms);
             }
+
             for [a, b] in next.terms.array_windows() {
                 assert!(a.replica == b.replica || b.from_ms - a.until_ms > TIMING.gap_ms());
             }
@@ -186,6 +189,7 @@ impl Nodes {
             }
             self.copies[node] = self.recorded.clone();
         }
+
         let is_elected =
             |time| self.copies[node].term_at(time).is_some_and(|of| of.replica == replica);
         self.stored.extend(samples.iter().copied().filter(|(time, _)| is_elected(*time)));
@@ -199,10 +203,13 @@ fn simulate(random: &mut Random, clock_errors_s: [i64; 2], has_delays: bool) -> 
         clock_error_ms: clock_errors_s[at] * S,
         ..Replica::default()
     });
+
     // It takes a while to tell a clock from a backlog.
     replicas[1].down_until_s = 40;
+
     let mut nodes = Nodes::default();
     let mut well_from_s = 120;
+
     for now_s in 0..1800 {
         if now_s >= well_from_s && random.below(30_u64) == 0 {
             let replica = &mut replicas[random.below(2_usize)];
@@ -224,6 +231,7 @@ fn simulate(random: &mut Random, clock_errors_s: [i64; 2], has_delays: bool) -> 
             }
         }
     }
+
     nodes.stored
 }
 
@@ -235,6 +243,7 @@ fn a_counter_never_falls_and_gaps_are_short() {
         let errors_s = random.of(&[[error_s, 0], [0, error_s], [error_s, error_s]]);
         let stored: Vec<_> = simulate(&mut random, errors_s, error_s == 0).into_iter().collect();
         assert!(stored.len() > 900, "round {round}: {} samples", stored.len());
+
         for [a, b] in stored.array_windows() {
             assert!(a.1 <= b.1, "round {round}, clocks {errors_s:?}: {a:?} before {b:?}");
             // A failover may follow a stop by a timeout, and the delayed replica may have had one.

@@ -17,6 +17,7 @@ pub(super) async fn run<H: Responder>(shared: &ServerState<H>, stream: TcpStream
     let mut framer = Framer::new(shared.framing);
     let mut waiting = Vec::new();
     let mut room = READ_BYTES_MIN;
+
     loop {
         make_room(&mut waiting, room);
         let before = waiting.len();
@@ -27,6 +28,7 @@ pub(super) async fn run<H: Responder>(shared: &ServerState<H>, stream: TcpStream
             }
             Either::Right(()) => return,
         };
+
         match read {
             Ok(0) => break,
             Ok(count) => shared.stats.update(|all| all.bytes += count as u64),
@@ -34,6 +36,7 @@ pub(super) async fn run<H: Responder>(shared: &ServerState<H>, stream: TcpStream
             // A line that was cut off may look like a good one.
             Err(_) => return,
         }
+
         debug_assert!(waiting.len() > before);
         if waiting.len() == waiting.capacity() {
             // More data has probably arrived. Lines that are read together share one fsync.
@@ -43,6 +46,7 @@ pub(super) async fn run<H: Responder>(shared: &ServerState<H>, stream: TcpStream
             return;
         }
     }
+
     if !waiting.is_empty() && framer.may_end_here() {
         respond(shared, &stream, &waiting).await;
     }
@@ -88,6 +92,7 @@ async fn dispatch<H: Responder>(
                 return false;
             }
         };
+
         waiting.drain(..done);
         if waiting.is_empty() {
             return true;

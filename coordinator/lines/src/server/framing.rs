@@ -61,16 +61,19 @@ impl Framer {
             self.is_skipping = end.is_none();
             return Frame::Skip(end.map_or(waiting.len(), |end| end.saturating_add(1)));
         }
+
         let fresh = waiting.get(self.searched..).unwrap_or_default();
         if let Some(end) = memchr::memrchr(b'\n', fresh) {
             let whole = self.searched.saturating_add(end).saturating_add(1);
             self.searched = waiting.len().saturating_sub(whole);
             return Frame::Whole(whole);
         }
+
         self.searched = waiting.len();
         if waiting.len() <= most {
             return Frame::Whole(0);
         }
+
         self.searched = 0;
         self.is_skipping = true;
         Frame::Skip(waiting.len())
@@ -106,6 +109,7 @@ fn cut_messages(waiting: &[u8], most: usize) -> Frame {
             // The messages before it are valid.
             return if whole > 0 { Frame::Whole(whole) } else { Frame::Broken };
         }
+
         let end = len.saturating_add(PREFIX_BYTES);
         if rest.len() < end {
             return Frame::Whole(whole);
@@ -125,6 +129,7 @@ mod tests {
         let mut whole = Vec::new();
         let mut skipped = 0;
         let mut waiting = Vec::new();
+
         for piece in stream.chunks(size) {
             waiting.extend_from_slice(piece);
             loop {
@@ -138,11 +143,13 @@ mod tests {
                     }
                     Frame::Broken | Frame::OtherProtocol => return (whole, skipped, true),
                 }
+
                 if waiting.is_empty() {
                     break;
                 }
             }
         }
+
         (whole, skipped, false)
     }
 

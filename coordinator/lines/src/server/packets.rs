@@ -60,11 +60,13 @@ async fn receive_all(
     };
     let mut stopped = pin!(stopped);
     let mut buffer = Vec::with_capacity(RECEIVE_BYTES);
+
     loop {
         buffer.clear();
         let received = race(socket.recv_many(buffer, b'\n'), stopped.as_mut()).await;
         let Either::Left((count, back)) = received else { return Ok(()) };
         buffer = back;
+
         match count {
             Ok(count) => {
                 let mut waiting = backlog.bytes.borrow_mut();
@@ -73,6 +75,7 @@ async fn receive_all(
                     waiting.extend_from_slice(&buffer);
                     backlog.changed.notify_waiters();
                 }
+
                 stats.update(|all| {
                     all.packets += count as u64;
                     all.packets_shed += if has_room { 0 } else { count as u64 };
@@ -102,6 +105,7 @@ async fn handle_all(backlog: &PacketQueue, handler: &impl Handler) {
             changed.await;
             continue;
         }
+
         let mut rest = taken.as_slice();
         while !rest.is_empty() {
             // Each packet ends with a newline, and is not much longer than a part may be.
@@ -111,6 +115,7 @@ async fn handle_all(backlog: &PacketQueue, handler: &impl Handler) {
             let _ = panics::catch_future(pin!(handler.handle(part))).await;
             yield_now().await;
         }
+
         if taken.capacity() > PART_BYTES {
             taken = Vec::new();
         }

@@ -44,6 +44,7 @@ where
     let handler = Rc::new(Lines { takes, ..Lines::default() });
     let stats = Rc::new(LineStats::default());
     let running = Rc::new(Cell::new(3));
+
     world.enter(|| {
         let stop = Gate::new();
         let listener = TcpListener::bind(addr(), Options::default()).expect("free");
@@ -59,6 +60,7 @@ where
                 .expect("the listener works");
             left.set(left.get() - 1);
         });
+
         let theirs = Rc::clone(&handler);
         let counts = Rc::clone(&stats);
         let left = Rc::clone(&running);
@@ -67,6 +69,7 @@ where
             serve_packets(socket, limits, theirs, counts, stopped).await.expect("it works");
             left.set(left.get() - 1);
         });
+
         let left = Rc::clone(&running);
         world.spawn(async move {
             clients().await;
@@ -90,26 +93,32 @@ fn lines_of_many_clients_arrive_whole_also_those_sent_just_before_the_stop() {
                     let lines: String =
                         (0..500).map(|n| format!("tcp{client}.{n} 1 1\n")).collect();
                     stream.write_all(lines.into_bytes()).await.0.expect("it reads");
+
                     let long = format!("{}\nlast{client} 1 1", "x".repeat(70_000));
                     stream.write_all(long.into_bytes()).await.0.expect("it reads");
                     stream.shutdown().expect("open");
+
                     let from = "127.0.0.1:0".parse().expect("an address");
                     let socket = UdpSocket::bind(from, Options::default()).expect("free");
                     for n in 0..50 {
                         let packet = format!("udp{client}.{n} 1 1\nudp{client}.{n} 2 2");
                         socket.send_to(packet.into_bytes(), addr()).await.0.expect("sent");
                     }
+
                     left.set(left.get() - 1);
                 });
             }
+
             while left.get() > 0 {
                 time::sleep(Duration::from_millis(1)).await;
             }
         });
+
         let count =
             |begin: &str| served.lines.iter().filter(|line| line.starts_with(begin)).count();
         assert_eq!((count("tcp"), count("last"), count("udp")), (5000, 10, 1000), "seed {seed}");
         assert!(served.lines.iter().all(|line| line.ends_with(" 1 1") || line.ends_with(" 2 2")));
+
         let stats = served.stats;
         assert_eq!((stats.packets, stats.packets_shed, stats.too_long), (500, 0, 10));
         assert_eq!((stats.connections_opened, stats.connections_closed), (10, 10));
@@ -129,6 +138,7 @@ fn a_flood_of_packets_is_shed_and_counted() {
             time::sleep(Duration::from_micros(100)).await;
         }
     });
+
     let stats = served.stats;
     assert_eq!(stats.packets, 1000);
     assert!(stats.packets_shed > 300, "{stats:?}");
@@ -139,12 +149,14 @@ fn a_flood_of_packets_is_shed_and_counted() {
 fn silent_and_surplus_connections_are_closed() {
     let limits =
         LineLimits { connections: 2, idle_timeout: Duration::from_secs(5), ..Default::default() };
+
     let served = serve(2, Duration::ZERO, limits, || async {
         let mut streams = Vec::new();
         for _ in 0..3 {
             streams.push(TcpStream::connect(addr()).await.expect("it listens"));
             time::sleep(Duration::from_millis(10)).await;
         }
+
         let begun = time::now();
         // A line without a newline may be truncated, and half a number must not be stored.
         let _ = streams[0].write_all(b"half 1 17000".to_vec()).await;
@@ -154,6 +166,7 @@ fn silent_and_surplus_connections_are_closed() {
             assert_eq!(time::now().since(begun) < Duration::from_secs(1), is_early);
         }
     });
+
     assert_eq!((served.stats.connections_rejected, served.stats.timeouts), (1, 2));
     assert!(served.lines.is_empty());
 }

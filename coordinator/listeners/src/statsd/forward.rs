@@ -165,11 +165,13 @@ impl Forwarder {
         if routes.made_for != Some((end_ns, edition)) {
             *routes = self.route(end_ns, edition);
         }
+
         decode(&mut RoutingSink(&mut *routes));
         for (queues, values) in routes.routes.iter_mut().filter(|(_, of)| !of.is_empty()) {
             self.enqueue(queues, end_ns, std::mem::take(values));
             busy.extend(self.are_busy(queues).then(|| Rc::clone(queues)));
         }
+
         busy
     }
 
@@ -198,6 +200,7 @@ impl Forwarder {
     fn route(&self, end_ns: i64, edition: u64) -> Routes {
         let mut queues = self.queues.borrow_mut();
         queues.retain(|_, queue| queue.is_sending.get() || queue.is_responsive());
+
         let mut queue_of = |slot: &Slot| {
             let new = || {
                 Rc::new(Queue {
@@ -210,6 +213,7 @@ impl Forwarder {
             };
             Rc::clone(queues.entry(slot.clone()).or_insert_with(new))
         };
+
         let mut routes = Vec::new();
         let mut of_partition = Vec::new();
         let mut known = BTreeMap::new();
@@ -220,6 +224,7 @@ impl Forwarder {
                 routes.len() - 1
             }));
         }
+
         Routes { made_for: Some((end_ns, edition)), of_partition, routes }
     }
 
@@ -240,6 +245,7 @@ impl Forwarder {
     fn enqueue(self: &Rc<Self>, queues: &[Rc<Queue>], end_ns: i64, values: Values) {
         let number = self.last_number.get() + 1;
         self.last_number.set(number);
+
         let chunk = Rc::new(Chunk {
             count: values.len() as u64,
             encoded: Arc::new(StatsdChunk { number, end_ns, values: values.into_bytes() }),
@@ -248,6 +254,7 @@ impl Forwarder {
             failure: RefCell::default(),
             store: Rc::clone(&self.store),
         });
+
         let bytes_max = self.queue_bytes_max();
         for queue in queues {
             queue.remove_while(|_| queue.bytes.get() > bytes_max);
@@ -271,6 +278,7 @@ impl Forwarder {
             if queue.bytes.get() == 0 {
                 return queue.is_sending.set(false);
             }
+
             let is_sent = self.is_up(&queue.slot) && self.send_next(&queue).await;
             self.sent.notify_waiters();
             if queue.bytes.get() < REQUEST_BYTES || !is_sent {
@@ -295,6 +303,7 @@ impl Forwarder {
                 return false;
             }
         };
+
         for (chunk, mut rejected) in chunks.iter().zip(by_chunk) {
             rejected.count = rejected.count.min(chunk.count);
             let mut least = chunk.rejected.borrow_mut();
@@ -302,6 +311,7 @@ impl Forwarder {
                 *least = Some(rejected);
             }
         }
+
         let last = chunks.last().map_or(0, |chunk| chunk.encoded.number);
         queue.remove_while(|chunk| chunk.encoded.number <= last);
         queue.accepted.set(Some(time::now()));

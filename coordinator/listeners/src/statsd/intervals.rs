@@ -100,10 +100,12 @@ impl Intervals {
             } else if self.open.len() >= OPEN_MAX {
                 return Err(ChunkError::Backlog);
             }
+
             let values = vec![0; PARTITIONS];
             let due_ns = end_ns.max(now_ns) + GRACE.0;
             self.open.insert(end_ns, Interval { untimed: self.settings.untimed(), values, due_ns });
         }
+
         let Interval { untimed, values, .. } = self.open.get_mut(&end_ns).expect("it is open");
         let mut counting = RoutingSink(Counting { sink: LocalSink::new(untimed), values });
         Values::give_encoded(&chunk.values, &mut counting)?;
@@ -138,11 +140,13 @@ impl Intervals {
         let open = self.open.get(&end_ns);
         let will_close =
             end_ns > self.closed_ns && (open.is_some() || end_ns % self.settings.interval.0 == 0);
+
         let of = |partition: &u8| {
             let status = self.partitions[usize::from(*partition)];
             if self.is_settling && end_ns == self.closed_ns {
                 return status;
             }
+
             PartitionStatus {
                 is_writing: false,
                 values: open.map_or(0, |open| open.values[usize::from(*partition)]),
@@ -150,6 +154,7 @@ impl Intervals {
                 ..status
             }
         };
+
         let is_behind = (self.is_settling && self.closed_ns < end_ns)
             || self.first_open().is_some_and(|(first_ns, _)| first_ns < end_ns);
         (is_behind, request.partitions.iter().map(of).collect())

@@ -75,12 +75,14 @@ impl Owner {
         let intervals = self.stream(settings)?;
         let mut intervals = intervals.borrow_mut();
         intervals.settings = settings;
+
         let now = time::now();
         let now_ns = self.store.coordinator.now_ns();
         let mut senders = self.senders.borrow_mut();
         if !senders.contains_key(&request.sender) {
             senders.retain(|_, (_, seen)| now.since(*seen) < SENDER_KEPT_FOR);
         }
+
         let last = senders.entry(request.sender).or_insert((0, now));
         let by_chunk = request.chunks.iter().map(|chunk| {
             if chunk.number <= last.0 {
@@ -98,12 +100,14 @@ impl Owner {
         if !INTERVAL_NS.contains(&settings.interval.0) {
             return Err(RpcError::handler(RequestError::BadInterval(settings.interval)));
         }
+
         let mut streams = self.streams.borrow_mut();
         if let Some(known) = streams.get(&settings.stream) {
             return Ok(Rc::clone(known));
         } else if streams.len() >= STREAMS_MAX {
             return Err(RpcError::handler(RequestError::TooManyStreams));
         }
+
         let new = Rc::new(RefCell::new(Intervals::new(settings)));
         streams.insert(settings.stream, Rc::clone(&new));
         spawn(Rc::clone(self).run(Rc::clone(&new), pass));
@@ -131,6 +135,7 @@ impl Owner {
         let store = Rc::clone(&self.store);
         let mut writer = StreamWriter::new(owners, store, Rc::clone(&intervals), pass);
         let mut closes_from_ns = i64::MIN;
+
         loop {
             let now_ns = self.store.coordinator.now_ns();
             let (open, repeat, closed_ns) = {
@@ -138,10 +143,12 @@ impl Owner {
                 (intervals.first_open(), intervals.next_repeat(now_ns), intervals.closed_ns)
             };
             let is_stopping = self.running.is_closed();
+
             // Without owners the receivers store their values themselves, in the same series.
             let repeats = writer.has_metrics() && !is_stopping && self.owners.edition().is_some();
             let repeat = repeats.then_some(repeat);
             let next = open.filter(|open| repeat.is_none_or(|repeat| open.0 <= repeat.0));
+
             let left_ns = match next.or(repeat) {
                 Some((end_ns, due_ns)) if is_stopping || due_ns.max(closes_from_ns) <= now_ns => {
                     writer.settle(end_ns).await;
@@ -155,12 +162,14 @@ impl Owner {
             let pause = Duration::from_nanos(left_ns.unsigned_abs());
             let begun = time::now();
             race(self.running.closed(), time::sleep(pause.min(CHECK_EVERY))).await;
+
             // After a stall of the process, the values of that time are still on their way. A
             // second stall does not extend that wait, or an overloaded node would close nothing.
             if time::now().since(begun) > 3 * CHECK_EVERY && closes_from_ns < now_ns {
                 closes_from_ns = self.store.coordinator.now_ns() + GRACE.0;
             }
         }
+
         self.streams.borrow_mut().remove(&intervals.borrow().settings.stream);
     }
 }

@@ -81,20 +81,24 @@ impl Owners {
         // A deleted tier stays reachable for a while, in which it hands its last interval over.
         let tier = view.tier.as_ref().filter(|_| view.switch.is_none_or(|switch| switch.to_tier));
         let mut nodes = BTreeMap::new();
+
         for (partition, owners) in (0..=u8::MAX).zip(self.until_ns.borrow_mut().iter_mut()) {
             owners.values_mut().for_each(|until_ns| *until_ns = now_ns.min(*until_ns));
             owners.retain(|_, until_ns| now_ns.saturating_sub(*until_ns) < REMEMBERED_FOR.0);
+
             let shard = |of: &Topology| murmur3_32(0, &[partition]) % of.shard_count().max(1);
             let mut placements = tier.into_iter().chain(&view.topology);
             let Some(placement) = placements.find(|of| of.holders(shard(of)).next().is_some())
             else {
                 continue;
             };
+
             for replica in placement.replicas(shard(placement)) {
                 owners.insert(Arc::clone(&replica.instance), i64::MAX);
                 nodes.insert(Arc::clone(&replica.instance), 0);
             }
         }
+
         self.nodes.replace(nodes);
         self.changes.set(self.changes.get() + 1);
     }
@@ -112,6 +116,7 @@ impl Owners {
                 self.changes.set(self.changes.get() + 1);
             }
         }
+
         (!nodes.is_empty()).then(|| self.changes.get())
     }
 

@@ -102,6 +102,7 @@ impl Poller {
                 *is_reached = reached.contains(&**node);
             }
         }
+
         self.silent.retain(|node, _| is_silent.get(node) != Some(&false));
     }
 }

@@ -101,11 +101,13 @@ impl StreamWriter {
                 intervals.close(end_ns),
             )
         };
+
         // A stopping node stores a partial interval at the present time, and may continue it later.
         let time_ns = end_ns.min(self.store.coordinator.now_ns()).max(begin_ns + 1);
         let mut pending = self.compute(interval, time_ns).await;
         let mut series = vec![0; PARTITIONS];
         pending.iter().for_each(|(partition, all)| series[*partition] = all.len() as u64);
+
         let begun = time::now();
         loop {
             self.leave_to_others(&mut pending, begin_ns);
@@ -117,8 +119,10 @@ impl StreamWriter {
             if pending.is_empty() {
                 break;
             }
+
             time::sleep(POLL_EVERY).await;
         }
+
         let mut intervals = self.intervals.borrow_mut();
         intervals.is_settling = false;
         intervals.partitions.iter_mut().zip(series).for_each(|(of, series)| of.series = series);
@@ -145,6 +149,7 @@ impl StreamWriter {
             if is_owner && (nodes.len() == 1 || !self.pass.gate().is_closed()) {
                 return true;
             }
+
             let values = self.give_up(*partition);
             if !is_owner && values > 0 {
                 let why = "a node sends StatsD values by a stale placement; see that all nodes \
@@ -336,6 +341,7 @@ impl StreamWriter {
         let mut unknown: Vec<&mut Row> = rows.iter_mut().filter(|row| row.is_unknown).collect();
         // Similar series next to each other make narrow selectors.
         unknown.sort_by(|a, b| a.order().cmp(&b.order()));
+
         for (is_far, count) in [(false, NEAR_SERIES_AT_ONCE), (true, FAR_SERIES_AT_ONCE)] {
             let since_ns = |of: &MetricSamples| {
                 let far = if of.is_timestamped() { TIMESTAMPED_WITHIN } else { idle };
@@ -351,8 +357,10 @@ impl StreamWriter {
                     row.continue_from(points, &mut self.kept);
                 }
             }
+
             unknown.retain(|row| row.is_unknown && row.samples.has_base());
         }
+
         Ok(())
     }
 
@@ -383,12 +391,14 @@ impl StreamWriter {
             let mut append = add(&mut batch);
             points.iter().for_each(|(labels, time_ns, value)| append(labels, *time_ns, *value));
             drop(append);
+
             let count = batch.samples.len() as u64;
             let outcome = self.store.write(self.storage.as_ref(), &mut batch).await;
             let is_transient = |of: &WriteOutcome| of.unavailable.count + of.retryable.count > 0;
             if !outcome.as_ref().is_ok_and(is_transient) || !self.may_retry(end_ns) {
                 return self.store.lose_unwritten(count, outcome);
             }
+
             time::sleep(RETRY_AFTER).await;
         }
     }
@@ -417,6 +427,7 @@ impl Row {
             kept.rebase(&mut self.samples, *value);
             self.is_unknown = false;
         }
+
         // Timestamped values may come out of order, and then replace stored samples.
         if !after.is_empty() && !self.samples.is_timestamped() {
             self.is_stored = true;
@@ -440,6 +451,7 @@ fn lower_to_later(points_ms: &[(i64, f64)], expiry: Span) -> Vec<(i64, f64)> {
         }
         later_ns = time_ns;
     }
+
     lowered
 }
 

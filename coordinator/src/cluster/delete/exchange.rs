@@ -56,6 +56,7 @@ impl Cluster {
         let request = ListDeletions { digest: digest(&self.deletions()) };
         let mut missed = self.call(peer, request, time::now().plus(TIMEOUT)).await?.deletions;
         missed.retain(|one| self.has_missed(one));
+
         // Those of one request are carried out together.
         for same in missed.chunk_by(|a, b| (a.namespace, a.cover) == (b.namespace, b.cover)) {
             let Deletion { namespace, cover, .. } = same[0];
@@ -68,6 +69,7 @@ impl Cluster {
             };
             self.delete_here(job).await?;
         }
+
         Ok(())
     }
 
@@ -78,6 +80,7 @@ impl Cluster {
         if !ids().any(|id| self.is_me(id)) {
             return;
         }
+
         for peer in ids().filter(|id| !self.is_me(id) && self.is_up(id)) {
             match self.take_deletions(peer).await {
                 // The links log nodes that fail.

@@ -96,6 +96,7 @@ impl Hedges {
             first.finish().await?;
             return Ok(first.finished());
         };
+
         let mut late = first.take_open();
         let mut second = Flight::new(substitutes, |part| read.read_part(part, true));
         let is_won = match race(late.finish(), second.finish()).await {
@@ -118,9 +119,11 @@ impl Hedges {
     ) -> Result<Option<Vec<ReadPart>>, ReadError> {
         let begun = time::now();
         let mut patience = patience_max;
+
         while flight.is_open() {
             let late = flight.open_parts();
             let is_late = time::sleep_until(begun.plus(patience));
+
             let slow = match race(flight.next(), race(is_late, self.stalled(read, &late))).await {
                 Either::Left(finished) => {
                     finished?;
@@ -136,12 +139,14 @@ impl Hedges {
                     return Ok(read.substitutes(&late, &flight.suspects()));
                 }
             };
+
             if !slow.is_empty()
                 && let Some(substitutes) = read.substitutes(&late, &slow)
             {
                 return Ok(Some(substitutes));
             }
         }
+
         Ok(None)
     }
 
@@ -152,6 +157,7 @@ impl Hedges {
             if self.debt.get() >= DEBT_MAX {
                 continue;
             }
+
             let mut probes = Flight::new(part_per_node(nodes_of(parts)), |part| async move {
                 read.probe(&part.primary).await;
                 Ok(())

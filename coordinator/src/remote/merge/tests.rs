@@ -43,6 +43,7 @@ fn copies_of_stretches_of_a_series_give_the_series() {
                 _ => whole.points.push((ms, value)),
             }
         }
+
         let mut stretch = || {
             let from_ms = i64::from(random.below(150));
             from_ms..from_ms + i64::from(random.below(150))
@@ -54,10 +55,12 @@ fn copies_of_stretches_of_a_series_give_the_series() {
             retain(&mut part, keep);
             part
         };
+
         let first = part(&|ms| one.contains(&ms));
         let later = part(&|ms| other.contains(&ms));
         let wanted = part(&|ms| one.contains(&ms) || other.contains(&ms));
         let found = merged(first, later, true);
+
         // A stale marker is not equal to itself.
         assert_eq!(format!("{found:?}"), format!("{wanted:?}"), "{one:?} {other:?}");
     }

@@ -53,6 +53,7 @@ impl Replica {
         if node.incarnation != incarnation || node.cores == 0 {
             return Err(ReplicaError::OwnerDown { node: source });
         }
+
         let cores = self.cluster.cores_of(&[(node, shards)], epoch).into_iter();
         let cores = cores.map(|core| PeerCore { is_move: true, ..core });
         let position = |core: &PeerCore| self.joiner.positions.get(attempt, core);
@@ -60,10 +61,12 @@ impl Replica {
             let new: Vec<_> = cores.filter(|core| position(core).is_none()).collect();
             return self.fetch_files(&new).await;
         }
+
         for core in cores {
             let end = self.pull_since(&core, position(&core)).await?;
             self.joiner.positions.set(core, end);
         }
+
         Ok(())
     }
 
@@ -80,6 +83,7 @@ impl Replica {
         let mut backlog = Backlog::default();
         self.add_entries(&mut backlog, entries);
         self.pull_backlog(source, &backlog, Blocks::All).await?;
+
         // After the pull, whose reads may have found the corruption.
         if !self.call(source, ListBlocks { with_hidden: true }).await?.corrupt.is_empty() {
             return Err(ReplicaError::Corrupt { node: Arc::clone(&source.node.id) });

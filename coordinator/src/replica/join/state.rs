@@ -36,6 +36,7 @@ impl Replica {
         let start_ms = copied.exemplars_ms.get().map_or(0, |ms| ms - EXEMPLARS_OVERLAP.to_ms());
         let selectors = vec![Vec::new()];
         let end_ms = now_ms.saturating_mul(2);
+
         for (node, shards) in sources {
             for (namespace, _) in self.node.catalog().storage() {
                 let selectors = selectors.clone();
@@ -52,6 +53,7 @@ impl Replica {
                         }
                     }
                 }
+
                 // A core evicts them in their order of arrival.
                 exemplars.sort_by_key(|one| one.exemplar.timestamp);
                 let late = LateExemplarPolicy::Accept;
@@ -59,6 +61,7 @@ impl Replica {
                 self.writer.store_exemplars(request).await;
             }
         }
+
         let joining = copied.status.borrow().shards;
         let shards: BTreeSet<u32> = sources.iter().flat_map(|(_, shards)| shards.iter()).collect();
         if copied.exemplars_ms.get().is_none() && shards.len() == joining as usize {

@@ -29,12 +29,14 @@ fn decide(level: WriteLevel, responses: &[(&str, WriteOutcome)]) -> Option<Write
     let instances = ["a", "b", "c"].map(instance).to_vec();
     let mut placement = Placement::init(PlacementKind::Sharded, instances, 12, 3).unwrap();
     ["a", "b", "c"].iter().for_each(|id| placement.mark_available(id));
+
     let acks = Acks::new(&Topology::new(&placement).unwrap(), level, ShardSet::all(12));
     let (reply, mut decided) = oneshot();
     let mut quorum = Quorum::new(acks, (SAMPLES, 0), reply);
     for (node, counts) in responses {
         quorum.add(node, WriteResponse { counts: counts.clone(), ..WriteResponse::default() });
     }
+
     decided.try_take().unwrap().map(|response| response.counts)
 }
 
@@ -44,6 +46,7 @@ fn a_majority_is_enough_whatever_the_third_responds() {
     let broken = rejected(|all| &mut all.retryable, 1, "disk full");
     let full = rejected(|all| &mut all.exhausted, 3, "too many series");
     assert_eq!(decide(WriteLevel::Majority, &[("a", stored())]), None);
+
     for third in [memory, broken, full] {
         let responses = [("c", third), ("a", stored()), ("b", stored())];
         assert_eq!(decide(WriteLevel::Majority, &responses[..2]), None);
@@ -51,6 +54,7 @@ fn a_majority_is_enough_whatever_the_third_responds() {
         assert_eq!(decide(WriteLevel::One, &responses), Some(stored()));
         assert!(!decide(WriteLevel::All, &responses).unwrap().is_whole());
     }
+
     assert_eq!(decide(WriteLevel::None, &[]), Some(stored()));
 }
 

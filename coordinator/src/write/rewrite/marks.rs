@@ -101,6 +101,7 @@ impl Marks {
         if std::mem::replace(&mut self.starts, outcomes.starts) != outcomes.starts {
             self.by_number.clear();
         }
+
         let replica = outcomes.replica(number);
         let senders = &mut self.rewritten.senders;
         let sender = *self.by_replica.entry(Rc::clone(replica)).or_insert_with(|| {
@@ -109,6 +110,7 @@ impl Marks {
             senders.push(Sender { replica: Rc::clone(replica), oldest, newest, samples: 0 });
             senders.len() as u32 - 1
         });
+
         let number = usize::from(number);
         self.by_number.resize(self.by_number.len().max(number + 1), NO_SENDER);
         self.by_number[number] = sender;
@@ -205,15 +207,18 @@ impl Rewritten {
             let own = elected.zip(sender_of(mark)).map(|(elected, at)| &elected[at]);
             own.is_none_or(|own| own.iter().any(|times| times.contains(&time)))
         };
+
         for (mark, SeriesExemplar { series, exemplar }) in self.exemplars {
             match is_taken(mark, exemplar.timestamp) && mark & DROPPED == 0 {
                 true => batch.exemplars.push(series, exemplar),
                 false => removed.exemplars += 1,
             }
         }
+
         if self.flags == 0 && elected.is_none() {
             return removed;
         }
+
         let mut not_elected = 0;
         let mut dropped = 0;
         let mut rejected = 0;
@@ -227,6 +232,7 @@ impl Rewritten {
             removed.histograms += u64::from(is_histogram && mark & REJECTED == 0);
             false
         });
+
         if let Some((why, is_malformed)) = self.rejection {
             removed.rejected.bad.add(rejected, why);
             removed.rejected.malformed = u64::from(is_malformed);
@@ -249,6 +255,7 @@ fn retain_samples(
             fingerprints[kept] = print;
         }
     };
+
     if samples.whole().extras().next().is_none() {
         // Without extras, which know the positions of their samples, the samples move in place.
         let all = samples.as_mut_slice();
@@ -261,6 +268,7 @@ fn retain_samples(
                 kept += 1;
             }
         }
+
         samples.truncate(kept);
     } else {
         let mut marks = marks.iter().enumerate();

@@ -117,6 +117,7 @@ impl Outcomes {
         if self.interned_bytes >= bytes_max / 2 || has_replicas_max {
             self.start_over();
         }
+
         let is_full = self.bytes() >= bytes_max || self.known.is_full();
         if is_full && !std::mem::replace(&mut self.is_full, true) {
             tracing::warn!(
@@ -134,11 +135,13 @@ impl Outcomes {
         if now.since(*self.period_begun.get_or_insert(now)) < PERIOD {
             return;
         }
+
         let most =
             if self.is_full { self.used + self.used / 9 } else { UNUSED_KEPT.max(2 * self.used) };
         if self.known.len() > most {
             self.start_over();
         }
+
         self.period = self.period.wrapping_add(1);
         self.period_begun = Some(now);
         self.used = 0;
@@ -178,6 +181,7 @@ impl Outcomes {
             Some(stored) if stored == sent => UNCHANGED,
             Some(stored) => self.intern_edit(sent, stored),
         };
+
         let replica = replica.map_or(NO_REPLICA, |replica| {
             let bytes = INTERNED_BYTES + replica.pair.as_bytes().len() + replica.name.len();
             let (number, is_new) = self.replicas.add(replica);

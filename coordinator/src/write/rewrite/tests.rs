@@ -23,6 +23,7 @@ fn rules() -> Rules {
         let rule = RuleConfig { action, source_labels, regex, target_label, ..Default::default() };
         rules.push(rule).unwrap();
     }
+
     rules
 }
 
@@ -62,6 +63,7 @@ fn batch(numbers: &[u32]) -> WriteBatch {
             batch.exemplars.push(labels, Exemplar::new([], time, 1.0).unwrap());
         }
     }
+
     batch
 }
 
@@ -137,6 +139,7 @@ fn outcomes_are_not_shared_by_tenants_protocols_or_versions() {
     let rewriter = rewriter(usize::MAX);
     let tenant = [("job".to_owned(), "j".to_owned())];
     let mut prints = Vec::new();
+
     for _ in 0..2 {
         for (tenant, has_pairs) in [(&[][..], true), (&tenant, true), (&[], false)] {
             let rewrite = rewriter.begin(Source { tenant, has_pairs, skips_rules: false }).unwrap();
@@ -145,6 +148,7 @@ fn outcomes_are_not_shared_by_tenants_protocols_or_versions() {
             );
             let mut batch = batch(&[1]);
             run_here(Driver::Epoll, rewrite.labeled(&mut batch)).unwrap();
+
             let labels = Labels::parse(batch.labels_of(&batch.samples.as_slice()[0])).unwrap();
             assert_eq!(labels.get("job").is_some(), !tenant.is_empty());
             assert_eq!(labels.get("r").is_none(), has_pairs);
@@ -153,6 +157,7 @@ fn outcomes_are_not_shared_by_tenants_protocols_or_versions() {
         }
         rewriter.start_over(Some(rules()));
     }
+
     rewriter.start_over(Some(Rules::default()));
     assert!(rewriter.begin(Source::default()).is_none());
 }
@@ -167,6 +172,7 @@ fn outcomes_are_forgotten_when_most_are_not_used() {
     let mut entry = NONE;
     outcomes.forget_if_unused(now);
     (0..60_000).for_each(|n| outcomes.add(&mut entry, print(n), outcome));
+
     for (used, is_kept) in [(0, true), (40_000, true), (20_000, false)] {
         (0..used).for_each(|n| assert!(outcomes.follow(&mut entry, print(n)).is_some()));
         now = now.plus(Duration::from_secs(600));
@@ -192,6 +198,7 @@ fn a_full_memory_keeps_the_outcomes_that_it_has() {
                 value_bits: 0,
             });
         }
+
         run_here(Driver::Epoll, rewrite.labeled(&mut batch)).unwrap();
         rewriter.stats().evaluated - before
     });

@@ -69,9 +69,11 @@ fn shares_follow_the_rule_and_keep_their_order() {
     let batch = batch(5000, 'a');
     let map = shards(4);
     let mut router = router(4);
+
     for _ in 0..3 {
         let split = router.split(&batch, vec![true]);
         assert_eq!(split.rejected, WriteOutcome::default());
+
         let mut count = 0;
         for (core, share) in split.shares.iter().enumerate() {
             let samples = share.samples.as_slice();
@@ -80,6 +82,7 @@ fn shares_follow_the_rule_and_keep_their_order() {
             assert!(samples.iter().all(|sample| usize::from(owner(sample)) == core));
             count += samples.len();
         }
+
         assert_eq!(count, 5000);
     }
 }
@@ -114,6 +117,7 @@ impl Cores {
             samples: batch.samples.clone(),
             ..WriteBatch::default()
         });
+
         let shares = match packed.and_then(|batch| self.router.split_known(&batch, vec![true])) {
             Some(Split { shares, .. }) => {
                 assert!(shares.iter().all(|share| share.unresolved.is_empty()));
@@ -122,12 +126,14 @@ impl Cores {
             }
             None => self.router.split(batch, vec![true]).shares,
         };
+
         for ((slot, store), share) in (0..).zip(&mut self.stores).zip(&shares) {
             let mut payload = Payload::default();
             let written = store.write(share.samples.whole(), &batch.buffer, &mut payload);
             assert_eq!(written.counts.accepted as usize, share.samples.len());
             learn(&mut self.router, slot, share, &written.learned);
         }
+
         known(&shares)
     }
 
@@ -144,6 +150,7 @@ impl Cores {
                 assert!(is_new, "a series is on two cores");
             }
         }
+
         held
     }
 }
@@ -155,10 +162,12 @@ fn known_series_are_sent_by_ordinal() {
         let mut request = batch(5000, 'a');
         assert_eq!(cores.write(&request), 0);
         assert_eq!(cores.write(&request), 5000);
+
         // In another order they are found by the look-up.
         request.samples.as_mut_slice().reverse();
         assert_eq!(cores.write(&request), 5000);
         assert_eq!(cores.whole, 2);
+
         // With one new series the request must be split by its labels.
         let request = batch(5001, 'a');
         assert_eq!(cores.write(&request), 5000);
@@ -175,6 +184,7 @@ fn labels_in_any_order_are_one_series_and_long_ones_go_by_their_bytes() {
     let half = sorted.as_bytes().len() / 2;
     let swapped = [&sorted.as_bytes()[half..], &sorted.as_bytes()[..half]].concat();
     let mut known = Vec::new();
+
     for round in 0..3 {
         let mut request = WriteBatch::default();
         for (at, bytes) in [sorted.as_bytes(), &swapped, long.as_bytes()].into_iter().enumerate() {
@@ -184,6 +194,7 @@ fn labels_in_any_order_are_one_series_and_long_ones_go_by_their_bytes() {
         }
         known.push(cores.write(&request));
     }
+
     assert_eq!(known, [0, 2, 2]);
     let held = cores.held();
     assert_eq!((held[sorted.as_bytes()].len(), held[long.as_bytes()].len()), (6, 3));
@@ -200,6 +211,7 @@ fn what_is_no_labels_or_over_the_limits_is_rejected_and_not_remembered() {
         let series = request.series_of_block(bytes).unwrap();
         request.append(series, Timestamp(NOW_NS), 1e9);
     }
+
     let split = router.split(&request, vec![true]);
     assert_eq!((split.rejected.bad.count, split.rejected.malformed), (2, 2));
     assert!(split.rejected.bad.last.unwrap().contains("21"));
@@ -256,6 +268,7 @@ fn evicted_series_are_learned_again() {
     let mut random = Random::or_seed("evicted_series_are_learned_again", 5);
     let mut cores = Cores::new(2);
     let mut expected: BTreeMap<Vec<u8>, Vec<(i64, u64)>> = BTreeMap::new();
+
     for round in 0..40 {
         let mut request = WriteBatch::default();
         let ts_ns = NOW_NS - (100 - round) * SECOND_NS;
@@ -266,6 +279,7 @@ fn evicted_series_are_learned_again() {
             let points = expected.entry(labels.as_bytes().to_vec()).or_default();
             points.push((ts_ns / 1_000_000, (round as f64).to_bits()));
         }
+
         let core = random.below(2_usize);
         let store = &mut cores.stores[core];
         if store.is_collected() {
@@ -280,6 +294,7 @@ fn evicted_series_are_learned_again() {
         }
         cores.write(&request);
     }
+
     assert_eq!(cores.held(), expected, "SEED={}", random.seed());
 }
 
@@ -290,6 +305,7 @@ fn every_sample_lands_in_its_series_whatever_senders_change() {
     let mut expected: BTreeMap<Vec<u8>, Vec<(i64, u64)>> = BTreeMap::new();
     let mut order: Vec<Labels> = (0..600).map(|number| labels(number, 'a')).collect();
     let mut by_ordinal = 0;
+
     for round in 0..60 {
         // Series come, go, change places, and are replaced by similar ones.
         for _ in 0..random.below(20) {
@@ -304,8 +320,10 @@ fn every_sample_lands_in_its_series_whatever_senders_change() {
                 }
             }
         }
+
         let mut seen = BTreeSet::new();
         order.retain(|labels| seen.insert(labels.as_bytes().to_vec()));
+
         let mut request = WriteBatch::default();
         let ts_ns = NOW_NS - (100 - round) * SECOND_NS;
         for (at, labels) in order.iter().enumerate() {
@@ -315,8 +333,10 @@ fn every_sample_lands_in_its_series_whatever_senders_change() {
             let points = expected.entry(labels.as_bytes().to_vec()).or_default();
             points.push((ts_ns / 1_000_000, value.to_bits()));
         }
+
         by_ordinal += cores.write(&request);
     }
+
     assert!(by_ordinal > 10_000, "{by_ordinal}");
     let held = cores.held();
     assert_eq!(held.len(), expected.len());
@@ -332,6 +352,7 @@ fn series_that_are_rejected_do_not_pile_up() {
     let taken = batch(1000, 'a');
     cores.stores[0].set_series_max(1000);
     cores.write(&taken);
+
     let mut offer = |batch: &WriteBatch| {
         let share = cores.router.split(batch, vec![true]).shares.remove(0);
         let mut payload = Payload::default();
@@ -339,13 +360,16 @@ fn series_that_are_rejected_do_not_pile_up() {
         learn(&mut cores.router, 0, &share, &reported.learned);
         (reported.counts.accepted, cores.router.series_count())
     };
+
     // The same ones again and again are no reason to forget anything.
     let rejected = batch(10_000, 'b');
     assert!((0..30).all(|_| offer(&rejected) == (0, 11_000)));
+
     for suffix in ('c'..='z').chain('A'..='H') {
         let (accepted, known) = offer(&batch(10_000, suffix));
         assert!(accepted == 0 && known < REJECTED_MAX + 12_000, "{known} are known");
     }
+
     assert_eq!(offer(&taken).0, 1000);
 }
 
@@ -353,6 +377,7 @@ fn series_that_are_rejected_do_not_pile_up() {
 fn conflicts_are_found_in_any_order_of_series_and_times() {
     let mut random = Random::new("conflicts_are_found_in_any_order_of_series_and_times");
     let mut router = router(1);
+
     for _ in 0..2_000 {
         let count: usize = random.below(7);
         let mut one = |_| (random.below(3_i64), random.below(3_u32), random.below(2_u64));
@@ -360,12 +385,14 @@ fn conflicts_are_found_in_any_order_of_series_and_times() {
         if random.below(2_u32) == 0 {
             sent.sort_by_key(|(ts_ns, ..)| *ts_ns);
         }
+
         let mut share = router.split(&WriteBatch::default(), vec![true]).shares.remove(0);
         for &(ts_ns, series, value_bits) in &sent {
             let series = SeriesRef::ordinal(series);
             let timestamp = Timestamp(ts_ns);
             share.samples.push(Sample { series, timestamp, value_bits });
         }
+
         let has_other =
             |&(ts_ns, series, bits): &(i64, u32, u64)| sent.contains(&(ts_ns, series, 1 - bits));
         assert_eq!(share.has_conflicts(), sent.iter().any(has_other), "{sent:?}");

@@ -35,9 +35,11 @@ impl Dir {
             let is_none = [ErrorKind::NotFound, ErrorKind::NotADirectory].contains(&error.kind());
             return Err(if is_none { BackupError::NoBackup(shown) } else { error.into() });
         }
+
         if access == Access::Read {
             return Ok(Self { path: path.to_owned(), lock: None });
         }
+
         helper::ensure_file(&path.join(LOCK_FILE))?;
         let lock = blocking::lock_dir(path).map_err(|error| match error {
             IoError::DirLocked { holder, .. } => BackupError::Busy {
@@ -47,9 +49,11 @@ impl Dir {
             other => BackupError::Lock(other),
         })?;
         let file = file_number(lock.path())?;
+
         for folder in [BACKUPS, FILES] {
             helper::create_dirs(path, Path::new(folder))?;
         }
+
         Ok(Self { path: path.to_owned(), lock: Some((lock, file)) })
     }
 

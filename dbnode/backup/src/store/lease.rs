@@ -62,6 +62,7 @@ impl Lease {
         let lease = Self { name, written: Mutex::new(Instant::now()) };
         lease.look_for_others(bucket)?;
         lease.write(bucket, bucket.now_ns().saturating_add(VALID_FOR_NS))?;
+
         let error = match lease.look_for_others(bucket) {
             Ok(true) => return Ok(lease),
             Ok(false) => DestinationError::InconsistentListing(bucket.address(&lease.name)).into(),
@@ -81,11 +82,13 @@ impl Lease {
         for object in bucket.list(FOLDER)? {
             let name = format!("{FOLDER}/{}", object.key);
             is_listed |= name == self.name;
+
             let is_note = object.key.len() == 2 * NAME_BYTES
                 && object.key.bytes().all(|byte| byte.is_ascii_hexdigit());
             if name == self.name || !is_note {
                 continue;
             }
+
             let text = match bucket.get(&name, NOTE_BYTES_MAX) {
                 Err(error) if error.is(FailureCause::Missing) => continue,
                 read => String::from_utf8_lossy(&read?).into_owned(),
@@ -96,9 +99,11 @@ impl Lease {
                 let holder = format!("{holder}, by {}", bucket.address(&name));
                 return Err(BackupError::Busy { place: bucket.address(""), holder });
             }
+
             // A stale lease is harmless if it stays.
             let _ = bucket.remove(&name);
         }
+
         Ok(is_listed)
     }
 
@@ -108,6 +113,7 @@ impl Lease {
         if written.age() <= RENEWED_AFTER {
             return Ok(());
         }
+
         self.check(bucket, *written)?;
         let begun = Instant::now();
         match self.write(bucket, bucket.now_ns().saturating_add(VALID_FOR_NS)) {
@@ -162,15 +168,18 @@ fn holder(text: &str, written_ns: Option<i64>, now_ns: i64) -> Option<String> {
     if until_ns.is_some_and(|until_ns: i64| until_ns <= now_ns) {
         return None;
     }
+
     let process = part("process").and_then(|process| process.parse::<u32>().ok());
     let Some((process, host)) = process.zip(part("host")) else {
         return Some("an unknown process".to_owned());
     };
+
     // A process has one lease at a time, so another one with its id is left from before.
     let has_exited = || process == std::process::id() || helper::has_exited(process);
     if place().is_some_and(|here| here == host) && has_exited() {
         return None;
     }
+
     let until = until_ns.map(|ns| format!(" until {}", m3_metric::Timestamp(ns).second()));
     let host = host.split(' ').next().unwrap_or_default().escape_default();
     Some(format!("process {process} on {host}{}", until.unwrap_or_default()))
@@ -187,6 +196,7 @@ mod tests {
             let own = format!("process {}", std::process::id());
             note(2000).replace(&own, &format!("process {pid}"))
         };
+
         // Above the kernel's highest process id.
         let gone = of(1 << 23);
         assert!(counts(&of(1)) && !counts(&gone) && !counts(&note(2000)));

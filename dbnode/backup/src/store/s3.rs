@@ -121,11 +121,13 @@ impl S3 {
             return self
                 .put(name, &self.each_part(from, entry, throttle, u64::MAX, &mut |_| Ok(()))?);
         }
+
         let mut upload = Upload::begin(&self.bucket, name)?;
         let rest =
             self.each_part(from, entry, throttle, part_bytes, &mut |part| Ok(upload.send(part)?));
         let sent =
             rest.and_then(|rest| if rest.is_empty() { Ok(()) } else { Ok(upload.send(&rest)?) });
+
         // An attempt whose response was lost may have succeeded. The length would not tell, since
         // this may be the repair of a corrupt object.
         let done = sent.and_then(|()| {

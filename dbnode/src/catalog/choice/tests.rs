@@ -14,6 +14,7 @@ fn catalog(namespaces: &[&str]) -> Catalog {
         let kind = words.next().unwrap();
         let hours: i64 = words.next().unwrap().trim_end_matches('h').parse().unwrap();
         let minutes = kind.trim_end_matches('m').parse().ok();
+
         Namespace {
             id: NamespaceId(number as u32),
             name: (*text).to_owned(),
@@ -27,6 +28,7 @@ fn catalog(namespaces: &[&str]) -> Catalog {
             registered: true,
         }
     };
+
     let namespaces = namespaces.iter().enumerate().map(namespace).collect();
     Catalog { namespaces, ..Catalog::default() }
 }
@@ -44,6 +46,7 @@ fn chosen(namespaces: &[&str], start: i64, end: i64) -> String {
         }
         format!("{kind}@{}", (NOW_MS - source.from_ms) / 60_000)
     };
+
     let sources = catalog.sources(at(start), at(end), NOW_MS);
     sources.iter().map(shown).collect::<Vec<_>>().join(" ")
 }
@@ -98,6 +101,7 @@ fn graphite_prefers_namespaces_as_m3_does() {
         let order = catalog.graphite_order(NOW_MS - hours_ago * HOUR_MS, NOW_MS, all_data);
         order.iter().map(|namespace| namespace.name.as_str()).collect::<Vec<_>>().join(", ")
     };
+
     let all = ["raw 48h", "60m 900h", "1m 24h", "5m 90h", "2m 90h some", "10m 999h some"];
     assert_eq!(order(&all, 1, false), "1m 24h, 2m 90h some, 5m 90h, 10m 999h some, 60m 900h");
     assert_eq!(order(&all, 30, false), "10m 999h some, 60m 900h, 2m 90h some, 5m 90h, 1m 24h");

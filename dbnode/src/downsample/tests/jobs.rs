@@ -39,6 +39,7 @@ fn compute(node: &mut Node, job: &WindowJob, values: &mut Values) {
     let mut out = Default::default();
     let mut shares = Vec::new();
     let mut selector = job.selector(&config);
+
     for look in [Lookback::Near, Lookback::Far] {
         let (Some(matchers), mut far) = (selector, Cover::default()) else { break };
         for half in 0..2 {
@@ -47,14 +48,17 @@ fn compute(node: &mut Node, job: &WindowJob, values: &mut Values) {
             builder.look = look;
             node.read(&mut builder, &matchers, |ordinal| ordinal % 2 == half, &mut out);
             node.read_history(&mut builder, |ordinal| ordinal % 2 == half, &mut out);
+
             let own = node.downsampler.shares(&mut builder).unwrap();
             WindowShares { shares: own, far: builder.next_pass() }.write(&mut bytes);
             let summed = WindowShares::read(&mut Reader::new(&bytes, 1 << 20)).unwrap();
             shares.extend(summed.shares);
             summed.far.iter().for_each(|selector| far.add_selector(selector));
         }
+
         selector = far.selector();
     }
+
     combine((&config, job), &shares, &mut out, values);
 }
 
@@ -64,6 +68,7 @@ fn summaries_give_the_values_of_stored_samples_for_any_grouping() {
     for kinds in KINDS.chunks(1).chain([&KINDS[..]]) {
         let mut node = Node::new(&rules_of(kinds));
         let mut next = [(0, 0.0); SERIES.len()];
+
         for minute in 0..90 {
             for (at, (second, count)) in next.iter_mut().enumerate() {
                 while *second < (minute + 1) * 60 {
@@ -77,12 +82,14 @@ fn summaries_give_the_values_of_stored_samples_for_any_grouping() {
                     *second += 200 * i64::from(!kinds.contains(&"Increase Add rollup"));
                 }
             }
+
             match random.below(20_u32) {
                 0 => node.set_rules(&rules_of(kinds)),
                 1 => drop(node.write(SERIES[0], random.below(minute * 60 + 1), 7.0)),
                 _ => {}
             }
             node.close(minute + 1);
+
             let now_ns = BEGIN + 3600 * MINUTE;
             if node.downsampler.waiting(now_ns).due.is_some() {
                 // Values that a recomputation removes are not modeled, so all is computed again.
@@ -91,8 +98,10 @@ fn summaries_give_the_values_of_stored_samples_for_any_grouping() {
                 node.run(&WindowJob { is_recompute: true, ..job(1, minute + 1) });
             }
         }
+
         let stats = node.downsampler.stats(BEGIN);
         assert!(stats.cached_series > 30, "{kinds:?}: {stats:?}");
+
         let mut values = Values::new();
         let mut first = 1;
         while first <= 90 {
@@ -100,6 +109,7 @@ fn summaries_give_the_values_of_stored_samples_for_any_grouping() {
             compute(&mut node, &job(first, last), &mut values);
             first = last + 1;
         }
+
         assert!(values.keys().eq(node.values.keys()) && values.len() >= 6 + kinds.len());
         for (series, cached) in &node.values {
             let is_close = |(a, b): (&f64, &f64)| (a - b).abs() <= 1e-12 * a.abs();
@@ -114,13 +124,16 @@ fn summaries_give_the_values_of_stored_samples_for_any_grouping() {
 fn closed_windows_of_samples_from_another_replica_are_named() {
     let mut node = Node::new(&Rules::default());
     node.close(5);
+
     let mut batch = WriteBatch::default();
     for (name, minutes) in [("late", [1, 3, 7]), ("punctual", [5, 6, 7])] {
         let series = batch.series(&Labels::from_pairs([("__name__", name)]).unwrap()).unwrap();
         minutes.iter().for_each(|at| batch.append(series, Timestamp(BEGIN + at * MINUTE), 1.0));
     }
+
     let now_ns = BEGIN + 8 * MINUTE;
     node.downsampler.note_pulled(batch.samples.as_slice(), &batch.buffer, now_ns - MINUTE);
+
     let place = node.downsampler.waiting(now_ns).due.unwrap();
     let taken = node.downsampler.take_late(place, &node.store, now_ns).unwrap();
     let [named] = &taken.changed[..] else { panic!("one is late") };
@@ -132,6 +145,7 @@ fn closed_windows_of_samples_from_another_replica_are_named() {
 fn a_cover_finds_the_series_of_its_filters() {
     let mut node = Node::new(&Rules::default());
     SERIES.iter().for_each(|name| drop(node.write(name, 0, 1.0)));
+
     let found = |filters: &[&str]| {
         let mut cover = Cover::default();
         filters.iter().for_each(|filter| cover.add_filter(&filter.parse().unwrap()));

@@ -31,6 +31,7 @@ impl Transfers {
         let store = self.state.store.borrow();
         let store = store.namespace(group.block.namespace);
         let receipts = store.map_or(&[][..], |store| store.volumes().receipts(span(group.block)));
+
         // The groups of one node have different samples, also if their ranges overlap.
         let counts = |receipt: &&Receipt| {
             receipt.part == group.part
@@ -93,6 +94,7 @@ impl Transfers {
         };
         let files: Vec<_> = offer.files.iter().map(rename).collect();
         let mut left = offer.files.iter().map(|file| file.bytes).fold(0, u64::saturating_add);
+
         // Before each piece, since the other cores fill the same disk.
         let next = async || -> Result<Vec<u8>, TransferError> {
             self.check_space(left).await?;
@@ -101,6 +103,7 @@ impl Transfers {
             Ok(piece)
         };
         let stored = block::receive(&dir, namespace, &files, next).await?;
+
         if self.state.store.borrow().namespace(namespace).is_none() {
             for FinishedFile { name, .. } in &stored.files {
                 // What is left is removed by the next startup.
@@ -108,6 +111,7 @@ impl Transfers {
             }
             return Ok(None);
         }
+
         // Listed as made of themselves: no commit log and no other file has their samples.
         let new: Vec<_> = stored.files.iter().map(|file| (namespace, file.name)).collect();
         self.files.register.note(RegisterChange { gone: new.clone(), new, logs: Vec::new() }).await;
@@ -130,10 +134,12 @@ impl Transfers {
     pub fn install(&self, received: &ReceivedFiles) {
         let ReceivedFiles { block, stored, receipt, .. } = received;
         let digests = self.digests_with(received);
+
         let is_freed = {
             let mut store = self.state.store.borrow_mut();
             let Some(store) = store.namespace_mut(block.namespace) else { return };
             let receipt = Receipt { was_empty: self.is_empty(store, *block), ..receipt.clone() };
+
             // A transfer may outlast the move that it was for.
             let is_freed =
                 stored.files.iter().any(|file| store.volumes().has_local_tombstone(&file.name, 0));
@@ -143,16 +149,20 @@ impl Transfers {
             if stored.files.is_empty() {
                 return;
             }
+
             store.extent().add(block.first_ns, block.last_ns);
             store.volumes_mut().found(stored.files.clone());
             is_freed
         };
+
         if self.state.catalog().downsampling.is_made_of(block.namespace) {
             self.windows.with_downsampler(|downsampler| downsampler.doubt_until(stored.last_ns));
         }
+
         let last_ns = stored.last_ns.min(self.state.now_ns());
         self.received_until_ns.update(|until_ns| until_ns.max(last_ns));
         self.state.note_change();
+
         let mut cache = self.state.digests.borrow_mut();
         cache.forget(|cached| cached.touches(&[*block]));
         if let Some(digests) = digests.filter(|_| !is_freed) {
@@ -172,6 +182,7 @@ impl Transfers {
         if receipt.part != self.own_part() || !hide_the_same || !is_kept {
             return None;
         }
+
         let mut all = by_shard.clone();
         if !self.is_empty(self.state.store.borrow().namespace(block.namespace)?, *block) {
             all.extend(self.state.digests.borrow().get(key_of(*block, &receipt.shards))?);

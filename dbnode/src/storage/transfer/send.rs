@@ -63,6 +63,7 @@ impl Transfers {
                 group.signature = group.signature.wrapping_add(hash_of(&file.name));
             }
         }
+
         groups.into_values().collect()
     }
 
@@ -77,6 +78,7 @@ impl Transfers {
         if self.offers.borrow().len() >= OFFERS_MAX {
             return Err(TransferError::TooManyOffers { max: OFFERS_MAX });
         }
+
         let offered = match self.offer_unchanged(block, part, wanted).await {
             Ok(None) => self.offer_copy(block, part, wanted).await,
             offered => offered,
@@ -85,6 +87,7 @@ impl Transfers {
             self.files.quarantine(block.namespace).await;
             return Ok(None);
         }
+
         Ok(offered?)
     }
 
@@ -99,6 +102,7 @@ impl Transfers {
         if sources.has_local_tombstones || sources.files.len() > FILES_MAX {
             return Ok(None);
         }
+
         let mut open = Vec::new();
         for file in &sources.files {
             if !wanted.is_all() {
@@ -111,6 +115,7 @@ impl Transfers {
                     file.close();
                 }
             }
+
             let named = FinishedFile { name: file.name, bytes: file.bytes };
             match File::open_read(file.path()).await.map_err(BlockError::Io) {
                 Ok(descriptor) => open.push((named, descriptor)),
@@ -119,6 +124,7 @@ impl Transfers {
                 Err(error) => return Err(error),
             }
         }
+
         Ok(Some(self.hold(open, sources)))
     }
 
@@ -134,9 +140,11 @@ impl Transfers {
         if !self.compactor.has_space(dir, files).await {
             return Ok(None);
         }
+
         if let Some(digests) = digests {
             digests.by_shard.retain(|(shard, _)| wanted.contains(*shard));
         }
+
         // Another core may number files of `part`.
         let part = self.own_part();
         let volume = self.flusher.next_volume();
@@ -161,6 +169,7 @@ impl Transfers {
         let has_local_tombstones =
             files.iter().any(|file| volumes.has_local_tombstone(&file.name, file.purged().get()));
         let is_all = part == self.own_part() && touching(store, block).all(is_in_group);
+
         (!files.is_empty()).then(|| Sources {
             dir: Rc::clone(volumes.dir()),
             files,
@@ -189,12 +198,15 @@ impl Transfers {
     fn hold(&self, open: Vec<(FinishedFile, File)>, sources: Sources) -> FileOffer {
         let id = self.last_offer.get() + 1;
         self.last_offer.set(id);
+
         let files: Vec<_> = open.iter().map(|(file, _)| *file).collect();
         let mut unread = files.iter().map(|file| file.bytes).sum();
+
         if unread > 0 {
             let offer = OpenOffer { files: open, unread_bytes: Cell::new(unread) };
             let offers = Rc::clone(&self.offers);
             offers.borrow_mut().insert(id, Rc::new(offer));
+
             spawn(async move {
                 loop {
                     time::sleep(IDLE_MAX).await;
@@ -206,6 +218,7 @@ impl Transfers {
                 close(idle).await;
             });
         }
+
         let hashes = sources.files.iter().map(|file| hash_of(&file.name));
         let signature = hashes.fold(0, u64::wrapping_add);
         FileOffer { id, files, signature, digests: sources.digests }

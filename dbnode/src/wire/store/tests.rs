@@ -20,12 +20,14 @@ pub(in crate::wire) fn request(random: &mut Random) -> StoreSamples {
         buffer.extend_from_slice(bytes);
         (offset, bytes.len() as u32)
     };
+
     // One kind in most requests, each now and then.
     let named = random.of(&[0, 0, 2, 100]);
     let extra = random.of(&[0, 0, 10, 100]);
     let mut name = None;
     let mut ordinal = 0;
     let mut timestamp = Timestamp(1_800_000_000_000_000_000);
+
     for _ in 0..random.below(300) {
         ordinal += random.of(&[1, 1, 1, 2, 1000]);
         let mut series = SeriesRef::ordinal(ordinal);
@@ -39,6 +41,7 @@ pub(in crate::wire) fn request(random: &mut Random) -> StoreSamples {
             name = Some(series);
         }
         timestamp.0 += random.of(&[0, 0, 1_000_000, -15_000_000_000, 1]);
+
         let is_extra = random.below(100) < extra;
         if is_extra && random.below(2) == 0 {
             let count = f64::from(random.below(50));
@@ -51,12 +54,14 @@ pub(in crate::wire) fn request(random: &mut Random) -> StoreSamples {
             let value_bits = random.of(&[0, 7_f64.to_bits(), 0.1_f64.to_bits(), u64::MAX]);
             samples.push(Sample { series, timestamp, value_bits });
         }
+
         if is_extra && random.below(2) == 0 {
             let [start_ms, stamp_ms] =
                 [(); 2].map(|()| random.of(&[0, 1_790_000_000_000, i64::MIN]));
             samples.note_details(Details { start_ms, stamp_ms });
         }
     }
+
     let to = Destination {
         namespace: NamespaceId(random.below(300)),
         origin: random.of(&[
@@ -126,6 +131,7 @@ fn a_sample_by_ordinal_takes_few_bytes() {
         let value_bits = f64::from(n * 7919 % 100_000).to_bits();
         samples.push(Sample { series: SeriesRef::ordinal(n), timestamp, value_bits });
     }
+
     let to = Destination::new(NamespaceId(0), Origin::Client);
     let buffer = Arc::new(vec![1; 1 << 20]);
     let (there, len) = there(&StoreSamples { to, samples, buffer });

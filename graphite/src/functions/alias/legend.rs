@@ -50,6 +50,7 @@ pub(super) async fn legend_value(call: &Call<'_>) -> Result<SeriesList> {
 pub(super) async fn cacti_style(call: &Call<'_>) -> Result<SeriesList> {
     const COLUMNS: [(&str, Reducer); 3] =
         [(" Current:", Reducer::Last), (" Max:", Reducer::Max), (" Min:", Reducer::Min)];
+
     let system = call.text("system");
     let units = call.text("units");
     // The width of a value is that of its integer part. M3 and graphite-web differ for a null.
@@ -58,6 +59,7 @@ pub(super) async fn cacti_style(call: &Call<'_>) -> Result<SeriesList> {
         false if value.is_nan() || value == 0.0 => with_units(3.0, system, units).chars().count(),
         false => with_units(value.trunc() + 0.0, system, units).chars().count(),
     };
+
     let list = call.input().await?;
     let mut name_width = 0;
     let mut widths = [0; 3];
@@ -68,6 +70,7 @@ pub(super) async fn cacti_style(call: &Call<'_>) -> Result<SeriesList> {
             *widest = (width(reducer.reduce(&series.values)) + 3).max(*widest);
         }
     }
+
     call.map(list, |series| {
         let mut name = String::new();
         push_padded(&mut name, &series.name, name_width);
@@ -77,6 +80,7 @@ pub(super) async fn cacti_style(call: &Call<'_>) -> Result<SeriesList> {
             name.push_str(label);
             push_padded(&mut name, &text, width);
         }
+
         series.name = name + " ";
         Ok(())
     })
@@ -99,6 +103,7 @@ pub(super) fn format_value(format: &str, value: f64) -> Option<String> {
         }
         rest = &after[end + 1..];
     }
+
     Some(out + rest)
 }
 
@@ -116,6 +121,7 @@ fn convert(value: f64, options: &str, conversion: &str) -> Option<String> {
     };
     let value = if matches!(conversion, "d" | "i") { value.trunc() } else { value };
     let size = value.abs();
+
     let digits = match (conversion, precision) {
         ("d" | "i", None) => format!("{size:.0}"),
         ("f", _) => format!("{size:.*}", precision.unwrap_or(6)),
@@ -123,6 +129,7 @@ fn convert(value: f64, options: &str, conversion: &str) -> Option<String> {
         ("s", None) => format!("{size:?}"),
         _ => return None,
     };
+
     let sign = ["+", " "].into_iter().find(|sign| flags.contains(sign)).unwrap_or("");
     let sign = if value < 0.0 { "-" } else { sign };
     let width = width.saturating_sub(sign.len());

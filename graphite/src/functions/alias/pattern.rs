@@ -72,6 +72,7 @@ impl NamePattern {
             parts.extend([Part::Text(plain), part]);
             rest = after;
         }
+
         parts.push(Part::Text(rest));
         parts
     }
@@ -88,15 +89,18 @@ impl NamePattern {
             let part = self.group(name).map_or(Part::UnknownGroup, Part::Group);
             return Some((part, rest.strip_prefix('>')?));
         }
+
         if let Some(rest) = text.strip_prefix('\\') {
             let (number, rest) = take(rest, |c| c.is_ascii_digit())?;
             let part = if dialect == Dialect::M3 { Part::GroupOfFirstMatch } else { Part::Group };
             return Some((self.group(number).map_or(Part::UnknownGroup, part), rest));
         }
+
         let rest = text.strip_prefix('$').filter(|_| dialect == Dialect::M3)?;
         if let Some(rest) = rest.strip_prefix('$') {
             return Some((Part::Text("$"), rest));
         }
+
         let (name, rest) = match rest.strip_prefix('{') {
             Some(rest) => word(rest).and_then(|(name, rest)| Some((name, rest.strip_prefix('}')?))),
             None => word(rest),
@@ -114,19 +118,23 @@ impl NamePattern {
         if !self.is_match(call, name).await? {
             return Ok(name.to_owned());
         }
+
         let mut result = String::new();
         let mut end = 0;
         let mut first = Vec::new();
         let budget = Budget::default();
+
         for groups in self.regex.captures_iter(name, &budget) {
             let groups = groups?;
             call.work(WORK_PER_MATCH + parts.len() + budget.refill() / WORST_CASE_FACTOR).await?;
             if first.is_empty() {
                 first.extend(groups.iter());
             }
+
             let whole = groups.range();
             result.push_str(&name[end..whole.start]);
             end = whole.end;
+
             for part in parts {
                 result.push_str(match *part {
                     Part::Text(text) => text,
@@ -139,6 +147,7 @@ impl NamePattern {
                 check(&NAME_BYTES, result.len())?;
             }
         }
+
         Ok(result + &name[end..])
     }
 }

@@ -55,6 +55,7 @@ pub(super) async fn percentile_of_series(call: &Call<'_>) -> Result<SeriesList> 
     if percent <= 0.0 || percent > 100.0 {
         return Err(call.invalid("n", "a percentile above 0 and at most 100"));
     }
+
     let all = call.input().await?.series;
     let Some(first) = all.first() else { return Ok(SeriesList::default()) };
     let name = format!("percentileOfSeries({},{})", first.path_expression, fixed(percent));
@@ -73,6 +74,7 @@ pub(super) async fn with_wildcards(call: &Call<'_>, name: Option<&str>) -> Resul
             Aggregation::of_m3(call.text("func")).ok_or_else(|| call.unknown_aggregation("func"))?
         }
     };
+
     let grouping = Grouping::Without(call.nodes("position"));
     let mut results = Vec::new();
     for (key, members) in call.input_groups(&grouping, aggregation.need(call)).await? {
@@ -83,6 +85,7 @@ pub(super) async fn with_wildcards(call: &Call<'_>, name: Option<&str>) -> Resul
         result.name = key;
         results.push(result);
     }
+
     Ok(results.into())
 }
 
@@ -96,8 +99,10 @@ async fn apply_callback(
     if aggregation.is_none() && call.function("callback").is_none() {
         return Err(call.unknown_aggregation("callback"));
     }
+
     let need = aggregation.map_or(Need::Series, |it| it.need(call));
     let mut results = Vec::new();
+
     for (key, members) in call.input_groups(grouping, need).await? {
         let result = match (aggregation, members) {
             // Tags are replaced afterward, but it matters whether the series share their name.
@@ -112,6 +117,7 @@ async fn apply_callback(
         };
         results.extend(result.map(|result| (key, result)));
     }
+
     Ok(results)
 }
 
@@ -122,6 +128,7 @@ pub(super) async fn group_by_nodes(call: &Call<'_>, param: &str) -> Result<Serie
     if let (Some(aggregation), true) = (aggregation, nodes.is_empty()) {
         return combine_all(call, aggregation).await;
     }
+
     let results = apply_callback(call, &Grouping::By(nodes), aggregation).await?;
     Ok(results
         .into_iter()
@@ -135,6 +142,7 @@ pub(super) async fn group_by_tags(call: &Call<'_>) -> Result<SeriesList> {
     let grouping = Grouping::Tags(tags.iter().map(|tag| (*tag).to_owned()).collect());
     let callback = call.text("callback");
     let results = apply_callback(call, &grouping, Aggregation::of_graphite_web(callback)).await?;
+
     // Unless the key has the name, it starts with the one that all series share, or the callback.
     let names: BTreeSet<_> = results.iter().map(|(_, series)| series.tags.get("name")).collect();
     let prefix = match (tags.contains("name"), names.len(), names.first()) {
@@ -143,18 +151,22 @@ pub(super) async fn group_by_tags(call: &Call<'_>) -> Result<SeriesList> {
         _ => callback,
     }
     .to_owned();
+
     let mut list = SeriesList::default();
     for (key, mut series) in results {
         series.set_name(format!("{prefix}{key}"));
         series.tags.retain(|_, _| false);
+
         let mut parts = series.name.split(';');
         series.tags.set("name", parts.next().unwrap_or(""));
         for (tag, value) in parts.filter_map(|part| part.split_once('=')) {
             series.tags.set(tag, value);
         }
+
         call.reserve(3 * series.name.len())?;
         call.work(series.name.len()).await?;
         list.series.push(series);
     }
+
     Ok(list)
 }

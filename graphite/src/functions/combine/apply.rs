@@ -18,6 +18,7 @@ pub(super) async fn apply_by_node(call: &Call<'_>) -> Result<SeriesList> {
     let Ok(node) = usize::try_from(call.integer("nodeNum")) else {
         return Ok(SeriesList::default());
     };
+
     let mut prefixes: BTreeSet<Arc<str>> = BTreeSet::new();
     for series in call.input().await?.series {
         call.work(series.name.len()).await?;
@@ -28,6 +29,7 @@ pub(super) async fn apply_by_node(call: &Call<'_>) -> Result<SeriesList> {
         }
         call.discard(series);
     }
+
     let template = call.text("templateFunction");
     let new_name = call.text("newName");
     let mut results = Vec::new();
@@ -42,6 +44,7 @@ pub(super) async fn apply_by_node(call: &Call<'_>) -> Result<SeriesList> {
         };
         results.extend(call.map(list, rename).await?.series);
     }
+
     Ok(results.into())
 }
 
@@ -55,9 +58,11 @@ pub(super) async fn reduce_series(call: &Call<'_>) -> Result<SeriesList> {
     if call.function("reduceFunction").is_none() {
         return Err(call.invalid("reduceFunction", "the name of a function, such as 'asPercent'"));
     }
+
     let node = call.integer("reduceNode");
     let matchers = call.values("reduceMatchers");
     let mut groups: BTreeMap<String, Vec<SeriesList>> = BTreeMap::new();
+
     for series in call.input().await?.series {
         call.work(series.name.len() + 10 * matchers.len()).await?;
         let Some(text) = nth_node(&series.name, node) else { continue };
@@ -67,10 +72,12 @@ pub(super) async fn reduce_series(call: &Call<'_>) -> Result<SeriesList> {
         let prefix = nodes.take(before as usize).collect::<Vec<_>>().join(".");
         let name = format!("{prefix}.reduce.{}", call.text("reduceFunction"));
         call.reserve(name.len() + matchers.len() * size_of::<SeriesList>())?;
+
         let arguments =
             groups.entry(name).or_insert_with(|| vec![SeriesList::default(); matchers.len()]);
         arguments[index] = vec![series].into();
     }
+
     let mut results = Vec::new();
     for (name, arguments) in groups {
         // The function would take the missing argument for one that matches nothing.
@@ -79,5 +86,6 @@ pub(super) async fn reduce_series(call: &Call<'_>) -> Result<SeriesList> {
             results.extend(result.map(|series| Series { name, ..series }));
         }
     }
+
     Ok(results.into())
 }

@@ -49,6 +49,7 @@ impl<'a> Aggregation<'a> {
         let name = if name.is_empty() { "sum" } else { name };
         let plain = Self::of_graphite_web(name)?;
         let reducer = Reducer::parse(name)?;
+
         let (prefix, method) = match reducer {
             Reducer::Sum => ("sum", plain.method),
             Reducer::Average => ("average", plain.method),
@@ -145,6 +146,7 @@ impl<'a> Aggregation<'a> {
             call.work(if series.grid() == grid { 0 } else { series.values.len() + grid.count })
                 .await?;
         }
+
         let values = self.values(call, &rows, grid.count).await?;
         // For these two, M3 lists a series by its name if its steps have changed.
         let lists_names = matches!(self.method, Method::Size | Method::Reduce(Reducer::Range));
@@ -165,6 +167,7 @@ impl<'a> Aggregation<'a> {
     ) -> Result<Vec<f64>> {
         let mut fold = Fold { values: call.nulls(steps)?, counts: call.nulls(steps)? };
         fold.counts.fill(0.0);
+
         for (index, values) in all.iter().enumerate() {
             match self.method {
                 Method::NegatedSum if index > 0 => fold.add(values, |a| -a, |a, b| a - b),
@@ -189,6 +192,7 @@ impl<'a> Aggregation<'a> {
             }
             call.work(values.len() * if self.method == Method::Power { 20 } else { 1 }).await?;
         }
+
         let factor = if self.method == Method::StrictProduct { 1.0 } else { self.factor(call) };
         let is_average = self.method == Method::Reduce(Reducer::Average);
         for (value, &count) in fold.values.iter_mut().zip(&fold.counts) {
@@ -198,6 +202,7 @@ impl<'a> Aggregation<'a> {
                 *value /= count;
             }
         }
+
         Ok(fold.values)
     }
 
@@ -210,6 +215,7 @@ impl<'a> Aggregation<'a> {
     ) -> Result<Vec<f64>> {
         call.reserve(2 * all.len() * size_of::<f64>())?;
         let mut present = Vec::with_capacity(all.len());
+
         for (step, value) in values.iter_mut().enumerate() {
             present.clear();
             present.extend(all.iter().map(|it| it[step]).filter(|value| !value.is_nan()));
@@ -217,6 +223,7 @@ impl<'a> Aggregation<'a> {
             if !meets_factor(present.len(), all.len(), self.factor(call)) {
                 continue;
             }
+
             *value = match self.method {
                 Method::Percentile { percent, interpolate } => {
                     percentile(&present, percent, interpolate)
@@ -233,6 +240,7 @@ impl<'a> Aggregation<'a> {
                 _ => unreachable!("the other methods take one series after another"),
             };
         }
+
         Ok(values)
     }
 }
@@ -267,5 +275,6 @@ fn join_distinct<'a>(texts: impl Iterator<Item = &'a str>) -> Result<Arc<str>> {
         }
         last = text;
     }
+
     Ok(joined.into())
 }

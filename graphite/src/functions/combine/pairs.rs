@@ -46,6 +46,7 @@ async fn sum_of(call: &Call<'_>, all: &[Series]) -> Result<Series> {
 pub(super) async fn divide_series(call: &Call<'_>) -> Result<SeriesList> {
     let mut list = call.input().await?;
     let divisors = call.series("divisorSeries").await?.series;
+
     match &divisors[..] {
         [divisor] => {
             for series in &mut list.series {
@@ -95,6 +96,7 @@ pub(super) async fn aggregate_series_lists(
     if name.is_none() {
         aggregation.x_files_factor = call.x_files_factor("xFilesFactor");
     }
+
     let (left, right) = equal_lists(call, "seriesListSecondPos").await?;
     let mut results = SeriesList { series: Vec::new(), is_sorted: left.is_sorted };
     for (left, right) in left.series.into_iter().zip(right.series) {
@@ -102,6 +104,7 @@ pub(super) async fn aggregate_series_lists(
         let result = aggregation.apply(call, Members::Series(vec![left, right])).await?;
         results.series.push(Series { name, ..result });
     }
+
     Ok(results)
 }
 
@@ -120,10 +123,12 @@ pub(super) async fn as_percent(call: &Call<'_>) -> Result<SeriesList> {
         &Value::Number(total) if nodes.is_empty() => return as_percent_of(call, total).await,
         _ => return Err(call.invalid("total", "series, None, or a number if there are no nodes")),
     }
+
     let mut parts = call.input().await?.series;
     if parts.is_empty() {
         return Ok(SeriesList::default());
     }
+
     let mut totals = call.series("total").await?.series;
     if !call.is_given("total") {
         totals.push(sum_of(call, &parts).await?);
@@ -134,10 +139,12 @@ pub(super) async fn as_percent(call: &Call<'_>) -> Result<SeriesList> {
         let expected = format!("one series, or as many as in the first list ({})", parts.len());
         return Err(call.invalid_as("total", format!("{} series", totals.len()), expected));
     }
+
     let mut results = Vec::with_capacity(parts.len());
     for (part, total) in parts.into_iter().zip(totals.iter().cycle()) {
         results.push(percentage(call, part, total).await?);
     }
+
     Ok(results.into())
 }
 
@@ -159,15 +166,18 @@ async fn as_percent_by(call: &Call<'_>, grouping: &Grouping) -> Result<SeriesLis
     if parts.is_empty() {
         return Ok(SeriesList::default());
     }
+
     let totals = call.group(call.series("total").await?, grouping).await?;
     for key in totals.keys() {
         parts.entry(key.clone()).or_default();
     }
+
     let missing = |name: String, mut series: Series| {
         series.values.fill(f64::NAN);
         Series::new(name, series.start_ms, series.step_ms, series.values)
     };
     let mut results = Vec::new();
+
     for (key, parts) in parts {
         let total = match if call.is_given("total") { totals.get(&key) } else { Some(&parts) } {
             None => {
@@ -185,14 +195,17 @@ async fn as_percent_by(call: &Call<'_>, grouping: &Grouping) -> Result<SeriesLis
                 }
             }
         };
+
         if parts.is_empty() {
             results.push(missing(format!("asPercent(MISSING,{})", total.name), total));
             continue;
         }
+
         for part in parts {
             results.push(percentage(call, part, &total).await?);
         }
     }
+
     Ok(results.into())
 }
 
@@ -210,9 +223,11 @@ pub(super) async fn weighted_average(call: &Call<'_>) -> Result<SeriesList> {
             used.push(weight);
         }
     }
+
     if products.is_empty() {
         return Ok(SeriesList::default());
     }
+
     let products = sum_of(call, &products).await?;
     let weights = sum_of(call, &used).await?;
     let mut result = divide(call, &products, &weights).await?;

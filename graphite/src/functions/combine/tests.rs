@@ -116,11 +116,13 @@ fn storage_aggregates_to_the_same_result() {
         "up;dc=a",
         "null.a.x",
     ];
+
     let value = |index: usize| if index == 15 { vec![NULL] } else { vec![index as f64, NULL, 0.5] };
     let values: Vec<Vec<f64>> = (0..names.len()).map(value).collect();
     let series: Vec<(&str, &[f64])> =
         names.into_iter().zip(values.iter().map(|it| &it[..])).collect();
     let mut memory = Memory::new(&series);
+
     let selections = [
         "p.*.*",
         "p.a.x",
@@ -135,6 +137,7 @@ fn storage_aggregates_to_the_same_result() {
         "seriesByTag('dc=a')",
         "seriesByTag('name=~.*x')",
     ];
+
     let calls = [
         "sumSeries(#)",
         "averageSeries(#)",
@@ -152,6 +155,7 @@ fn storage_aggregates_to_the_same_result() {
         "sumSeriesWithWildcards(#,1)",
         "aggregateWithWildcards(#,'avg',0,2)",
     ];
+
     let mut pushed = 0;
     for (selection, call) in selections.iter().flat_map(|it| calls.map(|call| (it, call))) {
         memory.declines_groups = false;
@@ -162,9 +166,11 @@ fn storage_aggregates_to_the_same_result() {
             let found = memory.render(&call.replace('#', selection)).unwrap();
             assert_eq!(format!("{found:?}"), format!("{expected:?}"), "{call} of {selection}");
         }
+
         let reads_series = memory.fetches.take().iter().any(|(_, it)| *it == Output::Series);
         assert!(!reads_series || *selection != "p.*.*", "{call}");
         pushed += usize::from(!reads_series);
     }
+
     assert!(pushed > selections.len() * calls.len() / 2, "{pushed}");
 }

@@ -14,6 +14,7 @@ fn a_function_is_described_as_by_graphite_web() {
     assert_eq!(one("nothing"), None);
     assert_eq!(list(false, None)["sin"], described);
     assert_eq!(list(true, None)["Transform"]["sin"], described);
+
     let sorting = list(false, Some("Sorting"));
     assert!(sorting["sortBy"].is_object() && sorting["sin"].is_null());
     assert_eq!(list(true, Some("nothing")), json!({}));

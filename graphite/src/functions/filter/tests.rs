@@ -46,6 +46,7 @@ fn filters_keep_the_right_series() {
     ] {
         assert_eq!(memory().names(target), expected, "{target}");
     }
+
     let memory = Memory::new(&[("a", &[1.0, 9.0]), ("b", &[2.0, 5.0]), ("c", &[3.0, 1.0])]);
     assert_eq!(memory.names("removeBetweenPercentile(*, 80)"), "a | c");
 }

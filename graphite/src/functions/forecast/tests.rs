@@ -31,6 +31,7 @@ fn without_history_the_model_starts_with_the_range() {
 fn history_teaches_the_model_the_season() {
     let mut memory = Memory::new(&[("a", &[10.0, 20.0, 10.0, 20.0])]);
     memory.request.range.start_ms = 20_000;
+
     memory.assert_shows(&[
         ("holtWintersForecast(a,'20s')", "holtWintersForecast(a): 11.0035 10.906299"),
         ("holtWintersForecast(a,'20s','20s')", "holtWintersForecast(a): 11.0035 11.806299"),

@@ -26,6 +26,7 @@ fn series_are_generated_over_the_range() {
         let series = &memory().render(target).unwrap()[0];
         assert_eq!((series.start_ms, series.step_ms), (start_ms, step_ms), "{target}");
     }
+
     assert_eq!(memory().names("sum(identity('t'))"), r#"sumSeries(identity("t"))"#);
     let events = &memory().render("events('a', 'b')").unwrap()[0];
     assert_eq!((events.name.as_str(), events.values.len()), (r#"events("a", "b")"#, 130));

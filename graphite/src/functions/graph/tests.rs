@@ -18,6 +18,7 @@ fn styles_show_only_in_names_and_stacks() {
     ] {
         assert_eq!(memory().show(target), expected, "{target}");
     }
+
     assert_eq!(memory().render("secondYAxis(a)").unwrap()[0].tags.get("secondYAxis"), Some("1"));
     assert!(memory().show("areaBetween(a)").contains("is 1 series; expected exactly 2 series"));
     assert!(memory().show("dashed(a, 0)").contains("expected a positive number"));

@@ -69,11 +69,13 @@ fn every_aggregation_agrees_with_its_definition() {
     values[40..50].fill(NULL);
     (values[3], values[10], values[20], values[22]) =
         (NULL, 1e18, f64::INFINITY, f64::NEG_INFINITY);
+
     for name in NAMES.iter().chain(&["p0", "p90", "p100"]) {
         let reducer = Reducer::parse(name).unwrap();
         for points in [1, 2, 7, 360, 361, 400] {
             let results = Window { points, reducer, total: points, factor: 0.0 }.results(&values);
             assert_eq!(results.len(), values.len() + 1 - points);
+
             for (index, (window, result)) in values.windows(points).zip(results).enumerate() {
                 let expected = match reducer {
                     Reducer::Median => Reducer::Percentile(50.0).reduce(window),

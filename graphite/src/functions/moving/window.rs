@@ -44,6 +44,7 @@ impl Window {
             call.reserve(bytes - *reserved_bytes)?;
             *reserved_bytes = bytes;
         }
+
         let work_per_point = match self.reducer {
             Reducer::Median | Reducer::Percentile(_) => 32,
             Reducer::Average | Reducer::Sum if self.points <= DIRECT_POINTS_MAX => {
@@ -51,6 +52,7 @@ impl Window {
             }
             _ => 2,
         };
+
         let count = values.len() - overlap;
         for start in (0..count).step_by(piece) {
             let end = count.min(start + piece);
@@ -58,6 +60,7 @@ impl Window {
             let results = self.results(&values[start..end + overlap]);
             values[start..end].copy_from_slice(&results);
         }
+
         values.truncate(count);
         values.shrink_to_fit();
         Ok(())
@@ -69,6 +72,7 @@ impl Window {
         let mut present = head.iter().filter(|value| !value.is_nan()).count();
         let mut checked = 0;
         let mut is_enough = false;
+
         for ((result, last), first) in results.iter_mut().zip(entering).zip(values) {
             present += usize::from(!last.is_nan());
             // The number rarely changes, and checking it takes a division.
@@ -76,6 +80,7 @@ impl Window {
                 checked = present;
                 is_enough = meets_factor(present, self.total, self.factor);
             }
+
             *result = match self.reducer {
                 _ if !is_enough => f64::NAN,
                 Reducer::Average => *result / present as f64,
@@ -85,6 +90,7 @@ impl Window {
             };
             present -= usize::from(!first.is_nan());
         }
+
         results
     }
 
@@ -93,6 +99,7 @@ impl Window {
         let points = self.points;
         let same = |value: f64| value;
         let or = |first: f64, second: f64| if first.is_nan() { second } else { first };
+
         match self.reducer {
             Reducer::Count => vec![0.0; values.len() + 1 - points],
             Reducer::Average | Reducer::AverageZero | Reducer::Sum => sums(values, points),
@@ -137,10 +144,12 @@ fn sums(values: &[f64], points: usize) -> Vec<f64> {
         let finish = |[sum, error]: [f64; 2]| if error.is_finite() { sum + error } else { sum };
         return fold(values, points, [0.0; 2], |value| [value, 0.0], merge, finish);
     }
+
     let count = values.len() + 1 - points;
     let mut sums = Vec::with_capacity(values.len() + LANES);
     sums.extend(values.iter().map(|value| if value.is_nan() { 0.0 } else { *value }));
     sums.extend([0.0; LANES]);
+
     for start in (0..count).step_by(LANES) {
         let mut lanes = [0.0; LANES];
         for addends in sums[start..start + points + LANES - 1].windows(LANES) {
@@ -149,6 +158,7 @@ fn sums(values: &[f64], points: usize) -> Vec<f64> {
         // Later windows start after these places.
         sums[start..start + LANES].copy_from_slice(&lanes);
     }
+
     sums.truncate(count);
     sums
 }
@@ -169,6 +179,7 @@ fn fold<State: Copy>(
     let state = |value: f64| if value.is_nan() { empty } else { of(value) };
     let mut results = Vec::with_capacity(count);
     let mut tails = vec![empty; points.min(count)];
+
     for start in (0..count).step_by(points) {
         let (block, next) = values[start..].split_at(points);
         let mut tail = empty;
@@ -178,6 +189,7 @@ fn fold<State: Copy>(
                 *slot = tail;
             }
         }
+
         results.push(finish(tail));
         let mut head = empty;
         results.extend(tails[1..].iter().zip(next).map(|(tail, value)| {
@@ -185,6 +197,7 @@ fn fold<State: Copy>(
             finish(merge(*tail, head))
         }));
     }
+
     results
 }
 
@@ -229,14 +242,17 @@ fn ranked(values: &[f64], points: usize, index: impl Fn(usize) -> usize) -> Vec<
     let mut sorted: Vec<(f64, usize)> =
         values.iter().copied().zip(0..).filter(|(value, _)| !value.is_nan()).collect();
     sorted.sort_unstable_by(|a, b| a.0.total_cmp(&b.0));
+
     // Ranks start at 1, and a null has 0.
     let mut ranks = vec![0_u32; values.len()];
     for ((_, position), rank) in sorted.iter().zip(1..) {
         ranks[*position] = rank;
     }
+
     let mut tree = RankSet { counts: vec![0; (sorted.len() + 1).next_power_of_two()], len: 0 };
     let (head, entering) = ranks.split_at(points - 1);
     head.iter().for_each(|rank| tree.add(*rank, 1));
+
     let result = |(last, first): (&u32, &u32)| {
         tree.add(*last, 1);
         let value = if tree.len == 0 { f64::NAN } else { sorted[tree.nth(index(tree.len))].0 };

@@ -10,6 +10,7 @@ fn series_are_ranked_as_in_m3() {
         ("c", &[9.0, -9.0, -3.0]),
         ("d", &[NULL, NULL, NULL]),
     ]);
+
     for (target, expected) in [
         ("highest(*)", "a"),
         ("highest(*, 9, 'sum')", "b | a | c | d"),
@@ -34,6 +35,7 @@ fn series_are_ranked_as_in_m3() {
     ] {
         assert_eq!(memory.names(target), expected, "{target}");
     }
+
     memory.assert_rejects(&[
         ("limit(*, -1)", "n of limit is -1; expected 0 or more"),
         ("lowest(*, -1)", "n of lowest is -1; expected 0 or more"),

@@ -61,6 +61,7 @@ fn the_range_is_aligned_in_the_time_zone_of_the_request() {
     memory.request.zone = zone.clone();
     memory.request.range.start_ms = time("10:20_20260108");
     memory.request.range.end_ms = time("11:00_20260108");
+
     for (unit, start) in [
         ("hours", "10:00_20260108"),
         ("1d", "00:00_20260108"),

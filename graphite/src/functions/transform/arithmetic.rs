@@ -113,12 +113,14 @@ pub(super) async fn transform_null(call: &Call<'_>) -> Result<SeriesList> {
         return map_values(call, naming, |value| if value.is_nan() { default } else { value })
             .await;
     };
+
     let mut defaults = call.nulls(longest)?;
     for reference in &references {
         let pairs = defaults.iter_mut().zip(&reference.values);
         pairs.filter(|(_, value)| !value.is_nan()).for_each(|(slot, _)| *slot = default);
         call.work(reference.values.len()).await?;
     }
+
     let naming = Naming::new(call.name(), format!(",{},referenceSeries", general(default)))
         .float_tag(call.name(), default)
         .tag("referenceSeries", 1);

@@ -23,10 +23,12 @@ pub(super) async fn aggregate_line(call: &Call<'_>) -> Result<SeriesList> {
         if reducer == Reducer::Stddev && count > 1.0 {
             value *= (count / (count - 1.0)).sqrt();
         }
+
         let mut line = line(fixed(value), call.range, value);
         line.name = format!("aggregateLine({},{})", first.path_expression, fixed(value));
         return Ok(vec![line].into());
     }
+
     call.map_input(|series| {
         let value = reducer.reduce(&series.values);
         let text = if value.is_nan() { "None".to_owned() } else { general(value) };

@@ -66,6 +66,7 @@ impl Counter {
         if value >= previous {
             return value - previous;
         }
+
         match (min.is_nan(), max.is_nan()) {
             (true, _) if value <= max => max - previous + value + 1.0,
             (true, _) => f64::NAN,
@@ -87,6 +88,7 @@ pub(super) async fn changed(call: &Call<'_>) -> Result<SeriesList> {
 pub(super) async fn delay(call: &Call<'_>) -> Result<SeriesList> {
     let steps = call.integer("steps");
     let naming = Naming::new("delay", format!(",{steps}")).tag("delay", steps);
+
     call.map_input(|series| {
         let values = &mut series.values;
         let distance = steps.unsigned_abs().min(values.len() as u64) as usize;
@@ -97,6 +99,7 @@ pub(super) async fn delay(call: &Call<'_>) -> Result<SeriesList> {
             values.rotate_right(distance);
             values[..distance].fill(f64::NAN);
         }
+
         naming.apply_to_name(series);
         Ok(())
     })
@@ -130,6 +133,7 @@ pub(super) async fn integral_by_interval(call: &Call<'_>) -> Result<SeriesList> 
     let text = call.text("intervalUnit");
     let interval_ms = interval_ms(call, "intervalUnit")?;
     let naming = Naming::new(call.name(), format!(", {text}")).tag(call.name(), text);
+
     map_series(call, naming, |series| {
         // In M3, the total never starts again if the interval is less than a step.
         let steps = usize::try_from(interval_ms / series.step_ms).ok().filter(|steps| *steps > 0);

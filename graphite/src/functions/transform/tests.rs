@@ -124,6 +124,7 @@ fn extreme_arguments_and_series_give_a_result_or_an_error() {
         Kind::Boolean => &["true"],
         _ => &["'sum'", "'median'", "''"],
     };
+
     let groups = [Group::Calculate, Group::FilterData, Group::Transform];
     for function in all().filter(|function| groups.contains(&function.group)) {
         let kinds = || function.params[1..].iter().map(|param| param.kind);
@@ -137,6 +138,7 @@ fn extreme_arguments_and_series_give_a_result_or_an_error() {
                 lists.push(format!(",{}", arguments.join(",")));
             }
         }
+
         for end_ms in [1, 10_000, 40_000] {
             memory.request.range.end_ms = end_ms;
             for input in ["*", "aggregateLine(a)", "summarize(a,'7000y')"] {

@@ -17,11 +17,13 @@ fn kinds_have_the_status_and_type_of_m3_and_prometheus() {
     ] {
         assert_eq!((kind.status(), kind.name()), (status, name));
     }
+
     let of = |error: FormatError| ApiError::from(error).kind;
     let corrupt = FormatError::Corrupt { encoding: "snappy", why: None };
     assert_eq!(of(corrupt), ErrorKind::Encoding);
     assert_eq!(of(FormatError::TooMany { what: "samples", limit: 1 }), ErrorKind::TooLarge);
     assert_eq!(of(FormatError::SeriesTooLong), ErrorKind::BadData);
+
     let error = ApiError::bad_parameter("step", "is odd");
     assert_eq!(error.to_string(), "invalid parameter \"step\": is odd (bad_data)");
 }

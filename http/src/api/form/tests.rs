@@ -12,6 +12,7 @@ fn a_form_s_values_come_before_the_url_s() {
     assert_eq!(request.query.get("a"), Some("form"));
     assert_eq!(request.query.all("a").collect::<Vec<_>>(), ["form", "url"]);
     assert_eq!(request.query.get("b"), Some("1 2"));
+
     request.body = b"a=%".to_vec();
     assert_eq!(merge(&mut request).unwrap_err().to_string(), "invalid URL escape \"%\"");
     request.method = Method::Get;
@@ -30,6 +31,7 @@ fn forms_are_read_by_their_content_type() {
             pairs.collect::<Vec<_>>().join("&")
         })
     };
+
     let parts = "--b\r\nContent-Disposition: form-data; name=query\r\n\r\nbody\r\n--b--";
     let of_parts = "Multipart/Form-Data; boundary=b";
     let plain = "application/x-www-form-urlencoded; charset=utf-8";
@@ -40,6 +42,7 @@ fn forms_are_read_by_their_content_type() {
     assert_eq!(merged(Method::Get, of_parts, parts), read("query=url"));
     assert_eq!(merged(Method::Post, "multipart/mixed; boundary=b", parts), read("query=url"));
     assert_eq!(merged(Method::Post, of_parts, ""), read("query=url"));
+
     let rejected = merged(Method::Post, "multipart/form-data", parts).unwrap_err();
     assert!(rejected.contains("Content-Type names no boundary"), "{rejected}");
 }

@@ -30,19 +30,23 @@ fn every_encoding_is_decompressed_within_the_limit() {
         encoder.write_all(&content).unwrap();
         encoder.finish().unwrap()
     };
+
     let deflate = {
         let mut encoder = flate2::write::ZlibEncoder::new(Vec::new(), flate2::Compression::fast());
         encoder.write_all(&content).unwrap();
         encoder.finish().unwrap()
     };
+
     let block = snap::raw::Encoder::new().compress_vec(&content).unwrap();
     let framed = {
         let mut encoder = snap::write::FrameEncoder::new(Vec::new());
         encoder.write_all(&content).unwrap();
         encoder.into_inner().unwrap()
     };
+
     // A frame of one repeated byte: zstd's highest compression ratio.
     let zstd = b"\x28\xb5\x2f\xfd\x00\x58\x03\x00\x10a".to_vec();
+
     for (name, body, wanted) in [
         ("gzip", &gzip, &content),
         ("X-Gzip", &gzip, &content),
@@ -62,6 +66,7 @@ fn every_encoding_is_decompressed_within_the_limit() {
             assert_eq!(status(encoding.unpack(b"up 1", 1 << 20)), 400, "{name}");
         }
     }
+
     let mut headers = Headers::default();
     headers.push("Content-Encoding", b"br");
     assert_eq!(encoding_of(&headers).unwrap_err().kind.status(), 415);

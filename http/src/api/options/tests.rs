@@ -27,11 +27,13 @@ fn timeouts_have_m3_s_bounds_and_texts() {
     assert_eq!(timeout(&[], &[]), Ok(30_000));
     assert_eq!(timeout(&[("M3-Timeout", "1m")], &[("timeout", "20m")]), Ok(60_000));
     assert_eq!(timeout(&[], &[("timeout", "2.5")]), Ok(2_500));
+
     let long = "could not parse timeout: err=invalid 'timeout': 20m0s greater than max 10m0s";
     assert_eq!(timeout(&[("M3-Timeout", "20m")], &[]), Err(long.to_owned()));
     for more in ["20m", "1d", "3600", "86400.5"] {
         assert_eq!(timeout(&[], &[("timeout", more)]), Ok(600_000), "{more} is capped");
     }
+
     assert!(timeout(&[], &[("timeout", "0")]).unwrap_err().ends_with("or equal to zero 0s"));
     let bare = timeout(&[("M3-Timeout", "5")], &[]).unwrap_err();
     assert!(bare.ends_with("time: missing unit in duration \"5\""), "{bare}");
@@ -47,6 +49,7 @@ fn storage_is_restricted_in_m3_s_texts() {
     let kind = |kind| ("M3-Metrics-Type", kind);
     let policy = ("M3-Storage-Policy", "1m:14d");
     assert_eq!(storage(&[kind("unaggregated")]), Ok(vec![StorageRestriction::Unaggregated]));
+
     let aggregated =
         StoragePolicy { resolution_ns: 60_000_000_000, retention_ns: 14 * 86_400_000_000_000 };
     assert_eq!(
@@ -57,6 +60,7 @@ fn storage_is_restricted_in_m3_s_texts() {
         storage(&[kind("aggregated"), policy]),
         Ok(vec![StorageRestriction::Aggregated(aggregated)])
     );
+
     for (headers, want) in [
         (
             vec![kind("foo")],
@@ -74,8 +78,10 @@ fn storage_is_restricted_in_m3_s_texts() {
     ] {
         assert_eq!(storage(&headers), Err(want.to_owned()));
     }
+
     let bad = storage(&[("M3-Storage-Policy", "14d")]).unwrap_err();
     assert!(bad.ends_with("input=14d, err=invalid storage policy string"), "{bad}");
+
     let without_type = storage(&[policy]).unwrap_err();
     assert_eq!(
         without_type,
@@ -99,6 +105,7 @@ fn several_policies_exclude_the_headers_of_one() {
     assert!(policies(";").unwrap_err().contains("names no policy"));
     assert!(policies("1m:14d;5m").unwrap_err().contains("invalid storage policy string"));
     assert!(policies(&"1m:14d;".repeat(17)).unwrap_err().contains("at most 16"));
+
     for other in [("M3-Metrics-Type", "unaggregated"), ("M3-Storage-Policy", "1m:14d")] {
         let rejected = with(&[(header, "1m:14d"), other], &[]).unwrap_err();
         assert!(rejected.starts_with("restrict by policies is incompatible with"), "{rejected}");
@@ -110,6 +117,7 @@ fn related_queries_are_ranges_of_unix_seconds() {
     let related = |text: &str| with(&[("M3-Related-Queries", text)], &[]);
     assert_eq!(with(&[], &[]).unwrap().related_from_ms, None);
     assert_eq!(related("200:300;100.5:400").unwrap().related_from_ms, Some(100_500));
+
     let begin = "could not parse related query options: err=invalid 'M3-Related-Queries': ";
     for (text, why) in [
         ("100", "expected colon-separated pair of start/end timestamps, but got 100"),
@@ -119,6 +127,7 @@ fn related_queries_are_ranges_of_unix_seconds() {
     ] {
         assert_eq!(related(text).unwrap_err(), format!("{begin}{why}"));
     }
+
     let rejected = with(&[("M3-Related-Queries", "1:2"), ("M3-Metrics-Type", "unaggregated")], &[]);
     assert!(rejected.unwrap_err().starts_with("related queries are incompatible with"));
 }
@@ -137,6 +146,7 @@ fn tags_are_restricted_and_stripped() {
     assert_eq!(tags(&format!("{{\"match\":[{one}],\"strip\":[]}}")), restricted(&[]));
     assert_eq!(tags(&format!("{{\"match\":[{one}],\"strip\":[\"x\"]}}")), restricted(&["x"]));
     assert_eq!(tags("{}"), Ok(None));
+
     let ops = [
         ("NOTEQUAL", MatchOp::NotEqual, "v"),
         ("REGEXP", MatchOp::Regex, "v"),
@@ -144,13 +154,16 @@ fn tags_are_restricted_and_stripped() {
         ("EXISTS", MatchOp::NotEqual, ""),
         ("NOTEXISTS", MatchOp::Equal, ""),
     ];
+
     for (kind, op, value) in ops {
         let text = format!(r#"{{"match":[{{"name":"a","type":"{kind}","value":"v"}}]}}"#);
         let matchers = tags(&text).unwrap().unwrap().matchers;
         assert_eq!(matchers, [Matcher::new(op, "a", value)]);
     }
+
     let all = r#"{"match":[{"name":"a","type":"ALL"}]}"#;
     assert_eq!(tags(all), Err("ALL type not supported as a tag matcher restriction".to_owned()));
+
     for text in [
         "{\"match\":",
         "[]",
@@ -178,6 +191,7 @@ fn limits_are_read_from_headers_and_parameters() {
     );
     assert!(with(&[], &[("requireExhaustive", "maybe")]).unwrap_err().contains("ParseBool"));
     assert!(with(&[], &[("docsLimit", "-1")]).unwrap_err().contains("negative"));
+
     for (text, why) in [
         ("60", "time: missing unit in duration \"60\""),
         ("1x", "time: unknown unit \"x\" in duration \"1x\""),
@@ -202,6 +216,7 @@ fn the_result_limit_is_not_the_fetch_limit() {
     assert_eq!(limits(LimitParam::Truncate, &[], "0"), Ok((Some(0), None)));
     assert_eq!(limits(LimitParam::Fetch, &[], "7"), Ok((None, Some(7))));
     assert_eq!(limits(LimitParam::Fetch, &[header], "7"), Ok((None, Some(3))));
+
     for (text, why) in [
         ("-1", "limit must be non-negative"),
         ("x", "strconv.Atoi: parsing \"x\": invalid syntax"),

@@ -23,6 +23,7 @@ pub(super) fn admin(
     let topic = text("topic-name", "aggregated_metrics");
     let dry_run = truth(request.headers.get("dry-run"));
     let force = truth(request.headers.get("force")) || truth(request.query.get("force"));
+
     AdminCall {
         caller,
         route,

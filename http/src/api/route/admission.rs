@@ -46,6 +46,7 @@ impl Admission {
         if !is_influx || request.headers.get("authorization").is_some() {
             return;
         }
+
         let credentials = match (request.query.filled("u"), request.query.filled("p")) {
             (Some(name), Some(secret)) => format!("Token {name}:{secret}"),
             (None, Some(token)) => format!("Bearer {token}"),
@@ -62,6 +63,7 @@ impl Admission {
         let (Some(permission), Some(user)) = (self.permission, &request.user) else {
             return Ok(());
         };
+
         let reject = |words: String| Err(ApiError::new(ErrorKind::Forbidden, words));
         if !user.permissions.have(permission) {
             let name = &user.name;
@@ -71,12 +73,14 @@ impl Admission {
                  administrator can change that in the file of --web.config.file"
             ));
         }
+
         if user.is_tenant_restricted() && !self.kind.allows_tenants() {
             let name = &user.name;
             return reject(format!(
                 "this endpoint covers the data of all tenants, and {name} is restricted to one"
             ));
         }
+
         Ok(())
     }
 

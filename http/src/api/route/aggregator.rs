@@ -25,8 +25,10 @@ pub(super) fn call(endpoint: AggregatorEndpoint, method: Method) -> Call {
         AggregatorEndpoint::Status => (Method::Get, Call::ElectionStatus),
         AggregatorEndpoint::Resign => (Method::Post, Call::Resign),
     };
+
     if method == wanted {
         return call;
     }
+
     immediate(400, format!(r#"{{"state":"Error","error":"request must be {}"}}"#, wanted.name()))
 }

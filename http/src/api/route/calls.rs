@@ -37,6 +37,7 @@ pub(super) fn query_range(
     if end_ms < start_ms {
         return Err(ApiError::bad_parameter("end", "end timestamp must not be before start time"));
     }
+
     let step_text = request.query.get("step").unwrap_or_default();
     let step_ms = duration::parse_any(step_text).map_err(|_| {
         ApiError::bad_parameter(
@@ -44,12 +45,14 @@ pub(super) fn query_range(
             &format!("cannot parse {} to a valid duration", quote(step_text)),
         )
     })? / 1_000_000;
+
     if step_ms <= 0 {
         return Err(ApiError::bad_parameter(
             "step",
             "zero or negative query resolution step widths are not accepted. Try a positive integer",
         ));
     }
+
     let points = end_ms.saturating_sub(start_ms).checked_div(step_ms);
     if points.is_none_or(|points| points > QUERY_POINTS_PER_SERIES_MAX) {
         return Err(ApiError::bad_data(
@@ -57,6 +60,7 @@ pub(super) fn query_range(
              query resolution (?step=XX)",
         ));
     }
+
     Ok(QueryRangeCall { text: text_of(request)?, start_ms, end_ms, step_ms, options })
 }
 
@@ -79,9 +83,11 @@ pub(super) fn selectors(request: &Request) -> Result<Vec<String>, ApiError> {
             &format!("{} selectors, at most {SELECTORS_MAX} are allowed", selectors.len()),
         ));
     }
+
     for selector in &selectors {
         check_length("match[]", selector)?;
     }
+
     Ok(selectors)
 }
 
@@ -104,6 +110,7 @@ pub(super) fn families(request: &Request, caller: Caller) -> Result<Call, ApiErr
             Err(_) => Err(ApiError::bad_data(format!("{name} must be a number"))),
         },
     };
+
     let wanted = FamilyFilter {
         metrics: request.query.filled("metric").map(str::to_owned).into_iter().collect(),
         limit: number("limit")?,
@@ -132,6 +139,7 @@ pub(super) fn search(
         ApiError::bad_data("no query found: query must be <label>:<regular expression>")
     })?;
     check_length("query", text)?;
+
     let mut matchers = Vec::new();
     for part in text.split_whitespace() {
         let (name, pattern) =
@@ -143,6 +151,7 @@ pub(super) fn search(
             })?;
         matchers.push(Matcher::new(MatchOp::Regex, name, pattern));
     }
+
     let names_only = match request.query.filled("result") {
         None | Some("default") => false,
         Some("tagNamesOnly") => true,
@@ -153,6 +162,7 @@ pub(super) fn search(
             ));
         }
     };
+
     let (start_ms, end_ms) = bounds(request, now)?;
     let names = request
         .query
@@ -180,16 +190,19 @@ pub(super) fn remote_read(
         let queries = queries.into_iter().map(ReadQuery::from).collect();
         return Ok(RemoteReadCall { queries, is_streamed, options });
     }
+
     let start_ms = required_time(request, "start", now)?;
     let end_ms = required_time(request, "end", now)?;
     if end_ms < start_ms {
         return Err(ApiError::bad_parameter("end", "end timestamp must not be before start time"));
     }
+
     let mut queries = Vec::new();
     for text in request.query.all("query").take(SELECTORS_MAX) {
         check_length("query", text)?;
         queries.push(ReadQuery { start_ms, end_ms, selection: Selection::Text(text.to_owned()) });
     }
+
     if queries.is_empty() {
         return Err(ApiError::bad_parameter("query", "missing: a series selector is expected"));
     }
@@ -206,6 +219,7 @@ pub(super) fn text_of(request: &Request) -> Result<String, ApiError> {
         }
         return Err(ApiError::bad_parameter("query", &why));
     }
+
     check_length("query", text)?;
     Ok(text.to_owned())
 }
@@ -258,6 +272,7 @@ pub(super) fn ready(request: &Request) -> Result<Call, ApiError> {
 pub(super) fn unescape_name(name: &str) -> String {
     let Some(mut rest) = name.strip_prefix("U__") else { return name.to_owned() };
     let mut out = String::with_capacity(rest.len());
+
     while let Some((plain, escaped)) = rest.split_once('_') {
         out.push_str(plain);
         if let Some(after) = escaped.strip_prefix('_') {
@@ -265,6 +280,7 @@ pub(super) fn unescape_name(name: &str) -> String {
             rest = after;
             continue;
         }
+
         let decoded = escaped.split_once('_').and_then(|(hex, after)| {
             let code = u32::from_str_radix(hex, 16).ok().filter(|_| hex.len() <= 6)?;
             Some((char::from_u32(code)?, after))
@@ -273,6 +289,7 @@ pub(super) fn unescape_name(name: &str) -> String {
         out.push(letter);
         rest = after;
     }
+
     out.push_str(rest);
     out
 }

@@ -36,6 +36,7 @@ impl Api {
             let why = format!("at most {} selectors times filters", calls::SELECTORS_MAX);
             return Err(ApiError::bad_parameter("match[]", &why));
         }
+
         for label in texts(request, &["extra_label"])? {
             let (name, value) = label.split_once('=').ok_or_else(|| {
                 let why = format!("{} is not name=value", quote(&label));
@@ -44,12 +45,14 @@ impl Api {
             let restriction = options.caller.restriction.get_or_insert_default();
             restriction.matchers.push(Matcher::new(MatchOp::Equal, name, value));
         }
+
         let start_ms = time_param(request, "start", now)?.unwrap_or(TIME_MS_MIN);
         let end_ms = time_param(request, "end", now)?.unwrap_or(now.to_ms().max(start_ms));
         if end_ms < start_ms {
             let why = "end timestamp must not be before start time";
             return Err(ApiError::bad_parameter("end", why));
         }
+
         Ok(Call::Export(Box::new(ExportCall {
             selectors,
             filters,
@@ -130,12 +133,14 @@ fn parse_time(text: &str, now: Timestamp) -> Option<i64> {
     {
         return Some(ms);
     }
+
     match text.parse::<i64>() {
         Ok(number @ 100_000_000_000_000_000..) => return Some(number / NS_PER_MS),
         Ok(number @ 100_000_000_000_000..) => return Some(number / 1000),
         Ok(number @ 100_000_000_000..) => return Some(number),
         _ => {}
     }
+
     time::parse_ms(text, now).or_else(|| {
         let ago = text.strip_prefix("now").unwrap_or(text);
         let ns = duration::parse_any(ago.strip_prefix('-').unwrap_or(ago)).ok()?;
@@ -158,6 +163,7 @@ mod tests {
         for text in ["-1h", "1h", "now-60m"] {
             assert_eq!(parse(text), Some(YEAR - 3_600_000), "{text}");
         }
+
         assert_eq!((parse("0"), parse("-1")), (Some(0), Some(-1000)));
         for text in ["today", "2024-13", "01.02.2024", "é+01:00", "now-"] {
             assert_eq!(parse(text), None, "{text}");

@@ -31,6 +31,7 @@ impl Api {
             let end_ms = metadata.end_ms.min(now.to_ms());
             metadata.start_ms = end_ms.saturating_sub(AGE.to_ms()).max(metadata.start_ms);
         }
+
         let label = match kind {
             FindKind::Metrics => Some(METRIC_NAME.to_owned()),
             FindKind::LabelNames => None,
@@ -39,6 +40,7 @@ impl Api {
                 Some(request.query.filled("label").ok_or_else(missing)?.to_owned())
             }
         };
+
         let texts: Vec<&str> = request.query.all("search[]").collect();
         if texts.len() > TEXTS_MAX {
             let count = texts.len();
@@ -46,14 +48,17 @@ impl Api {
                 "too many search[] terms: got {count}, maximum is {TEXTS_MAX}"
             )));
         }
+
         for text in &texts {
             calls::check_length("search[]", text)?;
         }
+
         let order = order(request, !texts.is_empty())?;
         let with_case = flag(request, "case_sensitive", true)?;
         let likeness = likeness(request)?;
         let least = threshold(request)?;
         let sought = FuzzyQuery::new(texts.into_iter(), likeness, least, with_case);
+
         Ok(Call::Find(FindCall {
             kind,
             label,

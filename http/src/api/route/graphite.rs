@@ -89,12 +89,14 @@ impl Api {
                  the series with /api/v1/admin/tsdb/delete_series",
             ));
         }
+
         // M3 has only these two, and reads `limit` as its limit of a fetch.
         let is_m3s = matches!(endpoint, Endpoint::Render | Endpoint::Find);
         let limit = if is_m3s { LimitParam::Fetch } else { LimitParam::Truncate };
         let options = self.query_options(request, None, limit)?;
         shape.follow(&options);
         check_jsonp(request)?;
+
         Ok(Call::Graphite(Box::new(GraphiteCall {
             endpoint,
             name: target.id.unwrap_or_default().to_owned(),

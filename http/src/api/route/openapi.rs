@@ -338,16 +338,19 @@ pub(super) fn document(version: &str) -> String {
         let operation = json!({
             "tags": [group], "summary": summary, "parameters": params, "security": security
         });
+
         // Every GET route takes HEAD, and every route OPTIONS.
         let methods = methods.0.split(", ").filter(|name| !matches!(*name, "HEAD" | "OPTIONS"));
         let operations = methods.map(|name| (name.to_ascii_lowercase(), operation.clone()));
         paths.insert(path.to_owned(), Value::Object(operations.collect()));
     }
+
     let info = json!({
         "title": "m3ring",
         "version": version,
         "description": "Endpoints prefixed with prometheus/ or m3query/ use that engine.",
     });
+
     let schemes = json!({
         PASSWORD: {"type": "http", "scheme": "basic"},
         TOKEN: {"type": "http", "scheme": "bearer"},
@@ -386,6 +389,7 @@ mod tests {
         let document: Value = serde_json::from_str(&document("1.2.3")).unwrap();
         let paths = document["paths"].as_object().unwrap();
         assert_eq!(paths.len(), table::routes().len(), "each path once");
+
         let mut checked = 0;
         // Graphite's parameters are parsed after routing, so its integration tests check them.
         for (path, item) in paths.iter().filter(|(_, item)| item["get"]["tags"][0] != "graphite") {
@@ -396,6 +400,7 @@ mod tests {
                 if param["schema"]["type"] == "string" && is_any {
                     continue;
                 }
+
                 let path = path.replace("{name}", "job");
                 let valid = "query=a:b&label=a&start=1&end=2&step=1&match[]=up&format=jsonl";
                 assert!(is_taken(&path, valid), "{path}");
@@ -403,6 +408,7 @@ mod tests {
                 checked += 1;
             }
         }
+
         assert!(checked > 30, "{checked}");
     }
 }

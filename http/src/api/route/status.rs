@@ -98,6 +98,7 @@ impl Api {
                 "name a series, as in series=up{job=\"api\"}, or select stored ones with match[]",
             ));
         }
+
         let rules = request.query.get("rules").map(str::to_owned);
         Ok(Call::Relabel(RelabelCall { rules, series, selectors, caller }))
     }

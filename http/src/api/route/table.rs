@@ -528,6 +528,7 @@ pub(super) fn find(
         Listener::Aggregator => AGGREGATOR_TABLE,
         Listener::Probes => PROBES_TABLE,
     };
+
     let (engine, rest) = split_prefix(path);
     for entry in table.iter().filter(|entry| engine.is_none() || entry.prefixed) {
         let Some(id) = match_path(entry.path, rest) else { continue };
@@ -540,6 +541,7 @@ pub(super) fn find(
             Target { template: entry.path, id, rule: None, engine, permission: entry.permission },
         ));
     }
+
     if listener == Listener::Api && engine.is_none() {
         if let Some((entry, target)) = graphite::find(path) {
             check_method(entry.access().0, method, path)?;
@@ -555,18 +557,21 @@ pub(super) fn find(
             None => find_placement(path, method),
         };
     }
+
     if listener == Listener::Sites {
         return Err(ApiError::not_found(
             "no such endpoint on coordinator.rpc.listenAddress, which only serves reads: use the \
              port of the HTTP API",
         ));
     }
+
     Err(no_route(path))
 }
 
 fn find_placement(path: &str, method: Method) -> Result<(Kind, Target<'_>), ApiError> {
     // M3's older releases had the placement of the database here.
     const OLD: &str = "/api/v1/placement";
+
     for (suffix, templates, methods, make) in PLACEMENTS {
         let of_service = SERVICES.into_iter().zip(templates).find_map(|(service, template)| {
             Some((service, *template, match_path(template, path)?))
@@ -583,6 +588,7 @@ fn find_placement(path: &str, method: Method) -> Result<(Kind, Target<'_>), ApiE
             ));
         }
     }
+
     Err(no_route(path))
 }
 
@@ -642,6 +648,7 @@ pub(super) fn all() -> impl Iterator<Item = Route> {
         ("/m3query/api/v1/query", GET_POST, READ, Kind::Query),
         ("/m3query/api/v1/query_range", GET_POST, READ, Kind::QueryRange),
     ];
+
     let rules = rules::TABLE.iter();
     let rules = rules.map(|entry| (entry.path, entry.methods, AdminRoute::Rules(entry.route)));
     let placements = PLACEMENTS.iter().flat_map(|(_, templates, methods, make)| {
@@ -653,6 +660,7 @@ pub(super) fn all() -> impl Iterator<Item = Route> {
         let (methods, permission) = entry.access();
         entry.paths.map(|path| (path, methods, permission, Kind::Graphite(entry.endpoint)))
     });
+
     TABLE
         .iter()
         .map(|entry| (entry.path, entry.methods, entry.permission, entry.kind))

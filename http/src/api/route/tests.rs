@@ -37,12 +37,14 @@ fn instant_queries() {
     assert_eq!(call.options.timeout, Duration::from_secs(30));
     let Call::Query(call) = get("/api/v1/query?query=up") else { panic!() };
     assert_eq!(call.time_ms, 1_700_000_000_500);
+
     let routed = route_request(Method::Post, "/api/v1/query?query=b", &[FORM], b"query=a&time=1");
     let Ok(Call::Query(call)) = routed.call else { panic!() };
     assert_eq!((call.text.as_str(), call.time_ms), ("a", 1_000));
     for target in ["/api/v1/query?query=up&time=x", "/m3query/api/v1/query"] {
         assert_eq!(rejected(target).0, 400);
     }
+
     assert_eq!(
         rejected("/api/v1/query?query=up&time=yesterday").1,
         "invalid parameter \"time\": cannot parse \"yesterday\" to a valid timestamp"
@@ -63,9 +65,11 @@ fn entries_of_the_metric_stats_are_as_configured_unless_the_request_says() {
         if let Some(text) = header {
             request.headers.push("M3-Limit-Max-Metric-Metadata-Stats", text.as_bytes());
         }
+
         let Ok(Call::Query(call)) = api.route(Listener::Api, &mut request, NOW).call else {
             panic!()
         };
+
         assert_eq!(call.options.limits.metric_stats, Some(wanted));
     }
 }
@@ -75,9 +79,11 @@ fn range_queries() {
     let target = "/api/v1/query_range?query=up&start=1&end=2024-05-06T07:08:09Z&step=1w";
     let Call::QueryRange(call) = get(target) else { panic!() };
     assert_eq!((call.start_ms, call.end_ms, call.step_ms), (1_000, 1_714_979_289_000, 604_800_000));
+
     // Parameters in the URL of a POST without a body.
     let routed = route_request(Method::Post, target, &[], b"");
     assert!(matches!(routed.call, Ok(Call::QueryRange(_))));
+
     for (target, part) in [
         ("?query=up&end=1&step=1", "invalid parameter \"start\": cannot parse \"\""),
         ("?query=up&start=1&step=1", "invalid parameter \"end\": cannot parse \"\""),
@@ -95,6 +101,7 @@ fn range_queries() {
         let (status, message) = rejected(&format!("/api/v1/query_range{target}"));
         assert!(status == 400 && message.contains(part), "{target}: {message}");
     }
+
     get("/api/v1/query_range?query=up&start=0&end=11000&step=1");
     // The whole of time in one step does not overflow.
     get("/api/v1/query_range?query=up&start=-292273086-05-16T16:47:06Z&end=1e300&step=100y");
@@ -109,16 +116,20 @@ fn prefixes_pin_the_engine() {
         b"",
     );
     assert_eq!(routed.shape.step_size_ms, Some(30_000));
+
     let Ok(Call::QueryRange(call)) = routed.call else { panic!() };
     assert_eq!(call.options.engine, EngineName::M3Query);
     assert_eq!(routed.shape.render(Err(ApiError::internal("x"))).header("m3-engine"), None);
+
     let routed =
         route_request(Method::Get, "/prometheus/api/v1/query", &[("M3-Engine", "m3query")], b"");
     assert_eq!(routed.shape.render(routed.call.map(|_| unreachable!())).header("m3-engine"), None);
+
     let routed = route_request(Method::Get, "/api/v1/query", &[], b"");
     let response = routed.shape.render(routed.call.map(|_| unreachable!()));
     assert_eq!(response.header("m3-engine"), Some("prometheus"));
     assert_eq!(response.header("content-type"), Some(JSON));
+
     get("/prometheus/api/v1/labels");
     get("/prometheus/api/v1/status/buildinfo");
     assert_eq!(rejected("/prometheus/api/v1/prom/remote/read").0, 404);
@@ -130,39 +141,47 @@ fn metadata_routes() {
     let Call::Labels(call) = get("/api/v1/labels?match[]=a&match[]=b&limit=40000") else {
         panic!()
     };
+
     assert_eq!(call.selectors, ["a", "b"]);
     assert_eq!(
         (call.start_ms, call.end_ms),
         (m3_metric::time::TIME_MS_MIN, m3_metric::time::TIME_MS_MAX)
     );
     assert_eq!((call.options.truncate, call.options.limits.series), (Some(40_000), None));
+
     let routed = route_request(Method::Post, "/api/v1/labels", &[FORM], b"match[]=x&start=1&end=2");
     let Ok(Call::Labels(call)) = routed.call else { panic!() };
     assert_eq!((call.selectors.len(), call.start_ms, call.end_ms), (1, 1_000, 2_000));
     let Call::LabelValues { name, .. } = get("/api/v1/label/U__http_2e_status__code/values") else {
         panic!()
     };
+
     assert_eq!(name, "http.status_code");
     let Call::LabelValues { name, .. } = get("/api/v1/label/__name__/values") else { panic!() };
     assert_eq!(name, "__name__");
+
     let Call::LabelValues { name, .. } = get("/api/v1/label/U__bad_zz_x/values") else { panic!() };
     assert_eq!(name, "U__bad_zz_x");
     assert_eq!(rejected("/api/v1/label//values").0, 404);
     assert_eq!(rejected("/api/v1/series"), (400, "no match[] parameter provided".to_owned()));
+
     let Call::Series(call) = get("/api/v1/series?match[]={a=\"b\"}") else { panic!() };
     assert_eq!(call.selectors, ["{a=\"b\"}"]);
+
     for path in ["labels?", "query?query=a", "query_range?query=a&start=1&end=2&step=1"] {
         assert_eq!(
             rejected(&format!("/api/v1/{path}&limit=-1")),
             (400, "invalid parameter \"limit\": limit must be non-negative".to_owned())
         );
     }
+
     let Call::Query(call) = get("/api/v1/query?query=a&limit=3") else { panic!() };
     assert_eq!((call.options.truncate, call.options.limits.series), (Some(3), None));
     let Call::Search(call) = get("/api/v1/search?query=code:.*&tag=a&tag=b&result=tagNamesOnly")
     else {
         panic!()
     };
+
     assert_eq!(call.matchers, [Matcher::new(MatchOp::Regex, "code", ".*")]);
     assert!(call.names_only && call.names == ["a", "b"]);
     for target in ["/api/v1/search", "/api/v1/search?query=x", "/api/v1/search?query=x:y&result=z"]
@@ -180,27 +199,33 @@ fn writes_name_their_format_and_leave_the_body() {
         headers.iter().for_each(|(name, value)| request.headers.push(name, value.as_bytes()));
         let routed = Api::new(ApiSettings::default()).route(Listener::Api, &mut request, NOW);
         assert_eq!(request.body, b"body");
+
         match routed.call {
             Ok(Call::Write(call)) => Ok(call),
             Ok(other) => panic!("{other:?}"),
             Err(error) => Err(error.kind.status()),
         }
     };
+
     let path = "/api/v1/prom/remote/write";
     let snappy = ("Content-Encoding", "snappy");
+
     for path in [path, "/api/v1/write", "/prometheus/api/v1/write"] {
         let call = write(path, &[snappy]).unwrap();
         assert_eq!((call.format, call.map), (Format::RemoteWrite, None));
         assert_eq!(call.options, WriteOptions::default());
     }
+
     let zstd = ("Content-Encoding", "zstd");
     let v2 = ("Content-Type", "application/x-protobuf;proto=io.prometheus.write.v2.Request");
     assert_eq!(write(path, &[zstd]).unwrap().format, Format::RemoteWriteZstd);
     assert_eq!(write(path, &[snappy, v2]).unwrap().format, Format::RemoteWrite2);
     assert_eq!(write(path, &[zstd, v2]).unwrap_err(), 415);
+
     let ns = Format::Influx(Precision::default());
     let protobuf = ("Content-Type", "application/x-protobuf");
     let gzip = ("Content-Encoding", "gzip");
+
     for (path, headers, format) in [
         ("/api/v1/influxdb/write", [FORM, gzip], ns),
         ("/write", [FORM, gzip], ns),
@@ -216,6 +241,7 @@ fn writes_name_their_format_and_leave_the_body() {
         assert_eq!(write(path, &[headers[0], zstd]).unwrap().encoding, Encoding::Zstd);
         assert_eq!(write(path, &[headers[0], ("Content-Encoding", "br")]).unwrap_err(), 415);
     }
+
     assert_eq!(write("/api/v1/otlp/v1/metrics", &[FORM]).unwrap_err(), 415);
     let mapped = ("M3-Map-Tags-JSON", r#"{"tagMappers":[{"write":{"tag":"a","value":"b"}}]}"#);
     assert!(write(path, &[mapped]).unwrap().map.is_some());
@@ -251,13 +277,16 @@ fn admin_routes() {
     assert_eq!((create.route, create.body.as_slice()), (AdminRoute::DatabaseCreate, &b"{}"[..]));
     assert_eq!((create.environment.as_deref(), create.zone), (Some("other"), None));
     assert!(create.dry_run && !create.force);
+
     let ready = call(Method::Post, "/api/v1/services/m3db/namespace/ready");
     assert_eq!(ready.route, AdminRoute::NamespaceReady);
+
     let delete = call(Method::Delete, "/api/v1/services/m3db/namespace/default?force=true");
     assert_eq!((delete.route, delete.id.as_deref()), (AdminRoute::NamespaceNamed, Some("default")));
     assert!(delete.force);
     let list = call(Method::Get, "/api/v1/services/m3db/namespace?debug=true");
     assert_eq!((list.route, list.params.get("debug")), (AdminRoute::Namespace, Some("true")));
+
     let init = call(Method::Post, "/api/v1/services/m3aggregator/placement/init");
     assert_eq!(init.route, AdminRoute::PlacementInit(Service::M3aggregator));
     let one = call(Method::Delete, "/api/v1/services/m3coordinator/placement/a:1");
@@ -274,8 +303,10 @@ fn unknown_paths_and_methods() {
         let error = route_request(Method::Get, path, &[], b"").call.unwrap_err();
         assert_eq!((error.kind.status(), error.allow), (405, Some("POST, OPTIONS")));
     }
+
     let error = route_request(Method::Delete, "/api/v1/query", &[], b"").call.unwrap_err();
     assert_eq!(error.allow, Some("GET, HEAD, POST, OPTIONS"));
+
     let mut request = Request { path: "/metrics".to_owned(), ..Request::default() };
     let api = Api::new(ApiSettings::default());
     for method in [Method::Get, Method::Post, Method::Head] {
@@ -300,6 +331,7 @@ fn static_endpoints_are_handled_by_the_router() {
         let want = format!("{{\"status\":\"success\",\"data\":{want}}}\n");
         assert_eq!(String::from_utf8(response.body).unwrap(), want);
     }
+
     assert!(matches!(get("/ready?reads=false"), Call::Ready { reads: false, writes: true }));
     assert!(matches!(get("/health"), Call::Health));
     assert!(matches!(get("/-/ready"), Call::ReadyText));
@@ -326,9 +358,11 @@ fn build_info_names_the_compatible_prometheus_version() {
         (&"m3ring".into(), &"0.1.7".into())
     );
     assert_eq!(data["revision"], "abc");
+
     for name in ["branch", "buildUser", "buildDate", "goVersion"] {
         assert!(data[name].is_string(), "Prometheus' field {name}: {body}");
     }
+
     // Grafana takes a server that has this field for Mimir.
     assert!(data.get("features").is_none());
 }
@@ -354,6 +388,7 @@ fn remote_reads() {
         let error = route_request(Method::Post, path, &[FORM], b"").call.unwrap_err();
         assert_eq!((error.kind.status(), error.message.as_str()), (400, "snappy: corrupt input"));
     }
+
     let Call::RemoteRead(call) = get("/api/v1/prom/remote/read?query=t&start=1&end=2&format=json")
     else {
         panic!()
@@ -372,11 +407,13 @@ fn bodies_may_be_gzip() {
     let headers = [FORM, ("Content-Encoding", "gzip")];
     let routed = route_request(Method::Post, "/api/v1/query", &headers, &zip(b"query=a&time=1"));
     assert!(matches!(routed.call, Ok(Call::Query(call)) if call.text == "a"));
+
     let json = br#"{"tags":{"__name__":"a"},"timestamp":"1","value":1}"#;
     let routed = route_request(Method::Post, "/api/v1/json/write", &headers, &zip(json));
     assert!(matches!(routed.call, Ok(Call::Write(_))));
     let bad = route_request(Method::Post, "/api/v1/json/write", &headers, json).call.unwrap_err();
     assert!(bad.kind.status() == 400 && bad.message.starts_with("gzip: corrupt input"));
+
     let other = [FORM, ("Content-Encoding", "br")];
     let bad = route_request(Method::Post, "/api/v1/query", &other, b"query=a").call.unwrap_err();
     assert_eq!(bad.kind.status(), 415);
@@ -390,6 +427,7 @@ fn parameters_of_a_text_import() {
         Ok(other) => panic!("{other:?}"),
         Err(error) => Err((error.kind.status(), error.message)),
     };
+
     for (text, wanted) in [
         ("1600000000123", 1_600_000_000_123_000_000),
         ("1600000000", 1_600_000_000_000_000_000),
@@ -398,8 +436,10 @@ fn parameters_of_a_text_import() {
     ] {
         assert_eq!(import(&format!("{path}{text}")).unwrap().now.0, wanted, "{text}");
     }
+
     let (status, why) = import(&format!("{path}yesterday")).unwrap_err();
     assert!(status == 400 && why.contains("\"timestamp\"") && why.contains("yesterday"), "{why}");
+
     for path in ["/api/v1/import/prometheus", "/write", "/api/v1/write"] {
         assert_eq!(import(path).unwrap().map, None);
         assert!(
@@ -423,6 +463,7 @@ fn expected_permission(path: &str) -> Option<Permission> {
         "/api/v1/openapi",
         "/api/v1/openapi.yaml",
     ];
+
     const WRITE: &[&str] = &[
         "/api/v1/graphite/tags/tagSeries",
         "/api/v1/graphite/tags/tagMultiSeries",
@@ -442,6 +483,7 @@ fn expected_permission(path: &str) -> Option<Permission> {
         "/api/v1/import/native",
         "/api/v1/status/import",
     ];
+
     const ADMIN: &[&str] = &[
         "/api/v1/admin/",
         "/api/v1/database/",
@@ -456,6 +498,7 @@ fn expected_permission(path: &str) -> Option<Permission> {
         "/resign",
         "/api/v1/placement",
     ];
+
     if OPEN.contains(&path) {
         None
     } else if WRITE.contains(&path) {
@@ -479,6 +522,7 @@ fn every_route_needs_the_expected_permission() {
     for path in routes() {
         check(Listener::Api, path);
     }
+
     for path in ["/metrics", "/health", "/-/healthy", "/-/ready"] {
         check(Listener::Metrics, path);
     }
@@ -509,6 +553,7 @@ fn the_error_names_the_missing_permission() {
     let route_request =
         |path| route_as(Permissions { read: true, ..Permissions::NONE }, &[], &[], path).call;
     assert!(route_request("GET /api/v1/labels").is_ok() && route_request("GET /health").is_ok());
+
     for (path, permission) in
         [("POST /api/v1/write", "\"write\""), ("DELETE /api/v1/namespace/a", "\"admin\"")]
     {
@@ -534,6 +579,7 @@ fn no_request_lifts_a_tenant_restriction() {
         let matchers = call.options.caller.restriction.unwrap().matchers;
         assert_eq!((matchers.len(), matchers.last()), (others + 1, Some(&own())), "{header}");
     }
+
     let write = "POST /api/v1/write?extra_label=team=b";
     let Ok(Call::Write(call)) = route_as(Permissions::ALL, &[("team", "a")], &[], write).call
     else {
@@ -553,6 +599,7 @@ fn a_page_of_another_site_cannot_use_the_password_of_a_browser() {
         let origins = OriginCheck::new(Default::default(), ([0; 4], 7201).into());
         origins.check(Listener::Api, &request).map_err(|error| error.kind.status())
     };
+
     let delete = "/api/v1/admin/tsdb/delete_series";
     assert_eq!(check("cross-site", "Basic abc", Method::Post, delete), Err(403));
     assert_eq!(check("same-origin", "Basic abc", Method::Post, delete), Ok(()));

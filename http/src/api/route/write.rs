@@ -90,6 +90,7 @@ impl Api {
     ) -> Result<Call, ApiError> {
         self.read_form(request)?;
         let statement = request.query.get("q").unwrap_or_default();
+
         let (route, id) = if let Some(name) = after(statement, &["CREATE", "DATABASE"]) {
             let (name, rest) = identifier(name);
             if rest.contains(';') {
@@ -104,12 +105,14 @@ impl Api {
                  them before they write; read with PromQL at /api/v1/query_range",
             ));
         };
+
         if request.user.as_ref().is_some_and(|user| user.is_tenant_restricted()) {
             // Database names have no meaning here, and a tenant must not see those of others.
             let body = b"{\"results\":[{\"statement_id\":0}]}".to_vec();
             let done = Reply::Admin { status: 200, content_type: JSON, body };
             return Ok(Call::Immediate(done));
         }
+
         let mut call = admin::admin(route, target, self.caller(request), request);
         call.id = id;
         Ok(Call::Admin(Box::new(call)))
@@ -136,6 +139,7 @@ impl Api {
                 "this is the endpoint of OTLP: send remote write to /api/v1/write",
             ));
         }
+
         let format = match media_type(request) {
             "application/x-protobuf" => Format::Otlp,
             JSON => Format::OtlpJson,
@@ -149,6 +153,7 @@ impl Api {
                 ));
             }
         };
+
         if format == Format::OtlpJson {
             shape.family = Family::OtlpJson;
         }
@@ -167,6 +172,7 @@ fn after<'a>(statement: &'a str, words: &[&str]) -> Option<&'a str> {
         }
         rest = after.trim_start();
     }
+
     Some(rest)
 }
 
@@ -177,6 +183,7 @@ fn identifier(text: &str) -> (String, &str) {
         let (name, rest) = text.split_at(end);
         return (name.to_owned(), rest);
     };
+
     let mut name = String::new();
     let mut is_escaped = false;
     let mut rest = quoted.chars();
@@ -190,6 +197,7 @@ fn identifier(text: &str) -> (String, &str) {
             }
         }
     }
+
     (name, rest.as_str())
 }
 

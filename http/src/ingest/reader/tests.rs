@@ -36,6 +36,7 @@ fn a_batch_s_memory_is_used_again() {
     let reader = BodyReader::new(&ApiSettings::default());
     let body = up().body();
     let mut buffers = Vec::new();
+
     for _ in 0..3 {
         for strictly in [false, true] {
             let call = call(Format::RemoteWrite);
@@ -48,6 +49,7 @@ fn a_batch_s_memory_is_used_again() {
             reader.recycle(batch);
         }
     }
+
     assert!(buffers.iter().all(|buffer| *buffer == buffers[0]));
 }
 
@@ -56,6 +58,7 @@ fn labels_of_a_header_are_set_on_every_series() {
     let reader = reader_of_a_node_with_cores();
     let mut headers = crate::message::Headers::default();
     headers.push("M3-Map-Tags-JSON", br#"{"tagMappers":[{"write":{"tag":"a","value":"b"}}]}"#);
+
     let map = TagMap::from_headers(&headers).unwrap();
     let json = br#"{"tags":{"__name__":"up"},"timestamp":"1","value":1}"#;
     for (format, body) in [(Format::RemoteWrite, up().body()), (Format::Json, json.to_vec())] {
@@ -78,6 +81,7 @@ fn a_client_whose_series_are_new_each_time_is_rarely_read_twice() {
         reader.note_known(true);
         reader.recycle(batch);
     }
+
     // One attempt in 17.
     let mut attempts = 0;
     for _ in 0..170 {
@@ -86,12 +90,14 @@ fn a_client_whose_series_are_new_each_time_is_rarely_read_twice() {
             reader.note_known(false);
             reader.recycle(batch);
         }
+
         let Body { batch, .. } = reader.read(&call, &body).unwrap();
         assert_eq!((batch.samples.len(), batch.fingerprints.len()), (1, 0));
         let labels = b"\x0a\x0e\x0a\x08__name__\x12\x02up";
         assert_eq!(batch.labels_of(&batch.samples.as_slice()[0]), labels);
         reader.recycle(batch);
     }
+
     assert!((10..=14).contains(&attempts), "{attempts}");
 }
 
@@ -99,6 +105,7 @@ fn a_client_whose_series_are_new_each_time_is_rarely_read_twice() {
 fn unusual_bodies_are_not_tried_each_time() {
     let mut with_metadata = up().message().to_vec();
     m3_formats::proto::put_bytes(&mut with_metadata, 3, b"");
+
     let unusual = snap::raw::Encoder::new().compress_vec(&with_metadata).unwrap();
     let reader = reader_of_a_node_with_cores();
     let is_read = |body: &[u8]| {
@@ -142,10 +149,12 @@ fn a_client_of_version_2_is_known_too() {
     let reader = reader_of_a_node_with_cores();
     let mut writer = remote_write2::Request2Writer::default();
     writer.push(&[("__name__", "up")], &[(1_700_000_000_000, 1.0)]);
+
     let call = call(Format::RemoteWrite2);
     let body = writer.body();
     let known = reader.read_known(&call, &body).unwrap();
     assert_eq!((known.samples.len(), known.fingerprints.len()), (1, 1));
+
     reader.note_known(true);
     let Body { batch, .. } = reader.read(&call, &body).unwrap();
     assert_eq!(batch.buffer, up().message()[2..up().message().len() - 18], "the same labels");
@@ -159,6 +168,7 @@ fn what_a_remote_write_says_about_its_metrics_is_read() {
     let metadata = b"\x08\x02\x12\x02up\x22\x0cIs it there?\x2a\x01s";
     message.extend_from_slice(&[0x1a, metadata.len() as u8]);
     message.extend_from_slice(metadata);
+
     let body = snap::raw::Encoder::new().compress_vec(&message).unwrap();
     let call = call(Format::RemoteWrite);
     for read in [BodyReader::read, BodyReader::read_strictly] {
@@ -169,6 +179,7 @@ fn what_a_remote_write_says_about_its_metrics_is_read() {
         let unit = up.unit.as_str();
         assert_eq!((up.family.as_str(), kind, help, unit), ("up", "gauge", "Is it there?", "s"));
     }
+
     // A header names the type where the body does not.
     let call = WriteCall { metric_type: Some(MetricType::Counter), ..call };
     let Body { families, .. } = reader.read(&call, &up().body()).unwrap();
@@ -184,10 +195,12 @@ fn a_sample_without_a_time_gets_that_of_arrival() {
     v1.push(&[("__name__", "up")], &[(0, 1.0)]);
     let mut v2 = remote_write2::Request2Writer::default();
     v2.push(&[("__name__", "up")], &[(0, 1.0)]);
+
     let json = br#"{"tags":{"__name__":"up"},"timestamp":"0","value":1}"#.to_vec();
     let otlp = br#"{"resourceMetrics":[{"scopeMetrics":[{"metrics":[
         {"name":"up","gauge":{"dataPoints":[{"asDouble":1}]}}]}]}]}"#;
     let influx = Format::Influx(influx::Precision::default());
+
     for (format, body) in [
         (Format::RemoteWrite, v1.body()),
         (Format::RemoteWrite2, v2.body()),
@@ -201,6 +214,7 @@ fn a_sample_without_a_time_gets_that_of_arrival() {
             assert_eq!(known.samples.as_slice()[0].timestamp.0, arrival, "{format:?}");
             reader.note_known(true);
         }
+
         let Body { batch, .. } = reader.read(&call, &body).unwrap();
         assert_eq!(batch.samples.as_slice()[0].timestamp.0, arrival, "{format:?}");
         if format == Format::RemoteWrite {
@@ -234,6 +248,7 @@ fn series_of_a_tenant_are_looked_up_by_the_labels_sent() {
         let user = Arc::new(User { name: "u".to_owned(), permissions: Permissions::ALL, labels });
         WriteCall { map: TagMap::with_tenant_labels(None, &user), user: Some(user), ..call(format) }
     };
+
     let body = up().body();
     let mut seen = Vec::new();
     for team in ["a", "b"] {
@@ -246,6 +261,7 @@ fn series_of_a_tenant_are_looked_up_by_the_labels_sent() {
         assert!(known.fingerprints.len() == 1 && !seen.contains(&known.fingerprints));
         seen.push(known.fingerprints.clone());
     }
+
     let plain = reader.read_known(&call(Format::RemoteWrite), &body).unwrap();
     assert!(!seen.contains(&plain.fingerprints));
 }
@@ -262,6 +278,7 @@ fn text_sent_as_remote_write_is_pointed_to_the_text_endpoints() {
             errors.push(error);
         }
     }
+
     for (name, value) in [
         ("Content-Type", "text/plain; version=0.0.4"),
         ("Content-Type", "application/openmetrics-text"),
@@ -272,6 +289,7 @@ fn text_sent_as_remote_write_is_pointed_to_the_text_endpoints() {
         headers.push(name, value.as_bytes());
         errors.push(crate::ingest::negotiate::remote_write(&headers).unwrap_err());
     }
+
     for error in errors {
         for path in ["/api/v1/import/prometheus", "/api/v1/influxdb/write", "/api/v1/json/write"] {
             assert!(error.message.contains(path), "{error}");

@@ -18,6 +18,7 @@ fn every_series_gets_the_label() {
         let series = batch.series(&labels).unwrap();
         (0..count).for_each(|n| batch.append(series, Timestamp(n), 7.0));
     }
+
     map.apply(&mut batch, 1000, None).unwrap();
     let samples = batch.samples.as_slice();
     let ids = samples.iter().map(|r| Labels::from_canonical(batch.labels_of(r)).quoted_id());
@@ -34,6 +35,7 @@ fn other_operations_are_rejected() {
     assert_eq!(TagMap::from_headers(&Headers::default()).unwrap(), None);
     assert_eq!(map(r#"{"tagMappers":[]}"#), Ok(None));
     assert_eq!(map("{}"), Ok(None));
+
     for (text, part) in [
         (r#"{"tagMappers":[{"drop":{"tag":"a"}}]}"#, "Drop operation is not yet supported"),
         (r#"{"tagMappers":[{}]}"#, "must specify one operation per tag mapper (got 0)"),
@@ -54,6 +56,7 @@ fn parameters_set_labels_beside_the_header() {
     params.push("extra_label".to_owned(), "site=a=b".to_owned());
     params.push("extra_label".to_owned(), "env=".to_owned());
     headers.push("M3-Map-Tags-JSON", br#"{"tagMappers":[{"write":{"tag":"a","value":"b"}}]}"#);
+
     let map = TagMap::of(&headers, &params).unwrap().unwrap();
     let labels = Labels::from_pairs([("__name__", "up"), ("env", "old"), ("site", "c")]).unwrap();
     assert_eq!(map.set_on(&labels).quoted_id(), r#"{__name__="up",a="b",site="a=b"}"#);

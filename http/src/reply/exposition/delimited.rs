@@ -44,6 +44,7 @@ pub(super) fn page(format: Exposition, samples: &[Element]) -> Vec<u8> {
         write_varint(&mut out, message.len() as u64);
         out.extend_from_slice(&message);
     }
+
     out
 }
 
@@ -52,9 +53,11 @@ fn metric_of(format: Exposition, sample: &Element) -> Vec<u8> {
     for (name, value) in sample.labels.iter().filter(|(name, _)| *name != METRIC_NAME) {
         write_label(&mut out, &format.name(name, false), value);
     }
+
     if instance_is_missing(&sample.labels) {
         write_label(&mut out, "instance", "");
     }
+
     let mut value = Vec::new();
     let number = match &sample.histogram {
         None => {
@@ -82,6 +85,7 @@ fn put_histogram(out: &mut Vec<u8>, histogram: &Histogram) {
     };
     count(out, [1, 4], histogram.count);
     put_fixed64(out, 2, histogram.sum.to_bits());
+
     if histogram.schema == SCHEMA_CUSTOM {
         // The message has no custom bounds, so they are written as the classic buckets they came
         // from.
@@ -96,8 +100,10 @@ fn put_histogram(out: &mut Vec<u8>, histogram: &Histogram) {
             put_fixed64(&mut bucket, 2, bound.to_bits());
             put_bytes(out, 3, &bucket);
         }
+
         return;
     }
+
     put_varint(out, 5, zigzag(i64::from(histogram.schema)));
     put_fixed64(out, 6, histogram.zero_threshold.to_bits());
     count(out, [7, 8], histogram.zero_count);
@@ -106,6 +112,7 @@ fn put_histogram(out: &mut Vec<u8>, histogram: &Histogram) {
             put_side(out, number, side, is_integral);
         }
     }
+
     if histogram.positive.is_empty() && histogram.negative.is_empty() {
         // A span without buckets: otherwise an empty histogram would look like a classic one.
         put_bytes(out, 12, &[]);
@@ -140,6 +147,7 @@ mod tests {
             };
             found.push((field.number, value));
         }
+
         found
     }
 
@@ -152,6 +160,7 @@ mod tests {
             ..Histogram::default()
         };
         let gauge = Histogram { reset_hint: ResetHint::Gauge, ..histogram.clone() };
+
         let samples = [
             sample("a", None),
             sample("a", Some(histogram.clone())),
@@ -162,6 +171,7 @@ mod tests {
         let page = page(Exposition::default(), &samples);
         let mut rest = &page[..];
         let mut kinds = Vec::new();
+
         while !rest.is_empty() {
             let len = read_varint(&mut rest).unwrap();
             let (message, after) = rest.split_at(usize::try_from(len).unwrap());
@@ -170,6 +180,7 @@ mod tests {
             kinds.push((fields[1].1, fields.len() - 2));
             rest = after;
         }
+
         assert_eq!(kinds, [(3, 1), (4, 1), (5, 1), (4, 2)]);
     }
 
@@ -185,6 +196,7 @@ mod tests {
         };
         let mut out = Vec::new();
         put_histogram(&mut out, &histogram);
+
         let bucket = |below: u8, bound: f64| {
             let mut bucket = vec![0x1a, 11, 8, below, 0x11];
             bucket.extend_from_slice(&bound.to_le_bytes());

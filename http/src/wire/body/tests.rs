@@ -53,12 +53,14 @@ fn odd_chunks_are_rejected() {
         let result = Chunked::default().feed(input, &mut out, 1000);
         assert!(matches!(result, Err(WireError::BadRequest(_))), "{input:?}: {result:?}");
     }
+
     let mut endless = b"1;".to_vec();
     endless.resize(CHUNK_EXTRAS_MAX + 10, b'x');
     assert!(Chunked::default().feed(&endless, &mut Vec::new(), 10).is_err());
     let mut trailers = b"0\r\n".to_vec();
     trailers.resize(CHUNK_EXTRAS_MAX + 10, b'x');
     assert!(Chunked::default().feed(&trailers, &mut Vec::new(), 10).is_err());
+
     // A size that cannot fit is rejected before its data comes.
     let result = Chunked::default().feed(b"3e9\r\n", &mut Vec::new(), 1000);
     assert_eq!(result, Err(WireError::BodyTooLong { limit: 1000 }));

@@ -22,6 +22,7 @@ fn heads_say_what_follows() {
     assert_eq!(request.query.get("b"), Some("c"));
     assert_eq!(request.headers.get("x-y"), Some("z"));
     assert_eq!(request.headers.get("X-Z"), None);
+
     let keeps = |text: &str| read(text).unwrap().0.keep_alive;
     assert!(!keeps("GET / HTTP/1.1\r\nHost: x\r\nConnection: Close\r\n\r\n"));
     assert!(!keeps("GET / HTTP/1.1\r\nHost: x\r\nConnection: keep-alive, close\r\n\r\n"));
@@ -36,6 +37,7 @@ fn a_scan_reads_bytes_once_and_fails_early() {
     for end in 1..text.len() {
         assert_eq!(scanner.scan(&text[..end], 100), Ok(None), "{end}");
     }
+
     assert_eq!(scanner.scan(text, 100), Ok(Some(text.len())));
     let reject = |bytes: &[u8], limit| Scanner::default().scan(bytes, limit).unwrap_err().status();
     assert_eq!(reject(b"GET / HTTP/1.1\n", 100), 400);
@@ -58,10 +60,12 @@ fn a_head_with_one_wrong_byte_is_rejected_or_means_the_same() {
     };
     let target = place("/a?b=%20");
     let length_line = place("Content-Length: 3");
+
     for at in 0..base.len() {
         for byte in 0..=255 {
             let mut bytes = base.as_bytes().to_vec();
             bytes[at] = byte;
+
             let mut request = Request::default();
             let read = match Scanner::default().scan(&bytes, 1000) {
                 Ok(Some(len)) => parse(&bytes[..len], 1000, &mut request),
@@ -71,6 +75,7 @@ fn a_head_with_one_wrong_byte_is_rejected_or_means_the_same() {
                 }
                 Err(rejected) => Err(rejected),
             };
+
             match read {
                 Ok(head) => {
                     let is_same = (request.method, request.path.as_str()) == (Method::Post, "/a");

@@ -65,11 +65,13 @@ fn parts_are_parameters() {
             &[("c", "2")],
         ),
     ];
+
     for (body, want) in cases {
         let got = pairs(body).unwrap_or_else(|e| panic!("{body}: {e}"));
         let want: Vec<_> = want.iter().map(|(n, v)| ((*n).to_owned(), (*v).to_owned())).collect();
         assert_eq!(got, want, "{body}");
     }
+
     let body = "--a b\r\nContent-Disposition: form-data; name=q\r\n\r\n1\r\n--a b--\r\n";
     for content_type in [
         "multipart/form-data; boundary=\"a b\"",
@@ -84,6 +86,7 @@ fn what_is_malformed_is_named() {
     use MultipartError::{
         Boundary, Encoded, NoName, NoParts, NoUtf8, PartHeader, TooMany, Unfinished,
     };
+
     for content_type in [
         "multipart/form-data",
         "multipart/form-data; charset=utf-8",
@@ -93,6 +96,7 @@ fn what_is_malformed_is_named() {
     ] {
         assert_eq!(read(content_type, "--b--"), Err(Boundary), "{content_type}");
     }
+
     for (body, want) in [
         ("query=up".to_owned(), NoParts),
         ("x--b|".to_owned(), NoParts),
@@ -117,6 +121,7 @@ fn what_is_malformed_is_named() {
         let text = got.unwrap_err().to_string();
         assert!(text.starts_with("malformed multipart/form-data: "), "{text}");
     }
+
     pairs(&(part("a", "1").repeat(4096) + "--b--")).unwrap();
     let body = b"--b\nContent-Disposition: form-data; name=a\n\n\xff\n--b--";
     let mut params = Params::default();

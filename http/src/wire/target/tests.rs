@@ -15,6 +15,7 @@ fn targets_are_split_and_decoded() {
         list.iter().map(|(n, v)| ((*n).to_owned(), (*v).to_owned())).collect::<Vec<_>>()
     };
     assert_eq!(split_ok("/"), ("/".to_owned(), vec![]));
+
     assert_eq!(
         split_ok("/api/v1/labels?match[]=a%7Bb%3D%22c%22%7D&match[]=d&&x"),
         (
@@ -22,6 +23,7 @@ fn targets_are_split_and_decoded() {
             pairs(&[("match[]", "a{b=\"c\"}"), ("match[]", "d"), ("x", "")])
         )
     );
+
     assert_eq!(split_ok("/a+b%2Fc?q=a+b=c").0, "/a+b/c");
     assert_eq!(split_ok("/a?q=a+b=c").1, pairs(&[("q", "a b=c")]));
     assert_eq!(split_ok("http://host:1/x?y=z"), ("/x".to_owned(), pairs(&[("y", "z")])));
@@ -39,6 +41,7 @@ fn slashes_that_follow_each_other_are_one() {
         assert_eq!(path, "/api/v1/query");
         assert_eq!(query, [("a".to_owned(), "b//c".to_owned())], "parameters stay as they are");
     }
+
     assert_eq!(split_ok("//").0, "/");
     assert_eq!(split_ok("/a//").0, "/a/");
     // An escaped slash belongs to a name.

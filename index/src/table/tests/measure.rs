@@ -54,6 +54,7 @@ fn figures(series: &[Labels], searches: &[Search]) -> usize {
     let start = now();
     let mut builder = TableBuilder::new();
     series.iter().for_each(|labels| builder.push(labels.as_bytes()));
+
     let pushed = start.elapsed();
     let bytes = builder.finish();
     let built = start.elapsed();
@@ -66,9 +67,11 @@ fn figures(series: &[Labels], searches: &[Search]) -> usize {
         raw / rows,
         table.memory_bytes() as f64 / rows as f64,
     );
+
     let parse = best(1, || drop(black_box(LabelTable::parse(black_box(bytes.clone())))));
     let copy = best(1, || drop(black_box(bytes.clone())));
     eprintln!("parse {parse:.1?}, of which {copy:.1?} to copy the bytes");
+
     let mut random = Random::from_seed(1);
     let mut out = Vec::new();
     let any = best(200, || {
@@ -82,6 +85,7 @@ fn figures(series: &[Labels], searches: &[Search]) -> usize {
         row = (row + 1) % table.row_count();
     });
     eprintln!("labels of any row {any:.1?}, of the next row {next:.1?}");
+
     for search in searches {
         let matchers: Vec<Matcher> =
             search.iter().map(|&(op, name, value)| Matcher::new(op, name, value)).collect();
@@ -91,6 +95,7 @@ fn figures(series: &[Labels], searches: &[Search]) -> usize {
         let shown: Vec<String> = matchers.iter().map(ToString::to_string).collect();
         eprintln!("{found:>8} found in {time:>8.1?}  {}", shown.join(","));
     }
+
     let some: Postings = (0..table.row_count()).step_by(97).map(SeriesOrdinal).collect();
     let names = best(1, || drop(black_box(table.label_names(Some(&some)))));
     let values = best(1, || drop(black_box(table.label_values("instance", Some(&some)))));

@@ -32,6 +32,7 @@ impl TcpStream {
         if shared.abandoned.get() || shared.tls.get().is_some() {
             return Err(in_use());
         }
+
         #[cfg(debug_assertions)]
         if let StreamBackend::Sim(sim) = &shared.backend {
             return Ok(Detached(Backend::Sim(crate::sim::SimDetached::new(sim))));

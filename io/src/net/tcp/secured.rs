@@ -99,6 +99,7 @@ impl TcpStream {
                 break Err(error);
             }
         };
+
         self.shared.is_quiet.set(false);
         task::spend(1).await;
         (read, buf)

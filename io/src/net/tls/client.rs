@@ -67,6 +67,7 @@ pub fn is_client_rejected(error: &io::Error) -> bool {
     else {
         return false;
     };
+
     [
         Alert::CertificateRequired,
         Alert::BadCertificate,
@@ -128,6 +129,7 @@ pub(super) fn config(
         .map_err(|error| malformed("versions", &error))?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(servers));
+
     let mut config = match shown {
         Some((chain, key)) => {
             builder.with_client_auth_cert(chain, key_of(key)?).map_err(|error| of_pair(&error))?
@@ -162,6 +164,7 @@ impl ServerVerifier {
         for signer in &known {
             roots.add(signer.clone()).map_err(|error| malformed("CA", &error))?;
         }
+
         let verifier =
             WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider));
         let signed = verifier.build().map_err(|error| malformed("CA", &error))?;

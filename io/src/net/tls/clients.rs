@@ -44,6 +44,7 @@ impl ClientVerifier {
         if options.client_allowed_sans.as_ref().is_some_and(restricts) && !auth.is_required() {
             return Err(TlsError::UnprovenSans(auth));
         }
+
         let signers = match &options.client_ca {
             Some(_) if auth == ClientAuth::None => return Err(TlsError::UnusedClientCa(auth)),
             Some(pem) => certificates_of("client_ca", pem)?,
@@ -53,6 +54,7 @@ impl ClientVerifier {
         if auth == ClientAuth::None {
             return Ok(None);
         }
+
         let signed = if auth.is_verified() { Some(verifier(&signers, provider)?) } else { None };
         let allowed_sans = options.client_allowed_sans.clone();
         let provider = Arc::clone(provider);
@@ -117,6 +119,7 @@ impl ClientCertVerifier for ClientVerifier {
         if *shown == self.own {
             return Ok(ClientCertVerified::assertion());
         }
+
         self.verify_signer(shown, between, now)?;
         let has_one_of = |allowed: &Vec<String>| {
             subject_alt_names(shown).iter().any(|name| allowed.contains(name))
@@ -124,6 +127,7 @@ impl ClientCertVerifier for ClientVerifier {
         if self.allowed_sans.as_ref().is_none_or(has_one_of) {
             return Ok(ClientCertVerified::assertion());
         }
+
         Err(CertificateError::ApplicationVerificationFailure.into())
     }
 

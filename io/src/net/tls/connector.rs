@@ -65,6 +65,7 @@ impl Connector {
             .map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
         let session = Session::to_server(&self.config, name).map_err(io::Error::other)?;
         let mut session = Box::new(session);
+
         loop {
             // Signatures are too slow to run on a core.
             let stepped;
@@ -73,14 +74,17 @@ impl Connector {
                 (session, stepped)
             })
             .await;
+
             if let Err(error) = stepped {
                 // An alert, if the socket has room for it.
                 let _ = session.flush(&stream.socket());
                 return Err(io::Error::new(io::ErrorKind::InvalidData, explain(&error)));
             }
+
             while !session.flush(&stream.socket())? {
                 stream.writable().await?;
             }
+
             if !session.is_handshaking() {
                 break;
             }
@@ -88,6 +92,7 @@ impl Connector {
                 stream.readable().await?;
             }
         }
+
         stream.secure(*session);
         Ok(())
     }

@@ -39,8 +39,10 @@ fn cause(error: &Error) -> Option<String> {
         }
         _ => return None,
     };
+
     // The verifier's own errors arrive as opaque values, which only their names tell apart.
     let name = format!("{error:?}");
+
     let cause = match error {
         _ if name.contains("UnsupportedCertVersion") => {
             "it is an X.509 version 1 certificate, and only version 3 is supported. Sign it again \

@@ -76,6 +76,7 @@ impl HandshakeSlot {
             begun.insert(number, stream.ending());
             if begun.len() > HANDSHAKES_MAX { begun.pop_first() } else { None }
         };
+
         if let Some((_, first)) = first {
             first.end();
         }
@@ -129,6 +130,7 @@ pub(in crate::net) async fn perform(
     };
     let mut all = counts.get();
     all.work_ns += u64::try_from(work.get().as_nanos()).unwrap_or(u64::MAX);
+
     match &outcome {
         Ok(session) => {
             all.done += 1;
@@ -140,6 +142,7 @@ pub(in crate::net) async fn perform(
             log_failure(&place.entrance, stream, why, details);
         }
     }
+
     counts.set(all);
     match outcome {
         Ok(session) => {
@@ -168,6 +171,7 @@ fn log_failure(entrance: &Handshakes, stream: &TcpStream, why: HandshakeFailure,
     if !is_mistake || is_logged {
         return;
     }
+
     logged_at.set(Some(now));
     let peer = stream.peer_addr().map_or_else(|_| "gone".to_owned(), |peer| peer.to_string());
     tracing::warn!(
@@ -186,19 +190,23 @@ async fn begin(
     let mut session = Box::new(Session::new(acceptor)?);
     let turn = ENTRANCE.with(|entrance| entrance.turn.clone());
     let mut is_tls = false;
+
     while session.is_handshaking() {
         while !session.receive(&stream.socket())? {
             stream.readable().await?;
         }
+
         if !is_tls {
             is_tls = is_begun(stream, &session)?;
         }
+
         let permit = turn.acquire(1).await;
         let begun = time::now();
         let stepped;
         (session, stepped) =
             if acceptor.is_slow { pool::run(move || step(session)).await } else { step(session) };
         work.set(work.get() + time::now().since(begun));
+
         // All other tasks of this core run before the next step.
         yield_now().await;
         drop(permit);
@@ -207,10 +215,12 @@ async fn begin(
             let _ = session.flush(&stream.socket());
             return Err(error.into());
         }
+
         while !session.flush(&stream.socket())? {
             stream.writable().await?;
         }
     }
+
     task::spend(1).await;
     Ok(session)
 }

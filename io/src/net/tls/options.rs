@@ -163,6 +163,7 @@ impl Options {
         let cipher_suites = modern.into_iter().chain(older).collect();
         let curves =
             choose("curve_preferences", &self.curve_preferences, &all.kx_groups, curve_name)?;
+
         // With P-384 in the list, rustls prefers it to all others. That costs the client one more
         // round trip, and both sides ten times the work.
         let mut usual = all.kx_groups;

@@ -159,6 +159,7 @@ impl Session {
                 format!("a message of the handshake has more than {MESSAGE_BYTES_MAX} bytes");
             return Err(io::Error::new(io::ErrorKind::InvalidData, text));
         }
+
         with_buffer(|buffer| match receive(socket, &mut buffer[..room])? {
             Some(0) => Err(io::ErrorKind::UnexpectedEof.into()),
             Some(count) => {
@@ -235,6 +236,7 @@ impl Session {
         if self.is_broken {
             return Err(io::ErrorKind::InvalidData.into());
         }
+
         let filled = with_buffer(|buffer| {
             let begun = self.incoming.len();
             // Enough for a whole record, or else for as many as the caller has room for.
@@ -245,6 +247,7 @@ impl Session {
                 let text = "the peer closed the connection without a close_notify";
                 return Err(io::Error::new(io::ErrorKind::UnexpectedEof, text));
             }
+
             buffer[..begun].copy_from_slice(&self.incoming);
             self.is_drained = begun + count < end;
             let bytes = &mut buffer[..begun + count];
@@ -252,6 +255,7 @@ impl Session {
             self.incoming = bytes[used..].to_vec();
             Ok(true)
         });
+
         if !self.outgoing.is_empty() {
             // An alert, or the response to a key update. What cannot be sent now goes before the
             // next write.
@@ -293,6 +297,7 @@ impl Session {
                 }
                 discard
             });
+
             if !has_more {
                 // Nothing that comes after the end counts.
                 return Ok(if self.is_ended { bytes.len() } else { used });
@@ -321,6 +326,7 @@ impl Session {
                 None => break,
             }
         }
+
         self.outgoing.drain(..sent);
         if self.outgoing.is_empty() {
             self.outgoing = Vec::new();
@@ -361,9 +367,11 @@ impl Session {
         if self.is_broken {
             return Err(io::ErrorKind::BrokenPipe.into());
         }
+
         // rustls keeps offsets into incomplete input, and reads from it.
         let mut incoming = std::mem::take(&mut self.incoming);
         let mut used = 0;
+
         let written = loop {
             process!(self.connection, &mut incoming[used..], status => {
                 used += status.discard;
@@ -384,6 +392,7 @@ impl Session {
                 }
             });
         };
+
         incoming.drain(..used);
         self.incoming = incoming;
         written

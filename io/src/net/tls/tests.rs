@@ -86,6 +86,7 @@ impl Authority {
     ) -> ClientConfig {
         let mut roots = RootCertStore::empty();
         roots.add(self.0.der().clone()).unwrap();
+
         let provider = Arc::new(cryptography());
         let builder = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(versions)
@@ -218,6 +219,7 @@ fn echo(stream: TcpStream) -> Work {
             if !matches!(read, Ok(1..)) {
                 break;
             }
+
             let (written, bytes) = stream.write_all(bytes).await;
             if written.is_err() {
                 return;
@@ -225,6 +227,7 @@ fn echo(stream: TcpStream) -> Work {
             buf = bytes;
             buf.clear();
         }
+
         stream.shutdown().unwrap();
     })
 }

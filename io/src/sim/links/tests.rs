@@ -37,6 +37,7 @@ fn start(world: &Rc<World>, host: HostId, cores: usize) -> Cores {
         ring_entries: RING_ENTRIES_DEFAULT,
         tasks_max: TASKS_MAX_DEFAULT,
     };
+
     let body = |_: CoreId| -> Pin<Box<dyn Future<Output = ()>>> {
         Box::pin(async {
             let listen = Options { reuse_port: true, ..Options::default() };
@@ -55,6 +56,7 @@ fn start(world: &Rc<World>, host: HostId, cores: usize) -> Cores {
 async fn store(stream: TcpStream, path: String) -> io::Result<()> {
     let file = File::create_new(&path).await?;
     file::sync_dir("/").await?;
+
     let mut len = 0;
     loop {
         let (read, bytes) = stream.read(Vec::with_capacity(1000)).await;
@@ -62,6 +64,7 @@ async fn store(stream: TcpStream, path: String) -> io::Result<()> {
         if count == 0 {
             return Ok(());
         }
+
         file.write_all_at(bytes, len).await.0?;
         file.sync_data().await?;
         len += count as u64;
@@ -81,6 +84,7 @@ async fn send(stream: &TcpStream, bytes: Vec<u8>, until: u8) -> io::Result<()> {
         }
         received = more;
     }
+
     Ok(())
 }
 
@@ -128,6 +132,7 @@ fn programs_end_and_start_on_their_own_and_the_others_run_on() {
             assert_eq!(Rc::clone(&world).ended(A).await, End::Crashed(Crash::Process));
             assert!(send(&to_a, vec![1; 10], 20).await.is_err());
             assert!(TcpStream::connect(a).await.is_err());
+
             send(&to_b, vec![2; 10], 30).await.unwrap();
             let _running = start(&world, A, 3);
             time::sleep(ms(1)).await;
@@ -137,6 +142,7 @@ fn programs_end_and_start_on_their_own_and_the_others_run_on() {
             assert_eq!(stored(&world, CLIENT), Vec::<Vec<u8>>::new());
         })
     };
+
     let traces: Vec<_> = (0..20).map(story).collect();
     assert_eq!((0..20).map(story).collect::<Vec<_>>(), traces);
     assert_ne!(traces[0], traces[1]);
@@ -151,9 +157,11 @@ fn peers_notice_a_power_cut_only_after_power_returns() {
             send(&old, vec![1; 10], 10).await.unwrap();
             world.host(A).crash(Crash::Power);
             Rc::clone(&world).ended(A).await;
+
             let hears = time::timeout(ms(60_000), send(&old, vec![1; 10], 20)).await;
             assert!(hears.is_err(), "seed {seed}: {hears:?}");
             assert!(time::timeout(ms(9000), TcpStream::connect(addr(A))).await.is_err());
+
             let _running = start(&world, A, 1);
             let broken = old.read(Vec::with_capacity(10)).await.0.unwrap_err();
             assert_eq!(broken.kind(), io::ErrorKind::ConnectionReset);
@@ -239,6 +247,7 @@ fn a_broken_connection_has_delivered_any_part_of_what_was_sent() {
             seen.borrow_mut().insert(stored.len());
         });
     }
+
     let seen = lengths.take();
     assert!(seen.len() > 50 && seen.last() <= Some(&100), "{seen:?}");
 }
@@ -249,6 +258,7 @@ fn each_machine_has_clocks_of_its_own() {
     world.host(A).set_clock(Duration::from_secs(60));
     world.host(B).set_clock_behind(Duration::from_secs(60));
     world.host(B).set_drift(-100_000);
+
     let took = Rc::new(RefCell::new(Vec::new()));
     world.enter(|| {
         for host in [CLIENT, A, B] {
@@ -265,6 +275,7 @@ fn each_machine_has_clocks_of_its_own() {
         }
         world.run(|| took.borrow().len() < 3);
     });
+
     // The slow one sleeps longest.
     let took = took.take();
     assert_eq!(took.last(), Some(&(B, -60)));

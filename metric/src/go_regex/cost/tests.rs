@@ -29,6 +29,7 @@ fn large_patterns_are_expensive() {
         "\\P{L}{300}",
         &many_classes,
     ];
+
     for pattern in dear {
         assert!(
             compile_cost(pattern) > PATTERNS_COST_MAX,

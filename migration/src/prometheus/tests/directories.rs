@@ -25,6 +25,7 @@ fn external_labels_are_added_and_replace_those_of_series() {
     let labels = json!({"z": "1", "a": "2", "d": "3", "c": "4", "e": "", "__org_id__": "tenant"});
     edit_meta(&block, |meta| meta["thanos"] = json!({ "labels": labels }));
     fs::remove_file(block.join("tombstones")).unwrap();
+
     let has_external = |labels: &[u8]| Labels::from_canonical(labels).get("z").is_some();
     let kept = read_selected(dir.path(), &has_external, ALL_TIMES).unwrap();
     assert_eq!(kept.names(), [r#"{a="2",b="own",c="4",d="3",e="own",z="1"}"#]);
@@ -44,6 +45,7 @@ fn only_blocks_in_use_are_read() {
             meta["compaction"] = json!({"parents": parents, "sources": sources})
         });
     };
+
     let sources = json!([ulid_of(&grandparent), ulid_of(&partial)]);
     edit_meta(&parent, |meta| meta["compaction"]["sources"] = sources.clone());
     compact(&child, &parent, sources);
@@ -54,10 +56,12 @@ fn only_blocks_in_use_are_read() {
     fs::write(marked.join("deletion-mark.json"), "{}").unwrap();
     fs::remove_file(partial.join("meta.json")).unwrap();
     fs::rename(&temporary, temporary.with_extension("tmp-for-deletion")).unwrap();
+
     let kept = read(dir.path()).unwrap();
     assert_eq!(kept.names(), ["child", "raw", "shard", "whole"].map(|n| format!("{{n={n:?}}}")));
     let reasons = [(marked, "deletion"), (partial, "meta.json"), (downsampled, "downsampled")];
     assert_eq!(kept.warnings.len(), reasons.len());
+
     for (warning, (block, word)) in kept.warnings.iter().zip(reasons) {
         assert!(warning.contains(word) && warning.contains(block.to_str().unwrap()), "{warning}");
     }

@@ -32,11 +32,13 @@ impl<'a> IndexWriter<'a> {
         let mut numbers: HashMap<_, _> = texts.chain([""]).map(|text| (text, 0)).collect();
         let mut symbols: Vec<_> = numbers.keys().copied().collect();
         symbols.sort_unstable();
+
         let mut table = Vec::new();
         for (number, symbol) in (0..).zip(&symbols) {
             numbers.insert(symbol, number);
             write_text(&mut table, symbol);
         }
+
         let mut file = Output::create(dir.join(FILE))?;
         file.write(&MAGIC.to_be_bytes())?;
         file.write(&[VERSION])?;
@@ -54,6 +56,7 @@ impl<'a> IndexWriter<'a> {
         let id = narrow(self.file.len() / SERIES_ALIGNMENT, &self.file)?;
         // The empty label stands for all series.
         self.postings.push([0, 0, id]);
+
         let mut entry = Vec::new();
         write_varint(&mut entry, labels.iter().count() as u64);
         for (name, value) in labels.iter() {
@@ -63,17 +66,20 @@ impl<'a> IndexWriter<'a> {
             write_varint(&mut entry, name.into());
             write_varint(&mut entry, value.into());
         }
+
         write_varint(&mut entry, chunks.len() as u64);
         if let Some(first) = chunks.first() {
             write_signed(&mut entry, first.min_ms);
             write_varint(&mut entry, first.max_ms.abs_diff(first.min_ms));
             write_varint(&mut entry, first.reference);
         }
+
         for (before, chunk) in chunks.iter().zip(chunks.iter().skip(1)) {
             write_varint(&mut entry, chunk.min_ms.abs_diff(before.max_ms));
             write_varint(&mut entry, chunk.max_ms.abs_diff(chunk.min_ms));
             write_signed(&mut entry, (chunk.reference - before.reference).cast_signed());
         }
+
         let mut length = Vec::new();
         write_varint(&mut length, entry.len() as u64);
         write_checksum(&mut entry, 0);
@@ -88,6 +94,7 @@ impl<'a> IndexWriter<'a> {
         file.align(4)?;
         let postings_at = file.len();
         postings.sort_unstable();
+
         let mut table = Vec::new();
         let mut lists = 0;
         let mut ids = Vec::new();
@@ -100,8 +107,10 @@ impl<'a> IndexWriter<'a> {
             ids.extend(list.iter().flat_map(|[.., id]| id.to_be_bytes()));
             write_section(&mut file, list.len(), &ids)?;
         }
+
         let table_at = file.len();
         write_section(&mut file, lists, &table)?;
+
         let offsets = [HEADER_BYTES, series_at, series_end, table_at, postings_at, table_at];
         let mut contents = offsets.map(u64::to_be_bytes).concat();
         write_checksum(&mut contents, 0);

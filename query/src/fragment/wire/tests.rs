@@ -58,6 +58,7 @@ fn histogram(random: &mut Random) -> Histogram {
             ..Histogram::default()
         };
     }
+
     Histogram {
         schema: random.of(&[0, 3]),
         reset_hint: random.of(&[ResetHint::Unknown, ResetHint::Gauge, ResetHint::Reset]),
@@ -82,10 +83,12 @@ fn partial(fragment: &Fragment, random: &mut Random) -> Partial {
         let mut histograms = Vec::new();
         let mut starts = Vec::new();
         let has_histograms = random.below(3) == 0;
+
         for time_ms in (300_000..900_000).step_by(20_000) {
             if random.below(4) == 0 {
                 continue;
             }
+
             if has_histograms && random.below(9) > 0 {
                 histograms.push((time_ms, histogram(random)));
             } else {
@@ -95,10 +98,12 @@ fn partial(fragment: &Fragment, random: &mut Random) -> Partial {
             }
             starts.push((time_ms, time_ms - 5_000));
         }
+
         let floats = Samples::of_floats(&times, &values);
         let samples = Samples { histograms: &histograms, starts: &starts, ..floats };
         eval.push(labels.as_bytes(), &samples).unwrap();
     }
+
     eval.finish()
 }
 
@@ -119,10 +124,12 @@ fn partials_of_other_nodes_give_the_same_result() {
         let plan = planned(QUERIES[round % QUERIES.len()], random.below(4) == 0);
         let mut here = Vec::new();
         let mut sent = Vec::new();
+
         for fragment in plan.fragments() {
             let bytes = bytes_of(|out| fragment.encode(out));
             let there = Fragment::decode(&bytes, MEMORY_MAX).unwrap();
             assert_eq!(there, *fragment);
+
             let partials: Vec<Partial> = (0..3).map(|_| partial(&there, &mut random)).collect();
             let send = |partial: &Partial| {
                 let bytes = bytes_of(|out| partial.encode(out));
@@ -133,6 +140,7 @@ fn partials_of_other_nodes_give_the_same_result() {
             sent.push(partials.iter().map(send).collect());
             here.push(partials);
         }
+
         assert_eq!(result(&plan, here), result(&plan, sent), "{}", QUERIES[round % QUERIES.len()]);
     }
 }
@@ -144,6 +152,7 @@ fn corrupt_messages_do_no_harm() {
     let mut random = Random::or_seed("corrupt_messages_do_no_harm", 9);
     let mut rejected = 0;
     let mut taken = 0;
+
     for round in 0..20_000 {
         let plan = planned(QUERIES[round % QUERIES.len()], false);
         let fragment = &plan.fragments()[0];
@@ -152,6 +161,7 @@ fn corrupt_messages_do_no_harm() {
         } else {
             bytes_of(|out| partial(fragment, &mut random).encode(out))
         };
+
         for _ in 0..=random.below(3) {
             let at = random.below(bytes.len());
             match random.below(5) {
@@ -162,6 +172,7 @@ fn corrupt_messages_do_no_harm() {
                 _ => bytes.extend_from_within(at..),
             }
         }
+
         drop(Fragment::decode(&bytes, MEMORY_MAX));
         match Partial::decode(fragment, &bytes, MEMORY_MAX) {
             Ok(partial) => {
@@ -173,6 +184,7 @@ fn corrupt_messages_do_no_harm() {
             Err(_) => rejected += 1,
         }
     }
+
     assert!(rejected > 2_000 && taken > 2_000, "{rejected} rejected, {taken} taken");
 }
 
@@ -222,6 +234,7 @@ fn messages_never_change() {
         hex(&bytes_of(|out| fragment.encode(out))),
         "0200085f5f6e616d655f5f076d5f746f74616c0101690133c2cf24c0ee6d000300c0cf2400809f49c0a90706809f49c0a90706182b000108020104686f737400002d00a08d0601000001"
     );
+
     let plan = planned("avg by (host) (m_total)", false);
     let fragment = &plan.fragments()[0];
     let mut eval = FragmentEval::new(fragment);

@@ -29,17 +29,20 @@ impl HistogramTask {
             |step: usize| twin.iter().any(|(_, row)| !is_absent(self.rows[*row].at(step)));
         let mut out = self.results(labels);
         let mut notes = Notes::default();
+
         for (step, histogram) in histograms.iter() {
             if has_twin(*step) {
                 notes.add(Note::MixedKinds);
                 continue;
             }
+
             let mut result = |q: f64, histogram: &Histogram| {
                 let (value, note) = quantile(q, histogram);
                 notes.add_if(note == Some(QuantileNote::IsNan), Note::QuantileIsNan);
                 notes.add_if(note == Some(QuantileNote::IsSkewed), Note::QuantileIsSkewed);
                 value
             };
+
             if self.call.function == HistogramFunction::Fraction {
                 let lower = self.arg(0, *step);
                 let upper = self.arg(1, *step);
@@ -48,10 +51,12 @@ impl HistogramTask {
                 out[0].push(*step, value);
                 continue;
             }
+
             for (at, row) in out.iter_mut().enumerate() {
                 row.push(*step, result(self.arg(at, *step), histogram));
             }
         }
+
         let touched = histograms.weight() * out.len();
         let metric = self.subject(labels).to_owned();
         self.notes.entry(metric).or_default().merge(notes);

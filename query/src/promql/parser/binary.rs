@@ -31,6 +31,7 @@ impl Parser<'_> {
     fn operation(&mut self, op: BinaryOp) -> Outcome<Operation> {
         self.count_operator()?;
         let (return_bool, matching) = self.binary_modifiers()?;
+
         let operand = if op == BinaryOp::Pow {
             self.enter()?;
             let operand = self.operand()?;
@@ -65,6 +66,7 @@ impl Parser<'_> {
             fill_left: None,
             fill_right: None,
         };
+
         let return_bool = self.take_if(Kind::Key(Keyword::Bool))?;
         if let Kind::Key(key @ (Keyword::On | Keyword::Ignoring)) = self.peek()?.kind {
             self.take()?;
@@ -72,6 +74,7 @@ impl Parser<'_> {
             matching.labels = self.grouping()?;
             self.group_modifier(&mut matching)?;
         }
+
         self.fill_modifiers(&mut matching)?;
         Ok((return_bool, matching))
     }
@@ -83,6 +86,7 @@ impl Parser<'_> {
             _ => return Ok(()),
         };
         self.take()?;
+
         let next = self.peek()?.kind;
         if next == Kind::LeftParen || !next.begins_expr() {
             matching.include = self.grouping()?;
@@ -98,6 +102,7 @@ impl Parser<'_> {
             Keyword::FillRight => Some(Keyword::FillLeft),
             _ => return Ok(()),
         };
+
         let mut fill = |key: Keyword, value: f64| {
             if key != Keyword::FillRight {
                 matching.fill_left = Some(value);
@@ -106,6 +111,7 @@ impl Parser<'_> {
                 matching.fill_right = Some(value);
             }
         };
+
         self.take()?;
         fill(first, self.fill_value()?);
         if let Some(other) = other

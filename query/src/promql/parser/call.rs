@@ -25,10 +25,12 @@ impl Parser<'_> {
         self.expect(Kind::LeftParen)?;
         let mut args = Vec::new();
         let mut height = 0;
+
         if !self.take_if(Kind::RightParen)? {
             loop {
                 args.push(self.expr(0)?);
                 height = height.max(self.height);
+
                 let token = self.peek()?;
                 match token.kind {
                     Kind::Comma => self.take()?,
@@ -42,6 +44,7 @@ impl Parser<'_> {
             }
             self.take()?;
         }
+
         self.height = height;
         Ok(args)
     }
@@ -58,10 +61,12 @@ impl Parser<'_> {
                 pos = self.pos_from(name.start);
             }
         }
+
         let (grouping, without) = modifier.unwrap_or_default();
         if args.is_empty() {
             return fail(pos, "no arguments for aggregate expression provided");
         }
+
         let wanted = 1 + usize::from(op.takes_param());
         if args.len() != wanted {
             let message = format!(
@@ -71,6 +76,7 @@ impl Parser<'_> {
             );
             return fail(pos, message);
         }
+
         let expr = Box::new(args.pop().expect("it has at least one argument"));
         let param = args.pop().map(Box::new);
         self.grow(height)?;
@@ -91,6 +97,7 @@ impl Parser<'_> {
         const PLACE: &str = "grouping opts";
         let open = self.expect(Kind::LeftParen);
         self.within(open, PLACE, "\"(\"")?;
+
         let mut labels = Vec::new();
         while !self.take_if(Kind::RightParen)? {
             let label = self.grouping_label();
@@ -101,6 +108,7 @@ impl Parser<'_> {
                 break;
             }
         }
+
         Ok(labels)
     }
 
@@ -118,6 +126,7 @@ impl Parser<'_> {
         if !token.kind.names_label() {
             return unexpected(token);
         }
+
         self.take()?;
         Ok(token.text(self.text).to_owned())
     }

@@ -101,13 +101,16 @@ impl Parser<'_> {
                 ) if precedence(op) >= least => op,
                 _ => return self.duration_chain(chain),
             };
+
             self.take()?;
             self.count_operator()?;
+
             let right = self.duration(precedence(op) + 1)?;
             if right.is_literal_zero() && matches!(op, BinaryOp::Div | BinaryOp::Mod) {
                 let what = if op == BinaryOp::Div { "division" } else { "modulo" };
                 return fail(pos_of(token), format!("{what} by zero"));
             }
+
             chain.push(op, right);
         }
     }
@@ -178,12 +181,14 @@ impl Parser<'_> {
             Keyword::MaxOf | Keyword::MinOf => None,
             _ => return unexpected(token),
         };
+
         self.take()?;
         self.expect(Kind::LeftParen)?;
         if let Some(node) = leaf {
             self.expect(Kind::RightParen)?;
             return Ok(Duration::leaf(node, self.pos_from(token.start)));
         }
+
         let left = self.duration(0)?;
         self.expect(Kind::Comma)?;
         let right = self.duration(0)?;
@@ -213,6 +218,7 @@ impl Parser<'_> {
             inner.pos.start = sign.start;
             return Ok(inner);
         }
+
         if negative {
             inner.height += 1;
             self.check_depth(inner.height)?;
@@ -235,6 +241,7 @@ impl Parser<'_> {
             Kind::Op(BinaryOp::Add | BinaryOp::Sub) => {
                 self.take()?;
                 let next = self.peek()?;
+
                 match next.kind {
                     Kind::Number | Kind::Duration => {
                         self.take()?;

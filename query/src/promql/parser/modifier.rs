@@ -50,6 +50,7 @@ impl Parser<'_> {
         let range = self.within(range, "subquery or range selector", ANY_DURATION)?;
         let token = self.peek()?;
         let range = range.positive()?;
+
         match token.kind {
             Kind::RightBracket => {
                 self.take()?;
@@ -73,6 +74,7 @@ impl Parser<'_> {
         if selector.at.is_some() {
             return fail(self.pos_from(open.start), "no @ modifiers allowed before range");
         }
+
         if let ExprKind::Vector(selector) = std::mem::replace(&mut expr.kind, NOTHING) {
             expr.kind = ExprKind::Matrix { selector, range };
         }
@@ -93,6 +95,7 @@ impl Parser<'_> {
             let close = self.expect(Kind::RightBracket);
             self.within(close, PLACE, "\"]\"")?;
         }
+
         self.grow(self.height)?;
         let kind = std::mem::replace(&mut expr.kind, NOTHING);
         let inner = Box::new(Expr { pos: expr.pos, kind });
@@ -107,6 +110,7 @@ impl Parser<'_> {
         let offset = self.offset_duration();
         let offset = self.within(offset, "offset", ANY_DURATION)?.any();
         let pos = expr.pos;
+
         let slot = match &mut expr.kind {
             ExprKind::Vector(selector) | ExprKind::Matrix { selector, .. } => &mut selector.offset,
             ExprKind::Subquery { offset, .. } => offset,
@@ -118,9 +122,11 @@ impl Parser<'_> {
                 );
             }
         };
+
         if slot.is_some() {
             return fail(pos, "offset may not be set multiple times");
         }
+
         // As in Prometheus, a zero offset counts as none, so another one may follow.
         *slot = Some(offset).filter(|offset| *offset != DurationExpr::Ms(0));
         expr.pos.end = self.end;
@@ -136,6 +142,7 @@ impl Parser<'_> {
             Time::Bound(at) => at,
         };
         let pos = expr.pos;
+
         let slot = match &mut expr.kind {
             ExprKind::Vector(selector) | ExprKind::Matrix { selector, .. } => &mut selector.at,
             ExprKind::Subquery { at, .. } => at,
@@ -147,9 +154,11 @@ impl Parser<'_> {
                 );
             }
         };
+
         if slot.is_some() {
             return fail(pos, "@ <timestamp> may not be set multiple times");
         }
+
         *slot = Some(at);
         expr.pos.end = self.end;
         Ok(())
@@ -181,6 +190,7 @@ fn at_ms(seconds: f64, pos: Pos) -> Outcome<i64> {
         // The cast returns the nearest value that milliseconds can express.
         return Ok((seconds * 1e3).round() as i64);
     }
+
     let shown = match seconds {
         f64::INFINITY => "+Inf".to_owned(),
         f64::NEG_INFINITY => "-Inf".to_owned(),

@@ -15,12 +15,14 @@ impl Parser<'_> {
         let mut metric_name = name.map(|token| Literal::from(token.text(self.text)));
         let mut matchers: Vec<_> = metric_name.iter().cloned().map(name_matcher).collect();
         self.count_selector()?;
+
         let mut selects = name.is_some();
         let start = match name {
             Some(token) => token.start,
             None => self.peek()?.start,
         };
         let open = self.peek()?;
+
         if open.kind == Kind::LeftBrace {
             self.take()?;
             while !self.take_if(Kind::RightBrace)? {
@@ -29,6 +31,7 @@ impl Parser<'_> {
                 if is_name && metric_name.is_none() {
                     metric_name = Some(matcher.value.clone());
                 }
+
                 matchers.push(matcher);
                 if !self.take_if(Kind::Comma)? {
                     let close = self.expect(Kind::RightBrace);
@@ -37,6 +40,7 @@ impl Parser<'_> {
                 }
             }
         }
+
         if !selects {
             self.match_all.push(start);
         }
@@ -59,6 +63,7 @@ impl Parser<'_> {
             }
             _ => return self.within(unexpected(label), PLACE, "identifier or \"}\""),
         };
+
         let token = self.peek()?;
         let op = match token.kind {
             Kind::Equal => MatchOp::Equal,
@@ -72,6 +77,7 @@ impl Parser<'_> {
             _ => return self.within(unexpected(token), PLACE, "label matching operator"),
         };
         self.take()?;
+
         let value = self.expect(Kind::String);
         let value = self.within(value, PLACE, "string")?;
         let matcher = LabelMatcher { op, name, value: self.unquote(value) };
@@ -83,6 +89,7 @@ impl Parser<'_> {
             };
             self.weigh_pattern(pattern)?;
         }
+
         match pattern::matches_empty(&matcher.to_matcher()) {
             Ok(takes_empty) => Ok((matcher, false, takes_empty)),
             Err(error) => fail(pos, error.to_string()),

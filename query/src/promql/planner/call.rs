@@ -24,6 +24,7 @@ impl Planner {
         if let Some(leaf) = self.call_leaf(expr, grid)? {
             return Ok(leaf);
         }
+
         let outer = self.buckets;
         self.buckets = match name {
             _ if outer == Buckets::Used => outer,
@@ -31,6 +32,7 @@ impl Planner {
             _ if name.starts_with("histogram_") => Buckets::Used,
             _ => outer,
         };
+
         let node = self.call_node(expr, name, args, grid);
         self.buckets = outer;
         node
@@ -46,6 +48,7 @@ impl Planner {
         if let Some(function) = names::range_function(name) {
             return self.window(function, args, grid);
         }
+
         let args: Vec<&Expr> = args.iter().map(bare).collect();
         match name {
             "absent_over_time" => self.absent_over_time(&args, grid),
@@ -102,16 +105,19 @@ impl Planner {
                 _ => inputs.push(self.node(arg, grid)?),
             }
         }
+
         let Some(Windows { source, lookup, range_ms }) = found else {
             let text = "expected type range vector in call to a range function";
             return Err(QueryError::BadData(text.to_owned()));
         };
+
         // Prometheus does not keep the position of a subquery after evaluating it.
         let pos = match args.first() {
             Some(first) if !matches!(first.kind, ExprKind::Subquery { .. }) => first.pos,
             _ => Pos::default(),
         };
         inputs.insert(0, source);
+
         let call = self.range_call(function, range_ms, lookup, grid, pos);
         Ok(self.plan.add(Op::Window(call), inputs, grid))
     }
@@ -135,6 +141,7 @@ impl Planner {
             let text = "expected 1 argument(s) in call to \"absent_over_time\", got 0";
             return Err(QueryError::BadData(text.to_owned()));
         };
+
         let presence = match &arg.kind {
             ExprKind::Matrix { .. } => {
                 let leaf = self.range_leaf("present_over_time", &[(*arg).clone()], grid)?;
@@ -154,6 +161,7 @@ impl Planner {
                 self.plan.add(Op::Window(call), vec![source], grid)
             }
         };
+
         let labels = absent_labels(arg);
         Ok(self.plan.add(Op::AbsentOverTime(labels), vec![presence], grid))
     }
@@ -174,6 +182,7 @@ impl Planner {
             }
             return self.over(Box::new(Op::SortWarning(pos)), &args[..1], grid);
         }
+
         let op = if name.starts_with("sort_by_label") {
             let names = texts(&args[1..]).iter().map(|name| name.as_label().to_owned()).collect();
             Op::SortByLabel { names, descending }
@@ -195,6 +204,7 @@ impl Planner {
         let selector = first_selector(args[0], &mut outer);
         let mut at = selector.and_then(|s| s.at);
         let mut offset_ms = self.offset(selector.and_then(|s| s.offset.as_ref()))?;
+
         for (outer_at, outer_offset) in outer.into_iter().rev() {
             if at.is_some() {
                 break;
@@ -202,6 +212,7 @@ impl Planner {
             offset_ms = offset_ms.saturating_add(self.offset(outer_offset)?);
             at = outer_at;
         }
+
         let place = Lookup::new(at.map(|at| self.at(at)), grid).earlier(offset_ms);
         let Lookup { lookup, repeats } = place;
         let lookback_ms = self.lookback_ms();
@@ -232,6 +243,7 @@ impl Planner {
                 return Err(QueryError::BadData(text));
             }
         };
+
         let quantile_pos = scalars.iter().map(|s| s.pos).collect();
         let call = HistogramCall { function, vector_pos: vector.pos, quantile_pos };
         let mut inputs = scalars;

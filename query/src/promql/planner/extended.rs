@@ -26,6 +26,7 @@ pub(super) fn check(function: &str, args: &[Expr]) -> Result<(), QueryError> {
     let Some(edges) = edges.filter(|edges| !functions(*edges).contains(&function)) else {
         return Ok(());
     };
+
     Err(QueryError::Execution(format!(
         "{} modifier can only be used with: {} - not with {function}",
         edges.name(),

@@ -14,6 +14,7 @@ pub(super) fn label_replace(texts: &[Literal]) -> Result<LabelChange, QueryError
     let [target, replacement, source, pattern] = texts else {
         return Err(missing("label_replace"));
     };
+
     let invalid = |what: &dyn std::fmt::Display| {
         QueryError::Execution(format!("invalid regular expression in label_replace(): {what}"))
     };
@@ -22,10 +23,12 @@ pub(super) fn label_replace(texts: &[Literal]) -> Result<LabelChange, QueryError
         None | Some(Err(PatternError(RegexError::Syntax(_)))) => return Err(invalid(pattern)),
         Some(Err(PatternError(limit))) => return Err(invalid(&limit)),
     };
+
     if target.as_label().is_empty() {
         let text = format!("invalid destination label name in label_replace(): {target}");
         return Err(QueryError::Execution(text));
     }
+
     Ok(LabelChange::Replace {
         target: target.to_string(),
         replacement: replacement.to_string(),
@@ -39,12 +42,14 @@ pub(super) fn label_join(texts: &[Literal]) -> Result<LabelChange, QueryError> {
     let [target, separator, sources @ ..] = texts else {
         return Err(missing("label_join"));
     };
+
     for (name, kind) in sources.iter().map(|s| (s, "source")).chain([(target, "destination")]) {
         if name.as_label().is_empty() {
             let text = format!("invalid {kind} label name in label_join(): {name}");
             return Err(QueryError::Execution(text));
         }
     }
+
     Ok(LabelChange::Join {
         target: target.to_string(),
         separator: separator.to_string(),
@@ -66,23 +71,27 @@ pub(super) fn info(matchers: &[LabelMatcher]) -> Result<(InfoCall, Vec<Matcher>)
     } else if !names.iter().any(positive) {
         names.insert(0, Matcher::new(MatchOp::Regex, METRIC_NAME, ".+_info"));
     }
+
     let bad = |error: PatternError| QueryError::BadData(error.to_string());
     let compiled = names.iter().map(|m| {
         let is_regex = matches!(m.op, MatchOp::Regex | MatchOp::NotRegex);
         let regex = is_regex.then(|| compile(&m.value, Captures::Drop)).transpose().map_err(bad)?;
         Ok((m.clone(), regex))
     });
+
     let mut call = InfoCall {
         names: compiled.collect::<Result<_, QueryError>>()?,
         wanted: Vec::new(),
         keeps_unmatched: true,
     };
+
     for label in data {
         let matcher = label.to_matcher();
         call.keeps_unmatched &= matches_empty(&matcher).map_err(bad)?;
         call.wanted.push(label.name.as_label().to_owned());
         names.push(matcher);
     }
+
     Ok((call, names))
 }
 
@@ -116,5 +125,6 @@ fn fixed_labels(selector: &VectorSelector) -> Labels {
             builder.remove(&name);
         }
     }
+
     builder.finish()
 }

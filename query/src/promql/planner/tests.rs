@@ -73,8 +73,10 @@ fn the_deepest_query_is_planned_on_a_small_stack() {
             }
             depth -= 1;
         }
+
         0
     };
+
     assert!(deep("abs(", ")") > 100);
     assert!(deep("-(1+", ")") > 100);
     assert!(deep("sum(", ")") > 100);

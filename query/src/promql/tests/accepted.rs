@@ -126,6 +126,7 @@ fn grouped(expr: &Expr) -> String {
         ExprKind::Binary { first, rest } => {
             let from_right = rest[0].op == BinaryOp::Pow;
             assert!(rest.iter().all(|o| (o.op == BinaryOp::Pow) == from_right), "{expr:?}");
+
             let operator = |o: &Operation| format!("{:?} {} {:?}", o.op, o.return_bool, o.matching);
             let mut operators: Vec<String> = rest.iter().map(operator).collect();
             let operands = std::iter::once(&**first).chain(rest.iter().map(|o| &o.operand));
@@ -136,6 +137,7 @@ fn grouped(expr: &Expr) -> String {
                 let right = operands.remove(at + 1);
                 operands[at] = format!("({} {operator} {right})", operands[at]);
             }
+
             operands.remove(0)
         }
         _ => shape(expr),
@@ -149,13 +151,16 @@ fn nodes_have_their_positions() {
         &" sum (rate(a{b='c'}[5m] offset 1m)) by (d) + 1 "[pos.start as usize..pos.end as usize]
     };
     assert_eq!(slice(expr.pos), "sum (rate(a{b='c'}[5m] offset 1m)) by (d) + 1");
+
     let ExprKind::Binary { first, .. } = &expr.kind else { panic!("{expr:?}") };
     assert_eq!(slice(first.pos), "sum (rate(a{b='c'}[5m] offset 1m)) by (d)");
+
     let ExprKind::Aggregate { expr: call, .. } = &first.kind else { panic!("{first:?}") };
     assert_eq!(slice(call.pos), "rate(a{b='c'}[5m] offset 1m)");
     let ExprKind::Call { args, name_pos, .. } = &call.kind else { panic!("{call:?}") };
     assert_eq!(slice(*name_pos), "rate");
     assert_eq!(slice(args[0].pos), "a{b='c'}[5m] offset 1m");
+
     let ExprKind::Matrix { selector, .. } = &args[0].kind else { panic!("{args:?}") };
     assert_eq!(slice(selector.pos), "a{b='c'}");
 }

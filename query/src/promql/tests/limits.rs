@@ -90,11 +90,13 @@ fn a_chain_is_long_and_not_deep() {
                 assert_eq!(expr.clone(), expr);
             }
         }
+
         // Chains within chains, as far as there is depth.
         let mut text = "a".to_owned();
         for level in 0..QUERY_DEPTH_MAX / 2 - 1 {
             text = format!("({text} {} 1 - 2)", OPERATORS[level % 5]);
         }
+
         assert!(parse(&text).is_ok());
     });
 }
@@ -113,6 +115,7 @@ fn chains_are_bounded_in_length() {
                 assert!(error.to_string().ends_with(&wanted), "{operator}: {error}");
             }
         }
+
         for operator in ["+", "-", "*", "^"] {
             for (open, close) in [("a[", "]"), ("a[1m:", "]"), ("a offset (", ")")] {
                 let within = |count| format!("{open}{}{close}", chain(operator, "1", count));
@@ -123,11 +126,13 @@ fn chains_are_bounded_in_length() {
                 assert!(error.to_string().ends_with(&wanted), "{operator}: {error}");
             }
         }
+
         // All chains of a query count, on all levels.
         let half = chain("+", "1", QUERY_OPERATORS_MAX / 2);
         assert!(parse(&format!("({half})")).is_ok());
         let error = parse(&format!("({half})^({half})")).expect_err("too many").to_string();
         assert!(error.ends_with(&wanted), "{error}");
+
         let text = format!("{}1", "a+".repeat(QUERY_BYTES_MAX / 2 - 1));
         let error = parse(&text).expect_err("too many").to_string();
         assert!(error.contains("too many selectors: the limit is 1000"), "{error}");
@@ -156,6 +161,7 @@ fn wide_texts_are_read() {
 fn patterns_are_weighed_all_together_before_they_are_compiled() {
     let one = r#"n!~"\\pL{100}x""#;
     assert!(parse(&format!("a{{{one}}}")).is_ok());
+
     let many = [one; 200].join(",");
     let label_replace = r#"label_replace(a, "b", "$1", "c", "(\\pL{100}){3}")"#;
     let spread = [r#"a{n=~"\\pL{100}"}"#; 3].join("+");
@@ -176,8 +182,10 @@ fn many_selectors_are_rejected() {
         parts.remove(0)
     };
     assert!(parse(&balanced(QUERY_SELECTORS_MAX)).is_ok());
+
     let error = parse(&balanced(QUERY_SELECTORS_MAX + 1)).expect_err("too many").to_string();
     assert!(error.contains("too many selectors: the limit is 1000"), "{error}");
+
     // Most of the work for a pattern is the same for the smallest.
     let matchers: Vec<_> = (0..5000).map(|n| format!("l{n}=~\"x.*\"")).collect();
     let error = parse(&format!("a{{{}}}", matchers.join(","))).expect_err("too dear").to_string();

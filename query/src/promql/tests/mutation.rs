@@ -85,6 +85,7 @@ impl Changes {
         let b = self.boundary(text);
         let from = a.min(b);
         let to = a.max(b);
+
         match self.below(6) {
             0 => text.insert_str(a, PARTS[self.below(PARTS.len())]),
             1 if to - from < 12 => drop(text.drain(from..to)),
@@ -111,19 +112,23 @@ fn mutated_queries_parse_or_are_rejected() {
     let seed = random.seed();
     let mut changes = Changes(random);
     let mut read = 0u32;
+
     for _ in 0..setting("M3RING_MUTATIONS", 20_000) {
         let mut text = TEXTS[changes.below(TEXTS.len())].to_owned();
         for _ in 0..changes.below(5) {
             changes.mutate(&mut text);
         }
+
         let _ = parse_selector(&text);
         let Ok(expr) = parse(&text) else { continue };
         read += 1;
+
         let written = expr.to_string();
         let again = parse(&written).unwrap_or_else(|error| {
             panic!("seed {seed}: {text:?} is written {written:?}: {error}")
         });
         assert_eq!(shape(&again), shape(&expr), "seed {seed}: {text:?} is written {written:?}");
     }
+
     assert!(read > 100, "some texts survive");
 }

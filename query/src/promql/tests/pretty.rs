@@ -67,5 +67,6 @@ fn what_is_laid_out_reads_the_same() {
         assert_eq!(again, text, "{query}");
         count += 1;
     }
+
     assert!(count > 1000, "{count}");
 }

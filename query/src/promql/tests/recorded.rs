@@ -11,6 +11,7 @@ pub(super) fn json_string(line: &str, key: &str) -> Option<String> {
     let at = line.find(key)? + key.len();
     let mut out = String::new();
     let mut rest = line[at..].chars();
+
     loop {
         match rest.next()? {
             '"' => return Some(out),
@@ -39,6 +40,7 @@ fn recorded_queries_are_read_or_rejected_as_prometheus_did() {
     let mut read = 0;
     let mut rejected = 0;
     let mut missing = 0;
+
     for line in lines.lines() {
         let query = json_string(line, "\"query\": \"").expect("a record has a query");
         let error =
@@ -55,6 +57,7 @@ fn recorded_queries_are_read_or_rejected_as_prometheus_did() {
             (got, wanted) => panic!("{query}: {:?}, wanted {wanted:?}", got.map(|e| e.to_string())),
         }
     }
+
     println!("recorded: {read} read, {rejected} rejected in the same words, {missing} not had");
     assert!(read > 1000 && rejected > 100, "the records are whole");
 }
@@ -65,6 +68,7 @@ fn eval_query(line: &str) -> Option<&str> {
     if !words.next()?.starts_with("eval") {
         return None;
     }
+
     // `instant at T`, `instant` or `range from A to B step S`, then the query.
     let skipped = match words.next()? {
         "instant" if line.contains(" instant at ") => 4,
@@ -75,6 +79,7 @@ fn eval_query(line: &str) -> Option<&str> {
     for _ in 0..skipped {
         rest = rest.split_once(' ')?.1.trim_start();
     }
+
     Some(rest)
 }
 
@@ -87,9 +92,11 @@ fn queries_of_the_test_scripts_are_read() {
     let entries = std::fs::read_dir(folder).expect("the folder can be read");
     let mut paths: Vec<_> = entries.map(|entry| entry.unwrap().path()).collect();
     paths.sort();
+
     for path in paths.iter().filter(|path| path.extension().is_some_and(|e| e == "test")) {
         let text = std::fs::read_to_string(path).expect("a script can be read");
         let mut lines = text.lines().peekable();
+
         while let Some(line) = lines.next() {
             let Some(query) = eval_query(line) else { continue };
             let fails = line.trim_start().starts_with("eval_fail")
@@ -106,6 +113,7 @@ fn queries_of_the_test_scripts_are_read() {
             }
         }
     }
+
     println!("scripts: {read} read, {failing} rejected as they should be, {missing} not had");
     assert!(read > 1000, "the scripts are whole");
 }

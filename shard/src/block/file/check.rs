@@ -30,16 +30,19 @@ impl BlockFile {
         let mut labels = Vec::new();
         let mut samples = 0u64;
         let mut digest = Digest::default();
+
         for first in (0..self.summary.series).step_by(ROWS_AT_ONCE as usize) {
             let end = self.summary.series.min(first.saturating_add(ROWS_AT_ONCE));
             let rows: Vec<u32> = (first..end).collect();
             let loaded = self.load(&rows, (i64::MIN, i64::MAX)).await?;
+
             for row in rows {
                 runs.clear();
                 loaded.read(row, &mut runs)?;
                 runs.settle();
                 self.labels_of(row, &mut labels)?;
                 samples += runs.times().len() as u64;
+
                 let times = runs.times();
                 let values = runs.values();
                 let hash = LabelsHash::of(&labels);
@@ -47,6 +50,7 @@ impl BlockFile {
                 digest += Digest::of_stamps(hash, times, runs.details());
             }
         }
+
         let BlockSummary { samples: written, digest: written_digest, .. } = self.summary;
         if samples != written || digest != written_digest {
             return Err(BlockError::Unknown("other samples than its footer says"));

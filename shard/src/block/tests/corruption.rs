@@ -63,6 +63,7 @@ fn a_flipped_bit_is_found_in_every_byte() {
             assert_eq!(tampered.corrupt_page(&bytes).await, at / PAGE_BYTES, "byte {at}");
             bytes[at] ^= bit;
         }
+
         tampered.put(&bytes);
         let found = read_all(tampered.dir.path(), NAMESPACE, &name(0)).await.unwrap();
         assert_eq!(found, all_of(&some_series()));
@@ -80,6 +81,7 @@ fn a_file_that_is_too_short_or_too_long_is_found() {
             let page = tampered.corrupt_page(&tampered.bytes[..end]).await;
             assert_eq!(page, end / PAGE_BYTES, "{end} of {len} bytes");
         }
+
         for more in [&[0][..], &[0; PAGE_BYTES], &tampered.bytes[..PAGE_BYTES], &tampered.bytes] {
             let page = tampered.corrupt_page(&[&tampered.bytes, more].concat()).await;
             assert!(page >= tampered.pages, "{} bytes more: page {page}", more.len());
@@ -94,6 +96,7 @@ fn pages_in_the_wrong_place_are_found() {
         let place = |page: usize| page * PAGE_BYTES..(page + 1) * PAGE_BYTES;
         let others = [(NAMESPACE, name(1)), (NamespaceId(8), name(0))]
             .map(|(namespace, name)| build(namespace, &name, &some_series()).0);
+
         for page in 0..tampered.pages {
             for other in &others {
                 let mut bytes = tampered.bytes.clone();
@@ -130,10 +133,12 @@ fn a_file_with_another_name_is_found() {
             BlockName { part: ShardRange { number: 0, of: 2 }, ..right },
             BlockName { part: ShardRange { number: 1, of: 3 }, ..right },
         ];
+
         for other in others {
             std::fs::write(dir.join(other.file_name()), &tampered.bytes).unwrap();
             assert_eq!(corrupt_page(dir, NAMESPACE, &other).await, 0, "{other:?}");
         }
+
         tampered.put(&tampered.bytes);
         assert_eq!(corrupt_page(dir, NamespaceId(0), &right).await, 0);
         assert!(read_all(dir, NAMESPACE, &right).await.is_ok());

@@ -18,9 +18,11 @@ fn blocks_md_says_what_is_written() {
         let hex: Vec<String> = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
         writeln!(dump, "{:04x}  {}", line * 16, hex.join(" ")).unwrap();
     }
+
     let advice = "the bytes of block files changed: change BLOCKS.md, and the version unless old \
                   files still read; the example is now";
     assert!(text.contains(&dump), "{advice}\n\n{dump}");
+
     for constant in [
         "version 1 to 4".to_owned(),
         format!("{HEADER_BYTES} bytes of header"),
@@ -39,6 +41,7 @@ fn blocks_md_says_what_is_written() {
 fn fields_are_where_blocks_md_says() {
     use std::mem::offset_of;
     let text = include_str!("../../../BLOCKS.md");
+
     for (at, field) in [
         (offset_of!(Header, version), "4 | version"),
         (offset_of!(Header, namespace), "4 | namespace"),

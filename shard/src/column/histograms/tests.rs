@@ -43,6 +43,7 @@ fn twenty_buckets_take_some_twenty_bytes() {
             observe(&mut random, &mut histogram, rate);
             all.push((number * STEP_NS, histogram.clone()));
         }
+
         let column = join(&[], &all);
         let bytes = column.len() / all.len();
         assert!(bytes <= bytes_max, "{rate} observations at once: {bytes} bytes a histogram");
@@ -58,6 +59,7 @@ fn any(random: &mut Random) -> Histogram {
         (true, _) => 1.0 + random.below(1000) as f64,
         (false, _) => 0.1 + random.below(1_000_000) as f64 / 7.0,
     };
+
     let side = |random: &mut Random| {
         let mut index = random.below(40) - 20;
         let mut buckets = Vec::new();
@@ -67,11 +69,13 @@ fn any(random: &mut Random) -> Histogram {
         }
         buckets
     };
+
     let mut histogram = Histogram { schema: 1, ..Histogram::default() };
     histogram.positive = side(random);
     histogram.negative = side(random);
     histogram.reset_hint = random.of(&[ResetHint::Unknown, ResetHint::NoReset, ResetHint::Gauge]);
     histogram.sum = random.of(&[0.0, -0.0, 17.0, -4.25, 1e300, f64::NEG_INFINITY]);
+
     if random.below(4) == 0 {
         let bounds = [0.1, 0.5, 1.0];
         histogram.schema = SCHEMA_CUSTOM;
@@ -79,6 +83,7 @@ fn any(random: &mut Random) -> Histogram {
         histogram.negative.clear();
         histogram.positive.retain(|(index, _)| (0..4).contains(index));
     }
+
     histogram.count = count_of(&histogram);
     histogram
 }
@@ -90,6 +95,7 @@ fn arbitrary_histograms_round_trip() {
         let mut ts_ns = random.next().cast_signed() >> 2;
         let mut all = Vec::new();
         let mut histogram = any(&mut random);
+
         for _ in 0..random.below(300) {
             ts_ns += random.of(&[STEP_NS, STEP_NS, STEP_NS + 1_000_000, 7]);
             match random.below(6) {
@@ -103,9 +109,11 @@ fn arbitrary_histograms_round_trip() {
             }
             all.push((ts_ns, histogram.clone()));
         }
+
         let column = join(b"values", &all);
         assert_eq!(split(&column).unwrap().0, b"values");
         assert_eq!(read_all(&column, EVER), all);
+
         if let (Some(first), Some(last)) = (all.get(all.len() / 3), all.get(all.len() / 2)) {
             let range = (first.0, last.0);
             all.retain(|(ts_ns, _)| (range.0..=range.1).contains(ts_ns));
@@ -123,6 +131,7 @@ fn columns_md_says_what_is_written() {
     let all = [(0, of(2.0, 2.0)), (1_000_000_000, of(3.0, 3.5))];
     let mut values = Vec::new();
     crate::column::values::encode(&[crate::histograms::PLACEHOLDER; 2], &mut values);
+
     let column = join(&values, &all);
     let lines = column.chunks(16).map(|line| {
         let hex: Vec<String> = line.iter().map(|byte| format!("{byte:02x}")).collect();
@@ -151,6 +160,7 @@ fn corrupt_bytes_are_an_error_or_other_histograms() {
         observe(&mut random, &mut histogram, 5);
         all.push((number * STEP_NS, histogram.clone()));
     }
+
     let column = join(&[2, 0], &all);
     for at in 0..column.len() {
         let mut corrupt = column.clone();

@@ -41,6 +41,7 @@ impl Widths {
             occurring |= u64::from(number != 0) << (bits.wrapping_sub(1) % 64);
             count += 1;
         }
+
         Self { counts, occurring, count }
     }
 
@@ -79,6 +80,7 @@ impl Widths {
             len += 1;
             more += count;
         }
+
         let mut best = [0; 65];
         let mut next = [0; 65];
         let cheapest = |below: u8, count: usize, ends_to: usize, best: &[usize; 65]| {
@@ -88,9 +90,11 @@ impl Widths {
             });
             costs.min().unwrap_or((0, 0))
         };
+
         for start in 1..len {
             (best[start], next[start]) = cheapest(ends[start], above[start], start, &best);
         }
+
         let (_, mut end) = cheapest(0, more, len, &best);
         let mut found = LayerEnds { ends: [0; 65], layers: 0 };
         loop {
@@ -109,9 +113,11 @@ impl Widths {
         let mut count = numbers.len();
         let mut below = 0;
         let LayerEnds { ends, layers } = self.ends();
+
         for &end in &ends[..layers] {
             let bits = usize::from(end - below);
             below = end;
+
             let mask = 1_u64.checked_shl(bits as u32).map_or(u64::MAX, |bit| bit - 1);
             let more = numbers[..count].iter().filter(|&&number| number > mask).count();
             out.push(bits as u8 | if more > 0 { HAS_EXCEPTIONS } else { 0 });
@@ -119,10 +125,12 @@ impl Widths {
                 write_varint(more as u64, out);
                 out.push(rice_bits(count, more) as u8);
             }
+
             let mut packed = BitWriter::new(out);
             if bits > 0 {
                 numbers[..count].iter().for_each(|&number| packed.write(number & mask, bits));
             }
+
             packed.finish();
             if more > 0 {
                 write_gaps(&mut numbers[..count], mask, bits, rice_bits(count, more), out);
@@ -137,6 +145,7 @@ fn write_gaps(numbers: &mut [u64], mask: u64, bits: usize, rice: usize, out: &mu
     let mut gaps = BitWriter::new(out);
     let mut found = 0;
     let mut behind_last = 0;
+
     for at in 0..numbers.len() {
         let number = numbers[at];
         if number > mask {
@@ -146,6 +155,7 @@ fn write_gaps(numbers: &mut [u64], mask: u64, bits: usize, rice: usize, out: &mu
                 gaps.write(0, 32);
                 zeros -= 32;
             }
+
             gaps.write(1 << zeros, zeros + 1);
             gaps.write((gap & ((1 << rice) - 1)) as u64, rice);
             numbers[found] = number >> bits;
@@ -153,6 +163,7 @@ fn write_gaps(numbers: &mut [u64], mask: u64, bits: usize, rice: usize, out: &mu
             behind_last = at + 1;
         }
     }
+
     gaps.finish();
 }
 
@@ -178,12 +189,15 @@ pub(super) fn read(source: &mut Source, into: &mut [i64]) -> Result<(), CorruptC
     if exceptions.is_none() {
         return Ok(());
     }
+
     // Where in `into` the numbers of the current layer belong.
     let mut places = [0_u16; PAGE_LEN];
     places.iter_mut().zip(0..).for_each(|(place, index)| *place = index);
+
     let mut count = into.len();
     let mut below = bits;
     let mut higher = [0; PAGE_LEN];
+
     while let Some((more, rice)) = exceptions {
         read_gaps(source, rice, &mut places[..count], more)?;
         count = more;
@@ -192,11 +206,14 @@ pub(super) fn read(source: &mut Source, into: &mut [i64]) -> Result<(), CorruptC
         if below + bits > 64 || bits == 0 {
             return Err(CorruptColumn);
         }
+
         for (&place, &number) in places[..count].iter().zip(&higher) {
             into[usize::from(place)] |= number << below;
         }
+
         below += bits;
     }
+
     Ok(())
 }
 
@@ -213,6 +230,7 @@ fn head(
     if byte & HAS_EXCEPTIONS == 0 {
         return Ok((bits, None));
     }
+
     let exceptions = usize::try_from(source.varint()?).map_err(|_| CorruptColumn)?;
     let rice = usize::from(source.byte()?);
     if exceptions == 0 || exceptions > count || rice > 9 {
@@ -233,6 +251,7 @@ fn read_gaps(
         // Each bit then stands for one place.
         let mut found = 0;
         let mut bit = 0;
+
         loop {
             let mut ahead = word(bytes, bit / 8);
             while ahead != 0 {
@@ -244,14 +263,17 @@ fn read_gaps(
                     return source.take(at / 8 + 1).map(drop);
                 }
             }
+
             bit += 64;
             if bit >= places.len() {
                 return Err(CorruptColumn);
             }
         }
     }
+
     let mut bit = 0;
     let mut at = 0;
+
     for found in 0..count {
         let mut ahead = word(bytes, bit / 8) >> (bit % 8);
         while ahead == 0 {
@@ -263,8 +285,10 @@ fn read_gaps(
             }
             ahead = word(bytes, bit / 8) >> (bit % 8);
         }
+
         let zeros = ahead.trailing_zeros() as usize;
         bit += zeros + 1;
+
         // A word has at least 57 bits from any bit on.
         let is_whole = zeros + 1 + rice <= 57;
         let low = if is_whole { ahead >> zeros >> 1 } else { word(bytes, bit / 8) >> (bit % 8) };
@@ -273,5 +297,6 @@ fn read_gaps(
         places[found] = *places.get(at).ok_or(CorruptColumn)?;
         at += 1;
     }
+
     source.take(bit.div_ceil(8)).map(drop)
 }

@@ -25,10 +25,12 @@ fn samples_and_series_round_trip() {
         5e-324,
         0.1,
     ];
+
     let times = [0, 1, 1_000_000, 1_700_000_000_000_000_000, i64::MIN, i64::MAX, -5];
     let mut wanted = Vec::new();
     let mut payload = Payload::default();
     payload.series(NamespaceId(3), 7, 21, ValueKind::Float, b"labels");
+
     let mut series = 5u32;
     for (i, value) in values.iter().enumerate() {
         for (j, ts_ns) in times.iter().enumerate() {
@@ -37,6 +39,7 @@ fn samples_and_series_round_trip() {
             } else {
                 series.wrapping_add(1)
             };
+
             let sample = SeriesSample { series, ts_ns: *ts_ns, bits: value.to_bits() };
             payload.sample(sample);
             payload.sample(SeriesSample { series: series ^ 1, ..sample });
@@ -44,32 +47,39 @@ fn samples_and_series_round_trip() {
             wanted.push(SeriesSample { series: series ^ 1, ..sample });
         }
     }
+
     payload.end_section(NamespaceId(3));
     payload.sample(SeriesSample { series: 0, ts_ns: 9, bits: 9 });
     payload.end_section(NamespaceId(4));
     payload.histogram(NamespaceId(5), 7, -5_000_000, b"content");
     payload.deletion(NamespaceId(4), (-5, i64::MAX), &[7, 8, 1_000_000]);
+
     let up = Labels::from_pairs([("__name__", "up")]).unwrap();
     let exemplar = Exemplar::new([("trace_id", "1f")], Timestamp(-7), -0.0).unwrap();
     payload.exemplar(NamespaceId(6), up.as_bytes(), &exemplar);
     let plain = Exemplar::new([], Timestamp(i64::MAX), f64::NAN).unwrap();
     payload.exemplar(NamespaceId(6), up.as_bytes(), &plain);
+
     let bytes = payload.take(Vec::new()).split_off(FRAME_HEADER_BYTES);
     let entries: Vec<_> = Entries(&bytes).map(Result::unwrap).collect();
     assert!(matches!(
         &entries[0],
         Entry::Series { namespace: NamespaceId(3), series: 7, shard: 21, labels: b"labels", .. }
     ));
+
     let mut entries = entries.into_iter().skip(1);
     let Some(Entry::Samples { namespace: NamespaceId(3), samples }) = entries.next() else {
         panic!()
     };
+
     assert_eq!(samples.map(Result::unwrap).collect::<Vec<_>>(), wanted);
     let Some(Entry::Samples { namespace: NamespaceId(4), samples }) = entries.next() else {
         panic!()
     };
+
     let last = samples.map(Result::unwrap).collect::<Vec<_>>();
     assert_eq!(last, [SeriesSample { series: 0, ts_ns: 9, bits: 9 }]);
+
     assert!(matches!(
         entries.next(),
         Some(Entry::Histogram {
@@ -79,10 +89,12 @@ fn samples_and_series_round_trip() {
             content: b"content"
         })
     ));
+
     let Some(Entry::Deletion { namespace: NamespaceId(4), range_ns, series }) = entries.next()
     else {
         panic!()
     };
+
     assert_eq!((range_ns, &series[..]), ((-5, i64::MAX), &[7, 8, 1_000_000][..]));
     for wanted in [exemplar, plain] {
         let Some(Entry::Exemplar { namespace: NamespaceId(6), exemplar }) = entries.next() else {
@@ -90,6 +102,7 @@ fn samples_and_series_round_trip() {
         };
         assert_eq!(exemplar, SeriesExemplar { series: up.clone(), exemplar: wanted });
     }
+
     assert!(entries.next().is_none());
 }
 
@@ -104,6 +117,7 @@ fn every_cut_and_flip_ends_in_an_error_or_other_samples_never_in_a_panic() {
             bits: (0.1 * f64::from(i)).to_bits(),
         });
     }
+
     payload.end_section(NamespaceId(0));
     let bytes = payload.take(Vec::new()).split_off(FRAME_HEADER_BYTES);
     let walk = |bytes: &[u8]| {
@@ -118,10 +132,12 @@ fn every_cut_and_flip_ends_in_an_error_or_other_samples_never_in_a_panic() {
         ok
     };
     assert!(walk(&bytes));
+
     let series_only = 46;
     for cut in 1..bytes.len() {
         assert_eq!(walk(&bytes[..cut]), cut == series_only, "cut at {cut}");
     }
+
     for at in 0..bytes.len() {
         for bit in 0..8 {
             let mut bad = bytes.clone();
@@ -143,18 +159,22 @@ fn details_round_trip() {
         start(0, i64::MIN, i64::MAX),
         start(u32::MAX, i64::MAX, i64::MIN),
     ];
+
     let mut payload = Payload::default();
     payload.details(NamespaceId(3), &[]);
     assert!(payload.is_empty());
+
     payload.details(NamespaceId(3), &wanted);
     assert!(payload.len() as u64 <= Payload::added_bytes_max(0, wanted.len(), 0));
     let bytes = payload.take(Vec::new()).split_off(FRAME_HEADER_BYTES);
     let entries: Vec<_> = Entries(&bytes).map(Result::unwrap).collect();
     let [Entry::Details { namespace: NamespaceId(3), all }] = entries.as_slice() else { panic!() };
     assert_eq!(*all, wanted);
+
     for cut in 1..bytes.len() {
         assert!(Entries(&bytes[..cut]).any(|entry| entry.is_err()), "cut at {cut}");
     }
+
     for at in 0..bytes.len() * 8 {
         let mut bad = bytes.clone();
         bad[at / 8] ^= 1 << (at % 8);

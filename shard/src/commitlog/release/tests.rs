@@ -16,6 +16,7 @@ async fn check(dir: &Path, last: SegmentId, all: &SampleMap, later: &SampleMap, 
         assert_eq!(stats.corruption, [], "{case}");
         assert!(found == *if is_there { all } else { later }, "{case}, is there: {is_there}");
     }
+
     let epoch = listing(dir).next_epoch();
     assert_eq!(epoch, last.epoch + 1, "{case}");
     old_logs(dir, epoch, &[]).await.unwrap();
@@ -30,10 +31,12 @@ fn an_interrupted_release_is_atomic() {
         let parts = generations(dir.path()).await;
         let disk = image(dir.path());
         let all = parts.iter().flat_map(|(part, _)| part.clone()).collect::<Vec<_>>();
+
         for (at, (_, last)) in parts.iter().enumerate() {
             let later: Vec<_> = parts[at + 1..].iter().flat_map(|(part, _)| part.clone()).collect();
             let mut names = vec![segment::released_name(*last, Disposal::Free)];
             names.extend((0..=last.seq).map(|seq| segment::free_name(SegmentId { seq, ..*last })));
+
             for name in names {
                 restore(dir.path(), &disk);
                 // Nothing can be renamed to the name of a directory: the release stops there.
@@ -81,16 +84,19 @@ async fn old_runs(dir: &Path) -> BTreeSet<(u32, u16)> {
         };
         let mut node = Cores::start(dir, &plan).await;
         assert_eq!(node.epoch, run);
+
         for request in 0..10 {
             let name = format!("s{}", request % 5);
             node.write(&[(name, NOW_MS - 1000 * request, u64::from(run))]).await;
         }
+
         if run == 4 {
             node.append(other, &samples(&["a"], 0, 2));
         }
         node.acknowledged().await.unwrap();
         node.stop().await;
     }
+
     let corrupt = SegmentId { epoch: 2, core: 0, seq: 1 };
     let path = segment::path(dir, corrupt);
     let mut bytes = std::fs::read(&path).unwrap();

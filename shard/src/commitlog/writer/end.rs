@@ -11,8 +11,10 @@ impl Writer {
         self.log.0.state.borrow_mut().place.offset = None;
         let header = frame::encode_header(open.id, self.number, FrameKind::Seal, &[]);
         self.number += 1;
+
         let end = open.offset + header.len() as u64;
         let mut is_durable = false;
+
         loop {
             let sealed = async {
                 if !is_durable {
@@ -27,6 +29,7 @@ impl Writer {
                 Err(error) => self.wait_for_space(Step::Seal, &error).await?,
             }
         }
+
         self.log.note_space();
         open.file.close().await.map_err(|e| self.failure("seal", &e))?;
         self.unsynced = false;

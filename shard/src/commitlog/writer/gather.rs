@@ -25,6 +25,7 @@ impl Writer {
         loop {
             let work = self.log.0.work.notified();
             let mut until = Monotonic(0);
+
             {
                 let state = self.log.0.state.borrow();
                 let is_due =
@@ -32,6 +33,7 @@ impl Writer {
                 if state.pending.is_empty() || is_due {
                     return;
                 }
+
                 if state.pending.len() < LARGE_FRAME_BYTES {
                     until = self.paced_until;
                 }
@@ -39,6 +41,7 @@ impl Writer {
                     until = until.max(expected_until);
                 }
             }
+
             let left = until.since(time::now());
             if left.is_zero() || time::timeout(left, work).await.is_err() {
                 return;

@@ -128,12 +128,14 @@ impl CommitLog {
         if state.bytes_since_cut() == 0 {
             return state.generations.cut;
         }
+
         let payload = (!state.pending.is_empty()).then(|| state.take_pending());
         let waiting = std::mem::take(&mut state.waiting);
         let generations = &mut state.generations;
         generations.cuts.push_back(Cut { ends_generation: true, payload, waiting });
         generations.taken_bytes = 0;
         generations.cut.0 += 1;
+
         let generation = generations.cut;
         drop(state);
         self.0.work.notify_waiters();
@@ -152,6 +154,7 @@ impl CommitLog {
             .written(payload.as_ref().map_or(0, |payload| payload.len() - FRAME_HEADER_BYTES));
         generations.cuts.push_back(Cut { ends_generation: false, payload, waiting });
         generations.splits += 1;
+
         let split = Split(generations.splits);
         drop(state);
         self.0.work.notify_waiters();
@@ -178,8 +181,10 @@ impl CommitLog {
                 if state.closed {
                     return Err(LogRejection::Failed(LogFailed::Stopping));
                 }
+
                 state.check_stuck()?;
             }
+
             let left = until.since(time::now());
             if left.is_zero() || time::timeout(left, done).await.is_err() {
                 return Err(LogRejection::Full(LogFull::SplitTimedOut(SPLIT_WAIT_MAX)));
@@ -213,6 +218,7 @@ impl CommitLog {
         let released = release::release_through(&self.0.options.dir, last, Disposal::Free).await;
         let mut state = self.0.state.borrow_mut();
         state.generations.is_releasing = false;
+
         let Err(error) = released else { return Ok(()) };
         let file = segment::file_name(last);
         let failed = LogFailed::after(format_args!("release {file} and earlier segments"), &error);

@@ -62,6 +62,7 @@ impl Layout<'_> {
             self.offset = Some(offset + bytes);
             return true;
         }
+
         let held = std::mem::take(&mut self.next);
         self.offset = Some(empty + bytes);
         self.options.segment_room(bytes) <= held
@@ -90,14 +91,17 @@ impl CommitLog {
         if place.is_beginning {
             return false;
         }
+
         let options = &self.0.options;
         let mut layout = Layout { options, offset: place.offset, next: state.next.room() };
         if place.writing > 0 && !layout.place(place.writing) {
             return false;
         }
+
         if place.is_ending {
             layout.offset = None;
         }
+
         for payload in state.generations.waiting() {
             let bytes = payload.map_or(0, |payload| payload.len() - FRAME_HEADER_BYTES);
             if bytes > 0 && !layout.place(frame::frame_bytes(bytes) as u64) {
@@ -105,6 +109,7 @@ impl CommitLog {
             }
             layout.offset = None;
         }
+
         let bytes = usize::try_from(bytes).unwrap_or(usize::MAX >> 1);
         layout.place(frame::frame_bytes(state.pending.len() + bytes) as u64)
     }
@@ -125,12 +130,14 @@ impl CommitLog {
                 if state.closing {
                     return Err(LogRejection::Failed(LogFailed::Stopping));
                 }
+
                 state.check_stuck()?;
                 let is_free = !self.is_full(&state);
                 if is_free && (self.holds_in(&state, bytes) || self.extend(&mut state, bytes)?) {
                     return Ok(());
                 }
             }
+
             self.0.work.notify_waiters();
             self.0.done.notified().await;
         }
@@ -144,6 +151,7 @@ impl CommitLog {
         let is_idle = state.pending.is_empty()
             && state.generations.waiting_bytes() == 0
             && state.place.writing == 0;
+
         match &mut state.next {
             NextSegment::Full(full) => {
                 let full = full.clone();
@@ -224,6 +232,7 @@ impl CommitLog {
             let is_ready = matches!(state.next, NextSegment::Ready(_));
             is_ready.then(|| (std::mem::take(&mut state.next), id))
         };
+
         if let Some((prepared, id)) = next {
             drop(prepared);
             let _ = file::remove(options.dir.join(segment::next_name(id))).await;

@@ -25,6 +25,7 @@ fn write_known(
         if random.below(4 * known.len()) > 0 {
             continue;
         }
+
         let ms = now_ms - random.below(3 * 60) * MINUTE_MS;
         let bits = random.next();
         let series = SeriesRef::ordinal(*series);
@@ -33,6 +34,7 @@ fn write_known(
         batch.samples.note_details(details_of(labels, ms));
         held.entry(labels.clone()).or_default().insert(ms, bits);
     }
+
     store_all(store, &batch);
 }
 
@@ -65,6 +67,7 @@ fn series_leave_memory_and_come_back() {
         let mut now_ms = NOW_NS / 1_000_000 - 900 * MINUTE_MS;
         let rounds = 33;
         let removed_min = 11;
+
         for number in 1..=rounds {
             // The last rounds write only the newest series, so that all others must leave.
             let is_quiet = number + 3 > rounds;
@@ -74,8 +77,10 @@ fn series_leave_memory_and_come_back() {
             write_from(&store, &mut random, first, now_ms, &mut held);
             now_ms += random.below(20) * MINUTE_MS;
             let known = if is_quiet { Vec::new() } else { known(&store) };
+
             // Always at the end, and if the remaining rounds are too few for `removed_min`.
             let is_forced = number == rounds || removed + rounds - number < removed_min;
+
             if is_forced || random.below(3) > 0 {
                 with(&store, NamespaceStore::begin_eviction);
                 loop {
@@ -85,16 +90,20 @@ fn series_leave_memory_and_come_back() {
                     write_known(&store, &mut random, &known, now_ms, &mut held);
                     write_from(&store, &mut random, first, now_ms, &mut held);
                     assert_eq!(read(&store, &everything, EVER).await, held);
+
                     check_listing(&store, &mut random);
                     if !is_left {
                         break;
                     }
                 }
             }
+
             store.borrow_mut().freeze();
             write_known(&store, &mut random, &known, now_ms, &mut held);
+
             let volume = Volume { epoch: 1, number: number as u32, merges: 0 };
             let names = flusher.flush(&store, NAMESPACE, volume).await.unwrap();
+
             write_known(&store, &mut random, &known, now_ms, &mut held);
             free_written(&store, false);
             with(&store, |store| store.volumes_mut().written(names));
@@ -109,6 +118,7 @@ fn series_leave_memory_and_come_back() {
                 check_listing(&store, &mut random);
             }
         }
+
         assert!(removed >= removed_min, "{removed}");
         let inside = with(&store, |store| store.series_count());
         let all = held.len();

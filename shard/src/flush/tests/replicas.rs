@@ -40,6 +40,7 @@ fn event(random: &mut Random, times: i64, has_starts: bool) -> Event {
         let matchers = vec![Matcher::new(MatchOp::Regex, "job", random.of(&["0", "1", "1|2"]))];
         return Event::Delete(Deletion { namespace: NAMESPACE, matchers, cover });
     }
+
     let len = random.below(times);
     let is_late = random.below(2) == 0;
     let one = |_| {
@@ -63,6 +64,7 @@ fn outcome(events: &[Event]) -> Values {
             *held = *value.max(held);
         }
     }
+
     for event in events {
         let Event::Delete(Deletion { matchers, cover, .. }) = event else { continue };
         let matchers = Matchers::compile(matchers).unwrap();
@@ -71,6 +73,7 @@ fn outcome(events: &[Event]) -> Values {
             !is_within || value.stamp_ms > cover.stamp_ms || !matchers.matches(labels)
         });
     }
+
     all
 }
 
@@ -83,6 +86,7 @@ fn united(replicas: &[&PackedSeries]) -> Values {
         one.read(EVER, &mut read).unwrap();
         by_series.entry(one.labels).or_default().unite(&read);
     }
+
     let mut all = Values::new();
     for (labels, runs) in by_series {
         for (at, (ts_ns, bits)) in runs.samples().enumerate() {
@@ -93,6 +97,7 @@ fn united(replicas: &[&PackedSeries]) -> Values {
             all.insert((labels.to_vec(), ts_ns), Value { stamp_ms, bits, count, start_ms });
         }
     }
+
     all
 }
 
@@ -119,10 +124,12 @@ impl Replica {
         let mut store = CoreStore::new(CoreId(0), SHARDS, dir.path().join("blocks"));
         store.become_replica();
         store.set_namespaces(&[(NAMESPACE, StoreOptions { retention, block, window: None })]);
+
         let logs = dir.path().join("log");
         let core = 0;
         let shards = SHARDS;
         file::create_dir_all(&logs).await.unwrap();
+
         let listing = listing(&logs);
         let options = ReplayOptions {
             dir: logs.clone(),
@@ -132,11 +139,14 @@ impl Replica {
             namespaces_below: 9,
             is_direct: true,
         };
+
         let store = RefCell::new(store);
         assert!(replay(&options, &listing, &store).await.unwrap().corruption.is_empty());
+
         let mut store = store.into_inner();
         let volume =
             Volume { epoch: store.find_volumes().await.unwrap() + 1, number: 0, merges: 0 };
+
         let log = CommitLog::new(Options {
             dir: logs,
             epoch: listing.next_epoch(),
@@ -172,6 +182,7 @@ impl Replica {
             }
             batch.samples.note_details(Details { start_ms, stamp_ms });
         }
+
         let samples = batch.samples.whole();
         let mut log = self.log.pending();
         let written = with(&self.store, |store| store.write(samples, &batch.buffer, &mut log));
@@ -200,8 +211,10 @@ impl Replica {
         if is_flushing {
             self.store.borrow_mut().freeze();
         }
+
         self.take(event).await;
         self.log.acknowledged().await.unwrap();
+
         if is_flushing {
             self.volume.number += 1;
             let names = flusher.flush(&self.store, NAMESPACE, self.volume).await.unwrap();
@@ -211,6 +224,7 @@ impl Replica {
                 free_written(&self.store, true);
             }
         }
+
         match random.below(20) {
             0 => return Self::start(self.stop().await).await,
             1..4 => merge(&self.store, &flusher.helper, random).await,
@@ -225,6 +239,7 @@ impl Replica {
         let QueryStart { series, volumes, .. } = find(&self.store, &all, EVER);
         let mut selection = Selection::new(&series, volumes.clone());
         with(&self.store, |store| selection.index(store, 0..selection.len()));
+
         for volume in volumes.iter() {
             let file = volume.open().await.unwrap();
             file.check_samples().await.unwrap();
@@ -234,11 +249,13 @@ impl Replica {
             let rows = rows.iter().map(|SeriesOrdinal(row)| row);
             with(&self.store, |store| selection.add_rows(store, rows)).unwrap();
         }
+
         selection.finish();
         let loaded = selection.load(0..selection.len(), EVER).await.unwrap();
         let mut packed = PackedSeries::default();
         let mut buffer = ReadBuffer::default();
         buffer.runs.want_details(true);
+
         with(&self.store, |store| {
             for at in 0..selection.len() {
                 selection.gather(store, at, &loaded, EVER, &mut buffer).unwrap();
@@ -258,6 +275,7 @@ fn replicas_converge_in_any_order_of_arrival() {
     on_each(|| async {
         let mut random = Random::new("the_order_of_arrival");
         let flusher = flusher();
+
         // With the most times, out-of-order samples are folded.
         for times in [4, 10, 10, 30, 30, 600] {
             let events: Vec<_> = (0..25).map(|_| event(&mut random, times, false)).collect();
@@ -278,6 +296,7 @@ fn replicas_that_store_what_the_other_reads_become_equal() {
     on_each(|| async {
         let mut random = Random::new("replicas_become_equal");
         let flusher = flusher();
+
         for has_starts in [false, true].repeat(4) {
             let events: Vec<_> = (0..30).map(|_| event(&mut random, 20, has_starts)).collect();
             let mut a = Replica::start(TempDir::in_memory("a")).await;
@@ -286,19 +305,23 @@ fn replicas_that_store_what_the_other_reads_become_equal() {
                 a = a.live(&pair[0], &flusher, &mut random).await;
                 b = b.live(&pair[1], &flusher, &mut random).await;
             }
+
             for event in events.iter().filter(|event| matches!(event, Event::Delete(_))) {
                 a.take(event).await;
                 b.take(event).await;
             }
+
             let of_a = a.packed().await;
             let of_b = b.packed().await;
             let merged = united(&[&of_a, &of_b]);
             assert_same(&united(&[&of_b, &of_a]), &merged);
+
             // A run of starts covers the samples between its own, so starts may need more rounds.
             for _ in 0..if has_starts { 5 } else { 1 } {
                 a.write(&b.values().await);
                 b.write(&a.values().await);
             }
+
             assert_same(&a.values().await, &b.values().await);
             let mut all = [outcome(&events), merged, a.values().await];
             all.iter_mut().flatten().for_each(|(_, value)| value.start_ms = 0);

@@ -40,6 +40,7 @@ async fn send(
     let next = async || Ok::<_, BlockError>(pieces.next().unwrap_or_default().to_vec());
     let stored = block::receive(&dir, NAMESPACE, &[(from, name)], next).await?;
     assert_eq!(stored.files, [FinishedFile { name, ..from }]);
+
     let file = BlockFile::open(&dir, NAMESPACE, &name).await.unwrap();
     file.check_samples().await.unwrap();
     assert_eq!(stored.last_ns, file.summary().last_ns);
@@ -63,10 +64,12 @@ fn some_shards_of_any_placement_arrive_and_every_core_finds_them() {
         let before = names_in(here.path()).await;
         let dir = block::directory(here.path(), NAMESPACE);
         let helper = flusher().helper;
+
         for count in [3, 100, 1023] {
             let there = TempDir::in_memory("there");
             let mut wanted = ShardSet::new(count);
             (0..count).step_by(2).for_each(|shard| wanted.insert(shard));
+
             for file in list.iter() {
                 // As core 2 of 3 names its copies.
                 let name = BlockName { part: ShardRange { number: 2, of: 3 }, ..file.name };
@@ -80,14 +83,17 @@ fn some_shards_of_any_placement_arrive_and_every_core_finds_them() {
                 send(there.path(), named, (&bytes, len)).await.unwrap();
                 assert!(!file.open().await.unwrap().is_mostly_within(&wanted, SHARDS).await);
             }
+
             assert_eq!(names_in(here.path()).await, before, "a copy has no name");
             let mut moved = held.clone();
             moved.retain(|labels, _| wanted.contains_hash(SHARDS.hash_of(labels)));
+
             let shards = ShardMap { core_count: 1 + random.below(5_u32) as u16, ..SHARDS };
             let core = CoreId(shards.core_count - 1);
             let mut other = CoreStore::new(core, shards, there.path().to_owned());
             other.set_namespaces(&[(NAMESPACE, with(&store, |of| *of.options()))]);
             assert_eq!(other.find_volumes().await.unwrap(), VOLUME.epoch);
+
             let other = RefCell::new(other);
             assert_eq!(read(&other, &Matchers::compile(&[]).unwrap(), EVER).await, moved);
             for file in with(&other, |of| of.volumes().list()).iter() {
@@ -144,6 +150,7 @@ fn a_block_is_unflushed_until_the_flush_of_its_last_sample_has_ended() {
         let unflushed = |range_ns| {
             [true, false].map(|runs| with(&store, |of| of.has_unflushed(range_ns, runs)))
         };
+
         // The second time, the same series continue in the same block.
         for now_ms in [NOW_NS / 1_000_000, NOW_NS / 1_000_000 + 1] {
             (0..20).for_each(|_| write(&store, &mut random, now_ms, &mut held));

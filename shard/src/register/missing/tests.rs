@@ -36,6 +36,7 @@ fn moments() -> Vec<Moment> {
     let register = Register { owner: OWNER, files: BTreeSet::new(), logs };
     let mut register = RegisterHistory { register, steps: Vec::new() };
     let mut all = vec![Moment { files: vec![], segments: 0..1, register: register.clone() }];
+
     for change in changes {
         let logs_before = register.register.logs.clone();
         register.register.apply(&change);
@@ -44,6 +45,7 @@ fn moments() -> Vec<Moment> {
         let from = register.register.logs[&(3, 0)].from;
         all.push(Moment { files, segments: from..from + 1, register: register.clone() });
     }
+
     all
 }
 
@@ -63,6 +65,7 @@ fn the_register_of_an_aborted_start_with_more_cores_is_ignored() {
     let moments = moments();
     let mut aborted = moments[0].register.clone();
     aborted.register.owner = RegisterOwner { core: 1, core_count: 2, ..OWNER };
+
     let before = &moments[3];
     let now = &moments[4];
     for registers in [[&aborted, &now.register], [&now.register, &aborted]] {
@@ -86,6 +89,7 @@ fn a_copy_is_complete_or_its_gaps_are_reported() {
             assert_eq!(missing.is_empty(), is_whole, "{what}");
         }
     }
+
     assert_eq!(
         look(&moments[3], &moments[4], &moments[4]),
         [MissingData::File(file(3, 0).0, file(3, 0).1)]

@@ -9,12 +9,14 @@ async fn torn_log(dir: &Path) -> (Image, Vec<Written>, Vec<Written>, PathBuf, us
     let plan = Plan { segment_bytes: 6000, ..Plan::default() };
     let mut node = Cores::start(dir, &plan).await;
     let written = node.write_requests(25, &["a", "b", "c"], 10_000, 8).await;
+
     // New and known series, over several sectors.
     let names: Vec<String> = (0..26).map(|n| format!("new_{n}_with_a_long_name_to_log")).collect();
     let mut names: Vec<&str> = names.iter().map(String::as_str).collect();
     names.extend(["a", "b", "c"]);
     let last = samples(&names, 1_000_000, 6);
     node.write(&last).await;
+
     let path = segments(dir).pop().unwrap();
     assert!(segments(dir).len() > 1);
     let (at, len, _) = *frames(&path).last().unwrap();
@@ -55,6 +57,7 @@ fn a_crash_at_any_byte_of_the_last_frame_costs_that_frame_only() {
         let name = path.file_name().unwrap().to_str().unwrap().to_owned();
         let whole = Rc::clone(&disk[&name]);
         let padding = 7;
+
         for cut in 0..=len {
             let mut disk = disk.clone();
             // The file ends there.
@@ -62,11 +65,13 @@ fn a_crash_at_any_byte_of_the_last_frame_costs_that_frame_only() {
             restore(dir.path(), &disk);
             let is_whole = cut + padding >= len && recoverable(&path, at);
             check_recovery(dir.path(), &acked, &with_last, is_whole, &format!("cut {cut}")).await;
+
             // The file was preallocated, so zeros follow.
             let mut bytes = whole[..at + cut].to_vec();
             bytes.resize(6000, 0);
             disk.insert(name.clone(), Rc::new(bytes));
             restore(dir.path(), &disk);
+
             let is_whole = recoverable(&path, at);
             assert!(is_whole || cut < len);
             let case = format!("zeros from {cut}");
@@ -94,6 +99,7 @@ fn sectors_of_the_last_frame_reach_the_disk_in_any_order() {
             let first = at / 512;
             let sectors = (at + len).div_ceil(512) - first;
             assert!((4..10).contains(&sectors));
+
             for written in 0..1u32 << sectors {
                 // A missing sector reads as before: zeros, or an earlier use of the file.
                 for older_life in [false, true] {
@@ -105,6 +111,7 @@ fn sectors_of_the_last_frame_reach_the_disk_in_any_order() {
                             *byte = if older_life { random.next() as u8 } else { 0 };
                         }
                     }
+
                     let mut disk = disk.clone();
                     disk.insert(name.clone(), Rc::new(bytes));
                     restore(dir.path(), &disk);
@@ -125,14 +132,18 @@ fn a_seal_may_be_torn_and_a_recovery_may_crash() {
         // Recovery crashes after it has cut off the torn frame and before it has sealed the log.
         let bytes = std::fs::read(&path).unwrap();
         std::fs::write(&path, &bytes[..at]).unwrap();
+
         let acked_only = held(&acked);
         check_recovery(dir.path(), &acked_only, &acked_only, false, "cut, not sealed").await;
+
         // The seal is torn, whether or not the file was cut after it.
         let with_last = held(&[acked, last].concat());
         std::fs::write(&path, &bytes).unwrap();
         recovered(dir.path()).await;
+
         let sealed = std::fs::read(&path).unwrap();
         let seal = at + len;
+
         for cut in 0..=sealed.len() - seal {
             for tail in [0, 1000] {
                 let mut bytes = sealed[..seal + cut].to_vec();
@@ -159,25 +170,30 @@ fn a_segment_that_was_being_prepared_is_no_segment() {
         let next = SegmentId { seq: id.seq + 1, ..id };
         let header = SegmentHeader { first_frame: 9, ..header_of(next, 1) };
         let an_older_life = disk.values().next().unwrap().to_vec();
+
         for content in [Vec::new(), vec![0; 6000], header.encode().to_vec(), an_older_life] {
             restore(dir.path(), &disk);
             std::fs::write(dir.path().join(segment::next_name(next)), content).unwrap();
             let mut node = Cores::start(dir.path(), &Plan::default()).await;
             assert_eq!((node.read(NAMESPACE), node.corruption()), (written.clone(), Vec::new()));
             assert_eq!(node.epoch, id.epoch + 1);
+
             // Its file is the first to be reused.
             node.write(&samples(&["z"], 0, 1)).await;
             let names = image(dir.path()).into_keys();
             let waiting =
                 names.filter(|name| !matches!(segment::parse_name(name), Some(Name::Segment(_))));
             assert_eq!(waiting.count(), 0);
+
             drop(node);
             let (found, stats) = recovered(dir.path()).await;
             assert_eq!((found.len(), stats.corruption), (written.len() + 1, Vec::new()));
         }
+
         // It is sealed, and the next one has a header but no frame yet.
         restore(dir.path(), &disk);
         recovered(dir.path()).await;
+
         let number = frames(&path).len() as u64;
         let header = SegmentHeader { first_frame: number, ..header };
         let mut bytes = header.encode().to_vec();
@@ -197,9 +213,11 @@ fn a_crash_while_a_log_is_released_leaves_a_whole_log() {
         let mut node = Cores::start(dir.path(), &Plan::default()).await;
         node.write_requests(60, &["a", "b", "c"], 10_000, 8).await;
         node.stop().await;
+
         let disk = image(dir.path());
         let Listing { segments: all, free: prepared, .. } = listing(dir.path());
         assert!(all.len() > 3);
+
         let later = Plan { now_ns: NOW + 3 * 86_400 * 1_000_000_000, ..Plan::default() };
         for done in 0..=all.len() {
             restore(dir.path(), &disk);
@@ -208,6 +226,7 @@ fn a_crash_while_a_log_is_released_leaves_a_whole_log() {
                 let free = dir.path().join(segment::free_name(*id));
                 std::fs::rename(segment::path(dir.path(), *id), free).unwrap();
             }
+
             let node = Cores::start(dir.path(), &later).await;
             assert_eq!(node.corruption(), [], "{done} of {} renamed", all.len());
             let found = listing(dir.path());

@@ -66,6 +66,7 @@ fn empty_segments_at_the_end_are_not_corruption() {
             let many = nothings().to_vec();
             let mut cases: Vec<Vec<Vec<u8>>> = many.iter().map(|one| vec![one.clone()]).collect();
             cases.push(many);
+
             for contents in cases {
                 restore(dir.path(), &disk);
                 put(dir.path(), last, &contents);
@@ -89,6 +90,7 @@ fn begun_segments_at_the_end_are_not_corruption_if_no_frame_is_missing_before_th
                 bytes.resize(bytes.len() + tail, 0);
                 bytes
             };
+
             for contents in [
                 vec![begun(1, 0)],
                 vec![begun(1, 5000)],
@@ -100,6 +102,7 @@ fn begun_segments_at_the_end_are_not_corruption_if_no_frame_is_missing_before_th
                 let case = format!("sealed {sealed}, {} segments", contents.len());
                 check_fine(dir.path(), &image(dir.path()), &written, &case).await;
             }
+
             // Its header says how many frames there were before it.
             restore(dir.path(), &disk);
             put(dir.path(), last, &[header(SegmentId { seq: last.seq + 1, ..last }, first + 2)]);
@@ -123,9 +126,11 @@ fn a_log_of_empty_segments_only_is_released() {
             for id in files {
                 std::fs::write(segment::path(dir.path(), id), &content).unwrap();
             }
+
             let node = Cores::start(dir.path(), &Plan::default()).await;
             assert_eq!((node.corruption(), node.epoch), (Vec::new(), 8));
             assert_eq!(listing(dir.path()).segments, []);
+
             // What was merely reserved is not taken for written.
             for (name, bytes) in image(dir.path()) {
                 assert!(matches!(segment::parse_name(&name), Some(Name::Free(_))), "{name}");
@@ -143,6 +148,7 @@ fn an_empty_segment_before_the_end_is_corruption_every_time() {
             let (disk, written, last) = log(dir.path(), sealed).await;
             let first = next_frame(dir.path());
             let paths = segments(dir.path());
+
             let check = async |corrupt: &Path, all: bool, case: &str| {
                 let disk = image(dir.path());
                 for _ in 0..2 {
@@ -154,6 +160,7 @@ fn an_empty_segment_before_the_end_is_corruption_every_time() {
                     assert!(image(dir.path()) == disk, "{case}: it is left as it is");
                 }
             };
+
             for content in nothings() {
                 // Frames follow it: what it held is lost.
                 for emptied in &paths[..paths.len() - 1] {
@@ -163,12 +170,14 @@ fn an_empty_segment_before_the_end_is_corruption_every_time() {
                     put(dir.path(), last, &[Vec::new()]);
                     check(emptied, false, "in the middle, and an empty one at the end").await;
                 }
+
                 // A header follows it: it was sealed before that was written.
                 restore(dir.path(), &disk);
                 let begun = header(SegmentId { seq: last.seq + 2, ..last }, first + 2);
                 put(dir.path(), last, &[content.clone(), begun]);
                 let emptied = segment::path(dir.path(), SegmentId { seq: last.seq + 1, ..last });
                 check(&emptied, true, "before a begun one").await;
+
                 // It was begun after another that is not there.
                 restore(dir.path(), &disk);
                 let id = SegmentId { seq: last.seq + 2, ..last };
@@ -188,6 +197,7 @@ fn a_last_segment_that_holds_anything_else_is_corruption() {
         let whole = header(next, next_frame(dir.path()));
         let mut late = vec![0; 5000];
         late[4999] = 1;
+
         for content in [whole[..8].to_vec(), whole[..63].to_vec(), vec![0xff; 64], late] {
             restore(dir.path(), &disk);
             put(dir.path(), last, &[content]);

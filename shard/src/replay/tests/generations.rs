@@ -23,17 +23,20 @@ fn a_missing_segment_is_corruption_unless_whole_generations_are_missing_before_i
         let paths = segments(dir.path());
         let ends: Vec<usize> = parts.iter().map(|(_, last)| last.seq as usize).collect();
         let last = held(&parts[2].0);
+
         for missing in 0..paths.len() - 1 {
             restore(dir.path(), &disk);
             std::fs::remove_file(&paths[missing]).unwrap();
             let found = served(dir.path(), &paths[missing + 1], "one is missing").await;
             assert!(missing > ends[1] || found == last, "{missing}: the last generation is whole");
+
             // All before it as well.
             paths[..missing].iter().for_each(|path| std::fs::remove_file(path).unwrap());
             if !ends.contains(&missing) {
                 served(dir.path(), &paths[missing + 1], "the first are missing").await;
                 continue;
             }
+
             let (found, stats) = recovered(dir.path()).await;
             assert_eq!((found, stats.corruption), (last.clone(), Vec::new()), "{missing}");
         }
@@ -47,6 +50,7 @@ fn corruption_in_a_generation_costs_the_later_ones_nothing() {
         let parts = generations(dir.path()).await;
         let disk = image(dir.path());
         let last = held(&parts[2].0);
+
         for path in &segments(dir.path())[..=parts[1].1.seq as usize] {
             let name = path.file_name().unwrap().to_str().unwrap();
             let frames = frames(path);
@@ -70,9 +74,11 @@ fn a_log_that_begins_later_is_served_whole_without_its_first_header() {
         let paths = segments(dir.path());
         let begin = parts[0].1.seq as usize + 1;
         paths[..begin].iter().for_each(|path| std::fs::remove_file(path).unwrap());
+
         let mut content = std::fs::read(&paths[begin]).unwrap();
         content[45] ^= 1;
         std::fs::write(&paths[begin], content).unwrap();
+
         let found = served(dir.path(), &paths[begin], "its header").await;
         assert_eq!(found, held(&[parts[1].0.clone(), parts[2].0.clone()].concat()));
         let (_, stats) = recovered(dir.path()).await;

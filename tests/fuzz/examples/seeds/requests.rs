@@ -142,9 +142,11 @@ fn samples(namespace: NamespaceId, series: &Labels) -> StoreSamples {
         let value_bits = (at as f64 / 4.0).to_bits();
         samples.push(Sample { series, timestamp: Timestamp(TS * 1_000_000 + at), value_bits });
     }
+
     samples.note_details(Details::begun(TS - 5_000));
     let offset = buffer.len() as u32;
     Histogram { count: 3.0, positive: vec![(1, 3.0)], ..Histogram::default() }.encode(&mut buffer);
+
     let histogram = HistogramRef { offset, len: buffer.len() as u32 - offset };
     samples.push_histogram(SeriesRef::ordinal(9), Timestamp(TS * 1_000_000), histogram);
     let to = Destination::new(namespace, Origin::Client);
@@ -168,10 +170,12 @@ fn evaluation(source: Source, fragment: Fragment) -> Vec<u8> {
         &Samples::of_floats(&samples[0], &values),
     )
     .unwrap();
+
     let matched = 1;
     let docs = 2;
     let with_samples = 1;
     let aggregated = 0;
+
     let response = FragmentResponse {
         matched,
         docs,
@@ -186,6 +190,7 @@ fn evaluation(source: Source, fragment: Fragment) -> Vec<u8> {
         held_bytes: 1 << 16,
         partial: Ok(core.finish()),
     };
+
     let sources = vec![source];
     let series_max = 1000;
     let cut = false;

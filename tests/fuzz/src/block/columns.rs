@@ -10,6 +10,7 @@ pub(super) fn check(data: &[u8]) {
     let mut found = Vec::new();
     let _ = times::decode(bytes, count, &mut found);
     assert!(found.len() <= count);
+
     let numbers: Vec<u64> = bytes.as_chunks().0.iter().map(|&n| u64::from_le_bytes(n)).collect();
     if !numbers.is_empty() {
         check_again(&numbers);
@@ -21,6 +22,7 @@ fn check_values(bytes: &[u8], count: usize) {
     let mut all = Vec::new();
     let is_whole = values::decode(bytes, count, 0..count, &mut all).is_ok();
     assert!(all.len() <= count);
+
     let range = count / 3..count - count / 4;
     let mut part = Vec::new();
     let is_part = values::decode(bytes, count, range.clone(), &mut part).is_ok();

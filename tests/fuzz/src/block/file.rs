@@ -39,12 +39,14 @@ pub(super) fn assemble(data: &[u8]) -> Vec<u8> {
     let mut stream = b"M3RBLK\r\n\x01\0\0\0".to_vec();
     stream.resize(HEADER_BYTES, 0);
     stream.extend_from_slice(rest);
+
     let mut footer = Vec::new();
     let mut at = HEADER_BYTES;
     for len in lengths {
         at = stream.len().min(at + len);
         footer.extend_from_slice(&(at as u64).to_le_bytes());
     }
+
     footer.extend_from_slice(&(stream.len() as u64).to_le_bytes());
     footer.extend_from_slice(&series.to_le_bytes());
     footer.extend_from_slice(&timelines.to_le_bytes());
@@ -59,6 +61,7 @@ fn pages(mut stream: Vec<u8>) -> Vec<u8> {
     let len = (stream.len() + footer.len()).next_multiple_of(PIECE_BYTES);
     stream.resize(len - footer.len(), 0);
     stream.extend_from_slice(&footer);
+
     let mut file = Vec::new();
     for (number, piece) in (0_u64..).zip(stream.chunks(PIECE_BYTES)) {
         let namespace = NAMESPACE.0.to_le_bytes();
@@ -66,6 +69,7 @@ fn pages(mut stream: Vec<u8>) -> Vec<u8> {
         file.extend_from_slice(piece);
         file.extend_from_slice(&crc32c::crc32c(&[&place, piece].concat()).to_le_bytes());
     }
+
     file
 }
 
@@ -75,6 +79,7 @@ pub(super) fn check(stream: Vec<u8>) {
     let bytes = pages(stream);
     let len = bytes.len();
     fs::write(dir.path().join(NAME.file_name()), bytes).expect("a file in memory");
+
     let path = dir.path().to_owned();
     on_core::run(move || async move {
         if let Err(error) = read(&path, len).await {
@@ -93,6 +98,7 @@ async fn read(dir: &Path, len: usize) -> Result<(), BlockError> {
     assert_eq!(file.labels().row_count(), series);
     let memory = file.memory_bytes();
     assert!(memory <= (len * MEMORY_PER_BYTE) as u64, "{memory} bytes for a file of {len}");
+
     let rows: Vec<u32> = (0..series.min(SERIES_MAX)).collect();
     for range in [(i64::MIN, i64::MAX), (NAME.start_ns, NAME.last_ns / 2)] {
         let loaded = file.load(&rows, range).await?;
@@ -107,5 +113,6 @@ async fn read(dir: &Path, len: usize) -> Result<(), BlockError> {
             assert!(read.is_ok() || times.is_empty());
         }
     }
+
     Ok(())
 }

@@ -15,6 +15,7 @@ pub(super) fn check(data: &[u8]) {
     if table.row_count() > ROWS_MAX {
         return;
     }
+
     let mut canonical = Vec::new();
     for row in 0..table.row_count().min(LABELS_MAX) {
         let mut labels = Vec::new();
@@ -24,6 +25,7 @@ pub(super) fn check(data: &[u8]) {
             canonical.push(labels);
         }
     }
+
     let matchers = [
         (MatchOp::Equal, "__name__", "up"),
         (MatchOp::NotEqual, "job", "a"),
@@ -32,12 +34,14 @@ pub(super) fn check(data: &[u8]) {
     ]
     .map(|(op, name, value)| Matchers::compile(&[Matcher::new(op, name, value)]))
     .map(|compiled| compiled.expect("a valid matcher"));
+
     for matchers in &matchers {
         let found = table.search(matchers);
         assert!(found.iter().all(|row| row.0 < table.row_count()));
         let _ = table.label_names(Some(&found));
         let _ = table.label_values("job", Some(&found));
     }
+
     check_again(&canonical, &matchers);
 }
 
@@ -45,12 +49,14 @@ pub(super) fn check(data: &[u8]) {
 fn check_again(rows: &[Vec<u8>], matchers: &[Matchers]) {
     let mut builder = TableBuilder::new();
     rows.iter().for_each(|labels| builder.push(labels));
+
     let table = LabelTable::parse(builder.finish()).expect("a table that was just written");
     for (row, labels) in (0..).zip(rows) {
         let mut found = Vec::new();
         table.labels(row, &mut found).expect("a row that was just written");
         assert_eq!(found, *labels, "row {row}");
     }
+
     for matchers in matchers {
         let found: Vec<u32> = table.search(matchers).iter().map(|row| row.0).collect();
         let matching = (0..).zip(rows).filter(|(_, labels)| matchers.matches(labels));

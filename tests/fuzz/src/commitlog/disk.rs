@@ -73,6 +73,7 @@ async fn replay_here(dir: &Path) -> io::Result<Replayed> {
     };
     let namespaces: Vec<_> = (0..NAMESPACES).map(|id| (NamespaceId(id), options)).collect();
     store.set_namespaces(&namespaces);
+
     let options = ReplayOptions {
         dir: dir.to_owned(),
         core: 0,
@@ -81,6 +82,7 @@ async fn replay_here(dir: &Path) -> io::Result<Replayed> {
         namespaces_below: NAMESPACES + 1,
         is_direct: true,
     };
+
     let store = std::cell::RefCell::new(store);
     let stats = replay::replay(&options, &listing, &store).await?;
     Ok(Replayed { stats, held: held(&store.into_inner()) })
@@ -100,5 +102,6 @@ fn held(store: &CoreStore) -> StoredSamples {
             }
         }
     }
+
     held
 }

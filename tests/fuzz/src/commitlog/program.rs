@@ -54,6 +54,7 @@ impl Log {
         if data.starts_with(SEGMENT_MAGIC) {
             return Self::from_segment(data);
         }
+
         let mut writer = Writer::new();
         let mut program = Program(data);
         for _ in 0..STEPS_MAX {
@@ -62,6 +63,7 @@ impl Log {
             }
             writer.step(&mut program);
         }
+
         writer.end_frame();
         let mut log = writer.log;
         log.frames = writer.frames.len();
@@ -141,6 +143,7 @@ impl Writer {
             frames: Vec::new(),
             ms: NOW / 1_000_000 - 3_600_000,
         };
+
         writer.begin_segment();
         writer
     }
@@ -187,6 +190,7 @@ impl Writer {
         if all.iter().any(|known| known == labels.as_bytes()) {
             return;
         }
+
         let ordinal = u32::try_from(all.len()).expect("few series");
         all.push(labels.as_bytes().to_vec());
         let shard = self.shards.shard_of(labels.as_bytes()).0;
@@ -199,8 +203,10 @@ impl Writer {
         let Some(all) = self.series.get(&self.namespace).filter(|all| !all.is_empty()) else {
             return;
         };
+
         let series = usize::from(program.byte()) % all.len();
         self.ms += i64::from(program.byte().cast_signed()) * 100;
+
         let value = program.byte();
         let bits = match value & 3 {
             0 => f64::from(value).to_bits(),
@@ -211,6 +217,7 @@ impl Writer {
         let key = (self.namespace, all[series].clone());
         let ordinal = u32::try_from(series).expect("few series");
         self.payload.sample(SeriesSample { series: ordinal, ts_ns: self.ms * 1_000_000, bits });
+
         let samples = self.log.written.entry(key.clone()).or_default();
         samples.entry(self.ms).or_default().insert(bits);
         self.log.samples.push((self.frames.len(), key, self.ms, bits));
@@ -267,6 +274,7 @@ impl Writer {
         self.generation = 0;
         self.series.clear();
         self.begin_segment();
+
         // Every log, not only the last one, may lose its last frame without a report.
         if self.log.corruption != Corruption::None {
             self.log.corruption = Corruption::Much;

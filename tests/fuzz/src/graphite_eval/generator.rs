@@ -52,6 +52,7 @@ impl Generator<'_> {
             let count = if param.is_multiple { 1 + self.below(3) } else { 1 };
             arguments.extend((0..count).map(|_| self.argument(param, depth)));
         }
+
         format!("{}({})", function.name, arguments.join(","))
     }
 

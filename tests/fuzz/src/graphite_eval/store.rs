@@ -51,6 +51,7 @@ impl Store {
             let values = values.iter().copied().cycle().skip(first).take(count).collect();
             rows.push(Row { labels, start_ms: grid.start_ms, step_ms, values });
         }
+
         Ok(Fetched::Series(rows))
     }
 }
@@ -63,17 +64,21 @@ fn select(selection: &Selection) -> Result<Vec<(Labels, i64, &'static [f64])>> {
         Selection::Path(glob) => (vec![glob.matchers()], None),
         Selection::Labels(selectors) => (selectors.clone(), None),
     };
+
     let compile_all = |matchers: Vec<Matcher>| matchers.into_iter().map(compile).collect();
     let selectors: Vec<Vec<_>> = selectors.into_iter().map(compile_all).collect();
+
     let selected = SERIES.iter().filter_map(|(name, step, values)| {
         let (path, tags) = name.split_once(';').unwrap_or((name, ""));
         let mut labels = LabelsBuilder::default();
         for (index, node) in path.split('.').enumerate() {
             labels.set(&node_label(index), node);
         }
+
         for (tag, value) in tags.split(';').filter_map(|tag| tag.split_once('=')) {
             labels.set(tag, value);
         }
+
         let labels = labels.finish();
         let is_selected = selectors.iter().any(|matchers| {
             matchers.iter().all(|(label, accepts)| accepts(labels.get(label).unwrap_or("")))

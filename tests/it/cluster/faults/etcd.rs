@@ -48,15 +48,18 @@ fn lose_etcd(rig: &mut Rig, load: &Load, phases: &mut Phases) {
     phases.observe("hangs", rig, load);
     (0..members).for_each(|member| rig.three.etcd.hang(member, false));
     wait_until_followed(rig);
+
     if members > 1 {
         let leader = rig.three.etcd.leader();
         rig.three.etcd.kill(leader);
         phases.observe("elects", rig, load);
         wait_until_followed(rig);
     }
+
     (0..members).for_each(|member| rig.three.etcd.kill(member));
     std::thread::sleep(Duration::from_secs(setting("M3RING_ETCD_AWAY_SECONDS", 0)));
     phases.observe("is down", rig, load);
+
     let node = rig.random.below(3);
     rig.three.kill(node);
     rig.three.revive(node);
@@ -70,10 +73,12 @@ fn wipe_etcd(rig: &mut Rig, load: &Load, phases: &mut Phases) {
         rig.three.etcd.kill(member);
         rig.three.etcd.wipe(member);
     }
+
     rig.three.etcd.restart_all();
     // One node finds it empty at its start, the others while they run.
     rig.three.kill(0);
     rig.three.revive(0);
+
     let rejects = |at| {
         wait_until("the empty etcd is noticed", || {
             let rejected = change(rig, at);
@@ -81,6 +86,7 @@ fn wipe_etcd(rig: &mut Rig, load: &Load, phases: &mut Phases) {
             rejected.text().contains("the store is empty")
         });
     };
+
     // A rejection may take as long as a node waits for etcd.
     std::thread::scope(|scope| {
         for at in ALL {
@@ -89,6 +95,7 @@ fn wipe_etcd(rig: &mut Rig, load: &Load, phases: &mut Phases) {
     });
     rig.wait_until_linked();
     phases.observe("is empty", rig, load);
+
     let keys = rig.three.etcd.ctl(&["get", "--prefix", "--keys-only", "m3ring/"]);
     assert_eq!(keys.trim(), "", "nobody begins a new cluster there");
 }
@@ -99,6 +106,7 @@ fn outlive_etcd(members: usize) {
     for _ in 0..rounds(1) {
         assert_all_acked(&rig.round(|rig, load| lose_etcd(rig, load, &mut phases)));
     }
+
     assert_all_acked(&rig.round(|rig, load| wipe_etcd(rig, load, &mut phases)));
     for (phase, requests) in phases.0 {
         println!("writes while an etcd of {members} {phase}: {}", latencies(&requests));

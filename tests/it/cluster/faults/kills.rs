@@ -15,6 +15,7 @@ fn no_write_fails_twice_while_one_node_is_killed() {
     let Some(mut rig) = Rig::start("one_killed", 3) else { return };
     let mut before = Vec::new();
     let mut after = Vec::new();
+
     for round in 0..rounds(20) {
         let victim = round % 3;
         let mut killed = Instant::now();
@@ -25,6 +26,7 @@ fn no_write_fails_twice_while_one_node_is_killed() {
             rig.three.revive(victim);
         });
         assert_all_acked(&requests);
+
         for request in requests {
             if request.begun + request.took < killed {
                 before.push(request);
@@ -32,11 +34,13 @@ fn no_write_fails_twice_while_one_node_is_killed() {
                 after.push(request);
             }
         }
+
         // In the other rounds the next node dies while this one may still be behind.
         if round % 4 == 0 {
             rig.wait_until_equal();
         }
     }
+
     println!("writes before a kill: {}; in its second: {}", latencies(&before), latencies(&after));
     rig.finish("one of three killed");
 }
@@ -45,17 +49,21 @@ fn no_write_fails_twice_while_one_node_is_killed() {
 fn nothing_is_acknowledged_while_two_nodes_are_down() {
     let Some(mut rig) = Rig::start("two_killed", 1) else { return };
     let mut rejected = Vec::new();
+
     for round in 0..rounds(5) {
         let left = round % 3;
         let [first, second] = others(round % 3);
+
         rig.round(|rig, load| {
             rig.three.kill(first);
             rig.three.kill(second);
+
             let requests = load.wait_until(|requests| {
                 let rejections = requests.iter().flat_map(|one| &one.rejections);
                 rejections.filter(|why| why.contains("consistency level majority")).count() >= 10
             });
             assert_eq!(acks_of(left, &requests), 0, "round {round}: {requests:#?}");
+
             rejected.extend(requests);
             assert_reads_report_no_quorum(&mut rig.three.client(left));
             rig.three.revive(first);
@@ -63,6 +71,7 @@ fn nothing_is_acknowledged_while_two_nodes_are_down() {
             rig.three.revive(second);
         });
     }
+
     println!("rejections without a majority: {}", latencies(&rejected));
     rig.finish("two of three killed");
 }
@@ -85,6 +94,7 @@ fn a_power_cut_of_all_nodes_loses_nothing() {
     let Some(disks) = disks else { return };
     let dirs = ALL.map(|at| Arc::clone(&disks[at].dir));
     let Some(mut rig) = Rig::start_in("power_cuts", 1, dirs) else { return };
+
     for _ in 0..rounds(5) {
         rig.round(|rig, load| {
             load.wait_for_acks(&ALL, 1 + rig.random.below(20));
@@ -99,5 +109,6 @@ fn a_power_cut_of_all_nodes_loses_nothing() {
         });
         assert_eq!(rig.total("m3ring_commitlog_damage_total"), 0.0);
     }
+
     rig.finish("power cuts of all three");
 }

@@ -107,6 +107,7 @@ impl Load {
         let _running = self.running();
         let mut clients = self.clients();
         let mut succeeded = 0;
+
         for turn in (0..).take_while(|_| self.goes_on()) {
             let name = format!("probe_{}_{turn}", self.round);
             let now = now_ms();
@@ -122,6 +123,7 @@ impl Load {
                 succeeded += 1;
             }
         }
+
         succeeded
     }
 

@@ -85,6 +85,7 @@ fn partitions_lose_nothing_and_replicas_converge() {
         let pass = round / 5;
         let shape = round % 5;
         let way = if pass % 2 == 0 { Route::Silent } else { Route::Refused };
+
         rig.round(|rig, load| {
             let node = rig.random.below(3);
             let mut partition = Partition { rig, load, node, way, is_long: pass % 6 == 0 };
@@ -97,11 +98,13 @@ fn partitions_lose_nothing_and_replicas_converge() {
             }
             rig.proxy.set_all(Route::Open);
         });
+
         // In the other rounds the next partition meets replicas that may still differ.
         if round % 4 == 0 {
             rig.wait_until_equal();
         }
     }
+
     rig.finish("partitions");
 }
 
@@ -112,6 +115,7 @@ fn delayed_and_corrupt_frames_lose_nothing() {
     let mut lossy = Vec::new();
     let mut slow = Vec::new();
     let mut flips = 0.0;
+
     for _ in 0..rounds(10) {
         rig.round(|rig, load| {
             rig.proxy.set_all(Route::Late { percent: 100 });
@@ -119,6 +123,7 @@ fn delayed_and_corrupt_frames_lose_nothing() {
             rig.proxy.set_all(Route::Late { percent: 5 });
             lossy.extend(load.wait_for_acks(&ALL, 5));
             rig.proxy.set_all(Route::Open);
+
             for corruption in [Corruption::FlippedBit, Corruption::Truncation].repeat(2) {
                 load.hurry();
                 rig.proxy.corrupt_next(corruption);
@@ -130,6 +135,7 @@ fn delayed_and_corrupt_frames_lose_nothing() {
         });
         assert_eq!(rig.total(BROKEN_LINKS), flips);
     }
+
     assert_all_acked(&lossy);
     assert_all_acked(&slow);
     assert!(slow.iter().all(|one| one.took >= 2 * DELAY), "acknowledged without a second node");

@@ -55,6 +55,7 @@ fn neither_prometheus_nor_a_reader_notices_a_kill() {
     let own = free_addr();
     let mut writer = Prometheus::run(&program, own, &config(own, rig.three.specs[WRITTEN].api()));
     wait_for_scrape(&mut rig.three.client(1));
+
     let mut reads = 0;
     for (victim, queried) in [(2, 1), (1, 2), (WRITTEN, 1)] {
         assert_eq!(writer.total(RETRIED), 0.0, "the node that is written to was up so far");
@@ -67,15 +68,19 @@ fn neither_prometheus_nor_a_reader_notices_a_kill() {
             }
         });
     }
+
     let everything = "{job=\"own\"}[1h]";
     let end_ms = now_ms();
+
     // The second scrape shows that the request with the first one was acknowledged.
     (0..2).for_each(|_| wait_for_scrape(&mut rig.three.client(1)));
+
     let scraped = writer.client.instant(everything, end_ms);
     let [sent, failed, dropped] = ["", "_failed", "_dropped"]
         .map(|kind| writer.total(&format!("prometheus_remote_storage_samples{kind}_total")));
     assert!(sent > 1000.0 && failed + dropped == 0.0, "{sent}: {failed} failed, {dropped} dropped");
     drop(writer);
+
     let stopped = Instant::now();
     rig.wait_until_equal();
     println!("Prometheus sent {sent} samples, {reads} reads; equal after {:?}", stopped.elapsed());

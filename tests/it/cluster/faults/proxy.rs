@@ -85,6 +85,7 @@ impl Proxy {
         let connections = Vec::new();
         let state = State { ways, next_corruption: None, connections, random, has_ended: false };
         let shared = Arc::new(Shared { state: Mutex::new(state), changed: Condvar::new() });
+
         let addrs = peer_addrs.iter().copied().enumerate().map(|(to, peer_addr)| {
             let listener = TcpListener::bind("127.0.0.1:0").unwrap();
             let addr = listener.local_addr().unwrap();
@@ -168,6 +169,7 @@ impl Shared {
             // A node checks with only a ticket that its address leads to itself.
             return TcpStream::connect(peer_addr)?.write_all(&ticket);
         };
+
         let hello = Hello::decode(&greeting[HEAD_BYTES..]).map_err(io::Error::other)?;
         // A coordinator does not give its id. It counts as the last node.
         let known = IDS.iter().position(|id| **id == *hello.me.node);
@@ -176,9 +178,11 @@ impl Shared {
         if state.ways[from][to] == Route::Refused {
             return Ok(());
         }
+
         let mut called = TcpStream::connect(peer_addr)?;
         caller.set_nodelay(true).and(called.set_nodelay(true))?;
         called.write_all(&[&ticket[..], &greeting].concat())?;
+
         let connection = Arc::new(Connection {
             nodes: [from, to],
             streams: [caller, called],
@@ -203,6 +207,7 @@ impl Shared {
                     while Frame::read(stream).is_ok_and(|frame| sender.send(frame).is_ok()) {}
                     connection.is_spoiled.store(true, SeqCst);
                 });
+
                 scope.spawn(move || {
                     let _ = frames.iter().try_for_each(|one| self.deliver(connection, side, one));
                     // The end of a connection does not pass a silent way either.
@@ -224,6 +229,7 @@ impl Shared {
         let has_data = kind.is_request() || kind == Kind::RESPONSE;
         let spoils = |_: &mut Corruption| has_data && !connection.is_spoiled.swap(true, SeqCst);
         let corruption = state.next_corruption.take_if(spoils);
+
         drop(state);
         if is_late {
             sleep(DELAY.saturating_sub(came.elapsed()));
@@ -233,6 +239,7 @@ impl Shared {
             Some(Corruption::Truncation) => bytes.truncate(bit / 8),
             None => {}
         }
+
         (&connection.streams[1 - side]).write_all(&bytes)?;
         connection.is_welcome.fetch_or(kind == Kind::WELCOME, SeqCst);
         if corruption == Some(Corruption::Truncation) {

@@ -50,6 +50,7 @@ impl Rig {
             spec.cores = CORES[at];
             spec.configure(CONFIG);
         }
+
         let three = TestCluster::start_with_cold_writes(etcd, specs);
         let rig = Self {
             three,
@@ -72,11 +73,13 @@ impl Rig {
         let begun = Instant::now();
         let load = &Load::new(self.three.specs.iter().map(NodeSpec::api).collect(), round);
         let mut writers = ALL.map(|home| Writer::new(home as u32, &mut self.random));
+
         std::thread::scope(|scope| {
             let running = load.running();
             for (home, writer) in writers.iter_mut().enumerate() {
                 scope.spawn(move || load.write(home, writer));
             }
+
             let reader = scope.spawn(|| load.read());
             load.wait_for_acks(&ALL, 3);
             faults(self, load);
@@ -85,11 +88,13 @@ impl Rig {
             drop(running);
             self.reads += reader.join().unwrap();
         });
+
         self.ledger.add(&mut writers);
         for at in ALL {
             let what = format!("round {round}, queried {at}");
             self.ledger.check(&mut self.three.client(at), &[round].into(), &what);
         }
+
         self.rounds += 1;
         self.requests.extend(load.since(begun));
         load.since(begun)
@@ -129,6 +134,7 @@ impl Rig {
         self.ledger.check(&mut self.three.client(0), &(0..self.rounds).collect(), what);
         self.ledger.check_found(&mut self.three.client(1), 1 + self.ledger.series() / 50, what);
         assert!(self.reads > 0, "no read succeeded");
+
         println!(
             "{what}: {} rounds, {} writes, {} repeated, {} rejected twice; none of {} acknowledged \
              samples lost, {} reads correct meanwhile; equal digests after {}",

@@ -35,18 +35,21 @@ pub fn read(load: &Load, round: u32, history: usize) -> Vec<String> {
     let count_probes = format!("sum(count_over_time({name}[1h]))");
     let mut acked = 0;
     let mut failures = Vec::new();
+
     for turn in (0..).take_while(|_| load.goes_on()) {
         let body = numbered_body(&name, PROBES, &[(begin_ms + acked as i64, 7.0)]);
         let sent = acked + 1;
         if load.send(&mut load.clients(), turn % 2, &body) {
             acked = sent;
         }
+
         // Every replica has had the history all along, so that one of them is enough.
         let (query, level, expected) = match turn % 5 {
             0 => (COUNT_HISTORY, "one", history..=history),
             3 => (COUNT_HISTORY, "majority", history..=history),
             _ => (&*count_probes, "majority", acked * PROBES..=sent * PROBES),
         };
+
         match count(load, turn + 1, query, level) {
             Ok(found) => assert!(
                 expected.contains(&found),
@@ -55,6 +58,7 @@ pub fn read(load: &Load, round: u32, history: usize) -> Vec<String> {
             Err(why) => failures.push(why),
         }
     }
+
     failures
 }
 

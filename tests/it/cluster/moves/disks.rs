@@ -27,9 +27,11 @@ fn a_disk_is_wiped_a_node_is_replaced_and_all_restart(shape: Shape) {
         });
         outcome.assert_available();
         rig.conclude(&change);
+
         let members = rig.members();
         restart(&mut rig, &members, None);
     }
+
     if shape.replicas == 1 {
         lose_the_only_replica(&mut rig);
     }

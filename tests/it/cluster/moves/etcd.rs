@@ -25,6 +25,7 @@ fn moves_outlive_the_faults_of_etcd(shape: Shape) {
 fn die_during_a_freeze(rig: &mut Rig) {
     let change = rig.replace_any();
     let has_majority = rig.shape.replicas >= 3;
+
     let outcome = rig.round(change.leaver, |rig, load| {
         rig.proxy.hold(Hold::Everything);
         rig.submit(&change);
@@ -43,6 +44,7 @@ fn die_during_a_freeze(rig: &mut Rig) {
         }
         rig.cluster.etcd.restart(0);
     });
+
     if has_majority {
         outcome.assert_available();
     }
@@ -54,10 +56,12 @@ fn lose_all_data(rig: &mut Rig) {
     let change = rig.add();
     let restorer = rig.any_member();
     let before = rig.placement();
+
     let outcome = rig.round(None, |rig, load| {
         rig.cluster.etcd.kill(0);
         rig.cluster.etcd.wipe(0);
         rig.cluster.etcd.restart(0);
+
         let instances = [rig.cluster.specs[restorer].instance()];
         let init = json!({ "numShards": 1, "replicationFactor": 1, "instances": instances });
         wait_until("the empty etcd is noticed", || {
@@ -67,12 +71,14 @@ fn lose_all_data(rig: &mut Rig) {
             [added, created].iter().all(|one| one.text().contains("the store is empty"))
         });
         load.wait_for_acks(&[0, 1], 2);
+
         let output = command(&rig.cluster.specs[restorer], &["kv", "restore"]);
         assert!(output.status.success(), "{output:?}");
         assert_eq!(rig.placement(), before);
         rig.begin(&change);
         rig.cancel();
     });
+
     outcome.assert_available();
     assert!(rig.placement().cutover_ns > before.cutover_ns);
     rig.cluster.kill(change.joiner.unwrap());

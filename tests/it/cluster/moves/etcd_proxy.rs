@@ -118,6 +118,7 @@ impl Shared {
         streams.iter().try_for_each(|stream| stream.set_nodelay(true))?;
         let streams = &Arc::new(streams);
         self.lock().connections.push(Arc::downgrade(streams));
+
         std::thread::scope(|scope| {
             for side in 0..2 {
                 scope.spawn(move || {
@@ -141,6 +142,7 @@ impl Shared {
                 && chunk[..len].windows(SHARD_FIELD.len()).any(|bytes| bytes == SHARD_FIELD);
             let mut state = self.lock();
             state.arrived += u64::from(is_step);
+
             let number = state.arrived;
             let is_held = |state: &mut State| match state.hold {
                 Hold::Nothing => false,
@@ -153,6 +155,7 @@ impl Shared {
             }
             to.write_all(&chunk[..len])?;
         }
+
         Ok(())
     }
 }

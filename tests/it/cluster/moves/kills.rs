@@ -45,6 +45,7 @@ fn no_operation_loses_samples_to_a_kill_at_any_step(shape: Shape) {
     // The replication factor cannot be lowered, so each pass has a new cluster.
     let rounds: Vec<_> =
         OPERATIONS.into_iter().cycle().take(shape.rounds(OPERATIONS.len())).collect();
+
     for (pass, operations) in rounds.chunks(OPERATIONS.len()).enumerate() {
         let config = "blocks: {freeAfter: 0s}";
         let Some(mut rig) = Rig::start_with("moves_kills", shape, 3, config, None) else { return };
@@ -66,15 +67,18 @@ fn operate(rig: &mut Rig, operation: Operation, step: Step, victim: Victim) {
         Operation::Replace | Operation::ReplaceDead => rig.replace_any(),
         Operation::RaiseReplicas => rig.raise_replicas(),
     };
+
     let mut keeps_majority = false;
     let outcome = rig.round(change.leaver, |rig, load| {
         let dead = change.leaver.filter(|_| operation == Operation::ReplaceDead);
         dead.into_iter().for_each(|dead| rig.cluster.kill(dead));
+
         let begun = rig.begin(&change);
         if let Some(dead) = dead.filter(|_| rig.shape.replicas == 1) {
             assert_move_waits(rig);
             rig.cluster.revive(dead);
         }
+
         let placement = rig.advance_to(step, load);
         let frozen = moves(&placement).into_iter().find(|one| one.is_frozen);
         let node = choose(victim, frozen.unwrap_or(begun[0]), &placement);
@@ -83,6 +87,7 @@ fn operate(rig: &mut Rig, operation: Operation, step: Step, victim: Victim) {
         keeps_majority = rig.shape.replicas >= 3 && !node.is_some_and(is_owner);
         kill_and_revive(rig, load, node);
     });
+
     if keeps_majority {
         outcome.assert_available();
     }
@@ -125,6 +130,7 @@ fn kill_and_revive(rig: &mut Rig, load: &Load, node: Option<usize>) {
         rig.pause(load);
         return rig.cluster.etcd.restart(leader);
     };
+
     let was_running = rig.cluster.nodes[node].is_some();
     rig.cluster.kill(node);
     rig.resume();
@@ -148,6 +154,7 @@ test_each_shape!(a_move_is_canceled_or_thawed_without_a_loss);
 fn a_move_is_canceled_or_thawed_without_a_loss(shape: Shape) {
     let Some(mut rig) = Rig::start("moves_canceled", shape) else { return };
     let mut change = rig.replace_any();
+
     for round in 0..shape.rounds(3) {
         if round > 0 && round % 3 == 0 {
             change = rig.replace_any();
@@ -173,8 +180,10 @@ fn cancel(rig: &mut Rig, change: &Change, step: Step) {
         rig.advance_to(step, load);
         rig.cancel();
     });
+
     assert_eq!(all_owners(rig.placement()), before);
     assert_eq!(rig.members().len(), rig.shape.members);
+
     if rig.shape.replicas >= 3 {
         outcome.assert_available();
     }
@@ -188,9 +197,11 @@ fn thaw(rig: &mut Rig, change: &Change) {
         let joiner = rig.cluster.node(change.joiner.unwrap()).pid();
         let frozen = Instant::now();
         signal(joiner, "STOP");
+
         let _wakes_up = SignalOnDrop(joiner, "CONT");
         rig.proxy.disconnect();
         rig.proxy.hold(Hold::Nothing);
+
         wait_until("the freeze is taken back", || {
             std::thread::sleep(Duration::from_millis(300));
             let moves = moves(&rig.placement());

@@ -38,6 +38,7 @@ fn releases_are_mixed_both_ways_and_no_shard_moves_until_all_are_upgraded() {
             restart(&mut rig, &members, None);
             restart(&mut rig, &members, Some(&released));
         }
+
         restart(&mut rig, &members[1..], None);
         let change = rig.add();
         let before = rig.placement();
@@ -45,6 +46,7 @@ fn releases_are_mixed_both_ways_and_no_shard_moves_until_all_are_upgraded() {
         assert!(rejected.status >= 400, "{}", rejected.text());
         assert!(rejected.text().contains("upgrade"), "{}", rejected.text());
         assert_eq!(rig.placement(), before);
+
         restart(&mut rig, &members[..1], None);
         rig.round(None, |rig, _| rig.submit(&change)).assert_available();
         rig.conclude(&change);

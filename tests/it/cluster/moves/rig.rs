@@ -111,6 +111,7 @@ pub fn moves(placement: &Placement) -> Vec<Move> {
             moves.push(Move { shard: shard.id, from, to, is_frozen });
         }
     }
+
     moves
 }
 
@@ -158,6 +159,7 @@ impl Rig {
             spec.cores = ["0", "0,1", "0"][at % 3];
             spec.program = program.filter(|_| at < shape.members).map(str::to_owned);
         }
+
         specs[COORDINATOR].configure(&format!("{CONFIG}role: coordinator"));
         let Shape { members, replicas, shards } = shape;
         let cluster = TestCluster::start_some(etcd, specs, members, replicas, shards);
@@ -179,6 +181,7 @@ impl Rig {
         let now = now_ms();
         let has_files = |at: usize| self.cluster.node(at).metric("m3ring_flushes_total") > 0.0;
         let mut requests = 0;
+
         wait_until("all members have block files", || {
             let from_ms = now - (50 + requests % 4 * 20) * HOUR_MS + requests * 1000;
             let samples: Vec<_> =
@@ -187,6 +190,7 @@ impl Rig {
             wait_until("a write is accepted", || client.remote_write(&body).status < 300);
             self.history += SERIES * samples.len();
             requests += 1;
+
             // Enough for a flush on every core. More would only make the copies longer.
             if requests > 8 {
                 std::thread::sleep(Duration::from_secs(1));
@@ -286,9 +290,11 @@ impl Rig {
                 let placement = self.placement();
                 let moves = moves(&placement);
                 assert!(!moves.is_empty(), "the moves have ended without a freeze");
+
                 if moves.iter().any(|one| one.is_frozen) {
                     return Some(placement);
                 }
+
                 self.proxy.release(arrived);
                 std::thread::sleep(2 * POLL);
                 None
@@ -346,13 +352,16 @@ impl Rig {
         let mut load = Load::new(loaded.map(|at| self.cluster.specs[at].api()).into(), round);
         // Most of a round is waiting. The clients hurry whenever a move takes a step.
         load.idle_pauses = 80;
+
         let load = &load;
         let proxy = Arc::clone(&self.proxy);
         let mut writer = [Writer::new(0, &mut self.random)];
+
         let failed_reads = std::thread::scope(|scope| {
             let running = load.running();
             scope.spawn(|| clients::write(load, round, &mut writer[0]));
             scope.spawn(|| hurry_at_steps(load, &proxy));
+
             let reader = scope.spawn(|| clients::read(load, round, history));
             load.wait_for_acks(&[0, 1], 1);
             faults(self, load);
@@ -361,13 +370,16 @@ impl Rig {
             drop(running);
             reader.join().unwrap()
         });
+
         self.ledger.add(&mut writer);
         self.rounds += 1;
+
         let queried = self.any_member();
         let all = (0..self.rounds).collect::<BTreeSet<_>>();
         let what = format!("round {round}, queried {}", IDS[queried]);
         self.ledger.check(&mut self.cluster.client(queried), &all, &what);
         self.wait_until_equal();
+
         let writes = load.since(begun);
         let failed = writes.iter().filter(|one| one.acked_by.is_none()).count();
         println!(
@@ -394,9 +406,11 @@ impl Rig {
         let placement = self.placement();
         let members = self.members();
         let begun = Instant::now();
+
         loop {
             let mut digests = IDS.map(|_| Json::Null);
             members.iter().for_each(|at| digests[*at] = self.cluster.digests(*at));
+
             let of_owners = |shard: u32| {
                 let of = |at: usize| (IDS[at], &digests[at]["default"][shard.to_string()]);
                 (shard, owners(&placement, shard).into_iter().map(of).collect::<Vec<_>>())

@@ -21,6 +21,7 @@ fn one_of_two_changes_wins_and_stale_nodes_mislead_nobody(shape: Shape) {
     let spec = NodeSpec::new("k", &rig.cluster.etcd);
     spec.use_etcd(&proxy.endpoints);
     spec.configure("role: coordinator");
+
     let second = spec.start();
     for round in 0..rounds(1) {
         proxy.hold(Hold::Nothing);
@@ -40,6 +41,7 @@ fn change_twice(rig: &mut Rig, second: &Node) {
     let changes = [rig.replace(members[0]), rig.replace(members[1])];
     let apis = [rig.cluster.specs[COORDINATOR].api(), second.api];
     rig.proxy.hold(Hold::Steps);
+
     let winner = until("a change is accepted", PATIENCE, || {
         let responses = in_parallel(2, |at| {
             let path = format!("{PLACEMENT}{}", changes[at].endpoint);
@@ -49,12 +51,14 @@ fn change_twice(rig: &mut Rig, second: &Node) {
         let winner =
             changes.iter().position(|one| moves.first().map(|first| first.to) == one.joiner)?;
         assert!(moves.iter().all(|one| Some(one.from) == changes[winner].leaver), "{moves:?}");
+
         let lost = &responses[1 - winner];
         println!("the second change: {} {}", lost.status, lost.text());
         assert!(lost.status >= 400);
         Some(winner)
     });
     rig.cluster.kill(changes[1 - winner].joiner.unwrap());
+
     let outcome = rig.round(changes[winner].leaver, |rig, _| rig.proxy.hold(Hold::Nothing));
     outcome.assert_available();
     rig.conclude(&changes[winner]);

@@ -90,13 +90,16 @@ fn round(rig: &mut Rig, traffic: &Traffic, fault: Fault) {
     let leader = rig.leader();
     // Any moment between two windows.
     sleep(Duration::from_millis(rig.random.below(1000)));
+
     let first = traffic.current_window();
     let begun = Instant::now();
     let shape = rig.shape;
     println!("{shape:?}, window {first}: {} is {fault:?}", IDS[leader]);
     inflict(rig, traffic, fault, leader);
+
     let lasted = begun.elapsed();
     shape.sets.iter().for_each(|set| wait_until_equal(rig, set));
+
     // A member of a pair that is on its own computes windows from what it has.
     if shape.sets[0].len() == 2 {
         traffic.allow_partial_since(first - 1);
@@ -111,6 +114,7 @@ fn inflict(rig: &mut Rig, traffic: &Traffic, fault: Fault, leader: usize) {
         traffic.wait_for_windows(1);
         traffic.load.wait_for_acks(&[0], 1);
     };
+
     match fault {
         Fault::Killed => {
             rig.cluster.kill(leader);
@@ -170,6 +174,7 @@ fn inflict(rig: &mut Rig, traffic: &Traffic, fault: Fault, leader: usize) {
             rig.cluster.etcd.restart(0);
         }
     }
+
     rig.proxy.set_all(Route::Open);
     rig.etcd_proxies.iter().for_each(|proxy| proxy.hold(Hold::Nothing));
 }

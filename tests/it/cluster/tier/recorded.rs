@@ -56,6 +56,7 @@ impl Recording {
     fn expected(&self, namespace: &str, speed: i64) -> Series {
         let mut expected = Series::new();
         let stored = self.stored.iter().filter(|line| line["namespace"] == namespace);
+
         for (labels, mut samples) in stored.map(series) {
             match (namespace, &*labels["__name__"]) {
                 // The last window was still open when M3 was queried.
@@ -74,6 +75,7 @@ impl Recording {
             }
             expected.insert(labels, samples);
         }
+
         assert!(!expected.is_empty(), "the recording has no namespace {namespace}");
         expected
     }
@@ -89,6 +91,7 @@ impl Recording {
                 };
                 (window[0].0 / 10 * 10 + 10, value)
             });
+
             let mut labels = labels.clone();
             labels.insert("agg".to_owned(), aggregation.to_owned());
             (labels, windows.collect())
@@ -139,6 +142,7 @@ fn create_namespaces(rig: &Rig, speed: i64) {
         let ready = json!({ "name": name }).to_string();
         client.post_change("/api/v1/services/m3db/namespace/ready", &ready);
     }
+
     let series = json!({ "labels": { "__name__": "edge_conns", "app": "nginx" } }).to_string();
     for at in rig.shape.coordinators() {
         wait_until("the node has the rules and both namespaces", || {
@@ -162,6 +166,7 @@ fn read(client: &mut Client, policy: Option<&str>, begin_ms: i64, second_ms: i64
         assert_eq!(ms % second_ms, 0, "{sample}");
         (ms / second_ms, number(&sample[1]))
     };
+
     let series = |one: &Json| {
         (labels(&one["metric"]), one["values"].as_array().unwrap().iter().map(sample).collect())
     };
@@ -183,6 +188,7 @@ fn wait_for(namespace: &str, expected: &Series, mut read: impl FnMut() -> Series
             }
             _ => true,
         };
+
         let all: BTreeSet<_> = found.keys().chain(expected.keys()).collect();
         let Some(labels) = all.into_iter().find(differs) else { return };
         let found = found.get(labels);

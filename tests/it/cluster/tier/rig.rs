@@ -44,6 +44,7 @@ impl Shape {
 pub fn concurrently(shapes: &[Shape], test: impl Fn(Shape) + Sync) {
     // Skips are recorded by the name of the thread.
     let name = std::thread::current().name().unwrap_or_default().to_owned();
+
     let failed: Vec<_> = std::thread::scope(|scope| {
         let start = |&shape: &Shape| {
             let thread = Builder::new().name(name.clone());
@@ -97,6 +98,7 @@ impl Rig {
             // Replicas divide their shards among their cores in different ways.
             spec.cores = ["0,1", "0", "0", "0"][at % 4];
         }
+
         let mut cluster = if shape == Shape::STANDALONE {
             specs[0].use_no_etcd();
             let mut one = TestCluster { etcd, specs, nodes: IDS.map(|_| None) };
@@ -107,6 +109,7 @@ impl Rig {
         } else {
             TestCluster::start_some(etcd, specs, shape.storage, shape.storage as u32, 12)
         };
+
         if !shape.sets.is_empty() {
             cluster.start_tier(shape.sets);
         }

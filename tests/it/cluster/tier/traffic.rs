@@ -46,13 +46,16 @@ impl Traffic {
             seen: Mutex::default(),
             in_doubt: Mutex::default(),
         };
+
         let mut client = rig.client();
         let begun = Instant::now();
         let is_checked = AtomicBool::new(false);
+
         std::thread::scope(|scope| {
             let running = traffic.load.running();
             let _checking = SetOnDrop(&is_checked);
             scope.spawn(|| traffic.read(&mut client, &is_checked));
+
             let hits = &mut *hits;
             let writer = scope.spawn(move || traffic.write(hits));
             traffic.load.wait_for_acks(&[0], 1);
@@ -99,6 +102,7 @@ impl Traffic {
         let mut clients = self.load.clients();
         let mut next_ms = INTERVAL_MS / 2;
         let mut home = 0;
+
         while !self.load.is_over() {
             sleep(Duration::from_millis(INTERVAL_MS as u64));
             let times: Vec<_> =
@@ -111,9 +115,11 @@ impl Traffic {
                 sleep(Duration::from_millis(if is_acked { 0 } else { 200 }));
                 is_acked
             });
+
             self.allow_partial_since(next_ms / 1000);
             next_ms = last_ms + INTERVAL_MS;
         }
+
         hits
     }
 
@@ -137,24 +143,28 @@ impl Traffic {
         let expected = hits.expected();
         let in_doubt = self.in_doubt.lock().unwrap();
         let mut partial = BTreeSet::new();
+
         for (name, window, bits) in &*self.seen.lock().unwrap() {
             let value = f64::from_bits(*bits);
             let right = expected.get(&(name.clone(), *window));
             if Some(&value) == right {
                 continue;
             }
+
             let is_allowed = if hits.rollups.iter().any(|(rollup, _)| rollup == name) {
                 // A running sum carries a partial value into all later windows.
                 in_doubt.iter().any(|windows| windows.start() <= window)
             } else {
                 right > Some(&value) && in_doubt.iter().any(|windows| windows.contains(window))
             };
+
             assert!(
                 is_allowed,
                 "{name} was {value} in window {window}, not {right:?}; {in_doubt:?}"
             );
             partial.insert(*window);
         }
+
         let writes = self.load.since(begun);
         println!(
             "{shape:?}: {} values of {} samples are exact; windows that were partial at first: \

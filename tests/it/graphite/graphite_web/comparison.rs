@@ -47,9 +47,11 @@ impl Comparison<'_> {
                 .operands
                 .push(operand.unwrap_or_else(|| panic!("{call:?}: {:?}", self.wrong)));
         }
+
         for _ in 0..passes {
             let mut left: Vec<_> = functions.as_object().unwrap().iter().collect();
             left.retain(|(function, _)| !has_word(NOT_OUTERMOST, function));
+
             while !left.is_empty() {
                 let (function, about) = left.swap_remove(generator.random.below(left.len()));
                 let compared = (0..DRAWS_MAX).find_map(|_| {
@@ -61,6 +63,7 @@ impl Comparison<'_> {
                         self.compare(&call, &excuses)
                     }
                 });
+
                 match compared {
                     Some(operand) => generator.operands.extend(operand),
                     None => self.wrong.push(format!("no call of {function} can be compared")),
@@ -77,10 +80,12 @@ impl Comparison<'_> {
         let depth = call.operands().map(|operand| operand.depth).max().unwrap_or(0)
             + usize::from(!call.function.is_empty());
         *self.compared.entry(depth).or_default() += 1;
+
         let paired = ours.and_then(|ours| {
             let ours = parse(&ours);
             pair(&ours, &theirs, excuses).map(|order| (ours, order))
         });
+
         let (ours, order) = match paired {
             Ok(paired) => paired,
             Err(why) => {
@@ -91,6 +96,7 @@ impl Comparison<'_> {
                 return Some(None);
             }
         };
+
         let theirs: Vec<Series> = order.iter().map(|&index| theirs[index].clone()).collect();
         let is_small = |value: &f64| value.abs() <= OPERAND_VALUE_MAX;
         let is_usable = |(a, b): (&Series, &Series)| {
@@ -99,6 +105,7 @@ impl Comparison<'_> {
         let is_operand = ours.iter().zip(&theirs).all(is_usable)
             && (depth == 0 || (1..=OPERAND_SERIES_MAX).contains(&ours.len()))
             && depth <= OPERAND_DEPTH_MAX;
+
         let operand = Operand {
             text: call.text.clone(),
             depth,
@@ -114,6 +121,7 @@ impl Comparison<'_> {
 fn parse(response: &str) -> Vec<Series> {
     // That stands for infinity, and the parser rejects it.
     let response = response.replace("1e9999", &format!("{:e}", f64::MAX));
+
     let series = |series: &Json| {
         let points = series["datapoints"].as_array().unwrap();
         Series {
@@ -132,6 +140,7 @@ fn pair(ours: &[Series], theirs: &[Series], excuses: &[Excuse]) -> Result<Vec<us
     if ours.len() != theirs.len() {
         return Err(format!("the series {:?}, not {:?}", names(ours), names(theirs)));
     }
+
     let mut left: Vec<usize> = (0..theirs.len()).collect();
     let mut order = Vec::new();
     for series in ours {
@@ -145,6 +154,7 @@ fn pair(ours: &[Series], theirs: &[Series], excuses: &[Excuse]) -> Result<Vec<us
         left.retain(|other| *other != index);
         order.push(index);
     }
+
     if !excuses.contains(&Excuse::Order) && !order.is_sorted() {
         return Err(format!("the order {:?}, not {:?}", names(ours), names(theirs)));
     }
@@ -160,11 +170,13 @@ fn difference(ours: &Series, theirs: &Series, excuses: &[Excuse]) -> Option<Stri
         }
         _ => 0.0,
     };
+
     let is_near = |a: Option<f64>, b: Option<f64>| match (a, b) {
         (Some(a), Some(b)) => (a - b).abs() <= rounding + TOLERANCE * a.abs().max(b.abs()).max(1.0),
         (Some(a), None) => has(Excuse::Infinities) && a.abs() == f64::MAX,
         _ => a == b,
     };
+
     let point = |series: &Series, at: usize| Some((*series.times.get(at)?, series.values[at]));
     let differs = |at: &usize| match (point(ours, *at), point(theirs, *at)) {
         (Some(a), Some(b)) => a.0 != b.0 || !has(Excuse::Values) && !is_near(a.1, b.1),

@@ -40,24 +40,29 @@ pub fn lines(random: &mut Random, end_s: i64) -> String {
     add("flat", &mut |_| Some(56));
     add("signed", &mut |_| Some(random.below(41) - 20));
     add("app.ghost.total", &mut |step| (step < 3).then_some(40));
+
     for app in ["cart", "checkout", "search"] {
         add(&format!("app.{app}.errors"), &mut |_| Some(8 * random.below(4)));
         add(&format!("app.{app}.total"), &mut |_| Some(380 + random.below(80)));
     }
+
     for host in ["web1", "web2", "web10"] {
         add(&format!("servers.{host}.cpu.user"), &mut |_| Some(160 + random.below(200)));
         add(&format!("servers.{host}.cpu.system"), &mut |_| Some(1 + random.below(7)));
+
         let mut count = 0;
         add(&format!("servers.{host}.requests.count"), &mut |_| {
             count = (count + 8 * random.below(9)) % 800;
             Some(count)
         });
+
         let mut is_present = true;
         add(&format!("servers.{host}.disk.used"), &mut |_| {
             is_present ^= random.below(3) == 0;
             is_present.then(|| random.below(800))
         });
     }
+
     for tags in ["east;host=a", "east;host=b", "west;host=c"] {
         add(&format!("disk.used;dc={tags}"), &mut |_| Some(random.below(800)).filter(|n| *n > 80));
     }
@@ -148,19 +153,23 @@ impl Generator<'_> {
     pub fn call(&mut self, function: &str, params: &[Json]) -> Call {
         let mut arguments = Vec::new();
         let mut texts = Vec::new();
+
         // graphite-web does not fetch the paths in a named argument.
         let takes_series = |param: &Json| param["type"] == "seriesList" || param["name"] == "total";
         let may_name = !params[1..].iter().any(takes_series);
         let mut is_named = false;
+
         for (index, param) in params.iter().enumerate() {
             let name = param["name"].as_str().unwrap();
             let is_multiple = param["multiple"] == true;
+
             // Holt-Winters' default of a week takes graphite-web a second.
             let is_wanted = function.starts_with("holt") && name != "seasonality";
             let is_optional = index > 0 && param["required"] != true && !is_wanted;
             if is_optional && (self.random.below(5) < 2 || is_named && is_multiple) {
                 break;
             }
+
             is_named |= may_name && is_optional && !is_multiple && self.random.below(8) == 0;
             let is_repeated = is_multiple && name != "reduceMatchers";
             for _ in 0..if is_repeated { self.random.of(&[1, 1, 2, 2, 3]) } else { 1 } {
@@ -173,6 +182,7 @@ impl Generator<'_> {
                 arguments.push((name.to_owned(), argument));
             }
         }
+
         // graphite-web ignores a piped call that has only named arguments.
         let is_piped = matches!(arguments[0].1, Argument::Series(_))
             && !is_named
@@ -198,6 +208,7 @@ impl Generator<'_> {
         if kind == "seriesList" || name == "total" && self.random.below(3) > 0 {
             return self.operand();
         }
+
         let options = param["options"].as_array().into_iter().flatten().filter_map(Json::as_str);
         let options: Vec<&str> = options.collect();
         Argument::Literal(if kind == "date" {

@@ -90,6 +90,7 @@ fn a_corrupt_block_file_fails_the_export() {
     node.client().write("second", &[(first_ms + DAY_MS, 1.0)]).expect(200);
     write_until_flushed(&node, &[0], 2.0);
     node.kill();
+
     let files = fs::read_dir(node.dir().path().join("data/blocks/00000000")).unwrap();
     let second_day = format!("/{}000000_", first_ms + DAY_MS);
     let mut files = files.map(|entry| entry.unwrap().path());
@@ -100,6 +101,7 @@ fn a_corrupt_block_file_fails_the_export() {
     node.restart(&args);
     expect(&node, "export tsdb blocks", 1, &["failed midway", "corrupt"]);
     assert_eq!(fs::read_dir(node.dir().path().join("blocks")).unwrap().count(), 0);
+
     let line = format!("export tsdb blocks --end {}", first_ms / 1000 + 60);
     expect(&node, &line, 0, &["50000 samples of 50 series"]);
 }
@@ -161,6 +163,7 @@ fn a_real_prometheus_gives_the_same_results() {
 fn files_import_to_the_same_samples() {
     let (node, _) = node_with("files_import_to_the_same_samples");
     write_histogram(&mut node.client(), "h", FIRST_MS);
+
     let lines = |node: &Node, skips: &str| {
         node.client().post_form(EXPORT, &[ALL, ("skip_histograms", skips)]).expect(200).text()
     };

@@ -39,14 +39,17 @@ pub(crate) async fn take(mut actor: Actor) {
             remove(&mut actor).await;
             continue;
         }
+
         let mut namespaces = vec![Namespace::Raw];
         // Nobody deletes the namespace before the response.
         namespaces.extend(actor.enter_agg().then_some(Namespace::Agg));
+
         let before: Vec<_> = namespaces
             .iter()
             .map(|namespace| (*namespace, actor.state.borrow_mut().ledger(*namespace).before()))
             .collect();
         let response = actor.client.post(ROUTE, b"").await;
+
         if let Ok(Response { status: 200, body }) = &response {
             let text = String::from_utf8_lossy(body);
             let name = text.split('"').nth(9).unwrap_or_else(|| panic!("no name: {text}"));
@@ -61,6 +64,7 @@ pub(crate) async fn take(mut actor: Actor) {
         } else if let Ok(response) = &response {
             assert!(response.status >= 500 || response.status == 409, "{}", response.text());
         }
+
         for namespace in namespaces {
             actor.leave(namespace);
         }

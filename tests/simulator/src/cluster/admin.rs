@@ -18,6 +18,7 @@ pub(super) async fn create(sim: &Simulation) {
     if sim.plan.has_bad_etcd {
         sim.etcd.set_all(Behavior::Losing { per_mille: 50 });
     }
+
     until("there is no database", async || {
         let node = sim.any_node();
         // An attempt without a response may have done it.
@@ -31,6 +32,7 @@ pub(super) async fn create(sim: &Simulation) {
         Ok(())
     })
     .await;
+
     sim.etcd.set_all(Behavior::Healthy);
     until("the new cluster is not ready", async || all_ready(sim).await).await;
 }
@@ -55,6 +57,7 @@ async fn create_with_cold_writes(sim: &Simulation, node: &Machine) -> Result<(),
             "replicationFactor": sim.plan.replicas });
         node.post(&format!("{PLACEMENT}/init"), &request).await?;
     }
+
     let retention = json!({ "retentionPeriodDuration": "48h", "blockSizeDuration": "2h",
         "bufferPastDuration": "10m", "bufferFutureDuration": "2m" });
     let options = json!({ "coldWritesEnabled": true, "retentionOptions": retention });

@@ -53,6 +53,7 @@ pub(super) async fn make(sim: Rc<Simulation>) {
     if !sim.plan.has_changes {
         return;
     }
+
     let sim = &*sim;
     let _turn = sim.operator.acquire(1).await;
     let targets = [Target::Dropped, Target::Second, Target::Lengthened];
@@ -61,16 +62,19 @@ pub(super) async fn make(sim: Rc<Simulation>) {
     let mut markers = Markers::new(target);
     let unaware = sim.any_node();
     sim.log_fault(Event::SettingChange, (target, unaware));
+
     match target {
         Target::Dropped => drop(change(sim, None, add_rule).await),
         Target::Second => delete_behind(sim, &mut markers, unaware).await,
         _ if sim.chance(700) => expire(sim, &mut markers).await,
         _ => {}
     }
+
     if sim.plan.moves == Moves::Random && target != Target::Dropped {
         finish_a_move(sim).await;
     }
     sim.pause(0, 3000).await;
+
     let snapshot = sim.chance(500).then(|| sim.etcd.snapshot());
     let cuts = Cuts::from_etcd(sim, unaware.id);
     let (node, disk) = match target {
@@ -78,10 +82,12 @@ pub(super) async fn make(sim: Rc<Simulation>) {
         Target::Second => change(sim, Some(unaware), add_second).await,
         _ => change(sim, Some(unaware), lengthen).await,
     };
+
     // With another disk the node may not know of the change any more.
     let writer = || (node.disks_lost.get() == disk).then_some(&*node);
     observe(sim, &mut markers, writer).await;
     cuts.heal(&sim.world);
+
     // A change that only one node has seen is lost with that node's disk. And a node with an empty
     // disk trusts the placement in etcd, so that must not lose the steps of a move.
     if let Some(snapshot) = snapshot
@@ -93,6 +99,7 @@ pub(super) async fn make(sim: Rc<Simulation>) {
         observe(sim, &mut markers, writer).await;
         until("etcd is not repaired", async || repair(sim).await).await;
     }
+
     observe(sim, &mut markers, writer).await;
     sim.markers.borrow_mut().push(markers);
 }
@@ -184,6 +191,7 @@ pub(super) async fn add_second(node: &Machine) -> Result<(), String> {
             "bufferPastDuration": "10m", "bufferFutureDuration": "2m" },
         "aggregationOptions": { "aggregations": [{ "aggregated": true, "attributes": attributes }] },
     });
+
     if second(node).await?.is_null() {
         node.post(NAMESPACES, &json!({ "name": SECOND, "options": options })).await?;
     }

@@ -75,6 +75,7 @@ fn without_faults<T: Default + 'static>(
     let mut rng = Rng::new(0);
     let plan = Plan::without_faults(nodes, members, &mut rng);
     let world = World::with_hosts(0, plan.hosts());
+
     world.enter(|| {
         let sim = Simulation::new(&world, 0, plan, rng);
         let outcome = Rc::new(Cell::default());

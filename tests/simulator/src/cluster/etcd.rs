@@ -108,6 +108,7 @@ impl Etcd {
     ) -> Rc<Self> {
         let rng = RefCell::new(rng);
         let restarting = Semaphore::new(1);
+
         let etcd = Rc::new(Self {
             store: RefCell::default(),
             behaviors: RefCell::default(),
@@ -120,6 +121,7 @@ impl Etcd {
             canceled: RefCell::default(),
             held: RefCell::default(),
         });
+
         members.for_each(|member| etcd.start_member(world, member));
         world.spawn(Rc::clone(&etcd).expire_leases());
         etcd
@@ -239,6 +241,7 @@ impl Etcd {
         if store.lacks_lease(&txn) {
             return Err(NO_LEASE);
         }
+
         if let Some(after) = placement_of(&txn).filter(|_| store.succeeds(&txn)) {
             let before = self.placement();
             if before.cutover_ns > 0 || steps::moves(&after).next().is_some() {
@@ -325,12 +328,14 @@ impl Etcd {
         while self.behavior(member) == Behavior::Silent {
             self.changed.notified().await;
         }
+
         let mut rng = self.rng.borrow_mut();
         let is_lost = match self.behavior(member) {
             Behavior::Leaderless => return call.end(NO_LEADER),
             Behavior::Losing { per_mille } => rng.chance(per_mille),
             _ => false,
         };
+
         match work(&mut self.store.borrow_mut()) {
             _ if is_lost && rng.chance(500) => call.end(LEADER_CHANGED),
             // This resets the stream.
@@ -349,6 +354,7 @@ impl Etcd {
         else {
             return;
         };
+
         let mut must_respond = true;
         loop {
             match self.behavior(member) {
@@ -370,6 +376,7 @@ impl Etcd {
                 Either::Right(()) => {}
             }
         }
+
         self.watches_compacted.set(self.watches_compacted.get() + 1);
         // A stream outlives its watches.
         while call.next::<WatchRequest>().await.is_some() {}

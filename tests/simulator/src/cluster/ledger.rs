@@ -153,6 +153,7 @@ impl Ledger {
                 is_acked_before: acked.is_some_and(|acked| acked <= begun),
             }
         };
+
         let writes = self.writes.get(&key).into_iter().flatten();
         let deletions = self.deletions.iter().filter(|(_, range)| range.contains(key));
         let deletions = deletions.map(|(id, _)| effect(id, None));
@@ -190,6 +191,7 @@ impl Ledger {
                 return Err(format!("sample {key:?} {what}: {:?}", self.effects(key, begun)));
             }
         }
+
         Ok(())
     }
 

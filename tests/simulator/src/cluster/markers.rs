@@ -57,6 +57,7 @@ impl Markers {
     pub(super) async fn write(&mut self, sim: &Simulation, node: &Machine) {
         let numbers = self.sent..self.sent + 1 + sim.below(4);
         self.sent = numbers.end;
+
         let mut body = WriteRequestWriter::default();
         for number in numbers.clone() {
             // Retention counts back from a node's newest block, so some have to be recent.
@@ -65,6 +66,7 @@ impl Markers {
             let labels = [("__name__", self.target.metric()), ("n", &number.to_string())];
             body.push(&labels, &[(ms, 1.0)]);
         }
+
         let done = node.success(node.client().write(&self.target.headers(), &body.body()).await);
         tracing::debug!("markers {numbers:?} at {node:?}: {:?}", done.as_ref().map(drop));
         if done.is_ok() {

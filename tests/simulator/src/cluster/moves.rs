@@ -47,9 +47,11 @@ impl Operation {
                 ("/cancel", json!({ "instanceIds": Vec::from_iter(of.as_ref().map(id)) }))
             }
         };
+
         if force && !matches!(self, Self::Cancel(_)) {
             body["force"] = json!(true);
         }
+
         let done = node.post(&format!("{PLACEMENT}{path}"), &body).await.map(drop);
         tracing::info!("{self:?} at {node:?}: {done:?}");
         done
@@ -101,6 +103,7 @@ fn choose(sim: &Simulation) -> Option<Operation> {
     let member = Rc::clone(sim.one_of(&members));
     let replicas = sim.etcd.placement().replicas;
     let has_room = members.len() > replicas as usize;
+
     // What the manual advises if an owner dies during a move.
     match sim.destroyed().cloned() {
         Some(dead) if sim.is_leaving(&dead) => return None,
@@ -111,9 +114,11 @@ fn choose(sim: &Simulation) -> Option<Operation> {
         },
         None => {}
     }
+
     if sim.is_moving() && sim.chance(600) {
         return sim.chance(700).then(|| Operation::Cancel(sim.chance(500).then_some(member)));
     }
+
     Some(match (sim.below(10), spare) {
         (0..4, joiner) if replicas < REPLICAS_MAX => {
             let joiner = joiner.filter(|_| !has_room || sim.chance(500));

@@ -79,6 +79,7 @@ pub(super) async fn disturb(sim: Rc<Simulation>) {
             false => {}
         }
     }
+
     // A node whose clock is a minute from the median is not ready.
     for node in nodes.iter().filter(|_| sim.plan.skew_ms > 0) {
         jump(&sim, node, sim.plan.skew_ms / 4);
@@ -145,6 +146,7 @@ async fn partition(sim: &Simulation) {
         _ => Cuts::between(&sim.world, few, &many[1..]),
     };
     sim.log_fault(Event::Partition, &cuts);
+
     // Links time out after three seconds: some outlast the cut, and some do not.
     sim.pause(200, 6000).await;
     cuts.heal(&sim.world);
@@ -186,6 +188,7 @@ async fn degrade_members(sim: &Simulation, member: HostId) {
         Some(member) => sim.etcd.set(member, behavior),
         None => sim.etcd.set_all(behavior),
     }
+
     sim.pause(500, 6000).await;
     if sim.chance(700) {
         sim.etcd.compact();

@@ -38,6 +38,7 @@ pub(super) async fn inject(sim: &Rc<Simulation>) {
     let mut outages = Outages { sim, harmed: None, may_be_unaware: false };
     let begun = time::now();
     sim.pause(500, 1500).await;
+
     while time::now().since(begun) < OUTAGES_FOR {
         let is_moving = sim.plan.moves == Moves::Random && move_shards(sim).await;
         match sim.below(10) {
@@ -59,9 +60,11 @@ pub(super) async fn inject(sim: &Rc<Simulation>) {
             }
         }
         sim.start_all();
+
         // Some outages meet a node that is still starting.
         sim.pause(0, if sim.chance(200) { 50 } else { 3000 }).await;
     }
+
     if sim.plan.loses_majority && sim.destroyed().is_none() {
         losses::inject(sim).await;
     }
@@ -79,9 +82,11 @@ async fn move_shards(sim: &Rc<Simulation>) -> bool {
         }
         _ => sim.pause(0, 200).await,
     }
+
     if sim.chance(300) {
         moves::operate(sim).await;
     }
+
     let later = Rc::clone(sim);
     spawn(async move {
         later.pause(0, *later.one_of(&[20, 500, 4000])).await;
@@ -109,6 +114,7 @@ impl Outages<'_> {
         let id = *sim.one_of(&[joiner, &shard.source, *sim.one_of(&holders)]);
         let node = sim.machines.iter().find(|node| name_of(node.id) == id).expect("it is placed");
         let may_end = !sim.plan.is_steady;
+
         match sim.below(6) {
             0 => {
                 let cuts = [Cuts::from_etcd(sim, node.id), Cuts::from_nodes(sim, node.id)];
@@ -130,6 +136,7 @@ impl Outages<'_> {
                 } else {
                     node.stall_log()
                 }
+
                 sim.pause(200, 4000).await;
                 if may_end && sim.chance(400) {
                     sim.end(node, Some(Crash::Power)).await;
@@ -148,6 +155,7 @@ impl Outages<'_> {
         sim.lose_disk(&node);
         node.is_destroyed.set(true);
         self.harmed = Some(node);
+
         // The first change may be the cancellation of other moves.
         for _ in 0..2 {
             if sim.destroyed().is_some() {
@@ -212,6 +220,7 @@ impl Outages<'_> {
             sim.log_fault(Event::SlowDisk, node);
             node.host().slow_disk(Duration::from_millis(sim.below(400)));
         }
+
         sim.pause(0, 1500).await;
         let _ = time::timeout(ACK_WITHIN, sim.acked.notified()).await;
         sim.log_fault(Event::Blackout, &sim.machines);
@@ -220,6 +229,7 @@ impl Outages<'_> {
             node.ended().await;
             node.host().slow_disk(Duration::ZERO);
         }
+
         self.start_without(sim.any_node(), 200).await;
     }
 
@@ -230,10 +240,12 @@ impl Outages<'_> {
         let victim = self.victim().await;
         let mut others = sim.shuffled();
         others.retain(|node| node.id != victim.id);
+
         let behind = &others[0];
         let holder = &others[1];
         self.sim.end(behind, Some(Crash::Process)).await;
         sim.pause(800, 2500).await;
+
         // Then it does not hear of the loss either.
         let unaware = sim.chance(500).then(|| Cuts::from_etcd(sim, behind.id));
         let apart = Cuts::from_nodes(sim, holder.id);
@@ -243,6 +255,7 @@ impl Outages<'_> {
             sim.pause(0, 1500).await;
             self.sim.end_somehow(&victim).await;
         }
+
         self.start_without(holder, sim.plan.write_timeout_ms + 2000).await;
         unaware.into_iter().chain([apart]).for_each(|cuts| cuts.heal(&sim.world));
     }
@@ -254,6 +267,7 @@ impl Outages<'_> {
         let victim = self.victim().await;
         let mut others = sim.shuffled();
         others.retain(|node| node.id != victim.id);
+
         let behind = &others[0];
         let holder = &others[1];
         let is_etcd_healthy = !sim.plan.has_bad_etcd && !sim.plan.has_changes;
@@ -261,9 +275,11 @@ impl Outages<'_> {
         if only_etcd_knows {
             self.sim.end(behind, Some(Crash::Process)).await;
         }
+
         let snapshot = victim.host().snapshot_disk();
         time::sleep(ROLLBACK_NOTICED_AFTER / 2).await;
         let epoch = sim.etcd.placement().cutover_ns;
+
         // A change of the settings cuts a node off. If that keeps it from seeing a later state, no
         // reachable node can detect the rollback.
         let mut is_unseen = sim.world.is_cut(victim.id, behind.id);
@@ -273,10 +289,12 @@ impl Outages<'_> {
             self.sim.end(behind, Some(Crash::Process)).await;
             sim.pause(800, 2500).await;
         }
+
         let without_etcd =
             (!only_etcd_knows && sim.chance(500)).then(|| Cuts::from_etcd(sim, victim.id));
         let apart = Cuts::from_nodes(sim, holder.id);
         self.sim.end_somehow(&victim).await;
+
         // Otherwise the disk would forget a freeze. With a node that has missed it, that makes a
         // majority in the old epoch, which the protocol does not survive.
         if epoch == sim.etcd.placement().cutover_ns && !is_unseen {
@@ -285,6 +303,7 @@ impl Outages<'_> {
             victim.disks_lost.update(|count| count + 1);
             self.harmed = Some(Rc::clone(&victim));
         }
+
         self.start_without(holder, 0).await;
         self.start_without(holder, sim.plan.write_timeout_ms + 2000).await;
         without_etcd.into_iter().chain([apart]).for_each(|cuts| cuts.heal(&sim.world));
@@ -334,8 +353,10 @@ impl Outages<'_> {
                 None => self.sim.lose_disk(node),
             };
         }
+
         self.may_be_unaware = true;
         self.sim.start(node);
+
         if self.sim.chance(500) {
             // After a crash, corruption of the last frame looks like a torn write. So the node must
             // have begun to serve, and must stop gracefully.
@@ -356,6 +377,7 @@ pub(super) fn corrupt(sim: &Simulation, node: &Machine, dir: &Path) {
         let mut files = files_below(dir);
         // With corrupt tombstones a node does not start, and leaves the choice to the operator.
         files.retain(|path| !path.ends_with("tombstones") && sim.chance(500));
+
         for path in &files {
             let bytes = blocking::read_file(path, FILE_BYTES_MAX).expect("it was listed");
             let used = bytes.iter().rposition(|byte| *byte != 0).unwrap_or_default();

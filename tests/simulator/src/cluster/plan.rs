@@ -186,8 +186,10 @@ impl Plan {
             2 => Self::without_moves(rng),
             _ => Self::with_tier(rng),
         };
+
         // Windows that most nodes close too early get stamps that their right values do not beat.
         let plan = Self { skew_ms: plan.skew_ms.min(300), ..plan };
+
         // The model of windows has no lost inputs.
         let plan = Self { loses_majority: false, ..plan };
         let needs_summaries = matches!(plan.moves, Moves::Scripted(_)) && plan.tier.is_none();
@@ -210,6 +212,7 @@ impl Plan {
         let faults = Self { has_changes: rng.chance(450), ..Self::without_moves(rng) };
         let replicas = [1, 2, 3, 3][rng.index(4)];
         let nodes = (replicas + 1).max(3) + u8::from(rng.chance(300));
+
         // Samples that a namespace's retention hides must stay until it is lengthened.
         let free_after_s = [None, Some(0), Some(6), Some(6)][rng.index(4)];
         let free_after_s = free_after_s.filter(|_| !faults.has_changes);
@@ -235,8 +238,10 @@ impl Plan {
                 | Scenario::DeletedNamespaceMoves
                 | Scenario::RemovedNodeReturns
         );
+
         let has_no_spare =
             matches!(scenario, Scenario::WritesBeforeGain | Scenario::FilesBesideFiles);
+
         Self {
             moves: Moves::Scripted(scenario),
             nodes: (replicas + 1).max(3),
@@ -293,6 +298,7 @@ impl Plan {
         let nodes = [3, 3, 3, 3, 4, 5][rng.index(6)];
         let has_bad_network = rng.chance(600);
         let skew_ms = [0, 0, 0, 300, 90_000][rng.index(5)];
+
         Self {
             moves: Moves::None,
             nodes,
@@ -398,6 +404,7 @@ impl Plan {
         let loaded = m3ring::cli::load_config(args, |_| None, |_| Ok(self.file(host)));
         let config = loaded.expect("the configuration loads");
         let mut settings = Settings::from_config(&config).expect("the configuration is good");
+
         // All nodes of a world draw on the same ones, as they have one thread.
         settings.shares = DescriptorShares { files: 1000, connections: 1000 };
         settings.memory_limit = u64::MAX;
@@ -409,12 +416,14 @@ impl Plan {
         settings.flush.unused_series_min = rng.between(1, 10) as u32;
         settings.tick_every = Duration::from_millis(rng.between(500, 3000));
         settings.config.free_after = self.free_after.unwrap_or(settings.config.free_after);
+
         if matches!(
             self.moves,
             Moves::Scripted(Scenario::FilesBesideFiles | Scenario::FilesOfOpenWindows)
         ) {
             settings.flush.log_bytes_max = 64;
         }
+
         if self.has_corruption {
             // So that what another replica has just missed is in a block file.
             settings.flush.log_bytes_max /= 16;
@@ -433,6 +442,7 @@ impl Plan {
             }
             return json!({ "coordinator": coordinator }).to_string();
         }
+
         let endpoints: Vec<_> = self.etcd_hosts().map(|host| at(host, etcd::PORT)).collect();
         let mut file = json!({
             "db": {
@@ -444,6 +454,7 @@ impl Plan {
             },
             "coordinator": { "listenAddress": at(host, API_PORT) },
         });
+
         if self.has_windows {
             file["coordinator"]["downsample"] =
                 json!({ "rules": windows::model::rules(self.has_rollup_rates) });
@@ -454,6 +465,7 @@ impl Plan {
                 file["coordinator"]["rpc"] = site::remotes(other, host);
             }
         }
+
         if self.is_aggregator(host) {
             file["role"] = json!("aggregator");
         } else if self.has_statsd {

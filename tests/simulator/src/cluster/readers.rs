@@ -81,6 +81,7 @@ pub(super) async fn read_samples(
         assert!(value.fract() == 0.0, "{node:?} has {value}, which nobody sent");
         *bits = value as u64;
     }
+
     Ok(found)
 }
 
@@ -121,6 +122,7 @@ pub(super) async fn counts(sim: &Simulation, node: &Machine, level: Level) -> Re
     if level == Level::UnstrictMajority && list(&response["warnings"]).next().is_some() {
         begun = AckCount::BEGINNING;
     }
+
     for step_ms in steps_ms {
         let mut points = list(&response["data"]["result"][0]["values"]);
         let point = points.find(|point| point[0].as_f64() == Some((step_ms / 1000) as f64));
@@ -132,6 +134,7 @@ pub(super) async fn counts(sim: &Simulation, node: &Machine, level: Level) -> Re
             "a query at {node:?}, level {level:?}, counts {count} samples, not {allowed:?}: {response}"
         );
     }
+
     Ok(())
 }
 
@@ -142,9 +145,11 @@ pub(super) async fn series(sim: &Simulation, node: &Machine) -> Result<(), Strin
     let path = format!("/api/v1/series?match[]={{{label}!=\"\"}}&start={start}&end={end}");
     let begun = sim.ledger.borrow().now();
     let response = get(node, Level::Majority, &path).await?;
+
     // Searches work by blocks, and those of the second data center are a day long.
     let block_ms = if sim.plan.has_remote() { 24 * 3_600_000 } else { 1 };
     let listed_from_ms = LATE_MS - LATE_MS % block_ms;
+
     for series in sim.machines.iter().flat_map(|writer| series_of(writer)) {
         let [writer, number] = [series >> 16, series & 0xffff].map(|part| part.to_string());
         let is_it = |labels: &&Value| labels["writer"] == writer && labels["number"] == number;
@@ -159,5 +164,6 @@ pub(super) async fn series(sim: &Simulation, node: &Machine) -> Result<(), Strin
              {response}"
         );
     }
+
     Ok(())
 }

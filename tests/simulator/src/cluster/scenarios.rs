@@ -29,6 +29,7 @@ pub(super) async fn play(sim: &Rc<Simulation>, scenario: Scenario) {
     let stage = &Stage::new(sim);
     stage.write(&stage.nodes()).await;
     stage.wait(LINKED_MS).await;
+
     match scenario {
         Scenario::SplitWhileCopying => split_while_copying(stage).await,
         Scenario::SplitAtFreeze => split_at_freeze(stage).await,
@@ -65,6 +66,7 @@ pub(super) async fn play(sim: &Rc<Simulation>, scenario: Scenario) {
         Scenario::StatsdTakeovers => statsd::takeovers(stage).await,
         Scenario::Tier(schedule) => Box::pin(schedule.play(stage)).await,
     }
+
     sim.world.heal_all();
     sim.etcd.set_all(Behavior::Healthy);
     sim.machines.iter().for_each(|node| node.resume_disk());
@@ -165,6 +167,7 @@ async fn slow_sync(stage: &Stage) {
     l.stall_log();
     stage.cut(&[b], &[a, l]);
     stage.cut(&[n], &[a]);
+
     let writes = stage.write(&[a, l]);
     stage.wait(50).await;
     stage.release_for(1000).await;
@@ -192,6 +195,7 @@ async fn last_changes(stage: &Stage) {
     let [a, b, l, n] = stage.nodes();
     stage.replace_until(Step::Freeze).await;
     write_to_a_and_leaver(stage).await;
+
     // Its response waits for `b`, and meanwhile the joiner would ask for missed deletions.
     let sim = Rc::clone(&stage.sim);
     let through = Rc::clone(a);
@@ -210,6 +214,7 @@ async fn writes_during_rounds(stage: &Stage) {
     let latency = Duration::from_millis(10 + sim.below(20));
     sim.world.set_latency(l.id, n.id, latency, 2 * latency);
     stage.send(stage.replacement()).await;
+
     let writes = async {
         loop {
             let _ = writers::send(sim, l, &mut l.client(), &writers::fresh(sim, l, 0)).await;
@@ -279,10 +284,12 @@ async fn overtaken_finish(stage: &Stage) {
     if !stage.sim.is_moving() {
         stage.send(stage.replacement()).await;
     }
+
     stage.wait(100).await;
     write_to_a_and_leaver(stage).await;
     etcd.hold(&[Step::Freeze]);
     stage.wait_for_end(Duration::from_millis(500)).await;
+
     if stage.sim.is_moving() {
         stage.sim.world.heal_all();
         stage.wait_until_held(Step::Freeze).await;
@@ -342,6 +349,7 @@ async fn joiner_loses_power(stage: &Stage) {
     let [a, b, l, n] = stage.nodes();
     stage.replace_until(Step::Freeze).await;
     write_to_a_and_leaver(stage).await;
+
     // Another block is another frame, which is not even written before the first is synced.
     let _ = writers::write_all_series(&stage.sim, a, writers::LATE_MS).await;
     n.stall_log();
@@ -366,6 +374,7 @@ async fn joiner_at_limit(stage: &Stage) {
     stage.sim.etcd.hold(&[Step::Freeze]);
     stage.send(stage.replacement()).await;
     stage.wait(500).await;
+
     // The limit is on series in memory. What the leaver has flushed comes as files.
     stage.write(&[&stage.leaver]).await;
     stage.release_for(2 * LINKED_MS).await;
@@ -385,6 +394,7 @@ async fn files_beside_files(stage: &Stage) {
     stage.send(Operation::Remove(Rc::clone(&stage.leaver))).await;
     stage.finish().await;
     stage.wait(LINKED_MS).await;
+
     let before = differing_blocks().await;
     stage.wait(SWEPT_MS).await;
     assert_eq!(differing_blocks().await, before, "repairs find differences between equal replicas");

@@ -16,6 +16,7 @@ pub(super) async fn check(sim: &Simulation) {
     if sim.has_lost_majority.get() {
         losses::check_markers(sim).await;
     }
+
     until("the moves have not ended", async || {
         let ended = end_moves(sim);
         if sim.has_lost_majority.get() {
@@ -25,6 +26,7 @@ pub(super) async fn check(sim: &Simulation) {
     })
     .await;
     Box::pin(site::check_final(sim, || end_moves(sim))).await;
+
     until("the cluster has not converged", async || {
         // A change that got no response may still have begun a move.
         end_moves(sim)?;
@@ -37,6 +39,7 @@ pub(super) async fn check(sim: &Simulation) {
         compare_samples(sim, stored).await
     })
     .await;
+
     losses::check_markers(sim).await;
     Box::pin(windows::check_final(sim, sim.any_node())).await;
     until("the StatsD totals are not read", async || statsd::totals(sim).await).await;
@@ -44,17 +47,20 @@ pub(super) async fn check(sim: &Simulation) {
         until("the windows have not converged", async || compare_digests(sim, &namespace).await)
             .await;
     }
+
     until("the cluster does not serve", async || serve(sim).await).await;
     sim.all_nodes().iter().for_each(|node| node.begin_end(None));
     for node in sim.all_nodes() {
         node.ended().await;
     }
+
     let has_repair = sim.plan.has_repair;
     sim.count(
         if has_repair { Event::ConvergedWithRepair } else { Event::ConvergedWithoutRepair },
         1,
     );
     sim.count(Event::WatchCompacted, sim.etcd.watches_compacted.get());
+
     for (event, step) in [
         (Event::MoveBegun, Step::Begin),
         (Event::Freeze, Step::Freeze),
@@ -72,14 +78,17 @@ fn end_moves(sim: &Simulation) -> Result<(), String> {
         dead.is_destroyed.set(false);
     }
     sim.start_all();
+
     let placement = sim.etcd.placement();
     if let Some((joiner, shard)) = steps::moves(&placement).next() {
         return Err(format!("{joiner} still has {shard:?}"));
     }
+
     for shard in 0..placement.shards {
         let holders = Vec::from_iter(steps::holders(&placement, shard));
         assert!(holders.len() == placement.replicas as usize, "{holders:?} hold shard {shard}");
     }
+
     Ok(())
 }
 
@@ -88,6 +97,7 @@ fn end_moves(sim: &Simulation) -> Result<(), String> {
 async fn compare_digests(sim: &Simulation, namespace: &str) -> Result<u64, String> {
     let mut first = BTreeMap::new();
     let placement = sim.etcd.placement();
+
     for node in &sim.machines {
         let mut digests = node.digests(namespace).await?;
         let instance = placement.instances.get(&name_of(node.id));
@@ -98,15 +108,18 @@ async fn compare_digests(sim: &Simulation, namespace: &str) -> Result<u64, Strin
                 return Err(format!("shard {shard} is {own} at {node:?}, {theirs} at {other:?}"));
             }
         }
+
         // A node that starts after the cancellation of a frozen move cannot tell whether it had
         // finished, and keeps the copy.
         for shard in sim.etcd.canceled(&name_of(node.id)).iter().filter(|_| node.starts.get() > 1) {
             digests.remove(&shard.to_string());
         }
+
         if !digests.is_empty() && sim.plan.frees_all() {
             return Err(format!("{node:?} has samples of the shards of others: {digests:?}"));
         }
     }
+
     Ok(first.values().filter_map(|(_, digest)| digest["samples"].as_u64()).sum())
 }
 
@@ -118,11 +131,13 @@ async fn compare_samples(sim: &Simulation, stored: u64) -> Result<(), String> {
     for target in [Target::Dropped, Target::Lost] {
         markers += markers::find(sim.any_node(), target, Level::All).await?.0.len();
     }
+
     let raw = windows::raw(sim, sim.any_node(), Level::All).await?.len();
     let read = all.len() + markers + raw + super::roaming::count_in_cluster(sim).await?;
     if read as u64 != stored {
         return Err(format!("the digests are of {stored} samples, and {read} are read"));
     }
+
     for node in &sim.machines {
         let own = readers::samples(sim, node, Level::One, None).await?;
         if let Some(key) = all.keys().chain(own.keys()).find(|at| all.get(at) != own.get(at)) {
@@ -131,6 +146,7 @@ async fn compare_samples(sim: &Simulation, stored: u64) -> Result<(), String> {
             return Err(format!("sample {key:?} is {own:?} at {node:?}, and {all:?} at all"));
         }
     }
+
     Ok(())
 }
 

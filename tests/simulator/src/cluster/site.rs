@@ -94,11 +94,13 @@ fn repeat(sim: &Rc<Simulation>, act: impl AsyncFn(&Simulation, &Site) + 'static)
 async fn read(sim: &Simulation, site: &Site) {
     sim.pause(1, 300).await;
     let node = sim.any_node();
+
     if count(sim, site, node).await == Ok(true) && sim.plan.has_bad_network && sim.chance(100) {
         // Chance alone seldom cuts a response in the middle.
         let trouble = NetworkFaults { reset: 100, ..NetworkFaults::default() };
         sim.log_fault(Event::Resets, trouble);
         sim.world.set_trouble(trouble);
+
         let counts = async {
             for _ in 0..20 {
                 let _ = count(sim, site, node).await;
@@ -145,6 +147,7 @@ async fn count(sim: &Simulation, site: &Site, node: &Machine) -> Result<bool, St
         allowed.contains(&count),
         "a query at {node:?} counts {count} samples of the other site, not {allowed:?}: {response}"
     );
+
     sim.count(if is_complete { Event::CompleteResult } else { Event::PartialResult }, 1);
     Ok(is_complete)
 }
@@ -154,6 +157,7 @@ async fn disturb(sim: &Simulation, site: &Site) {
     sim.pause(500, 5000).await;
     let own = [site.node.id];
     let nodes = Vec::from_iter(sim.plan.node_hosts().filter(|_| sim.chance(700)));
+
     let cuts = match sim.below(3) {
         0 => Cuts::between(&sim.world, &own, &nodes),
         // Requests take effect, and their responses are lost.
@@ -163,6 +167,7 @@ async fn disturb(sim: &Simulation, site: &Site) {
             Cuts::default()
         }
     };
+
     sim.log_fault(Event::SiteOutage, &cuts);
     sim.pause(200, 5000).await;
     cuts.heal(&sim.world);
@@ -183,6 +188,7 @@ pub(super) async fn check_final(sim: &Simulation, end_moves: impl Fn() -> Result
         Ok(found.len())
     });
     sim.count(Event::SampleForwarded, arrived.await as u64);
+
     for node in sim.members().iter().filter(|_| sim.plan.has_remote()) {
         until("a node does not reach the other site", async || {
             count(sim, site, node)
@@ -192,6 +198,7 @@ pub(super) async fn check_final(sim: &Simulation, end_moves: impl Fn() -> Result
         })
         .await;
     }
+
     if sim.plan.has_remote() {
         site.roaming.check_final(sim).await;
     }

@@ -39,6 +39,7 @@ async fn increment(sim: &Simulation, node: &Machine) {
         sim.statsd_sent.borrow_mut()[counter] += by;
         lines.push_str(&format!("jobs:{by}|c|#counter:{counter}\n"));
     }
+
     let _ = stream.write_all(lines.into_bytes()).await;
     let _ = stream.shutdown();
 }
@@ -57,6 +58,7 @@ pub(super) async fn totals(sim: &Simulation) -> Result<Totals, String> {
     if !sim.plan.has_statsd {
         return Ok(last);
     }
+
     let result = windows::query(sim.any_node(), Some(LONG_S), Level::Majority, "jobs").await?;
     for series in list(&result) {
         let counter: usize = pairs(&series["metric"])["counter"].parse().expect("a number");
@@ -67,6 +69,7 @@ pub(super) async fn totals(sim: &Simulation) -> Result<Totals, String> {
         assert!(last[counter] <= sent, "a StatsD total exceeds the {sent} sent: {series}");
         sim.count(Event::TotalCompared, totals.len() as u64);
     }
+
     Ok(last)
 }
 

@@ -67,6 +67,7 @@ pub(super) fn validate(before: &Placement, after: &Placement) -> Result<(), Stri
     if now < was || (now == was && !between(before, after).is_empty()) {
         return Err(format!("the epoch {now} follows {was}"));
     }
+
     for shard in 0..after.shards {
         let [held, holding] = [before, after].map(|one| holders(one, shard).count());
         if holding < held {
@@ -76,5 +77,6 @@ pub(super) fn validate(before: &Placement, after: &Placement) -> Result<(), Stri
             return Err(format!("shard {shard} has two moves"));
         }
     }
+
     Ok(())
 }

@@ -38,6 +38,7 @@ pub(super) async fn create(sim: &Simulation, has_samples: bool) {
     }));
     let request = json!({ "numShards": 1 + sim.plan.shards, "instances": instances,
         "replicationFactor": tier.members, "switchAfter": switch_after(sim) });
+
     until("there is no tier", async || {
         if sim.tier_members().is_empty() {
             let created = init(sim, &request).await?;
@@ -86,6 +87,7 @@ pub(super) async fn disturb(sim: &Simulation) {
     let members = sim.tier_members();
     let node = sim.one_of(&members);
     let may_lose_disk = sim.plan.has_exact_windows() && is_settled(sim).await.is_ok();
+
     match sim.below(10) {
         0..3 if !sim.plan.has_exact_windows() => replace_in_pair(sim, node).await,
         0..3 => {

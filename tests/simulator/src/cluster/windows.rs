@@ -85,6 +85,7 @@ async fn create(node: &Machine, length: i64) -> Result<(), String> {
             "bufferPastDuration": "10m", "bufferFutureDuration": "2m" },
         "aggregationOptions": { "aggregations": [aggregation] },
     });
+
     let name = name_of(length);
     if node.get(NAMESPACES).await?["registry"]["namespaces"][&name].is_null() {
         node.post(NAMESPACES, &json!({ "name": name, "options": options })).await?;
@@ -314,6 +315,7 @@ async fn check_closed(sim: &Simulation, node: &Machine, length: i64) -> Result<(
                 }
                 ledger.validate(closed, &range, &found)
             });
+
             if let Err(wrong) = checked {
                 panic!("the window of {length}s until {end_s} of {labels:?} at {node:?}: {wrong}");
             }
@@ -330,6 +332,7 @@ pub(super) async fn raw(sim: &Simulation, node: &Machine, level: Level) -> Resul
     if !sim.plan.has_windows {
         return Ok(found);
     }
+
     for series in list(&query(node, None, level, "{group!=\"\"}").await?) {
         let number = pairs(&series["metric"])["n"].parse().expect("a number");
         assert!(model::is_kept(number), "a dropped series is stored: {series}");
@@ -339,6 +342,7 @@ pub(super) async fn raw(sim: &Simulation, node: &Machine, level: Level) -> Resul
             found.insert((number, ms), value);
         }
     }
+
     let range = SampleRange::all_of(0..=SERIES / 2 - 1);
     if let Err(wrong) = sim.inputs.ledger.borrow().validate(begun, &range, &found) {
         panic!("a read of inputs at {node:?}, level {level:?}: {wrong}");
@@ -351,6 +355,7 @@ pub(super) async fn check_final(sim: &Simulation, node: &Machine) {
     let Some(last_ms) = sim.inputs.ledger.borrow().keys().map(|(_, ms)| ms).max() else { return };
     let left_ms = last_ms + CLOSED_AFTER_MS + 2000 - now_ms();
     time::sleep(Duration::from_millis(left_ms.max(0).unsigned_abs())).await;
+
     let compared = within(RECOMPUTED_WITHIN, "the windows are wrong", async || {
         repeat_failed(sim, node).await?;
         check_closed(sim, node, SHORT_S).await?;

@@ -42,10 +42,12 @@ pub(super) fn series_of(node: &Machine) -> RangeInclusive<u32> {
 pub(super) async fn write(sim: Rc<Simulation>, node: Rc<Machine>) {
     let mut client = node.client();
     let mut first = 0;
+
     while !sim.is_calm.get() {
         if sim.chance(100) {
             first = sim.below(SERIES);
         }
+
         let is_correction = sim.plan.has_corrections && sim.chance(300);
         let samples = if is_correction { corrections(&sim) } else { fresh(&sim, &node, first) };
         let sent = send(&sim, &node, &mut client, &samples).await;
@@ -122,6 +124,7 @@ pub(super) async fn send(
         let request = client.post("/api/v1/import", lines.as_bytes());
         return record(sim, &sim.ledger, node, samples, request).await;
     }
+
     let mut body = WriteRequestWriter::default();
     for ((series, ms), value) in samples {
         let writer = (series >> 16).to_string();
@@ -129,6 +132,7 @@ pub(super) async fn send(
         let labels = [("__name__", "simulated"), ("number", &number), ("writer", &writer)];
         push_sample(&mut body, &labels, *ms, *value as f64);
     }
+
     send_body(sim, &sim.ledger, node, client, samples, &body.body()).await
 }
 
@@ -166,12 +170,14 @@ async fn record(
     let is_blamed = matches!(response, Ok(Response { status: 400..500, .. }));
     let done = node.success(response).map(drop);
     tracing::debug!("write at {node:?} of {samples:?}: {done:?}");
+
     // A sender drops samples that get this status.
     assert!(!is_blamed, "a valid write is rejected permanently: {done:?}");
     if done.is_ok() {
         ledger.borrow_mut().ack(id, now_ms());
         sim.acked.notify_waiters();
     }
+
     let event = if done.is_ok() { Event::SampleAcked } else { Event::SampleInDoubt };
     sim.count(event, samples.len() as u64);
     done
@@ -200,6 +206,7 @@ async fn delete_some(sim: &Simulation, node: &Machine) {
         range.series = series..=series;
         selector.push_str(&format!(",number=\"{number}\""));
     }
+
     let mut query = format!("match[]=simulated{{{selector}}}");
     if sim.chance(600) {
         let start = if sim.chance(300) { LATE_MS } else { now_ms() - sim.below(8000) as i64 };

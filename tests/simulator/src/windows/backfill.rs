@@ -46,6 +46,7 @@ fn rules(kind: &str) -> RulesDocument {
         json!({ "name": metric, "filter": format!("__name__:{metric}"), "storagePolicies": policies,
             "transforms": ([&[before, sum][..], after].concat()) })
     };
+
     let last = || json!({ "aggregate": { "type": "Last" } });
     let transform = |kind| json!({ "transform": { "type": kind } });
     let rules = json!({

@@ -52,26 +52,32 @@ pub fn scenario(rng: &mut Rng) -> Scenario {
             sent.insert(labels.into(), samples(rng, name == "requests"));
         }
     }
+
     let of = |name: &str| -> SeriesMap {
         sent.clone().into_iter().filter(|(labels, _)| labels["__name__"] == name).collect()
     };
     let mut raw = sent.clone();
     raw.retain(|labels, _| labels["__name__"] != "noisy");
+
     let mut every_10s = SeriesMap::new();
     for (labels, samples) in [of("plain"), of("requests")].into_iter().flatten() {
         every_10s.insert(labels, last(&samples, 10));
     }
+
     for (labels, samples) in of("peak") {
         let most = |values: &[f64]| values.iter().copied().fold(f64::MIN, f64::max);
         every_10s.insert(labels, windows(&samples, 10, most));
     }
+
     every_10s.extend(rolled_up(&of("noisy"), "calm", |samples| last(samples, 10)));
     let totals = rolled_up(&of("requests"), "total", |samples| increases(&last(samples, 10)));
     every_10s.extend(totals.into_iter().map(|(labels, values)| (labels, running_sum(&values))));
+
     let sums = rolled_up(&of("requests"), "speed", |samples| last(samples, 10));
     every_10s.extend(sums.into_iter().map(|(labels, values)| (labels, rates(&values))));
     let every_30s = rolled_up(&of("noisy"), "calm", |samples| last(samples, 30));
     let namespace = |policy, holds_all, expected| Namespace { policy, holds_all, expected };
+
     // Half of the senders are cut off for a while, and deliver everything afterwards.
     let held_back = if rng.chance(500) {
         let begin = rng.between(10, 60).cast_signed();
@@ -80,6 +86,7 @@ pub fn scenario(rng: &mut Rng) -> Scenario {
     } else {
         (0..0, 0)
     };
+
     Scenario {
         rules: serde_json::from_str::<RulesDocument>(RULES).expect("the rules are good"),
         namespaces: vec![
@@ -108,6 +115,7 @@ fn samples(rng: &mut Rng, is_counter: bool) -> Samples {
         }
         second += every.cast_signed();
     }
+
     samples
 }
 
@@ -171,6 +179,7 @@ pub(crate) fn rolled_up(
                 *sums.entry(end).or_default() += value;
             }
         }
+
         let labels: Pairs = [("__name__", name), ("__rollup__", "true"), ("group", group)]
             .map(|(name, value)| (name.to_owned(), value.to_owned()))
             .into();

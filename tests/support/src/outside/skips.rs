@@ -24,6 +24,7 @@ pub(super) fn record(cause: Cause, why: &str) {
     };
     let test = test_name();
     let why = why.split_whitespace().collect::<Vec<_>>().join(" ");
+
     // The test harness captures `eprintln!`, but not this.
     let _ = std::io::stderr().write_all(format!("{mark}: {why} ({test})\n").as_bytes());
     if let Some(path) = file_of_run() {
@@ -57,16 +58,19 @@ pub(super) fn summarize(lines: &str) -> String {
     for (why, test) in lines.lines().filter_map(|line| line.split_once('\t')) {
         by_reason.entry(why).or_default().insert(test);
     }
+
     let count = by_reason.values().flatten().collect::<BTreeSet<_>>().len();
     if count == 0 {
         return "No test was skipped.\n".to_owned();
     }
+
     let mut text =
         format!("Tests that count as passed, but were skipped in whole or part: {count}\n");
     for (why, tests) in by_reason {
         text.push_str(&format!("\n{why}:\n"));
         text.extend(tests.into_iter().map(|test| format!("    {test}\n")));
     }
+
     text
 }
 

@@ -25,6 +25,7 @@ fn skips_are_printed_although_output_is_captured_and_are_summarized() {
     const SELF: &str =
         "outside::tests::skips_are_printed_although_output_is_captured_and_are_summarized";
     const CHILD: &str = "M3_TESTING_CHILD";
+
     if std::env::var_os(CHILD).is_some() {
         assert_eq!((peer("etcd"), shared("answers")), (None, None));
         assert_eq!(machine("loop device", Err::<(), _>("not\npermitted")), None);
@@ -35,14 +36,17 @@ fn skips_are_printed_although_output_is_captured_and_are_summarized() {
         assert_eq!(summary(), "No test was skipped.\n");
         return;
     }
+
     let mut child = Command::new(std::env::current_exe().unwrap());
     child.args(["--exact", SELF, "--test-threads=2"]).env_clear();
+
     let output = child
         .envs([(CHILD, "1"), ("CI", "true")])
         .env("M3RING_SHARED", "/nowhere")
         .output()
         .unwrap();
     assert!(output.status.success(), "{output:?}");
+
     let printed = String::from_utf8(output.stderr).unwrap();
     assert!(printed.contains(&format!("SKIPPED: the program etcd is not installed ({SELF})\n")));
     assert!(

@@ -35,6 +35,7 @@ async fn respond(is_watch: bool, mut requests: RecvStream, mut head: SendRespons
             let empty = RangeResponse { header: Some(Header { revision: REVISION }), kvs: vec![] };
             return responses.send_data(frame(&empty), true).unwrap();
         }
+
         match WatchRequest::decode(&message[5..]).unwrap().kind.unwrap() {
             WatchRequestKind::Create(create) => start = create.start_revision,
             WatchRequestKind::Progress(_) if start > REVISION => continue,
@@ -51,6 +52,7 @@ fn a_quiet_etcd_is_followed_without_a_break() {
     let is_done = Rc::new(Cell::new(false));
     let counted = Rc::clone(&watches);
     let done = Rc::clone(&is_done);
+
     world.enter(|| {
         world.spawn(async move {
             let listener = TcpListener::bind(ADDRESS.parse().unwrap(), Default::default());
@@ -64,6 +66,7 @@ fn a_quiet_etcd_is_followed_without_a_break() {
         });
         world.run(|| !is_done.get());
     });
+
     assert!(is_done.get());
     assert_eq!(watches.get(), 1);
 }

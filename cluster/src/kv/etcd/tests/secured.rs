@@ -39,6 +39,7 @@ fn a_password_works_before_and_after_authentication_is_enabled() {
     let Some(etcd) = Etcd::start("etcd-auth-later") else { return };
     etcd.ctl(&["user", "add", "root:geheim"]);
     etcd.ctl(&["user", "grant-role", "root", "root"]);
+
     run(async {
         let user = Some(("root".to_owned(), "geheim".to_owned()));
         let kv = EtcdKv::connect(Options { user, ..options(&etcd) });

@@ -21,6 +21,7 @@ impl Conflicts {
         if self.is_found {
             return false;
         }
+
         let key = FixedState::default().hash_one(series);
         let bits = value.to_bits();
         if let Some(previous) = self.previous.get_mut(&key) {

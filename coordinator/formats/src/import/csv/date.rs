@@ -48,6 +48,7 @@ pub(super) fn parse(text: &str) -> Option<Written> {
     if text.name(&WEEKDAYS).is_some() {
         text.skip(b" ,.");
     }
+
     let (date, of_day_ns) = if text.digits() == 8 && text.0.get(8) == Some(&b'T') {
         let date = Date::Known([text.fixed(4)?, text.fixed(2)?, text.fixed(2)?]);
         text.skip(b"T");
@@ -58,8 +59,10 @@ pub(super) fn parse(text: &str) -> Option<Written> {
         text.word("at ");
         (date, if text.digits() > 0 { text.clock()? } else { 0 })
     };
+
     text.skip(b" ");
     let offset_s = if text.0.is_empty() { None } else { Some(text.zone()?) };
+
     // Go and JavaScript add the zone's name to its offset.
     let is_name = |name: &[u8]| name.iter().all(|c| c.is_ascii_alphabetic() || b" ()".contains(c));
     let is_whole = text.0.is_empty() || text.0.starts_with(b" ") && is_name(text.0);
@@ -104,6 +107,7 @@ pub(super) fn parse_layout(layout: &str, text: &str) -> Option<Written> {
     let mut fraction_ns = 0;
     let mut is_afternoon = None;
     let mut offset_s = None;
+
     for token in tokens(layout) {
         match token {
             "2006" => date[0] = text.fixed(4)?,
@@ -135,6 +139,7 @@ pub(super) fn parse_layout(layout: &str, text: &str) -> Option<Written> {
             }
         }
     }
+
     clock[0] = hour_of_half(clock[0], is_afternoon)?;
     let of_day_ns = of_day_ns(clock, fraction_ns).filter(|_| text.0.is_empty())?;
     Some(Written { date: Date::Known(date), of_day_ns, offset_s })
@@ -215,8 +220,10 @@ impl Cursor<'_> {
         let first = self.part()?;
         let has_dots = self.0.starts_with(b".");
         self.skip(b"-/., ");
+
         let second = self.part()?;
         self.skip(b"-/., ");
+
         Some(match (first, second, self.part()?) {
             (Year(year), Month(month) | Number(month), Number(day))
             | (Number(day), Month(month), Year(year))
@@ -269,6 +276,7 @@ impl Cursor<'_> {
                 return Some(hours * 3600);
             }
         }
+
         let sign = if self.word("-") { -1 } else { self.word("+").then_some(1)? };
         let hours = self.short()?;
         let mut next = || if self.word(":") || self.digits() > 0 { self.fixed(2) } else { Some(0) };

@@ -94,6 +94,7 @@ pub(super) fn time_columns(header: &Row, options: &Options) -> Vec<usize> {
     if let Some(at) = header.cells().position(|name| name.starts_with("__timestamp__")) {
         return vec![at];
     }
+
     // With the wrong separator, `time;ms` would be one such name.
     let is_one = |at: &usize| !header.get(*at).contains([',', ';', '\t', '|']);
     (0..header.len()).filter(is_one).filter(|at| is_time_name(header.get(*at))).collect()
@@ -123,6 +124,7 @@ pub(super) fn read(
     let name = |cell| if guards_all { text_of(cell, true) } else { text_of(cell, false).trim() };
     let names: Vec<_> = header.cells().map(name).collect();
     let mut columns: Vec<Option<Column>> = vec![None; names.len()];
+
     for (option, list) in
         [("label-columns", &options.label_columns), ("skip-columns", &options.skip_columns)]
     {
@@ -135,10 +137,12 @@ pub(super) fn read(
                 Some(if is_label { Column::Label(names[at].to_string()) } else { Column::Skipped });
         }
     }
+
     let time = place_time(header, below, options, &mut columns)?;
     let clock = columns.iter().position(|column| *column == Some(Column::Clock));
     let named_zone = clock.into_iter().chain([time]).find_map(|at| NamedZone::find(names[at]));
     let mut seen = HashSet::new();
+
     for (name, column) in names.iter().zip(&mut columns).filter(|(_, column)| column.is_none()) {
         if name.is_empty() {
             *column = Some(Column::Unnamed);
@@ -150,6 +154,7 @@ pub(super) fn read(
             ));
         }
     }
+
     let mut free = Free { names: &names, columns, options };
     let has_time = |row: &&Row| row.get(time).contains(|c: char| c.is_ascii_digit());
     let rows: Vec<_> = below.iter().filter(has_time).collect();
@@ -158,6 +163,7 @@ pub(super) fn read(
         Some(needs_name) => free.check_labels(&rows, notes).map(|()| needs_name)?,
         None => free.wide(&rows, notes).map(|()| true)?,
     };
+
     let label = |(column, name): (Option<Column>, &&str)| {
         column.unwrap_or_else(|| Column::Label(name.to_string()))
     };
@@ -178,10 +184,12 @@ fn place_time(
     let free = (0..header.len()).filter(|at| columns[*at].is_none()).collect::<Vec<_>>();
     let mut named = time_columns(header, options);
     named.retain(|at| columns[*at].is_none());
+
     let mut found = having(&named, &|cell| is_time(cell, &options.time_format));
     if found.is_empty() && options.time_column.is_none() {
         found = having(&free, &|cell| date::parse(cell).is_some());
     }
+
     let time = match if found.is_empty() { &named[..] } else { &found[..] } {
         [time] => *time,
         [] => {
@@ -201,6 +209,7 @@ fn place_time(
         }
     };
     columns[time] = Some(Column::Time);
+
     let is_day = |cell: &str| date::parse(cell).is_some() && !cell.contains(':');
     if let Some((_, Some(wanted))) = given_time(header, options) {
         let missing = || format!("the header has no column {}", shown(wanted));
@@ -209,6 +218,7 @@ fn place_time(
     } else if !having(&[time], &is_day).is_empty() {
         let mut clocks = having(&free, &date::is_clock);
         clocks.retain(|at| *at != time);
+
         // A zone may follow the name.
         let name = |at: usize| header.get(at).split(['(', '[']).next().unwrap_or_default();
         match (clocks.iter().find(|at| is_time_name(name(**at))), clocks.first()) {
@@ -251,6 +261,7 @@ impl Free<'_> {
             self.assign(Column::Labels, |name| name == "__labels__");
             return Ok(Some(false));
         }
+
         let is_value = |name: &str| {
             let without_unit = name.split(['(', '[', '（']).next().unwrap_or_default();
             matches!(words(without_unit).as_str(), "value" | "wert")
@@ -258,6 +269,7 @@ impl Free<'_> {
         if !self.assign(value(), is_value) {
             return Ok(None);
         }
+
         let has_labels =
             self.assign(Column::Labels, |name| matches!(&*words(name), "labels" | "tags"));
         let has_name = self.assign(Column::Series, |name| name.eq_ignore_ascii_case(METRIC_NAME))
@@ -265,12 +277,14 @@ impl Free<'_> {
             || NAME_COLUMNS
                 .iter()
                 .any(|known| self.assign(Column::Series, |name| words(name) == *known));
+
         if !has_name && !has_labels {
             return Err(format!(
                 "no column has the name of the metric: add a column \"name\", or use {}",
                 self.options.hint("metric", "NAME")
             ));
         }
+
         Ok(Some(metric.is_none()))
     }
 
@@ -316,12 +330,14 @@ impl Free<'_> {
     fn wide(&mut self, rows: &[&Row], notes: &mut Rows) -> Result<(), String> {
         let mut values = Vec::new();
         let mut labels = Vec::new();
+
         for (at, name) in self.names.iter().enumerate() {
             if self.columns[at].is_some() {
                 continue;
             }
             let cells =
                 || rows.iter().map(|row| row.get(at).trim()).filter(|cell| !is_missing(cell));
+
             // A column with some numbers is taken for values, so that its other cells are errors.
             let is_value = |cell: &str| {
                 is_formula_error(cell)
@@ -334,12 +350,14 @@ impl Free<'_> {
                 labels.push(name);
             }
         }
+
         if values.is_empty() {
             return Err(format!(
                 "no column has numbers: call the column of values \"value\", or use {}",
                 self.options.hint("format", "1:time:unix_s,2:metric:load")
             ));
         }
+
         let list = |names: &[&&str]| {
             let listed: Vec<_> = names.iter().take(LISTED_MAX).map(|name| shown(name)).collect();
             listed.join(", ") + if names.len() > LISTED_MAX { ", ..." } else { "" }
@@ -347,6 +365,7 @@ impl Free<'_> {
         if !labels.is_empty() {
             notes.note(&format!("these columns have text and become labels: {}", list(&labels)));
         }
+
         values.retain(|name| !name.ends_with('}'));
         if values.len() > 1 {
             notes.note(&format!(
@@ -371,6 +390,7 @@ impl Free<'_> {
             let missing = || wrong(&format!("it names no metric: use {hint}"));
             labels.push(METRIC_NAME, self.options.metric.as_deref().ok_or_else(missing)?);
         }
+
         labels.seal().map_err(|why| wrong(&why.to_string()))?;
         let owned = |(name, value): (&str, &str)| (name.to_owned(), value.to_owned());
         Ok(Column::Value(labels.iter().map(owned).collect()))
@@ -399,6 +419,7 @@ pub(super) fn push_labels(text: &str, labels: &mut CommonLabels) -> Result<(), F
         let extra = || Fault::malformed(format!("text follows the labels in {}", shown(text)));
         return rest.is_empty().then_some(()).ok_or_else(extra);
     }
+
     for pair in pairs.split([',', ';']).filter(|pair| !pair.trim().is_empty()) {
         let pair = pair.split_once('=').filter(|(_, value)| !value.contains('='));
         let (name, value) = pair.ok_or_else(|| {
@@ -406,5 +427,6 @@ pub(super) fn push_labels(text: &str, labels: &mut CommonLabels) -> Result<(), F
         })?;
         labels.push(name.trim(), value.trim());
     }
+
     Ok(())
 }

@@ -57,6 +57,7 @@ pub(super) fn parse(cell: &str, mark: &mut Option<Mark>) -> Result<f64, NumberEr
     if cell == "stale" {
         return Ok(f64::from_bits(STALE_NAN_BITS));
     }
+
     let with_point = plain.or_else(|| spelled(cell, '.', ','));
     match (with_point, spelled(cell, ',', '.'), *mark) {
         (None, None, _) => Err(NumberError::Invalid),
@@ -79,11 +80,13 @@ fn spelled(cell: &str, decimal: char, thousands: char) -> Option<f64> {
     if digits.len() >= SPELLED_BYTES_MAX || digits.starts_with(['-', '+']) {
         return None;
     }
+
     let (whole, fraction) = digits.split_once(decimal).unwrap_or((digits, ""));
     let is_separator = |c: char| c == thousands || SPACES.contains(&c);
     if whole.contains(is_separator) && !is_grouped(whole, is_separator) {
         return None;
     }
+
     let point = (whole.len() < digits.len()).then_some(".");
     let parts = whole.split(is_separator).chain(point).chain([fraction]);
     let mut plain = [0; SPELLED_BYTES_MAX];
@@ -92,6 +95,7 @@ fn spelled(cell: &str, decimal: char, thousands: char) -> Option<f64> {
         plain[len..len + part.len()].copy_from_slice(part.as_bytes());
         len += part.len();
     }
+
     let value = value_of(&plain[..len]).filter(|value| !value.is_nan())?;
     Some(if is_negative { -value } else { value })
 }

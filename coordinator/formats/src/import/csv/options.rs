@@ -88,6 +88,7 @@ impl Options {
     ) -> Result<(), String> {
         let wrong = |right: &str| Err(format!("{} is not valid: {right}", shown(value)));
         let list = || value.split(',').map(|name| name.trim().to_owned());
+
         match (name, value.to_ascii_lowercase().as_str()) {
             ("format", _) => self.set_format(value)?,
             ("separator", "tab" | "\\t") => self.separator = Some(b'\t'),
@@ -140,6 +141,7 @@ impl Options {
         for entry in format.split(',') {
             let wrong = |right: &str| format!("the entry {} is not valid: {right}", shown(entry));
             let parts: Vec<_> = entry.splitn(3, ':').collect();
+
             let (position, column) = match parts[..] {
                 [position, "label", name] if !name.is_empty() => {
                     (position, Column::Label(name.to_owned()))
@@ -154,6 +156,7 @@ impl Options {
                 }
                 _ => return Err(wrong("use N:metric:NAME, N:label:NAME or N:time:FORMAT")),
             };
+
             let position = position.trim().parse().ok().filter(|n| (1..=COLUMNS_MAX).contains(n));
             let position =
                 position.ok_or_else(|| wrong(&format!("columns are from 1 to {COLUMNS_MAX}")))?;
@@ -162,12 +165,14 @@ impl Options {
                 return Err(wrong("another entry has the same column"));
             }
         }
+
         if !columns.iter().any(|column| matches!(column, Column::Value(_))) {
             return Err("no entry is a metric: add one such as 2:metric:temperature".to_owned());
         }
         if self.arrival_ms.is_none() && !columns.contains(&Column::Time) {
             return Err("no entry is the time: add one such as 1:time:rfc3339".to_owned());
         }
+
         self.columns = Some(columns);
         Ok(())
     }

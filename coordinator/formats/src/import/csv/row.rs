@@ -42,6 +42,7 @@ impl Row {
         cells.clear();
         self.ends.clear();
         self.flaw = None;
+
         let mut rest = text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(text);
         loop {
             rest = self.cell(rest, dialect, &mut cells);
@@ -51,18 +52,21 @@ impl Row {
             } else {
                 self.flaw = Some(Flaw::TooManyColumns);
             }
+
             match rest {
                 [] | [b'\r'] if !is_last => return None,
                 [first, after @ ..] if *first == dialect.separator => rest = after,
                 _ => break,
             }
         }
+
         self.has_line_end = !rest.is_empty();
         self.text = String::from_utf8(cells).unwrap_or_else(|invalid| {
             self.flaw.get_or_insert(Flaw::NotUtf8);
             let ascii = |byte: &u8| if byte.is_ascii() { char::from(*byte) } else { '?' };
             invalid.as_bytes().iter().map(ascii).collect()
         });
+
         let end = if rest.starts_with(b"\r\n") { 2 } else { rest.len().min(1) };
         Some(text.len() - rest.len() + end)
     }
@@ -75,6 +79,7 @@ impl Row {
         let split = |text: &'a [u8]| {
             text.split_at(memchr::memchr3(separator, b'\n', b'\r', text).unwrap_or(text.len()))
         };
+
         if let [b'"', inside @ ..] = text {
             let Some(after) = unquote(inside, b'"', out) else {
                 self.flaw = Some(Flaw::OpenQuote);
@@ -86,6 +91,7 @@ impl Row {
             }
             return rest;
         }
+
         if let ([b'\'', inside @ ..], true) = (text, has_single_quotes)
             && !inside.first().is_some_and(is_guarded)
         {
@@ -99,8 +105,10 @@ impl Row {
             {
                 return rest;
             }
+
             out.truncate(start);
         }
+
         let (cell, rest) = split(text);
         out.extend_from_slice(cell.trim_ascii_end());
         rest

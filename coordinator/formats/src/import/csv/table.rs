@@ -82,6 +82,7 @@ pub(super) fn find(
     if separators.is_empty() {
         separators.push(b',');
     }
+
     let has_single_quotes = options.columns.is_some();
     let sample = |separator| Sample::new(text, Dialect { separator, has_single_quotes }, is_last);
     let samples: Vec<_> = separators.into_iter().map(sample).collect();
@@ -115,6 +116,7 @@ fn best<'a, R: Ord + Copy, T>(
 ) -> Result<Option<(&'a Sample, T)>, String> {
     let mut all: Vec<_> = candidates.collect();
     all.sort_by_key(|(rank, ..)| *rank);
+
     if let [(rank, first, _), (same, second, _), ..] = &all[..]
         && rank == same
     {
@@ -124,6 +126,7 @@ fn best<'a, R: Ord + Copy, T>(
         });
         return Err(format!("the separator of the columns is ambiguous: use {first} or {second}"));
     }
+
     Ok(all.into_iter().next().map(|(_, sample, found)| (sample, found)))
 }
 
@@ -143,10 +146,12 @@ fn described(
         };
         filled.filter_map(check).collect()
     };
+
     let fits = |row: &Row| {
         let checks = checks(row);
         row.len() >= columns.len() && !checks.is_empty() && !checks.contains(&false)
     };
+
     let candidates = samples.iter().filter_map(|sample| {
         let first = sample.rows.iter().position(fits)?;
         // A separator that divides no row is only a character in some cell.
@@ -159,9 +164,11 @@ fn described(
     let Some((sample, first)) = found.or_else(|| Some((widest()?, 1))) else {
         return Err("there are no rows".to_owned());
     };
+
     // A row with a digit where a number belongs is no title or header, but invalid. Neither is a
     // second row with words there.
     let mut headers = 0;
+
     let is_above = |row: &&Row| {
         let checks = checks(row);
         let is_full = row.len() >= columns.len() && !checks.is_empty() && !row.is_comment();
@@ -174,6 +181,7 @@ fn described(
         !has_data && headers <= 1 && (is_full || found.is_some())
     };
     let above = sample.rows.iter().take(first.min(TITLE_ROWS_MAX)).take_while(is_above).count();
+
     // VictoriaMetrics reads times without a zone as UTC.
     let is_layout = matches!(options.time_format, TimeFormat::Layout(_));
     let zone = (is_layout && options.arrival_ms.is_some()).then(|| Zone::fixed(0));
@@ -200,6 +208,7 @@ fn by_header(
         let (rank, at) = ranked.min()?;
         Some(((rank, sample.end_of(at)), sample, at))
     });
+
     let Some((sample, at)) = best(candidates, options)? else {
         let first = samples.first().and_then(|sample| sample.rows.first());
         let first = first.map(|row| row.cells().take(8).collect::<Vec<_>>().join(","));
@@ -211,11 +220,13 @@ fn by_header(
             options.hint("format", "1:time:unix_s,2:label:host,3:metric:load"),
         ));
     };
+
     let header = &sample.rows[at];
     let below = &sample.rows[at + 1..];
     if let Some(flaw) = header.flaw {
         return Err(describe(flaw, options));
     }
+
     let header::Meaning { columns, needs_name, named_zone } =
         header::read(header, below, options, notes)?;
     let is_of_export = header.is_of_export();
@@ -232,6 +243,7 @@ fn header_rank(rows: &[Row], options: &Options) -> Option<u8> {
     if header.len() < 2 || header.cells().any(|cell| date::parse(cell).is_some()) {
         return None;
     }
+
     let named = time_columns(header, options);
     let first = &below[..below.len().min(FIRST_ROWS)];
     let has_time = |row: &Row| named.iter().any(|at| is_time(row.get(*at), &options.time_format));
@@ -241,6 +253,7 @@ fn header_rank(rows: &[Row], options: &Options) -> Option<u8> {
         let is_directly_above = first.first().is_some_and(has_time);
         return Some(u8::from(header.is_comment()) + u8::from(!is_directly_above));
     }
+
     let has_date = |row: &Row| row.cells().any(|cell| date::parse(cell).is_some());
     let is_table = first.iter().all(|row| row.len() == header.len());
     if options.time_column.is_none() && is_table && first.first().is_some_and(has_date) {

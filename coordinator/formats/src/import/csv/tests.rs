@@ -131,6 +131,7 @@ fn what_is_ambiguous_or_wrong_is_an_error_with_its_remedy() {
     ] {
         assert_error(&csv(&[], &text), parts);
     }
+
     let berlin = |time| csv(&[("timezone", "Europe/Berlin")], format!("time,a\n{time},1\n"));
     assert_error(&berlin("2026-10-25 02:30"), &["put back"]);
     assert_error(&berlin("2026-03-29 02:30"), &["does not exist"]);
@@ -173,16 +174,19 @@ fn a_request_is_read_as_victoria_metrics_reads_it() {
         &found,
         &["__name__=ask,ticker=A,B NOON 1.234", "__name__=bid,ticker==C' NOON 4.0"],
     );
+
     let dated = "1:time:custom:2006-01-02 15:04,2:metric:a";
     for text in ["2026-03-04 12:00,0.5", "Title\nat;a\n2026-03-04 12:00;0,5\n"] {
         assert_samples(&post(dated, text), &["__name__=a NOON 0.5"]);
     }
+
     let found = post(dated, "2026-03-04 25:00,1\n2026-03-04 12:00,2\n");
     assert_error(&found, &["line 1 ", "not a time"]);
     assert_eq!(found.samples.len(), 1);
     assert_error(&post("1:label:a,2:metric:b", "a,b\nx,y\nx,1\n"), &["line 2 ", "not a number"]);
     assert_error(&post("1:label:a,2:metric:b", "garbage\n"), &["expected 2 columns"]);
     assert_error(&post("1:label:a,2:metric:b", "x;1,5\n"), &["separator=comma", "=semicolon"]);
+
     for format in ["", "1:label:a", "0:metric:a", "1:metric:a,1:label:b", "1:time:x,2:metric:a"] {
         assert!(Options::of_request(0).set("format", format, |_| None).is_err(), "{format}");
     }
@@ -197,6 +201,7 @@ fn an_export_that_is_cut_within_a_line_is_an_error() {
         assert_error(&found, &[&format!("line 3 (offset {})", head.len()), "no line end"]);
         assert_eq!(found.samples.len(), 1);
     }
+
     assert_error(&csv(&[], "__name__,__timestamp__,__value__"), &["line 1 ", "no line end"]);
     let other = csv(&[], "time,a\n1772625600,378");
     assert_samples(&other, &["__name__=a NOON 378.0"]);
@@ -223,6 +228,7 @@ fn a_zone_in_the_header_must_agree_with_the_option() {
     assert_error(&found, &["\"Time (UTC)\"", "--timezone Europe/Berlin"]);
     assert_error(&read("Time (CET)", Some("UTC"), "03-04 12:00"), &["(CET)", "--timezone UTC"]);
     assert_error(&read("Time (CET)", None, "03-04 12:00"), &["no time zone"]);
+
     for (column, zone, time) in [
         ("time_utc", Some("+00:00"), "03-04 12:00"),
         ("Time (UTC)", berlin, "03-04 12:00Z"),
@@ -231,6 +237,7 @@ fn a_zone_in_the_header_must_agree_with_the_option() {
     ] {
         assert_samples(&read(column, zone, time), &["__name__=a NOON 1.0"]);
     }
+
     assert_eq!(read("Time (CET)", berlin, "07-04 13:00").samples.len(), 1);
 }
 

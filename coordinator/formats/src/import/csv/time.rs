@@ -72,13 +72,16 @@ impl NamedZone {
             if !is_fixed && (word.len() < 3 || word.contains(char::is_lowercase)) {
                 return None;
             }
+
             let with_offset = date::parse_offset(&rest.replace(' ', ""));
+
             // `UTC+2h` and Windows' `GMT Daylight Time` are not UTC.
             let is_modified = rest.contains(|c: char| c.is_ascii_digit())
                 || SEASON_WORDS.iter().any(|season| rest.to_lowercase().contains(season));
             if is_fixed && is_modified && with_offset.is_none() {
                 return None;
             }
+
             let offset_s = with_offset.or_else(|| date::parse_offset(word))?;
             Some(Self { column: column.to_owned(), offset_s, is_fixed })
         })
@@ -197,6 +200,7 @@ pub(super) fn parse(
         (TimeFormat::Any | TimeFormat::Date, None) => local(date::parse(cell), order)?,
         _ => return Err(TimeError::Invalid),
     };
+
     let narrow = |ns: i128| {
         let ns = i64::try_from(ns).ok().filter(|ns| is_storable(ns.div_euclid(NS_PER_MS)));
         ns.ok_or(TimeError::OutOfRange)
@@ -225,6 +229,7 @@ fn decimal(cell: &str) -> Option<i128> {
         return (number.fract() == 0.0 && (1e8..9e15).contains(&number))
             .then(|| number as i128 * ONE);
     }
+
     let billionths = fraction.bytes().chain(std::iter::repeat(b'0')).take(9);
     let whole = i128::from(whole.parse::<i64>().ok()?);
     let number = billionths.fold(whole, |sum, digit| sum * 10 + i128::from(digit - b'0'));

@@ -32,6 +32,7 @@ pub fn decode<A: Account>(
     if !(1..=ENCODINGS.len() as u64).contains(&encoding) {
         return Err(ResponseError::Encoding(encoding).into());
     }
+
     // The second three encodings correspond to the first three.
     let has_starts = encoding > 3;
     let kind = (encoding - 1) % 3;
@@ -42,6 +43,7 @@ pub fn decode<A: Account>(
     if count == 0 {
         return Ok(());
     }
+
     let starts = Starts(if has_starts { take(8)? } else { 0 });
     if kind == 0 {
         account.charge(count, count * size_of::<(i64, f64)>())?;
@@ -53,6 +55,7 @@ pub fn decode<A: Account>(
             xor(bits, count, out)
         }?);
     }
+
     let hint = hint.map_or_else(|| take(8).map(|flags| flags >> 6), Ok)?;
     let mut histograms = match Histograms::begin(bits, hint, kind == 1) {
         Err(ResponseError::Histogram(error)) => return account.reject(count, error),
@@ -66,6 +69,7 @@ pub fn decode<A: Account>(
             Err(error) => account.reject(1, error)?,
         }
     }
+
     Ok(())
 }
 
@@ -171,6 +175,7 @@ impl XorFloat {
             };
             self.window = Some((leading, trailing));
         }
+
         let (leading, trailing) = self.window.unwrap_or_default();
         self.bits ^= bits.take(64 - leading - trailing)? << trailing;
         Ok(f64::from_bits(self.bits))
@@ -208,6 +213,7 @@ fn xor(
     if count > 1 {
         out.push((time.add(bits.varint()?.cast_signed()), value.read(&mut bits, false)?));
     }
+
     while out.len() < end {
         let word = bits.peek();
         // Most samples come after the usual interval, so that their first bit is zero.
@@ -226,6 +232,7 @@ fn xor(
             _ => out.push((time.add(bits.sized(&TIME_SIZES)?), value.read(&mut bits, false)?)),
         }
     }
+
     Ok(())
 }
 
@@ -243,6 +250,7 @@ fn xor2(
     let mut value = XorFloat::new(if is_stale(first) { 0.0 } else { first });
     out.push((time.value, first));
     starts.skip(&mut bits, 0)?;
+
     for index in 1..count {
         let prefix = if index == 1 { None } else { Some(bits.prefix(5)?) };
         let differs = match prefix {
@@ -253,6 +261,7 @@ fn xor2(
             }
             Some(_) => 0,
         };
+
         // As in the prefix of a value alone: the same, changed, changed elsewhere, stale.
         let case = match prefix {
             Some(0) => 0,
@@ -260,6 +269,7 @@ fn xor2(
             Some(5) => 3,
             _ => bits.prefix(3)?,
         };
+
         let next = match case {
             0 => f64::from_bits(value.bits),
             3 => STALE,
@@ -268,6 +278,7 @@ fn xor2(
         out.push((time.add(differs), next));
         starts.skip(&mut bits, index)?;
     }
+
     Ok(())
 }
 
@@ -295,6 +306,7 @@ impl<'a> Histograms<'a> {
             // 244 stands for 2^0, whose biased exponent is 1023.
             power => f64::from_bits((power + 1023 - 244) << 52),
         };
+
         let schema = bits.int()?;
         let layout = Layout { positive: indexes(&mut bits)?, negative: indexes(&mut bits)? };
         let bounds = if schema == i64::from(SCHEMA_CUSTOM) { bounds(&mut bits)? } else { vec![] };
@@ -320,6 +332,7 @@ impl<'a> Histograms<'a> {
         if is_stale(sum) {
             return Ok((ms, None));
         }
+
         let positive = self.side(false, is_first)?;
         let negative = self.side(true, is_first)?;
         let mut histogram =
@@ -327,6 +340,7 @@ impl<'a> Histograms<'a> {
         if self.common.reset_hint != ResetHint::Gauge {
             self.common.reset_hint = ResetHint::Unknown;
         }
+
         set_schema(&mut histogram, self.schema);
         Ok((ms, Some(histogram)))
     }
@@ -350,6 +364,7 @@ impl<'a> Histograms<'a> {
             if is_negative { (negative, 2 + positive.len()) } else { (positive, 2) };
         let mut buckets = Buckets::new();
         let mut before = 0_i64;
+
         for (number, index) in (first..).zip(indexes) {
             let count = match self.integers.get_mut(number) {
                 Some(step) => {
@@ -362,6 +377,7 @@ impl<'a> Histograms<'a> {
                 buckets.push((*index, count));
             }
         }
+
         Ok(buckets)
     }
 }
@@ -370,6 +386,7 @@ impl<'a> Histograms<'a> {
 fn indexes(bits: &mut BitReader<'_>) -> Result<Vec<i32>, ResponseError> {
     let mut indexes = Vec::new();
     let mut next = 0_i64;
+
     for _ in 0..bits.uint()? {
         let length = bits.uint()?;
         next = next.saturating_add(bits.int()?);
@@ -377,12 +394,14 @@ fn indexes(bits: &mut BitReader<'_>) -> Result<Vec<i32>, ResponseError> {
         if length.saturating_add(indexes.len() as u64) > bits.left().min(CHUNK_BUCKETS_MAX) as u64 {
             return Err(TOO_WIDE);
         }
+
         for _ in 0..length {
             let index = i32::try_from(next);
             indexes.push(index.map_err(|_| ResponseError::Malformed("a bucket's index"))?);
             next += 1;
         }
     }
+
     Ok(indexes)
 }
 

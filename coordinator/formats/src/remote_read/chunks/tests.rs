@@ -22,6 +22,7 @@ fn floats_have_the_bytes_of_prometheus() {
     assert_eq!((chunk.min_ms, chunk.max_ms), (1000, 4001));
     let head = [0, 4, 0xd0, 0x0f, 0x3f, 0xf0, 0, 0, 0, 0, 0, 0, 0xe8, 0x07];
     assert_eq!(chunk.data[..14], head);
+
     // The same value; the same step, and a value that differs in the twelve bits from the second
     // on; a step that is longer by one, and the same value.
     //   0  0 11 00001 001101 1111111110100 ...
@@ -47,6 +48,7 @@ fn chunks_have_120_samples_and_one_kind() {
     assert_eq!(alternating.len(), 2 * 130 + 1);
     assert_eq!(alternating[..2], [(Encoding::Xor, 1), (Encoding::Histogram, 1)]);
     assert_eq!(alternating[260], (Encoding::Xor, 120));
+
     series.histograms.iter_mut().for_each(|(ms, _)| *ms += 10_000);
     let floats = [120, 120, 10].map(|count| (Encoding::Xor, count));
     let histograms = [120, 10].map(|count| (Encoding::Histogram, count));
@@ -61,6 +63,7 @@ fn a_counter_reset_starts_a_new_chunk() {
     histograms[4].reset_hint = ResetHint::Reset;
     histograms[5].count = 6.5;
     histograms[5].positive = vec![(1, 6.5)];
+
     let of = |histograms: &[Histogram]| Series {
         histograms: (0..).zip(histograms.iter().cloned()).collect(),
         ..Series::default()
@@ -69,6 +72,7 @@ fn a_counter_reset_starts_a_new_chunk() {
     let counts = |series| lengths(series).into_iter().map(|(_, count)| count).collect::<Vec<_>>();
     assert_eq!(counts(&series), [2, 1, 1, 1, 1]);
     assert_eq!(chunks(&series).last().unwrap().encoding, Encoding::FloatHistogram);
+
     let resets: Vec<u8> = chunks(&series).map(|chunk| chunk.data[2]).collect();
     assert_eq!(resets, [0, 0, 0, 0b1000_0000, 0]);
     histograms.truncate(5);
@@ -85,6 +89,7 @@ fn frames_are_limited() {
         reset_hint: ResetHint::Gauge,
         ..Histogram::default()
     };
+
     let mut bits = 1_u64;
     let mut any = || {
         bits = bits.wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(7);
@@ -98,11 +103,13 @@ fn frames_are_limited() {
     let stream = streamed::encode([vec![series.clone(), series]]);
     let mut rest = stream.as_slice();
     let mut frames = 0;
+
     while !rest.is_empty() {
         let len = usize::try_from(m3_metric::labels::read_varint(&mut rest).unwrap()).unwrap();
         assert!(len <= streamed::FRAME_BYTES_MAX, "{len}");
         rest = &rest[4 + len..];
         frames += 1;
     }
+
     assert!(frames >= 4, "{frames} frames for {} bytes", stream.len());
 }

@@ -17,6 +17,7 @@ impl Template {
         let mut pieces = Vec::new();
         let mut plain = String::new();
         let mut rest = text;
+
         while let Some((before, after)) = rest.split_once('$') {
             plain.push_str(before);
             let inner = after.strip_prefix('{').unwrap_or(after);
@@ -29,6 +30,7 @@ impl Template {
                 rest = after;
                 continue;
             };
+
             let number = number.parse().ok().filter(|number| *number <= captures);
             let number = number
                 .ok_or_else(|| MappingProblem::Capture { template: text.to_owned(), captures })?;
@@ -36,6 +38,7 @@ impl Template {
             pieces.push(Piece::Capture(number));
             rest = behind;
         }
+
         plain.push_str(rest);
         pieces.push(Piece::Text(plain));
         Ok(Self(pieces))

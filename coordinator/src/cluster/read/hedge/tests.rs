@@ -45,6 +45,7 @@ impl Hedged for Script {
             // The late parts have their turn first.
             m3_io::yield_now().await;
         }
+
         match self.pairs["abcx".find(&*part.primary).unwrap()] {
             Does::Succeed => {}
             Does::Heavy => time::sleep_until(self.heavy_until).await,
@@ -129,10 +130,12 @@ fn hedges_that_lose_become_rare_and_those_that_win_do_not() {
                     hedges.note(is_won);
                 }
             }
+
             hedges.counts()
         };
         run_here(Driver::Epoll, work).unwrap()
     };
+
     assert_eq!(of_2000_reads(true).won, 2000);
     assert!((100..=111).contains(&of_2000_reads(false).lost));
 }

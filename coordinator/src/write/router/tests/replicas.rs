@@ -49,6 +49,7 @@ impl Node {
             block: Span::from_s(7200),
             window: None,
         };
+
         let map = ShardMap { core_count: cores, ..shards() };
         let store = |core| NamespaceStore::new(NamespaceId(0), options, map, CoreId(core));
         Self {
@@ -73,6 +74,7 @@ impl Node {
                 assert!(is_new, "a series is on two cores");
             }
         }
+
         held.retain(|_, points: &mut Vec<_>| !points.is_empty());
         held
     }
@@ -225,6 +227,7 @@ fn a_restart_costs_the_ordinals_of_one_node() {
     nodes.write(&request);
     nodes.nodes[1].is_up = false;
     assert_eq!(nodes.write(&request), (2000, 0));
+
     nodes.nodes[1] = Node::start("b", 99, 4);
     nodes.look();
     assert_eq!(nodes.write(&request), (2000, 1000));
@@ -240,15 +243,18 @@ fn ordinals_of_another_round_are_forgotten() {
     let layout = Rc::clone(&nodes.router.layout);
     let slot = layout.slot("c", CoreId(2)).unwrap();
     let in_progress = nodes.router.split(&request, vec![true; 3]);
+
     // Every caller waits for the write in progress.
     nodes.nodes[2].rounds[2] = 7;
     let forgotten = nodes.router.forget(Some(slot), Some(7));
     assert!(forgotten.iter().any(|drained| !drained.is_over()));
+
     drop(in_progress);
     assert!(forgotten.iter().all(Drained::is_over));
     let (by_ordinal, by_labels) = nodes.write(&request);
     assert!(by_labels > 200 && by_ordinal == 3000 - by_labels, "{by_labels}");
     assert_eq!(nodes.write(&request), (3000, 0));
+
     // What it reported before is not learned any more.
     let table = nodes.router.table();
     let entries = 0..table.len() as u32;
@@ -258,8 +264,10 @@ fn ordinals_of_another_round_are_forgotten() {
         generation: table.generation,
         is_new: true,
     });
+
     let learned = entries.map(|position| LearnedSeries { position, series: 5 });
     nodes.router.learn(&layout, (slot, 6), &Vec::from_iter(unresolved), &Vec::from_iter(learned));
+
     let held = nodes.nodes[2].held();
     assert_eq!(nodes.write(&request), (3000, 0));
     assert_eq!(nodes.nodes[2].held(), held);
@@ -326,9 +334,11 @@ fn the_touched_shards_stand_for_all_replicas_that_a_write_needs() {
 fn every_replica_has_its_samples_whatever_happens_to_nodes() {
     let mut random = Random::or_seed("every_replica_has_its_samples", 3);
     let mut by_ordinal = 0;
+
     for _ in 0..6 {
         let count = 1 + random.below(4_usize);
         let mut nodes = Nodes::new(count, 1 + random.below(count) as i64);
+
         for round in 0..40_i64 {
             let at = random.below(count);
             match random.below(8) {
@@ -353,17 +363,21 @@ fn every_replica_has_its_samples_whatever_happens_to_nodes() {
                 4 | 5 => std::mem::swap(&mut nodes.router, &mut nodes.other),
                 _ => {}
             }
+
             nodes.look();
             let ts_ns = NOW_NS - (100 - round) * SECOND_NS;
             let series: BTreeSet<usize> = (0..200).map(|_| random.below(300_usize)).collect();
             for number in &series {
                 nodes.expect(&labels(*number), (ts_ns / 1_000_000, (*number as f64).to_bits()));
             }
+
             by_ordinal += nodes.write(&batch(series.into_iter(), ts_ns)).0;
         }
+
         for node in &nodes.nodes {
             assert_eq!(node.held(), node.expected, "SEED={}", random.seed());
         }
     }
+
     assert!(by_ordinal > 5_000, "{by_ordinal}");
 }

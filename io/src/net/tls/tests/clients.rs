@@ -35,6 +35,7 @@ fn each_kind_of_client_auth_accepts_what_it_does_in_go() {
         let ours = ca.client(&["a"]);
         let foreign = other.client(&["a"]);
         let purpose = ca.sign(&["a"], ExtendedKeyUsagePurpose::ServerAuth);
+
         // Without a certificate, with one of the CA, of another CA, and for another purpose.
         let expected = [
             (Never, [true, true, true, true]),
@@ -43,6 +44,7 @@ fn each_kind_of_client_auth_accepts_what_it_does_in_go() {
             (VerifyIfGiven, [true, true, false, false]),
             (RequireAndVerify, [false, true, false, false]),
         ];
+
         for (client_auth, served) in expected {
             let client_ca = client_auth.is_verified().then(|| ca.pem());
             let options = Options { client_auth, client_ca, ..ca.options() };
@@ -57,6 +59,7 @@ fn each_kind_of_client_auth_accepts_what_it_does_in_go() {
                     failures += u64::from(!served);
                 }
             }
+
             running.failed(HandshakeFailure::ClientCertificate, failures).await;
             running.stop().await;
         }
@@ -75,6 +78,7 @@ fn a_client_needs_one_of_the_allowed_names() {
                 ..ca.options()
             };
             let running = Running::start(options, echo);
+
             let cases = [
                 (&["scraper"][..], true),
                 (&["other", "192.0.2.7"], true),
@@ -82,11 +86,13 @@ fn a_client_needs_one_of_the_allowed_names() {
                 (&["*.scraper", "scraper.example.com"], false),
                 (&[], false),
             ];
+
             for (names, served) in cases {
                 let shown = ca.client(names);
                 let got = is_served(&running, ca.trusted(Some(&shown))).await;
                 assert_eq!(got, served, "{client_auth}: {names:?}");
             }
+
             running.stop().await;
         }
     });
@@ -103,6 +109,7 @@ fn a_certificate_that_is_its_own_ca_is_accepted_if_it_is_named() {
             let certificate = params.self_signed(&key).unwrap().pem();
             Identity { certificate, key: key.serialize_pem() }
         };
+
         let ca = Authority::new();
         let unconstrained = IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
         let [named, plain] = [unconstrained, IsCa::NoCa].map(&signed_by_itself);
@@ -114,6 +121,7 @@ fn a_certificate_that_is_its_own_ca_is_accepted_if_it_is_named() {
         let running = Running::start(options, echo);
         assert!(is_served(&running, ca.trusted(Some(&named))).await);
         assert!(is_served(&running, ca.trusted(Some(&plain))).await);
+
         let other = signed_by_itself(unconstrained);
         assert!(!is_served(&running, ca.trusted(Some(&other))).await);
         running.stop().await;
@@ -132,6 +140,7 @@ fn the_nodes_own_certificate_is_always_accepted() {
                 stream.read_exact(&mut [0; 3])
             })
         };
+
         for client_auth in [ClientAuth::None, ClientAuth::RequireAny, ClientAuth::RequireAndVerify]
         {
             let mut options = Options { client_auth, ..ca.options() };
@@ -139,8 +148,10 @@ fn the_nodes_own_certificate_is_always_accepted() {
                 options.client_ca = Some(Authority::new().pem());
                 options.client_allowed_sans = Some(vec!["someone-else".to_owned()]);
             }
+
             let running = Running::start(options.clone(), echo);
             exchange(running.addr, Client::for_probe(Some(&options)).unwrap()).await.unwrap();
+
             // The same CA has signed it, but it is not this node's.
             let other = Client::for_probe(Some(&ca.options())).unwrap();
             let rejected = exchange(running.addr, other).await.err();
@@ -148,10 +159,12 @@ fn the_nodes_own_certificate_is_always_accepted() {
             assert_eq!(rejected, client_auth.is_required().then_some(true), "{client_auth}");
             running.stop().await;
         }
+
         let running = Running::start(ca.options(), echo);
         let trusting = Client::trusting(&ca.pem()).unwrap();
         let error = exchange(running.addr, trusting.clone()).await.unwrap_err().to_string();
         assert!(error.contains("127.0.0.1"), "it is for localhost alone: {error}");
+
         let addr = running.addr;
         client(move || {
             let socket = std::net::TcpStream::connect(addr).unwrap();

@@ -28,6 +28,7 @@ async fn echoed(stream: &TcpStream, bytes: Vec<u8>) -> Vec<u8> {
         got = back;
         assert!(read.unwrap() > 0, "it ends after {} bytes", got.len());
     }
+
     written.await.unwrap();
     got
 }
@@ -40,12 +41,14 @@ fn a_node_talks_to_a_server_by_its_name() {
         let to = format!("localhost:{}", running.addr.port());
         let tls = connector(&ca);
         let sent: Vec<u8> = (0..1_000_000_u32).map(|n| (n % 251) as u8).collect();
+
         // The second time with a ticket.
         for _ in 0..2 {
             let stream = connect(&to, Some(&tls), PATIENCE).await.unwrap();
             assert!(echoed(&stream, sent.clone()).await == sent);
             stream.shutdown().unwrap();
         }
+
         assert_eq!(running.stop().await.resumed, 1);
     });
 }
@@ -98,6 +101,7 @@ fn a_silent_server_times_out() {
         assert!(error.to_string().contains(&to), "{error}");
         assert!(time::now().since(begun) < PATIENCE);
         drop(silent);
+
         // The socket may stay open for a moment, for example in a child that another test forks.
         loop {
             match connect(&to, None, PATIENCE).await {
@@ -120,10 +124,12 @@ fn a_polled_stream_carries_the_same_bytes() {
         let sent: Vec<u8> = (0..100_000_u32).map(|n| (n % 251) as u8).collect();
         let mut written = 0;
         let mut got = Vec::new();
+
         while written < sent.len() {
             let rest = &sent[written..];
             written += poll_fn(|cx| Pin::new(&mut stream).poll_write(cx, rest)).await.unwrap();
         }
+
         poll_fn(|cx| Pin::new(&mut stream).poll_flush(cx)).await.unwrap();
         while got.len() < sent.len() {
             let mut bytes = [0; 777];
@@ -132,6 +138,7 @@ fn a_polled_stream_carries_the_same_bytes() {
             assert!(!part.filled().is_empty());
             got.extend_from_slice(part.filled());
         }
+
         assert!(got == sent);
         poll_fn(|cx| Pin::new(&mut stream).poll_shutdown(cx)).await.unwrap();
         drop(stream);

@@ -71,8 +71,10 @@ fn a_new_certificate_holds_from_the_next_connection_on() {
             (stream, config)
         })
         .await;
+
         running.tls.set(Some(Acceptor::new(new.options()).unwrap()));
         assert_eq!(exchange(&running, &Arc::new(new.trusted(None))).await, HandshakeKind::Full);
+
         let rejected = client(move || {
             open.write_all(b"ask").unwrap();
             open.read_exact(&mut [0; 3]).unwrap();
@@ -83,6 +85,7 @@ fn a_new_certificate_holds_from_the_next_connection_on() {
         .await;
         assert!(rejected.contains("invalid peer certificate"), "{rejected}");
         running.tls.set(None);
+
         let plain = client(move || {
             let mut stream = std::net::TcpStream::connect(addr).unwrap();
             stream.write_all(b"ask").unwrap();
@@ -111,6 +114,7 @@ fn clients_that_do_not_speak_tls_get_an_error_or_are_counted() {
                 String::from_utf8_lossy(&got).into_owned()
             })
         };
+
         for request in [
             &b"GET / HTTP/1.1\r\nHost: x\r\n\r\n"[..],
             b"POST /api/v1/write HTTP/1.1\r\nHost: x\r\nContent-Length: 5\r\n\r\nhello",
@@ -120,9 +124,11 @@ fn clients_that_do_not_speak_tls_get_an_error_or_are_counted() {
             assert!(got.starts_with("HTTP/1.0 400 Bad Request\r\n"), "{got}");
             assert!(got.ends_with("\r\n\r\nClient sent an HTTP request to an HTTPS server.\n"));
         }
+
         running.failed(HandshakeFailure::PlainHttp, 3).await;
         assert_eq!(tell(b"\0\0\0\0").await, "");
         running.failed(HandshakeFailure::NotTls, 1).await;
+
         // Like TLS at first.
         tell(b"\x16\x03\x01\xff\xff and then garbage").await;
         tell(b"\x16\x03\x01\x00\x05\x01\xff\xff\xff\xff").await;
@@ -144,9 +150,11 @@ fn versions_suites_and_curves_are_agreed_on_or_the_failure_is_counted() {
             ..ca.options()
         };
         let running = Running::start(options, echo);
+
         // It offers another curve first and is asked for this one.
         let kind = exchange(&running, &Arc::new(ca.trusted(None))).await;
         assert_eq!(kind, HandshakeKind::FullWithHelloRetryRequest);
+
         let addr = running.addr;
         let old = ca.trusted_with(None, &[&rustls::version::TLS12]);
         let rejected = client(move || {
@@ -154,6 +162,7 @@ fn versions_suites_and_curves_are_agreed_on_or_the_failure_is_counted() {
         })
         .await;
         assert!(rejected.contains("ProtocolVersion"), "{rejected}");
+
         running.failed(HandshakeFailure::Incompatible, 1).await;
         running.stop().await;
     });
@@ -181,6 +190,7 @@ fn the_oldest_handshake_is_evicted_at_the_limit() {
         let ca = Authority::new();
         let running = Running::start(ca.options(), echo);
         let addr = running.addr;
+
         let connects = move |count: usize| {
             client(move || {
                 let stall = |_| {
@@ -193,12 +203,14 @@ fn the_oldest_handshake_is_evicted_at_the_limit() {
         };
         let mut stalled = connects(HANDSHAKES_MAX + 3).await;
         running.failed(HandshakeFailure::Crowded, 3).await;
+
         let mut last = stalled.split_off(3);
         let ended =
             client(move || stalled.iter_mut().all(|s| matches!(s.read(&mut [0]), Ok(0) | Err(_))));
         assert!(ended.await, "the first ones were closed");
         assert_eq!(exchange(&running, &Arc::new(ca.trusted(None))).await, HandshakeKind::Full);
         running.failed(HandshakeFailure::Crowded, 4).await;
+
         let open = client(move || {
             let last = last.pop().unwrap();
             last.set_nonblocking(true).unwrap();

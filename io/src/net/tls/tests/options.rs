@@ -18,6 +18,7 @@ fn errors_name_the_invalid_option_and_the_fix() {
     let other = ca.server();
     let names = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>();
     type Change<'a> = Box<dyn FnOnce(&mut Options) + 'a>;
+
     let cases: [(&str, Change<'_>); 14] = [
         ("cert: no block \"-----BEGIN CERTIFICATE-----\"", Box::new(|o| o.certificates.clear())),
         ("key: no block \"-----BEGIN PRIVATE KEY-----\"", Box::new(|o| o.key.clear())),
@@ -83,6 +84,7 @@ fn errors_name_the_invalid_option_and_the_fix() {
             Box::new(|o| o.client_allowed_sans = Some(names(&["a"]))),
         ),
     ];
+
     for (text, change) in cases {
         let message = rejected(&ca, change);
         assert!(message.contains(text), "{text:?} is expected in {message:?}");
@@ -100,10 +102,12 @@ fn names_are_those_of_go() {
     ] {
         assert_eq!(name.parse::<ClientAuth>().unwrap().to_string(), name);
     }
+
     assert_eq!("".parse(), Ok(ClientAuth::None));
     assert_eq!("RequireClientCert".parse(), Ok(ClientAuth::RequireAny));
     assert!(matches!("Require".parse::<ClientAuth>(), Err(TlsError::Name { .. })));
     assert_eq!(("TLS12".parse(), "TLS13".parse()), (Ok(Version::Tls12), Ok(Version::Tls13)));
+
     let old = "TLS10".parse::<Version>().unwrap_err().to_string();
     assert!(old.contains("\"TLS10\"") && old.ends_with("use TLS12, TLS13"), "{old}");
     let options = Authority::new().options();
@@ -124,10 +128,12 @@ fn suites_and_curves_are_offered_in_the_given_order() {
             provider.kx_groups.iter().map(|curve| format!("{:?}", curve.name())).collect();
         (suites.join(" "), curves.join(" "))
     };
+
     let modern = "TLS13_AES_256_GCM_SHA384 TLS13_AES_128_GCM_SHA256 TLS13_CHACHA20_POLY1305_SHA256";
     let (suites, curves) = offered(&[], &[]);
     assert!(suites.starts_with(modern) && suites.contains("TLS_ECDHE_RSA"), "{suites}");
     assert_eq!(curves, "X25519 secp256r1");
+
     let chosen = [
         "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256",
         "TLS_AES_128_GCM_SHA256",
@@ -150,13 +156,16 @@ fn the_names_of_a_certificate_are_read() {
         SanType::URI(uri.try_into().unwrap()),
         SanType::Rfc822Name("ops@example.com".try_into().unwrap()),
     ]);
+
     let certificate = params.self_signed(&KeyPair::generate().unwrap()).unwrap();
     let names = subject_alt_names(certificate.der());
     assert_eq!(names, ["api.example.com", "192.0.2.7", "2001:db8::7", uri, "ops@example.com"]);
+
     let der = certificate.der().to_vec();
     for end in 0..der.len() {
         assert!(subject_alt_names(&der[..end]).is_empty(), "cut at {end}");
     }
+
     // Whatever is changed, it ends without a panic.
     for at in 0..der.len() {
         for value in [0, 0x30, 0x7f, 0x80, 0x84, 0xff] {
@@ -165,6 +174,7 @@ fn the_names_of_a_certificate_are_read() {
             let _ = subject_alt_names(&other);
         }
     }
+
     let bare = CertificateParams::default().self_signed(&KeyPair::generate().unwrap()).unwrap();
     assert!(subject_alt_names(bare.der()).is_empty());
 }

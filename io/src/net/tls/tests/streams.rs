@@ -38,6 +38,7 @@ fn bytes_come_as_they_were_sent_however_small_the_reads() {
     on_each(|_| async {
         let ca = Authority::new();
         let running = Running::start(ca.options(), one_by_one);
+
         for version in VERSIONS {
             let addr = running.addr;
             let config = Arc::new(ca.trusted_with(None, &[version]));
@@ -54,6 +55,7 @@ fn bytes_come_as_they_were_sent_however_small_the_reads() {
             })
             .await;
         }
+
         assert_eq!(running.stop().await.done, 2);
     });
 }
@@ -71,6 +73,7 @@ fn large_bodies_pass_whole_in_both_directions() {
                 body = back;
                 assert!(read.unwrap() > 0);
             }
+
             let mut sent = 0;
             while sent < BYTES {
                 let (written, back) = stream.write_from(body, sent).await;
@@ -80,6 +83,7 @@ fn large_bodies_pass_whole_in_both_directions() {
             stream.shutdown().unwrap();
         })
     }
+
     on_each(|_| async {
         let ca = Authority::new();
         let running = Running::start(ca.options(), body);
@@ -112,12 +116,14 @@ fn a_half_closed_client_still_gets_its_response() {
                         break;
                     }
                 }
+
                 assert!(stream.is_peer_closed());
                 all.extend(b" and the answer");
                 stream.write_all(all).await.0.unwrap();
                 stream.shutdown().unwrap();
             })
         });
+
         for version in VERSIONS {
             let addr = running.addr;
             let config = Arc::new(ca.trusted_with(None, &[version]));
@@ -133,6 +139,7 @@ fn a_half_closed_client_still_gets_its_response() {
             .await;
             assert_eq!(got, "the request and the answer");
         }
+
         running.stop().await;
     });
 }
@@ -153,6 +160,7 @@ fn eof_without_close_notify_is_an_error() {
         });
         let addr = running.addr;
         let config = Arc::new(ca.trusted(None));
+
         client(move || {
             let mut stream = connect(addr, &config);
             stream.write_all(b"half").unwrap();
@@ -183,13 +191,16 @@ fn a_cancelled_read_loses_nothing() {
                         Err(_) => cancelled += 1,
                     }
                 }
+
                 assert!(cancelled > 0, "none was canceled");
                 assert!(all == pattern(300_000), "bytes are missing");
                 stream.write_all(b"whole".to_vec()).await.0.unwrap();
             })
         });
+
         let addr = running.addr;
         let config = Arc::new(ca.trusted(None));
+
         client(move || {
             let mut stream = connect(addr, &config);
             for piece in pattern(300_000).chunks(30_000) {
@@ -222,6 +233,7 @@ fn a_client_that_leaves_is_noticed_and_what_it_had_sent_is_kept() {
         });
         let addr = running.addr;
         let config = Arc::new(ca.trusted(None));
+
         client(move || {
             let mut stream = connect(addr, &config);
             stream.write_all(b"onemore").unwrap();
@@ -243,6 +255,7 @@ fn keys_change_in_the_middle() {
         let running = Running::start(ca.options(), echo);
         let addr = running.addr;
         let config = Arc::new(ca.trusted(None));
+
         client(move || {
             let mut stream = connect(addr, &config);
             let mut got = vec![0; 50_000];
@@ -275,6 +288,7 @@ fn a_client_that_reads_late_gets_everything() {
         });
         let addr = running.addr;
         let config = Arc::new(ca.trusted(None));
+
         client(move || {
             let mut stream = connect(addr, &config);
             stream.flush().unwrap();

@@ -29,24 +29,29 @@ fn a_cut_separates_what_was_pending_from_what_comes_after() {
             (0..4).map(|part| samples(&["a", "b"], part * 10_000, 3)).collect();
         let mut blocks = SampleMap::new();
         let mut cuts = Vec::new();
+
         // None of them is written when the next one comes.
         for part in &parts {
             node.append(NAMESPACE, part);
             cuts.extend(node.flush(&mut blocks));
         }
+
         let last = samples(&["b", "c"], 90_000, 3);
         node.append(NAMESPACE, &last);
         assert_eq!((log.stats().frames, segments(dir.path()).len()), (0, 0));
+
         log.acknowledged().await.unwrap();
         assert_eq!(log.stats().frames, 5);
         assert_eq!(segments(dir.path()).len(), 5, "a generation has a segment of its own");
         assert_eq!(recovered(dir.path()).await.0, held(&[parts.concat(), last.clone()].concat()));
+
         for (cut, generation) in cuts.iter().enumerate() {
             log.release(*generation).await.unwrap();
             let left = [parts[cut + 1..].concat(), last.clone()].concat();
             let (found, stats) = recovered(dir.path()).await;
             assert_eq!((found, stats.corruption), (held(&left), Vec::new()), "after {cut}");
         }
+
         // Once more changes nothing.
         log.release(cuts[1]).await.unwrap();
         assert_eq!(segments(dir.path()).len(), 1);
@@ -61,16 +66,19 @@ fn an_empty_generation_costs_nothing() {
         let log = node.cores[0].log.clone();
         let nothing = log.cut();
         assert_eq!((log.cut(), log.bytes_since_cut()), (nothing, 0));
+
         log.release(nothing).await.unwrap();
         assert_eq!(image(dir.path()).len(), 0);
         node.write(&samples(&["a"], 0, 3)).await;
         let bytes = log.bytes_since_cut();
         assert!(bytes > 0);
+
         node.append(NAMESPACE, &samples(&["a"], 10_000, 3));
         assert!(log.bytes_since_cut() > bytes, "what is pending counts");
         let first = log.cut();
         assert!(first > nothing);
         assert_eq!((log.cut(), log.bytes_since_cut()), (first, 0));
+
         log.release(first).await.unwrap();
         assert_eq!((log.cut(), log.stats().segments), (first, 1));
         assert_eq!(segments(dir.path()).len(), 0);
@@ -87,15 +95,18 @@ fn a_log_is_closed_after_a_cut_and_is_not_cut_any_more() {
             let parts = [samples(&["a"], 0, 3), samples(&["a", "b"], 10_000, 3)];
             let mut blocks = SampleMap::new();
             node.append(NAMESPACE, &parts[0]);
+
             let cuts = node.flush(&mut blocks);
             node.append(NAMESPACE, &parts[1]);
             node.stop().await;
             assert_eq!(recovered(dir.path()).await.0, held(&parts.concat()));
+
             if is_released {
                 log.release(cuts[0]).await.unwrap();
                 assert_eq!(recovered(dir.path()).await.0, held(&parts[1]));
             }
             assert_eq!(found(dir.path(), &blocks).await, held(&parts.concat()));
+
             // The writer has ended, so nobody seals this one.
             let late = log.cut();
             assert!(log.release(late).await.unwrap_err().to_string().contains("stopping"));
@@ -113,6 +124,7 @@ fn writers_notice_nothing_of_cuts() {
         let node = Rc::new(RefCell::new(Cores::start(dir.path(), &Plan::default()).await));
         let log = node.borrow().cores[0].log.clone();
         let rounds = 30;
+
         let writers: Vec<_> = (0..20)
             .map(|writer| {
                 let node = Rc::clone(&node);
@@ -126,6 +138,7 @@ fn writers_notice_nothing_of_cuts() {
                 })
             })
             .collect();
+
         let mut blocks = SampleMap::new();
         let mut generations = 0;
         while log.stats().frames < rounds as u64 {
@@ -136,9 +149,11 @@ fn writers_notice_nothing_of_cuts() {
             generations += 1;
             time::sleep(Duration::from_millis(1)).await;
         }
+
         for writer in writers {
             writer.await;
         }
+
         assert!(generations > 2);
         let written: Vec<Written> =
             (0..20).flat_map(|writer| samples(&[&format!("writer_{writer}")], 0, rounds)).collect();
@@ -153,9 +168,11 @@ fn a_release_that_fails_ends_the_log() {
         let mut node = Cores::start(dir.path(), &Plan::default()).await;
         let log = node.cores[0].log.clone();
         node.write(&samples(&["a"], 0, 3)).await;
+
         let cuts = node.flush(&mut SampleMap::new());
         log.sealed(cuts[0]).await.unwrap();
         std::fs::remove_file(segments(dir.path()).pop().unwrap()).unwrap();
+
         let failed = log.release(cuts[0]).await.unwrap_err();
         assert!(failed.to_string().contains("release 00000001-0000-00000000.log"), "{failed}");
         assert_eq!(log.room(0).await.unwrap_err(), LogRejection::Failed(failed.clone()));
@@ -174,6 +191,7 @@ fn random_flushes_releases_and_crashes_bring_nothing_old_back() {
             let mut written = SampleMap::new();
             let mut blocks = SampleMap::new();
             let mut value = 0;
+
             for run in 0..40 {
                 let plan = Plan {
                     cores: 1 + random.below(3) as u16,
@@ -182,9 +200,11 @@ fn random_flushes_releases_and_crashes_bring_nothing_old_back() {
                 };
                 let mut node = Cores::start(dir.path(), &plan).await;
                 assert_eq!(node.corruption(), [], "run {run}");
+
                 let mut served = blocks.clone();
                 overlay(&mut served, &node.read(NAMESPACE));
                 assert_eq!(served, written, "run {run}");
+
                 let mut is_old_released = false;
                 for _ in 0..random.below(30) {
                     value += 1;
@@ -195,25 +215,30 @@ fn random_flushes_releases_and_crashes_bring_nothing_old_back() {
                     if random.below(3) > 0 {
                         continue;
                     }
+
                     let cuts = node.flush(&mut blocks);
                     if random.below(2) == 0 {
                         continue;
                     }
+
                     if !is_old_released {
                         release::old_logs(dir.path(), node.epoch, &[]).await.unwrap();
                         is_old_released = true;
                     }
+
                     for (core, cut) in node.cores.iter().zip(cuts) {
                         if random.below(3) > 0 {
                             core.log.release(cut).await.unwrap();
                         }
                     }
                 }
+
                 node.write(&[]).await;
                 if random.below(2) == 0 {
                     node.stop().await;
                 }
             }
+
             let left = image(dir.path()).into_keys().filter_map(|name| segment::parse_name(&name));
             let is_mark = |name: &Name| matches!(name, Name::Released(..));
             assert_eq!(left.filter(is_mark).count(), 0);

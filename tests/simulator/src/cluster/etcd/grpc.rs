@@ -27,6 +27,7 @@ pub(super) async fn serve(stream: TcpStream, take: impl Fn(Call)) {
     let mut builder = Builder::new();
     // h2 measures this on the real clock, which must have no say in a run.
     builder.reset_stream_duration(Duration::from_hours(24));
+
     let Ok(mut connection) = builder.handshake(PolledStream::new(stream)).await else { return };
     while let Some(Ok((request, head))) = connection.accept().await {
         let method = request.uri().path().to_owned();
@@ -56,6 +57,7 @@ impl Call {
                 let message = self.incoming.split_to(end);
                 return Some(Q::decode(&message[PREFIX_BYTES..]).expect("nodes send protobuf"));
             }
+
             let piece = self.requests.data().await?.ok()?;
             self.requests.flow_control().release_capacity(piece.len()).ok()?;
             self.incoming.extend_from_slice(&piece);

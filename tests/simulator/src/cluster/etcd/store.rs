@@ -51,6 +51,7 @@ impl Store {
                 newest.insert(&change.key, change);
             }
         }
+
         let kvs = newest.into_values().filter(|found| found.version > 0).cloned().collect();
         let header = Some(Header { revision: self.revision });
         (revision >= self.compacted).then_some(RangeResponse { header, kvs })
@@ -105,6 +106,7 @@ impl Store {
             }
             lease.age += span;
         }
+
         for id in &expired {
             self.revoke(*id);
         }
@@ -127,6 +129,7 @@ impl Store {
             let compact_revision = self.compacted;
             return WatchResponse { canceled: true, compact_revision, ..WatchResponse::default() };
         }
+
         let is_new = |change: &&KeyValue| {
             change.mod_revision >= from && is_within(&change.key, &watch.key, &watch.range_end)
         };
@@ -172,6 +175,7 @@ impl Store {
                         ..KeyValue::default()
                     });
                 }
+
                 let prev_kvs = before.filter(|_| delete.prev_kv).into_iter().collect();
                 Response::DeleteRange(DeleteRangeResponse { prev_kvs })
             }

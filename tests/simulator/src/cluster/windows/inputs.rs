@@ -93,6 +93,7 @@ impl Inputs {
         if found.is_empty() || found.values().sum::<u64>() as f64 != value {
             return Err(format!("{value} is no sum of samples in {range:?}: {sent:?}"));
         }
+
         Ok(found)
     }
 }

@@ -26,6 +26,7 @@ pub(in crate::cluster) fn rules(has_rates: bool) -> Value {
     let policy = |length| json!({ "resolution": format!("{length}s"), "retention": RETENTION });
     let aggregate = |kind| json!({ "aggregate": { "type": kind } });
     let transform = |kind| json!({ "transform": { "type": kind } });
+
     let rule = |name: &str, before: &[Value], after: &[Value], lengths: &[i64]| {
         let rollup = json!({ "rollup": { "metricName": format!("{{{{ .MetricName }}}}_{name}"),
             "groupBy": ["group"], "aggregations": ["Sum"] } });
@@ -33,6 +34,7 @@ pub(in crate::cluster) fn rules(has_rates: bool) -> Value {
         let policies = Vec::from_iter(lengths.iter().copied().map(policy));
         json!({ "name": name, "filter": filter, "transforms": steps, "storagePolicies": policies })
     };
+
     let mut rollups = vec![
         rule("sum", &[aggregate("Sum")], &[], &[SHORT_S, LONG_S]),
         rule("total", &[transform("Increase")], &[transform("Add")], &[SHORT_S]),
@@ -41,6 +43,7 @@ pub(in crate::cluster) fn rules(has_rates: bool) -> Value {
     if has_rates {
         rollups.push(rule("speed", &[aggregate("Last")], &[transform("PerSecond")], &[SHORT_S]));
     }
+
     let each = json!({ "name": "each", "filter": filter, "aggregations": ["Last", "Sum"],
         "storagePolicies": [policy(SHORT_S)] });
     let drop = json!({ "name": "drop", "filter": format!("__name__:{DROPPED}"), "drop": true });

@@ -48,12 +48,14 @@ pub(in crate::cluster) async fn sync_after_closing(stage: &Stage) {
     stage.cut(&[n], &[a]);
     b.stall_log();
     l.stall_log();
+
     let own = Rc::clone(sim);
     let through = Rc::clone(n);
     let write = spawn_join(async move { send(&own, &through, &samples).await });
     stage.wait(2200).await;
     b.resume_disk();
     l.resume_disk();
+
     let _ = write.await;
     stage.wait(1000).await;
     stage.crash(a, Crash::Process).await;

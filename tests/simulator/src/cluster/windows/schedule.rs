@@ -42,6 +42,7 @@ impl Schedule {
             3 => (Self::AloneAfterPartition, 2),
             _ => (comes_and_goes, 3),
         };
+
         (
             schedule,
             Tier { sets: 1, members, is_late: matches!(schedule, Self::ComesAndGoes { .. }) },
