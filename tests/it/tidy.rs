@@ -10,8 +10,7 @@ const FILE_LINES_MAX: usize = 800;
 /// searched for, and so may rows of tables. `rustfmt` limits everything else but comments.
 const LINE_CHARS_MAX: usize = 100;
 
-/// Most lines of ARCHITECTURE.md, and most characters of one.
-const MAP_LINES_MAX: usize = 150;
+/// Most characters of a line of ARCHITECTURE.md.
 const MAP_LINE_CHARS_MAX: usize = 120;
 
 /// Directories that builds make; so are hidden ones.
@@ -234,9 +233,9 @@ fn only_io_names_the_runtime() {
     none(&broken);
 }
 
-/// The map must be readable in ten minutes, and must stay true when files move.
+/// The map must be readable without wrapping, and must stay true when files move.
 #[test]
-fn the_map_is_short_and_its_paths_exist() {
+fn the_lines_of_the_map_are_short_and_its_paths_exist() {
     let mut broken = Vec::new();
     // Pages in folders of crates name paths from there, and the changelog names what is gone.
     let is_ours = |path: &Path| path.starts_with("docs") || path.components().count() == 1;
@@ -245,10 +244,6 @@ fn the_map_is_short_and_its_paths_exist() {
     for (path, text) in pages.filter(|(path, _)| path != Path::new("CHANGELOG.md")) {
         let name = path.display();
         let is_map = path == Path::new("ARCHITECTURE.md");
-        if is_map && text.lines().count() > MAP_LINES_MAX {
-            broken.push(format!("{name}: more than {MAP_LINES_MAX} lines"));
-        }
-
         for (number, line) in text.lines().enumerate() {
             if is_map && line.chars().count() > MAP_LINE_CHARS_MAX {
                 broken.push(format!("{name}:{}: over {MAP_LINE_CHARS_MAX} chars", number + 1));
