@@ -155,12 +155,7 @@ same_responses() {
 # Each earlier version's data are in place and in use when the package is installed once more.
 upgrades_over_stored_data() {
   local stored
-  if [ ! -d "$shared/stored" ]; then
-    [ "${CI:-}" != true ] || fail "no $shared/stored"
-    echo "SKIPPED: the upgrade over earlier data needs $shared/stored"
-    return
-  fi
-  for stored in "$shared"/stored/*/; do
+  for stored in tests/stored/*/; do
     inside systemctl stop m3ring
     inside sh -c "rm -rf $data/*"
     tar -I zstd --strip-components=1 --no-same-owner -xf "$stored/data.tar.zst" -C "$root$data"

@@ -1,11 +1,7 @@
 //! Backward compatibility: the data, flags, settings, endpoints and metrics of earlier versions.
 //!
-//! The shared test data beside the checkout (`m3_testing::outside`) has a directory for each commit
-//! that counts as released: `data.tar.zst` is a data directory that its node wrote and left by
-//! `kill -9`, `answers.json` its responses before that, `offered.json` its flags, configuration,
-//! endpoints and metrics. Later commits also have `backup.tar.zst`, a backup of that directory, and
-//! `cluster.tar.zst` with `cluster.json`. Whatever commits are there are tested, so a new one needs
-//! no change here.
+//! `tests/stored` has a directory for each commit that counts as released, and its README lists the
+//! files. Further commits in `stored` of the shared test data are tested too.
 //!
 //! The date does not matter: every request names its time, and the namespaces keep their samples
 //! for ten years.
@@ -16,7 +12,7 @@ mod cluster;
 
 use crate::blocks::flushing;
 use crate::harness::{Node, Random, TempDir, now_ms, peer, program, wait_until};
-use m3_testing::shared;
+use m3_testing::outside::shared_root;
 use serde_json::Value as Json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -31,13 +27,16 @@ const SHOWN_MAX: usize = 5;
 const NOISE: &str = "noise_of_this_test";
 
 /// The directories of all commits, by name.
-pub fn commits() -> Option<Vec<PathBuf>> {
-    let entries = fs::read_dir(shared("stored")?).unwrap();
-    let paths = entries.map(|entry| entry.unwrap().path());
-    let mut paths: Vec<_> = paths.filter(|path| path.join("answers.json").is_file()).collect();
-    paths.sort();
-    assert!(!paths.is_empty(), "the directory `stored` has no commit");
-    Some(paths)
+pub fn commits() -> Vec<PathBuf> {
+    let own = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored");
+    let shared = fs::read_dir(shared_root().join("stored")).into_iter().flatten();
+    let entries = fs::read_dir(own).unwrap().chain(shared).map(Result::unwrap);
+
+    let mut paths: BTreeMap<_, _> =
+        entries.map(|entry| (entry.file_name(), entry.path())).collect();
+    paths.retain(|_, path| path.join("answers.json").is_file());
+    assert!(!paths.is_empty(), "tests/stored has no commit");
+    paths.into_values().collect()
 }
 
 pub fn json(path: &Path) -> Json {
@@ -47,7 +46,7 @@ pub fn json(path: &Path) -> Json {
 
 /// The commits that have left the file `name`.
 fn commits_with(name: &str) -> Vec<PathBuf> {
-    let Some(mut paths) = commits() else { return Vec::new() };
+    let mut paths = commits();
     paths.retain(|path| path.join(name).is_file());
     assert!(!paths.is_empty(), "no commit in `stored` has {name}");
     paths
@@ -182,7 +181,7 @@ pub fn flush(node: &Node) {
 
 #[test]
 fn data_of_earlier_versions_gives_the_same_results() {
-    for commit in commits().unwrap_or_default() {
+    for commit in commits() {
         let Some(dir) = copy(&commit) else { return };
         // One core at a time, so that one flush is a flush of everything.
         let one = flushing("0");
@@ -289,7 +288,7 @@ fn what_earlier_versions_offered_is_still_there() {
     let routes = routes.map(|route| route.as_str().unwrap().to_owned()).collect();
     let metrics = node.metrics_text().lines().map(str::to_owned).collect();
 
-    for commit in commits().unwrap_or_default() {
+    for commit in commits() {
         let offered = json(&commit.join("offered.json"));
         let name = commit.display();
         assert_eq!(missing(&offered["routes"], &routes), [""; 0], "{name}: routes");

@@ -247,7 +247,7 @@ fn init_expires_no_samples_of_a_founded_cluster_by_accident() {
 
 #[test]
 fn data_of_earlier_versions_gives_the_same_results_in_a_cluster() {
-    for commit in stored::commits().unwrap_or_default() {
+    for commit in stored::commits() {
         let Some((etcd, dir)) = Etcd::start("etcd").zip(stored::copy(&commit)) else { return };
         let spec = NodeSpec::in_dir("a", &etcd, dir);
         succeeds(&spec, "cluster found", &["only member"]);

@@ -6,7 +6,8 @@
 //! - A missing file or program ([`shared`], [`peer`]) is a skip on a developer's machine. It is a
 //!   failure where `M3RING_REQUIRE_PEERS` is `1`, as in `.ci/run`.
 //! - What cannot be installed ([`unable`], [`machine`], [`root`]) is a skip everywhere: privileges,
-//!   kernel features, a second CPU.
+//!   kernel features, a second CPU. So is the shared test data as a whole, which a public clone
+//!   does not have.
 //!
 //! A test may run a shell and the POSIX utilities by name. Any other program it must ask for, and
 //! run by the path that it gets, or through [`path_with`]. The gate enforces that: its `PATH` has
@@ -31,17 +32,27 @@ pub use skips::summary;
 ///
 /// # Panics
 ///
-/// If it is required and missing.
+/// If it is required, and missing from shared test data that exists.
 #[track_caller]
 pub fn shared(name: &str) -> Option<PathBuf> {
+    let root = shared_root();
+    if !root.exists() {
+        skips::record_use();
+        unable(format_args!("{} does not exist (M3RING_SHARED sets the path)", root.display()));
+        return None;
+    }
+
+    let path = root.join(name);
+    let missing = || format!("{} does not exist", path.display());
+    have(path.exists().then(|| path.clone()), missing, are_required())
+}
+
+/// The directory of the shared test data, for a test that is complete without it.
+pub fn shared_root() -> PathBuf {
     let checkout =
         Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("in tests/support");
     let beside = || checkout.with_file_name("shared");
-    let root = std::env::var_os("M3RING_SHARED").map_or_else(beside, PathBuf::from);
-    let path = root.join(name);
-    let absent = if root.exists() { &path } else { &root };
-    let missing = || format!("{} does not exist (M3RING_SHARED sets the path)", absent.display());
-    have(path.exists().then(|| path.clone()), missing, are_required())
+    std::env::var_os("M3RING_SHARED").map_or_else(beside, PathBuf::from)
 }
 
 /// The text of the shared file `name`. If the name ends in `.zst`, it is decompressed.

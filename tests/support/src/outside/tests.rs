@@ -48,6 +48,7 @@ fn skips_are_printed_although_output_is_captured_and_are_summarized() {
     assert!(output.status.success(), "{output:?}");
 
     let printed = String::from_utf8(output.stderr).unwrap();
+    assert!(printed.contains("SKIPPED ON THIS MACHINE: /nowhere does not exist"), "{printed}");
     assert!(printed.contains(&format!("SKIPPED: the program etcd is not installed ({SELF})\n")));
     assert!(
         printed.contains("SKIPPED ON THIS MACHINE: no loop device: not permitted"),
