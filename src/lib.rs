@@ -1,6 +1,6 @@
 //! The node and its commands: connects all other crates. Only this crate knows all of them.
 //!
-//! Suggested reading order: [`cli`] (the commands), [`node`] (start, background tasks and shutdown).
+//! Suggested reading order: [`cli`] (the commands), [`node`] (start, background tasks, shutdown).
 
 pub mod banner;
 pub mod cli;

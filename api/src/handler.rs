@@ -2,7 +2,8 @@
 //!
 //! A panic while handling a request fails only that request, with 500, because such work changes
 //! nothing that outlives it. Storing does, so a panic there exits the node ([`DbNode`]). The
-//! request's body is saved first, so that the node rejects it from then on ([`m3_state::quarantine`]).
+//! request's body is saved first, so that the node rejects it from then on
+//! ([`m3_state::quarantine`]).
 //!
 //! [`DbNode`]: m3_dbnode::storage::DbNode
 

@@ -7,9 +7,10 @@
 //! Two similar helpers are elsewhere, because they serve other purposes. The simulator has a
 //! generator of its own (`io/src/sim/rng.rs`): a world's only source of chance, whose numbers are
 //! part of what a seed means. And there are three HTTP clients: that of the integration tests
-//! (`tests/it/harness/client.rs`) blocks on a real socket and reports what failed, that of the simulator
-//! (`tests/simulator/src/client.rs`) runs on simulated sockets, and that of the load generator
-//! (`perf/src/client.rs`) measures, so it sends prepared requests with as little work as it can.
+//! (`tests/it/harness/client.rs`) blocks on a real socket and reports what failed, that of the
+//! simulator (`tests/simulator/src/client.rs`) runs on simulated sockets, and that of the load
+//! generator (`perf/src/client.rs`) measures, so it sends prepared requests with as little work as
+//! it can.
 
 #![allow(clippy::print_stdout, reason = "seeds and skipped tests are for people")]
 
