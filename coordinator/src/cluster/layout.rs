@@ -275,13 +275,6 @@ impl Layout {
         }
     }
 
-    /// The only slot of that route in a layout of one member.
-    #[inline(always)]
-    pub(crate) fn only_slot(&self, hash: u32) -> u16 {
-        debug_assert_eq!(self.members.len(), 1);
-        self.cores.slots[self.cores.class_of(hash)]
-    }
-
     pub(crate) const fn group_count(&self) -> usize {
         self.replica_set_count * self.cores.count as usize
     }

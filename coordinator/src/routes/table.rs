@@ -31,6 +31,15 @@ impl Tag {
     /// No ordinal has this tag.
     pub(crate) const UNKNOWN: Self = Self(NONE);
 
+    pub(crate) const BUCKETS: usize = 256;
+
+    /// A number below [`Self::BUCKETS`]. Tags are among the first entries of a table, so those of
+    /// a node's cores seldom have the same one.
+    #[inline(always)]
+    pub(crate) const fn bucket(self) -> usize {
+        self.0 as usize % Self::BUCKETS
+    }
+
     /// The tag for which `entry` was added. Zero is that of an empty cell.
     pub(crate) const fn of_entry(entry: u32) -> Self {
         Self(entry + 1)
@@ -257,6 +266,12 @@ impl RouteTable {
             _ if self.width == 1 && at == 0 => NONE,
             _ => self.ordinal_elsewhere(entry, tag),
         }
+    }
+
+    /// The ordinal in an entry's first cell, with its tag. No slot has the tag of an empty cell.
+    #[inline(always)]
+    pub(crate) fn first_ordinal(&self, entry: u32) -> (Tag, u32) {
+        self.entries[entry as usize].cell.get()
     }
 
     /// The slot may have been another replica of the series in an earlier layout.

@@ -288,17 +288,28 @@ impl<'a> Splitter<'a> {
             return share.take_known(table, batch, 0);
         }
 
+        // The tag of a series' ordinal names its slot sooner than the hash of its id does.
+        let mut slots_by_tag = [0; Tag::BUCKETS];
+        for (slot, share) in (0_u16..).zip(shares.iter()) {
+            slots_by_tag[share.tag.bucket()] = slot;
+        }
+
         let mut entry = NONE;
         for ((sample, extra), fingerprint) in batch.samples.iter().zip(&batch.fingerprints) {
             entry = table.follow(entry, fingerprint.with_len(sample.series.labels_len()))?;
-            let share = &mut shares[usize::from(self.layout.only_slot(table.hash(entry)))];
-            let ordinal = table.ordinal(entry, 0, share.tag);
+            let (tag, ordinal) = table.first_ordinal(entry);
+            let mut share = &mut shares[usize::from(slots_by_tag[tag.bucket()])];
+            if share.tag != tag {
+                share = shares.iter_mut().find(|share| share.tag == tag)?;
+            }
             if ordinal >= REJECTED {
                 return None;
             }
+
             let series = SeriesRef::ordinal(ordinal);
             share.samples.push_with(Sample { series, ..sample }, extra);
         }
+
         Some(())
     }
 }
