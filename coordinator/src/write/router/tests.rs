@@ -87,6 +87,34 @@ fn shares_follow_the_rule_and_keep_their_order() {
     }
 }
 
+#[test]
+fn known_series_reach_their_cores_if_tags_share_a_bucket() {
+    let cores = 2 * Tag::BUCKETS as u16;
+    let map = ShardMap { num_shards: 1024, ..shards(cores) };
+    let layout = Rc::new(Layout::standalone(map));
+    let routes = Arc::new(Routes::new(cores));
+    let mut router = Router::new(NamespaceId(0), layout, LabelLimits::default(), routes);
+    let mut batch = batch(5000, 'a');
+
+    // Each core reports the position in its share as the ordinal.
+    let labeled = router.split(&batch, vec![true]).shares;
+    for (slot, share) in (0..).zip(&labeled) {
+        let positions = 0..share.samples.len() as u32;
+        let learned = positions.map(|position| LearnedSeries { position, series: position });
+        learn(&mut router, slot, share, &Vec::from_iter(learned));
+    }
+
+    let fingerprint = |sample| router.routes.key.fingerprint(batch.labels_of(sample)).unwrap();
+    batch.fingerprints = batch.samples.as_slice().iter().map(fingerprint).collect();
+    let known = router.split_known(&batch, vec![true]).unwrap().shares;
+    for (known, labeled) in known.iter().zip(&labeled) {
+        let found = known.samples.as_slice().iter();
+        let found = found.map(|sample| (sample.series.to_ordinal(), sample.value_bits));
+        let wanted = (0..).zip(labeled.samples.as_slice());
+        assert!(found.eq(wanted.map(|(position, sample)| (Some(position), sample.value_bits))));
+    }
+}
+
 /// The cores of a node and the router of one of them.
 struct Cores {
     router: Router,
