@@ -234,6 +234,15 @@ fn check_step(before: &Placement, operation: &Operation, next: &Placement) {
 
     for (one, was) in all(before).filter(|(_, was)| was.frozen_at().is_some()) {
         let now = find(next, &one.id, was.id).filter(|now| now.source == was.source);
+
+        // A source that keeps its shard after all takes writes again, so the copy must catch up.
+        let source_state = |of: &Placement| find(of, &was.source, was.id).map(|its| its.state);
+        let is_other_move = source_state(before) != source_state(next);
+        if is_other_move {
+            assert_eq!(now.and_then(Shard::frozen_at), None, "another move kept the freeze");
+        }
+
+        let now = now.filter(|_| !is_other_move);
         assert!(now.is_none_or(|now| now == was), "a move that goes on lost its freeze");
         if now.is_none() && find(before, &was.source, was.id).unwrap().state == ShardState::Leaving
         {
