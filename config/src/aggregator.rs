@@ -4,8 +4,9 @@
 //! `coordinator`. Beside those it only adds the listener for `/health`, `/status` and `/resign`,
 //! unless the role says otherwise. A setting that is given by its own key or flag wins.
 
+use super::findings::{bad_value, push_once};
 use super::role::{AGGREGATOR, AUTO, Role, Sections, below};
-use super::schema::{self, bad_value};
+use super::schema;
 use super::yaml::Tree;
 use super::{Config, ConfigError, Setting};
 
@@ -47,7 +48,7 @@ pub(super) fn apply(sections: &Sections, config: &mut Config) -> Result<bool, Co
 
     config.unsupported_keys.retain(|key| !USED.contains(&key.as_str()));
     if sections.find(TLS).is_some() {
-        schema::push_once(&mut config.unsupported_keys, TLS);
+        push_once(&mut config.unsupported_keys, TLS);
     }
     if let Some(etcd) = etcd.filter(|_| sections.find("db.discovery").is_none()) {
         // One etcd holds the keys of all services.

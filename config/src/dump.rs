@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
+use super::quoting::quoted_always;
 use super::structured::{EXTERNAL_LABELS, STRUCTURED};
 use super::{Config, SETTINGS, Setting, yaml};
-use serde::Serialize;
 
 /// The keys and the nested sections of a section, each in alphabetical order.
 #[derive(Default)]
@@ -84,12 +84,6 @@ fn external_labels(labels: &BTreeMap<String, String>) -> String {
     format!("global:\n  external_labels:{}\n", if lines.is_empty() { " {}" } else { &lines })
 }
 
-/// Formats a document as JSON, which is valid YAML.
-pub(super) fn json(document: &impl Serialize) -> String {
-    let document = serde_json::to_string(document).expect("a document of texts is JSON");
-    escaped(&document)
-}
-
 /// The value of a setting as YAML.
 fn value_of(setting: &Setting, config: &Config) -> String {
     let value = setting.value(config);
@@ -109,21 +103,4 @@ fn quoted_unless_word(value: &str) -> String {
     } else {
         quoted_always(value)
     }
-}
-
-pub(super) fn quoted_always(value: &str) -> String {
-    format!("\"{}\"", escaped(&value.replace('\\', "\\\\").replace('"', "\\\"")))
-}
-
-/// Escapes what cannot stand between YAML's double quotes, and `$`, which may begin a variable.
-fn escaped(text: &str) -> String {
-    let mut escaped = String::with_capacity(text.len());
-    for character in text.chars() {
-        if character.is_control() || "$\u{feff}\u{fffe}\u{ffff}".contains(character) {
-            let _ = write!(escaped, "\\u{:04x}", character as u32);
-        } else {
-            escaped.push(character);
-        }
-    }
-    escaped
 }

@@ -1,7 +1,7 @@
 //! The settings of Graphite queries: M3's keys below `coordinator.carbon`, without the ingester's.
 
 use super::Config;
-use super::schema::{bad_value, push_once, warn_of};
+use super::findings::{bad_value, push_once, warn_of};
 use super::values::{Word, print_duration, read_duration};
 use super::yaml::{Node, Tree};
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! The settings of the line protocols, carbon and StatsD: listeners, rules and mappings.
 
+use super::findings::bad_value;
 use super::rules::items;
-use super::schema::bad_value;
 use super::yaml::Tree;
 use super::{ConfigError, document};
 use m3_aggregator::Aggregation;

@@ -1,8 +1,8 @@
 //! The settings of the m3msg listener.
 
 use super::ConfigError;
+use super::findings::bad_value;
 use super::rules::items;
-use super::schema::bad_value;
 use super::yaml::Tree;
 use m3_metric::StoragePolicy;
 use std::net::SocketAddr;

@@ -4,6 +4,8 @@
 //!
 //! Invariant: a standalone node does both, whatever sections its files have.
 
+use super::findings::bad_value;
+use super::structured::STORAGE_LISTEN;
 use super::values::read_address;
 use super::yaml::{Node, Tree};
 use super::{Config, ConfigError, DiscoveryConfig, HostId, Setting, schema};
@@ -19,8 +21,6 @@ pub(super) const WORDS: &[&str] = &[AUTO, ALL, STORAGE, COORDINATOR, AGGREGATOR]
 
 /// Where a coordinator without `db` finds its cluster.
 const CLUSTERS: &str = "coordinator.clusters";
-/// The HTTP listen address of a storage node.
-pub(super) const STORAGE_LISTEN: &str = "db.httpNodeListenAddress";
 /// M3's default port of [`STORAGE_LISTEN`].
 const STORAGE_PORT: u16 = 9002;
 /// The ID of every coordinator. It is no valid host name, so no coordinator is mistaken for a
@@ -177,7 +177,7 @@ impl Sections {
             return Ok((Ipv4Addr::UNSPECIFIED, STORAGE_PORT).into());
         };
         let expected = "an IP address and a port, as in 0.0.0.0:9002";
-        let wrong = || schema::bad_value(given, STORAGE_LISTEN, expected);
+        let wrong = || bad_value(given, STORAGE_LISTEN, expected);
         read_address(&given.describe()).ok_or_else(wrong)
     }
 }

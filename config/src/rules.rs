@@ -1,7 +1,7 @@
 //! `coordinator.downsample.rules`: M3's mapping and rollup rules.
 
 use super::error::nearest;
-use super::schema::{bad_value, unknown_in};
+use super::findings::{bad_value, unknown_in};
 use super::yaml::{self, Node, Tree};
 use super::{ConfigError, document};
 use m3_aggregator::rules::document::{MappingDocument, RollupDocument, name_of};

@@ -9,6 +9,7 @@
 //! are valid in every kind of file.
 
 use super::error::nearest;
+use super::findings::{bad_value, push_once, warn_of};
 use super::foreign::{IGNORED, NOT_OURS, UNSUPPORTED};
 use super::structured::{DEFAULTS, STRUCTURED};
 use super::yaml::{Entry, Node, Tree};
@@ -241,17 +242,6 @@ impl Section {
     }
 }
 
-pub(super) fn push_once(keys: &mut Vec<String>, key: &str) {
-    if !keys.iter().any(|known| known == key) {
-        keys.push(key.to_owned());
-    }
-}
-
-/// Notes that `key` is left out because of `error`.
-pub(super) fn warn_of(keys: &mut Vec<String>, key: &str, error: &ConfigError) {
-    push_once(keys, &format!("{key} (ignored: {error})"));
-}
-
 fn apply_setting(
     config: &mut Config,
     setting: &Setting,
@@ -279,21 +269,4 @@ fn apply_setting(
         }
         error
     })
-}
-
-pub(super) fn bad_value(tree: &Tree, key: &str, expected: &str) -> ConfigError {
-    ConfigError::BadValue {
-        location: tree.location(),
-        key: key.to_string(),
-        value: tree.describe(),
-        expected: expected.to_string(),
-    }
-}
-
-pub(super) fn unknown_in(section: &str, entry: &Entry, known: &[&'static str]) -> ConfigError {
-    ConfigError::UnknownKey {
-        location: entry.location(),
-        key: format!("{section}.{}", entry.key),
-        nearest: nearest(&entry.key, known.iter().copied()).map(|name| format!("{section}.{name}")),
-    }
 }

@@ -11,9 +11,9 @@ mod tests;
 
 pub use connection::{ClientTls, Connection, Login, Secret};
 
-use super::dump::json;
+use super::findings::{push_once, warn_of};
+use super::quoting::json;
 use super::rules::items;
-use super::schema::{push_once, warn_of};
 use super::values::{print_duration, read_duration};
 use super::yaml::{Node, Tree};
 use super::{Config, ConfigError};

@@ -1,14 +1,16 @@
 //! The settings that need their own reader, mostly because their values are lists or maps.
 
-use super::dump::{json, quoted_always};
-use super::role::STORAGE_LISTEN;
-use super::schema::{bad_value, push_once, unknown_in};
+use super::findings::{bad_value, push_once, unknown_in};
+use super::quoting::{json, quoted_always};
 use super::yaml::{Entry, Node, Tree};
 use super::{
     Config, ConfigError, RestrictMatcher, RestrictTags, document, graphite, lines, m3msg, rules,
     sites,
 };
 use std::collections::BTreeMap;
+
+/// The HTTP listen address of a storage node.
+pub(super) const STORAGE_LISTEN: &str = "db.httpNodeListenAddress";
 
 pub(super) const DEFAULTS: &str = "coordinator.statsd.defaults";
 /// The key is that of Prometheus' configuration.

@@ -17,7 +17,7 @@
 //! As in the exporters, an optional key with an empty string or no value counts as not set.
 
 use super::error::nearest;
-use super::schema::bad_value;
+use super::findings::bad_value;
 use super::values::read_duration;
 use super::yaml::{self, Entry, Node, Tree};
 use super::{ConfigError, Location};

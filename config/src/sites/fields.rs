@@ -3,7 +3,7 @@
 
 use crate::ConfigError;
 use crate::error::nearest;
-use crate::schema::{bad_value, unknown_in};
+use crate::findings::{bad_value, unknown_in};
 use crate::yaml::{Node, Tree};
 use m3_http::client::Url;
 use std::path::PathBuf;
