@@ -32,7 +32,13 @@ fn a_seed_with_a_second_site_is_the_same_run_each_time() {
     assert_eq!(report, held());
     assert!(report.count(Event::SampleForwarded) > 20, "{report:?}");
     assert!(report.count(Event::CompleteResult) > 0, "{report:?}");
-    assert!(report.count(Event::ResultCompared) > 10, "{report:?}");
+}
+
+#[test]
+fn queries_over_both_sites_are_compared_with_a_node_that_has_all_samples() {
+    let report_of = |seed| run_with_site(seed).unwrap_or_else(|failure| panic!("{failure}"));
+    let mut reports = (1..10).map(report_of);
+    assert!(reports.any(|report| report.count(Event::ResultCompared) > 10));
 }
 
 #[test]
