@@ -37,6 +37,7 @@ mod windows;
 
 pub(crate) use control_plane::misread;
 pub use control_plane::offline::{restore_kv, was_standalone};
+pub(crate) use control_plane::tenants::check_overrides;
 pub use error::{CoreFailure, NodeError};
 pub(crate) use found::{FoundStep, found_cluster};
 

@@ -18,6 +18,7 @@ impl CallHandler {
     ) -> Result<Reply, ApiError> {
         if let Some(restriction) = &caller.restriction {
             let matchers = restriction.matchers.clone();
+            let tenants = caller.tenants.clone();
             let request = SearchRequest {
                 selectors: Selectors::Matchers(Vec::new()),
                 start_ms: TIME_MS_MIN,
@@ -32,7 +33,7 @@ impl CallHandler {
             let found =
                 self.coordinator.searcher.label_values(METRIC_NAME.to_owned(), request).await;
             let metrics = found.map_err(reject)?.names.into_iter().collect();
-            wanted.seen = Some(VisibleSeries { metrics, matchers });
+            wanted.seen = Some(VisibleSeries { metrics, matchers, tenants });
         }
 
         let message = |back| NodeMessage::FindFamilies(wanted, back);

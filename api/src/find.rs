@@ -25,6 +25,7 @@ impl CallHandler {
         if call.with_metadata && !found.names.is_empty() {
             let metrics: Vec<_> = found.names.iter().map(|(name, _)| name.clone()).collect();
             let seen = caller.restriction.map(|restriction| VisibleSeries {
+                tenants: caller.tenants,
                 metrics: metrics.iter().cloned().collect(),
                 matchers: restriction.matchers,
             });

@@ -20,6 +20,7 @@ pub mod namespace;
 pub mod placement;
 pub mod query_limits;
 pub mod rules;
+pub mod tenants;
 pub mod topic;
 pub mod topology;
 

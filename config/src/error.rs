@@ -64,6 +64,11 @@ pub enum ConfigError {
     )]
     HaLabels,
     #[error(
+        "tenants.label is {0:?}. tenants.header and tenants.file need the name of the label whose \
+         values are the tenants, such as tenant: letters, digits and _, and not __name__"
+    )]
+    TenantLabel(String),
+    #[error(
         "{variable} names the proxy for {url}, and must be a URL with http://, as in \
          http://proxy:3128. To reach that site directly, add its host to NO_PROXY"
     )]

@@ -31,6 +31,7 @@ mod settings;
 mod shared;
 mod sites;
 mod structured;
+pub mod tenants;
 mod values;
 pub mod watch;
 pub mod web;
@@ -175,6 +176,7 @@ pub struct Config {
     pub client: ClientConfig,
     pub repair: RepairConfig,
     pub ha: HaConfig,
+    pub tenants: tenants::TenantsConfig,
     pub ruler: ruler::RulerConfig,
     /// Where the other nodes of a cluster reach this one.
     pub node_listen: SocketAddr,
@@ -311,6 +313,7 @@ impl Default for Config {
             client: ClientConfig::default(),
             repair: RepairConfig::default(),
             ha: HaConfig::default(),
+            tenants: tenants::TenantsConfig::default(),
             ruler: ruler::RulerConfig::default(),
             // Whoever reaches this port can read and write everything.
             node_listen: SocketAddr::from((Ipv4Addr::LOCALHOST, 9000)),
@@ -494,6 +497,7 @@ impl Config {
         }
 
         config.ha.check()?;
+        config.tenants.check()?;
         if config.http_listen.port() != 0 && config.http_listen == config.metrics_listen {
             return Err(ConfigError::SameAddress(config.http_listen));
         }

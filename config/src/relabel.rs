@@ -31,7 +31,7 @@ pub fn read(file: &Path, text: &str) -> Result<Option<Rules>, ConfigError> {
     let items = match &list.node {
         Node::Null => return Ok(None),
         Node::List(items) => items,
-        _ => return Err(bad_value(list, SECTION, "a list of rules, each after a dash")),
+        _ => return Err(list.bad_value(SECTION, "a list of rules, each after a dash")),
     };
 
     compile(items).map(Some)
@@ -67,7 +67,7 @@ fn compile(items: &[Tree]) -> Result<Rules, ConfigError> {
 
 fn read_rule(item: &Tree, name: &str) -> Result<RuleConfig, ConfigError> {
     let Node::Map(entries) = &item.node else {
-        return Err(bad_value(item, name, "keys such as source_labels and action"));
+        return Err(item.bad_value(name, "keys such as source_labels and action"));
     };
 
     let mut rule = RuleConfig::default();
@@ -76,7 +76,7 @@ fn read_rule(item: &Tree, name: &str) -> Result<RuleConfig, ConfigError> {
         let value = &entry.value;
         let text_of = |value: &Tree| match value.text() {
             Some(text) => Ok(text.to_owned()),
-            None => Err(bad_value(value, key, "a text; put it in quotes if it begins with [ or {")),
+            None => Err(value.bad_value(key, "a text; put it in quotes if it begins with [ or {")),
         };
 
         match (key, &value.node) {
@@ -84,10 +84,10 @@ fn read_rule(item: &Tree, name: &str) -> Result<RuleConfig, ConfigError> {
             ("source_labels", Node::List(names)) => {
                 rule.source_labels = names.iter().map(text_of).collect::<Result<_, _>>()?;
             }
-            ("source_labels", _) => return Err(bad_value(value, key, "a list, as in [job]")),
+            ("source_labels", _) => return Err(value.bad_value(key, "a list, as in [job]")),
             ("modulus", _) => {
                 let modulus = value.canonical().parse();
-                rule.modulus = modulus.map_err(|_| bad_value(value, key, "a positive integer"))?;
+                rule.modulus = modulus.map_err(|_| value.bad_value(key, "a positive integer"))?;
             }
             ("separator", _) => rule.separator = text_of(value)?,
             ("regex", _) => rule.regex = text_of(value)?,
@@ -109,13 +109,6 @@ fn read_rule(item: &Tree, name: &str) -> Result<RuleConfig, ConfigError> {
 
 fn invalid(entry: &Entry, rule: String, words: String) -> ConfigError {
     ConfigError::Rule { location: entry.location(), rule, words }
-}
-
-fn bad_value(value: &Tree, key: &str, expected: &str) -> ConfigError {
-    let location = value.location();
-    let key = key.to_owned();
-    let expected = expected.to_owned();
-    ConfigError::BadValue { location, key, value: value.describe(), expected }
 }
 
 #[cfg(test)]

@@ -252,6 +252,22 @@ pub static SETTINGS: &[Setting] = settings! {
     /// Maximum number of HA pairs of each tenant, and of all other users together. The
     /// samples of further pairs are rejected with 400.
     "ha.pairsMax", flag "ha.pairsMax" => Count(ha.pairs_max, 1, 2000);
+    /// The label whose values are the tenants. Series without it belong to the tenant anonymous.
+    /// If it is empty, there are no limits or usage figures by tenant.
+    "tenants.label", flag "tenants.label" => Text(tenants.label);
+    /// Whether the header X-Scope-OrgID names the tenant of a request.
+    "tenants.header", flag "tenants.header" => Flag(tenants.has_header);
+    /// A file with the limits of tenants, in the form of Mimir's overrides. It is reloaded when it
+    /// changes.
+    "tenants.file", flag "tenants.file" => File(tenants.file);
+    /// Whether the limits of tenants reject anything. Otherwise they only count what they would
+    /// reject. The key enforce in tenants.file takes precedence.
+    "tenants.enforce", flag "tenants.enforce" => Flag(tenants.is_enforced);
+    /// Maximum number of tenants with active series. The samples of further ones are rejected with
+    /// 400, unless tenants.file lists them.
+    "tenants.max", flag "tenants.max" => Count(tenants.max, 1, 100_000);
+    /// How long a series counts for its tenant after its last sample.
+    "tenants.activeWindow" => Duration(tenants.active_window, Duration::from_secs(10), DAY);
     /// Files with recording and alerting rules, in addition to rule_files. They may have
     /// wildcards.
     "ruler.files", flag "rules" => Files(ruler.more_files);

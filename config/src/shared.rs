@@ -33,6 +33,11 @@ const OF_COORDINATORS: &[&str] = &[
     "ha.",
     "limits.label",
     "otlp.",
+    "tenants.activeWindow",
+    "tenants.enforce",
+    "tenants.header",
+    "tenants.label",
+    "tenants.max",
 ];
 
 impl Config {

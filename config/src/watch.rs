@@ -8,6 +8,8 @@ use std::path::Path;
 use std::time::Duration;
 
 const POLL_EVERY: Duration = Duration::from_secs(2);
+/// A change must last this long, so that a file which is being written has no effect.
+pub const SETTLED_AFTER: Duration = Duration::from_millis(200);
 
 /// Calls `reload` until `stop` closes. `report` gets its error whenever that changes.
 pub async fn poll_file(

@@ -207,7 +207,12 @@ fn join(
     }
 
     accounts.extend(passwords.into_iter().map(|(name, _, hash)| Account {
-        user: Arc::new(User { name, permissions: Permissions::ALL, labels: Vec::new() }),
+        user: Arc::new(User {
+            name,
+            permissions: Permissions::ALL,
+            labels: Vec::new(),
+            tenants: None,
+        }),
         password: Some(hash),
         tokens: Vec::new(),
         is_listed: false,
@@ -287,7 +292,7 @@ fn read_user(user: &Entry, key: &str) -> Result<Account, ConfigError> {
         let words = "does not say what the user may do, as in rights: [read, write, admin]";
         return Err(wrong(user.location(), key, words));
     };
-    let user = Arc::new(User { name: user.key.clone(), permissions, labels });
+    let user = Arc::new(User { name: user.key.clone(), permissions, labels, tenants: None });
     Ok(Account { user, password: None, tokens, is_listed: true })
 }
 

@@ -49,6 +49,16 @@ impl Tree {
         Location::File { file: self.file.to_path_buf(), line: self.line }
     }
 
+    /// The error for this value of `key`.
+    pub(super) fn bad_value(&self, key: &str, expected: &str) -> ConfigError {
+        ConfigError::BadValue {
+            location: self.location(),
+            key: key.to_owned(),
+            value: self.describe(),
+            expected: expected.to_owned(),
+        }
+    }
+
     /// The directory of the value's file.
     pub(super) fn directory(&self) -> &Path {
         self.file.parent().unwrap_or(Path::new(""))
@@ -217,6 +227,11 @@ pub(super) fn parse_verbatim(file: &Path, text: &str) -> Result<Tree, ConfigErro
     let options = serde_saphyr::options! {
         with_snippet: false,
         non_finite_float_policy: NonFiniteFloatPolicy::PassThrough,
+        // Thousands of tenants may have the same alias. The number of nodes stays bounded.
+        budget: serde_saphyr::budget! {
+            enforce_alias_anchor_ratio: false,
+            max_buffered_comment_events: text.len(),
+        },
     };
 
     let parsed: Spanned<Raw> =

@@ -16,6 +16,7 @@ use crate::namespace::Namespace;
 use m3_cluster::QueryLimits;
 use m3_cluster::namespace::NamespaceMetadata;
 use m3_cluster::rules::CompiledRules;
+use m3_cluster::tenants::Tenancy;
 use m3_metric::murmur3::murmur3_32;
 use m3_metric::wire::Wire;
 use m3_metric::{NamespaceId, Span};
@@ -57,6 +58,8 @@ pub struct Catalog {
     pub tier: Option<TierRouting>,
     /// The node-wide query limits from the KV store.
     pub query_limits: QueryLimits,
+    /// `None` without `tenants.label`.
+    pub tenants: Option<Arc<Tenancy>>,
     /// In a cluster, a digest of the namespaces with their retentions.
     pub namespaces_digest: u32,
     /// In a cluster, a digest of the namespaces and the rules. Replicas with different digests

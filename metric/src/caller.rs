@@ -71,6 +71,46 @@ impl fmt::Display for Permissions {
     }
 }
 
+/// The tenant of the series that lack the tenant label.
+pub const ANONYMOUS: &str = "anonymous";
+
+/// The tenants that a request acts for. A tenant is a value of the label `tenants.label`.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct TenantScope {
+    pub label: String,
+    /// Sorted and distinct. There is at least one, and only a read may have several.
+    pub names: Vec<String>,
+}
+
+impl TenantScope {
+    #[must_use]
+    pub fn of_one(label: &str, name: &str) -> Self {
+        Self { label: label.to_owned(), names: vec![name.to_owned()] }
+    }
+
+    /// The matcher for all series of these tenants.
+    #[must_use]
+    pub fn matcher(&self) -> Matcher {
+        if let [name] = &self.names[..]
+            && name != ANONYMOUS
+        {
+            return Matcher::new(MatchOp::Equal, &self.label, name);
+        }
+
+        let mut values: Vec<_> = self.names.iter().map(|name| regex_syntax::escape(name)).collect();
+        if self.names.iter().any(|name| name == ANONYMOUS) {
+            values.push(String::new());
+        }
+        Matcher::new(MatchOp::Regex, &self.label, values.join("|"))
+    }
+
+    /// Whether `labels` name one of these tenants.
+    #[must_use]
+    pub fn is_named_by(&self, labels: &[(String, String)]) -> bool {
+        labels.iter().any(|(name, value)| *name == self.label && self.names.contains(value))
+    }
+}
+
 /// A configured user.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct User {
@@ -80,24 +120,33 @@ pub struct User {
     /// The tenant restriction, sorted by label name. These labels are added to the user's writes,
     /// and the user sees only series that have them. Empty means unrestricted.
     pub labels: Vec<(String, String)>,
+    /// The tenants of the present request, by those labels or by `X-Scope-OrgID`.
+    pub tenants: Option<TenantScope>,
 }
 
 impl User {
     /// The anonymous user, who may only use public endpoints.
     #[must_use]
     pub const fn nobody() -> Self {
-        Self { name: String::new(), permissions: Permissions::NONE, labels: Vec::new() }
+        Self {
+            name: String::new(),
+            permissions: Permissions::NONE,
+            labels: Vec::new(),
+            tenants: None,
+        }
     }
 
     /// Whether the user may see only some series.
     #[must_use]
     pub const fn is_tenant_restricted(&self) -> bool {
-        !self.labels.is_empty()
+        !self.labels.is_empty() || self.tenants.is_some()
     }
 
     /// The matchers that are added to each of the user's selectors.
     pub fn matchers(&self) -> impl Iterator<Item = Matcher> {
-        self.labels.iter().map(|(name, value)| Matcher::new(MatchOp::Equal, name, value))
+        let own = self.labels.iter().map(|(name, value)| Matcher::new(MatchOp::Equal, name, value));
+        let of_header = self.tenants.iter().filter(|tenants| !tenants.is_named_by(&self.labels));
+        own.chain(of_header.map(TenantScope::matcher))
     }
 }
 
@@ -105,8 +154,8 @@ impl User {
 /// authentication is off.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Caller {
-    /// The tenant; `None` if the node does not distinguish tenants.
-    pub tenant: Option<String>,
+    /// Whose limits apply. `None` for an operator, and without `tenants.label`.
+    pub tenants: Option<TenantScope>,
     pub permissions: Permissions,
     /// The series that the caller may see; `None` is all.
     pub restriction: Option<TagRestriction>,
@@ -114,6 +163,6 @@ pub struct Caller {
 
 impl Default for Caller {
     fn default() -> Self {
-        Self { tenant: None, permissions: Permissions::ALL, restriction: None }
+        Self { tenants: None, permissions: Permissions::ALL, restriction: None }
     }
 }

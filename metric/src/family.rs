@@ -1,6 +1,6 @@
 //! The metadata of a metric family: type, help and unit.
 
-use crate::{MatchOp, Matcher};
+use crate::{MatchOp, Matcher, TenantScope};
 use std::collections::BTreeSet;
 
 /// The type of a metric, with the names of OpenMetrics.
@@ -101,6 +101,7 @@ pub struct VisibleSeries {
     pub metrics: BTreeSet<String>,
     /// The matchers of the restriction.
     pub matchers: Vec<Matcher>,
+    pub tenants: Option<TenantScope>,
 }
 
 /// The suffixes that a family's series may add to its name.
@@ -121,7 +122,9 @@ impl VisibleSeries {
         let holds = |matcher: &Matcher| {
             let is_one =
                 |(name, value): &(String, String)| *name == matcher.name && *value == matcher.value;
+            let is_own = |of: &TenantScope| of.is_named_by(labels) && of.matcher() == *matcher;
             matcher.op == MatchOp::Equal && labels.iter().any(is_one)
+                || self.tenants.as_ref().is_some_and(is_own)
         };
         labels.is_empty() || self.matchers.iter().all(holds)
     }

@@ -156,7 +156,8 @@ impl PartKey {
 #[derive(Clone, Copy, Debug)]
 pub struct Relabeled<'a> {
     key: &'a FingerprintKey,
-    labels: Fingerprint,
+    /// The fingerprint of the added labels, mixed so that it has no relation to that of a series.
+    mask: [u64; 2],
 }
 
 impl<'a> Relabeled<'a> {
@@ -164,7 +165,7 @@ impl<'a> Relabeled<'a> {
     #[must_use]
     #[inline]
     pub fn new(key: &'a FingerprintKey, labels: &[u8]) -> Option<Self> {
-        Some(Self { key, labels: key.fingerprint(labels)? })
+        Some(Self { key, mask: key.fingerprint(labels)?.0.map(mixed) })
     }
 
     /// The fingerprint of the series with the `sent` label bytes; `None` if they are too long.
@@ -179,10 +180,8 @@ impl<'a> Relabeled<'a> {
     #[must_use]
     #[inline]
     pub const fn of_sent(&self, sent: Fingerprint, len: u32) -> Fingerprint {
-        let [left, right] = self.labels.0;
-        let left = mixed(left ^ len as u64);
-        let right = mixed(right.wrapping_add(len as u64));
-        Fingerprint([sent.0[0] ^ left, sent.0[1] ^ right])
+        let [left, right] = sent.with_len(len).0;
+        Fingerprint([left ^ self.mask[0], right ^ self.mask[1]])
     }
 }
 

@@ -40,7 +40,7 @@ pub mod value;
 pub mod wire;
 
 pub use batch::WriteBatch;
-pub use caller::{Caller, Permission, Permissions, User};
+pub use caller::{Caller, Permission, Permissions, TenantScope, User};
 pub use error_code::ErrorCode;
 pub use exemplar::{Exemplar, ExemplarBatch, SeriesExemplar, SeriesExemplars};
 pub use fingerprint::{Fingerprint, FingerprintKey, Relabeled};

@@ -81,6 +81,7 @@ pub(super) fn check(invocation: &Invocation) -> Outcome {
         config.ignored_keys_line(),
         config.unsupported_keys_line(),
         start_warnings::about_access(&settings),
+        node::check_overrides(&config)?,
     ];
     let notes = notes.into_iter().flatten().chain(config.misread_names.iter().cloned());
     let notes: String = notes.map(|line| line + "\n").collect();

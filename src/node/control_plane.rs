@@ -22,6 +22,7 @@ mod publish;
 mod retention;
 mod rules;
 mod shards;
+pub(crate) mod tenants;
 
 use cluster_store::{ClusterStore, decode_numbers, numbers_of};
 pub(super) use error::ControlError;
@@ -57,6 +58,7 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
+use tenants::TenantsFile;
 
 /// The key of the downsampling progress.
 const WRITTEN_KEY: &str = "_m3ring/windows-written";
@@ -95,6 +97,7 @@ pub(super) struct ControlPlane {
     free_after: Duration,
     retention: Retention,
     configured: Box<Configured>,
+    tenants: Box<TenantsFile>,
     /// The rules in the KV.
     rules: RefCell<CurrentRules>,
     query_limits: Cell<QueryLimits>,
@@ -169,7 +172,7 @@ impl ControlPlane {
         config: &Config,
         kv: FileKv,
         cluster_store: Option<ClusterStore>,
-    ) -> Result<Self, Error> {
+    ) -> Result<Self, ControlError> {
         let numbers = decode_numbers(NUMBERS_KEY, kv.get(NUMBERS_KEY).await?.as_ref())?;
         let written = kv.get(WRITTEN_KEY).await?;
         let written =
@@ -189,6 +192,7 @@ impl ControlPlane {
             families: RefCell::new(families.unwrap_or_default()),
             are_families_saved: Cell::new(false),
             configured: Box::new(Configured::new(config)),
+            tenants: Box::new(TenantsFile::new(config)),
             written: RefCell::new(written),
             arbiter: None,
             kv,
@@ -222,6 +226,7 @@ impl ControlPlane {
             turn: Semaphore::new(1),
         };
 
+        control_plane.load_overrides().await?;
         control_plane.reload().await?;
         Ok(control_plane)
     }
@@ -260,6 +265,7 @@ impl ControlPlane {
 
         let mut catalog = self.retention.apply(Catalog::new(&self.registered.borrow(), &numbers));
         catalog.query_limits = self.query_limits.get();
+        catalog.tenants = self.tenancy().map(Arc::new);
 
         let catalog = catalog.with_rules(rules, &numbers, self.written.borrow().clone());
         let catalog = catalog.with_carbon(self.configured.carbon.in_force());

@@ -445,6 +445,12 @@ impl Core {
         spawn(async move { core.run_grace_periods(&of_grace).await });
 
         let core = Rc::clone(self);
+        let plane = Rc::clone(control_plane);
+        spawn(async move {
+            plane.watch_overrides(&core.port, core.calls.noted_problems(), &core.stop).await;
+        });
+
+        let core = Rc::clone(self);
         spawn(async move { core.watch_snapshots().await });
         spawn(Rc::clone(self).run_arbiter());
         spawn(Rc::clone(&self.calls).check_remotes());
@@ -677,6 +683,7 @@ impl Core {
         stats.metrics = self.metrics_stats.snapshot();
         stats.lines = self.lines.stats();
         stats.ha = self.ha_stats();
+        stats.are_overrides_bad = self.control_plane.iter().any(|of| of.are_overrides_bad());
         stats.ruler = self.ruler().stats();
         stats.relabeling = self.calls.relabel_stats();
         stats.rejections = self.calls.rejections();

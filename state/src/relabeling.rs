@@ -4,15 +4,12 @@
 //! written must not take effect: a change has to last for [`SETTLED_AFTER`], and an empty file does
 //! not remove the rules.
 
-use m3_config::watch::poll_file;
+use m3_config::watch::{SETTLED_AFTER, poll_file};
 use m3_config::{ConfigError, FILE_BYTES_MAX, read_relabeling};
 use m3_coordinator::relabel::Rules;
 use m3_io::{Gate, blocking, file, time};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
-
-const SETTLED_AFTER: Duration = Duration::from_millis(200);
 
 /// Why the file of rules cannot be used.
 #[derive(Debug, thiserror::Error)]

@@ -131,6 +131,8 @@ pub struct CoreStats {
     pub ruler: RulerStats,
     pub access: AccessStats,
     pub relabeling: RelabelStats,
+    /// Whether the last reload of `tenants.file` has failed. Only core 0 sets it.
+    pub are_overrides_bad: bool,
     /// Tasks alive.
     pub tasks: u64,
     /// Messages waiting in the core's inbox.

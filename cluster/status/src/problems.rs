@@ -23,13 +23,15 @@ pub enum Topic {
     Relabeling,
     /// Recording and alerting rules.
     Rules,
+    Tenants,
     /// One that a later release reports.
     #[serde(other)]
     Other,
 }
 
 impl Topic {
-    pub const ALL: [Self; 4] = [Self::Sites, Self::Ha, Self::Relabeling, Self::Rules];
+    pub const ALL: [Self; 5] =
+        [Self::Sites, Self::Ha, Self::Relabeling, Self::Rules, Self::Tenants];
 
     #[must_use]
     pub const fn name(self) -> &'static str {
@@ -38,6 +40,7 @@ impl Topic {
             Self::Ha => "ha",
             Self::Relabeling => "relabeling",
             Self::Rules => "rules",
+            Self::Tenants => "tenants",
             Self::Other => "other",
         }
     }

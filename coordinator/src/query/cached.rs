@@ -238,7 +238,8 @@ mod tests {
         let everybody = key_of(Caller::default(), 1);
         assert_eq!(everybody, key_of(Caller::default(), 2));
 
-        let tenant = Caller { tenant: Some("a".to_owned()), ..Caller::default() };
+        let tenants = Some(m3_metric::TenantScope::of_one("team", "a"));
+        let tenant = Caller { tenants, ..Caller::default() };
         let restriction =
             Some(TagRestriction { matchers: Vec::new(), strip: vec!["b".to_owned()] });
         for other in [tenant, Caller { restriction, ..Caller::default() }] {

@@ -8,15 +8,13 @@
 
 use crate::manager::Manager;
 use crate::store::{Document, FILES, StoreError, base_name, digest_of_texts};
-use m3_config::watch::poll_file;
+use m3_config::watch::{SETTLED_AFTER, poll_file};
 use m3_io::{race, run_blocking, time};
 use m3_state::ruler::{Namespace, RuleFilesError, check_complete, read_files};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A change must last this long, so that a file which is being written has no effect.
-const SETTLED_AFTER: Duration = Duration::from_millis(200);
 /// How often a node checks whether the cluster needs its files.
 const SHARE_EVERY: Duration = Duration::from_secs(1);
 /// How long the cluster keeps files of which no node has an entry.

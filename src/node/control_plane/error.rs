@@ -14,6 +14,8 @@ pub(in crate::node) enum ControlError {
     #[error(transparent)]
     Io(#[from] io::Error),
     #[error(transparent)]
+    Overrides(#[from] super::tenants::OverridesError),
+    #[error(transparent)]
     Marker(#[from] MarkerError),
     #[error(transparent)]
     Options(#[from] EtcdOptionsError),

@@ -10,6 +10,7 @@ use super::{ControlError, ControlPlane, WRITTEN_KEY};
 use m3_aggregator::{Rules, RulesDocument};
 use m3_cluster::kv::{Change, Compare};
 use m3_cluster::rules::CurrentRules;
+use m3_cluster::tenants::Overrides;
 use m3_cluster::{Error, Kv, Scope};
 use m3_config::Config;
 use m3_dbnode::downsample::{CarbonRules, Progress};
@@ -32,6 +33,8 @@ pub(super) struct Configured {
     pub(super) downsample: Section<Rules>,
     /// The rules for Carbon samples, if any are received.
     pub(super) carbon: Section<Arc<dyn CarbonRules>>,
+    /// The limits of tenants, whose file is reloaded while the node runs.
+    pub(super) overrides: Section<Overrides>,
 }
 
 /// The rules below one key of the configuration.
@@ -39,11 +42,11 @@ pub(super) struct Section<T> {
     key: &'static str,
     read: fn(&Value) -> Option<T>,
     /// What this node's configuration has.
-    own: Option<Value>,
+    pub(super) own: RefCell<Option<Value>>,
     /// What the cluster has.
     in_etcd: RefCell<Option<Value>>,
     /// Whether `own` was written to etcd since the start.
-    is_shared: Cell<bool>,
+    pub(super) is_shared: Cell<bool>,
     /// Whether the node is outside of the placement, so that `own` does not apply.
     is_outside: Cell<bool>,
 }
@@ -64,19 +67,23 @@ impl Configured {
         Self {
             downsample: Section::new("coordinator.downsample.rules", read_downsample, downsample),
             carbon: Section::new("coordinator.carbon.ingester.rules", read_carbon, carbon),
+            overrides: Section::new("tenants.file", |file| Overrides::deserialize(file).ok(), None),
         }
     }
 
     /// Takes over the cluster's rules from the node's copy of its documents.
     pub(super) async fn reload(&self, kv: &dyn Kv) -> Result<(), Error> {
         self.downsample.reload(kv).await?;
+        self.overrides.reload(kv).await?;
         self.carbon.reload(kv).await
     }
 
     /// Sets whether the node is outside of the placement. Returns whether other rules are in force
     /// because of that.
     pub(super) fn set_outside(&self, is_outside: bool) -> bool {
-        self.downsample.set_outside(is_outside) | self.carbon.set_outside(is_outside)
+        self.downsample.set_outside(is_outside)
+            | self.carbon.set_outside(is_outside)
+            | self.overrides.set_outside(is_outside)
     }
 
     /// A digest of the rules in force, to compare nodes by. `current` are the rules in the KV.
@@ -93,21 +100,26 @@ impl<T> Section<T> {
         Self {
             key,
             read,
-            own,
+            own: RefCell::new(own),
             in_etcd: RefCell::default(),
             is_shared: Cell::default(),
             is_outside: Cell::default(),
         }
     }
 
+    /// Whether the cluster has other rules than this node.
+    pub(super) fn is_overridden(&self) -> bool {
+        self.in_etcd.borrow().is_some() && *self.in_etcd.borrow() != *self.own.borrow()
+    }
+
     fn document(&self) -> Option<Value> {
-        let own = || self.own.clone().filter(|_| !self.is_outside.get());
+        let own = || self.own.borrow().clone().filter(|_| !self.is_outside.get());
         self.in_etcd.borrow().clone().or_else(own)
     }
 
     fn set_outside(&self, is_outside: bool) -> bool {
         let is_changed = self.is_outside.replace(is_outside) != is_outside;
-        is_changed && self.own.is_some() && self.in_etcd.borrow().is_none()
+        is_changed && self.own.borrow().is_some() && self.in_etcd.borrow().is_none()
     }
 
     pub(super) fn in_force(&self) -> Option<T> {
@@ -134,7 +146,10 @@ impl<T> Section<T> {
         }
 
         let is_news = self.in_etcd.replace(Some(rules.clone())).as_ref() != Some(rules);
-        if is_news && self.is_shared.get() && self.own.as_ref().is_some_and(|own| own != rules) {
+        if is_news
+            && self.is_shared.get()
+            && self.own.borrow().as_ref().is_some_and(|own| own != rules)
+        {
             tracing::warn!(key, %node, "a node has started with other rules: they hold for all");
         }
         Ok(())
@@ -142,8 +157,8 @@ impl<T> Section<T> {
 
     /// Writes this node's rules to etcd: once after the start, and whenever it has none.
     async fn share(&self, cluster_store: &ClusterStore) -> Result<(), ControlError> {
-        let is_missing = self.own.is_some() && self.in_etcd.borrow().is_none();
-        let is_unused = self.own.is_none() && self.in_etcd.borrow().is_none();
+        let is_missing = self.own.borrow().is_some() && self.in_etcd.borrow().is_none();
+        let is_unused = self.own.borrow().is_none() && self.in_etcd.borrow().is_none();
         if is_unused || self.is_shared.get() && !(is_missing && cluster_store.is_member()) {
             return Ok(());
         }
@@ -152,7 +167,7 @@ impl<T> Section<T> {
         if cluster_store.is_outside() {
             // If it is added later, its rules must not replace those of nodes that started since.
             self.is_shared.set(true);
-            if self.own.is_some() && self.own != *self.in_etcd.borrow() {
+            if self.own.borrow().is_some() && *self.own.borrow() != *self.in_etcd.borrow() {
                 tracing::warn!(
                     key = self.key,
                     "these rules are not used: the placement does not name this node"
@@ -168,7 +183,8 @@ impl<T> Section<T> {
         let stored = cluster_store.etcd().get(&key).await?;
         let found =
             stored.as_ref().and_then(|one| serde_json::from_slice::<Value>(&one.value).ok());
-        let change = match self.own.as_ref().map(|rules| json!({ "node": node, "rules": rules })) {
+        let written = self.own.borrow().clone();
+        let change = match written.as_ref().map(|rules| json!({ "node": node, "rules": rules })) {
             Some(own)
                 if found.as_ref().is_none_or(|found| !self.is_shared.get() && *found != own) =>
             {
@@ -184,7 +200,8 @@ impl<T> Section<T> {
         };
         let when = Compare::version(key.as_str(), stored.map_or(0, |one| one.version));
         if cluster_store.etcd().txn(vec![when], vec![change]).await?.is_done {
-            self.is_shared.set(true);
+            // A file may have been reloaded meanwhile.
+            self.is_shared.set(*self.own.borrow() == written);
         }
         Ok(())
     }
@@ -194,12 +211,15 @@ impl ControlPlane {
     /// Keeps the rules of the configuration in etcd, as long as the node runs.
     pub(in crate::node) async fn share_configured(&self) {
         let Some(cluster_store) = &self.cluster_store else { return };
-        let Configured { downsample, carbon } = &*self.configured;
+        let Configured { downsample, carbon, overrides } = &*self.configured;
         loop {
             // Not before the node has a cluster: this may be an etcd that has lost its data.
             if self.view().is_some()
-                && let Err(error) =
-                    downsample.share(cluster_store).await.and(carbon.share(cluster_store).await)
+                && let Err(error) = downsample
+                    .share(cluster_store)
+                    .await
+                    .and(carbon.share(cluster_store).await)
+                    .and(overrides.share(cluster_store).await)
             {
                 cluster_store
                     .warn(&format!("the configuration's rules are not in etcd yet: {error}"));

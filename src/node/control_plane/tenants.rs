@@ -1,0 +1,250 @@
+//! The overrides file of tenants: read at the start, reloaded while the node runs, and shared with
+//! the cluster as the rules of a configuration are.
+//!
+//! The node's own store has the last valid file. So a node starts although its file has become
+//! invalid, and a restart with an unchanged file does not replace newer limits of another node.
+
+use super::ControlPlane;
+use m3_cluster::Kv;
+use m3_cluster::tenants::{Overrides, Tenancy};
+use m3_config::tenants::{OverridesFile, TenantsConfig};
+use m3_config::watch::{SETTLED_AFTER, poll_file};
+use m3_config::{Config, ConfigError, FILE_BYTES_MAX};
+use m3_io::mesh::Port;
+use m3_io::{Gate, blocking, file, run_blocking, time};
+use m3_state::message::NodeMessage;
+use m3_status::problems::{Problems, Topic};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use std::cell::{Cell, RefCell};
+use std::path::{Path, PathBuf};
+
+/// The key of the [`LastValid`] file.
+const LAST_VALID_KEY: &str = "_m3ring/tenant-overrides";
+/// The limits must fit into a request to etcd.
+const DOCUMENT_BYTES_MAX: usize = 1 << 20;
+/// A file that is not in force for more polls than this is not merely being rolled out.
+const DIFFERING_POLLS_MAX: u32 = 3;
+
+/// Why the overrides file cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum OverridesError {
+    #[error("tenants.file: {0}")]
+    Io(#[from] std::io::Error),
+    #[error("{} is not UTF-8: {source}", .path.display())]
+    NotUtf8 { path: PathBuf, source: std::str::Utf8Error },
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+    #[error("{} is empty; to remove all limits, write {{}} into it", .0.display())]
+    Empty(PathBuf),
+    #[error(
+        "the limits in tenants.file take {0} bytes without aliases, and {DOCUMENT_BYTES_MAX} are \
+         allowed: move common values to defaults"
+    )]
+    TooLarge(usize),
+    #[error(transparent)]
+    Kv(#[from] m3_cluster::Error),
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct LastValid {
+    file: Overrides,
+    /// Whether the node has given it to its cluster.
+    is_shared: bool,
+}
+
+/// The state of the node's file.
+pub(super) struct TenantsFile {
+    config: TenantsConfig,
+    /// The contents that were parsed last.
+    seen: RefCell<Option<Vec<u8>>>,
+    /// Why those are not used.
+    error: RefCell<Option<String>>,
+    is_bad: Cell<bool>,
+    /// [`LastValid::is_shared`] as it is stored; `None` if the file is not stored yet.
+    is_saved_as_shared: Cell<Option<bool>>,
+}
+
+impl TenantsFile {
+    pub(super) fn new(config: &Config) -> Self {
+        Self {
+            config: config.tenants.clone(),
+            seen: RefCell::default(),
+            error: RefCell::default(),
+            is_bad: Cell::default(),
+            is_saved_as_shared: Cell::default(),
+        }
+    }
+}
+
+fn parse(path: &Path, bytes: &[u8]) -> Result<OverridesFile, OverridesError> {
+    let not_utf8 = |source| OverridesError::NotUtf8 { path: path.to_owned(), source };
+    let file = OverridesFile::parse(path, std::str::from_utf8(bytes).map_err(not_utf8)?)?;
+
+    match json!(file.content).to_string().len() {
+        ..=DOCUMENT_BYTES_MAX => Ok(file),
+        bytes => Err(OverridesError::TooLarge(bytes)),
+    }
+}
+
+fn ignored_keys_line(file: &OverridesFile) -> Option<String> {
+    let keys = Vec::from_iter(file.ignored.iter().map(String::as_str)).join(", ");
+    (!keys.is_empty()).then(|| format!("these keys of tenants.file have no effect: {keys}"))
+}
+
+/// Validates the file of a configuration, and returns a line about its keys that have no effect.
+pub(crate) fn check_overrides(config: &Config) -> Result<Option<String>, OverridesError> {
+    let Some(path) = &config.tenants.file else { return Ok(None) };
+    let bytes = blocking::read_file(path, FILE_BYTES_MAX as u64)?;
+    Ok(ignored_keys_line(&parse(path, &bytes)?))
+}
+
+impl ControlPlane {
+    /// The limits in force. A node without a tenant label has that of its cluster's file, so that
+    /// all replicas apply the same retention.
+    pub(super) fn tenancy(&self) -> Option<Tenancy> {
+        let config = &self.tenants.config;
+        let mut file = self.configured.overrides.in_force().unwrap_or_default();
+        if !config.label.is_empty() {
+            file.label.clone_from(&config.label);
+        }
+        (!file.label.is_empty()).then(|| Tenancy::new(file, config.is_enforced))
+    }
+
+    /// Whether the last reload of the overrides file has failed.
+    pub(in crate::node) const fn are_overrides_bad(&self) -> bool {
+        self.tenants.is_bad.get()
+    }
+
+    /// Reads the file at the start. That fails only if the node has never had a valid one.
+    pub(super) async fn load_overrides(&self) -> Result<(), OverridesError> {
+        let Some(path) = &self.tenants.config.file else { return Ok(()) };
+        let stored = self.kv.get(LAST_VALID_KEY).await?;
+        let last = stored.and_then(|one| serde_json::from_slice::<LastValid>(&one.value).ok());
+        if let Some(LastValid { file, is_shared }) = &last {
+            self.configured.overrides.own.replace(Some(json!(file)));
+            self.configured.overrides.is_shared.set(*is_shared);
+            self.tenants.is_saved_as_shared.set(Some(*is_shared));
+        }
+
+        let loaded = match file::read_file(path, FILE_BYTES_MAX as u64).await {
+            Ok(bytes) => self.adopt_overrides(path, bytes).await,
+            Err(error) => Err(error.into()),
+        };
+        // The first reload reports the error.
+        self.tenants.is_bad.set(loaded.is_err());
+        if last.is_none() {
+            loaded?;
+        }
+
+        self.save_overrides().await;
+        Ok(())
+    }
+
+    /// Makes `bytes` the node's own file. Returns whether its limits have changed.
+    async fn adopt_overrides(&self, path: &Path, bytes: Vec<u8>) -> Result<bool, OverridesError> {
+        let name = path.to_owned();
+        let parsed = run_blocking(move || parse(&name, &bytes)).await?;
+        if let Some(line) = ignored_keys_line(&parsed) {
+            tracing::warn!("{line}");
+        }
+
+        let is_empty = parsed.content.is_none();
+        let label = self.tenants.config.label.clone();
+        let file = json!(Overrides { label, ..parsed.content.unwrap_or_default() });
+        let section = &self.configured.overrides;
+        match &*section.own.borrow() {
+            Some(own) if *own == file => return Ok(false),
+            Some(_) if is_empty => return Err(OverridesError::Empty(path.to_owned())),
+            _ => {}
+        }
+
+        section.own.replace(Some(file));
+        // A node that joins with an empty file does not remove the limits of its cluster.
+        section.is_shared.set(is_empty);
+        self.tenants.is_saved_as_shared.set(None);
+        tracing::info!(file = %path.display(), "read the limits of tenants");
+        Ok(true)
+    }
+
+    /// Stores the last valid file, if it has changed. After an error the next reload tries again.
+    async fn save_overrides(&self) {
+        let section = &self.configured.overrides;
+        let is_shared = section.is_shared.get();
+        if self.tenants.is_saved_as_shared.get() == Some(is_shared) {
+            return;
+        }
+
+        let own = section.own.borrow().clone().unwrap_or_default();
+        let file = Overrides::deserialize(own).expect("the node has a valid file");
+        let document = json!(LastValid { file, is_shared }).to_string();
+        if self.kv.set(LAST_VALID_KEY, document.into_bytes()).await.is_ok() {
+            self.tenants.is_saved_as_shared.set(Some(is_shared));
+        }
+    }
+
+    async fn reload_overrides(&self, path: &Path, port: &Port<NodeMessage>) -> Result<(), String> {
+        let read = async || {
+            let bytes = file::read_file(path, FILE_BYTES_MAX as u64).await;
+            bytes.map_err(|error| OverridesError::from(error).to_string())
+        };
+        let last_result = || self.tenants.error.borrow().clone().map_or(Ok(()), Err);
+
+        let bytes = read().await?;
+        if self.tenants.seen.borrow().as_ref() == Some(&bytes) {
+            return last_result();
+        }
+        time::sleep(SETTLED_AFTER).await;
+        if read().await? != bytes {
+            return last_result();
+        }
+
+        let adopted = self.adopt_overrides(path, bytes.clone()).await;
+        // In a cluster the limits come back from etcd, to all nodes alike.
+        if self.cluster_store.is_none() {
+            let _turn = self.turn.acquire(1).await;
+            self.is_behind.update(|is_behind| is_behind || matches!(adopted, Ok(true)));
+            self.follow(port).await.map_err(|error| error.to_string())?;
+        }
+
+        self.tenants.seen.replace(Some(bytes));
+        self.tenants.error.replace(adopted.err().map(|error| error.to_string()));
+        last_result()
+    }
+
+    /// Reloads the file until `stop` closes, and notes why it is not in force.
+    pub(in crate::node) async fn watch_overrides(
+        &self,
+        port: &Port<NodeMessage>,
+        problems: &Problems,
+        stop: &Gate,
+    ) {
+        let Some(path) = &self.tenants.config.file else { return };
+        let section = &self.configured.overrides;
+        let node = &self.admin.host_id;
+        let mut differing_polls = 0;
+
+        let reload = async || {
+            let result = self.reload_overrides(path, port).await;
+            self.tenants.is_bad.set(result.is_err());
+            self.save_overrides().await;
+
+            differing_polls = if section.is_overridden() { differing_polls + 1 } else { 0 };
+            let why = match &result {
+                Err(error) => Some(error.as_str()),
+                Ok(()) if differing_polls <= DIFFERING_POLLS_MAX => None,
+                Ok(()) if section.is_shared.get() => {
+                    Some("another node has a newer one. Give all nodes the same file")
+                }
+                Ok(()) => Some("it cannot be written to etcd"),
+            };
+            let problem = |why| {
+                format!("node {node} does not use its tenants.file, and keeps the limits: {why}")
+            };
+            problems.set(Topic::Tenants, &format!("file of {node}"), why.map(problem));
+            result
+        };
+        poll_file(path, stop, reload, async |_| {}).await;
+    }
+}
