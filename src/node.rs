@@ -31,6 +31,7 @@ mod ruler;
 mod signals;
 mod snapshot;
 mod start;
+mod tenants;
 mod tier;
 mod usage;
 mod windows;
@@ -45,6 +46,7 @@ use crate::data_dir;
 use m3_config::Config;
 use m3_coordinator::message::Message;
 use m3_coordinator::result_cache::ResultCache;
+use m3_coordinator::tenants::registry::Registry;
 use m3_dbnode::memory::Memory;
 use m3_dbnode::query_memory::QueriesMemory;
 use m3_dbnode::recent::RecentReads;
@@ -264,6 +266,7 @@ fn shared(
         recent: RecentReads::new(&query.recent),
         cores_rejecting: AtomicU32::new(0),
         changes: CoreCounters::new(core_count),
+        tenant_changes: Default::default(),
         corrupt_files: CoreCounters::new(core_count),
     });
 
@@ -286,6 +289,10 @@ fn shared(
             labels: settings.config.labels,
             results: ResultCache::new(query.results_bytes_max),
             routes: Arc::new(m3_coordinator::routes::Routes::new(core_count)),
+            tenants: Registry::new(
+                settings.config.tenants.max,
+                settings.config.tenants.active_window,
+            ),
             journal_ends: CoreCounters::new(core_count),
             journal_activity: Default::default(),
         }),

@@ -110,7 +110,7 @@ impl HttpHandler {
         let is_write = matches!(call, Call::Write(_));
         let result = if let Some(details) = listing::details_of(&call) {
             let details = QueryDetails { source: source_of(request), ..details };
-            let mut read = Box::pin(self.calls.read(call, &request.body, details));
+            let mut read = Box::pin(self.calls.read(call, request, details));
 
             // A read is dropped when its client disconnects. Any other call continues.
             match race(panics::catch_future(read.as_mut()), request.client_gone()).await {
@@ -179,6 +179,8 @@ impl Handler for HttpHandler {
             None => Ok(()),
         };
         let admitted = authorized.and_then(|()| self.origins.check(self.listener, request));
+        // After the check of the origin, which must not take a tenant's name for a login.
+        let admitted = admitted.and_then(|()| self.calls.identify_tenants(self.listener, request));
         admitted.map_err(|error| Api::reject(self.listener, request, error))
     }
 

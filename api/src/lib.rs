@@ -28,6 +28,7 @@ mod rules;
 mod snapshot;
 mod status;
 mod syntax;
+mod tenants;
 pub mod time_zone;
 mod usage;
 mod web_ui;
@@ -42,6 +43,7 @@ use m3_ha::{PairLabels, Pairs};
 use m3_http::api::ruler::RulerCall;
 use m3_http::api::{ApiError, Call, Readiness, ReadyNamespace, Reply};
 use m3_http::ingest::BodyReader;
+use m3_http::message::Request;
 use m3_io::mesh::Port;
 use m3_io::panics::Panicked;
 use m3_io::{CoreId, Notify, ReplyTo, time};
@@ -193,13 +195,18 @@ impl CallHandler {
     async fn read(
         &self,
         call: Call,
-        body: &[u8],
+        request: &Request,
         details: QueryDetails,
     ) -> Result<Reply, ApiError> {
         self.admit_call(&call).await?;
 
+        let tenants = self.limits_of_read(request, &details)?;
         let listed = Rc::new(self.coordinator.queries().begin(details));
-        let work = pin!(self.dispatch(call, body, Some(&listed)));
+        let work = pin!(async {
+            let slots = tenants.wait_for_slots(self.shared.settings.config.query.timeout).await;
+            listed.hold(slots.map_err(|full| ApiError::exhausted(full.to_string()))?);
+            self.dispatch(call, &request.body, Some(&listed)).await
+        });
         listed.run(work).await.map_err(|Canceled| listing::canceled())?
     }
 

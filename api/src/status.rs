@@ -86,6 +86,9 @@ impl CallHandler {
             StatusCall::Cluster(caller) => json = self.cluster_status(&caller).await?,
             StatusCall::Sites(caller) => json = self.sites_status(&caller).await?,
             StatusCall::Ha(caller) => json = self.ha_status(&caller).await?,
+            StatusCall::Tenants { caller, name, metrics_max } => {
+                json = self.tenants_status(&caller, name, metrics_max).await?;
+            }
             StatusCall::Import => self.import_status(&mut json).await,
             StatusCall::Relabeling(caller) => json = self.relabel_status(&caller).await?,
             StatusCall::Runtime => self.runtime(&mut json).await?,
@@ -150,6 +153,7 @@ impl CallHandler {
         for stats in self.core_stats().await? {
             has_bad_file |= stats.ruler.are_files_bad
                 || stats.relabeling.is_file_bad
+                || stats.tenants.is_file_bad
                 || stats.access.is_file_bad;
             corrupt += stats.corrupt_files + stats.replay.corrupt.len() as u64;
         }

@@ -73,6 +73,7 @@ impl CallHandler {
             is_forwarded,
             source: Source { tenant, has_pairs: true, skips_rules },
             memory_wait: Duration::ZERO,
+            is_backlog: options.is_import || options.is_forwarded,
         };
         let ingest = self.coordinator.writer.admit(request).await.map_err(reject_write)?;
 
@@ -191,7 +192,8 @@ impl CallHandler {
         };
 
         let is_valid = removed.is_none() || ingest.accepts_all(&batch);
-        let routed = removed.filter(|_| is_valid).and_then(|removed| {
+        let removed = removed.filter(|_| is_valid && ingest.limit_known(&mut batch));
+        let routed = removed.and_then(|removed| {
             let routed = ingest.route_known(&mut batch)?;
             (!has_names || !routed.has_conflicts()).then_some((routed, removed))
         });
@@ -232,6 +234,7 @@ impl CallHandler {
         }
 
         removed.rejected.bad += deleted.check(batch, &self.problems);
+        ingest.limit(batch).await;
         if call.options.is_import {
             removed.discarded = ingest.count_discarded(batch);
         }
@@ -259,7 +262,8 @@ impl CallHandler {
             return;
         }
         let labels = user.map_or(&[][..], |user| &user.labels);
-        let new = self.forwarded.filter(families.as_slice(), labels);
+        let limits_changed = self.shared.queries.tenants.limits_changed();
+        let new = self.forwarded.filter(families.as_slice(), labels, limits_changed);
         if !new.is_empty() {
             // This fails only while the node stops; the client will send the metadata again.
             let _ = self.port.send(CoreId::FIRST, NodeMessage::Families(new)).await;

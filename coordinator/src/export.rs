@@ -78,7 +78,7 @@ impl Export {
             fetch.storage.push(StorageRestriction::Unaggregated);
         }
 
-        let held = fetcher.shared.storage.queries_memory.begin().hold();
+        let held = fetcher.memory(&fetch).hold();
         let reader = PieceReader { fetcher, fetch, selectors };
         let left_ms = reader.narrow((start_ms, end_ms))?;
         Ok(Self { reader, matchers, left_ms, keeps_days_apart, pieces: Pieces::default(), held })
@@ -215,13 +215,12 @@ impl PieceReader {
         mut work: impl AsyncFnMut(&Owners, RequestLimits) -> Result<T, CoordinatorError>,
     ) -> Result<T, CoordinatorError> {
         let fetch = &self.fetch;
-        let storage = &self.fetcher.shared.storage;
         let deadline = fetch.deadline();
 
         loop {
             let attempt = self.fetcher.reader(fetch).with_owners(fetch, async |owners| {
                 self.fetcher.admit(fetch).await?;
-                let budget = Some(storage.queries_memory.begin());
+                let budget = Some(self.fetcher.memory(fetch));
                 work(owners, RequestLimits { deadline, budget }).await
             });
             let timed = time::timeout(deadline.since(time::now()), Box::pin(attempt)).await;

@@ -13,6 +13,7 @@ use m3_dbnode::request::{
     StoreExemplars,
 };
 use m3_dbnode::storage::range_ns;
+use m3_dbnode::tenant::QueryOwner;
 use m3_io::mesh::Port;
 use m3_io::time::{self, Monotonic};
 use m3_io::{CoreId, Gone, all_settled, oneshot};
@@ -84,6 +85,17 @@ pub(crate) struct RequestLimits {
     pub deadline: Monotonic,
     /// The memory of the query, if the request belongs to one.
     pub budget: Option<Arc<QueryMemory>>,
+}
+
+impl RequestLimits {
+    pub(crate) fn owner(&self) -> Option<&QueryOwner> {
+        self.budget.as_ref()?.owner()
+    }
+
+    /// The tenant of the read, if it sees no series of others.
+    pub(crate) fn exclusive_tenant(&self) -> Option<&str> {
+        self.owner().filter(|owner| owner.is_exclusive).map(|owner| owner.account.name.as_str())
+    }
 }
 
 impl From<Monotonic> for RequestLimits {

@@ -2,6 +2,7 @@
 
 use crate::CoordinatorError;
 use crate::cluster::ClusterCell;
+use crate::fan_out::RequestLimits;
 use crate::message::Message;
 use crate::read::Reader;
 use crate::read_permit::ReadPermit;
@@ -9,6 +10,7 @@ use crate::remote::fan_out::SiteFanOut;
 use crate::remote::{RemoteLimits, Remotes};
 use crate::request::{FetchOptions, Notes};
 use crate::shared::{Dialect, Shared};
+use crate::tenants::reads::RequestTenants;
 use m3_dbnode::DbNode;
 use m3_dbnode::catalog::Source;
 use m3_dbnode::namespace::Namespace;
@@ -33,6 +35,7 @@ pub(crate) struct Limits {
 pub(crate) struct ReadContext<'a> {
     pub fetch: &'a FetchOptions,
     pub limits: Limits,
+    pub tenants: RequestTenants,
     pub deadline: Monotonic,
     /// The memory of the results.
     pub memory: Arc<QueryMemory>,
@@ -42,6 +45,17 @@ pub(crate) struct ReadContext<'a> {
 }
 
 impl ReadContext<'_> {
+    /// The number of series at which a core need not read on, since a limit is exceeded.
+    pub(crate) fn series_max(&self) -> u64 {
+        self.limits.series.min(self.tenants.series_read_max())
+    }
+
+    /// The limits of a request whose results are not those of a query. They count only for a tenant.
+    pub(crate) fn tenant_limits(&self) -> RequestLimits {
+        let budget = self.memory.owner().map(|_| Arc::clone(&self.memory));
+        RequestLimits { deadline: self.deadline, budget }
+    }
+
     /// Charges raw series to the read.
     pub(crate) fn hold_raw(&self, bytes: u64) -> Result<(), CoordinatorError> {
         let mut held = self.memory.hold();
@@ -98,8 +112,20 @@ impl Fetcher {
     ) -> ReadContext<'a> {
         let deadline = permit.deadline();
         let limits = self.limits(fetch);
-        let memory = self.shared.storage.queries_memory.begin();
-        ReadContext { fetch, limits, deadline, memory, is_traced: false, raw: RefCell::default() }
+        let tenants = self.tenants(fetch);
+        let memory = self.shared.storage.queries_memory.begin_for(tenants.owner(fetch.is_for_rule));
+        let raw = RefCell::default();
+        ReadContext { fetch, limits, tenants, deadline, memory, is_traced: false, raw }
+    }
+
+    pub(crate) fn tenants(&self, fetch: &FetchOptions) -> RequestTenants {
+        let Some(scope) = &fetch.caller.tenants else { return RequestTenants::default() };
+        RequestTenants::new(&self.shared.tenants, &self.node.catalog(), &scope.names)
+    }
+
+    /// A new account for the memory and the turns of a read.
+    pub(crate) fn memory(&self, fetch: &FetchOptions) -> Arc<QueryMemory> {
+        self.shared.storage.queries_memory.begin_for(self.tenants(fetch).owner(fetch.is_for_rule))
     }
 
     /// The sites that a read of `selectors` asks; `None` if it is a read of this site alone. As in

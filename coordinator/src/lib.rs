@@ -35,6 +35,8 @@ pub mod search;
 mod serve;
 pub mod shared;
 pub mod stats;
+pub mod tenants;
+pub mod token_bucket;
 pub mod usage;
 mod write;
 
@@ -56,6 +58,7 @@ use m3_dbnode::memory::Memory;
 use m3_io::file::{self, DiskSpace};
 use m3_io::mesh::Port;
 use m3_io::{CoreId, ReplyTo};
+use m3_metric::TenantScope;
 use message::Message;
 use queries::Queries;
 use remote::{RemoteStats, Remotes};
@@ -66,6 +69,8 @@ use stats::CallStats;
 use std::cell::{OnceCell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
+use tenants::reads::RequestTenants;
+use tenants::service::TenantService;
 
 /// One core's coordinator.
 pub struct Coordinator {
@@ -76,6 +81,7 @@ pub struct Coordinator {
     pub inventory: Inventory,
     pub deleter: Deleter,
     pub windows: Rc<WindowEvaluator>,
+    pub tenants: Rc<TenantService>,
     fetcher: Rc<Fetcher>,
     pub forwarder: Rc<Forwarder>,
     node: Rc<DbNode>,
@@ -124,6 +130,7 @@ impl Coordinator {
             inventory: Inventory { node: node.clone(), port: port.clone(), shared: shared.clone() },
             deleter: Deleter::new(fetcher.clone()),
             forwarder: Rc::new(Forwarder::new(fetcher.clone(), windows.clone())),
+            tenants: Rc::new(TenantService::new(fetcher.clone())),
             windows,
             queries: Rc::new(Queries::new(port.core(), shared.query.logged_after)),
             replica: OnceCell::new(),
@@ -136,6 +143,23 @@ impl Coordinator {
             stats,
             cluster,
         }
+    }
+
+    /// The limits of the tenants with these names.
+    #[must_use]
+    pub fn limits_of(&self, names: &[String]) -> RequestTenants {
+        RequestTenants::new(&self.shared.tenants, &self.catalog(), names)
+    }
+
+    /// The tenant that the labels of a user or of a rule group name, if any.
+    pub fn tenant_in<'a>(
+        &self,
+        labels: impl IntoIterator<Item = (&'a String, &'a String)>,
+    ) -> Option<TenantScope> {
+        let catalog = self.catalog();
+        let label = &catalog.tenants.as_ref()?.label;
+        let (_, name) = labels.into_iter().find(|(name, _)| *name == label)?;
+        Some(TenantScope::of_one(label, name))
     }
 
     /// Begins an export.

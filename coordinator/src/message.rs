@@ -10,7 +10,9 @@ pub mod windows;
 
 use crate::CoordinatorError;
 use crate::queries::TrackerRequest;
-use crate::rpc::{Job, WindowStatus};
+use crate::rpc::{
+    GetTenantUsage, Job, ReportTenants, TenantUsageList, TenantsReported, WindowStatus,
+};
 use crate::usage::Uses;
 use forward::ForwardMessage;
 use m3_dbnode::error::DeleteError;
@@ -79,6 +81,14 @@ pub enum Message {
     LastChange(ReplyTo<u64>),
     /// Return the metrics that queries read since the last such message. From core 0 to all.
     Uses(ReplyTo<Uses>),
+    /// A request to the leader of tenants. To core 0.
+    Tenants(TenantMessage),
+}
+
+/// As the RPCs with these requests.
+pub enum TenantMessage {
+    Report(ReportTenants, ReplyTo<TenantsReported>),
+    Usage(GetTenantUsage, ReplyTo<TenantUsageList>),
 }
 
 const _: () = assert!(size_of::<Message>() <= 256, "a message is moved often: box what is large");

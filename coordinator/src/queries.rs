@@ -4,6 +4,7 @@
 //! can be canceled. Only those of [`QueryKind::Query`] are remembered and logged, also if they were
 //! abandoned, timed out or canceled, since those are the ones that an operator looks for.
 
+use crate::tenants::slots::QuerySlot;
 use m3_io::time::{self, Monotonic};
 use m3_io::{CoreId, Either, Gate, ReplyTo, race};
 use m3_metric::fetch::QuerySource;
@@ -193,7 +194,14 @@ impl Queries {
         self.running.borrow_mut().insert(id, running);
 
         let outcome = Cell::new("given up");
-        QueryGuard { queries: Rc::clone(self), id, cancel, outcome, memory_bytes: Cell::new(0) }
+        QueryGuard {
+            queries: Rc::clone(self),
+            id,
+            cancel,
+            outcome,
+            memory_bytes: Cell::new(0),
+            slots: Cell::default(),
+        }
     }
 
     /// Handles the request of another core.
@@ -294,6 +302,7 @@ pub struct QueryGuard {
     cancel: Gate,
     outcome: Cell<&'static str>,
     memory_bytes: Cell<u64>,
+    slots: Cell<Vec<QuerySlot>>,
 }
 
 impl QueryGuard {
@@ -321,6 +330,11 @@ impl QueryGuard {
         let own = running.get_mut(&self.id).expect("a query runs until its guard is dropped");
         let source = std::mem::take(&mut own.params.source);
         own.params = QueryDetails { source, ..params.shortened() };
+    }
+
+    /// Keeps the slots of the query's tenants until it ends.
+    pub fn hold(&self, slots: Vec<QuerySlot>) {
+        self.slots.set(slots);
     }
 
     /// Records the query's peak memory for samples.

@@ -135,6 +135,7 @@ impl QueryEngine {
             plan.count_samples();
         }
 
+        self.check_length(&plan, fetch, request.end_ms.saturating_sub(request.start_ms))?;
         let range_max_ms = self.limit_range(&mut plan, fetch)?;
         let mut notes = Notes::default();
         notes.limited.extend(range_max_ms.map(|_| Limited::Range));
@@ -231,7 +232,7 @@ impl QueryEngine {
     ) -> Result<m3_query::QueryOutput, CoordinatorError> {
         let mut held = context.memory.hold();
         let parts_bytes = context.memory.left_bytes();
-        let mut turn = self.node.turns().begin().await;
+        let mut turn = self.node.turns().begin_for(context.memory.owner()).await;
         let mut evaluation = Evaluation::new(plan, partials);
 
         loop {
@@ -248,6 +249,23 @@ impl QueryEngine {
                 Step::Done(output) => return Ok(output?),
             }
         }
+    }
+
+    /// Applies a tenant's limit on length to what each selector reads beyond `exempt_ms`. The usual
+    /// lookback does not count.
+    fn check_length(
+        &self,
+        plan: &Plan,
+        fetch: &FetchOptions,
+        exempt_ms: i64,
+    ) -> Result<(), CoordinatorError> {
+        let selections = plan.fragments().iter().map(|fragment| &fragment.selection);
+        let longest_ms = selections.map(|of| of.end_ms.saturating_sub(of.start_ms)).max();
+        let length_ms = longest_ms.unwrap_or(0).saturating_sub(exempt_ms);
+        if length_ms > self.shared.query.lookback_ms {
+            self.fetcher.tenants(fetch).check_length(length_ms)?;
+        }
+        Ok(())
     }
 
     /// Rejects a plan that fetches too long a range, or truncates the range to its latest part and
@@ -310,6 +328,7 @@ impl QueryEngine {
             pending.push(if at == 0 { read } else { read.spawn() });
         }
 
+        let mut fetched_series = 0;
         let mut metrics = BTreeMap::new();
         let namespaces = self.fetcher.names(running.sources.iter().flatten().copied());
         let mut stats = FetchStats { namespaces, ..FetchStats::default() };
@@ -317,6 +336,10 @@ impl QueryEngine {
         for (at, of_fragment) in pending.into_iter().enumerate() {
             let (nodes, owners) = of_fragment.by_node(owners).await?;
             let mut nodes = running.take(nodes)?;
+            let matched = nodes.iter().flat_map(|node| &node.responses).map(|of| of.matched);
+            fetched_series += matched.sum::<u64>().min(context.limits.series);
+            context.tenants.check_series(fetched_series)?;
+
             if let Some(quotas) = over_limit(&nodes, &context.limits)? {
                 notes.add_series_limit();
                 let responses = nodes.iter().flat_map(|node| &node.responses);
@@ -376,11 +399,11 @@ impl Running<'_> {
         owners: &Owners,
         quotas: Option<Vec<Vec<u64>>>,
     ) -> Pending<FragmentResponse> {
-        let ReadContext { limits, deadline, memory, is_traced, .. } = self.context;
+        let ReadContext { deadline, memory, is_traced, .. } = self.context;
         let request = EvaluateFragment {
             sources: self.sources[at].clone(),
             fragment: fragments[at].clone(),
-            series_max: limits.series,
+            series_max: self.context.series_max(),
             cut: quotas.is_some(),
             is_traced: *is_traced,
             shards: None,

@@ -25,7 +25,7 @@ use m3_dbnode::replica::Period;
 use m3_dbnode::replica_merge::{RawSeries, SecondReplica};
 use m3_dbnode::request::{EvaluateFragment, ReadRaw, ReadSeries};
 use m3_io::mesh::Port;
-use m3_io::time::{self, Monotonic};
+use m3_io::time;
 use m3_io::{CoreId, Gone};
 use m3_metric::ShardSet;
 use std::collections::{BTreeMap, BTreeSet};
@@ -247,7 +247,10 @@ impl Reader {
         series_max: Vec<u64>,
         limits: &RequestLimits,
     ) -> Result<NodeResults<R::Response>, ReadError> {
-        let mut changes = Vec::new();
+        // A standalone node's cores report their changes with their responses.
+        let tenant = limits.exclusive_tenant();
+        let has_changes = tenant.is_some() || self.planned().is_some();
+        let mut changes = if has_changes { self.own_changes(tenant) } else { Vec::new() };
         let mut others = None;
         let mut held = limits.budget.as_ref().map(QueryMemory::hold);
 
@@ -256,7 +259,6 @@ impl Reader {
                 return Err(ReadError::node(&cluster.me.id, "it has other cores than before"));
             }
 
-            changes = cluster.own_changes();
             let mut other_side = Vec::new();
             if request.is_for_windows() {
                 if second.is_empty() {
@@ -266,8 +268,7 @@ impl Reader {
             }
 
             if !second.is_empty() || !other_side.is_empty() {
-                let deadline = limits.deadline;
-                let digests = Self::read_digests(planned, second, &request, deadline, &mut changes);
+                let digests = Self::read_digests(planned, second, &request, limits, &mut changes);
                 let (mut series, to_merge) = digests.await?;
                 series.append(&mut other_side);
 
@@ -282,7 +283,7 @@ impl Reader {
                 }
 
                 let raw = request.to_raw();
-                let all = self.read_second(to_merge, &raw, series, deadline, &mut changes).await?;
+                let all = self.read_second(to_merge, &raw, series, limits, &mut changes).await?;
                 if let Some(held) = &mut held {
                     held.grow_to(all.memory_bytes())?;
                 }
@@ -353,7 +354,7 @@ impl Reader {
         (cluster, layout): (&Cluster, &Layout),
         second: Vec<Arc<str>>,
         request: &R,
-        deadline: Monotonic,
+        limits: &RequestLimits,
         changes: &mut Vec<Change>,
     ) -> Result<(Vec<RawSeries>, BTreeSet<Arc<str>>), ReadError> {
         let mut series = Vec::new();
@@ -361,8 +362,7 @@ impl Reader {
         for node in second {
             if let Some(periods) = request.digest_periods()
                 && !cluster.levels().always_merges
-                && let Some(digest) =
-                    cluster.has_all_of((layout, &node), &periods, deadline).await?
+                && let Some(digest) = cluster.has_all_of((layout, &node), &periods, limits).await?
             {
                 changes.extend(digest.changes);
                 series.push(RawSeries { deletions: digest.deletions, ..RawSeries::default() });
@@ -380,11 +380,10 @@ impl Reader {
         to_merge: BTreeSet<Arc<str>>,
         raw: &ReadRaw,
         mut series: Vec<RawSeries>,
-        deadline: Monotonic,
+        limits: &RequestLimits,
         changes: &mut Vec<Change>,
     ) -> Result<SecondReplica, ReadError> {
-        let limits = deadline.into();
-        let read = async |part: ReadPart| self.read_node((&part.primary, &[]), raw, &limits).await;
+        let read = async |part: ReadPart| self.read_node((&part.primary, &[]), raw, limits).await;
         for of_node in read_all(part_per_node(to_merge), read).await?.responses {
             changes.extend(of_node.changes);
             for of_core in of_node.responses {
@@ -419,18 +418,35 @@ impl Reader {
     async fn changes_of(
         &self,
         node: &Arc<str>,
-        deadline: Monotonic,
+        limits: &RequestLimits,
     ) -> Result<Vec<Change>, ReadError> {
+        let request = GetChanges { tenant: limits.exclusive_tenant().map(str::to_owned) };
         match self.remote(node) {
-            Some((peers, _)) => Ok(peers.call(node, GetChanges {}, deadline).await?.changes),
-            None => Ok(self.ask_for_changes().await?),
+            Some((peers, _)) => Ok(peers.call(node, request, limits.deadline).await?.changes),
+            None => Ok(self.ask_for_changes(request).await?),
         }
     }
 
-    /// As [`Cluster::own_changes`], from every core itself. So it also shows that none hangs.
-    pub(crate) async fn ask_for_changes(&self) -> Result<Vec<Change>, Gone> {
-        let incarnation = self.cluster.as_ref().map_or(0, |cluster| cluster.me.incarnation);
-        Ok(Change::of_cores(incarnation, self.port.call_all(Message::LastChange).await?))
+    /// As [`Self::own_changes`]. Without a tenant it asks every core, to show that none hangs.
+    pub(crate) async fn ask_for_changes(&self, request: GetChanges) -> Result<Vec<Change>, Gone> {
+        if request.tenant.is_some() {
+            return Ok(self.own_changes(request.tenant.as_deref()));
+        }
+        Ok(Change::of_cores(self.incarnation(), self.port.call_all(Message::LastChange).await?))
+    }
+
+    /// The last changes of settled samples that this node knows, of one tenant or else of all.
+    pub(crate) fn own_changes(&self, tenant: Option<&str>) -> Vec<Change> {
+        let Some(tenant) = tenant else {
+            return Change::of_cores(self.incarnation(), self.node.last_changes());
+        };
+        // The owner differs from those of the cores, whose numbers count other changes.
+        let owner = self.incarnation().wrapping_sub(1);
+        vec![Change { owner, number: self.shared.storage.tenant_changes.last(tenant) }]
+    }
+
+    fn incarnation(&self) -> u64 {
+        self.cluster.as_ref().map_or(0, |cluster| cluster.me.incarnation)
     }
 }
 

@@ -10,11 +10,13 @@ mod job;
 mod legacy;
 mod messages;
 mod statsd;
+mod tenants;
 
 pub use cause::Cause;
 pub use job::Job;
 pub use messages::*;
 pub use statsd::*;
+pub use tenants::*;
 
 use cause::STALE_PLACEMENT;
 use legacy::V1;
@@ -131,6 +133,9 @@ table! {
     // StatsD.
     102: AggregateStatsd => StatsdRejections;
     103: GetStatsdStatus => StatsdStatus;
+    // Tenants.
+    104: ReportTenants => TenantsReported;
+    105: GetTenantUsage => TenantUsageList;
     // The node itself.
     200: AwaitRevision => Empty;
     201: GetReport => Document;

@@ -76,6 +76,8 @@ impl Searcher {
     /// The series that match.
     pub async fn series(&self, request: SearchRequest) -> Result<SeriesOutput, CoordinatorError> {
         let most = request.fetch.series_max.filter(|limit| *limit > 0).unwrap_or(u64::MAX);
+        let tenants = self.fetcher.tenants(&request.fetch);
+        let most = most.min(tenants.series_read_max());
         let (sites, mut notes) = self.search(&request, MetadataQuery::Series(most)).await?;
         let strip = self.strip(&request.fetch);
         let mut series: Vec<Labels> = Vec::new();
@@ -104,6 +106,7 @@ impl Searcher {
             more.dedup();
             self.check_size(&request.fetch, more.len(), &mut notes)?;
             more.truncate(usize::try_from(most).unwrap_or(usize::MAX));
+            tenants.check_series(more.len() as u64)?;
             if series.is_empty() {
                 series = more;
             } else {
@@ -278,7 +281,6 @@ impl Searcher {
         context: &ReadContext<'_>,
     ) -> Result<(Vec<MetadataResponse>, Notes), CoordinatorError> {
         let fetch = context.fetch;
-        let deadline = context.deadline;
         let mut notes = Notes::default();
         let mut sources = Vec::new();
 
@@ -294,7 +296,7 @@ impl Searcher {
                 let selectors = selectors.to_vec();
                 let want = want.clone();
                 let request = SearchLabels { namespace, selectors, start_ms, end_ms, want };
-                let read = owners.read_nodes(request, deadline.into());
+                let read = owners.read_nodes(request, context.tenant_limits());
                 pending.push(if pending.is_empty() { read } else { read.spawn() });
             }
 

@@ -2,10 +2,10 @@
 
 use crate::Coordinator;
 use crate::jobs::Job;
-use crate::message::Message;
+use crate::message::{Message, TenantMessage};
 use crate::rpc::{Dispatcher, ExemplarsStored};
 use m3_dbnode::request::StoreExemplars;
-use m3_io::{spawn, time};
+use m3_io::{CoreId, spawn, time};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -30,6 +30,14 @@ impl Coordinator {
             replica.serve(&mut rpcs);
             rpcs.on(self, async |this, request: StoreExemplars, _| {
                 Ok(ExemplarsStored { count: this.writer.store_as_replica(request).await? })
+            });
+            rpcs.on(self, async |this, request, _| {
+                let message = |reply| Message::Tenants(TenantMessage::Report(request, reply));
+                Ok(this.port.call(CoreId::FIRST, message).await?)
+            });
+            rpcs.on(self, async |this, request, _| {
+                let message = |reply| Message::Tenants(TenantMessage::Usage(request, reply));
+                Ok(this.port.call(CoreId::FIRST, message).await?)
             });
         }
         rpcs
@@ -110,6 +118,7 @@ impl Coordinator {
             Message::Inventory(job) => spawn(async move { node.reads.inventory(job).await }),
             Message::Queries(request) => self.queries.handle(request),
             Message::LastChange(back) => back.send(node.last_change()),
+            Message::Tenants(message) => spawn(Rc::clone(&self.tenants).handle(message)),
             Message::Uses(back) => back.send(self.engine.take_uses()),
         }
     }

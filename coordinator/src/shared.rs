@@ -3,6 +3,7 @@
 use crate::journal_activity::JournalActivity;
 use crate::result_cache::ResultCache;
 use crate::routes::Routes;
+use crate::tenants::registry::Registry;
 use m3_dbnode::shared::CoreCounters;
 use m3_metric::labels::LabelLimits;
 use std::sync::Arc;
@@ -19,6 +20,7 @@ pub struct Shared {
     pub labels: LabelLimits,
     /// Where the series that clients have sent are stored.
     pub routes: Arc<Routes>,
+    pub tenants: Registry,
     /// The cached results of range queries.
     pub results: ResultCache,
     /// The number after the last entry of each core's journal; 0 while it has none.

@@ -6,7 +6,7 @@
 //! peers, [`admit`] first applies the series limit, [`quorum`] counts the replicas' responses, and
 //! [`resend`] sends the batch again if that is needed. With an aggregator tier, [`tier`] first
 //! divides the batch between it and storage. Before all this, the writes of clients enter at
-//! [`ingest`] and pass through [`rewrite`].
+//! [`ingest`] and pass through [`rewrite`] and [`limit`].
 
 mod admit;
 mod dispatch;
@@ -14,6 +14,7 @@ mod exemplars;
 mod inbox;
 mod ingest;
 mod known;
+mod limit;
 mod quorum;
 mod resend;
 pub mod rewrite;
@@ -40,7 +41,7 @@ use m3_metric::{Labels, NamespaceId, Sample, Span, Timestamp, WriteBatch, WriteO
 use m3_shard::SampleValidator;
 use rewrite::Rewriter;
 use router::{Router, Share, Split};
-use std::cell::RefCell;
+use std::cell::{RefCell, RefMut};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -297,25 +298,30 @@ impl Writer {
         batch: &WriteBatch,
         naming: Naming,
     ) -> Option<Split> {
-        let (layout, usable) = match self.cluster.get() {
-            Some(cluster) => {
-                let layout = cluster.layout_of(side)?;
-                let usable = layout.members.iter().map(|one| cluster.is_usable(&one.id)).collect();
-                (layout, usable)
-            }
-            None => (Rc::clone(&self.standalone), vec![true]),
-        };
-
-        let mut routers = self.routers.borrow_mut();
-        let router = routers.entry((namespace, side)).or_insert_with(|| {
-            let routes = Arc::clone(&self.shared.routes);
-            Router::new(namespace, Rc::clone(&layout), self.shared.labels, routes)
-        });
-        router.adopt(&layout);
+        let mut router = self.router(namespace, side)?;
+        let is_usable = |id| self.cluster.get().is_none_or(|cluster| cluster.is_usable(id));
+        let usable = router.layout().members.iter().map(|one| is_usable(&one.id)).collect();
         match naming {
             Naming::Known => router.split_known(batch, usable),
             Naming::Labels => Some(router.split(batch, usable)),
         }
+    }
+
+    /// The router of a side, with its present layout; `None` while that has no placement.
+    fn router(&self, namespace: NamespaceId, side: Side) -> Option<RefMut<'_, Router>> {
+        let layout = match self.cluster.get() {
+            Some(cluster) => cluster.layout_of(side)?,
+            None => Rc::clone(&self.standalone),
+        };
+
+        let mut router = RefMut::map(self.routers.borrow_mut(), |routers| {
+            routers.entry((namespace, side)).or_insert_with(|| {
+                let routes = Arc::clone(&self.shared.routes);
+                Router::new(namespace, Rc::clone(&layout), self.shared.labels, routes)
+            })
+        });
+        router.adopt(&layout);
+        Some(router)
     }
 
     /// The time by which a batch is validated and stamped. If the clocks of a cluster are split
@@ -370,6 +376,16 @@ impl Writer {
     /// Frees the routers of namespaces that are no longer stored. Their numbers are never used
     /// again. Hidden namespaces keep theirs, since an eviction waits for a router's writes.
     pub(crate) fn adopt_catalog(&self, catalog: &Catalog) {
+        let before = self.node.catalog();
+        if before.tenants != catalog.tenants {
+            self.shared.tenants.note_new_limits();
+        }
+        if !before.tenants.iter().map(|of| &of.label).eq(catalog.tenants.iter().map(|of| &of.label))
+        {
+            // The routes name the tenant of each series.
+            self.clear_routes();
+        }
+
         let stored = catalog.storage();
         let exists = |id: &NamespaceId| stored.iter().any(|(one, _)| one == id);
         self.shared

@@ -23,6 +23,7 @@ pub mod request;
 pub mod shared;
 pub mod snapshots;
 pub mod storage;
+pub mod tenant;
 pub mod trace;
 pub mod turn;
 pub mod wire;

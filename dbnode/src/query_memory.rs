@@ -1,4 +1,4 @@
-//! Accounts for the memory of query results, per query and for all queries together.
+//! Accounts for the memory of query results, per query, per tenant and for all together.
 //!
 //! A query's results grow on every core as series are read, and then on the core that combines
 //! them. The figures are estimates from sample and series counts; `memory.rs` separately limits
@@ -8,6 +8,8 @@
 
 use crate::error::FetchError;
 use crate::memory::NoMemory;
+use crate::tenant::QueryOwner;
+use m3_cluster::tenants::Limit;
 use m3_query::QueryError;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -41,7 +43,14 @@ impl QueriesMemory {
     /// Opens the account of a new query.
     #[must_use]
     pub fn begin(self: &Arc<Self>) -> Arc<QueryMemory> {
+        self.begin_for(None)
+    }
+
+    /// Opens the account of a new query, which may be that of a tenant.
+    #[must_use]
+    pub fn begin_for(self: &Arc<Self>, owner: Option<QueryOwner>) -> Arc<QueryMemory> {
         Arc::new(QueryMemory {
+            owner,
             all: Arc::clone(self),
             bytes: Default::default(),
             left: AtomicU64::default(),
@@ -53,12 +62,19 @@ impl QueriesMemory {
 #[derive(Debug)]
 pub struct QueryMemory {
     all: Arc<QueriesMemory>,
+    owner: Option<QueryOwner>,
     bytes: AtomicU64,
     /// Memory that reservations handed over to the query when their results were sent.
     left: AtomicU64,
 }
 
 impl QueryMemory {
+    /// The tenant of the query.
+    #[must_use]
+    pub const fn owner(&self) -> Option<&QueryOwner> {
+        self.owner.as_ref()
+    }
+
     /// An empty reservation for one part of the results.
     #[must_use]
     pub fn hold(self: &Arc<Self>) -> Reservation {
@@ -74,8 +90,35 @@ impl QueryMemory {
     /// Releases the memory of handed-over results that have been dropped.
     pub fn free_left(&self, bytes: u64) {
         self.left.fetch_sub(bytes, Relaxed);
+        self.release(bytes);
+    }
+
+    fn release(&self, bytes: u64) {
         self.bytes.fetch_sub(bytes, Relaxed);
         self.all.bytes.fetch_sub(bytes, Relaxed);
+        if let Some(owner) = &self.owner {
+            owner.account.memory_bytes.fetch_sub(bytes, Relaxed);
+        }
+    }
+
+    /// Adds to the memory of the tenant's queries, also if that fails.
+    fn charge_owner(&self, more: u64) -> Result<(), FetchError> {
+        let Some(QueryOwner { account, memory_bytes_max, is_enforced, .. }) = &self.owner else {
+            return Ok(());
+        };
+        let before = account.memory_bytes.fetch_add(more, Relaxed);
+        let bytes = before.saturating_add(more);
+        let Some(most) = memory_bytes_max.filter(|most| bytes > *most) else { return Ok(()) };
+
+        account.note_exceeded(Limit::QueryMemory, u64::from(before <= most));
+        if !is_enforced {
+            return Ok(());
+        }
+        let present = format!(
+            "its queries on one node take {bytes} bytes; query fewer series or a shorter range"
+        );
+        let text = Limit::QueryMemory.error(&account.name, most, present);
+        Err(FetchError::Query(QueryError::Execution(text)))
     }
 }
 
@@ -114,8 +157,7 @@ impl Reservation {
         let excess = self.bytes.saturating_sub(bytes) / PIECE_BYTES * PIECE_BYTES;
         if excess > 0 {
             self.bytes -= excess;
-            self.query.bytes.fetch_sub(excess, Relaxed);
-            self.query.all.bytes.fetch_sub(excess, Relaxed);
+            self.query.release(excess);
         }
     }
 
@@ -125,6 +167,7 @@ impl Reservation {
         let of_one = bytes.fetch_add(more, Relaxed).saturating_add(more);
         let of_all = all.bytes.fetch_add(more, Relaxed).saturating_add(more);
         self.bytes = self.bytes.saturating_add(more);
+        self.query.charge_owner(more)?;
 
         if all.most_of_one > 0 && of_one > all.most_of_one {
             return Err(FetchError::Query(QueryError::Execution(format!(
@@ -150,8 +193,7 @@ impl Reservation {
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        self.query.bytes.fetch_sub(self.bytes, Relaxed);
-        self.query.all.bytes.fetch_sub(self.bytes, Relaxed);
+        self.query.release(self.bytes);
     }
 }
 

@@ -11,6 +11,7 @@ use crate::forward::{SampleSet, TargetId};
 use crate::query_memory::QueryMemory;
 use crate::read_range::{ReadRange, range_ns};
 use crate::replica_merge::{RawSeries, SecondReplica};
+use crate::tenant::QueryOwner;
 use crate::trace::FragmentSteps;
 use m3_io::panics::Panicked;
 use m3_io::time::Monotonic;
@@ -50,6 +51,12 @@ impl<R: Request> CoreRequest<R> {
     #[must_use]
     pub fn deadline(&self) -> Monotonic {
         time::now().plus(self.time_left)
+    }
+
+    /// The tenant of the calling query.
+    #[must_use]
+    pub fn owner(&self) -> Option<&QueryOwner> {
+        self.budget.as_ref()?.owner()
     }
 }
 

@@ -65,6 +65,7 @@ use crate::cluster_time::{ClockReading, ClusterTime};
 use crate::downsample::RawTarget;
 use crate::request::{Destination, Origin, WriteJob, WriteResponse};
 use crate::shared::Shared;
+use crate::tenant::{SeriesTenants, TenantHash};
 use crate::turn::QueryTurns;
 use find::Scanner;
 use m3_io::budget::WAIT_MAX;
@@ -79,6 +80,7 @@ use m3_shard::{
     Admission, CoreStore, LearnedSeries, NamespaceStore, StoreOutcome, ValidationResult,
 };
 use state::CoreState;
+use std::cell::RefCell;
 use std::path::Path;
 use std::pin::pin;
 use std::rc::Rc;
@@ -101,6 +103,7 @@ const END_WITHIN: Duration = Duration::from_secs(2);
 pub struct DbNode {
     state: Rc<CoreState>,
     scanner: Rc<Scanner>,
+    series_tenants: RefCell<SeriesTenants>,
     pub files: Rc<BlockFiles>,
     pub flusher: Rc<FlushManager>,
     pub compactor: Rc<Compactor>,
@@ -157,6 +160,7 @@ impl DbNode {
                 compactor.clone(),
                 windows.clone(),
             ),
+            series_tenants: RefCell::default(),
             state,
             scanner,
             files,
@@ -251,6 +255,7 @@ impl DbNode {
         let downsampling = Arc::clone(&catalog.downsampling);
         self.windows.downsampler.borrow_mut().set(downsampling, self.state.now_ns());
         *self.state.catalog.borrow_mut() = catalog;
+        self.series_tenants.take();
         self.state.note_change();
         self.retention.note_hidden();
     }
@@ -295,17 +300,40 @@ impl DbNode {
     }
 
     /// Invalidates cached query results if a sample at `first_ns` is older than [`LATE_AFTER`].
-    pub fn note_if_late(&self, first_ns: i64) {
-        if first_ns < self.state.cluster_time().latest_ns().saturating_sub(LATE_AFTER.0) {
-            self.state.note_change();
+    /// Other tenants keep theirs, if the `tenants` of the late samples are known.
+    pub fn note_if_late(&self, first_ns: i64, tenants: Option<&[TenantHash]>) {
+        if first_ns < self.late_before_ns() {
+            self.state.note_change_of(tenants);
         }
+    }
+
+    fn late_before_ns(&self) -> i64 {
+        self.state.cluster_time().latest_ns().saturating_sub(LATE_AFTER.0)
+    }
+
+    /// The tenants whose samples are late, or will be before a write of them has ended. `None` if
+    /// the one at `first_ns` is not, or if there are no tenants.
+    #[must_use]
+    pub fn late_tenants(
+        &self,
+        store: &NamespaceStore,
+        samples: (&[Sample], &[u8]),
+        first_ns: i64,
+    ) -> Option<Vec<TenantHash>> {
+        let catalog = self.state.catalog.borrow();
+        let label = &catalog.tenants.as_ref()?.label;
+        let late_ns = self.late_before_ns().saturating_add(LATE_AFTER.0 / 2);
+        (first_ns < late_ns)
+            .then(|| self.series_tenants.borrow_mut().of_late(store, label, samples, late_ns))
     }
 
     /// Invalidates the cached query results and block digests that `samples` affect.
     #[inline]
-    fn note_late(&self, namespace: NamespaceId, samples: &[Sample]) {
+    fn note_late(&self, store: &NamespaceStore, samples: &[Sample], buffer: &[u8]) {
+        let namespace = store.id();
         let first_ns = samples.iter().map(|sample| sample.timestamp.0).fold(i64::MAX, i64::min);
-        self.note_if_late(first_ns);
+        let tenants = self.late_tenants(store, (samples, buffer), first_ns);
+        self.note_if_late(first_ns, tenants.as_deref());
         if self.state.digests.borrow().reaches(first_ns) {
             self.state.invalidate_digests(namespace, samples);
         }
@@ -427,7 +455,7 @@ impl DbNode {
         let mut written = store.write(part, buffer, &mut payload);
 
         // After the write: a core that sees the change must find the new series in the filter.
-        self.note_late(namespace, part.as_slice());
+        self.note_late(store, part.as_slice(), buffer);
         self.windows.note_for_targets((to, store), part.as_slice(), &written.learned);
         if store.volumes().is_replica() && self.may_lose_to_files(part, now_ns) {
             written.superseded_by = written.superseded_by.max(Some(0));

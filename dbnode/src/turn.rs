@@ -2,12 +2,18 @@
 //!
 //! However many queries there are, only one of them runs between two polls of sockets and disks;
 //! then all other tasks run until none has work left. On a core that ingest keeps busy, queries
-//! still get one part in five: a dashboard becomes slow, but does not stop.
+//! still get one part in five: a dashboard becomes slow, but does not stop. Which query runs next
+//! is decided by [`queues`].
 
+mod queues;
+
+use crate::tenant::QueryOwner;
+use m3_io::give_way;
 use m3_io::time::{self, Monotonic};
-use m3_io::{Permit, Semaphore, give_way};
+use queues::{Queues, Ticket};
 use std::cell::Cell;
 use std::rc::Rc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// How long a query runs before it yields. A write waits for the core several times (body, frame,
@@ -17,35 +23,54 @@ const SLICE: Duration = Duration::from_micros(200);
 const OTHERS_MAX: Duration = SLICE.saturating_mul(4);
 
 /// The turns of one core. Cloning shares them.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub struct QueryTurns {
-    one: Semaphore,
+    queues: Queues,
     /// When other tasks last had the core.
     others_ran: Rc<Cell<Monotonic>>,
     /// When the last turn ended.
     ended: Rc<Cell<Monotonic>>,
 }
 
-impl Default for QueryTurns {
-    fn default() -> Self {
-        Self { one: Semaphore::new(1), others_ran: Rc::default(), ended: Rc::default() }
-    }
-}
-
 impl QueryTurns {
-    /// Waits for a turn. Consecutive short turns share a slice: a small query takes several, and
-    /// yielding costs more than each of them.
+    /// Waits for a turn in the queue of the node itself and of its operators.
     pub async fn begin(&self) -> QueryTurn {
-        let permit = self.one.acquire(1).await;
-        let now = time::now();
-        if now.since(self.ended.get()) >= OTHERS_MAX {
-            // No query has run for as long as this one would give way.
-            self.others_ran.set(now);
-        } else if now.since(self.others_ran.get()) >= SLICE {
+        self.begin_for(None).await
+    }
+
+    /// Waits for a turn of a tenant, or else as [`Self::begin`].
+    pub async fn begin_for(&self, owner: Option<&QueryOwner>) -> QueryTurn {
+        let mut turn = QueryTurn {
+            turns: self.clone(),
+            owner: owner.cloned(),
+            running: None,
+            slice_begun: Monotonic::default(),
+        };
+        turn.next().await;
+        turn
+    }
+
+    /// Waits until a ticket may run, and returns that time. Consecutive short turns share a slice:
+    /// a small query takes several, and yielding costs more than each of them.
+    async fn wait(&self, ticket: &Ticket) -> Monotonic {
+        loop {
+            ticket.acquire().await;
+            let now = time::now();
+            if now.since(self.ended.get()) >= OTHERS_MAX {
+                // No query has run for as long as this one would give way.
+                self.others_ran.set(now);
+            }
+            if now.since(self.others_ran.get()) < SLICE {
+                return now;
+            }
+
             give_way(OTHERS_MAX).await;
             self.others_ran.set(time::now());
+            // New queries arrive while others run, and need not wait for one more slice.
+            if !ticket.release_if_overtaken() {
+                return self.others_ran.get();
+            }
         }
-        QueryTurn { turns: self.clone(), permit: Some(permit), begun: self.others_ran.get() }
     }
 }
 
@@ -53,28 +78,41 @@ impl QueryTurns {
 /// it.
 pub struct QueryTurn {
     turns: QueryTurns,
-    permit: Option<Permit>,
-    begun: Monotonic,
+    owner: Option<QueryOwner>,
+    /// The ticket, and when it got the core.
+    running: Option<(Ticket, Monotonic)>,
+    slice_begun: Monotonic,
 }
 
 impl QueryTurn {
     /// Whether the slice is used up and other tasks should run.
     #[must_use]
     pub fn is_over(&self) -> bool {
-        time::now().since(self.begun) >= SLICE
+        time::now().since(self.slice_begun) >= SLICE
     }
 
     /// Ends this turn; [`Self::next`] waits for another one.
     pub fn end(&mut self) {
-        if self.permit.take().is_some() {
-            self.turns.ended.set(time::now());
+        let Some((ticket, begun)) = self.running.take() else { return };
+        let now = time::now();
+        let used = now.since(begun);
+        self.turns.ended.set(now);
+
+        if let Some(owner) = &self.owner {
+            owner.account.busy_ns.fetch_add(used.as_nanos() as u64, Ordering::Relaxed);
         }
+        ticket.finish(used, self.owner.as_ref().map_or(1.0, |owner| owner.weight));
     }
 
     /// Ends this turn and waits for the next.
     pub async fn next(&mut self) {
         self.end();
-        *self = self.turns.clone().begin().await;
+        let queue = self.owner.as_ref().map(|owner| (owner.account.number, owner.is_for_rule));
+        let ticket = self.turns.queues.enter(queue);
+        let begun = self.turns.wait(&ticket).await;
+
+        self.running = Some((ticket, begun));
+        self.slice_begun = self.turns.others_ran.get();
     }
 }
 

@@ -411,6 +411,7 @@ impl Core {
         let coordinator = Rc::clone(&self.coordinator);
         let every = self.tick_every;
         spawn(async move { coordinator.free_results(every).await });
+        spawn(Rc::clone(&self.coordinator.tenants).run());
 
         if self.shared.settings.config.discovery.is_cluster() {
             let coordinator = Rc::clone(&self.coordinator);
@@ -556,7 +557,7 @@ impl Core {
             }
             NodeMessage::Flushed(corrupt) => self.flushed(corrupt),
             NodeMessage::OldLogsGone => self.node.flusher.set_old_logs_gone(),
-            NodeMessage::Families(families) => self.add_families(|known| known.add(families)),
+            NodeMessage::Families(families) => self.add_sent_families(families),
             NodeMessage::FindFamilies(call, back) => {
                 let found = self
                     .control_plane
@@ -683,7 +684,7 @@ impl Core {
         stats.metrics = self.metrics_stats.snapshot();
         stats.lines = self.lines.stats();
         stats.ha = self.ha_stats();
-        stats.are_overrides_bad = self.control_plane.iter().any(|of| of.are_overrides_bad());
+        stats.tenants = self.tenant_stats();
         stats.ruler = self.ruler().stats();
         stats.relabeling = self.calls.relabel_stats();
         stats.rejections = self.calls.rejections();

@@ -3,16 +3,20 @@
 //! Senders repeat metadata every minute or with every sample. So each core forwards only entries
 //! that are new to it, and core 0 stores them ([`Families`]). The nodes of a cluster merge their
 //! entries.
+//!
+//! When the space is used up, the sender that has most of it gives way to the others.
 
 use foldhash::quality::FixedState;
+use m3_io::time::Monotonic;
+use m3_metric::caller::ANONYMOUS;
 use m3_metric::family::{FamilyFilter, FamilyMetadata};
 use serde::{Deserialize, Serialize};
 use std::cell::RefCell;
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::hash::BuildHasher;
 
 /// Maximum size of all entries. The encoded document must fit into the KV store.
-const BYTES_MAX: usize = 2 << 20;
+pub const BYTES_MAX: usize = 2 << 20;
 /// Maximum number of different entries per family and tenant, as senders of different versions
 /// produce. A further one replaces the oldest.
 const PER_FAMILY_MAX: usize = 4;
@@ -26,17 +30,18 @@ const ENTRY_BYTES: usize = 32;
 pub struct ForwardedMetadata(RefCell<HashSet<u64>>);
 
 impl ForwardedMetadata {
-    /// The entries that this core has not forwarded yet. `labels` is the sender's tenant
-    /// restriction.
+    /// The entries that this core has not forwarded since `limits_changed`. `labels` is the
+    /// sender's tenant restriction.
     pub fn filter(
         &self,
         families: &[FamilyMetadata],
         labels: &[(String, String)],
+        limits_changed: Monotonic,
     ) -> Vec<FamilyMetadata> {
         let mut forwarded = self.0.borrow_mut();
         let is_new = |family: &&FamilyMetadata| {
             let FamilyMetadata { family, metric_type, help, unit, .. } = family;
-            let key = (family, metric_type.name(), help, unit, labels);
+            let key = (family, metric_type.name(), help, unit, labels, limits_changed.0);
             let hash = FixedState::default().hash_one(key);
             if forwarded.len() >= FORWARDED_MAX {
                 forwarded.clear();
@@ -92,35 +97,65 @@ impl Entry {
     }
 }
 
+/// The entries of the senders with one tenant restriction.
+#[derive(Debug, Default)]
+struct Sender {
+    families: BTreeSet<String>,
+    /// Of the entries and of those names.
+    bytes: usize,
+}
+
+/// The tenant of a sender with these labels.
+#[must_use]
+pub fn tenant_of<'a>(labels: &'a [(String, String)], label: &str) -> &'a str {
+    labels.iter().find(|(name, _)| name == label).map_or(ANONYMOUS, |(_, value)| value)
+}
+
 /// All families that the node knows.
 #[derive(Debug, Default)]
 pub struct Families {
     by_name: BTreeMap<String, Vec<Entry>>,
+    senders: BTreeMap<Vec<(String, String)>, Sender>,
     bytes: usize,
     changes: u64,
+    /// The entries of clients that were dropped or evicted for lack of space.
+    dropped: u64,
 }
 
 impl Families {
-    /// Adds entries and returns whether any is new. Entries beyond the size limit are ignored.
+    /// Adds entries and returns whether any is new. Those without space are dropped.
     pub fn add(&mut self, families: Vec<FamilyMetadata>) -> bool {
         let mut is_changed = false;
         for FamilyMetadata { family, metric_type, help, unit, labels } in families {
             let entry =
                 Entry { r#type: metric_type.name().to_owned(), help, unit, labels, turn: None };
-            is_changed |= self.add_one(family, entry);
+            let is_added = self.add_one(family, entry);
+            self.dropped += u64::from(is_added.is_none());
+            is_changed |= is_added == Some(true);
         }
         is_changed
     }
 
-    fn add_one(&mut self, family: String, mut entry: Entry) -> bool {
-        let known = self.by_name.get(&family).map_or(&[][..], Vec::as_slice);
-        let name = if known.is_empty() { family.len() } else { 0 };
-        let bytes = self.bytes + name + entry.bytes();
-        if known.iter().any(|one| one.is_same(&entry)) || bytes > BYTES_MAX {
-            return false;
+    /// Returns whether the entry is new; `None` if there is no space for it.
+    fn add_one(&mut self, family: String, mut entry: Entry) -> Option<bool> {
+        if self.by_name.get(&family).into_iter().flatten().any(|one| one.is_same(&entry)) {
+            return Some(false);
         }
 
-        self.bytes = bytes;
+        let added = |all: &Self| {
+            entry.bytes() + if all.by_name.contains_key(&family) { 0 } else { family.len() }
+        };
+        let own_bytes = self.senders.get(&entry.labels).map_or(0, |sender| sender.bytes);
+        while self.bytes + added(self) > BYTES_MAX {
+            self.evict(own_bytes + family.len() + entry.bytes())?;
+        }
+
+        self.bytes += added(self);
+        let sender = self.senders.entry(entry.labels.clone()).or_default();
+        sender.bytes += entry.bytes();
+        if sender.families.insert(family.clone()) {
+            sender.bytes += family.len();
+        }
         let known = self.by_name.entry(family).or_default();
 
         // An entry never replaces one of another tenant.
@@ -130,12 +165,73 @@ impl Families {
         {
             let last = known.iter().filter_map(|one| one.turn).max();
             entry.turn = Some(last.unwrap_or_default().saturating_add(1));
-            self.bytes -= known.remove(oldest).bytes();
+            let freed = known.remove(oldest).bytes();
+            self.bytes -= freed;
+            sender.bytes -= freed;
         }
 
         known.push(entry);
         self.changes += 1;
-        true
+        Some(true)
+    }
+
+    /// Evicts a family of the largest sender, if that keeps more than `bytes_min`. So nodes that
+    /// merge their entries never evict in turns.
+    fn evict(&mut self, bytes_min: usize) -> Option<()> {
+        let (labels, largest) = self.senders.iter_mut().max_by_key(|(_, sender)| sender.bytes)?;
+        let family = largest.families.last()?.clone();
+        let entries = self.by_name.get_mut(&family).expect("a sender's families have entries");
+        let freed: usize =
+            entries.iter().filter(|one| one.labels == *labels).map(Entry::bytes).sum();
+        if largest.bytes - freed - family.len() < bytes_min {
+            return None;
+        }
+
+        self.dropped += entries.extract_if(.., |one| one.labels == *labels).count() as u64;
+        largest.families.pop_last();
+        largest.bytes -= freed + family.len();
+        self.bytes -= freed;
+        if entries.is_empty() {
+            self.by_name.remove(&family);
+            self.bytes -= family.len();
+        }
+        self.changes += 1;
+        Some(())
+    }
+
+    /// How many entries were dropped for lack of space.
+    #[must_use]
+    pub const fn dropped(&self) -> u64 {
+        self.dropped
+    }
+
+    /// For each sender: its tenant by `label`, and the number of its families.
+    pub fn counts(&self, label: &str) -> impl Iterator<Item = (&str, u64)> {
+        self.senders
+            .iter()
+            .map(move |(of, sender)| (tenant_of(of, label), sender.families.len() as u64))
+    }
+
+    /// Removes and returns those `new` entries of one sender with which its tenant would have more
+    /// than `most` families.
+    pub fn take_excess(
+        &self,
+        new: &mut Vec<FamilyMetadata>,
+        label: &str,
+        most: u64,
+    ) -> Vec<FamilyMetadata> {
+        let Some(labels) = new.first().map(|first| &first.labels) else { return Vec::new() };
+        let own = self.counts(label).filter(|(tenant, _)| *tenant == tenant_of(labels, label));
+        let room = most.saturating_sub(own.map(|(_, count)| count).sum());
+        let sender = self.senders.get(labels);
+
+        let mut added = BTreeSet::new();
+        let mut fits = |family: &String| {
+            sender.is_some_and(|sender| sender.families.contains(family))
+                || added.contains(family)
+                || (added.len() as u64) < room && added.insert(family.clone())
+        };
+        new.extract_if(.., |entry| !fits(&entry.family)).collect()
     }
 
     /// A number that grows with every change.
@@ -172,6 +268,8 @@ impl Families {
 
         let bytes = self.bytes - rival.bytes() + entry.bytes();
         if rival.rank() < entry.rank() && bytes <= BYTES_MAX {
+            let sender = self.senders.get_mut(&entry.labels).expect("the rival has this sender");
+            sender.bytes = sender.bytes - rival.bytes() + entry.bytes();
             *rival = entry;
             self.bytes = bytes;
             self.changes += 1;
@@ -281,6 +379,32 @@ mod tests {
             assert_eq!(helps(&one), helps(&other));
             assert!(helps(&one).contains(&help) && helps(&one).len() <= PER_FAMILY_MAX);
             assert_eq!(one.bytes, copy(&one).bytes);
+        }
+    }
+
+    #[test]
+    fn a_sender_that_fills_the_space_gives_way_to_others_on_all_nodes() {
+        let of = |team: &str, count: usize| {
+            let labels = vec![("team".to_owned(), team.to_owned())];
+            let one =
+                |number| metadata(&format!("{team}{number}"), &"h".repeat(900 + number % 200));
+            Vec::from_iter(
+                (0..count).map(|at| FamilyMetadata { labels: labels.clone(), ..one(at) }),
+            )
+        };
+        let copy = |of: &Families| Families::decode(&of.encode()).unwrap();
+        let [mut one, mut other] = [(); 2].map(|()| Families::default());
+        one.add(of("a", 3000));
+        other.add(of("b", 3000));
+        one.add(of("c", 10));
+        assert!(one.dropped() > 1000);
+
+        let is_at_rest = (0..5).any(|_| !(one.merge(copy(&other)) | other.merge(copy(&one))));
+        assert!(is_at_rest);
+        for node in [one, other] {
+            let counts = BTreeMap::from_iter(node.counts("team"));
+            assert!(counts["a"] > 900 && counts["b"] > 900 && counts["c"] == 10, "{counts:?}");
+            assert_eq!(node.bytes, copy(&node).bytes);
         }
     }
 

@@ -14,8 +14,10 @@ mod relabel;
 mod ruler;
 mod setup;
 mod sites;
+mod tenants;
 
 pub use cluster::lost_files;
+pub use tenants::TenantStats;
 
 use crate::backup::BackupStats;
 use crate::rejections::RejectionsByCause;
@@ -131,8 +133,7 @@ pub struct CoreStats {
     pub ruler: RulerStats,
     pub access: AccessStats,
     pub relabeling: RelabelStats,
-    /// Whether the last reload of `tenants.file` has failed. Only core 0 sets it.
-    pub are_overrides_bad: bool,
+    pub tenants: TenantStats,
     /// Tasks alive.
     pub tasks: u64,
     /// Messages waiting in the core's inbox.

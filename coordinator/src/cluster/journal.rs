@@ -15,6 +15,7 @@ use crate::rpc::{
 use m3_cluster::topology::journal::{CatchUp, JournalExtent, JournalPosition};
 use m3_dbnode::replica::Period;
 use m3_dbnode::request::{WriteJob, WriteResponse};
+use m3_dbnode::tenant::TenantHash;
 use m3_io::time::{self, Monotonic};
 use m3_io::{CoreId, Epoch, Notify};
 use m3_metric::murmur3::murmur3_32;
@@ -258,6 +259,9 @@ impl Cluster {
         }
 
         let period = Period::of_samples(job.to.namespace, job.samples.as_slice());
+        let samples = (job.samples.as_slice(), &job.buffer[..]);
+        let late_tenants = |store: &_| self.node.late_tenants(store, samples, period.first_ns);
+        let tenants = self.node.store().namespace(job.to.namespace).and_then(late_tenants);
         let _storing = self.journal.storing.borrow().clone();
         let mut result = self.node.run_write_job(job).await;
 
@@ -269,7 +273,8 @@ impl Cluster {
         let missing = result.counts.retryable_count() + result.counts.exhausted.count;
         let is_complete = missing == 0 && result.panicked.is_none();
         if is_complete || result.counts.accepted > 0 {
-            self.record(JournalEntry { batch: is_complete.then_some(id), period }, others);
+            let entry = JournalEntry { batch: is_complete.then_some(id), period };
+            self.record(entry, others, tenants.as_deref());
         }
         result
     }
@@ -280,7 +285,13 @@ impl Cluster {
         position == JournalPosition { log: self.journal.id, frame: end }
     }
 
-    pub(crate) fn record(&self, entry: JournalEntry, others: Vec<Recipient>) {
+    /// `tenants` are those with late samples, if they are known.
+    pub(crate) fn record(
+        &self,
+        entry: JournalEntry,
+        others: Vec<Recipient>,
+        tenants: Option<&[TenantHash]>,
+    ) {
         self.journal.add(entry, others, time::now());
         let count = self.journal.records.borrow().len();
         debug_assert!(
@@ -290,7 +301,7 @@ impl Cluster {
         self.shared.journal_ends.set(self.port.core(), self.journal.extent(count).end);
         // Since the samples were stored, a result from a replica that lacks them may have been
         // cached.
-        self.node.note_if_late(entry.period.first_ns);
+        self.node.note_if_late(entry.period.first_ns, tenants);
     }
 }
 

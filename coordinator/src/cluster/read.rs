@@ -11,8 +11,7 @@ use super::Cluster;
 use super::layout::Layout;
 use crate::CoordinatorError;
 use crate::fan_out::{NodeResults, RequestLimits};
-use crate::result_cache::Change;
-use crate::rpc::{self, ReadError, ReadHeader, ReadResponse, ReadRpc, Rpc};
+use crate::rpc::{self, ReadError, ReadHeader, ReadResponse, ReadRpc, ReadTenant, Rpc};
 use hedge::HedgeCounts;
 use m3_cluster::topology::{ReadLevel, ReadPlan, read_plan, read_plan_for};
 use m3_dbnode::error::FetchError;
@@ -50,11 +49,6 @@ impl Cluster {
     #[must_use]
     pub const fn hedge_counts(&self) -> HedgeCounts {
         self.hedges.counts()
-    }
-
-    /// The last changes of settled samples that the cores of this node know.
-    pub(crate) fn own_changes(&self) -> Vec<Change> {
-        Change::of_cores(self.me.incarnation, self.node.last_changes())
     }
 
     /// Plans a read of all shards or `only` some, without the `failed` nodes.
@@ -96,7 +90,13 @@ impl Cluster {
         let owners = layout.owners;
         let epoch = layout.topology.epoch();
         let second = second.iter().map(ToString::to_string).collect();
-        let header = ReadHeader { second, series_max, owners, settings: self.settings(), epoch };
+        let tenant = limits.owner().map(|owner| ReadTenant {
+            name: owner.account.name.clone(),
+            is_for_rule: owner.is_for_rule,
+            is_exclusive: owner.is_exclusive,
+        });
+        let settings = self.settings();
+        let header = ReadHeader { second, series_max, owners, settings, epoch, tenant };
         let response = self.call(node, (header, request), limits.deadline).await?;
         let ReadResponse { status, results: responses } = response;
         let node = Some(Arc::clone(node));

@@ -36,8 +36,8 @@ impl<'a> Session<'a> {
         request: &'a GraphiteRequest,
         permit: ReadPermit,
     ) -> Self {
-        let memory = fetcher.shared.storage.queries_memory.begin();
-        let mut turn = fetcher.node.turns().begin().await;
+        let memory = fetcher.memory(&request.fetch);
+        let mut turn = fetcher.node.turns().begin_for(memory.owner()).await;
         turn.end();
 
         let held = RefCell::new((memory.hold(), 0));

@@ -84,11 +84,12 @@ impl QueryEngine {
             let mut notes = Notes::default();
             let mut cost = QueryCost::default();
             if !kept.changes.is_empty() {
+                let limits = self.fetcher.context(&request.fetch, permit).tenant_limits();
                 let changes = self
                     .fetcher
                     .reader(&request.fetch)
                     .with_owners(&request.fetch, async |owners| {
-                        Ok(owners.last_changes(permit.deadline()).await?)
+                        Ok(owners.last_changes(&limits).await?)
                     });
                 let (changes, unmet) = changes.await?;
                 cost.changes.note(changes);

@@ -149,7 +149,7 @@ impl QueryEngine {
 
         let mut different = None;
         for (all, read) in found.iter_mut().zip(reads) {
-            let mut turn = self.node.turns().begin().await;
+            let mut turn = self.node.turns().begin_for(context.memory.owner()).await;
             // The sort is stable, so the sources of a series stay in their order.
             all.sort_by(|a, b| a.series.labels.cmp(&b.series.labels));
             for one in std::mem::take(all) {
@@ -201,8 +201,8 @@ impl QueryEngine {
                     matchers: matchers.iter().chain(part).cloned().collect(),
                     start_ms: *start_ms,
                     end_ms: *end_ms,
-                    series_max: context.limits.series,
-                    cut: !context.limits.exhaustive,
+                    series_max: context.series_max(),
+                    cut: !context.limits.exhaustive || context.series_max() < context.limits.series,
                     samples_max: self.shared.query.samples_max,
                     is_counted: !fetch.is_own && !fetch.is_check,
                     shards: None,
@@ -248,7 +248,8 @@ impl QueryEngine {
     ) -> Result<(Vec<DetailedSeries>, bool, Vec<String>), CoordinatorError> {
         let limits = &context.limits;
         let is_for_query = request.for_query.is_some();
-        let budget = is_for_query.then(|| Arc::clone(&context.memory));
+        let is_charged = is_for_query || context.memory.owner().is_some();
+        let budget = is_charged.then(|| Arc::clone(&context.memory));
         let read =
             owners.read_shards(request, None, RequestLimits { deadline: context.deadline, budget });
         let mut series = Vec::new();
@@ -268,6 +269,7 @@ impl QueryEngine {
             warnings.append(&mut of_core.warnings);
         }
 
+        context.tenants.check_series(matched.min(limits.series))?;
         series.sort_by(|a, b| a.series.labels.cmp(&b.series.labels));
         if !is_for_query && limits.exhaustive && matched >= limits.series {
             return Err(CoordinatorError::Invalid(format!(

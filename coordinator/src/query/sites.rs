@@ -63,6 +63,9 @@ impl QueryEngine {
             plan.restrict(&restriction.matchers, &restriction.strip);
         }
 
+        let steps_ms = request.params.end_ms.saturating_sub(request.params.start_ms);
+        self.fetcher.tenants(fetch).check_length(steps_ms)?;
+        self.check_length(&plan, fetch, steps_ms)?;
         let is_cut = self.limit_range(&mut plan, fetch)?.is_some();
         let wanted = request.fragments.iter().map(|(at, _)| plan.fragments()[*at].clone());
         let wanted: Vec<_> = wanted.collect();
@@ -144,7 +147,7 @@ impl QueryEngine {
 
             let mut evaluation = FragmentEval::new(fragment);
             let mut held = context.memory.hold();
-            let mut turn = self.node.turns().begin().await;
+            let mut turn = self.node.turns().begin_for(context.memory.owner()).await;
 
             for DetailedSeries { series, details } in series {
                 times_ms.clear();

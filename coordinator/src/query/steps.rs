@@ -21,6 +21,8 @@ impl QueryEngine {
             plan.restrict(&restriction.matchers, &restriction.strip);
         }
 
+        // The range has been widened to whole steps.
+        self.check_length(&plan, fetch, self.shared.query.lookback_ms)?;
         let range_max_ms = self.limit_range(&mut plan, fetch)?;
         self.fetcher.waits(fetch)?;
 

@@ -10,7 +10,6 @@ use crate::request::{FetchOptions, Limited, Notes};
 use crate::result_cache::Change;
 use crate::rpc::{ReadError, ReadRpc};
 use m3_cluster::topology::{ReadLevel, ReadPart};
-use m3_io::time::Monotonic;
 use m3_io::{Either, Gate, oneshot, race, spawn, time};
 use m3_metric::ShardSet;
 use std::cell::RefCell;
@@ -153,8 +152,11 @@ impl Owners {
     }
 
     /// The last changes of settled samples that the owners know.
-    pub(crate) async fn last_changes(&self, deadline: Monotonic) -> Result<Vec<Change>, ReadError> {
-        let read = async |part: ReadPart| self.reader.changes_of(&part.primary, deadline).await;
+    pub(crate) async fn last_changes(
+        &self,
+        limits: &RequestLimits,
+    ) -> Result<Vec<Change>, ReadError> {
+        let read = async |part: ReadPart| self.reader.changes_of(&part.primary, limits).await;
         Ok(Box::pin(ByNodes::new(self.clone(), read).gather()).await?.responses.concat())
     }
 
@@ -175,7 +177,7 @@ impl Owners {
     async fn probe(&self, node: &Arc<str>) {
         if let Some(cluster) = &self.reader.cluster {
             let deadline = time::now().plus(cluster.levels().fetch_timeout);
-            let _ = self.reader.changes_of(node, deadline).await;
+            let _ = self.reader.changes_of(node, &deadline.into()).await;
         }
     }
 
@@ -265,7 +267,8 @@ impl<R: Sharded> Hedged for ByShards<R> {
         if is_substitute && reader.remote(&part.primary).is_none() {
             // Like another node's result, it counts against the query's memory only once it is
             // taken.
-            limits.budget = Some(reader.shared.storage.queries_memory.begin());
+            limits.budget =
+                Some(reader.shared.storage.queries_memory.begin_for(self.limits.owner().cloned()));
             node = Some(Arc::clone(&part.primary));
         }
 

@@ -185,7 +185,11 @@ impl Replica {
         let others = others.map(|core| Recipient::new(&core.node, CoreId(core.part.number)));
         let owners = self.cluster.co_owners(&layout);
         let later = owners.iter().map(|(node, _)| Recipient::after_restart(node));
-        self.cluster.record(JournalEntry { batch: None, period }, others.chain(later).collect());
+        self.cluster.record(
+            JournalEntry { batch: None, period },
+            others.chain(later).collect(),
+            None,
+        );
     }
 
     /// Waits until `bytes`, whose transfer began at `begun`, are within the node's rate.

@@ -18,6 +18,7 @@ use crate::rpc::{
     ReadHeader, ReadResponse, ReadStatus, Recompute, RpcError, SeriesAdmitted, WriteAck,
     WriteHeader,
 };
+use crate::tenants::reads::RequestTenants;
 use m3_dbnode::request::{
     EvaluateFragment, FindExemplars, ForwardSamples, LateSamplesRequest, ReadRaw, ReadSeries,
     Request, SearchLabels, SumWindows,
@@ -67,8 +68,8 @@ impl Replica {
             this.forward(r, |r| ReplicaMessage::Files(FileRequest::Read(r))).await
         });
         rpcs.on(self, async |this, request: ReadDigest, _| Ok(this.read_digest(request).await));
-        rpcs.on(self, async |this, GetChanges {}, _| {
-            Ok(LastChanges { changes: this.reader.ask_for_changes().await? })
+        rpcs.on(self, async |this, request: GetChanges, _| {
+            Ok(LastChanges { changes: this.reader.ask_for_changes(request).await? })
         });
 
         let cluster = &self.cluster;
@@ -150,7 +151,7 @@ impl Replica {
     ) -> Result<ReadResponse<ReadRaw>, RpcError> {
         let (reader, limits) = self.admit_read(&header, incoming)?;
         let read = async {
-            let changes = self.cluster.own_changes();
+            let changes = reader.own_changes(limits.exclusive_tenant());
             Ok(NodeResults { changes, ..reader.read_local(&request, &limits).await? })
         };
         respond(read, incoming).await
@@ -163,7 +164,15 @@ impl Replica {
         incoming: &IncomingRequest,
     ) -> Result<(Reader, RequestLimits), RpcError> {
         let reader = self.check_readable(header.owners, header.epoch, header.settings)?;
-        let budget = Some(self.cluster.shared.storage.queries_memory.begin());
+        let shared = &self.cluster.shared;
+        let owner = header.tenant.as_ref().and_then(|tenant| {
+            let names = std::slice::from_ref(&tenant.name);
+            let tenants = RequestTenants::new(&shared.tenants, &self.node.catalog(), names);
+            let mut owner = tenants.owner(tenant.is_for_rule)?;
+            owner.is_exclusive &= tenant.is_exclusive;
+            Some(owner)
+        });
+        let budget = Some(shared.storage.queries_memory.begin_for(owner));
         Ok((reader, RequestLimits { deadline: time::now().plus(incoming.time_left), budget }))
     }
 

@@ -100,6 +100,8 @@ struct Counts {
     used: AtomicU32,
     /// The cells with [`REJECTED`]. Cores that change a cell together may miscount.
     rejected: AtomicI64,
+    /// The entries that were added for series beyond the limits of their tenants.
+    beyond_limits: AtomicU64,
 }
 
 /// The routes of one namespace on one side.
@@ -114,6 +116,11 @@ pub(crate) struct RouteTable {
     /// The index, with linear probing. A place has the number of an entry plus one, and above that
     /// as many bits of the key's hash as fit.
     places: Box<[AtomicU32]>,
+    /// For each entry, what `write/limit.rs` has decided about its series. Without tenants these
+    /// are never written, and so take no memory.
+    decisions: Box<[AtomicU64]>,
+    /// For each entry with a decision, the id by which its tenant's leader knows the series.
+    series_ids: Box<[AtomicU64]>,
     counts: Counts,
     is_being_copied: AtomicBool,
 }
@@ -137,6 +144,8 @@ impl RouteTable {
             width,
             more_cells: zeroed(capacity * (width - 1)),
             places: zeroed(places),
+            decisions: zeroed(capacity),
+            series_ids: zeroed(capacity),
             counts: Counts::default(),
             is_being_copied: AtomicBool::new(false),
         }
@@ -160,6 +169,30 @@ impl RouteTable {
     #[inline(always)]
     pub(crate) fn hash(&self, entry: u32) -> u32 {
         self.entries[entry as usize].hash.load(Relaxed)
+    }
+
+    /// The decision about an entry; zero if there is none, or no such entry.
+    #[inline(always)]
+    pub(crate) fn decision(&self, entry: u32) -> u64 {
+        self.decisions.get(entry as usize).map_or(0, |decision| decision.load(Acquire))
+    }
+
+    /// The series id of an entry that has a decision.
+    pub(crate) fn series_id(&self, entry: u32) -> u64 {
+        self.series_ids[entry as usize].load(Relaxed)
+    }
+
+    /// Records a decision, if there is such an entry.
+    pub(crate) fn set_decision(&self, entry: u32, series_id: u64, decision: u64) {
+        if let Some(cell) = self.decisions.get(entry as usize) {
+            self.series_ids[entry as usize].store(series_id, Relaxed);
+            cell.store(decision, Release);
+        }
+    }
+
+    /// Counts entries of series that a tenant's limits have rejected, and returns all so far.
+    pub(crate) fn add_beyond_limits(&self, count: u64) -> u64 {
+        self.counts.beyond_limits.fetch_add(count, Relaxed) + count
     }
 
     /// The entry with `key`, which is expected to follow entry `previous`.
@@ -324,6 +357,7 @@ impl RouteTable {
         );
         *copy.counts.used.get_mut() = used;
         *copy.counts.rejected.get_mut() = self.counts.rejected.load(Relaxed);
+        *copy.counts.beyond_limits.get_mut() = self.counts.beyond_limits.load(Relaxed);
         for (number, entry) in (0..used).zip(&self.entries) {
             let key = entry.key();
             if key.words()[1] == 0 {
@@ -333,6 +367,9 @@ impl RouteTable {
             copy.entries[number as usize].fill(key, hash, entry.next.load(Relaxed));
             for (to, from) in copy.cells_from(number, 0).zip(self.cells_from(number, 0)) {
                 to.set(from.get());
+            }
+            if let decision @ 1.. = self.decision(number) {
+                copy.set_decision(number, self.series_id(number), decision);
             }
 
             let (mut places, hash_bits) = copy.probe(key);

@@ -9,6 +9,7 @@
 use super::RpcError;
 use super::messages::*;
 use super::statsd::*;
+use super::tenants::*;
 use m3_dbnode::replica::BlockList;
 use m3_dbnode::replica::files::FileOffer;
 use m3_dbnode::request::{
@@ -116,18 +117,18 @@ fields! { write_plain, read_plain:
     PullSeries { range, digests }
     JournalDigest { batches, changes, deletions }
     WindowStatus { closed_ns, due_ns, progress, rules, rank, is_busy, best }
-    Empty {} GetChanges {} CleanTombstones {} GetEtcdCopy {}
+    Empty {} GetChanges { ; tenant } CleanTombstones {} GetEtcdCopy {}
     ListBlocks { ; with_hidden }
     GetLateWindows {} LateWindows { records }
 }
 
 fields! { write_sized, read_sized:
-    ReadHeader { second, series_max, owners; settings, epoch }
+    ReadHeader { second, series_max, owners; settings, epoch, tenant }
     WriteHeader { round, batch, owners; settings, epoch, is_forwarded, is_only_copy }
     CoreHeader { core; settings, epoch, is_move }
     LastChanges { changes }
     DeleteSeries { namespaces, selectors, start_ms, end_ms, stamp_ms; settings, epoch }
-    ReadDigest { owners, periods, cursors; settings, epoch }
+    ReadDigest { owners, periods, cursors; settings, epoch, tenant }
     ListDeletions { digest }
     DeletionList { deletions }
     GetWindowStatus { resolution }
@@ -155,6 +156,10 @@ fields! { write_plain, read_plain:
     GetTargetStatus { target }
     LateSamplesRequest { target, job, end_ns, are_sent }
     LateSampleSets { sets }
+    ReportTenants { reports }
+    TenantsReported { responses }
+    GetTenantUsage { names, metrics_max }
+    TenantUsageList { led, stored }
 }
 v1!(PutEtcdCopy, |Self { bytes }, out| out.extend(bytes), |from| Self { bytes: read_rest(from) });
 v1!(CallRuler, |Self { bytes }, out| out.extend(bytes), |from| Self { bytes: read_rest(from) });

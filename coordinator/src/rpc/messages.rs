@@ -57,7 +57,12 @@ messages! {
         owners: u32 = 3,
         settings: Option<u32> = 4,
         epoch: i64 = 5,
+        tenant: Option<ReadTenant> = 6,
     }
+
+    /// The tenant that a read is charged to, as in `QueryOwner`.
+    #[derive(Clone)]
+    ReadTenant { name: String = 1, is_for_rule: bool = 2, is_exclusive: bool = 3 }
 
     /// Precedes the results of a read.
     ReadStatus {
@@ -109,7 +114,10 @@ messages! {
     ForgetOrdinals { core: u32 = 1, namespace: NamespaceId = 2, round: u64 = 3 }
 
     /// Return each core's last change of settled samples.
-    GetChanges {}
+    GetChanges {
+        /// Only the changes that concern this tenant.
+        tenant: Option<String> = 1,
+    }
     LastChanges { changes: Vec<Change> = 1 }
 
     /// Carry out a [`crate::message::DeleteJob`].
@@ -190,6 +198,8 @@ messages! {
         cursors: Vec<JournalCursor> = 3,
         settings: Option<u32> = 4,
         epoch: i64 = 5,
+        /// As in [`GetChanges`].
+        tenant: Option<String> = 6,
     }
 
     JournalDigest {

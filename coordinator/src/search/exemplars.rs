@@ -33,7 +33,7 @@ impl Searcher {
             return Ok(ExemplarsOutput { series: Vec::new(), notes });
         }
 
-        let deadline = permit.deadline();
+        let limits = self.fetcher.context(fetch, permit).tenant_limits();
         let mut sources = Vec::new();
 
         let read = self.fetcher.reader(fetch).with_owners(fetch, async |owners| {
@@ -47,7 +47,7 @@ impl Searcher {
                 let start_ms = *start_ms;
                 let end_ms = *end_ms;
                 let request = FindExemplars { namespace, selectors, start_ms, end_ms };
-                for of_core in owners.read_nodes(request, deadline.into()).all().await? {
+                for of_core in owners.read_nodes(request, limits.clone()).all().await? {
                     found.append(&mut of_core?);
                 }
             }

@@ -35,12 +35,13 @@ impl Searcher {
     pub async fn find(&self, request: FindRequest) -> Result<FuzzyMatches, CoordinatorError> {
         let FindRequest { label, sought, order, most, search } = request;
         let deadline = search.fetch.deadline();
+        let owner = self.fetcher.tenants(&search.fetch).owner(false);
         let NamesOutput { names, notes } = match label {
             Some(label) => self.label_values(label, search).await?,
             None => self.label_names(search).await?,
         };
         let mut found = Vec::new();
-        let mut turn = self.node.turns().begin().await;
+        let mut turn = self.node.turns().begin_for(owner.as_ref()).await;
 
         for name in names {
             if turn.is_over() {

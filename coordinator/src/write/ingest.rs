@@ -1,11 +1,12 @@
 //! The one entry for the samples of clients, in whatever protocol.
 //!
-//! [`Writer::ingest`] admits a write, relabels and stores its batch, and counts it. HTTP decodes a
+//! [`Writer::ingest`] admits a write, relabels, limits and stores it, and counts it. HTTP decodes a
 //! body in several ways, the cheapest first, so it takes the same steps one by one: it gets an
 //! [`Ingest`] from [`Writer::admit`], and ends with [`Ingest::finish`].
 //!
 //! Invariant: no sample of a client is stored without an [`Ingest`], which knows its tenant.
 
+use super::limit::TenantWrite;
 use super::rewrite::{Removed, Rewrite, Source};
 use super::{Routed, Writer};
 use crate::CoordinatorError;
@@ -33,6 +34,9 @@ pub struct IngestRequest<'a> {
     pub source: Source<'a>,
     /// How long the write waits at the memory limit, for protocols that cannot ask for a retry.
     pub memory_wait: Duration,
+    /// Whether the sender works off a backlog. Its tenant's rate then delays samples, and does not
+    /// reject them for good.
+    pub is_backlog: bool,
 }
 
 /// A write that is admitted.
@@ -41,6 +45,8 @@ pub struct Ingest<'a> {
     to: Destination,
     source: Source<'a>,
     begun: Monotonic,
+    /// `None` unless the node distinguishes tenants.
+    tenants: Option<Box<TenantWrite>>,
 }
 
 impl Writer {
@@ -62,6 +68,7 @@ impl Writer {
             None => Removed::default(),
         };
 
+        ingest.limit(batch).await;
         let mut response = ingest.write(std::mem::take(batch), |spare| *batch = spare).await;
         batch.clear();
         removed.count_in(&mut response.counts);
@@ -76,8 +83,14 @@ impl Writer {
         self: &'a Rc<Self>,
         request: IngestRequest<'a>,
     ) -> Result<Ingest<'a>, CoordinatorError> {
-        let IngestRequest { storage, is_aggregate_only, is_forwarded, source, memory_wait } =
-            request;
+        let IngestRequest {
+            storage,
+            is_aggregate_only,
+            is_forwarded,
+            source,
+            memory_wait,
+            is_backlog,
+        } = request;
         let begun = time::now();
 
         loop {
@@ -97,7 +110,8 @@ impl Writer {
         };
         let namespace = namespace(&self.node, storage)?.id;
         let to = Destination { is_forwarded, ..Destination::new(namespace, origin) };
-        Ok(Ingest { writer: self, to, source, begun })
+        let tenants = TenantWrite::begin(self, to, is_backlog);
+        Ok(Ingest { writer: self, to, source, begun, tenants })
     }
 }
 
@@ -124,6 +138,20 @@ impl<'a> Ingest<'a> {
     #[must_use]
     pub fn count_discarded(&self, batch: &WriteBatch) -> u64 {
         self.writer.count_discarded(self.to, batch)
+    }
+
+    /// Removes the samples beyond the limits of their tenants from a batch with labels.
+    /// [`Self::finish`] reports those of the last batch.
+    pub async fn limit(&self, batch: &mut WriteBatch) {
+        if let Some(tenants) = &self.tenants {
+            Box::pin(tenants.limit_labeled(batch)).await;
+        }
+    }
+
+    /// As [`Self::limit`], for a batch with fingerprints. Returns false if that takes the labels.
+    #[must_use]
+    pub fn limit_known(&self, batch: &mut WriteBatch) -> bool {
+        self.tenants.as_ref().is_none_or(|tenants| tenants.limit_known(batch).is_some())
     }
 
     /// Routes a batch with fingerprints for [`Self::write_routed`], if all its series are known.
@@ -174,6 +202,9 @@ impl<'a> Ingest<'a> {
 
         // Removed samples count as written only for the sender.
         let mut counts = response.counts;
+        if let Some(tenants) = self.tenants {
+            tenants.finish(&mut counts);
+        }
         let written = counts.accepted;
         let unstored = removed.not_elected + removed.dropped + removed.discarded;
         counts.accepted = written.saturating_sub(unstored);

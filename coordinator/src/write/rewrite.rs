@@ -13,6 +13,7 @@
 mod marks;
 mod outcomes;
 
+pub(super) use marks::retain_samples;
 pub use marks::{Removed, Rewritten, Sender};
 
 use super::known::NONE;

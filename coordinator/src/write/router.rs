@@ -401,7 +401,7 @@ impl Router {
     }
 
     /// The current table.
-    fn table(&mut self) -> Arc<RouteTable> {
+    pub(super) fn table(&mut self) -> Arc<RouteTable> {
         let table = self.routes.table(self.table_id(), self.layout.width);
         // Within a generation too: a copy may lack a tag, and then other cores add another.
         if !std::ptr::eq(self.tagged.as_ptr(), &*table) {
@@ -575,6 +575,32 @@ impl Router {
             splitter.split.histograms += u64::from(extra.is_some_and(|of| of.histogram.is_some()));
         }
         splitter.split
+    }
+
+    /// The entry of each sample of a batch that has label bytes, and the table that has them. New
+    /// series are added; one that is invalid or has no fingerprint gets [`NONE`].
+    pub(super) fn entries_of(&mut self, batch: &WriteBatch) -> (Arc<RouteTable>, Vec<u32>) {
+        let mut table = self.table();
+        // Tags are to be among the first entries.
+        (0..self.slots.len()).for_each(|slot| _ = self.tag(&mut table, slot));
+
+        let mut entries = Vec::with_capacity(batch.samples.len());
+        let mut keys = [None; FETCHED_AT_ONCE];
+        for (at, sample) in batch.samples.as_slice().iter().enumerate() {
+            if at.is_multiple_of(FETCHED_AT_ONCE) {
+                self.compute_keys(batch, at, &mut keys);
+            }
+
+            let previous = entries.last().copied().unwrap_or(NONE);
+            let entry = keys[at % FETCHED_AT_ONCE].and_then(|key| {
+                table.follow(previous, key).or_else(|| {
+                    let hash = self.hash_new(batch.labels_of(sample)).ok()?;
+                    self.add(&mut table, previous, key, hash)
+                })
+            });
+            entries.push(entry.unwrap_or(NONE));
+        }
+        (table, entries)
     }
 
     /// Replaces `keys`, which are those of the samples before number `first`, by those from it on.

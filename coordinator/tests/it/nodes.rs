@@ -10,6 +10,7 @@ use m3_coordinator::message::Message;
 use m3_coordinator::request::{FetchOptions, Notes, QueryRequest};
 use m3_coordinator::result_cache::ResultCache;
 use m3_coordinator::shared::{QueryDefaults, Shared};
+use m3_coordinator::tenants::registry::Registry;
 use m3_coordinator::{Coordinator, CoordinatorError};
 use m3_dbnode::cluster_time::ClockReading;
 use m3_dbnode::memory::Memory;
@@ -108,6 +109,7 @@ fn shared() -> Shared {
         recent: RecentReads::new(&RecentConfig::default()),
         cores_rejecting: AtomicU32::new(0),
         changes: CoreCounters::new(SHARDS.core_count),
+        tenant_changes: Default::default(),
         corrupt_files: CoreCounters::new(SHARDS.core_count),
     });
 
@@ -117,6 +119,7 @@ fn shared() -> Shared {
         labels: LabelLimits::default(),
         results: ResultCache::new(1 << 20),
         routes: Arc::new(m3_coordinator::routes::Routes::new(SHARDS.core_count)),
+        tenants: Registry::new(1, Duration::from_secs(1200)),
         journal_ends: CoreCounters::new(SHARDS.core_count),
         journal_activity: Default::default(),
     }

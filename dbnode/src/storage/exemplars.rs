@@ -99,7 +99,7 @@ impl Exemplars {
         let matches = |labels: &[u8]| {
             compiled.iter().any(|matchers| matchers.matches_within(labels, &work) == Ok(true))
         };
-        let mut budget = self.scanner.read_budget(pending.deadline()).await;
+        let mut budget = self.scanner.read_budget_for(pending.owner(), pending.deadline()).await;
         let mut found = Vec::new();
         let mut last = None;
 

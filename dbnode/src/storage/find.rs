@@ -5,6 +5,7 @@ use super::flush::FlushManager;
 use super::peer_series::PeerSeries;
 use super::state::CoreState;
 use crate::error::FetchError;
+use crate::tenant::QueryOwner;
 use crate::turn::{QueryTurn, QueryTurns};
 use m3_index::{Matchers, Postings, search_work_max};
 use m3_io::failpoint;
@@ -89,7 +90,16 @@ impl Scanner {
     }
 
     pub(super) async fn read_budget(&self, deadline: Monotonic) -> ReadBudget<'_> {
-        let turn = self.turns.begin().await;
+        self.read_budget_for(None, deadline).await
+    }
+
+    /// The budget of a read that takes the turns of a tenant, if it has an `owner`.
+    pub(super) async fn read_budget_for(
+        &self,
+        owner: Option<&QueryOwner>,
+        deadline: Monotonic,
+    ) -> ReadBudget<'_> {
+        let turn = self.turns.begin_for(owner).await;
         let series = 0;
         let samples = 0;
         let checks_memory = true;

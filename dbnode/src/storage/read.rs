@@ -125,7 +125,7 @@ impl Reads {
         let is_canceled = || pending.reply.is_abandoned();
         let mut trace = Trace::begin(request.is_traced);
         let mut held = pending.budget.as_ref().map(QueryMemory::hold);
-        let mut budget = self.scanner.read_budget(pending.deadline()).await;
+        let mut budget = self.scanner.read_budget_for(pending.owner(), pending.deadline()).await;
         trace.note_turn();
         budget.cancel_if(&is_canceled);
 
@@ -220,7 +220,7 @@ impl Reads {
         let erased = time::timeout(pending.time_left, self.state.erasing.acquire(1));
         drop(erased.await.map_err(|_| FetchError::Timeout)?);
 
-        let mut budget = self.scanner.read_budget(deadline).await;
+        let mut budget = self.scanner.read_budget_for(pending.owner(), deadline).await;
         let mut found = self
             .scanner
             .find(job.namespace, selectors, range, None, Purpose::Labels, &mut budget)
@@ -324,7 +324,7 @@ impl Reads {
         let reach = job.reach();
         let is_canceled = || pending.reply.is_abandoned();
         let mut held = pending.budget.as_ref().map(QueryMemory::hold);
-        let mut budget = self.scanner.read_budget(pending.deadline()).await;
+        let mut budget = self.scanner.read_budget_for(pending.owner(), pending.deadline()).await;
         budget.cancel_if(&is_canceled);
 
         let selectors = [job.matchers.as_slice()];
@@ -421,7 +421,7 @@ impl Reads {
         let request = &pending.request;
         let is_canceled = || pending.reply.is_abandoned();
         let mut held = pending.budget.as_ref().map(QueryMemory::hold);
-        let mut budget = self.scanner.read_budget(pending.deadline()).await;
+        let mut budget = self.scanner.read_budget_for(pending.owner(), pending.deadline()).await;
         budget.cancel_if(&is_canceled);
 
         let selectors = [request.matchers.as_slice()];

@@ -6,6 +6,7 @@ use crate::error::FetchError;
 use crate::replica::Period;
 use crate::replica::cache::DigestCache;
 use crate::shared::Shared;
+use crate::tenant::TenantHash;
 use m3_io::panics::abort_on_panic_future;
 use m3_io::time::Monotonic;
 use m3_io::{CoreId, Notify, Semaphore};
@@ -75,6 +76,12 @@ impl CoreState {
 
     /// Invalidates cached query results.
     pub(super) fn note_change(&self) {
+        self.note_change_of(None);
+    }
+
+    /// Invalidates the cached query results that may include series of `tenants`, or else all.
+    pub(super) fn note_change_of(&self, tenants: Option<&[TenantHash]>) {
+        self.shared.tenant_changes.note(tenants);
         self.shared.changes.set(self.core, self.last_change() + 1);
     }
 

@@ -194,6 +194,14 @@ pub enum StatusCall {
     Sites(Caller),
     /// The elections of HA pairs. Has the caller, since it covers all tenants.
     Ha(Caller),
+    /// The usage and the limits of the tenants that the caller may see.
+    Tenants {
+        caller: Caller,
+        /// Only this one.
+        name: Option<String>,
+        /// How many of each tenant's largest metrics are listed.
+        metrics_max: usize,
+    },
     /// Which times each namespace accepts.
     Import,
     /// The state of relabeling. Has the caller, since it covers all tenants.

@@ -34,6 +34,7 @@ mod ruler;
 mod rules;
 mod status;
 mod table;
+mod tenant;
 mod write;
 
 pub use admission::Admission;
@@ -42,6 +43,7 @@ pub use lookup::routes;
 pub use origin::{AllowedOrigins, OriginCheck};
 pub use table::ImportKind;
 use table::{Kind, about};
+pub use tenant::{TENANT_HEADER, identify_tenants};
 pub use write::{import_kind, write_format};
 
 /// The listener that received a request.
@@ -107,6 +109,7 @@ impl Api {
         let mut caller = self.settings.caller.clone();
         if let Some(user) = &request.user {
             caller.permissions = user.permissions;
+            caller.tenants.clone_from(&user.tenants);
         }
         caller
     }

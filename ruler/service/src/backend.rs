@@ -189,9 +189,10 @@ impl<'a> GroupBackend<'a> {
         let matchers: Vec<_> = self.id.tenant.iter().map(matcher).collect();
         let restriction =
             (!matchers.is_empty()).then(|| TagRestriction { matchers, strip: Vec::new() });
+        let tenants = self.env.core.coordinator.tenant_in(&self.id.tenant);
         let fetch = FetchOptions {
             timeout: self.env.config().query.timeout,
-            caller: Caller { restriction, ..Caller::default() },
+            caller: Caller { restriction, tenants, ..Caller::default() },
             fans_out: true,
             ..FetchOptions::default()
         };

@@ -2,6 +2,8 @@
 
 use crate::manager::Manager;
 use crate::store::{Document, FILES, StoreError, digest};
+use m3_cluster::tenants::Limit;
+use m3_coordinator::tenants::reads::LimitExceeded;
 use m3_http::api::ApiError;
 use m3_http::api::ruler::{RulerAction, RulerCall};
 use m3_http::reply::JSON;
@@ -9,7 +11,7 @@ use m3_io::{run_blocking, time};
 use m3_ruler::file::{Group, parse_group, write_file, write_group, write_namespaces};
 use m3_ruler::limits::FILE_BYTES_MAX;
 use m3_state::message::ADOPTED_WITHIN;
-use m3_state::ruler::{GroupId, Namespace, RulerReply, Tenant};
+use m3_state::ruler::{GroupId, Groups, Namespace, RulerReply, Tenant};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -83,7 +85,7 @@ impl Manager {
         namespace: Option<String>,
         name: Option<String>,
     ) -> RulerReply {
-        let all = Arc::clone(&self.groups.borrow());
+        let all = self.groups();
         let write = move || {
             let allows =
                 |wanted: &Option<String>, name| wanted.is_none() || wanted.as_ref() == Some(name);
@@ -117,6 +119,7 @@ impl Manager {
         let group = parsed.value;
         let id = GroupId { tenant, file, name: group.name.clone() };
         self.check_limits(&id, &group)?;
+        self.check_tenant_limits(&id, &group).map_err(|why| ApiError::bad_data(why.to_string()))?;
 
         let replace = move |groups: &mut Vec<Group>| match groups
             .iter_mut()
@@ -174,6 +177,30 @@ impl Manager {
             Ok(())
         };
         Ok(self.edit(&key, edit_document).await?)
+    }
+
+    fn check_tenant_limits(&self, id: &GroupId, group: &Group) -> Result<(), LimitExceeded> {
+        let coordinator = &self.env.core.coordinator;
+        let Some(scope) = coordinator.tenant_in(&id.tenant) else { return Ok(()) };
+        let limits = coordinator.limits_of(&scope.names);
+        let rules = group.rules.len();
+        let present = || format!("the group has {rules} rules; divide it");
+        limits.check(Limit::RulesPerGroup, rules as f64, present)?;
+
+        // A tenant above a lowered limit can still change its groups.
+        let all = self.groups();
+        if all.contains_key(id) {
+            return Ok(());
+        }
+        let count =
+            all.keys().filter(|of| of.tenant.get(&scope.label) == scope.names.first()).count();
+        let present = || format!("it has {count} rule groups; delete or merge some");
+        limits.check(Limit::RuleGroups, (count + 1) as f64, present)
+    }
+
+    /// The groups in force.
+    pub fn groups(&self) -> Arc<Groups> {
+        Arc::clone(&self.groups.borrow())
     }
 
     fn check_limits(&self, id: &GroupId, group: &Group) -> Result<(), ApiError> {

@@ -6,6 +6,7 @@ use super::exposition::{COUNTER, Exposition, GAUGE};
 use super::{CoreStats, LinesStats, NamespaceStats, cluster, ha, m3msg, relabel, sites};
 use crate::shared::Shared;
 use m3_coordinator::stats::{LATENCY_BOUNDS_S, Latency};
+use m3_coordinator::tenants::registry::Tenant;
 use m3_dbnode::catalog::Catalog;
 use m3_dbnode::downsample::DownsampleStats;
 use m3_dbnode::recent::ReadTotal;
@@ -14,6 +15,8 @@ use m3_io::file::DiskSpace;
 use m3_io::net::tls::{HandshakeCounts, HandshakeFailure};
 use m3_metric::time::NS_PER_MS;
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 /// The values of one scrape.
 pub(super) struct Scrape<'a> {
@@ -38,6 +41,9 @@ pub(super) struct NodeStats {
     cache_bytes: f64,
     cache_hits: u64,
     cache_misses: u64,
+    pub(super) tenants: Vec<Arc<Tenant>>,
+    /// The samples that `tenants.max` has rejected.
+    pub(super) beyond_tenants_max: u64,
 }
 
 impl Scrape<'_> {
@@ -64,6 +70,7 @@ pub(super) const SECTIONS: &[Section] = &[
     ("m3msg", m3msg::listener),
     ("HA pairs", ha::pairs),
     ("Recording and alerting rules", super::ruler::rules),
+    ("Tenants", super::tenants::tenants),
     ("Namespaces", namespaces),
     ("Block files", block_files),
     ("Commit log", commit_log),
@@ -101,6 +108,8 @@ pub fn render(
         cache_bytes: cache.bytes as f64,
         cache_hits: cache.found,
         cache_misses: cache.missed,
+        tenants: shared.queries.tenants.all(),
+        beyond_tenants_max: shared.queries.tenants.beyond_max.load(Ordering::Relaxed),
     };
 
     let mut text = Exposition::default();

@@ -11,12 +11,13 @@
 use crate::cluster::Cluster;
 use crate::cluster::layout::Layout;
 use crate::cluster::peers::KeptCursors;
+use crate::fan_out::RequestLimits;
 use crate::message::Message;
 use crate::message::replica::ReplicaMessage;
 use crate::rpc::{JournalCursor, JournalDigest, ReadDigest, ReadError};
 use m3_dbnode::replica::Period;
 use m3_dbnode::storage::CorruptFile;
-use m3_io::time::{self, Monotonic};
+use m3_io::time;
 use m3_io::{CoreId, Gone, all_settled, oneshot};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -33,9 +34,9 @@ impl Cluster {
         &self,
         (layout, second): (&Layout, &Arc<str>),
         periods: &[Period],
-        deadline: Monotonic,
+        limits: &RequestLimits,
     ) -> Result<Option<JournalDigest>, ReadError> {
-        let digest = self.compare_journals(layout, second, periods, deadline).await?;
+        let digest = self.compare_journals(layout, second, periods, limits).await?;
         let peers = &self.peers;
         if digest.is_none() {
             peers.cursors.borrow_mut().remove(second);
@@ -50,15 +51,17 @@ impl Cluster {
         layout: &Layout,
         second: &Arc<str>,
         periods: &[Period],
-        deadline: Monotonic,
+        limits: &RequestLimits,
     ) -> Result<Option<JournalDigest>, ReadError> {
         let owners = layout.owners;
         let epoch = layout.topology.epoch();
         let Some(cursors) = self.cursors_in(second, epoch).await? else { return Ok(None) };
         let periods = periods.to_vec();
         let settings = self.settings();
-        let request = ReadDigest { owners, periods, cursors: cursors.clone(), settings, epoch };
-        let digest = self.call(second, request, deadline).await?;
+        let tenant = limits.exclusive_tenant().map(str::to_owned);
+        let request =
+            ReadDigest { owners, periods, cursors: cursors.clone(), settings, epoch, tenant };
+        let digest = self.call(second, request, limits.deadline).await?;
         let Some(mut digest) = digest.filter(|digest| digest.batches.len() == cursors.len()) else {
             return Ok(None);
         };

@@ -246,7 +246,7 @@ impl Rewritten {
 /// Keeps the samples for which `is_kept` holds, with their fingerprints. It gets a sample's mark,
 /// the sample, and whether that is a native histogram.
 #[inline(always)]
-fn retain_samples(
+pub(in crate::write) fn retain_samples(
     WriteBatch { samples, fingerprints, .. }: &mut WriteBatch,
     marks: &[u32],
     mut is_kept: impl FnMut(u32, &Sample, bool) -> bool,

@@ -12,8 +12,8 @@ use m3_metric::Permission;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Admission {
     /// The required permission; `None` means that no authentication is needed.
-    permission: Option<Permission>,
-    kind: Kind,
+    pub(super) permission: Option<Permission>,
+    pub(super) kind: Kind,
 }
 
 impl Admission {
@@ -76,7 +76,8 @@ impl Admission {
         }
 
         if user.is_tenant_restricted() && !about(self.kind).allows_tenants {
-            let name = &user.name;
+            let name =
+                if user.labels.is_empty() { "a request with X-Scope-OrgID" } else { &user.name };
             return reject(format!(
                 "this endpoint covers the data of all tenants, and {name} is restricted to one"
             ));

@@ -148,3 +148,5 @@ pub(super) const RULE_FILTER: Params = &[
 ];
 pub(super) const TENANT: Params =
     &[param("tenant", "string", "For a user without labels: a label of a tenant, as in team=a.")];
+pub(super) const TENANT_NAME: Params =
+    &[param("tenant", "string", "Only the tenant of this name.")];

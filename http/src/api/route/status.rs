@@ -21,6 +21,9 @@ const ENTRIES_MAX: usize = 10_000;
 const QUERIES: usize = 20;
 /// Entries of `status/metric_names_stats`, as in VictoriaMetrics.
 const METRICS: usize = 1000;
+/// The largest metrics of each tenant in `status/tenants`: the default, and the most.
+const TENANT_METRICS: usize = 10;
+const TENANT_METRICS_MAX: usize = 100;
 /// Default duration of a CPU profile, as in Go.
 const PROFILE: Duration = Duration::from_secs(30);
 /// Default maximum age of the entries of `status/top_queries`, as in VictoriaMetrics.
@@ -42,6 +45,20 @@ impl Api {
         Ok(Call::Relabel(RelabelCall { rules, series, selectors, caller }))
     }
 
+    fn tenants(&self, request: &Request) -> Result<Call, ApiError> {
+        let caller = crate::api::options::restricted(self.caller(request), request)?;
+        let name = request.query.filled("tenant").map(str::to_owned);
+        let metrics_max = match request.query.filled("limit").map(str::parse) {
+            None => TENANT_METRICS,
+            Some(Ok(count @ 1..=TENANT_METRICS_MAX)) => count,
+            Some(_) => {
+                let why = format!("expected a number of metrics from 1 to {TENANT_METRICS_MAX}");
+                return Err(ApiError::bad_parameter("limit", &why));
+            }
+        };
+        Ok(Call::Status(StatusCall::Tenants { caller, name, metrics_max }))
+    }
+
     /// Parses the parameters of a status endpoint.
     pub(super) fn status(
         &self,
@@ -55,6 +72,7 @@ impl Api {
                 let caller = self.query_options(request, None, LimitParam::Fetch)?.caller;
                 Ok(Call::Status(StatusCall::Node(caller)))
             }
+            StatusEndpoint::Tenants => self.tenants(request),
             StatusEndpoint::Cluster => {
                 let caller = self.query_options(request, None, LimitParam::Fetch)?.caller;
                 Ok(Call::Status(StatusCall::Cluster(caller)))

@@ -9,6 +9,7 @@ use super::params::{
     AT, BY_GLOB, CSV, ENTRIES, EVALUATION, EXPORT, EXPRESSIONS, EXTRA, FETCH, FILTER, FROM_UNTIL,
     GLOB, GROUPS, HEAD, ID, JSON_STYLE, LIMIT, MATCH, NODES, Params, QUERY, RANGE, RELABEL,
     RULE_FILTER, SAMPLED, SEARCH, STEP, TAG_PREFIX, TAG_VALUES, TAGGED, TARGETS, TENANT,
+    TENANT_NAME,
 };
 use crate::api::{AdminRoute, FindKind, GraphiteEndpoint, RuleKind, RulesRoute, SyntaxView};
 use crate::message::Method;
@@ -94,6 +95,7 @@ pub(super) enum StatusEndpoint {
     Cluster,
     Sites,
     Ha,
+    Tenants,
     Relabeling,
     RelabelDryRun,
     Runtime,
@@ -215,6 +217,7 @@ const fn status(
 pub(super) static TABLE: &[Entry] = &[
     entry("/api/v1/prom/remote/write", POST, WRITE, Kind::RemoteWrite),
     prefixed("/api/v1/write", POST, WRITE, Kind::RemoteWrite),
+    prefixed("/api/v1/push", POST, WRITE, Kind::RemoteWrite),
     prefixed("/api/v1/query", GET_POST, READ, Kind::Query),
     prefixed("/api/v1/query_range", GET_POST, READ, Kind::QueryRange),
     prefixed("/api/v1/labels", GET_POST, READ, Kind::Labels),
@@ -224,6 +227,8 @@ pub(super) static TABLE: &[Entry] = &[
     entry("/write", POST, WRITE, Kind::InfluxWrite),
     entry("/api/v2/write", POST, WRITE, Kind::Influx2Write),
     prefixed("/api/v1/otlp/v1/metrics", POST, WRITE, Kind::OtlpWrite),
+    entry("/otlp/v1/metrics", POST, WRITE, Kind::OtlpWrite),
+    entry("/api/v1/push/influx/write", POST, WRITE, Kind::InfluxWrite),
     entry("/api/v1/import/prometheus", POST, WRITE, Kind::TextWrite),
     prefixed("/api/v1/import", POST_PUT, WRITE, Kind::Import(ImportKind::JsonLines)),
     prefixed("/api/v1/import/csv", POST_PUT, WRITE, Kind::Import(ImportKind::Csv)),
@@ -253,6 +258,7 @@ pub(super) static TABLE: &[Entry] = &[
     status("/api/v1/status/cluster", GET, READ, StatusEndpoint::Cluster),
     status("/api/v1/status/sites", GET, READ, StatusEndpoint::Sites),
     status("/api/v1/status/ha", GET, READ, StatusEndpoint::Ha),
+    status("/api/v1/status/tenants", GET, READ, StatusEndpoint::Tenants),
     status("/api/v1/status/relabeling", GET, READ, StatusEndpoint::Relabeling),
     status("/api/v1/status/runtimeinfo", GET, READ, StatusEndpoint::Runtime),
     status("/api/v1/status/import", GET, WRITE, StatusEndpoint::Import),
@@ -526,6 +532,11 @@ fn about_status(endpoint: StatusEndpoint) -> Description {
             all_tenants("status", "Remotes and forwarding targets: errors, lag.", &[])
         }
         StatusEndpoint::Ha => all_tenants("status", "HA pairs and their elected replicas.", &[]),
+        StatusEndpoint::Tenants => per_tenant(
+            "status",
+            "Shows the usage and the limits of tenants.",
+            &[TENANT_NAME, ENTRIES],
+        ),
         StatusEndpoint::Relabeling => {
             all_tenants("status", "Relabeling: rules, errors, merged series.", &[])
         }

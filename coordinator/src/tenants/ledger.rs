@@ -1,0 +1,213 @@
+//! What a leader knows of one tenant: its active series, its token bucket and its traffic.
+//!
+//! The series are a set of ids, so the count is exact whichever nodes report a series, and however
+//! often. The time is an argument.
+
+use super::rate::{RateBucket, cost_ns};
+use crate::rpc::{
+    SeriesLimits, SeriesVerdict, TenantReport, TenantResponse, TenantTraffic, TenantUsage,
+};
+use hashbrown::HashMap;
+use m3_cluster::tenants::Limit;
+use m3_io::time::Monotonic;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, VecDeque};
+use std::rc::Rc;
+use std::time::Duration;
+
+/// The series are divided into so many tables, since growing or scanning one blocks the core.
+pub(super) const PARTS: usize = 32;
+/// How long new series wait until the stored ones are counted. Senders give up after 30 seconds.
+pub(super) const COUNT_WAIT_MAX: Duration = Duration::from_secs(20);
+/// The time over which the rate is averaged.
+const RATE_WINDOW: Duration = Duration::from_secs(60);
+
+/// Each series of a metric holds a clone, so the references count them.
+#[derive(Clone, Default)]
+struct Metric(Rc<()>);
+
+impl Metric {
+    fn series(&self) -> u64 {
+        Rc::strong_count(&self.0) as u64 - 1
+    }
+}
+
+struct Series {
+    /// `None` while the series is known only by a renewal.
+    metric: Option<Metric>,
+    active_until_s: u32,
+    /// Whether it would have been rejected if the limits were enforced.
+    is_beyond_limit: bool,
+}
+
+fn seconds(time: Monotonic) -> u32 {
+    (time.0 / 1_000_000_000) as u32
+}
+
+#[derive(Default)]
+pub(super) struct Ledger {
+    parts: [HashMap<u64, Series>; PARTS],
+    count: u64,
+    metrics: BTreeMap<String, Metric>,
+    /// When the last count of the stored series began.
+    pub(super) count_begun: Option<Monotonic>,
+    pub(super) is_counting: bool,
+    pub(super) reported: Monotonic,
+    bucket: RateBucket,
+    /// The samples of the reports within the [`RATE_WINDOW`], each with its beginning.
+    traffic: VecDeque<(Monotonic, u64)>,
+    exceeded: BTreeMap<Limit, u64>,
+}
+
+impl Ledger {
+    pub(super) const fn series_count(&self) -> u64 {
+        self.count
+    }
+
+    /// Adds a series whatever the limits, or keeps it active for longer.
+    pub(super) fn keep_active(&mut self, id: u64, metric: Option<&str>, until: Monotonic) {
+        self.entry(id, metric, until);
+    }
+
+    fn entry(&mut self, id: u64, metric: Option<&str>, until: Monotonic) -> &mut Series {
+        let series = self.parts[id as usize % PARTS].entry(id).or_insert_with(|| {
+            self.count += 1;
+            Series { metric: None, active_until_s: 0, is_beyond_limit: false }
+        });
+        series.active_until_s = series.active_until_s.max(seconds(until));
+
+        if let (None, Some(name)) = (&series.metric, metric) {
+            let known = self.metrics.get(name).cloned();
+            series.metric =
+                known.or_else(|| Some(self.metrics.entry(name.into()).or_default().clone()));
+        }
+        series
+    }
+
+    fn series_of(&self, metric: &str) -> u64 {
+        self.metrics.get(metric).map_or(0, Metric::series)
+    }
+
+    fn is_suspended(&self, now: Monotonic) -> bool {
+        self.is_counting && self.count_begun.is_some_and(|begun| now.since(begun) > COUNT_WAIT_MAX)
+    }
+
+    /// Whether the new series of a report must wait until the stored ones are counted.
+    pub(super) fn delays(&self, report: &TenantReport, now: Monotonic) -> bool {
+        let may_reject = report.limits.are_set() && report.limits.is_enforced;
+        may_reject && !report.new.is_empty() && self.is_counting && !self.is_suspended(now)
+    }
+
+    /// Counts a report. Its series are active for `window`.
+    pub(super) fn apply(
+        &mut self,
+        report: &TenantReport,
+        now: Monotonic,
+        window: Duration,
+    ) -> TenantResponse {
+        let until = now.plus(window);
+        let mut response = TenantResponse::default();
+        report.renewed.iter().for_each(|id| self.keep_active(*id, None, until));
+
+        for (metric, ids) in &report.new {
+            let first = response.verdicts.len();
+            for id in ids {
+                let verdict = self.decide(*id, metric, report.limits, now);
+                let is_admitted = verdict == SeriesVerdict::Admitted;
+                if is_admitted || !report.limits.is_enforced {
+                    self.entry(*id, Some(metric), until).is_beyond_limit = !is_admitted;
+                }
+                response.verdicts.push(verdict);
+            }
+            if response.verdicts[first..].contains(&SeriesVerdict::BeyondMetric) {
+                response.full_metric = Some((metric.clone(), self.series_of(metric)));
+            }
+        }
+
+        response.deficit_ns = report.traffic.as_ref().map_or(0, |of| self.add_traffic(of, now));
+        response.active_series = self.count;
+        response
+    }
+
+    fn decide(&self, id: u64, metric: &str, limits: SeriesLimits, now: Monotonic) -> SeriesVerdict {
+        let known = self.parts[id as usize % PARTS].get(&id);
+        // A series that was stored beyond a limit stays when the limit is enforced.
+        if !limits.are_set() || known.is_some_and(|of| !of.is_beyond_limit || limits.is_enforced) {
+            return SeriesVerdict::Admitted;
+        }
+        if self.is_counting && limits.is_enforced {
+            return if self.is_suspended(now) {
+                SeriesVerdict::Unchecked
+            } else {
+                SeriesVerdict::Pending
+            };
+        }
+
+        let added = u64::from(known.is_none());
+        if limits.total.is_some_and(|most| self.count + added > most) {
+            SeriesVerdict::BeyondTotal
+        } else if limits.per_metric.is_some_and(|most| self.series_of(metric) + added > most) {
+            SeriesVerdict::BeyondMetric
+        } else {
+            SeriesVerdict::Admitted
+        }
+    }
+
+    /// Returns what is missing from the token bucket afterwards.
+    fn add_traffic(&mut self, traffic: &TenantTraffic, now: Monotonic) -> u64 {
+        let begun = Monotonic(now.0.saturating_sub(traffic.age.as_nanos() as u64));
+        while self.traffic.pop_front_if(|(begun, _)| now.since(*begun) > RATE_WINDOW).is_some() {}
+        self.traffic.push_back((begun, traffic.charged));
+
+        for (key, count) in &traffic.exceeded {
+            if let Some(limit) = Limit::of_key(key) {
+                let total = self.exceeded.entry(limit).or_default();
+                *total = total.saturating_add(*count);
+            }
+        }
+
+        let Some(rate) = traffic.rate else { return 0 };
+        let bucket = self.bucket.at(rate);
+        // The samples are stored already, so the bucket may go into debt.
+        let _ = bucket.take(begun, cost_ns(traffic.charged, rate), u64::MAX);
+        bucket.deficit_ns(now)
+    }
+
+    /// Removes the series of one part that are no longer active.
+    pub(super) fn expire(&mut self, part: usize, now: Monotonic) {
+        let series = &mut self.parts[part];
+        let before = series.len();
+        series.retain(|_, series| series.active_until_s >= seconds(now));
+        self.count -= (before - series.len()) as u64;
+        series.shrink_to(2 * series.len());
+
+        if part == PARTS - 1 {
+            self.metrics.retain(|_, metric| metric.series() > 0);
+        }
+    }
+
+    pub(super) fn usage(&self, metrics_max: usize, now: Monotonic) -> TenantUsage {
+        let metrics = self.metrics.iter().map(|(name, metric)| (Reverse(metric.series()), name));
+        let mut metrics = Vec::from_iter(metrics);
+        if metrics_max < metrics.len() {
+            metrics.select_nth_unstable(metrics_max);
+            metrics.truncate(metrics_max);
+        }
+        metrics.sort_unstable();
+
+        let recent = self.traffic.iter().filter(|(begun, _)| now.since(*begun) <= RATE_WINDOW);
+        let samples = recent.fold(0.0, |sum, (_, samples)| sum + *samples as f64);
+        TenantUsage {
+            idle_for: now.since(self.reported),
+            active_series: self.count,
+            largest_metrics: metrics
+                .into_iter()
+                .map(|(count, name)| (name.clone(), count.0))
+                .collect(),
+            samples_per_second: samples / RATE_WINDOW.as_secs_f64(),
+            exceeded: self.exceeded.iter().map(|(of, count)| (of.key().into(), *count)).collect(),
+            is_counting: self.is_counting,
+            is_suspended: self.is_suspended(now),
+        }
+    }
+}

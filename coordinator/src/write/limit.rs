@@ -1,0 +1,324 @@
+//! Applies the limits of tenants to a write: first the rate, then the series (decision 0060).
+//!
+//! This happens before the batch is routed, so all replicas get the same samples. Only new series
+//! need the tenant's leader. The routes keep its verdicts, so known series need no labels, whether
+//! they are admitted or rejected.
+//!
+//! A body may be decoded several times. Invariant: it is charged and counted once.
+
+mod decision;
+mod runs;
+mod share;
+
+use super::Writer;
+use super::rewrite::retain_samples;
+use crate::cluster::layout::Side;
+use crate::routes::{REJECTED_MAX, RouteTable};
+use crate::rpc::{SeriesLimits, SeriesVerdict, TenantReport};
+use crate::tenants::leaders::{Leaders, series_id};
+use crate::tenants::registry::Tenant;
+use m3_cluster::tenants::{Limit, Tenancy};
+use m3_dbnode::request::Destination;
+use m3_io::spawn;
+use m3_io::time::{self, Monotonic};
+use m3_metric::{Labels, Sample, SeriesExemplar, WriteBatch, WriteOutcome};
+use runs::{Kind, Runs};
+use share::Share;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, HashSet};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+/// How long a write waits for its leaders and, if it is a backlog, for its rate.
+const WAIT_MAX: Duration = Duration::from_secs(25);
+/// The routes may have one rejected series for so many bytes of the memory limit. That is 3% of it.
+const MEMORY_BYTES_PER_REJECTED: u64 = 2048;
+/// The error of series that have no verdict.
+const NOT_COUNTED: &str = "the active series of the tenant cannot be counted now: try again";
+
+/// What the limits have made of the last batch of a write.
+#[derive(Default)]
+struct Tally {
+    /// In the order of [`Runs::tenants`].
+    shares: Vec<Share>,
+    /// The samples of no share that are removed.
+    others: WriteOutcome,
+}
+
+/// The limits of tenants, for one write.
+pub(super) struct TenantWrite {
+    writer: Rc<Writer>,
+    tenancy: Arc<Tenancy>,
+    /// When the limits were read, which is the time of all decisions by them.
+    begun: Monotonic,
+    to: Destination,
+    is_backlog: bool,
+    tally: RefCell<Tally>,
+}
+
+impl TenantWrite {
+    /// `None` if the node does not distinguish tenants.
+    pub(super) fn begin(
+        writer: &Rc<Writer>,
+        to: Destination,
+        is_backlog: bool,
+    ) -> Option<Box<Self>> {
+        let tenancy = writer.node.catalog().tenants.clone()?;
+        let writer = Rc::clone(writer);
+        let begun = time::now();
+        Some(Box::new(Self { writer, tenancy, begun, to, is_backlog, tally: RefCell::default() }))
+    }
+
+    fn leaders(&self) -> Leaders {
+        Leaders { port: Rc::clone(&self.writer.port), cluster: self.writer.cluster.get().cloned() }
+    }
+
+    /// Limits a batch with fingerprints; `None` if that takes its labels, or a wait.
+    pub(super) fn limit_known(&self, batch: &mut WriteBatch) -> Option<()> {
+        let table = self.writer.router(self.to.namespace, Side::Storage)?.table();
+        let mut runs = Runs::new(&self.writer.shared.tenants, &table, self.begun);
+        let is_known = runs.read_known(batch);
+        self.renew(&mut runs);
+        is_known?;
+
+        let mut shares = self.shares_of(&runs);
+        for share in &mut shares {
+            let _ = share.charge(self.begun);
+        }
+
+        let must_wait = self.is_backlog && shares.iter().any(Share::is_rate_limited);
+        let kept = self.count(&runs, shares);
+        if must_wait || kept.is_some() && !batch.exemplars.as_slice().is_empty() {
+            return None;
+        }
+        kept.inspect(|kept| retain_samples(batch, kept, |mark, _, _| mark != 0));
+        Some(())
+    }
+
+    pub(super) async fn limit_labeled(&self, batch: &mut WriteBatch) {
+        let writer = &self.writer;
+        if batch.fingerprints.len() != batch.samples.len() {
+            batch.fingerprints.clear();
+        }
+
+        // A node that has just started learns the placement, the leaders and the time meanwhile.
+        if let Some(cluster) = writer.cluster.get()
+            && let Err(why) = cluster.wait_for_write_quorum(Side::Storage).await
+            && cluster.layout_of(Side::Storage).is_none()
+        {
+            let count = batch.samples.len() as u64;
+            self.tally.borrow_mut().others.unavailable.add(count, why.to_string());
+            return batch.clear_samples();
+        }
+        let router = writer.router(self.to.namespace, Side::Storage);
+        let Some((table, entries)) = router.map(|mut router| router.entries_of(batch)) else {
+            return;
+        };
+
+        let mut runs = Runs::new(&writer.shared.tenants, &table, self.begun);
+        let validator =
+            writer.time_of(self.to, batch).and_then(|now| writer.validator(self.to, now));
+        let accepted = validator.map(|validator| validator.options.accepted(validator.now_ns));
+        runs.read_labeled(&self.tenancy, (batch, &entries), |samples| {
+            let is_timely = |one: &&Sample| accepted.iter().all(|of| of.contains(&one.timestamp));
+            let labels = Labels::parse(batch.labels_of(samples.iter().find(is_timely)?)).ok()?;
+            writer.shared.labels.check(labels.as_bytes()).is_ok().then_some(labels)
+        });
+        self.renew(&mut runs);
+        let added = Vec::from_iter(
+            runs.all.iter().map(|run| run.start).filter(|at| table.decision(entries[*at]) == 0),
+        );
+
+        let mut shares = self.shares_of(&runs);
+        for share in &mut shares {
+            self.charge(share).await;
+        }
+        self.admit_new(&mut runs, &shares).await;
+
+        if let Some(kept) = self.count(&runs, shares) {
+            self.bound_routes(&table, added.into_iter().filter(|at| kept[*at] == 0).count());
+            drop_exemplars(batch, &kept);
+            retain_samples(batch, &kept, |mark, _, _| mark != 0);
+        }
+    }
+
+    /// The shares of a batch. Those that an earlier batch of the write has charged stay so.
+    fn shares_of(&self, runs: &Runs<'_>) -> Vec<Share> {
+        let earlier = self.tally.take().shares;
+        let earlier = BTreeMap::from_iter(earlier.iter().map(|of| (of.tenant.name(), of.charged)));
+        let shares = runs.tenants.iter().map(|sender| Share {
+            tenant: Arc::clone(&sender.tenant),
+            limits: self.tenancy.limits_of(sender.tenant.name()).clone(),
+            charged: earlier.get(sender.tenant.name()).copied().flatten(),
+            samples: 0,
+            beyond_total: 0,
+            beyond_metric: 0,
+            pending: 0,
+        });
+
+        let mut shares = Vec::from_iter(shares);
+        for (kind, count) in runs.iter() {
+            if let Kind::Of(tenant, _) = kind {
+                shares[tenant].samples += count as u64;
+            }
+        }
+        shares
+    }
+
+    async fn charge(&self, share: &mut Share) {
+        while let Err(wait) = share.charge(time::now()) {
+            let has_time = time::now().since(self.begun).saturating_add(wait) < WAIT_MAX;
+            if !(self.is_backlog && share.limits.is_enforced && has_time) {
+                return;
+            }
+            time::sleep(wait).await;
+        }
+    }
+
+    /// Tells the leaders which series still get samples. Does not wait.
+    fn renew(&self, runs: &mut Runs<'_>) {
+        let senders = runs.tenants.iter_mut().filter(|sender| !sender.renewed.is_empty());
+        let reports = senders.map(|sender| {
+            let renewed = std::mem::take(&mut sender.renewed);
+            (Arc::clone(&sender.tenant), TenantReport { renewed, ..TenantReport::default() })
+        });
+        self.report_later(reports.collect());
+    }
+
+    fn report_later(&self, reports: Vec<(Arc<Tenant>, TenantReport)>) {
+        if !reports.is_empty() {
+            let leaders = self.leaders();
+            spawn(async move { drop(leaders.report(&reports).await) });
+        }
+    }
+
+    /// Gets the verdicts on new series. Tenants without a series limit do not wait for them.
+    async fn admit_new(&self, runs: &mut Runs<'_>, shares: &[Share]) {
+        let mut unlimited = Vec::new();
+        let mut limited = Vec::new();
+        let mut indexes = Vec::new();
+        for (at, share) in shares.iter().enumerate() {
+            let new = &runs.tenants[at].new;
+            if new.is_empty() || share.is_rate_limited() {
+                continue;
+            }
+
+            let new =
+                new.iter().map(|(of, all)| (of.clone(), all.iter().map(|one| one.id).collect()));
+            let limits = SeriesLimits {
+                total: share.limits.count(Limit::Series),
+                per_metric: share.limits.count(Limit::SeriesPerMetric),
+                is_enforced: share.limits.is_enforced,
+            };
+            let report = TenantReport { new: new.collect(), limits, ..TenantReport::default() };
+            if limits.are_set() {
+                limited.push((Arc::clone(&share.tenant), report));
+                indexes.push(at);
+            } else {
+                unlimited.push((Arc::clone(&share.tenant), report));
+                runs.decide(at, std::iter::repeat(SeriesVerdict::Admitted));
+            }
+        }
+        self.report_later(unlimited);
+
+        // A leader that still counts waits for a while before it says so.
+        let mut is_pending = !limited.is_empty();
+        while std::mem::take(&mut is_pending) {
+            for (at, response) in indexes.iter().zip(self.leaders().report(&limited).await) {
+                is_pending |= response.verdicts.contains(&SeriesVerdict::Pending);
+                runs.decide(*at, response.verdicts);
+            }
+            let has_quorum =
+                self.writer.cluster.get().is_none_or(|of| of.check_write_quorum().is_ok());
+            is_pending &= has_quorum && time::now().since(self.begun) < WAIT_MAX;
+        }
+    }
+
+    /// Keeps the counts for [`Self::finish`]. Returns for each sample whether it stays, as one or
+    /// zero, unless all do.
+    fn count(&self, runs: &Runs<'_>, shares: Vec<Share>) -> Option<Vec<u32>> {
+        let tally = &mut *self.tally.borrow_mut();
+        tally.shares = shares;
+        tally.others.bad.last = runs.too_many.as_ref().map(ToString::to_string);
+        for (kind, count) in runs.iter() {
+            let counter = match kind {
+                Kind::Of(at, SeriesVerdict::BeyondTotal) => &mut tally.shares[at].beyond_total,
+                Kind::Of(at, SeriesVerdict::BeyondMetric) => &mut tally.shares[at].beyond_metric,
+                Kind::Of(at, SeriesVerdict::Pending) => &mut tally.shares[at].pending,
+                Kind::TooManyTenants => &mut tally.others.bad.count,
+                Kind::Of(..) | Kind::Invalid => continue,
+            };
+            *counter += count as u64;
+        }
+
+        let is_kept = |kind| match kind {
+            Kind::Of(tenant, verdict) => tally.shares[tenant].keeps(verdict),
+            Kind::Invalid => true,
+            Kind::TooManyTenants => false,
+        };
+        if runs.iter().all(|(kind, _)| is_kept(kind)) {
+            return None;
+        }
+
+        let mut kept = Vec::new();
+        runs.iter().for_each(|(kind, count)| kept.resize(kept.len() + count, is_kept(kind).into()));
+        Some(kept)
+    }
+
+    /// Clears the routes when they are mostly of rejected series, which no eviction would free.
+    fn bound_routes(&self, table: &RouteTable, added: usize) {
+        let by_memory = self.writer.shared.storage.memory.limit() / MEMORY_BYTES_PER_REJECTED;
+        let most = by_memory.max(REJECTED_MAX.max(table.len() / 2) as u64);
+        if table.add_beyond_limits(added as u64) > most {
+            self.writer.shared.routes.clear(|of| of.namespace == self.to.namespace);
+        }
+    }
+
+    /// Counts the write for its tenants, and adds the removed samples to its `outcome`.
+    pub(super) fn finish(self, outcome: &mut WriteOutcome) {
+        let Tally { shares, others } = self.tally.into_inner();
+        if others.bad.count > 0 {
+            self.writer.shared.tenants.beyond_max.fetch_add(others.bad.count, Relaxed);
+        }
+        *outcome += others;
+
+        // A retry of the whole request would hold up the other tenants in it.
+        let is_all_beyond_rate = shares.iter().all(Share::is_rate_limited);
+        for share in shares.iter().filter(|share| share.limits.is_enforced) {
+            for (limit, count) in share.exceeded() {
+                let class = match limit {
+                    Limit::Rate if self.is_backlog => &mut outcome.unavailable,
+                    Limit::Rate if is_all_beyond_rate => &mut outcome.exhausted,
+                    _ => &mut outcome.bad,
+                };
+                class.add(count, share.error(limit));
+            }
+            if share.pending > 0 && !share.is_rate_limited() {
+                outcome.unavailable.add(share.pending, NOT_COUNTED);
+            }
+        }
+
+        for share in &shares {
+            if outcome.retryable_count() > 0 { share.refund() } else { share.commit() }
+        }
+    }
+}
+
+/// Removes the exemplars of the series whose samples are not `kept`.
+fn drop_exemplars(batch: &mut WriteBatch, kept: &[u32]) {
+    let exemplars = batch.exemplars.take();
+    if exemplars.is_empty() {
+        return;
+    }
+
+    let removed = batch.samples.as_slice().iter().zip(kept).filter(|(_, mark)| **mark == 0);
+    let removed = removed.filter_map(|(sample, _)| Labels::parse(batch.labels_of(sample)).ok());
+    let removed: HashSet<_> = removed.map(|labels| series_id(labels.as_bytes())).collect();
+    for SeriesExemplar { series, exemplar } in exemplars {
+        if !removed.contains(&series_id(series.as_bytes())) {
+            batch.exemplars.push(series, exemplar);
+        }
+    }
+}

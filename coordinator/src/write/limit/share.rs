@@ -1,0 +1,99 @@
+//! The samples that one tenant has in a write: its rate, its counters and its errors.
+
+use crate::rpc::SeriesVerdict;
+use crate::tenants::rate::cost_ns;
+use crate::tenants::registry::Tenant;
+use m3_cluster::tenants::{Limit, TenantLimits};
+use m3_io::time::{self, Monotonic};
+use m3_metric::quote::quote;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+/// The samples of one tenant in a write.
+pub(super) struct Share {
+    pub tenant: Arc<Tenant>,
+    pub limits: TenantLimits,
+    /// The samples that count for the rate; `None` if they are beyond it.
+    pub charged: Option<u64>,
+    pub samples: u64,
+    pub beyond_total: u64,
+    pub beyond_metric: u64,
+    pub pending: u64,
+}
+
+impl Share {
+    /// Takes the samples from the token bucket, or returns how long they would have to wait.
+    pub(super) fn charge(&mut self, now: Monotonic) -> Result<(), Duration> {
+        if let (None, Some(rate)) = (self.charged, self.limits.value(Limit::Rate)) {
+            // A request above the burst passes when the bucket is full, since it never would else.
+            let burst = self.limits.count(Limit::Burst).unwrap_or(0).max(self.samples);
+            let bucket = self.tenant.bucket.at(rate);
+            bucket.take(now, cost_ns(self.samples, rate), cost_ns(burst, rate))?;
+        }
+        self.charged.get_or_insert(self.samples);
+        Ok(())
+    }
+
+    pub(super) const fn is_rate_limited(&self) -> bool {
+        self.charged.is_none() && self.limits.is_enforced
+    }
+
+    pub(super) const fn keeps(&self, verdict: SeriesVerdict) -> bool {
+        let passes = matches!(verdict, SeriesVerdict::Admitted | SeriesVerdict::Unchecked);
+        !self.limits.is_enforced || passes && self.charged.is_some()
+    }
+
+    /// The samples beyond each limit.
+    pub(super) fn exceeded(&self) -> impl Iterator<Item = (Limit, u64)> {
+        let counts = match self.charged {
+            Some(_) => [0, self.beyond_metric, self.beyond_total],
+            None => [self.samples, 0, 0],
+        };
+        let limits = [Limit::Rate, Limit::SeriesPerMetric, Limit::Series];
+        limits.into_iter().zip(counts).filter(|(_, count)| *count > 0)
+    }
+
+    /// Counts the samples for their tenant.
+    pub(super) fn commit(&self) {
+        let mut admitted = self.samples;
+        for (limit, count) in self.exceeded() {
+            self.tenant.account.note_exceeded(limit, count);
+            admitted -= if self.limits.is_enforced { count } else { 0 };
+        }
+        self.tenant.samples.fetch_add(admitted, Relaxed);
+        self.tenant.charged.fetch_add(self.charged.unwrap_or(0), Relaxed);
+    }
+
+    /// Returns the tokens of a write that the sender will repeat.
+    pub(super) fn refund(&self) {
+        if let Some((samples, rate)) = self.charged.zip(self.limits.value(Limit::Rate)) {
+            self.tenant.bucket.at(rate).give_back(cost_ns(samples, rate));
+        }
+    }
+
+    pub(super) fn error(&self, limit: Limit) -> String {
+        const KNOWN: &str = "whose samples are stored, while new series are rejected; \
+                             /api/v1/status/tenants lists its largest metrics";
+        let tenant = &self.tenant;
+        let value = self.limits.value(limit).unwrap_or(0.0);
+        let present = match limit {
+            Limit::Series => {
+                format!("it has {} active series, {KNOWN}", tenant.active_series.load(Relaxed))
+            }
+            Limit::SeriesPerMetric => {
+                let (metric, count) = &**tenant.full_metric.load();
+                format!("the metric {} has {count} active series, {KNOWN}", quote(metric))
+            }
+            _ => format!(
+                "it has used {:.0} samples of its {} of {}, and the request has {} more; send fewer \
+                 samples per second",
+                tenant.bucket.at(value).deficit_ns(time::now()) as f64 / 1e9 * value,
+                Limit::Burst.key(),
+                self.limits.count(Limit::Burst).unwrap_or(0),
+                self.samples,
+            ),
+        };
+        limit.error(tenant.name(), value, present)
+    }
+}
